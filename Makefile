@@ -75,7 +75,7 @@ TEST := $(GO_TEST) -vet=off
 CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
 CLUSTER_DIRS := integration/containers integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
-SLOWEST := ./node/store/jsonstore ./node ./gateway/coordinator ./node/repair
+SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
 PACKAGES := -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 # Each seed of the simulation is another history of a whole cluster, in fake time.
 SEEDS := 24

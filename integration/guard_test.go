@@ -25,7 +25,7 @@ var behindTheGuard = map[string]string{
 	"gateway/history/source.go":           isAStore,
 	"gateway/history/transactions.go":     isAStore,
 	"gateway/internal/migration/store.go": isAStore,
-	"gateway/router.go":                   "passes the stores to the routes",
+	"gateway/server/router.go":            "passes the stores to the routes",
 	"node/api/historyquery.go":            "reads when guard.Client.Past calls it",
 
 	"gateway/stream/log.go":                 "is shared by all streams, which send only guard.Keys",
@@ -33,7 +33,7 @@ var behindTheGuard = map[string]string{
 	"gateway/internal/migration/acquire.go": "tells only whether the lock that a request names is held",
 	"gateway/internal/migration/mover/":     "copies whole folders, and authorizes what it reports: see names.go",
 	"gateway/internal/writers/":             "notes who writes, which the log shows to all readers of a key",
-	"gateway/lastbackup.go":                 "reads the time and name of the last backup, which the status shows to all",
+	"gateway/internal/status/lastbackup.go": "reads the time and name of the last backup, which the status shows to all",
 }
 
 const isAStore = "implements a store that lies behind the guard"

@@ -268,7 +268,7 @@ func (r *reference) environment() {
 		r.row(asCode(v.name), v.readBy, v.help)
 	}
 	r.printf("\nOnly a kvnode that was built for tests, with `-tags faults`, reads `RINGKV_FAULT_KILL` and\n" +
-		"`RINGKV_FAULT_SEGMENT_BYTES`: see [faults.go](../../node/faults.go).\n")
+		"`RINGKV_FAULT_SEGMENT_BYTES`: see [faults.go](../../node/server/faults.go).\n")
 }
 
 func (r *reference) metrics(all map[string]*exportedMetric) {

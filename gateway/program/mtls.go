@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/callers"
 	"ringkv/gateway/identity"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/machine"
 	"ringkv/hashring/placement"
 )
 
@@ -65,7 +66,7 @@ func GatewayService(nodes string) string {
 // Dial connects to the node that listens at addr, by mutual TLS if both programs have a key.
 func (p *Program) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if p.Identity == nil {
-		return wire.Dial(ctx, addr)
+		return p.DialKey(ctx, addr, "")
 	}
 	members := p.Source.Members.Snapshot()
 	if members == nil {
@@ -90,6 +91,7 @@ func (p *Program) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // DialKey connects to a peer by mutual TLS, and verifies that it has the pinned key. It connects in
 // plaintext if key is empty, or this program has none.
 func (p *Program) DialKey(ctx context.Context, addr, key string) (net.Conn, error) {
+	ctx = machine.With(ctx, p.machine) // the contexts of requests and of the Pool lack it
 	if key == "" || p.Identity == nil {
 		return wire.Dial(ctx, addr)
 	}

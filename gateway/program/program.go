@@ -4,7 +4,7 @@
 //
 // The package does not parse flags (see package settings) and defines no routes.
 //
-// Start reading at run in gateway/run.go, which calls the steps in order. mtls.go sets up mutual
+// Start reading at run in gateway/server/run.go, which calls the steps in order. mtls.go sets up mutual
 // TLS, cluster.go keeps the program to its cluster and that one's time, double.go handles a node
 // that runs twice, address.go notices a new address of the machine, outdated.go finds programs that
 // are too old for locks, and systemd.go reports the end of the start.
@@ -43,6 +43,7 @@ import (
 	"ringkv/gateway/settings"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/machine"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/registry"
 )
@@ -79,6 +80,7 @@ type Program struct {
 	// WireVersion is the version of the wire protocol that the program announces to the cluster.
 	WireVersion int
 
+	machine     machine.Machine
 	certificate *identity.Certificate // the HTTPS certificate; nil without one
 	hangups     chan os.Signal
 	isNode      bool
@@ -98,8 +100,8 @@ type LocalNode struct {
 	HasData  bool
 }
 
-// New returns the Program of a gateway. It binds the port first, since that is the likeliest thing
-// to fail.
+// New returns the Program of a gateway on the machine of ctx. It binds the port first, since that is the likeliest
+// thing to fail.
 func New(ctx context.Context, flags settings.Flags, log *slog.Logger) (*Program, error) {
 	return newProgram(ctx, flags, log, false)
 }
@@ -119,7 +121,7 @@ func newProgram(
 			return nil, &settings.UsageError{Problem: "the certificate for HTTPS: " + err.Error()}
 		}
 	}
-	listener, err := net.Listen("tcp", flags.Addr)
+	listener, err := machine.Of(ctx).Listen(flags.Addr)
 	if err != nil {
 		if runtime.GOOS == "darwin" && strings.HasSuffix(flags.Addr, ":5000") {
 			err = fmt.Errorf("%w (on macOS, the AirPlay Receiver has port 5000)", err)
@@ -134,7 +136,8 @@ func newProgram(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
-		Listener: listener, certificate: cert, isNode: isNode, WireVersion: wire.ConditionVersion}
+		Listener: listener, machine: machine.Of(ctx), certificate: cert, isNode: isNode,
+		WireVersion: wire.ConditionVersion}
 	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
 		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID})
@@ -145,7 +148,9 @@ func newProgram(
 			p.Fail(err)
 		}
 	})
-	p.catchHangups()
+	if p.machine.IsOS() {
+		p.catchHangups()
+	}
 	return p, nil
 }
 
@@ -190,7 +195,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		ID: p.Node.ID, Disk: p.Node.Disk, HasData: p.Node.HasData,
 		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent, Lag: p.Pool.Lag}
 	if !p.isNode {
-		opt.RoutineEvery = 15 * time.Second
+		opt.RoutineEvery = membership.GatewayRoutine
 	}
 	accessOpt := access.Options{Trust: p.Trust, LoopbackConfirmed: p.TrustLoopbackGiven, Log: p.Log,
 		Addr:    strings.TrimPrefix(p.Listener.Addr().String(), "[::]"), // ":8001", not "[::]:8001"

@@ -30,7 +30,7 @@ func UnderSystemd() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
 
 // notifySystemd reports the program's start, if systemd waits for that. Call it once HTTP is served.
 func (p *Program) notifySystemd(ctx context.Context) error {
-	if !UnderSystemd() {
+	if !UnderSystemd() || !p.machine.IsOS() {
 		return nil
 	}
 	if err := reportStart(ctx, p.waits, tellSystemd); err != nil { // no reason to stop serving

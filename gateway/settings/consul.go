@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/identity"
+	"ringkv/hashring/machine"
 	"ringkv/hashring/poll"
 )
 
@@ -38,6 +39,7 @@ type Consul struct {
 
 	tls *tls.Config // TLS settings that present Certificate; nil without one
 
+	machine   machine.Machine
 	log       *slog.Logger
 	single    bool // several agents behind one address are an error, not a warning
 	verified  bool // a Consul agent has answered at the address
@@ -55,7 +57,7 @@ type Consul struct {
 // balancer in front of several agents.
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
-	c := &Consul{log: log, single: single, refused: map[string]string{}}
+	c := &Consul{machine: machine.Of(ctx), log: log, single: single, refused: map[string]string{}}
 	err := cmp.Or(checkAddress(), checkTokenFile(), CheckTLSVariables(), c.loadCertificate())
 	config := c.Config()
 	if err == nil {
@@ -97,6 +99,10 @@ func (c *Consul) loadCertificate() (err error) {
 func (c *Consul) Config() *api.Config {
 	config := api.DefaultConfig()
 	config.Transport.TLSClientConfig = c.tls.Clone()
+	if m := c.machine; !m.IsOS() { // Consul's client only knows the environment of the process
+		config.Address, config.Token = cmp.Or(m.Getenv(api.HTTPAddrEnvName), "127.0.0.1:8500"), m.Getenv(api.HTTPTokenEnvName)
+		config.Transport.DialContext = m.Network.DialContext
+	}
 	return config
 }
 

@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
-	"github.com/peterbourgon/ff/v3"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring/machine"
 )
 
 // Bytes is a flag value for a size, written as 1MiB, 512KiB or a plain number of bytes.
@@ -70,8 +70,16 @@ The flag takes precedence. Consul's own variables apply too: CONSUL_HTTP_ADDR
 // RINGKV_<FLAG>. For -h it writes about and the flags to out, and returns flag.ErrHelp. Every other
 // error is one line for the user.
 func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
+	return ParseOn(machine.Machine{}, fs, args, out, about)
+}
+
+// ParseOn is Parse with the environment of m.
+func ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	fs.SetOutput(io.Discard)
-	err := ff.Parse(fs, args, ff.WithEnvVarPrefix("RINGKV"))
+	err := fs.Parse(args)
+	if err == nil {
+		err = setFromEnvironment(m, fs)
+	}
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		if _, err := fmt.Fprintf(out, "%s\n\n%s\n\nFlags:\n", about, aboutFlags); err != nil {
@@ -79,12 +87,25 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 		}
 		return cmp.Or(PrintFlags(fs, out), flag.ErrHelp)
 	case err != nil:
-		// ff wraps the error with the parsing stage that failed, which is of no use to the user.
-		return errors.New(explain(fs, errors.Unwrap(err).Error()))
+		return errors.New(explain(fs, err.Error()))
 	case fs.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
 	}
 	return nil
+}
+
+// setFromEnvironment sets the flags that weren't given. An empty variable counts as missing.
+func setFromEnvironment(m machine.Machine, fs *flag.FlagSet) (err error) {
+	given := Given(fs)
+	fs.VisitAll(func(f *flag.Flag) {
+		name := "RINGKV_" + strings.NewReplacer("-", "_", ".", "_", "/", "_").Replace(strings.ToUpper(f.Name))
+		if value := m.Getenv(name); err == nil && value != "" && !given[f.Name] {
+			if err = fs.Set(f.Name, value); err != nil {
+				err = fmt.Errorf("error setting flag %q from environment variable %q: %w", f.Name, name, err)
+			}
+		}
+	})
+	return err
 }
 
 // PrintFlags is fs.PrintDefaults with lines that fit 80 columns.

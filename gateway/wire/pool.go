@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/limits"
+	"ringkv/hashring/machine"
 	"ringkv/hashring/poll"
 )
 
@@ -66,10 +67,11 @@ func (o PoolOptions) withDefaults() PoolOptions {
 // attempt, and not by a retransmission many seconds later.
 const connectTimeout = 1200 * time.Millisecond
 
-// Dial connects with no proxy and Nagle's algorithm off, which is Go's default.
+// Dial connects with no proxy and Nagle's algorithm off, which is Go's default. It uses the network of the
+// context's machine.
 func Dial(ctx context.Context, addr string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: keepAlive}
-	return dialer.DialContext(ctx, "tcp", addr)
+	return machine.Of(ctx).Dial(ctx, &dialer, "tcp", addr)
 }
 
 var errPoolClosed = errors.New("this node or gateway is shutting down")

@@ -26,7 +26,7 @@ func watchAsGateway(t *testing.T, nodes string) *watchedCluster {
 	c := &watchedCluster{index: 100, changed: make(chan struct{})}
 	c.say(nodes)
 	o := quiet()
-	o.Replicas, o.RoutineEvery, o.Broken = 3, 15*time.Second, c.isBroken
+	o.Replicas, o.RoutineEvery, o.Broken = 3, GatewayRoutine, c.isBroken
 	var err error
 	if c.source, err = FromQueries(c.nodesQuery, c.probe, c.keyQuery, o); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/hashring/machine"
 	"ringkv/hashring/placement"
 )
 
@@ -97,6 +98,9 @@ func NewHTTPRank() func(context.Context, placement.Member) (uint64, error) {
 func newProbeClient() *http.Client {
 	return &http.Client{
 		Transport: &http.Transport{
+			DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				return machine.Of(ctx).Dial(ctx, new(net.Dialer), network, addr)
+			},
 			DisableKeepAlives:      true,
 			DisableCompression:     true,
 			MaxResponseHeaderBytes: 16 << 10,

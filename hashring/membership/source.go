@@ -47,6 +47,9 @@ type Options struct {
 	errors *prometheus.CounterVec // counts failed Consul queries; may be nil
 }
 
+// GatewayRoutine is Options.RoutineEvery for a gateway.
+const GatewayRoutine = 15 * time.Second
+
 // A Source is everything that a program needs to have a View. Run it once. Everything else is safe
 // for concurrent use at any time.
 type Source struct {

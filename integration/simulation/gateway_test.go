@@ -44,7 +44,7 @@ func (g *gateway) start() {
 	local := newAgent(p)
 	carrier := newPeers(p)
 	options := membership.Options{
-		Broken:  carrier.Silent,
+		Broken: carrier.Silent, RoutineEvery: membership.GatewayRoutine,
 		Service: service, Replicas: replicas, Log: slog.New(slog.DiscardHandler),
 		Random: w.random(purpose + " source").Float64,
 	}

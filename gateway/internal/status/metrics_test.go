@@ -1,0 +1,44 @@
+package status
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/cluster"
+	"ringkv/hashring/placement"
+)
+
+func TestScrapesSeldomAskTheNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		now, state, asked := localSignals{view: new(placement.View), ready: true}, cluster.Well, 0
+		m := newStatusMetrics(func() localSignals { return now }, func(*placement.View) *cluster.Status {
+			asked++
+			return &cluster.Status{State: state}
+		})
+		scrape := func(when string, scrapes, mostAsked int) {
+			t.Helper()
+			asked = 0
+			var got cluster.Level
+			for range scrapes {
+				time.Sleep(15 * time.Second) // fake time
+				got = m.current().State
+			}
+			if got != state || asked > mostAsked {
+				t.Errorf("%s: %s after asking %d times, want %s after %d at most", when, got, asked,
+					state, mostAsked)
+			}
+		}
+		scrape("an hour in which all is well", 240, 12)
+		now.view, state = new(placement.View), cluster.Down
+		scrape("nodes have died", 1, 1)
+		state = cluster.Short
+		scrape("trouble ends by itself", 1, 1)
+		scrape("an hour with a node down", 240, 18)
+		now.ready, state = false, cluster.Down
+		scrape("nodes refuse the gateway", 1, 1)
+		now.ready, state = true, cluster.Well
+		m.store(now, &cluster.Status{State: state})
+		scrape("a user has just asked", 1, 0)
+	})
+}

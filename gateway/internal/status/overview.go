@@ -1,0 +1,188 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/cluster"
+	"ringkv/gateway/clusterclock"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/cached"
+	"ringkv/gateway/limits"
+	"ringkv/gateway/nodeclient"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// An overview computes the status of the whole cluster from the reports of all nodes and of Consul. It serves
+// /cluster, / and /locks, and the metrics of the status.
+type overview struct {
+	Options
+	router *httpapi.Router
+	last   *cached.Value[*placement.View, findings]
+
+	metrics    *statusMetrics
+	backup     *lastBackup
+	endless    endlessLocks
+	splitLocks *splitFinder
+}
+
+// findings is the part of the status that is the same for every client. Which locks a status names depends on the
+// client's token.
+type findings struct {
+	status  *cluster.Status
+	endless map[string]string // the session of each key that has an endless lock
+	split   splitLocks        // status doesn't include them
+}
+
+// status returns the cluster's status as the client of r may see it, or nil if the request is cancelled while it
+// waits.
+func (o *overview) status(r *http.Request) *cluster.Status {
+	view := o.Source.View()
+	if view == nil {
+		return cluster.Unknown(o.WhyNotServing())
+	}
+	// The last backup isn't cached with the findings: a status right after a backup has to show it.
+	backup := make(chan *cluster.Backup, 1)
+	go func(arrived time.Time) { backup <- o.backup.get(r.Context(), arrived) }(time.Now())
+	found := o.last.Get(r.Context(), view, func(ctx context.Context, _ findings) findings { return o.find(ctx, view) })
+	last := <-backup
+	if found.status == nil {
+		return nil
+	}
+	status := o.splitLocks.report(r, *found.status, found.split)
+	status.Backup = last
+	if len(found.endless) > 0 {
+		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
+	}
+	return status
+}
+
+// find asks all nodes and Consul.
+func (o *overview) find(ctx context.Context, view *placement.View) findings {
+	ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
+	defer cancel()
+	facts := cluster.Facts{View: view, Reports: map[string]*cluster.Report{},
+		NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
+		Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
+	facts.GatewayOpenToProxies = o.Access.Status().OpenToProxies
+	var signals localSignals
+	var endless map[string]string
+	var split splitLocks
+	var queries sync.WaitGroup
+	queries.Go(func() { endless = o.findEndlessLocks(ctx, view) })
+	queries.Go(func() { split = o.splitLocks.find(view) })
+	queries.Go(func() { signals = o.readSignals() })
+	queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.checkConsul(ctx)) })
+	queries.Go(func() { facts.Dissenters, facts.Folders = o.DisagreeingGateways(ctx), o.foldersTodo() })
+	queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
+	queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
+	queries.Go(func() { facts.Refusing = o.RefusingNodes(ctx, view) })
+	queries.Go(func() { facts.Move = o.Rebalance.Get(ctx, view) })
+	all := toMembers(append(view.Nodes(), view.Down()...))
+	all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
+	for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
+		facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
+		facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
+		if answer.Access.OpenToProxies {
+			facts.NodesOpenToProxies = append(facts.NodesOpenToProxies, id)
+		}
+		// cluster.Judge derives a node's other reasons for waiting from the facts.
+		if strings.Contains(answer.Waiting, cluster.LeftOut) {
+			facts.Waiting = max(facts.Waiting, answer.Waiting) // max makes the choice independent of map order
+		}
+	}
+	queries.Wait()
+	status := cluster.Judge(facts)
+	if signals.view == view {
+		o.metrics.store(signals, status.WithSplitLocks(len(split.found)))
+	}
+	return findings{&status, endless, split}
+}
+
+// foldersTodo returns the status's advice if requests for some folders fail because of their ownership.
+func (o *overview) foldersTodo() []cluster.Todo {
+	if o.Migration == nil {
+		return nil
+	} else if problem := o.Migration.Problem(); problem != "" {
+		return []cluster.Todo{{Trouble: problem, Do: "see ringkv folders"}}
+	}
+	return nil
+}
+
+// surveyCopies asks the nodes which copies they can serve. If some slots have no quorum, the ownership table may be in
+// one of them, so surveyCopies then also checks whether that blocks the writes of all other keys.
+func (o *overview) surveyCopies(view *placement.View) (copies coordinator.Copies, writesBlocked bool) {
+	copies = o.Coordinator.Copies(view, nodeQueryTimeout)
+	if o.Migration == nil || copies.Silent == 0 || copies.Silent == hashring.Slots {
+		return copies, false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), nodeQueryTimeout)
+	defer cancel()
+	return copies, o.Migration.BlocksWrites(ctx)
+}
+
+// unplacedNodes returns the registered nodes that aren't in the placement, or whose -replicas differs from it. Those
+// that fail their health check are included, since they may be running and able to report the reason.
+func unplacedNodes(view *placement.View) []placement.Member {
+	doc := view.Document()
+	return slices.DeleteFunc(slices.Clone(view.Members()), func(m placement.Member) bool {
+		return doc.Has(m.ID, m.Disk) && (m.Replicas == 0 || m.Replicas == doc.Replicas)
+	})
+}
+
+// A nodeStatus is the part of a node's /status that the overview uses.
+type nodeStatus struct {
+	cluster.Report
+	Access      access.Status         `json:"access"`
+	Limits      []limits.Report       `json:"limits"`
+	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
+	Waiting     string                `json:"waiting"`
+}
+
+func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatus, err error) {
+	err = o.Nodes.Status(ctx, m, &s)
+	return s, err
+}
+
+// checkConsul returns an error if Consul is unreachable or has no leader. The gateway's other calls to Consul are
+// blocking queries, which may take a minute to notice that it hangs.
+func (o *overview) checkConsul(ctx context.Context) error {
+	if o.Consul == nil {
+		return nil
+	}
+	leader, err := o.Consul.Client.Status().LeaderWithQueryOptions(
+		new(api.QueryOptions).WithContext(ctx))
+	if err == nil && leader == "" {
+		err = errors.New("it has no leader")
+	}
+	return err
+}
+
+// showJSON serves GET /cluster with the status as JSON, for scripts.
+func (o *overview) showJSON(w http.ResponseWriter, r *http.Request) error {
+	return httpapi.JSON(w, http.StatusOK, o.status(r))
+}
+
+// isRoot reports whether a request is for the page that a gateway shows without a path.
+func isRoot(r *http.Request) bool {
+	return r.URL.Path == "/" && (r.Method == http.MethodGet || r.Method == http.MethodHead)
+}
+
+// showText serves GET / with the status as text, for people at a terminal.
+func (o *overview) showText(w http.ResponseWriter, r *http.Request) error {
+	if status := o.status(r); status != nil {
+		httpapi.Text(w, http.StatusOK, status.Text())
+	}
+	return nil
+}

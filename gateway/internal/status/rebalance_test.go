@@ -1,0 +1,164 @@
+package status
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// moving returns a view of a chain of generations, each a list of nodes, of which passing pass.
+func moving(t *testing.T, passing string, lists ...string) *placement.View {
+	t.Helper()
+	var doc *placement.Document
+	for _, l := range lists {
+		var nodes []placement.Node
+		for _, id := range strings.Fields(l) {
+			nodes = append(nodes, placement.Node{ID: id, Weight: 1, Disk: "1"})
+		}
+		var err error
+		if doc == nil {
+			doc, err = placement.First(nodes, 3, "first nodes")
+		} else {
+			doc, err = placement.Next(doc, nodes, "nodes are now "+l)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	snap := &placement.Snapshot{}
+	for _, id := range strings.Fields(passing) {
+		snap.Members = append(snap.Members, placement.Member{
+			Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":1", Disk: "1", Replicas: 3,
+		})
+	}
+	view, err := placement.NewView(doc, snap)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return view
+}
+
+func TestMoveOf(t *testing.T) {
+	changed := moving(t, "d e f", "a b c", "d e f")
+	twice := moving(t, "g h i", "a b c", "d e f", "g h i")
+	away := moving(t, "d e", "a b c", "d e f")
+	type progress = map[string]placement.Progress
+	settled := placement.Progress{Generation: 1, Oldest: 1}
+	unsettled := func(n int) placement.Progress {
+		return placement.Progress{Generation: 1, Unsettled: n, Oldest: 1}
+	}
+	for _, tt := range []struct {
+		name  string
+		view  *placement.View
+		nodes progress
+		want  string
+	}{
+		{"all hold everything", changed,
+			progress{"d": settled, "e": settled, "f": settled}, "nothing"},
+		{"none has begun", changed,
+			progress{"d": {}, "e": {}, "f": {}}, "0 to 1: 0 of 12288, 0.000, [d e f]"},
+		{"one has a quarter to go", changed,
+			progress{"d": settled, "e": settled, "f": unsettled(1024)},
+			"0 to 1: 11264 of 12288, 0.916, [f]"},
+		{"one doesn't answer", changed,
+			progress{"d": settled, "f": settled}, "0 to 1: 8192 of 12288, 0.666, [e]"},
+		{"one that is down isn't counted", away,
+			progress{"d": settled, "e": unsettled(2048)}, "0 to 1: 6144 of 8192, 0.750, [e]"},
+		{"all that pass hold everything", away, progress{"d": settled, "e": settled}, "nothing"},
+		{"the one before isn't done either", twice,
+			progress{
+				"g": {Generation: 2, Oldest: 2},
+				"h": {Generation: 2, Oldest: 1, Unsettled: 24},
+				"i": {Generation: 2, Oldest: 2},
+			}, "0 to 2: 12264 of 12288, 0.998, [h]"},
+		{"none has taken it yet, and all hold what was before", twice,
+			progress{"g": settled, "h": settled, "i": settled},
+			"1 to 2: 0 of 12288, 0.000, [g h i]"},
+		{"more than there is", changed,
+			progress{"d": settled, "e": settled, "f": unsettled(9999)},
+			"0 to 1: 8192 of 12288, 0.666, [f]"},
+	} {
+		got := "nothing"
+		if m := sumProgress(tt.view, tt.nodes); m != nil {
+			got = fmt.Sprintf("%d to %d: %d of %d, %.3f, %v",
+				m.From, m.To, m.Settled, m.Slots, m.Progress, m.Waiting)
+			if !strings.HasPrefix(m.Why, "nodes are now") {
+				t.Errorf("%s: why is %q, want the placement's", tt.name, m.Why)
+			}
+		}
+		if got != tt.want {
+			t.Errorf("%s: sumProgress = %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+// While the nodes are asked for another view, who waits for its turn gives up with its client.
+func TestWhoWaitsForTheMoveGivesUpWithItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		m := NewRebalance(func(context.Context, placement.Member) (placement.Progress, error) {
+			<-release
+			return placement.Progress{}, nil
+		})
+		var first sync.WaitGroup
+		first.Go(func() { m.Get(t.Context(), moving(t, "d e f", "a b c", "d e f")) })
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		began := time.Now()
+		got := m.Get(ctx, moving(t, "d e f", "a b c", "d e f"))
+		if took := time.Since(began); got != nil || took != time.Second {
+			t.Errorf("move = %+v after %v, want none after 1s", got, took)
+		}
+		close(release)
+		first.Wait()
+	})
+}
+
+// However many ask for the ring, the nodes are asked once a second, and a node that hangs is waited
+// for no longer than the timeout.
+func TestNodesAreAskedOnceASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		view := moving(t, "d e f", "a b c", "d e f")
+		var asked atomic.Int64
+		m := NewRebalance(func(ctx context.Context, n placement.Member) (placement.Progress, error) {
+			asked.Add(1)
+			if n.ID == "e" {
+				<-ctx.Done()
+				return placement.Progress{}, ctx.Err()
+			}
+			return placement.Progress{Generation: 1, Oldest: 1}, nil
+		})
+		began := time.Now()
+		var askers sync.WaitGroup
+		for range 50 {
+			askers.Go(func() {
+				if got := m.Get(t.Context(), view); got == nil || fmt.Sprint(got.Waiting) != "[e]" {
+					t.Errorf("move = %+v, want one that waits for e", got)
+				}
+			})
+		}
+		askers.Wait()
+		if took := time.Since(began); took != nodeQueryTimeout || asked.Load() != 3 {
+			t.Errorf("50 at once took %v and %d questions, want %v and 3",
+				took, asked.Load(), nodeQueryTimeout)
+		}
+		time.Sleep(resultTTL)
+		m.Get(t.Context(), view)
+		if asked.Load() != 6 {
+			t.Errorf("%d questions after a second more, want 6", asked.Load())
+		}
+		if got := m.Get(t.Context(), moving(t, "a b c", "a b c")); got != nil || asked.Load() != 6 {
+			t.Errorf("move of a placement that never changed = %+v after %d questions, want none, "+
+				"and nobody asked", got, asked.Load())
+		}
+	})
+}

@@ -1,0 +1,57 @@
+// Package status gathers the status of the whole cluster from the nodes and from Consul, and serves it at /cluster, at /
+// and in a gateway's metrics. Package cluster judges the facts that it gathers, and does no I/O.
+//
+// Start reading at overview.status. The other files each add one finding: endless and split locks, the last backup,
+// and the progress of a rebalance.
+package status
+
+import (
+	"context"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/cached"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/program"
+	"ringkv/hashring/placement"
+)
+
+const (
+	resultTTL        = time.Second            // how long the nodes' answers are reused
+	nodeQueryTimeout = 500 * time.Millisecond // timeout for querying all nodes
+)
+
+// Options are the gateway whose view of the cluster the status shows.
+type Options struct {
+	*program.Program
+	Nodes       *nodeclient.Client
+	Coordinator *coordinator.Coordinator
+	Migration   *migration.Migration // nil without Consul
+	Rebalance   *Rebalance
+
+	// WhyNotServing says why the gateway is starting or stopping, and WhyNotReady why it fails /readyz. Both return "" if
+	// it doesn't.
+	WhyNotServing func() string
+	WhyNotReady   func(context.Context) string
+	// RefusingNodes returns the nodes that have no room for the gateway's connection.
+	RefusingNodes func(context.Context, *placement.View) []string
+	// DisagreeingGateways returns the other gateways whose -from-consul or -consul-keys differs.
+	DisagreeingGateways func(context.Context) []string
+}
+
+// Mount adds /cluster, /locks, /metrics, and the status as text at /.
+func Mount(r *httpapi.Router, opt Options) (err error) {
+	o := &overview{Options: opt, router: r, last: cached.New[*placement.View, findings](resultTTL),
+		backup: newLastBackup(opt.Coordinator)}
+	o.metrics = newStatusMetrics(o.readSignals, o.statusForMetrics)
+	if o.splitLocks, err = newSplitFinder(o); err != nil {
+		return err
+	}
+	r.Open.Get("/metrics", httpapi.Metrics(o.scrapeRegistry()))
+	r.Get("/cluster", o.showJSON)
+	r.Get("/locks", o.showLocks)
+	r.Rest("/", isRoot, o.showText)
+	return nil
+}

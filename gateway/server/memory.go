@@ -1,0 +1,40 @@
+package server
+
+import (
+	"context"
+	"os"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+
+	"ringkv/hashring/poll"
+)
+
+// tuneGC tunes the garbage collector to trade memory for CPU: a gateway's heap is small, so at
+// the default GOGC, collection would take a tenth of its CPU. Near the soft memory limit, the
+// collector still runs as often as it must. GOGC and GOMEMLIMIT in the environment take precedence
+// (https://go.dev/doc/gc-guide).
+//
+// Live memory must fit below the limit, or the collector takes most of a core indefinitely. Tens of thousands of
+// clients need more than minLimit, so the limit is adjusted to live memory every second. tuneGC returns nil when ctx
+// is done.
+func tuneGC(ctx context.Context, minLimit int64) error {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
+	if os.Getenv("GOMEMLIMIT") != "" {
+		return nil
+	}
+	debug.SetMemoryLimit(minLimit)
+	used := []metrics.Sample{{Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/heap/stacks:bytes"}}
+	poll.Every(ctx, time.Second, nil, func(context.Context) {
+		metrics.Read(used)
+		debug.SetMemoryLimit(memoryLimit(minLimit, int64(used[0].Value.Uint64()+used[1].Value.Uint64())))
+	})
+	return nil
+}
+
+// memoryLimit returns the soft memory limit for used live bytes. It adds 50% for garbage and 32 MiB
+// for the runtime, and is never below minLimit.
+func memoryLimit(minLimit, used int64) int64 { return max(minLimit, used+used/2+32<<20) }

@@ -1,0 +1,103 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/program"
+	"ringkv/gateway/watch"
+	"ringkv/hashring/poll"
+	"ringkv/hashring/registry"
+)
+
+// fromConsulMeta is the field of a gateway's registration in Consul that has its -from-consul.
+const fromConsulMeta = "from_consul"
+
+// ownersHash is equal for gateways that leave the same keys to Consul.
+func (g *gateway) ownersHash() string { return program.OwnersHash(g.cfg.fromConsul, g.cfg.consulKeys) }
+
+// gatewaysWithOtherFlags returns the running gateways whose -from-consul or -consul-keys differs from this one's. It
+// leaves out gateways without capability.EnforcedOwners, which don't register a hash of those flags.
+func (g *gateway) gatewaysWithOtherFlags(ctx context.Context) ([]string, error) {
+	return g.GatewaysWithout(ctx, "", program.OwnersMeta, g.ownersHash(), "")
+}
+
+// disagreeingGateways is gatewaysWithOtherFlags for the status, and adds older gateways whose -from-consul differs. It
+// ignores errors, because the status names a Consul that is down anyway.
+func (g *gateway) disagreeingGateways(ctx context.Context) []string {
+	recent, _ := g.gatewaysWithOtherFlags(ctx)
+	all, _ := g.otherGateways(ctx)
+	return slices.Compact(slices.Sorted(slices.Values(append(all, recent...))))
+}
+
+// hasGateways reports whether gateways with capability.EnforcedOwners run in a datacenter.
+func (g *gateway) hasGateways(ctx context.Context, datacenter string) (bool, error) {
+	found, err := g.GatewaysWithout(ctx, datacenter, program.OwnersMeta, "")
+	if len(found) > 0 {
+		return true, nil
+	}
+	return false, err
+}
+
+// newMigration returns the migration from Consul's KV, or nil without Consul. Without -from-consul, it only
+// refuses the keys that Consul has.
+func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch.Watcher,
+	agent *consulproxy.Proxy) *migration.Migration {
+	if agent == nil {
+		return nil
+	}
+	opt := g.MigrationOptions(requests, changes, agent)
+	opt.Folders, opt.ConsulKeys = g.cfg.fromConsul, consulproxy.Keys(g.cfg.consulKeys)
+	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
+	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
+	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, addressOf(g.Consul.Config()), g.Outdated()
+	opt.MoversOutlastLeases = g.watchForOldMovers()
+	return migration.New(opt)
+}
+
+// watchForOldMovers returns the function for migration.Options.MoversOutlastLeases. In the background, it asks Consul
+// until no running gateway lacks capability.EnforcedOwners, and never again afterwards.
+func (g *gateway) watchForOldMovers() func() bool {
+	var allRecent atomic.Bool
+	if len(g.cfg.fromConsul) == 0 {
+		return allRecent.Load
+	}
+	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", program.OwnersMeta)}
+	isRunning := func(e *api.ServiceEntry) bool { return !registry.HasEnded(e) }
+	g.Go(func(ctx context.Context) error {
+		backoff := poll.Backoff{First: time.Second, Last: 10 * time.Minute, Random: rand.Float64}
+		for ; ctx.Err() == nil; poll.Pause(ctx, backoff.Next()) {
+			// An error isn't logged: requests work without the answer, and the status names a Consul that fails.
+			old, meta, err := g.Consul.Health().Service(program.GatewayService(g.Service), "", false, query.WithContext(ctx))
+			if err == nil && !meta.ResultsFilteredByACLs && !slices.ContainsFunc(old, isRunning) {
+				allRecent.Store(true)
+				break
+			}
+		}
+		return nil
+	})
+	return allRecent.Load
+}
+
+// addressOf returns the address of a Consul client as consul's flag -http-addr takes it.
+func addressOf(config *api.Config) string {
+	if strings.Contains(config.Address, "://") || config.Scheme == "http" {
+		return config.Address
+	}
+	return config.Scheme + "://" + config.Address
+}
+
+// otherGateways returns the registered gateways that may be running with another -from-consul.
+func (g *gateway) otherGateways(ctx context.Context) ([]string, error) {
+	return g.GatewaysWithout(ctx, "", fromConsulMeta, g.cfg.fromConsul.Meta())
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"net/http"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/openapi"
+	"ringkv/gateway/internal/routes"
+	"ringkv/gateway/internal/status"
+	"ringkv/gateway/internal/top"
+	"ringkv/gateway/page"
+	"ringkv/gateway/traffic"
+	"ringkv/gateway/usage"
+)
+
+// newRouter returns a router that has the gateway's access control and limits, and no routes yet.
+func (g *gateway) newRouter() *httpapi.Router {
+	router := httpapi.NewRouter(g.Metrics, g.Log)
+	router.Names, router.Access, router.HTTPS = g.cfg.OwnNames(), g.Access, g.HTTPS()
+	router.Limits, router.Cluster, router.Patience = g.Limits, g.Keys(), g.cfg.consulAPITimeout
+	return router
+}
+
+// mountRoutes adds all routes of the gateway. The order matters where several fallbacks match a request, since the
+// first one serves it: browsers get the web page at / before the status as text, and the health checks of load
+// balancers come before the proxy for all of /v1/.
+func (g *gateway) mountRoutes(router *httpapi.Router, b backends) error {
+	if err := page.Mount(router, page.Options{Label: g.cfg.label, ID: g.id, Version: g.cfg.version}); err != nil {
+		return err
+	}
+	openapi.Mount(router, g.cfg.version)
+	if err := g.mountMonitoring(router, b); err != nil {
+		return err
+	}
+	g.mountConsulChecks(router)
+	routes.Mount(router, g.keyRouteOptions(b))
+	return nil
+}
+
+// mountMonitoring adds the routes that report on this gateway and on the cluster, and starts their samplers.
+func (g *gateway) mountMonitoring(router *httpapi.Router, b backends) error {
+	g.rebalance = status.NewRebalance(b.nodes.Progress)
+	g.mountStatus(router)
+	httpapi.MountProfiles(router)
+
+	g.load = top.New(top.Options{Gateway: g.id, Describe: g.Access.Describe})
+	g.Go(g.load.Run)
+	g.mountTop(router)
+
+	recentTraffic := traffic.New(g.Metrics)
+	g.Go(recentTraffic.Run)
+	router.Get("/traffic", recentTraffic.Show)
+
+	keys := consulkv.Options{Store: b.coordinator, Watcher: b.watcher}
+	router.Get("/readers", (&readersHandler{g, router, &g.watchers, keys.IsNewest}).show)
+
+	return status.Mount(router, status.Options{Program: g.Program, Nodes: b.nodes, Coordinator: b.coordinator,
+		Migration: g.migration, Rebalance: g.rebalance, WhyNotServing: g.whyNotServing, WhyNotReady: g.whyNotReady,
+		RefusingNodes: g.refusingNodes, DisagreeingGateways: g.disagreeingGateways})
+}
+
+// keyRouteOptions returns the dependencies of the routes that serve keys.
+func (g *gateway) keyRouteOptions(b backends) routes.Options {
+	opt := routes.Options{
+		Store: b.coordinator, Watcher: b.watcher, View: g.Source.View, Past: b.nodes.Past,
+		Usage:      usage.NewNodes(g.Source.View, b.nodes.Usage),
+		Migration:  g.migration,
+		Datacenter: g.Datacenter, Datacenters: g.cfg.datacenters,
+		Limits:  httpapi.Limits{MaxValue: int64(g.cfg.MaxValue), MaxInflight: int64(g.cfg.maxInflight)},
+		MaxSkew: g.cfg.MaxSkew, Outdated: g.Outdated(), ObserveTxn: g.observeTxn, ClusterID: g.ClusterID,
+		Readers: &g.watchers, Metrics: g.Metrics,
+	}
+	if b.consulProxy != nil { // a nil pointer in one of these interfaces would not compare equal to nil
+		opt.Consul, opt.Sessions = b.consulProxy, g.Sessions
+	}
+	return opt
+}
+
+// observeTxn counts the operations of a transaction for /top, and records the sessions that they use.
+func (g *gateway) observeTxn(r *http.Request, ops api.TxnOps) {
+	g.load.CountOperations(r, ops)
+	if len(g.cfg.fromConsul) > 0 {
+		g.seenSessions.addFromTxn(ops)
+	}
+}

@@ -1,0 +1,155 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+
+	"ringkv/gateway/consulproxy"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/status"
+	"ringkv/gateway/internal/top"
+	"ringkv/gateway/internal/writers"
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/program"
+	"ringkv/gateway/readers"
+	"ringkv/gateway/record"
+	"ringkv/gateway/watch"
+	"ringkv/hashring/machine"
+	"ringkv/hashring/registry"
+)
+
+const (
+	// maxConns limits the number of client connections, not counting those that wait in a blocking query. An idle
+	// connection takes 20 KiB.
+	maxConns = 16384
+	// baseMemory is the part of the soft memory limit that covers the Go runtime and about 5,000 blocking queries.
+	baseMemory = 256 << 20
+)
+
+// A gateway is the state of the running program, which its handlers share.
+type gateway struct {
+	*program.Program
+	cfg config
+	id  string // the gateway's ID, made of its host name and its port
+
+	rebalance    *status.Rebalance
+	watchers     readers.Readers      // the clients of blocking queries and streams
+	load         *top.Sketch          // the busiest keys and clients
+	seenSessions seenSessions         // sessions that clients have used through this gateway; empty without -from-consul
+	migration    *migration.Migration // nil without Consul
+}
+
+// backends are the clients through which a gateway reaches the nodes and Consul.
+type backends struct {
+	coordinator *coordinator.Coordinator // quorum reads and writes
+	watcher     *watch.Watcher           // waits for changes of keys
+	nodes       *nodeclient.Client       // the nodes' HTTP routes, such as status and history
+	consulProxy *consulproxy.Proxy       // nil with -nodes
+}
+
+// run starts a gateway, and serves until ctx is done or a component fails. Each step depends on the steps above it,
+// and the components stop in the reverse order of their start.
+func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
+	p, err := program.New(ctx, cfg.Flags, log)
+	if err != nil {
+		return err
+	}
+	defer p.End(&err)
+	g := &gateway{Program: p, cfg: cfg}
+	if machine.Of(ctx).IsOS() {
+		g.tuneRuntime()
+	}
+	if err := g.joinCluster(ctx); err != nil {
+		return err
+	}
+	b, err := g.newBackends()
+	if err != nil {
+		return err
+	}
+	router := g.newRouter()
+	g.migration = g.newMigration(b.coordinator, b.watcher, b.consulProxy)
+	if err := g.mountRoutes(router, b); err != nil {
+		return err
+	}
+	g.followCluster()
+	g.serve(ctx, router, b)
+	return nil
+}
+
+// tuneRuntime starts the loops that adapt GOMAXPROCS and the soft memory limit to the load.
+func (g *gateway) tuneRuntime() {
+	g.Go(adaptThreads)
+	g.Go(func(ctx context.Context) error { return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight)) })
+}
+
+// joinCluster sets up the discovery of nodes, mutual TLS, the gateway's id, its registration in Consul, and the
+// comparison of its clock with the nodes' clocks.
+func (g *gateway) joinCluster(ctx context.Context) error {
+	if err := g.Follow(ctx, nil, false); err != nil {
+		return err
+	}
+	if err := g.Identify(nil, nil); err != nil {
+		return err
+	}
+	host, err := machine.Of(ctx).Hostname()
+	if err != nil {
+		return fmt.Errorf("find this host's name, which is part of the gateway's id: %w", err)
+	}
+	g.id = host + "-" + g.Port
+	if g.Consul != nil {
+		if err := g.Register(g.registration(), nil); err != nil {
+			return err
+		}
+	}
+	g.KeepTime("gateway " + g.id)
+	return nil
+}
+
+// registration returns the gateway's service entry in Consul. Its metadata lets other gateways notice that their
+// -from-consul or -consul-keys differs.
+func (g *gateway) registration() *registry.Desired {
+	meta := map[string]string{"node_id": g.id, "version": g.cfg.version, program.OwnersMeta: g.ownersHash()}
+	if len(g.cfg.fromConsul) > 0 {
+		meta[fromConsulMeta] = g.cfg.fromConsul.Meta()
+	}
+	return &registry.Desired{Service: program.GatewayService(g.Service), ID: g.id, Tags: []string{g.cfg.version}, Meta: meta}
+}
+
+func (g *gateway) newBackends() (b backends, err error) {
+	b.nodes = g.NodeClient()
+	g.FolderCache = int64(g.cfg.folderCache)
+	clock := record.NewClock(g.Clock.Now, rand.Uint64(), g.cfg.MaxSkew)
+	b.coordinator, b.watcher, err = g.Coordinate(g.Pool, clock,
+		coordinator.Options{WriteQuorum: g.cfg.writeQuorum, Timeout: g.cfg.timeout})
+	if err != nil || g.Consul == nil {
+		return b, err
+	}
+	if b.consulProxy, err = consulproxy.New(g.Consul.Config(), int64(g.cfg.MaxValue), g.Log); err != nil {
+		return b, err
+	}
+	b.consulProxy.DeclareLimits(g.Limits)
+	b.consulProxy.LookUpWith(g.Consul.Client)
+	return b, nil
+}
+
+// followCluster starts the loops that keep the placement and the ownership table current. That table says which
+// folders are still stored in Consul.
+func (g *gateway) followCluster() {
+	g.Go(g.Source.Run)
+	if g.migration != nil {
+		g.Go(g.migration.Run)
+	}
+}
+
+// serve serves HTTP until ctx is done or a component fails. It records which client makes each write, for /log/.
+func (g *gateway) serve(ctx context.Context, router *httpapi.Router, b backends) {
+	writerNotes := writers.New(writers.Options{Store: b.coordinator, Describe: g.Access.Describe, Gateway: g.id,
+		Limits: g.Limits, Log: g.Log})
+	g.Go(writerNotes.Run)
+	g.Log.Info("gateway is serving", "addr", g.Listener.Addr().String(), "id", g.id, "version", g.cfg.version)
+	g.Serve(ctx, writerNotes.Tag(router), maxConns, nil)
+}

@@ -1,0 +1,21 @@
+// Package server is the program kvgateway: its flags, the wiring of its parts, and the routes that are about the gateway
+// itself. It is a package of its own so that tests can run the shipped wiring. What it shares with a node is in package
+// program.
+//
+// Start reading at run.
+package server
+
+import (
+	"context"
+	"io"
+
+	"ringkv/hashring/machine"
+)
+
+// Start parses the arguments of kvgateway, and returns the function that runs it on m until its context is done. For -h
+// it writes the usage to out, and returns flag.ErrHelp.
+func Start(m machine.Machine, version string, args []string, out io.Writer) (func(context.Context) error, error) {
+	cfg, err := parseConfig(m, args, out)
+	cfg.version = version
+	return func(ctx context.Context) error { return run(machine.With(ctx, m), cfg, cfg.Logger(m.Stderr())) }, err
+}

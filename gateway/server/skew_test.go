@@ -1,0 +1,66 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/deploy/process"
+	"ringkv/gateway/past"
+	"ringkv/hashring/machine"
+)
+
+// With -max-clock-skew 1h, a time half an hour ahead isn't refused as being in the future, and a
+// node whose history starts now covers only what is an hour later.
+func TestMaxClockSkewReachesHistory(t *testing.T) {
+	now := time.Now().UTC().Truncate(time.Second)
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(past.Answer{Same: true, Since: now}) // the gateway may hang up
+	}))
+	defer node.Close()
+	ports, err := process.FreePorts(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := process.Loopback(ports[0])
+	cfg, err := parseConfig(machine.Machine{}, []string{"-addr", addr, "-nodes", node.Listener.Addr().String(),
+		"-replicas", "1", "-max-clock-skew", "1h"}, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx, cfg, slog.New(slog.DiscardHandler)) }()
+	defer func() {
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}()
+	var body []byte
+	url := fmt.Sprintf("http://%s/at/%d/kv/k", addr, now.Add(30*time.Minute).Unix())
+	if err := process.Await(ctx, "the gateway answers", func(context.Context) error {
+		resp, err := http.Get(url)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if body, err = io.ReadAll(resp.Body); resp.StatusCode == http.StatusServiceUnavailable {
+			return fmt.Errorf("not ready: %s", body)
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	want := `"since":"` + now.Add(time.Hour).Format(time.RFC3339) + `"`
+	if !strings.Contains(string(body), want) {
+		t.Errorf("GET %s = %s, want %s", url, body, want)
+	}
+}

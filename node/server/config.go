@@ -1,0 +1,200 @@
+package server
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"regexp"
+	"strings"
+	"time"
+
+	"ringkv/gateway/settings"
+	"ringkv/hashring"
+	"ringkv/hashring/machine"
+	"ringkv/hashring/placement"
+)
+
+// config holds the settings from the flags and their RINGKV_ environment variables.
+type config struct {
+	settings.Flags
+	version         string // of this program
+	dev             bool
+	id, data, store string
+	format          int
+
+	zone          string
+	tags          settings.List
+	weight        int
+	checkInterval time.Duration
+	checkTimeout  time.Duration
+
+	destroy        string
+	moveRate       rate
+	rebalanceAfter time.Duration
+
+	history          age
+	historySize      settings.Bytes
+	historySizeGiven bool
+
+	out io.Writer // receives the welcome text of -dev
+}
+
+// The values of -format.
+const (
+	formatWithoutLocks = 4
+	formatWithLocks    = 5
+)
+
+// noLocks reports whether the node has to stay compatible with releases without capability.Locks.
+func (c *config) noLocks() bool { return c.format == formatWithoutLocks }
+
+const about = `Usage: kvnode [flags]
+
+kvnode is a storage node of a ringkv cluster. It holds replicas of a share of
+the keys, and serves requests for all keys.
+
+Start one on each of three machines, beside a Consul agent:
+
+    kvnode -data /var/lib/ringkv
+
+Most people set only these flags:
+
+    -data    the data directory
+    -addr    the listen address, :5000 by default
+    -zone    the rack or availability zone, to spread the replicas of a key
+    -trust   who needs no ACL token; by default, nobody needs one
+    -dev     to try it: a single in-memory node, without Consul`
+
+// parseConfig parses and validates the flags. For -h it writes the usage to out, and returns
+// flag.ErrHelp.
+func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error) {
+	c := config{moveRate: 20 << 20, history: age(7 * day), historySize: 10 << 30, out: out}
+	fs := flag.NewFlagSet("kvnode", flag.ContinueOnError)
+	c.Add(fs, ":5000")
+	fs.BoolVar(&c.dev, "dev", false,
+		"development mode: a single in-memory node on localhost, without Consul")
+	fs.StringVar(&c.id, "id", "",
+		"node `id`, unique in the cluster. If empty, one is generated at the first start and kept "+
+			"in the data directory")
+	fs.StringVar(&c.data, "data", "", "data `directory`; ./data/<port> if empty")
+	fs.StringVar(&c.store, "store", "json",
+		"storage `engine`: json (on disk) or memory. With memory, every start is a new, empty node")
+	fs.IntVar(&c.format, "format", formatWithLocks,
+		"highest segment format `number` that this node writes. 4 prepares a downgrade to 0.3: the "+
+			"node drops all locks and a part of its history at the start, and the cluster refuses "+
+			"new locks")
+	fs.Var(&c.tags, "tags", "additional service `tags` in Consul, separated by commas")
+	fs.StringVar(&c.zone, "zone", "",
+		"`name` of this node's failure domain, such as a rack or an availability zone. The "+
+			"replicas of a key are spread over different zones")
+	fs.IntVar(&c.weight, "weight", 1,
+		"this node's relative `share` of the data. A node of weight 2 stores twice as much as one "+
+			"of weight 1, but at most one replica of each key. So weights matter only with more nodes than -replicas")
+	fs.DurationVar(&c.checkInterval, "check-interval", time.Second,
+		"interval of Consul's health check of this node. With higher values, Consul detects a "+
+			"dead node later")
+	fs.DurationVar(&c.checkTimeout, "check-timeout", 500*time.Millisecond,
+		"timeout of Consul's health check of this node. With higher values, Consul detects a hung "+
+			"node later")
+	fs.StringVar(&c.destroy, "destroy", "loopback",
+		"`clients` that may kill this node through /destroy: loopback (those on its own machine), "+
+			"any or off")
+	fs.DurationVar(&c.rebalanceAfter, "rebalance-after", time.Minute,
+		"how long a node may be unreachable before it is evicted and its data is re-replicated, if at least "+
+			"-replicas nodes remain and have room. Use the same value on all nodes: the nodes take turns as "+
+			"controller, a minute each, so the lowest value may apply. With higher values, restarts move less "+
+			"data, but keys stay under-replicated for longer")
+	fs.Var(&c.moveRate, "move-rate",
+		"rebalance bandwidth limit: the `rate` at which this node copies data from others. Higher "+
+			"values finish sooner but add request latency")
+	fs.Var(&c.history, "history",
+		"history retention: the minimum `duration` for which old values stay on disk for point-in-time reads, "+
+			"ringkv log and ringkv undo, unless -history-size or the disk runs out first. After that duration, old "+
+			"values are erased within one more retention period, or within a day if the retention is shorter than "+
+			"a day. 0 disables history and deletes the files that were retained for it")
+	fs.Var(&c.historySize, "history-size",
+		"limit on the `size` of history on disk; the oldest values are deleted first. Unless this "+
+			"flag is set, history also takes at most 10% of the disk, and leaves 5% of it free")
+	if err := settings.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
+		return c, err
+	}
+	given := settings.Given(fs)
+	c.historySizeGiven, c.TrustLoopbackGiven = given["history-size"], given["trust-loopback"]
+	if c.dev {
+		c.devDefaults(given)
+	}
+	return c, c.validate()
+}
+
+// devDefaults applies the defaults of -dev: a single in-memory node without Consul. Flags that were
+// set explicitly take precedence.
+func (c *config) devDefaults(given map[string]bool) {
+	if !given["addr"] {
+		c.Addr = "localhost:5000"
+	}
+	if !given["store"] {
+		c.store = "memory"
+	}
+	if !given["replicas"] {
+		c.Replicas = 1
+	}
+	if !given["log-level"] {
+		c.LogLevel = slog.LevelWarn
+	}
+	if self, err := localAddr(c.Addr); err == nil && !given["nodes"] {
+		c.Nodes = []string{self}
+	}
+}
+
+// rate is a flag value for bytes per second, written as 20MiB/s or 20MiB.
+type rate settings.Bytes
+
+// String implements flag.Value.
+func (r *rate) String() string { return (*settings.Bytes)(r).String() + "/s" }
+
+// Set implements flag.Value.
+func (r *rate) Set(text string) error {
+	return (*settings.Bytes)(r).Set(strings.TrimSuffix(text, "/s"))
+}
+
+var idForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
+
+func (c *config) validate() error {
+	switch {
+	case c.id != "" && !idForm.MatchString(c.id):
+		return fmt.Errorf("-id %q: want up to 63 letters, digits, dots, dashes, underscores", c.id)
+	case c.id != "" && len(c.Nodes) > 0:
+		return errors.New("-id and -nodes exclude each other: a node's id is its entry in -nodes")
+	case (placement.Node{ID: "any", Weight: 1, Zone: c.zone}).Validate() != nil:
+		return fmt.Errorf("-zone %.64q: want printable text, 255 bytes at most", c.zone)
+	case c.store != "json" && c.store != "memory":
+		return fmt.Errorf("-store %q: want json or memory", c.store)
+	case c.store == "memory" && len(c.Nodes) > 1:
+		return errors.New("-store memory with several -nodes loses writes at a restart, since " +
+			"the others can't tell that the node is empty: use -store json, or Consul")
+	case c.format != formatWithoutLocks && c.format != formatWithLocks:
+		return fmt.Errorf("-format %d: want 5, or 4 before a downgrade to 0.3", c.format)
+	case c.weight < 1 || c.weight > hashring.MaxWeight:
+		return fmt.Errorf("-weight %d: want 1 to %d. A node of weight 2 stores twice as much",
+			c.weight, hashring.MaxWeight)
+	case c.checkInterval < time.Second:
+		return fmt.Errorf("-check-interval %v: want at least 1s, as Consul does", c.checkInterval)
+	case c.checkTimeout <= 0:
+		return fmt.Errorf("-check-timeout %v: want more than 0", c.checkTimeout)
+	case c.destroy != "loopback" && c.destroy != "any" && c.destroy != "off":
+		return fmt.Errorf("-destroy %q: want loopback, any or off", c.destroy)
+	case c.rebalanceAfter < time.Second:
+		return fmt.Errorf("-rebalance-after %v: want 1s or more", c.rebalanceAfter)
+	}
+	if len(c.Nodes) > 0 && (c.weight != 1 || c.zone != "") {
+		c.Warnings = append(c.Warnings, "-weight and -zone have no effect without Consul: all nodes "+
+			"of a fixed list count alike")
+	}
+	if _, port, err := net.SplitHostPort(c.Addr); err == nil && c.data == "" {
+		c.data = "data/" + port
+	}
+	return c.Check()
+}

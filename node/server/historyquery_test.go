@@ -1,0 +1,59 @@
+package server
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// A gateway asks a node what a key was, and for its changes.
+func TestNodeTellsThePast(t *testing.T) {
+	addr := freeAddr(t)
+	n := operate(t, "", addr, t.TempDir(), "-nodes", addr, "-replicas", "1")
+	defer n.end()
+	n.awaitOK("PUT", "/kv/other", "zero")
+	var versions [2]record.Version
+	for i, value := range []string{"one", "two"} {
+		var written struct{ Version record.Version }
+		status, text := n.call("PUT", "/kv/k", value)
+		if status != 200 || json.Unmarshal([]byte(text), &written) != nil {
+			t.Fatalf("PUT answers %d %s", status, text)
+		}
+		versions[i] = written.Version
+	}
+	n.awaitOK("DELETE", "/kv/k", "")
+	m := placement.Member{Member: hashring.Member{ID: addr}, Addr: addr}
+	for _, tt := range []struct {
+		q    past.Query
+		want string
+	}{
+		{past.Query{Key: "k", From: versions[0], To: versions[0]}, "k=one"},
+		{past.Query{Key: "k", From: versions[0], To: record.At(time.Now())}, "k=one k=two k=deleted"},
+		{past.Query{From: versions[1], To: versions[1]}, "k=two other=zero"},
+	} {
+		tt.q.Most, tt.q.Values = 10, true
+		a, err := nodeclient.New(wire.Dial).Past(t.Context(), m, tt.q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, l := range a.Lines {
+			if l.Deleted {
+				l.Value = []byte("deleted")
+			}
+			got = append(got, fmt.Sprintf("%s=%s", l.Key, l.Value))
+		}
+		if strings.Join(got, " ") != tt.want || a.Since.IsZero() || !a.Same || a.Others != nil {
+			t.Errorf("%+v: %q, %+v, want %q", tt.q, got, a, tt.want)
+		}
+	}
+}

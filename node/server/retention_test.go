@@ -1,0 +1,47 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring/membership/consultest"
+	"ringkv/node/store"
+)
+
+// The value is deleted by the clock of a synctest bubble, which is in the year 2000.
+func TestANodeErasesOnceItsClockIsChecked(t *testing.T) {
+	addr, data, secret := freeAddr(t), t.TempDir(), []byte("the secret")
+	inSegments := func() bool {
+		names, _ := filepath.Glob(filepath.Join(data, "segment-*")) // the pattern is valid
+		for _, name := range names {
+			if text, err := os.ReadFile(name); err != nil || bytes.Contains(text, secret) {
+				return true
+			}
+		}
+		return false
+	}
+	synctest.Test(t, func(t *testing.T) {
+		cfg := config{data: data, history: age(time.Hour), historySize: 1 << 20, historySizeGiven: true}
+		s, err := openStorage(cfg, addr, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = s.Apply(store.Batch{Records: []record.Record{
+			{Key: "k", Version: record.Version{HLC: 1}, Value: secret},
+			{Key: "k", Version: record.Version{HLC: 2}, Deleted: true}}})
+		time.Sleep(day) // fake time
+		if err := errors.Join(err, s.Close()); err != nil || !inSegments() {
+			t.Fatalf("the value has left its segment though no clock was checked, or an error: %v", err)
+		}
+	})
+	n := operate(t, "", addr, data, "-nodes", addr, "-replicas", "1", "-history", "1h", "-history-size", "1MiB")
+	defer n.end()
+	consultest.Await(t, "the value leaves the segments", func() bool { return !inSegments() })
+}

@@ -1,0 +1,234 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"ringkv/gateway/backup"
+	"ringkv/gateway/consulkv"
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/history"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/list"
+	"ringkv/gateway/program"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
+	"ringkv/gateway/usage"
+	"ringkv/gateway/watch"
+	"ringkv/gateway/wire"
+	"ringkv/hashring/capability"
+	"ringkv/hashring/machine"
+	"ringkv/hashring/membership"
+	"ringkv/node/api"
+	"ringkv/node/controller"
+	"ringkv/node/handoff"
+	"ringkv/node/repair"
+	"ringkv/node/replica"
+)
+
+// maxConns limits the HTTP connections of clients and checks. Those of gateways and nodes count
+// only during their handshake, but all of them come at once after a restart.
+const maxConns = 8192
+
+// A node is the state of the running program.
+type node struct {
+	*program.Program
+	cfg        config
+	kill       func() // ends the program as a crash would
+	storage    *storage
+	replica    *replica.Replica
+	backfill   *repair.Backfill
+	controller *controller.Controller // nil with -nodes
+	failure    atomic.Pointer[string] // why this node can't serve; nil if it can
+	reported   string                 // why its check in Consul fails; only watchDisk uses it
+}
+
+// backends are the parts through which a node, like a gateway, carries out requests for all keys.
+type backends struct {
+	coordinator *coordinator.Coordinator
+	watcher     *watch.Watcher
+}
+
+// run serves until ctx is done, this node has left the cluster, or a part fails. Each step depends on the steps above
+// it, and the parts stop in the reverse order of their start.
+func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
+	m := machine.Of(ctx)
+	if m.IsOS() {
+		defer runtime.KeepAlive(reserve()) // first, so that it gets pages that were never touched
+	}
+	p, err := program.NewNode(ctx, cfg.Flags, log)
+	if err != nil {
+		return err
+	}
+	defer p.StandByIfDouble(ctx, &err)
+	n := &node{Program: p, cfg: cfg, kill: m.Kill}
+	defer func() {
+		if double, is := errors.AsType[*membership.DoubleError](err); is {
+			n.noteOriginal(double.Original)
+		}
+	}()
+	defer p.End(&err)
+	if m.IsOS() {
+		n.kill = kill
+		p.Go(limitGarbage) // before the store loads its keys
+	}
+	if err := n.openData(); err != nil {
+		return err
+	}
+	if err := n.join(ctx); err != nil {
+		return err
+	}
+	// No other process makes the same versions, not even this one after a restart.
+	p.KeepTime("node " + n.storage.id)
+	clock := record.NewClock(p.Clock.Now, rand.Uint64(), cfg.MaxSkew)
+	moves, err := n.startReplica(clock)
+	if err != nil {
+		return err
+	}
+	b, err := n.newBackends(clock)
+	if err != nil {
+		return err
+	}
+	n.followCluster(moves, b)
+	router, err := n.newRouter(b, n.newWireServer())
+	if err != nil {
+		return err
+	}
+	log.Info("node is serving", "id", n.storage.id, "addr", p.Listener.Addr().String(), "version", cfg.version)
+	p.Serve(ctx, router, maxConns, n.controller.Left())
+	return nil
+}
+
+// openData opens the data directory, which knows who this node is.
+func (n *node) openData() (err error) {
+	if n.cfg.noLocks() { // gateways then refuse locks, as they do beside a node without capability.Locks
+		n.WireVersion = capability.Locks - 1
+	}
+	id := n.cfg.id
+	if len(n.Nodes) > 0 { // a node's id is its entry in -nodes
+		if id, err = settings.InList(n.Nodes, n.Advertise, n.Port); err != nil {
+			return err
+		}
+	}
+	if n.storage, err = openStorage(n.cfg, id, n.Log); err != nil {
+		return err
+	}
+	n.AtEnd(func(context.Context) { n.Fail(n.storage.Close()) })
+	return nil
+}
+
+// startReplica starts the replica, which answers for this node's share of the keys. It returns the part that moves
+// slots to this node.
+func (n *node) startReplica(clock *record.Clock) (moves *handoff.Handoff, err error) {
+	if n.replica, err = replica.New(n.storage.Store, replica.Options{
+		ID: n.storage.id, Disk: n.storage.placementDisk(n.cfg), MaxSkew: n.MaxSkew, Clock: clock,
+		View: n.Source.View, Peers: n.Pool, MoveRate: int(n.cfg.moveRate),
+		Metrics: replica.NewMetrics(n.Metrics), Log: n.Log, Limits: n.Limits, NoLocks: n.cfg.noLocks(),
+		Now: n.Clock.Now, AfterOlderRelease: n.storage.dir != nil && n.storage.dir.AfterOlderRelease(),
+	}); err != nil {
+		return nil, err
+	}
+	n.registerMetrics()
+	moves = handoff.New(n.replica) // before the replica runs, since it registers itself there
+	n.Go(n.replica.Run)
+	n.Clock.WhenBehind(n.replica.AssumeCeilings)
+	return moves, nil
+}
+
+func (n *node) newBackends(clock *record.Clock) (b backends, err error) {
+	peers := newPeers(n.storage.id, n.replica, n.replica, n.Pool, n.Limits)
+	n.AtEnd(func(context.Context) { peers.wait() })
+	b.coordinator, b.watcher, err = n.Coordinate(peers, clock, coordinator.Options{Self: n.storage.id})
+	return b, err
+}
+
+// followCluster starts the loops that follow the placement, and keep this node's share of the keys up to date.
+func (n *node) followCluster(moves *handoff.Handoff, b backends) {
+	n.Go(n.Source.Run)
+	n.Go(func(ctx context.Context) error { return moves.Run(ctx, n.Source.Subscribe()) })
+	goWithClock := func(part func(context.Context) error) { n.Go(n.Clock.WhenChecked(part)) }
+	goWithClock(func(ctx context.Context) error {
+		return repair.Run(ctx, n.replica, repair.Options{
+			Rand:    rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+			Changed: n.Source.Subscribe(),
+		})
+	})
+	goWithClock(func(ctx context.Context) error { return repair.Expire(ctx, n.replica, b.coordinator) })
+	goWithClock(func(ctx context.Context) error { return repair.FinishTransactions(ctx, n.replica, b.coordinator) })
+	if n.Sessions != nil {
+		goWithClock(func(ctx context.Context) error { return repair.Unlock(ctx, n.replica, b.coordinator, n.Sessions) })
+	}
+	goWithClock(func(context.Context) error { n.storage.clock.Store(n.Clock); return nil })
+	n.backfill = n.newBackfill()
+	goWithClock(n.backfill.Run)
+	n.Go(n.watchDisk)
+	n.Go(n.greet)
+	if n.controller != nil {
+		n.Go(n.controller.Run)
+	}
+}
+
+// newWireServer returns the server for the connections of gateways and other nodes.
+func (n *node) newWireServer() *wire.Server {
+	links := wire.NewServer(wire.ServerOptions{
+		Node: n.storage.id, Replicas: n.Replicas, Cluster: n.Service,
+		MaxValue: int(n.MaxValue), Admit: n.Admit, Watcher: n.replica, Logger: n.Log,
+		Registerer: n.Metrics, Limits: n.Limits, MaxGateways: n.MaxGateways(),
+		Upgraded: n.replica.Upgraded, ClusterID: n.Source.Cluster,
+	}, n.Clock.Handler(n.replica))
+	n.AtEnd(func(ctx context.Context) {
+		if err := links.Shutdown(ctx); err != nil {
+			n.Log.Warn("some requests of gateways and other nodes were cut off", "error", err)
+		}
+	})
+	return links
+}
+
+// newRouter returns all HTTP routes of the node.
+func (n *node) newRouter(b backends, links *wire.Server) (*httpapi.Router, error) {
+	owners, err := n.NewOwners(b.coordinator, b.watcher)
+	if err != nil {
+		return nil, err
+	}
+	routes := n.routes(owners.Keys, links)
+	if n.Consul != nil {
+		routes.Rank, routes.Roster = n.Source.Rank, n.Source.Roster
+	}
+	router := api.New(routes)
+	router.Patience = httpapi.ConsulPatience
+	n.Obey(owners, router)
+	keys := consulkv.Options{Store: b.coordinator, Watcher: b.watcher, Datacenter: n.Datacenter,
+		Outdated: n.Outdated(), Migration: owners.Migration}
+	if n.Sessions != nil {
+		keys.Sessions = n.Sessions
+	}
+	consulkv.Mount(router, keys)
+	backup.MountWithUsage(router, owners.Keys, nil, usage.NewNodes(n.Source.View, n.NodeClient().Usage))
+	list.Mount(router, owners.Keys)
+	return router, nil
+}
+
+// newBackfill returns the task that copies the history of slots that this node takes over.
+func (n *node) newBackfill() *repair.Backfill {
+	nodes := n.NodeClient()
+	others := &history.Nodes{View: n.Source.View, Ask: nodes.Past, Timeout: time.Minute,
+		Random: rand.Float64, Self: n.storage.id, MaxSkew: n.cfg.MaxSkew}
+	return &repair.Backfill{Replica: n.replica, History: time.Duration(n.cfg.history), Ask: nodes.Past,
+		Changes: others.Changes}
+}
+
+// kill ends this process as a crash would, without any clean-up.
+func kill() {
+	// The first process of a container survives its own SIGKILL without an error:
+	// pid_namespaces(7).
+	if err := syscall.Kill(os.Getpid(), syscall.SIGKILL); err != nil || os.Getpid() == 1 {
+		os.Exit(137)
+	}
+}

@@ -1,0 +1,133 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"ringkv/gateway/clusterclock"
+	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
+	"ringkv/node/store"
+	"ringkv/node/store/datadir"
+	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore"
+)
+
+// storage is the store of this node, and the identity that belongs to it.
+type storage struct {
+	store.Store
+	id     string
+	diskID string       // random id, created with the data directory
+	dir    *datadir.Dir // nil for the memory engine
+	disk   disk.Disk    // dir's disk; once the store is open, writes may evict history
+	// servesLists reports whether the store has sorted its keys since the start.
+	servesLists func() bool
+	// clock is nil until it has been compared with those of the other nodes.
+	clock atomic.Pointer[clusterclock.Clock]
+}
+
+// openStorage opens the store. An empty id means the one in the data directory, or a new one.
+func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
+	if cfg.store == "memory" {
+		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
+		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks()})
+		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists}, nil
+	}
+	dir, err := datadir.Open(cfg.data, id)
+	if err != nil {
+		return nil, fmt.Errorf("open -data %s: %w", cfg.data, err)
+	}
+	kept := &storage{dir: dir}
+	if err := kept.open(cfg, log); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return kept, nil
+}
+
+// open opens the store in the data directory. If a part of the data is lost, it sets all of it
+// aside and starts as a new node. The other replicas then fill its empty store.
+func (s *storage) open(cfg config, log *slog.Logger) error {
+	s.id, s.diskID, s.disk = s.dir.Identity().Node, s.dir.Identity().Disk, s.dir.Disk()
+	if err := s.mayStart(cfg.data); err != nil {
+		return err
+	}
+	if err := refuseCopy(s.disk, cfg.data); err != nil {
+		return err
+	}
+	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
+		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt,
+		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
+		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
+		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})
+	if err != nil {
+		return err
+	}
+	opened, err := jsonstore.Open(s.dir.Disk(), options)
+	switch {
+	case err == nil:
+		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
+		return nil
+	case !errors.Is(err, store.ErrLost):
+		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)
+	case cfg.Replicas == 1 || s.onlyNode():
+		return fmt.Errorf("open the store in -data %s: %w. There is no other replica. To start "+
+			"with an empty store, move the directory away. What can still be read stands in its "+
+			"segment-*.jsonl, one JSON object a line", cfg.data, err)
+	case len(cfg.Nodes) > 0:
+		return fmt.Errorf("open the store in -data %s: %w. A fixed list of -nodes takes no new "+
+			"node. To start with an empty store, move the directory away. Until the other "+
+			"replicas have filled it, a read may miss the latest writes", cfg.data, err)
+	}
+	prefix, aside := s.dir.SetAside()
+	if aside != nil {
+		return errors.Join(err, aside)
+	}
+	log.Error("a part of the data is lost: this node starts as a new one, and copies its data from the other "+
+		"replicas. Delete the damaged files when the node is in sync", "error", err,
+		"damaged", filepath.Join(cfg.data, prefix+"*"))
+	return s.open(cfg, log)
+}
+
+// onlyNode reports whether the last placement that this node has seen names no other.
+func (s *storage) onlyNode() bool {
+	last, err := s.memory().Load()
+	return err == nil && last != nil && len(last.Nodes) == 1
+}
+
+// Close closes the store, and then gives the directory free.
+func (s *storage) Close() error {
+	err := s.Store.Close()
+	if s.dir != nil {
+		err = errors.Join(err, s.dir.Close())
+	}
+	return err
+}
+
+// placementDisk is this node's disk as the placement names it: a fixed list knows none.
+func (s *storage) placementDisk(cfg config) string {
+	if len(cfg.Nodes) > 0 {
+		return ""
+	}
+	return s.diskID
+}
+
+// memory keeps the last placement that this node has seen.
+func (s *storage) memory() membership.Memory {
+	if s.dir == nil {
+		return noFile{}
+	}
+	return datadir.Placement{Disk: s.disk}
+}
+
+// noFile is the membership.Memory of a node without a disk. Its data lives as long as its process.
+type noFile struct{}
+
+// Load implements membership.Memory.
+func (noFile) Load() (*placement.Document, error) { return nil, nil }
+
+// Save implements membership.Memory.
+func (noFile) Save(*placement.Document) error { return nil }
