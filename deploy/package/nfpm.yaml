@@ -27,10 +27,11 @@ contents:
   - src: deploy/package/ringkv-backup.service.d/
     dst: /usr/lib/systemd/system/ringkv-backup.service.d/
     type: tree
-  # These may hold Consul's ACL token or S3's keys, so they aren't world-readable.
-  - {src: deploy/package/ringkv-node, dst: /etc/default/, type: config, file_info: {mode: 0640}}
-  - {src: deploy/package/ringkv-gateway, dst: /etc/default/, type: config, file_info: {mode: 0640}}
-  - {src: deploy/package/ringkv-backup, dst: /etc/default/, type: config, file_info: {mode: 0640}}
+  # postinst copies these to /etc/default. As conffiles, they would stop an upgrade at a question of dpkg whenever
+  # both the user and a release have changed one.
+  - {src: deploy/package/ringkv-node, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
+  - {src: deploy/package/ringkv-gateway, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
+  - {src: deploy/package/ringkv-backup, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/ringkv/copyright, type: symlink}
 
 scripts:

@@ -14,18 +14,163 @@ import (
 	"ringkv/integration/tier"
 )
 
-// The Debian package from its installation to its end, on a machine that has nothing else.
+// The Debian package from its installation to its end, and in place of released ones, on a machine that has nothing
+// else.
 func TestPackage(t *testing.T) {
 	tier.Long(t)
-	m := startMachines(t, 1)[0]
-	run := m.run
-	key := func() string {
-		t.Helper()
-		m.await("ringkv status")                // a restart of both may end before the gateway has found the node again
-		return run("ringkv export 2>/dev/null") // without its progress messages
+	testdata, err := filepath.Abs("testdata")
+	if err != nil {
+		t.Fatal(err)
 	}
+	m := startMachines(t, 1, testdata+":/released:ro")[0]
+	m.run(buildReleasedPackages)
+	// Each part begins without the package, and ends with a purge.
+	for _, part := range []struct {
+		name string
+		run  func(machine)
+	}{
+		{"from installation to purge", machine.installAndPurge},
+		{"upgrade from 0.5", func(m machine) { m.upgradeAndGoBack("0.5.deb") }},
+		{"upgrade from 0.6", func(m machine) { m.upgradeAndGoBack("0.6.deb") }},
+		{"after a question of dpkg", machine.upgradeAfterAQuestion},
+		{"after the removal of a release", machine.installAfterRemovedRelease},
+		{"settings before the installation", machine.installOverSettings},
+	} {
+		passed := t.Run(part.name, func(t *testing.T) {
+			m := m
+			m.t = t
+			part.run(m)
+			m.purge()
+		})
+		if !passed {
+			return
+		}
+	}
+}
 
+// buildReleasedPackages writes 0.5.deb and 0.6.deb. They have the scripts and the conffiles of those releases, and
+// otherwise today's files: TestUpgrade runs the released programs.
+const buildReleasedPackages = `dpkg-deb --raw-extract ringkv_*.deb tree
+	rm -rf tree/DEBIAN/md5sums tree/usr/share/ringkv/default
+	printf '/etc/default/ringkv-%s\n' node gateway backup >tree/DEBIAN/conffiles
+	for release in 0.5:262088aa 0.6:33f96a0e; do
+		number=${release%:*} files=/released/${release#*:}
+		install -m 755 $files/{postinst,prerm,postrm} tree/DEBIAN
+		install -m 640 -D -t tree/etc/default $files/ringkv-*
+		sed -i "s/^Version: .*/Version: $number.0~~dev/" tree/DEBIAN/control
+		dpkg-deb -Znone --build tree $number.deb
+	done`
+
+const (
+	// installToday fails if dpkg asks a question, since it has no terminal.
+	installToday = "apt-get install -y ./ringkv_*.deb"
+	// editSettings makes the machine a cluster of one node, whose data is not in the default directory.
+	editSettings = `printf '%s\n' RINGKV_NODES=127.0.0.1:5000 RINGKV_REPLICAS=1 CONSUL_HTTP_TOKEN=secret |
+			tee -a /etc/default/ringkv-{node,gateway}
+		echo RINGKV_DATA=/var/lib/ringkv/elsewhere >>/etc/default/ringkv-node`
+)
+
+// keys returns the export of the machine's cluster.
+func (m machine) keys() string {
+	m.t.Helper()
+	m.await("ringkv status")                  // a restart of both may end before the gateway has found the node again
+	return m.run("ringkv export 2>/dev/null") // without its progress messages
+}
+
+// settings returns the names, modes and checksums of the files in /etc/default that match ringkv-*. It leaves out the
+// copy of its own file that a downgrade puts beside the user's.
+func (m machine) settings() string {
+	m.t.Helper()
+	return m.run(`find /etc/default -name 'ringkv-*' ! -name '*.dpkg-dist' -printf '%m %u:%g ' -exec md5sum {} \; |
+		sort`)
+}
+
+// keepsSettings runs a script that must leave the package configured, and the settings as they were.
+func (m machine) keepsSettings(script, want string) {
+	m.t.Helper()
+	m.run(script)
+	if got := m.run("dpkg-query --show --showformat '${Status}' ringkv"); got != "install ok installed" {
+		m.t.Errorf("after %s, the package's status is %q", script, got)
+	}
+	if got := m.settings(); got != want {
+		m.t.Errorf("after %s, the settings are\n%s\nwant\n%s", script, got, want)
+	}
+}
+
+// downgradeCommand returns the manual's command for the way back to a package.
+func (m machine) downgradeCommand(deb string) string {
+	m.t.Helper()
+	page, err := os.ReadFile(filepath.Join(root, "deploy/docs/versions.md"))
+	command := regexp.MustCompile(`machine-1\$ (apt .*)OLD-PACKAGE\.deb`).FindSubmatch(page)
+	if command == nil {
+		m.t.Fatalf("the manual has no command for a downgrade (%v)", err)
+	}
+	return string(command[1]) + deb + " -y"
+}
+
+func (m machine) purge() {
+	m.t.Helper()
+	m.run("dpkg --purge ringkv")
+	left := m.run("ls -d /var/lib/ringkv /etc/default/ringkv-* /etc/systemd/system/ringkv-* 2>/dev/null || true")
+	if left != "" {
+		m.t.Errorf("a purge leaves %s", left)
+	}
+}
+
+// upgradeAndGoBack upgrades a release whose programs run with edited settings, and goes back.
+func (m machine) upgradeAndGoBack(deb string) {
+	m.run("dpkg -i " + deb + "\n" + editSettings + "\nsystemctl start ringkv-node ringkv-gateway")
+	m.await("ringkv put a written")
+	settings, keys := m.settings(), m.keys()
+	for _, command := range []string{installToday, m.downgradeCommand(deb)} {
+		node := m.pid("ringkv-node")
+		m.keepsSettings(command, settings)
+		if m.pid("ringkv-node") == node {
+			m.t.Errorf("%s hasn't restarted the node", command)
+		}
+		if got := m.keys(); got != keys {
+			m.t.Errorf("after %s, the keys are %q, want %q", command, got, keys)
+		}
+	}
+}
+
+// upgradeAfterAQuestion repairs an upgrade from 0.5 to 0.6 that has stopped at dpkg's question about an edited file.
+// That it stops also shows that this machine's dpkg has no option that would answer for the user.
+func (m machine) upgradeAfterAQuestion() {
+	m.run("dpkg -i 0.5.deb\n" + editSettings + "\nrm /etc/default/ringkv-backup")
+	settings := m.settings()
+	m.fails("apt-get install -y ./0.6.deb", "conffile prompt")
+	m.keepsSettings(installToday, settings)
+	m.run("test ! -e " + trustDropIn) // it is no first installation
+}
+
+func (m machine) installAfterRemovedRelease() {
+	m.run("dpkg -i 0.5.deb\n" + editSettings + "\nrm /etc/default/ringkv-backup; dpkg --remove ringkv")
+	m.keepsSettings(installToday, m.settings())
+}
+
+// installOverSettings installs the package after its settings, as configuration management may. On the way back, dpkg
+// meets conffiles that it has never seen.
+func (m machine) installOverSettings() {
+	m.run(editSettings)
+	settings := m.settings()
+	m.run(installToday + "; mv /etc/default/ringkv-backup .")
+	if got := m.settings(); got != settings {
+		m.t.Errorf("after the installation, the settings are\n%s\nwant\n%s", got, settings)
+	}
+	m.run("mv ringkv-backup /etc/default")
+	m.keepsSettings(m.downgradeCommand("0.6.deb"), m.settings())
+}
+
+const trustDropIn = "/etc/systemd/system/ringkv-.service.d/00-trust.conf"
+
+func (m machine) installAndPurge() {
+	t, run := m.t, m.run
 	run("dpkg -i ringkv_*.deb")
+	// They will hold tokens.
+	if got := run("stat -c '%a %U:%G' /etc/default/ringkv-{node,gateway,backup} | uniq"); got != "640 root:root" {
+		t.Errorf("the files of settings have the modes %q, want 640 root:root", got)
+	}
 	// No test can wait for as long as a large directory takes to load.
 	if got := run("systemctl show --value --property TimeoutStartUSec ringkv-node"); got != "infinity" {
 		t.Errorf("systemd kills a node that loads its data for %s", got)
@@ -45,7 +190,7 @@ func TestPackage(t *testing.T) {
 	run("systemctl start ringkv-node ringkv-gateway")
 	m.await("ringkv status")
 	run(`echo '{"key":"a","value":"written"}' >/tmp/keys; ringkv import /tmp/keys`)
-	before, node := key(), m.pid("ringkv-node")
+	before, node := m.keys(), m.pid("ringkv-node")
 
 	wantTrust := func(when, want string) {
 		t.Helper()
@@ -66,15 +211,14 @@ func TestPackage(t *testing.T) {
 	if got := m.pid("ringkv-node"); got == node {
 		t.Error("the upgrade hasn't restarted the node")
 	}
-	if got := key(); got != before {
+	if got := m.keys(); got != before {
 		t.Errorf("after the upgrade, the keys are %q, want %q", got, before)
 	}
 
 	wantTrust("after an upgrade", "auto")
 
 	// An installation that began with 0.5 lacks this file, and keeps its setting.
-	const dropIn = "/etc/systemd/system/ringkv-.service.d/00-trust.conf"
-	run("mv " + dropIn + " /root/; dpkg -i ringkv_*.deb")
+	run("mv " + trustDropIn + " /root/; dpkg -i ringkv_*.deb")
 	wantTrust("after an upgrade of an older installation", "loopback")
 
 	run("dpkg --remove ringkv")
@@ -82,23 +226,21 @@ func TestPackage(t *testing.T) {
 		t.Errorf("programs run after their removal: %s", got)
 	}
 	run("dpkg -i ringkv_*.deb; systemctl start ringkv-node ringkv-gateway")
-	if got := key(); got != before {
+	if got := m.keys(); got != before {
 		t.Errorf("after the removal and another installation, the keys are %q, want %q", got, before)
 	}
 	wantTrust("after the removal of an older installation, and another installation", "loopback")
-	run("mv /root/00-trust.conf " + dropIn + "; systemctl daemon-reload")
+	run("mv /root/00-trust.conf " + trustDropIn + "; systemctl daemon-reload")
 	run("echo RINGKV_TRUST=127.0.0.1 | tee -a /etc/default/ringkv-{node,gateway}; systemctl restart ringkv-node ringkv-gateway")
 	wantTrust("with a setting in /etc/default", "127.0.0.1")
-	key()
+	m.keys()
 	run("echo RINGKV_BACKUP=/var/backups/ringkv >>/etc/default/ringkv-backup; systemctl start ringkv-backup")
 
 	// An upgrade is complete even if a program doesn't start afterwards.
 	run("echo RINGKV_REPLICAS=0 >>/etc/default/ringkv-node; dpkg -i ringkv_*.deb; systemctl is-failed ringkv-node")
 
-	run("dpkg --purge ringkv; ls /var/backups/ringkv/ringkv-*")
-	if got := run("ls -d /var/lib/ringkv /etc/default/ringkv-* /etc/systemd/system/ringkv-* 2>/dev/null || true"); got != "" {
-		t.Errorf("a purge leaves %s", got)
-	}
+	m.purge()
+	run("ls /var/backups/ringkv/ringkv-*")
 }
 
 func TestPackageVersionsGrow(t *testing.T) {
