@@ -37,7 +37,10 @@ require (
 	golang.org/x/time v0.16.0
 )
 
-require golang.org/x/tools v0.53.0
+require (
+	github.com/hashicorp/go-bexpr v0.1.2
+	golang.org/x/tools v0.53.0
+)
 
 require (
 	dario.cat/mergo v1.0.2 // indirect
