@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -30,9 +31,17 @@ const maxBody = 4 << 20
 type Client struct{ http *http.Client }
 
 // NewClient returns a client whose connections are closed when the test ends.
-func NewClient(t testing.TB) *Client {
+func NewClient(t testing.TB) *Client { return NewClientOf(t, nil) }
+
+// NewClientOf is NewClient for a target that may have a network of its own, and then has the method DialContext.
+func NewClientOf(t testing.TB, target Target) *Client {
 	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 64,
 		IdleConnTimeout: 30 * time.Second}
+	if own, ok := target.(interface {
+		DialContext(ctx context.Context, network, addr string) (net.Conn, error)
+	}); ok {
+		transport.DialContext = own.DialContext
+	}
 	t.Cleanup(transport.CloseIdleConnections)
 	return &Client{http: &http.Client{
 		Transport: transport,

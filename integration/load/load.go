@@ -6,7 +6,8 @@
 //	l.Judge(t, load.Promise{})                           // was anything lost, wrong or late?
 //
 // The clients speak plain HTTP, and note each operation in a history. Judge reads every key from
-// every gateway and every node, and package oracle decides. A Target is processes or containers.
+// every gateway and every node, and package oracle decides. A Target is processes, containers, or a
+// cluster in fake time.
 //
 // vault.go has another workload, which needs no test: the requests of Vault's storage backend.
 package load
@@ -56,7 +57,7 @@ func Start(t testing.TB, target Target, work Workload, gateways ...string) *Load
 	addrs := addresses(t, target, gateways)
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &Load{
-		History: oracle.NewHistory(nil), target: target, client: NewClient(t),
+		History: oracle.NewHistory(nil), target: target, client: NewClientOf(t, target),
 		prefix: strings.ReplaceAll(t.Name(), "/", "_") + "/", work: work,
 		pace: rate.NewLimiter(Rate, Clients), cancel: cancel,
 	}

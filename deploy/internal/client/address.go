@@ -20,6 +20,7 @@ import (
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/settings"
+	"ringkv/hashring/machine"
 )
 
 // This file chooses the gateway of a command, and applies Consul's environment variables to it.
@@ -150,6 +151,9 @@ func clientOf(u *url.URL, token string) (c *Client, err error) {
 			output.Printable(u.Path))
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, network, addr)
+	}
 	transport.ResponseHeaderTimeout = IdleTimeout
 	transport.MaxIdleConnsPerHost = Concurrency
 	transport.DisableCompression = true // a proxy that compresses changes ETags, and holds the lines of a stream back
