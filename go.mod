@@ -19,6 +19,7 @@ require (
 	github.com/gofrs/flock v0.13.2
 	// v1.35 needs Go 1.27.
 	github.com/hashicorp/consul/api v1.34.5
+	// The version that Consul 1.22 evaluates filters with. Only tests link it.
 	github.com/hashicorp/go-bexpr v0.1.2
 	github.com/johannesboyne/gofakes3 v1.4.0
 	github.com/minio/minio-go/v7 v7.4.1

@@ -29,26 +29,10 @@ func (*Consul) agentSelf(*request) response { return response{value: json.RawMes
 func (*Consul) leader(*request) response { return response{value: nodeAddress + ":8300"} }
 
 func (*Consul) noSuchPage(*request) response {
-	return failure(http.StatusNotFound, "Invalid URL path: not a recognized HTTP API endpoint")
+	return failure(http.StatusNotFound,
+		"Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'\n")
 }
 
 func (*Consul) aclsDisabled(*request) response {
 	return failure(http.StatusUnauthorized, "ACL support disabled")
-}
-
-// authorize allows everything, to every token.
-func (*Consul) authorize(r *request) response {
-	questions := []struct {
-		Resource string
-		Segment  string `json:",omitempty"`
-		Access   string
-		Allow    bool
-	}{}
-	if err := json.Unmarshal(r.body, &questions); err != nil {
-		return failure(http.StatusBadRequest, "Failed to decode request body: %v", err)
-	}
-	for i := range questions {
-		questions[i].Allow = true
-	}
-	return response{value: questions}
 }

@@ -75,7 +75,7 @@ func (c *Consul) healthOfService(r *request) response {
 		return failure(http.StatusBadRequest, "Invalid value for ?passing")
 	}
 	isFailing := func(h health) bool { return h.Status != api.HealthPassing }
-	return withFilter(c, r, func(matches func(healthEntry) bool) response {
+	resp := withFilter(c, r, func(matches func(healthEntry) bool) response {
 		return c.block(r, &c.catalogChanged, func() (response, bool) {
 			entries := []healthEntry{}
 			for _, s := range c.instances(r.name, r.query["tag"]) {
@@ -87,6 +87,8 @@ func (c *Consul) healthOfService(r *request) response {
 			return c.serviceResponse(r.name, entries)
 		})
 	})
+	resp.isStreamed = cmp.Or(r.query.Get("index"), "0") != "0"
+	return resp
 }
 
 func (c *Consul) catalogService(r *request) response {
@@ -97,7 +99,8 @@ func (c *Consul) catalogService(r *request) response {
 				e := catalogEntry{ID: nodeID, Node: nodeName, Address: nodeAddress, Datacenter: datacenter,
 					TaggedAddresses: ownNode.TaggedAddresses, ServiceID: s.ID, ServiceName: s.Service,
 					ServiceTags: s.Tags, ServiceMeta: s.Meta, ServiceAddress: s.Address, ServicePort: s.Port,
-					ServiceWeights: s.Weights, ServiceEnableTagOverride: s.EnableTagOverride, raftIndexes: s.raftIndexes}
+					ServiceWeights: s.Weights, ServiceEnableTagOverride: s.EnableTagOverride,
+					raftIndexes: s.raftIndexes}
 				if matches(e) {
 					entries = append(entries, e)
 				}
@@ -123,7 +126,7 @@ func (c *Consul) catalogNodes(r *request) response {
 			if matches(ownNode) {
 				nodes = append(nodes, ownNode)
 			}
-			return response{value: nodes, index: bootIndex}, true
+			return response{value: nodes, index: c.nodeIndex}, true
 		})
 	})
 }

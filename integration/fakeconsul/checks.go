@@ -120,7 +120,7 @@ func (c *Consul) removeCheck(id string) {
 
 // touchCheck records that a check was added, changed or removed. A check that is critical or gone ends its sessions.
 func (c *Consul) touchCheck(ch *check) {
-	ch.ModifyIndex = c.nextIndex()
+	ch.ModifyIndex = c.index
 	ch.CreateIndex = cmp.Or(ch.CreateIndex, ch.ModifyIndex)
 	c.checkIndex, c.catalogIndex = c.index, c.index
 	for name := range c.serviceIndexes {
@@ -230,7 +230,8 @@ func (c *Consul) updateTTL(r *request) response {
 func (c *Consul) isAgentCheck(id string) bool { return c.checks[id] != nil && id != serfCheckID }
 
 func unknownCheck(id string) response {
-	return failure(http.StatusNotFound, "Unknown check ID %q. Ensure that the check ID is passed, not the check name.", id)
+	return failure(http.StatusNotFound,
+		"Unknown check ID %q. Ensure that the check ID is passed, not the check name.", id)
 }
 
 func (c *Consul) agentChecks(r *request) response {

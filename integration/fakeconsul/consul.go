@@ -5,6 +5,8 @@
 // It is one agent that is its own server. It has no ACLs, no other datacenter and no elections: for those, use a real
 // Consul from package consultest. TestContract holds both to the same responses.
 //
+// Unlike Consul, it has no jitter in its timers and no spurious wakeups, and its catalog never lags behind the agent.
+//
 // Start reading at the list of routes in routes.go.
 package fakeconsul
 
@@ -43,7 +45,7 @@ type Consul struct {
 
 // state is all that Consul loses when it restarts.
 type state struct {
-	index uint64 // the Raft index of the last write
+	index uint64 // the Raft index of the last write, even if that has changed nothing
 
 	keys       keyStore
 	lockDelays map[string]time.Time // for each key, until when it can't be acquired
@@ -56,6 +58,7 @@ type state struct {
 	serviceIndexes  map[string]uint64  // by name, the last change of an instance or one of its checks
 	extinctionIndex uint64             // when a service last lost its only instance
 	catalogIndex    uint64             // the last change of any service or check
+	nodeIndex       uint64             // the last change of any service, which Consul counts as one of its node
 	checkIndex      uint64             // the last change of any check
 
 	keysChanged, sessionsChanged, catalogChanged signal
@@ -63,7 +66,7 @@ type state struct {
 
 func newState() *state {
 	return &state{
-		index: bootIndex, catalogIndex: bootIndex, checkIndex: bootIndex,
+		index: bootIndex, catalogIndex: bootIndex, nodeIndex: bootIndex, checkIndex: bootIndex,
 		keys:           newKeyStore(),
 		lockDelays:     map[string]time.Time{},
 		sessions:       map[string]*session{},
@@ -109,16 +112,13 @@ func (c *Consul) Empty() {
 	c.state = newState()
 }
 
-// nextIndex returns the Raft index of a new write.
-func (s *state) nextIndex() uint64 {
-	s.index++
-	return s.index
-}
+// beginWrite takes the next Raft index. All that a request, an alarm or a poll then changes has that index.
+func (s *state) beginWrite() { s.index++ }
 
 // An alarm is a timer whose function runs with Consul.mu held, and never after stop. The zero alarm is stopped.
 type alarm struct{ timer *time.Timer }
 
-// setAlarm makes a call ring after d, in place of what a was set to. The caller holds c.mu.
+// setAlarm sets or resets an alarm, to call ring after d. The caller holds c.mu.
 func (c *Consul) setAlarm(a *alarm, d time.Duration, ring func()) {
 	a.stop()
 	var timer *time.Timer
@@ -127,6 +127,7 @@ func (c *Consul) setAlarm(a *alarm, d time.Duration, ring func()) {
 		defer c.mu.Unlock()
 		if a.timer == timer {
 			a.timer = nil
+			c.beginWrite()
 			ring()
 		}
 	})

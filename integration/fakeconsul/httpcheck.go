@@ -64,6 +64,7 @@ func (c *Consul) startPolling(ch *check) {
 			status := ch.probe.applyThresholds(result)
 			c.mu.Lock()
 			if status != "" && ctx.Err() == nil {
+				c.beginWrite()
 				c.setStatus(ch, status, output)
 			}
 			c.mu.Unlock()
@@ -87,7 +88,8 @@ func (p *httpProbe) send(ctx context.Context, shared *http.Client) (status, outp
 	}
 	defer resp.Body.Close()
 	body, _ := io.ReadAll(resp.Body) // Consul goes by the status even if the body breaks off
-	output = fmt.Sprintf("HTTP %s %s: %s Output: %s", in.Method, in.HTTP, resp.Status, body[max(0, len(body)-maxOutput):])
+	body = body[max(0, len(body)-maxOutput):]
+	output = fmt.Sprintf("HTTP %s %s: %s Output: %s", in.Method, in.HTTP, resp.Status, body)
 	switch {
 	case resp.StatusCode/100 == 2:
 		return api.HealthPassing, output

@@ -31,7 +31,7 @@ func (c *Consul) routes() []route {
 		{"GET /v1/agent/self", "", c.agentSelf},
 		{"GET /v1/status/leader", "", c.leader},
 		{"GET /v1/acl/token/self", "", c.aclsDisabled},
-		{"POST /v1/internal/acl/authorize", "", c.authorize},
+		{"POST /v1/internal/acl/authorize", "", c.aclsDisabled},
 		{"GET /status", "", c.noSuchPage}, // programs ask for it to tell an agent from a gateway
 
 		{"PUT /v1/agent/service/register", "", c.registerService},
@@ -80,6 +80,9 @@ type response struct {
 	index  uint64 // X-Consul-Index; 0 for none
 	value  any
 	text   string
+
+	isTxnRead  bool // a read-only transaction has the headers of a query, but no index
+	isStreamed bool // Consul serves blocking health queries by streaming, and those never report a known leader
 }
 
 func failure(status int, format string, args ...any) response {
@@ -103,6 +106,9 @@ func (c *Consul) newMux() *http.ServeMux {
 	for _, route := range c.routes() {
 		params := strings.Fields(commonParams + " " + route.params)
 		mux.HandleFunc(route.pattern, func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/v1/") {
+				w.Header().Set("X-Consul-Default-Acl-Policy", "allow")
+			}
 			var body []byte
 			if r.Body != nil {
 				var err error
@@ -133,6 +139,9 @@ func (c *Consul) dispatch(r *request, params []string, serve func(*request) resp
 	if dc := r.query.Get("dc"); dc != "" && dc != datacenter && !strings.HasPrefix(r.URL.Path, "/v1/agent/") {
 		return failure(http.StatusInternalServerError, "No path to datacenter")
 	}
+	if r.Method == http.MethodPut || r.Method == http.MethodDelete {
+		c.beginWrite()
+	}
 	return serve(r)
 }
 
@@ -149,10 +158,11 @@ func (resp response) write(w http.ResponseWriter) {
 	}
 	if resp.index != 0 {
 		header.Set("X-Consul-Index", strconv.FormatUint(resp.index, 10))
-		header.Set("X-Consul-KnownLeader", "true")
+	}
+	if resp.index != 0 || resp.isTxnRead {
+		header.Set("X-Consul-KnownLeader", strconv.FormatBool(!resp.isStreamed))
 		header.Set("X-Consul-LastContact", "0")
 	}
-	header.Set("X-Consul-Default-Acl-Policy", "allow")
 	header.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(max(resp.status, http.StatusOK))
 	_, _ = w.Write(body) // the client may be gone

@@ -81,7 +81,7 @@ func (c *Consul) putService(s service) {
 	if reflect.DeepEqual(s, old) {
 		return
 	}
-	s.ModifyIndex = c.nextIndex()
+	s.ModifyIndex = c.index
 	s.CreateIndex = cmp.Or(s.CreateIndex, s.ModifyIndex)
 	c.services[s.ID] = s
 	c.touchService(s.Service)
@@ -92,7 +92,7 @@ func (c *Consul) putService(s service) {
 
 // touchService records that the last write has changed the service of this name.
 func (c *Consul) touchService(name string) {
-	c.catalogIndex, c.serviceIndexes[name] = c.index, c.index
+	c.catalogIndex, c.nodeIndex, c.serviceIndexes[name] = c.index, c.index, c.index
 	if len(c.instances(name, nil)) == 0 {
 		delete(c.serviceIndexes, name)
 		c.extinctionIndex = c.index
@@ -119,7 +119,6 @@ func (c *Consul) removeService(id string) {
 		c.removeCheck(check.CheckID)
 	}
 	delete(c.services, id)
-	c.nextIndex()
 	c.touchService(name)
 }
 
@@ -136,7 +135,8 @@ func (c *Consul) setMaintenance(r *request) response {
 		reason := cmp.Or(r.query.Get("reason"),
 			"Maintenance mode is enabled for this service, but no reason was provided. This is a default message.")
 		c.putCheck(&check{health: health{Node: nodeName, CheckID: id, Name: "Service Maintenance Mode", Notes: reason,
-			Status: api.HealthCritical, Type: "maintenance", ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags}})
+			Status: api.HealthCritical, Type: "maintenance", ServiceID: s.ID,
+			ServiceName: s.Service, ServiceTags: s.Tags}})
 	case !enable && c.checks[id] != nil:
 		c.removeCheck(id)
 	}

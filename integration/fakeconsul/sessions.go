@@ -88,7 +88,7 @@ func (c *Consul) createSession(r *request) response {
 	}
 	c.sessionsMade++
 	s.ID = fmt.Sprintf("%08x-5e55-4000-8000-000000000000", c.sessionsMade)
-	c.sessionIndex = c.nextIndex()
+	c.sessionIndex = c.index
 	s.raftIndexes = raftIndexes{c.index, c.index}
 	c.sessions[s.ID] = s
 	c.restartSessionTTL(s)
@@ -99,6 +99,8 @@ func (c *Consul) createSession(r *request) response {
 // whyInvalid returns why Consul refuses to create s, or "".
 func (c *Consul) whyInvalid(s *session) string {
 	switch {
+	case s.Node == "":
+		return "Must provide Node"
 	case s.Behavior != api.SessionBehaviorRelease && s.Behavior != api.SessionBehaviorDelete:
 		return fmt.Sprintf("Invalid Behavior setting '%s'", s.Behavior)
 	case s.ttl != 0 && (s.ttl < minSessionTTL || s.ttl > maxSessionTTL):
@@ -150,7 +152,7 @@ func (c *Consul) endSessionsOf(checkID string) {
 func (c *Consul) endSession(s *session) {
 	s.expiry.stop()
 	delete(c.sessions, s.ID)
-	c.sessionIndex = c.nextIndex()
+	c.sessionIndex = c.index
 	for _, e := range c.keys.entries.Values() {
 		if e.Session != s.ID {
 			continue

@@ -20,6 +20,8 @@ var (
 		api.KVCheckNotExists}
 )
 
+func isWrite(op api.KVTxnOp) bool { return slices.Contains(writeVerbs, op.Verb) }
+
 // A conflict is the error of a write whose condition doesn't hold. Under /v1/kv/, its response is false.
 type conflict string
 
@@ -56,14 +58,17 @@ func (c *Consul) txn(r *request) response {
 		Errors  []api.TxnError
 	}
 	entries, failed := c.transact(ops)
+	status := http.StatusConflict
+	if len(failed) == 0 {
+		status, out.Results = http.StatusOK, []result{}
+	}
 	for _, e := range entries {
 		out.Results = append(out.Results, result{e})
 	}
-	status := http.StatusOK
 	for _, f := range failed {
-		status, out.Errors = http.StatusConflict, append(out.Errors, api.TxnError{OpIndex: f.position, What: f.err.Error()})
+		out.Errors = append(out.Errors, api.TxnError{OpIndex: f.position, What: f.err.Error()})
 	}
-	return response{status: status, value: out}
+	return response{status: status, value: out, isTxnRead: !slices.ContainsFunc(ops, isWrite)}
 }
 
 // transact applies all operations or none. Like Consul, it goes on after a failed operation, and reports all failures.
@@ -75,9 +80,6 @@ func (c *Consul) transact(ops []api.KVTxnOp) (results []entry, failed []failedOp
 	}
 	if len(failed) > 0 {
 		return nil, failed
-	}
-	if slices.ContainsFunc(ops, func(op api.KVTxnOp) bool { return slices.Contains(writeVerbs, op.Verb) }) {
-		c.nextIndex() // also if the transaction fails
 	}
 	keys := c.keys.clone()
 	for i, op := range ops {
@@ -102,7 +104,7 @@ func (c *Consul) precheck(op api.KVTxnOp) error {
 	switch {
 	case op.Key == "" && op.Verb != api.KVDeleteTree:
 		return errors.New("Must provide key")
-	case !slices.Contains(writeVerbs, op.Verb) && !slices.Contains(readVerbs, op.Verb):
+	case !isWrite(op) && !slices.Contains(readVerbs, op.Verb):
 		return fmt.Errorf("unknown KV operation: %s", op.Verb)
 	case op.Verb == api.KVLock && time.Now().Before(c.lockDelays[op.Key]):
 		return conflictf("failed to lock key %q due to lock delay", op.Key)
@@ -175,7 +177,8 @@ func (c *Consul) checkCondition(op api.KVTxnOp, old entry, found bool) error {
 	case verb == api.KVCheckIndex && !found:
 		return fmt.Errorf("failed to check index, key %q doesn't exist", key)
 	case verb == api.KVCheckIndex && old.ModifyIndex != op.Index:
-		return fmt.Errorf("failed index check for key %q, current modify index %d != %d", key, old.ModifyIndex, op.Index)
+		return fmt.Errorf("failed index check for key %q, current modify index %d != %d",
+			key, old.ModifyIndex, op.Index)
 	case verb == api.KVCheckSession && !found:
 		return fmt.Errorf("failed to check session, key %q doesn't exist", key)
 	case verb == api.KVCheckSession && old.Session != op.Session:
