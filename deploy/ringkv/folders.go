@@ -310,7 +310,8 @@ func listFolders(ctx context.Context, c call) error {
 			"unknown, take Consul's keys, which may be old, with ringkv release -no-copy FOLDER, or ringkv's with " +
 			"ringkv adopt -no-copy FOLDER")
 	case report.ConsulError != "":
-		return fmt.Errorf("writes in Consul and other gateways weren't checked: %s", printable(report.ConsulError))
+		return fmt.Errorf("the report is incomplete, and may lack writes in Consul and other gateways: %s",
+			printable(report.ConsulError))
 	case len(report.OtherGateways) > 0:
 		return errors.New("clients of these gateways may use the wrong store: restart them with the " +
 			"same -from-consul")

@@ -130,7 +130,7 @@ func TestFolders(t *testing.T) {
 			out: `"a\tb/\u202e" was written in Consul after the switch` + "\n", says: "delete the keys in Consul"},
 		{more: `"other_gateways":["g\r"]`, status: 1, out: `gateway "g\r" has another -from-consul` + "\n",
 			says: "restart them"},
-		{more: `"consul_error":"down\u001b"`, status: 1, says: `weren't checked: "down\x1b"`},
+		{more: `"consul_error":"down\u001b"`, status: 1, says: `other gateways: "down\x1b"`},
 	} {
 		t.Run(tt.more, func(t *testing.T) {
 			scriptedFolders(t, fmt.Sprintf(`200 {"folders":{"":{"in":"consul","since":%[1]q},`+

@@ -66,10 +66,13 @@ func (s *server) exists(ctx context.Context, q *query) (bool, error) {
 		rec, err := s.store.Get(ctx, key, consistent)
 		return rec.Exists(), err
 	}
-	for page, err := range s.store.Scan(q.client, guard.Range{Prefix: q.key}).Pages(ctx) {
+	scan := s.store.Scan(q.client, guard.Range{Prefix: q.key})
+	scan.Limit = 1
+	for page, err := range scan.Pages(ctx) {
 		if err != nil || page.Len() > 0 {
 			return err == nil, err
 		}
+		scan.Limit = 0 // the first key is denied
 	}
 	return false, nil
 }

@@ -1,7 +1,10 @@
 package consulkv
 
 import (
+	"cmp"
+	"encoding/base64"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -11,6 +14,8 @@ import (
 	"ringkv/gateway/access/accesstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/record"
 )
 
 // withRights returns the routes over f for clients of a Consul. The token "app" may write app/.
@@ -111,5 +116,28 @@ func TestNoErrorRepeatsTheToken(t *testing.T) {
 	w := do(r, "PUT", "app/a?cas=1&acquire=x&token=app", "")
 	if got := w.Body.String(); w.Code != 400 || got != "Conflicting flags: acquire=x&cas=1\n" {
 		t.Errorf("PUT = %d %q, want both flags and no token", w.Code, got)
+	}
+}
+
+// If anything in a response depended on where its cursor lies among denied keys, a client could spell out their names.
+func TestACursorAmongDeniedKeysChangesNothing(t *testing.T) {
+	f := clustertest.NewStore(t)
+	// One read of the nodes ends among these keys, or at the denied ones behind them.
+	f.Fill(slices.Concat(numbered("app/t%04d", kv.PageSize-2), numbered("app/u/secret%d", 3),
+		[]string{"app/secret/a", "app/secret/b/c", "app/secret1", "app/u/z", "app/z"})...)
+	f.Seed(record.Record{Key: "app/secret2", Value: []byte("v"), Lock: &record.Lock{Session: "s"}},
+		record.Record{Key: "app/secret3", Deleted: true, Lock: &record.Lock{}})
+	r := newRouter(t, f, Options{})
+	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"app": {"app/": access.Read, "app/secret": "", "app/u/secret": ""}}))
+	for _, list := range []string{"keys&per_page=1", "recurse&per_page=1", "keys&separator=/&per_page=1", "keys&per_page=999"} {
+		var first string
+		for _, cursor := range []string{"app/s", "app/secret/a", "app/secret0", "app/secret1", "app/secret2", "app/secret3"} {
+			w := do(r, "GET", "app/?token=app&"+list+"&next_token="+base64.RawURLEncoding.EncodeToString([]byte(cursor)), "")
+			got := fmt.Sprint(w.Code, w.Header(), w.Body)
+			if first = cmp.Or(first, got); got != first || !strings.Contains(got, "app/t0000") {
+				t.Errorf("?%s after %s:\n%.400s\nafter app/s:\n%.400s", list, cursor, got, first)
+			}
+		}
 	}
 }

@@ -80,6 +80,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 			return err
 		}
 		l.most, after = size, before
+		l.ordered = after != "" && !q.client.Unrestricted() // see guard.Page.Ordered
 	}
 	fresh := *l
 	if err := l.count(after); errors.Is(err, errHiddenSubfolder) {

@@ -54,7 +54,7 @@ func (s *queuedSource) admit(ctx context.Context, q *past.Query) (release func()
 	return func() { queue.Release(1) }, nil
 }
 
-// Changes implements Source for the routes: it sends q to Options.source once it is admitted.
+// Changes implements Source for the routes: it sends q to the source once it is admitted.
 func (s *queuedSource) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 	release, err := s.admit(ctx, &q)
 	if err != nil {

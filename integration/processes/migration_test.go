@@ -387,7 +387,7 @@ func (m migration) loseConsul(t *testing.T) {
 		{"", "PUT /v1/kv/own/consul/k", 500},
 		{"", "GET /v1/kv/?recurse", 500},
 	}...)
-	m.run(t, "folders", 1, "app/", "weren't checked")
+	m.run(t, "folders", 1, "app/", "the report is incomplete")
 	m.run(t, "release -yes app/", 1)
 }
 

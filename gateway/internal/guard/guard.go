@@ -86,7 +86,7 @@ func (c Client) which(ctx context.Context, p Permission, names []string) (access
 		return nil, errUnauthorized
 	}
 	may, err := c.rights.Which(ctx, p, names)
-	if err != nil || p != Read || c.rights.Free() {
+	if err != nil || c.rights.Free() {
 		return may, err
 	}
 	for i, name := range names {

@@ -38,7 +38,11 @@ func (k Key) checkWrite() error {
 
 // Key authorizes one key. name must be exactly as it is stored: decoded, and cleaned if its route cleans names.
 func (c Client) Key(ctx context.Context, p Permission, name string) (Key, error) {
-	if err := c.May(ctx, p, name); err != nil {
+	err := c.May(ctx, p, name)
+	if err == nil && p == Write && !c.Unrestricted() { // the Key also reads
+		err = c.checkValue(ctx, name)
+	}
+	if err != nil {
 		return Key{}, err
 	}
 	return Key{name, p == Write}, nil

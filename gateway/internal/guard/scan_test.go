@@ -8,14 +8,12 @@ import (
 	"testing"
 
 	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/watch"
 )
 
 // A scanned is all that a Scanner has revealed.
 type scanned struct {
-	names    []string
-	filtered bool
-	summary  watch.Summary
+	names []string
+	pages string // all that they reveal
 }
 
 // scanAll reads all pages. With a separator, it has the nodes skip subfolders at random.
@@ -34,8 +32,7 @@ func scanAll(t *testing.T, s *Store, c Client, names Range, random *rand.Rand) (
 			name, _ := names.NameOf(page.Name(i))
 			all.names = append(all.names, name)
 		}
-		all.filtered = all.filtered || page.Filtered
-		all.summary.Keys, all.summary.Hash = all.summary.Keys+page.Summary.Keys, all.summary.Hash+page.Summary.Hash
+		all.pages += fmt.Sprintln(page.Len(), page.Filtered, page.FilteredAt, page.Summary, page.Undecided, page.Skipped)
 		scan.FirstOnly = !page.Undecided && random.IntN(2) == 0
 	}
 	return all
@@ -71,14 +68,14 @@ func TestScansShowWhatTheClientMayRead(t *testing.T) {
 					}
 				}
 				want = slices.Compact(want)
-				got := scanAll(t, s, c, names, random)
+				got := scanAll(t, s, c, names, rand.New(rand.NewPCG(seed, 1)))
 				if !slices.Equal(got.names, want) {
 					t.Errorf("seed %d, %+v of %q: %q, want %q", seed, names, keys, got.names, want)
 				}
 				other, seen := revealed[fmt.Sprint(want)]
 				if after == "" {
 					continue
-				} else if seen && (got.filtered != other.filtered || got.summary != other.summary) {
+				} else if seen && got.pages != other.pages {
 					t.Errorf("seed %d, %+v of %q reveals %+v, and an earlier cursor %+v", seed, names, keys, got, other)
 				}
 				revealed[fmt.Sprint(want)] = got

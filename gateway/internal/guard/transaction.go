@@ -76,7 +76,7 @@ func (s *Store) Snapshot(ctx context.Context, c Client, keys Set, set kv.ReadSet
 	if len(set.Trees) == 0 {
 		return snapshot, nil
 	}
-	names := slices.Collect(maps.Keys(held))
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(held)), func(name string) bool { return !keys[name].Denied() })
 	if !c.Unrestricted() {
 		slices.Sort(names) // verdicts are cached for a list in its order
 	}
@@ -85,7 +85,7 @@ func (s *Store) Snapshot(ctx context.Context, c Client, keys Set, set kv.ReadSet
 		return Snapshot{}, err
 	}
 	for i, name := range names {
-		if may.Has(i) || keys[name].name == name {
+		if may.Has(i) {
 			continue
 		}
 		for _, tree := range set.Trees {
