@@ -99,7 +99,9 @@ func newProbeClient() *http.Client {
 	return &http.Client{
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-				return machine.Of(ctx).Dial(ctx, new(net.Dialer), network, addr)
+				// net/http goes on dialling when the request has ended. Without a timeout, each probe of a silent
+				// machine would keep its socket for two minutes.
+				return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 10 * probeTimeout}, network, addr)
 			},
 			DisableKeepAlives:      true,
 			DisableCompression:     true,

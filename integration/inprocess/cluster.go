@@ -31,6 +31,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,7 +106,7 @@ var startSignals = sync.OnceFunc(func() {
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	o.Nodes, o.Gateways, o.Replicas = cmp.Or(o.Nodes, 3), cmp.Or(o.Gateways, 1), cmp.Or(o.Replicas, 3)
-	c := &Cluster{options: o, dir: t.TempDir(), network: newNetwork(), programs: map[string]*program{}}
+	c := &Cluster{options: o, dir: dataDir(t), network: newNetwork(), programs: map[string]*program{}}
 	c.clients = c.newHost(t, "client")
 	t.Cleanup(c.clients.kill)
 	c.Client = load.NewClientOf(t, c)
@@ -121,6 +122,20 @@ func New(t testing.TB, o Options) *Cluster {
 	}
 	c.WaitWhole(t)
 	return c
+}
+
+// dataDir returns a temporary directory, in memory if the machine has room there. No test can tell whether an fsync
+// has reached a disk, and one that does takes half of a test's time.
+func dataDir(t testing.TB) string {
+	const memory, room = "/dev/shm", 4 << 30
+	var fs syscall.Statfs_t
+	if syscall.Statfs(memory, &fs) == nil && uint64(fs.Bavail)*uint64(fs.Bsize) >= room {
+		if dir, err := os.MkdirTemp(memory, "ringkv-test-"); err == nil {
+			t.Cleanup(func() { _ = os.RemoveAll(dir) })
+			return dir
+		}
+	}
+	return t.TempDir()
 }
 
 func (c *Cluster) startConsul(t testing.TB) {

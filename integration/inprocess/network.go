@@ -21,7 +21,7 @@ type network struct {
 	listeners map[netip.AddrPort]*listener
 	conns     map[*conn]bool // the ends that are open
 	faults    map[link]fault
-	healed    chan struct{} // closed and replaced whenever a fault ends
+	changed   chan struct{} // closed and replaced whenever a link changes or a host dies
 	ports     uint16
 }
 
@@ -37,7 +37,7 @@ const (
 
 func newNetwork() *network {
 	return &network{listeners: map[netip.AddrPort]*listener{}, conns: map[*conn]bool{}, faults: map[link]fault{},
-		healed: make(chan struct{})}
+		changed: make(chan struct{})}
 }
 
 // setFault breaks a link, or heals it if f is 0.
@@ -45,14 +45,18 @@ func (n *network) setFault(l link, f fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.faults[l] = f
-	close(n.healed)
-	n.healed = make(chan struct{})
+	n.wakeDialsLocked()
 	for c := range n.conns {
 		if f == cut && c.dialled && c.link() == l {
 			c.reset()
 		}
 		c.in.changed.Broadcast()
 	}
+}
+
+func (n *network) wakeDialsLocked() {
+	close(n.changed)
+	n.changed = make(chan struct{})
 }
 
 // A host is the network as one process sees it. It implements machine.Network.
@@ -67,6 +71,7 @@ func (h *host) kill() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.dead = true
+	h.wakeDialsLocked()
 	for _, l := range h.listeners {
 		if l.host == h {
 			l.closeLocked()
@@ -142,12 +147,12 @@ func (h *host) handshake(ctx context.Context, to netip.Addr) error {
 		if h.dead || h.faults[link{h.ip, to}] != held && h.faults[link{to, h.ip}] != held {
 			done = time.After(2 * latency)
 		}
-		healed := h.healed
+		changed := h.changed
 		h.mu.Unlock()
 		select {
 		case <-done:
 			return nil
-		case <-healed:
+		case <-changed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
