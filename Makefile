@@ -71,6 +71,8 @@ TAGS := -tags integration,nomsgpack
 # `make lint` runs go vet. go test would repeat it, on all dependencies and for each kind of build.
 GO_TEST ?= go test
 TEST := $(GO_TEST) -vet=off
+# CI adds up the time of each target: see integration/timed.
+export TEST_TARGET = $@
 # Real clusters wait for much of the time, so three run at once. Some of these tests run make themselves.
 CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
 CLUSTER_DIRS := integration/containers integration/processes
@@ -175,14 +177,19 @@ reference: ## regenerate deploy/docs/reference.md from the programs' help and me
 # deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
 # apidiff exits with status 0 whatever it finds, so its output decides. It also reports a main package
 # that has moved, though nobody can import one.
+LAST_RELEASE := 33f96a0e
 apidiff:
 	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/exp/cmd/apidiff
+	bin/lint/apidiff -m -w bin/lint/api.zip ringkv
 	@for api in deploy/lint/api/*.zip; do \
-		changes=$$(bin/lint/apidiff -m -incompatible $$api ringkv) || exit; \
-		changes=$$(echo "$$changes" | grep -vx -e "- package ringkv/gateway/ringkv: removed"); \
+		changes=$$(bin/lint/apidiff -m -incompatible $$api bin/lint/api.zip 2>&1) || { echo "$$changes" >&2; exit 1; }; \
+		changes=$$(echo "$$changes" | grep -vx -e "Ignoring internal package .*" -e "- package ringkv/gateway/ringkv: removed"); \
 		test -z "$$changes" || { printf '%s\n' "incompatible with $$api:" "$$changes" \
 			"Keep the released names as they were, and add new ones beside them." >&2; exit 1; }; \
 	done
+	@echo "Exported since $(LAST_RELEASE). The next release promises these for good, unless they move under internal/:"
+	@bin/lint/apidiff -m deploy/lint/api/$(LAST_RELEASE).zip bin/lint/api.zip 2>&1 | sed -n 's/^- \(.*\): added$$/\1/p' | \
+		while read -r name package; do echo "  $$name $$package"; test -z "$$package" || go doc -short $$package | sed 's/^ */      /'; done
 
 # ST1005 wants errors to begin with a small letter. Consul has a capital one.
 lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files, manifests, links, known vulnerabilities

@@ -1,6 +1,12 @@
-// Command timed runs go test with its arguments, and appends a line with the seconds, package and name
-// of each test to the file that TEST_TIMES names. Like go test without -v, it prints the result of each
-// package, and the output of the tests that didn't pass. CI reports the slowest tests from that file.
+// Command timed runs go test with its arguments, and appends the seconds of each test, of each package and
+// of the whole run to the file that TEST_TIMES names. CI reports from that file, whose lines are:
+//
+//	test    SECONDS s  PACKAGE NAME
+//	package SECONDS s  TARGET PACKAGE
+//	run     SECONDS s  TARGET
+//
+// TARGET is the make target in TEST_TARGET. Like go test without -v, it prints the result of each package,
+// and the output of the tests that didn't pass.
 package main
 
 import (
@@ -13,6 +19,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 )
 
 // An event is a line of go test -json.
@@ -33,6 +40,7 @@ func run(args []string) error {
 	if err != nil {
 		return fmt.Errorf("open the file that TEST_TIMES names: %w", err)
 	}
+	began := time.Now()
 	test := exec.Command("go", append([]string{"test", "-json"}, args...)...)
 	test.Stderr = os.Stderr
 	events, err := test.StdoutPipe()
@@ -42,7 +50,12 @@ func run(args []string) error {
 	if err == nil {
 		err = errors.Join(report(events, times, slices.Contains(args, "-race")), test.Wait())
 	}
-	return errors.Join(err, times.Close())
+	return errors.Join(err, record(times, "run", time.Since(began).Seconds(), os.Getenv("TEST_TARGET")), times.Close())
+}
+
+func record(times io.Writer, kind string, seconds float64, what string) error {
+	_, err := fmt.Fprintf(times, "%s %7.1f s  %s\n", kind, seconds, what)
+	return err
 }
 
 func report(events io.Reader, times io.Writer, race bool) (err error) {
@@ -69,13 +82,13 @@ func report(events io.Reader, times io.Writer, race bool) (err error) {
 				fmt.Print(out.Output)
 			}
 			delete(held, e.Package)
+			err = errors.Join(err, record(times, "package", e.Elapsed, os.Getenv("TEST_TARGET")+" "+e.Package))
 		default:
 			if e.Action != "fail" {
 				held[e.Package] = slices.DeleteFunc(held[e.Package], func(o event) bool { return o.Test == e.Test })
 			}
 			if !strings.Contains(e.Test, "/") {
-				_, writeErr := fmt.Fprintf(times, "%7.1f s  %s %s%s\n", e.Elapsed, e.Package, e.Test, note)
-				err = errors.Join(err, writeErr)
+				err = errors.Join(err, record(times, "test", e.Elapsed, e.Package+" "+e.Test+note))
 			}
 		}
 		if readErr != nil {
