@@ -50,7 +50,7 @@ func (c *Consul) routes() []route {
 		{"GET /v1/catalog/service/{name...}", blocking + "filter tag", c.catalogService},
 		{"GET /v1/catalog/nodes", blocking + "filter", c.catalogNodes},
 
-		{"GET /v1/kv/{name...}", blocking + "recurse keys separator raw", withKey(c.getKeys)},
+		{"GET /v1/kv/{name...}", blocking + "recurse keys separator raw per_page", withKey(c.getKeys)}, // Consul ignores per_page
 		{"PUT /v1/kv/{name...}", "flags cas acquire release", withKey(c.putKey)},
 		{"DELETE /v1/kv/{name...}", "recurse cas", withKey(c.deleteKeys)},
 		{"PUT /v1/txn", "", c.txn},
