@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -38,6 +39,8 @@ type config struct {
 	history          age
 	historySize      settings.Bytes
 	historySizeGiven bool
+
+	segmentBytes int64 // 0, the store's default, except in a cluster of integration/inprocess
 
 	out io.Writer // receives the welcome text of -dev
 }
@@ -123,6 +126,12 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	}
 	given := settings.Given(fs)
 	c.historySizeGiven, c.TrustLoopbackGiven = given["history-size"], given["trust-loopback"]
+	if text := m.Env["RINGKV_FAULT_SEGMENT_BYTES"]; text != "" { // a process has no m.Env: see faults.go
+		var err error
+		if c.segmentBytes, err = strconv.ParseInt(text, 10, 64); err != nil {
+			return c, fmt.Errorf("RINGKV_FAULT_SEGMENT_BYTES: %w", err)
+		}
+	}
 	if c.dev {
 		c.devDefaults(given)
 	}

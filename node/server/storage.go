@@ -59,7 +59,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		return err
 	}
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
-		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt,
+		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cfg.segmentBytes,
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
 		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
 		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})
