@@ -8,11 +8,16 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/hashicorp/consul/api"
+
+	"ringkv/integration/load"
 )
 
 // This file has the steps of the drill that take keys from their store without a move.
@@ -140,4 +145,17 @@ func (d *drill) writePinnedKey(method, route, value string) {
 		}
 		return nil
 	})
+}
+
+// saveExport returns the name of a file with the export of a folder.
+func (m migration) saveExport(t *testing.T, gateway, folder string) (file string) {
+	file = filepath.Join(t.TempDir(), "export")
+	load.Eventually(t, patience, "the export of "+folder, func() error {
+		r := m.client.Do(t.Context(), "GET", gateway, "/export?prefix="+folder, nil)
+		if r.Status != 200 {
+			return fmt.Errorf("%v", r)
+		}
+		return os.WriteFile(file, []byte(r.Text), 0o600)
+	})
+	return file
 }
