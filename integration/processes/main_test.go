@@ -30,7 +30,6 @@
 //	folders_test.go   clients list and watch a folder meanwhile
 //	tutorial_test.go  the manual's tutorial is pasted into Bash, and prints what the page shows
 //	script_test.go    a script gets the output and the exit statuses of the last release
-//	replicas_test.go  a backup and a new cluster lead from one replica to three
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
