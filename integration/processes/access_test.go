@@ -121,6 +121,7 @@ func TestTokensOpenKeys(t *testing.T) {
 	t.Run("locks", func(t *testing.T) { kvtest.RunLockRights(t, c.Consul, c.Away(t, "g1")) })
 	t.Run("who changed it", func(t *testing.T) { c.expectNamed(t, app) })
 	t.Run("who makes the load", func(t *testing.T) { c.expectTop(t, app) })
+	t.Run("changes by a plan", func(t *testing.T) { shell{T: t, c: c}.changeWithFewRights() })
 	c.expectProxyAdvice(t, app)
 }
 
