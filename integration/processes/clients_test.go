@@ -46,6 +46,7 @@ func TestClientsOfConsul(t *testing.T) {
 	t.Run("consul watch", func(t *testing.T) { watchPrefix(t, c) })
 	t.Run("the tests of consul/api", func(t *testing.T) { runTestsOfAPI(t, c) })
 	t.Run("-consul-keys", func(t *testing.T) { lockInConsul(t, c) })
+	t.Run("consul kv in the past", func(t *testing.T) { c.exportThePast(t) })
 }
 
 // runTestsOfAPI runs the unchanged tests that Consul's makers wrote for keys.

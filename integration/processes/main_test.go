@@ -33,7 +33,7 @@
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
-//	past_test.go      old values are what clients were told, and an undo brings them back
+//	past_test.go      old values are the same in every mix of releases
 //	migration_test.go folders move between Consul and ringkv, as the manual says
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
