@@ -98,7 +98,7 @@ func keyRequests(tr *transcript) {
 
 		"PUT /v1/kv/f/ 0", "PUT /v1/kv/f/a 1", "PUT /v1/kv/f/g/a 2", "PUT /v1/kv/f/g/b 3", "PUT /v1/kv/fa 4",
 		"GET /v1/kv/f/?recurse", "GET /v1/kv/f?recurse&raw", "GET /v1/kv/f?keys", "GET /v1/kv/f/?keys&separator=/",
-		"GET /v1/kv/?keys&separator=/", "GET /v1/kv/none/?keys", "GET /v1/kv/none/?recurse",
+		"GET /v1/kv/?keys&separator=/", "GET /v1/kv/f?keys&per_page=1", "GET /v1/kv/none/?keys", "GET /v1/kv/none/?recurse",
 		"DELETE /v1/kv/f/a", "PUT /v1/kv/a 5", "DELETE /v1/kv/none", "GET /v1/kv/f/?keys", "GET /v1/kv/f/a",
 		"DELETE /v1/kv/f/?recurse", "PUT /v1/kv/a 6", "GET /v1/kv/f/?keys", "GET /v1/kv/f/g/?keys",
 		"DELETE /v1/kv/?recurse", "GET /v1/kv/?keys",

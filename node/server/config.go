@@ -40,7 +40,7 @@ type config struct {
 	historySize      settings.Bytes
 	historySizeGiven bool
 
-	segmentBytes int64 // 0, the store's default, except in a cluster of integration/inprocess
+	segmentBytes int64 // 0, the store's default, except in tests: see faults.go
 
 	out io.Writer // receives the welcome text of -dev
 }
@@ -126,7 +126,7 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	}
 	given := settings.Given(fs)
 	c.historySizeGiven, c.TrustLoopbackGiven = given["history-size"], given["trust-loopback"]
-	if text := m.Env["RINGKV_FAULT_SEGMENT_BYTES"]; text != "" { // a process has no m.Env: see faults.go
+	if text := m.Getenv("RINGKV_FAULT_SEGMENT_BYTES"); text != "" && (withFaults || !m.IsOS()) {
 		var err error
 		if c.segmentBytes, err = strconv.ParseInt(text, 10, 64); err != nil {
 			return c, fmt.Errorf("RINGKV_FAULT_SEGMENT_BYTES: %w", err)

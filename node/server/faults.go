@@ -12,18 +12,13 @@ import (
 	"ringkv/node/store/jsonstore"
 )
 
+const withFaults = true
+
 // faulty reads from the environment where this process is to die. Tests look at what is left then.
 //
 //	RINGKV_FAULT_KILL=rotate-sealed:3      the third time at that point of package jsonstore
-//	RINGKV_FAULT_SEGMENT_BYTES=65536       segments so small that some are full within a second
+//	RINGKV_FAULT_SEGMENT_BYTES=65536       segments so small that some are full within a second; see parseConfig
 func faulty(o jsonstore.Options) (jsonstore.Options, error) {
-	if text := os.Getenv("RINGKV_FAULT_SEGMENT_BYTES"); text != "" {
-		bytes, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			return o, fmt.Errorf("RINGKV_FAULT_SEGMENT_BYTES: %w", err)
-		}
-		o.SegmentBytes = bytes
-	}
 	text := os.Getenv("RINGKV_FAULT_KILL")
 	if text == "" {
 		return o, nil
