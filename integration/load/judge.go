@@ -21,6 +21,9 @@ import (
 // may fail, and no client waits longer than a second. Two things are added to that second: the
 // longest wait before anything was broken, and all times when this machine stood still.
 //
+// A run that is too short for even one error may still have one lost race: the unknown outcome of a
+// write that raced with another one. It may have no other error.
+//
 // Only make timing asserts a Gap below 20 s. Other runs notice a request that waits for the node in
 // trouble as an error, since gateways give up after 2 s.
 type Promise struct {
@@ -29,9 +32,8 @@ type Promise struct {
 	Copies int           // replicas that must hold each acknowledged write in the end; a quorum if zero
 	Linear bool          // check each key for linearizability, as the workload Changing needs
 
-	// OnlyRaces allows no error but the unknown outcome of a write that raced with another one. That
-	// may happen whenever a replica restarts or a key moves. Errors bounds how often, but a run that
-	// is too short for that share may have fewRaces.
+	// OnlyRaces allows no error but lost races, which may happen whenever a replica restarts or a key
+	// moves. Errors bounds how often, but a run that is too short for that share may have fewRaces.
 	OnlyRaces bool
 
 	Of func(key string) bool // which keys are judged; all if nil
@@ -65,18 +67,15 @@ func (l *Load) Judge(t testing.TB, p Promise) {
 	if available.Errors > 0 {
 		t.Logf("the first error: %v", available.FirstErr)
 	}
-	if p.OnlyRaces {
-		if rest := oracle.Measure(oracle.WithoutLostRaces(ops), first, end, l.watch.seen()...); rest.Errors > 0 {
-			t.Errorf("%d operations failed without a race, the first: %v", rest.Errors, rest.FirstErr)
-		}
-		if available.Errors <= fewRaces {
-			p.Errors = max(p.Errors, available.Share())
-		}
+	unraced := oracle.Measure(oracle.WithoutLostRaces(ops), first, end, l.watch.seen()...)
+	if p.OnlyRaces && unraced.Errors > 0 {
+		t.Errorf("%d operations failed without a race, the first: %v", unraced.Errors, unraced.FirstErr)
 	}
+	share := p.allowedShare(available, unraced.Errors)
 	held := l.readAll(t)
 	ops = l.judged(p)
 	for check, err := range map[string]error{
-		"available": available.Check(p.Errors, tier.Limit(p.Gap, hang)+calm.Gap),
+		"available": available.Check(share, tier.Limit(p.Gap, hang)+calm.Gap),
 		"register":  oracle.CheckRegister(ops),
 		"versions":  oracle.CheckVersions(ops),
 		"copies":    oracle.CheckCopies(ops, held, p.Copies),
@@ -90,6 +89,19 @@ func (l *Load) Judge(t testing.TB, p Promise) {
 			t.Errorf("linearizable: %v", err)
 		}
 	}
+}
+
+// allowedShare returns the share of a run's operations that may fail. unraced is how many of its errors aren't
+// lost races.
+func (p Promise) allowedShare(run oracle.Availability, unraced int) float64 {
+	races := 1
+	if p.OnlyRaces {
+		races = fewRaces
+	}
+	if unraced == 0 && run.Errors <= races {
+		return max(p.Errors, run.Share())
+	}
+	return p.Errors
 }
 
 // judged returns the operations on the keys that p is about.
