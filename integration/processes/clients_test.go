@@ -61,11 +61,26 @@ func runTestsOfAPI(t *testing.T, c *Cluster) {
 func TestLocksOfConsulsClient(t *testing.T) {
 	tier.Long(t)
 	c, path := NewCluster(t, Options{}), program("consul-api.test")
+	c.waitClocksCompared(t) // some of the tests give the nodes a second to free a lock
 	runTheirTests(t, c, path, 16, "-test.run=^TestAPI_(Lock|Semaphore)", "-test.skip=OneShot")
 	if tier.Timing() { // these two allow a request 250 ms
 		runTheirTests(t, c, path, 2, "-test.run=^TestAPI_(Lock|Semaphore)OneShot$")
 	}
 	c.expectNoKeysInConsul(t)
+}
+
+// waitClocksCompared waits until each node has compared its clock with the others', which may be a second after
+// the cluster is whole. Until then, it frees no lock and holds back the requests of its own clients.
+func (c *Cluster) waitClocksCompared(t *testing.T) {
+	t.Helper()
+	for _, id := range c.Nodes() {
+		load.Eventually(t, patience, id+" serves its own clients", func() error {
+			if r := c.client.Get(t.Context(), c.Address(t, id), "absent"); r.Status != http.StatusNotFound {
+				return errors.New(r.String())
+			}
+			return nil
+		})
+	}
 }
 
 // runTheirTests runs another project's test program against g1, and expects that many tests to pass.
