@@ -28,6 +28,9 @@ import (
 	"ringkv/integration/tier"
 )
 
+// drainTime is how long a mover waits for writes that are in flight.
+const drainTime = 500 * time.Millisecond
+
 // countWhileMoving moves a folder there and back while clients count in it. No request fails.
 func (m migration) countWhileMoving(t *testing.T) {
 	clients := m.startCounting(t, "count/")
@@ -37,7 +40,7 @@ func (m migration) countWhileMoving(t *testing.T) {
 	}
 	for _, err := range clients.finish(t) {
 		// A busy machine may delay a write for longer than the mover waits.
-		if !strings.Contains(err.Error(), "moved between Consul and ringkv") || err.took < 500*time.Millisecond {
+		if !strings.Contains(err.Error(), "moved between Consul and ringkv") || err.took < drainTime {
 			t.Errorf("a request failed after %v: %v", err.took, err)
 		}
 	}
@@ -49,7 +52,7 @@ func (m migration) killMovers(t *testing.T, kills ...string) {
 	clients := m.startCounting(t, folder)
 	for _, kill := range kills {
 		victim, step, _ := strings.Cut(kill, " ")
-		for _, verb := range []string{"adopt", "release"} {
+		for _, verb := range []string{clients.adoptCommand(), "release"} {
 			t.Log(verb, kill)
 			// No request marks the step drain, so the mover is stopped after it, in case the kill is late.
 			held := m.holdMover(t, folder, strings.Replace(step, "drain", "closed", 1))
@@ -81,7 +84,7 @@ func (m migration) killMovers(t *testing.T, kills ...string) {
 
 	// Nobody takes over from this mover, so the other gateway cancels its move.
 	held := m.holdMover(t, folder, "closed")
-	command := m.begin(t, "adopt -yes -hold 2s "+folder)
+	command := m.begin(t, clients.adoptCommand()+" -yes -hold 2s "+folder)
 	select {
 	case <-held.arrived:
 	case <-command.Ended(): // on a busy machine, -hold may pass first
@@ -145,7 +148,7 @@ func TestMigrationWhileConsulsLeaderChanges(t *testing.T) {
 		m.move(t, "release", "count/", "g2")
 	}
 	clients.awaitProgress(t)
-	m.move(t, "adopt", "count/", "g2")
+	m.move(t, clients.adoptCommand(), "count/", "g2")
 	clients.awaitProgress(t)
 	clients.finish(t)
 }
@@ -204,6 +207,7 @@ type countingClients struct {
 
 	mu       sync.Mutex
 	failures []failedRequest
+	examined int // how many of them adoptCommand has seen
 }
 
 const counters, clientsPerCounter = 3, 2
@@ -289,6 +293,22 @@ func (c *countingClients) awaitProgress(t *testing.T) {
 	if c.stop.Load() {
 		t.Fatal(c.running.Wait())
 	}
+}
+
+// adoptCommand returns the command for the next adoption. Call it after awaitProgress. A write that outlasts the drain
+// of a release may reach ringkv after the last copy, and ends as unknown. The adoption then refuses to drop it, unless
+// it has -replace. If no write has ended so since the last call, it must work without that flag.
+func (c *countingClients) adoptCommand() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	recent := c.failures[c.examined:]
+	c.examined = len(c.failures)
+	if slices.ContainsFunc(recent, func(f failedRequest) bool {
+		return f.took >= drainTime && strings.Contains(f.Error(), "outcome_unknown")
+	}) {
+		return "adopt -replace"
+	}
+	return "adopt"
 }
 
 // finish has each client check its counter once more, and returns the requests that have failed.
