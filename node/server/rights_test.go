@@ -1,11 +1,15 @@
 package server
 
 import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"ringkv/gateway/access/accesstest"
 	"ringkv/hashring/membership/consultest"
@@ -40,8 +44,9 @@ func TestTokensThatAreDeleted(t *testing.T) {
 		}
 	}
 	write(token.SecretID)
-	t.Setenv("CONSUL_HTTP_ADDR", agent.Addr)
-	begin := func(id, variable, value string) *operated {
+	proxy, registeredAsRoot := watchRegistrations(t, agent.Addr, consultest.Root)
+	begin := func(id, consul, variable, value string) *operated {
+		t.Setenv("CONSUL_HTTP_ADDR", consul)
 		t.Setenv("CONSUL_HTTP_TOKEN", "")
 		t.Setenv("CONSUL_HTTP_TOKEN_FILE", "")
 		t.Setenv(variable, value)
@@ -50,9 +55,9 @@ func TestTokensThatAreDeleted(t *testing.T) {
 		n.awaitOK("GET", "/health-check?node="+id, "") // it has read the environment
 		return n
 	}
-	stuck := begin("stuck", "CONSUL_HTTP_TOKEN", token.SecretID)
-	renewed := begin("renewed", "CONSUL_HTTP_TOKEN_FILE", file)
-	other := begin("other", "CONSUL_HTTP_TOKEN", consultest.Root)
+	stuck := begin("stuck", agent.Addr, "CONSUL_HTTP_TOKEN", token.SecretID)
+	renewed := begin("renewed", proxy, "CONSUL_HTTP_TOKEN_FILE", file)
+	other := begin("other", agent.Addr, "CONSUL_HTTP_TOKEN", consultest.Root)
 	defer other.end()
 	other.settled(3)
 	says := func(n *operated, what string) {
@@ -76,11 +81,30 @@ func TestTokensThatAreDeleted(t *testing.T) {
 	}
 	says(stuck, "ACL not found")
 	write(consultest.Root)
-	time.Sleep(6 * time.Second) // the next heartbeat has the new token, and so has the registration
+	// The agent tells the servers of a service's end with the token of its registration.
+	consultest.Await(t, "the next heartbeat registers with the new token", registeredAsRoot)
 	says(renewed, `"consul_refuses": []`)
 
 	stuck.end()
 	renewed.end()
 	consultest.Await(t, "Consul knows of one end, and not of the other", pass(2))
 	says(other, `"away": 2`)
+}
+
+// watchRegistrations starts a proxy for a Consul agent. registered reports whether the agent has accepted a
+// registration with the token through it.
+func watchRegistrations(t *testing.T, agent, token string) (addr string, registered func() bool) {
+	var accepted atomic.Bool
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: agent})
+	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	proxy.ModifyResponse = func(r *http.Response) error {
+		if r.StatusCode == http.StatusOK && r.Request.URL.Path == "/v1/agent/service/register" &&
+			r.Request.Header.Get("X-Consul-Token") == token {
+			accepted.Store(true)
+		}
+		return nil
+	}
+	server := httptest.NewServer(proxy)
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String(), accepted.Load
 }
