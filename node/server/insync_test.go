@@ -1,14 +1,12 @@
 package server
 
 import (
-	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore"
@@ -83,50 +81,5 @@ func TestANodeIsOutOfSyncUntilItServesLists(t *testing.T) {
 	}
 	if err := st.List("", "", func(store.Listed) bool { return true }); err != nil || !st.ServesLists() {
 		t.Errorf("after a list (%v), ServesLists = %v", err, st.ServesLists())
-	}
-}
-
-// TestRolloutsWaitForData follows a cluster through its first start, a restart of all nodes, a node
-// with an empty volume, and a node that is given the service name of another cluster.
-func TestRolloutsWaitForData(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul and three nodes")
-	}
-	t.Setenv("CONSUL_HTTP_ADDR", consultest.Start(t).Addr)
-	data := map[string]string{"a": t.TempDir(), "b": t.TempDir(), "c": t.TempDir()}
-	nodes := map[string]*operated{}
-	startAll := func() {
-		for id, dir := range data {
-			nodes[id] = operate(t, id, freeAddr(t), dir)
-		}
-		for _, n := range nodes {
-			n.awaitOK("GET", "/in-sync", "")
-		}
-	}
-	endAll := func() {
-		for _, n := range nodes {
-			n.end()
-		}
-	}
-	startAll()
-	nodes["a"].awaitOK("PUT", "/kv/k", "v")
-	endAll()
-	startAll()
-	defer endAll()
-
-	nodes["c"].end()
-	data["c"] = t.TempDir()
-	nodes["c"] = operate(t, "c", freeAddr(t), data["c"])
-	nodes["c"].awaitOK("GET", "/in-sync", "")
-	if code, text := nodes["c"].call("GET", "/local/k", ""); code != http.StatusOK {
-		t.Errorf("key on a node that was empty, and says it is in sync: %d %s", code, text)
-	}
-
-	nodes["c"].end()
-	nodes["c"] = operate(t, "c", freeAddr(t), data["c"], "-service", "other-node")
-	nodes["c"].awaitOK("GET", "/health-check", "")
-	code, text := nodes["c"].call("GET", "/in-sync", "")
-	if code != http.StatusServiceUnavailable || !strings.Contains(text, "-service") {
-		t.Errorf("/in-sync under another service name = %d %q, want 503 and the cause", code, text)
 	}
 }

@@ -1,0 +1,129 @@
+package inprocess_test
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/integration/inprocess"
+	"ringkv/integration/load"
+	"ringkv/node/stopped"
+)
+
+// Nodes with and without a key work together, whatever the order. Once all have one, /wire takes no others. A node
+// that restarts without Consul knows the others.
+func TestNodesAreTurnedOnOneByOne(t *testing.T) {
+	options := inprocess.Options{Gateways: inprocess.None, NodeArgs: []string{"-trust", "any"}}
+	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
+		ids := c.Nodes()
+		await200 := func(method, id, key string, body *string) {
+			t.Helper()
+			load.Eventually(t, time.Minute, fmt.Sprintf("200 for %s %s at %s", method, key, id), func() error {
+				if r := c.Client.Do(t.Context(), method, c.Address(t, id), "/kv/"+key, body); r.Status != 200 {
+					return fmt.Errorf("it responds %v", r)
+				}
+				return nil
+			})
+		}
+		work := func(when string) {
+			t.Helper()
+			c.WaitWhole(t)
+			for _, id := range ids {
+				await200("PUT", id, when+"/"+id, &when)
+				for _, other := range ids {
+					await200("GET", other, when+"/"+id, nil)
+				}
+			}
+		}
+		restartWithKey := func(id string) {
+			t.Helper()
+			c.Stop(t, id)
+			c.Start(t, id, "-trust", "loopback")
+		}
+		work("all-off")
+		for i, id := range ids {
+			restartWithKey(id)
+			work(id + "-is-on")
+			awaitPeersWithoutKey(t, c, id, ids[i+1:])
+		}
+		expectWireNeedsKey(t, c, "n3") // it was the last one without, and knows it
+
+		for _, id := range ids {
+			c.Cut(t, id, "consul")
+		}
+		c.Stop(t, "n2")
+		restartWithKey("n3")
+		await200("PUT", "n1", "needs-n3", new("without Consul"))
+		expectWireNeedsKey(t, c, "n3")
+
+		if info, err := os.Stat(filepath.Join(c.NodeData("n1"), "tls.key")); err != nil {
+			t.Error(err)
+		} else if info.Mode() != 0o600 {
+			t.Errorf("the key's file has the mode %v, want that only its owner may read it", info.Mode())
+		}
+		c.Stop(t, "n1")
+		c.Stop(t, "n3")
+		kept, err := stopped.Open([]string{c.NodeData("n1"), c.NodeData("n3")})
+		if err != nil {
+			t.Fatalf("read the data directories: %v", err)
+		}
+		if err := kept.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// awaitPeersWithoutKey waits until a node authenticates its peers, and its status names these as having no key.
+func awaitPeersWithoutKey(t *testing.T, c *inprocess.Cluster, id string, others []string) {
+	t.Helper()
+	var want []string
+	for _, other := range others {
+		want = append(want, "ringkv-node-"+other)
+	}
+	load.Eventually(t, time.Minute, fmt.Sprintf("%s names %v", id, want), func() error {
+		var status struct {
+			Access struct {
+				WithoutKey []string `json:"without_key"`
+				Everybody  bool
+			}
+		}
+		err := c.Client.Ask(t, c.Address(t, id), "/status", &status)
+		if err == nil && (status.Access.Everybody || !slices.Equal(status.Access.WithoutKey, want)) {
+			err = fmt.Errorf("it says %+v", status.Access)
+		}
+		return err
+	})
+}
+
+// expectWireNeedsKey asks a node for /wire as a program without a key, and wants a refusal that says why.
+func expectWireNeedsKey(t *testing.T, c *inprocess.Cluster, id string) {
+	t.Helper()
+	plain, err := c.DialContext(t.Context(), "tcp", c.Address(t, id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn := tls.Client(plain, &tls.Config{InsecureSkipVerify: true})
+	defer conn.Close()
+	if _, err := fmt.Fprintf(conn, "GET /wire HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\n"+
+		"Upgrade: ringkv\r\nRingkv-Versions: 3-3\r\nRingkv-Node: %s\r\nRingkv-Replicas: 3\r\n"+
+		"Ringkv-Cluster: ringkv-node\r\nRingkv-Max-Value: 1\r\n\r\n", id); err != nil {
+		t.Fatal(err)
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil || resp.StatusCode != http.StatusForbidden || !strings.Contains(string(text), "have a key") {
+		t.Errorf("/wire responds to a program without a key: %s %s (%v), want 403 and why", resp.Status, text, err)
+	}
+}
