@@ -30,13 +30,14 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 	victim := ""
 	flip := func(text []byte) []byte { text[rng.IntN(len(text))] ^= 1 << rng.IntN(8); return text }
 	const newest, segments = "", "segment-*.jsonl"
+	const tailCut = "the tail cut"
 	damages := []struct {
 		name    string
 		pattern string                   // one of these files is changed
 		change  func(text []byte) []byte // nil: the file is removed
 		refused bool                     // the node must not start
 	}{
-		{"the tail cut", newest, func(text []byte) []byte {
+		{tailCut, newest, func(text []byte) []byte {
 			return text[:max(0, len(text)-1-rng.IntN(600))]
 		}, false},
 		{"a tail of NUL", newest, func(text []byte) []byte {
@@ -84,6 +85,11 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 			path = pick(rng, files(t, c.NodeData(id), d.pattern))
 		}
 		keys := keysIn(t, path)
+		if d.name == tailCut {
+			// No node can tell this from a torn write, so it forgets acknowledged records without knowing.
+			// If another node had missed one, as it may right after its restart, that would be a second fault.
+			c.repairByReading(t, keys)
+		}
 		if d.change != nil {
 			rewrite(t, path, d.change)
 		} else if err := os.Remove(path); err != nil {
@@ -184,6 +190,19 @@ func (c *Cluster) waitRepaired(t testing.TB, id string, keys []string) {
 			r := c.client.Local(t.Context(), c.Address(t, id), key)
 			if r.Status != 200 && r.Status != 404 {
 				return fmt.Errorf("/local/: %v", r)
+			}
+			return nil
+		})
+	}
+}
+
+// repairByReading reads keys through g1, which leaves the newest record of each on a quorum of the running nodes.
+func (c *Cluster) repairByReading(t testing.TB, keys []string) {
+	t.Helper()
+	for _, key := range keys {
+		load.Eventually(t, patience, "g1 can read "+key, func() error {
+			if r := c.client.Get(t.Context(), c.Address(t, "g1"), key); r.Status != 200 && r.Status != 404 {
+				return errors.New(r.String())
 			}
 			return nil
 		})
