@@ -27,8 +27,9 @@ import (
 
 // Programs that know Consul's KV get a gateway's address, and find no difference.
 func TestClientsOfConsul(t *testing.T) {
-	t.Setenv("RINGKV_MAX_VALUE", "1MiB") // as kvtest expects
-	c := NewCluster(t, Options{})
+	t.Parallel()
+	env := []string{"RINGKV_MAX_VALUE=1MiB"} // as kvtest expects
+	c := NewCluster(t, Options{NodeEnv: env, GatewayEnv: env})
 	gateway := c.Address(t, "g1")
 	other := consultest.StartDurable(t) // the cluster's own Consul has more keys than a test writes
 	t.Run("consul kv", func(t *testing.T) { compareCommands(t, other.Addr, gateway) })
@@ -44,24 +45,20 @@ func TestClientsOfConsul(t *testing.T) {
 		kvtest.RunLocks(t, other.Addr, c.Address(t, "n1"), c.Consul.Addr)
 	})
 	t.Run("consul watch", func(t *testing.T) { watchPrefix(t, c) })
-	t.Run("the tests of consul/api", func(t *testing.T) { runTestsOfAPI(t, c) })
+	c.expectNoKeysInConsul(t)
 	t.Run("-consul-keys", func(t *testing.T) { lockInConsul(t, c) })
 	t.Run("consul kv in the past", func(t *testing.T) { c.exportThePast(t) })
 }
 
-// runTestsOfAPI runs the unchanged tests that Consul's makers wrote for keys.
-func runTestsOfAPI(t *testing.T, c *Cluster) {
-	const keys = "Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|WatchList|" +
-		"Keys_DeleteRecurse|AcquireRelease)|KVClientTxn"
-	runTheirTests(t, c, program("consul-api.test"), 9, "-test.run=^TestAPI_("+keys+")$")
-	c.expectNoKeysInConsul(t)
-}
-
-// The unchanged tests that Consul's makers wrote for locks and semaphores pass, too.
-func TestLocksOfConsulsClient(t *testing.T) {
+// The unchanged tests that Consul's makers wrote for keys, locks and semaphores pass. They use ports that aren't
+// reserved.
+func TestConsulsOwnTests(t *testing.T) {
 	tier.Long(t)
 	c, path := NewCluster(t, Options{}), program("consul-api.test")
 	c.waitClocksCompared(t) // some of the tests give the nodes a second to free a lock
+	const keys = "Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|WatchList|" +
+		"Keys_DeleteRecurse|AcquireRelease)|KVClientTxn"
+	runTheirTests(t, c, path, 9, "-test.run=^TestAPI_("+keys+")$")
 	runTheirTests(t, c, path, 16, "-test.run=^TestAPI_(Lock|Semaphore)", "-test.skip=OneShot")
 	if tier.Timing() { // these two allow a request 250 ms
 		runTheirTests(t, c, path, 2, "-test.run=^TestAPI_(Lock|Semaphore)OneShot$")

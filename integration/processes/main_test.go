@@ -115,12 +115,12 @@ func build() error {
 		"kvgateway":     "build ./gateway",
 		"run":           "build ./deploy/run",
 		"ringkv":        "build ./deploy/ringkv",
-		// Clients of Consul's KV, from a module of their own.
+		// Clients of Consul's KV, from a module of their own. Only long tests use them.
 		"consul-api.test": "-C integration/clients test -c github.com/hashicorp/consul/api",
 		"consul-stand-in": "-C integration/clients build ./consul",
 		"consul-template": "-C integration/clients build github.com/hashicorp/consul-template",
 	} {
-		if name == "consul-template" && !tier.IncludesLong() {
+		if strings.HasPrefix(name, "consul-") && !tier.IncludesLong() {
 			continue
 		}
 		args := strings.Fields(build)
