@@ -12,7 +12,8 @@
 // busy machine changes no result, and a test needs no tolerance. A test that needs the kernel, Consul's own behaviour
 // such as ACLs, an old release or another program belongs in package processes.
 //
-// Start reading at Test. network.go and conn.go are the network, and program.go is what a process is otherwise.
+// Start reading at Test. network.go and conn.go are the network, and program.go is what a process is otherwise. keys.go
+// has what clients do.
 package inprocess
 
 import (
@@ -48,15 +49,15 @@ import (
 // ConsulAddress is where the stand-in for Consul listens.
 const ConsulAddress = "127.0.0.1:8500"
 
-// patience is how long a program may take to end.
-const patience = 2 * time.Minute
+// Patience is how long one step of a test may take, such as the end of a program.
+const Patience = 2 * time.Minute
 
 // Epoch is the time at which each test begins.
 var Epoch = time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
 
 // Options say what a Cluster is made of. Zero fields mean 3 nodes, 1 gateway and 3 replicas.
 type Options struct {
-	Nodes       int
+	Nodes       int // None for a cluster that the test starts itself
 	Gateways    int // None for a cluster without gateways
 	Replicas    int
 	NodeArgs    []string
@@ -70,6 +71,8 @@ const None = -1
 
 // A Cluster is Consul, nodes n1, n2 and so on, and gateways g1, g2 and so on. It is a load.Target. Its methods fail the
 // test that they are given.
+//
+// x1, x2 and so on are nodes that aren't meant to belong to it: they get no -id, and Nodes leaves them out.
 type Cluster struct {
 	Consul *fakeconsul.Consul // nil if Options.Static is set
 	Client *load.Client
@@ -90,7 +93,7 @@ func Test(t *testing.T, o Options, body func(t *testing.T, c *Cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(Epoch))
 		// Time stops with the test. Goroutines that wait for a timeout, such as those of a dial, need it to end.
-		t.Cleanup(func() { time.Sleep(patience) })
+		t.Cleanup(func() { time.Sleep(Patience) })
 		body(t, New(t, o))
 	})
 }
@@ -105,13 +108,28 @@ var startSignals = sync.OnceFunc(func() {
 // New starts a further cluster within Test, on a network of its own, and returns when it is whole.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
+	return newCluster(t, o, newNetwork(), nil)
+}
+
+// Neighbor returns a further cluster with the network and the Consul of c, and no programs yet. Their names must differ
+// from those in c, since a name stands for an address.
+func (c *Cluster) Neighbor(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	o.Nodes, o.Gateways = None, None
+	return newCluster(t, o, c.network, c.Consul)
+}
+
+func newCluster(t testing.TB, o Options, n *network, consul *fakeconsul.Consul) *Cluster {
+	t.Helper()
 	o.Nodes, o.Gateways, o.Replicas = cmp.Or(o.Nodes, 3), cmp.Or(o.Gateways, 1), cmp.Or(o.Replicas, 3)
-	c := &Cluster{options: o, dir: dataDir(t), network: newNetwork(), programs: map[string]*program{}}
+	c := &Cluster{options: o, dir: dataDir(t), network: n, programs: map[string]*program{}}
 	c.clients = c.newHost(t, "client")
 	t.Cleanup(c.clients.kill)
 	c.Client = load.NewClientOf(t, c)
-	if !o.Static {
-		c.startConsul(t)
+	if c.Consul = consul; consul == nil && !o.Static {
+		h := c.newHost(t, "consul")
+		c.Consul = fakeconsul.New(t, h.DialContext)
+		serve(t, h, ConsulAddress, c.Consul)
 	}
 	t.Cleanup(func() { c.discard(t) })
 	for i := range o.Nodes {
@@ -138,15 +156,21 @@ func dataDir(t testing.TB) string {
 	return t.TempDir()
 }
 
-func (c *Cluster) startConsul(t testing.TB) {
-	h := c.newHost(t, "consul")
-	listener, err := h.Listen(ConsulAddress)
+// Serve runs a server of the test's own on the machine s1, s2 or so on until the test ends, and returns its address.
+func (c *Cluster) Serve(t testing.TB, name string, handler http.Handler) string {
+	t.Helper()
+	serve(t, c.newHost(t, name), c.Address(t, name), handler)
+	return c.Address(t, name)
+}
+
+func serve(t testing.TB, h *host, addr string, handler http.Handler) {
+	t.Helper()
+	listener, err := h.Listen(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Consul = fakeconsul.New(t, h.DialContext)
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = http.Serve(listener, c.Consul) }) // it only ends with the listener
+	serving.Go(func() { _ = http.Serve(listener, handler) }) // it only ends with the listener
 	t.Cleanup(func() {
 		h.kill()
 		serving.Wait()
@@ -162,7 +186,7 @@ func ip(t testing.TB, name string) netip.Addr {
 	case "client":
 		return netip.AddrFrom4([4]byte{127, 0, 0, 2})
 	}
-	kind := strings.IndexAny("ng", name[:1])
+	kind := strings.IndexAny("ngxs", name[:1])
 	number, err := strconv.ParseUint(name[1:], 10, 8)
 	if kind < 0 || err != nil {
 		t.Fatalf("there is no %s in a cluster: nodes are n1, n2 and so on, and gateways g1, g2 and so on", name)
@@ -175,7 +199,7 @@ func (c *Cluster) newHost(t testing.TB, name string) *host {
 	return &host{network: c.network, ip: ip(t, name)}
 }
 
-func isNode(name string) bool { return strings.HasPrefix(name, "n") }
+func isNode(name string) bool { return strings.HasPrefix(name, "n") || strings.HasPrefix(name, "x") }
 
 // Start starts a node or a gateway, with the data that it has. Each of extra is a flag, its value, or a variable such as
 // RINGKV_TIMEOUT=1s. They are for this once.
@@ -185,8 +209,8 @@ func (c *Cluster) Start(t testing.TB, name string, extra ...string) {
 	start, own := starter(gateway.Start), c.options.GatewayArgs
 	args := []string{"-addr", c.Address(t, name), "-replicas", fmt.Sprint(c.options.Replicas)}
 	if c.options.Static {
-		args = append(args, "-nodes", strings.Join(c.staticNodes(t), ","))
-	} else if isNode(name) {
+		args = append(args, "-nodes", strings.Join(c.staticNodes(t), ","), "-advertise", c.Address(t, name))
+	} else if strings.HasPrefix(name, "n") {
 		args = append(args, "-id", name)
 	}
 	if isNode(name) {
@@ -265,10 +289,23 @@ func (c *Cluster) Kill(t testing.TB, names ...string) {
 // Stop is SIGTERM, and waiting for the end.
 func (c *Cluster) Stop(t testing.TB, name string) {
 	t.Helper()
-	c.program(t, name).stop()
-	if err := c.AwaitExit(t, name); err != nil {
+	if err := c.Interrupt(t, name); err != nil {
 		t.Fatalf("stop %s: %v", name, err)
 	}
+}
+
+// Interrupt is Stop for a program that may end with an error, which it returns.
+func (c *Cluster) Interrupt(t testing.TB, name string) error {
+	t.Helper()
+	c.program(t, name).stop()
+	return c.AwaitExit(t, name)
+}
+
+// Restart kills a program and starts it again, as Start does.
+func (c *Cluster) Restart(t testing.TB, name string, extra ...string) {
+	t.Helper()
+	c.Kill(t, name)
+	c.Start(t, name, extra...)
 }
 
 // AwaitExit waits until a program has ended, and returns the error that it would print. A program that ends by itself
@@ -278,8 +315,8 @@ func (c *Cluster) AwaitExit(t testing.TB, name string) error {
 	p := c.program(t, name)
 	select {
 	case <-p.ended:
-	case <-time.After(patience):
-		t.Fatalf("%s still runs after %v", name, patience)
+	case <-time.After(Patience):
+		t.Fatalf("%s still runs after %v", name, Patience)
 	}
 	p.expected = true
 	return p.err
@@ -328,6 +365,15 @@ func (c *Cluster) Heal(t testing.TB, from, to string) {
 	c.network.setFault(link{ip(t, from), ip(t, to)}, 0)
 }
 
+// Isolate lets nothing arrive at a machine or from it until the test calls reconnect. To the others it is a frozen
+// process, but its own timers go on.
+func (c *Cluster) Isolate(t testing.TB, name string) (reconnect func()) {
+	t.Helper()
+	addr := ip(t, name)
+	c.network.setIsolated(addr, true)
+	return func() { c.network.setIsolated(addr, false) }
+}
+
 // DialContext connects from the machine of the clients.
 func (c *Cluster) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	return c.clients.DialContext(ctx, network, addr)
@@ -370,6 +416,9 @@ func (c *Cluster) Address(t testing.TB, name string) string {
 	}
 	return netip.AddrPortFrom(ip(t, name), 8001).String()
 }
+
+// InFakeTime tells package load to make no allowance for a busy machine.
+func (*Cluster) InFakeTime() {}
 
 // Replicas implements load.Target.
 func (c *Cluster) Replicas() int { return c.options.Replicas }
@@ -419,4 +468,25 @@ func (c staticCluster) Nodes() []string { return c.nodes }
 func (c *Cluster) WaitRing(t testing.TB, ids ...string) {
 	t.Helper()
 	load.WaitRing(t, c.Client, c, ids...)
+}
+
+// WaitReady waits until a gateway or node that has just started says that it is ready.
+func (c *Cluster) WaitReady(t testing.TB, name string) {
+	t.Helper()
+	load.Eventually(t, Patience, name+" is ready", func() error {
+		if r := c.Client.Do(t.Context(), "GET", c.Address(t, name), "/readyz", nil); r.Status != 200 {
+			return fmt.Errorf("/readyz: %v", r)
+		}
+		return nil
+	})
+}
+
+// Generation returns the generation of the placement that g1 uses.
+func (c *Cluster) Generation(t testing.TB) int {
+	t.Helper()
+	ring, err := c.Client.Ring(t, c.Address(t, "g1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ring.Generation
 }

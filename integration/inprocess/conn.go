@@ -88,7 +88,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	defer c.host.mu.Unlock()
 	for {
 		var arrives time.Time
-		if len(c.in.segments) > 0 && c.host.faults[link{c.remote.Addr(), c.local.Addr()}] != held {
+		if len(c.in.segments) > 0 && !c.host.isHeldLocked(link{c.remote.Addr(), c.local.Addr()}) {
 			arrives = c.in.segments[0].arrives
 		}
 		switch {

@@ -21,7 +21,8 @@ type network struct {
 	listeners map[netip.AddrPort]*listener
 	conns     map[*conn]bool // the ends that are open
 	faults    map[link]fault
-	changed   chan struct{} // closed and replaced whenever a link changes or a host dies
+	isolated  map[netip.Addr]bool // all links of these machines are held
+	changed   chan struct{}       // closed and replaced whenever a link changes or a host dies
 	ports     uint16
 }
 
@@ -37,7 +38,7 @@ const (
 
 func newNetwork() *network {
 	return &network{listeners: map[netip.AddrPort]*listener{}, conns: map[*conn]bool{}, faults: map[link]fault{},
-		changed: make(chan struct{})}
+		isolated: map[netip.Addr]bool{}, changed: make(chan struct{})}
 }
 
 // setFault breaks a link, or heals it if f is 0.
@@ -45,18 +46,32 @@ func (n *network) setFault(l link, f fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.faults[l] = f
-	n.wakeDialsLocked()
 	for c := range n.conns {
 		if f == cut && c.dialled && c.link() == l {
 			c.reset()
 		}
+	}
+	n.wakeLocked()
+}
+
+func (n *network) setIsolated(machine netip.Addr, on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.isolated[machine] = on
+	n.wakeLocked()
+}
+
+// wakeLocked has all dials and reads look at the faults again.
+func (n *network) wakeLocked() {
+	close(n.changed)
+	n.changed = make(chan struct{})
+	for c := range n.conns {
 		c.in.changed.Broadcast()
 	}
 }
 
-func (n *network) wakeDialsLocked() {
-	close(n.changed)
-	n.changed = make(chan struct{})
+func (n *network) isHeldLocked(l link) bool {
+	return n.faults[l] == held || n.isolated[l.from] || n.isolated[l.to]
 }
 
 // A host is the network as one process sees it. It implements machine.Network.
@@ -71,7 +86,6 @@ func (h *host) kill() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.dead = true
-	h.wakeDialsLocked()
 	for _, l := range h.listeners {
 		if l.host == h {
 			l.closeLocked()
@@ -82,6 +96,7 @@ func (h *host) kill() {
 			c.closeLocked()
 		}
 	}
+	h.wakeLocked() // its dials over a held link end
 }
 
 // resolve takes an address without a host for one of h.
@@ -144,7 +159,7 @@ func (h *host) handshake(ctx context.Context, to netip.Addr) error {
 	for {
 		var done <-chan time.Time
 		h.mu.Lock()
-		if h.dead || h.faults[link{h.ip, to}] != held && h.faults[link{to, h.ip}] != held {
+		if h.dead || !h.isHeldLocked(link{h.ip, to}) && !h.isHeldLocked(link{to, h.ip}) {
 			done = time.After(2 * latency)
 		}
 		changed := h.changed

@@ -55,6 +55,7 @@ func TestFaultsOfTheNetwork(t *testing.T) {
 		"killed":   {func(a, b *host) { b.kill() }, net.ErrClosed, io.EOF, syscall.ECONNREFUSED},
 		"cut":      {func(a, b *host) { a.setFault(link{a.ip, b.ip}, cut) }, syscall.ECONNRESET, syscall.ECONNRESET, syscall.ECONNREFUSED},
 		"cut back": {func(a, b *host) { a.setFault(link{b.ip, a.ip}, cut) }, nil, nil, nil},
+		"isolated": {func(a, b *host) { a.setIsolated(b.ip, true) }, os.ErrDeadlineExceeded, os.ErrDeadlineExceeded, context.DeadlineExceeded},
 		"held":     {func(a, b *host) { a.setFault(link{a.ip, b.ip}, held) }, os.ErrDeadlineExceeded, nil, context.DeadlineExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +65,8 @@ func TestFaultsOfTheNetwork(t *testing.T) {
 				if err == nil {
 					_, err = b.Listen(":81")
 				}
-				if err = errors.Join(err, server.SetReadDeadline(time.Now().Add(time.Second))); err != nil {
+				if err = errors.Join(err, server.SetReadDeadline(time.Now().Add(time.Second)),
+					client.SetReadDeadline(time.Now().Add(2*time.Second))); err != nil {
 					t.Fatal(err)
 				}
 				tt.fault(a, b)

@@ -24,7 +24,7 @@ import (
 // A run that is too short for even one error may still have one lost race: the unknown outcome of a
 // write that raced with another one. It may have no other error.
 //
-// Only make timing asserts a Gap below 20 s. Other runs notice a request that waits for the node in
+// In real time, only make timing asserts a Gap below 20 s. Other runs notice a request that waits for the node in
 // trouble as an error, since gateways give up after 2 s.
 type Promise struct {
 	Errors float64       // share of operations that may fail, from 0 to 1; 0.001 if zero
@@ -51,6 +51,9 @@ func (l *Load) Judge(t testing.TB, p Promise) {
 	end := l.History.Now()
 	l.Stop()
 	p.Errors, p.Gap = cmp.Or(p.Errors, 0.001), cmp.Or(p.Gap, time.Second)
+	if !inFakeTime(l.target) {
+		p.Gap = tier.Limit(p.Gap, hang)
+	}
 	p.Copies = cmp.Or(p.Copies, l.target.Replicas()/2+1)
 	ops, faults := l.judged(p), l.History.Faults()
 	if len(faults) == 0 {
@@ -75,7 +78,7 @@ func (l *Load) Judge(t testing.TB, p Promise) {
 	held := l.readAll(t)
 	ops = l.judged(p)
 	for check, err := range map[string]error{
-		"available": available.Check(share, tier.Limit(p.Gap, hang)+calm.Gap),
+		"available": available.Check(share, p.Gap+calm.Gap),
 		"register":  oracle.CheckRegister(ops),
 		"versions":  oracle.CheckVersions(ops),
 		"copies":    oracle.CheckCopies(ops, held, p.Copies),

@@ -50,6 +50,12 @@ type Target interface {
 	Replicas() int                            // of each key
 }
 
+// inFakeTime reports whether a busy machine changes nothing for a target, which says so by having the method InFakeTime.
+func inFakeTime(target Target) bool {
+	_, is := target.(interface{ InFakeTime() })
+	return is
+}
+
 // Start starts clients that use the gateways in turn. It returns when there is something to lose.
 // Keys begin with the name of the test, which starts one load.
 func Start(t testing.TB, target Target, work Workload, gateways ...string) *Load {
