@@ -70,8 +70,8 @@ type Options struct {
 	// Find is set on gateways, and reports whether a gateway is registered with a key. With it, the
 	// list is fetched only for Refresh, and Admit refuses everybody.
 	Find func(ctx context.Context, key string) (bool, error)
-	// Learned returns the keys of nodes that authenticated nodes have told of. They are admitted while List fails, and
-	// revoked like others if Consul doesn't list them afterwards. It may be nil.
+	// Learned returns the keys of nodes that Consul or authenticated nodes have told of. They are admitted while List
+	// fails, and revoked like others if Consul doesn't list them afterwards. It may be nil.
 	Learned func() []string
 	Memory  Memory // persists the allowlist across restarts; may be nil
 	Log     *slog.Logger

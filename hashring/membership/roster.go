@@ -87,7 +87,8 @@ func (s *Source) Roster() Roster {
 	return r
 }
 
-// LearnedKeys returns the key hashes of the nodes that this node knows only from other nodes.
+// LearnedKeys returns the key hashes of the nodes that this node knows only from other nodes, and of those in
+// Consul's last answer. That answer may be newer than the last one about keys, if the agent has stopped in between.
 func (s *Source) LearnedKeys() (keys []string) {
 	if s.nodes == nil {
 		return nil
@@ -95,7 +96,7 @@ func (s *Source) LearnedKeys() (keys []string) {
 	s.nodes.mu.Lock()
 	defer s.nodes.mu.Unlock()
 	for _, k := range s.nodes.known {
-		if k.learned && k.Key != "" {
+		if (k.learned || !k.Unlisted) && k.Key != "" {
 			keys = append(keys, k.Key)
 		}
 	}
