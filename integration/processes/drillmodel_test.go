@@ -90,6 +90,9 @@ func (k drillKeys) addList(text string) error {
 	return err
 }
 
+// balance is what an account is opened with.
+const balance = 100
+
 // checkSums wants the accounts of each folder to have the sum with which they were opened.
 func (k drillKeys) checkSums(folders []string) error {
 	for _, folder := range folders {

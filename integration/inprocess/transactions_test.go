@@ -1,6 +1,4 @@
-//go:build integration && linux
-
-package processes
+package inprocess_test
 
 import (
 	"cmp"
@@ -16,8 +14,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
 	"ringkv/hashring/poll"
+	"ringkv/integration/inprocess"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
@@ -27,68 +25,68 @@ const (
 	balance  = 100
 )
 
-// Clients transfer between accounts by /v1/txn, while gateways and nodes are killed or frozen and a node
+// Clients transfer between accounts by /v1/txn, while gateways and nodes are killed or isolated and a node
 // joins. Every way to read the accounts shows the same sum.
 func TestTransfersKeepTheSum(t *testing.T) {
 	tier.Long(t)
-	c := NewCluster(t, Options{Gateways: 3})
-	b := openBank(t, c)
-	b.await(t, "without faults")
-	if failure := b.failure.Load(); failure != nil {
-		t.Errorf("contention alone has made a request fail: %s", *failure)
-	}
-	c.Freeze(t, "g2")
-	b.await(t, "with a frozen gateway")
-	c.Thaw(t, "g2")
-	c.Kill(t, "g3", "n2")
-	b.await(t, "with a gateway and a node killed")
-	c.Start(t, "n2")
-	c.Start(t, "g3")
-	c.Start(t, "n4")
-	c.WaitRing(t, c.Nodes()...)
-	b.await(t, "while a node joins")
-	c.Freeze(t, "n1")
-	b.await(t, "with a frozen node")
-	c.Thaw(t, "n1")
-	b.await(t, "afterwards")
+	t.Parallel()
+	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {
+		b := openBank(t, c)
+		b.await(t, "without faults")
+		if failure := b.failure.Load(); failure != nil {
+			t.Errorf("contention alone has made a request fail: %s", *failure)
+		}
+		reconnect := c.Isolate(t, "g2")
+		b.await(t, "with an isolated gateway")
+		reconnect()
+		c.Kill(t, "g3", "n2")
+		b.await(t, "with a gateway and a node killed")
+		c.Start(t, "n2")
+		c.Start(t, "g3")
+		c.Start(t, "n4")
+		c.WaitRing(t, c.Nodes()...)
+		b.await(t, "while a node joins")
+		reconnect = c.Isolate(t, "n1")
+		b.await(t, "with an isolated node")
+		reconnect()
+		b.await(t, "afterwards")
+	})
 }
 
 // No node has stored an intent yet, so nothing but Consul tells that all gateways know transactions.
 func TestTheFirstTransactionWorksWhileConsulHangs(t *testing.T) {
-	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{})
-	c.Consul.Pause()
-	defer c.Consul.Resume()
-	ok, _, _, err := c.consulClient(t, "g1").Txn().Txn(api.TxnOps{
-		{KV: &api.KVTxnOp{Verb: api.KVSet, Key: "first/a", Value: []byte("1")}},
-		{KV: &api.KVTxnOp{Verb: api.KVSet, Key: "first/b", Value: []byte("2")}},
-	}, &api.QueryOptions{Datacenter: "dc1"})
-	if !ok {
-		t.Fatalf("the transaction isn't committed: %v", err)
-	}
-	c.expectKeys(t, "g1", "first/", keySet{"first/a": "1", "first/b": "2"})
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		c.Isolate(t, "consul")
+		ok, _, _, err := c.ConsulClient(t, c.Address(t, "g1")).Txn().Txn(api.TxnOps{
+			{KV: &api.KVTxnOp{Verb: api.KVSet, Key: "first/a", Value: []byte("1")}},
+			{KV: &api.KVTxnOp{Verb: api.KVSet, Key: "first/b", Value: []byte("2")}},
+		}, &api.QueryOptions{Datacenter: "dc1"})
+		if !ok {
+			t.Fatalf("the transaction isn't committed: %v", err)
+		}
+		c.ExpectKeys(t, "g1", "first/", inprocess.Keys{"first/a": "1", "first/b": "2"})
+	})
 }
 
 // A bank has clients that transfer between accounts, and auditors that add them up.
 type bank struct {
 	t       *testing.T
 	done    map[string]*atomic.Int64 // successful requests, by kind
-	failure atomic.Pointer[string]   // the first error that was no refusal for overload
+	failure atomic.Pointer[string]   // the first error
 }
 
-func openBank(t *testing.T, c *Cluster) *bank {
+func openBank(t *testing.T, c *inprocess.Cluster) *bank {
 	b := &bank{t: t, done: map[string]*atomic.Int64{}}
-	first := c.consulClient(t, "g1")
+	first := c.ConsulClient(t, c.Address(t, "g1"))
 	var ops api.TxnOps
 	for i := range accounts {
 		ops = append(ops, &api.TxnOp{KV: &api.KVTxnOp{Verb: api.KVSet, Key: account(i),
 			Value: []byte(strconv.Itoa(balance))}})
 	}
-	load.Eventually(t, time.Minute, "the accounts are opened", func() error {
-		_, _, _, err := first.Txn().Txn(ops, nil)
-		return err
-	})
+	if ok, _, _, err := first.Txn().Txn(ops, nil); !ok {
+		t.Fatalf("the accounts aren't opened: %v", err)
+	}
 	opened := time.Now()
 	ctx, stop := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
@@ -102,7 +100,7 @@ func openBank(t *testing.T, c *Cluster) *bank {
 				err := do(new(api.QueryOptions).WithContext(ctx))
 				if err == nil {
 					b.done[kind].Add(1)
-				} else if ctx.Err() == nil && err != errLostRace && !isRefusal(err.Error()) {
+				} else if ctx.Err() == nil && err != errLostRace {
 					b.failure.CompareAndSwap(nil, new(kind+": "+err.Error()))
 				}
 				poll.Pause(ctx, pause)
@@ -110,7 +108,7 @@ func openBank(t *testing.T, c *Cluster) *bank {
 		})
 	}
 	for _, gateway := range c.Gateways() {
-		client := c.consulClient(t, gateway)
+		client := c.ConsulClient(t, c.Address(t, gateway))
 		for range 2 {
 			repeat("transfer", 2*time.Millisecond, func(q *api.QueryOptions) error { return transfer(client, q) })
 		}
@@ -138,10 +136,10 @@ func openBank(t *testing.T, c *Cluster) *bank {
 	})
 	gateway := c.Address(t, "g1")
 	repeat("/at/", 20*time.Millisecond, func(*api.QueryOptions) error {
-		age := rand.N(time.Since(opened)) >> rand.N(12) // most of them are recent
+		age := rand.N(time.Since(opened)+1) >> rand.N(12) // most of them are recent
 		at := "/at/" + time.Now().Add(-age).UTC().Format(time.RFC3339Nano)
 		var pairs api.KVPairs
-		err := process.Ask(ctx, "GET", "http://"+gateway+at+"/v1/kv/bank/?recurse", "", &pairs)
+		err := c.Client.Ask(t, gateway, at+"/v1/kv/bank/?recurse", &pairs)
 		return b.audit(at, pairs, err)
 	})
 	return b
