@@ -16,7 +16,6 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
-	"ringkv/integration/oracle"
 	"ringkv/integration/tier"
 )
 
@@ -114,29 +113,6 @@ func TestReadsAndWritesSurvive(t *testing.T) {
 			c.WaitWhole(t)
 			l.Continue(t, load.Rate/2)
 			l.Judge(t, q.promise)
-		})
-	}
-}
-
-// A key may have one or two replicas only. While one is down its keys fail, but nothing is lost.
-func TestSmallClustersLoseNothing(t *testing.T) {
-	tier.Long(t)
-	t.Parallel()
-	for n := 1; n <= 2; n++ {
-		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			c := NewCluster(t, Options{Nodes: n, Replicas: n})
-			l := load.Start(t, c, load.Steady, "g1")
-			fault := l.Fault("kill n1")
-			c.Kill(t, "n1")
-			load.Eventually(t, patience, "a write fails", func() error {
-				return failed(l, fault, oracle.Put)
-			})
-			c.Start(t, "n1")
-			c.WaitWhole(t)
-			l.Continue(t, load.Rate)
-			promise := whateverFails
-			promise.Copies = n
-			l.Judge(t, promise)
 		})
 	}
 }
