@@ -5,9 +5,8 @@
 // they saw.
 //
 //	survive_test.go   one node, a gateway, all nodes or Consul are killed, frozen or emptied
-//	ring_test.go      nodes join, leave, are replaced, and are lost for good
-//	identity_test.go  nodes stray into another cluster or Consul, and an empty one boots first
-//	members_test.go   a node runs twice, has no agent, or is behind a firewall
+//	ring_test.go      a node joins, and Consul is restored from before that
+//	identity_test.go  a node strays into a cluster of release 0.4
 //	clocks_test.go    the clock of a node or gateway is wrong, or was under release 0.4
 //	links_test.go     single links are cut, one way too
 //	disk_test.go      system calls of a disk fail or wait; a disk is full

@@ -69,12 +69,6 @@ func (c *Cluster) awaitNode(t *testing.T, id, what string, ok func(nodeStatus) b
 	return s
 }
 
-// clusterOf waits until a node knows the ID of its cluster, and returns it.
-func (c *Cluster) clusterOf(t *testing.T, id string) string {
-	t.Helper()
-	return c.awaitNode(t, id, "knows its cluster", func(s nodeStatus) bool { return s.Cluster != "" }).Cluster
-}
-
 // awaitConflict waits until a node says that it stays out, and returns why.
 func (c *Cluster) awaitConflict(t *testing.T, id string) string {
 	t.Helper()
