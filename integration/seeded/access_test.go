@@ -16,7 +16,7 @@ var accessBugs = []testedBug{
 		"q, q.After != past.Place{}", "q, false"},
 		"./node/api -run TestTheStatusDoesNotDependOnTheCursor"},
 	{bug{"denied keys behind a cursor reported", "gateway/internal/guard/scan.go",
-		` && (s.shown != "" || s.names.After == "")`, ""},
+		"s.position = s.names.behind(last)", ""},
 		guardTests + "TestScansShow"},
 	{bug{"header names a denied key", "gateway/internal/guard/report.go",
 		"!readable[key].Denied()", "readable != nil"},
