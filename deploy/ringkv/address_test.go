@@ -31,11 +31,6 @@ func TestMain(m *testing.M) {
 			_ = os.Unsetenv(name) // the name is valid
 		}
 	}
-	var err error
-	if binDir, err = os.MkdirTemp("", "ringkv-test-"); err != nil {
-		log.Fatal(err)
-	}
-	defer os.RemoveAll(binDir)
 	m.Run()
 }
 

@@ -9,7 +9,6 @@ import (
 	"compress/gzip"
 	"context"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -30,9 +29,10 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"ringkv/deploy/process"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 const (
@@ -282,22 +282,23 @@ func TestNoErrorRepeatsAPrivateKey(t *testing.T) {
 }
 
 func TestNoErrorRepeatsAPasswordOrAToken(t *testing.T) {
-	const secret = "4a1b2c3d-0000-4000-8000-00000000beef"
-	t.Setenv("RINGKV_GATEWAY", startNode(t))
-	t.Setenv("CONSUL_CLIENT_CERT", "cert.pem")
-	t.Setenv("CONSUL_CLIENT_KEY", "-----BEGIN PRIVATE KEY-----"+secret)
-	for _, tt := range []struct{ args, tokenFile, says string }{
-		{"get -gateway https://127.0.0.1:1 a", "", "name its file"},
-		{"get -gateway http://u:%zz" + secret + "@127.0.0.1:1 a", "", "Percent-encode"},
-		{"put a @" + secret, "", "no such file"},
-		{"import AGE-SECRET-KEY-1" + secret, "", "has a private key"},
-		{"get a", secret, "set CONSUL_HTTP_TOKEN instead"},
-	} {
-		t.Setenv("CONSUL_HTTP_TOKEN_FILE", tt.tokenFile)
-		if _, _, errs := ringkv(strings.Fields(tt.args)...); strings.Contains(errs, secret) || !strings.Contains(errs, tt.says) {
-			t.Errorf("%s says %q", tt.args, errs)
+	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+		const secret = "4a1b2c3d-0000-4000-8000-00000000beef"
+		t.Setenv("CONSUL_CLIENT_CERT", "cert.pem")
+		t.Setenv("CONSUL_CLIENT_KEY", "-----BEGIN PRIVATE KEY-----"+secret)
+		for _, tt := range []struct{ args, tokenFile, says string }{
+			{"get -gateway https://127.0.0.1:1 a", "", "name its file"},
+			{"get -gateway http://u:%zz" + secret + "@127.0.0.1:1 a", "", "Percent-encode"},
+			{"put a @" + secret, "", "no such file"},
+			{"import AGE-SECRET-KEY-1" + secret, "", "has a private key"},
+			{"get a", secret, "set CONSUL_HTTP_TOKEN instead"},
+		} {
+			t.Setenv("CONSUL_HTTP_TOKEN_FILE", tt.tokenFile)
+			if _, _, errs := c.ringkv(strings.Fields(tt.args)...); strings.Contains(errs, secret) || !strings.Contains(errs, tt.says) {
+				t.Errorf("%s says %q", tt.args, errs)
+			}
 		}
-	}
+	})
 }
 
 func TestRestoreOfARenamedCopyInS3(t *testing.T) {
@@ -320,7 +321,7 @@ func TestRestoreOfARenamedCopyInS3(t *testing.T) {
 	}
 	const dir = "testdata/backups/encrypted/"
 	file := readFile(t, dir+filesIn(dir)[0])
-	put(t, service.URL+"/backups/prod/before-upgrade", "application/octet-stream", file)
+	sendBy(t, service.Client(), "PUT", service.URL+"/backups/prod/before-upgrade", "application/octet-stream", file)
 	other, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
@@ -383,224 +384,174 @@ func TestRestoreOfAReleasedBackup(t *testing.T) {
 		identity  = "testdata/backups/identity.txt" // protects nothing else
 		all       = "6 keys stored, 0 left alone since they were there, 1 expired\n"
 	)
-	addr, s := startNode(t), session{t, hints(t)}
-	name := filesIn(plain)[0]
-	t.Setenv("RINGKV_GATEWAY", "no address")
-	s.expect(0, name+": 7 keys. Checked: whole.\n", "", "restore", "-check", plain)
-	t.Setenv("RINGKV_GATEWAY", addr)
-	empty := func() {
-		t.Helper()
-		if err := process.Ask(t.Context(), "DELETE", "http://"+addr+"/v1/kv/?recurse", "", nil); err != nil {
-			t.Fatal(err)
+	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+		name := filesIn(plain)[0]
+		t.Setenv("RINGKV_GATEWAY", "no address")
+		c.expectExactly(0, name+": 7 keys. Checked: whole.\n", "", "restore", "-check", plain)
+		t.Setenv("RINGKV_GATEWAY", c.addr)
+		wantAll := func() {
+			t.Helper()
+			_, lines, _ := c.ringkv("export")
+			var got []string
+			for line := range strings.Lines(lines) {
+				line, _, _ = strings.Cut(line, `,"version"`)
+				got = append(got, line)
+			}
+			if want := []string{
+				`{"key":"app","value":"not a folder"`,
+				`{"key":"app/binary","value_base64":"AP8="`,
+				`{"key":"app/flags","value":"v","flags":18446744073709551615`,
+				`{"key":"app/typed","value":"{}","type":"application/json"`,
+				`{"key":"apple//é","value":""`,
+				`{"key":"ttl","value":"v","expires":4102444800`,
+			}; !slices.Equal(got, want) {
+				t.Errorf("restored %q, want %q", got, want)
+			}
+			c.send("DELETE", "/v1/kv/?recurse", "", nil)
 		}
-	}
-	wantAll := func() {
-		t.Helper()
-		_, lines, _ := ringkv("export")
-		var got []string
-		for line := range strings.Lines(lines) {
-			line, _, _ = strings.Cut(line, `,"version"`)
-			got = append(got, line)
-		}
-		if want := []string{
-			`{"key":"app","value":"not a folder"`,
-			`{"key":"app/binary","value_base64":"AP8="`,
-			`{"key":"app/flags","value":"v","flags":18446744073709551615`,
-			`{"key":"app/typed","value":"{}","type":"application/json"`,
-			`{"key":"apple//é","value":""`,
-			`{"key":"ttl","value":"v","expires":4102444800`,
-		}; !slices.Equal(got, want) {
-			t.Errorf("restored %q, want %q", got, want)
-		}
-		empty()
-	}
-	empty()
-	s.expect(0, all, "", "restore", plain)
-	wantAll()
-	s.expect(0, all, "", "restore", "-identity", identity, encrypted)
-	wantAll()
-	pipeIn(t, zcat(t, plain+"/"+name))
-	s.expect(0, all, "", "import")
-	wantAll()
+		c.expectExactly(0, all, "", "restore", plain)
+		wantAll()
+		c.expectExactly(0, all, "", "restore", "-identity", identity, encrypted)
+		wantAll()
+		pipeIn(t, zcat(t, plain+"/"+name))
+		c.expectExactly(0, all, "", "import")
+		wantAll()
 
-	dir, newest := t.TempDir(), "ringkv-20990101T000000Z.jsonl.gz"
-	whole := readFile(t, plain+"/"+name)
-	writeFile(t, filepath.Join(dir, name), whole)
-	writeFile(t, filepath.Join(dir, newest), whole[:len(whole)-1]) // all keys are there
-	s.expect(1, "", "nothing was stored: "+newest+" in "+dir+" is damaged", "restore", dir)
-	s.expect(1, "", newest, "restore", "-check", dir)
-	s.expect(1, "", "-identity", "restore", encrypted)
-	s.expect(1, "", "there is no backup", "restore", t.TempDir())
-	s.expect(1, "", "add a slash", "restore", "-only", "apple", plain)
-	s.expect(2, "", "name one key", "restore", "-only", "", plain)
-	s.expect(2, "", "no public key", "backup", "-encrypt-to", "", dir)
-	s.expect(2, "", "number of days", "backup", "-keep-days", "0", dir)
-	if left := entries(t, addr); len(left) > 0 {
-		t.Errorf("failed restores have stored %v", left)
-	}
+		dir, newest := t.TempDir(), "ringkv-20990101T000000Z.jsonl.gz"
+		whole := readFile(t, plain+"/"+name)
+		writeFile(t, filepath.Join(dir, name), whole)
+		writeFile(t, filepath.Join(dir, newest), whole[:len(whole)-1]) // all keys are there
+		c.expectExactly(1, "", "nothing was stored: "+newest+" in "+dir+" is damaged", "restore", dir)
+		c.expectExactly(1, "", newest, "restore", "-check", dir)
+		c.expectExactly(1, "", "-identity", "restore", encrypted)
+		c.expectExactly(1, "", "there is no backup", "restore", t.TempDir())
+		c.expectExactly(1, "", "add a slash", "restore", "-only", "apple", plain)
+		c.expectExactly(2, "", "name one key", "restore", "-only", "", plain)
+		c.expectExactly(2, "", "no public key", "backup", "-encrypt-to", "", dir)
+		c.expectExactly(2, "", "number of days", "backup", "-keep-days", "0", dir)
+		if left := c.entries(); len(left) > 0 {
+			t.Errorf("failed restores have stored %v", left)
+		}
 
-	put(t, "http://"+addr+"/kv/app/flags", "", []byte("newer"))
-	s.expect(0, "2 keys stored, 1 left alone since they were there, 0 expired\n", "",
-		"restore", "-only", "app/", filepath.Join(dir, name))
-	s.expect(0, "newer", "", "get", "app/flags")
-	s.expect(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "",
-		"restore", "-only", "app/flags", "-replace", plain)
-	s.expect(0, "v", "", "get", "app/flags")
-	s.expect(0, "app/binary\napp/flags\napp/typed\n", "", "ls", "-r")
+		c.put("/kv/app/flags", "", []byte("newer"))
+		c.expectExactly(0, "2 keys stored, 1 left alone since they were there, 0 expired\n", "",
+			"restore", "-only", "app/", filepath.Join(dir, name))
+		c.expectExactly(0, "newer", "", "get", "app/flags")
+		c.expectExactly(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "",
+			"restore", "-only", "app/flags", "-replace", plain)
+		c.expectExactly(0, "v", "", "get", "app/flags")
+		c.expectExactly(0, "app/binary\napp/flags\napp/typed\n", "", "ls", "-r")
+	})
 }
 
-// startCluster starts three nodes with history, and a gateway.
-func startCluster(t *testing.T) (gateway string, nodes []*process.Process) {
-	ports, err := process.FreePorts(4)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var addrs []string
-	for _, port := range ports {
-		addrs = append(addrs, process.Loopback(port))
-	}
-	var all []*process.Process
-	for i, addr := range addrs {
-		dir := t.TempDir()
-		c := process.Command{Name: addr, Log: filepath.Join(dir, "log"),
-			Args: []string{"-addr", addr, "-nodes", strings.Join(addrs[:3], ",")}}
-		if c.Path = built(t, "kvgateway", "ringkv/gateway"); i < 3 {
-			c.Path, c.Args = built(t, "kvnode", "ringkv/node"), append(c.Args, "-data", dir+"/data")
-		}
-		p, err := process.Start(c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = p.Kill() })
-		all = append(all, p)
-	}
-	// A node's history begins a few seconds after its start.
-	if err := process.Await(t.Context(), "the cluster has a history", func(ctx context.Context) error {
-		return errors.Join(process.Ask(ctx, "PUT", "http://"+addrs[3]+"/kv/ready", "", nil),
-			process.Ask(ctx, "GET", fmt.Sprintf("http://%s/at/%d/v1/kv/?keys", addrs[3], time.Now().Unix()-1),
-				"", nil))
-	}, all...); err != nil {
-		t.Fatal(err)
-	}
-	return addrs[3], all[:3]
-}
-
-// expectStatusFollowsBackups checks that a status shows the backup that was recorded just before it, although the
-// rest of the status is cached. On a busy machine, the gateway's read of that record may time out. So the check waits
-// for five such statuses in a row, which a cache would never allow.
-func expectStatusFollowsBackups(t *testing.T, gateway string) {
+// expectStatusFollowsBackups checks that each status shows the backup that was recorded just before it, although the
+// rest of the status is cached.
+func expectStatusFollowsBackups(t *testing.T, c testCluster) {
 	t.Helper()
-	keys := 100
-	if err := process.Await(t.Context(), "five statuses in a row show the last backup", func(ctx context.Context) error {
-		for range 5 {
-			keys++
-			note := fmt.Sprintf(`{"time":%q,"keys":%d}`, time.Now().Format(time.RFC3339), keys)
-			if err := process.Ask(ctx, "PUT", "http://"+gateway+"/kv/.ringkv/backup", note, nil); err != nil {
-				return err
-			}
-			if _, out, _ := ringkv("status"); !strings.Contains(out, fmt.Sprintf("ago, %d keys.", keys)) {
-				return fmt.Errorf("after a backup of %d keys, the status is:\n%s", keys, out)
-			}
+	for keys := 101; keys <= 105; keys++ {
+		c.put("/kv/.ringkv/backup", "", fmt.Appendf(nil, `{"time":%q,"keys":%d}`, time.Now().Format(time.RFC3339), keys))
+		if _, out, _ := c.ringkv("status"); !strings.Contains(out, fmt.Sprintf("ago, %d keys.", keys)) {
+			t.Errorf("after a backup of %d keys, the status is:\n%s", keys, out)
 		}
-		return nil
-	}); err != nil {
-		t.Error(err)
 	}
+}
+
+func TestNoFolderMovesWithoutConsul(t *testing.T) {
+	withCluster(t, inprocess.Options{Static: true, Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		if status, _, errs := c.ringkv("adopt", "-yes", "app/"); status != 1 || !strings.Contains(errs, "without Consul") {
+			t.Errorf("adopt in a cluster with -nodes: status %d, %s", status, errs)
+		}
+	})
 }
 
 func TestBackupsOfACluster(t *testing.T) {
-	addr, nodes := startCluster(t)
-	t.Setenv("RINGKV_GATEWAY", addr)
-	hints(t)
-	run := func(want string, args ...string) string {
-		t.Helper()
-		status, out, errs := ringkv(args...)
-		if status != 0 || !strings.Contains(out, want) {
-			t.Fatalf("ringkv %q: status %d, %s%s, want %q", args, status, out, errs, want)
-		}
-		return out
-	}
-	if status, _, errs := ringkv("adopt", "-yes", "app/"); status != 1 || !strings.Contains(errs, "without Consul") {
-		t.Errorf("adopt in a cluster with -nodes: status %d, %s", status, errs)
-	}
-	var filler strings.Builder // puts the first and the last key on different pages
-	for i := range 2500 {
-		fmt.Fprintf(&filler, "{\"key\":\"between/%0100d\",\"value\":\"-\"}\n", i)
-	}
-	pipeIn(t, filler.String())
-	run("2500 keys stored", "import")
-
-	// A client writes a number to the first key, and then to the last. So at any moment, the last key has
-	// the same number or the one before.
-	ctx, stop := context.WithCancel(t.Context())
-	var acknowledged atomic.Int64
-	var client sync.WaitGroup
-	defer client.Wait()
-	defer stop()
-	client.Go(func() {
-		for n := int64(1); ctx.Err() == nil; {
-			if process.Ask(ctx, "PUT", "http://"+addr+"/kv/a", fmt.Sprint(n), nil) == nil &&
-				process.Ask(ctx, "PUT", "http://"+addr+"/kv/z", fmt.Sprint(n), nil) == nil {
-				acknowledged.Store(n)
-				n++
-			}
-		}
-	})
-	if err := process.Await(ctx, "the client has written both keys", func(context.Context) error {
-		if acknowledged.Load() == 0 {
-			return errors.New("no write is acknowledged")
-		}
-		return nil
-	}, nodes...); err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	for round := range 3 {
-		if round == 2 {
-			if err := nodes[0].Kill(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		before, numbers := acknowledged.Load(), map[string]int64{}
-		name, _, _ := strings.Cut(run(": 2503 keys of one moment.", "backup", dir), ":")
-		for line := range strings.Lines(zcat(t, filepath.Join(dir, name))) {
-			rec, _ := keyfile.ParseLine([]byte(line))
-			numbers[rec.Key], _ = strconv.ParseInt(string(rec.Value), 10, 64)
-		}
-		if first, last := numbers["a"], numbers["z"]; last > first || last < first-1 || last < before {
-			t.Errorf("%s has the first key at %d and the last at %d; %d was acknowledged before it",
-				name, first, last, before)
-		}
-		run(`"name":"`+name+`","keys":2503,`, "get", ".ringkv/backup")
-	}
-	stop()
-	client.Wait()
-
-	expectStatusFollowsBackups(t, addr)
-
-	// All that a value has comes back from S3, encrypted.
+	tier.SkipUnderRace(t)
+	// S3 has a real socket. Fake time stands still while a connection to it is open, so none is kept.
 	s3 := s3mem.New()
 	if err := s3.CreateBucket("backups"); err != nil {
 		t.Fatal(err)
 	}
-	service := httptest.NewServer(gofakes3.New(s3).Server())
+	service := httptest.NewUnstartedServer(gofakes3.New(s3, gofakes3.WithTimeSkewLimit(0)).Server())
+	service.Config.SetKeepAlivesEnabled(false)
+	service.Start()
 	defer service.Close()
 	for name, value := range map[string]string{"ENDPOINT_URL": service.URL, "REGION": "us-east-1",
 		"ACCESS_KEY_ID": "made-up", "SECRET_ACCESS_KEY": "made-up", "SESSION_TOKEN": ""} {
 		t.Setenv("AWS_"+name, value)
 	}
-	put(t, "http://"+addr+"/kv/app/typed?ttl=5h", "text/plain", []byte("\xff\u202e"))
-	put(t, "http://"+addr+"/v1/kv/app/flags?flags=7", "", bytes.Repeat([]byte("large"), 100_000))
-	put(t, "http://"+addr+"/v1/kv/app/empty", "", nil)
-	want := entries(t, addr)
-	identity := "testdata/backups/identity.txt"
-	_, public, _ := strings.Cut(string(readFile(t, identity)), "# public key: ")
-	run(".age: 2506 keys of one moment", "backup", "-encrypt-to", strings.Fields(public)[0], "s3://backups/a")
-	if err := process.Ask(t.Context(), "DELETE", "http://"+addr+"/v1/kv/app/?recurse", "", nil); err != nil {
-		t.Fatal(err)
-	}
-	run("3 keys stored", "restore", "-only", "app/", "-identity", identity, "s3://backups/a")
-	if got := entries(t, addr); !reflect.DeepEqual(got[1:4], want[1:4]) {
-		t.Errorf("restored %.50v, want %.50v", got[1:4], want[1:4])
-	}
+	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
+		time.Sleep(10 * time.Second) // a node's history begins a few seconds after its start
+		run := func(want string, args ...string) string {
+			t.Helper()
+			status, out, errs := c.ringkv(args...)
+			if status != 0 || !strings.Contains(out, want) {
+				t.Fatalf("ringkv %q: status %d, %s%s, want %q", args, status, out, errs, want)
+			}
+			return out
+		}
+		var filler strings.Builder // puts the first and the last key on different pages
+		for i := range 2500 {
+			fmt.Fprintf(&filler, "{\"key\":\"between/%0100d\",\"value\":\"-\"}\n", i)
+		}
+		pipeIn(t, filler.String())
+		run("2500 keys stored", "import")
+
+		// A client writes a number to the first key, and then to the last. So at any moment, the last key has
+		// the same number or the one before.
+		ctx, stop := context.WithCancel(t.Context())
+		var acknowledged atomic.Int64
+		var client sync.WaitGroup
+		defer client.Wait()
+		defer stop()
+		client.Go(func() {
+			for n := int64(1); ctx.Err() == nil; n++ {
+				for _, key := range []string{"a", "z"} {
+					if r := c.Client.Put(t.Context(), c.addr, key, fmt.Sprint(n)); r.Status != http.StatusOK {
+						t.Errorf("put %s: %v", key, r)
+						return
+					}
+				}
+				acknowledged.Store(n)
+			}
+		})
+		time.Sleep(100 * time.Millisecond)
+		if acknowledged.Load() == 0 {
+			t.Fatal("no write is acknowledged")
+		}
+		dir := t.TempDir()
+		for round := range 3 {
+			if round == 2 {
+				c.Kill(t, "n1")
+			}
+			before, numbers := acknowledged.Load(), map[string]int64{}
+			name, _, _ := strings.Cut(run(": 2502 keys of one moment.", "backup", dir), ":")
+			for line := range strings.Lines(zcat(t, filepath.Join(dir, name))) {
+				rec, _ := keyfile.ParseLine([]byte(line))
+				numbers[rec.Key], _ = strconv.ParseInt(string(rec.Value), 10, 64)
+			}
+			if first, last := numbers["a"], numbers["z"]; last > first || last < first-1 || last < before {
+				t.Errorf("%s has the first key at %d and the last at %d; %d was acknowledged before it",
+					name, first, last, before)
+			}
+			run(`"name":"`+name+`","keys":2502,`, "get", ".ringkv/backup")
+		}
+		stop()
+		client.Wait()
+
+		expectStatusFollowsBackups(t, c)
+
+		// All that a value has comes back from S3, encrypted.
+		c.put("/kv/app/typed?ttl=5h", "text/plain", []byte("\xff\u202e"))
+		c.put("/v1/kv/app/flags?flags=7", "", bytes.Repeat([]byte("large"), 100_000))
+		c.put("/v1/kv/app/empty", "", nil)
+		want := c.entries()
+		identity := "testdata/backups/identity.txt"
+		_, public, _ := strings.Cut(string(readFile(t, identity)), "# public key: ")
+		run(".age: 2505 keys of one moment", "backup", "-encrypt-to", strings.Fields(public)[0], "s3://backups/a")
+		c.send("DELETE", "/v1/kv/app/?recurse", "", nil)
+		run("3 keys stored", "restore", "-only", "app/", "-identity", identity, "s3://backups/a")
+		if got := c.entries(); !reflect.DeepEqual(got[1:4], want[1:4]) {
+			t.Errorf("restored %.50v, want %.50v", got[1:4], want[1:4])
+		}
+	})
 }

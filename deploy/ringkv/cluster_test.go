@@ -1,30 +1,51 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
+
+// singleNode is the smallest cluster: a node that is its own gateway, without Consul.
+var singleNode = inprocess.Options{Static: true, Nodes: 1, Replicas: 1, Gateways: inprocess.None}
+
+// inMemory is singleNode with its keys in memory, and so without history.
+var inMemory = inprocess.Options{Static: true, Nodes: 1, Replicas: 1, Gateways: inprocess.None,
+	NodeArgs: []string{"-store", "memory"}}
 
 // A testCluster is real nodes and gateways in fake time, with the command as their client.
 type testCluster struct {
 	*inprocess.Cluster
 	t     *testing.T
 	hints func() string
+	addr  string // that of RINGKV_GATEWAY
+	http  *http.Client
 }
 
 // withCluster calls body within inprocess.Test. RINGKV_GATEWAY names g1, or n1 if there is no gateway.
 func withCluster(t *testing.T, o inprocess.Options, body func(t *testing.T, c testCluster)) {
 	t.Helper()
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
-		t.Setenv("RINGKV_GATEWAY", c.Address(t, append(c.Gateways(), "n1")[0]))
-		body(t, testCluster{c, t, hints(t)})
+		addr := c.Address(t, append(c.Gateways(), "n1")[0])
+		t.Setenv("RINGKV_GATEWAY", addr)
+		transport := &http.Transport{DialContext: c.DialContext, DisableCompression: true, MaxIdleConnsPerHost: client.Concurrency}
+		body(t, testCluster{c, t, hints(t), addr, &http.Client{Transport: transport}})
 	})
 }
 
@@ -49,8 +70,125 @@ func (c testCluster) expect(status int, text string, args ...string) string {
 	return out
 }
 
+// send sends a request to the gateway, and fails the test unless it succeeds.
+func (c testCluster) send(method, path, contentType string, body []byte) http.Header {
+	c.t.Helper()
+	return sendBy(c.t, c.http, method, "http://"+c.addr+path, contentType, body)
+}
+
+func (c testCluster) put(path, contentType string, value []byte) {
+	c.t.Helper()
+	c.send("PUT", path, contentType, value)
+}
+
+// sendBy sends a request, with a Content-Type if there is one, and returns the header of its successful response.
+func sendBy(t *testing.T, by *http.Client, method, url, contentType string, body []byte) http.Header {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if contentType != "" {
+		r.Header.Set("Content-Type", contentType)
+	}
+	resp, err := by.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK {
+		t.Fatalf("%s %s: %s: %s (%v)", method, url, resp.Status, text, err)
+	}
+	return resp.Header
+}
+
+// listen serves a handler on the machine of the clients, and returns its URL.
+func (c testCluster) listen(port int, handler http.Handler) string {
+	c.t.Helper()
+	listener, err := c.Machine().Listen(fmt.Sprint(":", port))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	server := &http.Server{Handler: handler}
+	go func() { _ = server.Serve(listener) }() // it only ends with Close
+	c.t.Cleanup(func() { _ = server.Close() })
+	return "http://" + listener.Addr().String()
+}
+
+// outsideOfBubbles runs each function in a goroutine of no bubble. Within one, a wait for the kernel would stop fake time.
+var outsideOfBubbles = func() chan<- func() {
+	functions := make(chan func())
+	go func() {
+		for f := range functions {
+			go f()
+		}
+	}()
+	return functions
+}()
+
+// A bridge lets real processes, such as a shell, use a cluster in fake time. Its socket and its channels are made outside
+// of the bubble, so fake time stands still except while the cluster serves one of their requests.
+type bridge struct {
+	addr     string // a real address
+	requests chan bridged
+	ended    chan error
+}
+
+// A bridged request has been read into memory.
+type bridged struct {
+	request  *http.Request
+	response chan *httptest.ResponseRecorder
+}
+
+// newBridge must be called outside of withCluster.
+func newBridge(t *testing.T) *bridge {
+	b := &bridge{requests: make(chan bridged), ended: make(chan error)}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return
+		}
+		call := bridged{r.Clone(context.Background()), make(chan *httptest.ResponseRecorder)}
+		call.request.Body = io.NopCloser(bytes.NewReader(body))
+		select {
+		case b.requests <- call:
+			response := <-call.response
+			maps.Copy(w.Header(), response.Header())
+			w.WriteHeader(response.Code)
+			_, _ = response.Body.WriteTo(w) // the process may have ended
+		case <-r.Context().Done():
+		}
+	}))
+	t.Cleanup(server.Close)
+	b.addr = server.Listener.Addr().String()
+	return b
+}
+
+// run runs a process, and passes its requests to the cluster until it ends.
+func (b *bridge) run(c testCluster, cmd *exec.Cmd) error {
+	outsideOfBubbles <- func() { b.ended <- cmd.Run() }
+	for {
+		select {
+		case call := <-b.requests:
+			response := httptest.NewRecorder()
+			c.proxy().ServeHTTP(response, call.request)
+			call.response <- response
+		case err := <-b.ended:
+			return err
+		}
+	}
+}
+
+// proxy passes requests on to the gateway.
+func (c testCluster) proxy() http.Handler {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.addr})
+	proxy.Transport = c.http.Transport
+	return proxy
+}
+
 // With the default flags, a dead node is evicted after a minute, and misses no delete when it returns.
 func TestStatusFollowsAnEviction(t *testing.T) {
+	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
 		for _, key := range strings.Fields("a b c d e f g h") {
 			c.expect(0, "", "put", "app/"+key, "v")

@@ -64,7 +64,7 @@ func TestCompletionInBash(t *testing.T) {
 	if err != nil || exec.Command(bash, "-c", "type compopt").Run() != nil {
 		t.Skip("there is no bash of version 4 or later")
 	}
-	addr, dir := startNode(t), t.TempDir()
+	ctx, outside, dir := t.Context(), newBridge(t), t.TempDir()
 	self, err := os.Executable()
 	if err == nil {
 		err = os.Symlink(self, filepath.Join(dir, "ringkv")) // see TestMain
@@ -75,35 +75,37 @@ func TestCompletionInBash(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	typed, want := `eval "$(ringkv completion bash)"`+"\n", ""
-	for _, tt := range []struct{ key, typed string }{
-		{"app/db/host", "ap\t\t\t"},
-		{"b $(touch ran) ;touch ran&*!!'\"~{a,b}#é", "b\t"},
-		{"c:d=e@f", "c:d=\t"},
-		{"d $HOME", "'d\t"},
-		{"e f'", "\"e\t"},
-		{"f g", "f\\\t"},
-		{"g:h@i/j", "g\t\t"},
-	} {
-		put(t, "http://"+addr+"/kv/"+escape(tt.key), "", []byte(tt.key+"\n"))
-		typed, want = typed+"ringkv ge\t"+tt.typed+"\n", want+tt.key+"\n"
-	}
-	// Within quotes, these keys aren't offered.
-	put(t, "http://"+addr+"/kv/"+escape("h'$(touch ran)'"), "", nil)
-	typed += "ringkv get 'h\t'\nringkv get \"h\t\"\n"
-	typed += "ringkv import -rep\tso\t\nringkv put x @so\t\nringkv get x\n"
-	want += "1 keys stored, 0 left alone since they were there, 0 expired\n" + `{"key":"k","value":"."}`
+	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+		typed, want := `eval "$(ringkv completion bash)"`+"\n", ""
+		for _, tt := range []struct{ key, typed string }{
+			{"app/db/host", "ap\t\t\t"},
+			{"b $(touch ran) ;touch ran&*!!'\"~{a,b}#é", "b\t"},
+			{"c:d=e@f", "c:d=\t"},
+			{"d $HOME", "'d\t"},
+			{"e f'", "\"e\t"},
+			{"f g", "f\\\t"},
+			{"g:h@i/j", "g\t\t"},
+		} {
+			c.put("/kv/"+escape(tt.key), "", []byte(tt.key+"\n"))
+			typed, want = typed+"ringkv ge\t"+tt.typed+"\n", want+tt.key+"\n"
+		}
+		// Within quotes, these keys aren't offered.
+		c.put("/kv/"+escape("h'$(touch ran)'"), "", nil)
+		typed += "ringkv get 'h\t'\nringkv get \"h\t\"\n"
+		typed += "ringkv import -rep\tso\t\nringkv put x @so\t\nringkv get x\n"
+		want += "1 keys stored, 0 left alone since they were there, 0 expired\n" + `{"key":"k","value":"."}`
 
-	shell := exec.CommandContext(t.Context(), bash, "--norc", "--noprofile", "-i")
-	shell.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "HOME=" + dir, "INPUTRC=/dev/null",
-		"TERM=dumb", "LC_ALL=C.UTF-8", "RINGKV_GATEWAY=" + addr}
-	var screen strings.Builder
-	shell.Dir, shell.Stdin, shell.Stderr = dir, strings.NewReader(typed), &screen
-	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // away from the terminal of `go test`
-	if out, err := shell.Output(); err != nil || string(out) != want {
-		t.Errorf("bash prints (%v)\n%s\nwant\n%s\nThe screen has:\n%s", err, out, want, &screen)
-	}
-	if _, err := os.Stat(filepath.Join(dir, "ran")); err == nil {
-		t.Error("bash has run the text of a key")
-	}
+		shell := exec.CommandContext(ctx, bash, "--norc", "--noprofile", "-i")
+		shell.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "HOME=" + dir, "INPUTRC=/dev/null",
+			"TERM=dumb", "LC_ALL=C.UTF-8", "RINGKV_GATEWAY=" + outside.addr}
+		var out, screen strings.Builder
+		shell.Dir, shell.Stdin, shell.Stdout, shell.Stderr = dir, strings.NewReader(typed), &out, &screen
+		shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // away from the terminal of `go test`
+		if err := outside.run(c, shell); err != nil || out.String() != want {
+			t.Errorf("bash prints (%v)\n%s\nwant\n%s\nThe screen has:\n%s", err, &out, want, &screen)
+		}
+		if _, err := os.Stat(filepath.Join(dir, "ran")); err == nil {
+			t.Error("bash has run the text of a key")
+		}
+	})
 }

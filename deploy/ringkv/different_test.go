@@ -11,30 +11,28 @@ import (
 )
 
 func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
-	const backup = "testdata/backups/plain"
-	t.Setenv("RINGKV_GATEWAY", startNode(t))
-	said := hints(t)
-	restore := func(wantOut, wantSaid string, flags ...string) {
-		t.Helper()
-		said()
-		status, out, _ := ringkv(append(append([]string{"restore"}, flags...), backup)...)
-		text := said()
-		if status != 0 || out != wantOut || !strings.Contains(text, wantSaid) ||
-			strings.Contains(text, "-replace") != (wantSaid != "") {
-			t.Errorf("restore %q ends with %d, prints %q, and says %q", flags, status, out, text)
+	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+		const backup = "testdata/backups/plain"
+		restore := func(wantOut, wantSaid string, flags ...string) {
+			t.Helper()
+			status, out, text := c.ringkv(append(append([]string{"restore"}, flags...), backup)...)
+			if status != 0 || out != wantOut || !strings.Contains(text, wantSaid) ||
+				strings.Contains(text, "-replace") != (wantSaid != "") {
+				t.Errorf("restore %q ends with %d, prints %q, and says %q", flags, status, out, text)
+			}
 		}
-	}
-	const kept = "0 keys stored, 6 left alone since they were there, 1 expired\n"
-	restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "")
-	restore(kept, "")
-	_, names, _ := ringkv("export")
-	key := strings.Split(names, `"`)[3]
-	ringkv("put", key, "later")
-	named := " left alone:\nringkv:   " + key + "\nringkv: to get"
-	restore(kept, "1 key has another value than in the backup, and was"+named)
-	restore(strings.Replace(kept, "stored", "would be stored", 1), "would be"+named, "-dry-run")
-	restore(`{"different":1,"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
-	restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "", "-replace")
+		const kept = "0 keys stored, 6 left alone since they were there, 1 expired\n"
+		restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "")
+		restore(kept, "")
+		_, names, _ := c.ringkv("export")
+		key := strings.Split(names, `"`)[3]
+		c.ringkv("put", key, "later")
+		named := " left alone:\nringkv:   " + key + "\nringkv: to get"
+		restore(kept, "1 key has another value than in the backup, and was"+named)
+		restore(strings.Replace(kept, "stored", "would be stored", 1), "would be"+named, "-dry-run")
+		restore(`{"different":1,"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
+		restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "", "-replace")
+	})
 }
 
 func TestDifferencesOfSeveralBatches(t *testing.T) {

@@ -43,10 +43,10 @@ func pipeIn(t *testing.T, text string) {
 	before := os.Stdin
 	os.Stdin = from
 	t.Cleanup(func() { os.Stdin, _ = before, from.Close() })
-	go func() {
+	outsideOfBubbles <- func() { // the pipe may be full until the command reads it
 		_, _ = io.WriteString(to, text)
 		_ = to.Close()
-	}()
+	}
 }
 
 func TestImportOfFiles(t *testing.T) {

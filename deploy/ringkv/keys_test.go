@@ -10,8 +10,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/http/httptrace"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -22,6 +20,8 @@ import (
 	"ringkv/deploy/internal/input"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/hashring/machine"
+	"ringkv/integration/tier"
 )
 
 // A session runs commands as a shell does, and checks how they end.
@@ -34,95 +34,104 @@ type session struct {
 func (s session) expect(status int, out, says string, args ...string) {
 	s.Helper()
 	got, printed, errs := ringkv(args...)
-	if errs = s.said() + errs; got != status || printed != out || !strings.Contains(errs, says) {
-		s.Errorf("ringkv %.60q: status %d, prints %.200q, says %.400q; want %d, %.200q, %q", args, got,
-			printed, errs, status, out, says)
+	ending{got, printed, s.said() + errs}.check(s.T, status, out, says, args)
+}
+
+// expectExactly is session.expect in a cluster.
+func (c testCluster) expectExactly(status int, out, says string, args ...string) {
+	c.t.Helper()
+	got, printed, errs := c.ringkv(args...)
+	ending{got, printed, errs}.check(c.t, status, out, says, args)
+}
+
+// An ending is the exit status of a command, and what it has printed.
+type ending struct {
+	status    int
+	out, errs string
+}
+
+func (e ending) check(t *testing.T, status int, out, says string, args []string) {
+	t.Helper()
+	if e.status != status || e.out != out || !strings.Contains(e.errs, says) {
+		t.Errorf("ringkv %.60q: status %d, prints %.200q, says %.400q; want %d, %.200q, %q", args, e.status,
+			e.out, e.errs, status, out, says)
 	}
 }
 
 func TestGetPutLsRm(t *testing.T) {
-	addr := startNode(t)
-	t.Setenv("RINGKV_GATEWAY", addr)
-	gateway := "the gateway http://" + addr
-	run := func(name string, test func(s session)) {
-		t.Run(name, func(t *testing.T) {
-			s := session{t, hints(t)}
-			test(s)
-			r, _ := http.NewRequest("DELETE", "http://"+addr+"/v1/kv/?recurse", nil)
-			if resp, err := http.DefaultClient.Do(r); err != nil || resp.Body.Close() != nil {
-				t.Fatal(err)
-			}
-		})
+	tier.SkipUnderRace(t)
+	run := func(name string, test func(t *testing.T, c testCluster)) {
+		t.Run(name, func(t *testing.T) { withCluster(t, inMemory, test) })
 	}
 
-	run("any key is exactly that key", func(s session) {
-		s.expect(0, "", "", "rm", "ready")
+	run("any key is exactly that key", func(t *testing.T, c testCluster) {
+		gateway := "the gateway http://" + c.addr
 		for _, key := range []string{"a b", "100%", "a%20b", "%2F", "%2e%2e", "a?raw", "a#b", "a+b", "a/",
 			"a//b", " a", "a ", ".env", "a/.b", "é", `"\`, "a\u00a0b", "-x", "@a", "a;b=c&d"} {
-			s.expect(0, "", gateway, "put", "--", key, "v "+key)
-			if all := entries(s.T, addr); len(all) != 1 || all[0].Key != key {
-				s.Errorf("put %q stores %v", key, all)
+			c.expectExactly(0, "", gateway, "put", "--", key, "v "+key)
+			if all := c.entries(); len(all) != 1 || all[0].Key != key {
+				t.Errorf("put %q stores %v", key, all)
 			}
-			s.expect(0, "v "+key, "", "get", "--", key)
-			s.expect(0, key+"\n", "", "ls", "--", key)
-			s.expect(0, "", gateway, "rm", "--", key)
-			s.expect(1, "", "there is no key", "get", "--", key)
-			s.expect(1, "", "there is no key", "rm", "--", key)
+			c.expectExactly(0, "v "+key, "", "get", "--", key)
+			c.expectExactly(0, key+"\n", "", "ls", "--", key)
+			c.expectExactly(0, "", gateway, "rm", "--", key)
+			c.expectExactly(1, "", "there is no key", "get", "--", key)
+			c.expectExactly(1, "", "there is no key", "rm", "--", key)
 		}
-		s.expect(1, "", `"." or ".."`, "put", "a/../b", "v")
-		s.expect(1, "", "1024 bytes", "put", strings.Repeat("k", 1025), "v")
-		s.expect(2, "", "KEY is empty", "rm", "")
-		s.expect(0, "", "there are no keys", "ls")
+		c.expectExactly(1, "", `"." or ".."`, "put", "a/../b", "v")
+		c.expectExactly(1, "", "1024 bytes", "put", strings.Repeat("k", 1025), "v")
+		c.expectExactly(2, "", "KEY is empty", "rm", "")
+		c.expectExactly(0, "", "there are no keys", "ls")
 	})
 
-	run("any key that can be stored can be read and deleted", func(s session) {
+	run("any key that can be stored can be read and deleted", func(t *testing.T, c testCluster) {
 		for _, key := range []string{"app/host\r", "a\tb", "o/./b", "../a", ".", "a//b", "a ", "cafe\u0301"} {
 			line := keyfile.AppendLine(nil, record.Record{Key: key, Value: []byte("v")})
-			pipeIn(s.T, string(line))
-			s.expect(0, "1 keys stored, 0 left alone since they were there, 0 expired\n",
+			pipeIn(t, string(line))
+			c.expectExactly(0, "1 keys stored, 0 left alone since they were there, 0 expired\n",
 				fmt.Sprintf("the key %+q", key), "import")
-			s.expect(0, "v", "", "get", key)
-			s.expect(0, "", "deleted", "rm", key)
-			s.expect(1, "", "there is no key", "get", key)
+			c.expectExactly(0, "v", "", "get", key)
+			c.expectExactly(0, "", "deleted", "rm", key)
+			c.expectExactly(1, "", "there is no key", "get", key)
 		}
 	})
 
-	run("a name that Consul's clients can't use", func(s session) {
-		s.expect(0, "", `can't name the key "app//host": it has two slashes`, "put", "app//host", "v")
-		s.expect(0, "", `can't name the key "app/host "`, "put", "app/host ", "v")
-		s.expect(0, "", `only looks like the key "caf\u00e9"`, "put", "cafe\u0301", "v")
-		if ringkv("put", "app/café", "v"); strings.Contains(s.said(), "the key") {
-			s.Error("an ordinary name gets a warning")
+	run("a name that Consul's clients can't use", func(t *testing.T, c testCluster) {
+		c.expectExactly(0, "", `can't name the key "app//host": it has two slashes`, "put", "app//host", "v")
+		c.expectExactly(0, "", `can't name the key "app/host "`, "put", "app/host ", "v")
+		c.expectExactly(0, "", `only looks like the key "caf\u00e9"`, "put", "cafe\u0301", "v")
+		if _, _, errs := c.ringkv("put", "app/café", "v"); strings.Contains(errs, "the key") {
+			t.Error("an ordinary name gets a warning")
 		}
 	})
 
-	run("import of a leading slash", func(s session) {
-		pipeIn(s.T, `{"key":"/imported","value":""}`)
-		s.expect(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "it begins with a slash", "import")
-		s.expect(0, "", "deleted", "rm", "/imported")
+	run("import of a leading slash", func(t *testing.T, c testCluster) {
+		pipeIn(t, `{"key":"/imported","value":""}`)
+		c.expectExactly(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "it begins with a slash", "import")
+		c.expectExactly(0, "", "deleted", "rm", "/imported")
 	})
-	run("a leading slash", func(s session) {
-		s.expect(0, "", "", "put", "app/a", "1")
+	run("a leading slash", func(t *testing.T, c testCluster) {
+		c.expectExactly(0, "", "", "put", "app/a", "1")
 		for _, args := range []string{"put /app/a 2", "get /app/a", "rm /app/a", "ls /app/"} {
-			s.expect(1, "", "Leave out the leading slash", strings.Fields(args)...)
+			c.expectExactly(1, "", "Leave out the leading slash", strings.Fields(args)...)
 		}
-		s.expect(0, "1", "", "get", "app/a")
-		put(s.T, "http://"+addr+"/kv//app/a", "", []byte("other"))
-		s.expect(0, "", "", "put", "/app/a", "2")
-		s.expect(0, "2", "", "get", "/app/a")
-		s.expect(0, "/app/\n", "", "ls", "/")
-		s.expect(1, "", "add -r", "rm", "/app/")
-		s.expect(0, "", "", "rm", "/app/a")
-		s.expect(0, "1", "", "get", "app/a")
+		c.expectExactly(0, "1", "", "get", "app/a")
+		c.put("/kv//app/a", "", []byte("other"))
+		c.expectExactly(0, "", "", "put", "/app/a", "2")
+		c.expectExactly(0, "2", "", "get", "/app/a")
+		c.expectExactly(0, "/app/\n", "", "ls", "/")
+		c.expectExactly(1, "", "add -r", "rm", "/app/")
+		c.expectExactly(0, "", "", "rm", "/app/a")
+		c.expectExactly(0, "1", "", "get", "app/a")
 	})
 
-	run("values", func(s session) {
-		s.Chdir(s.TempDir())
+	run("values", func(t *testing.T, c testCluster) {
+		t.Chdir(t.TempDir())
 		binary := strings.Repeat("\x00\xff\x1b<html>\r\n", 20_000)
 		for name, text := range map[string]string{"binary": binary, "empty": "",
 			"large": strings.Repeat("x", 8<<20+1)} {
 			if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-				s.Fatal(err)
+				t.Fatal(err)
 			}
 		}
 		for _, tt := range []struct{ args, stdin, want string }{
@@ -134,84 +143,82 @@ func TestGetPutLsRm(t *testing.T) {
 			{args: "k|-", stdin: binary, want: binary}, {args: "k|-", want: ""},
 			{args: "k", stdin: "@text", want: "@text"},
 		} {
-			pipeIn(s.T, tt.stdin)
-			s.expect(0, "", fmt.Sprint("stored ", len(tt.want), " byte"),
+			pipeIn(t, tt.stdin)
+			c.expectExactly(0, "", fmt.Sprint("stored ", len(tt.want), " byte"),
 				append([]string{"put"}, strings.Split(tt.args, "|")...)...)
-			s.expect(0, tt.want, "", "get", "k")
-			if expires := entries(s.T, addr)[0].ExpireTime != ""; expires != (tt.want == "-1.5s" ||
+			c.expectExactly(0, tt.want, "", "get", "k")
+			if expires := c.entries()[0].ExpireTime != ""; expires != (tt.want == "-1.5s" ||
 				tt.want == "-h" || tt.want == "v") {
-				s.Errorf("put %s: has a TTL is %v", tt.args, expires)
+				t.Errorf("put %s: has a TTL is %v", tt.args, expires)
 			}
 		}
-		pipeIn(s.T, "")
-		s.expect(1, "", "standard input is empty", "put", "k")
-		s.expect(1, "", "pipe it in", "put", "k", "@nothing")
-		s.expect(1, "", "is a directory", "put", "k", "@.")
-		s.expect(1, "", "-max-value", "put", "k", "@large")
-		s.expect(1, "", "too large", "put", "k", "@/dev/zero")
-		s.expect(1, "", "at least 10s", "put", "-ttl", "0", "k", "v")
-		s.expect(2, "", "with its unit", "put", "-ttl", "60", "k", "v")
-		s.expect(2, "", "write -- before it", "put", "k", "-Xmx1g")
-		s.expect(2, "", "write -- before it", "put", "k", "-----BEGIN KEY")
-		s.expect(2, "", "unexpected argument after VALUE", "put", "k", "two", "words")
-		s.expect(0, "@text", "", "get", "k")
+		pipeIn(t, "")
+		c.expectExactly(1, "", "standard input is empty", "put", "k")
+		c.expectExactly(1, "", "pipe it in", "put", "k", "@nothing")
+		c.expectExactly(1, "", "is a directory", "put", "k", "@.")
+		c.expectExactly(1, "", "-max-value", "put", "k", "@large")
+		c.expectExactly(1, "", "too large", "put", "k", "@/dev/zero")
+		c.expectExactly(1, "", "at least 10s", "put", "-ttl", "0", "k", "v")
+		c.expectExactly(2, "", "with its unit", "put", "-ttl", "60", "k", "v")
+		c.expectExactly(2, "", "write -- before it", "put", "k", "-Xmx1g")
+		c.expectExactly(2, "", "write -- before it", "put", "k", "-----BEGIN KEY")
+		c.expectExactly(2, "", "unexpected argument after VALUE", "put", "k", "two", "words")
+		c.expectExactly(0, "@text", "", "get", "k")
 	})
 
-	run("folders", func(s session) {
+	run("folders", func(t *testing.T, c testCluster) {
 		for _, key := range []string{"app/", "app/.env", "app/a", "app/db/host", "app/db/port", "apple",
 			"b/\u202ex"} {
-			s.expect(0, "", "", "put", key, "")
+			c.expectExactly(0, "", "", "put", key, "")
 		}
-		s.expect(0, "app/\napple\nb/\n", "", "ls")
-		s.expect(0, "app/\napple\n", "add the slash", "ls", "app")
-		s.expect(0, "app/\napp/.env\napp/a\napp/db/\n", "", "ls", "app/")
-		s.expect(0, "app/.env\n", "", "ls", "app/.")
-		s.expect(0, "app/db/host\napp/db/port\n", "", "ls", "app/d", "-r")
-		s.expect(0, `"b/\u202ex"`+"\n", "", "ls", "b/")
-		s.expect(1, "", `no key that begins with "ap/". To see which names exist, run ringkv ls`+"\n", "ls", "ap/")
-		s.expect(1, "", "run ringkv ls app/\n", "ls", "app/bd/")
-		s.expect(1, "", "run ringkv ls app/db/\n", "ls", "app/db/hots")
-		s.expect(2, "", "use -r", "ls", "-recurse")
-		s.expect(2, "", "use ringkv rm", "del", "apple")
-		s.expect(1, "", "ringkv ls app/db/", "get", "app/db")
+		c.expectExactly(0, "app/\napple\nb/\n", "", "ls")
+		c.expectExactly(0, "app/\napple\n", "add the slash", "ls", "app")
+		c.expectExactly(0, "app/\napp/.env\napp/a\napp/db/\n", "", "ls", "app/")
+		c.expectExactly(0, "app/.env\n", "", "ls", "app/.")
+		c.expectExactly(0, "app/db/host\napp/db/port\n", "", "ls", "app/d", "-r")
+		c.expectExactly(0, `"b/\u202ex"`+"\n", "", "ls", "b/")
+		c.expectExactly(1, "", `no key that begins with "ap/". To see which names exist, run ringkv ls`+"\n", "ls", "ap/")
+		c.expectExactly(1, "", "run ringkv ls app/\n", "ls", "app/bd/")
+		c.expectExactly(1, "", "run ringkv ls app/db/\n", "ls", "app/db/hots")
+		c.expectExactly(2, "", "use -r", "ls", "-recurse")
+		c.expectExactly(2, "", "use ringkv rm", "del", "apple")
+		c.expectExactly(1, "", "ringkv ls app/db/", "get", "app/db")
 		for _, name := range []string{"app", "app/"} {
-			s.expect(1, "", "add -r", "rm", name)
+			c.expectExactly(1, "", "add -r", "rm", name)
 		}
-		c, _ := client.New(addr, "")
+		gateway, _ := client.New(c.addr, "")
 		var names []string
-		l := client.Lister{Gateway: c, Prefix: "app/", PageSize: 1}
-		err := l.Each(s.Context(), func(name string) error { names = append(names, name); return nil })
+		l := client.Lister{Gateway: gateway, Prefix: "app/", PageSize: 1}
+		err := l.Each(machine.With(t.Context(), c.Machine()), func(name string) error { names = append(names, name); return nil })
 		if want := []string{"app/", "app/.env", "app/a", "app/db/"}; !slices.Equal(names, want) {
-			s.Errorf("page by page, app/ has %q (%v), want %q", names, err, want)
+			t.Errorf("page by page, app/ has %q (%v), want %q", names, err, want)
 		}
-		s.expect(0, "", "", "put", "empty/", "")
-		s.expect(0, "", "deleted empty/", "rm", "empty/")
+		c.expectExactly(0, "", "", "put", "empty/", "")
+		c.expectExactly(0, "", "deleted empty/", "rm", "empty/")
 		// A suggested command can be pasted into a shell.
-		s.expect(0, "", "", "put", "my $HOME/a", "")
-		s.expect(1, "", "run ringkv ls 'my $HOME/'\n", "ls", "my $HOME/b")
-		s.expect(1, "", "ringkv ls 'my $HOME/' lists", "get", "my $HOME")
-		s.expect(0, "", "", "rm", "my $HOME/a")
-		s.expect(0, "", "", "put", "--", "-d/a", "")
-		s.expect(1, "", "run ringkv ls -- -d/\n", "ls", "--", "-d/b")
-		s.expect(1, "", "ringkv ls -- -d/ lists", "get", "--", "-d")
-		s.expect(0, "-d/a\n", "", "ls", "--", "-d/")
-		s.expect(0, "", "", "rm", "--", "-d/a")
+		c.expectExactly(0, "", "", "put", "my $HOME/a", "")
+		c.expectExactly(1, "", "run ringkv ls 'my $HOME/'\n", "ls", "my $HOME/b")
+		c.expectExactly(1, "", "ringkv ls 'my $HOME/' lists", "get", "my $HOME")
+		c.expectExactly(0, "", "", "rm", "my $HOME/a")
+		c.expectExactly(0, "", "", "put", "--", "-d/a", "")
+		c.expectExactly(1, "", "run ringkv ls -- -d/\n", "ls", "--", "-d/b")
+		c.expectExactly(1, "", "ringkv ls -- -d/ lists", "get", "--", "-d")
+		c.expectExactly(0, "-d/a\n", "", "ls", "--", "-d/")
+		c.expectExactly(0, "", "", "rm", "--", "-d/a")
 	})
 
-	run("between the client and the gateway", func(s session) {
-		node, _ := url.Parse("http://" + addr)
-		forward := httputil.NewSingleHostReverseProxy(node)
+	run("between the client and the gateway", func(t *testing.T, c testCluster) {
+		forward, port := c.proxy(), 8000
 		// through returns the address of a proxy that lets handle answer the writes.
 		through := func(handle http.HandlerFunc) string {
-			proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			port++
+			return "-gateway=" + c.listen(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.Method == "PUT" || r.Method == "DELETE" {
 					handle(w, r)
 				} else {
 					forward.ServeHTTP(w, r)
 				}
 			}))
-			s.Cleanup(proxy.Close)
-			return "-gateway=" + proxy.URL
 		}
 		var writes atomic.Int32
 		lossy := through(func(_ http.ResponseWriter, r *http.Request) {
@@ -219,15 +226,15 @@ func TestGetPutLsRm(t *testing.T) {
 			forward.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
 		})
-		s.expect(1, "", "the outcome is unknown", "put", lossy, "k", "v")
-		s.expect(1, "", "redirects to http://"+addr, "put", "k", "w",
+		c.expectExactly(1, "", "the outcome is unknown", "put", lossy, "k", "v")
+		c.expectExactly(1, "", "redirects to http://"+c.addr, "put", "k", "w",
 			through(func(w http.ResponseWriter, r *http.Request) {
-				http.Redirect(w, r, node.String()+r.URL.Path, http.StatusMovedPermanently)
+				http.Redirect(w, r, "http://"+c.addr+r.URL.Path, http.StatusMovedPermanently)
 			}))
-		s.expect(0, "v", "", "get", "k")
-		s.expect(1, "", "the outcome is unknown", "rm", lossy, "k")
+		c.expectExactly(0, "v", "", "get", "k")
+		c.expectExactly(1, "", "the outcome is unknown", "rm", lossy, "k")
 		if writes.Load() != 2 {
-			s.Errorf("two writes with an unknown outcome were sent %d times", writes.Load())
+			t.Errorf("two writes with an unknown outcome were sent %d times", writes.Load())
 		}
 		for answer, says := range map[string]string{
 			"500 n1 is down; a write may have happened (outcome_unknown)": "the outcome is unknown",
@@ -235,7 +242,7 @@ func TestGetPutLsRm(t *testing.T) {
 			"502 Bad Gateway":                                             "the outcome is unknown",
 			"403 Permission denied":                                       ": Permission denied. Set",
 		} {
-			s.expect(1, "", says, "put", "k", "v", through(func(w http.ResponseWriter, _ *http.Request) {
+			c.expectExactly(1, "", says, "put", "k", "v", through(func(w http.ResponseWriter, _ *http.Request) {
 				var status int
 				_, _ = fmt.Sscan(answer, &status)
 				http.Error(w, answer[4:], status)

@@ -18,6 +18,7 @@ import (
 
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/settings"
+	"ringkv/integration/tier"
 )
 
 func TestEachCommandWithAResultHasJSON(t *testing.T) {
@@ -30,39 +31,45 @@ func TestEachCommandWithAResultHasJSON(t *testing.T) {
 }
 
 func TestReadingCommands(t *testing.T) {
-	addr := startNode(t)
-	t.Setenv("RINGKV_GATEWAY", addr)
-	for key, value := range map[string]string{"app/db/host": "db1.internal", "app/hosts": "DB1xinternal\n\ndb2\n",
-		"app/logo": "db1\x00\xff", "app/empty": "", "app/0": "-x", "apple": "db1.internal"} {
-		put(t, "http://"+addr+"/kv/"+key, "", []byte(value))
+	tier.SkipUnderRace(t)
+	run := func(name string, test func(t *testing.T, c testCluster)) {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+				for key, value := range map[string]string{"app/db/host": "db1.internal", "app/hosts": "DB1xinternal\n\ndb2\n",
+					"app/logo": "db1\x00\xff", "app/empty": "", "app/0": "-x", "apple": "db1.internal"} {
+					c.put("/kv/"+key, "", []byte(value))
+				}
+				c.put("/kv/app/lease?ttl=1h", "text/plain", []byte("me"))
+				c.put("/v1/kv/flagged?flags=7", "", []byte("f"))
+				test(t, c)
+			})
+		})
 	}
-	put(t, "http://"+addr+"/kv/app/lease?ttl=1h", "text/plain", []byte("me"))
-	put(t, "http://"+addr+"/v1/kv/flagged?flags=7", "", []byte("f"))
-	stdout := func(args ...string) string {
-		status, out, errs := ringkv(args...)
+	stdout := func(c testCluster, args ...string) string {
+		status, out, errs := c.ringkv(args...)
 		if status != 0 {
-			t.Errorf("ringkv %q: status %d, %s", args, status, errs)
+			c.t.Errorf("ringkv %q: status %d, %s", args, status, errs)
 		}
 		return out
 	}
 
-	t.Run("grep", func(t *testing.T) {
-		s := session{t, hints(t)}
-		s.expect(0, "app/db/host:db1.internal\napple:db1.internal\n", "", "grep", "db1.internal")
-		s.expect(0, "app/db/host:db1.internal\napp/hosts:DB1xinternal\n", "", "grep", "-i", "db1.internal", "app/")
-		s.expect(0, "app/db/host\n", "", "grep", "-iFl", "DB1.", "app/")
-		s.expect(0, "app/hosts:db2\napp/lease:me\n", "", "grep", "-F", "db2\nme")
-		s.expect(0, "app/hosts:\n", "", "grep", "^$")
-		s.expect(0, "app/0:-x\n", "", "grep", "--", "-x")
-		s.expect(0, "", "app/logo: binary value matches", "grep", "db1", "app/logo")
-		s.expect(0, `{"key":"app/hosts","line":2,"text":""}`+"\n"+`{"key":"app/logo","binary":true}`+"\n", "",
+	run("grep", func(t *testing.T, c testCluster) {
+		c.expectExactly(0, "app/db/host:db1.internal\napple:db1.internal\n", "", "grep", "db1.internal")
+		c.expectExactly(0, "app/db/host:db1.internal\napp/hosts:DB1xinternal\n", "", "grep", "-i", "db1.internal", "app/")
+		c.expectExactly(0, "app/db/host\n", "", "grep", "-iFl", "DB1.", "app/")
+		c.expectExactly(0, "app/hosts:db2\napp/lease:me\n", "", "grep", "-F", "db2\nme")
+		c.expectExactly(0, "app/hosts:\n", "", "grep", "^$")
+		c.expectExactly(0, "app/0:-x\n", "", "grep", "--", "-x")
+		c.expectExactly(0, "", "app/logo: binary value matches", "grep", "db1", "app/logo")
+		c.expectExactly(0, `{"key":"app/hosts","line":2,"text":""}`+"\n"+`{"key":"app/logo","binary":true}`+"\n", "",
 			"grep", "-json", `^$|\x00`)
-		s.expect(1, "", "", "grep", "nowhere")
-		s.expect(2, "", "add -F", "grep", "(")
-		s.expect(2, "", "name a PATTERN", "grep")
-		s.expect(2, "", "Leave out the leading slash", "grep", "db1", "/app/")
+		c.expectExactly(1, "", "", "grep", "nowhere")
+		c.expectExactly(2, "", "add -F", "grep", "(")
+		c.expectExactly(2, "", "name a PATTERN", "grep")
+		c.expectExactly(2, "", "Leave out the leading slash", "grep", "db1", "/app/")
 	})
-	t.Run("grep into a closed pipe", func(t *testing.T) {
+	outside := newBridge(t)
+	run("grep into a closed pipe", func(t *testing.T, c testCluster) {
 		self, _ := os.Executable()
 		r, w, err := os.Pipe()
 		if err != nil || r.Close() != nil {
@@ -70,50 +77,48 @@ func TestReadingCommands(t *testing.T) {
 		}
 		defer w.Close()
 		var errs strings.Builder
-		cmd := &exec.Cmd{Path: self, Args: []string{"ringkv", "grep", "db"}, Stdout: w, Stderr: &errs} // see TestMain
-		if err := cmd.Run(); errs.Len() > 0 || !slices.Contains([]int{0, 2}, cmd.ProcessState.ExitCode()) {
+		// TestMain makes this the command.
+		cmd := &exec.Cmd{Path: self, Args: []string{"ringkv", "grep", "-gateway", outside.addr, "db"}, Stdout: w, Stderr: &errs}
+		if err := outside.run(c, cmd); errs.Len() > 0 || !slices.Contains([]int{0, 2}, cmd.ProcessState.ExitCode()) {
 			t.Errorf("grep ends with %v, and says %q", err, &errs)
 		}
 	})
-	t.Run("get", func(t *testing.T) {
-		s := session{t, hints(t)}
-		s.expect(0, "app/0:-x\napp/db/host:db1.internal\napp/empty:\napp/hosts:DB1xinternal\n\ndb2\napp/lease:me\n"+
+	run("get", func(t *testing.T, c testCluster) {
+		c.expectExactly(0, "app/0:-x\napp/db/host:db1.internal\napp/empty:\napp/hosts:DB1xinternal\n\ndb2\napp/lease:me\n"+
 			"app/logo:db1\x00\xff\n", "", "get", "-r", "app")
-		s.expect(0, stdout("export"), "", "get", "-r", "-json", "")
-		for line := range strings.Lines(stdout("export")) {
+		c.expectExactly(0, stdout(c, "export"), "", "get", "-r", "-json", "")
+		for line := range strings.Lines(stdout(c, "export")) {
 			rec, _ := keyfile.ParseLine([]byte(line))
-			s.expect(0, line, "", "get", "-json", rec.Key)
+			c.expectExactly(0, line, "", "get", "-json", rec.Key)
 		}
-		s.expect(1, "", "It is a folder", "get", "-json", "app")
-		s.expect(1, "", "there is no key", "get", "-r", "ap")
+		c.expectExactly(1, "", "It is a folder", "get", "-json", "app")
+		c.expectExactly(1, "", "there is no key", "get", "-r", "ap")
 	})
-	t.Run("ls", func(t *testing.T) {
-		s := session{t, hints(t)}
+	run("ls", func(t *testing.T, c testCluster) {
 		want := "2\tT\t-\t-\tapp/0\n-\t-\t-\t-\tapp/db/\n0\tT\t-\t-\tapp/empty\n18\tT\t-\t-\tapp/hosts\n2\tT\tT\t-\tapp/lease\n" +
 			"5\tT\t-\t-\tapp/logo\n"
-		if got := regexp.MustCompile(`[\d-]{10}T[\d:]{8}`).ReplaceAllString(stdout("ls", "-l", "app/"), "T"); got != want {
+		if got := regexp.MustCompile(`[\d-]{10}T[\d:]{8}`).ReplaceAllString(stdout(c, "ls", "-l", "app/"), "T"); got != want {
 			t.Errorf("ls -l prints\n%s\nwant\n%s", got, want)
 		}
 		for _, prefix := range []string{"", "app", "app/", "app/0", "app/l", "app/db", "apple"} {
 			for _, flags := range []string{"-r=false", "-r"} {
-				names := regexp.MustCompile(`(?m)^.*\t`).ReplaceAllString(stdout("ls", "-l", flags, prefix), "")
-				s.expect(0, names, "", "ls", flags, prefix)
+				names := regexp.MustCompile(`(?m)^.*\t`).ReplaceAllString(stdout(c, "ls", "-l", flags, prefix), "")
+				c.expectExactly(0, names, "", "ls", flags, prefix)
 			}
 		}
-		s.expect(0, `{"folder":"app/"}`+"\n"+`{"key":"apple"}`+"\n", "", "ls", "-json", "app")
+		c.expectExactly(0, `{"folder":"app/"}`+"\n"+`{"key":"apple"}`+"\n", "", "ls", "-json", "app")
 		var lease struct{ Size, Expires int64 }
-		if err := json.Unmarshal([]byte(stdout("ls", "-l", "-json", "app/lease")), &lease); err != nil ||
+		if err := json.Unmarshal([]byte(stdout(c, "ls", "-l", "-json", "app/lease")), &lease); err != nil ||
 			lease.Size != 2 || lease.Expires < time.Now().Unix() {
 			t.Errorf("ls -l -json has %+v, %v", lease, err)
 		}
-		s.expect(1, "", "there is no key", "ls", "-l", "app/x")
+		c.expectExactly(1, "", "there is no key", "ls", "-l", "app/x")
 	})
-	t.Run("JSON", func(t *testing.T) {
-		hints(t)
+	run("JSON", func(t *testing.T, c testCluster) {
 		pipeIn(t, `{"key":"imported","value":"."}`)
 		for line, field := range map[string]string{"import": "stored", "version": "version",
 			"backup " + t.TempDir(): "snapshot", "export": "key"} {
-			out := stdout(append(strings.Fields(line), "-json")...)
+			out := stdout(c, append(strings.Fields(line), "-json")...)
 			for text := range strings.SplitSeq(strings.TrimSuffix(out, "\n"), "\n") {
 				var object map[string]any
 				if err := json.Unmarshal([]byte(text), &object); err != nil || object[field] == nil {

@@ -36,16 +36,13 @@ func restoreReleased(t *testing.T, dir string, flags ...string) {
 		"encrypted": {"restore", "-identity", "testdata/backups/identity.txt"},
 	} {
 		t.Run(place, func(t *testing.T) {
-			s := session{t, hints(t)}
-			t.Setenv("RINGKV_GATEWAY", startNode(t))
-			if status, _, errs := ringkv("rm", "ready"); status != 0 { // startNode has stored it
-				t.Fatal(errs)
-			}
-			s.expect(0, stored, "", slices.Concat(command, flags, []string{filepath.Join(dir, place)})...)
-			status, lines, errs := ringkv("export")
-			if got := versions.ReplaceAllString(lines, ""); status != 0 || got != want {
-				t.Errorf("the export ends with %d %s, and has\n%s\nwant\n%s", status, errs, got, want)
-			}
+			withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+				c.expectExactly(0, stored, "", slices.Concat(command, flags, []string{filepath.Join(dir, place)})...)
+				status, lines, errs := c.ringkv("export")
+				if got := versions.ReplaceAllString(lines, ""); status != 0 || got != want {
+					t.Errorf("the export ends with %d %s, and has\n%s\nwant\n%s", status, errs, got, want)
+				}
+			})
 		})
 	}
 }
