@@ -457,7 +457,7 @@ func expectStatusFollowsBackups(t *testing.T, c testCluster) {
 }
 
 func TestNoFolderMovesWithoutConsul(t *testing.T) {
-	withCluster(t, inprocess.Options{Static: true, Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
 		if status, _, errs := c.ringkv("adopt", "-yes", "app/"); status != 1 || !strings.Contains(errs, "without Consul") {
 			t.Errorf("adopt in a cluster with -nodes: status %d, %s", status, errs)
 		}

@@ -25,16 +25,17 @@ func (g clockedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // On a machine whose clock is an hour behind, -to 10m takes back 70 minutes.
 func TestUndoAndDiffWarnOfAWrongClock(t *testing.T) {
-	said := hints(t)
-	for ahead, want := range map[time.Duration]string{time.Hour: "1h0m0s behind", -time.Hour: "1h0m0s ahead of",
-		time.Second: ""} {
-		for flags, c := range map[string]command{"-to": undoCommand, "-since": diffCommand} {
-			_, _, _ = playOver(t, clockedGateway{aDay(), ahead}, c, flags, "10m", "app/")
-			if text := said(); !strings.Contains(text, want) || strings.Contains(text, "clock") != (want != "") {
-				t.Errorf("with a gateway that is %v ahead, %s says %q", ahead, c.name, text)
+	withPast(t, aDayOf("app/db/"), func(t *testing.T, c testCluster) {
+		for ahead, want := range map[time.Duration]string{time.Hour: "1h0m0s behind", -time.Hour: "1h0m0s ahead of",
+			time.Second: ""} {
+			for flags, cmd := range map[string]command{"-to": undoCommand, "-since": diffCommand} {
+				_, _, _ = c.playOver(clockedGateway{c.http.Transport, ahead}, cmd, flags, "10m", "app/")
+				if text := c.hints(); !strings.Contains(text, want) || strings.Contains(text, "clock") != (want != "") {
+					t.Errorf("with a gateway that is %v ahead, %s says %q", ahead, cmd.name, text)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestABackupSaysThatItIsNotTheLastByItsName(t *testing.T) {

@@ -22,10 +22,10 @@ import (
 	"ringkv/integration/tier"
 )
 
-// singleNode is the smallest cluster: a node that is its own gateway, without Consul.
-var singleNode = inprocess.Options{Static: true, Nodes: 1, Replicas: 1, Gateways: inprocess.None}
+// smallCluster is one node and one gateway, without Consul.
+var smallCluster = inprocess.Options{Static: true, Nodes: 1, Replicas: 1}
 
-// inMemory is singleNode with its keys in memory, and so without history.
+// inMemory is only a node, which keeps its keys in memory. It has no history.
 var inMemory = inprocess.Options{Static: true, Nodes: 1, Replicas: 1, Gateways: inprocess.None,
 	NodeArgs: []string{"-store", "memory"}}
 

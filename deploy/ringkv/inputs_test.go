@@ -144,19 +144,20 @@ func TestPutInALoopThatReadsAFile(t *testing.T) {
 
 // An empty result is a success only if the name exists.
 func TestNamesInTheHistory(t *testing.T) {
-	hints(t)
-	for name, want := range map[string]string{
-		"app/db/": "", "app/still": "", "app/short": "", "ap/": "no key is known at ap/",
-		"/app/": "Leave out the leading slash", "app": "add a slash: app/", "/": "leading slash",
-	} {
-		for flags, c := range map[string]command{"-yes -to 1m": undoCommand, "-since 1m": diffCommand,
-			"": logCommand, "-since 2m": logCommand, "-json": logCommand} {
-			_, _, err := playOver(t, aDay(), c, append(strings.Fields(flags), name)...)
-			if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("%s %s %s: %v, want %q", c.name, flags, name, err, want)
+	withPast(t, aDay(), func(t *testing.T, c testCluster) {
+		for name, want := range map[string]string{
+			"app/db/": "", "app/still": "", "app/short": "", "ap/": "no key is known at ap/",
+			"/app/": "Leave out the leading slash", "app": "add a slash: app/", "/": "leading slash",
+		} {
+			for flags, cmd := range map[string]command{"-yes -to 1m": undoCommand, "-since 1m": diffCommand,
+				"": logCommand, "-since 2m": logCommand, "-json": logCommand} {
+				_, err := c.play(cmd, append(strings.Fields(flags), name)...)
+				if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+					t.Errorf("%s %s %s: %v, want %q", cmd.name, flags, name, err, want)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestNamesOfPresentKeys(t *testing.T) {
@@ -196,27 +197,26 @@ func TestNamesOfPresentKeys(t *testing.T) {
 }
 
 func TestUndoSaysWhatItUnderstood(t *testing.T) {
-	inUTC(t)
-	said, p := hints(t), aDay()
-	p.writes = append(p.writes, write{key: "app", version: ago(5), value: "x"})
-	t.Setenv("TZ", "CET-1CEST")
-	if _, _, err := playOver(t, p, undoCommand, "-yes", "-to", "12:30", "app"); err != nil {
-		t.Fatal(err)
-	}
-	says := said()
-	for _, want := range []string{"2000-01-01 11:30:00 +0000 UTC", "http://gw:8001",
-		"Keys in app/ have"} {
-		if !strings.Contains(says, want) {
-			t.Errorf("undo says %s, want %s", says, want)
+	withPast(t, append(aDayOf("app/db/", "food"), write{key: "app", minutes: 5, value: "x"}), func(t *testing.T, c testCluster) {
+		t.Setenv("TZ", "CET-1CEST")
+		if _, err := c.play(undoCommand, "-yes", "-to", "12:30", "app"); err != nil {
+			t.Fatal(err)
 		}
-	}
-	t.Setenv("TZ", "Europe/Berln")
-	for to, want := range map[string]string{"11:30": "TZ=Europe/Berln is no", "1m": "<nil>"} {
-		_, _, err := playOver(t, aDay(), undoCommand, "-to", to, "food")
-		if !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("-to %s in an unknown zone: %v, want %s", to, err, want)
+		says := c.hints()
+		for _, want := range []string{"2027-01-02 11:30:00 +0000 UTC", "http://" + c.addr,
+			"Keys in app/ have"} {
+			if !strings.Contains(says, want) {
+				t.Errorf("undo says %s, want %s", says, want)
+			}
 		}
-	}
+		t.Setenv("TZ", "Europe/Berln")
+		for to, want := range map[string]string{"11:30": "TZ=Europe/Berln is no", "1m": "<nil>"} {
+			_, err := c.play(undoCommand, "-to", to, "food")
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("-to %s in an unknown zone: %v, want %s", to, err, want)
+			}
+		}
+	})
 }
 
 func TestErrorsAreSafeForTerminals(t *testing.T) {

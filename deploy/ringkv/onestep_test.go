@@ -13,12 +13,13 @@ import (
 
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/integration/tier"
 )
 
-// A stepper is a gateway that has app/a and app/b, and history. Its responses to the requests for one step
-// are given, such as `412 "changed":[]`, or "lost".
+// A stepper is a gateway that has app/a and app/b. Its responses to the requests for one step are given, such as
+// `412 "changed":[]`, or "lost".
 type stepper struct {
-	*fakeHistory
+	history http.RoundTripper // serves the requests without a body
 	dryRun  string
 	commits []string // the last one repeats
 	body    string   // of the last commit
@@ -38,7 +39,7 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 		fmt.Fprintf(w, `{"version":%q}`, s.version)
 		return w.Result(), nil
 	case r.ContentLength == 0:
-		return s.fakeHistory.RoundTrip(r)
+		return s.history.RoundTrip(r)
 	case r.ContentLength == int64(len(`{"keys":[]}`)):
 		reply = "200"
 	case !r.URL.Query().Has("dry-run"):
@@ -108,8 +109,7 @@ func TestApply(t *testing.T) {
 }
 
 func TestUndoInOneStep(t *testing.T) {
-	inUTC(t)
-	host, port := `{"key":"app/db/host"}`, `{"key":"app/db/port","version":"`+ago(18).String()+`"}`
+	tier.SkipUnderRace(t)
 	const done = "2 of 2 keys changed\n"
 	for _, tt := range []struct {
 		flags, dryRun, commit string
@@ -117,7 +117,7 @@ func TestUndoInOneStep(t *testing.T) {
 		end, err              string
 	}{
 		{commit: "200", end: done},
-		{commit: `412 "changed":[{"key":"app/db/port","version":"` + ago(0).String() + `"}]`, err: "undo again",
+		{commit: `412 "changed":[{"key":"app/db/port","version":"` + record.At(clusterNoon).String() + `"}]`, err: "undo again",
 			end: "app/db/port stays: somebody changed it at 12:00:00\n0 of 2 keys changed\n"},
 		{flags: "-key-by-key", keyByKey: true, end: done},
 		{dryRun: "400", keyByKey: true, end: done},
@@ -126,18 +126,22 @@ func TestUndoInOneStep(t *testing.T) {
 		{dryRun: "501", keyByKey: true, end: done},
 		{dryRun: `403 "key":"app/db/port"`, err: "nothing was changed: app/db/port"},
 	} {
-		gateway := &stepper{fakeHistory: aDay(), dryRun: tt.dryRun, commits: []string{tt.commit}}
-		out, _, err := playOver(t, gateway, undoCommand, strings.Fields(tt.flags+" -yes -to 1h app/db/")...)
-		if !strings.HasSuffix(out, tt.end) || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
-			t.Errorf("%+v:\n%s%v", tt, out, err)
-		}
-		if len(gateway.writes) > len(aDay().writes) != tt.keyByKey {
-			t.Errorf("%+v: keyByKey is %v", tt, !tt.keyByKey)
-		}
-		sent := strings.Contains(gateway.body, host) && strings.Contains(gateway.body, port)
-		if sent != (tt.commit != "") {
-			t.Errorf("%+v sends %s", tt, gateway.body)
-		}
+		withPast(t, aDayOf("app/db/"), func(t *testing.T, c testCluster) {
+			host := `{"key":"app/db/host"}`
+			port := `{"key":"app/db/port","version":"` + c.Client.Get(t.Context(), c.addr, "app/db/port").Version + `"}`
+			gateway := &stepper{history: c.http.Transport, dryRun: tt.dryRun, commits: []string{tt.commit}}
+			out, _, err := c.playOver(gateway, undoCommand, strings.Fields(tt.flags+" -yes -to 1h app/db/")...)
+			if !strings.HasSuffix(out, tt.end) || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
+				t.Errorf("%+v:\n%s%v", tt, out, err)
+			}
+			if written := c.valueOf("app/db/host") != "" || c.valueOf("app/db/port") != "5433"; written != tt.keyByKey {
+				t.Errorf("%+v: keyByKey is %v", tt, !tt.keyByKey)
+			}
+			sent := strings.Contains(gateway.body, host) && strings.Contains(gateway.body, port)
+			if sent != (tt.commit != "") {
+				t.Errorf("%+v sends %s", tt, gateway.body)
+			}
+		})
 	}
 }
 
@@ -166,11 +170,13 @@ func (g lostUndos) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestAnUndoThatGoesKeyByKeyCountsWhatIsUnknown(t *testing.T) {
-	gateway := lostUndos{&stepper{fakeHistory: aDay()}}
-	_, _, err := playOver(t, gateway, undoCommand, "-yes", "-key-by-key", "-to", "1h", "app/db/")
-	if !strings.Contains(fmt.Sprint(err), "0 of 2 keys were changed, and perhaps up to 2 more") {
-		t.Errorf("undo says %v", err)
-	}
+	withPast(t, aDayOf("app/db/"), func(t *testing.T, c testCluster) {
+		gateway := lostUndos{&stepper{history: c.http.Transport}}
+		_, _, err := c.playOver(gateway, undoCommand, "-yes", "-key-by-key", "-to", "1h", "app/db/")
+		if !strings.Contains(fmt.Sprint(err), "0 of 2 keys were changed, and perhaps up to 2 more") {
+			t.Errorf("undo says %v", err)
+		}
+	})
 }
 
 func TestAnUndoAcrossAnAdoptionNamesTheFolder(t *testing.T) {

@@ -1,31 +1,29 @@
 package main
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
 	"time"
-	"unicode/utf8"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/gateway/record"
+	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
-// noon is now in these tests.
+// noon is now in the tests that play a gateway.
 var noon = time.Date(2000, 1, 1, 12, 0, 0, 0, time.UTC)
 
 // ago returns the version of a write so many minutes before noon.
@@ -34,182 +32,182 @@ func ago(minutes int) record.Version {
 	return record.Version{HLC: at.HLC, Writer: 7}
 }
 
-// A write is what a past remembers.
+// clusterNoon is now in the tests that have a cluster with a past.
+var clusterNoon = inprocess.Epoch.AddDate(0, 0, 1)
+
+// A write is what a client has done to a key, some minutes before clusterNoon.
 type write struct {
 	key     string
-	version record.Version
-	change  string // empty for put
+	minutes int
+	deletes bool
 	value   string
 	kind    string // Content-Type
 	flags   uint64
-	ends    int64          // Unix seconds
-	known   record.Version // in the ETag; zero if that is version
-	by      author
-}
-
-// A fakeHistory is a gateway that answers as the documents say.
-type fakeHistory struct {
-	mu     sync.Mutex
-	writes []write
-	before func(r *http.Request) error // is asked first, and may cut the connection
-	after  func(r *http.Request) error // is asked when all is done
-	stop   func()                      // as Ctrl-C does
-	begin  record.Version              // nothing older is known; zero if all is
-}
-
-// RoundTrip implements http.RoundTripper.
-func (p *fakeHistory) RoundTrip(r *http.Request) (*http.Response, error) {
-	if p.before != nil {
-		if err := p.before(r); err != nil {
-			return nil, err
-		}
-	}
-	r = r.Clone(r.Context())
-	r.URL, _ = url.ParseRequestURI(r.URL.RequestURI()) // as it arrives
-	w := httptest.NewRecorder()
-	w.Header().Set("Date", time.Now().UTC().Format(http.TimeFormat))
-	w.Header().Set("Content-Type", "application/json")
-	p.serve(w, r)
-	resp := w.Result()
-	resp.ContentLength = -1
-	if p.after != nil {
-		if err := p.after(r); err != nil {
-			resp.Body = io.NopCloser(io.MultiReader(resp.Body, iotest.ErrReader(err)))
-		}
-	}
-	return resp, nil
-}
-
-func (p *fakeHistory) serve(w http.ResponseWriter, r *http.Request) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	slices.SortStableFunc(p.writes, func(a, b write) int {
-		return cmp.Or(cmp.Compare(a.key, b.key), a.version.Compare(b.version))
-	})
-	_, what, _ := strings.Cut(r.URL.Path, "/")
-	what, key, _ := strings.Cut(what, "/")
-	switch what {
-	case "log":
-		since, _ := record.ParseVersion(r.URL.Query().Get("since"))
-		if since.IsZero() {
-			since = ago(100)
-		}
-		if p.begin.After(since) {
-			w.WriteHeader(410)
-			_, _ = fmt.Fprintf(w, `{"error":"gone","since":"%s"}`,
-				p.begin.Moment().Format(time.RFC3339Nano))
-			return
-		}
-		w.Header().Set("Ringkv-Since", since.Moment().Format(time.RFC3339Nano))
-		if r.URL.Query().Has("snapshot") {
-			w.Header().Set("Ringkv-At", time.Now().Format(time.RFC3339Nano))
-		}
-		if r.URL.Query().Has("changed") { // it sends all keys all the same, as earlier versions do
-			_, _ = io.WriteString(w, "\n")
-		}
-		for i, x := range p.writes {
-			if i+1 < len(p.writes) && p.writes[i+1].key == x.key &&
-				!p.writes[i+1].version.After(since) {
-				continue
-			}
-			if isFolder := key == "" || strings.HasSuffix(key, "/"); x.key == key ||
-				isFolder && strings.HasPrefix(x.key, key) {
-				line := map[string]any{"key": x.key, "time": x.version.Moment(),
-					"change": cmp.Or(x.change, "put"), "size": len(x.value), "version": x.version}
-				if x.by != (author{}) {
-					line["by"] = x.by
-				}
-				most, _ := strconv.Atoi(r.URL.Query().Get("values"))
-				if (x.change == "" || strings.HasSuffix(x.change, "lock")) && len(x.value) <= most {
-					line["type"], line["expires"], line["known"] = x.kind, x.ends, x.known
-					line["flags"] = x.flags
-					if line["value"] = x.value; !utf8.ValidString(x.value) {
-						delete(line, "value")
-						line["value_base64"] = []byte(x.value)
-					}
-				}
-				_ = json.NewEncoder(w).Encode(line)
-			}
-		}
-	case "at":
-		moment, key, _ := strings.Cut(key, "/kv/")
-		at, _ := record.ParseVersion(moment)
-		x := p.at(key, at)
-		if ago(100).After(at) || x.change != "" || !r.URL.Query().Has("raw") {
-			problem(w, 410, "gone")
-			return
-		}
-		w.Header().Set("ETag", `"`+x.version.String()+`-raw"`)
-		w.Header().Set("Content-Type", cmp.Or(x.kind, "application/octet-stream"))
-		if x.ends != 0 {
-			w.Header().Set("Ringkv-Ttl", fmt.Sprint(x.ends-at.Time().Unix(), "s"))
-		}
-		_, _ = io.WriteString(w, x.value)
-	case "undo":
-		to, _ := record.ParseVersion(r.URL.Query().Get("to"))
-		was, is := p.at(key, to), p.at(key, record.At(time.Now()))
-		tag := ""
-		if is.change == "" {
-			tag = `"` + cmp.Or(is.known, is.version).String() + `"`
-			w.Header().Set("ETag", tag)
-		}
-		switch {
-		case r.Method != "POST",
-			(r.Header.Get("If-None-Match") == "*") != (r.Header.Get("If-Match") == ""):
-			problem(w, 400, "bad_request")
-		case was.ends != 0 && was.ends <= time.Now().Unix():
-			problem(w, 409, "conflict")
-		case strings.Replace(r.Header.Get("If-Match"), "-raw", "", 1) != tag:
-			problem(w, 412, "precondition_failed")
-		default:
-			was.version = record.Version{HLC: record.At(time.Now()).HLC,
-				Writer: uint64(len(p.writes))}
-			p.writes = append(p.writes, was)
-			_, _ = io.WriteString(w, "{}")
-		}
-	}
-}
-
-func problem(w http.ResponseWriter, status int, name string) {
-	w.WriteHeader(status)
-	_, _ = fmt.Fprintf(w, `{"error":%q,"detail":"it is %s"}`, name, name)
-}
-
-// at returns what a key was.
-func (p *fakeHistory) at(key string, at record.Version) write {
-	was := write{key: key, change: "delete"}
-	for _, x := range p.writes {
-		if x.key == key && !x.version.After(at) && x.version.After(was.version) {
-			was = x
-		}
-	}
-	return was
+	ttl     time.Duration
 }
 
 // aDay is what happened to some keys until noon.
-func aDay() *fakeHistory {
-	return &fakeHistory{writes: []write{
-		{key: "app/db/host", version: ago(90), value: "db1.internal"},
-		{key: "app/db/host", version: ago(20), change: "delete"},
-		{key: "app/db/port", version: ago(200), value: "5432"},
-		{key: "app/db/port", version: ago(18), value: "5433"},
-		{key: "app/flag", version: ago(90), value: "on", kind: "text/plain"},
-		{key: "app/flag", version: ago(7), value: "on", kind: "text/html"},
-		{key: "app/new", version: ago(12), value: "x"},
-		{key: "app/new", version: ago(11), value: "\x1b[31m"},
-		{key: "app/same", version: ago(200), value: "same"},
-		{key: "app/same", version: ago(15), value: "other"},
-		{key: "app/same", version: ago(14), value: "same"},
-		{key: "app/session", version: ago(62), value: "s", ends: noon.Unix() - 3000},
-		{key: "app/session", version: ago(50), change: "expire"},
-		{key: "app/short", version: ago(13), value: "x"},
-		{key: "app/short", version: ago(12), change: "delete"},
-		{key: "app/still", version: ago(200), value: "still"},
-		{key: "food", version: ago(12), value: "f"},
-		{key: "twice", version: ago(90), value: "1"},
-		{key: "twice", version: ago(40), value: "2"},
-		{key: "twice", version: ago(30), value: "2", known: ago(40)},
-	}}
+func aDay() []write {
+	return []write{
+		{key: "app/db/host", minutes: 90, value: "db1.internal"},
+		{key: "app/db/host", minutes: 20, deletes: true},
+		{key: "app/db/port", minutes: 200, value: "5432"},
+		{key: "app/db/port", minutes: 18, value: "5433"},
+		{key: "app/flag", minutes: 90, value: "on", kind: "text/plain"},
+		{key: "app/flag", minutes: 7, value: "on", kind: "text/html"},
+		{key: "app/new", minutes: 12, value: "x"},
+		{key: "app/new", minutes: 11, value: "\x1b[31m"},
+		{key: "app/same", minutes: 200, value: "same"},
+		{key: "app/same", minutes: 15, value: "other"},
+		{key: "app/same", minutes: 14, value: "same"},
+		{key: "app/session", minutes: 62, value: "s", ttl: 12 * time.Minute}, // deleted when the node runs next, at 11:19:58
+		{key: "app/short", minutes: 13, value: "x"},
+		{key: "app/short", minutes: 12, deletes: true},
+		{key: "app/still", minutes: 200, value: "still"},
+		{key: "food", minutes: 12, value: "f"},
+		{key: "twice", minutes: 90, value: "1"},
+		{key: "twice", minutes: 40, value: "2"},
+		{key: "twice", minutes: 30, value: "2"},
+	}
+}
+
+// aDayOf is the part of aDay whose keys begin with one of the prefixes. It is quicker to replay.
+func aDayOf(prefixes ...string) []write {
+	return slices.DeleteFunc(aDay(), func(w write) bool {
+		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(w.key, prefix) })
+	})
+}
+
+// withPast calls body at clusterNoon, with a cluster that has taken these writes, and keeps 100 minutes of history.
+func withPast(t *testing.T, writes []write, body func(t *testing.T, c testCluster)) {
+	t.Helper()
+	inUTC(t)
+	options := smallCluster
+	options.NodeArgs = []string{"-history", "100m"}
+	withCluster(t, options, func(t *testing.T, c testCluster) {
+		slices.SortStableFunc(writes, func(a, b write) int { return b.minutes - a.minutes })
+		for _, w := range writes {
+			c.skipTo(w.minutes)
+			c.write(w)
+		}
+		c.skipTo(0)
+		body(t, c)
+	})
+}
+
+// skipTo waits until so many minutes before clusterNoon. The programs are stopped for most of that time, since each idle
+// minute would take a tenth of a second of CPU.
+func (c testCluster) skipTo(minutes int) {
+	const startUp = 3 * time.Second
+	at := clusterNoon.Add(-time.Duration(minutes) * time.Minute)
+	if time.Until(at) > startUp {
+		c.Kill(c.t, "g1")
+		c.Stop(c.t, "n1")
+		time.Sleep(time.Until(at) - startUp)
+		c.Start(c.t, "n1")
+		c.Start(c.t, "g1")
+	}
+	time.Sleep(time.Until(at))
+}
+
+func (c testCluster) write(w write) {
+	c.t.Helper()
+	switch path := "/kv/" + escape(w.key); {
+	case w.deletes:
+		c.send("DELETE", path, "", nil)
+	case w.flags != 0:
+		c.put(fmt.Sprint("/v1", path, "?flags=", w.flags), "", []byte(w.value))
+	case w.ttl != 0:
+		c.put(fmt.Sprint(path, "?ttl=", w.ttl), w.kind, []byte(w.value))
+	default:
+		c.put(path, w.kind, []byte(w.value))
+	}
+}
+
+// valueOf returns the value of a key, or "" if there is none.
+func (c testCluster) valueOf(key string) string {
+	c.t.Helper()
+	r := c.Client.Get(c.t.Context(), c.addr, key)
+	if r.Status != http.StatusOK && r.Status != http.StatusNotFound {
+		c.t.Fatalf("get %s: %v", key, r)
+	}
+	return r.Value
+}
+
+// play runs a command, and returns what it prints and its error.
+func (c testCluster) play(cmd command, args ...string) (out string, err error) {
+	out, _, err = c.playOver(c.http.Transport, cmd, args...)
+	return out, err
+}
+
+// playOver is play with something between the command and the cluster. It also returns how long the command took.
+func (c testCluster) playOver(between http.RoundTripper, cmd command, args ...string) (string, time.Duration, error) {
+	gateway, err := client.New(c.addr, "")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	gateway.HTTP.Transport = between
+	return runAt(c.t.Context(), gateway, cmd, args)
+}
+
+// onTheSecond takes the few milliseconds that requests need out of the exact times in a text.
+func onTheSecond(text string) string {
+	return regexp.MustCompile(`\.00\d{5}Z`).ReplaceAllString(text, ".0000000Z")
+}
+
+// A badLink loses requests or responses.
+type badLink struct {
+	http.RoundTripper
+	before func(r *http.Request) error // may keep a request from being sent
+	after  func(r *http.Request) error // may break its response off at the end
+}
+
+func (l badLink) RoundTrip(r *http.Request) (*http.Response, error) {
+	if l.before != nil {
+		if err := l.before(r); err != nil {
+			return nil, err
+		}
+	}
+	resp, err := l.RoundTripper.RoundTrip(r)
+	if err == nil && l.after != nil {
+		if err := l.after(r); err != nil {
+			resp.Body = struct {
+				io.Reader
+				io.Closer
+			}{io.MultiReader(resp.Body, iotest.ErrReader(err)), resp.Body}
+		}
+	}
+	return resp, err
+}
+
+// An oldGateway ignores a query parameter, as earlier releases do.
+type oldGateway struct {
+	http.RoundTripper
+	ignores string
+}
+
+func (g oldGateway) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	query := r.URL.Query()
+	query.Del(g.ignores)
+	r.URL.RawQuery = query.Encode()
+	return g.RoundTripper.RoundTrip(r)
+}
+
+// aLog is a gateway whose log has these lines, for what a cluster without ACLs or faults doesn't record.
+func aLog(t *testing.T, lines ...map[string]any) script {
+	return func(r *http.Request, _ string) (int, io.Reader) {
+		if !strings.HasPrefix(r.URL.Path, "/log/") {
+			return 200, strings.NewReader("{}")
+		}
+		var text bytes.Buffer
+		for _, line := range lines {
+			if err := json.NewEncoder(&text).Encode(line); err != nil {
+				t.Error(err)
+			}
+		}
+		return 200, &text
+	}
 }
 
 func inUTC(t *testing.T) {
@@ -263,209 +261,270 @@ func TestMoments(t *testing.T) {
 	}
 }
 
-// anElection changes the lock of a key, and not its value.
-var anElection = []write{
-	{key: "leader", version: ago(70), value: "a"},
-	{key: "leader", version: ago(6), value: "a", change: "lock"},
-	{key: "leader", version: ago(5), value: "a", change: "unlock"},
-}
-
 func TestLogAndDiff(t *testing.T) {
-	inUTC(t)
+	tier.SkipUnderRace(t)
 	config := strings.Repeat("server_name example.com;\n", 4000) // which takes two pieces
-	for _, tt := range []struct {
+	type example struct {
 		name   string
 		c      command
 		args   string
-		writes []write // besides those of the day
+		writes []write // in place of those of the day
 		want   string
-	}{
+	}
+	examples := []example{
 		{"a key", logCommand, "app/db/host", nil,
-			"2000-01-01T10:30:00.0000000Z	put	12	app/db/host	-	\"db1.internal\"\n" +
-				"2000-01-01T11:40:00.0000000Z	delete	0	app/db/host	-	-\n"},
+			"2027-01-02T10:30:00.0000000Z	put	12	app/db/host	127.0.0.2	\"db1.internal\"\n" +
+				"2027-01-02T11:40:00.0000000Z	delete	0	app/db/host	127.0.0.2	-\n"},
 		{"a value from before the past is known", logCommand, "app/still", nil,
-			"2000-01-01T08:40:00.0000000Z	put	5	app/still	-	\"still\"\n"},
+			"2027-01-02T08:40:00.0000000Z	put	5	app/still	127.0.0.2	\"still\"\n"},
 		{"a folder", logCommand, "-since 19m app/", nil, "" +
-			"2000-01-01T11:42:00.0000000Z	put	4	app/db/port	-	\"5433\"\n" +
-			"2000-01-01T11:53:00.0000000Z	put	2	app/flag	-	\"on\" (text/html)\n" +
-			"2000-01-01T11:48:00.0000000Z	put	1	app/new	-	\"x\"\n" +
-			"2000-01-01T11:49:00.0000000Z	put	5	app/new	-	\"\\x1b[31m\"\n" +
-			"2000-01-01T11:45:00.0000000Z	put	5	app/same	-	\"other\"\n" +
-			"2000-01-01T11:46:00.0000000Z	put	4	app/same	-	\"same\"\n" +
-			"2000-01-01T11:47:00.0000000Z	put	1	app/short	-	\"x\"\n" +
-			"2000-01-01T11:48:00.0000000Z	delete	0	app/short	-	-\n"},
-		{"JSON", logCommand, "-json food", nil, `{"change":"put","key":"food","size":1,` +
-			`"time":"2000-01-01T11:48:00Z","version":"` + ago(12).String() + "\"}\n"},
+			"2027-01-02T11:42:00.0000000Z	put	4	app/db/port	127.0.0.2	\"5433\"\n" +
+			"2027-01-02T11:53:00.0000000Z	put	2	app/flag	127.0.0.2	\"on\" (text/html)\n" +
+			"2027-01-02T11:48:00.0000000Z	put	1	app/new	127.0.0.2	\"x\"\n" +
+			"2027-01-02T11:49:00.0000000Z	put	5	app/new	127.0.0.2	\"\\x1b[31m\"\n" +
+			"2027-01-02T11:45:00.0000000Z	put	5	app/same	127.0.0.2	\"other\"\n" +
+			"2027-01-02T11:46:00.0000000Z	put	4	app/same	127.0.0.2	\"same\"\n" +
+			"2027-01-02T11:47:00.0000000Z	put	1	app/short	127.0.0.2	\"x\"\n" +
+			"2027-01-02T11:48:00.0000000Z	delete	0	app/short	127.0.0.2	-\n"},
 		{"an hour", diffCommand, "", nil, "" +
-			"2000-01-01T11:40:00.0000000Z	app/db/host	\"db1.internal\"	-\n" +
-			"2000-01-01T11:42:00.0000000Z	app/db/port	\"5432\"	\"5433\"\n" +
-			"2000-01-01T11:53:00.0000000Z	app/flag	\"on\" (text/plain)	\"on\" (text/html)\n" +
-			"2000-01-01T11:49:00.0000000Z	app/new	-	\"\\x1b[31m\"\n" +
-			"2000-01-01T11:10:00.0000000Z	app/session	\"s\"	-\n" +
-			"2000-01-01T11:48:00.0000000Z	food	-	\"f\"\n" +
-			"2000-01-01T11:30:00.0000000Z	twice	\"1\"	\"2\"\n"},
+			"2027-01-02T11:40:00.0000000Z	app/db/host	\"db1.internal\"	-\n" +
+			"2027-01-02T11:42:00.0000000Z	app/db/port	\"5432\"	\"5433\"\n" +
+			"2027-01-02T11:53:00.0000000Z	app/flag	\"on\" (text/plain)	\"on\" (text/html)\n" +
+			"2027-01-02T11:49:00.0000000Z	app/new	-	\"\\x1b[31m\"\n" +
+			"2027-01-02T11:19:58.0000000Z	app/session	\"s\"	-\n" +
+			"2027-01-02T11:48:00.0000000Z	food	-	\"f\"\n" +
+			"2027-01-02T11:30:00.0000000Z	twice	\"1\"	\"2\"\n"},
 		{"nothing has changed", diffCommand, "-since 1h app/still", nil, ""},
 		{"long text", diffCommand, "-since 1h conf", []write{
-			{key: "conf", version: ago(70), value: config},
-			{key: "conf", version: ago(5), value: config[:80_000] + "é is new" + config[80_000:]}},
-			"2000-01-01T11:55:00.0000000Z	conf	97.7 KiB …\"mple.com;\\nserver_name example.com;\\ns\"…	" +
+			{key: "conf", minutes: 70, value: config},
+			{key: "conf", minutes: 5, value: config[:80_000] + "é is new" + config[80_000:]}},
+			"2027-01-02T11:55:00.0000000Z	conf	97.7 KiB …\"mple.com;\\nserver_name example.com;\\ns\"…	" +
 				"97.7 KiB …\"mple.com;\\né is newserver_name exampl\"…\n"},
-		{"only flags differ", diffCommand, "f", []write{{key: "f", version: ago(70), value: "1"},
-			{key: "f", version: ago(5), value: "1", flags: 7}},
-			"2000-01-01T11:55:00.0000000Z	f	\"1\" (flags 0)	\"1\" (flags 7)\n"},
+		{"only flags differ", diffCommand, "f", []write{{key: "f", minutes: 70, value: "1"},
+			{key: "f", minutes: 5, value: "1", flags: 7}},
+			"2027-01-02T11:55:00.0000000Z	f	\"1\" (flags 0)	\"1\" (flags 7)\n"},
 		{"only flags differ, in the log", logCommand, "f", []write{
-			{key: "f", version: ago(70), value: "1"},
-			{key: "f", version: ago(5), value: "1", flags: 7}},
-			"2000-01-01T10:50:00.0000000Z	put	1	f	-	\"1\"\n" +
-				"2000-01-01T11:55:00.0000000Z	put	1	f	-	\"1\" (flags 7)\n"},
-		{"locks, in the log", logCommand, "-since 1h leader", anElection,
-			"2000-01-01T11:54:00.0000000Z	lock	1	leader	-	\"a\"\n" +
-				"2000-01-01T11:55:00.0000000Z	unlock	1	leader	-	\"a\"\n"},
-		{"only the lock has changed", diffCommand, "leader", anElection, ""},
-		{"bytes", diffCommand, "-since 1h b", []write{{key: "b", version: ago(70), value: ""},
-			{key: "b", version: ago(5), value: "\xff\x00"}},
-			"2000-01-01T11:55:00.0000000Z	b	\"\"	2 B \"\\xff\\x00\"\n"},
-		{"who", logCommand, "w", []write{
-			{key: "w", version: ago(4), by: author{"10.0.0.7", "id", "deploy-bot"}},
-			{key: "w", version: ago(3), change: "delete", by: author{"::1", "id", ""}},
-			{key: "w", version: ago(2), by: author{Client: "\x1b[2J"}},
-			{key: "w", version: ago(1), change: "delete",
-				by: author{"::1", "id", "\x1b[2J\t\n\u202e" + strings.Repeat("é", 9000)}}},
-			"2000-01-01T11:56:00.0000000Z	put	0	w	deploy-bot, 10.0.0.7	\"\"\n" +
-				"2000-01-01T11:57:00.0000000Z	delete	0	w	id, ::1	-\n" +
-				"2000-01-01T11:58:00.0000000Z	put	0	w	\"\\x1b[2J\"	\"\"\n" +
-				"2000-01-01T11:59:00.0000000Z	delete	0	w	\"\\x1b[2J\\t\\n\\u202e" + strings.Repeat("é", 32) +
-				"…\", ::1	-\n"},
+			{key: "f", minutes: 70, value: "1"},
+			{key: "f", minutes: 5, value: "1", flags: 7}},
+			"2027-01-02T10:50:00.0000000Z	put	1	f	127.0.0.2	\"1\"\n" +
+				"2027-01-02T11:55:00.0000000Z	put	1	f	127.0.0.2	\"1\" (flags 7)\n"},
+		{"bytes", diffCommand, "-since 1h b", []write{{key: "b", minutes: 70, value: ""},
+			{key: "b", minutes: 5, value: "\xff\x00"}},
+			"2027-01-02T11:55:00.0000000Z	b	\"\"	2 B \"\\xff\\x00\"\n"},
 		{"odd names", logCommand, "-since 1h odd/", []write{
-			{key: "odd//a b", version: ago(5), value: "1"},
-			{key: "odd/%2F?#;+é\u202e", version: ago(5), value: "2"}},
-			"2000-01-01T11:55:00.0000000Z	put	1	\"odd/%2F?#;+é\\u202e\"	-	\"2\"\n" +
-				"2000-01-01T11:55:00.0000000Z	put	1	odd//a b	-	\"1\"\n"},
-	} {
-		p := aDay()
-		p.writes = append(p.writes, tt.writes...)
-		out, _, err := playOver(t, p, tt.c, strings.Fields(tt.args)...)
-		if err != nil || out != tt.want {
-			t.Errorf("%s:\n%s%v\nwant\n%s", tt.name, out, err, tt.want)
+			{key: "odd//a b", minutes: 5, value: "1"},
+			{key: "odd/%2F?#;+é\u202e", minutes: 5, value: "2"}},
+			"2027-01-02T11:55:00.0000000Z	put	1	\"odd/%2F?#;+é\\u202e\"	127.0.0.2	\"2\"\n" +
+				"2027-01-02T11:55:00.0000000Z	put	1	odd//a b	127.0.0.2	\"1\"\n"},
+	}
+	check := func(c testCluster, tt example) {
+		for _, gateway := range []http.RoundTripper{c.http.Transport, oldGateway{c.http.Transport, "changed"}} {
+			out, _, err := c.playOver(gateway, tt.c, strings.Fields(tt.args)...)
+			if err != nil || onTheSecond(out) != tt.want {
+				c.t.Errorf("%s, by %T:\n%s%v\nwant\n%s", tt.name, gateway, out, err, tt.want)
+			}
 		}
+	}
+	withPast(t, aDay(), func(_ *testing.T, c testCluster) {
+		for _, tt := range examples {
+			if tt.writes == nil {
+				check(c, tt)
+			}
+		}
+	})
+	for _, tt := range examples {
+		if tt.writes != nil {
+			withPast(t, tt.writes, func(_ *testing.T, c testCluster) { check(c, tt) })
+		}
+	}
+}
+
+func TestLogAsJSON(t *testing.T) {
+	withPast(t, []write{{key: "food", minutes: 12, value: "f"}}, func(t *testing.T, c testCluster) {
+		version, err := record.ParseVersion(c.Client.Get(t.Context(), c.addr, "food").Version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.expectExactly(0, fmt.Sprintf(`{"key":"food","time":%q,"change":"put","size":1,"version":"%v",`+
+			`"by":{"client":"127.0.0.2","gateway":"g1-8001"}}`+"\n",
+			version.Moment().Format(time.RFC3339Nano), version), "", "log", "-json", "food")
+	})
+}
+
+// An election changes the lock of a key, and not its value.
+func TestOnlyTheLockHasChanged(t *testing.T) {
+	inUTC(t)
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		session, _, err := c.ConsulClient(t, inprocess.ConsulAddress).Session().CreateNoChecks(nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, query := range []string{"", "?acquire=" + session, "?release=" + session} {
+			time.Sleep(time.Until(inprocess.Epoch.Add(time.Duration(1+i) * 10 * time.Second)))
+			c.put("/v1/kv/leader"+query, "", []byte("a"))
+		}
+		const since = "2027-01-01T12:00:15Z"
+		want := "2027-01-01T12:00:20.0000000Z	lock	1	leader	127.0.0.2	\"a\"\n" +
+			"2027-01-01T12:00:30.0000000Z	unlock	1	leader	127.0.0.2	\"a\"\n"
+		if out, err := c.play(logCommand, "-since", since, "leader"); err != nil || onTheSecond(out) != want {
+			t.Errorf("log:\n%s%v\nwant\n%s", out, err, want)
+		}
+		c.expectExactly(0, "", "", "diff", "-since", since, "leader")
+		c.expectExactly(0, "", "", "undo", "-yes", "-to", since, "leader")
+	})
+}
+
+func TestLogNamesAuthors(t *testing.T) {
+	inUTC(t)
+	event := func(minutes int, change string, by author) map[string]any {
+		return map[string]any{"key": "w", "version": ago(minutes), "change": change, "value": "", "by": by}
+	}
+	out, _, err := play(t, logCommand, []string{"w"}, aLog(t,
+		event(5, "put", author{}),
+		event(4, "put", author{"10.0.0.7", "id", "deploy-bot"}),
+		event(3, "delete", author{"::1", "id", ""}),
+		event(2, "put", author{Client: "\x1b[2J"}),
+		event(1, "delete", author{"::1", "id", "\x1b[2J\t\n\u202e" + strings.Repeat("é", 9000)})))
+	want := "2000-01-01T11:55:00.0000000Z	put	0	w	-	\"\"\n" +
+		"2000-01-01T11:56:00.0000000Z	put	0	w	deploy-bot, 10.0.0.7	\"\"\n" +
+		"2000-01-01T11:57:00.0000000Z	delete	0	w	id, ::1	-\n" +
+		"2000-01-01T11:58:00.0000000Z	put	0	w	\"\\x1b[2J\"	\"\"\n" +
+		"2000-01-01T11:59:00.0000000Z	delete	0	w	\"\\x1b[2J\\t\\n\\u202e" + strings.Repeat("é", 32) +
+		"…\", ::1	-\n"
+	if err != nil || out != want {
+		t.Errorf("log prints\n%s%v\nwant\n%s", out, err, want)
 	}
 }
 
 // A gateway that ignores ?key= answers with the log of all keys.
 func TestAnOddNameAtAnOldGateway(t *testing.T) {
-	out, _, err := playOver(t, aDay(), undoCommand, "-yes", "-to", "1h", "app/./")
-	if out != "" || err == nil || !strings.Contains(err.Error(), "too old") {
-		t.Errorf("undo prints %q, and ends with %v", out, err)
-	}
+	withPast(t, aDayOf("food"), func(t *testing.T, c testCluster) {
+		out, _, err := c.playOver(oldGateway{c.http.Transport, "key"}, undoCommand, "-yes", "-to", "1h", "app/./")
+		if out != "" || err == nil || !strings.Contains(err.Error(), "too old") {
+			t.Errorf("undo prints %q, and ends with %v", out, err)
+		}
+	})
 }
 
 func TestAValueCannotBeRead(t *testing.T) {
-	for _, c := range []command{logCommand, diffCommand} {
-		p := aDay()
-		p.writes = append(p.writes, write{key: "app/db/port", version: ago(3),
-			value: strings.Repeat("5", 1001)})
-		p.before = func(r *http.Request) error {
+	withPast(t, append(aDayOf("app/db/"), write{key: "app/db/port", minutes: 3, value: strings.Repeat("5", 1001)}), func(t *testing.T, c testCluster) {
+		link := badLink{RoundTripper: c.http.Transport, before: func(r *http.Request) error {
 			if strings.Contains(r.URL.Path, "/kv/app/db/port") {
 				return io.ErrUnexpectedEOF
 			}
 			return nil
+		}}
+		for _, cmd := range []command{logCommand, diffCommand} {
+			out, took, err := c.playOver(link, cmd, "app/db/")
+			if err == nil || !strings.HasPrefix(err.Error(), "app/db/port: no gateway") || took > time.Minute ||
+				!strings.Contains(out, "app/db/host") {
+				t.Errorf("%s prints\n%s%v after %v, want an error that names the key", cmd.name,
+					out, err, took)
+			}
 		}
-		out, took, err := playOver(t, p, c, "app/db/")
-		if err == nil || !strings.HasPrefix(err.Error(), "app/db/port: no gateway") || took > time.Minute ||
-			!strings.Contains(out, "app/db/host") {
-			t.Errorf("%s prints\n%s%v after %v, want an error that names the key", c.name,
-				out, err, took)
-		}
-	}
+	})
 }
 
-// undoAll undoes the last hour. The answer of a person may take a while.
-func undoAll(t *testing.T, p *fakeHistory, folder string, answer func() error) (out string, err error) {
-	t.Helper()
-	out, _, err = playOver(t, p, command{run: func(ctx context.Context, c call) error {
-		ctx, p.stop = context.WithCancel(ctx)
-		defer p.stop()
-		return (&undoRun{to: ago(60), plan: plan[change]{call: c}}).run(ctx, false, func(context.Context, string) error { return answer() })
-	}}, folder)
-	return out, err
+// undoAnHour is an undo of the last hour that ends with interrupt, as by Ctrl-C. The answer of a person may take a while.
+func undoAnHour(interrupt context.Context, keyByKey bool, answer func() error) command {
+	return command{run: func(_ context.Context, c call) error {
+		u := &undoRun{to: record.At(time.Now().Add(-time.Hour)), plan: plan[change]{call: c}}
+		return u.run(interrupt, keyByKey, func(context.Context, string) error { return answer() })
+	}}
 }
 
 func yes() error { return nil }
 
 func TestUndo(t *testing.T) {
-	inUTC(t)
+	tier.SkipUnderRace(t)
 	const plan = "app/db/host	bring back	deleted 11:40:00	\"db1.internal\"\n" +
 		"app/db/port	put back	changed 11:42:00	\"5432\", is \"5433\" now\n"
 	for _, tt := range []struct {
 		name, key string
-		change    func(p *fakeHistory) // while a person thinks
-		before    func(r *http.Request) error
-		after     func(r *http.Request) error
+		keyByKey  bool
+		meanwhile *write // while a person thinks
 		answer    error
 		want, err string
 		now       string // what the keys hold
 	}{
 		{name: "a folder", key: "app/db/", want: plan + "2 of 2 keys changed\n",
 			now: "db1.internal 5432"},
+		{name: "a folder, key by key", key: "app/db/", keyByKey: true, want: plan + "2 of 2 keys changed\n",
+			now: "db1.internal 5432"},
+		{name: "somebody else, in one step", key: "app/db/", meanwhile: &write{key: "app/db/port", value: "5434"},
+			want: plan + "app/db/port stays: somebody changed it at 12:00:00\n0 of 2 keys changed\n", err: "undo again", now: " 5434"},
 		{name: "no", key: "app/db/", answer: errors.New("the answer was no"), want: plan,
 			err: "nothing was changed: the answer was no", now: " 5433"},
-		{name: "somebody else", key: "app/db/", change: func(p *fakeHistory) {
-			p.writes = append(p.writes, write{key: "app/db/port", version: ago(0), value: "5434"})
-		}, want: plan + "app/db/port stays: somebody changed it at 12:00:00\n1 of 2 keys changed\n",
-			err: "exit status 1", now: "db1.internal 5434"},
-		{name: "somebody deletes", key: "app/db/port", change: func(p *fakeHistory) {
-			p.writes = append(p.writes,
-				write{key: "app/db/port", version: ago(0), change: "delete"})
-		}, want: plan[strings.Index(plan, "app/db/port"):] +
-			"app/db/port stays: somebody deleted it\n0 of 1 key changed\n", err: "exit status 1", now: " "},
+		{name: "somebody else", key: "app/db/", keyByKey: true, meanwhile: &write{key: "app/db/port", value: "5434"},
+			want: plan + "app/db/port stays: somebody changed it at 12:00:00\n1 of 2 keys changed\n",
+			err:  "exit status 1", now: "db1.internal 5434"},
+		{name: "somebody deletes", key: "app/db/port", meanwhile: &write{key: "app/db/port", deletes: true},
+			want: plan[strings.Index(plan, "app/db/port"):] +
+				"app/db/port stays: somebody deleted it\n0 of 1 key changed\n", err: "exit status 1", now: " "},
 		{name: "a ttl that is over", key: "app/session",
 			want: "app/session	leave alone	its ttl is over	\"s\"\n", err: "exit status 1"},
 		{name: "a new key", key: "app/new", want: "app/new	delete	created 11:48:00	\"\\x1b[31m\"\n" +
 			"1 of 1 key changed\n"},
-		{name: "a value that was stored again", key: "twice",
+		{name: "the same value twice", key: "twice",
 			want: "twice	put back	changed 11:30:00	\"1\", is \"2\" now\n1 of 1 key changed\n"},
 		{name: "nothing to do", key: "app/still"},
-		{name: "only the lock has changed", key: "leader"},
 	} {
-		p := aDay()
-		p.writes = append(p.writes, anElection...)
-		p.before, p.after = tt.before, tt.after
-		out, err := undoAll(t, p, tt.key, func() error {
-			if tt.change != nil {
-				tt.change(p)
-			}
-			return tt.answer
+		t.Run(tt.name, func(t *testing.T) {
+			withPast(t, aDayOf("app/db/", tt.key), func(t *testing.T, c testCluster) {
+				out, err := c.play(undoAnHour(t.Context(), tt.keyByKey, func() error {
+					if tt.meanwhile != nil {
+						c.write(*tt.meanwhile)
+					}
+					return tt.answer
+				}), tt.key)
+				if out != tt.want || (err == nil) != (tt.err == "") || !strings.Contains(fmt.Sprint(err), tt.err) {
+					t.Errorf("undo prints\n%s%v\nwant\n%s%s", out, err, tt.want, tt.err)
+				}
+				if now := c.valueOf("app/db/host") + " " + c.valueOf("app/db/port"); tt.now != "" && now != tt.now {
+					t.Errorf("the keys hold %q, want %q", now, tt.now)
+				}
+			})
 		})
-		if out != tt.want || fmt.Sprint(err) != cmp.Or(tt.err, "<nil>") &&
-			(err == nil || tt.err == "" || !strings.Contains(err.Error(), tt.err)) {
-			t.Errorf("%s:\n%s%v\nwant\n%s%s", tt.name, out, err, tt.want, tt.err)
-		}
-		latest := record.At(noon.Add(time.Hour))
-		now := p.at("app/db/host", latest).value + " " + p.at("app/db/port", latest).value
-		if tt.now != "" && now != tt.now {
-			t.Errorf("%s: the keys hold %q, want %q", tt.name, now, tt.now)
-		}
 	}
-	out, _, err := playOver(t, aDay(), undoCommand, "-to", "1h", "app/db/")
-	if out != plan || err == nil || !strings.Contains(err.Error(), "Add -yes") {
-		t.Errorf("without a terminal: %s%v", out, err)
+	withPast(t, aDayOf("app/db/"), func(t *testing.T, c testCluster) {
+		out, err := c.play(undoCommand, "-to", "1h", "app/db/")
+		if out != plan || err == nil || !strings.Contains(err.Error(), "Add -yes") {
+			t.Errorf("without a terminal: %s%v", out, err)
+		}
+	})
+}
+
+// A repair stores a value again, with a later version. The value's ETag stays, and is what an undo must expect.
+func TestUndoOfAValueThatWasStoredAgain(t *testing.T) {
+	inUTC(t)
+	hints(t)
+	history := aLog(t,
+		map[string]any{"key": "twice", "version": ago(90), "change": "put", "size": 1, "value": "1"},
+		map[string]any{"key": "twice", "version": ago(40), "change": "put", "size": 1, "value": "2"},
+		map[string]any{"key": "twice", "version": ago(30), "change": "put", "size": 1, "value": "2", "known": ago(40)})
+	out, _, err := play(t, undoCommand, []string{"-yes", "-to", "1h", "twice"}, func(r *http.Request, body string) (int, io.Reader) {
+		if r.Method == "POST" && strings.Replace(r.Header.Get("If-Match"), "-raw", "", 1) != `"`+ago(40).String()+`"` {
+			return 412, strings.NewReader(`{"error":"precondition_failed"}`)
+		}
+		return history(r, body)
+	})
+	if want := "twice	put back	changed 11:30:00	\"1\", is \"2\" now\n1 of 1 key changed\n"; err != nil || out != want {
+		t.Errorf("undo prints\n%s%v\nwant\n%s", out, err, want)
 	}
 }
 
 // The plans in the documents are what the program prints, but for the times.
 func TestTheDocumentsShowAPlan(t *testing.T) {
-	out, err := undoAll(t, &fakeHistory{writes: []write{
-		{key: "app/db/host", version: ago(90), value: "db1.internal"},
-		{key: "app/db/host", version: ago(20), change: "delete"},
-		{key: "app/db/port", version: ago(90), value: "5432"},
-		{key: "app/db/port", version: ago(20), value: "5433"},
-		{key: "app/greeting", version: ago(90), value: "hello"},
-		{key: "app/greeting", version: ago(20), change: "delete"},
-		{key: "app/new", version: ago(20), value: "x"},
-	}}, "app/", yes)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var out string
+	withPast(t, []write{
+		{key: "app/db/host", minutes: 90, value: "db1.internal"},
+		{key: "app/db/host", minutes: 20, deletes: true},
+		{key: "app/db/port", minutes: 90, value: "5432"},
+		{key: "app/db/port", minutes: 20, value: "5433"},
+		{key: "app/greeting", minutes: 90, value: "hello"},
+		{key: "app/greeting", minutes: 20, deletes: true},
+		{key: "app/new", minutes: 20, value: "x"},
+	}, func(t *testing.T, c testCluster) { out = c.expect(0, "", "undo", "-yes", "-to", "1h", "app/") })
 	clocks, gaps := regexp.MustCompile(`\d\d:\d\d:\d\d`), regexp.MustCompile(`\t|  +`)
 	plain := func(row string) string {
 		return gaps.ReplaceAllString(clocks.ReplaceAllString(strings.TrimSpace(row), "TIME"), "|")
@@ -493,49 +552,53 @@ func TestTheDocumentsShowAPlan(t *testing.T) {
 }
 
 func TestUndoAllKeys(t *testing.T) {
+	tier.SkipUnderRace(t)
 	for args, want := range map[string]string{
 		"-to 1h -all -yes":      "exit status 1", // a ttl is over
 		"-to 1h -yes":           "write ringkv undo -all -to 14:05",
 		"-to 1h -all -yes app/": "leave out KEY",
 		"-all -yes":             "say when",
 	} {
-		p := aDay()
-		out, _, err := playOver(t, p, undoCommand, strings.Fields(args)...)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", args, err, want)
-		}
-		undone := p.at("food", record.At(noon.Add(time.Hour))).change == "delete"
-		if all := want == "exit status 1"; undone != all {
-			t.Errorf("%s: undone is %v, want %v\n%s", args, undone, all, out)
-		}
+		withPast(t, aDayOf("app/session", "app/new", "food"), func(t *testing.T, c testCluster) {
+			out, err := c.play(undoCommand, strings.Fields(args)...)
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v, want %s", args, err, want)
+			}
+			undone := c.valueOf("food") == ""
+			if all := want == "exit status 1"; undone != all {
+				t.Errorf("%s: undone is %v, want %v\n%s", args, undone, all, out)
+			}
+		})
 	}
-	_, _, err := playOver(t, aDay(), undoCommand, "-to", "1h", "-yes", "")
-	if err == nil || !strings.Contains(err.Error(), "-all") {
-		t.Errorf("an empty name: %v, want a refusal that names -all", err)
-	}
+	withPast(t, nil, func(t *testing.T, c testCluster) {
+		_, err := c.play(undoCommand, "-to", "1h", "-yes", "")
+		if err == nil || !strings.Contains(err.Error(), "-all") {
+			t.Errorf("an empty name: %v, want a refusal that names -all", err)
+		}
+	})
 }
 
 func TestAYoungCluster(t *testing.T) {
 	inUTC(t)
-	young := func() *fakeHistory {
-		p := aDay()
-		p.begin = ago(13)
-		p.begin.HLC++
-		return p
-	}
-	for _, tt := range []struct {
-		c    command
-		args string
-	}{{diffCommand, "-since 1h food"}, {logCommand, "-since 1h food"}, {undoCommand, "-to 1h food"}} {
-		_, _, err := playOver(t, young(), tt.c, strings.Fields(tt.args)...)
-		if err == nil || !strings.Contains(err.Error(), "11:47:01 or a later time") {
-			t.Errorf("%s %s: %v, want a time to name", tt.c.name, tt.args, err)
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		time.Sleep(time.Until(inprocess.Epoch.Add(10 * time.Second)))
+		c.write(write{key: "food", value: "f"})
+		time.Sleep(time.Second)
+		for _, tt := range []struct {
+			c    command
+			args string
+		}{{diffCommand, "-since 1h food"}, {logCommand, "-since 1h food"}, {undoCommand, "-to 1h food"}} {
+			_, err := c.play(tt.c, strings.Fields(tt.args)...)
+			// The history begins 5 s before the first start, which is how far clocks may differ.
+			if err == nil || !strings.Contains(err.Error(), "11:59:56 or a later time") {
+				t.Errorf("%s %s: %v, want a time to name", tt.c.name, tt.args, err)
+			}
 		}
-	}
-	out, _, err := playOver(t, young(), diffCommand, "food")
-	if want := "2000-01-01T11:48:00.0000000Z	food	-	\"f\"\n"; err != nil || out != want {
-		t.Errorf("diff: %s%v, want %s", out, err, want)
-	}
+		out, err := c.play(diffCommand, "food")
+		if want := "2027-01-01T12:00:10.0000000Z	food	-	\"f\"\n"; err != nil || onTheSecond(out) != want {
+			t.Errorf("diff: %s%v, want %s", out, err, want)
+		}
+	})
 }
 
 func TestTheOtherFlag(t *testing.T) {
@@ -562,33 +625,21 @@ func TestNothingHasChanged(t *testing.T) {
 	}
 }
 
-// many has keys that were changed, and some that weren't.
-func many() *fakeHistory {
-	p := new(fakeHistory)
-	for i := range 1000 {
-		key := fmt.Sprintf("many/%04d", i)
-		p.writes = append(p.writes, write{key: key, version: ago(90), value: "old"})
-		if i%2 == 0 {
-			p.writes = append(p.writes, write{key: key, version: ago(9), value: "new"})
-		}
+// storeMany gives each step-th of 1000 keys a value.
+func (c testCluster) storeMany(step int, value string) {
+	var lines strings.Builder
+	for i := 0; i < 1000; i += step {
+		fmt.Fprintf(&lines, `{"key":"many/%04d","value":%q}`+"\n", i, value)
 	}
-	return p
-}
-
-func (p *fakeHistory) holding(value string) (n int) {
-	for i := range 1000 {
-		if p.at(fmt.Sprintf("many/%04d", i), record.At(noon.Add(time.Hour))).value == value {
-			n++
-		}
-	}
-	return n
+	pipeIn(c.t, lines.String())
+	c.expect(0, fmt.Sprint(1000/step, " keys stored"), "import", "-replace")
 }
 
 func TestUndoInTrouble(t *testing.T) {
-	inUTC(t)
+	tier.SkipUnderRace(t)
 	isUndo := func(r *http.Request) bool { return r.Method == "POST" && !r.URL.Query().Has("dry-run") }
 	var asked atomic.Int32
-	var p *fakeHistory
+	var stop context.CancelFunc // what Ctrl-C does
 	for _, tt := range []struct {
 		name          string
 		before, after func(r *http.Request) error
@@ -617,26 +668,34 @@ func TestUndoInTrouble(t *testing.T) {
 		}, rows: 500, changed: 250, err: ": many/0"},
 		{name: "Ctrl-C", before: func(r *http.Request) error {
 			if isUndo(r) && asked.Add(1) == 242 {
-				p.stop()
+				stop()
 			}
 			return r.Context().Err() // what is under way isn't cut off
 		}, rows: 500, changed: 242, err: "context canceled. Undo again to go on"},
 	} {
-		p = many()
-		p.before, p.after = tt.before, tt.after
-		asked.Store(0)
-		out, err := undoAll(t, p, "many/", yes)
-		if rows := strings.Count(out, "put back"); rows != tt.rows || (err == nil) != (tt.err == "") ||
-			err != nil && !strings.Contains(err.Error(), tt.err) {
-			t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)
-		}
-		n := p.holding("old") - 500
-		if n < tt.changed || n >= tt.changed+keyByKeyConcurrency { // others were under way
-			t.Errorf("%s: %d keys were changed, want %d", tt.name, n, tt.changed)
-		}
-		says := fmt.Sprintf("%d of 500 keys", n)
-		if n > 0 && !strings.Contains(out+fmt.Sprint(err), says) {
-			t.Errorf("%s: %v, want %s", tt.name, err, says)
-		}
+		withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+			c.skipTo(90)
+			c.storeMany(1, "old")
+			c.skipTo(9)
+			c.storeMany(2, "new")
+			c.skipTo(0)
+			asked.Store(0)
+			var interrupt context.Context
+			interrupt, stop = context.WithCancel(t.Context())
+			defer stop()
+			out, _, err := c.playOver(badLink{c.http.Transport, tt.before, tt.after}, undoAnHour(interrupt, true, yes), "many/")
+			if rows := strings.Count(out, "put back"); rows != tt.rows || (err == nil) != (tt.err == "") ||
+				err != nil && !strings.Contains(err.Error(), tt.err) {
+				t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)
+			}
+			n := strings.Count(c.expect(0, "", "export", "many/"), `"value":"old"`) - 500
+			if n < tt.changed || n >= tt.changed+keyByKeyConcurrency { // others were under way
+				t.Errorf("%s: %d keys were changed, want %d", tt.name, n, tt.changed)
+			}
+			says := fmt.Sprintf("%d of 500 keys", n)
+			if n > 0 && !strings.Contains(out+fmt.Sprint(err), says) {
+				t.Errorf("%s: %v, want %s", tt.name, err, says)
+			}
+		})
 	}
 }

@@ -171,26 +171,26 @@ func TestGrepFailsIfTheScanBreaksOff(t *testing.T) {
 }
 
 func TestDiffAsJSON(t *testing.T) {
-	inUTC(t)
-	hints(t)
-	out, _, err := playOver(t, aDay(), diffCommand, "-json", "-since", "30m", "app/")
-	got := ""
-	for line := range strings.Lines(out) {
-		var ch struct {
-			Key     string
-			Was, Is json.RawMessage
+	withPast(t, aDay(), func(t *testing.T, c testCluster) {
+		out, err := c.play(diffCommand, "-json", "-since", "30m", "app/")
+		got := ""
+		for line := range strings.Lines(out) {
+			var ch struct {
+				Key     string
+				Was, Is json.RawMessage
+			}
+			err = errors.Join(err, json.Unmarshal([]byte(line), &ch))
+			was, _ := keyfile.ParseLine(ch.Was) // null leaves it zero
+			is, _ := keyfile.ParseLine(ch.Is)
+			got += fmt.Sprintf("%s: %s=%q, %s=%q %s\n", ch.Key, was.Key, was.Value, is.Key, is.Value, is.Type)
 		}
-		err = errors.Join(err, json.Unmarshal([]byte(line), &ch))
-		was, _ := keyfile.ParseLine(ch.Was) // null leaves it zero
-		is, _ := keyfile.ParseLine(ch.Is)
-		got += fmt.Sprintf("%s: %s=%q, %s=%q %s\n", ch.Key, was.Key, was.Value, is.Key, is.Value, is.Type)
-	}
-	want := strings.Join([]string{`app/db/host: app/db/host="db1.internal", ="" `,
-		`app/db/port: app/db/port="5432", app/db/port="5433" `, `app/flag: app/flag="on", app/flag="on" text/html`,
-		`app/new: ="", app/new="\x1b[31m" `, ""}, "\n")
-	if got != want || err != nil {
-		t.Errorf("diff -json ends with %v, and prints\n%s", err, out)
-	}
+		want := strings.Join([]string{`app/db/host: app/db/host="db1.internal", ="" `,
+			`app/db/port: app/db/port="5432", app/db/port="5433" `, `app/flag: app/flag="on", app/flag="on" text/html`,
+			`app/new: ="", app/new="\x1b[31m" `, ""}, "\n")
+		if got != want || err != nil {
+			t.Errorf("diff -json ends with %v, and prints\n%s", err, out)
+		}
+	})
 }
 
 func TestJSONAboutTheCluster(t *testing.T) {

@@ -66,15 +66,20 @@ func playOver(t *testing.T, gw http.RoundTripper, c command, args ...string) (
 		}
 		gateway.HTTP.Transport = gw
 		time.Sleep(12 * time.Hour) // from midnight to noon
-		var text strings.Builder
-		began := time.Now()
-		flags, _, run := c.newFlags()
-		if err = flags.Parse(args); err == nil {
-			err = run(t.Context(), call{gateway: gateway, args: flags.Args(), out: &text, json: settings.Given(flags)["json"]})
-		}
-		out, took = text.String(), time.Since(began)
+		out, took, err = runAt(t.Context(), gateway, c, args)
 	})
 	return out, took, err
+}
+
+// runAt runs a command with a given client. Its error is the command's own, not yet a line of text.
+func runAt(ctx context.Context, gateway *client.Client, c command, args []string) (out string, took time.Duration, err error) {
+	var text strings.Builder
+	began := time.Now()
+	flags, _, run := c.newFlags()
+	if err = flags.Parse(args); err == nil {
+		err = run(ctx, call{gateway: gateway, args: flags.Args(), out: &text, json: settings.Given(flags)["json"]})
+	}
+	return text.String(), time.Since(began), err
 }
 
 func line(n int) string { return fmt.Sprintf("{\"key\":\"%d\",\"value\":\"\"}\n", n) }
