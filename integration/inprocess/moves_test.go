@@ -34,9 +34,10 @@ var (
 var movingFolders = []string{"app/", "jobs/"}
 
 const (
-	movesPerSeed  = 6
-	movesClients  = 6
-	keysPerFolder = 3 // that are in use at one time
+	movesPerSeed = 6
+	movesClients = 6
+	// At one time, a folder has a key of each client, and two that all share.
+	keysPerFolder = movesClients + 2
 	// A key is replaced after so many operations, or writes of unknown outcome, so that oracle.CheckLinear can judge it.
 	maxOps     = oracle.MaxLinearOps - 2*movesClients
 	maxUnknown = 4
@@ -163,37 +164,39 @@ type moveFault struct {
 	begin, mend func()
 }
 
-func (m *migration) drawFault(plan *rand.Rand) moveFault {
-	gateways, nodes := m.Gateways(), m.Nodes()
-	gateway, node := pick(plan, gateways), pick(plan, nodes)
-	kill := func(name string) moveFault {
-		return moveFault{"kill " + name, func() { m.Kill(m.t, name) }, func() { m.Start(m.t, name) }}
-	}
-	links := func(verb string, from, to []string) moveFault {
-		each := func(do func(t testing.TB, from, to string)) func() {
-			return func() {
-				for _, a := range from {
-					for _, b := range to {
-						if a != b {
-							do(m.t, a, b)
-						}
+func (m *migration) kill(name string) moveFault {
+	return moveFault{"kill " + name, func() { m.Kill(m.t, name) }, func() { m.Start(m.t, name) }}
+}
+
+// links is the fault "cut" or "hold" of all links from some machines to others.
+func (m *migration) links(verb string, from, to []string) moveFault {
+	each := func(do func(t testing.TB, from, to string)) func() {
+		return func() {
+			for _, a := range from {
+				for _, b := range to {
+					if a != b {
+						do(m.t, a, b)
 					}
 				}
 			}
 		}
-		breakLink := m.Hold
-		if verb == "cut" {
-			breakLink = m.Cut
-		}
-		return moveFault{fmt.Sprint(verb, " ", from, " to ", to), each(breakLink), each(m.Heal)}
 	}
-	g, n, consul, all := []string{gateway}, []string{node}, []string{"consul"}, slices.Concat(nodes, gateways)
+	breakLink := m.Hold
+	if verb == "cut" {
+		breakLink = m.Cut
+	}
+	return moveFault{fmt.Sprint(verb, " ", from, " to ", to), each(breakLink), each(m.Heal)}
+}
+
+func (m *migration) drawFault(plan *rand.Rand) moveFault {
+	gateways, nodes, consul := m.Gateways(), m.Nodes(), []string{"consul"}
+	g, n, all := []string{pick(plan, gateways)}, []string{pick(plan, nodes)}, slices.Concat(nodes, gateways)
 	return pick(plan, []moveFault{
-		kill(gateway), kill(gateway), kill(node), kill(node),
-		links("cut", g, consul), links("cut", g, nodes), links("cut", n, consul), links("cut", all, n),
-		links("hold", g, consul), links("hold", g, consul), links("hold", g, nodes), // requests arrive late
-		links("hold", consul, g), links("hold", nodes, g), // responses do
-		links("hold", g, n), links("hold", n, all), links("hold", n, consul),
+		m.kill(g[0]), m.kill(g[0]), m.kill(n[0]), m.kill(n[0]),
+		m.links("cut", g, consul), m.links("cut", g, nodes), m.links("cut", n, consul), m.links("cut", all, n),
+		m.links("hold", g, consul), m.links("hold", g, nodes), // requests arrive late
+		m.links("hold", consul, g), m.links("hold", nodes, g), // responses do
+		m.links("hold", g, n), m.links("hold", n, all), m.links("hold", n, consul),
 	})
 }
 
@@ -218,16 +221,20 @@ func (m *migration) moveInTrouble(plan *rand.Rand) {
 	events := []event{{start, attempt(gateways[first])}}
 	// A move reaches its switch after about 0.6 s, or 1.7 s if it is a release. Its first pass takes milliseconds.
 	length := map[string]time.Duration{"ringkv": 600 * time.Millisecond, "consul": 1700 * time.Millisecond}[to]
-	last := ""
-	for range 1 + plan.IntN(2) {
-		f := m.drawFault(plan)
-		at := pick(plan, []time.Duration{between(plan, 0, start+length), between(plan, start, start+30*time.Millisecond)})
-		end := at + between(plan, 100*time.Millisecond, 4*time.Second)
-		if f.name != last { // nothing dies twice
+	var planned []string
+	add := func(f moveFault, at, end time.Duration) {
+		if !slices.Contains(planned, f.name) { // nothing dies twice
+			planned = append(planned, f.name)
 			events = append(events, event{at, func() { m.note("%s", f.name); f.begin() }},
 				event{end, func() { m.note("the end of: %s", f.name); f.mend() }})
 		}
-		last = f.name
+	}
+	if to == "ringkv" && plan.IntN(2) == 0 { // the other gateway's writes reach Consul after the switch
+		add(m.links("hold", []string{gateways[1-first]}, []string{"consul"}), start, start+2*length)
+	}
+	for range 1 + plan.IntN(2) - len(planned) {
+		at := pick(plan, []time.Duration{between(plan, 0, start+length), between(plan, start, start+30*time.Millisecond)})
+		add(m.drawFault(plan), at, at+between(plan, 100*time.Millisecond, 4*time.Second))
 	}
 	if at := between(plan, start, 3*time.Second); plan.IntN(2) == 0 {
 		events = append(events, event{at, attempt(gateways[1-first])})
@@ -295,7 +302,9 @@ type movesClient struct {
 }
 
 func (c *movesClient) step() {
-	k := c.use(c.random.IntN(len(movingFolders) * keysPerFolder))
+	i := pick(c.random, []int{c.id, c.id, movesClients, movesClients + 1})
+	k := c.use(c.random.IntN(len(movingFolders))*keysPerFolder + i)
+	writes := c.writes
 	switch n := c.random.IntN(20); {
 	case n < 6:
 		c.get(k, nil)
@@ -316,6 +325,10 @@ func (c *movesClient) step() {
 		c.endWrite(k, op, err, false)
 	default:
 		c.contend()
+	}
+	// On a shared key, other writes explain away a slow write that is lost. On its own key, the client sees the loss.
+	if i == c.id && c.writes != writes {
+		c.get(c.count(k), nil)
 	}
 }
 
