@@ -112,7 +112,7 @@ long-fake-time:
 # With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
 # It finds races by the missing order between goroutines, so one thread will do. It needs cgo, but the
 # programs that tests build don't.
-RACED := $$(go list ./... | grep -vE '^ringkv/integration(/|$$)')
+RACED := $$(go list ./... | grep -vE '^ringkv/integration(/|$$)') ./integration/inprocess
 race:
 	CGO_ENABLED=1 $(TEST) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0' $(SLOWEST) $(RACED)
 

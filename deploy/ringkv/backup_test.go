@@ -466,20 +466,16 @@ func TestNoFolderMovesWithoutConsul(t *testing.T) {
 
 func TestBackupsOfACluster(t *testing.T) {
 	tier.SkipUnderRace(t)
-	// S3 has a real socket. Fake time stands still while a connection to it is open, so none is kept.
 	s3 := s3mem.New()
 	if err := s3.CreateBucket("backups"); err != nil {
 		t.Fatal(err)
 	}
-	service := httptest.NewUnstartedServer(gofakes3.New(s3, gofakes3.WithTimeSkewLimit(0)).Server())
-	service.Config.SetKeepAlivesEnabled(false)
-	service.Start()
-	defer service.Close()
-	for name, value := range map[string]string{"ENDPOINT_URL": service.URL, "REGION": "us-east-1",
+	for name, value := range map[string]string{"REGION": "us-east-1",
 		"ACCESS_KEY_ID": "made-up", "SECRET_ACCESS_KEY": "made-up", "SESSION_TOKEN": ""} {
 		t.Setenv("AWS_"+name, value)
 	}
 	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
+		t.Setenv("AWS_ENDPOINT_URL", "http://"+c.Serve(t, "s1", gofakes3.New(s3).Server()))
 		time.Sleep(10 * time.Second) // a node's history begins a few seconds after its start
 		run := func(want string, args ...string) string {
 			t.Helper()

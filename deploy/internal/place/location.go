@@ -1,6 +1,7 @@
 package place
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/output"
+	"ringkv/hashring/machine"
 )
 
 // This file decides what a PLACE means. A backup in a place that nobody meant is read back as whole, and is
@@ -28,7 +30,9 @@ func Open(location string, useRole bool) (Place, error) {
 		if matches(unresolved + "|//.")(path) { // earlier backups may be there, so it isn't refused
 			output.Hint("PLACE has two slashes in a row, or a variable that no shell has resolved, and is taken as it is")
 		}
-		return openBucket(path, useRole, (&net.Dialer{Timeout: 30 * time.Second}).DialContext)
+		return openBucket(path, useRole, func(ctx context.Context, network, addr string) (net.Conn, error) {
+			return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 30 * time.Second}, network, addr)
+		})
 	}
 	if err := checkFolder(location); err != nil {
 		return nil, err
