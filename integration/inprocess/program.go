@@ -43,13 +43,16 @@ func (p *program) start(start starter, name string, args []string, env map[strin
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
-	returned := make(chan error)
-	go func() { returned <- run(ctx) }()
+	returned := make(chan struct{})
+	go func() {
+		defer close(returned)
+		p.err = run(ctx)
+	}()
 	go func() {
 		defer close(p.ended)
 		defer p.host.kill()
 		select {
-		case p.err = <-returned:
+		case <-returned:
 		case <-p.killed:
 			p.err = p.crash(returned)
 		}
@@ -66,7 +69,7 @@ func (p *program) kill() {
 
 // crash ends the program as SIGKILL would. Goroutines can't be killed, so they stop in order, but without a network, and
 // what they still write to the data directory is undone.
-func (p *program) crash(returned <-chan error) error {
+func (p *program) crash(returned <-chan struct{}) error {
 	time.Sleep(time.Nanosecond) // all other goroutines wait from here on, until this one wakes them or waits itself
 	var failed error
 	saved := p.data + ".killed"
