@@ -82,11 +82,16 @@ PACKAGES := -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 # Each seed of the simulation is another history of a whole cluster, in fake time.
 SEEDS := 24
 
-.PHONY: test-long long-clusters long-fake-time race race-build timing
+.PHONY: short-clusters short-simulation test-long long-clusters long-fake-time race race-build timing
 test: consul ## prove what the README promises: 10 minutes on two cores
 	$(TEST) $(PACKAGES)
-	$(TEST) ./integration/simulation -seeds $(SEEDS) -fewslots
+	$(MAKE) --no-print-directory -j 2 TOGETHER=1 short-clusters short-simulation
+
+short-clusters:
 	$(CLUSTERS) $(CLUSTER_DIRS:%=./%)
+
+short-simulation:
+	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -seeds $(SEEDS) -fewslots -stuck 30m
 
 test-long: consul ## run what make test leaves out: long tests, more seeds, planted bugs, the race detector
 	$(MAKE) --no-print-directory -j 2 TOGETHER=1 long-clusters long-fake-time

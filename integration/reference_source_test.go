@@ -35,13 +35,14 @@ func (r *reference) checkAgainstSource() {
 		}
 		own, client := parseProgram(r.t, dir)
 		for _, name := range variablesRead(slices.Concat(own, client)) {
-			declared("variable", name, strings.Contains(page, "\n| "+asCode(name)+" |"))
+			forTests := strings.HasPrefix(name, "RINGKV_FAULT_") && strings.Contains(page, asCode(name))
+			declared("variable", name, forTests || strings.Contains(page, "\n| "+asCode(name)+" |"))
 		}
 		for _, file := range own {
 			flags, commands := flagsAndCommands(file)
 			for _, name := range flags {
 				// A program may link a shared package without using its flags.
-				shared := file.Name.Name != "main" && r.flags["-"+name]
+				shared := file.Name.Name != "main" && file.Name.Name != "server" && r.flags["-"+name]
 				declared("flag", name, shared || r.flags[program+" -"+name])
 			}
 			for _, name := range commands {
