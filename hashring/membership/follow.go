@@ -39,7 +39,7 @@ const (
 	askBurst    = 2
 
 	// gatewayIndexChecks is follower.indexChecks for a gateway's list of nodes, which is thus read in full about every
-	// ten minutes while nothing changes. Only a full read shows that the token has lost a right.
+	// ten minutes while all nodes pass. Only a full read shows that the token has lost a right.
 	gatewayIndexChecks = 9
 )
 
@@ -55,6 +55,9 @@ type follower struct {
 	unanswered prometheus.Counter
 	// indexChecks is how many full reads in a row are left out if the servers still have the index of the last one.
 	indexChecks int
+	// doubted reports whether the last answer keeps a node out of use, so that no full read is left out: a Consul that
+	// has lost its data may give one index to two answers. Set it with indexChecks.
+	doubted func() bool
 
 	heard   bool                      // Consul has answered before
 	trouble atomic.Pointer[error]     // error of the last query; nil if it succeeded
@@ -89,7 +92,7 @@ func follow[T any](
 			resync = time.Now().Add(time.Duration(part * float64(resyncEvery)))
 			// What a blocking query has brought since the last full read came from the agent's stream, which ACLs
 			// filter silently. So it takes a full read to confirm that.
-			q = Question{IndexOnly: index != 0 && index == fullIndex && checks < f.indexChecks}
+			q = Question{IndexOnly: index != 0 && index == fullIndex && checks < f.indexChecks && !f.doubted()}
 			if q.IndexOnly {
 				checks++
 			} else {

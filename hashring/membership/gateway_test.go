@@ -18,6 +18,7 @@ type watchedCluster struct {
 	changed   chan struct{} // closed when the agent's stream has news
 	stuck     uint64        // index at which the stream has stopped; 0 while it works
 	filtered  bool          // ACLs hide nodes, which only a full read shows
+	placement []byte
 	fullReads int
 	keyReads  int // non-blocking reads of the placement
 }
@@ -66,7 +67,9 @@ func (c *watchedCluster) keyQuery(ctx context.Context, q Question) ([]byte, uint
 		c.with(func() { c.keyReads++ })
 	}
 	sleep(ctx, q.Wait)
-	return nil, 7, nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.placement, 7 + uint64(len(c.placement)), nil
 }
 
 func (c *watchedCluster) with(f func()) {
@@ -133,6 +136,23 @@ func TestGatewayCorrectsItsStreamWithinAMinute(t *testing.T) {
 			}
 		})
 	})
+}
+
+// A Consul that has lost its data may reach its old index with other nodes.
+func TestGatewayReadsAllNodesIfItMissesOneOfThePlacement(t *testing.T) {
+	for _, before := range []string{"a b", "a b c!", "a b c"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := watchAsGateway(t, before)
+			c.with(func() { c.stuck, c.placement = c.index, encode(t, chain(t, 3, "a b c")) })
+			c.list("a b c", 0)
+			got := c.pass(5 * resyncEvery)
+			c.with(func() {
+				if got != "a b c" || c.fullReads > 2 {
+					t.Errorf("after %q: %q is known, by %d full reads", before, got, c.fullReads)
+				}
+			})
+		})
+	}
 }
 
 func TestGatewaySeldomProbesAFailingNode(t *testing.T) {

@@ -97,14 +97,14 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 	}, []string{"kind"})
 	nodes, asked := newNodes(probe, o.Broken, o.Log), o.follower("the nodes")
 	nodes.routine, nodes.lag = max(1, int(o.RoutineEvery/probeEvery)), o.Lag
-	if o.RoutineEvery > 0 {
-		asked.indexChecks = gatewayIndexChecks
-	}
 	documents, err := newDocuments(o)
 	if err != nil {
 		return nil, err
 	}
 	s := newSource(&nodes.Latest, &documents.Latest, o)
+	if o.RoutineEvery > 0 {
+		asked.indexChecks, asked.doubted = gatewayIndexChecks, s.missesANode
+	}
 	s.Outage = func() time.Time {
 		if at := asked.Outage(); at.After(documents.Outage()) {
 			return at
@@ -139,6 +139,12 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		},
 	)
 	return s, nil
+}
+
+// missesANode reports whether a node of the placement doesn't pass.
+func (s *Source) missesANode() bool {
+	v := s.View()
+	return v != nil && len(v.Down()) > 0
 }
 
 func newSource(members *poll.Latest[placement.Snapshot], documents *poll.Latest[placement.Document],
