@@ -42,7 +42,7 @@ func (r *reference) checkAgainstSource() {
 			flags, commands := flagsAndCommands(file)
 			for _, name := range flags {
 				// A program may link a shared package without using its flags.
-				shared := file.Name.Name != "main" && file.Name.Name != "server" && r.flags["-"+name]
+				shared := !isProgramsOwn(file) && r.flags["-"+name]
 				declared("flag", name, shared || r.flags[program+" -"+name])
 			}
 			for _, name := range commands {
@@ -162,10 +162,13 @@ func variablesRead(files []*ast.File) (names []string) {
 	return withoutEmpty(names)
 }
 
+// isProgramsOwn reports whether a file belongs to one program, and not to a package that several share.
+func isProgramsOwn(file *ast.File) bool { return file.Name.Name == "main" || file.Name.Name == "server" }
+
 // flagsAndCommands returns the flags that a file defines, and its commands: ringkv has a literal of
 // the type command for each, and kvnode compares args[0] with their names.
 func flagsAndCommands(file *ast.File) (flags, commands []string) {
-	isMain := file.Name.Name == "main"
+	isMain := isProgramsOwn(file)
 	for node := range ast.Preorder(file) {
 		switch n := node.(type) {
 		case *ast.CallExpr:
