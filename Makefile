@@ -83,7 +83,7 @@ PACKAGES := -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 SEEDS := 24
 
 .PHONY: short-clusters short-simulation test-long long-clusters long-fake-time race race-build timing
-test: consul ## prove what the README promises: 10 minutes on two cores
+test: consul ## prove what the README promises: 9 minutes on two cores
 	$(TEST) $(PACKAGES)
 	$(MAKE) --no-print-directory -j 2 TOGETHER=1 short-clusters short-simulation
 
