@@ -163,7 +163,9 @@ func variablesRead(files []*ast.File) (names []string) {
 }
 
 // isProgramsOwn reports whether a file belongs to one program, and not to a package that several share.
-func isProgramsOwn(file *ast.File) bool { return file.Name.Name == "main" || file.Name.Name == "server" }
+func isProgramsOwn(file *ast.File) bool {
+	return file.Name.Name == "main" || file.Name.Name == "server"
+}
 
 // flagsAndCommands returns the flags that a file defines, and its commands: ringkv has a literal of
 // the type command for each, and kvnode compares args[0] with their names.
