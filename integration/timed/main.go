@@ -58,6 +58,22 @@ func record(times io.Writer, kind string, seconds float64, what string) error {
 	return err
 }
 
+// printOutput prints the output of a package. Tests of clusters end with long logs, which push the reason for a failure
+// out of sight. So the lines before those logs are repeated above the test's verdict.
+func printOutput(output []event) {
+	const repeated = 8
+	before, hasLogs := map[string][]string{}, map[string]bool{}
+	for _, e := range output {
+		hasLogs[e.Test] = hasLogs[e.Test] || strings.Contains(e.Output, ": the end of the log")
+		if !hasLogs[e.Test] {
+			before[e.Test] = append(before[e.Test], e.Output)
+		} else if lines := before[e.Test]; strings.HasPrefix(strings.TrimSpace(e.Output), "--- FAIL") {
+			fmt.Print("    before the logs:\n", strings.Join(lines[max(0, len(lines)-repeated):], ""))
+		}
+		fmt.Print(e.Output)
+	}
+}
+
 func report(events io.Reader, times io.Writer, race bool) (err error) {
 	note := ""
 	if race {
@@ -78,9 +94,7 @@ func report(events io.Reader, times io.Writer, race bool) (err error) {
 			}
 		case e.Action != "pass" && e.Action != "skip" && e.Action != "fail":
 		case e.Test == "":
-			for _, out := range held[e.Package] {
-				fmt.Print(out.Output)
-			}
+			printOutput(held[e.Package])
 			delete(held, e.Package)
 			err = errors.Join(err, record(times, "package", e.Elapsed, os.Getenv("TEST_TARGET")+" "+e.Package))
 		default:
