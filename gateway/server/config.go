@@ -21,7 +21,7 @@ import (
 // config holds the settings from the flags and their RINGKV_ environment variables.
 type config struct {
 	settings.Flags
-	version     string // of this program
+	version     string // the release of this program
 	writeQuorum int
 	consulKeys  settings.List
 	fromConsul  ownership.Folders

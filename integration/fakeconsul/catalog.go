@@ -33,7 +33,7 @@ type healthEntry struct {
 
 // A catalogEntry is an element of /v1/catalog/service/.
 type catalogEntry struct {
-	ID                       string // of the node
+	ID                       string // the node's ID
 	Node                     string
 	Address                  string
 	Datacenter               string

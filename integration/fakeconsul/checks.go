@@ -45,7 +45,7 @@ type check struct {
 
 	ttl        time.Duration // 0 unless it is a TTL check
 	expiry     alarm
-	lastOutput string // of the last TTL update
+	lastOutput string // the output of the last TTL update
 
 	reapAfter time.Duration // how long it may be critical before its service is deregistered; 0 for ever
 	reaper    alarm

@@ -33,7 +33,7 @@ const (
 type Consul struct {
 	t       testing.TB
 	mux     *http.ServeMux
-	client  *http.Client // for HTTP checks
+	client  *http.Client // runs the HTTP checks
 	pollers sync.WaitGroup
 
 	// mu guards the fields below. It is never held during a wait, which would stop fake time.

@@ -23,7 +23,7 @@ type entry struct {
 type keyStore struct {
 	entries    *btree.Map[string, entry]
 	tombstones *btree.Map[string, uint64] // the index at which a key or a prefix was deleted
-	index      uint64                     // of the last change of any key
+	index      uint64                     // the index of the last change of any key
 }
 
 func newKeyStore() keyStore {

@@ -79,6 +79,11 @@ func isPast(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 // link returns the direction in which c writes.
 func (c *conn) link() link { return link{c.local.Addr(), c.remote.Addr()} }
 
+// isHeldLocked reports whether a write can't reach the other end, or its response can't come back.
+func (c *conn) isHeldLocked() bool {
+	return c.host.isHeldLocked(c.link()) || c.host.isHeldLocked(link{c.remote.Addr(), c.local.Addr()})
+}
+
 func (c *conn) fail(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
 }
@@ -119,7 +124,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 			return n, c.fail("write", os.ErrDeadlineExceeded)
 		case c.out.reset:
 			return n, c.fail("write", syscall.EPIPE)
-		case c.out.abandoned: // as with TCP, only the next write learns of it
+		case c.out.abandoned && !c.isHeldLocked(): // as with TCP, only the next write learns of it
 			c.out.reset = true
 			return len(b), nil
 		case c.out.size >= window:

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,31 +16,11 @@ import (
 )
 
 // Keys maps keys to their values.
-type Keys map[string]string
+type Keys = load.KeySet
 
 // NumberedKeys returns n keys below a prefix, which all have one value.
 func NumberedKeys(prefix string, n int, value string) Keys {
-	keys := Keys{}
-	for i := range n {
-		keys[fmt.Sprint(prefix, i)] = value
-	}
-	return keys
-}
-
-// Differences returns nil if both sets are equal.
-func (want Keys) Differences(got Keys) error {
-	var wrong []string
-	all := maps.Clone(want)
-	maps.Copy(all, got)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
-		if got[key] != want[key] {
-			wrong = append(wrong, fmt.Sprintf("%s is %q, want %q", key, got[key], want[key]))
-		}
-	}
-	if len(wrong) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%d keys differ: %s", len(wrong), strings.Join(wrong[:min(len(wrong), 5)], "; "))
+	return load.NumberedKeys(prefix, n, value)
 }
 
 // Store puts keys through a gateway.
@@ -55,20 +33,10 @@ func (c *Cluster) Store(t testing.TB, gateway string, keys Keys) {
 	}
 }
 
-// listKeys is ?recurse. A 404 is an empty set, and no error.
-func listKeys(kv *api.KV, prefix string, options *api.QueryOptions) (Keys, *api.QueryMeta, error) {
-	pairs, meta, err := kv.List(prefix, options)
-	keys := Keys{}
-	for _, pair := range pairs {
-		keys[pair.Key] = string(pair.Value)
-	}
-	return keys, meta, err
-}
-
 // ExpectKeys checks that a gateway lists exactly these keys below a prefix.
 func (c *Cluster) ExpectKeys(t testing.TB, gateway, prefix string, want Keys) {
 	t.Helper()
-	got, _, err := listKeys(c.ConsulClient(t, c.Address(t, gateway)).KV(), prefix, nil)
+	got, _, err := load.ListKeys(c.ConsulClient(t, c.Address(t, gateway)).KV(), prefix, nil)
 	if err = cmp.Or(err, want.Differences(got)); err != nil {
 		t.Fatalf("%s lists %s: %v", gateway, prefix, err)
 	}
@@ -91,7 +59,7 @@ func (c *Cluster) WatchFolder(t testing.TB, gateway, prefix string) *FolderWatch
 
 func (w *FolderWatcher) follow(ctx context.Context, kv *api.KV, prefix string) {
 	for index := uint64(0); ctx.Err() == nil; {
-		keys, meta, err := listKeys(kv, prefix, (&api.QueryOptions{WaitIndex: index}).WithContext(ctx))
+		keys, meta, err := load.ListKeys(kv, prefix, (&api.QueryOptions{WaitIndex: index}).WithContext(ctx))
 		if err != nil {
 			time.Sleep(50 * time.Millisecond)
 			continue

@@ -46,6 +46,7 @@ func (c *Cluster) Start(t testing.TB, name string, extra ...string) {
 	if last := c.programs[name]; last != nil && !last.hasEnded() {
 		t.Fatalf("%s runs already", name)
 	} else if last != nil {
+		last.reportUnexpectedEnd(t, name)
 		p.log = last.log
 	}
 	if err := p.start(start, name, args, env); err != nil {
@@ -63,9 +64,7 @@ func (c *Cluster) discard(t testing.TB) {
 	names := slices.Sorted(maps.Keys(c.programs))
 	for _, name := range names {
 		p := c.programs[name]
-		if p.hasEnded() && !p.expected {
-			t.Errorf("%s has ended by itself: %v", name, p.err)
-		}
+		p.reportUnexpectedEnd(t, name)
 		p.log.mute(true)
 		p.host.kill()
 		p.stop()
@@ -75,6 +74,13 @@ func (c *Cluster) discard(t testing.TB) {
 		if t.Failed() {
 			t.Logf("the end of the log of %s:\n%s", name, c.programs[name].log.tail(6<<10))
 		}
+	}
+}
+
+func (p *program) reportUnexpectedEnd(t testing.TB, name string) {
+	t.Helper()
+	if p.hasEnded() && !p.expected {
+		t.Errorf("%s has ended by itself: %v", name, p.err)
 	}
 }
 
@@ -155,9 +161,11 @@ func (c *Cluster) Wipe(t testing.TB, id string) {
 	}
 }
 
-// Forget leaves a dead program out of everything that is asked of all nodes or gateways.
+// Forget leaves a program out of everything that is asked of all nodes or gateways, once the test has seen it end.
 func (c *Cluster) Forget(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.programs, name)
+	if p := c.programs[name]; p != nil && p.expected { // otherwise the end of the test reports it
+		delete(c.programs, name)
+	}
 }

@@ -61,12 +61,13 @@ func (n *network) setIsolated(machine netip.Addr, on bool) {
 	n.wakeLocked()
 }
 
-// wakeLocked has all dials and reads look at the faults again.
+// wakeLocked has all dials, reads and writes look at the faults again.
 func (n *network) wakeLocked() {
 	close(n.changed)
 	n.changed = make(chan struct{})
 	for c := range n.conns {
 		c.in.changed.Broadcast()
+		c.out.changed.Broadcast()
 	}
 }
 

@@ -83,7 +83,7 @@ func TestWrongClocks(t *testing.T) {
 // lockAfterRestarts takes locks at nodes that have just restarted, and so reject ballots up to a
 // ceiling that lies ahead of their clock.
 func (c *Cluster) lockAfterRestarts(t *testing.T) {
-	client, written := c.consulClient(t, "g1"), keySet{}
+	client, written := c.consulClient(t, "g1"), load.KeySet{}
 	session := newSession(t, client, api.SessionBehaviorRelease)
 	acquire(t, client, &api.KVPair{Key: "locks/first", Session: session})
 	for _, id := range []string{"n1", "n2"} {
@@ -96,7 +96,7 @@ func (c *Cluster) lockAfterRestarts(t *testing.T) {
 			for _, gateway := range []string{"g1", "g2"} {
 				key := fmt.Sprint("fresh/", id, "/", i, "/", gateway)
 				written[key] = "value"
-				c.store(t, gateway, keySet{key: "value"})
+				c.store(t, gateway, load.KeySet{key: "value"})
 				c.expectNotAhead(t, key, 0)
 			}
 		}
@@ -107,17 +107,17 @@ func (c *Cluster) lockAfterRestarts(t *testing.T) {
 // casWithOldIndex has two gateways write a key in turn, whose version a third one has dated ahead.
 func (c *Cluster) casWithOldIndex(t *testing.T) {
 	c.setClock(t, "g3", 2*time.Second)
-	kv, written := c.consulClient(t, "g1").KV(), keySet{}
-	for key := range numberedKeys("cas/", 20, "") {
-		c.store(t, "g3", keySet{key: "ahead"})
+	kv, written := c.consulClient(t, "g1").KV(), load.KeySet{}
+	for key := range load.NumberedKeys("cas/", 20, "") {
+		c.store(t, "g3", load.KeySet{key: "ahead"})
 		c.awaitOK(t, "GET", "g1", "/kv/"+key, "")
 		c.awaitOK(t, "GET", "g2", "/kv/"+key, "")
-		c.store(t, "g1", keySet{key: "first"})
+		c.store(t, "g1", load.KeySet{key: "first"})
 		var first []api.KVPair
 		if err := json.Unmarshal([]byte(c.awaitOK(t, "GET", "g1", "/v1/kv/"+key, "").Text), &first); err != nil {
 			t.Fatal(err)
 		}
-		c.store(t, "g2", keySet{key: "second"})
+		c.store(t, "g2", load.KeySet{key: "second"})
 		written[key] = "second"
 
 		index := first[0].ModifyIndex
@@ -149,26 +149,26 @@ func (c *Cluster) ttlThroughSlowGateway(t *testing.T) {
 }
 
 func (c *Cluster) commitBesideFastNode(t *testing.T) {
-	lasting, written := numberedKeys("lasting/", 20, "value"), keySet{}
+	lasting, written := load.NumberedKeys("lasting/", 20, "value"), load.KeySet{}
 	for key, value := range lasting {
 		c.awaitOK(t, "PUT", "g1", "/kv/"+key+"?ttl=1h", value)
 	}
 	c.setClock(t, "n3", day)
 	client := c.consulClient(t, "g1")
 	for i := range 20 {
-		keys := numberedKeys(fmt.Sprint("txn/", i, "/"), 2, "committed")
+		keys := load.NumberedKeys(fmt.Sprint("txn/", i, "/"), 2, "committed")
 		commit(t, client, keys)
 		maps.Copy(written, keys)
 	}
 	written["txn/at-the-node"] = "put"
-	c.store(t, "n3", keySet{"txn/at-the-node": "put"})
+	c.store(t, "n3", load.KeySet{"txn/at-the-node": "put"})
 	c.expectClockNamed(t, "n3", "node n3", day)
 	c.expectInBackup(t, "g2", "txn/", written)
 	c.expectKeys(t, "n3", "lasting/", lasting)
 
 	c.setClock(t, "n3", 0)
 	written["txn/0/0"] = "overwritten"
-	c.store(t, "g1", keySet{"txn/0/0": "overwritten"})
+	c.store(t, "g1", load.KeySet{"txn/0/0": "overwritten"})
 	for key := range written {
 		c.expectNotAhead(t, key, record.DefaultMaxSkew)
 	}
@@ -224,7 +224,7 @@ func (c *Cluster) expectNotAhead(t *testing.T, key string, allowed time.Duration
 
 // expectInBackup checks that a new backup, and the log, have exactly these keys below a prefix. It
 // returns the backup's folder.
-func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want keySet) (dir string) {
+func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want load.KeySet) (dir string) {
 	t.Helper()
 	load.Eventually(t, patience, "a backup succeeds", func() error {
 		dir = t.TempDir()
@@ -239,11 +239,11 @@ func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want keyS
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := want.differences(lastValues(t, string(text), prefix)); err != nil {
+	if err := want.Differences(lastValues(t, string(text), prefix)); err != nil {
 		t.Errorf("the backup: %v", err)
 	}
 	log := c.awaitOK(t, "GET", gateway, "/log/"+prefix+"?values=100", "").Text
-	if err := want.differences(lastValues(t, log, prefix)); err != nil {
+	if err := want.Differences(lastValues(t, log, prefix)); err != nil {
 		t.Errorf("/log/%s: %v", prefix, err)
 	}
 	return dir
@@ -257,14 +257,14 @@ func TestKeysDatedAheadByARelease(t *testing.T) {
 	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeClusterIDs)})
 	c.end = syscall.SIGKILL
 	client := c.consulClient(t, "g1")
-	want := keySet{"future/plain": "today"}
+	want := load.KeySet{"future/plain": "today"}
 	c.store(t, "g1", want)
 	c.setClock(t, "n3", day)
 	c.Kill(t, "n2") // or a quorum might always answer before n3
 	var ahead []string
 	load.Eventually(t, patience, "five transactions are dated ahead", func() error {
 		folder := fmt.Sprint("future/", len(want), "/")
-		keys := numberedKeys(folder, 2, "committed")
+		keys := load.NumberedKeys(folder, 2, "committed")
 		commit(t, client, keys)
 		maps.Copy(want, keys)
 		if c.lead(t, folder+"0") > day/2 {
@@ -279,8 +279,8 @@ func TestKeysDatedAheadByARelease(t *testing.T) {
 	c.setClock(t, "n3", 0)
 	change := func(overwritten, deleted, value string) {
 		want[overwritten] = value
-		c.store(t, "g1", keySet{overwritten: "replaced at once"})
-		c.store(t, "g1", keySet{overwritten: value})
+		c.store(t, "g1", load.KeySet{overwritten: "replaced at once"})
+		c.store(t, "g1", load.KeySet{overwritten: value})
 		delete(want, deleted)
 		c.awaitOK(t, "DELETE", "g1", "/kv/"+deleted, "")
 	}
@@ -292,11 +292,11 @@ func TestKeysDatedAheadByARelease(t *testing.T) {
 	}
 	c.expectInBackup(t, "g2", "future/", want)
 	change(ahead[2], ahead[3], "put after the upgrade")
-	shared := keySet{ahead[4]: "committed after the upgrade", "future/shared": "committed after the upgrade"}
+	shared := load.KeySet{ahead[4]: "committed after the upgrade", "future/shared": "committed after the upgrade"}
 	commit(t, client, shared)
 	maps.Copy(want, shared)
 	want["future/plain"] = "still today"
-	c.store(t, "g1", keySet{"future/plain": "still today"})
+	c.store(t, "g1", load.KeySet{"future/plain": "still today"})
 	c.expectNotAhead(t, "future/plain", record.DefaultMaxSkew)
 	dir := c.expectInBackup(t, "g2", "future/", want)
 

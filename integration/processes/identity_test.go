@@ -30,7 +30,7 @@ func TestStrayNodeLeavesAReleaseAlone(t *testing.T) {
 	t.Parallel()
 	production := NewCluster(t, Options{Programs: buildReleased(t, beforeClusterIDs)})
 	staging := newStaging(t, production.Consul)
-	live := numberedKeys("app/", 20, "production")
+	live := load.NumberedKeys("app/", 20, "production")
 	production.store(t, "g1", live)
 	before := production.storedPlacement(t)
 
@@ -130,7 +130,7 @@ func acquire(t *testing.T, client *api.Client, pair *api.KVPair) {
 }
 
 // commit sets keys in one transaction. It repeats one that a busy machine has made fail.
-func commit(t *testing.T, client *api.Client, keys keySet) {
+func commit(t *testing.T, client *api.Client, keys load.KeySet) {
 	t.Helper()
 	var ops api.TxnOps
 	for key, value := range keys {

@@ -204,7 +204,7 @@ func stallAcquisition(t *testing.T, c *Cluster, links []*delayingLink) {
 			t.Fatal(err)
 		}
 		holder := becomeLeader(t, next, lock)
-		c.store(t, "g2", keySet{data: "next"})
+		c.store(t, "g2", load.KeySet{data: "next"})
 		if ok, _, err := next.KV().Release(&api.KVPair{Key: lock, Session: holder, Value: []byte("next")}, nil); !ok {
 			t.Fatalf("%s isn't released: %v", lock, err)
 		}
@@ -214,7 +214,7 @@ func stallAcquisition(t *testing.T, c *Cluster, links []*delayingLink) {
 			t.Errorf("%s: the answer is %q, want invalid session", name, answer)
 		}
 		t.Logf("%s: %s", name, answer)
-		c.expectKeys(t, "g2", "stalled/"+name+"/", keySet{lock: "next", data: "next"})
+		c.expectKeys(t, "g2", "stalled/"+name+"/", load.KeySet{lock: "next", data: "next"})
 	}
 }
 

@@ -6,14 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/hashicorp/consul/api"
 
 	"ringkv/integration/load"
 )
@@ -82,36 +79,8 @@ func (c *Cluster) restart(t *testing.T, name string, env ...string) {
 	c.Start(t, name, env...)
 }
 
-// A keySet maps keys to their values.
-type keySet map[string]string
-
-// numberedKeys returns n keys below a prefix, which all have one value.
-func numberedKeys(prefix string, n int, value string) keySet {
-	keys := keySet{}
-	for i := range n {
-		keys[fmt.Sprint(prefix, i)] = value
-	}
-	return keys
-}
-
-// differences returns nil if both sets are equal.
-func (want keySet) differences(got keySet) error {
-	var wrong []string
-	all := maps.Clone(want)
-	maps.Copy(all, got)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
-		if got[key] != want[key] {
-			wrong = append(wrong, fmt.Sprintf("%s is %q, want %q", key, got[key], want[key]))
-		}
-	}
-	if len(wrong) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%d keys differ: %s", len(wrong), strings.Join(wrong[:min(len(wrong), 5)], "; "))
-}
-
 // store puts keys through a gateway. It repeats a write that a busy machine has made fail.
-func (c *Cluster) store(t *testing.T, gateway string, keys keySet) {
+func (c *Cluster) store(t *testing.T, gateway string, keys load.KeySet) {
 	t.Helper()
 	for key, value := range keys {
 		c.awaitOK(t, "PUT", gateway, "/kv/"+key, value)
@@ -130,23 +99,13 @@ func (c *Cluster) awaitOK(t *testing.T, method, gateway, path, body string) (r l
 	return r
 }
 
-// listKeys is ?recurse. A 404 is an empty set, and no error.
-func listKeys(kv *api.KV, prefix string, options *api.QueryOptions) (keySet, *api.QueryMeta, error) {
-	pairs, meta, err := kv.List(prefix, options)
-	keys := keySet{}
-	for _, pair := range pairs {
-		keys[pair.Key] = string(pair.Value)
-	}
-	return keys, meta, err
-}
-
 // expectKeys waits until a gateway lists a prefix. The first list must have exactly these keys.
-func (c *Cluster) expectKeys(t *testing.T, gateway, prefix string, want keySet) {
+func (c *Cluster) expectKeys(t *testing.T, gateway, prefix string, want load.KeySet) {
 	t.Helper()
 	kv := c.consulClient(t, gateway).KV()
 	load.Eventually(t, patience, gateway+" lists "+prefix, func() error {
-		got, _, err := listKeys(kv, prefix, nil)
-		if wrong := want.differences(got); err == nil && wrong != nil {
+		got, _, err := load.ListKeys(kv, prefix, nil)
+		if wrong := want.Differences(got); err == nil && wrong != nil {
 			t.Fatalf("%s lists %s: %v", gateway, prefix, wrong)
 		}
 		return err
@@ -169,9 +128,9 @@ func parseKeyLines(t *testing.T, text string) (lines []keyLine) {
 }
 
 // lastValues returns the keys below a prefix as they are after all lines of an export or a log.
-func lastValues(t *testing.T, text, prefix string) keySet {
+func lastValues(t *testing.T, text, prefix string) load.KeySet {
 	t.Helper()
-	keys := keySet{}
+	keys := load.KeySet{}
 	for _, l := range parseKeyLines(t, text) {
 		if l.Change == "delete" {
 			delete(keys, l.Key)

@@ -151,7 +151,7 @@ func TestMigrationWithOtherLimitsOfConsul(t *testing.T) {
 	kv, large := m.keysAt(t, "g1"), strings.Repeat("x", 700_000)
 	m.move(t, "adopt", "app/", "g1")
 	putKey(t, kv, "app/large", large)
-	m.store(t, "g1", numberedKeys("app/", 4000, "v")) // more transactions than Consul's burst of 50
+	m.store(t, "g1", load.NumberedKeys("app/", 4000, "v")) // more transactions than Consul's burst of 50
 	m.move(t, "release", "app/", "g1")
 	expectKey(t, m.Consul.Client.KV(), "app/large", large)
 	expectKey(t, m.Consul.Client.KV(), "app/3999", "v")

@@ -122,7 +122,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			if r := c.client.Do(t.Context(), "DELETE", c.Address(t, "g1"), "/v1/kv/junk/?recurse", nil); r.Status != 200 {
 				t.Fatalf("DELETE ?recurse: %v", r)
 			}
-			c.expectKeys(t, "g1", "junk/", keySet{})
+			c.expectKeys(t, "g1", "junk/", load.KeySet{})
 		},
 		"a node is added": func(t *testing.T, c *Cluster, acked []string) {
 			c.Start(t, "n4")
@@ -137,7 +137,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			mounts, data := smallDisks(t, "64m", "n1", "n2", "n3")
-			c, kept := NewCluster(t, Options{Data: data}), numberedKeys("kept/", 60, "v")
+			c, kept := NewCluster(t, Options{Data: data}), load.NumberedKeys("kept/", 60, "v")
 			c.store(t, "g1", kept)
 			stop := c.keepReading(t)
 			acked, refused := c.writeJunk(t, func() bool { return false })
@@ -201,7 +201,7 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	mounts, data := smallDisks(t, "200m", "n2", "n3")
-	c, kept := NewCluster(t, Options{Data: data}), numberedKeys("kept/", 60, "v")
+	c, kept := NewCluster(t, Options{Data: data}), load.NumberedKeys("kept/", 60, "v")
 	c.store(t, "g1", kept)
 	stop := c.keepReading(t)
 	fill(t, mounts["n2"])

@@ -85,7 +85,7 @@ type Visible struct {
 	HidesSubfolder bool // one of those stands for a subfolder of the Range
 
 	chunks []*folders.Chunk
-	may    []access.Verdicts // by chunk; nil unless Filtered
+	may    []access.Verdicts // the verdicts on the keys of each chunk; nil unless Filtered
 }
 
 // Visible finds out which keys a client may read now.
