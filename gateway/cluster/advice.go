@@ -43,7 +43,8 @@ func (f *Facts) advise(s *Status) {
 			continue
 		}
 		if n.Copying {
-			s.add("replace no other node until it is done, or history may be lost", "%s is backfilling history", n.ID)
+			s.add("wipe or remove no other node until it is done, or history may be lost",
+				"%s is backfilling history", n.ID)
 		}
 		if n.Unrepaired > 0 {
 			s.add("give the other nodes a minute, and keep their disks. Then see \"Damaged records\" in the manual",

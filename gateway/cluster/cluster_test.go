@@ -130,7 +130,7 @@ To do:
   b has found 2 damaged records:
     replace its disk soon. The other nodes repair the data.
   d is backfilling history:
-    replace no other node until it is done, or history may be lost.
+    wipe or remove no other node until it is done, or history may be lost.
   Consul gives no usable answer (No cluster leader):
     repair it. Meanwhile, requests go on with the last known nodes.
 `

@@ -26,7 +26,7 @@ type Nodes struct {
 	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
 	Timeout time.Duration  // limit for one call of Changes
 	Random  func() float64 // in [0,1), for jitter and the order of nodes
-	Self    string         // id of the local node, which isn't asked; empty in a gateway
+	Self    string         // id of the local node, which is asked last; empty in a gateway
 	MaxSkew time.Duration  // -max-clock-skew, or zero for the default: see past.Margin
 }
 
@@ -66,7 +66,7 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 			return page{}, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
-		q.Placement = view.Generation()
+		q.Placement, q.Former = view.Generation(), true
 		p, err := n.queryQuorum(ctx, view, q)
 		if !errors.Is(err, errPlacementChanged) {
 			return p, err
@@ -194,31 +194,48 @@ type round struct {
 
 func newRound(view *placement.View, q past.Query, self string, random func() float64) *round {
 	r := &round{pending: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
-	r.Query, r.Answers = q, map[string]*past.Answer{}
-	r.Replicas = func(slot int) []string { return view.ReplicaSet(slot).Nodes }
+	r.Union = past.NewUnion(view, q)
 	up := view.Nodes()
 	for i := range up { // shuffle, to spread the load
 		j := i + int(random()*float64(len(up)-i))
 		up[i], up[j] = up[j], up[i]
 	}
 	spare := len(view.Replicas(0)) - len(view.Replicas(0))/2 - 1
+	var reserve []placement.Member // nodes that help only while replicas have yet to backfill
+	isReplica, isKeeper := func(string) bool { return true }, func(string) bool { return true }
+	if q.Key != "" {
+		slot := hashring.SlotOf(q.Key)
+		keepers := view.HistoryKeepers(slot)
+		isReplica, isKeeper = view.ReplicaSet(slot).Has, func(id string) bool { return slices.Contains(keepers, id) }
+	}
 	for _, n := range slices.Concat(up, view.Down()) {
 		identity := placement.Identity(n.ID, n.Disk)
+		m := placement.Member{Member: hashring.Member{ID: n.ID}, Addr: n.Addr, Disk: n.Disk}
 		switch {
-		case q.Key != "" && !slices.Contains(r.Replicas(hashring.SlotOf(q.Key)), identity):
+		case !isReplica(identity):
+			if isKeeper(identity) && n.Since.IsZero() {
+				reserve = append(reserve, m)
+			}
 		case n.ID == self:
-			spare--
+			spare, reserve = spare-1, append(reserve, m)
 		case n.Addr == "":
 			r.notes[n.ID], r.down = "is not registered in Consul", true
 		default:
 			r.notes[n.ID] = "does not answer"
-			r.nodes = append(r.nodes, placement.Member{Member: hashring.Member{ID: n.ID},
-				Addr: n.Addr, Disk: n.Disk})
+			r.nodes = append(r.nodes, m)
 			r.pending[n.ID] = n.Since.IsZero()
 			r.down = r.down || !n.Since.IsZero()
 		}
 	}
 	r.initialFanout = len(r.nodes) - max(0, spare)
+	for _, m := range view.FormerMembers() {
+		if isKeeper(placement.Identity(m.ID, m.Disk)) {
+			reserve = append(reserve, m)
+		}
+	}
+	for _, m := range reserve {
+		r.nodes, r.pending[m.ID] = append(r.nodes, m), true
+	}
 	return r
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/placement"
 )
 
 // A Union is the answers of several nodes to one query. It has every acknowledged write if a
@@ -25,15 +26,29 @@ import (
 type Union struct {
 	Query    Query
 	Replicas func(slot int) []string // identities of a slot's replicas in the query's placement
+	Previous func(slot int) []string // the same for its previous replica set, nil if unknown; may be nil
 	Answers  map[string]*Answer      // by the identity of the node
 	MaxSkew  time.Duration           // -max-clock-skew, or zero for the default: see Margin
+}
+
+// NewUnion returns a Union without answers for a query to the nodes of a placement.
+func NewUnion(view *placement.View, q Query) Union {
+	return Union{Query: q, Answers: map[string]*Answer{},
+		Replicas: func(slot int) []string { return view.ReplicaSet(slot).Nodes },
+		Previous: func(slot int) []string {
+			if set := view.PreviousSet(slot); set != nil {
+				return set.Nodes
+			}
+			return nil
+		}}
 }
 
 // Never is what Known returns if the nodes retain no history.
 var Never = record.Version{HLC: math.MaxUint64}
 
-// Known returns the quorum's coverage: the earliest From for which the answers are complete. ok is
-// false if some slot lacks answers from a majority of in-sync replicas.
+// Known returns the quorum's coverage: the earliest From for which the answers are complete. If they are complete for
+// the query's From, it may return any time up to that. ok is false if some slot lacks answers from a majority of
+// in-sync replicas.
 func (u *Union) Known() (from record.Version, ok bool) {
 	first, last := 0, hashring.Slots-1
 	if u.Query.Key != "" {
@@ -44,9 +59,12 @@ func (u *Union) Known() (from record.Version, ok bool) {
 		if !u.Query.Slots.Has(slot) {
 			continue
 		}
-		known, _, ok := u.KnownOf(slot)
+		known, _, ok := u.majority(u.Replicas(slot), slot, u.coveredFrom)
 		if !ok {
 			return record.Version{}, false
+		}
+		if known.After(from) && known.After(u.Query.From) {
+			known, _, _ = u.KnownOf(slot)
 		}
 		from = record.Later(from, known)
 	}
@@ -56,11 +74,26 @@ func (u *Union) Known() (from record.Version, ok bool) {
 // KnownOf is Known for one slot. best is what from would be if the replicas that haven't answered
 // had unlimited coverage.
 func (u *Union) KnownOf(slot int) (from, best record.Version, ok bool) {
-	replicas := u.Replicas(slot)
+	from, best, ok = u.majority(u.Replicas(slot), slot, u.coveredFrom)
+	withPrevious, bestWithPrevious, helps := u.knownWithPrevious(slot)
+	if helps && from.After(withPrevious) {
+		from = withPrevious
+	}
+	if best.After(bestWithPrevious) {
+		best = bestWithPrevious
+	}
+	return from, best, ok
+}
+
+// A reach returns the earliest From for which the answer of a node counts in a slot with which it is in sync.
+type reach func(node string, a *Answer, slot int) record.Version
+
+// majority returns the reach that a majority of the replicas has. Its results are those of KnownOf.
+func (u *Union) majority(replicas []string, slot int, reachOf reach) (from, best record.Version, ok bool) {
 	all := make([]record.Version, 0, 8)
 	for _, node := range replicas {
 		if a := u.Answers[node]; a != nil && a.inSync(slot) {
-			all = append(all, u.coveredFrom(a, slot))
+			all = append(all, reachOf(node, a, slot))
 		}
 	}
 	slices.SortFunc(all, record.Version.Compare)
@@ -78,7 +111,7 @@ func (a *Answer) inSync(slot int) bool { return a.Same && !slices.Contains(a.Oth
 
 // coveredFrom returns the earliest From that a node covers in a slot with which it is in sync. It
 // adds a margin for clock skew, since versions come from other clocks than the node's.
-func (u *Union) coveredFrom(a *Answer, slot int) record.Version {
+func (u *Union) coveredFrom(_ string, a *Answer, slot int) record.Version {
 	since := a.Since
 	if since.IsZero() {
 		return Never
@@ -89,11 +122,10 @@ func (u *Union) coveredFrom(a *Answer, slot int) record.Version {
 	return record.At(since.Add(Margin(u.MaxSkew)))
 }
 
-// covers reports whether a node is an in-sync replica of the slot that covers the query. Only then
-// do its lines count.
+// covers reports whether a node is an in-sync replica of the slot that covers the query.
 func (u *Union) covers(node string, slot int) bool {
 	a := u.Answers[node]
-	return a.inSync(slot) && !u.coveredFrom(a, slot).After(u.Query.From) &&
+	return a.inSync(slot) && !u.coveredFrom(node, a, slot).After(u.Query.From) &&
 		slices.Contains(u.Replicas(slot), node)
 }
 
@@ -125,13 +157,23 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 			next = a.Next
 		}
 	}
+	needsPrevious := map[int]bool{}
+	counts := func(node string, slot int) bool {
+		if u.covers(node, slot) {
+			return true
+		}
+		if _, known := needsPrevious[slot]; !known {
+			needsPrevious[slot] = u.needsPrevious(slot)
+		}
+		return needsPrevious[slot] && u.contributes(node, slot)
+	}
 	runs := make([][]*Line, 0, 2*len(u.Answers))
 	for node, a := range u.Answers {
 		run := make([]*Line, 0, len(a.Lines))
 		for i := range a.Lines {
 			l := &a.Lines[i]
 			if (next == nil || u.Query.Place(*l).Compare(*next) <= 0) &&
-				u.covers(node, hashring.SlotOf(l.Key)) {
+				counts(node, hashring.SlotOf(l.Key)) {
 				run = append(run, l)
 			}
 		}

@@ -6,7 +6,7 @@
 //
 // A node's coverage of a slot is the time since which it has been an in-sync replica, and has
 // retained every version that it stored. A result is complete if a majority of each slot's replicas
-// covers the query.
+// covers the query. After a move, the slot's previous replicas may stand in for new ones: see previous.go.
 //
 // Start reading at Query, then Union.
 package past
@@ -47,6 +47,10 @@ type Query struct {
 	// accept additional keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter
 
+	// Former asks for the slots that the node keeps for the backfill of their new replicas, too: see Answer.Former.
+	// Nodes of earlier releases ignore it.
+	Former bool
+
 	// Binary asks for the answer in the binary encoding. Nodes without capability.BinaryHistory send JSON
 	// nonetheless, and ParseAnswer reads both.
 	Binary bool
@@ -82,9 +86,12 @@ type Answer struct {
 	Since time.Time         `json:"since"`
 	Late  map[int]time.Time `json:"late,omitempty"`
 	// Same is set if the node has the query's placement. It is then in sync with all slots that it
-	// replicates there, except Others. Lines has only keys of slots that it replicates.
+	// replicates there, except Others. Lines has only keys of slots that it replicates, or of those in Former.
 	Same   bool  `json:"same"`
 	Others []int `json:"others,omitempty"`
+	// Former has the start of the node's coverage for slots of whose previous replica set it was an in-sync member, and
+	// in which it accepts no more writes. While it still would, the slot is in Others.
+	Former map[int]time.Time `json:"former,omitempty"`
 }
 
 // A Line is one version of a key: its record from Version until the key's next Line. Origin is the

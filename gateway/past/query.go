@@ -19,6 +19,9 @@ func (q Query) Parameters() url.Values {
 		"most": {strconv.Itoa(q.Most)}, "filter": {string(q.Filter)},
 		"placement": {strconv.FormatUint(q.Placement, 10)}, "ceiling": {q.Ceiling.String()},
 	}
+	if q.Former {
+		values.Set("former", "true")
+	}
 	if q.Binary {
 		values.Set("binary", binaryVersion)
 	}
@@ -34,6 +37,7 @@ func ParseQuery(text string) (q Query, err error) {
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
 	q.Filter, q.Binary = Filter(given.Get("filter")), given.Get("binary") == binaryVersion
+	q.Former = given.Get("former") == "true"
 	if !given.Has("ceiling") { // earlier releases send none
 		given.Set("ceiling", record.Version{}.String())
 	}

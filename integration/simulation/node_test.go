@@ -50,6 +50,7 @@ type nodeParts struct {
 	co         *coordinator.Coordinator
 	store      store.Store
 	controller *controller.Controller
+	backfill   *repair.Backfill
 	diskID     string
 	sick       bool          // its disk fails; guarded by machine.mu
 	closed     chan struct{} // when the store is closed
@@ -159,7 +160,7 @@ func (n *node) run(p *process) error {
 	})
 	parts := &nodeParts{
 		source: source, data: data, co: co, store: st, controller: k,
-		diskID: n.diskID(), closed: make(chan struct{}),
+		diskID: n.diskID(), closed: make(chan struct{}), backfill: w.newPast(p, source, data),
 	}
 	n.mu.Lock()
 	n.parts = parts
@@ -181,12 +182,12 @@ func (n *node) run(p *process) error {
 		func() error { return moves.Run(p.ctx, settled) },
 		checked(func(ctx context.Context) error {
 			return repair.Run(ctx, data, repair.Options{
-				Every: w.plan.upkeep, CollectAfter: w.plan.collect, Changed: kept,
+				Every: w.plan.upkeep, CollectAfter: w.plan.collect, Changed: kept, Progress: w.backfillProgress(p),
 				Rand: w.random(fmt.Sprint("upkeep ", n.name, p.life)),
 			})
 		}),
 		checked(func(ctx context.Context) error { return repair.Expire(ctx, data, co) }),
-		checked(w.newPast(p, source, data).Run),
+		checked(parts.backfill.Run),
 		func() error { return whenCleared(p, source, func() error { return n.register(p, local) }) },
 		func() error { return n.leave(p, k) },
 		func() error { return n.watchDisk(p, parts) },

@@ -48,8 +48,7 @@ func (w *world) askNode(by *process) func(context.Context, placement.Member, pas
 	}
 }
 
-// newPast is what gets the old values of slots that a node takes over, as history.go of kvnode makes
-// it.
+// newPast returns the backfill of a node.
 func (w *world) newPast(
 	p *process, source *membership.Source, data *replica.Replica,
 ) *repair.Backfill {
@@ -57,6 +56,20 @@ func (w *world) newPast(
 		Self: p.m.name, Random: w.random(fmt.Sprint("past of ", p.m.name, p.life)).Float64}
 	return &repair.Backfill{Replica: data, History: time.Minute, Ask: w.askNode(p),
 		Changes: others.Changes}
+}
+
+// backfillProgress is progress with the state of the backfill. Controllers here don't learn of that, so that slots
+// also move while their history is being copied.
+func (w *world) backfillProgress(by *process) ask[placement.Progress] {
+	return func(ctx context.Context, m placement.Member) (placement.Progress, error) {
+		p, err := w.progress(by)(ctx, m)
+		if err != nil {
+			return p, err
+		}
+		parts := w.nodeAt(m).look()
+		p.CopiesPast = parts == nil || parts.backfill.Busy()
+		return p, nil
+	}
 }
 
 // usePast asks what keys were, until done is closed.

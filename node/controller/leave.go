@@ -114,6 +114,10 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 			len(at.Waiting), len(doc.Nodes), doc.Generation)
 		return at
 	}
+	if ids := c.backfillingFromHere(ctx, doc); len(ids) > 0 {
+		at.Waiting, at.Detail = ids, "these nodes have to backfill history from this one first: "+names(ids)
+		return at
+	}
 	if err := c.o.Remember(true); err != nil { // it would start again after that
 		at.Detail = "can't remember in the data directory that this node has left: " + err.Error()
 		return at

@@ -103,8 +103,7 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 			": add a node, or free some space first"
 	}
 	if len(copying) > 0 {
-		p.Detail += ". Wait until history is backfilled on " + strings.Join(copying, ", ") +
-			", or it may be lost"
+		p.Detail += ". It begins once history is backfilled on " + strings.Join(copying, ", ")
 	}
 	return p
 }

@@ -38,7 +38,7 @@ func TestPlan(t *testing.T) {
 	}
 	loads["b"] = Load{Bytes: int64(slots) << 20, Free: free(1 << 40), Past: true}
 	if p := newPlan("d", now, next, loads); !p.Room || strings.Contains(p.Detail, "room") ||
-		!strings.Contains(p.Detail, "backfilled on b,") ||
+		!strings.Contains(p.Detail, "backfilled on b") ||
 		strings.Contains(strings.ToLower(p.Detail), "about about") {
 		t.Errorf("plan %+v, want room everywhere, and that b still copies", p)
 	}

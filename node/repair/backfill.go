@@ -39,7 +39,8 @@ import (
 //   4. It durably moves the slots' coverage back (Replica.Recall). Only then do the files count, so
 //      an interrupted backfill is harmless, and starts over.
 //
-// Meanwhile the node reports Busy, and the next rebalance waits for it.
+// Meanwhile the node reports Busy, and the next rebalance waits for it. If one rebalance replaces a majority of a slot's
+// replicas, the quorum of step 2 includes the previous ones, which keep the slot for as long as the node is Busy.
 
 const (
 	backfillEvery  = time.Second      // interval of the check for slots that need a backfill
@@ -57,14 +58,15 @@ const (
 type Backfill struct {
 	Replica *replica.Replica
 	History time.Duration // the retention period; nothing older is copied
-	// Ask queries one other node. Changes queries a quorum, as history.Source does. It must leave out
-	// this node, whose short coverage would limit that of the quorum.
+	// Ask queries one other node. Changes queries a quorum, as history.Source does. It should ask this
+	// node last, which helps only if the others are no majority of the slot.
 	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
 	Changes func(context.Context, past.Query) ([]past.Line, *past.Place, error)
 
 	asked   map[int]time.Time // State.KnownSince of each slot when others were last asked
 	cleared time.Time         // when asked was last cleared
 	failed  bool              // a coverage query or a copy has failed since cleared
+	known   time.Time         // the earliest State.KnownSince among the slots that are being copied
 	done    atomic.Int64      // 1 + the placement generation for which backfill is complete
 }
 
@@ -89,7 +91,7 @@ func (b *Backfill) Run(ctx context.Context) error {
 		if !ok || at.Unsettled > 0 || b.Replica.DiskFull() { // handoff has priority
 			return
 		}
-		slots, since := b.nextBatch(ctx)
+		slots, since, coverage := b.nextBatch(ctx)
 		if len(slots) == 0 {
 			if !b.failed && ctx.Err() == nil {
 				b.done.Store(int64(at.Generation) + 1)
@@ -97,7 +99,7 @@ func (b *Backfill) Run(ctx context.Context) error {
 			return
 		}
 		log.Info("backfilling history from other nodes", "slots", len(slots), "since", since)
-		switch since, err := b.copy(ctx, slots, since); {
+		switch since, err := b.copy(ctx, slots, since, coverage); {
 		case err == nil:
 			log.Info("history backfill is complete", "slots", len(slots), "since", since)
 			poll.Wake(copied)
@@ -135,20 +137,20 @@ func (b *Backfill) candidates(begin time.Time) map[int]time.Time {
 // nextBatch returns slots that a quorum covers further back than this node, and the time to copy
 // from. It ignores differences of up to a tenth of the age, so that many slots are copied in one
 // batch, and each only once.
-func (b *Backfill) nextBatch(ctx context.Context) (slots map[int]time.Time, since time.Time) {
+func (b *Backfill) nextBatch(ctx context.Context) (slots map[int]time.Time, since time.Time, coverage *past.Union) {
 	begin := b.Replica.Store().Stats().PastSince
 	if begin.IsZero() {
-		return nil, since
+		return nil, since, nil
 	}
 	now := b.Replica.Options().Now()
 	begin = later(begin, now.Add(-b.History))
 	wanted := b.candidates(begin)
 	if len(wanted) == 0 {
-		return nil, since
+		return nil, since, nil
 	}
 	tenth := func(since time.Time) time.Time { return since.Add(now.Sub(since) / 10) }
 	known, first := map[int]time.Time{}, now
-	coverage := b.queryCoverage(ctx, wanted)
+	coverage = b.queryCoverage(ctx, wanted)
 	for slot, have := range wanted {
 		b.asked[slot] = have
 		from, best, ok := coverage.KnownOf(slot)
@@ -169,7 +171,7 @@ func (b *Backfill) nextBatch(ctx context.Context) (slots map[int]time.Time, sinc
 		}
 		slots[slot], since = wanted[slot], later(since, at)
 	}
-	return slots, since
+	return slots, since, coverage
 }
 
 func later(a, b time.Time) time.Time {
@@ -182,17 +184,15 @@ func later(a, b time.Time) time.Time {
 // queryCoverage asks all nodes for their coverage of the slots.
 func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *past.Union {
 	view := b.Replica.View()
-	u := &past.Union{Query: past.Query{Placement: view.Generation(), Most: 1},
-		Replicas: func(slot int) []string { return view.ReplicaSet(slot).Nodes },
-		Answers:  map[string]*past.Answer{}, MaxSkew: b.Replica.Options().MaxSkew}
+	u := past.NewUnion(view, past.Query{Placement: view.Generation(), Most: 1, Former: true})
+	u.MaxSkew = b.Replica.Options().MaxSkew
 	for slot := range slots {
 		u.Query.Slots.Add(slot)
+		for _, identity := range u.Previous(slot) {
+			u.Answers[identity] = &past.Answer{Same: true} // stands for a node that is gone: nobody waits for it
+		}
 	}
-	var nodes []placement.Member
-	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
-		nodes = append(nodes, placement.Member{Member: hashring.Member{ID: n.ID}, Addr: n.Addr,
-			Disk: n.Disk})
-	}
+	nodes := slices.Concat(view.FormerMembers(), membersOf(view))
 	answers := nodeclient.AskAll(ctx, nodes,
 		func(ctx context.Context, m placement.Member) (*past.Answer, error) {
 			if m.ID == b.Replica.Options().ID {
@@ -207,12 +207,20 @@ func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *
 	for _, n := range nodes {
 		u.Answers[placement.Identity(n.ID, n.Disk)] = answers[n.ID]
 	}
-	return u
+	return &u
+}
+
+// membersOf returns the nodes of the placement.
+func membersOf(view *placement.View) (nodes []placement.Member) {
+	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
+		nodes = append(nodes, placement.Member{Member: hashring.Member{ID: n.ID}, Addr: n.Addr, Disk: n.Disk})
+	}
+	return nodes
 }
 
 // copy backfills the slots from since on. It returns the coverage that it achieved, which starts
 // later if the others have deleted history meanwhile.
-func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time.Time) (
+func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time.Time, coverage *past.Union) (
 	time.Time, error,
 ) {
 	same := b.identicalSlots(ctx, slots)
@@ -220,23 +228,36 @@ func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time
 	all := past.Query{From: record.At(since), To: record.At(opt.Now().Add(past.Margin(opt.MaxSkew))),
 		Values: true, Largest: maxInlineValue, Most: pageLines}
 	replaced := all
-	replaced.Filter = past.Replaced
+	replaced.Filter, coverage.Query.Filter = past.Replaced, past.Replaced // previous replicas can't use the filter
 	for slot := range slots {
-		if same[slot] {
+		if from, _, ok := coverage.KnownOf(slot); same[slot] && ok && !from.After(all.From) {
 			replaced.Slots.Add(slot)
 		} else {
 			all.Slots.Add(slot)
 		}
 	}
+	outdated, err := b.findOutdatedKeys(ctx, slices.Collect(maps.Keys(slots)), all.From)
+	if err != nil {
+		return since, err
+	}
+	b.known = slices.MinFunc(slices.Collect(maps.Values(slots)), time.Time.Compare)
 	made, err := b.Replica.Store().KeepPast(ctx, since, func(yield func(store.OldLine, error) bool) {
 		for _, q := range []*past.Query{&replaced, &all} {
 			if q.Slots == (past.Slots{}) { // an empty set would select all slots
 				continue
 			}
 			for l, err := range b.missingLines(ctx, q) {
+				if !l.Version.After(q.From) {
+					delete(outdated, l.Key)
+				}
 				if !yield(l, err) || err != nil {
 					return
 				}
+			}
+		}
+		for _, l := range outdated.tombstones(record.At(since)) {
+			if !yield(l, nil) {
+				return
 			}
 		}
 	})
@@ -285,12 +306,13 @@ func (b *Backfill) identicalSlots(ctx context.Context, slots map[int]time.Time) 
 }
 
 // queryQuorum gets one page of q from the other replicas. They may have evicted their oldest files
-// since q began. Then it advances q.From, and continues with what they still cover.
+// since q began. Then it advances q.From, and continues with what they still cover, if that is more than this
+// node does. Otherwise a node with the history has stopped answering, and the backfill fails.
 func (b *Backfill) queryQuorum(ctx context.Context, q *past.Query) ([]past.Line, *past.Place, error) {
 	for {
 		lines, next, err := b.Changes(ctx, *q)
 		old, ok := errors.AsType[*past.TooOld](err)
-		if !ok || old.Since.IsZero() || !record.At(old.Since).After(q.From) {
+		if !ok || old.Since.IsZero() || !record.At(old.Since).After(q.From) || !old.Since.Before(b.known) {
 			return lines, next, err
 		}
 		q.From = record.At(old.Since)

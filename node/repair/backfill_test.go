@@ -3,8 +3,10 @@ package repair_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,18 +24,22 @@ import (
 	"ringkv/node/repair"
 )
 
+var eraSeeds = flag.Uint64("era-seeds", 2, "`number` of seeds of TestThePastOutlivesReplicas")
+
 // An era is a cluster whose replicas are replaced, one after the other, and what its keys were.
 type era struct {
 	*replicatest.Cluster
 	rng    *rand.Rand
-	in     []string // the replicas
-	out    string
+	in     []string       // the replicas
+	out    []string       // the other nodes
 	down   string         // one of the replicas, or empty
 	hurry  bool           // nobody waits until old values are copied
 	past   *history.Nodes // as a gateway has it
 	stops  map[string]func()
 	events map[string][]event
 	moves  int
+
+	backfills sync.Map // the last *repair.Backfill of each node, by id
 }
 
 type event struct {
@@ -41,11 +47,12 @@ type event struct {
 	value   string // empty for a deletion
 }
 
-func newEra(t *testing.T, seed uint64, hurry bool) *era {
-	cluster := replicatest.New(t, repair.Options{CollectAfter: time.Minute}, "a", "b", "c", "d")
-	e := &era{Cluster: cluster,
-		in: []string{"a", "b", "c"}, out: "d", rng: rand.New(rand.NewPCG(seed, 1)), hurry: hurry,
-		events: map[string][]event{}, stops: map[string]func(){}}
+// newEra starts the replicas a, b and c, the node d, and further nodes.
+func newEra(t *testing.T, seed uint64, hurry bool, further ...string) *era {
+	e := &era{in: []string{"a", "b", "c"}, out: append([]string{"d"}, further...), hurry: hurry,
+		rng: rand.New(rand.NewPCG(seed, 1)), events: map[string][]event{}, stops: map[string]func(){}}
+	e.Cluster = replicatest.New(t, repair.Options{CollectAfter: time.Minute, Progress: e.progress},
+		slices.Concat(e.in, e.out)...)
 	e.past = e.nodes("")
 	for id := range e.Nodes {
 		e.copyPast(id)
@@ -56,6 +63,17 @@ func newEra(t *testing.T, seed uint64, hurry bool) *era {
 		}
 	})
 	return e
+}
+
+func (e *era) progress(_ context.Context, m placement.Member) (placement.Progress, error) {
+	stored, _ := e.backfills.Load(m.ID)
+	backfill, ok := stored.(*repair.Backfill)
+	if !ok || e.Running(m.ID) == nil {
+		return placement.Progress{}, errors.New("is down")
+	}
+	p, _ := backfill.Replica.Progress()
+	p.CopiesPast = backfill.Busy()
+	return p, nil
 }
 
 // nodes returns what asks all nodes but one.
@@ -72,13 +90,15 @@ func (e *era) nodes(but string) *history.Nodes {
 
 // copyPast lets a node copy old values from others.
 func (e *era) copyPast(id string) {
-	others := e.nodes(id)
+	all := e.nodes("")
+	all.Self = id
 	e.run(id, &repair.Backfill{Replica: e.Nodes[id].Replica, History: 7 * 24 * time.Hour,
-		Ask: others.Ask, Changes: others.Changes})
+		Ask: all.Ask, Changes: all.Changes})
 }
 
 func (e *era) run(id string, c *repair.Backfill) {
 	ctx, cancel := context.WithCancel(context.Background())
+	e.backfills.Store(id, c)
 	var copying sync.WaitGroup
 	copying.Go(func() { _ = c.Run(ctx) })
 	e.stops[id] = func() { cancel(); copying.Wait() }
@@ -90,7 +110,9 @@ func (e *era) step() {
 	e.rng.Shuffle(3, func(i, j int) { e.in[i], e.in[j] = e.in[j], e.in[i] })
 	switch n := e.rng.IntN(20); {
 	case (n == 0 || n > 17 && e.hurry) && e.down == "":
-		e.in[0], e.out = e.out, e.in[0]
+		for i := range 1 + e.rng.IntN(len(e.out)) {
+			e.in[i], e.out[i] = e.out[i], e.in[i]
+		}
 		e.Move(e.in...)
 		e.moves++
 		if !e.hurry {
@@ -157,13 +179,13 @@ func (e *era) compare(since time.Time) (wrong string, err error) {
 	return wrong, nil
 }
 
-// The past stays known though no replica is there any more that saw it. Each new one copies it. If
+// The past stays known though up to three replicas are replaced at a time. Each new one copies it. If
 // they come too fast for that, or nodes are down, there may be an error, and no wrong answer.
 func TestThePastOutlivesReplicas(t *testing.T) {
 	tier.SkipUnderRace(t)
-	for seed := range uint64(2) {
+	for seed := range *eraSeeds {
 		synctest.Test(t, func(t *testing.T) {
-			e, refused := newEra(t, seed, seed%2 == 1), 0
+			e, refused := newEra(t, seed, seed%2 == 1, "e", "f"), 0
 			time.Sleep(time.Minute) // fake time
 			began := time.Now()
 			for range 120 {

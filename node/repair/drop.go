@@ -3,9 +3,12 @@ package repair
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/nodeclient"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/node/replica"
@@ -14,11 +17,12 @@ import (
 
 // drop frees slots that this node holds something of and doesn't own any more. Others may still
 // need what it holds: so a slot stays until each member of its replica set has said itself that it
-// is in sync. They are of this node's cluster, since a node follows and reaches no other one.
+// is in sync. They are of this node's cluster, since a node follows and reaches no other one. If they
+// need its history, the slot also stays until they have backfilled, or until this node's disk is full.
 //
 // A node that was removed by force frees nothing. The others are in sync without its data then, and it
 // may have the last copy.
-func drop(ctx context.Context, r *replica.Replica) error {
+func drop(ctx context.Context, r *replica.Replica, progress askProgress) error {
 	view := r.View()
 	if view == nil || r.Lost(r.Self()) {
 		return nil
@@ -42,6 +46,8 @@ func drop(ctx context.Context, r *replica.Replica) error {
 		}
 	}
 	told, problem := statuses(ctx, r, members)
+	backfilled := sync.OnceValue(func() map[string]bool { return backfilledNodes(ctx, view, members, progress) })
+	isBackfilling := func(identity string) bool { return !backfilled()[placement.NodeID(identity)] }
 	for number, set := range held {
 		inSync := 0
 		for _, identity := range set.Nodes {
@@ -49,7 +55,8 @@ func drop(ctx context.Context, r *replica.Replica) error {
 				inSync++
 			}
 		}
-		if inSync < len(set.Nodes) {
+		if inSync < len(set.Nodes) ||
+			progress != nil && r.KeepsHistory(number) && !r.DiskFull() && slices.ContainsFunc(set.Nodes, isBackfilling) {
 			continue
 		}
 		g.Go(func() error { return r.Drop(ctx, number, set) })
@@ -58,6 +65,21 @@ func drop(ctx context.Context, r *replica.Replica) error {
 		return err
 	}
 	return problem
+}
+
+type askProgress = func(context.Context, placement.Member) (placement.Progress, error)
+
+// backfilledNodes returns the ids of those among identities that say that they have all history that they can get.
+func backfilledNodes(ctx context.Context, view *placement.View, identities map[string]bool,
+	progress askProgress) map[string]bool {
+	nodes := slices.DeleteFunc(membersOf(view), func(m placement.Member) bool {
+		return !identities[placement.Identity(m.ID, m.Disk)]
+	})
+	done := map[string]bool{}
+	for id, p := range nodeclient.AskAll(ctx, nodes, progress) {
+		done[id] = p.Generation >= view.Generation() && !p.CopiesPast
+	}
+	return done
 }
 
 // holds reports whether there is anything to forget of a slot.

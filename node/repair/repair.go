@@ -7,7 +7,7 @@
 //   - transactions.go finishes or aborts the transactions that gateways have left;
 //   - sweeper.go decides for these two which replica acts when;
 //   - damage.go replaces corrupt records, which reads or the store's scrub have found;
-//   - backfill.go copies the history of slots that this node has taken over;
+//   - backfill.go and outdated.go copy the history of slots that this node has taken over;
 //   - drop.go frees slots that have moved to other nodes.
 //
 // All of it can be stopped at any point: the next round begins with what is stored. Package handoff
@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 	"ringkv/node/replica"
 )
@@ -42,6 +43,8 @@ type Options struct {
 	Rand *rand.Rand
 	// Changed wakes the comparison when the view changes, nil for never.
 	Changed <-chan struct{}
+	// Progress asks a node how far it has come. If nil, a slot that has moved away isn't kept for a backfill.
+	Progress func(context.Context, placement.Member) (placement.Progress, error)
 }
 
 func (o Options) withDefaults() Options {
@@ -75,7 +78,7 @@ func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 	damaged := &damage{r: r, began: time.Now(), above: map[string]record.Version{}}
 	var g errgroup.Group
 	g.Go(loop(soon, nil, "some slots that moved away could not be freed",
-		func(ctx context.Context) error { return drop(ctx, r) }))
+		func(ctx context.Context) error { return drop(ctx, r, opt.Progress) }))
 	g.Go(loop(soon, nil, "some damaged records are not repaired yet", damaged.round))
 	nextComparison := func() time.Duration {
 		if compared.unanswered { // the status says that copies are missing until they answer

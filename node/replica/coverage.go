@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"ringkv/gateway/past"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/placement"
 	"ringkv/node/store"
 )
 
@@ -39,18 +41,17 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 	if !now.knows(q.Placement) {
 		return &past.Answer{Since: a.Since}, nil
 	}
-	a.Same, a.Late = true, map[int]time.Time{}
-	a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool {
-		return !now.view.ReplicaSet(hashring.SlotOf(l.Key)).Has(r.self)
-	})
+	a.Same, a.Late, a.Former = true, map[int]time.Time{}, map[int]time.Time{}
 	answered, needed := r.opt.Now(), q.From.Time().Add(-past.Margin(r.opt.MaxSkew))
 	for slot, s := range now.states {
 		set := now.view.ReplicaSet(slot)
-		if !set.Has(r.self) || !r.opt.Only(slot) || !q.Slots.Has(slot) ||
+		isFormer := q.Former && !set.Has(r.self) && r.keepsHistory(now.view, slot, s)
+		if !set.Has(r.self) && !isFormer || !r.opt.Only(slot) || !q.Slots.Has(slot) ||
 			q.Key != "" && slot != hashring.SlotOf(q.Key) {
 			continue
 		}
-		if !r.asPlaced(s, set) || hold(slot, s) != hold(slot, before.states[slot]) {
+		settled := r.asPlaced(s, set) || isFormer && s.Promised.Equal(set)
+		if !settled || hold(slot, s) != hold(slot, before.states[slot]) {
 			a.Others = append(a.Others, slot)
 			continue
 		}
@@ -58,11 +59,37 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		if was := before.states[slot].KnownSince(); was.After(since) {
 			since = was // Lines were read before the backfill took effect
 		}
-		if since.After(a.Since) && since.After(needed) {
+		if isFormer {
+			a.Former[slot] = since
+		} else if since.After(a.Since) && since.After(needed) {
 			a.Late[slot] = since
 		}
 	}
+	a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool {
+		slot := hashring.SlotOf(l.Key)
+		if _, isFormer := a.Former[slot]; !isFormer && !now.view.ReplicaSet(slot).Has(r.self) {
+			return true
+		}
+		return before.states[slot].mayBeOutdated(l, q.From)
+	})
 	return a, nil
+}
+
+// KeepsHistory reports whether a slot has moved away from this node, and its new replicas may need the history here.
+func (r *Replica) KeepsHistory(slot int) bool {
+	view := r.View()
+	return view != nil && !r.store.Stats().PastSince.IsZero() && r.keepsHistory(view, slot, r.State(slot))
+}
+
+func (r *Replica) keepsHistory(view *placement.View, slot int, s *State) bool {
+	return s != nil && s.InSync != nil && !s.KnownSince().IsZero() && s.InSync.Equal(view.PreviousSet(slot)) &&
+		slices.Contains(view.HistoryKeepers(slot), r.self)
+}
+
+// mayBeOutdated reports whether a line claims to be a key's record at from, although this node may have missed the
+// key's deletion before that time: see Inherited.
+func (s *State) mayBeOutdated(l past.Line, from record.Version) bool {
+	return s != nil && !l.Version.After(from) && !l.Version.After(s.Inherited) && s.KnownSince().After(from.Moment())
 }
 
 // counts returns which of the store's files are valid history of a slot.

@@ -40,6 +40,9 @@ type State struct {
 	Since time.Time `json:"since,omitzero"`
 	// Copied extends the coverage to before Since, after a backfill.
 	Copied Copied `json:"copied,omitzero"`
+	// Inherited is the watermark with which this node got in sync at Since. It may have missed deletions up to there,
+	// so for a time before Since, its own records up to there prove nothing. Older releases don't store it.
+	Inherited record.Version `json:"inherited_watermark,omitzero"`
 	// Dropped is when the slot's records were last dropped. Older files of the store aren't valid
 	// history of the slot: keys may have been deleted while this node was no replica.
 	Dropped time.Time `json:"dropped,omitzero"`
@@ -130,6 +133,9 @@ func (s *State) caughtUp(watermark record.Version, missed bool) *State {
 	}
 	next.InSync, next.History = s.Promised, []*placement.ReplicaSet{s.Promised}
 	next.Watermark = record.Later(s.Watermark, watermark)
+	if missed || s.InSync == nil {
+		next.Inherited = next.Watermark
+	}
 	return &next
 }
 

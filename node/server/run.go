@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/list"
+	"ringkv/gateway/past"
 	"ringkv/gateway/program"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -26,6 +27,7 @@ import (
 	"ringkv/hashring/capability"
 	"ringkv/hashring/machine"
 	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
 	"ringkv/node/api"
 	"ringkv/node/controller"
 	"ringkv/node/handoff"
@@ -157,7 +159,7 @@ func (n *node) followCluster(moves *handoff.Handoff, b backends) {
 	goWithClock(func(ctx context.Context) error {
 		return repair.Run(ctx, n.replica, repair.Options{
 			Rand:    rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-			Changed: n.Source.Subscribe(),
+			Changed: n.Source.Subscribe(), Progress: n.NodeClient().Progress,
 		})
 	})
 	goWithClock(func(ctx context.Context) error { return repair.Expire(ctx, n.replica, b.coordinator) })
@@ -218,10 +220,16 @@ func (n *node) newRouter(b backends, links *wire.Server) (*httpapi.Router, error
 // newBackfill returns the task that copies the history of slots that this node takes over.
 func (n *node) newBackfill() *repair.Backfill {
 	nodes := n.NodeClient()
-	others := &history.Nodes{View: n.Source.View, Ask: nodes.Past, Timeout: time.Minute,
+	ask := func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+		if m.ID == n.storage.id {
+			return n.replica.Past(ctx, q)
+		}
+		return nodes.Past(ctx, m, q)
+	}
+	quorum := &history.Nodes{View: n.Source.View, Ask: ask, Timeout: time.Minute,
 		Random: rand.Float64, Self: n.storage.id, MaxSkew: n.cfg.MaxSkew}
 	return &repair.Backfill{Replica: n.replica, History: time.Duration(n.cfg.history), Ask: nodes.Past,
-		Changes: others.Changes}
+		Changes: quorum.Changes}
 }
 
 // kill ends this process as a crash would, without any clean-up.

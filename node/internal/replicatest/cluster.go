@@ -8,7 +8,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -103,8 +105,8 @@ func (c *Cluster) PublishView() {
 	c.T.Helper()
 	snap := &placement.Snapshot{Changed: time.Now()}
 	c.mu.Lock()
-	for _, id := range []string{"a", "b", "c", "d", OnDisk} {
-		if h := c.Nodes[id]; h != nil && h.Up {
+	for _, id := range slices.Sorted(maps.Keys(c.Nodes)) {
+		if c.Nodes[id].Up {
 			snap.Members = append(snap.Members,
 				placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Disk: "disk-" + id,
 					Addr: id + ":1"})

@@ -1,0 +1,132 @@
+package repair_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+	"ringkv/node/repair"
+)
+
+func (e *era) expectAt(at record.Version, want string) {
+	e.T.Helper()
+	lines, _, err := e.past.Changes(e.T.Context(), past.Query{Key: "k", From: at, To: at, Values: true, Most: 1})
+	got := ""
+	for _, l := range lines {
+		got = string(l.Value)
+	}
+	if err != nil || got != want {
+		e.T.Errorf("at %v, k was %q (%v), want %q", at.Time(), got, err, want)
+	}
+}
+
+func (e *era) holdsSlotOfK(id string) bool {
+	return e.Nodes[id].State(hashring.SlotOf("k")).InSync != nil
+}
+
+// All three replicas are replaced. The former ones answer for the history, and keep it until the backfills have ended.
+func TestFormerReplicasKeepTheHistoryUntilItIsCopied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEra(t, 0, false, "e", "f")
+		time.Sleep(time.Minute) // fake time
+		first, second := e.At(20*time.Second), e.At(10*time.Second)
+		e.Write("k", first, "first", "a", "b")
+		e.Write("k", second, "second", "b", "c")
+		for _, id := range e.out {
+			e.stops[id]()
+		}
+		e.Move(e.out...)
+		time.Sleep(time.Minute)
+		e.Write("k", e.At(0), "", "d", "e")
+		e.stops["a"]()
+		e.Kill("a")
+		e.Start("a")
+		e.Kill("b")
+		expectHistory := func() {
+			t.Helper()
+			e.expectAt(first, "first")
+			e.expectAt(second, "second")
+			e.expectAt(e.At(-time.Millisecond), "")
+		}
+		expectHistory()
+
+		for _, id := range e.out {
+			e.copyPast(id)
+		}
+		time.Sleep(time.Minute)
+		if e.holdsSlotOfK("a") || e.holdsSlotOfK("c") {
+			t.Error("a former replica still holds the slot after the backfills")
+		}
+		expectHistory()
+	})
+}
+
+// The two replicas that stay have all history, so the third frees its disk at once.
+func TestAFormerReplicaThatNobodyNeedsKeepsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEra(t, 0, false)
+		time.Sleep(time.Minute) // fake time
+		e.stops["d"]()
+		e.Move("a", "b", "d")
+		if time.Sleep(time.Minute); e.holdsSlotOfK("c") {
+			t.Error("c holds the slot until d has backfilled")
+		}
+	})
+}
+
+// Nodes are away while k is deleted, and return with their data once the others have evicted k from their history.
+func TestReturningReplicasBringNoDeletedKeyBack(t *testing.T) {
+	for name, replicas := range map[string][]string{"one": {"a", "d", "e"}, "two": {"a", "b", "d"}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { returnAfterADeletion(newEra(t, 0, false, "e", "f"), replicas) })
+		})
+	}
+}
+
+func returnAfterADeletion(e *era, replicas []string) {
+	time.Sleep(time.Minute) // fake time
+	e.Write("k", e.At(0), "deleted", "a", "b", "c")
+	for _, step := range [][]string{{"a", "d", "b", "c"}, {"b", "d", "e", "c"}, {"c", "d", "e", "f"}} {
+		e.stops[step[0]]()
+		e.Kill(step[0])
+		e.Move(step[1:]...)
+		time.Sleep(time.Minute)
+	}
+	e.Write("k", e.At(0), "", "d", "e", "f")
+	time.Sleep(3 * time.Minute) // the tombstone is collected
+	evicted, ask := time.Now(), e.past.Ask
+	e.past.Ask = func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+		a, err := ask(ctx, m, q)
+		if err == nil && m.ID >= "d" {
+			a.Since, a.Lines = evicted, nil
+		}
+		return a, err
+	}
+	time.Sleep(time.Minute)
+	absent := e.At(0)
+	time.Sleep(time.Minute)
+	e.Write("k", e.At(0), "again", "d", "e", "f")
+
+	e.Move(replicas...)
+	returning := slices.DeleteFunc(slices.Clone(replicas), func(id string) bool { return id >= "d" })
+	for _, id := range returning {
+		e.Start(id)
+		e.backfills.Delete(id)
+	}
+	time.Sleep(time.Minute)
+	e.expectAt(absent, "")
+	for _, id := range returning {
+		all := *e.past
+		all.Self = id
+		e.run(id, &repair.Backfill{Replica: e.Nodes[id].Replica, History: time.Hour, Ask: all.Ask, Changes: all.Changes})
+	}
+	time.Sleep(time.Minute)
+	e.Kill("d") // so that the returned nodes have to answer
+	e.expectAt(absent, "")
+}

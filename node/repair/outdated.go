@@ -1,0 +1,64 @@
+package repair
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/node/store"
+)
+
+// This file keeps a backfill from bringing deleted keys back into history. A node that becomes a replica again may
+// still have the files of its earlier time. If it was away for longer than the others' history reaches, nobody has the
+// deletions that it has missed:
+//
+//	day 0    k is written, and the node is evicted
+//	day 1    k is deleted
+//	day 10   the node returns, and backfills from day 3 on. Its own files say that k existed until day 10
+//
+// So the backfill adds a tombstone at its start for each such key that the others don't have then.
+
+// outdatedKeys are keys that this node's own files show at the start of a backfill, and that may not have existed then.
+type outdatedKeys map[string]bool
+
+// findOutdatedKeys returns the keys whose value at from predates the node's return, and was replaced since.
+func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from record.Version) (outdatedKeys, error) {
+	q := past.Query{From: from, To: from, Filter: past.Replaced, Most: pageLines}
+	for _, slot := range slots {
+		if !b.Replica.State(slot).Inherited.IsZero() {
+			q.Slots.Add(slot)
+		}
+	}
+	ownFiles := func(slot int) store.Counts {
+		if s := b.Replica.State(slot); s != nil {
+			return store.Counts{Dropped: s.Dropped}
+		}
+		return store.Counts{}
+	}
+	keys := outdatedKeys{}
+	for more := q.Slots != (past.Slots{}); more; {
+		lines, next, err := b.Replica.Store().Past(ctx, q, ownFiles)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range lines {
+			if !l.Deleted && !b.isCurrent(l) {
+				keys[l.Key] = true
+			}
+		}
+		if more = next != nil; more {
+			q.After = *next
+		}
+	}
+	return keys, nil
+}
+
+// tombstones returns the lines that delete the keys at a version.
+func (keys outdatedKeys) tombstones(at record.Version) (lines []store.OldLine) {
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		lines = append(lines, store.OldLine{Line: past.Line{Key: key, Version: at, Deleted: true}})
+	}
+	return lines
+}
