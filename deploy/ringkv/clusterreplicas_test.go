@@ -9,20 +9,60 @@ import (
 	"ringkv/integration/inprocess"
 )
 
-// TestFromOneReplicaToThree takes the steps of "Changing the number of replicas" in deploy/docs/details/backup.md.
+// TestFromOneReplicaToThree follows the status through "Changing the number of replicas" in deploy/docs/operations.md.
 func TestFromOneReplicaToThree(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		values := map[string]string{"a": "1", "app/b": "2", "app/db/c": "3"}
 		for key, value := range values {
 			c.expect(0, "", "put", key, value)
 		}
+		start := func(id, replicas string) {
+			c.Start(t, id, "-replicas", replicas)
+			c.WaitWhole(t)
+			time.Sleep(5 * time.Second)
+		}
 
-		c.Start(t, "n2", "-replicas", "3")
+		start("n2", "15")
+		c.expect(0, "the raise from 1 to 15 replicas waits for more nodes: the cluster has 2", "status")
+		c.Stop(t, "n2")
+		start("n2", "3")
+		start("n3", "3")
+		c.expect(0, "the raise from 1 to 3 replicas waits for n1, whose -replicas is still 1", "status")
+
+		c.Stop(t, "n3") // its flag is lowered again before that of n1 is raised
+		start("n3", "1")
+		c.Stop(t, "n1")
+		start("n1", "3")
+		c.expect(0, "To keep one copy, restart n1, n2 with -replicas 1", "status")
+
+		c.Stop(t, "n3")
+		start("n3", "3")
+		c.WaitWhole(t)
+		c.expect(0, "All keys have three copies", "status")
+
+		c.Stop(t, "n1")
+		c.Start(t, "n1", "-replicas", "1")
+		if err := c.AwaitExit(t, "n1"); err == nil || !strings.Contains(err.Error(), "start with -replicas 3") {
+			t.Errorf("a node with the old number ends with %v", err)
+		}
+		for key, want := range values {
+			if got := c.expect(0, "", "get", key); got != want {
+				t.Errorf("%s = %q, want %q", key, got, want)
+			}
+		}
+	})
+}
+
+// TestFromThreeReplicasToOne takes the steps of "Lowering the number of replicas" in deploy/docs/details/backup.md.
+func TestFromThreeReplicasToOne(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 1}, func(t *testing.T, c testCluster) {
+		c.expect(0, "", "put", "a", "1")
+		c.Start(t, "n2", "-replicas", "1")
 		time.Sleep(2 * time.Second)
 		if log := c.Log(t, "n2"); !strings.Contains(log, "Changing the number of replicas") {
-			t.Errorf("the node with another -replicas doesn't name the way:\n%s", log)
+			t.Errorf("the node with a lower -replicas doesn't name the way:\n%s", log)
 		}
-		c.expect(0, "n2 is left out, as it was started with -replicas 3", "status")
+		c.expect(1, "n2 is left out, as it was started with -replicas 1", "status")
 
 		place := t.TempDir()
 		c.expect(0, "", "backup", place)
@@ -37,18 +77,12 @@ func TestFromOneReplicaToThree(t *testing.T) {
 		if _, err := c.ConsulClient(t, inprocess.ConsulAddress).KV().Delete("ringkv/ringkv-node/placement", nil); err != nil {
 			t.Fatal(err)
 		}
-		for _, name := range []string{"n1", "n2", "n3", "g1"} {
-			c.Start(t, name, "-replicas", "3")
+		for _, name := range []string{"n1", "n2", "g1"} {
+			c.Start(t, name, "-replicas", "1")
 		}
 		c.WaitWhole(t)
-		c.expect(0, "All keys have three copies", "status")
+		c.expect(0, "All keys have one copy", "status")
 		c.expect(0, "", "restore", place)
-
-		c.Kill(t, "n1") // it had the only copy
-		for key, want := range values {
-			if got := c.expect(0, "", "get", key); got != want {
-				t.Errorf("%s = %q, want %q", key, got, want)
-			}
-		}
+		c.expect(0, "1", "get", "a")
 	})
 }

@@ -38,6 +38,7 @@ func (f *Facts) advise(s *Status) {
 	f.adviseOnRoom(s)
 	f.adviseOnDown(s)
 	f.adviseOnOutsiders(s)
+	f.adviseOnRaise(s)
 	for _, n := range s.Nodes {
 		if n.Report == nil {
 			continue
@@ -98,8 +99,8 @@ func (f *Facts) adviseOnOutsiders(s *Status) {
 		row, listed := f.outsider(m)
 		switch {
 		case !listed:
-		case m.Replicas != 0 && m.Replicas != s.Wanted:
-			s.add(fmt.Sprintf("start it with -replicas %d, as the others. To change that number, see \"Changing the "+
+		case !f.View.Document().Admits(m):
+			s.add(fmt.Sprintf("start it with -replicas %d, as the others. To lower that number, see \"Changing the "+
 				"number of replicas\" in the manual", s.Wanted), "%s is left out, as it was started with -replicas %d", m.ID, m.Replicas)
 		case row.Report != nil && row.Failure != "":
 			s.addFailure(m.ID, row.Failure)

@@ -60,7 +60,7 @@ func (f *Facts) leftOut() (id, why string) {
 	for _, m := range f.View.Members() {
 		why, named := strings.CutPrefix(f.Waiting, "node "+m.ID+LeftOut)
 		if named && !m.Failing && !doc.Has(m.ID, m.Disk) && !doc.Departed(placement.Identity(m.ID, m.Disk)) &&
-			(m.Replicas == 0 || m.Replicas == doc.Replicas) {
+			doc.Admits(m) {
 			return m.ID, why
 		}
 	}

@@ -87,7 +87,7 @@ func (f *Facts) outsider(m placement.Member) (row Node, listed bool) {
 	evicted := f.isEvicted(m.ID)
 	leftOut, _ := f.leftOut()
 	switch runs := !m.Failing || row.Report != nil; {
-	case runs && m.Replicas != 0 && m.Replicas != doc.Replicas:
+	case runs && !doc.Admits(m):
 		row.State, row.Reason = stateRefused, fmt.Sprintf("has -replicas %d", m.Replicas)
 	case doc.Has(m.ID, m.Disk):
 		return row, false

@@ -65,7 +65,7 @@ type Peers interface {
 
 // Options are a Coordinator's settings. A zero field selects the default that its comment names.
 type Options struct {
-	Replicas    int // N: copies of each key; default 3
+	Replicas    int // N for which WriteQuorum is meant; default 3. The view decides the size of replica sets
 	WriteQuorum int // W: replicas that must accept a write; default: a majority
 	// Timeout is the time limit for one operation, including its retries; default 2 s. Large values, overload and
 	// stalls can extend an operation's deadline. Most other waits are fractions of Timeout.
@@ -150,14 +150,14 @@ func CheckQuorums(n, w int) error {
 func majority(n int) int { return n/2 + 1 }
 
 // quorum returns how many of a key's n replicas a read asks, and how many must hold the record that it returns.
-// While the cluster has fewer nodes than Options.Replicas, the quorum is a majority of n. Writes use
-// attempt.acceptsNeeded instead.
+// It is never less than a majority of n, which may exceed Options.Replicas after a raise. While n is below
+// Options.Replicas, the quorum is just that majority. Writes use attempt.acceptsNeeded instead.
 func (c *Coordinator) quorum(n int) int {
-	if n != c.opt.Replicas {
+	if n < c.opt.Replicas {
 		return majority(n)
 	}
 	// A read returns a record only once a write quorum holds it, so the read asks as many replicas as a write needs.
-	return cmp.Or(c.opt.WriteQuorum, majority(n))
+	return max(c.opt.WriteQuorum, majority(n))
 }
 
 var (

@@ -78,3 +78,18 @@ func TestSmallClustersKeepTheWriteQuorum(t *testing.T) {
 		wantValue(t, strict, "k", "v")
 	})
 }
+
+// Two of three were a majority when the gateway was configured. After a raise to five replicas, they aren't.
+func TestAWriteQuorumFromBeforeARaiseIsNoMinority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 5, "a", "b", "c", "d", "e")
+		co := c.coordinator(1, 0, coordinator.Options{Replicas: 3, WriteQuorum: 2})
+		mustPut(t, co, "k", "v")
+		for _, id := range []string{"c", "d", "e"} {
+			c.kill(id)
+		}
+		if _, err := co.Put(t.Context(), valued("k", "w")); err == nil {
+			t.Error("two of five replicas have acknowledged a write")
+		}
+	})
+}

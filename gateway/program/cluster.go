@@ -88,3 +88,14 @@ func (p *Program) registerCluster(ctx context.Context) error {
 		}
 	}
 }
+
+// placedReplicas returns the placement's number of replicas, or 0 while the program knows no placement.
+func (p *Program) placedReplicas() int {
+	if p.Source == nil {
+		return 0
+	}
+	if doc := p.Source.Documents.Snapshot(); doc != nil {
+		return doc.Replicas
+	}
+	return 0
+}

@@ -138,9 +138,13 @@ func newProgram(
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
 		Listener: listener, machine: machine.Of(ctx), certificate: cert, isNode: isNode,
 		WireVersion: wire.ConditionVersion}
-	p.Pool = wire.NewPool(wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
+	pool := wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
-		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID})
+		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID}
+	if len(flags.Nodes) == 0 {
+		pool.PlacedReplicas = p.placedReplicas
+	}
+	p.Pool = wire.NewPool(pool)
 	p.failed, p.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	p.AtEnd(func(context.Context) {
 		p.Pool.Close()

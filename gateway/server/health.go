@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -93,9 +92,12 @@ func (g *gateway) showStatus(w http.ResponseWriter, r *http.Request) error {
 		Limits []limits.Report `json:"limits"` // the limits that were reached recently
 	}{
 		ID: g.id, Version: g.cfg.version, Uptime: time.Since(g.Started).Seconds(),
-		Replicas: g.Replicas, WriteQuorum: cmp.Or(g.cfg.writeQuorum, g.Replicas/2+1),
-		Access: g.ShowAccess(), Limits: g.Limits.Recent(),
+		Replicas: g.Replicas, Access: g.ShowAccess(), Limits: g.Limits.Recent(),
 	}
+	if doc := g.Source.Documents.Snapshot(); doc != nil {
+		out.Replicas = doc.Replicas
+	}
+	out.WriteQuorum = max(g.cfg.writeQuorum, out.Replicas/2+1)
 	out.ReadQuorum = out.WriteQuorum
 	out.Cluster, _ = g.Source.Cluster()
 	if at := g.Source.Members.LastContact(); !at.IsZero() {

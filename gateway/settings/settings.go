@@ -255,8 +255,9 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 		"`host:port` that is registered in Consul, and at which others reach this node or gateway. If empty, the "+
 			"address is derived from -addr and the host's addresses")
 	fs.IntVar(&f.Replicas, "replicas", 3,
-		"replication factor: the `number` of nodes that store each key. It must be the same on all "+
-			"nodes and gateways. Each replica costs disk space, and one more write for each PUT")
+		"replication factor: the `number` of nodes that store each key. Once all nodes run with a higher "+
+			"number, the cluster raises it; it never falls. Gateways follow the cluster, but with -nodes it must be "+
+			"the same everywhere. Each replica costs disk space, and one more write for each PUT")
 	fs.Var(&f.Nodes, "nodes",
 		"static membership: the `addresses` of all nodes as host:port, separated by commas, for a "+
 			"fixed ring without Consul")

@@ -41,6 +41,9 @@ const (
 	headerMaxValue = "Ringkv-Max-Value" // largest value that the sender accepts, in bytes
 	maxRefusal     = 1023               // size limit of a refusal's body, in bytes
 	maxHeaders     = 16 << 10
+
+	// headerFollows says that the caller follows the placement's number of replicas, whatever its own flag is.
+	headerFollows = "Ringkv-Follows-Placement"
 )
 
 // errRefused: the node answered, and doesn't want this connection. The text says why.
@@ -84,6 +87,12 @@ func (o *PoolOptions) hello(l link, addr string) (*http.Request, error) {
 		if id := o.ClusterID(); id != "" {
 			req.Header.Set(headerID, id)
 		}
+	}
+	if o.PlacedReplicas != nil {
+		if n := o.PlacedReplicas(); n > 0 { // an older node compares this number with its flag, which is the same
+			req.Header.Set(headerReplicas, strconv.Itoa(n))
+		}
+		req.Header.Set(headerFollows, "true")
 	}
 	if o.IsNode {
 		req.Header.Set(headerRole, "node")
@@ -206,9 +215,10 @@ func (o *ServerOptions) judge(r *http.Request) (t terms, no *refusal) {
 		return t, newRefusal(http.StatusMisdirectedRequest, "this is node %s, not %s", o.Node,
 			orNone(node))
 	}
-	if replicas := get(headerReplicas); replicas != strconv.Itoa(o.Replicas) {
+	bothFollow := o.FollowsPlacement && get(headerFollows) != ""
+	if replicas := get(headerReplicas); replicas != strconv.Itoa(o.Replicas) && !bothFollow {
 		return t, newRefusal(http.StatusConflict,
-			"-replicas is %d here and %s at the caller: they must be equal everywhere",
+			"-replicas is %d here and %s at the caller: they must be equal with -nodes, or with 0.6 and earlier",
 			o.Replicas, orNone(replicas))
 	}
 	maxValue, err := strconv.Atoi(get(headerMaxValue))

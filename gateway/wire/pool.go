@@ -23,7 +23,7 @@ import (
 
 // PoolOptions say who asks.
 type PoolOptions struct {
-	Replicas int    // copies of each key; a node with another number refuses
+	Replicas int    // copies of each key; a node with another number refuses, but see PlacedReplicas
 	Cluster  string // the nodes' service name in Consul; a node of another refuses
 	MaxValue int    // bytes of the largest value; default 1 MiB
 	IsNode   bool   // the caller is a node, for which other nodes reserve connections
@@ -31,6 +31,9 @@ type PoolOptions struct {
 	// ClusterID, if given, returns the ID of the caller's cluster, or "" while that has none. A node of
 	// another cluster refuses.
 	ClusterID func() string
+	// PlacedReplicas, if given, returns the number of replicas in the caller's placement, or 0 while it has none. It
+	// takes the place of Replicas, and a node with ServerOptions.FollowsPlacement accepts any number.
+	PlacedReplicas func() int
 
 	Dial        func(ctx context.Context, addr string) (net.Conn, error) // default: the function Dial
 	DialTimeout time.Duration                                            // with handshake; 300 ms

@@ -156,12 +156,11 @@ func (w *Documents) judge(value []byte, held *placement.Document) (*placement.Do
 		"already: using that until a node writes it again", d.Generation, held.Generation)
 }
 
-// agree reports whether the program can serve d.
+// agree returns why the program can't serve d. A gateway, which has no Memory, follows any number of replicas.
 func (w *Documents) agree(d *placement.Document) error {
-	if d.Replicas != w.o.Replicas {
-		return fmt.Errorf("-replicas is %d here and %d in the placement: start with -replicas %[2]d. Another number "+
-			"takes ringkv backup, a new cluster, and ringkv restore: see \"Changing the number of replicas\" in backup.md",
-			w.o.Replicas, d.Replicas)
+	if w.o.Memory != nil && w.o.Replicas < d.Replicas {
+		return fmt.Errorf("-replicas is %d here and %d in the placement: start with -replicas %[2]d. A lower number "+
+			"takes a new cluster: see \"Changing the number of replicas\" in the manual", w.o.Replicas, d.Replicas)
 	}
 	return nil
 }

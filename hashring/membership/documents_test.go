@@ -102,11 +102,11 @@ func TestDocumentsRefuses(t *testing.T) {
 		"another one of its generation": {func() []byte {
 			return encode(t, chain(t, 3, "a b", "a b c", "a b c e"))
 		}, "another of generation 2, and generation 2"},
-		"one with other replicas": {func() []byte {
+		"one with more replicas": {func() []byte {
 			other := *after
-			other.Replicas = 2
+			other.Replicas = 5
 			return encode(t, &other)
-		}, "-replicas is 3 here and 2 in the placement"},
+		}, "-replicas is 3 here and 5 in the placement"},
 		"junk":    {func() []byte { return []byte("hello") }, "malformed"},
 		"nothing": {func() []byte { return []byte{} }, "malformed"},
 	} {

@@ -28,7 +28,7 @@ func (s *Source) register(metrics promauto.Factory) {
 		func(v *placement.View) float64 { return float64(len(v.Evicted())) })
 	gauge("ringkv_ring_joining_nodes", "Healthy nodes that are not in the placement yet.",
 		func(v *placement.View) float64 { return float64(len(v.Joining())) })
-	gauge("ringkv_ring_refused_nodes", "Nodes ignored because their -replicas setting differs.",
+	gauge("ringkv_ring_refused_nodes", "Nodes ignored because their -replicas is below the placement's.",
 		func(v *placement.View) float64 { return float64(len(v.Refused())) })
 	gauge("ringkv_ring_foreign_nodes", "Running nodes that are ignored because they belong to another cluster.",
 		func(v *placement.View) float64 { return float64(len(v.Foreign())) })

@@ -41,9 +41,9 @@ func TestANodeLearnsNoUnusablePlacement(t *testing.T) {
 			doc.Cluster = "test:2"
 			return doc
 		},
-		"other replicas": func(s *datacenter) *placement.Document {
+		"more replicas": func(s *datacenter) *placement.Document {
 			doc := s.placement("a b c", "a b c d")
-			doc.Replicas = 2
+			doc.Replicas = 5
 			return doc
 		},
 		"the same generation": func(s *datacenter) *placement.Document { return s.placement("a b d") },

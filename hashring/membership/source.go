@@ -21,7 +21,7 @@ import (
 // Options are what a Source is made from, be it Consul or a list.
 type Options struct {
 	Service string // name of the nodes' service in Consul
-	// copies of each key, as this program was started with; another placement is refused
+	// Replicas is the program's -replicas. It makes the ring of a list. A node refuses a placement with more replicas.
 	Replicas int
 	Memory   Memory // persists the placement over restarts; may be nil
 	// ID and Disk are those of the local node. HasData says that it has stored something: without a

@@ -51,7 +51,7 @@ func sourceOf(t *testing.T, replicas int, refuse *atomic.Bool) *Source {
 	if err != nil {
 		t.Fatal(err)
 	}
-	options := Options{Service: "test", Replicas: replicas, Log: quiet().Log}
+	options := Options{Service: "test", Replicas: replicas, Memory: &memory{}, Log: quiet().Log}
 	source, err := FromConsul(client, options)
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,11 @@ const headroomShare = 10
 // Shortfalls returns the nodes that have no room for the move from d to a placement of these nodes, sorted by id.
 // rooms is by id, and a node that isn't in it counts as having room. All slots are taken for equally large.
 func (d *Document) Shortfalls(nodes []Node, rooms map[string]Room) (lacking []Shortfall) {
-	next := &Document{Slots: d.Slots, Replicas: d.Replicas, Nodes: sorted(nodes)}
+	return d.shortfalls(nodes, d.Replicas, rooms)
+}
+
+func (d *Document) shortfalls(nodes []Node, replicas int, rooms map[string]Room) (lacking []Shortfall) {
+	next := &Document{Slots: d.Slots, Replicas: replicas, Nodes: sorted(nodes)}
 	if len(rooms) == 0 || len(nodes) == 0 || checkNodes(next.Nodes) != nil {
 		return nil
 	}

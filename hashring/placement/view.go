@@ -80,7 +80,7 @@ func (v *View) meet(prev *View) {
 
 // replica returns the node of this id and disk as it is registered now.
 func (v *View) replica(id, disk string) Replica {
-	if m := v.snap.Member(id); m != nil && m.Disk == disk && v.agrees(m) {
+	if m := v.snap.Member(id); m != nil && m.Disk == disk && v.tables.doc.Admits(*m) {
 		return Replica{ID: id, Addr: m.Addr, Passing: m.Passing()}
 	}
 	return Replica{ID: id}
@@ -103,11 +103,6 @@ func (v *View) fill() {
 			v.replicas[slot] = all[from:len(all):len(all)]
 		}
 	}
-}
-
-// agrees reports whether m keeps as many copies as the placement says.
-func (v *View) agrees(m *Member) bool {
-	return m.Replicas == 0 || m.Replicas == v.tables.doc.Replicas
 }
 
 // Joins reports whether v was made from doc and snap.
@@ -177,15 +172,15 @@ func (v *View) Doubles() []Double { return v.snap.Doubles }
 // it names included, those that have departed excluded, sorted by id.
 func (v *View) Joining() []Member {
 	return v.members(func(m *Member) bool {
-		return m.Passing() && v.agrees(m) && !v.tables.doc.Has(m.ID, m.Disk) &&
+		return m.Passing() && v.tables.doc.Admits(*m) && !v.tables.doc.Has(m.ID, m.Disk) &&
 			!v.tables.doc.Departed(Identity(m.ID, m.Disk))
 	})
 }
 
-// Refused returns the members that pass and are left out, as they were started with another number
-// of replicas than the placement has, sorted by id.
+// Refused returns the members that pass and are left out, as they were started with fewer
+// replicas than the placement has, sorted by id.
 func (v *View) Refused() []Member {
-	return v.members(func(m *Member) bool { return m.Passing() && !v.agrees(m) })
+	return v.members(func(m *Member) bool { return m.Passing() && !v.tables.doc.Admits(*m) })
 }
 
 func (v *View) members(which func(*Member) bool) []Member {

@@ -15,6 +15,7 @@
 //     disk has changed.
 //   - A node has given no answer for longer than -rebalance-after, and enough others do. That its
 //     check fails in Consul is no reason: another team's check may have nothing to do with it.
+//   - All nodes run with a higher -replicas than the placement has: see raise.go.
 //   - Consul lost the placement, or holds an older one than nodes remember or have promised.
 //
 // Operators ask for the other two, and any node writes them: a node leaves (Leave), or nodes are

@@ -34,7 +34,7 @@ func (c candidate) node() placement.Node {
 // A state is all that a decision depends on.
 type state struct {
 	now            time.Time
-	replicas       int                  // copies of each key, as this program was started
+	replicas       int                  // this node's -replicas; the placement's number may be lower
 	rebalanceAfter time.Duration        // see Options
 	service        string               // see Options
 	hasData        bool                 // see Options
@@ -74,7 +74,7 @@ func propose(s *state) (next *placement.Document, why string) {
 		why = "Consul was out of reach within the last minute"
 	case newest == nil:
 		next, why, err = s.begin()
-	case newest.Replicas != s.replicas:
+	case newest.Replicas > s.replicas:
 		why = fmt.Sprintf("-replicas is %d here and %d in the placement: start this node with "+
 			"-replicas %[2]d", s.replicas, newest.Replicas)
 	case s.behind():
@@ -88,10 +88,11 @@ func propose(s *state) (next *placement.Document, why string) {
 	return next, why
 }
 
-// begin proposes generation 0.
+// begin proposes generation 0. If the nodes' -replicas differ, the lowest applies, since only a raise can follow.
 func (s *state) begin() (*placement.Document, string, error) {
 	var nodes []placement.Node
 	var ids, silent []string
+	replicas := s.replicas
 	starting := false // a node answers, and Consul has yet to check it
 	for _, c := range s.present {
 		starting = starting || c.Failing && s.now.Sub(c.since) < joinWait
@@ -100,6 +101,7 @@ func (s *state) begin() (*placement.Document, string, error) {
 		}
 		if s.unfit(c) == nil {
 			nodes, ids = append(nodes, c.node()), append(ids, c.ID)
+			replicas = min(replicas, cmp.Or(c.Replicas, replicas))
 		}
 	}
 	switch {
@@ -111,7 +113,7 @@ func (s *state) begin() (*placement.Document, string, error) {
 		return nil, "these nodes don't say whether there was a placement: " + names(silent), nil
 	}
 	why := "first nodes: " + names(ids)
-	next, err := placement.First(nodes, s.replicas, why)
+	next, err := placement.First(nodes, replicas, why)
 	if err == nil && s.service != "" {
 		next.Founded = s.now.UTC()
 	}
@@ -123,6 +125,9 @@ func (s *state) change() (*placement.Document, string, error) {
 	t := s.target()
 	if t.why == "" && len(s.down) > 0 && len(s.roomUnknown) > 0 {
 		return nil, cmp.Or(s.leftOut(), "no node is evicted while "+s.silentOnRoom()), nil
+	}
+	if t.why == "" && s.askedReplicas() > s.stored.Replicas {
+		return s.raise()
 	}
 	if t.why == "" {
 		return nil, s.leftOut(), nil
@@ -221,7 +226,7 @@ func (s *state) gone(nodes map[string]placement.Node) (ids []string) {
 			left++
 		}
 	}
-	if s.rebalanceAfter == 0 || left < s.replicas || len(s.roomUnknown) > 0 {
+	if s.rebalanceAfter == 0 || left < s.stored.Replicas || len(s.roomUnknown) > 0 {
 		return nil
 	}
 	for _, n := range s.stored.Nodes {
@@ -266,8 +271,8 @@ func (s *state) unfit(c candidate) error {
 		return fmt.Errorf("it belongs to the cluster %s", s.foreign[c.ID])
 	case s.loads[c.ID].Bytes > 0:
 		return errors.New("it has keys of another cluster")
-	case c.Replicas != 0 && c.Replicas != s.replicas:
-		return fmt.Errorf("-replicas is %d there and %d in the placement", c.Replicas, s.replicas)
+	case s.stored != nil && !s.stored.Admits(c.Member):
+		return fmt.Errorf("-replicas is %d there and %d in the placement", c.Replicas, s.stored.Replicas)
 	case s.stored != nil && s.stored.IsLost(c.identity()):
 		return errors.New("it was removed by force: stop it, remove its data directory, start it")
 	case s.stored != nil && s.stored.HasLeft(c.identity()):

@@ -75,7 +75,7 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 			"placement: %s; start them, or name them as well", names(unheard))
 	}
 	for _, c := range s.present {
-		if _, there := nodes[c.ID]; !there && s.unfit(c) == nil && !base.Departed(c.identity()) {
+		if _, there := nodes[c.ID]; !there && s.unfit(c) == nil && base.Admits(c.Member) && !base.Departed(c.identity()) {
 			nodes[c.ID], joined = c.node(), append(joined, c.ID)
 		}
 	}

@@ -27,7 +27,7 @@ func (s *state) mustAsk(behind bool, asked time.Time) bool {
 		return s.quiet() && (s.stored == nil || s.behind())
 	}
 	return s.target().why != "" || behind || s.behind() || s.described(s.stored) != s.stored ||
-		s.now.Sub(asked) >= auditEvery
+		s.askedReplicas() > s.stored.Replicas || s.now.Sub(asked) >= auditEvery
 }
 
 // plainlyLost reports whether Consul has lost newest for sure: it holds nothing as late, and all

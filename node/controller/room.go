@@ -29,8 +29,13 @@ func (s *state) noRoom(nodes []placement.Node) string {
 	if s.stored == nil {
 		return ""
 	}
+	return lacks(s.stored.Shortfalls(nodes, s.rooms))
+}
+
+// lacks says which nodes lack how much room.
+func lacks(shortfalls []placement.Shortfall) string {
 	var lacking []string
-	for _, short := range s.stored.Shortfalls(nodes, s.rooms) {
+	for _, short := range shortfalls {
 		lacking = append(lacking, fmt.Sprint(short.ID, " lacks ", units.BytesSize(float64(short.Bytes))))
 	}
 	return names(lacking)

@@ -183,7 +183,7 @@ func (n *node) newWireServer() *wire.Server {
 		Node: n.storage.id, Replicas: n.Replicas, Cluster: n.Service,
 		MaxValue: int(n.MaxValue), Admit: n.Admit, Watcher: n.replica, Logger: n.Log,
 		Registerer: n.Metrics, Limits: n.Limits, MaxGateways: n.MaxGateways(),
-		Upgraded: n.replica.Upgraded, ClusterID: n.Source.Cluster,
+		Upgraded: n.replica.Upgraded, ClusterID: n.Source.Cluster, FollowsPlacement: n.Consul != nil,
 	}, n.Clock.Handler(n.replica))
 	n.AtEnd(func(ctx context.Context) {
 		if err := links.Shutdown(ctx); err != nil {

@@ -73,7 +73,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)
-	case cfg.Replicas == 1 || s.onlyNode():
+	case s.isOnlyReplica(cfg.Replicas):
 		return fmt.Errorf("open the store in -data %s: %w. There is no other replica. To start "+
 			"with an empty store, move the directory away. What can still be read stands in its "+
 			"segment-*.jsonl, one JSON object a line", cfg.data, err)
@@ -92,10 +92,14 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	return s.open(cfg, log)
 }
 
-// onlyNode reports whether the last placement that this node has seen names no other.
-func (s *storage) onlyNode() bool {
+// isOnlyReplica reports whether no other node has this node's keys, by the last placement that it has seen. The flag
+// -replicas counts only if there is no such placement, since it may ask for a raise that is yet to come.
+func (s *storage) isOnlyReplica(flag int) bool {
 	last, err := s.memory().Load()
-	return err == nil && last != nil && len(last.Nodes) == 1
+	if err != nil || last == nil {
+		return flag == 1
+	}
+	return min(last.Replicas, len(last.Nodes)) == 1
 }
 
 // Close closes the store, and then gives the directory free.

@@ -102,24 +102,30 @@ func TestLostDataIsSetAside(t *testing.T) {
 			t.Errorf("set aside: %v, %v, want the old segment", aside, err)
 		}
 	})
-	t.Run("the only node", func(t *testing.T) {
-		cfg, disk := damaged(t)
-		dir, err := datadir.Open(cfg.data, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		doc, err := placement.First([]placement.Node{{ID: "n1", Disk: disk, Weight: 1}}, 3, "test")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join((datadir.Placement{Disk: dir.Disk()}).Save(doc), dir.Close()); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := openStorage(cfg, "", log); err == nil ||
-			!strings.Contains(err.Error(), "other replica") {
-			t.Errorf("openStorage: %v, want a refusal: nobody could fill an empty store", err)
-		}
-	})
+	for name, replicas := range map[string]int{"the only node": 3, "the only replica, before a raise": 1} {
+		t.Run(name, func(t *testing.T) {
+			cfg, disk := damaged(t)
+			dir, err := datadir.Open(cfg.data, "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			nodes := []placement.Node{{ID: "n1", Disk: disk, Weight: 1}}
+			if replicas == 1 {
+				nodes = append(nodes, placement.Node{ID: "n2", Disk: "other", Weight: 1})
+			}
+			doc, err := placement.First(nodes, replicas, "test")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join((datadir.Placement{Disk: dir.Disk()}).Save(doc), dir.Close()); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := openStorage(cfg, "", log); err == nil ||
+				!strings.Contains(err.Error(), "other replica") {
+				t.Errorf("openStorage: %v, want a refusal: nobody could fill an empty store", err)
+			}
+		})
+	}
 	for what, change := range map[string]func(*config){
 		"other replica": func(c *config) { c.Replicas = 1 },
 		"-nodes":        func(c *config) { c.Nodes = settings.List{"a:1", "b:1", "c:1"} },

@@ -132,12 +132,12 @@ func (o *overview) surveyCopies(view *placement.View) (copies coordinator.Copies
 	return copies, o.Migration.BlocksWrites(ctx)
 }
 
-// unplacedNodes returns the registered nodes that aren't in the placement, or whose -replicas differs from it. Those
+// unplacedNodes returns the registered nodes that aren't in the placement, or whose -replicas is too low for it. Those
 // that fail their health check are included, since they may be running and able to report the reason.
 func unplacedNodes(view *placement.View) []placement.Member {
 	doc := view.Document()
 	return slices.DeleteFunc(slices.Clone(view.Members()), func(m placement.Member) bool {
-		return doc.Has(m.ID, m.Disk) && (m.Replicas == 0 || m.Replicas == doc.Replicas)
+		return doc.Has(m.ID, m.Disk) && doc.Admits(m)
 	})
 }
 
