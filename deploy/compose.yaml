@@ -66,6 +66,7 @@ services:
       RINGKV_ADVERTISE: node0:5000
       CONSUL_HTTP_ADDR: agent0:8500
       RINGKV_DESTROY: any
+      RINGKV_BOOTSTRAP_EXPECT: "3"
     ports: ["127.0.0.1:5000:5000"]
     volumes: ["node0:/data"]
     depends_on: [agent0]

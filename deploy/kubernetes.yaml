@@ -88,6 +88,8 @@ spec:
               value: ringkv-$(NAMESPACE)-node
             - name: RINGKV_TRUST
               value: auto,10.0.0.0/8
+            - name: RINGKV_BOOTSTRAP_EXPECT
+              value: "3"
             - name: HOST
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             - name: CONSUL_HTTP_ADDR

@@ -117,6 +117,9 @@ job "ringkv" {
         # A node serves keys too, and every job on its machine can reach it. Keep this as in nomad-gateway.hcl.
         RINGKV_TRUST      = "auto"
         CONSUL_HTTP_TOKEN = var.node_token
+
+        # It takes three empty nodes to found a cluster, so that one can't after Consul has lost its data.
+        RINGKV_BOOTSTRAP_EXPECT = "3"
       }
       template {
         data        = local.cluster

@@ -286,7 +286,7 @@ func (s *Source) Waits() string {
 	case view == nil && problem != nil:
 		return "can't use the placement in Consul: " + problem.Error()
 	case view == nil:
-		return "waiting for the first nodes to pass their checks"
+		return s.waitsForPlacement()
 	case !slices.ContainsFunc(view.Members(), func(m placement.Member) bool { return !m.Silent }):
 		return "no node answers: look at the nodes, and at their checks in Consul"
 	}

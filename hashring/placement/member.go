@@ -19,6 +19,8 @@ type Member struct {
 	Cluster  string // ID of its cluster; empty for a new node, and for one without capability.ClusterID
 	// ClusterNodes is the size of its placement, if Consul has that of another cluster; otherwise 0.
 	ClusterNodes int
+	// BootstrapExpect is how many empty nodes it takes to found a cluster with this one; 0 where it is not known.
+	BootstrapExpect int
 
 	// Unlisted says that the node isn't registered in the Consul that this program asks.
 	Unlisted bool

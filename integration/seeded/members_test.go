@@ -28,6 +28,10 @@ var memberBugs = []testedBug{
 		"./hashring/membership -run TestANodeLearnsNoUnusablePlacement"},
 	{bug{"unreachable node adds itself", "node/controller/reach.go", "if s.rosters == nil {", "if true {"},
 		"./node/controller -run TestANodeJoinsOnly"},
+	{bug{"lone empty node founds a cluster", "node/controller/propose.go", "case len(nodes) < expected:", "case false:"},
+		"./deploy/ringkv -run TestALoneEmptyNode"},
+	{bug{"one node without -bootstrap-expect undoes it", "node/controller/propose.go",
+		"max(expected, c.BootstrapExpect)", "c.BootstrapExpect"}, "./node/controller -run TestFoundingTakes"},
 }
 
 func TestEachBugOfMembersIsNoticed(t *testing.T) {

@@ -30,7 +30,8 @@
 //   - Only nodes and placements of the own cluster count, and only its own Consul is written to.
 //   - Each generation follows from exactly one other. Its number is above all that nodes remember.
 //   - Generation 0 is written only if every node says that it remembers no placement.
-//     Beginning twice would lose what was written in between.
+//     Beginning twice would lose what was written in between. Nodes that are down can't say so, and
+//     therefore it takes as many empty nodes as the highest -bootstrap-expect among them.
 //   - A slot may have promised a generation that Consul lost. It refuses another one of that
 //     number, so the next one gets a number above all promises.
 //   - No move begins unless the disks have room for it. A node that is down then stays in the placement.

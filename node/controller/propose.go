@@ -92,10 +92,11 @@ func propose(s *state) (next *placement.Document, why string) {
 func (s *state) begin() (*placement.Document, string, error) {
 	var nodes []placement.Node
 	var ids, silent []string
-	replicas := s.replicas
+	replicas, expected := s.replicas, 0
 	starting := false // a node answers, and Consul has yet to check it
 	for _, c := range s.present {
 		starting = starting || c.Failing && s.now.Sub(c.since) < joinWait
+		expected = max(expected, c.BootstrapExpect) // also of others, or one node without the flag would undo it
 		if _, answered := s.remembered[c.ID]; !answered || c.Cluster != "" {
 			silent = append(silent, c.ID)
 		}
@@ -107,6 +108,9 @@ func (s *state) begin() (*placement.Document, string, error) {
 	switch {
 	case len(nodes) == 0:
 		return nil, cmp.Or(s.leftOut(), "no node passes its check yet"), nil
+	case len(nodes) < expected:
+		return nil, cmp.Or(s.leftOut(), fmt.Sprintf("Consul has no placement, and -bootstrap-expect waits for %d nodes: "+
+			"so far there are only %s", expected, names(ids))), nil
 	case starting || s.now.Sub(s.changed) < joinDelay:
 		return nil, "waiting for more nodes to start", nil
 	case len(silent) > 0:

@@ -35,7 +35,7 @@ func (n *node) join(ctx context.Context) error {
 		Meta: map[string]string{ // for people, and for package membership
 			"node_id": id, "disk": n.storage.diskID, "zone": n.cfg.zone,
 			"replicas": strconv.Itoa(n.Replicas), "slots": strconv.Itoa(hashring.Slots),
-			"store": n.cfg.store, "version": n.cfg.version,
+			"store": n.cfg.store, "version": n.cfg.version, "bootstrap_expect": strconv.Itoa(n.cfg.bootstrapExpect),
 		},
 		Weight: n.cfg.weight, Interval: n.cfg.checkInterval, Timeout: n.cfg.checkTimeout,
 	}

@@ -36,6 +36,8 @@ type config struct {
 	moveRate       rate
 	rebalanceAfter time.Duration
 
+	bootstrapExpect int
+
 	history          age
 	historySize      settings.Bytes
 	historySizeGiven bool
@@ -61,7 +63,7 @@ the keys, and serves requests for all keys.
 
 Start one on each of three machines, beside a Consul agent:
 
-    kvnode -data /var/lib/ringkv
+    kvnode -data /var/lib/ringkv -bootstrap-expect 3
 
 Most people set only these flags:
 
@@ -110,6 +112,9 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"-replicas nodes remain and have room. Use the same value on all nodes: the nodes take turns as "+
 			"controller, a minute each, so the lowest value may apply. With higher values, restarts move less "+
 			"data, but keys stay under-replicated for longer")
+	fs.IntVar(&c.bootstrapExpect, "bootstrap-expect", 1,
+		"`number` of empty nodes that it takes to found a cluster. With 3, one or two empty nodes can't found a "+
+			"second cluster after Consul has lost its data. It has no effect on a cluster that exists, so leave it set")
 	fs.Var(&c.moveRate, "move-rate",
 		"rebalance bandwidth limit: the `rate` at which this node copies data from others. Higher "+
 			"values finish sooner but add request latency")
@@ -197,6 +202,11 @@ func (c *config) validate() error {
 		return fmt.Errorf("-destroy %q: want loopback, any or off", c.destroy)
 	case c.rebalanceAfter < time.Second:
 		return fmt.Errorf("-rebalance-after %v: want 1s or more", c.rebalanceAfter)
+	case c.bootstrapExpect < 1:
+		return fmt.Errorf("-bootstrap-expect %d: want 1 or more", c.bootstrapExpect)
+	}
+	if len(c.Nodes) > 0 && c.bootstrapExpect > 1 {
+		c.Warnings = append(c.Warnings, "-bootstrap-expect has no effect without Consul: a fixed list names all nodes")
 	}
 	if len(c.Nodes) > 0 && (c.weight != 1 || c.zone != "") {
 		c.Warnings = append(c.Warnings, "-weight and -zone have no effect without Consul: all nodes "+

@@ -54,6 +54,7 @@ func TestContradictionsAreRefused(t *testing.T) {
 		"-id a -nodes h:1":                  "exclude each other",
 		"-id no/slash":                      "-id",
 		"-store memory -nodes h:1,g:2":      "-store memory",
+		"-bootstrap-expect 0":               "want 1 or more",
 		"-replicas 0":                       "-replicas 0",
 		"-history week":                     "want a time such as 7d",
 		"-history -1h":                      "want a time such as 7d",

@@ -212,6 +212,9 @@ func (n *node) status() any {
 	if failure := n.failure.Load(); failure != nil {
 		out["failure"] = *failure
 	}
+	if n.Source.View() == nil { // a node can tell why there is no placement even when it isn't the controller
+		out["waiting"] = cmp.Or(turn.Waiting, health.Waits)
+	}
 	out["conflict"] = n.displaced()
 	out["wrong_clocks"] = n.Clock.Reports()
 	out["unrepaired"] = stats.Unrepaired
