@@ -32,6 +32,8 @@ var memberBugs = []testedBug{
 		"./deploy/ringkv -run TestALoneEmptyNode"},
 	{bug{"one node without -bootstrap-expect undoes it", "node/controller/propose.go",
 		"max(expected, c.BootstrapExpect)", "c.BootstrapExpect"}, "./node/controller -run TestFoundingTakes"},
+	{bug{"the only node can't be replaced", "node/controller/remove.go", "allLost := len(nodes) == 0", "allLost := false"},
+		"./deploy/ringkv -run TestTheOnlyNodeIsReplaced"},
 }
 
 func TestEachBugOfMembersIsNoticed(t *testing.T) {

@@ -74,8 +74,11 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 		return nil, nil, refuse("most of the other nodes don't answer, and may know a later "+
 			"placement: %s; start them, or name them as well", names(unheard))
 	}
+	allLost := len(nodes) == 0 // then no node is left that could confirm a new one
 	for _, c := range s.present {
-		if _, there := nodes[c.ID]; !there && s.unfit(c) == nil && base.Admits(c.Member) && !base.Departed(c.identity()) {
+		unfit := s.unfit(c)
+		fits := unfit == nil || allLost && unfit == errUnconfirmed
+		if _, there := nodes[c.ID]; !there && fits && base.Admits(c.Member) && !base.Departed(c.identity()) {
 			nodes[c.ID], joined = c.node(), append(joined, c.ID)
 		}
 	}
