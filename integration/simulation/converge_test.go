@@ -17,6 +17,9 @@ const convergence = 4 * time.Minute
 // heal ends all faults.
 func (w *world) heal() {
 	w.trace.note("-", "all faults end")
+	w.mu.Lock()
+	w.healed = true
+	w.mu.Unlock()
 	w.net.heal()
 	w.consul.heal()
 	for _, m := range w.machines() {
@@ -47,7 +50,7 @@ func (w *world) converge(quiet bool) {
 			why = w.unsettled()
 		}
 		if quiet {
-			for _, more := range []func() string{w.leaving, w.different, w.stillDamaged} {
+			for _, more := range []func() string{w.leaving, w.unraised, w.different, w.stillDamaged} {
 				if why == "" {
 					why = more()
 				}
@@ -123,7 +126,7 @@ func (w *world) leaving() string {
 		if parts == nil || parts.controller.Leaving() == nil {
 			continue
 		}
-		if len(d.Nodes) > replicas || !d.Has(n.name, n.diskID()) {
+		if len(d.Nodes) > d.Replicas || !d.Has(n.name, n.diskID()) {
 			return n.name + " is leaving"
 		}
 	}

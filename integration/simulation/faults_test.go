@@ -404,11 +404,11 @@ func moveData(w *world, rng *rand.Rand) {
 			}
 		}
 	}
-	if len(up) < replicas {
+	if len(up) < d.Replicas {
 		return
 	}
 	rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
-	w.place(d, modified, up[:replicas+rng.IntN(len(up)-replicas+1)])
+	w.place(d, modified, up[:d.Replicas+rng.IntN(len(up)-d.Replicas+1)])
 }
 
 func moveOften(w *world, rng *rand.Rand) {

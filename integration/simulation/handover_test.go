@@ -105,7 +105,7 @@ func (w *world) placeWithout(identity string) {
 			nodes = append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Disk: m.Disk})
 		}
 	}
-	if len(nodes) < replicas {
+	if len(nodes) < d.Replicas {
 		return
 	}
 	w.place(d, modified, nodes)

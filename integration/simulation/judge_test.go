@@ -57,7 +57,7 @@ func (w *world) judge(o *outcome) {
 		{"versions", w.checkVersions(o.ops)},
 		{"stored versions", recorded(w, oracle.CheckVersions)(w.sights)},
 		{"values", recorded(w, oracle.CheckValues)(o.ops)},
-		{"copies", recorded(w, oracle.CheckCopies)(last, o.held, replicas/2+1)},
+		{"copies", recorded(w, oracle.CheckCopies)(last, o.held, max(replicas, w.plan.growth.replicas)/2+1)},
 		{"a register", recorded(w, oracle.CheckRegister)(intact)},
 		{"a register after any loss", recorded(w, oracle.CheckRegister)(last)},
 		{"expired", w.checkExpiring()},

@@ -94,7 +94,7 @@ func (w *world) without() map[string]bool {
 // maySpare reports whether no acknowledged write is lost if the node's disk is lost or damaged.
 func (w *world) maySpare(n *node) bool {
 	d, _ := w.consul.stored()
-	return d != nil && len(d.Nodes) >= replicas && w.unsettled() == "" &&
+	return d != nil && len(d.Nodes) >= d.Replicas && w.unsettled() == "" &&
 		len(w.atRisk(n.identity())) == 0
 }
 

@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	replicas = 3
+	replicas = 3 // until a raise: see growth
 	maxSkew  = 5 * time.Second
 )
 
@@ -38,6 +38,8 @@ type node struct {
 	disks atomic.Int64 // so many disks it has had before this one
 	eras  int          // so often its disk was damaged, or a slot was given up; guarded by world.mu
 	port  atomic.Int64 // of its address, which may change with a restart
+
+	moreReplicas atomic.Int64 // by so much its -replicas exceeds the first number; changes only while it is down
 
 	// of the process that runs, nil while there is none; guarded by machine.mu
 	parts *nodeParts
@@ -65,7 +67,7 @@ func (n *node) identity() string { return n.identityOn(n.disks.Load()) }
 
 func (n *node) member() placement.Member {
 	return placement.Member{
-		Member: hashring.Member{ID: n.name, Weight: 1}, Disk: n.diskID(), Replicas: replicas,
+		Member: hashring.Member{ID: n.name, Weight: 1}, Disk: n.diskID(), Replicas: n.replicasFlag(),
 		Addr: fmt.Sprint(n.name, ":", n.port.Load()),
 	}
 }
@@ -121,7 +123,7 @@ func (n *node) run(p *process) error {
 	carrier := newPeers(p)
 	options := membership.Options{
 		Broken:  carrier.Silent,
-		Service: service, Replicas: replicas, Memory: datadir.Placement{Disk: n.disk.Load()}, Log: log,
+		Service: service, Replicas: n.replicasFlag(), Memory: datadir.Placement{Disk: n.disk.Load()}, Log: log,
 		ID: n.name, Disk: n.diskID(), HasData: store.HasSlots(st),
 		Random: w.random(purpose + " source").Float64,
 		Peers:  w.peersOf(p), Addr: n.member().Addr,
@@ -144,14 +146,14 @@ func (n *node) run(p *process) error {
 	moves := handoff.New(data)
 	carrier.here = data
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
-		Replicas: replicas, Timeout: w.plan.timeout, Self: n.name, Metrics: w.metrics,
+		Replicas: n.replicasFlag(), Timeout: w.plan.timeout, Self: n.name, Metrics: w.metrics,
 		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has,
 	})
 	if err != nil {
 		return err
 	}
 	k := controller.New(controller.Options{
-		ID: n.name, Disk: n.diskID(), Replicas: replicas, RebalanceAfter: w.plan.rebalance,
+		ID: n.name, Disk: n.diskID(), Replicas: n.replicasFlag(), RebalanceAfter: w.plan.rebalance,
 		Service: service, HasData: options.HasData,
 		Key: local, Members: source.Members, Own: source.Documents.Snapshot, Roster: options.Peers.Roster,
 		Remembered: w.remembered(p), Progress: w.progress(p), LastOutage: source.Outage,

@@ -51,6 +51,8 @@ type plan struct {
 	cacheBytes int64 // of the first gateway's folder cache; 0 for enough
 	locks      bool  // users use locks instead of plain keys: see lockRun
 	bank       bool  // users write several keys in one step instead: see bank
+
+	growth growth // set by planGrowth
 }
 
 // A mix says how many of twenty operations are of which kind; the others are reads.

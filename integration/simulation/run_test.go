@@ -41,6 +41,7 @@ func simulate(t *testing.T, seed uint64) (w *world) {
 // to judge.
 func (w *world) run() (o *outcome) {
 	w.slips = newSlipRun(w)
+	w.planGrowth()
 	shown := *w.plan
 	shown.slots = nil // an address, which would make each trace another one
 	w.trace.note("-", "%+v, all slots: %v", shown, w.plan.slots == nil)
@@ -85,6 +86,7 @@ func (w *world) run() (o *outcome) {
 	if w.slips != nil {
 		w.slips.disturb()
 	} else {
+		w.grow()
 		w.net.makeNoise()
 		w.disturb()
 	}

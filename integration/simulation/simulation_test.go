@@ -52,6 +52,9 @@ func TestSimulation(t *testing.T) {
 	if *onlyLocks || *onlyBank { // the judge of the status would take the place of their users
 		withStatus.value = "false"
 	}
+	if withGrowth.always() { // only the usual faults have room for it
+		withSlips.value, withStatus.value = "false", "false"
+	}
 	usual := stock
 	if *oneSeed != 0 {
 		usual = repeating
@@ -120,6 +123,9 @@ func (e *effort) wantEnough(t *testing.T) {
 	if plain > 7 && e.summed == 0 {
 		t.Fatal("no node sent sums in place of tombstones, so the runs say nothing about them")
 	}
+	if e.growth.runs > 7 && e.growth.joins+e.growth.raises < e.growth.runs/4 {
+		t.Fatal("the cluster grew so rarely during the faults that it shows nothing")
+	}
 	if locks.runs > 3 && min(locks.acquired, locks.fenced, locks.turns, locks.frozen) < locks.runs {
 		t.Fatal("so few requests for locks succeeded that it shows nothing")
 	}
@@ -144,6 +150,7 @@ type effort struct {
 	locks                                    lockEffort
 	bank                                     bankEffort
 	streams                                  streamEffort
+	growth                                   growthEffort
 }
 
 // counters returns all counters of e, those of nested structs included, in a fixed order.
@@ -171,6 +178,9 @@ func (e *effort) add(w *world) {
 		e.bank.add(w.bank)
 	}
 	e.placements += w.written
+	e.growth.runs += w.grown.runs
+	e.growth.joins += w.grown.joins
+	e.growth.raises += w.grown.raises
 	ok, unknown, failed := w.outcomes()
 	e.acked, e.unknown, e.failed = e.acked+ok, e.unknown+unknown, e.failed+failed
 	e.fast += w.counted("fast_writes")
@@ -211,8 +221,8 @@ func (e *effort) String() string {
 		"rejections: %d say never held, %d accepted; "+
 		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
 		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v; "+
-		"streams: %+v",
+		"streams: %+v; growth: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.summed, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.streams)
+		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.streams, e.growth)
 }

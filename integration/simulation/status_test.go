@@ -73,7 +73,7 @@ func (w *world) placeOnRunning() {
 			nodes = append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Disk: m.Disk})
 		}
 	}
-	if len(nodes) >= replicas && w.newest(d) {
+	if len(nodes) >= d.Replicas && w.newest(d) {
 		w.place(d, modified, nodes)
 	}
 }

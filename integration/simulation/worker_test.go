@@ -95,7 +95,7 @@ func (w worker) run(ctx context.Context, dir string, seed uint64) (r report, err
 	cmd := exec.CommandContext(ctx, w.binary, "-test.run=^TestSimulation$", "-test.timeout=0",
 		fmt.Sprint("-seed=", seed), "-report="+path, fmt.Sprint("-digest=", w.traces),
 		"-histories="+*histories, "-slips="+withSlips.value, "-status="+withStatus.value,
-		"-stuck="+runTimeout.String())
+		"-growth="+withGrowth.value, "-stuck="+runTimeout.String())
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
 	if w.repeats {
 		cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=off",
@@ -161,7 +161,7 @@ func (w worker) runAll(t *testing.T, seeds []uint64, passed func(seed uint64, r 
 
 func (w worker) howToRepeat(seed uint64) string {
 	command := fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -slips=%s "+
-		"-status=%s -v", seed, withSlips.value, withStatus.value)
+		"-status=%s -growth=%s -v", seed, withSlips.value, withStatus.value, withGrowth.value)
 	if w.repeats {
 		return "repeat with " + command
 	}

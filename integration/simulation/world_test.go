@@ -59,6 +59,8 @@ type world struct {
 	sights    []oracle.Op
 	checks    []checkCall[any] // see recorded
 	ledger    ledger
+	grown     growthEffort
+	healed    bool // all faults have ended
 	past      pastBook
 	ended     bool       // the run is over
 	disturbed bool       // more faults may begin
@@ -184,6 +186,9 @@ func (w *world) failed() bool {
 func (w *world) placed(d *placement.Document) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if wrong := w.noteGrowthLocked(d); wrong != "" {
+		w.failures = append(w.failures, fmt.Sprintf("generation %d %s", d.Generation, wrong))
+	}
 	w.highest = max(w.highest, d.Generation)
 	w.ledger.documents = append(w.ledger.documents, d)
 	w.written++
