@@ -9,7 +9,8 @@ func TestReplicasMayDifferOnlyIfBothSidesFollowThePlacement(t *testing.T) {
 		caller   PoolOptions
 		accepted bool
 	}{
-		"both follow":      {ServerOptions{Replicas: 5, FollowsPlacement: true}, PoolOptions{PlacedReplicas: placed(3)}, true},
+		"both follow": {
+			ServerOptions{Replicas: 5, FollowsPlacement: true}, PoolOptions{PlacedReplicas: placed(3)}, true},
 		"an older caller":  {ServerOptions{Replicas: 5, FollowsPlacement: true}, PoolOptions{Replicas: 3}, false},
 		"a node of a list": {ServerOptions{Replicas: 5}, PoolOptions{PlacedReplicas: placed(3)}, false},
 		"an older node, and another flag at the caller": {
