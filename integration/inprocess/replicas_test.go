@@ -20,6 +20,7 @@ func TestMoreReplicasByARollingRestart(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: 6, Gateways: 2}, func(t *testing.T, c *inprocess.Cluster) {
+		deleted := storeAndDelete(t, c)
 		keys := inprocess.NumberedKeys("old/", 100, "from before")
 		c.Store(t, "g1", keys)
 		client := c.ConsulClient(t, c.Address(t, "g1"))
@@ -50,8 +51,10 @@ func TestMoreReplicasByARollingRestart(t *testing.T) {
 			t.Errorf("the generation is %d, want 1", generation)
 		}
 		stop()
+		deleted.expectBackfilled(t)
 
 		c.Kill(t, "n2", "n5")
+		deleted.expectUndone(t)
 		stop = keepUsing(t, c, len(keys), holder, rival)
 		c.Store(t, "g2", inprocess.NumberedKeys("new/", 100, "from after"))
 		time.Sleep(5 * time.Second)
