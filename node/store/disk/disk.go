@@ -56,3 +56,10 @@ type Allocator interface {
 	// errors.ErrUnsupported if the file system can't do that.
 	Allocate(off, n int64) error
 }
+
+// A BlockCounter is a File that may be sparse, and so take up less room than its length.
+type BlockCounter interface {
+	// Allocated returns how many bytes of the disk the file takes up. The error is errors.ErrUnsupported if that
+	// is unknown.
+	Allocated() (int64, error)
+}

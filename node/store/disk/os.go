@@ -137,6 +137,15 @@ func (f osFile) Size() (int64, error) {
 	return info.Size(), nil
 }
 
+// Allocated implements BlockCounter.
+func (f osFile) Allocated() (int64, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Sys().(*syscall.Stat_t).Blocks * 512, nil // the unit is the same on all file systems
+}
+
 // IsFull reports whether err says that the disk, or this user's share of it, has no room.
 func IsFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)

@@ -14,7 +14,6 @@ package reserve
 
 import (
 	"cmp"
-	"crypto/rand"
 	"errors"
 	"io/fs"
 	"sync"
@@ -43,10 +42,11 @@ type Reserve struct {
 	disk disk.Disk
 	full atomic.Bool
 
-	mu   sync.Mutex // guards file, and is held while size or held change
-	file disk.File  // nil until it is opened
-	size atomic.Int64
-	held atomic.Int64 // length of the file
+	mu      sync.Mutex // guards file and written, and is held while size or held change
+	file    disk.File  // nil until it is opened
+	written int64      // bytes that the latest Refill has written
+	size    atomic.Int64
+	held    atomic.Int64 // length of the file, all of which takes up room
 }
 
 // New returns the reserve on d. It changes nothing on disk.
@@ -86,11 +86,13 @@ func (r *Reserve) take(floor Floor, n int64) bool {
 }
 
 // Refill gives the reserve a size, and finds out whether the disk is full. free is the room that the file system
-// reports. An error is one other than a full disk.
+// reports. An error is one other than a full disk. On a file system that can't preallocate, it takes several calls
+// to fill a large reserve.
 func (r *Reserve) Refill(size, free int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.size.Store(size)
+	r.written = 0
 	err := r.openLocked()
 	if err == nil {
 		free -= size - r.Held()
@@ -101,6 +103,9 @@ func (r *Reserve) Refill(size, free int64) error {
 		err = r.growLocked(size + size/4)
 	} else if err == nil && free < size/16 {
 		err = r.growLocked(size + size/16)
+	}
+	if err == errPaused { // whether the disk is full remains as it was, until a later call gets to the end
+		return nil
 	}
 	if err == nil || disk.IsFull(err) {
 		r.full.Store(err != nil)
@@ -124,38 +129,15 @@ func (r *Reserve) openLocked() error {
 		return err
 	}
 	held, err := f.Size()
+	if err == nil && isSparse(f, held) { // the holes may be anywhere, so the file begins anew
+		held, err = 0, f.Truncate(0)
+	}
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
 	r.file = f
 	r.held.Store(held)
 	return nil
-}
-
-// growLocked extends the file in steps, and keeps those for which there was room. It doesn't sync: what
-// a power cut takes away, the next start adds again.
-func (r *Reserve) growLocked(size int64) error {
-	for step := max(1, min(size/64, 1<<20)); r.Held() < size; {
-		n := min(step, size-r.Held())
-		if err := allocate(r.file, r.Held(), n); err != nil {
-			return cmp.Or(r.truncateLocked(r.Held()), err)
-		}
-		r.held.Add(n)
-	}
-	return nil
-}
-
-// allocate makes a part of a file take up room.
-func allocate(f disk.File, off, n int64) error {
-	if a, ok := f.(disk.Allocator); ok {
-		if err := a.Allocate(off, n); !errors.Is(err, errors.ErrUnsupported) {
-			return err
-		}
-	}
-	noise := make([]byte, n) // zeros would take no room on a file system that compresses
-	rand.Read(noise)
-	_, err := f.WriteAt(noise, off)
-	return err
 }
 
 func (r *Reserve) truncateLocked(size int64) error {

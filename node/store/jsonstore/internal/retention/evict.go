@@ -93,3 +93,12 @@ func (f evictingFile) Allocate(off, n int64) error {
 	}
 	return f.archive.retryIfFull(func() error { return a.Allocate(off, n) })
 }
+
+// Allocated implements disk.BlockCounter.
+func (f evictingFile) Allocated() (int64, error) {
+	c, ok := f.File.(disk.BlockCounter)
+	if !ok {
+		return 0, errors.ErrUnsupported
+	}
+	return c.Allocated()
+}
