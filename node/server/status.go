@@ -329,6 +329,9 @@ func diskFailure(err error) string {
 	case errors.Is(err, syscall.EROFS):
 		return broken + ", since its file system is read-only: see the kernel's log for I/O errors. Repair or " +
 			"replace the disk, and restart the node"
+	case disk.IsFull(err):
+		return "the disk ran full, and its file system reported that too late to refuse the write: free some space " +
+			"or enlarge the disk, and restart the node"
 	case errors.Is(err, store.ErrFailed), errors.Is(err, store.ErrFull):
 		return fmt.Sprintf("%s: see the kernel's log. Repair or replace the disk, and restart the node. The error is %q", broken, err)
 	}

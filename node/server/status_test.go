@@ -23,6 +23,7 @@ type checked struct {
 func (c checked) Check(context.Context) error { return c.err }
 
 func TestOnlyABrokenDiskIsAReasonToLeave(t *testing.T) {
+	const freeSpace = "free some space or enlarge the disk, and restart the node"
 	for _, c := range []struct {
 		err  error
 		says string
@@ -32,7 +33,7 @@ func TestOnlyABrokenDiskIsAReasonToLeave(t *testing.T) {
 		{fmt.Errorf("%w: %w", store.ErrFull, syscall.EDQUOT), ""},
 		{fmt.Errorf("%w: %w", store.ErrFull, syscall.EROFS), "read-only"},
 		{fmt.Errorf("%w: %w", store.ErrFailed, syscall.EIO), "input/output error"},
-		{fmt.Errorf("%w: %w", store.ErrFailed, syscall.ENOSPC), "restart the node"}, // a failed fsync is final
+		{fmt.Errorf("%w: %w", store.ErrFailed, syscall.ENOSPC), freeSpace}, // a failed fsync is final
 		{fmt.Errorf("%w: %w", store.ErrFailed, store.ErrDetached), "deleted or replaced"},
 		{context.DeadlineExceeded, "an fsync takes over 3s"},
 	} {
@@ -41,8 +42,9 @@ func TestOnlyABrokenDiskIsAReasonToLeave(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := (&node{replica: r}).checkDisk(t.Context())
-		if !strings.Contains(got, c.says) || (got == "") != (c.says == "") || strings.Contains(got, "free some space") {
-			t.Errorf("checkDisk with %v = %q, want %q, and no advice about space", c.err, got, c.says)
+		if !strings.Contains(got, c.says) || (got == "") != (c.says == "") ||
+			strings.Contains(got, "free some space") != (c.says == freeSpace) {
+			t.Errorf("checkDisk with %v = %q, want %q, and no other advice about space", c.err, got, c.says)
 		}
 	}
 }

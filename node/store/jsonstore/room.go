@@ -197,3 +197,13 @@ func refused(cause error) error {
 	}
 	return refusal{cause}
 }
+
+// A lateFull is store.ErrFailed for a lack of room, which NFS reports only at fsync. The disk needs no repair.
+type lateFull struct{ cause error }
+
+const lateFullMessage = "the store has failed and takes no more writes, since the disk ran full during a write: " +
+	"free some space, then restart the node"
+
+func (l lateFull) Error() string { return lateFullMessage + ": " + l.cause.Error() }
+
+func (l lateFull) Unwrap() []error { return []error{store.ErrFailed, l.cause} }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -187,5 +189,24 @@ func TestCheckNoticesALostDirectory(t *testing.T) {
 				t.Errorf("a write after that gets %v", err)
 			}
 		})
+	}
+}
+
+// NFS reports a full disk at fsync. That is final like any failed fsync, but the disk isn't broken.
+func TestAFullDiskAtFsyncAsksForRoomAndARestart(t *testing.T) {
+	f := newFilling(t)
+	f.disk.Before(func(op faulty.Op) error {
+		if op.Kind == "sync" {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	first := f.write(store.ForValues, "k", 1)
+	f.disk.Before(nil)
+	for _, err := range []error{first, f.write(store.ForValues, "k", 1), f.Check(t.Context())} {
+		if !errors.Is(err, store.ErrFailed) || errors.Is(err, store.ErrFull) || !disk.IsFull(err) ||
+			!strings.Contains(err.Error(), "free some space, then restart") {
+			t.Errorf("got %v, want ErrFailed with the advice to free space", err)
+		}
 	}
 }

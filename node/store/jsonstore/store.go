@@ -163,9 +163,12 @@ func (s *Store) Failed() error {
 // fail ends all writing. It returns the error of the first failure.
 func (s *Store) fail(doing string, err error) error {
 	failure := fmt.Errorf("%w: %s: %w", store.ErrFailed, doing, err)
+	message := store.ErrFailed.Error()
+	if disk.IsFull(err) {
+		failure, message = lateFull{fmt.Errorf("%s: %w", doing, err)}, lateFullMessage
+	}
 	if s.failure.CompareAndSwap(nil, &failure) {
-		s.log.Error("the store has failed and takes no more writes: check the disk, then restart "+
-			"the node", "doing", doing, "error", err)
+		s.log.Error(message, "doing", doing, "error", err)
 	}
 	return s.Failed()
 }
