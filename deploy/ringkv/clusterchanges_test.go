@@ -409,6 +409,12 @@ func (s clusterShell) edits() {
 	}
 	edit(s, "echo '[2]' >", 0, "1 of 1", "")
 	edit(s, "echo '[3,' >", 1, "(?s)your edit is in .*no longer JSON", "[3,\n")
+	huge := s.t.TempDir() // for a sparse file
+	s.with("EDITOR=truncate -s 100M", "TMPDIR="+huge).run(1, "(?s)your edit is in .*the file has more than .*-max-value",
+		"ringkv edit e/a.json")
+	if kept, _ := filepath.Glob(filepath.Join(huge, "*", "a.json")); len(kept) != 1 {
+		s.t.Errorf("an edit that is too large leaves the files %q, want one", kept)
+	}
 	s.expectKeys("e/", line("[2]"))
 
 	// An editor can't reach this cluster, so the other write precedes the first request after the editor's start.

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"regexp"
 
+	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -143,7 +144,7 @@ func (e *editRun) createFile(now record.Record) error {
 func (e *editRun) editFile(ctx context.Context, old []byte) ([]byte, error) {
 	for {
 		editorErr := runEditor(e.file)
-		value, err := os.ReadFile(e.file)
+		value, err := e.readFile(ctx)
 		if err != nil {
 			return nil, cmp.Or(editorErr, err)
 		}
@@ -165,6 +166,22 @@ func (e *editRun) editFile(ctx context.Context, old []byte) ([]byte, error) {
 			return value, broken
 		}
 	}
+}
+
+// readFile returns what the editor has saved. A file that is too large for the gateway stays unread, and is kept.
+func (e *editRun) readFile(ctx context.Context) ([]byte, error) {
+	file, err := os.Open(e.file)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	// Read even after Ctrl-C, to learn whether there is an edit to keep.
+	value, err := input.ReadAtMost(context.WithoutCancel(ctx), file, e.maxBytes)
+	if errors.Is(err, input.ErrTooLarge) {
+		e.unsaved = e.file
+		err = fmt.Errorf("the file has more than the %d bytes that the gateway takes (its -max-value)", e.maxBytes)
+	}
+	return value, err
 }
 
 // runEditor waits for the editor even after Ctrl-C, which reaches that, too, and may be one of its commands.

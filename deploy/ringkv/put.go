@@ -6,7 +6,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -174,15 +173,13 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 	default:
 		return []byte(args[0]), nil
 	}
-	in, stop := input.Interruptible(ctx, from)
-	defer stop()
-	value, err := io.ReadAll(io.LimitReader(in, input.MaxValue+1))
+	value, err := input.ReadAtMost(ctx, from, input.MaxValue)
 	switch {
-	case err != nil:
-		return nil, fmt.Errorf("read the value: %w. Nothing was stored", err)
-	case len(value) > input.MaxValue:
+	case errors.Is(err, input.ErrTooLarge):
 		return nil, fmt.Errorf("the value is too large: no gateway takes more than %d MiB, and most "+
 			"take less. See their -max-value", input.MaxValue>>20)
+	case err != nil:
+		return nil, fmt.Errorf("read the value: %w. Nothing was stored", err)
 	case len(value) == 0 && len(args) == 0:
 		return nil, errors.New("there is no VALUE, and standard input is empty: a variable isn't set, " +
 			"or the command before the pipe has failed. For an empty value, write ''")

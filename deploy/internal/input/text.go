@@ -1,6 +1,7 @@
 package input
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -22,7 +23,10 @@ func ReadText(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, err := io.ReadAll(io.LimitReader(unpacked, maxText))
+	text, err := io.ReadAll(io.LimitReader(unpacked, maxText+1))
+	if len(text) > maxText {
+		return "", fmt.Errorf("it has more than %d MiB", maxText>>20)
+	}
 	return Lines(string(text)), err
 }
 
