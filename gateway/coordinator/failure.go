@@ -137,7 +137,7 @@ func (o *call) newListError(detail string) *Error {
 
 // explainFailure returns an error with detail followed by each replica's failure. The error is ErrOverloaded if a node
 // reported overload, or if there are signs of load or contention while enough nodes for a quorum are up. Otherwise it
-// is ErrQuorumUnavailable.
+// is ErrQuorumUnavailable, as it is if full disks have caused the load.
 func (o *call) explainFailure(detail string, replicas []placement.Replica) *Error {
 	var reasons, slow []string
 	var count [nodeOutOfConnections + 1]int
@@ -158,6 +158,9 @@ func (o *call) explainFailure(detail string, replicas []placement.Replica) *Erro
 	switch explained := down+count[nodeUnable] > len(replicas)-o.c.quorum(len(replicas)); {
 	case !explained && count[nodeOutOfConnections] > 0:
 		detail = "nodes have no room for this gateway's connection: see ringkv status; " + detail
+	case (o.overloaded || !explained) && o.c.fullDisks.holdUp(replicas, o.c.quorum(len(replicas)), o.began):
+		err, detail = ErrQuorumUnavailable, "full disks hold up requests, so delete keys, add a node, or free some "+
+			"space; "+detail
 	case o.overloaded, !explained && (len(slow) > 0 || o.timedOut):
 		detail = "the gateway or the nodes are overloaded, so send less at a time; " + detail
 	case !explained && o.contended:

@@ -101,6 +101,11 @@ func (o *register) read(first readMode, floor record.Version) (record.Record, er
 		case o.nodeFilter == nil && !o.bypassLatch && o.c.latches.has(o.key):
 			// This coordinator has a ballot in flight on the key, whose result the read may be able to share.
 			o.contended = true
+		case f.blockedByBallot && !o.fullDisksFirst && o.lacksDiskSpace():
+			// The full replicas may have refused the intent. If they agree, the read needs no ballot, for which they
+			// may have no room either.
+			o.fullDisksFirst = true
+			continue
 		case f.blockedByBallot || belowFloor || !f.record.Pending().IsZero():
 			if o.awaitWriter(&f) {
 				continue

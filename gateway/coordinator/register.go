@@ -42,7 +42,7 @@ type register struct {
 	ownIntent record.Version
 
 	permitQueue     *limits.Queue // the admission queue whose permit the operation holds; nil if none
-	fullDisksFirst  bool          // ask replicas with full disks first: a read repair failed for lack of space
+	fullDisksFirst  bool          // ask replicas with full disks first: they may lack room for a repair or a ballot
 	deadlineRenewed bool          // renewUnderOverload has already extended the deadline
 	// latch points to the key's latch while the operation holds it. writeBarrier does so while the operation holds the
 	// latch's barrier, which keeps other writes of the key from being sent during a ballot.

@@ -2,6 +2,8 @@ package coordinator
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +25,8 @@ import (
 type fullDisks struct {
 	ids   sync.Map // maps a node id to the time.Time at which its disk was first reported full
 	count atomic.Int32
+	// refused is when a node last refused a request for lack of room; nil if none has.
+	refused atomic.Pointer[time.Time]
 }
 
 func (f *fullDisks) has(node string) bool {
@@ -52,9 +56,28 @@ func (f *fullDisks) set(node string, full bool, asked time.Time) {
 // note updates the set of full disks from a replica's reply. The request was sent no earlier than asked.
 func (f *fullDisks) note(reply *wire.Reply, asked time.Time) {
 	resp := &reply.Response
+	if resp.Status == wire.Full {
+		f.refused.Store(new(time.Now()))
+	}
 	if full := resp.DiskFull || resp.Status == wire.Full; full || resp.Status == wire.OK {
 		f.set(reply.Node, full, asked)
 	}
+}
+
+// holdUp reports whether full disks explain the failure of an operation: no quorum of the replicas can do without a
+// full one, and a node has refused a request since the operation began. That may have been another request, for which
+// the operation has waited, or whose retries have kept the nodes busy.
+func (f *fullDisks) holdUp(replicas []placement.Replica, quorum int, began time.Time) bool {
+	if at := f.refused.Load(); at == nil || at.Before(began) {
+		return false
+	}
+	withRoom := 0
+	for _, r := range replicas {
+		if !f.has(r.ID) {
+			withRoom++
+		}
+	}
+	return withRoom < quorum
 }
 
 // FullDisks returns how many nodes have last told this coordinator that their disk is full.
@@ -142,19 +165,49 @@ func (p *proposal) refuseIfFull(f changeFunc) (held record.Record, done bool, er
 	return held, next == nil && !p.checksOthers(), nil
 }
 
-// refuseIfFull refuses a transaction that adds a value to a key whose replicas have too many full disks. If it
-// can't read the keys, it returns nil and leaves the failure to the transaction's first try.
-func (r *transactionRun) refuseIfFull() error {
-	if !slices.ContainsFunc(r.members, func(m *member) bool { return m.lacksDiskSpace() }) {
+// maxReplacedWhenFull is MaxReplacedBytes on full disks. A transaction stores each old value twice before it can delete
+// it, with its intent and as a pending record. If that exhausts the nodes' reserves, the keys can't be read until
+// compaction has made room to end the intents. The copies fit into a quarter of the reserve of a disk of 64 MiB.
+const maxReplacedWhenFull = 512 << 10
+
+// mayLackRoom reports whether the transaction should read its keys first, because of the disks of m's replicas. For a
+// large transaction, one full disk is reason enough: the slowest replica's answers go unheard, and it may be full too.
+func (r *transactionRun) mayLackRoom(m *member) bool {
+	return m.lacksDiskSpace() || len(r.members) > firstFetchKeys &&
+		slices.ContainsFunc(m.replicas, func(replica placement.Replica) bool { return r.c.fullDisks.has(replica.ID) })
+}
+
+// checkRoomForOldValues returns ErrTooLarge if the old values that the transaction has read so far are too much for the
+// disks of m's replicas.
+func (r *transactionRun) checkRoomForOldValues(m *member) error {
+	if r.oldValueBytes.Load() <= maxReplacedWhenFull || m.checkDiskSpace() == nil {
 		return nil
 	}
+	return tooLarge("on full disks, the values that a transaction replaces or deletes may have %d bytes together, "+
+		"since it stores them again: delete keys one by one, as ringkv rm -r and DELETE ?recurse do, or free some space",
+		maxReplacedWhenFull)
+}
+
+// refuseIfFull refuses a transaction that adds a value to a key whose replicas have too many full disks, or that would
+// store too much again there. If it can't read the keys, it returns nil and leaves the failure to the transaction's
+// next try.
+func (r *transactionRun) refuseIfFull() error {
+	if r.roomChecked || !slices.ContainsFunc(r.members, r.mayLackRoom) {
+		return nil
+	}
+	r.roomChecked = true
 	defer r.releaseOldValues()
-	if r.forEachMember(firstBatchAhead, func(m *member) error {
-		if err := m.readOld(); err != nil {
+	var disputed atomic.Bool // the replicas disagree on some key, whose newest value still tells its size
+	if err := r.forEachMember(firstBatchAhead, func(m *member) error {
+		if err := m.readOld(); err == errPreempted {
+			disputed.Store(true)
+		} else if err != nil {
 			return err
 		}
-		return r.chargeOldValue(m.old)
-	}) != nil {
+		return cmp.Or(r.chargeOldValue(m.old), r.checkRoomForOldValues(m))
+	}); errors.Is(err, ErrTooLarge) {
+		return err
+	} else if err != nil || disputed.Load() {
 		return nil
 	}
 	changes, _ := r.Decide(r.oldRecords())
@@ -169,8 +222,8 @@ func (r *transactionRun) refuseIfFull() error {
 }
 
 // orderByDiskSpace moves the replicas with full disks to the end, since they may lack writes and have little space
-// for a read repair. After a repair has failed for lack of space, it moves them to the front instead: if they
-// agree, the read needs no repair.
+// for a read repair. With fullDisksFirst, it moves them to the front instead: if they agree, the read needs no
+// repair and no ballot.
 func (o *register) orderByDiskSpace(replicas []placement.Replica) {
 	if o.c.fullDisks.count.Load() == 0 {
 		return

@@ -108,6 +108,9 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 		if id, err := r.try(); err != errPreempted {
 			return id, err
 		}
+		if err := r.refuseIfFull(); err != nil {
+			return record.Version{}, err
+		}
 		r.markContended()
 		if r.handleConflict(conflict{kind: missedQuorum}) != retry {
 			return record.Version{}, r.outOfTimeError()
@@ -128,6 +131,7 @@ type transactionRun struct {
 	permits       int          // permits held in the admission queue of transactions
 	oldValueBytes atomic.Int64 // bytes of old values, which Memory is charged with
 	failedMember  *member      // the key whose error forEachMember returned last
+	roomChecked   bool         // refuseIfFull has read the keys, which it does only once
 }
 
 // A member is one key of a transaction.
@@ -346,6 +350,10 @@ func (r *transactionRun) prepare(m *member, id, base record.Version) error {
 	// A Consul index is derived from a version's time. Retry with a later transaction ID, or the old and the new value
 	// could have the same index.
 	if id.HLC <= m.old.Version.HLC {
+		return errPreempted
+	}
+	// The promises may be the first news of full disks. Let refuseIfFull decide before the other keys get intents.
+	if !r.roomChecked && r.mayLackRoom(m) && len(r.members) > firstFetchKeys {
 		return errPreempted
 	}
 	return nil

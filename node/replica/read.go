@@ -76,6 +76,8 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 		return wire.Response{Status: wire.BadRequest, Detail: "runs with -format 4, which has no locks"}
 	case b.r.belowCeiling(req):
 		return b.r.ceilingRefusal(req)
+	case req.Intent && !b.r.hasRoomForIntent(own):
+		return noRoomForIntent
 	}
 	if refusal, refused := b.r.historyRefusal(req); refused {
 		return refusal
