@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/schollz/progressbar/v3"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
@@ -32,6 +33,7 @@ import (
 //	a value that a copy would replace              draft
 //	a transaction that the export saw in part      settle
 //	the limits of one transaction                  chooseMode
+//	full disks                                     chooseMode, and fulldisks.go
 //	a token that may not write                     try, which is the gateway's dry run
 //	protected and shadowed keys, odd new names     try
 //	old gateways and nodes                         try, and checkOldGateway
@@ -68,6 +70,9 @@ type guardedPlan struct {
 	maxBytes int64    // the gateway's limit on the new keys and values of a transaction, for the proposer
 	remarks  []string // notes that the proposer wants printed after the plan's rows
 	tooLarge error    // why the plan isn't atomic, though keyByKey isn't set
+
+	// deleting is set if the disks lack room for transactions, and limits the bytes of deleteWithoutCopy's reads.
+	deleting *semaphore.Weighted
 }
 
 // newGuardedPlan defines -include-locked, and returns an empty plan. effect is as for includeLockedFlag.
@@ -146,7 +151,10 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 
 // chooseMode decides whether the plan is atomic, and returns the error with which the gateway would refuse it.
 func (p *guardedPlan) chooseMode(ctx context.Context, d *draft) error {
-	if p.keyByKey {
+	if (p.keyByKey || p.mayGoKeyByKey) && d.deletes && lacksRoomForCopies(ctx, p.gateway, d.oldBytes) {
+		p.atomic, p.tooLarge, p.deleting = false, errNoRoomForCopies, semaphore.NewWeighted(maxDeletingBytes)
+	}
+	if p.keyByKey || p.deleting != nil {
 		return p.try(ctx, d)
 	}
 	err := d.checkFits(p.maxBytes)
@@ -384,6 +392,9 @@ func isTooLarge(err error) bool {
 
 // commitStep is the plan's writeKey. A key and its copy change in one transaction.
 func (p *guardedPlan) commitStep(ctx context.Context, s *guardedStep) (whyNot string, err error) {
+	if p.deleting != nil && s.Delete && s.Target == nil {
+		return p.deleteWithoutCopy(ctx, s)
+	}
 	outcome, err := p.gateway.Commit(ctx, client.OneStep{Path: p.request.Path, Changes: s.changes()})
 	if len(outcome.Conflicts) > 0 {
 		c := outcome.Conflicts[0]

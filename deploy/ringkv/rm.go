@@ -28,8 +28,9 @@ ringkv undo restores a deleted key.
 With -r, app means the folder app/, and neither the key app nor apple. The plan is printed
 first, and needs confirmation. Up to 1024 keys are deleted atomically. If someone else has
 changed one of those keys since the plan, nothing is deleted. Larger folders are deleted key
-by key, and the plan says so. At the end, rm prints the ringkv undo command that brings the
-keys back. rm -r skips locked keys, and the plan names them.
+by key, as are all but small ones on full disks, and the plan says so. At the end, rm prints
+the ringkv undo command that brings the keys back, unless the disks are full. rm -r skips
+locked keys, and the plan names them.
 
 The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, or if the
 outcome is unknown: the message says which.`,

@@ -18,6 +18,18 @@ var statusBugs = []testedBug{
 	{bug{"promises and tombstones get nothing of the reserve", "node/store/jsonstore/room.go",
 		"store.ForMetadata: reserve.Metadata,", "store.ForMetadata: reserve.Value + 1,"},
 		statusSeeds + "occupied"},
+	{bug{"sparse reserve counts as room", "node/store/internal/reserve/grow.go",
+		"return err == nil && allocated < length", "return err == nil && allocated < 0"},
+		"./node/store/jsonstore -run ^TestAStartFillsASparseReserve$"},
+	{bug{"transaction spends the reserves on old values", "gateway/coordinator/room.go",
+		"const maxReplacedWhenFull = 512 << 10", "const maxReplacedWhenFull = MaxReplacedBytes"},
+		"./gateway/coordinator -run ^TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable$"},
+	{bug{"intent without room for its end", "node/replica/intentroom.go",
+		"need := 2 * len(own.Value)", "need := 0"},
+		"./gateway/coordinator -run ^TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable$"},
+	{bug{"rm on full disks deletes a value that its plan hasn't seen", "deploy/ringkv/fulldisks.go",
+		"} else if now.Known() != s.Version {", "} else if !now.Exists() {"},
+		"./deploy/ringkv -run ^TestRmDeletesWithoutCopiesOnFullDisks$"},
 
 	// The status counts a replica that doesn't serve, or a copy that isn't there.
 	{bug{"node that lacks writes counts as a copy", "gateway/internal/merge/copies.go",

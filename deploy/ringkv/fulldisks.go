@@ -1,0 +1,96 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/cluster"
+	"ringkv/gateway/record"
+)
+
+// This file deletes the keys of a plan on full disks. A transaction stores each old value twice before it deletes it,
+// and a conditional delete stores it once. Only a plain delete needs no more room than its tombstone.
+
+const (
+	// maxCopiedPlan is the most bytes of old values that a plan deletes by transactions, however full the disks are. It
+	// is below the gateways' limit for that.
+	maxCopiedPlan = 256 << 10
+	// maxCopiedValue is the largest value that is deleted with a condition on full disks. The nodes' reserves hold
+	// keyByKeyConcurrency such values.
+	maxCopiedValue = 16 << 10
+	// maxDeletingBytes limits the values that are being read and deleted at one time.
+	maxDeletingBytes = 16 << 20
+)
+
+var errNoRoomForCopies = errors.New("the disks are full or nearly so, and an atomic change would store the values " +
+	"again before it deletes them. Don't count on ringkv undo: a full disk keeps no history")
+
+// lacksRoomForCopies reports whether so many disks lack room for two copies of the old values that a key may have no
+// quorum without them. It reports false if the gateway doesn't tell.
+func lacksRoomForCopies(ctx context.Context, gateway *client.Client, oldBytes int64) bool {
+	if oldBytes <= maxCopiedPlan {
+		return false
+	}
+	var status cluster.Status
+	if _, err := gateway.FetchJSON(ctx, client.Request{Path: "/cluster"}, &status); err != nil {
+		return false
+	}
+	need, full, unable := 2*min(oldBytes, changeset.MaxReplacedBytes), 0, 0
+	for _, n := range status.Nodes {
+		switch {
+		case n.Slots == 0:
+		case n.Report == nil:
+			unable++
+		case strings.Contains(n.Reason, "full"), n.Free != nil && *n.Free < need:
+			full++
+		}
+	}
+	return full > 0 && full+unable > (status.Wanted-1)/2
+}
+
+// deleteWithoutCopy is commitStep for a delete on full disks. A large value is compared with the plan just before its
+// delete, and not atomically with it.
+func (p *guardedPlan) deleteWithoutCopy(ctx context.Context, s *guardedStep) (whyNot string, err error) {
+	weight := min(s.Replaces, maxDeletingBytes)
+	if err := p.deleting.Acquire(ctx, weight); err != nil {
+		return "", err
+	}
+	defer p.deleting.Release(weight)
+	r := client.Request{Method: http.MethodDelete, Path: client.KeyRoute(s.Key), Key: s.Key}
+	if s.Replaces <= maxCopiedValue {
+		r.Path, r.Header = "/kv/", http.Header{"If-Match": {`"` + s.Version.String() + `"`}}
+	}
+	var other record.Version // the key's version, if it has a value that the plan hasn't seen
+	uncertain := false
+	err = p.gateway.Retry(ctx, func() (bool, error) {
+		if s.Replaces > maxCopiedValue {
+			now, err := p.readRecord(ctx, s.Key)
+			if err != nil {
+				return false, errors.New(err.Error()) // without its Failure, since readRecord has retried
+			} else if now.Known() != s.Version {
+				other = now.Known()
+				return false, nil
+			}
+		}
+		_, err := p.gateway.FetchJSON(context.WithoutCancel(ctx), r, new(any))
+		f, failed := errors.AsType[*client.Failure](err)
+		if failed && f.Status == http.StatusPreconditionFailed {
+			other = f.Present
+			return false, nil
+		}
+		uncertain = uncertain || !failed || !f.NoEffect
+		return false, err
+	})
+	switch {
+	case err != nil && uncertain:
+		return "", fmt.Errorf("%w. The cause: %w", client.ErrUnknown, err)
+	case !other.IsZero():
+		return changedBySomebody(other), nil
+	}
+	return "", err
+}
