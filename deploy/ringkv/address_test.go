@@ -59,9 +59,27 @@ func TestConsulsVariables(t *testing.T) {
 	secure.StartTLS()
 	mutual.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}
 	mutual.StartTLS()
-	agent := httptest.NewServer(http.NotFoundHandler())
+	notFound := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'", 404)
+	})
+	oldAgent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v1/") {
+			w.Header().Set("X-Consul-Default-Acl-Policy", "allow")
+		} else {
+			w.WriteHeader(http.StatusNotFound)
+		}
+	}))
+	defer oldAgent.Close()
+	// The proxies have Consul's ports, as after a load balancer was pointed at gateways.
+	proxies := map[string]*httptest.Server{"NOROUTE": httptest.NewServer(http.NotFoundHandler())}
+	for name, status := range map[string]int{"BARE404": 404, "NOSERVER": 503} {
+		proxies[name] = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+		}))
+	}
+	agent := httptest.NewServer(notFound)
 	defer agent.Close()
-	secureAgent := httptest.NewTLSServer(http.NotFoundHandler())
+	secureAgent := httptest.NewTLSServer(notFound)
 	defer secureAgent.Close()
 	defer func(before string) { client.DefaultGateway = before }(client.DefaultGateway)
 	client.DefaultGateway = usual.Listener.Addr().String()
@@ -85,8 +103,13 @@ func TestConsulsVariables(t *testing.T) {
 	names := map[string]string{"CA": ca, "DIR": dir, "EMPTY": empty}
 	for name, s := range map[string]*httptest.Server{"USUAL": usual, "OTHER": other, "SECURE": secure,
 		"MUTUAL": mutual, "DEAD": dead, "AGENT": agent, "SECUREAGENT": secureAgent,
-		"DEADAGENT": deadAgent} {
+		"DEADAGENT": deadAgent, "OLDAGENT": oldAgent} {
 		names[name] = s.Listener.Addr().String()
+	}
+	for name, s := range proxies {
+		defer s.Close()
+		names[name] = s.Listener.Addr().String()
+		client.AgentPorts = append(client.AgentPorts, s.URL[strings.LastIndex(s.URL, ":")+1:])
 	}
 	const ssl = "CONSUL_HTTP_SSL=true "
 	const trusted = "RINGKV_GATEWAY=https://$SECURE CONSUL_CACERT=$CA "
@@ -101,6 +124,10 @@ func TestConsulsVariables(t *testing.T) {
 		{env: ssl + "CONSUL_HTTP_ADDR=$SECUREAGENT CONSUL_CACERT=$CA", out: "default"},
 		{env: "CONSUL_HTTP_ADDR=$DEADAGENT", out: "default"},
 		{env: "CONSUL_HTTP_ADDR=$DEAD", err: "(from CONSUL_HTTP_ADDR): start it"},
+		{env: "CONSUL_HTTP_ADDR=$OLDAGENT", out: "default"},
+		{env: "CONSUL_HTTP_ADDR=$NOROUTE", err: "a proxy without a healthy gateway"},
+		{env: "CONSUL_HTTP_ADDR=$BARE404", err: "a proxy without a healthy gateway"},
+		{env: "CONSUL_HTTP_ADDR=$NOSERVER", err: "the proxy at"},
 
 		{env: ssl + "CONSUL_HTTP_ADDR=$SECURE CONSUL_CACERT=$CA", out: "secure"},
 		{env: ssl + "RINGKV_GATEWAY=$SECURE CONSUL_CAPATH=$DIR", out: "secure"},

@@ -241,7 +241,7 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
 	switch f, failed := errors.AsType[*client.Failure](err); {
 	case cut.NoHistory, failed && f.Status == http.StatusGone:
 		b.notOneMoment = "the nodes' history doesn't cover it"
-	case failed && f.Status == http.StatusNotFound:
+	case client.LacksRoute(err):
 		b.notOneMoment = "the gateway can't export a point in time"
 		b.note.Time = cmp.Or(f.Date, time.Now()).UTC().Truncate(time.Second).Add(time.Second)
 		if err := b.gateway.CheckIsGateway(ctx); err != nil {

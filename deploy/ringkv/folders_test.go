@@ -94,7 +94,7 @@ func TestAdoptAndRelease(t *testing.T) {
 			status: 1, out: planned, says: "ringkv folders shows where a/ is now"},
 		{args: "adopt -yes a/", responses: []string{plan, ""}, status: 1, out: planned,
 			says: "ringkv folders shows where a/ is now"},
-		{args: "adopt -yes a/", responses: []string{"404 page not found"}, status: 1, says: "no older than"},
+		{args: "adopt -yes a/", responses: []string{`404 {"error":"not_found"}`}, status: 1, says: "no older than"},
 		{args: "adopt -yes", status: 2, says: "ringkv adopt -all"},
 		{args: "release -yes app", status: 2, says: "with its slash"},
 		{args: "adopt -all a/", status: 2, says: "leave out FOLDER"},

@@ -41,7 +41,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 				_, _ = io.WriteString(w, inConsul)
 				return
 			case "/cut":
-				http.NotFound(w, r)
+				http.Error(w, `{"error":"not_found"}`, http.StatusNotFound)
 				return
 			case "/export":
 				w.Header().Set("Ringkv-In-Consul", "*")
@@ -105,7 +105,7 @@ func TestCommandsNameTheKeysThatAPinHides(t *testing.T) {
 	pinned := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
 		switch w.Header().Set("Content-Type", "application/json"); r.URL.Path {
 		case "/cut":
-			http.NotFound(w, r)
+			http.Error(w, `{"error":"not_found"}`, http.StatusNotFound)
 		case "/kv/" + record.FoldersKey:
 			_, _ = io.WriteString(w, `{"folders":{},"consul_keys":["*2"]}`)
 		case "/export":

@@ -224,7 +224,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 // checkDryRun returns an error unless the gateway has dry runs of imports.
 func (r *restoreRun) checkDryRun(ctx context.Context) error {
 	err := r.gateway.Call(ctx, client.Request{Method: http.MethodPost, Path: importDryRun}, new(client.Answer))
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusNotFound {
+	if client.LacksRoute(err) {
 		return errors.New("the gateway is too old for -dry-run: upgrade it, or verify the backup with -check")
 	}
 	return err
@@ -275,7 +275,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 	err = putJSON(ctx, r.gateway, "/folders/restored", table)
 	// Programs without capability.EnforcedOwners, and those without Consul, lack the route. checkOwners says what is
 	// left to do then.
-	if f, failed := errors.AsType[*client.Failure](err); err != nil && (!failed || f.Status != http.StatusNotFound) {
+	if err != nil && !client.LacksRoute(err) {
 		hint("can't restore which folders were adopted: %v", err)
 	}
 	return ownersLost

@@ -141,7 +141,7 @@ func TestNobodyAnswers(t *testing.T) {
 		return 404, strings.NewReader("Not Found")
 	})
 	if err == nil || !strings.Contains(err.Error(),
-		`gw:8001 answers "Not Found" to /export: is this`) {
+		`gw:8001 answers 404 to /export, and is no gateway`) {
 		t.Errorf("another server: %v", err)
 	}
 	out, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {

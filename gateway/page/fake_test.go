@@ -129,6 +129,7 @@ func (f *fake) names(w http.ResponseWriter, r *http.Request) error {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(f.lines)),
 		func(key string) bool { return !strings.HasPrefix(key, folder) || !f.newest(key).Exists() })
 	if len(names) == 0 {
+		w.Header().Set("X-Consul-Index", "1")
 		w.WriteHeader(http.StatusNotFound)
 		return nil
 	}

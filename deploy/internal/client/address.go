@@ -4,14 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,9 +27,6 @@ var (
 	DefaultGateway = "localhost:8001"
 	AgentPorts     = []string{"8500", "8501"} // Consul's default ports for HTTP and HTTPS
 )
-
-// probeTimeout limits the request that tells a gateway from a Consul agent.
-const probeTimeout = 3 * time.Second
 
 // Connect returns a client of the gateway at address, the value of -gateway, with the token from the environment. If
 // address is empty, it uses CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is
@@ -67,40 +61,25 @@ func fromConsulAddress(address, token string) (*Client, error) {
 	path, at, isPast := strings.Cut(u.Path, "/at/")
 	u.Path = path
 	c, err := clientOf(u, token)
-	isGateway, known := false, false
+	found := nobody
 	if err == nil {
 		c.origin = " (from " + api.HTTPAddrEnvName + ")"
-		isGateway, known = c.probe()
+		found = c.probe()
 	}
 	switch {
-	case known && !isGateway:
+	case found == agent:
 		return nil, nil
-	case !known && slices.Contains(AgentPorts, u.Port()): // the gateway is needed most while Consul is down
+	case found == nobody && isLocalAgent(u): // the gateway is needed most while Consul is down
 		output.Hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
 			"gateway at %s", api.HTTPAddrEnvName, u.Host, DefaultGateway)
 		return nil, nil
+	case found == stranger: // it may still pass /v1/kv/ on to Consul
+		c.refusal = c.foreignNotFound(Request{Path: statusPath})
 	case isPast:
 		output.Hint("ignoring /at/%s in %s: this command works on the present keys", output.Printable(at),
 			api.HTTPAddrEnvName)
 	}
 	return c, err // a gateway that is down is no reason to work on another cluster
-}
-
-// probe finds out whether a gateway or a node answers. Both have /status, and Consul doesn't.
-func (c *Client) probe() (isGateway, known bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
-	defer cancel()
-	resp, err := c.do(ctx, Request{Path: "/status"})
-	if err != nil {
-		return false, false
-	}
-	defer resp.Body.Close()
-	var status struct {
-		Uptime *float64 `json:"uptime_seconds"`
-	}
-	_ = json.NewDecoder(io.LimitReader(resp.Body, 4<<20)).Decode(&status) // Consul sends text
-	isGateway = status.Uptime != nil
-	return isGateway, isGateway || resp.StatusCode == http.StatusNotFound
 }
 
 // New returns a client of the gateway at address, with or without a scheme and a port.

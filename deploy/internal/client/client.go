@@ -46,6 +46,7 @@ type Client struct {
 	url      url.URL
 	origin   string // where the URL came from, for messages; empty if the user gave it
 	token    string
+	refusal  *Failure // if set, the address is no gateway, and all requests fail with this
 	HTTP     http.Client
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
@@ -84,6 +85,9 @@ func (c *Client) Fetch(ctx context.Context, r Request) (*http.Response, error) {
 
 // do sends a request, and returns the response whatever its status.
 func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
+	if c.refusal != nil {
+		return nil, c.refusal
+	}
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
@@ -126,7 +130,8 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.StatusCode < http.StatusBadGateway { // otherwise it may be only a proxy: see failureOf
+	// Otherwise it may be only a proxy: see failureOf.
+	if resp.StatusCode < http.StatusBadGateway && resp.StatusCode != http.StatusNotFound {
 		c.reached.Store(true)
 	}
 	c.noteLeftOut(resp)

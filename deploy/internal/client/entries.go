@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -54,7 +53,7 @@ func (l *EntryLister) Each(ctx context.Context, do func(Entry) error) error {
 			entries, next, err = l.page(ctx, after)
 			return false, err
 		})
-		if f, ok := errors.AsType[*Failure](err); ok && f.Status == http.StatusNotFound {
+		if LacksRoute(err) {
 			return ErrNoList
 		} else if err != nil {
 			return err

@@ -67,6 +67,9 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 	f.Present, _ = record.ParseVersion(ETagVersion(resp))          // most errors have no ETag
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body fails to decode below
 	isJSON := json.Unmarshal(body, &f.Answer) == nil && f.Answer.Error != ""
+	if status == http.StatusNotFound && f.Answer.Error != "not_found" && f.Outcome == "" { // a proxy may send JSON too
+		isJSON = false
+	}
 	if own := c.proxyFailure(r, resp); own != nil && !isJSON {
 		return own
 	}

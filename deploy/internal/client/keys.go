@@ -84,9 +84,6 @@ func (c *Client) CheckIsGateway(ctx context.Context) error {
 	defer resp.Body.Close()
 	if f := c.proxyFailure(r, resp); f != nil {
 		return f
-	} else if resp.StatusCode == http.StatusNotFound {
-		return fmt.Errorf("%s is no gateway of ringkv, but perhaps a Consul agent: name a gateway "+
-			"with -gateway or RINGKV_GATEWAY", c)
 	}
 	return nil
 }

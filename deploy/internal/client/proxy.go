@@ -2,9 +2,12 @@ package client
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
+
+	"ringkv/deploy/internal/output"
 )
 
 // This file has what a reverse proxy in front of the gateway makes necessary.
@@ -15,13 +18,18 @@ const (
 	endMarker       = `{"end":true}`
 )
 
+// agentHeader is in all responses of Consul's API.
+const agentHeader = "X-Consul-Default-Acl-Policy"
+
 // isEndMarker allows for the spaces that /du sends as keep-alives.
 func isEndMarker(line []byte) bool { return string(bytes.TrimSpace(line)) == endMarker }
 
 // proxyFailure returns the failure for a response without problem details if a proxy has made it, and otherwise nil.
 // Of these statuses, a gateway sends two as plain text: 413 below /v1/, and 503 from a health check.
 func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
-	if resp.Header.Get("X-Consul-Default-Acl-Policy") != "" { // the gateway has forwarded Consul's response
+	if resp.StatusCode == http.StatusNotFound && resp.Header.Get("X-Consul-Index") == "" {
+		return c.foreignNotFound(r)
+	} else if resp.Header.Get(agentHeader) != "" { // the gateway has forwarded Consul's response
 		return nil
 	}
 	isText := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain")
@@ -42,6 +50,21 @@ func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
 	}
 	f.Detail = fmt.Sprintf("the proxy at %s answers %q: %s", c.url.Host+c.origin, resp.Status, cause)
 	return f
+}
+
+// foreignNotFound returns the failure for a 404 that isn't a gateway's. It says nothing about keys or routes: some
+// proxies drop their route while no gateway is healthy.
+func (c *Client) foreignNotFound(r Request) *Failure {
+	return &Failure{Status: http.StatusNotFound, FromProxy: true, NoEffect: true, Transient: c.reached.Load(),
+		Answer: Answer{Detail: fmt.Sprintf("%s answers 404 to %s, and is no gateway of ringkv, but perhaps a Consul "+
+			"agent, or a proxy without a healthy gateway: check the proxy's gateways, or name a gateway with "+
+			"-gateway or RINGKV_GATEWAY", c.url.Host+c.origin, output.Printable(r.Path+r.Key))}}
+}
+
+// LacksRoute reports whether err is a gateway's own 404, as for a route that it is too old for.
+func LacksRoute(err error) bool {
+	f, failed := errors.AsType[*Failure](err)
+	return failed && f.Status == http.StatusNotFound && !f.FromProxy
 }
 
 // adviceOnHTTP10 replaces the 505 of a gateway that hasn't seen or understood endMarkerHeader. Gateways without

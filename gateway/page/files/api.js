@@ -3,6 +3,7 @@
 
 const unreachable = 'it can\'t reach the gateway, or has lost the connection';
 const proxyCauses = {
+  404: 'it may have no healthy gateway',
   413: 'the request is too large for it. Raise its limit (nginx: client_max_body_size)',
   502: unreachable,
   503: unreachable,
@@ -20,10 +21,12 @@ export class Problem extends Error {
     }
     const plain = text.length < 1000 && !text.includes('<') && text.trim();
     const status = `HTTP ${response.status} ${response.statusText}`.trim();
-    const cause = !problem.outcome && proxyCauses[response.status];
+    const isMissing = response.status === 404 && response.headers.has('X-Consul-Index');
+    const cause = !problem.outcome && !isMissing && proxyCauses[response.status];
     super(cause ? `the proxy answers ${status}: ${cause}` : problem.detail || plain || status);
     this.fromProxy = Boolean(cause);
     this.status = response.status;
+    this.notFound = response.status === 404 && !cause; // a proxy's 404 says nothing about keys
     this.headers = response.headers;
     this.outcome = cause && response.status === 413 ? 'none' : problem.outcome; // "none" if nothing was written
     this.key = problem.key; // the key at fault, if the request named several

@@ -41,7 +41,7 @@ export function historyOf(key, container) {
     }
   }
   container.addEventListener('shown', () => update().catch((problem) => {
-    message.textContent = problem.status === 404 ? 'This gateway is too old to serve history.'
+    message.textContent = problem.notFound ? 'This gateway is too old to serve history.'
       : `Can't load the history: ${problem.message}.`;
   }));
   return make('section', { id: 'changes' }, make('h3', {}, 'History'), message, list, more);

@@ -50,7 +50,7 @@ export async function readCurrent(key, maxBytes = previewBytes, headers = {}) {
   try {
     return await read(key, maxBytes, headers);
   } catch (problem) {
-    if (problem.status === 404) {
+    if (problem.notFound) {
       return absent(key);
     }
     throw problem;

@@ -14,7 +14,7 @@ export async function listNames(folder, parameters, signal) {
     const answer = await requestWithToken(`${pathOf('v1/kv/', folder)}?${query}`, { signal });
     return page(await answer.json(), answer);
   } catch (problem) {
-    if (problem.status === 404) { // there are none, or the token may see none
+    if (problem.notFound) { // there are none, or the token may see none
       return page([], problem);
     }
     throw problem;
