@@ -16,15 +16,15 @@ var statusCommand = command{
 	json: "print the status as one JSON object, for scripts",
 	more: `
 The exit status is 0 if the cluster is healthy, 1 if some keys are under-replicated or a
-node takes no writes, 2 if some keys can't be read or written, and 3 if the gateway
-doesn't answer or answers with an error. A cluster with fewer nodes than -replicas is
+node takes no writes, 2 if some keys can't be read or written through this gateway, and 3
+if it doesn't answer or answers with an error. A cluster with fewer nodes than -replicas is
 under-replicated. A node that is down stays listed until it is restarted or removed with
 kvnode remove, even after the other nodes have replaced its replicas.
 
 The exit status is also 1 if a lock of an adopted folder has another holder in Consul. With
 ACLs, this check needs a token that may read the lock: either the gateway's token or this
-command's. Other problems of a migration are reported too, but affect only the exit status
-of ringkv folders.`,
+command's. A folder whose requests fail, as when it is still in Consul and Consul is down,
+makes the exit status 2. So do tokens that Consul can't check.`,
 }
 
 // exitStatusOf maps the health of a cluster to the exit status.

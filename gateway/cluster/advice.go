@@ -20,12 +20,9 @@ func (s *Status) add(do, trouble string, args ...any) {
 
 // advise adds what to do about each trouble.
 func (f *Facts) advise(s *Status) {
+	f.adviseOnLinks(s)
 	for _, n := range f.View.Nodes() {
-		switch {
-		case slices.Contains(f.Refusing, n.ID):
-			s.add("use another gateway, and see the limit \"gateways\" in the manual",
-				"%s refuses this gateway, since it serves as many as it can", n.ID)
-		case !f.Copies.Answered[n.ID]:
+		if !f.Copies.Answered[n.ID] && !f.isOwnFault(n.ID) {
 			s.add("see its log, and whether its disk and its links work",
 				"%s passes its checks, and gives no answer to this gateway", n.ID)
 		}
@@ -37,6 +34,7 @@ func (f *Facts) advise(s *Status) {
 	}
 	f.adviseOnRoom(s)
 	f.adviseOnDown(s)
+	f.adviseOnOutdatedGateway(s)
 	f.adviseOnOutsiders(s)
 	f.adviseOnRaise(s)
 	for _, n := range s.Nodes {
@@ -60,6 +58,8 @@ func (f *Facts) advise(s *Status) {
 		do := "repair it. Meanwhile, requests go on with the last known nodes"
 		if f.WritesBlocked {
 			do = "repair it, or start the nodes that are down"
+		} else if f.NeedsConsul || f.GatewayOutdated || len(f.Refusals) > 0 {
+			do = "repair it"
 		}
 		s.add(do, "Consul gives no usable answer (%v)", f.Trouble)
 	}

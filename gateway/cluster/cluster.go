@@ -136,12 +136,19 @@ type Facts struct {
 	GatewayLimits []limits.Report
 	// Refusing has the ids of nodes that are up, and refuse this gateway because they are full.
 	Refusing []string
+	// Refusals has the words of each node that refuses it for another cause, and Unreached the error of the connection
+	// to each node that runs according to others. Both are by node id.
+	Refusals, Unreached map[string]string
+	// GatewayOutdated says that keys fail, and that the nodes have a later placement than View.
+	GatewayOutdated bool
+	// NeedsConsul says that some requests fail while Consul does.
+	NeedsConsul bool
 	// Dissenters has the ids of gateways whose -consul-keys or -from-consul differs from this one's.
 	Dissenters []string
 	// The programs whose access.Status has OpenToProxies: nodes by id, and the gateway that is asked.
 	NodesOpenToProxies   []string
 	GatewayOpenToProxies bool
-	// Folders says what keeps this gateway from serving the folders of a migration.
+	// Folders are further Todos about the folders of a migration.
 	Folders []Todo
 	// WritesBlocked says that this gateway acknowledges no write, since it can't confirm the table of folders.
 	WritesBlocked bool
@@ -196,9 +203,8 @@ func Judge(f Facts) Status {
 		s.Summary = double + " runs twice, so clients may get outdated values. " + s.Summary
 	}
 	s.Copies = max(min(s.Copies, s.Wanted-damaged), 0) // the nodes may have damage in the same key
-	if s.State != Well && len(f.Refusing) > 0 {        // it can't count their copies
-		s.Summary = fmt.Sprintf("This gateway is refused by %s. As far as it sees: %s",
-			count(len(f.Refusing), "node", "nodes"), s.Summary)
+	if s.State != Well {
+		s.Summary = f.withOwnFaults(s.Summary)
 	}
 	f.addNodes(&s)
 	f.advise(&s)

@@ -34,6 +34,9 @@ func (f *Facts) adviseOnDown(s *Status) {
 	const replaced = "%s runs without the data of its earlier disk"
 	const restore = "start it with that disk"
 	for _, n := range f.View.Down() {
+		if f.isOwnFault(n.ID) {
+			continue
+		}
 		if noQuorum && slices.ContainsFunc(f.View.Joining(),
 			func(m placement.Member) bool { return m.ID == n.ID }) {
 			down(n.Node, fmt.Sprintf(replaced, n.ID), restore)
@@ -52,7 +55,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 	}
 	for _, identity := range f.Copies.Awaited {
 		switch id := placement.NodeID(identity); {
-		case slices.Contains(gone, id):
+		case slices.Contains(gone, id), f.isOwnFault(id):
 		case f.View.Document().HasLeft(identity):
 			todo = append(todo, Todo{id + " stopped before it had handed over its data", "start it"})
 			gone = append(gone, id)

@@ -30,7 +30,7 @@ func (f *Facts) addNodes(s *Status) {
 	for _, n := range append(f.View.Nodes(), f.View.Down()...) {
 		row := Node{ID: n.ID, Address: n.Addr, State: stateDown, Zone: n.Zone, Weight: n.Weight,
 			Slots: n.Slots, Report: f.Reports[n.ID]}
-		if f.Copies.Answered[n.ID] || slices.Contains(f.Refusing, n.ID) {
+		if f.Copies.Answered[n.ID] || f.isOwnFault(n.ID) {
 			row.State, row.Reason = f.stateOfPlaced(n.ID)
 		}
 		s.Nodes = append(s.Nodes, row)
@@ -70,6 +70,8 @@ func (f *Facts) stateOfPlaced(id string) (state, reason string) {
 		return stateFailed, "see below"
 	case r != nil && r.Leaving != nil:
 		return stateLeaving, "waits for its turn"
+	case f.Unreached[id] != "":
+		return stateUp, reasonSilent
 	case slices.Contains(f.Copies.Outdated, id):
 		return stateUp, "placement is outdated"
 	case f.Copies.Impediments[id] != 0:

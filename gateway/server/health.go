@@ -52,7 +52,7 @@ func (g *gateway) whyNotServing() string {
 
 func (g *gateway) health() httpapi.HealthPage {
 	page := httpapi.HealthPage{ID: g.id, State: httpapi.Ready,
-		Reason: g.whyNotReady(context.Background()),
+		Reason: g.unreadiness(context.Background()).cause,
 		Lines:  []string{fmt.Sprintf("gateway: %s  version: %s", g.id, g.cfg.version)}}
 	switch {
 	case g.Draining.Load():

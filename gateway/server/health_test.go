@@ -26,15 +26,21 @@ import (
 
 func TestRoutesThatShowTheGateway(t *testing.T) {
 	var full atomic.Bool
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	var links *wire.Server
+	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == wire.Path && full.Load() { // as released nodes say it
 			w.Header().Set("Ringkv-Versions", "3-3")
 			w.WriteHeader(http.StatusServiceUnavailable)
 			_, _ = io.WriteString(w, `{"detail": "node n1 has 512 connections already"}`)
+		} else if r.URL.Path == wire.Path {
+			links.ServeHTTP(w, r)
 		}
 	}))
+	addr := node.Listener.Addr().String()
+	links = wire.NewServer(wire.ServerOptions{Node: addr}, nil)
+	defer links.Close()
+	node.Start()
 	defer node.Close()
-	addr := strings.TrimPrefix(node.URL, "http://")
 	quiet := slog.New(slog.DiscardHandler)
 	source, err := membership.FromList([]string{addr}, membership.Options{Replicas: 1,
 		Log: quiet})

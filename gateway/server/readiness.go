@@ -2,64 +2,109 @@ package server
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"ringkv/gateway/internal/status"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
-// This file decides whether the gateway is ready. It is not while too many nodes refuse it because
-// they have reached their limit of gateways.
+// This file decides whether the gateway is ready. It is not if it can serve no key at all, or if a fault of its own
+// fails keys that other gateways serve. A fault that all gateways share leaves them ready as long as one node answers:
+// a load balancer would otherwise drop them all, and with them the remaining keys and stale reads.
 
-// connectTimeout bounds the wait for the first connections to the nodes. It must be below the 500 ms after which
-// Consul fails a health check.
-const connectTimeout = 350 * time.Millisecond
+// readinessTimeout bounds a check's wait for nodes and for Consul. It must be below the 500 ms after which Consul fails
+// a health check.
+const readinessTimeout = 350 * time.Millisecond
 
-// refusingNodes returns the ids of the nodes that refuse this gateway because they have reached their limit of
-// gateways. It connects to all passing nodes, so that the gateway finds out before its first request.
-func (g *gateway) refusingNodes(ctx context.Context, view *placement.View) []string {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	addrs := map[string]string{}
-	for _, n := range view.Nodes() {
-		addrs[n.ID] = n.Addr
+// An unreadiness is why load balancers should send a gateway no requests. A gateway that is ready has the zero value.
+type unreadiness struct {
+	cause string
+	// detail may change while the cause lasts. The check in Consul lacks it, since each change is a write there.
+	detail string
+}
+
+func (u unreadiness) String() string {
+	if u.detail == "" {
+		return u.cause
 	}
-	return g.Pool.Refusing(ctx, addrs)
+	return u.cause + " (see ringkv status): " + u.detail
 }
 
 // whyNotReady returns why load balancers should send this gateway no requests, or "" if it is ready.
-func (g *gateway) whyNotReady(ctx context.Context) string {
+func (g *gateway) whyNotReady(ctx context.Context) string { return g.unreadiness(ctx).String() }
+
+func (g *gateway) unreadiness(ctx context.Context) unreadiness {
 	view := g.Source.View()
 	if why := g.whyNotServing(); why != "" || view == nil {
+		return unreadiness{cause: why}
+	}
+	ctx, cancel := context.WithTimeout(ctx, readinessTimeout)
+	defer cancel()
+	l := g.links(ctx, view)
+	if why := g.checkLinks(ctx, l); why.cause != "" {
 		return why
 	}
-	refusing := g.refusingNodes(ctx, view)
-	if !lacksQuorumWithout(view, refusing, g.cfg.writeQuorum) {
-		return ""
+	if g.missesPlacement(ctx, l) {
+		return unreadiness{cause: "this gateway's placement is outdated: repair its Consul agent"}
 	}
-	return fmt.Sprintf("nodes refuse this gateway, since they have reached their limit of "+
-		"gateways (see ringkv status): %s", strings.Join(refusing, ", "))
+	if err := g.whyNoKeyIsServed(ctx); err != nil {
+		return unreadiness{"this gateway can serve no key", err.Error()}
+	}
+	return unreadiness{}
 }
 
-// lacksQuorumWithout reports whether some slot has no quorum once the nodes with the ids in without are left out. A
-// quorum of 0 means a majority.
-func lacksQuorumWithout(view *placement.View, without []string, quorum int) bool {
-	if len(without) == 0 {
-		return false
+// checkLinks returns why the connections to the nodes leave the gateway unready.
+func (g *gateway) checkLinks(ctx context.Context, l links) unreadiness {
+	if len(l.outages) == 0 {
+		return unreadiness{}
 	}
-	for slot := range hashring.Slots {
-		replicas, left := view.Replicas(slot), 0
-		for _, r := range replicas {
-			if !slices.Contains(without, r.ID) {
-				left++
-			}
-		}
-		if left < max(len(replicas)/2+1, min(quorum, len(replicas))) {
-			return true
+	served := l.slotsWithQuorum(g.cfg.writeQuorum, nil)
+	if served == hashring.Slots {
+		return unreadiness{}
+	}
+	faults := g.ownFaults(ctx, l)
+	ids := slices.AppendSeq(slices.AppendSeq(slices.Clone(faults.Full), maps.Keys(faults.Refusals)),
+		maps.Keys(faults.Unreached))
+	if len(l.usable) > 0 && l.slotsWithQuorum(g.cfg.writeQuorum, ids) == served {
+		return unreadiness{}
+	}
+	slices.Sort(ids)
+	why := unreadiness{"no node answers this gateway", strings.Join(ids, ", ")}
+	switch {
+	case len(faults.Refusals) > 0:
+		why.cause = "nodes refuse this gateway"
+		why.detail += ": " + slices.Min(slices.Collect(maps.Values(faults.Refusals)))
+	case len(faults.Full) > 0:
+		why.cause = "nodes refuse this gateway, since they have reached their limit of gateways"
+	case len(faults.Unreached) > 0:
+		why.cause = "this gateway can't reach nodes that run"
+	}
+	return why
+}
+
+// whyNoKeyIsServed returns the error that all requests get before they reach a node, or nil.
+func (g *gateway) whyNoKeyIsServed(ctx context.Context) error {
+	if g.Clock != nil {
+		if err := g.Clock.Await(ctx); err != nil {
+			return err
 		}
 	}
-	return false
+	if err := g.Access.WhyAllAreRefused(); err != nil || g.migration == nil {
+		return err
+	}
+	return g.migration.WhyAllKeysFail(ctx, g.Source.Trouble() != nil)
+}
+
+// faultsForStatus implements status.Options.OwnFaults.
+func (g *gateway) faultsForStatus(ctx context.Context, view *placement.View) status.OwnFaults {
+	ctx, cancel := context.WithTimeout(ctx, readinessTimeout)
+	defer cancel()
+	l := g.links(ctx, view)
+	faults := g.ownFaults(ctx, l)
+	faults.Outdated = g.missesPlacement(ctx, l)
+	return faults
 }

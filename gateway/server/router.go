@@ -43,6 +43,7 @@ func (g *gateway) mountRoutes(router *httpapi.Router, b backends) error {
 // mountMonitoring adds the routes that report on this gateway and on the cluster, and starts their samplers.
 func (g *gateway) mountMonitoring(router *httpapi.Router, b backends) error {
 	g.rebalance = status.NewRebalance(b.nodes.Progress)
+	g.witnesses = newWitnesses(b)
 	g.mountStatus(router)
 	httpapi.MountProfiles(router)
 
@@ -59,7 +60,7 @@ func (g *gateway) mountMonitoring(router *httpapi.Router, b backends) error {
 
 	return status.Mount(router, status.Options{Program: g.Program, Nodes: b.nodes, Coordinator: b.coordinator,
 		Migration: g.migration, Rebalance: g.rebalance, WhyNotServing: g.whyNotServing, WhyNotReady: g.whyNotReady,
-		RefusingNodes: g.refusingNodes, DisagreeingGateways: g.disagreeingGateways})
+		OwnFaults: g.faultsForStatus, DisagreeingGateways: g.disagreeingGateways})
 }
 
 // keyRouteOptions returns the dependencies of the routes that serve keys.

@@ -37,6 +37,7 @@ type gateway struct {
 	id  string // the gateway's ID, made of its host name and its port
 
 	rebalance    *status.Rebalance
+	witnesses    witnesses
 	watchers     readers.Readers      // the clients of blocking queries and streams
 	load         *top.Sketch          // the busiest keys and clients
 	seenSessions seenSessions         // sessions that clients have used through this gateway; empty without -from-consul

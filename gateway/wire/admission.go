@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"ringkv/gateway/limits"
-	"ringkv/hashring/poll"
 )
 
 // This file decides how many connections a node accepts. Gateways and nodes are counted apart, so
@@ -104,31 +103,11 @@ var ErrNodeFull = fmt.Errorf("%w", errRefused)
 // those that are full. addrs has their addresses by id. It waits for first attempts until ctx is
 // done, and sends no request.
 func (p *Pool) Refusing(ctx context.Context, addrs map[string]string) (ids []string) {
-	var peers []*peer
-	for id, addr := range addrs {
-		if n, err := p.peer(link{node: id}, addr); err == nil {
-			peers = append(peers, n)
-		}
-	}
-	for _, n := range peers {
-		if errors.Is(n.firstAttempt(ctx), ErrNodeFull) {
-			ids = append(ids, n.node)
+	for id, o := range p.Outages(ctx, addrs) {
+		if errors.Is(o.Err, ErrNodeFull) {
+			ids = append(ids, id)
 		}
 	}
 	slices.Sort(ids)
 	return ids
-}
-
-// firstAttempt waits until the peer has tried to connect, and returns why it has no connection.
-func (n *peer) firstAttempt(ctx context.Context) error {
-	for {
-		n.mu.Lock()
-		n.asked = true // keeps the connection open, and with it this program's place in the quota
-		why, connected := n.why, n.end != nil
-		n.mu.Unlock()
-		if why != nil || connected || ctx.Err() != nil {
-			return why
-		}
-		poll.Pause(ctx, checkEvery)
-	}
 }

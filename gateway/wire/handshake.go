@@ -164,9 +164,9 @@ func refusedBy(resp *http.Response) error {
 			resp.StatusCode, err)
 	}
 	if resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(no.Detail, fullPhrase) {
-		return fmt.Errorf("%w: %s", ErrNodeFull, printable(no.Detail))
+		return &refusedError{ErrNodeFull, resp.StatusCode, printable(no.Detail)}
 	}
-	return fmt.Errorf("%w: %s", errRefused, printable(no.Detail))
+	return &refusedError{errRefused, resp.StatusCode, printable(no.Detail)}
 }
 
 // printable replaces what isn't fit for an error or a log line.

@@ -75,6 +75,8 @@ type peer struct {
 	unheard  time.Duration           // see Pool.Unheard
 	end      context.CancelCauseFunc // ends the present connection; nil when there is none
 	leaving  bool                    // the node shuts down: the connection ends with its last call
+
+	downSince time.Time // since when why is set
 }
 
 func newPeer(p *Pool, l link, addr string) *peer {
@@ -211,6 +213,9 @@ func (r livingReader) Read(b []byte) (int, error) {
 func (n *peer) down(why error) {
 	n.mu.Lock()
 	n.silent.Store(true)
+	if n.why == nil {
+		n.downSince = time.Now()
+	}
 	n.why, n.end = why, nil
 	n.queue, n.bytes, n.sent = nil, 0, 0
 	lost := n.calls

@@ -28,6 +28,7 @@ const (
 	silentFor      = time.Second            // how long a node stays silent after the last sign of it
 	pingEvery      = 250 * time.Millisecond // ping interval while the node is silent
 	pingWatches    = time.Second            // ping interval while the node holds watches: see watches.go
+	pingWanted     = 5 * time.Second        // ping interval while Pool.Outages asks about the node
 	muteAfter      = 2 * time.Second        // silence after a ping that closes the connection
 )
 
@@ -38,6 +39,7 @@ type health struct {
 	due    bool // a ping is to be written
 	pinged bool // a ping has no answer yet
 	heard  bool // bytes were received since the time in at
+	wanted bool // Pool.Outages has asked about the node since the last ping
 
 	at    time.Time // listening time of the last ping, or of the last look for bytes behind it
 	quiet time.Time // listening time since which an answer is awaited and no byte came, or zero
@@ -185,8 +187,9 @@ func (n *peer) pingLocked(listening time.Time, slow bool) {
 			n.end(errMute)
 		}
 		h.at, h.heard = listening, false // the pong is queued behind other answers
-	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches):
-		h.due, h.pinged, h.at, h.heard = true, true, listening, false
+	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches ||
+		h.wanted && since >= pingWanted):
+		h.due, h.pinged, h.at, h.heard, h.wanted = true, true, listening, false, false
 		poll.Wake(n.wake)
 	}
 }

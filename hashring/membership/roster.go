@@ -68,13 +68,19 @@ type Peers struct {
 	Rank func(ctx context.Context, m placement.Member) (uint64, error)
 }
 
-// Roster returns what this program knows of all nodes. It has no nodes with a fixed list.
+// Roster returns what this program knows of all nodes.
 func (s *Source) Roster() Roster {
 	r := Roster{Nodes: []RosterNode{}}
 	if doc := s.Documents.Snapshot(); doc != nil {
 		r.Cluster, r.Generation = doc.Cluster, doc.Generation
 	}
-	if s.nodes == nil {
+	if s.nodes == nil { // each node of a fixed list is probed every second
+		if members := s.Members.Snapshot(); members != nil {
+			for _, m := range members.Members {
+				r.Nodes = append(r.Nodes, RosterNode{ID: m.ID, Addr: m.Addr, Weight: m.Weight, Wire: m.Wire,
+					Answers: !m.Silent, Silent: m.Silent})
+			}
+		}
 		return r
 	}
 	s.nodes.mu.Lock()

@@ -5,6 +5,9 @@ import "testing"
 // statusSeeds runs seeds of the simulation whose first fault has the name that follows, until one fails.
 const statusSeeds = "./integration/simulation -run ^TestSimulation$ -fewslots -seeds 24 -status="
 
+// healthCase runs the case of a gateway's health whose name follows.
+const healthCase = "./deploy/ringkv -run ^TestHealthSaysWhatClientsGet$/"
+
 // statusBugs turn a full disk into an outage, or let the status say what isn't so.
 var statusBugs = []testedBug{
 	// The cluster fills its disks by itself.
@@ -44,6 +47,18 @@ var statusBugs = []testedBug{
 	{bug{"fewer nodes than replicas are well", "gateway/cluster/cluster.go",
 		"copies == s.Copies && copies < s.Wanted {", "copies == s.Copies && copies < min(s.Wanted, len(doc.Nodes)) {"},
 		statusSeeds + "too-few"},
+
+	// A gateway's health isn't what its clients get.
+	{bug{"refused gateway is ready", "gateway/server/readiness.go", "if len(l.outages) == 0 {", "if true {"},
+		healthCase + "revoked_key"},
+	{bug{"gateways take a shared fault for their own", "gateway/server/links.go",
+		"answers = answers && n.Answers", "answers = answers && n.ID != \"\""},
+		healthCase + "two_of_four_nodes_hang"},
+	{bug{"folder in Consul counts as served while Consul is down", "gateway/internal/migration/failing.go",
+		"consulFails := <-consulErr != nil", "consulFails := <-consulErr != nil && false"},
+		healthCase + "a_folder_in_Consul"},
+	{bug{"any 404 is a Consul agent", "deploy/internal/client/probe.go", "	return stranger", "	return agent"},
+		"./deploy/ringkv -run ^TestConsulsVariables$"},
 }
 
 func TestEachBugOfTheStatusIsNoticed(t *testing.T) {

@@ -103,7 +103,11 @@ func New(n Node) *httpapi.Router {
 	asked.Get("/move", n.move)
 	ofCluster := asked.With(n.isOfCluster)
 	if n.Roster != nil {
-		ofCluster.Get("/members", func(w http.ResponseWriter, _ *http.Request) error {
+		roster := ofCluster
+		if n.Rank == nil { // with a fixed list, only gateways ask, and they are in -trust
+			roster = roster.With(n.fromPeer(r, "/ring"))
+		}
+		roster.Get("/members", func(w http.ResponseWriter, _ *http.Request) error {
 			return httpapi.JSON(w, http.StatusOK, n.Roster())
 		})
 	}

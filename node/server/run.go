@@ -200,8 +200,9 @@ func (n *node) newRouter(b backends, links *wire.Server) (*httpapi.Router, error
 		return nil, err
 	}
 	routes := n.routes(owners.Keys, links)
+	routes.Roster = n.Source.Roster
 	if n.Consul != nil {
-		routes.Rank, routes.Roster = n.Source.Rank, n.Source.Roster
+		routes.Rank = n.Source.Rank
 	}
 	router := api.New(routes)
 	router.Patience = httpapi.ConsulPatience

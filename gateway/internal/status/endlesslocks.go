@@ -39,7 +39,7 @@ func (e *endlessLocks) find(ctx context.Context, consul *api.Client,
 		return e.holders
 	}
 	all, _, err := consul.Session().List((&api.QueryOptions{AllowStale: true}).WithContext(ctx))
-	if err != nil { // overview.checkConsul reports the outage
+	if err != nil { // CheckConsul reports the outage
 		return e.holders
 	}
 	var sessions []string

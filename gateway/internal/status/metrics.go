@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/access"
 	"ringkv/gateway/cluster"
 	"ringkv/hashring/placement"
 )
@@ -37,8 +38,10 @@ var (
 type localSignals struct {
 	view        *placement.View
 	ready       bool
-	silentNodes int // connections to nodes that don't work
-	fullDisks   int // nodes that have said that their disk is full
+	noConsul    bool
+	access      access.Status // shows when Consul fails to check tokens
+	silentNodes int           // connections to nodes that don't work
+	fullDisks   int           // nodes that have said that their disk is full
 }
 
 // statusMetrics exports the cluster's status to Prometheus. Computing the status takes a request to every node, and
@@ -116,7 +119,7 @@ func (m *statusMetrics) Collect(to chan<- prometheus.Metric) {
 
 func (o *overview) readSignals() localSignals {
 	signals := localSignals{view: o.Source.View(), ready: o.WhyNotReady(context.Background()) == "",
-		fullDisks: o.Coordinator.FullDisks()}
+		fullDisks: o.Coordinator.FullDisks(), noConsul: o.Source.Trouble() != nil, access: o.Access.Status()}
 	if signals.view != nil {
 		for _, m := range signals.view.Members() {
 			if o.Pool.Silent(m.ID) {
@@ -136,7 +139,11 @@ func (o *overview) statusForMetrics(view *placement.View) *cluster.Status {
 	defer cancel()
 	facts := cluster.Facts{View: view, Contested: o.Source.Contested(), ClockError: o.Clock.Await(ctx)}
 	facts.Copies, facts.WritesBlocked = o.surveyCopies(view)
-	return cluster.Judge(facts).WithSplitLocks(len(o.splitLocks.find(view).found))
+	failing := o.findUnserved(ctx)
+	if o.Migration != nil && len(o.Migration.PinsElsewhere()) > 0 {
+		failing.addPinsOfOthers(o.Migration, o.DisagreeingGateways(ctx))
+	}
+	return failing.addTo(cluster.Judge(facts), noNames).WithSplitLocks(len(o.splitLocks.find(view).found))
 }
 
 // scrapeRegistry returns the registry of /metrics: the program's metrics, the cluster's status and the last backup.

@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/internal/cached"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/program"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -43,6 +44,8 @@ type findings struct {
 	status  *cluster.Status
 	endless map[string]string // the session of each key that has an endless lock
 	split   splitLocks        // status doesn't include them
+
+	unserved unserved // status doesn't include that either
 }
 
 // status returns the cluster's status as the client of r may see it, or nil if the request is cancelled while it
@@ -60,7 +63,8 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	if found.status == nil {
 		return nil
 	}
-	status := o.splitLocks.report(r, *found.status, found.split)
+	status := found.unserved.addTo(*found.status, func(names []string) string { return o.describeFolders(r, names) })
+	status = o.splitLocks.report(r, *status, found.split)
 	status.Backup = last
 	if len(found.endless) > 0 {
 		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
@@ -79,15 +83,21 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	var signals localSignals
 	var endless map[string]string
 	var split splitLocks
+	var failing unserved
 	var queries sync.WaitGroup
 	queries.Go(func() { endless = o.findEndlessLocks(ctx, view) })
 	queries.Go(func() { split = o.splitLocks.find(view) })
 	queries.Go(func() { signals = o.readSignals() })
-	queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), o.checkConsul(ctx)) })
-	queries.Go(func() { facts.Dissenters, facts.Folders = o.DisagreeingGateways(ctx), o.foldersTodo() })
+	queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), CheckConsul(ctx, o.Program)) })
+	queries.Go(func() { facts.Dissenters = o.DisagreeingGateways(ctx) })
+	queries.Go(func() { failing = o.findUnserved(ctx) })
 	queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
 	queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
-	queries.Go(func() { facts.Refusing = o.RefusingNodes(ctx, view) })
+	queries.Go(func() {
+		own := o.OwnFaults(ctx, view)
+		facts.Refusing, facts.Refusals, facts.Unreached = own.Full, own.Refusals, own.Unreached
+		facts.GatewayOutdated = own.Outdated
+	})
 	queries.Go(func() { facts.Move = o.Rebalance.Get(ctx, view) })
 	all := toMembers(append(view.Nodes(), view.Down()...))
 	all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
@@ -103,21 +113,13 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 		}
 	}
 	queries.Wait()
+	failing.addPinsOfOthers(o.Migration, facts.Dissenters)
+	facts.NeedsConsul = failing.needsConsul()
 	status := cluster.Judge(facts)
 	if signals.view == view {
-		o.metrics.store(signals, status.WithSplitLocks(len(split.found)))
+		o.metrics.store(signals, failing.addTo(status, noNames).WithSplitLocks(len(split.found)))
 	}
-	return findings{&status, endless, split}
-}
-
-// foldersTodo returns the status's advice if requests for some folders fail because of their ownership.
-func (o *overview) foldersTodo() []cluster.Todo {
-	if o.Migration == nil {
-		return nil
-	} else if problem := o.Migration.Problem(); problem != "" {
-		return []cluster.Todo{{Trouble: problem, Do: "see ringkv folders"}}
-	}
-	return nil
+	return findings{&status, endless, split, failing}
 }
 
 // surveyCopies asks the nodes which copies they can serve. If some slots have no quorum, the ownership table may be in
@@ -155,13 +157,13 @@ func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatu
 	return s, err
 }
 
-// checkConsul returns an error if Consul is unreachable or has no leader. The gateway's other calls to Consul are
+// CheckConsul returns an error if Consul is unreachable or has no leader. The gateway's other calls to Consul are
 // blocking queries, which may take a minute to notice that it hangs.
-func (o *overview) checkConsul(ctx context.Context) error {
-	if o.Consul == nil {
+func CheckConsul(ctx context.Context, p *program.Program) error {
+	if p.Consul == nil {
 		return nil
 	}
-	leader, err := o.Consul.Client.Status().LeaderWithQueryOptions(
+	leader, err := p.Consul.Client.Status().LeaderWithQueryOptions(
 		new(api.QueryOptions).WithContext(ctx))
 	if err == nil && leader == "" {
 		err = errors.New("it has no leader")

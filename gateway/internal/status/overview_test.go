@@ -29,7 +29,7 @@ func TestAskConsul(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &overview{Options: Options{Program: &program.Program{Consul: &settings.Consul{Client: client}}}}
+	p := &program.Program{Consul: &settings.Consul{Client: client}}
 	for text, well := range map[string]bool{`"10.0.0.1:8300"`: true, `""`: false, "": false} {
 		next.Store(&text)
 		patience := 10 * time.Second
@@ -37,13 +37,13 @@ func TestAskConsul(t *testing.T) {
 			patience = 50 * time.Millisecond
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		if err := o.checkConsul(ctx); (err == nil) != well {
+		if err := CheckConsul(ctx, p); (err == nil) != well {
 			t.Errorf("Consul answers %q: %v, want that all is well: %v", text, err, well)
 		}
 		cancel()
 	}
-	o.Consul = nil
-	if err := o.checkConsul(t.Context()); err != nil {
+	p.Consul = nil
+	if err := CheckConsul(t.Context(), p); err != nil {
 		t.Errorf("without Consul: %v", err)
 	}
 }

@@ -67,7 +67,7 @@ func (f *splitFinder) find(view *placement.View) splitLocks {
 		ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 		defer cancel()
 		split, err := f.search(ctx, f.consul, "", f.locks(ctx, view))
-		if err != nil { // overview.checkConsul reports the outage
+		if err != nil { // CheckConsul reports the outage
 			return previous
 		}
 		return split

@@ -2,7 +2,7 @@
 // and in a gateway's metrics. Package cluster judges the facts that it gathers, and does no I/O.
 //
 // Start reading at overview.status. The other files each add one finding: endless and split locks, the last backup,
-// and the progress of a rebalance.
+// the progress of a rebalance, and requests that fail before they reach a node.
 package status
 
 import (
@@ -35,10 +35,18 @@ type Options struct {
 	// it doesn't.
 	WhyNotServing func() string
 	WhyNotReady   func(context.Context) string
-	// RefusingNodes returns the nodes that have no room for the gateway's connection.
-	RefusingNodes func(context.Context, *placement.View) []string
+	// OwnFaults returns the nodes that run, and that the gateway can't use.
+	OwnFaults func(context.Context, *placement.View) OwnFaults
 	// DisagreeingGateways returns the other gateways whose -from-consul or -consul-keys differs.
 	DisagreeingGateways func(context.Context) []string
+}
+
+// OwnFaults are the nodes that other gateways may be able to use, and this one isn't.
+type OwnFaults struct {
+	Full      []string          // the sorted ids of those that have no room for its connection
+	Refusals  map[string]string // the words of each that refuses it for another cause
+	Unreached map[string]string // the error of the connection to each of the others
+	Outdated  bool              // keys fail, and the nodes have a later placement than the gateway
 }
 
 // Mount adds /cluster, /locks, /metrics, and the status as text at /.
