@@ -30,6 +30,9 @@ type HealthPage struct {
 	Reason string   // why the program isn't ready, in one line
 	Waits  string   // why it serves no requests yet although its check passes, in one line
 	Lines  []string // further details
+	// OwnLines, if set, replace Lines with ?node=, as Consul asks. They must not depend on the health of other programs,
+	// since Consul writes each changed output through Raft.
+	OwnLines []string
 }
 
 // Health serves a health check: 200 while the program is ready, otherwise 503 with the reason in
@@ -39,7 +42,11 @@ type HealthPage struct {
 func Health(page func() HealthPage) Handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		p := page()
-		switch id, _ := parameter(r, "node"); {
+		id, _ := parameter(r, "node")
+		if id != "" && p.OwnLines != nil {
+			p.Lines = p.OwnLines
+		}
+		switch {
 		case id != "" && id != p.ID:
 			p.State, p.Reason = Failed, "another node is asked for: this is "+p.ID
 		case id == "" && p.State == Ready && p.Waits != "":

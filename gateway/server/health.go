@@ -54,6 +54,7 @@ func (g *gateway) health() httpapi.HealthPage {
 	page := httpapi.HealthPage{ID: g.id, State: httpapi.Ready,
 		Reason: g.unreadiness(context.Background()).cause,
 		Lines:  []string{fmt.Sprintf("gateway: %s  version: %s", g.id, g.cfg.version)}}
+	page.OwnLines = page.Lines[:1]
 	switch {
 	case g.Draining.Load():
 		page.State = httpapi.Draining

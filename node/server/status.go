@@ -166,6 +166,7 @@ func (n *node) health() httpapi.HealthPage {
 	if n.controller.Leaving() != nil {
 		page.Lines = append(page.Lines, "leaving for good: /status says how far it is")
 	}
+	page.OwnLines = append(page.Lines[:1:1], page.Lines[2:]...) // without the ring
 	switch failure := n.failure.Load(); {
 	case n.Draining.Load():
 		page.State, page.Reason = httpapi.Draining, "this node is shutting down"
