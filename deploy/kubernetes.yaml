@@ -143,7 +143,7 @@ spec:
   template:
     metadata: {labels: {app: ringkv-gateway}}
     spec:
-      terminationGracePeriodSeconds: 20
+      terminationGracePeriodSeconds: 25
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -176,6 +176,8 @@ spec:
           ports: [{name: http, containerPort: 8001}]
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
+          # Load balancers need time to notice that a pod ends. Before Kubernetes 1.30, delete this hook.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
           resources: {requests: {cpu: 500m, memory: 512Mi}}
           securityContext:
             allowPrivilegeEscalation: false

@@ -15,7 +15,8 @@ info:
     `application/x-ndjson`, the schema describes each line. Later releases may add fields to any object.
 
     A request for such lines may have the header `Ringkv-End-Marker: true`, and over HTTP/1.0 it must. If a 200 has that
-    header too, it is whole only if it ends with the additional line `{"end":true}`.
+    header too, it is whole only if it ends with the additional line `{"end":true}`. Send the header behind any
+    proxy, since some end a broken response cleanly.
   license: {name: Apache-2.0}
 servers:
   - {url: ., description: The gateway that serves this document.}
