@@ -58,17 +58,40 @@ type upgradeStep struct {
 	run            func(t *testing.T, programs string)
 }
 
-func (c *Cluster) runSteps(t *testing.T, steps []upgradeStep) {
+// runSteps runs the checks after each step.
+func (c *Cluster) runSteps(t *testing.T, steps []upgradeStep, checks ...func(*testing.T)) {
 	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) {
 			step.run(t, step.programs)
 			c.checkLasting(t)
+			for _, check := range checks {
+				check(t)
+			}
 		})
 	}
 }
 
-// upgradeWithLocksHeld acquires locks on the last release. They stay with their sessions through each
-// upgrade and each way back, which are plain restarts. Nodes go first one time, and gateways the other.
+// historyCheck returns a check that each gateway has all earlier values of a key. Each call adds one.
+func (c *Cluster) historyCheck(t *testing.T) func(*testing.T) {
+	values := map[string]string{} // by version
+	check := func(t *testing.T) {
+		value := fmt.Sprint(len(values))
+		values[c.awaitOK(t, "PUT", "g1", "/kv/remembered", value).Version] = value
+		for _, gateway := range c.Gateways() {
+			for version, want := range values {
+				if r := c.awaitOK(t, "GET", gateway, "/at/"+version+"/kv/remembered", ""); r.Value != want {
+					t.Errorf("at %s, the key was %v, want %q", gateway, r, want)
+				}
+			}
+		}
+	}
+	check(t)
+	return check
+}
+
+// upgradeWithLocksHeld acquires locks on the last release. They stay with their sessions, and the history
+// stays whole, through each upgrade and each way back, which are plain restarts.
+// Nodes go first one time, and gateways the other.
 func upgradeWithLocksHeld(t *testing.T) {
 	old, today := buildReleased(t, lastRelease), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old})
@@ -87,7 +110,7 @@ func upgradeWithLocksHeld(t *testing.T) {
 		{"then nodes", today, c.replaceNodesInARace},
 		{"an old node joins", old, c.join},
 		{"only nodes back", old, c.replaceNodes},
-	})
+	}, c.historyCheck(t))
 }
 
 // upgradeOnNearlyFullDisks upgrades the last release without the reserve, with locks held, while the disks have little
