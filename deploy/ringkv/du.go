@@ -21,8 +21,8 @@ var duCommand = command{
 
 The columns are keys, bytes of their values, and folder. Keys directly in PREFIX are
 counted on the last line. The nodes add up the sizes from their indexes. If you need an
-ACL token, or during a rebalance or a migration from Consul, the values are read instead,
-which can take as long as an export.`,
+ACL token, or during a rebalance or a migration from Consul, each key is listed instead,
+which takes longer.`,
 }
 
 func du(ctx context.Context, c call) error {

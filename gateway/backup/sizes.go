@@ -41,6 +41,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	e.keys = e.keys.Sizes()
 	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.prefix.Name()}, lastKeepAlive: time.Now()}
 	if sums := s.keys.Sums(e.prefix); sums != nil && e.canUseSums() {
 		err = e.sum(r.Context(), sums, t)
@@ -111,7 +112,7 @@ func (t *totals) addRecord(rec record.Record) error {
 	if slash := strings.IndexByte(rec.Key[len(name):], '/'); slash >= 0 {
 		name = rec.Key[:len(name)+slash+1]
 	}
-	return t.add(usage.Folder{Name: name, Keys: 1, Bytes: int64(len(rec.Value))})
+	return t.add(usage.Folder{Name: name, Keys: 1, Bytes: int64(rec.Size())})
 }
 
 func (t *totals) addSums(folders []usage.Folder) error {

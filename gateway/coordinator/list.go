@@ -414,7 +414,8 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 		Even:     l.splitValues && place == 0 || l.opt.Values && l.allValues,
 		Odd:      l.splitValues && place == 1 || l.opt.Values && l.allValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
-			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause},
+			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause,
+			Sizes: l.opt.Values && l.opt.Sizes},
 	})
 }
 
@@ -438,6 +439,9 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 			rec, err := c.get(ctx, keys[i].Key,
 				getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
 			keys[i] = merge.EntryOf(keys[i].Key, &rec)
+			if opt.Sizes {
+				rec.Omitted, rec.Value = uint32(rec.Size()), nil
+			}
 			if opt.Values && len(rec.Value) <= listValue {
 				// In lists, nodes report a missing content type as the placeholder wire.NoType, and callers take an
 				// empty type for unknown. So set the placeholder in this record too, which was read singly.

@@ -19,6 +19,8 @@ type ReadOptions struct {
 	From func(node string) bool
 	// Values makes a list include small values, where that costs little.
 	Values bool
+	// Sizes, with Values, lets a list return record.Record.Omitted in place of a value, however large that is.
+	Sizes bool
 	// Separator makes a list return only the first key of each subfolder, as wire.Subfolder defines it. The list's
 	// cost then depends on the number of subfolders, and not on the number of keys in them.
 	Separator string

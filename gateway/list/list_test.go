@@ -332,11 +332,17 @@ func TestLargeValuesEndAPage(t *testing.T) {
 		store.Seed(record.Record{Key: key, Value: value}, record.Record{Key: key + "/a"})
 		want = append(want, key, key+"/")
 	}
-	for target, keys := range map[string]int{"/list/?": maxRead >> 20, "/list/?values": maxBody >> 20} {
-		if names, pages := walk(t, newRouter(t, store), target); !slices.Equal(names, want) || len(pages[0].Keys) != keys {
-			t.Errorf("%s has %d keys on its first page, want %d. All names: %v", target, len(pages[0].Keys), keys, names)
+	expect := func(target string, keys int) {
+		t.Helper()
+		names, pages := walk(t, newRouter(t, store), target)
+		if first := len(pages[0].Keys); !slices.Equal(names, want) || first != keys {
+			t.Errorf("%s has %d keys on its first page, want %d. All names: %v", target, first, keys, names)
 		}
 	}
+	expect("/list/?values", maxBody>>20)
+	expect("/list/?", len(want)/2)
+	store.OmitValues() // older nodes send no sizes, so the values are read
+	expect("/list/?", maxRead>>20)
 }
 
 func TestErrorOfTheStore(t *testing.T) {

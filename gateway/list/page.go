@@ -17,8 +17,8 @@ import (
 // A page ends with the name that takes it beyond one of these sizes.
 const (
 	maxBody = 2 << 20
-	// maxRead bounds the values that are read, also without ?values: the nodes tell a key's size, type, flags and
-	// expiry only together with its value.
+	// maxRead bounds the values that are read without ?values: a node without capability.ListSizes tells a key's size,
+	// type, flags and expiry only together with its value.
 	maxRead = 32 << 20
 )
 
@@ -99,7 +99,7 @@ func appendComma(elements []byte) []byte {
 func appendKey(b []byte, key string, rec *record.Record, withValue bool) []byte {
 	b = httpapi.AppendString(append(b, `{"key":`...), key)
 	b = rec.Known().AppendText(append(b, `,"version":"`...))
-	b = strconv.AppendInt(append(b, `","size":`...), int64(len(rec.Value)), 10)
+	b = strconv.AppendInt(append(b, `","size":`...), int64(rec.Size()), 10)
 	if mediaType := strings.TrimPrefix(rec.Type, wire.NoType); mediaType != "" {
 		b = jsonfield.Append(append(b, ','), "type", []byte(mediaType))
 	}

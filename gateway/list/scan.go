@@ -25,14 +25,15 @@ type lister struct {
 // fill adds names to the page until it is full, or the folder ends.
 //
 // Nodes either send small values along with the names, or skip subfolders. The scan begins with the former, which
-// spares a flat folder a read for each key. Once a subfolder reaches beyond one read, it has the nodes skip.
+// spares a flat folder a read for each key. Once a subfolder reaches beyond one read, it has the nodes skip. Without
+// ?values, they send sizes in place of values, also while they skip.
 func (l *lister) fill(ctx context.Context, store *guard.Store) error {
 	names := guard.Range{Prefix: l.folder, After: l.after}
 	if !l.recursive {
 		names.Separator = "/"
 	}
 	scan, scans := store.Scan(l.client, names), 0
-	scan.Values, scan.SkipShown = true, true
+	scan.Values, scan.Sizes, scan.SkipShown = true, !l.values, true
 	if l.client.Unrestricted() { // otherwise most keys may be filtered out
 		scan.Limit = min(kv.PageSize, l.limit+1)
 	}
@@ -50,7 +51,7 @@ func (l *lister) fill(ctx context.Context, store *guard.Store) error {
 			return nil
 		}
 		scan.FirstOnly = found.Skipped && !l.hasOldCopies
-		scan.Values = !scan.FirstOnly
+		scan.Values = scan.Sizes || !scan.FirstOnly
 	}
 	return nil
 }

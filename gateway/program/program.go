@@ -43,6 +43,7 @@ import (
 	"ringkv/gateway/settings"
 	"ringkv/gateway/watch"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/capability"
 	"ringkv/hashring/machine"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/registry"
@@ -137,7 +138,7 @@ func newProgram(
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
 		Listener: listener, machine: machine.Of(ctx), certificate: cert, isNode: isNode,
-		WireVersion: wire.ConditionVersion}
+		WireVersion: capability.LastReplica}
 	pool := wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
 		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID}

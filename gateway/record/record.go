@@ -24,6 +24,8 @@ type Record struct {
 	// Derived says that the writer had looked at what was there before: a compare-and-set, or a
 	// ballot read that has stored the value again. A plain PUT or DELETE is not derived.
 	Derived bool
+	// Omitted is the length of the value if a list of sizes has left Value out. Such a record is never stored.
+	Omitted uint32
 	// Origin is the version by which clients know a value that was stored again under a later one.
 	// It is zero if that is Version itself.
 	Origin Version
@@ -38,6 +40,9 @@ const LargeValue = 256 << 10
 
 // Exists reports whether the record holds a value, and no deletion or nothing at all.
 func (r Record) Exists() bool { return !r.Deleted && !r.Version.IsZero() }
+
+// Size returns the length of the value, even if that was omitted.
+func (r Record) Size() int { return len(r.Value) + int(r.Omitted) }
 
 // Known returns the version by which clients know the value, however often it is stored again.
 func (r Record) Known() Version {

@@ -117,7 +117,7 @@ type Request struct {
 }
 
 // ListOptions narrow the answer to an OpList. They need version 4 of the protocol. SumBefore and UpTo need version 5,
-// and Compare needs version 6.
+// Compare needs version 6, and Proofs, OneKey and Sizes need version 7.
 // An older node never gets them and answers with an ordinary page, so the asker must be able to use that, too.
 type ListOptions struct {
 	// Separator lets the node skip the rest of a subfolder once it has sent a key with a value from
@@ -144,6 +144,14 @@ type ListOptions struct {
 	// one sum for each of these nodes. Without Since, the node starts its feed, and names only the keys that are
 	// damaged or have an open ballot or transaction. A node with too many keys sends no sums.
 	Compare NodeSet
+	// Proofs asks for SlotReport.Proofs.
+	Proofs bool
+	// OneKey narrows the answer to the key that equals the prefix, and to its slot. The record comes whole, whatever
+	// its size.
+	OneKey bool
+	// Sizes has the node send record.Record.Omitted in place of each value. Every node that is asked does so for the
+	// larger values, even with HeadOnly, so that no slow or dead node makes the asker fetch them.
+	Sizes bool
 }
 
 // MaxPause is the longest ListOptions.Pause.
@@ -255,6 +263,8 @@ type SlotReport struct {
 	// Sums stands for the tombstones that a list has left out: see Tally.Sums. It is empty if there are none.
 	// It also answers ListOptions.Compare.
 	Sums []uint64
+	// Proofs answers ListOptions.Proofs. No slot is in two of them.
+	Proofs []Proof
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same

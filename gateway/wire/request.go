@@ -114,9 +114,17 @@ func (req *Request) needsVersion4() bool {
 // needsVersion5 reports whether o has fields that version 4 of the protocol lacks.
 func (o *ListOptions) needsVersion5() bool { return !o.SumBefore.IsZero() || o.UpTo != "" }
 
+// needsVersion7 reports whether o has fields that version 6 of the protocol lacks.
+func (o *ListOptions) needsVersion7() bool { return o.Proofs || o.OneKey || o.Sizes }
+
 // inVersion returns req without the optional fields that this version of the protocol lacks. Intents
 // and locks are not optional: they are sent as they are, and an older node refuses them.
 func (req *Request) inVersion(version int) *Request {
+	if version < capability.LastReplica && req.List.needsVersion7() {
+		old := *req
+		old.List.Proofs, old.List.OneKey, old.List.Sizes = false, false, false
+		req = &old
+	}
 	if version < capability.FolderSums && req.List.Compare != "" {
 		old := *req
 		old.List.Compare = ""
@@ -197,8 +205,10 @@ func (c *codec) request(req *Request) {
 }
 
 func (c *codec) listOptions(o *ListOptions) {
-	sums, compare := o.needsVersion5(), o.Compare != ""
-	c.flags(&o.ShortPage, &o.Follow, &o.DiskState, &sums, &compare)
+	sums, compare, moreFlags := o.needsVersion5(), o.Compare != "", o.needsVersion7()
+	if c.flags(&o.ShortPage, &o.Follow, &o.DiskState, &sums, &compare, &moreFlags); moreFlags {
+		c.flags(&o.Proofs, &o.OneKey, &o.Sizes)
+	}
 	c.string(&o.Separator)
 	c.cursor(&o.Since)
 	if c.duration(&o.Pause); sums {

@@ -163,11 +163,14 @@ func (p *SlotReport) check(maxValue int) error {
 func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
 	cursor, ceiling, traced := p.Cursor != Cursor{}, !p.Ceiling.IsZero(), p.Lineage != nil
-	sums, condition := len(p.Sums) > 0, p.Condition != nil
-	extended := cursor || p.DiskFull || ceiling || traced || sums || condition // version 3 has none of these
+	sums, condition, proofs := len(p.Sums) > 0, p.Condition != nil, len(p.Proofs) > 0
+	extended := cursor || p.DiskFull || ceiling || traced || sums || condition || proofs // version 3 has none of these
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended)
 	if extended {
-		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition)
+		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition, &proofs)
+	}
+	if proofs {
+		list(c, &p.Proofs, hashring.Slots, errMalformed, c.proof)
 	}
 	if condition {
 		c.condition(optional(c, &p.Condition))

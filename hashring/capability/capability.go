@@ -76,6 +76,17 @@ const (
 	StreamOptions = 6
 )
 
+// Introduced by release 0.7.
+const (
+	// LastReplica lets one replica answer stale reads of a slot that has no quorum: see wire.ListOptions.Proofs.
+	// Detected by the wire version, and by an answer without proofs.
+	LastReplica = 7
+
+	// ListSizes is a node's sending the sizes of values in a list, in place of the values: see wire.ListOptions.Sizes.
+	// Detected by the wire version.
+	ListSizes = 7
+)
+
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as
 // 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
 func Lacks(version string, capability int) bool {

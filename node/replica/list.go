@@ -73,13 +73,20 @@ const (
 	// minSummedWithSeparator is the least number of tombstones that a page with a separator leaves out, unless
 	// they fill it.
 	minSummedWithSeparator = 64
+	// sizedByAll is the length of a line from which on every replica answers wire.ListOptions.Sizes for it.
+	sizedByAll = 4 << 10
 )
 
-// sendsValue reports whether this node adds the value of a record to a list. One replica of a slot
-// is enough.
+// sendsValue reports whether this node adds the value of a record to a list, or its size if the list asks for
+// that. One replica of a slot is enough.
 func (r *Replica) sendsValue(req *wire.Request, view *placement.View, k *store.Listed) bool {
+	_, nested := wire.Subfolder(k.Key, req.Key, req.List.Separator)
 	switch {
-	case req.HeadOnly || k.Deleted || k.Large || req.List.Separator != "":
+	case k.Deleted || nested:
+		return false
+	case req.List.Sizes && (k.Large || k.Place.Size >= sizedByAll):
+		return true
+	case req.HeadOnly || k.Large || req.List.Separator != "" && !req.List.Sizes:
 		return false
 	case req.Even || req.Odd:
 		return k.Slot%2 == 0 && req.Even || k.Slot%2 == 1 && req.Odd
@@ -170,7 +177,11 @@ func (r *Replica) draft(req *wire.Request, view *placement.View, omitted wire.Ta
 		valued := !k.Damaged && r.sendsValue(req, view, &k)
 		if valued {
 			// The line on disk is longer than key, type, value and lock.
-			valueBytes += int(k.Place.Size) - len(k.Key) - lockBytes
+			bytes := int(k.Place.Size) - len(k.Key) - lockBytes
+			if req.List.Sizes {
+				bytes = min(bytes, wire.MaxType)
+			}
+			valueBytes += bytes
 			if short && d.size+valueBytes > listBytes {
 				if d.more = len(d.records) >= shortest; d.more {
 					return false
@@ -181,6 +192,7 @@ func (r *Replica) draft(req *wire.Request, view *placement.View, omitted wire.Ta
 		if k.Damaged {
 			rec = unusable(k.Key)
 		} else if valued || k.Marked {
+			k.SkipValue = !valued || req.List.Sizes
 			if d.onDisk, d.places = append(d.onDisk, k), append(d.places, len(d.records)); k.Marked {
 				d.marked++
 			}
@@ -226,11 +238,14 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request, st *standing) err
 		if rec = r.reserved.Actual(rec); k.Marked {
 			rec, marked = r.withoutPassedBallot(rec), marked-1
 		}
+		if req.List.Sizes {
+			rec.Omitted, rec.Value = uint32(rec.Size()), nil
+		}
 		if valued = valued && rec.Pending().IsZero(); valued {
 			size += len(rec.Type) + len(rec.Value)
 		}
 		if !valued || size > listBytes { // the gateway reads the values that don't fit one by one
-			rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
+			rec.Value, rec.Omitted, rec.Type, rec.Flags, rec.Expires = nil, 0, "", 0, 0
 		}
 		existed := known.Exists()
 		if err = replace(known, rec, failed); existed && !known.Exists() && req.List.Separator != "" {
@@ -268,7 +283,7 @@ func replace(known *record.Record, rec record.Record, err error) error {
 		*known = unusable(known.Key)
 		return nil
 	case err == nil && !isNone(rec): // a missing record was garbage-collected meanwhile
-		if rec.Type = cmp.Or(rec.Type, wire.NoType); len(rec.Value) == 0 {
+		if rec.Type = cmp.Or(rec.Type, wire.NoType); rec.Size() == 0 {
 			rec.Type = ""
 		}
 		*known = rec

@@ -66,6 +66,8 @@ type Listed struct {
 	Place Place
 	// ValueSize is the length of the value, or -1 if only the disk knows it.
 	ValueSize int
+	// SkipValue, which the caller of Read may set, lets Read return record.Record.Omitted in place of the value.
+	SkipValue bool
 }
 
 // A Place is where Read finds a record, and how many bytes it takes there.

@@ -52,6 +52,7 @@ func (r Range) behind(key string) string {
 type Scanner struct {
 	Limit  int  // keys that the next page reads at most; 0 for kv.PageSize
 	Values bool // small values come along
+	Sizes  bool // with Values: sizes may come in place of values, also of large ones
 	// SkipShown has the scan skip the rest of a subfolder that shows, when a page ends in it.
 	SkipShown bool
 	// FirstOnly has the nodes send only the first key of each subfolder: see Page.Undecided.
@@ -141,7 +142,7 @@ func (s *Scanner) seek(ctx context.Context) (found bool, _ error) {
 }
 
 func (s *Scanner) next(ctx context.Context) (Page, error) {
-	opt := ReadOptions{Values: s.Values}
+	opt := ReadOptions{Values: s.Values, Sizes: s.Sizes}
 	if s.FirstOnly {
 		opt.Separator = s.names.Separator
 	}

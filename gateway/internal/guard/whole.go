@@ -50,6 +50,12 @@ func (w Whole) Pages(ctx context.Context) iter.Seq2[List, error] {
 	}
 }
 
+// Sizes returns a Whole whose PagesWithValues may bring the size of a value in its place: see record.Record.Size.
+func (w Whole) Sizes() Whole {
+	w.scan.Options.Sizes = true
+	return w
+}
+
 // PagesWithValues is Pages for the keys behind after, and brings their small values along.
 func (w Whole) PagesWithValues(ctx context.Context, after string) iter.Seq2[List, error] {
 	w.scan.After, w.scan.Options.Values = after, true

@@ -111,7 +111,7 @@ func (s *Round) Keys() (keys []Entry, unsure []int) {
 			if e, settled = s.unchanged(parts, key); !settled {
 				e, unsure = Entry{Key: key}, append(unsure, len(keys))
 			}
-		} else if len(newest.Value) > 0 {
+		} else if newest.Size() > 0 {
 			e.Record = newest
 		}
 		if keys = append(keys, e); s.Separator != "" {
@@ -217,7 +217,7 @@ func (s *Round) newest(parts []part, key string) (newest *record.Record, settled
 		}
 		if rec.Version.After(newest.Version) {
 			newest, same = rec, 0
-		} else if len(rec.Value) > 0 { // usually only one replica sends the value
+		} else if rec.Size() > 0 { // usually only one replica sends the value
 			newest = rec
 		}
 		if !rec.Ballot.After(rec.Version) {

@@ -2,7 +2,7 @@
 // filtered, which is set if it lacks keys that the token may not read.
 import { request, requestWithToken, hasToken, pathOf } from './api.js';
 
-// listNames returns a page of names. Unlike /list/, /v1/kv/?keys has the nodes read no values.
+// listNames returns a page of names. Unlike /list/, /v1/kv/?keys is answered from the nodes' memory.
 export async function listNames(folder, parameters, signal) {
   if (folder.startsWith('/') || folder.includes('//')) { // /v1/kv/ would redirect to another folder
     throw new Error('keys with a leading or a double slash can\'t be listed. Look them up by name');

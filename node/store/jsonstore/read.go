@@ -124,7 +124,11 @@ func (s *Store) Read(keys []store.Listed, fn func(i int, r record.Record, err er
 	onDisk := make([]sought, 0, len(keys))
 	for i, k := range keys {
 		one := sought{i, keydir.Location{Seg: k.Place.Segment, Off: k.Place.Offset, Size: k.Place.Size}}
-		if text := s.last.get(one.Location); text == nil {
+		if rec, ok := s.readHead(k, one.Location); ok {
+			if r.left -= int(one.Size); !fn(i, rec, nil) {
+				return
+			}
+		} else if text := s.last.get(one.Location); text == nil {
 			onDisk = append(onDisk, one)
 		} else if !r.deliver(one, text) {
 			return

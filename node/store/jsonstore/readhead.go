@@ -1,0 +1,33 @@
+package jsonstore
+
+import (
+	"strings"
+
+	"ringkv/gateway/record"
+	"ringkv/node/store"
+	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
+	"ringkv/node/store/jsonstore/internal/keydir"
+)
+
+// headBytes is room for all that stands before the value in a line, unless key and type are long and full of escapes.
+const headBytes = 2 << 10
+
+// readHead reads a record without its value, if the caller allows that and the line is long enough to gain by it. The
+// head of a line has a checksum of its own. If ok is false, the caller reads the whole line, which also reports damage.
+func (s *Store) readHead(k store.Listed, at keydir.Location) (rec record.Record, ok bool) {
+	if !k.SkipValue || k.ValueSize <= 2*headBytes {
+		return rec, false
+	}
+	seg, raw := s.segments.get(at.Seg), make([]byte, headBytes)
+	if seg == nil || disk.ReadFull(seg.file, raw, int64(at.Off)) != nil {
+		return rec, false
+	}
+	l := jsonl.Decode(raw)
+	if !l.HeadOK || l.Kind != jsonl.KindRecord || l.Key != k.Key || l.Version != k.Version {
+		return rec, false
+	}
+	rec = l.Record
+	rec.Key, rec.Type, rec.Omitted = k.Key, strings.Clone(rec.Type), uint32(k.ValueSize)
+	return rec, true
+}
