@@ -113,6 +113,7 @@ type server struct {
 
 	snapshots *limits.Queue // admits transactions that read several keys
 	streaks   streaks
+	outage    outage
 
 	lookupFailed atomic.Bool // the latest lookup of an acquiring session has failed or timed out
 }
@@ -233,7 +234,15 @@ func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (er
 		return s.put(w, r, q)
 	case r.Method == http.MethodDelete:
 		return s.delete(w, r, q)
-	case q.prefix:
+	case q.stale && s.ReadOnly == "": // the past has no last replica
+		return s.readStale(w, r, q)
+	}
+	return s.readKeys(w, r, q)
+}
+
+// readKeys serves a GET.
+func (s *server) readKeys(w http.ResponseWriter, r *http.Request, q *query) error {
+	if q.prefix {
 		return s.list(w, r, q)
 	}
 	return s.get(w, r, q)

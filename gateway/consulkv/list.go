@@ -25,21 +25,10 @@ import (
 // But a subfolder shows if the client may read any of its keys. So if it may not read one of the
 // first keys, all keys are read, and all count.
 func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
-	if err := s.checkPlace(q); err != nil {
+	if err := s.checkList(w, r, q); err != nil {
 		return err
 	}
-	if err := q.client.Valid(r.Context()); err != nil {
-		return err
-	}
-	if err := q.client.CheckList(r.Context(), q.key); err != nil {
-		return err
-	}
-	if s.ReadOnly != "" { // Consul's keys have no history. Other lists leave the header to the Migration
-		if _, err := s.router.NoteLeftOut(w, r, q.key); err != nil {
-			return err
-		}
-	}
-	if q.pins, _ = s.pinsBelow(q.key); !s.hasCache || q.Has("per_page") || q.Has("next_token") {
+	if !s.hasCache || q.Has("per_page") || q.Has("next_token") {
 		return s.listUncached(w, r, q)
 	}
 	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
@@ -63,6 +52,26 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 		return s.listInOrder(w, r, q, spec)
 	}
 	return s.listCached(w, r, q, folder)
+}
+
+// checkList has to pass before a list is read. It sets q.pins.
+func (s *server) checkList(w http.ResponseWriter, r *http.Request, q *query) error {
+	if err := s.checkPlace(q); err != nil {
+		return err
+	}
+	if err := q.client.Valid(r.Context()); err != nil {
+		return err
+	}
+	if err := q.client.CheckList(r.Context(), q.key); err != nil {
+		return err
+	}
+	if s.ReadOnly != "" { // Consul's keys have no history. Other lists leave the header to the Migration
+		if _, err := s.router.NoteLeftOut(w, r, q.key); err != nil {
+			return err
+		}
+	}
+	q.pins, _ = s.pinsBelow(q.key)
+	return nil
 }
 
 // listUncached streams a page of a list, or a list of a Watcher without a cache. The index of that covers all
@@ -159,6 +168,7 @@ func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden, om
 		list = q.withPins(list)
 	}
 	setMeta(w, ListIndex(q.index, list))
+	q.markStale(w)
 	if hidden && !q.client.Anonymous() { // Consul hides this from anonymous clients, too
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}
 	}

@@ -17,7 +17,7 @@ import (
 
 var errNoKey = badRequest("Missing key name")
 
-// consistent are the options of all reads, even if the client asks for ?stale: see parseRead.
+// consistent are the options of all reads, even if the client asks for ?stale: see readStale.
 var consistent guard.ReadOptions
 
 // get answers with what one key holds.
@@ -40,6 +40,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		return err
 	}
 	setMeta(w, keyIndex(q.index, rec))
+	q.markStale(w)
 	if !rec.Exists() {
 		w.WriteHeader(http.StatusNotFound)
 		return httpapi.NotFound
@@ -67,7 +68,7 @@ func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Reco
 			return keyIndex(q.index, r) != q.index
 		})
 	}); !waited {
-		return s.store.Get(r.Context(), key, consistent)
+		return s.storeFor(q).Get(r.Context(), key, consistent)
 	}
 	if seen := keyIndex(q.index, rec); err == nil && seen < q.index { // the index is of another key
 		q.wait = min(q.wait, consulapi.ForeignPause)
@@ -79,9 +80,9 @@ func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Reco
 }
 
 // waitFor calls wait, which waits for a change. It does nothing and returns false if the client
-// doesn't want to wait, or if too many clients wait already.
+// doesn't want to wait, if too many clients wait already, or if last replicas are to answer.
 func (q *query) waitFor(r *http.Request, wait func(context.Context)) bool {
-	return q.index != 0 && httpapi.Wait(r, func(ctx context.Context) {
+	return q.index != 0 && q.bound == nil && httpapi.Wait(r, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, q.wait)
 		defer cancel()
 		wait(ctx)

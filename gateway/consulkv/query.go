@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/staleness"
 )
 
 // A query is what a request asks for. Parameters that nobody knows are ignored, as in Consul. The
@@ -29,6 +30,9 @@ type query struct {
 	key    string
 	prefix bool               // key stands for all keys that begin with it
 	pins   ownership.Patterns // this gateway's entries of -consul-keys that overlap the listed prefix
+
+	stale bool             // the client accepts an old value
+	bound *staleness.Bound // nil unless the request is read from last replicas
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most
@@ -46,9 +50,7 @@ func (q *query) number(name string) (n uint64, given bool, err error) {
 	return n, true, err
 }
 
-// parseRead reads the parameters of reads. Consul checks them on writes too. Reads of ringkv are
-// always consistent: clients such as consul-template ask for ?stale by default, and would take an
-// old value for the new one.
+// parseRead reads the parameters of reads. Consul checks them on writes too.
 func (q *query) parseRead() error {
 	if err := q.checkConsistency(); err != nil {
 		return err
@@ -60,18 +62,18 @@ func (q *query) parseRead() error {
 }
 
 func (q *query) checkConsistency() error {
-	stale := q.Has("stale")
+	q.stale = q.Has("stale")
 	if given := q.Get("max_stale"); given != "" {
 		most, err := time.ParseDuration(given)
 		if err != nil {
 			return badRequest(fmt.Sprintf("Invalid max_stale value %q", given))
 		}
-		stale = stale || most > 0
+		q.stale = q.stale || most > 0
 	}
 	switch {
 	case !q.Has("consistent"):
 		return nil
-	case stale:
+	case q.stale:
 		return badRequest("Cannot specify ?stale with ?consistent, conflicting semantics.")
 	case q.Has("cached"):
 		return badRequest("Cannot specify ?cached with ?consistent, conflicting semantics.")

@@ -106,6 +106,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 	}
 	if a.NotFound() && l.names > 0 { // the keys were deleted after the first pass
 		setMeta(w, q.index|1)
+		q.markStale(w)
 	}
 	return a.End()
 }
@@ -116,7 +117,7 @@ func (l *lister) scan(after string) (scan *guard.Scanner) {
 	if names.After = after; l.folder.HasKeys() {
 		scan = l.folder.Scan(l.q.client, names)
 	} else {
-		scan = l.store.Scan(l.q.client, names)
+		scan = l.storeFor(l.q).Scan(l.q.client, names)
 	}
 	scan.FirstOnly = l.firstOnly
 	return scan
@@ -188,7 +189,7 @@ func (l *lister) withoutPinned(page guard.Page) (guard.List, error) {
 
 // send is the second pass. It adds the head of the list to a, and then reads and adds the tail.
 func (l *lister) send(a *consulapi.List) error {
-	l.fetcher = l.store.NewFetcher(l.mem, guard.FetchOptions{Most: maxReads, Shed: l.dropValues})
+	l.fetcher = l.storeFor(l.q).NewFetcher(l.mem, guard.FetchOptions{Most: maxReads, Shed: l.dropValues})
 	if err := l.sendHead(a); err != nil || !l.hasTail {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/internal/merge"
+	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -79,6 +80,9 @@ const (
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
+	if opt.LastReplica != nil {
+		ctx = patience.With(ctx, 0)
+	}
 	queue := c.lists
 	if opt.UnderIntent {
 		// The caller holds an intent, so use a separate queue. All permits of the ordinary queue may be held by lists
@@ -199,16 +203,24 @@ func (c *Coordinator) newListRound() *merge.Round {
 	return merge.NewRound(c.view(), c.quorum, c.opt.Only)
 }
 
+func (l *listing) newRound() *merge.Round {
+	s := l.c.newListRound()
+	s.Prefix = l.prefix
+	if !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
+		s.Separator = l.opt.Separator
+	}
+	return s
+}
+
 // runRound collects the nodes' answers for the next range of keys, and reads the keys on which they disagree. The
 // result includes deleted keys, except old tombstones of which the nodes have sent only a checksum.
 func (l *listing) runRound() (*merge.Round, []Entry, error) {
+	if l.opt.LastReplica != nil {
+		return l.runRoundOnLastReplicas()
+	}
 	defer l.sums.endRound()
 	for {
-		s := l.c.newListRound()
-		s.Prefix = l.prefix
-		if !l.exhaustive && len(l.opt.Separator) <= wire.MaxKey {
-			s.Separator = l.opt.Separator
-		}
+		s := l.newRound()
 		if l.follow != nil {
 			s.Cached = l.follow.Cached
 		}
@@ -415,7 +427,7 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 		Odd:      l.splitValues && place == 1 || l.opt.Values && l.allValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause,
-			Sizes: l.opt.Values && l.opt.Sizes},
+			Sizes: l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil},
 	})
 }
 
@@ -427,6 +439,13 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 	// Don't wait for a key's latch if the caller holds an intent, or has asked the nodes to delay lock acquisitions.
 	// The latch's holder may be waiting for that intent or that delay to end.
 	bypassLatch := opt.UnderIntent || opt.Pause > 0
+	read := func(e Entry) (record.Record, error) {
+		if opt.LastReplica != nil {
+			return c.getFromLastReplica(ctx, e.Key, opt.LastReplica)
+		}
+		return c.get(ctx, e.Key,
+			getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: e.Stored})
+	}
 	for _, i := range disputed {
 		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
 			continue // leave the key unread; the list then omits it, as it does a deleted key
@@ -436,8 +455,7 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 				return err
 			}
 			defer c.disputed.Release(1)
-			rec, err := c.get(ctx, keys[i].Key,
-				getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: keys[i].Stored})
+			rec, err := read(keys[i])
 			keys[i] = merge.EntryOf(keys[i].Key, &rec)
 			if opt.Sizes {
 				rec.Omitted, rec.Value = uint32(rec.Size()), nil

@@ -12,6 +12,7 @@ type Metrics struct {
 	read, write     prometheus.Observer
 	hedges, repairs prometheus.Counter
 	ballots, aborts prometheus.Counter
+	lastReplica     prometheus.Counter
 
 	fast, twoPhase, retried prometheus.Counter // Puts without a read first, Puts with one, and retried writes
 }
@@ -36,6 +37,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		ballots: counter("ballots", "Ballots started by conditional writes, transactions and contended reads."),
 		aborts: counter("transaction_aborts",
 			"Attempts to abort a transaction that has held a key for too long, was abandoned, or failed to commit."),
+		lastReplica: counter("last_replica_reads",
+			"Requests with ?stale that were read from the last replica of a slot, because it had no quorum."),
 
 		fast: counter("fast_writes", "Unconditional PUTs to /kv/ on the fast path, which takes one round trip."),
 		twoPhase: counter("two_phase_writes",

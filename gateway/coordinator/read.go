@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/internal/staleness"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -15,6 +16,10 @@ import (
 type ReadOptions struct {
 	// Stale accepts the answer of one replica, which may be older than what was acknowledged.
 	Stale bool
+	// LastReplica, unless nil, lets one replica stand in where a slot has no quorum, and collects how old the result
+	// may be. It is for an outage, after an ordinary read has failed. Only Values and Separator go with it. A list
+	// ends with staleness.ErrHasQuorum if it needs no stand-in, and no earlier read with the same Bound did.
+	LastReplica *staleness.Bound
 	// From reports whether a node may be asked. If it is nil, all nodes may be.
 	From func(node string) bool
 	// Values makes a list include small values, where that costs little.
@@ -42,15 +47,21 @@ type ReadOptions struct {
 // Get returns the record of key. If there is no value, the record has the zero Version (the key was
 // never written) or a tombstone's.
 //
-// Unless opt.Stale is set, the record is the newest that was acknowledged when Get was called, or that of a write
-// in flight. A write quorum holds it, so no later Get returns anything older. Errors are *Error.
+// Without opt.Stale and opt.LastReplica, the record is the newest that was acknowledged when Get was called, or that of
+// a write in flight. A write quorum holds it, so no later Get returns anything older. Errors are *Error.
 //
 // Normally only the first replica that is asked sends the value. Get begins at a random replica, so that all
 // replicas share the load of a hot key. Any quorum will do, since it intersects every write quorum and every
 // ballot's majority.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
-	return c.get(ctx, key,
-		getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.UnderIntent, spread: true})
+	how := getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.UnderIntent, spread: true}
+	switch {
+	case opt.LastReplica != nil:
+		return c.getFromLastReplica(ctx, key, opt.LastReplica)
+	case opt.Stale:
+		return c.getStale(ctx, key, how)
+	}
+	return c.get(ctx, key, how)
 }
 
 type getOptions struct {

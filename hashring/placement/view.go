@@ -28,6 +28,7 @@ type View struct {
 type peer struct {
 	Replica
 	since time.Time // when it was first seen not passing; zero while it passes
+	back  time.Time // when it was last seen to begin passing
 	wire  int       // Member.Wire as it was last seen
 }
 
@@ -68,6 +69,9 @@ func (v *View) meet(prev *View) {
 			p.wire = m.Wire
 		} else {
 			p.wire = old.wire
+		}
+		if p.back = old.back; p.Passing && !old.Passing {
+			p.back = v.snap.Changed
 		}
 		if !p.Passing {
 			if p.since = old.since; old.since.IsZero() {
@@ -132,6 +136,12 @@ func (v *View) History(slot int) []*ReplicaSet { return slices.Clip(v.tables.his
 // Replicas returns the nodes of ReplicaSet(slot), in ring order, and whether each passes its
 // checks. It is shared: read only. It allocates nothing.
 func (v *View) Replicas(slot int) []Replica { return v.replicas[slot] }
+
+// PassesSince reports whether this process has seen a node of the placement pass its checks ever since a time.
+func (v *View) PassesSince(id string, since time.Time) bool {
+	p := v.peers[id]
+	return p.Passing && !p.back.After(since)
+}
 
 // A RingNode is a node of the placement.
 type RingNode struct {

@@ -38,6 +38,7 @@ var scenarios = []scenario{
 	{name: "clock-behind", play: (*statusRun).clockBehind, nodes: []int{3, 3, 4}},
 	{name: "clone", play: (*statusRun).cloneNode, nodes: []int{3}, onlyFirst: true},
 	{name: "late-acquire", play: (*statusRun).lateAcquire, nodes: []int{3, 4}, onlyFirst: true},
+	{name: "last-replica", play: (*statusRun).lastReplica, nodes: []int{3, 4, 5, 5}, onlyFirst: true},
 }
 
 // runaway has a client write until no write succeeds any more.

@@ -32,7 +32,7 @@ type pair struct {
 
 // A difference is what came of comparing a pair.
 type difference struct {
-	same     time.Time // when both last held the same; zero if that is unknown
+	same     time.Time // the start of the last round in which both held the same; zero if that is unknown
 	differed bool      // the digests differed last time
 	ours     uint64    // this node's digest then
 }
@@ -52,6 +52,7 @@ type comparison struct {
 	opt   Options
 	pairs map[pair]difference // a missing pair has not been seen equal yet
 
+	began      time.Time // when the round under way began
 	collected  time.Time // when tombstones were last looked for
 	unanswered bool      // in the last round, some slot had too few replicas to compare with
 }
@@ -74,6 +75,7 @@ func (s slot) uncompared() int { return len(s.set.Nodes) - 1 - len(s.others) }
 
 // round compares every slot, and repairs those for which it is time.
 func (c *comparison) round(ctx context.Context) error {
+	c.began = time.Now()
 	slots, problem := c.slots(ctx)
 	pairs := map[pair]difference{}
 	due, differing := make([][]string, len(slots)), 0
@@ -104,13 +106,16 @@ func (c *comparison) round(ctx context.Context) error {
 			mu.Lock()
 			defer mu.Unlock()
 			for _, other := range levelled {
-				pairs[pair{s.number, other}] = difference{same: time.Now()}
+				pairs[pair{s.number, other}] = difference{same: c.began}
 			}
 			inDoubt = inDoubt || !vouched
 			return err
 		})
 	}
 	err := g.Wait()
+	for _, s := range slots {
+		c.r.NoteProof(s.number, c.completeAsOf(s, pairs))
+	}
 	if !inDoubt && ctx.Err() == nil {
 		c.r.VouchForAll()
 	}
@@ -219,7 +224,7 @@ func (c *comparison) due(s slot, pairs map[pair]difference) (repair []string, di
 		}
 		p := pair{s.number, other}
 		if status.Digest == ours {
-			pairs[p] = difference{same: time.Now()}
+			pairs[p] = difference{same: c.began}
 			continue
 		}
 		differ = true

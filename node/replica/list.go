@@ -27,7 +27,14 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 	if req.List.Follow { // open the feed before reading, so that it has all that the page lacks
 		p.Cursor = r.feeds.Open(req.Key)
 	}
-	if err := r.names(p, req, before); err != nil {
+	if req.List.Proofs { // before the keys are read, so that those are no older than the proofs say
+		p.Proofs = r.proofsFor(req, before)
+	}
+	fill := r.names
+	if req.List.OneKey {
+		fill = r.oneKey
+	}
+	if err := fill(p, req, before); err != nil {
 		return unreadable(err)
 	}
 	now := r.standing()
@@ -36,7 +43,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 		p.Condition.Known = r.known()
 	}
 	if p.Same && now == before {
-		p.Holds = now.others
+		p.Holds = holdsFor(req, now.others)
 		return wire.Response{Status: wire.OK, Report: p}
 	}
 	for slot, s := range &now.states {
@@ -51,6 +58,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 		}
 		p.Holds = append(p.Holds, h)
 	}
+	p.Holds = holdsFor(req, p.Holds)
 	return wire.Response{Status: wire.OK, Report: p}
 }
 

@@ -7,7 +7,7 @@ import (
 
 // large reports whether the answer will have a large value.
 func (r *Replica) large(req *wire.Request) bool {
-	if req.HeadOnly || req.Op != wire.OpRead && req.Op != wire.OpPrepare {
+	if req.HeadOnly || req.Op != wire.OpRead && req.Op != wire.OpPrepare && !req.List.OneKey {
 		return false
 	}
 	h, _ := r.store.Head(req.Key)

@@ -115,6 +115,7 @@ type Replica struct {
 	feeds    feeds.Set
 	lists    listQueue
 	measured measured
+	proofs   proofs
 	// noRoomFor has the size of the copies that the store has last refused in each slot, and 0 once it has taken some.
 	noRoomFor [hashring.Slots]atomic.Int64
 	fetched   atomic.Int64    // bytes copied from other nodes, for Progress

@@ -38,6 +38,7 @@ type Cluster struct {
 	view    atomic.Pointer[placement.View]
 	nodes   map[string]*node // the replicas, by node id
 	writers atomic.Uint64    // counts the coordinators
+	onlyA   atomic.Bool      // see LoseQuorum
 
 	founding sync.Mutex                  // held by found; guards founded
 	founded  int                         // number of slots in use
@@ -161,13 +162,21 @@ func (c *Cluster) SetView(doc *placement.Document, members []placement.Member) {
 	c.view.Store(view)
 }
 
+// LoseQuorum gives node a a proof for each slot, and has b and c refuse all further requests.
+func (c *Cluster) LoseQuorum() {
+	for slot := range hashring.Slots {
+		c.nodes["a"].NoteProof(slot, time.Now())
+	}
+	c.onlyA.Store(true)
+}
+
 // Send implements coordinator.Peers. Like a connection, it keeps the order of requests: a node has
 // noted a watch before it gets the next read. Unlike one, it waits until a write is stored. Otherwise the
 // scheduler would decide whether the next read meets a replica that lags, and backs off.
 func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	c.found(req)
 	switch n := c.nodes[node]; {
-	case n == nil:
+	case n == nil || c.onlyA.Load() && node != "a":
 		to <- wire.Reply{Node: node, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}
 	case req.Op == wire.OpWatch:
 		w := &watch{node: node, to: to}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/patience"
 )
 
 const (
@@ -76,6 +77,7 @@ func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
 		return s, nil
 	}
 	arrived := f.Now() // the error of an earlier read may be long outdated
+	heldUntil := time.Now().Add(patience.Of(ctx))
 	select {
 	case f.turn <- struct{}{}:
 		defer func() { <-f.turn }()
@@ -85,11 +87,13 @@ func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
 	if s, _ := f.result(after); s != nil {
 		return s, nil
 	}
-	if _, err := f.result(arrived); err != nil {
+	// A request is held once for a stall: the wait for the turn counts, and the end of another's patience doesn't.
+	left := max(time.Until(heldUntil), 0)
+	if _, err := f.result(arrived); err != nil && (left == 0 || !errors.Is(err, coordinator.ErrQuorumUnavailable)) {
 		return nil, err
 	}
 	// Others wait for this read, so it doesn't end with the caller's context.
-	if err := f.refresh(context.WithoutCancel(ctx), nil); err != nil {
+	if err := f.refresh(patience.With(context.WithoutCancel(ctx), left), nil); err != nil {
 		return nil, err
 	}
 	return f.result(after)

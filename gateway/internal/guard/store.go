@@ -69,6 +69,9 @@ type (
 // ErrPreconditionFailed says that the Condition of a write didn't hold.
 var ErrPreconditionFailed = coordinator.ErrPreconditionFailed
 
+// ErrQuorumUnavailable says that too few replicas have answered.
+var ErrQuorumUnavailable = coordinator.ErrQuorumUnavailable
+
 // Get reads a key.
 func (s *Store) Get(ctx context.Context, k Key, opt ReadOptions) (record.Record, error) {
 	if err := k.checkRead(); err != nil {

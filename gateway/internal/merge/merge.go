@@ -28,6 +28,8 @@ type Round struct {
 	UpTo              string                 // see wire.ListOptions
 
 	Skipped []string // keys behind which nodes may have left out the rest of a subfolder
+
+	standIns map[int][]string // by slot: see ChooseStandIns
 }
 
 // NewRound returns a Round without answers. quorum says how many of some replicas must hold the same, and
@@ -202,6 +204,9 @@ var noRecord record.Record
 // slot is moving. That is settled if a quorum holds the same. A record below a promised ballot proves
 // nothing, and isn't counted.
 func (s *Round) newest(parts []part, key string) (newest *record.Record, settled bool) {
+	if nodes := s.standInsOf(key); nodes != nil {
+		return newestAtStandIns(parts, nodes)
+	}
 	var slot int
 	set, all := s.View.ReplicaSet(0), s.plain // all slots have the same number of replicas
 	if !all {

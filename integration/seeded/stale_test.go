@@ -1,0 +1,42 @@
+package seeded
+
+import "testing"
+
+// staleSeeds has each way into an outage twice.
+const staleSeeds = "./integration/simulation -run ^TestSimulation$ -fewslots -seeds 12 -status=last-replica"
+
+// staleBugs let a read with ?stale lack what it claims to have, or make a list cost more than it must.
+var staleBugs = []testedBug{
+	{bug{"stale list leaves out a slot without a replica", "gateway/internal/merge/standin.go",
+		"return time.Time{}, false", "continue"},
+		staleSeeds},
+	{bug{"replica of an earlier epoch stands in", "gateway/internal/merge/standin.go",
+		"h.Since != base", "h.Since > base"},
+		"./gateway/internal/merge -run StandsIn"},
+	{bug{"replica without a proof stands in", "gateway/internal/merge/standin.go",
+		"|| !proven ||", "|| !proven && age > 0 ||"},
+		staleSeeds},
+	{bug{"node has a proof without any comparison", "node/repair/proof.go",
+		"needed := len(s.set.Nodes) - s.mayDoubt()", "needed := 1"},
+		staleSeeds},
+	{bug{"two of five replicas make a proof", "node/repair/proof.go",
+		"needed := len(s.set.Nodes) - s.mayDoubt()", "needed := 2"},
+		"./integration/inprocess -run TwoOfFiveReplicas"},
+	{bug{"node that was away stands in", "hashring/placement/view.go",
+		"p.Passing && !p.back.After(since)", "p.Passing"},
+		staleSeeds},
+	{bug{"stale answer claims to be new", "gateway/consulkv/stale.go",
+		"age.Milliseconds()+1", "min(age.Milliseconds(), 1)"},
+		staleSeeds},
+	{bug{"list of a cached folder is held twice", "gateway/internal/folders/folder.go",
+		"patience.With(context.WithoutCancel(ctx), left)", "context.WithoutCancel(ctx)"},
+		"./integration/inprocess -run OneOfThreeNodes"},
+	{bug{"list of names fetches the values", "gateway/list/scan.go",
+		"true, !l.values, true", "true, false, true"},
+		"./integration/inprocess -run ListOfNamesCosts"},
+}
+
+func TestEachBugOfStaleReadsIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, staleBugs)
+}
