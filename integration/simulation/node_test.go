@@ -184,7 +184,7 @@ func (n *node) run(p *process) error {
 		func() error { return moves.Run(p.ctx, settled) },
 		checked(func(ctx context.Context) error {
 			return repair.Run(ctx, data, repair.Options{
-				Every: w.plan.upkeep, CollectAfter: w.plan.collect, Changed: kept, Progress: w.backfillProgress(p),
+				Every: w.plan.upkeep, CollectAfter: w.plan.collect, Changed: kept, Nodes: backfillAsker{w, p},
 				Rand: w.random(fmt.Sprint("upkeep ", n.name, p.life)),
 			})
 		}),

@@ -58,18 +58,21 @@ func (w *world) newPast(
 		Changes: others.Changes}
 }
 
-// backfillProgress is progress with the state of the backfill. Controllers here don't learn of that, so that slots
-// also move while their history is being copied.
-func (w *world) backfillProgress(by *process) ask[placement.Progress] {
-	return func(ctx context.Context, m placement.Member) (placement.Progress, error) {
-		p, err := w.progress(by)(ctx, m)
-		if err != nil {
-			return p, err
-		}
-		parts := w.nodeAt(m).look()
-		p.CopiesPast = parts == nil || parts.backfill.Busy()
-		return p, nil
+// A backfillAsker asks for the progress of a node, with the state of its backfill. Controllers here don't learn of
+// that, so that slots also move while their history is being copied.
+type backfillAsker struct {
+	w  *world
+	by *process
+}
+
+func (a backfillAsker) Progress(ctx context.Context, m placement.Member) (placement.Progress, error) {
+	p, err := a.w.progress(a.by)(ctx, m)
+	if err != nil {
+		return p, err
 	}
+	parts := a.w.nodeAt(m).look()
+	p.CopiesPast = parts == nil || parts.backfill.Busy()
+	return p, nil
 }
 
 // usePast asks what keys were, until done is closed.

@@ -51,7 +51,7 @@ type event struct {
 func newEra(t *testing.T, seed uint64, hurry bool, further ...string) *era {
 	e := &era{in: []string{"a", "b", "c"}, out: append([]string{"d"}, further...), hurry: hurry,
 		rng: rand.New(rand.NewPCG(seed, 1)), events: map[string][]event{}, stops: map[string]func(){}}
-	e.Cluster = replicatest.New(t, repair.Options{CollectAfter: time.Minute, Progress: e.progress},
+	e.Cluster = replicatest.New(t, repair.Options{CollectAfter: time.Minute, Nodes: e},
 		slices.Concat(e.in, e.out)...)
 	e.past = e.nodes("")
 	for id := range e.Nodes {
@@ -65,7 +65,8 @@ func newEra(t *testing.T, seed uint64, hurry bool, further ...string) *era {
 	return e
 }
 
-func (e *era) progress(_ context.Context, m placement.Member) (placement.Progress, error) {
+// Progress implements repair.ProgressAsker.
+func (e *era) Progress(_ context.Context, m placement.Member) (placement.Progress, error) {
 	stored, _ := e.backfills.Load(m.ID)
 	backfill, ok := stored.(*repair.Backfill)
 	if !ok || e.Running(m.ID) == nil {

@@ -22,7 +22,7 @@ import (
 //
 // A node that was removed by force frees nothing. The others are in sync without its data then, and it
 // may have the last copy.
-func drop(ctx context.Context, r *replica.Replica, progress askProgress) error {
+func drop(ctx context.Context, r *replica.Replica, nodes ProgressAsker) error {
 	view := r.View()
 	if view == nil || r.Lost(r.Self()) {
 		return nil
@@ -46,7 +46,7 @@ func drop(ctx context.Context, r *replica.Replica, progress askProgress) error {
 		}
 	}
 	told, problem := statuses(ctx, r, members)
-	backfilled := sync.OnceValue(func() map[string]bool { return backfilledNodes(ctx, view, members, progress) })
+	backfilled := sync.OnceValue(func() map[string]bool { return backfilledNodes(ctx, view, members, nodes) })
 	isBackfilling := func(identity string) bool { return !backfilled()[placement.NodeID(identity)] }
 	for number, set := range held {
 		inSync := 0
@@ -56,7 +56,7 @@ func drop(ctx context.Context, r *replica.Replica, progress askProgress) error {
 			}
 		}
 		if inSync < len(set.Nodes) ||
-			progress != nil && r.KeepsHistory(number) && !r.DiskFull() && slices.ContainsFunc(set.Nodes, isBackfilling) {
+			nodes != nil && r.KeepsHistory(number) && !r.DiskFull() && slices.ContainsFunc(set.Nodes, isBackfilling) {
 			continue
 		}
 		g.Go(func() error { return r.Drop(ctx, number, set) })
@@ -67,16 +67,14 @@ func drop(ctx context.Context, r *replica.Replica, progress askProgress) error {
 	return problem
 }
 
-type askProgress = func(context.Context, placement.Member) (placement.Progress, error)
-
 // backfilledNodes returns the ids of those among identities that say that they have all history that they can get.
 func backfilledNodes(ctx context.Context, view *placement.View, identities map[string]bool,
-	progress askProgress) map[string]bool {
-	nodes := slices.DeleteFunc(membersOf(view), func(m placement.Member) bool {
+	nodes ProgressAsker) map[string]bool {
+	asked := slices.DeleteFunc(membersOf(view), func(m placement.Member) bool {
 		return !identities[placement.Identity(m.ID, m.Disk)]
 	})
 	done := map[string]bool{}
-	for id, p := range nodeclient.AskAll(ctx, nodes, progress) {
+	for id, p := range nodeclient.AskAll(ctx, asked, nodes.Progress) {
 		done[id] = p.Generation >= view.Generation() && !p.CopiesPast
 	}
 	return done

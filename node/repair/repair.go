@@ -43,8 +43,13 @@ type Options struct {
 	Rand *rand.Rand
 	// Changed wakes the comparison when the view changes, nil for never.
 	Changed <-chan struct{}
-	// Progress asks a node how far it has come. If nil, a slot that has moved away isn't kept for a backfill.
-	Progress func(context.Context, placement.Member) (placement.Progress, error)
+	// Nodes tells whether other nodes still backfill. If nil, a slot that has moved away isn't kept for that.
+	Nodes ProgressAsker
+}
+
+// A ProgressAsker asks a node how far it has come with the placement. *nodeclient.Client implements it.
+type ProgressAsker interface {
+	Progress(context.Context, placement.Member) (placement.Progress, error)
 }
 
 func (o Options) withDefaults() Options {
@@ -78,7 +83,7 @@ func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 	damaged := &damage{r: r, began: time.Now(), above: map[string]record.Version{}}
 	var g errgroup.Group
 	g.Go(loop(soon, nil, "some slots that moved away could not be freed",
-		func(ctx context.Context) error { return drop(ctx, r, opt.Progress) }))
+		func(ctx context.Context) error { return drop(ctx, r, opt.Nodes) }))
 	g.Go(loop(soon, nil, "some damaged records are not repaired yet", damaged.round))
 	nextComparison := func() time.Duration {
 		if compared.unanswered { // the status says that copies are missing until they answer

@@ -159,7 +159,7 @@ func (n *node) followCluster(moves *handoff.Handoff, b backends) {
 	goWithClock(func(ctx context.Context) error {
 		return repair.Run(ctx, n.replica, repair.Options{
 			Rand:    rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-			Changed: n.Source.Subscribe(), Progress: n.NodeClient().Progress,
+			Changed: n.Source.Subscribe(), Nodes: n.NodeClient(),
 		})
 	})
 	goWithClock(func(ctx context.Context) error { return repair.Expire(ctx, n.replica, b.coordinator) })
