@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/internal/interfaces"
 	"ringkv/hashring/poll"
 )
 
@@ -25,39 +26,32 @@ func (p *Program) watchAddress(ctx context.Context) error {
 	if p.Advertise != "" || err != nil || !isTCP || !listening.IP.IsUnspecified() {
 		return nil
 	}
-	return awaitNewAddress(ctx, registered.Addr(), hostAddresses)
+	return awaitNewAddress(ctx, registered.Addr(), interfaces.Up)
 }
 
-// awaitNewAddress returns an error once the host has lacked the registered address for addressGrace, and has gained
-// another one. Without a new address, a restart would register that of some bridge, or loopback, and stay there.
-func awaitNewAddress(ctx context.Context, registered netip.Addr, list func() ([]netip.Addr, error)) error {
-	var beside []netip.Addr // the host's addresses when it last had the registered one
+// awaitNewAddress returns an error once the host has lacked the registered address for addressGrace, and has a
+// replacement: an address that it has gained since, or one on the same interface, as when the new address is added
+// first. Without a replacement, a restart would register the address of some bridge, or loopback, and stay there.
+func awaitNewAddress(ctx context.Context, registered netip.Addr, list func() ([]interfaces.Address, error)) error {
+	var before []interfaces.Address // the host's addresses when it last had the registered one
+	var own interfaces.Address
 	for seen := time.Now(); ctx.Err() == nil; poll.Pause(ctx, addressCheckEvery) {
 		addrs, err := list()
 		if err != nil { // the next check tries again
 			continue
 		}
-		if slices.Contains(addrs, registered) {
-			seen, beside = time.Now(), addrs
+		if i := slices.IndexFunc(addrs, func(a interfaces.Address) bool { return a.IP == registered }); i >= 0 {
+			seen, before, own = time.Now(), addrs, addrs[i]
 			continue
 		}
-		i := slices.IndexFunc(addrs, func(a netip.Addr) bool {
-			return a.IsGlobalUnicast() && a.Is4() == registered.Is4() && !slices.Contains(beside, a)
+		i := slices.IndexFunc(addrs, func(a interfaces.Address) bool {
+			return a.IP.IsGlobalUnicast() && a.IP.Is4() == registered.Is4() &&
+				(a.Interface == own.Interface || !slices.Contains(before, a))
 		})
 		if i >= 0 && time.Since(seen) >= addressGrace {
 			return fmt.Errorf("this machine's address has changed from %s to %s: restart this node or gateway, so "+
-				"that it registers the new one", registered, addrs[i])
+				"that it registers the new one", registered, addrs[i].IP)
 		}
 	}
 	return nil
-}
-
-func hostAddresses() (addrs []netip.Addr, err error) {
-	all, err := net.InterfaceAddrs()
-	for _, a := range all {
-		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
-			addrs = append(addrs, prefix.Addr())
-		}
-	}
-	return addrs, err
 }

@@ -7,31 +7,36 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/gateway/internal/interfaces"
 )
 
 func TestAProgramEndsOnlyIfItsAddressWasReplaced(t *testing.T) {
-	const before = "127.0.0.1 10.0.0.1 172.17.0.1"
+	const plain = "lo=127.0.0.1 eth0=10.0.0.1 bridge=172.17.0.1"
 	for _, tt := range []struct {
-		name, during string
-		lasts        time.Duration
-		ends         bool
+		name, before, during string
+		lasts                time.Duration
+		ends                 bool
 	}{
-		{"replaced", "127.0.0.1 172.17.0.1 10.0.0.2", time.Hour, true},
-		{"replaced for a moment", "127.0.0.1 10.0.0.2", addressGrace / 2, false},
-		{"one more", before + " 10.0.0.2", time.Hour, false},
-		{"offline", "127.0.0.1 172.17.0.1 169.254.0.1 2001:db8::1", time.Hour, false},
+		{"replaced", plain, "lo=127.0.0.1 bridge=172.17.0.1 eth0=10.0.0.2", time.Hour, true},
+		{"replaced on another interface", plain, "lo=127.0.0.1 bridge=172.17.0.1 eth1=10.0.0.2", time.Hour, true},
+		{"added, and then replaced", plain + " eth0=10.0.0.2", "bridge=172.17.0.1 eth0=10.0.0.2", time.Hour, true},
+		{"replaced for a moment", plain, "lo=127.0.0.1 eth0=10.0.0.2", addressGrace / 2, false},
+		{"one more", plain, plain + " eth0=10.0.0.2", time.Hour, false},
+		{"offline", plain, "lo=127.0.0.1 bridge=172.17.0.1 eth0=169.254.0.1 eth0=2001:db8::1", time.Hour, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
 			changes := time.Now().Add(time.Minute)
-			err := awaitNewAddress(ctx, netip.MustParseAddr("10.0.0.1"), func() (addrs []netip.Addr, _ error) {
-				words := before
+			err := awaitNewAddress(ctx, netip.MustParseAddr("10.0.0.1"), func() (addrs []interfaces.Address, _ error) {
+				words := tt.before
 				if since := time.Since(changes); since >= 0 && since < tt.lasts {
 					words = tt.during
 				}
 				for _, word := range strings.Fields(words) {
-					addrs = append(addrs, netip.MustParseAddr(word))
+					name, ip, _ := strings.Cut(word, "=")
+					addrs = append(addrs, interfaces.Address{IP: netip.MustParseAddr(ip), Interface: name})
 				}
 				return addrs, nil
 			})

@@ -5,6 +5,8 @@ import (
 	"net"
 	"os"
 	"slices"
+
+	"ringkv/gateway/internal/interfaces"
 )
 
 // Advertise returns the host:port at which others reach a program that was told to listen at
@@ -24,9 +26,13 @@ func Advertise(given, listen, port, agent string) (string, error) {
 	if ip := net.ParseIP(host); host != "" && (ip == nil || !ip.IsUnspecified()) {
 		return net.JoinHostPort(host, port), nil
 	}
-	own, err := ownAddresses()
+	up, err := interfaces.Up()
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("find this host's address: %w; give it with -advertise", err)
+	}
+	var own []string
+	for _, a := range up {
+		own = append(own, a.IP.String())
 	}
 	if host = agent; !slices.Contains(own, host) {
 		host = hostIP(own)
@@ -34,6 +40,7 @@ func Advertise(given, listen, port, agent string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
+// ownAddresses includes the interfaces that are down, since a node may start before its network.
 func ownAddresses() ([]string, error) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
