@@ -44,10 +44,17 @@ func (p *Program) isCleared() bool {
 	}
 }
 
-// isDouble reports whether the program is shutting down because an earlier process serves as its node.
-func (p *Program) isDouble() bool {
-	_, is := errors.AsType[*membership.DoubleError](context.Cause(p.failed))
-	return is
+// Abort is Fail for a node whose data must not answer another request. It stops as a double does: it cuts its
+// connections off, and leaves the registration in Consul alone.
+func (p *Program) Abort(err error) {
+	p.aborted.Store(true)
+	p.Fail(err)
+}
+
+// Aborted reports whether the program is shutting down by Abort, or because an earlier process serves as its node.
+func (p *Program) Aborted() bool {
+	_, isDouble := errors.AsType[*membership.DoubleError](context.Cause(p.failed))
+	return isDouble || p.aborted.Load()
 }
 
 // StandByIfDouble returns at once unless *err is a membership.DoubleError. Then it keeps a registration in Consul

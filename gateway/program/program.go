@@ -92,6 +92,7 @@ type Program struct {
 	pinnedKeys    sync.Map        // the last pinned key of each node address that was dialed
 	failed        context.Context // done once a component has failed
 	fail          context.CancelCauseFunc
+	aborted       atomic.Bool // set by Abort
 	shutdownHooks []func(context.Context)
 }
 
@@ -271,7 +272,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits}
 	p.Go(func(context.Context) error { return httpapi.ServeWithin(server, p.Listener, capacity) })
 	p.AtEnd(func(ctx context.Context) {
-		if p.isDouble() { // requests in flight must not be answered from this copy
+		if p.Aborted() { // requests in flight must not be answered from this copy
 			p.Fail(server.Close())
 		} else if err := server.Shutdown(ctx); err != nil {
 			p.Log.Warn("graceful shutdown failed: some requests were cut off", "error", err)
@@ -285,7 +286,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 		p.Go(p.registerCluster)
 		p.Go(p.watchAddress)
 		p.AtEnd(func(ctx context.Context) {
-			if p.isDouble() || !p.isCleared() { // the agent's registration may be that of another process
+			if p.Aborted() || !p.isCleared() { // the agent's registration may be that of another process
 				return
 			}
 			if err := p.Registrar.Drain(ctx, permanent); err != nil {

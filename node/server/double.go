@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"ringkv/gateway/settings"
@@ -58,13 +59,17 @@ func (n *node) noteOriginal(other placement.Member) {
 	}
 }
 
-// refuseCopy returns an error if noteOriginal has marked the data directory, which d is.
-func refuseCopy(d disk.Disk, data string) error {
-	switch _, err := disk.ReadFile(d, copyName, 1<<10); {
+// refuseCopy returns an error if noteOriginal or noteOutdated has marked the data directory.
+func (s *storage) refuseCopy(cfg config) error {
+	data := cfg.data
+	text, err := disk.ReadFile(s.disk, copyName, 1<<10)
+	switch why, isOutdated := strings.CutPrefix(strings.TrimSpace(string(text)), outdatedNote); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
 		return fmt.Errorf("find out whether -data %s is a copy: %w", data, err)
+	case isOutdated:
+		return outdatedProblem(cfg, s.id, why)
 	}
 	return &settings.UsageError{Problem: "-data " + data + " is a copy: another process has served as its node since it " +
 		"was made. To start a new node here, remove that directory. If it is the original after all, stop the other " +

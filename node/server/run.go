@@ -31,6 +31,7 @@ import (
 	"ringkv/node/api"
 	"ringkv/node/controller"
 	"ringkv/node/handoff"
+	"ringkv/node/highwater"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
 )
@@ -48,6 +49,7 @@ type node struct {
 	replica    *replica.Replica
 	backfill   *repair.Backfill
 	controller *controller.Controller // nil with -nodes
+	marks      *highwater.Keeper      // nil with -nodes
 	failure    atomic.Pointer[string] // why this node can't serve; nil if it can
 	reported   string                 // why its check in Consul fails; only watchDisk uses it
 }
@@ -85,6 +87,9 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	if err := n.join(ctx); err != nil {
+		return err
+	}
+	if err := n.keepMark(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
 	// No other process makes the same versions, not even this one after a restart.
@@ -186,7 +191,9 @@ func (n *node) newWireServer() *wire.Server {
 		Upgraded: n.replica.Upgraded, ClusterID: n.Source.Cluster, FollowsPlacement: n.Consul != nil,
 	}, n.Clock.Handler(n.replica))
 	n.AtEnd(func(ctx context.Context) {
-		if err := links.Shutdown(ctx); err != nil {
+		if n.Aborted() {
+			links.Close()
+		} else if err := links.Shutdown(ctx); err != nil {
 			n.Log.Warn("some requests of gateways and other nodes were cut off", "error", err)
 		}
 	})

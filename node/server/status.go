@@ -59,7 +59,7 @@ func (n *node) routes(requests httpapi.Coordinator, links http.Handler) api.Node
 		MayDestroy: api.Access(n.cfg.destroy),
 	}
 	if n.controller != nil {
-		routes.Operator = n.controller
+		routes.Operator = markingOperator{n.controller, n.marks}
 	}
 	if n.Callers != nil {
 		routes.Knows = n.Callers.Knows

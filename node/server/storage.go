@@ -55,7 +55,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	if err := s.mayStart(cfg.data); err != nil {
 		return err
 	}
-	if err := refuseCopy(s.disk, cfg.data); err != nil {
+	if err := s.refuseCopy(cfg); err != nil {
 		return err
 	}
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
