@@ -45,6 +45,7 @@ type catalog struct {
 	valueAt    uint64                      // index of the last change to the key, or its removal
 	sessions   []string                    // IDs of the living sessions
 	sessionsAt uint64                      // index of the last change to them
+	marks      map[string]storedMark       // by id of the node; replaced, never changed
 }
 
 // A part of the catalog has an index of its own. It is the place of its watcher in client.wakes.

@@ -40,6 +40,7 @@ type node struct {
 	port  atomic.Int64 // of its address, which may change with a restart
 
 	moreReplicas atomic.Int64 // by so much its -replicas exceeds the first number; changes only while it is down
+	restored atomic.Pointer[restoredDisk] // nil unless disk is a snapshot
 
 	// of the process that runs, nil while there is none; guarded by machine.mu
 	parts *nodeParts
@@ -167,10 +168,12 @@ func (n *node) run(p *process) error {
 	n.mu.Lock()
 	n.parts = parts
 	n.mu.Unlock()
-	w.net.serve(n.member().Addr, p, struct {
-		wire.Handler
-		wire.Watcher
-	}{times.Handler(data), data}, source)
+	listen := func() {
+		w.net.serve(n.member().Addr, p, struct {
+			wire.Handler
+			wire.Watcher
+		}{times.Handler(data), data}, source)
+	}
 	w.trace.note(n.name, "starts, life %d, %s, at %s", p.life, n.diskID(), n.member().Addr)
 
 	committing, stopCommitting := context.WithCancel(context.Background())
@@ -178,7 +181,7 @@ func (n *node) run(p *process) error {
 	checked := func(task func(context.Context) error) func() error {
 		return func() error { return times.WhenChecked(task)(p.ctx) }
 	}
-	p.apart(
+	n.serveUnlessOutdated(p, parts, local, listen,
 		func() error { return n.follow(p, source) },
 		func() error { return k.Run(p.ctx) },
 		func() error { return moves.Run(p.ctx, settled) },

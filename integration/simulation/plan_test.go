@@ -42,6 +42,7 @@ type plan struct {
 	timeout   time.Duration         // of operations
 	rebalance time.Duration
 	upkeep    time.Duration // from one round to the next
+	marks     time.Duration // from one update of a high-water mark to the next; 0 as shipped
 	collect   time.Duration // age of the tombstones that are given up
 	skew      time.Duration // of clocks at the start, at most
 	ahead     time.Duration // of the first gateway's clock, besides

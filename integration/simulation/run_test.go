@@ -42,6 +42,7 @@ func simulate(t *testing.T, seed uint64) (w *world) {
 func (w *world) run() (o *outcome) {
 	w.slips = newSlipRun(w)
 	w.planGrowth()
+	w.planSnapshots()
 	shown := *w.plan
 	shown.slots = nil // an address, which would make each trace another one
 	w.trace.note("-", "%+v, all slots: %v", shown, w.plan.slots == nil)
