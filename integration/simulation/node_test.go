@@ -39,8 +39,8 @@ type node struct {
 	eras  int          // so often its disk was damaged, or a slot was given up; guarded by world.mu
 	port  atomic.Int64 // of its address, which may change with a restart
 
-	moreReplicas atomic.Int64 // by so much its -replicas exceeds the first number; changes only while it is down
-	restored atomic.Pointer[restoredDisk] // nil unless disk is a snapshot
+	moreReplicas atomic.Int64                 // by so much its -replicas exceeds the first number; changes only while it is down
+	restored     atomic.Pointer[restoredDisk] // nil unless disk is a snapshot
 
 	// of the process that runs, nil while there is none; guarded by machine.mu
 	parts *nodeParts
