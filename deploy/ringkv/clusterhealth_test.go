@@ -157,7 +157,13 @@ var ownFaults = []healthCase{
 			c.Cut(c.t, "g1", far)
 			c.Cut(c.t, "n3", far)
 		}
+		time.Sleep(30 * time.Second) // until then, the checks in Consul may be those of dead machines
 	}, fails: allFail, unready: "can't reach nodes that run", exit: 2, says: []string{"open the firewall"}},
+	{name: "started after two nodes have died", fault: func(c testCluster) {
+		c.Kill(c.t, "n1", "n2")
+		time.Sleep(5 * time.Second)
+		c.Restart(c.t, "g1")
+	}, fails: allFail, unready: "no node that may answer stale reads", exit: 2, says: []string{"start it"}},
 	{name: "outdated placement", fault: func(c testCluster) {
 		c.Cut(c.t, "g1", "consul")
 		for _, id := range []string{"n4", "n5", "n6"} {

@@ -40,17 +40,19 @@ func lacksRoomForCopies(ctx context.Context, gateway *client.Client, oldBytes in
 	if _, err := gateway.FetchJSON(ctx, client.Request{Path: "/cluster"}, &status); err != nil {
 		return false
 	}
-	need, full, unable := 2*min(oldBytes, changeset.MaxReplacedBytes), 0, 0
+	need, placed, full, unable := 2*min(oldBytes, changeset.MaxReplacedBytes), 0, 0, 0
 	for _, n := range status.Nodes {
-		switch {
-		case n.Slots == 0:
+		if n.Slots == 0 {
+			continue
+		}
+		switch placed++; {
 		case n.Report == nil:
 			unable++
 		case strings.Contains(n.Reason, "full"), n.Free != nil && *n.Free < need:
 			full++
 		}
 	}
-	return full > 0 && full+unable > (status.Wanted-1)/2
+	return full > 0 && full+unable > (min(status.Wanted, placed)-1)/2
 }
 
 // deleteWithoutCopy is commitStep for a delete on full disks. A large value is compared with the plan just before its

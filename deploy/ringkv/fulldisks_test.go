@@ -28,7 +28,7 @@ func TestRmDeletesWithoutCopiesOnFullDisks(t *testing.T) {
 			switch {
 			case r.URL.Path == "/cluster":
 				w.Header().Set("Content-Type", "application/json")
-				_ = json.NewEncoder(w).Encode(cluster.Status{Wanted: 3, Nodes: []cluster.Node{node, node}})
+				_ = json.NewEncoder(w).Encode(cluster.Status{Wanted: 3, Nodes: []cluster.Node{node}})
 				if full { // the plan has its versions by now
 					c.put("/kv/junk/large-changed", "", []byte("new"))
 					c.put("/kv/junk/small-changed", "", []byte("new"))

@@ -25,6 +25,8 @@ const (
 	maxWitnesses = 3
 	// testimonyTTL is how long the witnesses' answers are reused. Thousands of gateways may ask during an outage.
 	testimonyTTL = 3 * time.Second
+	// checksLag is how long the checks of a dead machine may go on passing, until Consul's gossip has noticed.
+	checksLag = 30 * time.Second
 )
 
 // witnesses asks nodes what they see of the cluster, and caches the conclusions.
@@ -85,6 +87,33 @@ func (l links) slotsWithQuorum(quorum int, more []string) (slots int) {
 	return slots
 }
 
+// hasLasted reports whether each outage has lasted that long.
+func (l links) hasLasted(d time.Duration) bool {
+	for _, o := range l.outages {
+		if time.Since(o.Since) < d {
+			return false
+		}
+	}
+	return true
+}
+
+// mayHaveStandIn reports whether some usable node may answer stale reads in place of a quorum. This gateway must have
+// seen it pass its checks since before the last other node went down.
+func (l links) mayHaveStandIn() bool {
+	var lost time.Time
+	for _, n := range l.view.Down() {
+		if n.Since.After(lost) {
+			lost = n.Since
+		}
+	}
+	for id := range l.usable {
+		if lost.IsZero() || l.view.PassesSince(id, lost.Add(-time.Nanosecond)) {
+			return true
+		}
+	}
+	return false
+}
+
 // ownFaults returns the nodes that run, and that this gateway can't use.
 func (g *gateway) ownFaults(ctx context.Context, l links) status.OwnFaults {
 	faults := status.OwnFaults{Refusals: map[string]string{}, Unreached: map[string]string{}}
@@ -111,7 +140,7 @@ func (g *gateway) runningNodes(ctx context.Context, l links) map[string]bool {
 		ctx, cancel := context.WithTimeout(ctx, readinessTimeout)
 		defer cancel()
 		rosters := g.askWitnesses(ctx, l)
-		trustsChecks := g.Consul != nil && g.Source.Trouble() == nil &&
+		trustsChecks := g.Consul != nil && g.Source.Trouble() == nil && (len(l.usable) == 0 || l.hasLasted(checksLag)) &&
 			l.slotsWithQuorum(g.cfg.writeQuorum, nil) == 0 && status.CheckConsul(ctx, g.Program) == nil
 		if len(rosters) == 0 && !trustsChecks && len(l.usable) > 0 {
 			return previous

@@ -59,7 +59,7 @@ func (g *gateway) unreadiness(ctx context.Context) unreadiness {
 
 // checkLinks returns why the connections to the nodes leave the gateway unready.
 func (g *gateway) checkLinks(ctx context.Context, l links) unreadiness {
-	if len(l.outages) == 0 {
+	if len(l.outages) == 0 && len(l.view.Down()) == 0 {
 		return unreadiness{}
 	}
 	served := l.slotsWithQuorum(g.cfg.writeQuorum, nil)
@@ -70,6 +70,10 @@ func (g *gateway) checkLinks(ctx context.Context, l links) unreadiness {
 	ids := slices.AppendSeq(slices.AppendSeq(slices.Clone(faults.Full), maps.Keys(faults.Refusals)),
 		maps.Keys(faults.Unreached))
 	if len(l.usable) > 0 && l.slotsWithQuorum(g.cfg.writeQuorum, ids) == served {
+		if served == 0 && !l.mayHaveStandIn() {
+			return unreadiness{cause: "no key has a quorum, and this gateway knows no node that may answer stale reads: " +
+				"start the nodes that are down"}
+		}
 		return unreadiness{}
 	}
 	slices.Sort(ids)

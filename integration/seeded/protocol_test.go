@@ -35,7 +35,7 @@ var protocolBugs = []testedBug{
 
 	// A former owner drops its copy before every owner has settled.
 	{bug{"slot freed once one replica is in sync", "node/repair/drop.go",
-		"if inSync < len(set.Nodes) {", "if inSync < 1 {"},
+		"if inSync < len(set.Nodes) ||", "if inSync < 1 ||"},
 		"./node/repair -run TestMovedSlotsAreFreed"},
 
 	// The ring changes between an acknowledgement and the move.

@@ -98,7 +98,7 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 			c.leavingSince = time.Now()
 		}
 		leave := func(s *state) (*placement.Document, error) {
-			if ids := s.mayCopy(c.o.ID); len(ids) > 0 && s.now.Sub(c.leavingSince) < backfillWait {
+			if ids := s.mayCopy(c.o.ID); len(ids) > 0 && s.waitsForBackfills(c.leavingSince) {
 				return nil, later("these nodes have to backfill history first: %s", names(ids))
 			}
 			return s.leave(c.o.ID, c.o.Disk)
@@ -115,7 +115,7 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 		return at
 	}
 	if ids := c.backfillingFromHere(ctx, doc); len(ids) > 0 {
-		at.Waiting, at.Detail = ids, "these nodes have to backfill history from this one first: "+names(ids)
+		at.Waiting, at.Detail = ids, "these nodes have to backfill history from this one first, or it is lost: "+names(ids)
 		return at
 	}
 	if err := c.o.Remember(true); err != nil { // it would start again after that

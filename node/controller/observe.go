@@ -106,6 +106,7 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		s.stalled = c.pace.stalled(s.stored.Generation, s.progress, s.now)
+		s.moved = c.pace.moved
 	}
 }
 

@@ -87,6 +87,7 @@ type pace struct {
 	unsettled  int   // the fewest unsettled slots seen so far
 	fetched    int64 // the most fetched bytes seen so far
 	since      time.Time
+	moved      time.Time // when the generation began, or slots last settled
 }
 
 // stalled takes in how far the nodes have come at now.
@@ -100,9 +101,12 @@ func (p *pace) stalled(
 	}
 	switch {
 	case p.since.IsZero() || p.generation != generation:
-		*p = pace{generation, unsettled, fetched, now}
+		*p = pace{generation, unsettled, fetched, now, now}
 	case unsettled < p.unsettled || fetched > p.fetched:
-		*p = pace{generation, min(p.unsettled, unsettled), max(p.fetched, fetched), now}
+		if unsettled < p.unsettled {
+			p.moved = now
+		}
+		p.unsettled, p.fetched, p.since = min(p.unsettled, unsettled), max(p.fetched, fetched), now
 	}
 	return now.Sub(p.since) >= stallAfter
 }

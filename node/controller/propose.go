@@ -60,8 +60,9 @@ type state struct {
 	self    string                       // identity of this node
 	rosters map[string]membership.Roster // whom each node reaches, by id; nil unless a node wants to join
 
-	roomUnknown []string // ids of the present nodes that were asked for their room, and haven't answered
-	stalled     bool     // nodes make no progress with what is stored
+	roomUnknown []string  // ids of the present nodes that were asked for their room, and haven't answered
+	stalled     bool      // nodes make no progress with what is stored
+	moved       time.Time // see pace
 }
 
 // propose returns the placement to write in place of the stored one. It returns nil if there is
@@ -130,6 +131,9 @@ func (s *state) change() (*placement.Document, string, error) {
 	if t.why == "" && len(s.down) > 0 && len(s.roomUnknown) > 0 {
 		return nil, cmp.Or(s.leftOut(), "no node is evicted while "+s.silentOnRoom()), nil
 	}
+	if ids := s.backfillingAfterPlannedChange(); t.why == "" && len(s.down) > 0 && len(ids) > 0 {
+		return nil, cmp.Or(s.leftOut(), "evictions are delayed while these nodes backfill history: "+names(ids)), nil
+	}
 	if t.why == "" && s.askedReplicas() > s.stored.Replicas {
 		return s.raise()
 	}
@@ -150,7 +154,7 @@ func (s *state) change() (*placement.Document, string, error) {
 		return nil, fmt.Sprintf("%s; first these nodes have to catch up with generation %d: %s",
 			t.why, s.stored.Generation, names(s.catchingUp())), nil
 	}
-	if ids := s.copying(); !t.urgent && len(ids) > 0 && s.now.Sub(s.changed) < backfillWait {
+	if ids := s.copying(); !t.urgent && len(ids) > 0 && s.waitsForBackfills(s.changed) {
 		return nil, fmt.Sprintf("%s; first these nodes have to backfill history: %s", t.why,
 			names(ids)), nil
 	}
@@ -233,9 +237,13 @@ func (s *state) gone(nodes map[string]placement.Node) (ids []string) {
 	if s.rebalanceAfter == 0 || left < s.stored.Replicas || len(s.roomUnknown) > 0 {
 		return nil
 	}
+	after := s.rebalanceAfter
+	if len(s.backfillingAfterPlannedChange()) > 0 {
+		after *= evictionDelay
+	}
 	for _, n := range s.stored.Nodes {
 		since, down := s.down[n.ID]
-		if down && nodes[n.ID] == n && s.now.Sub(since) >= s.rebalanceAfter &&
+		if down && nodes[n.ID] == n && s.now.Sub(since) >= after &&
 			!s.reached(placement.Identity(n.ID, n.Disk)) {
 			ids = append(ids, n.ID)
 		}

@@ -44,7 +44,7 @@ func (s *state) obstacleToRaise(replicas int) string {
 	if ids := s.catchingUp(); len(ids) > 0 {
 		return fmt.Sprintf("; first these nodes have to catch up with generation %d: %s", s.stored.Generation, names(ids))
 	}
-	if ids := s.copying(); len(ids) > 0 && s.now.Sub(s.changed) < backfillWait {
+	if ids := s.copying(); len(ids) > 0 && s.waitsForBackfills(s.changed) {
 		return "; first these nodes have to backfill history: " + names(ids)
 	}
 	if len(s.roomUnknown) > 0 {

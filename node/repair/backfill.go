@@ -47,6 +47,7 @@ const (
 	recheckEvery   = 10 * time.Minute // interval at which others are asked about the same slot
 	coverageRetry  = 3 * time.Second  // retry delay if a node that may cover more didn't answer
 	copyRetry      = time.Minute      // retry delay after a failed backfill
+	leaverWait     = 10 * time.Minute // how long after a handoff a leaving node that is away may still return
 	backfillRate   = 8 << 20          // bandwidth limit in bytes a second, the same as compaction's
 	pageLines      = 1000             // lines requested per query
 	maxInlineValue = 4 << 10          // larger values are fetched singly, and only if missing here
@@ -189,7 +190,9 @@ func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *
 	for slot := range slots {
 		u.Query.Slots.Add(slot)
 		for _, identity := range u.Previous(slot) {
-			u.Answers[identity] = &past.Answer{Same: true} // stands for a node that is gone: nobody waits for it
+			if !view.Document().HasLeft(identity) || b.Replica.Options().Now().Sub(slots[slot]) > leaverWait {
+				u.Answers[identity] = &past.Answer{Same: true} // stands for a node that is gone: nobody waits for it
+			}
 		}
 	}
 	nodes := slices.Concat(view.FormerMembers(), membersOf(view))
@@ -320,7 +323,7 @@ func (b *Backfill) queryQuorum(ctx context.Context, q *past.Query) ([]past.Line,
 	}
 }
 
-// missingLines iterates over the versions that the others have, except this node's current records.
+// missingLines iterates over the versions that the others have, up to this node's current records.
 // Each comes with the time at which the next version replaced it.
 func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[store.OldLine, error] {
 	return func(yield func(store.OldLine, error) bool) {
@@ -329,8 +332,9 @@ func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[st
 			if last.Key == "" || b.isCurrent(last.Line) {
 				return true
 			}
+			deletion, isOpen := b.missingDeletion(last)
 			err := b.fetchLargeValue(ctx, &last.Line, q)
-			return yield(last, err) && err == nil
+			return yield(last, err) && err == nil && (!isOpen || yield(deletion, nil))
 		}
 		for { // unlike in history.Pages, hidden keys count, and q.From may advance
 			began := time.Now()
@@ -341,7 +345,9 @@ func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[st
 			}
 			size := 0
 			for _, l := range page {
-				size += len(l.Key) + len(l.Value)
+				if size += len(l.Key) + len(l.Value); b.isAhead(l) {
+					continue
+				}
 				if l.Key == last.Key {
 					last.Until = l.Version.Time()
 				}

@@ -11,18 +11,20 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/integration/tier"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
 
-func (e *era) expectAt(at record.Version, want string) {
+func (e *era) expectAt(key string, at record.Version, want string) {
 	e.T.Helper()
-	lines, _, err := e.past.Changes(e.T.Context(), past.Query{Key: "k", From: at, To: at, Values: true, Most: 1})
+	lines, _, err := e.past.Changes(e.T.Context(), past.Query{Key: key, From: at, To: at, Values: true, Most: 1})
 	got := ""
 	for _, l := range lines {
 		got = string(l.Value)
 	}
 	if err != nil || got != want {
-		e.T.Errorf("at %v, k was %q (%v), want %q", at.Time(), got, err, want)
+		e.T.Errorf("at %v, %s was %q (%v), want %q", at.Time(), key, got, err, want)
 	}
 }
 
@@ -50,9 +52,9 @@ func TestFormerReplicasKeepTheHistoryUntilItIsCopied(t *testing.T) {
 		e.Kill("b")
 		expectHistory := func() {
 			t.Helper()
-			e.expectAt(first, "first")
-			e.expectAt(second, "second")
-			e.expectAt(e.At(-time.Millisecond), "")
+			e.expectAt("k", first, "first")
+			e.expectAt("k", second, "second")
+			e.expectAt("k", e.At(-time.Millisecond), "")
 		}
 		expectHistory()
 
@@ -82,6 +84,8 @@ func TestAFormerReplicaThatNobodyNeedsKeepsNothing(t *testing.T) {
 
 // Nodes are away while k is deleted, and return with their data once the others have evicted k from their history.
 func TestReturningReplicasBringNoDeletedKeyBack(t *testing.T) {
+	tier.Long(t)
+	tier.SkipUnderRace(t)
 	for name, replicas := range map[string][]string{"one": {"a", "d", "e"}, "two": {"a", "b", "d"}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { returnAfterADeletion(newEra(t, 0, false, "e", "f"), replicas) })
@@ -120,7 +124,7 @@ func returnAfterADeletion(e *era, replicas []string) {
 		e.backfills.Delete(id)
 	}
 	time.Sleep(time.Minute)
-	e.expectAt(absent, "")
+	e.expectAt("k", absent, "")
 	for _, id := range returning {
 		all := *e.past
 		all.Self = id
@@ -128,5 +132,31 @@ func returnAfterADeletion(e *era, replicas []string) {
 	}
 	time.Sleep(time.Minute)
 	e.Kill("d") // so that the returned nodes have to answer
-	e.expectAt(absent, "")
+	e.expectAt("k", absent, "")
+}
+
+// A failed write has reached only b, which no anti-entropy visits any more. It never takes effect.
+func TestAFailedWriteOfAFormerReplicaStaysOutOfTheHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEra(t, 0, false, "e")
+		time.Sleep(time.Minute) // fake time
+		e.Write("k", e.At(10*time.Second), "live", "a", "b", "c")
+		e.Write("k", e.At(0), "", "b")
+		e.Write("key", e.At(0), "failed", "b")
+		for _, id := range []string{"b", "c", "d", "e"} {
+			e.stops[id]()
+		}
+		e.Kill("b")
+		e.Move("a", "d", "e")
+		time.Sleep(20 * time.Second)
+		e.Write(replicatest.Neighbours("key", 1)[0], e.At(0), "", "a", "d", "e")
+		time.Sleep(3 * time.Minute) // that tombstone is collected, so the watermark passes the failed write
+		e.Start("b")
+		e.Kill("c")
+		e.copyPast("d")
+		e.copyPast("e")
+		time.Sleep(time.Minute)
+		e.expectAt("k", e.At(0), "live")
+		e.expectAt("key", e.At(0), "")
+	})
 }

@@ -7,10 +7,13 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
+	"ringkv/hashring"
 	"ringkv/node/store"
 )
 
-// This file keeps a backfill from bringing deleted keys back into history. A node that becomes a replica again may
+// This file keeps a backfill from leaving a key with a record that it never had, or no longer had.
+//
+// A former replica may have a failed write that no anti-entropy will spread or replace: see isAhead. And a node that becomes a replica again may
 // still have the files of its earlier time. If it was away for longer than the others' history reaches, nobody has the
 // deletions that it has missed:
 //
@@ -19,6 +22,25 @@ import (
 //	day 10   the node returns, and backfills from day 3 on. Its own files say that k existed until day 10
 //
 // So the backfill adds a tombstone at its start for each such key that the others don't have then.
+
+// isAhead reports whether a line is newer than all that this node holds of its key. The handoff has brought what the
+// previous replicas had acknowledged. So the line is a failed write, or one that the present replicas have.
+func (b *Backfill) isAhead(l past.Line) bool {
+	h, _ := b.Replica.Store().Head(l.Key)
+	if h.Version.IsZero() {
+		h.Version = b.Replica.State(hashring.SlotOf(l.Key)).Watermark
+	}
+	return !h.Damaged && l.Version.After(h.Version)
+}
+
+// missingDeletion returns a tombstone at the watermark if l is the last line of a key and has a value, although this
+// node has no record of the key.
+func (b *Backfill) missingDeletion(l store.OldLine) (_ store.OldLine, missing bool) {
+	h, _ := b.Replica.Store().Head(l.Key)
+	watermark := b.Replica.State(hashring.SlotOf(l.Key)).Watermark
+	return store.OldLine{Line: past.Line{Key: l.Key, Version: watermark, Deleted: true}},
+		l.Until.IsZero() && !l.Deleted && h.Version.IsZero() && !h.Damaged && watermark.After(l.Version)
+}
 
 // outdatedKeys are keys that this node's own files show at the start of a backfill, and that may not have existed then.
 type outdatedKeys map[string]bool

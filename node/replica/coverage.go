@@ -43,11 +43,14 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 	}
 	a.Same, a.Late, a.Former = true, map[int]time.Time{}, map[int]time.Time{}
 	answered, needed := r.opt.Now(), q.From.Time().Add(-past.Margin(r.opt.MaxSkew))
+	slotOfKey := hashring.SlotOf(q.Key)
 	for slot, s := range now.states {
 		set := now.view.ReplicaSet(slot)
-		isFormer := q.Former && !set.Has(r.self) && r.keepsHistory(now.view, slot, s)
-		if !set.Has(r.self) && !isFormer || !r.opt.Only(slot) || !q.Slots.Has(slot) ||
-			q.Key != "" && slot != hashring.SlotOf(q.Key) {
+		if !r.opt.Only(slot) || !q.Slots.Has(slot) || q.Key != "" && slot != slotOfKey {
+			continue
+		}
+		isFormer := !set.Has(r.self)
+		if isFormer && !(q.Former && r.keepsHistory(now.view, slot, s)) {
 			continue
 		}
 		settled := r.asPlaced(s, set) || isFormer && s.Promised.Equal(set)
@@ -89,7 +92,8 @@ func (r *Replica) keepsHistory(view *placement.View, slot int, s *State) bool {
 // mayBeOutdated reports whether a line claims to be a key's record at from, although this node may have missed the
 // key's deletion before that time: see Inherited.
 func (s *State) mayBeOutdated(l past.Line, from record.Version) bool {
-	return s != nil && !l.Version.After(from) && !l.Version.After(s.Inherited) && s.KnownSince().After(from.Moment())
+	return s != nil && !s.Inherited.IsZero() && !l.Version.After(s.Inherited) && !l.Version.After(from) &&
+		s.KnownSince().After(from.Moment())
 }
 
 // counts returns which of the store's files are valid history of a slot.

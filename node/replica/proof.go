@@ -32,6 +32,9 @@ func (r *Replica) NoteProof(slot int, asOf time.Time) {
 
 // proofsFor answers wire.ListOptions.Proofs. The slots of one round of anti-entropy share a wire.Proof.
 func (r *Replica) proofsFor(req *wire.Request, st *standing) (all []wire.Proof) {
+	if r.DiskFull() { // the node may have refused writes for hours, while it passed its checks
+		return nil
+	}
 	first, end := 0, hashring.Slots
 	if req.List.OneKey {
 		first = hashring.SlotOf(req.Key)

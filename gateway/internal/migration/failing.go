@@ -31,7 +31,7 @@ func (m *Migration) Failures(ctx context.Context) (failures []Failure) {
 	view := m.follower.Current()
 	consulErr := make(chan error, 1)
 	if len(view.Flags.FromConsul)+len(view.Flags.ConsulKeys) > 0 {
-		go func() { _, err := m.probeConsul(ctx); consulErr <- err }()
+		go func() { _, err := m.probeConsul(ctx, "consistent"); consulErr <- err }()
 	} else {
 		consulErr <- nil
 	}
@@ -97,17 +97,17 @@ func (m *Migration) WhyAllKeysFail(ctx context.Context, doubtsConsul bool) error
 		return errors.New(cmp.Or(m.Problem(), withoutFlag))
 	} else if !doubtsConsul {
 		return nil
-	} else if answered, _ := m.probeConsul(ctx); !answered {
+	} else if answered, _ := m.probeConsul(ctx, "stale"); !answered {
 		return errors.New("all keys are in Consul, and its agent doesn't answer")
 	}
 	return nil
 }
 
-// probeConsul reads a key by the way that clients' requests take. A refusal for lack of a token shows as well as a
-// value that Consul serves.
-func (m *Migration) probeConsul(ctx context.Context) (answered bool, err error) {
+// probeConsul reads a key by the way that clients' requests take, in a consistency mode of Consul. A refusal for lack
+// of a token shows as well as a value that Consul serves.
+func (m *Migration) probeConsul(ctx context.Context, mode string) (answered bool, err error) {
 	resp, err := consulapi.AgentFor(m.opt.Consul, &http.Request{URL: &url.URL{}}).Send(ctx, http.MethodGet,
-		consulapi.KeyURL(m.opt.MoverKey), url.Values{"keys": {""}}, nil)
+		consulapi.KeyURL(m.opt.MoverKey), url.Values{"keys": {""}, mode: {""}}, nil)
 	if err != nil {
 		return false, err
 	}
