@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,7 +30,10 @@ type troubledStore struct {
 	looked   func()        // if set, called when Get has the record
 	listed   func()        // if set, called when List has passed all keys
 	listing  chan struct{} // if set, each List takes one token first
+	full     atomic.Bool
 }
+
+func (s *troubledStore) Full() bool { return s.full.Load() || s.Store.Full() }
 
 func newStore() *troubledStore {
 	return &troubledStore{Store: jsonstore.InMemory(jsonstore.Options{Manual: true,
