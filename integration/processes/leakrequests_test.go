@@ -120,7 +120,8 @@ func (lt *leakTest) exchange(x exchange) (r response) {
 }
 
 // misspelt matches a string of JSON with a name that is spelt inexactly. /top counts it as the other key that it is.
-var misspelt = regexp.MustCompile(`"(pub/\.\./|/|[^",]*%)[^"]*"`)
+// That includes a denied key with a slash behind it: /list/ and /apply/ take the name for a folder, which no rule denies.
+var misspelt = regexp.MustCompile(`"(pub/\.\./|/|[^",]*%)[^"]*"|"(` + strings.Join(deniedKeys, "|") + `)/"`)
 
 // inspect reports the secrets in a response that its token may not see, unless the request itself has them.
 func (lt *leakTest) inspect(x exchange, r response) {

@@ -148,6 +148,8 @@ func (lt *leakTest) crossAll(entries []routeEntry, writes bool) {
 				if e.pages {
 					lt.expectPositionsHidden(s, e)
 				}
+				// This report has the last ten seconds. Its entry alone would see fewer routes on a slower machine.
+				lt.ask(lt.gateway, lt.writer, "GET /top?here")
 			}
 		}
 	}
