@@ -49,7 +49,7 @@ var statusBugs = []testedBug{
 		statusSeeds + "too-few"},
 
 	// A gateway's health isn't what its clients get.
-	{bug{"refused gateway is ready", "gateway/server/readiness.go", "if len(l.outages) == 0 {", "if true {"},
+	{bug{"refused gateway is ready", "gateway/server/readiness.go", "if len(l.outages) == 0 && len(l.view.Down()) == 0 {", "if true {"},
 		healthCase + "revoked_key"},
 	{bug{"gateways take a shared fault for their own", "gateway/server/links.go",
 		"answers = answers && n.Answers", "answers = answers && n.ID != \"\""},
