@@ -18,13 +18,22 @@ import (
 type reason string
 
 const (
-	isNew          reason = "new"
-	laterFormat    reason = "format"
-	noHistory      reason = "no_history"
-	busy           reason = "busy"
+	// isNew: the request has no cursor.
+	isNew reason = "new"
+	// laterFormat: the cursor comes from a gateway of a later release.
+	laterFormat reason = "format"
+	// noHistory: the cursor is older than the history, which begins some seconds after a cluster is founded or a folder
+	// is adopted.
+	noHistory reason = "no_history"
+	// busy: the query of the history has exceeded logTimeout, or the gateway lacks the memory.
+	busy reason = "busy"
+	// tooManyChanges: the folder's history has more than maxLogLines changes since the cursor.
 	tooManyChanges reason = "too_many_changes"
-	noMatch        reason = "no_match"
-	otherRights    reason = "rights"
+	// noMatch: no past state has the cursor's digest. The cursor is of another folder, cluster or token, or keys were
+	// being written while the client's last batch was read.
+	noMatch reason = "no_match"
+	// otherRights: the token's permissions have changed during the stream.
+	otherRights reason = "rights"
 )
 
 // replayMargin is how long before a cursor the replay begins. A write that the copy lacks may have an earlier version

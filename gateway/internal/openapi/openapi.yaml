@@ -31,8 +31,13 @@ paths:
       summary: Read a key
       parameters: &readParameters
         - $ref: '#/components/parameters/raw'
-        - {name: stale, in: query, allowEmptyValue: true, schema: &present {type: boolean, enum: [true]},
-           description: Read one replica. That needs no quorum but may be out of date.}
+        - name: stale
+          in: query
+          allowEmptyValue: true
+          schema: &present {type: boolean, enum: [true]}
+          description: >-
+            Read one random replica. That needs no quorum, but the value may be out of date, and even older than that of
+            the previous read.
         - {name: consistent, in: query, allowEmptyValue: true, schema: *present,
            description: Read a quorum. That is the default and overrides `stale`.}
         - $ref: '#/components/parameters/ifMatch'
@@ -54,7 +59,10 @@ paths:
       operationId: putKey
       tags: [keys]
       summary: Write a key
-      description: Stores the body with its Content-Type, and clears the key's flags.
+      description: >-
+        Stores the body with its Content-Type, and clears the key's flags. The type application/x-www-form-urlencoded,
+        which `curl -d` adds, isn't stored. A body with `Content-Encoding: gzip` is stored decompressed, whereas /v1/kv/
+        stores the bytes as they arrive.
       parameters:
         - {name: ttl, in: query, schema: {type: string, example: 30s},
            description: The key expires after this time. At least 10s.}
@@ -87,7 +95,13 @@ paths:
       operationId: listFolder
       tags: [keys]
       summary: List the keys and subfolders of a folder
-      description: Returns one page, in the order of the names' bytes. A list is no snapshot.
+      description: |
+        Returns one page, in the order of the names' bytes. `/list/app` means `/list/app/`, and a folder without keys is
+        an empty list. A list is no snapshot, so a page may show a part of a transaction. Without `values`, the cost of
+        a page depends on the size of neither the values nor the subfolders.
+
+        A subfolder is listed if the token may read a key in it. As in Consul, a client without a token isn't told that
+        keys were left out. It gets 403 unless it may read the folder's name or a key in the folder.
       parameters:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/keyInQuery'
@@ -109,6 +123,13 @@ paths:
       operationId: applyChanges
       tags: [keys]
       summary: Change up to 1,024 keys of a folder atomically
+      description: |
+        Keys are named in full, and must be in the folder. With an empty folder they may be anywhere. A key that already
+        holds its new value isn't written. Checked keys count apart from written keys, against the same limit. A larger
+        request gets 413, and one that names a key in Consul gets 501.
+
+        A new value keeps the key's lock, and its type and flags unless the request gives them. The key expires only if
+        the request gives `expires`.
       parameters: [$ref: '#/components/parameters/folder', $ref: '#/components/parameters/dryRun']
       requestBody:
         required: true
@@ -125,17 +146,28 @@ paths:
       operationId: watch
       tags: [keys]
       summary: Stream the changes of a folder or a key
+      description: Lines don't show the holders of locks. An unknown parameter gets 400.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
-        - {name: cursor, in: query, schema: *string, description: Resume after the batch that ended with this cursor.}
-        - {name: single, in: query, allowEmptyValue: true, schema: *boolean,
-           description: The name is one key. It is required for a name that doesn't end in a slash.}
+        - name: cursor
+          in: query
+          schema: *string
+          description: Resume after the batch that ended with this cursor, at any gateway. Empty is the same as none.
+        - name: single
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            The name is one key. It is required for a name that doesn't end in a slash. If the key has changed since
+            `cursor`, the first batch begins with `reset`.
         - {name: once, in: query, allowEmptyValue: true, schema: *boolean, description: End after the first batch.}
-        - {name: heartbeat, in: query, schema: {type: string, example: 10s},
-           description: Send a batch at least this often. From 1s to 1m.}
+        - name: heartbeat
+          in: query
+          schema: {type: string, default: 20s}
+          description: Send a batch at least this often, after checking for changes with a quorum read. From 1s to 1m.
         - {name: snapshot, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Have each end line say whether the copy is a snapshot.}
+           description: Try to make each batch a snapshot. Its end line says whether it is one.}
       responses:
         '200':
           description: Batches of lines, each up to an end line. A stream that fails ends with an error as a line.
@@ -155,20 +187,34 @@ paths:
       operationId: getLog
       tags: [history]
       summary: List the changes of a key, or of all keys in a folder
+      description: >-
+        Without `since`, the log begins at the start of the retained history. A value that a key had when the log begins
+        is a `put` with its earlier time. To read that value, use Ringkv-Since as the time.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
         - {name: since, in: query, schema: &pointInTime {$ref: '#/components/schemas/PointInTime'},
            description: Begin with what each key was at this time.}
-        - {name: changed, in: query, allowEmptyValue: true, schema: *present,
-           description: Only keys that changed after `since`. Empty lines keep a slow response alive.}
-        - {name: snapshot, in: query, allowEmptyValue: true, schema: *present,
-           description: End the log of a folder at the moment that the header Ringkv-At names.}
+        - name: changed
+          in: query
+          allowEmptyValue: true
+          schema: *present
+          description: >-
+            Only keys that changed after `since`, at a cost in proportion to the changes. Empty lines keep a slow
+            response alive.
+        - name: snapshot
+          in: query
+          allowEmptyValue: true
+          schema: *present
+          description: >-
+            End the log of a folder at the moment that the header Ringkv-At names. The log then has every write that was
+            acknowledged before the request, and only whole transactions, so use it to choose keys for /undo/. It fails
+            if a transaction meanwhile changes keys that are dated in the future.
         - {name: values, in: query, schema: {type: integer, minimum: 1},
            description: Add the values that have up to so many bytes.}
       responses:
         '200':
-          description: The changes, by key and oldest first.
+          description: The changes, by key and oldest first. If the log fails halfway, the connection is aborted.
           headers:
             Ringkv-Since: {description: Where the log begins., schema: &time {type: string, format: date-time}}
           content: {application/x-ndjson: {schema: {$ref: '#/components/schemas/LogEntry'}}}
@@ -194,6 +240,11 @@ paths:
       operationId: exportAt
       tags: [history]
       summary: Export keys as of a past time
+      description: >-
+        The export is a snapshot, and begins half a second after the time at the earliest. If the clocks agree, it has
+        every write that was acknowledged before the time, and none that began later. To continue a broken export, send
+        the same time and `after`. Values keep their `expires`. Keys that end with their session are included, and an
+        import makes them permanent.
       parameters:
         - $ref: '#/components/parameters/time'
         - $ref: '#/components/parameters/prefix'
@@ -213,9 +264,12 @@ paths:
       operationId: undo
       tags: [history]
       summary: Restore a key, or keys of a folder, to a past time
-      description: >-
-        The undo of one key needs If-Match or If-None-Match. The undo of a folder names its keys and their present
-        versions in the body, is atomic, and takes `dry-run`.
+      description: |
+        The undo of one key needs If-Match or If-None-Match, with which even `app/` names one key. The undo of a folder
+        names its keys and their present versions in the body, is atomic, and takes `dry-run`.
+
+        An undo restores the value with its type, flags and expiry, and gets 409 if that value has expired. Unlike
+        `ringkv undo`, it also changes locked keys, but it never restores a lock.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
@@ -251,11 +305,14 @@ paths:
             application/json:
               schema:
                 type: object
+                description: >-
+                  `future` is present if keys are dated in the future. Pass it to the export to get their newest values.
+                  If one of those keys has changed since, /cut with that `future` returns another `digest`.
                 properties:
                   time: *time
                   future: *version
                   digest: *string
-                  no_history: *boolean
+                  no_history: {type: boolean, description: The nodes have no history for a snapshot. Use /export.}
         default: *error
 
   /export:
@@ -263,7 +320,10 @@ paths:
       operationId: export
       tags: [backup]
       summary: Export keys
-      description: An export is no snapshot. The token must be allowed to read all of its keys.
+      description: >-
+        An export is no snapshot: each key is as it was at some moment during the request. /at/{time}/export and /watch/
+        have snapshots. To resume an export, send the key of the last complete line as `after`. The token must be
+        allowed to read all keys with the prefix.
       parameters:
         - $ref: '#/components/parameters/prefix'
         - $ref: '#/components/parameters/after'
@@ -276,21 +336,35 @@ paths:
       operationId: import
       tags: [backup]
       summary: Import keys
-      description: Stores the keys that have no value. The first line that fails ends the import.
+      description: |
+        Stores the keys that have no value. The body may have twice -max-value, but no more than -max-inflight, also
+        after decompression. Of several lines for one key, the last one wins, and the others count as `kept`, or with
+        `replace` as `stored`.
+
+        The first line that fails ends the import, and the earlier lines stay stored. But an error in a JSON array, or
+        in a file whose encoding is ambiguous, stores nothing. Keys that are in Consul, and old copies of keys that
+        -consul-keys has shadowed, get 501.
       parameters: &importParameters
         - {name: replace, in: query, allowEmptyValue: true, schema: *boolean, description: Replace existing values.}
         - {name: include-locked, in: query, allowEmptyValue: true, schema: *boolean,
            description: Replace the keys of locks too.}
         - {name: compare, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Count the kept keys that have another value than their line. The first 20 are named.}
+           description: Without `replace`. Count the kept keys whose value or flags differ from their line.}
         - {name: skip-consul, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Count the keys that are in Consul instead of failing.}
+           description: Count the keys that are in Consul and the old copies instead of failing.}
         - $ref: '#/components/parameters/includeShadowed'
-        - {name: was-shadowed, in: query, schema: &strings {type: array, items: *string},
-           description: The entries of -consul-keys under which the file was made.}
-        - {name: made, in: query, schema: *time, description: When the file was made.}
+        - name: was-shadowed
+          in: query
+          schema: &strings {type: array, items: *string}
+          description: The entries of -consul-keys under which the file was made. Their keys are stored as shadowed.
+        - name: made
+          in: query
+          schema: *time
+          description: When the file was made. Its keys under a prefix that has left -consul-keys since are old copies.
       requestBody: &importBody
-        description: The lines of /export, or the array of `consul kv export`.
+        description: >-
+          The lines of /export, or the array of `consul kv export`. A line needs no `version`, and must not have
+          `session`. With curl, use `--data-binary @FILE`.
         content: {'*/*': {schema: *bytes}}
       responses: &importResponses
         '200':
@@ -343,6 +417,7 @@ paths:
       operationId: getFolders
       tags: [migration]
       summary: Show which folders are in Consul, and which in ringkv
+      description: Both methods get 409 unless the gateway has -from-consul, or some folders are still in Consul.
       responses:
         '200':
           description: The store of each folder, and what needs attention.
@@ -353,16 +428,23 @@ paths:
       operationId: moveFolder
       tags: [migration]
       summary: Move a folder between Consul and ringkv
-      description: Returns when the move has ended. Closing the connection cancels it.
+      description: >-
+        Returns when the move has ended. Closing the connection cancels it. A 409 says why the folder can't move. After
+        an error, the folder hasn't moved, unless the `outcome` is `unknown`.
       parameters:
         - {name: folder, in: query, required: true, allowEmptyValue: true, schema: *string,
            description: Empty for all keys.}
         - {name: to, in: query, required: true, schema: {type: string, enum: [ringkv, consul]}}
         - {name: hold, in: query, schema: {type: string, default: 5s},
            description: How long requests for the folder may wait. From 1s to 5m.}
-        - {name: plan, in: query, allowEmptyValue: true, schema: *boolean, description: Only count.}
-        - {name: obstacles, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Have a plan list why the folder can't move instead of failing with 409.}
+        - {name: plan, in: query, allowEmptyValue: true, schema: *boolean, description: Only count. Move nothing.}
+        - name: obstacles
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            Have a plan list why the folder can't move, instead of failing with 409. Some reasons still get 409, such as
+            a folder outside -from-consul.
         - {name: no-copy, in: query, allowEmptyValue: true, schema: *boolean, description: &flag See ringkv adopt -h.}
         - {name: split, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
         - {name: replace, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
@@ -392,7 +474,9 @@ paths:
       operationId: restoreFolders
       tags: [migration]
       summary: Store the owners of folders from a backup
-      description: ringkv restore sends this. The owners count only after the loss of a cluster.
+      description: >-
+        ringkv restore sends this, to a gateway or a node. The owners are stored below .ringkv/writers/, and count only
+        after the loss of a cluster.
       requestBody:
         required: true
         description: The value that the key .ringkv/folders had.
@@ -508,8 +592,13 @@ paths:
       operationId: getTop
       tags: [cluster]
       summary: Show the busiest keys, folders and clients of all gateways
+      description: Each list has at most 20 rows.
       parameters:
-        - {name: here, in: query, allowEmptyValue: true, schema: *boolean, description: Ask no other gateway.}
+        - name: here
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: Return this gateway's whole report, with up to 100 keys, 100 folders and 20 clients.
       responses:
         '200':
           description: Estimates from a sample of the requests, busiest first.
@@ -520,7 +609,7 @@ paths:
                 required: [seconds, gateways, silent, requests_per_second, keys, folders, clients]
                 properties:
                   seconds: {type: integer, description: The window over which the rates are averaged.}
-                  gateways: *integer
+                  gateways: {type: integer, format: int64, description: The number of gateways that are included.}
                   silent: *silent
                   requests_per_second: &number {type: number}
                   keys: {type: array, items: {$ref: '#/components/schemas/Load'}}
@@ -586,7 +675,7 @@ paths:
                   replicas: *integer
                   write_quorum: *integer
                   read_quorum: *integer
-                  access: {type: object, nullable: true, description: The state of authentication.}
+                  access: {$ref: '#/components/schemas/Access'}
                   limits: &limits {type: array, nullable: true, items: {$ref: '#/components/schemas/Limit'}}
         default: *error
 
@@ -666,15 +755,22 @@ components:
       schema: *string
       description: >-
         Takes the place of the name in the path, which must then be empty. It is for names with a control character,
-        or a segment `.` or `..`.
-    time: {name: time, in: path, required: true, schema: *pointInTime}
+        or a segment `.` or `..`. The response repeats the name, URL-encoded, in the header Ringkv-Key.
+    time:
+      name: time
+      in: path
+      required: true
+      schema: *pointInTime
+      description: >-
+        The response names the time in the header Ringkv-At. A time before the history gets 410. The nodes wait for a
+        time in the future, but one that is further ahead than both -max-clock-skew and 5 seconds gets 400.
     raw: {name: raw, in: query, allowEmptyValue: true, schema: *present,
           description: Send the value itself with its Content-Type.}
     prefix: {name: prefix, in: query, schema: *string, description: Only the keys that begin with this.}
     after: {name: after, in: query, schema: *string, description: Only the keys that sort after this.}
     locks: {name: locks, in: query, allowEmptyValue: true, schema: *present, description: Add the holders of locks.}
     dryRun: {name: dry-run, in: query, allowEmptyValue: true, schema: *boolean,
-             description: Check permissions and sizes but not the versions. Write nothing.}
+             description: Write nothing. Check permissions and sizes and support for transactions but no versions.}
     includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
                       description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
@@ -683,12 +779,19 @@ components:
                   description: The key must not have this version in double quotes. With `*` it must have no value.}
 
   headers:
-    ETag: {description: The version in double quotes. For a raw value it ends in -raw., required: true, schema: *string}
+    ETag:
+      description: >-
+        The version in double quotes. For a raw value it ends in -raw, so that no cache takes that for the JSON.
+        If-Match accepts both forms. A 412 for one key has its current version here, if it has a value.
+      required: true
+      schema: *string
     Warning: {description: A caution about the key's name or an ignored parameter., schema: *string}
     InConsul:
       description: >-
-        The prefixes and suffixes of the keys that Consul has instead of ringkv. `...` stands for further ones, and for
-        those that the token may not read.
+        Up to five prefixes and suffixes of the keys that the response leaves out because Consul has them,
+        percent-encoded and separated by commas. `*` stands for all folders that haven't moved to ringkv yet. `...`
+        stands for further names, and for those that the token may not read. /log/ has this header too, and so do lists
+        and recursive deletes under /v1/ that skip prefixes of -consul-keys.
       schema: *string
 
   responses:
@@ -710,7 +813,9 @@ components:
     Version: {type: string, pattern: '^[0-9a-f]{16}-[0-9a-f]{16}$', example: 000cdd2617b9a1c3-84d0d36bb0bf24ec}
     PointInTime:
       type: string
-      description: A date and time with its zone, Unix seconds, or a version.
+      description: >-
+        A date and time with its zone, Unix seconds, or a version. With the `time` or `version` of a line of /log/, a
+        key is read as that line shows it.
       example: '2026-12-24T14:05:00Z'
 
     Error:
@@ -739,6 +844,9 @@ components:
           description: From /apply/ and /undo/, the keys that lack the expected version or whose new value has expired.
           items:
             type: object
+            description: >-
+              `version` is the key's current version, if it has a value. `deleted` is the version of the deletion, if
+              that is known and the request deletes a key that is deleted already.
             required: [key]
             properties:
               key: *string
@@ -750,17 +858,23 @@ components:
         line: {type: integer, description: From /import. The line that failed. The counts are of the earlier lines.}
         stored_later: {type: integer, description: From /import. Later lines that were under way and are stored.}
         <<: &importCounts
-          stored: *integer
-          kept: *integer
-          expired: *integer
-          different: *integer
-          different_keys: *strings
-          locked: *integer
-          locked_key: *string
-          in_consul: *integer
-          in_consul_key: *string
-          was_shadowed: *integer
-          was_shadowed_key: *string
+          stored: {type: integer, format: int64, description: The keys that were written.}
+          kept: {type: integer, format: int64, description: The keys that kept their existing value.}
+          expired: {type: integer, format: int64, description: The keys whose TTL had ended.}
+          different:
+            type: integer
+            format: int64
+            description: With `compare`. The kept keys that differ from their line.
+          different_keys: {type: array, items: *string, description: The first 20 of the `different` keys.}
+          locked:
+            type: integer
+            format: int64
+            description: The kept keys that `replace` skipped because locks use them.
+          locked_key: {type: string, description: One of the `locked` keys.}
+          in_consul: {type: integer, format: int64, description: With `skip-consul`. The keys that are in Consul.}
+          in_consul_key: {type: string, description: One of the keys that are in Consul.}
+          was_shadowed: {type: integer, format: int64, description: With `skip-consul`. The old copies.}
+          was_shadowed_key: {type: string, description: One of the old copies.}
 
     Value:
       type: object
@@ -786,9 +900,17 @@ components:
       properties:
         success: *success
         keys: {type: array, items: {$ref: '#/components/schemas/ListedKey'}}
-        folders: *strings
-        next: {type: string, description: The `after` for the next page. The last page has none.}
-        filtered: {type: boolean, description: Keys that the token may not read were left out.}
+        folders: {type: array, items: *string, description: The full names of the subfolders that have a key.}
+        next:
+          type: string
+          description: >-
+            The `after` for the next page, at any gateway or node. It is a name that the token may read. The last page
+            has none, and may be empty.
+        filtered:
+          type: boolean
+          description: >-
+            Keys may be hidden from the token. A hidden key between two pages marks the earlier page, so that a client
+            can't find hidden names by varying `after`.
     ListedKey:
       type: object
       required: [key, version, size]
@@ -816,11 +938,16 @@ components:
         value_base64: *base64
         version: *version
         <<: *metadata
-        ends_with_session: *boolean
+        ends_with_session: &endsWithSession {type: boolean, description: The end of `session` deletes the key.}
     Imported:
       type: object
       required: [success, stored, kept, expired]
-      properties: {success: *success, warning: *string, <<: *importCounts}
+      properties:
+        success: *success
+        warning:
+          type: string
+          description: Text values look like base64, and were stored without decoding.
+        <<: *importCounts
 
     Changes:
       type: object
@@ -869,13 +996,17 @@ components:
       properties:
         cursor: *string
         keys: {type: integer, description: The size of the client's copy.}
-        time: *time
-        filtered: *boolean
-        snapshot: *boolean
-        cluster: *string
+        time: {type: string, format: date-time, description: When the gateway began to read this batch.}
+        filtered: {type: boolean, description: The token may not read some keys of the folder.}
+        snapshot: {type: boolean, description: With `snapshot`. The copy is the folder as it was at one moment.}
+        cluster: {type: string, description: With `snapshot`. The cluster's ID.}
 
     LogEntry:
       type: object
+      description: >-
+        A `lock` has given the key a new holder, and an `unlock` has left it without one. Both have a value. A write
+        that keeps the holder is a `put`. `session` is the holder after the write. `known` is the version in the value's
+        ETag, if that differs from `version`.
       required: [key, time, change, version]
       properties:
         key: *string
@@ -887,12 +1018,14 @@ components:
         value: *string
         value_base64: *base64
         <<: *metadata
-        ends_with_session: *boolean
-        shadowed: *boolean
-        was_shadowed: *boolean
+        ends_with_session: *endsWithSession
+        shadowed: {type: boolean, description: The value is ringkv's but -consul-keys leaves the key to Consul.}
+        was_shadowed: {type: boolean, description: The value is an old copy from before its prefix left -consul-keys.}
         by:
           type: object
-          description: Who made the change.
+          description: >-
+            Who made the change. `client` is an address, and `accessor` and `description` are those of the client's
+            token.
           properties: {client: *string, gateway: *string, accessor: *string, description: *string}
 
     Folders:
@@ -906,48 +1039,120 @@ components:
             type: object
             additionalProperties: true
             properties:
-              in: {type: string, enum: [ringkv, consul, unknown]}
-              turn: *integer
+              in:
+                type: string
+                enum: [ringkv, consul, unknown]
+                description: >-
+                  The store is `unknown` after the loss of all nodes, or a restore of Consul to before a release.
+              turn: {type: integer, format: int64, description: It grows each time the folder changes its store.}
               since: *time
-              consul_index: *integer
+              consul_index: {type: integer, format: int64, description: Consul's index at the adoption.}
         move:
           type: object
           nullable: true
+          description: A move that is under way, or whose gateway has died.
           properties: {id: *string, folder: *string, to: *string, step: *string, hold: *string}
-        written_in_consul: &nullableStrings {type: array, nullable: true, items: *string}
-        written_in_consul_count: *integer
-        written_in_ringkv: *string
-        other_gateways: *nullableStrings
-        consul_error: *string
+        <<: &writtenInConsul
+          written_in_consul:
+            type: array
+            nullable: true
+            items: *string
+            description: The first 100 keys that somebody wrote in Consul after their folder had moved to ringkv.
+          written_in_consul_count: *integer
+        written_in_ringkv: {type: string, description: A key that ringkv stores although its folder is still in Consul.}
+        other_gateways:
+          type: array
+          nullable: true
+          items: *string
+          description: The gateways whose -from-consul is different or missing.
+        consul_error: {type: string, description: Why `written_in_consul` and `other_gateways` may be incomplete.}
     FolderMoved:
       type: object
       required: [already, keys, copies, deletes]
       properties:
-        already: *boolean
-        keys: *integer
-        copies: *integer
-        deletes: *integer
-        held_seconds: *number
-        left_in_consul: *integer
-        unprotected: *string
-        ignores_key_list_policy: {type: boolean}
-        written_in_consul: *nullableStrings
-        written_in_consul_count: *integer
-        replaced_in_ringkv: *strings
+        already: {type: boolean, description: The folder was in that store already. Nothing was done.}
+        keys: {type: integer, format: int64, description: The keys in the folder.}
+        copies: {type: integer, format: int64, description: The writes in the new store.}
+        deletes: {type: integer, format: int64, description: The deletions in the new store.}
+        held_seconds: {type: number, description: How long requests for the folder may have waited.}
+        left_in_consul:
+          type: integer
+          format: int64
+          description: In the plan of an adoption with `no-copy`. The keys that stay behind in Consul.
+        unprotected:
+          type: string
+          description: >-
+            In the plan of an adoption. The -trust settings whose clients need a token for the folder in Consul, but
+            won't need one after the move.
+        ignores_key_list_policy:
+          type: boolean
+          description: In the plan of an adoption. Consul has acl.enable_key_list_policy, which ringkv doesn't enforce.
+        <<: *writtenInConsul
+        replaced_in_ringkv:
+          type: array
+          items: *string
+          description: >-
+            Keys that were written in ringkv while Consul owned the folder, and that the adoption overwrites or deletes.
+            Up to 100 that the token may read are named, and the count has all.
         replaced_in_ringkv_count: *integer
-        revived_locks: *strings
+        revived_locks:
+          type: array
+          items: *string
+          description: >-
+            In a plan with `no-copy`. Locks that would come back, since the destination has old, locked copies.
         revived_locks_count: *integer
-        unseen_holders: *strings
-        silent_gateways: *strings
-        old_keys: {type: object, properties: {consul_address: *string, folders: *strings}}
-        obstacles: *strings
+        unseen_holders:
+          type: array
+          items: *string
+          description: >-
+            In the plan of an adoption. Locks whose holders may still talk to Consul directly, since no gateway has seen
+            their sessions.
+        silent_gateways: {type: array, items: *string, description: The gateways that didn't report their sessions.}
+        old_keys:
+          type: object
+          description: After an adoption. The folders that you may now delete in Consul, and the gateway's agent.
+          properties: {consul_address: *string, folders: *strings}
+        obstacles: {type: array, items: *string, description: Up to 100 reasons why the folder can't move.}
         obstacle_count: *integer
+
+    Access:
+      type: object
+      nullable: true
+      description: The state of authentication. A node's /status has it too.
+      properties:
+        'on': {type: boolean, description: Authentication is enabled.}
+        warning: {type: string, description: An unsafe configuration or an outage of Consul. The log has it too.}
+        without_key:
+          type: array
+          nullable: true
+          items: *string
+          description: >-
+            The nodes and gateways that have no key for mutual TLS, because they lack -trust. Until this list is empty,
+            anybody can pose as a node.
+        everybody:
+          type: boolean
+          description: >-
+            Anybody may connect as a node or gateway. Either -trust is `any`, or this program has not yet read a
+            complete list of nodes and gateways. If that lasts, check the policy of its token.
+        open_to_proxies:
+          type: boolean
+          description: Consul has ACLs, -trust includes a loopback address, and -trust-loopback wasn't given.
+        ignores_key_list_policy:
+          type: boolean
+          description: >-
+            This program's agent has acl.enable_key_list_policy, which ringkv doesn't enforce. To detect that, the
+            program's token needs agent:read.
 
     Cluster:
       type: object
       required: [state, summary, nodes, todo]
       properties:
-        state: {type: string, enum: [well, short, down]}
+        state:
+          type: string
+          enum: [well, short, down]
+          description: >-
+            With `short`, keys lack copies, a replica doesn't serve, or a lock has two holders. With `down`, some keys
+            can't be served, or can only be read.
         summary: *string
         copies: {type: integer, description: The fewest copies that any key has.}
         replicas: *integer
@@ -957,21 +1162,35 @@ components:
         move_left_seconds: *number
         todo: {type: array, items: {type: object, properties: {trouble: *string, do: *string}}}
         limits: *limits
-        unavailable_slots: *integer
-        awaited: *nullableStrings
-        awaited_room: *nullableStrings
-        room_lacking_bytes: *integer
+        unavailable_slots: {type: integer, format: int64, description: The slots whose keys can't be written.}
+        awaited:
+          type: array
+          nullable: true
+          items: *string
+          description: The nodes without whose data a rebalance can't end.
+        awaited_room:
+          type: array
+          nullable: true
+          items: *string
+          description: The nodes with a full disk that have yet to complete a rebalance.
+        room_lacking_bytes:
+          type: integer
+          format: int64
+          description: What the other nodes lack to replace the nodes that are down, or else the largest node.
         split_locks: {type: integer, description: Locks of adopted folders that have another holder in Consul.}
         backup:
           type: object
           nullable: true
+          description: The last backup. With `in_consul`, it lacks keys that are in Consul.
           properties: {time: *time, name: *string, keys: *integer, in_consul: *boolean}
-        cluster: *string
+        cluster: {type: string, description: The cluster's ID.}
         foreign_nodes:
+          description: The running nodes that belong to other clusters.
           type: array
           nullable: true
           items: {type: object, properties: {id: *string, address: *string, cluster: *string}}
         wrong_clocks:
+          description: The programs whose clock is off by more than -max-clock-skew.
           type: array
           nullable: true
           items: {type: object, properties: {program: *string, ahead_seconds: *number, witness: *string}}
@@ -1001,7 +1220,9 @@ components:
         slots_unsettled: *integer
         tombstones: *integer
         failure: *string
-        leaving: {type: object, properties: {detail: *string}}
+        leaving:
+          type: object
+          properties: {detail: {type: string, description: What the node waits for before it can stop.}}
     Rebalance:
       type: object
       nullable: true
@@ -1009,10 +1230,10 @@ components:
         from: *integer
         to: *integer
         why: *string
-        slots: *integer
-        settled: *integer
+        slots: {type: integer, format: int64, description: The number of replicas to move.}
+        settled: {type: integer, format: int64, description: The number of replicas that have moved.}
         progress: *number
-        waiting: *nullableStrings
+        waiting: {type: array, nullable: true, items: *string, description: The nodes that still lack replicas.}
     Limit:
       type: object
       description: A capacity limit that was reached recently.
@@ -1045,4 +1266,4 @@ components:
         writes_per_second: *number
         bytes_per_second: *number
         client: {type: string, description: The address and user agent of the busiest client.}
-        client_requests_per_second: *number
+        client_requests_per_second: {type: number, description: The rate of the busiest client.}
