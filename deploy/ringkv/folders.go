@@ -29,18 +29,21 @@ var adoptCommand = moveCommand("adopt", "ringkv", "moves FOLDER from Consul's KV
 
 All gateways need the same -from-consul, and all clients of the folder have to use
 gateways. A held lock moves with its holder. The old keys stay in Consul: the move is
-finished when you have deleted them there, with the command that is printed at the end.`)
+finished when you have deleted them there, with the command that is printed at the end.
+To drop -from-consul and leave the remaining folders behind in Consul, use -no-copy -all.`)
 
 var releaseCommand = moveCommand("release", "consul", "moves FOLDER back into Consul's KV, while it is in use", `
   ringkv release app/
   ringkv release -all
 
 release replaces the folder in Consul, including what was written there since ringkv adopt.
-A folder can't move if one of its keys has a TTL, or a value that is too large for Consul.`)
+A folder can't move if one of its keys has a TTL, or a value that is too large for Consul.
+release -no-copy takes back an adopt -no-copy, while the folder is empty in ringkv.`)
 
 var noCopyHelp = map[string]string{
 	"ringkv": "switch FOLDER to ringkv without copying. Clients then see the keys that ringkv already has, even if " +
-		"those are old or missing, and Consul's keys in FOLDER are ignored",
+		"those are old or missing, and Consul's keys in FOLDER are ignored. The plan names the locks that this " +
+		"gives back to former holders",
 	"consul": "switch to Consul without copying. Clients then see the keys that Consul already has, even if those " +
 		"are old. This changes only folders whose owner is unknown after the loss of a cluster, or else a FOLDER " +
 		"in which ringkv has no keys",

@@ -11,9 +11,9 @@ import (
 	"text/tabwriter"
 )
 
-// This file records the responses that states_test.go gets: all of them in golden files, and a few in the manual.
+// This file records the responses that states_test.go gets: all of them in golden files, and a few in README.md.
 
-var updateGolden = flag.Bool("update", false, "rewrite testdata/states*.golden and the table in consul-keys.md")
+var updateGolden = flag.Bool("update", false, "rewrite testdata/states*.golden and the table in README.md")
 
 const updateCommand = "go test ./gateway/internal/migration -run TestEveryRequest -update"
 
@@ -135,28 +135,28 @@ func wantGolden(t *testing.T, path, want string) {
 }
 
 const (
-	manualPage  = "../../../deploy/docs/details/consul-keys.md"
+	tablePage   = "README.md"
 	tableBegins = "<!-- TestEveryRequestAfterThreeSteps writes the table -->\n"
 	tableEnds   = "<!-- end of what the test writes -->\n"
 )
 
-// manualRows are the requests that the table in the manual has.
-var manualRows = []string{
+// tableRows are the requests that the table in README.md has.
+var tableRows = []string{
 	"GET /v1/kv/app/k", "GET /v1/kv/?recurse", "GET /kv/app/k", "PUT /kv/app/k", "GET /export", "POST /import?replace",
 	"POST /apply/app/", "GET /watch/app/k?single&once", "GET /at/TIME/v1/kv/app/k", "GET /at/TIME/v1/kv/?recurse",
 	"GET /at/TIME/kv/app/k", "POST /undo/app/k?to=TIME",
 }
 
-// withTable returns the manual with the table that describes c.
+// withTable returns README.md with the table that describes c.
 func withTable(t *testing.T, c cells) string {
-	before, rest, _ := strings.Cut(readText(t, manualPage), tableBegins)
+	before, rest, _ := strings.Cut(readText(t, tablePage), tableBegins)
 	_, after, found := strings.Cut(rest, tableEnds)
 	if !found {
-		t.Fatalf("%s lacks the lines %q and %q", manualPage, tableBegins, tableEnds)
+		t.Fatalf("%s lacks the lines %q and %q", tablePage, tableBegins, tableEnds)
 	}
 	pinned := keyState{folderInRingkv, "pin app/"}.String()
 	table := "\n| Request | Gateway with `-consul-keys app/` | Gateway without it |\n| --- | --- | --- |\n"
-	for _, request := range manualRows {
+	for _, request := range tableRows {
 		table += fmt.Sprintf("| `%s` | %s | %s |\n", request, inWords(t, c, cell{pinned, request, flaggedGateway}),
 			inWords(t, c, cell{pinned, request, unflaggedGateway}))
 	}
@@ -175,7 +175,7 @@ func inWords(t *testing.T, c cells, at cell) string {
 	var all []string
 	for _, result := range c[at] {
 		if words[result] == "" {
-			t.Errorf("the manual has no words for the result %s of %v", result, at)
+			t.Errorf("the table has no words for the result %s of %v", result, at)
 		}
 		all = append(all, words[result])
 	}

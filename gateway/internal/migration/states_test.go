@@ -30,7 +30,7 @@ func TestEveryRequestAfterThreeSteps(t *testing.T) {
 	explore(t, ownerChanges, 3, func(sc *scenario) { sc.sendAllRequests(s) })
 	s.reportFaults()
 	wantGolden(t, "testdata/states.golden", s.cells.String())
-	wantGolden(t, manualPage, withTable(t, s.cells))
+	wantGolden(t, tablePage, withTable(t, s.cells))
 }
 
 func TestEveryRequestAfterFourSteps(t *testing.T) {
