@@ -11,6 +11,10 @@ import (
 // This file decides whether an agent's view of ACLs is recent enough for proofs. Only the agent says that no
 // rule below a prefix denies anything, and it answers from its own cache of tokens, roles and policies. No
 // question to the leader reveals a rule that this cache lacks, so the agent's settings have to bound its age.
+//
+// A rule that is added below a proven prefix thus applies after recheckInterval plus the agent's longest TTL. With
+// extend-cache, each refresh that fails adds one TTL, and a refresh from a server that lags adds that lag. The bound
+// also assumes one fixed agent: behind a load balancer, the settings may be those of another agent.
 
 // maxAgentTTL is the longest that an agent may cache ACLs. It is Consul's default.
 const maxAgentTTL = 30 * time.Second

@@ -17,11 +17,12 @@ import (
 //
 // The agent answers a blocking query from its stream, for which the servers send only changes. But that stream doesn't
 // say if it lags, is stuck, or is filtered by ACLs, and revocation depends on all three. So the leader is asked at each
-// poll, and no list is older than a full read would be.
+// poll, and no list is older than a full read would be. An agent with use_streaming_backend = false has no stream, so
+// each change of a gateway then takes a full read.
 
 const (
 	// fullReadInterval is the longest time between two full reads. While no gateway changes, only they show that the
-	// token has lost a right.
+	// token has lost a right. Only they correct a stream that drops a deregistration, yet reports the current index.
 	fullReadInterval = 10 * time.Minute
 	// streamWait is how long the agent's stream may take to catch up. It is a part of admitTimeout.
 	streamWait = 50 * time.Millisecond

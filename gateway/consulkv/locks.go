@@ -17,6 +17,16 @@ import (
 // This file has the lock operations. The lock is part of the key's record (see record.Lock), and
 // Consul only says whether a session lives. So releasing and checking a lock need no Consul. Nodes
 // free the keys of sessions that have ended: see package repair. sessions.go says when Consul is asked.
+//
+// Without contention, the operations cost:
+//
+//	                           round trips to nodes   besides
+//	?acquire of a free key     3                      one consistent read of the session in Consul for each attempt
+//	?acquire of a held key     1                      two consistent reads of sessions, and no write
+//	?release                   2                      two fsyncs
+//	a fenced write             3                      two fsyncs
+//	a plain PUT                2, or 3 if locked      one fsync, or two if locked
+//	freeing a session's keys   3 for each key         four requests to Consul
 
 // lock serves ?acquire and ?release, as a transaction of one operation.
 func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, key guard.Key, rec record.Record) error {

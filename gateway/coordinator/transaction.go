@@ -36,6 +36,10 @@ import (
 //
 // Until the decision is written, any coordinator may abort the transaction, which then starts again. Afterwards,
 // any coordinator can finish it. decision.go implements both.
+//
+// Besides its reads, such a transaction takes four round trips and four sequential fsyncs, and stores each key four
+// times: the old value twice, and the new value twice. A transaction that writes only one key needs no decision, and
+// takes two round trips and two fsyncs.
 
 const (
 	// MaxTransactionKeys is how many keys one transaction may write.

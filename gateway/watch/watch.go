@@ -105,6 +105,8 @@ type Watcher struct {
 }
 
 // reserveBytes is room for the lists of some hundred semaphores at a time, besides Options.CacheBytes.
+// Semaphores need ordered lists, which only the cache makes. One folder may take half of the reserve, if it directly
+// contains a .lock key and has at most folders.MaxOrdered keys.
 const reserveBytes = 4 << 20
 
 // New returns a Watcher, which must be closed.

@@ -10,6 +10,10 @@
 //	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
 //	GET  /debug/pprof/                       Go's profiles, for operators on this machine
+//
+// With -trust, /usage and /locks serve only authenticated peers and trusted clients. Other clients need key:read
+// for /local/ and /past/. For a prefix, /past/ needs it on the prefix and on all keys in the response, or with ?after
+// on all keys under the prefix.
 package api
 
 import (
