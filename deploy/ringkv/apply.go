@@ -24,6 +24,9 @@ new values together must fit the gateway's -max-value. Larger plans need -key-by
 files and dot folders, such as .git, are ignored. The exit status is 0 if the keys are equal
 to the files afterwards, and otherwise 1.
 
+Keys keep their type and flags, and lose their TTL. .gitignore isn't read. A symbolic link
+must lead to a file in DIR that is published too.
+
 apply refuses to delete the keys of files that Git has left out, as in a submodule that
 isn't checked out, and it refuses to store a placeholder file, such as a Git LFS pointer.
 

@@ -27,7 +27,8 @@ var lsCommand = command{
 Each line is a full name, in byte order. Without -r, a folder is one line that ends in
 a slash. So ls app/ shows what is in that folder, and ls app shows app/ and apple. A
 name with control characters is quoted. The exit status is 1 if the list is incomplete,
-or if no key begins with PREFIX.
+or if no key begins with PREFIX. In a pipe, -l prints no header, and separates its columns
+by tabs. Times are local.
 
 Keys that the ACL token can't read are left out. Keys that -consul-keys keeps in Consul are
 listed only if PREFIX itself matches -consul-keys. With -l, all keys that are stored in

@@ -41,7 +41,8 @@ has a key at KEY. An undo is an ordinary write, so it can be undone too.
 rm -r, cp, mv, edit and apply each print an undo -change command that takes back only their
 own writes. That command skips a key whose value has changed again since. After mv, the
 command names both the source and the destination. It leaves the destination as it is unless
-all keys can go back to the source.
+all keys can go back to the source. If you name only the destination, the moved keys are
+deleted there, whether or not they are back at the source.
 
 undo skips locked keys, and doesn't recreate keys whose session had the behavior "delete".
 -include-locked overrides both rules. The plan names the skipped keys. With -to and a

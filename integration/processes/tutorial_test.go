@@ -107,6 +107,7 @@ var varyingInTutorial = regexp.MustCompile(strings.Join([]string{
 	`\d+ +[\d.]+ \w*B +[\d.]+ \w*B +\S+`, // a node's keys, size, free disk and version
 	`[0-9a-f]{16}-[0-9a-f]{16}`,          // a key's version
 	`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+:`,
+	`\d\d:\d\d:\d\d`,
 	`\d{8}T\d{6}Z`,
 	`backup: .+ ago`,
 }, "|"))
