@@ -11,7 +11,7 @@ BASH_COMPLETIONS := share/bash-completion/completions
 ZSH_COMPLETIONS := share/zsh/site-functions
 # The manual links to these. They are installed below pages/, in the layout of the repository.
 PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
-	$(wildcard deploy/docs/*.md deploy/docs/details/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
+	$(wildcard deploy/docs/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
 	$(wildcard deploy/package/policies/*.hcl deploy/bench/*.svg) gateway/page/page.png
 install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
 	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))

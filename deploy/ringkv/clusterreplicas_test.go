@@ -55,7 +55,7 @@ func TestFromOneReplicaToThree(t *testing.T) {
 	})
 }
 
-// TestFromThreeReplicasToOne takes the steps of "Lowering the number of replicas" in deploy/docs/details/backup.md.
+// TestFromThreeReplicasToOne takes the steps of "Lowering the number of replicas" in deploy/docs/backup.md.
 func TestFromThreeReplicasToOne(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 1}, func(t *testing.T, c testCluster) {
 		c.expect(0, "", "put", "a", "1")

@@ -35,8 +35,10 @@ var importCommand = command{
 
 FILE is the output of ringkv export or consul kv export, and may be compressed with
 gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
-input is validated before the first key is stored. If a key occurs twice, the last
-value wins.
+input is validated before the first key is stored, but the gateway checks its limits
+and the token only while it stores the keys. If a key occurs twice, the last value wins.
+Files of the same encoding and compression may be joined with cat. More than 32 MiB from a
+pipe need room in TMPDIR, and unsorted input takes about 50 bytes of memory for each key.
 
 The field "value" is text in the JSON lines of ringkv export, and base64 in the JSON array
 of consul kv export. The field "value_base64" is base64 in both formats. Without -text, JSON
@@ -45,7 +47,7 @@ since jq '.[] | {key, value}' turns Consul's array into such lines. But if no va
 to text, as with random secrets, the values are stored as they are, with a warning.
 
 Existing keys are skipped unless -replace is given, so an interrupted import can
-be repeated.`,
+be repeated. Locks aren't imported. jq may round flags above 2^53, which import can't detect.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		replace := replaceFlags(flags)
 		asText := flags.Bool("text", false,

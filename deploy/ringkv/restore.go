@@ -33,12 +33,15 @@ var restoreCommand = command{
 
 PLACE is the folder or S3 address that ringkv backup was given, and PLACE/NAME selects one
 backup. The whole file is copied to TMPDIR and verified before the first key is stored. If
-it is damaged, nothing is stored, and no older backup is taken instead.
+it is damaged, nothing is stored, and no older backup is taken instead. If an older backup
+may be better, as after a loss of keys, restore names it. For an export, use ringkv import.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be
 repeated. Up to 20 skipped keys whose value differs from the backup's are named on standard
 error. No key is deleted. restore also skips keys that are stored in Consul, and ringkv's old
-copies of keys that were stored in Consul. If it skips such a key, the exit status is 1.`,
+copies of keys that were stored in Consul. If it skips such a key, the exit status is 1.
+Keys that have expired are skipped, too. To rehearse a restore on kvnode -dev, add
+-include-shadowed if backup has warned of ringkv's copies of Consul's keys.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		var r restoreRun
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",

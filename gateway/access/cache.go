@@ -13,7 +13,7 @@ const (
 	decisionTTL      = 30 * time.Second // how long a decision is fresh, like Consul's acl.token_ttl
 	unknownTokenTTL  = 10 * time.Second // how long an unknown token is cached
 	maxDecisions     = 65_536
-	maxUnknownTokens = 4096
+	maxUnknownTokens = 4096 // one more evicts another, about which Consul is then asked again
 )
 
 // A hash is the cache key of a token, or of a set of questions. Cache entries thus have a small

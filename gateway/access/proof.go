@@ -25,6 +25,7 @@ import (
 // prefixes fails.
 
 const (
+	// Beyond these bounds a token gets no further proof, and Consul is asked about each key.
 	maxProofs      = 16_384 // of all tokens
 	maxTokenProofs = 32
 	maxPrefixBytes = 255

@@ -22,7 +22,7 @@ import (
 const (
 	// Linger is how long a reader is remembered that was answered and doesn't wait again.
 	Linger  = time.Minute
-	maxIdle = 8192 // maximum number of such idle readers
+	maxIdle = 8192 // bounds such idle readers; further ones show only while they wait
 )
 
 // A Reader is a client that waits for changes of a key, or of all keys with a prefix.

@@ -176,6 +176,8 @@ type item struct {
 	encoded []byte
 }
 
+// bytes is what a key counts for in the cache: about 210 bytes, twice its name, and 4/3 of its value. Uncollected
+// garbage adds half as much again, which deploy/docs/limits.md#sizing includes.
 func (it *item) bytes() int64 { return int64(entryBytes + len(it.key) + len(it.encoded)) }
 
 // bytesWith returns the size that s has after some changes.
