@@ -1,9 +1,10 @@
 # Prometheus alerting rules. Page on severity critical; warnings can wait until morning.
-# `page` and `line` lead to what to do. The Debian package has it in /usr/share/doc/ringkv/pages.
+# For what to do, search `page` for `line`. The Debian package has the pages in /usr/share/doc/ringkv/pages.
 # Each cluster is one job, with all its nodes and gateways. No rule mixes the series of two jobs.
 groups:
   - name: ringkv
     rules:
+      # This counts the errors that clients get. The other critical alerts fire without traffic, too.
       - alert: RingkvRequestsFail
         expr: >-
           sum by (job, outcome) (rate(ringkv_http_requests_total{route=~"/kv|/v1/kv|/v1/txn",
@@ -17,6 +18,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: '`{{ $labels.outcome }}`'
 
+      # ringkv status exits with 2 at some gateway. Keys that can be read but not written count, too.
       - alert: RingkvKeysUnavailable
         expr: max by (job) (ringkv_cluster_unavailable_slots) / 4096 > 0
         for: 2m
@@ -26,6 +28,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: Keys can't be read or written
 
+      # With ACLs, the gateways' token must be allowed to read the lock.
       - alert: RingkvSplitBrain
         expr: max by (job) (ringkv_cluster_split_locks) > 0
         for: 1m
@@ -57,7 +60,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: A node is down, or critical in Consul
 
-      # A job is missed for a day. If there is none at all, the alert has no job, and goes on.
+      # This fires for a day after a job has lost all its targets. While no job has any, it fires without a job label.
       - alert: RingkvSilent
         expr: >-
           (count by (job) (count_over_time(ringkv_ring_passing_nodes[1d]))
@@ -79,6 +82,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: A node is down, or critical in Consul
 
+      # ringkv status exits with 1 although no node is down. The metric may miss damaged records.
       - alert: RingkvCopiesMissing
         expr: max by (job) (ringkv_cluster_state{state="short"}) == 1 unless max by (job) (ringkv_ring_down_nodes) > 0
         for: 15m
@@ -88,6 +92,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: Copies are missing
 
+      # The room is for the copies of the nodes that are down, or of the largest node if none is down.
       - alert: RingkvNoRoomToReplace
         expr: max by (job) (ringkv_cluster_room_lacking_bytes) > 0
         for: 30m
@@ -123,6 +128,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: '"the disk does not work"'
 
+      # This fires for an hour after a node has found a damaged record, and then until the record is repaired.
       - alert: RingkvDiskDamages
         expr: delta(ringkv_store_damaged[1h]) > 0 or ringkv_store_unrepaired > 0
         labels: {severity: warning}

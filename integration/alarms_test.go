@@ -28,23 +28,23 @@ func read(t *testing.T, file string) string {
 	return string(text)
 }
 
-// symptoms returns what a troubleshooting page in deploy/docs has an answer for: its headings, the
+// symptoms returns what troubleshooting.md has an answer for: its headings, the
 // bold beginnings of its list items, and the first column of its tables.
-func symptoms(t *testing.T, page string) []string {
+func symptoms(t *testing.T) []string {
 	t.Helper()
 	var found []string
-	for _, match := range symptom.FindAllStringSubmatch(read(t, "../deploy/docs/"+page), -1) {
+	for _, match := range symptom.FindAllStringSubmatch(read(t, "../deploy/docs/troubleshooting.md"), -1) {
 		found = append(found, match[1]+match[2]+match[3])
 	}
 	if len(found) == 0 {
-		t.Fatalf("%s has no symptoms", page)
+		t.Fatal("troubleshooting.md has no symptoms")
 	}
 	return found
 }
 
 // Whoever is woken by an alarm finds the line that says what to do.
 func TestAlarmsLeadToALine(t *testing.T) {
-	rows, text := symptoms(t, "troubleshooting.md"), read(t, "../deploy/alerts.yaml")
+	rows, text := symptoms(t), read(t, "../deploy/alerts.yaml")
 	alarms := alarm.FindAllStringSubmatch(text, -1)
 	if all := strings.Count(text, "- alert: "); all == 0 || len(alarms) != all {
 		t.Fatalf("%d of %d alarms have a page and a line", len(alarms), all)
@@ -66,15 +66,12 @@ func TestAlarmsLeadToALine(t *testing.T) {
 	}
 }
 
-// The guide on monitoring says what each alarm means, and its details page when the alarm fires.
+// The guide on monitoring says what each alarm means.
 func TestAlarmsAreInTheManual(t *testing.T) {
-	alarms := alarm.FindAllStringSubmatch(read(t, "../deploy/alerts.yaml"), -1)
-	for _, page := range []string{"monitoring.md", "details/monitoring.md"} {
-		text := read(t, "../deploy/docs/"+page)
-		for _, a := range alarms {
-			if !strings.Contains(text, "`"+a[1]+"`") {
-				t.Errorf("%s lacks %s", page, a[1])
-			}
+	text := read(t, "../deploy/docs/monitoring.md")
+	for _, a := range alarm.FindAllStringSubmatch(read(t, "../deploy/alerts.yaml"), -1) {
+		if !strings.Contains(text, "`"+a[1]+"`") {
+			t.Errorf("monitoring.md lacks %s", a[1])
 		}
 	}
 }
@@ -82,7 +79,7 @@ func TestAlarmsAreInTheManual(t *testing.T) {
 // Whoever sees an error finds the line that says what to do. What a client can change by itself is
 // in the API's table.
 func TestErrorsLeadToALine(t *testing.T) {
-	operators := strings.Join(symptoms(t, "troubleshooting.md"), "\n")
+	operators := strings.Join(symptoms(t), "\n")
 	clients := read(t, "../deploy/docs/api.md")
 	found := outcome.FindAllStringSubmatch(read(t, "../gateway/httpapi/errors.go"), -1)
 	if len(found) < 20 {
@@ -104,7 +101,7 @@ func TestErrorsLeadToALine(t *testing.T) {
 func TestQuotedErrorsExist(t *testing.T) {
 	_, source := files(t)
 	source = joined.ReplaceAllString(source, "")
-	for _, row := range append(symptoms(t, "troubleshooting.md"), symptoms(t, "details/troubleshooting.md")...) {
+	for _, row := range symptoms(t) {
 		for _, text := range quoted.FindAllStringSubmatch(row, -1) {
 			if !strings.Contains(source, strings.TrimSpace(text[1])) {
 				t.Errorf("no program says %q", text[1])

@@ -21,10 +21,10 @@ if it doesn't answer or answers with an error. A cluster with fewer nodes than -
 under-replicated. A node that is down stays listed until it is restarted or removed with
 kvnode remove, even after the other nodes have replaced its replicas.
 
-The exit status is also 1 if a lock of an adopted folder has another holder in Consul. With
-ACLs, this check needs a token that may read the lock: either the gateway's token or this
-command's. A folder whose requests fail, as when it is still in Consul and Consul is down,
-makes the exit status 2. So do tokens that Consul can't check.`,
+The exit status is also 1 if a node runs twice, or if a lock of an adopted folder has another
+holder in Consul. With ACLs, the latter check needs a token that may read the lock: either the
+gateway's token or this command's. A folder whose requests fail, as when it is still in Consul
+and Consul is down, makes the exit status 2. So do tokens that Consul can't check.`,
 }
 
 // exitStatusOf maps the health of a cluster to the exit status.

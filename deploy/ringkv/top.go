@@ -31,7 +31,12 @@ var topCommand = command{
 
 On a terminal, top refreshes until Ctrl-C. In a pipe it prints once, and exits with 1 if a
 gateway doesn't answer. Rates are averages over the last 10 seconds, and are estimated for a
-gateway with more than 1,024 requests a second. A folder counts all keys below it.
+gateway with more than 1,024 requests a second. Rows are ranked by requests, not by bytes.
+
+A request for keys counts when it ends, whether it has succeeded or not. A folder counts its
+lists and all keys below it. Clients that are still waiting don't show: ringkv readers lists
+those. Nor do requests that go directly to nodes. To see a gateway that doesn't answer the
+others, or one that runs with -nodes, ask it with -gateway.
 
 A client is an address, a user agent and the description of an ACL token. With a token, top
 shows only the keys and folders that the token may read. The table of clients needs key:read

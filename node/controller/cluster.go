@@ -67,7 +67,8 @@ func (s *state) following(d *placement.Document) int {
 }
 
 // rival returns why the placement d, which Consul has lost, mustn't be written again: another cluster has
-// as good a claim to the key. It is empty if none has.
+// as good a claim to the key. It is empty if none has. The cluster with more running nodes wins, but one
+// that was founded under another -service yields to any that was founded under this one.
 func (s *state) rival(d *placement.Document) string {
 	clusters := map[string][]string{}
 	for _, m := range s.strangers {

@@ -45,7 +45,8 @@ func (c *comparison) collectAll(ctx context.Context, slots []slot) error {
 }
 
 // collectAfter returns how old a tombstone is before it is given up. That is sooner on a full disk, since the
-// tombstone of a small value takes as much room as the value did.
+// tombstone of a small value takes as much room as the value did. Only this node's disk counts, so the shorter wait
+// applies to the slots whose first replica is full.
 func (c *comparison) collectAfter() time.Duration {
 	if !c.r.DiskFull() {
 		return c.opt.CollectAfter

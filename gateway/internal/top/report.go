@@ -14,7 +14,8 @@ import (
 
 const (
 	// maxNames bounds the keys, and the folders, of a Report. It is more than people want to see, since the sums
-	// over all gateways and the choice for a token are made from these.
+	// over all gateways and the choice for a token are made from these. A sum can still be too low: a gateway
+	// adds nothing for a name that isn't on its own list.
 	maxNames = 100
 	maxShown = 20 // rows of each list in a Brief report, and clients in any
 	// maxDepth is how many of the folders above a key count its requests, from the root down.

@@ -31,7 +31,7 @@ import (
 const (
 	window = 10 // seconds that a Report covers
 	// sampleSize is how many requests of each second are kept. For a key with 2 % of a gateway's requests, the
-	// standard error of the rate is at most 7 %.
+	// standard error of the rate is at most 7 %. It is 2 % for one request in five, and 22 % for one in 500.
 	sampleSize = 1024
 
 	maxText  = 128 // bytes that are kept of a user agent or a token's description
@@ -75,6 +75,7 @@ type sample struct {
 }
 
 // A client is the sender of requests. Package unique clones its strings, and keeps one copy for all samples.
+// The token stays in memory until the sample's reservoir is cleared, about twelve seconds, and is never printed.
 type client struct {
 	address, userAgent string
 	token              unique.Handle[string] // a pointer, so that no formatting of a client shows the secret

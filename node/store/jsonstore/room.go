@@ -26,6 +26,8 @@ var _ store.Bounded = (*Store)(nil)
 
 const (
 	// segmentsPerDisk keeps segments so small that the last quarter of the reserve holds the copy of one.
+	// A segment of an earlier release may have 64 MiB on any disk. On a full disk of less than 2.5 GiB, it may not be
+	// compacted until most of its keys are deleted.
 	segmentsPerDisk = 64
 	// minReserve pays for the states of all slots in a rebalance, unless it exceeds maxReserveShare.
 	minReserve      = 8 << 20
