@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -58,7 +59,7 @@ type reference struct {
 	strings.Builder
 	t     *testing.T
 	flags map[string]bool // the flags that have a row, both as "kvnode -addr" and as "-addr"
-	// common has the rows that later sections don't repeat: the flags of the servers, and ringkv's -gateway.
+	// common has the rows of the servers' flags, so that kvgateway's section doesn't repeat those of kvnode.
 	common map[flagRow]bool
 }
 
@@ -104,57 +105,61 @@ var (
 // program adds a program and its commands. A line of its -h lists a command if it begins with the
 // program and the command, and either is indented or has the description in a second column.
 func (r *reference) program(name string) {
+	program := r.help(name, "")
 	r.printf("\n## %s\n", name)
-	usage := r.help(name, "")
-	if name == "ringkv" {
-		r.gatewayFlag()
-	}
+	r.usage(program.usage)
+	r.serverFlags(name, program.flags)
+
 	listed := regexp.MustCompile(`(?m)^(?: +` + name + ` ([a-z]+)|` + name + ` ([a-z]+).*  )`)
+	var commands []helpPage
 	done := map[string]bool{}
-	for _, m := range listed.FindAllStringSubmatch(usage, -1) {
-		if command := name + " " + m[1] + m[2]; !done[command] {
+	for _, m := range listed.FindAllStringSubmatch(program.usage, -1) {
+		if command := m[1] + m[2]; !done[command] {
 			done[command] = true
-			r.printf("\n### %s\n", command)
-			r.help(command, usage)
+			commands = append(commands, r.help(name, command))
 		}
+	}
+	shared := findSharedFlags(commands)
+	r.sharedFlags(name, shared, commands)
+	for _, c := range commands {
+		r.printf("\n### %s %s\n", name, c.command)
+		if strings.Contains(program.usage, c.usage) {
+			r.printf("\nSee [%s](#%[1]s) for the usage.\n", name)
+		} else {
+			r.usage(c.usage)
+		}
+		r.commandFlags(name, c, shared)
 	}
 }
 
-// help adds the -h of a program or command, and returns its text without the flags. That text is
-// left out if it only repeats a part of programUsage.
-func (r *reference) help(command, programUsage string) string {
-	out, status := runProgram(r.t, command+" -h")
+// A helpPage is the -h of a program, or of one of its commands.
+type helpPage struct {
+	command string // empty for the program itself
+	usage   string // the text without the flags
+	flags   []flagRow
+}
+
+// help runs a program or command with -h, and notes its flags for checkAgainstSource.
+func (r *reference) help(program, command string) helpPage {
+	line := strings.TrimSpace(program+" "+command) + " -h"
+	out, status := runProgram(r.t, line)
 	usage := strings.TrimSpace(flagHelp.ReplaceAllString(out, ""))
 	usage = strings.TrimSpace(strings.TrimSuffix(usage, "Flags:"))
 	if status != 0 || usage == "" {
-		r.t.Errorf("%s -h exits with %d and prints %q, want 0 and a description", command, status, out)
+		r.t.Errorf("%s exits with %d and prints %q, want 0 and a description", line, status, out)
 	}
-	name, _, isCommand := strings.Cut(command, " ")
-	if strings.Contains(programUsage, usage) {
-		r.printf("\nSee [%s](#%[1]s) for the usage.\n", name)
-	} else {
-		r.printf("\n```text\n%s\n```\n", strings.ReplaceAll(usage, " \n", "\n"))
-	}
-	var own []flagRow
-	var repeated []string
-	for _, f := range parseFlags(out) {
-		r.flags[name+" "+f.name], r.flags[f.name] = true, true
-		if r.common[f] {
-			repeated = append(repeated, f.name)
-		} else {
-			own = append(own, f)
+	flags := parseFlags(out)
+	for _, f := range flags {
+		r.flags[program+" "+f.name], r.flags[f.name] = true, true
+		if f.help == "" {
+			r.t.Errorf("%s has no help for %s", line, f.name)
 		}
 	}
-	if isCommand {
-		r.commandFlags(own)
-		return usage
-	}
-	r.serverFlags(own)
-	if len(repeated) > 0 {
-		r.printf("\n%s also takes these flags, which are described under [kvnode](#kvnode):\n%s.\n",
-			name, asCode(repeated...))
-	}
-	return usage
+	return helpPage{command, usage, flags}
+}
+
+func (r *reference) usage(text string) {
+	r.printf("\n```text\n%s\n```\n", strings.ReplaceAll(text, " \n", "\n"))
 }
 
 // A flagRow is what -h says about one flag.
@@ -171,36 +176,119 @@ func parseFlags(help string) (rows []flagRow) {
 	return rows
 }
 
-// serverFlags adds a table of the flags of kvnode or kvgateway, which have an environment variable each.
-func (r *reference) serverFlags(rows []flagRow) {
-	for i, f := range rows {
-		if i == 0 {
-			r.table("Flag", "Default", "Variable", "Description")
-		}
-		variable := "RINGKV" + strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))
-		r.row(asCode(f.name+f.argument), asCode(f.byDefault), asCode(variable), f.help)
-		r.common[f] = true
+// serverFlags adds a table of the flags of kvnode or kvgateway. It only names those that an earlier table has.
+func (r *reference) serverFlags(program string, flags []flagRow) {
+	if len(flags) == 0 {
+		return
 	}
-}
-
-func (r *reference) commandFlags(rows []flagRow) {
-	for i, f := range rows {
-		if i == 0 {
-			r.table("Flag", "Default", "Description")
+	var repeated []string
+	r.table("Flag", "Default", "Description")
+	for _, f := range flags {
+		if r.common[f] {
+			repeated = append(repeated, f.name)
+			continue
 		}
 		r.row(asCode(f.name+f.argument), asCode(f.byDefault), f.help)
+		r.common[f] = true
+	}
+	if len(repeated) > 0 {
+		r.printf("\n%s also takes these flags, which are described under [kvnode](#kvnode):\n%s.\n",
+			program, asCode(repeated...))
 	}
 }
 
-// gatewayFlag adds ringkv's -gateway once for all commands.
-func (r *reference) gatewayFlag() {
-	out, _ := runProgram(r.t, "ringkv get -h")
-	for _, f := range parseFlags(out) {
-		if f.name == "-gateway" {
-			r.printf("\nEvery command that talks to the cluster takes this flag:\n")
-			r.commandFlags([]flagRow{f})
-			r.common[f] = true
+// title returns the flag with its argument, and its default if it has one.
+func (f flagRow) title() string {
+	if f.byDefault == "" {
+		return asCode(f.name + f.argument)
+	}
+	return asCode(f.name+f.argument) + " (default " + asCode(f.byDefault) + ")"
+}
+
+// cutHelp returns the flag with only the first sentence of its help, and the rest of the help.
+func (f flagRow) cutHelp() (first flagRow, rest string) {
+	f.help, rest, _ = strings.Cut(f.help, ". ")
+	return f, rest
+}
+
+// A sharedFlag is a flag of several commands whose help begins with the same sentence in all of them.
+type sharedFlag struct {
+	commands []string
+	rests    map[string][]string // the commands, by the rest of their help
+}
+
+// findSharedFlags returns the shared flags, by the first result of cutHelp.
+func findSharedFlags(commands []helpPage) map[flagRow]*sharedFlag {
+	shared := map[flagRow]*sharedFlag{}
+	for _, c := range commands {
+		for _, f := range c.flags {
+			first, rest := f.cutHelp()
+			if shared[first] == nil {
+				shared[first] = &sharedFlag{rests: map[string][]string{}}
+			}
+			s := shared[first]
+			s.commands, s.rests[rest] = append(s.commands, c.command), append(s.rests[rest], c.command)
 		}
+	}
+	maps.DeleteFunc(shared, func(_ flagRow, s *sharedFlag) bool { return len(s.commands) == 1 })
+	return shared
+}
+
+// describe returns the first sentence of the help once, and then what follows it for each command.
+func (s *sharedFlag) describe(first string) string {
+	text := first
+	for _, rest := range slices.Sorted(maps.Keys(s.rests)) {
+		if rest != "" && len(s.rests) == 1 {
+			text += ". " + rest
+		} else if rest != "" {
+			text += ".<br>" + asCode(s.rests[rest]...) + ": " + rest
+		}
+	}
+	return text
+}
+
+// gatewayFlag is a flag of nearly all of ringkv's commands, so their sections don't name it.
+const gatewayFlag = "-gateway"
+
+// sharedFlags adds the table of the flags that several commands of a program have.
+func (r *reference) sharedFlags(program string, shared map[flagRow]*sharedFlag, commands []helpPage) {
+	if len(shared) == 0 {
+		return
+	}
+	r.printf("\n### Shared flags of %s's commands\n", program)
+	r.table("Flag", "Commands", "Description")
+	for _, f := range slices.SortedFunc(maps.Keys(shared), func(a, b flagRow) int {
+		return cmp.Or(cmp.Compare(a.title(), b.title()), cmp.Compare(a.help, b.help))
+	}) {
+		takenBy := asCode(shared[f].commands...)
+		if f.name == gatewayFlag {
+			var others []string
+			for _, c := range commands {
+				if !slices.Contains(shared[f].commands, c.command) {
+					others = append(others, c.command)
+				}
+			}
+			takenBy = strings.TrimSuffix("all but "+asCode(others...), " but ")
+		}
+		r.row(f.title(), takenBy, shared[f].describe(f.help))
+	}
+}
+
+// commandFlags adds a list of a command's own flags, and the names of its shared ones.
+func (r *reference) commandFlags(program string, c helpPage, shared map[flagRow]*sharedFlag) {
+	var list, names []string
+	for _, f := range c.flags {
+		if first, _ := f.cutHelp(); shared[first] == nil {
+			list = append(list, "- "+f.title()+": "+f.help)
+		} else if f.name != gatewayFlag {
+			names = append(names, f.name)
+		}
+	}
+	if len(names) > 0 {
+		list = append(list, "- [Shared flags](#shared-flags-of-"+program+"s-commands): "+asCode(names...))
+	}
+	if len(list) > 0 {
+		r.printf("\n%s\n", strings.Join(list, "\n"))
 	}
 }
 
@@ -260,9 +348,9 @@ var variables = []struct{ name, readBy, help string }{
 
 func (r *reference) environment() {
 	r.printf("\n## Environment variables\n\n" +
-		"Each flag of [kvnode](#kvnode) and [kvgateway](#kvgateway) has the `RINGKV_` variable that its\n" +
-		"row names. The flag takes precedence. Consul's variables configure the connection to the Consul\n" +
-		"agent in nodes and gateways, and the connection to the gateway in ringkv.\n")
+		"Each flag of [kvnode](#kvnode) and [kvgateway](#kvgateway) has a variable: `RINGKV_` and its name in\n" +
+		"capitals, with `_` for `-`. The flag takes precedence. Consul's variables configure the connection to\n" +
+		"the Consul agent in nodes and gateways, and the connection to the gateway in ringkv.\n")
 	r.table("Variable", "Read by", "Description")
 	for _, v := range variables {
 		r.row(asCode(v.name), v.readBy, v.help)
@@ -276,25 +364,39 @@ func (r *reference) metrics(all map[string]*exportedMetric) {
 		"`process_*` metrics\nof Prometheus' Go client. A counter with labels may be absent until its first event. " +
 		"Metrics\nthat are marked *Consul* are absent with `-nodes`. `ringkv_wire_client_*` describe " +
 		"connections\nto nodes, and `ringkv_wire_server_*` the connections that a node has accepted.\n")
-	for _, deprecated := range []bool{false, true} {
-		if deprecated {
-			r.printf("\n### Deprecated metrics\n\nThese remain for existing alerts and dashboards.\n")
+	names := slices.Sorted(maps.Keys(all))
+	for _, section := range []string{ofBoth, "Metrics of kvnode", "Metrics of kvgateway", deprecated} {
+		r.printf("\n### %s\n", section)
+		if section == deprecated {
+			r.printf("\nThese remain for existing alerts and dashboards.\n")
 		}
-		r.table("Metric", "Type", "Labels", "Program", "Description")
-		for _, name := range slices.Sorted(maps.Keys(all)) {
+		r.table("Metric and labels", "Type", "Description")
+		for _, name := range names {
 			m := all[name]
-			if strings.HasPrefix(m.help, "Deprecated") != deprecated {
+			if m.section() != section {
 				continue
 			}
-			program := "both"
-			if len(m.programs) == 1 {
-				program = slices.Collect(maps.Keys(m.programs))[0]
+			if len(m.labels) > 0 {
+				name += "{" + strings.Join(slices.Sorted(maps.Keys(m.labels)), ",") + "}"
 			}
+			kind := m.kind
 			if !m.withoutConsul {
-				program += ", *Consul*"
+				kind += ", *Consul*"
 			}
-			r.row(asCode(name), m.kind,
-				asCode(slices.Sorted(maps.Keys(m.labels))...), program, asProse(m.help))
+			r.row(asCode(name), kind, asProse(m.help))
 		}
 	}
+}
+
+const ofBoth, deprecated = "Metrics of both programs", "Deprecated metrics"
+
+// section returns the heading below which the page has the metric.
+func (m *exportedMetric) section() string {
+	switch {
+	case strings.HasPrefix(m.help, "Deprecated"):
+		return deprecated
+	case len(m.programs) == 1:
+		return "Metrics of " + slices.Collect(maps.Keys(m.programs))[0]
+	}
+	return ofBoth
 }
