@@ -27,10 +27,10 @@ var clusters = []struct {
 	{"etcd, 10,000 keys", "etcd", 3, 10_000},
 }
 
-// measureClusters writes the table of them.
+// measureClusters writes the table of their memory after a load of PUTs and GETs. The rates of that load are left out:
+// they can be compared only if the systems take turns, as they do for the first tables.
 func (b *bench) measureClusters(ctx context.Context) error {
-	text := "\n| Alone on the machine | PUT a second | GET a second | Memory |\n" +
-		"| --- | ---: | ---: | ---: |\n"
+	text := "\n| Alone on the machine | Memory |\n| --- | ---: |\n"
 	for _, c := range clusters {
 		if !strings.Contains(b.wanted, c.system) {
 			continue
@@ -38,16 +38,13 @@ func (b *bench) measureClusters(ctx context.Context) error {
 		fmt.Println("alone on the machine:", c.name)
 		one := bench{rounds: b.rounds, each: b.each, nodes: c.nodes, keys: c.keys, wanted: c.system,
 			alone: true}
-		results, err := one.session(ctx)
-		if err != nil {
+		if _, err := one.session(ctx); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 		if len(one.systems) == 0 { // it isn't installed
 			continue
 		}
-		text += fmt.Sprintf("| %s | %s | %s | %s MiB |\n", c.name,
-			count(median(results[0].rounds[0], rate)), count(median(results[1].rounds[0], rate)),
-			count(one.memory))
+		text += fmt.Sprintf("| %s | %s MiB |\n", c.name, count(one.memory))
 	}
 	return b.write(readme, "clusters", text+"\n")
 }

@@ -295,7 +295,8 @@ func (d *deployment) awaitHealthy(ctx context.Context) error {
 	})
 }
 
-// bytesFromNode is the metric of the bytes that a node has answered to gateways and to other nodes.
+// bytesFromNode is the metric of the bytes that a node has answered to gateways and to other nodes. They
+// include anti-entropy and pings, and so are an upper bound for a scenario's own requests.
 const bytesFromNode = "ringkv_wire_server_written_bytes_total"
 
 // metricByNode returns each node's value of a metric.

@@ -9,7 +9,7 @@
 // bench.run.
 //
 // With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table,
-// which a whole run, or one with -write, also writes into README.md. Start reading at scale.run.
+// of which a whole run, or one with -write, writes a part into README.md. Start reading at scale.run.
 package main
 
 import (
@@ -61,7 +61,7 @@ func main() {
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
 	flag.BoolVar(&b.headline, "headline", false,
 		"measure and write only the table of the project's README, and the chart of its first rows")
-	flag.BoolVar(&b.vault, "vault", false, "measure and write only the table of Vault's workload")
+	flag.BoolVar(&b.vault, "vault", false, "measure and print only the table of Vault's workload")
 	flag.StringVar(&b.rows, "rows", "", "measure and print only the rows of the first tables with this `text` in their name")
 	atScale := flag.Bool("scale", false,
 		"measure many keys, watchers and gateways, and overload, and print a table")
@@ -95,6 +95,9 @@ func (b *bench) run(ctx context.Context) error {
 	results, err := b.session(ctx)
 	if err != nil {
 		return err
+	}
+	if !b.headline || b.rows != "" {
+		fmt.Print(b.table(loadTable, results))
 	}
 	if b.rows != "" {
 		fmt.Print(b.tables(results))

@@ -44,53 +44,66 @@ func replacePart(readme, command, part, text string) error {
 	return os.WriteFile(readme, []byte(before+beginning+text+end+after), 0o644)
 }
 
-// tables has the median of all rounds. In brackets is how ringkv compares.
-func (b *bench) tables(results []result) string {
-	const cpuTitle = "The servers' CPU time for a delivered change, µs"
-	var text strings.Builder
-	for _, table := range []struct {
-		title string
-		of    func(figures) float64
-		cell  func([]figures) string
-	}{
-		{"Requests a second", rate, func(r []figures) string { return count(median(r, rate)) }},
-		{"p50 / p99, ms", p99, func(r []figures) string {
-			return short(median(r, p50)) + " / " + short(median(r, p99))
-		}},
-		{"CPU time that the load took, %", nil, func(r []figures) string {
-			return count(median(r, func(f figures) float64 { return f.load }))
-		}},
-		{cpuTitle, cpuMicros, func(r []figures) string { return short(median(r, cpuMicros)) }},
-	} {
-		fmt.Fprintf(&text, "\n| %s |", table.title)
-		for _, s := range b.systems {
-			fmt.Fprintf(&text, " %s |", s.name)
-		}
-		text.WriteString("\n| --- |" + strings.Repeat(" ---: |", len(b.systems)) + "\n")
-		for _, r := range results {
-			if table.title == cpuTitle && !strings.HasPrefix(r.workload.what, "watch") {
-				continue
-			}
-			fmt.Fprintf(&text, "| %s |", r.workload.name)
-			own := slices.IndexFunc(r.rounds, func(f []figures) bool { return len(f) > 0 })
-			for i, rounds := range r.rounds {
-				switch {
-				case r.failed[i]:
-					text.WriteString(" failed |")
-				case len(rounds) == 0:
-					text.WriteString(" – |")
-				case i == own || table.of == nil:
-					fmt.Fprintf(&text, " %s |", table.cell(rounds))
-				default:
-					ratio := median(r.rounds[own], table.of) / median(rounds, table.of)
-					fmt.Fprintf(&text, " %s (%.2f) |", table.cell(rounds), ratio)
-				}
-			}
-			text.WriteString("\n")
-		}
+// A table has one figure for each workload and system.
+type table struct {
+	title  string
+	of     func(figures) float64 // the figure whose ratio is in brackets; nil for none
+	cell   func([]figures) string
+	prefix string // only workloads whose field what begins with this have a row
+}
+
+var readmeTables = []table{
+	{title: "Requests a second", of: rate, cell: func(r []figures) string { return count(median(r, rate)) }},
+	{title: "p50 / p99, ms", of: p99, cell: func(r []figures) string {
+		return short(median(r, p50)) + " / " + short(median(r, p99))
+	}},
+	{title: "The servers' CPU time for a delivered change, µs", of: cpuMicros, prefix: "watch",
+		cell: func(r []figures) string { return short(median(r, cpuMicros)) }},
+}
+
+// loadTable is the load generator's share of the machine. It is only printed.
+var loadTable = table{title: "CPU time that the load took, %", cell: func(r []figures) string {
+	return count(median(r, func(f figures) float64 { return f.load }))
+}}
+
+// tables returns readmeTables, and where they were measured.
+func (b *bench) tables(results []result) (text string) {
+	for _, t := range readmeTables {
+		text += b.table(t, results)
 	}
-	fmt.Fprintf(&text, "\n%s\nMedians of %d rounds of %v; %s keys of each size.\n\n", machine(),
+	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v; %s keys of each size.\n\n", machine(),
 		b.rounds, b.each, number(b.keys))
+}
+
+// table has the median of all rounds. In brackets is how ringkv compares.
+func (b *bench) table(t table, results []result) string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "\n| %s |", t.title)
+	for _, s := range b.systems {
+		fmt.Fprintf(&text, " %s |", s.name)
+	}
+	text.WriteString("\n| --- |" + strings.Repeat(" ---: |", len(b.systems)) + "\n")
+	for _, r := range results {
+		if !strings.HasPrefix(r.workload.what, t.prefix) {
+			continue
+		}
+		fmt.Fprintf(&text, "| %s |", r.workload.name)
+		own := slices.IndexFunc(r.rounds, func(f []figures) bool { return len(f) > 0 })
+		for i, rounds := range r.rounds {
+			switch {
+			case r.failed[i]:
+				text.WriteString(" failed |")
+			case len(rounds) == 0:
+				text.WriteString(" – |")
+			case i == own || t.of == nil:
+				fmt.Fprintf(&text, " %s |", t.cell(rounds))
+			default:
+				ratio := median(r.rounds[own], t.of) / median(rounds, t.of)
+				fmt.Fprintf(&text, " %s (%.2f) |", t.cell(rounds), ratio)
+			}
+		}
+		text.WriteString("\n")
+	}
 	return text.String()
 }
 

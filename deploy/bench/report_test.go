@@ -94,6 +94,9 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 		s.note("failed requests", "0")
 		s.scenario = "single"
 		s.note("GET", "1/s")
+		s.scenario = "overload"
+		s.note("GET", "1/s")
+		s.summary("memory", "1 MiB")
 		if err := s.publish(page); err != nil {
 			t.Fatal(err)
 		}
@@ -105,6 +108,7 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 	}
 
 	want := beginning + "\n" + scaleHeader +
+		"| `overload` | memory | 1 MiB |  |  |\n" +
 		"| `fenced` | writes | 2,000/s (900/s to 3,000/s) | Consul: 1,000/s | 2 |\n" +
 		"| `fenced` | failed requests | 0 |  |  |\n\n" +
 		machine() + "\n\n" + end

@@ -20,46 +20,107 @@ type scenario struct {
 	name  string
 	run   func(*scale, context.Context) error
 	limit time.Duration // after which it is cancelled, whatever the cluster does
+	about string        // what happens, and what the figures are compared with
 }
 
 var scenarios = []scenario{
-	{"growth", (*scale).growth, 6 * time.Minute},
-	{"adopted", (*scale).adopted, 2 * time.Minute},
-	{"fleet", (*scale).fleet, 4 * time.Minute},
-	{"change", (*scale).change, 3 * time.Minute},
-	{"change-apart", (*scale).changeApart, 3 * time.Minute},
-	{"busy-folder", (*scale).busyFolder, 3 * time.Minute},
-	{"rolling-restart", (*scale).rollingRestart, 4 * time.Minute},
-	{"waiting", (*scale).waiting, 2 * time.Minute},
-	{"stream", (*scale).streamLarge, 3 * time.Minute},
-	{"stream-tokens", (*scale).streamTokens, 3 * time.Minute},
-	{"stream-stalled", (*scale).streamStalled, 2 * time.Minute},
-	{"stream-resume", (*scale).streamResume, 5 * time.Minute},
-	{"small-list", (*scale).smallList, 2 * time.Minute},
-	{"lists", (*scale).lists, 3 * time.Minute},
-	{"separator", (*scale).separator, 3 * time.Minute},
-	{"whole", (*scale).whole, 10 * time.Minute},
-	{"overload", (*scale).overload, 15 * time.Minute},
-	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute},
-	{"diff", (*scale).diff, 3 * time.Minute},
-	{"du", (*scale).du, 2 * time.Minute},
-	{"backup", (*scale).backup, 3 * time.Minute},
-	{"delete", (*scale).deleteFolder, 2 * time.Minute},
-	{"connections", (*scale).connections, 2 * time.Minute},
-	{"idle-fleet", (*scale).idleFleet, 4 * time.Minute},
-	{"fill", (*scale).fillNode, 5 * time.Minute},
-	{"tombstones", (*scale).tombstones, 15 * time.Minute},
-	{"hot-key", (*scale).hotKey, 2 * time.Minute},
-	{"counter", (*scale).counter, 4 * time.Minute},
-	{"counter-apart", (*scale).counterApart, 4 * time.Minute},
-	{"fenced", (*scale).fenced, 3 * time.Minute},
-	{"transactions", (*scale).transactions, 3 * time.Minute},
-	{"single", (*scale).singleKeys, 5 * time.Minute},
+	{"growth", (*scale).growth, 6 * time.Minute,
+		"five kinds of operation run on 3 to 100 nodes, and the requests to nodes are counted. Reference: three " +
+			"nodes."},
+	{"adopted", (*scale).adopted, 2 * time.Minute,
+		"one client sends PUTs and GETs for a folder of -from-consul that is adopted. Requests to nodes are " +
+			"counted, as in growth. Reference: keys outside that flag, at the same gateway."},
+	{"fleet", (*scale).fleet, 4 * time.Minute,
+		"10,000 clients watch 1,000 folders of 10 keys at one gateway. A node joins, and another restarts during " +
+			"the rebalance, while keys are read and up to 20 folders change each second. Reference: the gateway's CPU " +
+			"before, with all clients waiting."},
+	{"change", (*scale).change, 3 * time.Minute,
+		"one key changes in a folder of 10,000, which 50 clients watch with ?recurse. The CPU time is a small " +
+			"difference from the idle work, and varies widely. Reference: Consul's KV."},
+	{"change-apart", (*scale).changeApart, 3 * time.Minute,
+		"as change, with 50 gateways, one for each client."},
+	{"busy-folder", (*scale).busyFolder, 3 * time.Minute,
+		"one client watches a folder that changes 20 times a second, on 9 nodes. Its gateway's writes to the nodes' " +
+			"sockets count as messages, with pings. One write may carry several requests. The PUTs use another gateway. " +
+			"Reference: a watched key that changes as often."},
+	{"rolling-restart", (*scale).rollingRestart, 4 * time.Minute,
+		"ten folders of 1,000 keys are watched while the nodes restart, and one folder changes at each step. All " +
+			"bytes that the gateway reads are counted, also those from Consul and clients, from the second restart on. " +
+			"Reference: one list of the names from all nodes."},
+	{"waiting", (*scale).waiting, 2 * time.Minute,
+		"5,000 clients wait on one key, and then each on its own. Reference: the gateway's memory without them."},
+	{"stream", (*scale).streamLarge, 3 * time.Minute,
+		"100 clients stream a folder of 100,000 keys, in which one key keeps changing. Reference: a folder of " +
+			"1,000."},
+	{"stream-tokens", (*scale).streamTokens, 3 * time.Minute,
+		"500 clients stream a folder of 1,000 keys. Each has its own token, which denies another key. Reference: " +
+			"one token for all keys."},
+	{"stream-stalled", (*scale).streamStalled, 2 * time.Minute,
+		"100 clients stop reading their streams, while 10 others get changes of 64 KiB. Stalled clients still count " +
+			"as clients of the folder, which is therefore read sooner. Reference: a gateway without the 100."},
+	{"stream-resume", (*scale).streamResume, 5 * time.Minute,
+		"10,000 clients stream 1,000 folders of 10 keys. A node joins, their gateway is killed, and all resume at " +
+			"once at another, where keys are read and up to 50 change each second. Reference: each client's copy is " +
+			"compared with an export."},
+	{"small-list", (*scale).smallList, 2 * time.Minute,
+		"1 and 16 clients list folders of 5 names for the first time; only the nodes' CPU counts. Reference: a GET."},
+	{"lists", (*scale).lists, 3 * time.Minute,
+		"one client lists 1,000 keys: repeated and first time, names and values. Reference: Consul's KV, and " +
+			"-against."},
+	{"separator", (*scale).separator, 3 * time.Minute,
+		"?keys&separator=/ finds the 20 folders of a million keys. Reference: a tenth of the keys."},
+	{"whole", (*scale).whole, 10 * time.Minute,
+		"?keys and ?recurse of 5 million keys; memory for each key. Reference: a tenth of the keys."},
+	{"overload", (*scale).overload, 15 * time.Minute,
+		"ten times the saturating clients, for each of 12 kinds of request. These rates can vary by nearly a half " +
+			"between runs. Reference: the peak rate of that kind."},
+	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute,
+		"as overload, with -trust none: Consul's ACL tokens, and mutual TLS. Reference: the peak rate of each kind."},
+	{"diff", (*scale).diff, 3 * time.Minute,
+		"ringkv diff of a million keys, of which one has changed. The CPU time is a small difference from the idle " +
+			"work, and varies widely. Reference: a tenth of the keys."},
+	{"du", (*scale).du, 2 * time.Minute,
+		"ringkv du of 200,000 keys. Reference: ringkv export."},
+	{"backup", (*scale).backup, 3 * time.Minute,
+		"ringkv backup of 200,000 keys; three rounds in turns. The command's own CPU time doesn't count. Reference: " +
+			"ringkv export."},
+	{"delete", (*scale).deleteFolder, 2 * time.Minute,
+		"DELETE ?recurse of 10,000 keys, at 4 ms a round trip. Reference: ringkv import of them."},
+	{"connections", (*scale).connections, 2 * time.Minute,
+		"5,000 gateways each watch and read a key at one node. Then a new gateway changes it. Reference: the node " +
+			"without them."},
+	{"idle-fleet", (*scale).idleFleet, 4 * time.Minute,
+		"a node with -trust and a gateway are idle, each behind a client agent of its own, among 300 copies of a " +
+			"real registration. A relay counts the bytes from Consul's server for 72 s, without gossip. The full read " +
+			"of every ten minutes falls outside that time, so a tenth of one list is added for each minute. Probes are " +
+			"counted at stand-ins for a failing and a passing node. Reference: one full list."},
+	{"fill", (*scale).fillNode, 5 * time.Minute,
+		"a fourth node copies its share of 100,000 keys at 2 ms a round trip, under light load. The second p99 is " +
+			"over the same length of time for both builds. Reference: -against."},
+	{"tombstones", (*scale).tombstones, 15 * time.Minute,
+		"the nodes collect 1,000 tombstones among 2 million keys. It takes 7 minutes, and runs only if -only names " +
+			"it."},
+	{"hot-key", (*scale).hotKey, 2 * time.Minute,
+		"16 clients read one key of 10 KiB. The bytes from its busiest replica are counted. Reference: the bytes " +
+			"from all three replicas."},
+	{"counter", (*scale).counter, 4 * time.Minute,
+		"2, 8 and 32 clients of three gateways raise one key by ?cas; five rounds in turns. A ?cas waits for one " +
+			"fsync on so busy a key, and for two on others. Reference: one Consul server, and the leader of three."},
+	{"counter-apart", (*scale).counterApart, 4 * time.Minute,
+		"as counter, with 64 gateways, one for each client, at 20 ms a round trip. Reference: 3 gateways."},
+	{"fenced", (*scale).fenced, 3 * time.Minute,
+		"128 clients send check-session and set, as Vault does; seven rounds in turns. Reference: the leader of " +
+			"three Consul servers."},
+	{"transactions", (*scale).transactions, 3 * time.Minute,
+		"128 clients send transactions that set two of 20,000 keys; seven rounds in turns. Reference: the leader of " +
+			"three Consul servers."},
+	{"single", (*scale).singleKeys, 5 * time.Minute,
+		"GET and PUT at /v1/kv/ by wrk, twenty rounds in turns; then forty of ?cas on one key. Reference: -against."},
 }
 
-// unpublished scenarios have no rows in the README's table of results. lists and single are for comparing two
-// builds, and `make bench` writes the figures of their workloads. growth has a table of its own.
-var unpublished = []string{"lists", "single", "growth", onRequest}
+// published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
+// rows of the others are only printed, apart from a summary. growth has a table of its own.
+var published = []string{"fleet", "waiting", "whole", "connections", "fenced", "transactions"}
 
 // onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
 const onRequest = "tombstones"
@@ -73,7 +134,7 @@ type scale struct {
 	programs, against string
 	during            string
 	large, huge       int
-	try, write        bool
+	try, write, list  bool
 
 	out      io.Writer
 	requests []requestKind // those that -kinds names
@@ -89,12 +150,14 @@ type scale struct {
 func (s *scale) addFlags() {
 	flag.StringVar(&s.only, "only", "", "with -scale: run only these `scenarios`, of "+
 		strings.Join(names(scenarios), ","))
+	flag.BoolVar(&s.list, "list", false, "with -scale: describe the scenarios, and run none")
 	flag.BoolVar(&s.write, "write", false,
-		"with -scale and -only: replace the results of these scenarios in "+readme+", and keep the others")
+		"with -scale and -only: replace the results that "+readme+" has of these scenarios, and keep the others")
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of lists, fill and single")
+		"with -scale: `directory` with another build, the reference of lists, fill and single. "+
+			"It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ","))
 	flag.StringVar(&s.during, "during", "",
@@ -105,6 +168,8 @@ func (s *scale) addFlags() {
 }
 
 func (sc scenario) String() string { return sc.name }
+
+func (sc scenario) description() string { return sc.name + ": " + sc.about + "\n" }
 
 func names[T fmt.Stringer](all []T) (names []string) {
 	for _, one := range all {
@@ -135,6 +200,12 @@ func (s *scale) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("-only: %w", err)
 	}
+	if s.list {
+		for _, sc := range chosen {
+			s.print(sc.description() + "\n")
+		}
+		return nil
+	}
 	if s.requests, err = choose(requestKinds, s.kinds); err != nil {
 		return fmt.Errorf("-kinds: %w", err)
 	}
@@ -153,6 +224,7 @@ func (s *scale) run(ctx context.Context) error {
 		if sc.name == onRequest && s.only == "" {
 			continue
 		}
+		fmt.Fprint(os.Stderr, sc.description())
 		began := time.Now()
 		if err := s.runOne(ctx, sc); err != nil {
 			s.note("**did not finish**", strings.SplitN(err.Error(), "\n", 2)[0])
@@ -261,12 +333,20 @@ func (s *scale) compare(what string, own quantity, name string, reference quanti
 // note prints a row without a reference.
 func (s *scale) note(what, figure string) { s.row(what, figure, "", "") }
 
+// summary prints a row without a reference, which is published even if the scenario's other rows aren't.
+func (s *scale) summary(what, figure string) { s.rows[s.scenario] += s.printRow(what, figure, "", "") }
+
 func (s *scale) row(what, figure, reference, ratio string) {
-	line := fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", s.scenario, what, figure, reference, ratio)
-	s.print(line)
-	if !slices.Contains(unpublished, s.scenario) {
+	line := s.printRow(what, figure, reference, ratio)
+	if slices.Contains(published, s.scenario) {
 		s.rows[s.scenario] += line
 	}
+}
+
+func (s *scale) printRow(what, figure, reference, ratio string) (line string) {
+	line = fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", s.scenario, what, figure, reference, ratio)
+	s.print(line)
+	return line
 }
 
 func (s *scale) print(text string) { _, _ = io.WriteString(s.out, text) }

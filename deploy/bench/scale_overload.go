@@ -101,6 +101,7 @@ func (s *scale) overloadAll(ctx context.Context, tokens bool) error {
 			return fmt.Errorf("%s: %w", o.kind.name, err)
 		}
 	}
+	s.summary("the gateway's highest peak memory, of all kinds of request", size(o.highestMemory).text)
 	return nil
 }
 
@@ -112,6 +113,8 @@ type overload struct {
 	kind   requestKind
 	target *target // nil before the first measurement
 	writes *tally  // outcomes of the PUTs that change the watched folders
+
+	highestMemory float64 // the gateway's peak in bytes, over all kinds so far
 }
 
 // run finds how many clients saturate the cluster, and compares ten times as many with the number
@@ -162,6 +165,7 @@ func (o *overload) run(ctx context.Context) error {
 		poll.Pause(ctx, o.step/4)
 	}
 
+	o.highestMemory = max(o.highestMemory, memory)
 	own := withSpread(mean(overloads), overloads, perSecond)
 	own.text += fmt.Sprintf(", p99 %s; %s; gateway %s", duration(outcomes.percentile(99)).text,
 		outcomes.problems(), size(memory).text)

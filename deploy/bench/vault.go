@@ -19,6 +19,7 @@ import (
 
 // This file measures the CPU time of Vault's operations, with an ACL token. One Consul is both the reference,
 // and the one that ringkv uses. All programs count in each column, less what they take while idle.
+// No Vault server runs: load.Vault sends its storage requests. Each second of -each stands for 1,000 secrets and leases.
 //
 //	load.Vault ──► gateway ──► three nodes
 //	    │             │
@@ -65,7 +66,7 @@ func byVaultClients(ctx context.Context, n int, do func(ctx context.Context, i i
 	return group.Wait()
 }
 
-// measureVault writes the table of Vault's workload.
+// measureVault prints the table of Vault's workload.
 func (b *bench) measureVault(ctx context.Context) (err error) {
 	d := &deployment{setup: setup{build: "bin", tokens: true}}
 	if d.dir, err = tempDir(); err != nil {
@@ -101,8 +102,9 @@ func (b *bench) measureVault(ctx context.Context) (err error) {
 		}
 		fmt.Printf("round %d of %d  Vault's workload\n", round+1, b.rounds)
 	}
-	return b.write(readme, "table of Vault", vaultTable(rows, stores, results)+
-		fmt.Sprintf("\n%s\nMedians of %d rounds of %s secrets.\n\n", machine(), b.rounds, number(n)))
+	fmt.Printf("%s\n%s\nMedians of %d rounds of %s secrets. In brackets is the first column divided by this one.\n\n",
+		vaultTable(rows, stores, results), machine(), b.rounds, number(n))
+	return nil
 }
 
 // startVaultStores starts all programs, and gives each store so many leases.
