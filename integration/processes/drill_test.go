@@ -22,7 +22,14 @@ import (
 )
 
 // An operator runs ringkv's commands in random order, while clients work in the same folders, programs
-// are killed, and now and then all nodes are lost. After each command, a map says what the keys must be.
+// are killed, and now and then all nodes are lost. After each command, a map says what the keys must be:
+//
+//   - If the command has finished, each key has the value, flags, expiry time and holder that the manual says. The
+//     counts are true, and folders that are left in Consul are named.
+//   - If it has failed, it has changed nothing if it says so, all or nothing if it is one step, and otherwise no more
+//     keys than it counts.
+//   - Either way, the accounts keep their sum, a lock has one holder, and a key that has ended with its session stays
+//     away. A stream's copy of each folder equals the folder, unless the folder is Consul's.
 //
 // The seed decides the order of the steps. What the clients get done during a command depends on the
 // machine, so a failure may take several runs to come again.
