@@ -9,7 +9,7 @@ info:
     [KV](https://developer.hashicorp.com/consul/api-docs/kv),
     [transactions](https://developer.hashicorp.com/consul/api-docs/txn) and
     [sessions](https://developer.hashicorp.com/consul/api-docs/session). `/at/{time}/v1/kv/` is Consul's KV API as of a
-    past time, and read-only.
+    past time. All routes below `/at/` take only GET and HEAD.
 
     A `{key}` or `{folder}` may contain slashes, which may be sent as they are or as `%2F`. For the type
     `application/x-ndjson`, the schema describes each line. Later releases may add fields to any object.
@@ -159,8 +159,8 @@ paths:
           allowEmptyValue: true
           schema: *boolean
           description: >-
-            The name is one key. It is required for a name that doesn't end in a slash. If the key has changed since
-            `cursor`, the first batch begins with `reset`.
+            Watch one key. The parameter is required for a name that doesn't end in a slash, and refused for a folder.
+            If the key has changed since `cursor`, the first batch begins with `reset`.
         - {name: once, in: query, allowEmptyValue: true, schema: *boolean, description: End after the first batch.}
         - name: heartbeat
           in: query
@@ -269,7 +269,8 @@ paths:
         names its keys and their present versions in the body, is atomic, and takes `dry-run`.
 
         An undo restores the value with its type, flags and expiry, and gets 409 if that value has expired. Unlike
-        `ringkv undo`, it also changes locked keys, but it never restores a lock.
+        `ringkv undo`, it also changes locked keys, but it never restores a lock. If one key had no value then, and has
+        none now, the response is 200 with `"deleted":false`.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
@@ -337,9 +338,9 @@ paths:
       tags: [backup]
       summary: Import keys
       description: |
-        Stores the keys that have no value. The body may have twice -max-value, but no more than -max-inflight, also
-        after decompression. Of several lines for one key, the last one wins, and the others count as `kept`, or with
-        `replace` as `stored`.
+        Stores the keys that have no value. The body may have about twice -max-value, but no more than -max-inflight,
+        also after decompression. Of several lines for one key, the last one wins, and the others count as `kept`, or
+        with `replace` as `stored`.
 
         The first line that fails ends the import, and the earlier lines stay stored. But an error in a JSON array, or
         in a file whose encoding is ambiguous, stores nothing. Keys that are in Consul, and old copies of keys that
@@ -356,11 +357,15 @@ paths:
         - name: was-shadowed
           in: query
           schema: &strings {type: array, items: *string}
-          description: The entries of -consul-keys under which the file was made. Their keys are stored as shadowed.
+          description: >-
+            The entries of -consul-keys under which the file was made. Their keys are stored as shadowed keys if the
+            flag still covers them, and otherwise are old copies.
         - name: made
           in: query
           schema: *time
-          description: When the file was made. Its keys under a prefix that has left -consul-keys since are old copies.
+          description: >-
+            When the file was made. A key under a prefix that has left -consul-keys since may be an old copy. It is
+            created with a warning, but gets 501 if it would replace another value.
       requestBody: &importBody
         description: >-
           The lines of /export, or the array of `consul kv export`. A line needs no `version`, and must not have
@@ -769,8 +774,13 @@ components:
     prefix: {name: prefix, in: query, schema: *string, description: Only the keys that begin with this.}
     after: {name: after, in: query, schema: *string, description: Only the keys that sort after this.}
     locks: {name: locks, in: query, allowEmptyValue: true, schema: *present, description: Add the holders of locks.}
-    dryRun: {name: dry-run, in: query, allowEmptyValue: true, schema: *boolean,
-             description: Write nothing. Check permissions and sizes and support for transactions but no versions.}
+    dryRun:
+      name: dry-run
+      in: query
+      allowEmptyValue: true
+      schema: *boolean
+      description: >-
+        Write nothing. Check permissions, sizes, and that the cluster supports transactions, but not the keys' versions.
     includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
                       description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
@@ -1043,7 +1053,7 @@ components:
                 type: string
                 enum: [ringkv, consul, unknown]
                 description: >-
-                  The store is `unknown` after the loss of all nodes, or a restore of Consul to before a release.
+                  The store is `unknown` after the loss of all nodes, or a restore of Consul to before `ringkv release`.
               turn: {type: integer, format: int64, description: It grows each time the folder changes its store.}
               since: *time
               consul_index: {type: integer, format: int64, description: Consul's index at the adoption.}
