@@ -34,7 +34,7 @@ func (f *Facts) addLimits(s *Status) {
 		s.Todo = append(s.Todo, Todo{
 			Trouble: fmt.Sprintf("%s reached the limit %s (%s) at %s", cmp.Or(l.Node, "this gateway"),
 				l.Name, amount, l.Last.UTC().Format(time.TimeOnly+" UTC")),
-			Do: cmp.Or(l.Do, "see Limits in the manual"),
+			Do: cmp.Or(l.Do, `see "Capacity limits" in the manual`),
 		})
 	}
 }
