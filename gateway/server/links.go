@@ -46,7 +46,7 @@ func newWitnesses(b backends) witnesses {
 type links struct {
 	view    *placement.View
 	usable  map[string]bool        // the nodes that are connected, or that it is trying for the first time
-	outages map[string]wire.Outage // of the other nodes, except for those that are known to be down
+	outages map[string]wire.Outage // the other nodes' outages, except for those known to be down
 }
 
 // links connects to the nodes, so that the gateway finds out about a fault before its first request.

@@ -53,6 +53,7 @@ func TestALongHandoffLeavesTheBackfillItsTime(t *testing.T) {
 	var p pace
 	for hours, unsettled := range []int{9, 5, 0, 0} {
 		s := &state{now: noon.Add(time.Duration(hours) * time.Hour)}
+		p.stalled(1, nil, s.now) // a poll that the node misses
 		p.stalled(1, map[string]placement.Progress{"d": {Unsettled: unsettled, Fetched: int64(hours)}}, s.now)
 		if s.moved = p.moved; s.waitsForBackfills(noon) != (hours < 3) {
 			t.Errorf("after %d hours, a change waits: %v", hours, hours >= 3)

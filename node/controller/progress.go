@@ -87,7 +87,8 @@ type pace struct {
 	unsettled  int   // the fewest unsettled slots seen so far
 	fetched    int64 // the most fetched bytes seen so far
 	since      time.Time
-	moved      time.Time // when the generation began, or slots last settled
+	moved      time.Time      // when the generation began, or a node last settled slots
+	last       map[string]int // the unsettled slots of each node at its last answer, by id
 }
 
 // stalled takes in how far the nodes have come at now.
@@ -101,12 +102,15 @@ func (p *pace) stalled(
 	}
 	switch {
 	case p.since.IsZero() || p.generation != generation:
-		*p = pace{generation, unsettled, fetched, now, now}
+		*p = pace{generation, unsettled, fetched, now, now, map[string]int{}}
 	case unsettled < p.unsettled || fetched > p.fetched:
-		if unsettled < p.unsettled {
+		p.unsettled, p.fetched, p.since = min(p.unsettled, unsettled), max(p.fetched, fetched), now
+	}
+	for id, at := range progress {
+		if at.Unsettled < p.last[id] {
 			p.moved = now
 		}
-		p.unsettled, p.fetched, p.since = min(p.unsettled, unsettled), max(p.fetched, fetched), now
+		p.last[id] = at.Unsettled
 	}
 	return now.Sub(p.since) >= stallAfter
 }

@@ -29,7 +29,7 @@ type Round struct {
 
 	Skipped []string // keys behind which nodes may have left out the rest of a subfolder
 
-	standIns map[int][]string // by slot: see ChooseStandIns
+	standIns map[int][]string // the nodes that stand in for the quorum of each slot: see ChooseStandIns
 }
 
 // NewRound returns a Round without answers. quorum says how many of some replicas must hold the same, and
