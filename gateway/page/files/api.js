@@ -1,5 +1,6 @@
 // Sends requests to the gateway, with the user's ACL token where keys are involved. All URLs are
 // relative to the page.
+import { setClock } from './time.js';
 
 const unreachable = 'it can\'t reach the gateway, or has lost the connection';
 const proxyCauses = {
@@ -41,6 +42,7 @@ export async function request(path, options = {}) {
   const headers = new Headers(options.headers);
   headers.set(endMarkerHeader, 'true');
   const response = await fetch(path, { cache: 'no-store', redirect: 'error', ...options, headers });
+  setClock(response);
   if (!response.ok) {
     throw new Problem(response, await response.text());
   }

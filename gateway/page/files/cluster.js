@@ -1,7 +1,8 @@
 // Shows the cluster's status: the summary of `ringkv status`, problems with advice, and the nodes.
 import { request } from './api.js';
-import { changed, count, find, make, size, visible, integer } from './dom.js';
+import { changed, count, find, make, prose, size, visible, integer } from './dom.js';
 import { drawRing } from './ring.js';
+import { ago } from './time.js';
 
 const title = document.title;
 let lastResponse = new Date(); // when the gateway last returned the status
@@ -32,7 +33,7 @@ function showCluster(cluster) {
   document.body.dataset.state = cluster.state;
   document.title = cluster.state === 'well' ? title : `⚠ ${title}`;
   if (changed(find('#summary'), cluster.summary)) {
-    find('#summary').textContent = cluster.summary;
+    find('#summary').replaceChildren(...prose(cluster.summary));
   }
   showMove(cluster);
   showBackup(cluster.backup);
@@ -58,7 +59,7 @@ function showBackup(backup) {
   const line = find('#backup');
   line.hidden = !backup;
   if (backup) {
-    const text = `Last backup: ${ago(new Date(backup.time))}, ${count(backup.keys, 'key')}.` +
+    const text = `Last backup: ${ago(backup.time)}, ${count(backup.keys, 'key')}.` +
       (backup.in_consul ? ' It lacks the keys that were in Consul.' : '');
     line.title = backup.name;
     if (changed(line, text)) {
@@ -67,26 +68,18 @@ function showBackup(backup) {
   }
 }
 
-function ago(time) {
-  const minutes = (Date.now() - time) / 60000;
-  const [amount, unit] = minutes >= 48 * 60 ? [minutes / (24 * 60), 'day']
-    : minutes >= 120 ? [minutes / 60, 'hour'] : [minutes, 'minute'];
-  return minutes < 1 ? 'less than a minute ago'
-    : new Intl.RelativeTimeFormat('en').format(-Math.floor(amount), unit);
-}
-
 function showTodo(todo) {
   find('#troubles').hidden = todo.length === 0;
   if (changed(find('#todo'), todo)) {
     find('#todo').replaceChildren(...todo.flatMap(({ trouble, do: what }, i) => [
-      make('dt', {}, ...visible(`${trouble}.`)), // which may begin with a node's name
+      make('dt', {}, ...prose(`${trouble}.`)), // which may begin with a node's name
       ...(todo[i + 1]?.do === what ? [] // the same advice stands once
-        : [make('dd', {}, ...visible(`${what[0].toUpperCase()}${what.slice(1)}.`))]),
+        : [make('dd', {}, ...prose(`${what[0].toUpperCase()}${what.slice(1)}.`))]),
     ]));
   }
 }
 
-const detail = (kind, text) => (text ? [make('small', { class: kind }, ...visible(text))] : []);
+const detail = (kind, text) => (text ? [make('small', { class: kind }, ...prose(text))] : []);
 
 // Nodes that are down come first. Rows are updated in place, so that a text selection or a screen
 // reader isn't interrupted.

@@ -51,6 +51,10 @@ export function visibleName(name) {
   return [...marker(before), ...visible(middle), ...marker(after)];
 }
 
+// prose is visible for a message of the gateway, in which commands stand between backticks.
+export const prose = (text) => text.split(/`([^`]+)`/)
+  .flatMap((part, i) => (i % 2 === 1 ? make('code', {}, ...visible(part)) : visible(part)));
+
 // quoted quotes a word for the shell: it may contain spaces or a command substitution.
 const quoted = (word) => (/^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
