@@ -69,7 +69,7 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	if a.dryRun {
 		verb = "comparing %s with %s"
 	}
-	hint(verb+", through the gateway %s", printable(a.arg()), printable(a.folder), a.gateway)
+	inform(verb+", through the gateway %s", printable(a.arg()), printable(a.folder), a.gateway)
 	a.request.Path, a.undo.places = "/apply/"+a.folder, []string{a.folder}
 	a.replan, a.resume = "apply again to see a new plan", "Apply again to go on"
 	a.scope.IsLocked = func(now record.Record) bool { return a.whyLocked(now, record.Record{}) != "" }
@@ -77,7 +77,7 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	case err != nil:
 		return err
 	case a.todo == 0:
-		hint("%s is up to date", printable(a.folder))
+		inform("%s is up to date", printable(a.folder))
 	case a.dryRun:
 		return &settings.Exit{Status: 1}
 	}

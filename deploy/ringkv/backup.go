@@ -155,7 +155,7 @@ func (b *backupRun) run(ctx context.Context) error {
 	}
 	pruned, err := backups.Prune(ctx, backups.Source{Place: b.place, Name: b.note.Name}, now, b.keepDays)
 	if pruned.Deleted > 0 {
-		hint("deleted %s", count(pruned.Deleted, "older backup"))
+		inform("deleted %s", count(pruned.Deleted, "older backup"))
 	}
 	for _, kept := range pruned.Larger {
 		hint("keeping %s, which is more than twice as large as this backup, in keys or bytes. If the cluster has "+

@@ -90,7 +90,7 @@ func (r *copyRun) choosePlaces() error {
 }
 
 func (r *copyRun) run(ctx context.Context, ask askFunc) error {
-	hint("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.verb.question), printable(r.from),
+	inform("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.verb.question), printable(r.from),
 		printable(r.to), r.gateway)
 	if r.undo.places = []string{r.to}; r.moves {
 		r.undo.places = []string{r.from, r.to} // undo takes the first for the source
@@ -103,7 +103,7 @@ func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	switch {
 	case err != nil:
 	case r.todo == 0:
-		hint("%s is up to date", printable(r.to))
+		inform("%s is up to date", printable(r.to))
 	case r.moves && !r.single && !r.dryRun:
 		r.mentionNewKeys(ctx, r.from)
 	}

@@ -34,7 +34,7 @@ they begin to differ. On a terminal, the changed lines of a text value are shown
 		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("comparing with %s", timeWithZone(*since))
+				inform("comparing with %s", timeWithZone(*since))
 				return diff(ctx, c, *since)
 			}
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))

@@ -57,7 +57,7 @@ type editRun struct {
 
 func (e *editRun) run(ctx context.Context) (err error) {
 	e.single, e.undo.places, e.replan = true, []string{e.arg()}, "edit it again"
-	hint("editing %s, through the gateway %s", printable(e.arg()), e.gateway)
+	inform("editing %s, through the gateway %s", printable(e.arg()), e.gateway)
 	defer func() {
 		for _, dir := range e.dirs {
 			if dir != filepath.Dir(e.unsaved) {
@@ -97,7 +97,7 @@ func (e *editRun) editPresentValue(ctx context.Context) error {
 	if next.Value, err = e.editFile(ctx, now.Value); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	} else if bytes.Equal(next.Value, now.Value) {
-		hint("the file is unchanged, so nothing was stored")
+		inform("the file is unchanged, so nothing was stored")
 		e.todo = 0
 		return e.commit(ctx)
 	}

@@ -43,9 +43,9 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 		}
 	}
 	if since.IsZero() {
-		hint("no changes are known there")
+		inform("no changes are known there")
 	} else {
-		hint("%s", c.unchanged())
+		inform("%s", c.unchanged())
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (c call) explainEmptyList(found int, err error) error {
 	case found > 0 || err != nil:
 		return err
 	case c.arg() == "":
-		hint("there are no keys")
+		inform("there are no keys")
 		return nil
 	case c.gateway != nil && c.gateway.LeftOut() != "":
 		return allInConsul(c.gateway.LeftOut())

@@ -166,7 +166,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		return err
 	}
 	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
-	hint("moving %s to %s, through the gateway %s", folder, store, c.gateway)
+	inform("moving %s to %s, through the gateway %s", folder, store, c.gateway)
 	query.Set("plan", "")
 	query.Set("obstacles", "")
 	if err := post(); err != nil {
@@ -195,7 +195,7 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 			hint("neither store has a key in %s: is the name right?", folder)
 		}
 		if c.json {
-			hint("%s", strings.TrimSpace(plan))
+			inform("%s", strings.TrimSpace(plan))
 		} else if _, err := io.WriteString(c.out, plan); err != nil {
 			return err
 		}

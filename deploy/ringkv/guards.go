@@ -101,7 +101,7 @@ func (p *guardedPlan) carryOut(ctx context.Context, ask askFunc, propose propose
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	if p.dryRun && p.todo > 0 {
-		hint("%s would change", count(p.todo, "key"))
+		inform("%s would change", count(p.todo, "key"))
 	}
 	return p.commit(ctx)
 }
@@ -113,9 +113,9 @@ func (p *guardedPlan) announce() {
 		hint("%s: %v", keyByKey, p.tooLarge)
 	case p.dryRun:
 	case p.atomic:
-		hint("the keys will change atomically")
+		inform("the keys will change atomically")
 	default:
-		hint(keyByKey)
+		inform(keyByKey)
 	}
 }
 

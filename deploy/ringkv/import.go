@@ -88,7 +88,7 @@ var errLikelyBase64 = errors.New("all values look like base64, as in the entries
 	"they are, add -text")
 
 func runImport(ctx context.Context, c call, replace replaceMode, asText bool) error {
-	hint("importing through the gateway %s", c.gateway)
+	inform("importing through the gateway %s", c.gateway)
 	in, err := input.Open(ctx, c.args)
 	if err != nil && ctx.Err() != nil {
 		return errImportStopped

@@ -30,7 +30,7 @@ the key was freed.`,
 		since := timeFlag(flags, "since", "show only changes after")
 		return func(ctx context.Context, c call) error {
 			if !since.IsZero() {
-				hint("changes since %s", timeWithZone(*since))
+				inform("changes since %s", timeWithZone(*since))
 			}
 			if c.json {
 				return logJSON(ctx, c, *since)

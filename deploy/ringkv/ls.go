@@ -131,7 +131,7 @@ func (c call) explainList(ctx context.Context, printed int, filtered, sawFolder 
 		hint(hiddenKeys)
 	}
 	if sawFolder && c.folderAdvice() != "" {
-		hint("to list the keys in %s, add the slash", printable(c.arg()+"/"))
+		inform("to list the keys in %s, add the slash", printable(c.arg()+"/"))
 	}
 	return c.explainEmptyList(printed, nil)
 }

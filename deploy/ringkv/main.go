@@ -53,6 +53,7 @@ type call struct {
 	args    []string
 	out     io.Writer
 	json    bool // print results with printJSON
+	quiet   bool // -q is set
 }
 
 // printJSON prints a result as one line.
@@ -167,7 +168,11 @@ func start(args []string, out io.Writer) (func(context.Context) error, error) {
 	return nil, fmt.Errorf("there is no command %q: ringkv -h lists them", args[0])
 }
 
+// hint prints a warning, even in quiet mode.
 func hint(format string, args ...any) { output.Hint(format, args...) }
+
+// inform prints a remark that quiet mode hides.
+func inform(format string, args ...any) { output.Inform(format, args...) }
 
 // newFlags returns the flags of a command, the value of -gateway, and the function that runs the
 // command once the flags are parsed.

@@ -70,6 +70,8 @@ type step[K any] struct {
 	Deferred bool `json:",omitzero"`
 
 	Action, Reason, Values string // the columns of its row
+	// Diff has the changed lines of the value, safe to print and each with its newline. See plan.showsDiffs.
+	Diff string `json:",omitzero"`
 }
 
 // changes returns what the gateway is asked to do, which is nothing if the key is left alone.
@@ -83,10 +85,17 @@ func (s *step[K]) changes() []changeset.Change {
 	return []changeset.Change{s.Change, *s.Target}
 }
 
+// showsDiffs reports whether each row is followed by its step's Diff.
+func (p *plan[K]) showsDiffs() bool { return !p.json && !p.quiet && output.IsTerminal(p.out) }
+
 // row adds a step to the plan, and returns its line. It is safe for concurrent use.
 func (p *plan[K]) row(s *step[K]) (string, error) {
 	if !p.json {
-		return fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(s.Key), s.Action, s.Reason, s.Values), p.add(s)
+		line := fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(s.Key), s.Action, s.Reason, s.Values)
+		if p.showsDiffs() {
+			line += s.Diff
+		}
+		return line, p.add(s)
 	}
 	row := planRow{Key: s.Key, Action: s.Action, Reason: s.Reason}
 	if s.Target != nil {

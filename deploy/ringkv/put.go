@@ -134,7 +134,7 @@ func runPut(ctx context.Context, c call, query url.Values, only putCondition) er
 	if err != nil {
 		return fmt.Errorf("put %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
-	hint("stored %s in %s, through the gateway %s", count(len(value), "byte"), printable(c.arg()),
+	inform("stored %s in %s, through the gateway %s", count(len(value), "byte"), printable(c.arg()),
 		c.gateway)
 	// Whoever stores such a twin is warned by the gateway.
 	if twin := norm.NFD.String(c.arg()); twin != c.arg() && c.gateway.CheckExists(ctx, twin) == nil {

@@ -49,7 +49,7 @@ func listReaders(ctx context.Context, c call) error {
 			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", printable(c.arg()),
 				c.leadingSlashAdvice(), c.folderAdvice())
 		}
-		hint("nobody waits for changes of %s", printable(c.arg()))
+		inform("nobody waits for changes of %s", printable(c.arg()))
 	}
 	if err := printReaders(c, page.Readers); err != nil || len(page.Silent) == 0 {
 		return err

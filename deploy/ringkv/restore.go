@@ -194,7 +194,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if r.dryRun {
 		doing = "a dry run, which stores nothing: counting"
 	}
-	hint("%s %s of %s through the gateway %s", doing, count(r.selected, "key"), r.from.Name, r.gateway)
+	inform("%s %s of %s through the gateway %s", doing, count(r.selected, "key"), r.from.Name, r.gateway)
 	ownersLost := hasOwners && !r.dryRun && r.restoreOwners(ctx, backup.About.Folders)
 	records, done, err := backup.Records(ctx)
 	if err != nil {

@@ -52,7 +52,7 @@ outcome is unknown: the message says which.`,
 
 func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
 	folder := asFolder(p.arg())
-	hint("planning to delete %s, through the gateway %s", printable(folder), p.gateway)
+	inform("planning to delete %s, through the gateway %s", printable(folder), p.gateway)
 	p.verb, p.undo.places, p.mayGoKeyByKey = verb{"Delete", "deleted"}, []string{folder}, true
 	p.replan, p.resume = "run rm again to see a new plan", "Run rm again to go on"
 	err := p.carryOut(ctx, ask, func(ctx context.Context, add func(proposal) error) error {
@@ -92,7 +92,7 @@ func runRm(ctx context.Context, c call) error {
 	if err != nil {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
-	hint("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
+	inform("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
 	if c.json {
 		return c.printJSON(map[string]any{"key": c.arg(), "deleted": true})
 	}

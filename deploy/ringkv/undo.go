@@ -107,9 +107,9 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 		what += " and " + printable(u.args[1])
 	}
 	if u.only.isSet() {
-		hint("undoing the change of %s in %s, through the gateway %s", shortTime(u.only.first.Time()), what, u.gateway)
+		inform("undoing the change of %s in %s, through the gateway %s", shortTime(u.only.first.Time()), what, u.gateway)
 	} else {
-		hint("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
+		inform("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
 	}
 	u.resume, u.replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
 	u.request = client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}}
@@ -157,7 +157,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	case err != nil:
 		return err
 	case printed == 0:
-		hint("to undo a line of ringkv log, take the time of the one before it")
+		inform("to undo a line of ringkv log, take the time of the one before it")
 	case u.folderAdvice() != "":
 		u.mentionFolder(ctx)
 	case u.todo > 0:
@@ -204,7 +204,7 @@ func (u *undoRun) prepareChange(ctx context.Context, printed int, keyByKey bool)
 	case !u.matched.Load():
 		return errors.New("no key there was written at that version: ringkv log -json shows the versions" + u.folderAdvice())
 	case printed == 0:
-		hint("there is nothing to take back: those keys are as they were before that change")
+		inform("there is nothing to take back: those keys are as they were before that change")
 	case len(u.args) > 1 && u.skipped > 0: // a moved value could be deleted at its new place, and not return to its old one
 		return fmt.Errorf("not all keys can go back, so a moved value would be left in neither place. To bring back the "+
 			"others and keep %s as it is, name only %s", printable(u.args[1]), printable(u.args[0]))
@@ -248,7 +248,7 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 		hint("this will go key by key, and clients may see each state in between: %v", why)
 		return false, nil
 	}
-	hint("the keys will change atomically")
+	inform("the keys will change atomically")
 	return u.todo > 1, nil
 }
 

@@ -21,7 +21,7 @@ func IsTerminal(f any) bool {
 func NewProgress(total int64, keys any, options ...progressbar.Option) *progressbar.ProgressBar {
 	return progressbar.NewOptions64(total, append(options,
 		progressbar.OptionSetWriter(os.Stderr),
-		progressbar.OptionSetVisibility(IsTerminal(os.Stderr) && !IsTerminal(keys)),
+		progressbar.OptionSetVisibility(IsTerminal(os.Stderr) && !IsTerminal(keys) && !quiet.Load()),
 		progressbar.OptionThrottle(100*time.Millisecond),
 		progressbar.OptionSetPredictTime(true),
 		progressbar.OptionClearOnFinish())...)

@@ -4,9 +4,26 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"sync/atomic"
 )
 
-// Hint prints a remark to standard error, so that it stays out of the output that scripts read.
+// quiet is global, as standard error is.
+var quiet atomic.Bool
+
+// BeQuiet hides progress bars and the remarks of Inform, until restore is called.
+func BeQuiet() (restore func()) {
+	quiet.Store(true)
+	return func() { quiet.Store(false) }
+}
+
+// Inform is Hint for a remark that only says what a command does or has done as it was told to. Quiet mode hides it.
+func Inform(format string, args ...any) {
+	if !quiet.Load() {
+		Hint(format, args...)
+	}
+}
+
+// Hint prints a warning to standard error, so that it stays out of the output that scripts read. Quiet mode keeps it.
 func Hint(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
 }

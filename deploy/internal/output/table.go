@@ -4,12 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"io"
-	"iter"
-	"math"
-	"os"
 	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
@@ -23,45 +18,6 @@ func NewTable(to io.Writer, header string) *tabwriter.Writer {
 	}
 	return table
 }
-
-// A Spool collects items in a temporary file, since they may not fit in memory. The zero value is empty. It
-// is not safe for concurrent use.
-type Spool[T any] struct {
-	file  *os.File // nil until the first Add
-	out   bufio.Writer
-	added int
-}
-
-// Add appends the JSON encoding of an item.
-func (s *Spool[T]) Add(item T) (err error) {
-	if s.file == nil {
-		if s.file, err = TempFile(); err != nil {
-			return err
-		}
-		s.out.Reset(s.file)
-	}
-	s.added++
-	return json.NewEncoder(&s.out).Encode(item)
-}
-
-// All returns the items, after the last Add. An error ends them.
-func (s *Spool[T]) All() iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		in, err := json.NewDecoder(io.NewSectionReader(s.file, 0, math.MaxInt64)), s.out.Flush()
-		for range s.added {
-			var item T
-			if err == nil {
-				err = in.Decode(&item)
-			}
-			if !yield(item, err) || err != nil {
-				return
-			}
-		}
-	}
-}
-
-// Close removes the file.
-func (s *Spool[T]) Close() { _ = s.file.Close() } // nothing is read from it afterwards
 
 // PrintRows prints a row for each item that fill adds, once fill has ended without an error: see Spool.Print.
 func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurrency int,
@@ -89,7 +45,7 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 		out = NewTable(to, header)
 	}
 	const batch = 100 // rows that are aligned and printed together
-	in, err := json.NewDecoder(io.NewSectionReader(s.file, 0, math.MaxInt64)), s.out.Flush()
+	in, err := s.decoder()
 	for left := s.added; left > 0 && err == nil; left -= batch {
 		lines := make([]string, min(left, batch))
 		group, ctx := errgroup.WithContext(ctx)
@@ -115,16 +71,4 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 		err = cmp.Or(err, out.Flush())
 	}
 	return printed, err
-}
-
-// TempFile returns a file that is gone once it is closed.
-func TempFile() (*os.File, error) {
-	file, err := os.CreateTemp("", "ringkv-")
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(file.Name()); err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
 }
