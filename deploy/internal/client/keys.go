@@ -58,6 +58,15 @@ const maxWarnings = 5
 type warnings struct {
 	mu      sync.Mutex
 	printed []string
+	noNames bool // see MuteNameWarnings
+}
+
+// MuteNameWarnings drops the gateway's warnings about the form of a name, for a command that has checked its names
+// itself. Warnings about -consul-keys are still printed.
+func (c *Client) MuteNameWarnings() {
+	c.warnings.mu.Lock()
+	defer c.warnings.mu.Unlock()
+	c.warnings.noNames = true
 }
 
 // print prints the warning of a response about the name of a key, unless it has done so before.
@@ -65,6 +74,9 @@ func (w *warnings) print(resp *http.Response) {
 	warning := resp.Header.Get(keyname.WarningHeader)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.noNames && !strings.Contains(warning, "-consul-keys") {
+		return
+	}
 	if warning != "" && len(w.printed) < maxWarnings && !slices.Contains(w.printed, warning) {
 		w.printed = append(w.printed, warning)
 		output.Hint("%s", strings.TrimSpace(string(output.ForTerminal([]byte(warning)))))
