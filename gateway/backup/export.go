@@ -22,6 +22,10 @@ const copies = 3
 // key. An error in the middle aborts the connection, so that no client takes a partial export for a
 // complete one.
 func (s *server) export(w http.ResponseWriter, r *http.Request) error {
+	var withHolders bool
+	if err := httpapi.ParseFlag(r.URL.Query(), "locks", &withHolders); err != nil {
+		return err
+	}
 	if r.URL.Query().Has("key") {
 		return s.exportKey(w, r)
 	}
@@ -35,7 +39,7 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	}
 	out := bufio.NewWriterSize(w, 64<<10)
 	appendLine := keyfile.AppendLine
-	if r.URL.Query().Has("locks") {
+	if withHolders {
 		appendLine = keyfile.AppendLineWithHolder
 	}
 	if err := e.eachRecord(r.Context(), func(rec record.Record) error {

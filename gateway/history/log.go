@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -58,8 +59,10 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if err == nil && q.Key == "" {
 		_, err = s.router.NoteLeftOut(w, r, name)
 	}
-	if err == nil {
-		err = addValues(r, &q)
+	var changed, snapshot bool
+	if query := r.URL.Query(); err == nil {
+		err = cmp.Or(addValues(r, &q), httpapi.ParseFlag(query, "changed", &changed),
+			httpapi.ParseFlag(query, "snapshot", &snapshot))
 	}
 	if err == nil {
 		q.From, err = s.logStart(r, of, q)
@@ -68,7 +71,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		return err
 	}
 	s.router.WarnIfWasShadowed(w, name, q.Key == "", q.From.Time())
-	if r.URL.Query().Has("changed") {
+	if changed {
 		q.Filter = past.Changed
 	}
 	q.To = past.Never                 // a wrong clock may have dated a change far ahead
@@ -78,7 +81,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		}
 	}
 	send := func(q past.Query, end logEnd) error { return s.send(ctx, w, of, q, end, pinned) }
-	if q.Key == "" && r.URL.Query().Has("snapshot") {
+	if q.Key == "" && snapshot {
 		return s.sendSnapshot(ctx, w, s.readable(of.folder), q, send)
 	}
 	return send(q, logEnd{})

@@ -14,17 +14,27 @@ import (
 // A tagList is the entity tags (ETags) of an If-Match or If-None-Match header.
 type tagList struct {
 	any  bool     // "*", which matches any existing value
-	tags []string // as sent, with quotes and W/
+	tags []string // with quotes, and with W/ if they are weak
 }
 
-// firstTag returns the entity tag that s begins with, empty if there is none.
-func firstTag(s string) string {
+// cutTag returns the entity tag that s begins with, empty if there is none. A version without quotes, as the JSON of a
+// response has it, stands for its entity tag.
+func cutTag(s string) (tag, rest string) {
 	inside, quoted := strings.CutPrefix(strings.TrimPrefix(s, "W/"), `"`)
-	end := strings.IndexFunc(inside, func(r rune) bool { return r == '"' || r <= ' ' || r == 0x7f })
-	if !quoted || end < 0 || inside[end] != '"' {
-		return ""
+	if !quoted {
+		bare, _, _ := strings.Cut(s, ",")
+		version, err := record.ParseVersion(strings.TrimRight(bare, " \t"))
+		if err != nil {
+			return "", s
+		}
+		return entityTag(version, asJSON), s[len(bare):]
 	}
-	return s[:len(s)-len(inside)+end+1]
+	end := strings.IndexFunc(inside, func(r rune) bool { return r == '"' || r <= ' ' || r == 0x7f })
+	if end < 0 || inside[end] != '"' {
+		return "", s
+	}
+	rest = inside[end+1:]
+	return s[:len(s)-len(rest)], rest
 }
 
 // matches reports whether the list has the ETag of r in one of these forms. A weak tag matches only
@@ -60,8 +70,8 @@ func Precondition(r *http.Request) (coordinator.Condition, error) {
 		return nil, NotSupported.WithDetail("If-Unmodified-Since is not supported: send the ETag " +
 			"that you have seen as If-Match")
 	case !valid || !alsoValid:
-		return nil, BadRequest.WithDetail("If-Match and If-None-Match want versions in quotes " +
-			"as in ETag, with commas between, or * alone")
+		return nil, BadRequest.WithDetail("If-Match and If-None-Match want versions, or ETags in quotes, " +
+			"with commas between, or * alone")
 	case match == nil && unless == nil:
 		return nil, nil
 	}
@@ -88,12 +98,11 @@ func tagsIn(lines []string) (list *tagList, valid bool) {
 		if rest[0] == '*' {
 			list.any, rest = true, rest[1:]
 		} else {
-			tag := firstTag(rest)
-			if tag == "" {
+			var tag string
+			if tag, rest = cutTag(rest); tag == "" {
 				return list, false
 			}
 			list.tags = append(list.tags, tag)
-			rest = rest[len(tag):]
 		}
 		if rest = strings.TrimLeft(rest, " \t"); rest != "" && rest[0] != ',' {
 			return list, false

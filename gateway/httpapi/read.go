@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -40,12 +41,17 @@ func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
 const minRead = 4 << 10
 
 func (g *getter) read(w http.ResponseWriter, r *http.Request, key guard.Key) error {
+	var raw, stale, consistent bool
+	if err := cmp.Or(parseRequestFlag(r, "raw", &raw), parseRequestFlag(r, "stale", &stale),
+		parseRequestFlag(r, "consistent", &consistent)); err != nil {
+		return err
+	}
 	mem := g.values.Open()
 	defer mem.Close()
 	if err := mem.Grow(max(int(g.typical.Load()), minRead)); err != nil {
 		return err
 	}
-	opt := guard.ReadOptions{Stale: hasParameter(r, "stale") && !hasParameter(r, "consistent")}
+	opt := guard.ReadOptions{Stale: stale && !consistent}
 	if opt.Stale {
 		w.Header()["Ringkv-Stale"] = staleAnswer
 	}
@@ -65,7 +71,7 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key guard.Key) err
 			return err
 		}
 	}
-	return g.respond(w, r, key.Name(), &rec)
+	return g.respond(w, r, key.Name(), &rec, raw)
 }
 
 // listPath returns the path and query that list a folder.
@@ -87,12 +93,12 @@ func (g *getter) observeSize(size int64) {
 
 // respond sends rec, after content negotiation and the checks of If-Match and If-None-Match.
 func (g *getter) respond(
-	w http.ResponseWriter, r *http.Request, key string, rec *record.Record,
+	w http.ResponseWriter, r *http.Request, key string, rec *record.Record, raw bool,
 ) error {
 	// The answer has the first of these forms. If-None-Match may name any.
 	forms := []string{asJSON}
 	switch {
-	case hasParameter(r, "raw"): // never JSON, so that the version alone can mean the raw value
+	case raw: // never JSON, so that the version alone can mean the raw value
 		forms = []string{asRaw, asJSON}
 	case wantsRaw(r):
 		forms = []string{asRaw}
@@ -103,6 +109,9 @@ func (g *getter) respond(
 	h["Vary"] = varyAccept
 	if rec.Flags != 0 { // shown because a PUT to /kv/ would drop them
 		h["Ringkv-Flags"] = []string{strconv.FormatUint(rec.Flags, 10)}
+	}
+	if holder := rec.Holder(); holder != "" {
+		h["Ringkv-Session"] = []string{holder}
 	}
 	if rec.Expires != 0 {
 		left := max(rec.Expires-g.now(r).Unix(), 0)

@@ -116,7 +116,7 @@ func TestConditionalReads(t *testing.T) {
 		{"If-None-Match", `"x"`, 200},
 		{"If-None-Match", "", 200},
 		{"If-None-Match", `"*"`, 200},
-		{"If-None-Match", versionA, 200},
+		{"If-None-Match", versionA, 304},
 		{"If-None-Match", `"` + versionA, 200},
 		{"If-None-Match", `junk, ` + tag, 200},
 		{"If-None-Match", `w/` + tag, 200},

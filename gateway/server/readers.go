@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/consul/api"
@@ -48,6 +47,10 @@ func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	var here bool
+	if err := httpapi.ParseFlag(r.URL.Query(), "here", &here); err != nil {
+		return err
+	}
 	client, err := g.router.GuardUnless(r, g.isPeer(r))
 	if err == nil {
 		err = client.May(r.Context(), guard.Read, key)
@@ -59,7 +62,7 @@ func (g *readersHandler) show(w http.ResponseWriter, r *http.Request) error {
 	if page.Readers, err = g.localReaders(r.Context(), key); err != nil {
 		return err
 	}
-	if here, _ := strconv.ParseBool(r.URL.Query().Get("here")); !here {
+	if !here {
 		g.addPeerReaders(r.Context(), &page)
 		slices.SortStableFunc(page.Readers, func(a, b reader) int { return a.Since.Compare(b.Since) })
 	}

@@ -38,12 +38,11 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 		delete(query, "key")
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
-		problem := req.set(name, query.Get(name))
-		if problem == "" && len(query[name]) > 1 {
-			problem = name + " is given more than once: leave out all but one"
+		if err := req.set(query, name); err != nil {
+			return req, err
 		}
-		if problem != "" {
-			return req, httpapi.BadRequest.WithDetail(problem)
+		if len(query[name]) > 1 {
+			return req, httpapi.BadRequest.WithDetail(name + " is given more than once: leave out all but one")
 		}
 	}
 	if isKey && !req.single {
@@ -59,34 +58,31 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	return req, nil
 }
 
-// set takes one parameter, or returns what is wrong with it.
-func (req *request) set(name, value string) (problem string) {
-	var ok bool
-	switch name {
+// set takes one parameter of the query.
+func (req *request) set(query url.Values, name string) error {
+	switch value := query.Get(name); name {
 	case "cursor":
-		req.cursor, ok = parseCursor(value)
-		problem = "cursor is the text from the last line of a batch: send it unchanged, or leave it out to get all keys"
+		var ok bool
+		if req.cursor, ok = parseCursor(value); !ok {
+			return httpapi.BadRequest.WithDetail(
+				"cursor is the text from the last line of a batch: send it unchanged, or leave it out to get all keys")
+		}
 	case "heartbeat":
 		req.heartbeat, _ = time.ParseDuration(value) // 0 after an error
-		ok = req.heartbeat >= time.Second && req.heartbeat <= time.Minute
-		problem = "heartbeat is a time from 1s to 1m, such as heartbeat=10s"
+		if req.heartbeat < time.Second || req.heartbeat > time.Minute {
+			return httpapi.BadRequest.WithDetail("heartbeat is a time from 1s to 1m, such as heartbeat=10s")
+		}
 	case "once":
-		req.once, ok = httpapi.FlagValue(value)
-		problem = "once takes no value, or true or false"
+		return httpapi.ParseFlag(query, name, &req.once)
 	case "snapshot":
-		req.snapshots, ok = httpapi.FlagValue(value)
-		problem = "snapshot takes no value, or true or false"
+		return httpapi.ParseFlag(query, name, &req.snapshots)
 	case "single":
-		req.single, ok = httpapi.FlagValue(value)
-		problem = "single takes no value, or true or false"
+		return httpapi.ParseFlag(query, name, &req.single)
 	default:
-		problem = fmt.Sprintf("there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot and single",
-			name)
+		return httpapi.BadRequest.WithDetail(fmt.Sprintf(
+			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot and single", name))
 	}
-	if ok {
-		return ""
-	}
-	return problem
+	return nil
 }
 
 // A cursor describes a client's copy, and no position at any gateway. Its text has the three fields, the last two in

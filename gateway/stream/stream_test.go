@@ -419,7 +419,7 @@ func TestBadInput(t *testing.T) {
 			"app":       "ends in a slash", "a/?index=3": `no parameter \"index\"`, "a/?key=b/": "no parameter",
 			"a/?cursor=x": "cursor is", "a/?cursor=1-1a-5f": "cursor is", "a/?cursor=12": "cursor is",
 			"a/?heartbeat=5": "1s to 1m", "a/?heartbeat=999ms": "1s to 1m", "a/?heartbeat=61s": "1s to 1m",
-			"a/?once=maybe": "once takes", "a/?once&once": "more than once", "a/?%zz": "not valid", "a%00/": "bad_key",
+			"a/?once=maybe": "once is true or false", "a/?once&once": "more than once", "a/?%zz": "not valid", "a%00/": "bad_key",
 		} {
 			g.watch(path).wantRefusal(400, text)
 		}

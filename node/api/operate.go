@@ -44,12 +44,16 @@ func (n *Node) leave(w http.ResponseWriter, r *http.Request) error {
 		}
 		return httpapi.JSON(w, http.StatusOK, map[string]any{"success": true, "plan": plan})
 	}
+	var wait bool
+	if err := httpapi.ParseFlag(r.URL.Query(), "wait", &wait); err != nil {
+		return err
+	}
 	at, err := n.Operator.Leave(r.Context())
 	if err != nil {
 		return refused(err)
 	}
 	n.Log.Warn("asked to leave", "from", r.RemoteAddr)
-	if r.URL.Query().Has("wait") {
+	if wait {
 		return n.streamLeaving(w, r)
 	}
 	return httpapi.JSON(w, http.StatusAccepted, map[string]any{"success": true, "leaving": at})

@@ -54,6 +54,8 @@ func TestOperating(t *testing.T) {
 		did  string
 	}{
 		{"POST /leave", 202, `"state": "asked"`, "[leave]"},
+		{"POST /leave?wait=false", 202, `"state": "asked"`, "[leave]"},
+		{"POST /leave?wait=maybe", 400, "wait is true or false", "[]"},
 		{"GET /leave", 200, `"room": true`, "[plan]"},
 		{"GET /lost?node=x", 200, `"detail": "no slot loses anything"`, "[remove [x] false]"},
 		{"POST /lost?node=x&node=y", 202, `"success": true`, "[remove [x y] true]"},

@@ -17,6 +17,8 @@ info:
     A request for such lines may have the header `Ringkv-End-Marker: true`, and over HTTP/1.0 it must. If a 200 has that
     header too, it is whole only if it ends with the additional line `{"end":true}`. Send the header behind any
     proxy, since some end a broken response cleanly.
+
+    A boolean parameter without a value is true. A value that means neither true nor false gets 400.
   license: {name: Apache-2.0}
 servers:
   - {url: ., description: The gateway that serves this document.}
@@ -34,11 +36,11 @@ paths:
         - name: stale
           in: query
           allowEmptyValue: true
-          schema: &present {type: boolean, enum: [true]}
+          schema: &boolean {type: boolean}
           description: >-
             Read one random replica. That needs no quorum, but the value may be out of date, and even older than that of
             the previous read.
-        - {name: consistent, in: query, allowEmptyValue: true, schema: *present,
+        - {name: consistent, in: query, allowEmptyValue: true, schema: *boolean,
            description: Read a quorum. That is the default and overrides `stale`.}
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -105,7 +107,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/keyInQuery'
-        - {name: recursive, in: query, allowEmptyValue: true, schema: &boolean {type: boolean},
+        - {name: recursive, in: query, allowEmptyValue: true, schema: *boolean,
            description: List the keys of all subfolders instead of their names.}
         - {name: values, in: query, allowEmptyValue: true, schema: *boolean, description: Add the values.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, default: 1000},
@@ -198,14 +200,14 @@ paths:
         - name: changed
           in: query
           allowEmptyValue: true
-          schema: *present
+          schema: *boolean
           description: >-
             Only keys that changed after `since`, at a cost in proportion to the changes. Empty lines keep a slow
             response alive.
         - name: snapshot
           in: query
           allowEmptyValue: true
-          schema: *present
+          schema: *boolean
           description: >-
             End the log of a folder at the moment that the header Ringkv-At names. The log then has every write that was
             acknowledged before the request, and only whole transactions, so use it to choose keys for /undo/. It fails
@@ -566,7 +568,9 @@ paths:
       operationId: getReaders
       tags: [cluster]
       summary: List the clients that watch a key
-      parameters: [*aboutKey, {name: here, in: query, schema: *boolean, description: Ask no other gateway.}]
+      parameters:
+        - *aboutKey
+        - {name: here, in: query, allowEmptyValue: true, schema: *boolean, description: Ask no other gateway.}
       responses:
         '200':
           description: The clients, oldest first.
@@ -769,11 +773,11 @@ components:
       description: >-
         The response names the time in the header Ringkv-At. A time before the history gets 410. The nodes wait for a
         time in the future, but one that is further ahead than both -max-clock-skew and 5 seconds gets 400.
-    raw: {name: raw, in: query, allowEmptyValue: true, schema: *present,
+    raw: {name: raw, in: query, allowEmptyValue: true, schema: *boolean,
           description: Send the value itself with its Content-Type.}
     prefix: {name: prefix, in: query, schema: *string, description: Only the keys that begin with this.}
     after: {name: after, in: query, schema: *string, description: Only the keys that sort after this.}
-    locks: {name: locks, in: query, allowEmptyValue: true, schema: *present, description: Add the holders of locks.}
+    locks: {name: locks, in: query, allowEmptyValue: true, schema: *boolean, description: Add the holders of locks.}
     dryRun:
       name: dry-run
       in: query
@@ -784,9 +788,9 @@ components:
     includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
                       description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
-              description: The key must have this version in double quotes. With `*` it must have a value.}
+              description: The key must have this version or ETag. With `*` it must have a value.}
     ifNoneMatch: {name: If-None-Match, in: header, schema: *string,
-                  description: The key must not have this version in double quotes. With `*` it must have no value.}
+                  description: The key must not have this version or ETag. With `*` it must have no value.}
 
   headers:
     ETag:
@@ -810,6 +814,7 @@ components:
       headers:
         ETag: *etag
         Ringkv-Ttl: {description: The time until the key expires., schema: {type: string, example: 29s}}
+        Ringkv-Session: {description: The Consul session that holds the key's lock., schema: *string}
         Ringkv-Flags: {description: The flags that a client of Consul's API has set., schema: *string}
         Ringkv-Warning: *warning
       content:
