@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -90,12 +91,13 @@ func (e *tooOldError) next() string {
 	return strings.Replace(shortTime(second), " ", "T", 1)
 }
 
-// A logMode says whether the end of a folder's log has to be one moment.
-type logMode bool
+// A logMode says what a command needs of a log.
+type logMode int
 
 const (
-	asItComes  logMode = false
-	asSnapshot logMode = true // the log has all of a transaction or none
+	asItComes  logMode = iota
+	asSnapshot         // the log has all of a transaction or none
+	forUndo            // as a snapshot, and not from before the cluster's founding, when there were no keys
 )
 
 // events calls do with each event. Those of a key come together, the oldest first. That one may be
@@ -103,7 +105,7 @@ const (
 // since are left out, except by gateways of earlier versions, which ignore ?changed.
 func (c call) events(ctx context.Context, since record.Version, mode logMode, do func(event) error) error {
 	query := url.Values{"values": {"1000"}}
-	if mode == asSnapshot && c.folderAdvice() == "" {
+	if mode != asItComes && c.folderAdvice() == "" {
 		query.Set("snapshot", "")
 	}
 	if !since.IsZero() {
@@ -117,12 +119,15 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 		hint("the gateway is too old to read a snapshot: a transaction that commits during the read may show only " +
 			"in part")
 	}
-	if mode == asSnapshot {
+	if mode != asItComes {
 		warnOfClock(resp)
 	}
 	begin, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
+	} else if mode == forUndo && begin.After(since.Moment()) {
+		_ = resp.Body.Close() // it was only read
+		return fmt.Errorf("the cluster didn't exist yet, and %w", &tooOldError{known: begin})
 	}
 	var shadowed someKeys
 	defer func() {

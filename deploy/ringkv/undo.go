@@ -170,7 +170,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 // list calls add with each key that has changed since u.to, or only with those that have a write of u.only.
 func (u *undoRun) list(ctx context.Context, add func(change) error) error {
 	if !u.only.isSet() {
-		return u.changes(ctx, u.to, asSnapshot, add)
+		return u.changes(ctx, u.to, forUndo, add)
 	}
 	addIfSelected := func(ch change) error {
 		if !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
@@ -179,11 +179,11 @@ func (u *undoRun) list(ctx context.Context, add func(change) error) error {
 		u.matched.Store(true)
 		return add(ch)
 	}
-	if err := u.changes(ctx, u.to, asSnapshot, addIfSelected); err != nil || len(u.args) < 2 {
+	if err := u.changes(ctx, u.to, forUndo, addIfSelected); err != nil || len(u.args) < 2 {
 		return err
 	}
 	// The two places overlap after a move into a parent folder, and no key may be in the plan twice.
-	return call{gateway: u.gateway, args: u.args[1:]}.changes(ctx, u.to, asSnapshot, func(ch change) error {
+	return call{gateway: u.gateway, args: u.args[1:]}.changes(ctx, u.to, forUndo, func(ch change) error {
 		if !u.isAtDestination(ch.Is.Key) {
 			return nil
 		}

@@ -91,6 +91,9 @@ type Options struct {
 
 	Datacenters consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
 
+	// Founded returns when the cluster began, zero if that is unknown: see founding.go. It may be nil.
+	Founded func() time.Time
+
 	// InConsul selects more keys that Consul stores, and that so have no history. It may be nil.
 	//
 	// Deprecated: The routes learn -consul-keys from the router's Owners.

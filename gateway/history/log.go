@@ -173,12 +173,26 @@ func addValues(r *http.Request, q *past.Query) (err error) {
 	return nil
 }
 
-// logStart returns the time at which a log starts: ?since=TIME, or else the earliest time that a
-// quorum covers.
+// logStart returns the time at which a log starts. That is ?since=TIME, unless it is missing or the cluster had no
+// keys yet: then it is the earliest time that a quorum covers.
 func (s *server) logStart(r *http.Request, of logSubject, q past.Query) (record.Version, error) {
-	if asked := r.URL.Query(); asked.Has("since") {
-		return s.parsePointInTime(asked.Get("since"))
+	asked := r.URL.Query()
+	if !asked.Has("since") {
+		return s.coverage(r, of, q)
 	}
+	since, err := s.parsePointInTime(asked.Get("since"))
+	if err != nil || !s.foundedAfter(since) {
+		return since, err
+	}
+	covered, err := s.coverage(r, of, q)
+	if err == nil && s.beginsAtFounding(covered.Moment()) {
+		since = record.Later(since, covered)
+	}
+	return since, err
+}
+
+// coverage returns the earliest time that a quorum covers for the keys of a log.
+func (s *server) coverage(r *http.Request, of logSubject, q past.Query) (record.Version, error) {
 	// From and To are zero, which no node covers, so the error reports the coverage.
 	var err error
 	for _, err = range s.logPages(r.Context(), of, q, nil) {

@@ -69,7 +69,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		`412 POST /apply/app/ | | {"keys":[{"key":"app/a","value":"1"}]}`,
 		"200 GET /watch/app/?once&snapshot&heartbeat=1s", "200 GET /watch/app/a?once&single", "400 GET /watch/?cursor=x",
 
-		"200 GET /at/VERSION/kv/app/a", "404 GET /at/VERSION/kv/app/new", "410 GET /at/2001-01-01T00:00:00Z/kv/app/a",
+		"200 GET /at/VERSION/kv/app/a", "404 GET /at/VERSION/kv/app/new", "410 GET /at/2001-01-01T00:00:00Z/export",
 		"200 GET /at/VERSION/export?prefix=app/&locks",
 		"200 POST /undo/app/new?to=VERSION | If-Match: *", "200 POST /undo/app/flags?to=VERSION | If-Match: *",
 		`200 POST /undo/app/?to=VERSION | | {"keys":[{"key":"app/a","version":"VERSION"}]}`,

@@ -83,9 +83,17 @@ func Mount(router *httpapi.Router, o Options) {
 	folders := apply.Mount(router, apply.Options{Store: owned.store, Reader: owned.store, Outdated: o.Outdated,
 		CheckOwned: owned.checkKeys})
 	history.Mount(router, history.Options{Source: owned.history, Store: owned.store, Notes: o.Store, Folders: folders,
-		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters})
+		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, Founded: o.founded})
 	stream.Mount(router, stream.Options{Watcher: o.Watcher, History: owned.history, Owned: owned.checkFolder,
 		Readers: o.Readers, Metrics: o.Metrics, Cluster: o.ClusterID})
+}
+
+// founded is history.Options.Founded.
+func (o *Options) founded() time.Time {
+	if view := o.View(); view != nil {
+		return view.Document().Founded
+	}
+	return time.Time{}
 }
 
 // ownedKeys gives access to the keys that ringkv owns. The routes outside Consul's API use it, because they can't
