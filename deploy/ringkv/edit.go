@@ -14,7 +14,10 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"strings"
+	"time"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
@@ -28,9 +31,10 @@ var editCommand = command{
   EDITOR='code --wait' ringkv edit app/limits.json
 
 The editor is VISUAL, then EDITOR, then vi, and may have arguments. The editor gets a file
-that only you can read. The key keeps its type, flags and expiry time. If the value had no
-final newline, a newline that the editor adds is removed. If the file is unchanged, nothing
-is written.
+that only you can read, and must wait until you close it. The key keeps its type, flags and
+expiry time. A text keeps its encoding, byte order mark and line ends, and gains no final
+newline. If the file is unchanged, nothing is written. If it is empty, edit asks first, or
+warns if there is no terminal.
 
 If someone else has changed the key meanwhile, or if the value was a JSON object or array and no
 longer parses, nothing is stored, and edit offers to edit again. Without a terminal it exits
@@ -48,7 +52,7 @@ command that takes the change back.`,
 // An editRun is one invocation of edit.
 type editRun struct {
 	*guardedPlan
-	ask  askFunc  // whether to edit again
+	ask  askFunc  // whether to edit again, or to store a likely accident
 	dirs []string // one for each value that was opened
 	file string   // in the last of dirs
 	// unsaved is the file with the latest edit that isn't stored, or empty. It outlasts the command.
@@ -84,6 +88,14 @@ func (e *editRun) run(ctx context.Context) (err error) {
 // editPresentValue reads the key, lets the user edit it, and stores the result if the key is still the same.
 func (e *editRun) editPresentValue(ctx context.Context) error {
 	now, err := e.readArgument(ctx)
+	if warning := nameWarning(e.arg(), false); errors.Is(err, client.ErrNoKey) && warning != "" {
+		hint("%s", warning)
+	}
+	if err == nil && now.Key == asFolder(now.Key) && len(now.Value) == 0 { // a folder's marker would get a value
+		if err = e.confirmNewName(ctx, now.Key, true, e.ask); err != nil {
+			return fmt.Errorf("nothing was stored: %w", err)
+		}
+	}
 	if err == nil {
 		err = e.checkWritable(ctx, now)
 	}
@@ -93,18 +105,43 @@ func (e *editRun) editPresentValue(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	next := now
+	next, opened := now, time.Now()
 	if next.Value, err = e.editFile(ctx, now.Value); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	} else if bytes.Equal(next.Value, now.Value) {
 		inform("the file is unchanged, so nothing was stored")
+		if time.Since(opened) < minEditTime {
+			hint("the editor has returned at once. If it opens a window, it has to wait until you close the file, " +
+				"as with EDITOR='code --wait', 'subl --wait' or 'gvim -f'")
+		}
 		e.todo = 0
 		return e.commit(ctx)
+	} else if err := e.confirmAccident(ctx, now.Value, next.Value); err != nil {
+		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	if err = e.carryOut(ctx, nil, replacing(now, next)); e.done > 0 {
 		e.unsaved = ""
 	}
 	return err
+}
+
+// minEditTime is longer than the launcher of a graphical editor takes to hand over a file.
+const minEditTime = 3 * time.Second
+
+// confirmAccident warns of a change that is probably not meant, and on a terminal also asks whether to store it.
+func (e *editRun) confirmAccident(ctx context.Context, old, value []byte) error {
+	accident := likelyAccident(old, value)
+	if accident == "" {
+		return nil
+	}
+	hint("%s", accident)
+	if len(value) == 0 && e.unsaved == e.file {
+		e.unsaved = "" // there is no edit to keep
+	}
+	if !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr) {
+		return nil
+	}
+	return e.ask(ctx, "Store it? [y/N] ")
 }
 
 // replacing returns the proposer of one new value.
@@ -133,11 +170,11 @@ var unsafeInFileName = regexp.MustCompile(`[^A-Za-z0-9._-]|^\.+$`)
 func (e *editRun) createFile(now record.Record) error {
 	dir, err := os.MkdirTemp("", "ringkv-edit-")
 	if err != nil {
-		return err
+		return output.ExplainTempFile(err)
 	}
 	name := unsafeInFileName.ReplaceAllString(path.Base(now.Key), "_")
 	e.dirs, e.file = append(e.dirs, dir), filepath.Join(dir, name[max(0, len(name)-100):])
-	return os.WriteFile(e.file, now.Value, 0o600)
+	return output.ExplainTempFile(os.WriteFile(e.file, now.Value, 0o600))
 }
 
 // editFile runs the editor until the file has a value that may replace old, and returns that.
@@ -148,10 +185,10 @@ func (e *editRun) editFile(ctx context.Context, old []byte) ([]byte, error) {
 		if err != nil {
 			return nil, cmp.Or(editorErr, err)
 		}
-		if rest, found := bytes.CutSuffix(value, []byte("\n")); found && !bytes.HasSuffix(old, []byte("\n")) {
-			if value = rest; !bytes.HasSuffix(old, []byte("\r")) {
-				value = bytes.TrimSuffix(rest, []byte("\r"))
-			}
+		value, reverted := keepForm(old, value)
+		if len(reverted) > 0 {
+			hint("the editor has %s, but the value keeps its form. To store a file as it is, use ringkv put",
+				strings.Join(reverted, " and "))
 		}
 		if !bytes.Equal(value, old) {
 			e.unsaved = e.file
@@ -203,6 +240,7 @@ func runEditor(file string) error {
 // checkStillJSON returns an error if old is a JSON object or array, and value is no JSON. A value such as 40 or true
 // may be JSON by accident.
 func checkStillJSON(old, value []byte) error {
+	old, value = bytes.TrimPrefix(old, []byte(byteOrderMark)), bytes.TrimPrefix(value, []byte(byteOrderMark))
 	if !json.Valid(old) || bytes.IndexAny(bytes.TrimSpace(old), "{[") != 0 {
 		return nil
 	}

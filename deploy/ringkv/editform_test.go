@@ -1,0 +1,48 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestEditKeepsTheFormOfAValue(t *testing.T) {
+	saved := filepath.Join(t.TempDir(), "saved")
+	t.Setenv("VISUAL", "cp "+saved)
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		for _, tt := range []struct{ old, saved, stored, warning string }{
+			{"5432", "5433\r\n", "5433", ""},
+			{"5432", "\ufeff5433\r\n", "5433", "added a byte order mark"},
+			{"5432", "\ufeff5432", "5432", "added a byte order mark"},
+			{"[1]", "\ufeff[2]", "[2]", "added a byte order mark"},
+			{"\ufeffa", "b", "\ufeffb", "removed the byte order mark"},
+			{"\ufeffa", "a", "a", ""},
+			{"a\nb\n", "a\r\nc\r\n", "a\nc\n", "with CRLF"},
+			{"a\r\nb\r\n", "a\r\nc\n", "a\r\nc\r\n", "with LF"},
+			{"a\r\nb\r\n", "a\nb\n", "a\nb\n", ""},
+			{"a\r\nb\n", "a\r\nc\n", "a\r\nc\n", ""},
+			{"a\r\nb\n", "a\nc\n", "a\nc\n", "both LF and CRLF"},
+			{"a", "\xff\xfeb\x00\r\x00\n\x00", "b", "UTF-16"},
+			{"a", "\xfe\xff\x00b", "b", "UTF-16"},
+			{"é", "\xe9", "\xe9", "was text in UTF-8"},
+			{"\x00\n", "\ufeff\x00\r\n", "\ufeff\x00\r\n", ""},
+			{"a\n", "", "", "the file is empty"},
+			{"a\n", "\ufeff\r\n", "\n", "the file is empty"},
+			{"a", "a", "a", "code --wait"},
+		} {
+			c.put("/kv/k", "", []byte(tt.old))
+			if err := os.WriteFile(saved, []byte(tt.saved), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			status, _, errs := c.ringkv("edit", "k")
+			if got := c.expect(0, "", "get", "k"); status != 0 || got != tt.stored ||
+				!strings.Contains(errs, tt.warning) || tt.warning == "" && strings.Contains(errs, "the editor") {
+				t.Errorf("%q: exit status %d, and the value %q:\n%s", tt, status, got, errs)
+			}
+		}
+		c.expect(1, "space", "edit", "app /k")
+		c.expect(0, "", "put", "folder/", "")
+		c.expect(0, "ends in a slash", "edit", "folder/")
+	})
+}
