@@ -1,16 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"strings"
 	"time"
-
-	"github.com/aymanbagabas/go-udiff"
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
@@ -29,7 +25,7 @@ var diffCommand = command{
 A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one hour
 ago, or to the start of the retained history if that is later. Each line has the time of the
 last change, the key, and the old and the current value. Long values are shown from where
-they begin to differ. On a terminal, the changed lines of a text value are shown too.`,
+they begin to differ. A terminal shows the changed lines of a text value instead.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
@@ -63,12 +59,13 @@ func diff(ctx context.Context, c call, since record.Version) error {
 			objects++
 			return "", printChange(ctx, c, ch)
 		}
-		row := fmt.Sprintf("%s\t%s\t%s\t%s\n", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is)
-		if !output.IsTerminal(c.out) || !ch.Was.put() || !ch.Is.put() || max(was.size, is.size) > maxDiffSize {
-			return row, nil
+		lines := ""
+		if output.IsTerminal(c.out) {
+			if lines, err = c.changedLines(ctx, comparison{ch, was, is}); err != nil {
+				return "", err
+			}
 		}
-		before, after, err := readChange(ctx, c, ch)
-		return row + changedLines(before.Value, after.Value), err
+		return fmt.Sprintf("%s\t%s\t%s\t%s\n%s", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is, lines), nil
 	})
 	return c.explainEmptyHistory(ctx, since, rows+objects, err)
 }
@@ -101,25 +98,4 @@ func printChange(ctx context.Context, c call, ch change) error {
 		Was  json.RawMessage `json:"was"`
 		Is   json.RawMessage `json:"is"`
 	}{ch.Is.Key, exactTime(ch.Is.Version), line(was), line(is)})
-}
-
-// maxDiffSize is the size of the largest value whose changed lines are shown.
-const maxDiffSize = 256 << 10
-
-// changedLines returns the hunks of a unified diff, indented and safe for a terminal. It is empty unless both values
-// are text, and one has several lines.
-func changedLines(was, is []byte) string {
-	hasLines := func(text []byte) bool { return bytes.Contains(bytes.TrimSuffix(text, []byte("\n")), []byte("\n")) }
-	if !isText(was) || !isText(is) || !hasLines(was) && !hasLines(is) {
-		return ""
-	}
-	_, hunks, found := strings.Cut(udiff.Unified("was", "is", string(was), string(is)), "+++ is\n")
-	if !found { // only the metadata has changed
-		return ""
-	}
-	var indented strings.Builder
-	for line := range strings.Lines(string(output.ForTerminal([]byte(hunks)))) {
-		indented.WriteString("    " + strings.ReplaceAll(line, "\t", "    ")) // a tab would begin a column of the table
-	}
-	return indented.String()
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -26,7 +27,9 @@ which takes longer.`,
 }
 
 func du(ctx context.Context, c call) error {
-	folders := 0
+	const batch = 1000 // rows that a terminal gets together
+	folders, isTerminal := 0, output.IsTerminal(c.out)
+	table := output.NewTable(c.out, fmt.Sprintf("%9s\t%13s\tFOLDER\n", "KEYS", "BYTES"))
 	r := client.Request{Path: "/du", Query: url.Values{"prefix": {c.arg()}}}
 	err := c.gateway.FetchLines(ctx, r, func(line []byte) error {
 		var f usage.Folder
@@ -36,14 +39,17 @@ func du(ctx context.Context, c call) error {
 		if folders++; c.json {
 			return c.printJSON(json.RawMessage(line))
 		}
-		header := ""
-		if folders == 1 && output.IsTerminal(c.out) {
-			header = fmt.Sprintf("%9s %14s  %s\n", "KEYS", "BYTES", "FOLDER")
+		if !isTerminal {
+			_, err := fmt.Fprintf(c.out, "%9d %14d  %s\n", f.Keys, f.Bytes, printable(f.Name))
+			return err
 		}
-		_, err := fmt.Fprintf(c.out, "%s%9d %14d  %s\n", header, f.Keys, f.Bytes, printable(f.Name))
+		_, err := fmt.Fprintf(table, "%9d\t%13d\t%s\n", f.Keys, f.Bytes, printable(f.Name))
+		if err == nil && folders%batch == 0 {
+			return table.Flush()
+		}
 		return err
 	})
-	return c.explainEmptyList(folders, err)
+	return c.explainEmptyList(folders, cmp.Or(err, table.Flush()))
 }
 
 func printable(name string) string { return output.Printable(name) }

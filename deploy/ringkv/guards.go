@@ -67,6 +67,7 @@ type guardedPlan struct {
 	newValueFirst bool // rows show the new value before the present one, as undo does
 	replace       bool // a copy may replace another value
 
+	diffs    planDiffs
 	maxBytes int64    // the gateway's limit on the new keys and values of a transaction, for the proposer
 	remarks  []string // notes that the proposer wants printed after the plan's rows
 	tooLarge error    // why the plan isn't atomic, though keyByKey isn't set
@@ -140,6 +141,7 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 		return p.row(s)
 	})
 	p.remark()
+	p.diffs.remark()
 	for _, remark := range p.remarks {
 		hint("%s", remark)
 	}
@@ -303,6 +305,9 @@ func (p *guardedPlan) describe(ctx context.Context, s *guardedStep, written chan
 			Type: *cmp.Or(written.Type, &now.Type), Flags: *cmp.Or(written.Flags, &now.Flags), Expires: written.Expires}
 	}
 	next, is, _, err := compare(ctx, p.gateway, after, before)
+	if err == nil {
+		s.Diff, err = p.diffs.of(ctx, p.call, p.showsDiffs(), comparison{change{Was: before, Is: after}, is, next})
+	}
 	if err != nil {
 		return err
 	}

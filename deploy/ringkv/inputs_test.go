@@ -203,7 +203,7 @@ func TestUndoSaysWhatItUnderstood(t *testing.T) {
 			t.Fatal(err)
 		}
 		says := c.hints()
-		for _, want := range []string{"2027-01-02 11:30:00 +0000 UTC", "http://" + c.addr,
+		for _, want := range []string{"2027-01-02 11:30:00 UTC", "http://" + c.addr,
 			"Keys in app/ have"} {
 			if !strings.Contains(says, want) {
 				t.Errorf("undo says %s, want %s", says, want)

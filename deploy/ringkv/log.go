@@ -7,10 +7,13 @@ import (
 	"flag"
 	"fmt"
 	"net/url"
+	"sync/atomic"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/linediff"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
 )
 
 var logCommand = command{
@@ -18,6 +21,7 @@ var logCommand = command{
 	json: "print each change as a JSON object on one line. With -since, each key begins with its state at that time",
 	more: `
   ringkv log app/db/host
+  ringkv log -p app/db.yml
   ringkv log -since 1h app/ | sort
 
 A folder ends in a slash. Without KEY, all keys are shown. Each line has the time, the kind
@@ -28,12 +32,20 @@ chronological order. The kind of change is lock if a session acquired the key, a
 the key was freed.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
+		patch := flags.Bool("p", false, "show the changed lines below each change. A terminal gets long diffs "+
+			"abridged, and a pipe gets them whole")
 		return func(ctx context.Context, c call) error {
+			if *patch && c.json {
+				return &settings.UsageError{Problem: "-p prints text: leave out -p, or -json. ringkv diff -json " +
+					"prints old and new values"}
+			}
 			if !since.IsZero() {
 				inform("changes since %s", timeWithZone(*since))
 			}
 			if c.json {
 				return logJSON(ctx, c, *since)
+			} else if *patch {
+				return logPatches(ctx, c, *since)
 			}
 			return logText(ctx, c, *since)
 		}
@@ -54,26 +66,68 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 	return c.explainEmptyHistory(ctx, since, printed, cmp.Or(err, out.Flush()))
 }
 
+// eachWrite calls add with each event after since, and the key's event before it.
+func (c call) eachWrite(ctx context.Context, since record.Version, add func(change) error) error {
+	var last event
+	return c.events(ctx, since, asItComes, func(e event) error {
+		ch := change{Is: e}
+		if last.Key == e.Key {
+			ch.Was = last
+		}
+		last = e
+		if !e.Version.After(since) {
+			return nil
+		}
+		return add(ch)
+	})
+}
+
+const logHeader = "TIME\tCHANGE\tSIZE\tKEY\tBY"
+
+// logRow returns the cells under logHeader.
+func logRow(e event) string {
+	return fmt.Sprintf("%s\t%s\t%d\t%s\t%s", exactTime(e.Version), e.Change, e.Size, printable(e.Key), e.By)
+}
+
+// logPatches is log -p.
+func logPatches(ctx context.Context, c call, since record.Version) error {
+	isTerminal, concurrency, streamed := output.IsTerminal(c.out), requestConcurrency, 0
+	if !isTerminal { // a whole diff may be large, so it is printed at once, and is no row
+		concurrency = 1
+	}
+	rows, err := output.PrintRows(ctx, c.out, logHeader+"\n", concurrency, func(add func(change) error) error {
+		return c.eachWrite(ctx, since, add)
+	}, func(ctx context.Context, ch change) (string, error) {
+		before, after, err := readChange(ctx, c, ch)
+		if err != nil {
+			return "", err
+		} else if isTerminal {
+			return logRow(ch.Is) + "\n" + c.formatDiff(diffRecords(before, after, linediff.Abridged)), nil
+		}
+		streamed++
+		out := bufio.NewWriter(c.out)
+		_, _ = out.WriteString(logRow(ch.Is) + "\n") // Flush reports a failure
+		for line := range diffRecords(before, after, linediff.Unified) {
+			_, _ = out.WriteString(output.Screen{}.DiffLine(line))
+		}
+		return "", out.Flush()
+	})
+	return c.explainEmptyHistory(ctx, since, rows+streamed, err)
+}
+
 func logText(ctx context.Context, c call, since record.Version) error {
-	const head = "TIME\tCHANGE\tSIZE\tKEY\tBY\tVALUE\n"
+	const head = logHeader + "\tVALUE\n"
+	var partial atomic.Bool
 	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
-		var last event
-		return c.events(ctx, since, asItComes, func(e event) error {
-			ch := change{Is: e}
-			if last.Key == e.Key {
-				ch.Was = last
-			}
-			last = e
-			if !e.Version.After(since) {
-				return nil
-			}
-			return add(ch)
-		})
+		return c.eachWrite(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		e := ch.Is
 		_, v, _, err := compare(ctx, c.gateway, event{}, e)
 		if err != nil {
 			return "", err
+		}
+		if v.part && ch.Was.put() {
+			partial.Store(true)
 		}
 		if e.put() && ch.Was.put() && e.Size == ch.Was.Size { // the lines may look the same
 			_, was, _, err := compare(ctx, c.gateway, event{}, ch.Was)
@@ -84,9 +138,11 @@ func logText(ctx context.Context, c call, since record.Version) error {
 				v.text += v.metadataDiff(was)
 			}
 		}
-		return fmt.Sprintf("%s\t%s\t%d\t%s\t%s\t%s\n",
-			exactTime(e.Version), e.Change, e.Size, printable(e.Key), e.By, v.text), nil
+		return logRow(e) + "\t" + v.text + "\n", nil
 	})
+	if partial.Load() && output.IsTerminal(c.out) {
+		inform("to see what has changed in long values, add -p")
+	}
 	return c.explainEmptyHistory(ctx, since, printed, err)
 }
 

@@ -55,7 +55,7 @@ func listReaders(ctx context.Context, c call) error {
 		return err
 	}
 	return fmt.Errorf("the clients of some gateways are missing: %s",
-		strings.Join(page.Silent, ", "))
+		output.Line(strings.Join(page.Silent, ", ")))
 }
 
 func printReaders(c call, readers []reader) error {

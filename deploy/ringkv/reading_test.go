@@ -214,16 +214,3 @@ func TestJSONAboutTheCluster(t *testing.T) {
 		}
 	}
 }
-
-func TestChangedLines(t *testing.T) {
-	for _, tt := range [][3]string{
-		{"a\nb\n", "a\n\tc\x1b\n", "    @@ -1,2 +1,2 @@\n     a\n    -b\n    +    c\\x1b\n"},
-		{"a\n", "b\n", ""},
-		{"a\nb\n", "a\nb\n", ""},
-		{"a\nb\n", "a\n\x00", ""},
-	} {
-		if got := changedLines([]byte(tt[0]), []byte(tt[1])); got != tt[2] {
-			t.Errorf("from %q to %q: %q, want %q", tt[0], tt[1], got, tt[2])
-		}
-	}
-}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/url"
 
 	"ringkv/deploy/internal/client"
@@ -37,7 +38,7 @@ func status(ctx context.Context, c call) error {
 		return &settings.Exit{Status: 3, Err: err}
 	}
 	if text = output.EscapeJSON(text, c.out); !c.json {
-		text = []byte(s.Text())
+		text = []byte(statusText(&s, c.out))
 	}
 	if _, err := c.out.Write(text); err != nil {
 		return err
@@ -46,6 +47,23 @@ func status(ctx context.Context, c call) error {
 		return &settings.Exit{Status: status}
 	}
 	return nil
+}
+
+var levelStyles = map[cluster.Level]output.Style{
+	cluster.Well: output.Green, cluster.Short: output.Yellow, cluster.Down: output.Red,
+}
+
+// statusText leaves it to the terminal to wrap sentences, so that the commands in them can be copied.
+func statusText(s *cluster.Status, out io.Writer) string {
+	if !output.IsTerminal(out) {
+		return s.Text()
+	}
+	screen := output.ScreenOf(out)
+	nodes, notes := s.TextParts()
+	if notes != "" {
+		notes = string(output.ForTerminal([]byte(notes)))
+	}
+	return screen.Paint(levelStyles[s.State], output.Line(s.Summary)) + "\n\n" + screen.Align(nodes) + notes
 }
 
 var whereCommand = command{

@@ -70,7 +70,7 @@ func warnOfClock(resp *http.Response) {
 // timeWithZone formats a time that the user has given, so that they can check how it was
 // understood.
 func timeWithZone(v record.Version) string {
-	return v.Moment().Local().Format(moment.Layout)
+	return v.Moment().Local().Format(time.DateTime + " MST")
 }
 
 // exactTime formats the time of a version precisely enough that parseTime leads back to that

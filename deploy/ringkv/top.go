@@ -10,11 +10,9 @@ import (
 	"math"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
-	"golang.org/x/term"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -29,7 +27,7 @@ var topCommand = command{
   ringkv top
   ringkv top | less
 
-On a terminal, top refreshes until Ctrl-C. In a pipe it prints once, and exits with 1 if a
+On a terminal, top refreshes until q or Ctrl-C. In a pipe it prints once, and exits with 1 if a
 gateway doesn't answer. Rates are averages over the last 10 seconds, and are estimated for a
 gateway with more than 1,024 requests a second. Rows are ranked by requests, not by bytes.
 
@@ -78,7 +76,7 @@ func top(ctx context.Context, c call) error {
 	case output.IsTerminal(c.out):
 		return refreshTop(ctx, c, report)
 	default:
-		_, err = io.WriteString(c.out, report.text(math.MaxInt))
+		_, err = io.WriteString(c.out, report.text(output.Screen{}, math.MaxInt))
 	}
 	if err != nil || len(report.Silent) == 0 {
 		return err
@@ -94,20 +92,18 @@ func fetchTop(ctx context.Context, gateway *client.Client) (report topReport, ra
 	return report, raw, err
 }
 
-// refreshTop draws reports on a terminal until ctx is done. It outlasts errors, since an overloaded or restarting
+// refreshTop draws reports on a terminal until the user quits. It outlasts errors, since an overloaded or restarting
 // gateway is when people watch.
 func refreshTop(ctx context.Context, c call, report topReport) error {
-	const (
-		clearScreen  = "\x1b[H\x1b[J"
-		noWrap, wrap = "\x1b[?7l", "\x1b[?7h"
-	)
+	const clearScreen = "\x1b[H\x1b[J"
+	ctx, stop := output.UntilQuitKey(ctx, os.Stdin)
+	defer stop()
 	for err := error(nil); ctx.Err() == nil; report, _, err = fetchTop(ctx, c.gateway) {
-		_, height, _ := term.GetSize(int(c.out.(*os.File).Fd())) // 0 if the terminal doesn't say
-		screen := noWrap + report.screen(cmp.Or(height, 24)) + wrap
+		screen := report.screen(output.ScreenOf(c.out))
 		if err != nil {
 			screen = fmt.Sprintf("%s\nTrying again every %v.\n", output.Line(err.Error()), topRefresh)
 		}
-		if _, err := io.WriteString(c.out, clearScreen+screen); err != nil {
+		if _, err := io.WriteString(c.out, clearScreen+strings.ReplaceAll(screen, "\n", "\r\n")); err != nil {
 			return err
 		}
 		poll.Pause(ctx, topRefresh)
@@ -115,21 +111,24 @@ func refreshTop(ctx context.Context, c call, report topReport) error {
 	return nil
 }
 
-// screen is text with as many rows as leave the cursor within height lines.
-func (r topReport) screen(height int) (text string) {
-	for rows := max(height, 1); rows > 0; rows-- {
-		if text = r.text(rows); strings.Count(text, "\n") < height {
-			break
-		}
+// screen is text with as many rows as leave the cursor on the screen.
+func (r topReport) screen(s output.Screen) string {
+	rows, plain := s.Height, output.Screen{Width: s.Width}
+	for rows > 1 && s.Lines(r.text(plain, rows)) >= s.Height {
+		rows--
 	}
-	return text
+	return r.text(s, rows)
 }
 
-// text returns the report with at most rows lines in each of its lists.
-func (r topReport) text(rows int) string {
+// text returns the report with at most so many rows in each of its lists.
+func (r topReport) text(s output.Screen, rows int) string {
 	var b strings.Builder
-	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	line := func(format string, args ...any) { _, _ = fmt.Fprintf(table, format+"\n", args...) } // to memory
+	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
+	table := func(header, body string) {
+		if body != "" {
+			b.WriteString("\n" + s.Align(header+"\n"+body))
+		}
+	}
 	gateways := "1 gateway"
 	if r.Gateways != 1 {
 		gateways = fmt.Sprint(r.Gateways, " gateways")
@@ -142,28 +141,25 @@ func (r topReport) text(rows int) string {
 		line("  %s", output.Line(reason))
 	}
 	loads := func(title string, list []topRow) {
-		for i, row := range list[:min(len(list), rows)] {
-			if i == 0 {
-				line("\n READS/S  WRITES/S   BYTES/S  %s\tBUSIEST CLIENT", title)
-			}
+		body := ""
+		for _, row := range list[:min(len(list), rows)] {
 			share := min(100*row.ClientRequests/(row.Reads+row.Writes), 100)
-			line("%8s  %8s  %8s  %s\t%3.0f %%  %s", formatRate(row.Reads), formatRate(row.Writes),
+			body += fmt.Sprintf("%8s\t%8s\t%8s\t%s\t%3.0f %%  %s\n", formatRate(row.Reads), formatRate(row.Writes),
 				humanize.IBytes(uint64(row.Bytes)), printable(row.Key+row.Folder), share, printable(row.Client))
 		}
+		table(" READS/S\tWRITES/S\t BYTES/S\t"+title+"\tBUSIEST CLIENT", body)
 	}
 	loads("KEY", r.Keys)
 	loads("FOLDER", r.Folders)
-	for i, c := range r.Clients[:min(len(r.Clients), rows)] {
-		if i == 0 {
-			line("\nREQUESTS/S  CLIENT\tUSER AGENT\tTOKEN")
-		}
-		line("%10s  %s\t%s\t%s", formatRate(c.Requests), printable(c.Address), printable(cmp.Or(c.UserAgent, "-")),
-			printable(cmp.Or(c.Token, "-")))
+	clients := ""
+	for _, c := range r.Clients[:min(len(r.Clients), rows)] {
+		clients += fmt.Sprintf("%10s\t%s\t%s\t%s\n", formatRate(c.Requests), printable(c.Address),
+			printable(cmp.Or(c.UserAgent, "-")), printable(cmp.Or(c.Token, "-")))
 	}
+	table("REQUESTS/S\tCLIENT\tUSER AGENT\tTOKEN", clients)
 	if r.Restricted {
 		line("\nThis is only what your token may read. The table of clients needs key:read on all keys.")
 	}
-	_ = table.Flush() // to memory
 	return b.String()
 }
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/deploy/internal/output"
 )
 
 const busyReport = `{"seconds":10,"gateways":12,"silent":[],"requests_per_second":1840.4,"keys":[` +
@@ -65,7 +67,8 @@ func TestTopFitsTheScreen(t *testing.T) {
 		t.Fatal(err)
 	}
 	report.Keys = slices.Repeat(report.Keys, 10)
-	if screen := report.screen(24); strings.Count(screen, "\n") != 23 || !strings.Contains(screen, "USER AGENT") {
+	screen := report.screen(output.Screen{Width: 80, Height: 24, Colour: true})
+	if strings.Count(screen, "\n") != 23 || !strings.Contains(screen, "USER AGENT") {
 		t.Errorf("want all tables in 23 lines:\n%s", screen)
 	}
 }

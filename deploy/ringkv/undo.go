@@ -94,6 +94,7 @@ type undoRun struct {
 	to              record.Version
 	only            versionRange // the writes to take back; not set for all since to
 	includeShadowed bool
+	diffs           planDiffs
 	matched         atomic.Bool // some key has a write of only
 	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
@@ -147,6 +148,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 			s.Deferred = u.isAtDestination(s.Key)
 			return u.row(s)
 		})
+	u.diffs.remark()
 	if u.remark(); u.sawShadowed.Load() {
 		hint("leaving keys alone that have left -consul-keys since that time: see -include-shadowed")
 	}
@@ -280,7 +282,8 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 		return nil, err
 	}
 	at := shortTime(ch.Is.Version.Time())
-	do, why, text := "put back", "changed "+at, fmt.Sprint(was, ", is ", is, " now")
+	previews := func() string { return fmt.Sprint(was, ", is ", is, " now") }
+	do, why, text, diff := "put back", "changed "+at, previews(), ""
 	asWritten := true // the key holds what the change has stored
 	if u.only.isSet() && ch.Is.Version != ch.First.Version {
 		if _, _, asWritten, err = compare(ctx, u.gateway, ch.First, ch.Is); err != nil {
@@ -305,11 +308,17 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
 		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
+	default:
+		diff, err = u.diffs.of(ctx, u.call, u.showsDiffs(), comparison{change{Was: ch.Is, Is: ch.Was}, is, was})
+		if err != nil {
+			return nil, err
+		}
+		text = previews()
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},
 		Tag: is.tag, Replaces: is.size, Skip: do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
-		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text}, nil
+		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff}, nil
 }
 
 // restoreKey is the plan's writeKey.

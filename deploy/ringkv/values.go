@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/docker/go-units"
+	"github.com/dustin/go-humanize"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/record"
@@ -26,21 +27,24 @@ const (
 
 // A value is what a key held at some time.
 type value struct {
-	tag      string    // the ETag; empty if there was no value
-	metadata [3]string // type, flags and TTL as text; empty if there was no value
-	expired  bool      // the TTL has run out
-	hasTTL   bool
-	hidesTTL bool // only one of the compared values has a TTL, and their previews don't say so
-	size     int64
-	record   record.Record // the key, version and metadata, without the value
-	body     io.ReadCloser
-	text     string // the preview: the value or a part of it, quoted
-	part     bool   // the preview is partial, or the value is binary
+	tag       string    // the ETag; empty if there was no value
+	metadata  [3]string // type, flags and TTL as text; empty if there was no value
+	expired   bool      // the TTL has run out
+	hasTTL    bool
+	hidesTTL  bool // only one of the compared values has a TTL, and their previews don't say so
+	sameBytes bool // the compared values differ at most in their metadata
+	size      int64
+	record    record.Record // the key, version and metadata, without the value
+	body      io.ReadCloser
+	text      string // the preview: the value or a part of it, quoted; empty if the row shows only the size
+	part      bool   // the preview is partial, or the value is binary
 }
 
 // String returns the preview, after the size if the preview doesn't show the whole value as text.
 func (v *value) String() string {
-	if v.part {
+	if v.text == "" {
+		return humanize.IBytes(uint64(v.size))
+	} else if v.part {
 		return units.CustomSize("%.3g %s ", float64(v.size), 1024, []string{"B", "KiB", "MiB"}) + v.text
 	}
 	return v.text
@@ -113,12 +117,17 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	v.record = record.Record{Key: e.Key, Type: e.Type, Flags: e.Flags, Expires: e.Expires}
 	v.record.Version, _ = record.ParseVersion(strings.TrimSuffix(strings.Trim(v.tag, `"`), "-raw")) // zero is left out
 	v.expired, v.hasTTL = e.Expired, e.Expires != 0
-	v.metadata = [...]string{cmp.Or(e.Type, "application/octet-stream"), fmt.Sprint("flags ", e.Flags),
-		"no ttl"}
-	if e.Expires != 0 {
-		v.metadata[2] = "until " + shortTime(time.Unix(e.Expires, 0))
-	}
+	v.metadata = metadataOf(v.record)
 	return v, nil
+}
+
+// metadataOf returns the type, flags and TTL of a record as text.
+func metadataOf(rec record.Record) [3]string {
+	ttl := "no ttl"
+	if rec.Expires != 0 {
+		ttl = "until " + shortTime(time.Unix(rec.Expires, 0))
+	}
+	return [...]string{cmp.Or(rec.Type, "application/octet-stream"), fmt.Sprint("flags ", rec.Flags), ttl}
 }
 
 // compareBodies reads two values up to their first difference, and sets their previews.
@@ -137,6 +146,7 @@ func compareBodies(v, w *value) (same bool, err error) {
 			for common < min(len(a), len(b)) && a[common] == b[common] {
 				common++
 			}
+			v.sameBytes, w.sameBytes = equal, equal
 			v.quote(a, from, common)
 			w.quote(b, from, common)
 			if equal && v.tag != "" && w.tag != "" {

@@ -15,7 +15,16 @@ import (
 // Text returns what a terminal shows of s: a sentence, a table of the nodes, and what to do.
 func (s *Status) Text() string {
 	b := new(strings.Builder)
-	fmt.Fprintf(b, "%s\n\n", s.Summary)
+	table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
+	nodes, notes := s.TextParts()
+	_, _ = io.WriteString(table, nodes) // a Builder takes everything
+	_ = table.Flush()
+	return s.Summary + "\n\n" + b.String() + notes
+}
+
+// TextParts returns what follows the summary in Text: the table of nodes, with tabs between its cells, and the rest.
+func (s *Status) TextParts() (nodes, notes string) {
+	b := new(strings.Builder)
 	rows := new(strings.Builder)
 	header := "NODE\tSTATE\tZONE\tWEIGHT\tKEYS\tSIZE\tDISK FREE\tVERSION\tADDRESS"
 	hasNotes := slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Reason != "" })
@@ -38,9 +47,6 @@ func (s *Status) Text() string {
 		}
 		fmt.Fprintln(rows)
 	}
-	table := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
-	_, _ = io.WriteString(table, rows.String()) // a Builder takes everything
-	_ = table.Flush()
 	if s.Backup != nil {
 		fmt.Fprintf(b, "\n%s\n", s.Backup.sentence(time.Now()))
 	}
@@ -73,7 +79,7 @@ func (s *Status) Text() string {
 		}
 		fmt.Fprintf(b, "  %s:\n%s\n", todo.Trouble, do)
 	}
-	return b.String()
+	return rows.String(), b.String()
 }
 
 func bytes(n int64) string {

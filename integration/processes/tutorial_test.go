@@ -43,7 +43,7 @@ func TestTheTutorialIsRight(t *testing.T) {
 		t.Fatalf("found %d blocks of commands, want all that the tutorial has", len(steps))
 	}
 	dir := t.TempDir()
-	bash := startBash(t, dir, "CONSUL_HTTP_ADDR="+consulAddr, "CHECKPOINT_DISABLE=1",
+	bash := startBash(t, dir, "CONSUL_HTTP_ADDR="+consulAddr, "CHECKPOINT_DISABLE=1", "NO_COLOR=1",
 		"PATH="+program("")+":"+filepath.Dir(consul)+":"+os.Getenv("PATH"))
 	compared := 0
 	for _, step := range steps {

@@ -5,18 +5,57 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"strings"
 	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
 )
 
-// NewTable returns a writer that aligns tab-separated columns. Only a terminal gets the header.
-func NewTable(to io.Writer, header string) *tabwriter.Writer {
-	table := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	if IsTerminal(to) {
-		_, _ = io.WriteString(table, header) // Flush reports a failure
+// A Table aligns tab-separated columns. On a terminal, it escapes the cells, and fits the rows to the width: see
+// layout.go. Lines without a tab pass unchanged.
+type Table interface {
+	io.Writer
+	// Flush prints the lines that were written since the last call.
+	Flush() error
+}
+
+// NewTable returns an empty table. Only a terminal gets the header.
+func NewTable(to io.Writer, header string) Table { return ScreenOf(to).newTable(to, header) }
+
+func (s Screen) newTable(to io.Writer, header string) Table {
+	if !s.isTerminal() {
+		return tabwriter.NewWriter(to, 0, 0, len(gap), ' ', 0)
 	}
-	return table
+	return &fittedTable{to: to, layout: layout{screen: s, titles: cellsOf(header)}}
+}
+
+// Align returns a whole Table. The first line of rows is the header, which pipes get, too.
+func (s Screen) Align(rows string) string {
+	header := ""
+	if s.isTerminal() {
+		header, rows, _ = strings.Cut(rows, "\n")
+	}
+	var b strings.Builder
+	table := s.newTable(&b, header)
+	_, _ = io.WriteString(table, rows) // a Builder takes everything
+	_ = table.Flush()
+	return b.String()
+}
+
+// A fittedTable is the Table of a terminal.
+type fittedTable struct {
+	strings.Builder
+	to     io.Writer
+	layout layout
+}
+
+func (t *fittedTable) Flush() error {
+	defer t.Reset()
+	if t.Len() == 0 {
+		return nil
+	}
+	_, err := io.WriteString(t.to, t.layout.format(t.String()))
+	return err
 }
 
 // PrintRows prints a row for each item that fill adds, once fill has ended without an error: see Spool.Print.
@@ -37,10 +76,7 @@ func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurre
 func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concurrency int,
 	row func(context.Context, T) (string, error),
 ) (printed int, err error) {
-	var out interface {
-		io.Writer
-		Flush() error
-	} = bufio.NewWriter(to)
+	var out Table = bufio.NewWriter(to)
 	if IsTerminal(to) {
 		out = NewTable(to, header)
 	}

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"strings"
+	"sync/atomic"
+
+	"ringkv/deploy/internal/linediff"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/record"
+)
+
+// This file shows how a value changes, below its row in a plan, in diff and in log -p.
+
+// A comparison is a change from one event to another, with the values that compare has returned for them.
+type comparison struct {
+	change
+	was, is *value
+}
+
+// replacesBytes reports whether the key has a value both before and after, and those differ in more than metadata.
+func (c comparison) replacesBytes() bool { return c.Was.put() && c.Is.put() && !c.was.sameBytes }
+
+// mayHideChanges reports whether there may be a change that the previews don't show.
+func (c comparison) mayHideChanges() bool {
+	return c.replacesBytes() && (c.was.part || c.is.part || c.was.metadata != c.is.metadata)
+}
+
+// A planDiffs makes the diffs of a plan's steps. It is safe for concurrent use.
+type planDiffs struct{ hidden atomic.Bool }
+
+// of returns a step's Diff. shown is plan.showsDiffs.
+func (d *planDiffs) of(ctx context.Context, c call, shown bool, ch comparison) (string, error) {
+	if shown {
+		return c.changedLines(ctx, ch)
+	} else if !c.json && ch.mayHideChanges() {
+		d.hidden.Store(true)
+	}
+	return "", nil
+}
+
+// remark says so if the plan lacks diffs that its reader would need.
+func (d *planDiffs) remark() {
+	if d.hidden.Load() {
+		inform("a row shows only the first difference of its key. On a terminal, the plan shows the others, too")
+	}
+}
+
+// diffRecords yields the changes of the metadata, and then those of the value. A zero record stands for no value.
+func diffRecords(before, after record.Record, diff func(a, b string) iter.Seq[linediff.Line]) iter.Seq[linediff.Line] {
+	return func(yield func(linediff.Line) bool) {
+		was, is := metadataOf(before), metadataOf(after)
+		for i := range was {
+			if before.Key != "" && after.Key != "" && was[i] != is[i] &&
+				!yield(linediff.Notef("%s becomes %s", printable(was[i]), printable(is[i]))) {
+				return
+			}
+		}
+		if isText(before.Value) && isText(after.Value) {
+			diff(string(before.Value), string(after.Value))(yield)
+		} else if !bytes.Equal(before.Value, after.Value) {
+			yield(linediff.Notef("Not shown: the changes of a binary value"))
+		}
+	}
+}
+
+// changedLines returns what a terminal shows below a row with both previews. That is nothing if those say it all. If
+// the lines take the previews' place, it reduces the previews to the sizes.
+func (c call) changedLines(ctx context.Context, ch comparison) (string, error) {
+	if !ch.replacesBytes() {
+		return "", nil
+	}
+	before, after, err := readChange(ctx, c, ch.change)
+	if err != nil {
+		return "", err
+	}
+	switch {
+	case !ch.was.part && !ch.is.part && isOneLine(before.Value) && isOneLine(after.Value):
+		before.Value, after.Value = nil, nil
+	case isText(before.Value) && isText(after.Value):
+		ch.was.text, ch.is.text = "", ""
+	}
+	return c.formatDiff(diffRecords(before, after, linediff.Abridged)), nil
+}
+
+func (c call) formatDiff(lines iter.Seq[linediff.Line]) string {
+	var b strings.Builder
+	screen := output.ScreenOf(c.out)
+	for line := range lines {
+		b.WriteString(screen.DiffLine(line))
+	}
+	return b.String()
+}
+
+func isOneLine(text []byte) bool {
+	return !bytes.Contains(bytes.TrimSuffix(text, []byte("\n")), []byte("\n"))
+}

@@ -1,0 +1,232 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rivo/uniseg"
+	"golang.org/x/sys/unix"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/hashring/machine"
+	"ringkv/integration/inprocess"
+)
+
+// A testScreen is a pseudo-terminal.
+type testScreen struct {
+	t                *testing.T
+	keyboard, device *os.File
+	pages            chan string // what was written to device, up to each NUL
+}
+
+// newTestScreen must be called outside of withCluster.
+func newTestScreen(t *testing.T) *testScreen {
+	s := &testScreen{t: t, pages: make(chan string, 1)}
+	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+	s.check(err)
+	s.keyboard = os.NewFile(uintptr(fd), "/dev/ptmx")
+	s.check(unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0))
+	number, err := unix.IoctlGetUint32(fd, unix.TIOCGPTN)
+	s.check(err)
+	s.device, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	s.check(err)
+	go func() {
+		defer close(s.pages)
+		in := bufio.NewReader(s.keyboard)
+		for page, err := in.ReadString(0); err == nil; page, err = in.ReadString(0) {
+			s.pages <- strings.ReplaceAll(page[:len(page)-1], "\r", "")
+		}
+	}()
+	t.Cleanup(func() {
+		_, _ = s.device.Close(), s.keyboard.Close()
+		for range s.pages {
+		}
+	})
+	t.Setenv("TERM", "xterm")
+	t.Setenv("NO_COLOR", "1")
+	t.Setenv("VISUAL", "")
+	s.resize(80)
+	return s
+}
+
+func (s *testScreen) check(err error) {
+	if s.t.Helper(); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *testScreen) resize(width int) {
+	s.check(unix.IoctlSetWinsize(int(s.device.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Col: uint16(width), Row: 50}))
+}
+
+// press types keys, and connects standard input and error to the terminal until the test ends.
+func (s *testScreen) press(t *testing.T, keys string) {
+	stdin, stderr := os.Stdin, os.Stderr
+	t.Cleanup(func() { os.Stdin, os.Stderr = stdin, stderr })
+	os.Stdin, os.Stderr = s.device, s.device
+	_, err := s.keyboard.WriteString(keys)
+	s.check(err)
+}
+
+// run returns what a command prints on the terminal.
+func (s *testScreen) run(ctx context.Context, line string) (string, error) {
+	run, err := start(strings.Fields(line), s.device)
+	if err == nil {
+		err = run(ctx)
+	}
+	_, werr := s.device.Write([]byte{0})
+	s.check(werr)
+	return strings.ReplaceAll(<-s.pages, "\x1b[H\x1b[J", ""), err
+}
+
+// show is run for a command that must succeed. It interrupts top after some seconds.
+func (s *testScreen) show(c testCluster, line string) string {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(machine.With(c.t.Context(), c.Machine()), 7*time.Second)
+	defer cancel()
+	text, err := s.run(ctx, line)
+	if err != nil {
+		c.t.Fatalf("ringkv %s: %v\n%s", line, err, text)
+	}
+	return text
+}
+
+func dirWithFile(t *testing.T, name, text string) string {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestAllTablesFitANarrowTerminal(t *testing.T) {
+	tables := map[string][]string{
+		"ls": {"-l -r $F"}, "du": {"$F"}, "edit": {"$K"}, "cp": {"-r -dry-run $F copy/$F"}, "mv": {"-r -dry-run $F to/"},
+		"rm": {"-r -dry-run $F"}, "apply": {"-yes $D $F"}, "log": {"$F", "-p $F"}, "diff": {"-since $T $F"},
+		"undo": {"-yes -to $T $F"}, "status": {""}, "top": {""}, "where": {"$K"}, "readers": {"$K"},
+	}
+	without := strings.Fields("get grep watch put backup restore export import adopt release folders completion version")
+	colour, sentence := regexp.MustCompile("\x1b\\[(1|3[1236])?m"), regexp.MustCompile(`copy\.|requests a second`)
+	s := newTestScreen(t)
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		const folder = "config/payments-service/本番環境のデータベース設定🙂/production/eu-central-1/primary/"
+		const value = "a: \x1b[2J\tb\u202e\n"
+		c.expect(0, "", "put", folder+"sub/pool-size", value+strings.Repeat("東京", 50))
+		c.WatchFolder(t, "g1", "config/")
+		t.Setenv("EDITOR", "echo more >>")
+		for width, noColour := range map[int]string{80: "", 57: "1", 30: ""} {
+			time.Sleep(time.Second)
+			s.resize(width)
+			t.Setenv("NO_COLOR", noColour)
+			words := strings.NewReplacer("$F", folder, "$K", folder+"sub/pool-size", "$T", timeArgument(),
+				"$D", dirWithFile(t, "new", value))
+			time.Sleep(time.Second)
+			for _, cmd := range commands {
+				if tables[cmd.name] == nil && !slices.Contains(without, cmd.name) {
+					t.Errorf("say here whether %s prints a table", cmd.name)
+				}
+				for _, args := range tables[cmd.name] {
+					text := s.show(c, cmd.name+" "+words.Replace(args))
+					if text == "" || colour.MatchString(text) != (noColour == "") {
+						t.Errorf("%s with NO_COLOR=%s prints %q", cmd.name, noColour, text)
+					}
+					for line := range strings.SplitSeq(colour.ReplaceAllString(text, ""), "\n") {
+						if uniseg.StringWidth(line) > width && !sentence.MatchString(line) ||
+							strings.ContainsFunc(line, output.IsInvisible) {
+							t.Errorf("%s prints on %d columns: %q", cmd.name, width, line)
+						}
+					}
+				}
+			}
+		}
+	})
+}
+
+func TestPlansAndHistoryShowEachChange(t *testing.T) {
+	s := newTestScreen(t)
+	s.resize(400)
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		for i, separator := range []string{"\n", ","} { // YAML, and JSON on one line
+			filler := strings.Repeat("unchanged"+separator, 100)
+			was := filler + "port=80" + separator + filler + "mode=off" + separator + filler
+			is := strings.NewReplacer("=80", "=90", "=off", "=on").Replace(was)
+			dir := dirWithFile(t, "k", is)
+			t.Setenv("EDITOR", "cp "+dir+"/k")
+			for j, tt := range []struct{ line, then, now string }{
+				{"apply -yes $D $F", "", was}, {"cp -replace new $Fk", "", was}, {"mv -replace new $Fk", "", was},
+				{"edit $Fk", "", was}, {"undo -yes -to $T $F", is, was}, {"diff -since $T $F", was, is},
+				{"log -p -since $T $F", was, is},
+			} {
+				folder := fmt.Sprintf("f%d%d/", i, j)
+				c.expect(0, "", "put", "new", is)
+				c.expect(0, "", "put", folder+"k", tt.then)
+				c.outwaitSkew()
+				line := strings.NewReplacer("$D", dir, "$F", folder, "$T", timeArgument()).Replace(tt.line)
+				c.outwaitSkew()
+				c.expect(0, "", "put", folder+"k", tt.now)
+				text := s.show(c, line)
+				for _, want := range []string{`-.*port=80`, `\+.*port=90`, `-.*mode=off`, `\+.*mode=on`} {
+					if !regexp.MustCompile("\n    "+want).MatchString(text) || len(text) > 700 {
+						t.Errorf("%s: want %s in a short diff:\n%s", tt.line, want, text)
+					}
+				}
+			}
+		}
+		c.put("/v1/kv/binary?flags=42", "", make([]byte, 100))
+		text := s.show(c, "cp -replace -dry-run binary new")
+		if !strings.Contains(text, "flags 0 becomes flags 42") || !strings.Contains(text, "Not shown") {
+			t.Errorf("the plan hides a change:\n%s", text)
+		}
+		out := c.expect(0, "only the first difference", "cp", "-replace", "-dry-run", "binary", "new")
+		if strings.Count(out, "\n") != 1 {
+			t.Errorf("a pipe gets more than the row:\n%s", out)
+		}
+		if out := c.expect(0, "\n    +mode=on\n", "log", "-p", "f06/k"); strings.Count(out, "+unchanged") != 300 {
+			t.Errorf("a pipe gets an abridged log:\n%s", out)
+		}
+	})
+}
+
+func TestEditAsksBeforeStoringAnEmptyFile(t *testing.T) {
+	s := newTestScreen(t)
+	t.Setenv("EDITOR", ": >")
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		for answer, want := range map[string]string{"\n": "v", "y\n": ""} {
+			c.put("/kv/k", "", []byte("v"))
+			s.press(t, answer)
+			text, err := s.run(machine.With(t.Context(), c.Machine()), "edit k")
+			if got := c.expect(0, "", "get", "k"); got != want || (err == nil) != (want == "") {
+				t.Errorf("after the answer %q, the value is %q (%v):\n%s", answer, got, err, text)
+			}
+		}
+	})
+}
+
+func TestQEndsTop(t *testing.T) {
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, busyReport)
+	}))
+	defer gateway.Close()
+	s := newTestScreen(t)
+	s.press(t, "q")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := s.run(ctx, "top -gateway "+gateway.URL); err != nil || ctx.Err() != nil {
+		t.Errorf("top ends with %v, and its context with %v", err, ctx.Err())
+	}
+	if mode, err := unix.IoctlGetTermios(int(s.device.Fd()), unix.TCGETS); err != nil || mode.Lflag&unix.ECHO == 0 {
+		t.Errorf("top leaves the terminal without echo (%v)", err)
+	}
+}
