@@ -35,6 +35,9 @@ func deletesAndUndoes(o *operator) {
 		if why := changeset.Spared(o.store.Held(r.Key), record.Record{Deleted: true}); why != "" {
 			row += " " + why
 		}
+		if r.Lock != nil {
+			row += ": session s"
+		}
 		o.await(fmt.Sprintf(`all('dialog li').includes(%q)`, row))
 	}
 	o.press("Enter") // cancels

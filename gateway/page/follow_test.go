@@ -102,13 +102,13 @@ func followsDuringEdit(u *user, s *clustertest.Store) {
 		area.setSelectionRange(2, 7);
 		area.scrollTop = 300;
 		window.state = () => [area.value, area.selectionStart, area.selectionEnd, area.scrollTop,
-			document.activeElement === area, $('.save').getBoundingClientRect().top].join();
+			document.activeElement === area, $('.review').getBoundingClientRect().top].join();
 		window.before = state()`)
 	s.Seed(tall("theirs"))
 	s.Fill("app/y")
 	u.await(`all('.outdated').length === 1 && all('#folder li').join() === 'x,y' && state() === before`)
-	u.click(".save")
-	u.await(`all('[role=alert] pre')[0]?.startsWith('theirs')`)
+	u.save()
+	u.await(`all('del')[0]?.startsWith('theirs')`)
 	if got := string(s.Held("app/x").Value); !strings.HasPrefix(got, "theirs") {
 		u.t.Errorf("a value was overwritten unseen with %.20q", got)
 	}

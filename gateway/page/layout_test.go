@@ -43,7 +43,7 @@ func opensOnValue(o *operator, width int) {
 		(selector) => $(selector).getBoundingClientRect()));
 		window.before = places();
 		release()`)
-	o.await(`all('#summary')[0].startsWith('Some') && all('.where')[0] !== '' && all('summary').length === 1 &&
+	o.await(`all('#summary')[0].startsWith('Some') && all('#byline')[0] !== '' && all('summary').length === 1 &&
 		all('#folder li').join() === 'x'`)
 	o.run(`$('#token').hidden = false`)
 	o.check(`places() === before`)

@@ -12,11 +12,15 @@
 //	files/folder.js        the key list                                /v1/kv/?keys
 //	files/search.js        search in names and values                  /v1/kv/?keys, /list/
 //	files/deletefolder.js  deleting a folder, and undoing that         /list/, /apply/, /undo/
+//	files/recent.js        a folder's changes; recentlog.js finds them /log/?changed
 //	files/key.js           one key and its replicas                    /ring/owners
-//	files/value.js         its value                                   /kv/
-//	files/create.js        with edit.js and delete.js: the writes      /kv/
+//	files/value.js         its value; code.js numbers the lines        /kv/
+//	files/lock.js          the holder of its lock                      /v1/session/info/
+//	files/create.js        with edit.js and delete.js: the writes      /kv/, /apply/
 //	files/history.js       its changes                                 /log/
-//	files/compare.js       a past version, and restoring it            /at/, /undo/
+//	files/change.js        one change, in either list                  /at/
+//	files/restore.js       undoing it; undoall.js undoes a transaction /undo/
+//	files/diffview.js      every comparison; diff.js is the algorithm
 //
 // All URLs are relative, so that the page also works below a path of a reverse proxy. Keys and values
 // are untrusted: they only ever become text nodes, which the Content Security Policy enforces.

@@ -39,7 +39,6 @@ func TestPast(t *testing.T) {
 		"writers are named":         seesWriters,
 		"only the end has changed":  seesTheEnd,
 		"unsaved input is kept":     keepsText,
-		"flags aren't lost":         keepsFlags,
 		"a token isn't ASCII":       mistypesToken,
 		"values are never HTML":     seesText,
 		"there are many changes":    seesMany,
@@ -58,13 +57,17 @@ func restoresValue(u *user) {
 	u.ago = 0
 	u.put("app/x", faulty)
 	u.open("app/x")
-	u.await(`all('summary').join().match(/ put 18 B/g).length === 2`)
+	u.await(`all('summary').join().match(/18 B/g).length === 2`)
 	u.press("Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Enter") // the value, three buttons, two changes
-	u.await(`all('.beside pre').join('|') === '{\n  "port": 5432\n}|{\n  "port": 5433\n}'`)
-	u.await(`all('mark').join() === '5432,5433'`)
-	u.press("Tab", "Tab", "Tab", "Enter") // two values
-	u.await(`all('[role=alert]').includes('This version will replace the current value.')`)
+	u.await(`all('ins').join('|') === '{|"port": 5432|}'`)
+	u.press("Tab", "Tab", "Enter") // the lines
+	u.await(`all('.confirm mark').join() === '5433,5432'`)
 	u.holds("app/x", faulty)
+	u.press("Enter", "Enter") // cancels, and asks again
+	u.await(`document.activeElement.innerText === 'Cancel'`)
+	u.holds("app/x", faulty)
+	u.must(u.tab.Do(u.ctx, "Input.dispatchKeyEvent", browser.Object{"type": "keyDown", "key": "Tab",
+		"windowsVirtualKeyCode": 9, "modifiers": 8}, nil)) // with Shift
 	u.press("Enter")
 	u.await(`all('[role=status]').join().includes('Restored the version of')`)
 	u.await(`all('#value pre')[0].includes('5432') && all('summary').length === 3`)
@@ -79,6 +82,7 @@ func pollsDuringRestore(u *user) {
 	u.open("app/x")
 	u.click("details:last-child summary")
 	u.click("details[open] .actions button")
+	u.await(`all('.confirm').length === 1`)
 	// Polls wait until the page reads the restored value. That read waits until the third poll.
 	u.run(`{
 		const send = fetch, reading = Promise.withResolvers(), polled = Promise.withResolvers();
@@ -105,13 +109,13 @@ func restoreConflicts(u *user) {
 	u.put("app/x", faulty)
 	u.open("app/x")
 	u.click("details:last-child summary")
-	u.click(".beside + p + p button")
+	u.click("details[open] .actions button")
+	u.await(`all('.confirm').length === 1`)
 	u.put("app/x", "a colleague's")
 	u.click("details .save")
 	u.await(`all('[role=alert]').join().includes('Nothing was written')`)
-	u.await(`all('.beside pre')[1] === 'a colleague\'s'`)
+	u.await(`all('.confirm del').join() === 'a colleague\'s'`)
 	u.holds("app/x", "a colleague's")
-	u.click("details[open] .actions button")
 	u.click("details[open] .save")
 	u.await(`all('#value pre')[0].includes('5432')`)
 	u.holds("app/x", old)
@@ -124,7 +128,7 @@ func restoresDeletedKey(u *user) {
 	u.put("app/y", "stays")
 	u.open("app/x")
 	u.await(`all('#folder li').join() === 'x,y'`)
-	u.click("details.delete summary")
+	u.click("details summary") // the undo of a creation deletes the key
 	u.click("details[open] .actions button")
 	u.click("details[open] .save")
 	u.await(`all('#value').join().includes('t exist.') && all('#folder li').join() === 'y'`)
@@ -132,7 +136,7 @@ func restoresDeletedKey(u *user) {
 
 	u.open("app/y")
 	u.open("app/x")
-	u.await(`all('details[open] .beside').join().includes('5432')`) // nobody had to look for it
+	u.await(`all('details[open] del').join().includes('5432')`) // nobody had to look for it
 	u.click("details[open] .actions button")
 	u.click("details[open] .save")
 	u.await(`all('#value pre').join().includes('5432') && all('#folder li').join() === 'x,y'`)
@@ -146,8 +150,8 @@ func seesLocks(u *user) {
 	u.lines["app/x"][0].Lock = &record.Lock{Session: "s", Index: 1}
 	u.mu.Unlock()
 	u.open("app/x")
-	u.await(`/ unlocked 18 B,.* locked 18 B/.test(all('summary').join())`)
-	u.click("details.lock summary")
+	u.await(`/^unlocked.*18 B,locked.*18 B/s.test(all('summary').join())`)
+	u.click("details.unlock summary")
 	u.await(`all('mark').join() === '5432,5433'`)
 }
 
@@ -189,7 +193,7 @@ func keepsText(u *user) {
 	u.await(`window.asked && location.search === '?key=app%2Fy' && ` + still)
 
 	u.deny(true)
-	u.click("#value .save")
+	u.save()
 	u.await(`all('[role=alert]').join().includes('Nothing was written')`)
 	u.click("#secret")
 	u.must(u.tab.Type(u.ctx, "a-token"))
@@ -199,20 +203,6 @@ func keepsText(u *user) {
 	u.click("#value .save")
 	u.await(`all('#value pre').join() === 'new and another'`)
 	u.holds("app/y", "new and another")
-}
-
-// The page writes no flags, so it must not overwrite a value that has some.
-func keepsFlags(u *user) {
-	u.put("app/x", "text")
-	u.open("app/x")
-	u.click("#value .actions button")
-	u.must(u.tab.Type(u.ctx, "new"))
-	_, err := u.Put(u.ctx, record.Record{Key: "app/x", Flags: 7, Value: []byte("a colleague's")})
-	u.must(err)
-	u.click("#value .save")
-	u.await(`all('[role=alert]').join().includes('-flags=7')`)
-	u.await(`!document.querySelector('#value .save').checkVisibility()`)
-	u.holds("app/x", "a colleague's")
 }
 
 func mistypesToken(u *user) {
@@ -231,10 +221,10 @@ func seesText(u *user) {
 	u.put("app/x", "<img src=x onerror=window.hacked=1>\u202e")
 	u.put("app/x", strings.Repeat("\xff", 3<<20))
 	u.open("app/x")
-	u.click("details:last-child summary")
-	u.await(`all('.beside pre')[0] === '<img src=x onerror=window.hacked=1>‹202E›'`)
-	u.await(`all('.beside pre')[1].startsWith('ff ff') && !window.hacked`)
-	u.await(`all('.beside').join().includes('3.0 MiB, text/plain, binary')`)
+	u.click("details summary")
+	u.await(`all('del')[0] === '<img src=x onerror=window.hacked=1>‹202E›'`)
+	u.await(`all('ins')[0].startsWith('ff ff') && !window.hacked`)
+	u.await(`all('.diff').join().includes('3.0 MiB, text/plain, binary')`)
 }
 
 func seesMany(u *user) {
@@ -245,7 +235,7 @@ func seesMany(u *user) {
 	u.click("#changes > button")
 	u.await(`all('summary').length === 100`)
 	u.click("details:last-of-type summary")
-	u.await(`all('.beside pre').join() === '3900,3999'`)
+	u.await(`all('del, ins').join() === '3899,3900'`)
 
 	u.changeOften(20_000)
 	u.ago = 0
@@ -272,7 +262,7 @@ func readsMessages(u *user) {
 	u.click("#to-cluster")
 	u.await(`/^1.2 ms p50 latency\s+p99: 32 ms$/.test(all('#latency')[0])`)
 	u.open("it's/$(x)/")
-	u.await(`all('#folder li').join().startsWith("No keys here.,ringkv diff 'it'\\''s/$(x)/' shows")`)
+	u.await(`all('#folder li').join() === 'No keys here.'`)
 	u.await(`all('#changes').join().includes('No key has had this name since')`)
 	u.await(`!document.querySelector('#token').checkVisibility()`)
 	for want, err := range map[string]error{

@@ -16,6 +16,7 @@ func TestSearch(t *testing.T) {
 	runAll(t, b, false, map[string]func(*operator){
 		"names, and an edit of JSON": searchesNamesAndEdits,
 		"values":                     searchesValues,
+		"a pasted text":              searchesPastedText,
 		"limits":                     reachesLimits,
 	})
 	runAll(t, b, true, map[string]func(*operator){"a token for one folder": searchesWithToken})
@@ -36,12 +37,12 @@ func searchesNamesAndEdits(o *operator) {
 
 	o.activate("Edit")
 	o.write("[")
-	o.activate("Save")
+	o.activate("Review changes")
 	o.shows("#value [role=alert]", "no longer valid JSON")
 	o.press("Enter") // keeps editing
 	o.await(`document.activeElement.value === '[{"max": 1}'`)
 	o.check(`!requests.includes('kv/app/limits.json')`)
-	o.activate("Save")
+	o.activate("Review changes")
 	o.activate("Save anyway")
 	o.shows("#value", "Saved.")
 	if got := string(o.store.Held("app/limits.json").Value); got != `[{"max": 1}` {
@@ -49,6 +50,7 @@ func searchesNamesAndEdits(o *operator) {
 	}
 	o.activate("Edit") // it is no JSON now, so the page doesn't ask
 	o.write("[")
+	o.activate("Review changes")
 	o.activate("Save")
 	o.shows("#value pre", "[[")
 
@@ -94,6 +96,17 @@ func searchesValues(o *operator) {
 	o.shows(".progress", "2 matches in 3 values")
 	o.press("ArrowDown", "ArrowDown", "Enter")
 	o.await(`all('#value h2')[0] === 'web/b' && all('#found [aria-current]').length === 1`)
+}
+
+func searchesPastedText(o *operator) {
+	o.store.Seed(record.Record{Key: "app/db/host", Value: []byte("at db1.internal")})
+	o.visit("")
+	o.fill("#key", "\u200bat\u00a0db1.internal ")
+	o.click("#grep")
+	o.shows(".progress", "1 match in 1 value")
+	o.fill("#key", " app/db/host ")
+	o.press("Enter")
+	o.shows("#value pre", "db1.internal")
 }
 
 func reachesLimits(o *operator) {

@@ -37,7 +37,7 @@ func createsAndDeletes(u *user) {
 	u.holds("app/y", "one\ntwo")
 
 	u.click("#delete")
-	u.await(`all('#confirm').join().includes('Delete app/y? You can restore it under History')`)
+	u.await(`all('#confirm').join().includes('Delete app/y? You can restore its value under History')`)
 	u.press("Enter") // cancels
 	u.await(`all('#confirm').length === 0`)
 	u.holds("app/y", "one\ntwo")
@@ -105,10 +105,13 @@ func writesWithToken(u *user) {
 }
 
 func usesAwkwardNames(u *user) {
-	for _, key := range []string{
-		"a b+c / 100% ?x=1&y#z", `%2e%2e/a%2Fb\..\c/...`, "<img src=x onerror=window.hacked=1>é",
+	for key, isDoubtful := range map[string]bool{
+		"a b+c / 100% ?x=1&y#z": true, `%2e%2e/a%2Fb\..\c/...`: true, "<img src=x onerror=window.hacked=1>é": false,
 	} {
 		u.create(key, "value")
+		if isDoubtful {
+			u.click("#create [role=alert] button")
+		}
 		u.awaitText("Created.")
 		u.holds(key, "value")
 		u.confirmDelete()
@@ -137,15 +140,16 @@ func usesAwkwardNames(u *user) {
 func usesInvalidNames(u *user) {
 	u.open("")
 	u.click("#new")
+	u.fill("#text", "value")
 	for _, c := range []struct{ key, reason string }{
-		{"/a", "leading or a double slash"},
-		{"a/../b", `path segment "." or ".."`},
-		{"a//b", "leading or a double slash"},
-		{"..", `path segment "." or ".."`},
+		{"/a", "leading slash"},
+		{"a/../b", "dot segment"},
+		{"a//b", "two slashes"},
+		{"..", "dot segment"},
 		{"a/", "is a folder"},
 		{"app/new ", "ends with a space"},
 		{" app/new", "begins with a space"},
-		{"a\u0085b", "control characters"},
+		{"a\u0085b", "control character"},
 		{strings.Repeat("a", 1025), "1024 bytes"},
 	} {
 		u.fill("#name", c.key)
@@ -176,6 +180,13 @@ func (u *user) create(key, value string) {
 	u.fill("#name", key)
 	u.fill("#text", value)
 	u.click("#create .save")
+}
+
+// save reviews the editor's text, and saves it.
+func (u *user) save() {
+	u.t.Helper()
+	u.click(".review")
+	u.click("#edit .save")
 }
 
 func (u *user) confirmDelete() {

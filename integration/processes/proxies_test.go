@@ -276,14 +276,16 @@ func (c *Cluster) usePageThrough(t *testing.T, nginx, cutting string) {
 	open(cutting, "page/a").await(`all('#changes').includes('breaks off')`)
 
 	tab := open(nginx, "page/a")
-	tab.await(`all('#changes summary').includes('put')`)
+	tab.await(`all('#changes summary').includes('1 B')`)
 	tab.click("#value .actions button")
 	tab.typeText("2")
+	tab.click(".review")
 	tab.click(".save")
 	tab.await(`all('#value pre') === '21'`)
 	tab.click("#value .actions button")
 	tab.await(`Boolean(Object.assign(document.querySelector('#value textarea'),
 		{ style: 'display: none', value: 'v'.repeat(1100000) }))`) // its layout would take seconds
+	tab.click(".review")
 	tab.click(".save")
 	tab.await(`all('#value').includes('Nothing was written: the proxy answers HTTP 413')`)
 

@@ -78,8 +78,9 @@ export function onToken(use) {
   });
 }
 
-// requestWithToken also sends the token of this tab.
-export async function requestWithToken(path, options = {}) {
+// requestWithToken also sends the token of this tab. If that is refused, it asks for another, unless the request is
+// optional.
+export async function requestWithToken(path, { optional, ...options } = {}) {
   const headers = new Headers(options.headers);
   if (hasToken()) {
     headers.set('X-Consul-Token', sessionStorage.getItem('token'));
@@ -87,7 +88,7 @@ export async function requestWithToken(path, options = {}) {
   try {
     return await request(path, { ...options, headers });
   } catch (problem) {
-    if (problem.status === 403) {
+    if (problem.status === 403 && !optional) {
       dismissed &&= !options.method; // a write is the user's own request
       showTokenForm();
     }

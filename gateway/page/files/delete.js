@@ -1,9 +1,9 @@
 // Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
 // the user has seen.
-import { make, visibleName } from './dom.js';
+import { button, make, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { remove } from './kv.js';
-import { button } from './value.js';
+import { lockWarning } from './lock.js';
 
 // deleteButton returns a button that replaces the row of actions with the confirmation. It calls done
 // with a message for the user once the key is deleted, or has turned out to be changed.
@@ -12,31 +12,30 @@ export function deleteButton(value, actions, done) {
   const confirm = button(withLabel('Delete'), async () => {
     try {
       await remove(value);
-      await done('Deleted. You can restore the value under History.');
+      await done(`Deleted. You can restore the value under History${value.session ? ', but not the lock' : ''}.`);
     } catch (problem) {
       if (problem.status === 412) {
         await done('Nothing was deleted: the key was changed or deleted after you opened it. ' +
           'This is its current state.');
       } else {
-        message.textContent = failure(problem);
+        message.replaceChildren(failure(problem));
       }
     }
-  });
+  }, 'save');
   const cancel = button('Cancel', () => {
     confirmation.remove();
     actions.hidden = false;
     start.focus();
   });
-  const confirmation = make('div', { id: 'confirm' }, message,
+  const confirmation = make('div', { id: 'confirm' }, ...lockWarning(value, 'delete'), message,
     make('p', { class: 'actions' }, confirm, cancel));
   const start = button('Delete', () => {
     actions.hidden = true;
     actions.after(confirmation);
     message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? You can ' +
-      'restore it under History within the retention period (up to seven days by default).');
+      'restore its value under History within the retention period (up to seven days by default).');
     cancel.focus(); // so that pressing Enter twice deletes nothing
   });
-  confirm.className = 'save';
   start.id = 'delete';
   return start;
 }

@@ -1,18 +1,15 @@
 // Deletes a folder atomically, and undoes that. The request names the version of each key that was counted, so
 // it deletes nothing if one has changed since.
-import { command, count, find, integer, make, visibleName } from './dom.js';
+import { button, command, count, explain, find, gatewayFlag, integer, make, names, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { changeFolder } from './kv.js';
 import { listKeys } from './list.js';
-import { button } from './value.js';
+import { holder, spared } from './lock.js';
+import { justBefore } from './log.js';
+import { blockedKeys } from './undoall.js';
 
 const maxKeys = 1024; // changeset.MaxKeys
 const maxPages = 40; // pages are short if values are large, or the token can't read all keys
-const maxNames = 100; // in a list of names
-
-// spared returns why a key stays, or nothing if it doesn't, by the rules of changeset.Spared.
-const spared = ({ key, session }) => (session ? 'a session holds its lock'
-  : /(^|\/)\.lock$/.test(key) ? 'it coordinates a lock or semaphore' : '');
 
 // readPlan returns the keys that go and those that stay. complete is false if it has given up counting.
 async function readPlan(folder, signal) {
@@ -30,14 +27,6 @@ async function readPlan(folder, signal) {
 
 const paragraph = (...content) => make('p', {}, ...content);
 const strong = (name) => make('strong', {}, ...visibleName(name));
-
-// names lists keys without their folder, each with what note returns for it.
-function names(folder, entries, note = () => '') {
-  const rest = entries.length - maxNames;
-  return make('ul', { class: 'names' }, ...entries.slice(0, maxNames).map((entry) => make('li', {},
-    ...visibleName(entry.key.slice(folder.length) || entry.key), make('span', { class: 'note' }, note(entry)))),
-  ...(rest > 0 ? [make('li', { class: 'note' }, `and ${integer.format(rest)} more`)] : []));
-}
 
 // deleteFolder asks whether to delete a folder. It calls changed whenever keys may have been deleted or restored.
 export function deleteFolder(folder, changed) {
@@ -69,13 +58,12 @@ export function deleteFolder(folder, changed) {
       const keys = plan.going.map(({ key, version }) => ({ key, version, delete: true }));
       if (keys.length > 0) {
         await changeFolder('apply/', folder, keys, '?dry-run'); // fails if the token may not write them
-        const confirm = button(withLabel(`Delete ${count(keys.length, 'key')}`), () => commit(keys, plan));
-        confirm.className = 'save';
+        const confirm = button(withLabel(`Delete ${count(keys.length, 'key')}`), () => commit(keys, plan), 'save');
         actions.append(confirm);
       }
       content.replaceChildren(...describe(folder, plan));
     } catch (problem) {
-      content.replaceChildren(paragraph(`Can't delete this folder: ${problem.message}.`),
+      content.replaceChildren(paragraph(explain('Can\'t delete this folder', problem)),
         ...(problem.key ? [names(folder, [problem])] : []));
     }
   }
@@ -93,8 +81,8 @@ export function deleteFolder(folder, changed) {
       }
       cancel.disabled = false;
       cancel.focus();
-      message.textContent = problem.status !== 412 ? failure(problem) : 'This request deleted nothing, since ' +
-        `${count(problem.changed.length, 'key')} changed after the count. This is the folder as it is now.`;
+      message.replaceChildren(problem.status !== 412 ? failure(problem) : 'This request deleted nothing, since ' +
+        `${count(problem.changed.length, 'key')} changed after the count. This is the folder as it is now.`);
       if (problem.status === 412) {
         await propose();
       }
@@ -104,12 +92,11 @@ export function deleteFolder(folder, changed) {
 }
 
 function refusal(folder, { going, complete }) {
-  const gateway = new URL('.', location).href.slice(0, -1); // the user's shell may be set up for another cluster
   const keys = `${complete ? '' : 'at least '}${count(going.length, 'key')}`;
   return [paragraph(going.length <= maxKeys ? 'This folder has too many keys to count them here.'
     : `This folder has ${keys}, and the page deletes at most ${integer.format(maxKeys)} at once.`),
   paragraph('This command shows its plan, asks, and deletes them:'),
-  make('pre', { tabindex: 0 }, command(['ringkv', 'rm', '-r', '-gateway', gateway], folder))];
+  make('pre', { tabindex: 0 }, command(['ringkv', 'rm', '-r', ...gatewayFlag], folder))];
 }
 
 function describe(folder, { going, staying, filtered, inConsul }) {
@@ -118,17 +105,11 @@ function describe(folder, { going, staying, filtered, inConsul }) {
       : [paragraph(`This deletes ${count(going.length, 'key')} at once. You can undo it while the nodes retain history.`),
         names(folder, going)]),
     ...(staying.length === 0 ? [] : [paragraph(`${count(staying.length, 'key stays', 'keys stay')}:`),
-      names(folder, staying, (entry) => ` ${spared(entry)}`)]),
+      names(folder, staying, (entry) => make('span', {}, spared(entry),
+        ...(entry.session ? [': ', holder(entry.session)] : [])))]),
     ...(filtered ? [paragraph('Keys that this token may not read stay, and aren\'t counted.')] : []),
     ...(inConsul ? [paragraph('Keys that are stored in Consul stay, and aren\'t counted.')] : []),
   ];
-}
-
-// justBefore returns the last point in time before a version. No key of a transaction has an older value with the
-// same clock reading, which is the first half of a version.
-function justBefore(version) {
-  const clock = BigInt(`0x${version.split('-')[0]}`) - 1n;
-  return `${clock.toString(16).padStart(16, '0')}-${'f'.repeat(16)}`;
 }
 
 // offerUndo reports a deletion, until the user closes the report. The undo expects each key to be absent, so it
@@ -156,7 +137,7 @@ function offerUndo(folder, { going, staying }, version, changed) {
 
   // leaveOut reports a failed undo. If some keys are the cause, it offers to restore the others.
   function leaveOut(problem) {
-    const blocked = problem.changed ?? (problem.status === 409 && problem.key ? [problem] : []);
+    const blocked = blockedKeys(problem);
     if (blocked.length === 0) {
       report(paragraph(failure(problem)));
       return;
@@ -166,7 +147,7 @@ function offerUndo(folder, { going, staying }, version, changed) {
     undo.textContent = `Restore the other ${count(keys.length, 'key')}`;
     report(paragraph('This request restored nothing: ', problem.changed
       ? `${count(blocked.length, 'key exists', 'keys exist')} again.` : `${problem.message}.`),
-    names(folder, blocked, ({ same }) => (same ? ' with its old value' : '')));
+    names(folder, blocked, ({ same }) => (same ? 'with its old value' : '')));
   }
 
   const close = button('Close', () => {

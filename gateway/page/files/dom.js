@@ -19,6 +19,29 @@ export function make(tag, attributes = {}, ...children) {
   return element;
 }
 
+// button returns a button of a class. It is disabled while its action runs, and shows the error if that fails.
+export function button(text, action, kind) {
+  const b = make('button', { type: 'button', class: kind }, text);
+  b.addEventListener('click', async () => {
+    b.disabled = true;
+    try {
+      await action();
+    } catch (problem) {
+      b.after(make('span', { role: 'alert' }, problem.status === 412
+        ? 'The value has changed: open the key again.' : explain('Failed', problem)));
+    }
+    b.disabled = false;
+  });
+  return b;
+}
+
+// setRows is replaceChildren that doesn't touch the rows that stay, so they keep focus and selection.
+export function setRows(list, rows) {
+  const wanted = new Set(rows);
+  [...list.children].filter((child) => !wanted.has(child)).forEach((child) => child.remove());
+  rows.reduceRight((next, child) => (child.parentNode ? child : list.insertBefore(child, next)), null);
+}
+
 const shown = new WeakMap();
 
 // changed reports whether data differs from the last call for this element. Callers skip unchanged
@@ -44,23 +67,42 @@ export function visible(text) {
   return [...parts, text.slice(from)];
 }
 
-// visibleName is visible for the name of a key or folder. It also marks spaces at either end.
+// visibleName is visible for the name of a key or folder. It also marks spaces at either end, and lets lines break
+// after slashes.
 export function visibleName(name) {
   const [, before, middle, after] = name.match(/^( *)(.*?)( *)$/s);
   const marker = (spaces) => (spaces ? [make('span', { class: 'unseen' }, '␣'.repeat(spaces.length))] : []);
-  return [...marker(before), ...visible(middle), ...marker(after)];
+  const segments = middle.split(/(?<=\/)/)
+    .map((segment) => make('span', { class: 'segment' }, ...visible(segment)));
+  return [...marker(before), ...segments, ...marker(after)];
 }
 
 // prose is visible for a message of the gateway, in which commands stand between backticks.
 export const prose = (text) => text.split(/`([^`]+)`/)
   .flatMap((part, i) => (i % 2 === 1 ? make('code', {}, ...visible(part)) : visible(part)));
 
+// explain returns a sentence that says what has failed, and why.
+export const explain = (what, problem) => make('span', {}, `${what}: `, ...prose(problem.message), '.');
+
+const maxNames = 100;
+
+// names lists keys without their folder, each with what note returns for it.
+export function names(folder, entries, note = () => '') {
+  const rest = entries.length - maxNames;
+  return make('ul', { class: 'names' }, ...entries.slice(0, maxNames).map((entry) => make('li', {},
+    ...visibleName(entry.key.slice(folder.length) || entry.key), ' ', make('span', { class: 'note' }, note(entry)))),
+  ...(rest > 0 ? [make('li', { class: 'note' }, `and ${integer.format(rest)} more`)] : []));
+}
+
+// gatewayFlag points a command to this gateway: the user's shell may be set up for another cluster.
+export const gatewayFlag = ['-gateway', new URL('.', location).href.slice(0, -1)];
+
 // quoted quotes a word for the shell: it may contain spaces or a command substitution.
 const quoted = (word) => (/^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
-// command returns a shell command with a name as its last argument.
+// command returns a shell command with a name as its last argument, unless that is empty.
 export const command = (words, name) => make('code', {},
-  ...visible([...words, ...(name.startsWith('-') ? ['--'] : []), name].map(quoted).join(' ')));
+  ...visible([...words, ...(name.startsWith('-') ? ['--'] : []), name].filter(Boolean).map(quoted).join(' ')));
 
 function nameOf(characters) {
   return Array.from(characters, (c) => {

@@ -1,6 +1,6 @@
 // Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
 import { showTokenForm, hasToken } from './api.js';
-import { changed, command, find, make, visibleName } from './dom.js';
+import { changed, explain, find, make, setRows, visibleName } from './dom.js';
 import { follow } from './follow.js';
 import { listNames, needsToken } from './list.js';
 
@@ -90,20 +90,13 @@ async function fill(folder, list) {
     more.remove();
     return refresh().catch((problem) => {
       stale = true;
-      failure.textContent = `Can't list the keys: ${problem.message}`;
+      failure.replaceChildren(explain('Can\'t list the keys', problem));
       list.append(failure);
     });
   }
   more.firstChild.addEventListener('click', addPage);
   await addPage();
   follow(list, refresh);
-}
-
-// setRows is replaceChildren that doesn't touch the rows that stay, so they keep focus and selection.
-function setRows(list, rows) {
-  const wanted = new Set(rows);
-  [...list.children].filter((child) => !wanted.has(child)).forEach((child) => child.remove());
-  rows.reduceRight((next, child) => (child.parentNode ? child : list.insertBefore(child, next)), null);
 }
 
 // remarksOn returns the rows that say why a list is empty or incomplete.
@@ -115,9 +108,7 @@ async function remarksOn(folder, empty, filtered) {
     }
     return [row(filtered ? 'Some keys here need another token.' : 'No keys here can be seen without a token.')];
   }
-  const advice = row(command(['ringkv', 'diff'], folder),
-    ' shows what was here an hour ago, or earlier with -since.');
-  return empty ? [row('No keys here.'), ...(folder ? [advice] : [])] : [];
+  return empty ? [row('No keys here.')] : [];
 }
 
 // readNames returns up to limit names. next is set if there may be more.

@@ -2,12 +2,11 @@
 // values below a folder, and a blocking query would have the gateway list the whole folder after each
 // write. Both would also hold one of the six connections that a browser has for all its tabs.
 
-const minPause = 2000; // ms
-const maxPause = 30_000;
+const maxPause = 30_000; // ms
 
 // follow calls refresh until element leaves the page, except while the tab or the element is hidden. It
 // backs off after a failure or a slow refresh, or if refresh returns a longer pause.
-export async function follow(element, refresh) {
+export async function follow(element, refresh, minPause = 2000) {
   for (let pause = minPause; ;) {
     await new Promise((resolve) => setTimeout(resolve, pause));
     if (document.hidden) {

@@ -1,7 +1,7 @@
-// Shows one key: its replicas, its value, and its history.
+// Shows one key: its last change, its value, its history, and its replicas.
 import { request } from './api.js';
 import { createForm } from './create.js';
-import { make, visible, visibleName } from './dom.js';
+import { explain, make, visible, visibleName } from './dom.js';
 import { historyOf } from './history.js';
 import { followValue, notice, showValue } from './value.js';
 
@@ -16,11 +16,13 @@ export function showKey(key, what) {
     return;
   }
   const title = make('h2', { tabindex: -1 }, ...visibleName(key));
-  const where = make('p', { class: 'where' });
+  const byline = make('p', { id: 'byline', class: 'where' });
+  const where = make('p', { id: 'replicas', class: 'where' });
   const value = make('div');
-  const changes = historyOf(key, value);
+  const changes = historyOf(key, value, byline);
+  changes.append(where);
   changes.hidden = true; // until the value above it has its height
-  container.replaceChildren(title, make('div', { class: 'about' }, where, notice), value, changes);
+  container.replaceChildren(title, make('div', { class: 'about' }, byline, notice), value, changes);
   title.focus({ preventScroll: true });
   title.scrollTop = title.scrollHeight; // the end of a long name
   scrollTo(0, 0);
@@ -50,6 +52,6 @@ async function showReplicas(key, where) {
     const list = names.flatMap((name, i) => (i > 0 ? [', ', ...name] : name));
     where.replaceChildren('Replicas: ', ...list, ...(list.length > 0 ? [' and '] : []), ...last, '.');
   } catch (problem) {
-    where.textContent = `Can't look up the replicas: ${problem.message}.`;
+    where.replaceChildren(explain('Can\'t look up the replicas', problem));
   }
 }

@@ -1,9 +1,11 @@
 // Reads and writes values through /kv/, and folders through /apply/ and /undo/. Every write is conditional.
 import { requestWithToken, pathOf } from './api.js';
+import { make, size } from './dom.js';
+import { gatewayTime, local } from './time.js';
 
 // read reads a value, but stops soon after maxBytes. With at set to at/TIME/, it is a
 // point-in-time read.
-export async function read(key, maxBytes, headers = {}, at = '') {
+async function read(key, maxBytes, headers = {}, at = '') {
   const answer = await requestWithToken(`${pathOf(`${at}kv/`, key)}?raw`, { headers });
   const reader = answer.body.getReader();
   const mayStop = answer.headers.has('Content-Length'); // a proxy that compresses hides the size
@@ -18,6 +20,7 @@ export async function read(key, maxBytes, headers = {}, at = '') {
         size: done ? length : Number(answer.headers.get('Content-Length')),
         type: answer.headers.get('Content-Type'), version: versionIn(answer),
         flags: answer.headers.get('Ringkv-Flags'), expires: expiryOf(answer),
+        session: answer.headers.get('Ringkv-Session'),
       };
     }
     parts.push(value);
@@ -28,12 +31,12 @@ export async function read(key, maxBytes, headers = {}, at = '') {
 // versionIn returns the version in an ETag. Proxies that compress responses add to the ETag.
 const versionIn = (answer) => `"${answer.headers.get('ETag').match(/[0-9a-f]+-[0-9a-f]+/)[0]}"`;
 
-// expiryOf returns when a value expires by the browser's clock, null for never. A point-in-time read
+// expiryOf returns when a value expires by the gateway's clock, null for never. A point-in-time read
 // returns the TTL that remained at that time.
 function expiryOf(answer) {
   const then = Date.parse(answer.headers.get('Ringkv-At'));
   const left = parseInt(answer.headers.get('Ringkv-Ttl'), 10); // seconds
-  return Number.isNaN(left) ? null : (then || Date.now()) + 1000 * left;
+  return Number.isNaN(left) ? null : (then || gatewayTime()) + 1000 * left;
 }
 
 // readAll returns a value with all its bytes.
@@ -41,9 +44,20 @@ export const readAll = (value) => (value.whole ? value
   : read(value.key, Infinity, { 'If-Match': value.version }, value.at));
 
 export const previewBytes = 64 << 10; // bytes
+export const maxComparedBytes = 16 << 20;
 
 // absent stands for a key that doesn't exist.
-export const absent = (key) => ({ key, bytes: new Uint8Array(), whole: true, version: null });
+export const absent = (key) => ({ key, bytes: new Uint8Array(), whole: true, version: null, session: null });
+
+// withText returns what a value would be after a write of a text.
+export function withText(value, text) {
+  const bytes = new TextEncoder().encode(text);
+  return { ...value, bytes, size: bytes.length, whole: true, version: 'unsaved' };
+}
+
+// readAt reads the value of a state in a key's log: see log.js.
+export const readAt = (key, { hasValue, at }) => (hasValue ? read(key, maxComparedBytes, {}, `at/${at}/`)
+  : absent(key));
 
 // readCurrent reads a key's current value, which may be absent.
 export async function readCurrent(key, maxBytes = previewBytes, headers = {}) {
@@ -78,14 +92,22 @@ export const undo = ({ key, version }, to) => requestWithToken(
   `${pathOf('undo/', key)}?${new URLSearchParams({ to })}`,
   { method: 'POST', headers: preconditions(version) });
 
-// write stores a text as the value of a key.
-export async function write({ key, version, type, expires }, text) {
+// write stores a text as the value of a key, and keeps its type, expiry, flags and lock.
+export async function write({ key, version, type, expires, flags }, text) {
+  const left = Math.max(Math.round((expires - gatewayTime()) / 1000), 10); // the minimum TTL
+  if (flags) { // a PUT would clear them
+    const members = JSON.stringify({ key, version: version?.slice(1, -1), value: text.toWellFormed(),
+      ...(!version && type !== octetStream && { type }),
+      ...(expires && { expires: Math.round(gatewayTime() / 1000) + left }) });
+    const body = `{"keys":[{"flags":${flags},${members.slice(1)}]}`; // a number would lose some of the 64 bits
+    await requestWithToken('apply/', { method: 'POST', body, headers: fromPage });
+    return;
+  }
   const headers = preconditions(version);
   if (type && type !== octetStream) {
     headers['Content-Type'] = type;
   }
   // The body is a Blob because the browser would add a Content-Type for a string.
-  const left = Math.max(Math.round((expires - Date.now()) / 1000), 10); // the minimum TTL
   const query = expires ? `?ttl=${left}s` : '';
   await requestWithToken(pathOf('kv/', key) + query,
     { method: 'PUT', body: new Blob([text]), headers });
@@ -95,7 +117,7 @@ export async function write({ key, version, type, expires }, text) {
 export const remove = ({ key, version }) => requestWithToken(pathOf('kv/', key),
   { method: 'DELETE', headers: preconditions(version) });
 
-export const octetStream = 'application/octet-stream'; // for values stored without a Content-Type
+const octetStream = 'application/octet-stream'; // for values stored without a Content-Type
 
 // textOf decodes a value as UTF-8, and returns null for binary data.
 export function textOf({ bytes, whole }) {
@@ -105,4 +127,30 @@ export function textOf({ bytes, whole }) {
   } catch {
     return null;
   }
+}
+
+// hexOf returns the first bytes of a value in hexadecimal.
+export function hexOf(value) {
+  const first = Array.from(value.bytes.subarray(0, 256), (b) => b.toString(16).padStart(2, '0'));
+  return `${first.join(' ')}${value.size > first.length ? ' …' : ''}`;
+}
+
+export const sameBytes = (a, b) => a.whole && b.whole && a.bytes.length === b.bytes.length &&
+  a.bytes.every((byte, i) => byte === b.bytes[i]);
+
+// describe returns a value's size, type, expiry time and flags.
+export const describe = (value) => (value.version === null ? 'no value' : [size(value.size),
+  ...(value.type === octetStream ? [] : [value.type]),
+  ...(value.expires ? [`expires ${local(value.expires)}`] : []),
+  ...(value.flags ? [`flags ${value.flags}`] : []),
+  ...(textOf(value) === null ? ['binary'] : [])].join(', '));
+
+export async function download(value) {
+  const { bytes } = await readAll(value);
+  const file = new Blob([bytes], { type: octetStream }); // otherwise browsers change the name
+  const link = make('a', {
+    href: URL.createObjectURL(file), download: value.key.split('/').pop() || 'value',
+  });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000); // the browser may ask the user first
 }

@@ -1,49 +1,69 @@
-// Reads the change log of a key from /log/.
+// Reads the change log of a key or a folder from /log/. The gateway sends it by key, and each key's oldest change first.
+//
+// A change is an entry of the log with three more members. hasValue says whether it left a value, and at is the time at
+// which a point-in-time read sees it. before is the state that it replaced, with the same two members and the lock. It
+// is null for the value that a key had when the log begins.
 import { requestWithToken, pathOf, endMarkerHeader } from './api.js';
+import { gatewayTime } from './time.js';
 
-const maxChanges = 10_000; // about 3 MB
+export const maxChanges = 10_000; // about 3 MB
 
-// readLog returns the changes of a key, oldest first: those since a version, or all if it's empty.
+// readKeyLog returns the changes of a key, oldest first: those since a version, or all if it's empty.
 // If they are too many, it returns those of the last hour, and all is false.
-export async function readLog(key, since) {
-  const log = await readSome(key, since);
-  if (log.all) {
-    return log;
-  }
-  const recent = await readSome(key, log.now / 1000 - 3600);
+export async function readKeyLog(key, since) {
+  const log = await readLog(key, since ? { since } : {});
+  const recent = log.all ? log : await readLog(key, { since: gatewayTime() / 1000 - 3600 });
   if (!recent.all) {
-    throw new Error(`there are more than ${maxChanges} changes per hour. "ringkv log" shows them`);
+    throw new Error(`there are more than ${maxChanges} changes per hour. \`ringkv log\` shows them`);
   }
-  return { ...recent, all: false };
+  return { ...recent, all: log.all };
 }
 
-async function readSome(key, since) {
-  const answer = await requestWithToken(`${pathOf('log/', key)}${since && `?since=${since}`}`);
+// readLog stops soon after limit changes, and all is false then. Without the parameter changed, name is one key.
+export async function readLog(name, parameters, options = {}, limit = maxChanges) {
+  const answer = await requestWithToken(`${pathOf('log/', name)}?${new URLSearchParams(parameters)}`, options);
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  const since = answer.headers.get('Ringkv-Since');
   const changes = [];
   let rest = '';
   let needsMarker = answer.headers.has(endMarkerHeader);
-  for (;;) {
-    const { done, value } = await reader.read();
+  let all = false;
+  while (!all && changes.length <= limit) {
+    const { done, value = '' } = await reader.read();
     if (done && needsMarker) {
       throw new Error('the response breaks off. Try again');
     }
-    if (done || changes.length > maxChanges) {
-      await reader.cancel();
-      const start = answer.headers.get('Ringkv-Since');
-      return { changes: changes.map((change) => ({ ...change, at: atOf(change, start),
-        hasValue: 'size' in change })),
-        all: done, since: start, now: Date.parse(answer.headers.get('Date')) };
-    }
+    all = done;
     const lines = (rest + value).split('\n');
     rest = lines.pop();
-    needsMarker &&= lines.at(-1) !== '{"end":true}';
-    // For a key such as app/, the gateway returns the changes of the whole prefix.
-    changes.push(...lines.map((line) => JSON.parse(line)).filter((change) => change.key === key));
+    for (const entry of lines.filter(Boolean).map((line) => JSON.parse(line))) { // empty lines keep a response alive
+      if (entry.end) {
+        needsMarker = false;
+      } else if ('changed' in parameters || entry.key === name) {
+        changes.push(changeOf(entry, changes.at(-1), since));
+      } else {
+        all = true; // the log of a key such as app/ goes on with the keys in that folder
+      }
+    }
   }
+  await reader.cancel();
+  return { changes, all, since, inConsul: answer.headers.has('Ringkv-In-Consul') };
 }
 
-// atOf returns the time at which a point-in-time read sees a change. The first change may be older
-// than the retained history, whose start is used then. Both times are in UTC, and end in Z.
-const atOf = ({ time, version }, start) => (
-  time.slice(0, -1) > start.slice(0, -1) ? version : start);
+function changeOf(entry, last, start) {
+  const change = { ...entry, hasValue: 'size' in entry };
+  if (entry.time.slice(0, -1) <= start.slice(0, -1)) { // both times are in UTC, and end in Z
+    return { ...change, at: start, before: null };
+  }
+  const { hasValue = false, at, session, ends_with_session } = last?.key === entry.key ? last : {};
+  // A value is no longer readable just before its expiry is logged.
+  const before = { hasValue, session, ends_with_session, at: entry.change === 'expire' ? at : justBefore(entry.version) };
+  return { ...change, at: entry.version, before };
+}
+
+// justBefore returns the last point in time before a version. No key of a transaction has an older value with the
+// same clock reading, which is the first half of a version.
+export function justBefore(version) {
+  const clock = BigInt(`0x${version.split('-')[0]}`) - 1n;
+  return `${clock.toString(16).padStart(16, '0')}-${'f'.repeat(16)}`;
+}

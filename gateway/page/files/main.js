@@ -8,7 +8,9 @@ import { mayLeave, unsaved } from './edit.js';
 import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
 import { showCreateForm, showKey } from './key.js';
 import './keyboard.js';
+import { showRecent } from './recent.js';
 import { bestMatch, endSearch, searchedFolder } from './search.js';
+import { refreshAges } from './time.js';
 import { refreshTop } from './top.js';
 import { refreshTraffic } from './traffic.js';
 
@@ -72,6 +74,7 @@ function openKeys(query, what = '', reload = what !== '') {
     showCreateForm(initial, linkTo('folder', folder), openCreated);
   }
   showFolder(folder, key, reload);
+  showRecent(key || initial !== null ? null : folder);
 }
 
 const withSlash = (folder) => (folder === '' || folder.endsWith('/') ? folder : `${folder}/`);
@@ -123,6 +126,7 @@ onToken(() => {
 open();
 refreshCluster().then(() => repeat(2, refreshCluster));
 repeat(5, refreshLoad);
+repeat(20, refreshAges);
 document.addEventListener('visibilitychange', refreshLoad);
 
 // Without Consul, and for other machines, the gateway doesn't show Consul's UI.

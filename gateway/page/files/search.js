@@ -1,6 +1,6 @@
 // Searches a folder and its subfolders: the names while the user types, and the values on request. A search
 // reads a page at a time, keeps only its matches, and pauses at the limits below until the user continues it.
-import { count, find, make, visible, visibleName } from './dom.js';
+import { count, explain, find, make, visible, visibleName } from './dom.js';
 import { keyRow, linkTo, shownFolder } from './folder.js';
 import { listKeys, listNames, needsToken } from './list.js';
 
@@ -48,7 +48,8 @@ export async function bestMatch() {
     return first?.getAttribute('href') ?? null;
   }
   const mayBeFullName = text.includes('/') && !isComplete(search);
-  const link = linkIn(list, text) ?? linkIn(list, folder + text) ?? (mayBeFullName ? null : first);
+  const named = (name) => linkIn(list, name) ?? linkIn(list, folder + name);
+  const link = named(field.value) ?? named(text) ?? (mayBeFullName ? null : first);
   if (link) {
     return link.getAttribute('href');
   }
@@ -58,9 +59,16 @@ export async function bestMatch() {
 
 const linkIn = (list, key) => list.querySelector(`[data-key="${CSS.escape(key)}"]`);
 
+// withoutPadding drops the spaces and invisible characters around a text, which come along when it is copied.
+const withoutPadding = (text) => text.replace(/^[\s\p{Cf}]+|[\s\p{Cf}]+$/gu, '') || text;
+
+// patternOf matches a text in any case, with any kind of space, and with or without its invisible characters.
+const patternOf = (text) => new RegExp(text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+  .replace(/(?<!^)\p{Cf}/gu, '$&?').replace(/\p{Zs}/gu, '\\p{Zs}'), 'iu');
+
 function start(inValues) {
   const folder = current?.folder ?? shownFolder();
-  const text = field.value;
+  const text = withoutPadding(field.value);
   if (text === '') {
     endSearch();
     return;
@@ -73,7 +81,7 @@ function start(inValues) {
   const wanted = (!inValues && text.startsWith(folder) && text.slice(folder.length)) || text;
   current = {
     folder, text, inValues, cached: cache.pages,
-    pattern: new RegExp(wanted.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'iu'),
+    pattern: patternOf(wanted),
     unread: [], // the rest of the last page
     next: '', // the cursor of the next page; null after the last
     keys: 0, matches: 0, binary: 0, filtered: false, inConsul: false,
@@ -199,7 +207,7 @@ function showOutcome(search, failure) {
 
   const remark = (...content) => list.append(make('li', { class: 'remark' }, ...content));
   if (failure) {
-    remark(`Can't search: ${failure.message}.`);
+    remark(explain('Can\'t search', failure));
   }
   if (filtered) {
     remark('Keys that need another token weren\'t searched.');

@@ -1,6 +1,6 @@
 // Shows the busiest keys, folders and clients of all gateways, as `ringkv top` does.
 import { requestWithToken } from './api.js';
-import { changed, count, find, make, rate, size, visible, visibleName } from './dom.js';
+import { changed, count, explain, find, make, rate, size, visible, visibleName } from './dom.js';
 import { folderOf, linkTo } from './folder.js';
 
 // A column has a heading, a class, and a function that returns the content of its cell in a row.
@@ -33,7 +33,7 @@ export async function refreshTop() {
       `${count(top.gateways, 'gateway')}, in the last ${count(top.seconds, 'second')}.`;
   } catch (problem) {
     top = null;
-    find('#load').textContent = `Can't load them: ${problem.message}.`;
+    find('#load').replaceChildren(explain('Can\'t load them', problem));
   }
   if (!top || !container.contains(document.activeElement)) { // the rows stay while the keyboard is on a link
     showTable();

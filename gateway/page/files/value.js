@@ -1,10 +1,13 @@
 // Shows the value of a key. A large one is read and shown in parts, so that the page stays responsive.
+import { numberedLines } from './code.js';
 import { deleteButton } from './delete.js';
-import { make, size, visible } from './dom.js';
+import { button, explain, make, size, visible } from './dom.js';
 import { edit } from './edit.js';
 import { isFolder, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
-import { previewBytes, octetStream, readAll, readCurrent, textOf } from './kv.js';
+import { indented, isCompactJSON } from './json.js';
+import { describe, download, hexOf, previewBytes, readAll, readCurrent, textOf } from './kv.js';
+import { lockWarning } from './lock.js';
 
 const maxEditBytes = 1 << 20; // bytes
 const pollBytesPerMs = 256; // nodes send a value to the gateway even if it hasn't changed
@@ -26,7 +29,7 @@ export async function showValue(key, container, what = '') {
     show({ ...value, folder: value.version === null && await isFolder(folder) && folder }, container);
   } catch (problem) {
     displayed.delete(container);
-    container.replaceChildren(make('p', {}, `Can't load the value: ${problem.message}`));
+    container.replaceChildren(make('p', {}, explain('Can\'t load the value', problem)));
   }
   loading.delete(container);
 }
@@ -43,16 +46,9 @@ export async function showWritten(key, container, what, reloadList) {
   }
 }
 
-// describe returns a value's size, type, expiry time and flags.
-export const describe = (value) => (value.version === null ? 'no value' : [size(value.size),
-  ...(value.type === octetStream ? [] : [value.type]),
-  ...(value.expires ? [`expires ${new Date(value.expires).toLocaleString()}`] : []),
-  ...(value.flags ? [`flags ${value.flags}`] : []),
-  ...(textOf(value) === null ? ['binary'] : [])].join(', '));
-
 function show(value, container) {
   displayed.set(container, value);
-  container.dispatchEvent(new Event('shown'));
+  container.dispatchEvent(new CustomEvent('shown', { detail: value }));
   if (value.folder) {
     container.replaceChildren(make('p', {}, 'This is a folder. No key has this name.'),
       make('a', { class: 'button', href: linkTo('folder', value.folder) }, 'Open the folder'));
@@ -66,9 +62,10 @@ function show(value, container) {
   const text = textOf(value);
   const actions = make('p', { class: 'actions' });
   const done = (reloadList) => (what) => showWritten(value.key, container, what, reloadList);
-  container.replaceChildren(text === null ? hexDump(value) : textBox(value, actions), actions);
+  container.replaceChildren(...lockWarning(value, 'read'), text === null ? box(hexOf(value))
+    : value.size <= previewBytes ? codeBox(text, actions) : textBox(value, actions), actions);
   if (value.whole && text !== null) {
-    actions.prepend(button('Edit', () => edit({ ...value, text }, container, done(false))));
+    actions.prepend(button('Edit', () => edit(value, text, container, done(false))));
   }
   actions.append(button('Download', () => download(value)), deleteButton(value, actions, done(true)),
     make('span', {}, describe(value),
@@ -115,26 +112,22 @@ function showChanged(value, container) {
     ?.focus({ preventScroll: true });
 }
 
-export function button(text, action) {
-  const b = make('button', { type: 'button' }, text);
-  b.addEventListener('click', async () => {
-    b.disabled = true;
-    try {
-      await action();
-    } catch (problem) {
-      b.after(make('span', { role: 'alert' }, problem.status === 412
-        ? 'The value has changed: open the key again.' : `Failed: ${problem.message}`));
-    }
-    b.disabled = false;
-  });
-  return b;
-}
+const box = (...text) => make('pre', { tabindex: 0, 'aria-label': 'Value' }, ...text);
 
-export const box = (...text) => make('pre', { tabindex: 0, 'aria-label': 'Value' }, ...text);
-
-export function hexDump({ bytes, size: all }) {
-  const first = Array.from(bytes.subarray(0, 256), (b) => b.toString(16).padStart(2, '0'));
-  return box(`${first.join(' ')}${all > first.length ? ' …' : ''}`);
+// codeBox shows a short text. JSON on one line is indented, and a button shows it as it is stored.
+function codeBox(text, actions) {
+  const readable = (isCompactJSON(text) && indented(text)) || text;
+  const shown = box(...numberedLines(readable));
+  if (readable !== text) {
+    let isIndented = true;
+    const toggle = button('Show as stored', () => {
+      isIndented = !isIndented;
+      shown.replaceChildren(...numberedLines(isIndented ? readable : text));
+      toggle.textContent = isIndented ? 'Show as stored' : 'Show indented';
+    });
+    actions.append(toggle);
+  }
+  return shown;
 }
 
 // textBox shows the first part of a text, and a button for more, which shows twice as much.
@@ -155,14 +148,4 @@ function textBox(value, actions) {
   actions.append(more);
   more.click();
   return shown;
-}
-
-export async function download(value) {
-  const { bytes } = await readAll(value);
-  const file = new Blob([bytes], { type: octetStream }); // otherwise browsers change the name
-  const link = make('a', {
-    href: URL.createObjectURL(file), download: value.key.split('/').pop() || 'value',
-  });
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000); // the browser may ask the user first
 }

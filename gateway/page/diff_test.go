@@ -1,0 +1,104 @@
+//go:build unix
+
+package page_test
+
+import (
+	"fmt"
+	"os"
+	"testing"
+)
+
+// The page compares values, and checks names, as the ringkv command does.
+func TestDiffAndNames(t *testing.T) {
+	o := newOperator(t, startBrowser(t), false)
+	o.visit("?view=cluster")
+	o.run(`Promise.all(['diff', 'diffview', 'json', 'keyname', 'kv'].map((name) => import('./page/' + name + '.js')))
+		.then((modules) => { Object.assign(window, ...modules); })`)
+	o.run(`window.compare = (...texts) => diffView(...texts.map((text) => withText({ type: 'text/plain' }, text)));
+		window.texts = (view, selector) => Array.from(view.querySelectorAll(selector), (e) => e.textContent);
+		window.expect = (what, got, want) => {
+			if (String(got) !== String(want)) throw new Error(what + ': got ' + got + ', want ' + want);
+		}`)
+	for name, script := range map[string]string{
+		"the command's diffs": withExamples(t, "../../deploy/internal/linediff/testdata/examples.json", diffExamples),
+		"the command's names": withExamples(t, "../keyname/testdata/names.json", nameExamples),
+		"random texts":        randomDiffs,
+		"large values":        largeDiffs,
+		"JSON":                jsonDiffs,
+	} {
+		t.Run(name, func(t *testing.T) {
+			if err := o.tab.Run(o.ctx, "{"+script+"}", nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func withExamples(t *testing.T, path, script string) string {
+	t.Helper()
+	examples, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprintf("const examples = %s; expect('has examples', examples.length > 0, true); %s", examples, script)
+}
+
+const diffExamples = `for (const example of examples) {
+	const view = compare(example.old, example.new);
+	while (view.querySelector('.fold')) view.querySelector('.fold').click();
+	const numbers = (tag, side) => Array.from(view.querySelectorAll(tag), (row) => row.dataset[side]);
+	expect(example.name + ', removed', numbers('del', 'old'), example.removed ?? []);
+	expect(example.name + ', added', numbers('ins', 'new'), example.added ?? []);
+}`
+
+const nameExamples = `for (const { name, empty_value, verdict, why } of examples) {
+	const mistake = checkName(name, !empty_value);
+	expect(name + ' passes', mistake === null, verdict === 'ok');
+	if (mistake) expect(name + ' is about: ' + why, mistake.reason.includes(why), true);
+	if (verdict === 'refuse') expect(name + ' is refused', mistake.refused, true);
+}`
+
+// The edits must lead to the new text, and keep as many items as the longest common subsequence has.
+const randomDiffs = `let seed = 1;
+const random = (n) => (seed = seed * 48271 % 2147483647) % n;
+for (let round = 0; round < 3000; round++) {
+	const [a, b] = [0, 1].map(() => Array.from({ length: random(14) }, () => 'abcde'[random(2 + round % 4)]));
+	const result = [...a];
+	let kept = a.length;
+	for (const edit of diff(a, b).edits.reverse()) {
+		kept -= result.splice(edit.a[0], lengthOf(edit.a), ...b.slice(...edit.b)).length;
+	}
+	const common = a.reduce((above, x) => b.reduce(
+		(row, y, j) => [...row, x === y ? above[j] + 1 : Math.max(row[j], above[j + 1])], [0]), Array(b.length + 1).fill(0));
+	expect(a + ' to ' + b, [result, kept], [b, common.at(-1)]);
+}`
+
+const largeDiffs = `const lines = (word, length) => Array.from({ length }, (_, i) => (word + i).padEnd(63) + '\n');
+const old = lines('old', 1 << 17); // 8 MiB
+let view = compare(old.join(''), lines('new', 1 << 17).join(''));
+expect('no shared line', [texts(view, '.head b'), texts(view, '.rows > *').length], ['+131,072', '−131,072', 202]);
+view = compare(old.join(''), old.with(5, 'a\n').with(-5, 'b\n').join(''));
+expect('two lines far apart', texts(view, 'ins'), ['a', 'b']);
+const some = old.slice(0, 10000);
+view = compare(some.join(''), some.toReversed().join(''));
+expect('reversed lines', texts(view, '.remark').join().includes('differ too much'), true);
+view = compare(some.join(''), some.map((line, i) => (i % 2 ? line : 'x\n')).join(''));
+expect('many edits', texts(view, '.fold'), '4,900 more changes');
+const long = 'word '.repeat(100000);
+view = compare(long + 'old ' + long, long + 'new ' + long);
+expect('one long line', [texts(view, 'mark'), view.textContent.length < 3000], ['old', 'new', true]);`
+
+const jsonDiffs = `expect('numbers', texts(compare('{"a":9007199254740992,"b":1}', '{"a":9007199254740993,"b":1}'), 'ins'),
+	'  "a": 9007199254740993,');
+expect('only spaces', texts(compare('{"a":1}', '{"a": 1}'), 'ins'), '{"a": 1}');
+expect('deep nesting', indented('['.repeat(1000) + ']'.repeat(1000)), null);
+let seed = 1;
+const random = (n) => (seed = seed * 48271 % 2147483647) % n;
+const some = (make) => Array.from({ length: random(4) }, make);
+const text = () => some(() => '"\\{}[],: \n\u2028'[random(11)]).join('');
+const value = (depth) => [text, () => random(9), () => some(() => value(depth + 1)),
+	() => Object.fromEntries(some(() => [text(), value(depth + 1)]))][random(depth < 4 ? 4 : 2)]();
+for (let round = 0; round < 1000; round++) {
+	const list = [value(0)];
+	expect('indented', indented(JSON.stringify(list, null, random(2))), JSON.stringify(list, null, 2));
+}`

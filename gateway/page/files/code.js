@@ -1,0 +1,58 @@
+// Numbers and colours the lines of a value, for reading and in the editor. The colours need no parser: they mark the
+// name of a setting and a comment line, which look alike in JSON, YAML, TOML, HCL and properties.
+import { linesOf } from './diff.js';
+import { make, visible } from './dom.js';
+
+const maxLines = 3000; // a longer text is read without numbers and colours
+const maxColouredLength = 64 << 10; // characters; a longer text is edited without colours
+
+// coloured returns the nodes of a line. nodesOf turns each of its parts into nodes.
+function coloured(line, nodesOf) {
+  if (/^\s*(#|\/\/|;)/.test(line)) {
+    return [make('span', { class: 'comment' }, ...nodesOf(line))];
+  }
+  const [name] = line.match(/^\s*(- )?("[^"]*"(?= *[:=])|[\w.-]+(?=:\s|:$| *=[^=]))/) ?? [];
+  return name ? [make('span', { class: 'setting' }, ...nodesOf(name)), ...nodesOf(line.slice(name.length))]
+    : nodesOf(line);
+}
+
+// numberedLines returns the nodes of a text for a <pre>.
+export function numberedLines(text) {
+  const lines = linesOf(text);
+  return lines.length < 2 || lines.length > maxLines ? visible(text) : Array.from({ length: lines.length },
+    (_, i) => make('span', { 'data-line': i + 1 }, ...coloured(lines.at(i), visible)));
+}
+
+// editorFor returns a frame around a textarea, with line numbers and colours. These are drawn behind the textarea, and
+// only for the lines in view. check returns the mistake in a text, if any.
+export function editorFor(area, check = () => '') {
+  const [numbers, colours] = ['numbers', 'colours'].map((name) => make('div', { class: name, 'aria-hidden': 'true' }));
+  const mistake = make('p', { class: 'mistake' });
+  const frame = make('div', { class: 'editor' }, numbers, make('div', { class: 'sheet' }, colours, area), mistake);
+  let lines, faultyLine;
+  area.wrap = 'off';
+
+  function draw() {
+    const height = parseFloat(getComputedStyle(area).lineHeight);
+    const first = Math.max(Math.floor(area.scrollTop / height) - 1, 0);
+    const length = Math.min(Math.ceil(area.clientHeight / height) + 2, lines.length - first);
+    const inView = Array.from({ length }, (_, i) => first + i);
+    numbers.replaceChildren(...inView.map((i) => make('div', { class: i + 1 === faultyLine && 'faulty' }, i + 1)));
+    colours.replaceChildren(...(colours.hidden ? [] : inView.flatMap((i) => coloured(lines.at(i), (text) => [text]))));
+    frame.style.setProperty('--top', `${first * height - area.scrollTop}px`);
+    frame.style.setProperty('--left', `${-area.scrollLeft}px`);
+  }
+  function update() {
+    lines = linesOf(`${area.value}\n`);
+    colours.hidden = area.value.length > maxColouredLength;
+    mistake.replaceChildren(...visible(check(area.value)));
+    faultyLine = Number(mistake.textContent.match(/line (\d+) column/)?.[1]);
+    frame.style.setProperty('--digits', String(Math.max(lines.length, 10)).length);
+    draw();
+  }
+  area.addEventListener('input', update);
+  area.addEventListener('scroll', draw);
+  new ResizeObserver(draw).observe(area);
+  update();
+  return frame;
+}

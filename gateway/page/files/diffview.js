@@ -1,0 +1,143 @@
+// Shows how two values differ: in a history, in the recent changes, before a restore, and before a save. Rows are made
+// only as the user unfolds them, so the size of the values doesn't matter.
+import { diff, lengthOf, linesOf, trim } from './diff.js';
+import { button, count, integer, make, visible } from './dom.js';
+import { indented, isCompactJSON } from './json.js';
+import { describe, hexOf, sameBytes, textOf } from './kv.js';
+
+const contextLines = 3; // unchanged lines on each side of an edit
+const linesAtOnce = 100; // of one run of removed, added or unfolded lines
+const rowsAtOnce = 300; // no further edit is begun after these
+const maxLineLength = 1000; // characters; a longer line is cut around its first difference
+const contextLength = 60; // characters before that difference
+
+// diffView returns the difference between two values, either of which may be absent.
+export function diffView(before, after) {
+  const [was, is] = [describe(before), describe(after)];
+  const head = make('p', { class: 'head' }, make('span', {}, ...visible(was === is ? is : `${was} → ${is}`)));
+  const view = make('div', { class: 'diff' }, head);
+  const remark = (text) => view.append(make('p', { class: 'remark' }, text));
+  if (sameBytes(before, after)) {
+    remark(after.bytes.length === 0 ? 'The value is empty.' : 'The value is unchanged.');
+    return view;
+  }
+  const [a, b] = textsOf([before, after], remark).map(linesOf);
+  const { edits, coarse } = diff(a, b);
+  if (coarse) {
+    remark('The values differ too much to match their lines, so unchanged lines may be marked, too.');
+  }
+  const total = (side) => integer.format(edits.reduce((sum, edit) => sum + lengthOf(edit[side]), 0));
+  head.append(make('b', { class: 'plus' }, `+${total('b')}`), make('b', { class: 'minus' }, `−${total('a')}`));
+  view.style.setProperty('--digits', String(Math.max(a.length, b.length, 10)).length);
+  view.append(make('div', { class: 'rows', tabindex: 0, role: 'group', 'aria-label': 'Changed lines' },
+    ...editRows(a, b, edits, 0)));
+  return view;
+}
+
+// textsOf returns the texts by which two values are compared. It calls remark if these aren't the values themselves.
+function textsOf(values, remark) {
+  const texts = values.map(textOf);
+  if (texts.includes(null)) {
+    remark('Only the first bytes of a binary value are compared.');
+    return texts.map((text, i) => text ?? hexOf(values[i]));
+  }
+  if (!values.every((value) => value.whole)) {
+    remark('These values are so large that only their beginnings are compared.');
+  } else if (texts.some(isCompactJSON)) {
+    const [a, b] = texts.map((text) => text && indented(text));
+    if (a !== null && b !== null && a !== b) {
+      remark('The JSON is indented for this comparison.');
+      return [a, b];
+    }
+  }
+  return texts;
+}
+
+// editRows returns the rows of the edits from the index first on, with the unchanged lines around them.
+function editRows(a, b, edits, first) {
+  const rows = [];
+  for (let n = first; n < edits.length; n++) {
+    if (rows.length >= rowsAtOnce) {
+      return [...rows, fold(count(edits.length - n, 'more change'), () => editRows(a, b, edits, n))];
+    }
+    const [edit, next] = [edits[n], edits[n + 1]];
+    rows.push(...(n === 0 ? unchangedRows(a, [0, edit.a[0]], 0) : []),
+      ...changedRows('del', a, edit.a, b, edit.b), ...changedRows('ins', b, edit.b, a, edit.a),
+      ...unchangedRows(a, [edit.a[1], next?.a[0] ?? a.length], edit.b[1] - edit.a[1], true, Boolean(next)));
+  }
+  return rows;
+}
+
+// unchangedRows folds a range of lines, except next to edits. shift is how much higher their new numbers are.
+function unchangedRows(lines, [from, to], shift, followsEdit = false, precedesEdit = true) {
+  const rows = (...range) => run(range, 'unchanged line', (i) => row('div', i + 1, i + 1 + shift, content(lines.at(i))));
+  const [start, end] = [from + (followsEdit ? contextLines : 0), to - (precedesEdit ? contextLines : 0)];
+  return end - start < 2 ? rows(from, to)
+    : [...rows(from, start), fold(count(end - start, 'unchanged line'), () => rows(start, end)), ...rows(end, to)];
+}
+
+// changedRows returns one side of an edit. Each line is compared with the one at its position on the other side.
+function changedRows(tag, lines, range, others, otherRange) {
+  const othersEndInNewline = others.length > 0 && others.at(others.length - 1).endsWith('\n');
+  return run(range, tag === 'del' ? 'removed line' : 'added line', (i) => {
+    const j = otherRange[0] + i - range[0];
+    const [line, other] = [lines.at(i), j < otherRange[1] ? others.at(j) : undefined];
+    const nodes = content(line, other);
+    if (!line.endsWith('\n') && (othersEndInNewline || other === `${line}\n`)) {
+      nodes.push(make('small', {}, ' no final newline'));
+    }
+    return tag === 'del' ? row(tag, i + 1, '', nodes) : row(tag, '', i + 1, nodes);
+  });
+}
+
+// run returns the first rows of a range of lines, and a fold for the rest.
+function run([from, to], noun, rowOf) {
+  const end = Math.min(to, from + linesAtOnce);
+  const rows = Array.from({ length: end - from }, (_, i) => rowOf(from + i));
+  return end === to ? rows : [...rows, fold(count(to - end, `more ${noun}`), () => run([end, to], noun, rowOf))];
+}
+
+// fold returns a button that replaces itself with the nodes that unfold returns.
+function fold(text, unfold) {
+  const control = button(text, () => {
+    control.closest('.rows').focus({ preventScroll: true });
+    control.replaceWith(...unfold());
+  }, 'fold');
+  return control;
+}
+
+// The style sheet draws the numbers, so that they aren't copied with the text.
+const row = (tag, oldNumber, newNumber, nodes) => make(tag, { 'data-old': oldNumber, 'data-new': newNumber },
+  make('span', {}, ...nodes));
+
+const withoutNewline = (line) => (line.endsWith('\n') ? line.slice(0, -1) : line);
+const wordsOf = (text) => text.match(/[\p{L}\p{M}\p{N}]+|./gsu) ?? [];
+
+// content returns the nodes of a line. If it resembles the other line, the words that differ are marked.
+function content(line, other = line) {
+  const [text, otherText] = [line, other].map(withoutNewline);
+  if (text.length <= maxLineLength) {
+    return markedWords(text, otherText.slice(0, maxLineLength));
+  }
+  const part = (from) => {
+    const to = from + maxLineLength;
+    return [...markedWords(text.slice(from, to), otherText.slice(from, to)),
+      ...(to < text.length ? [fold(count(text.length - to, 'more character'), () => part(to))] : [])];
+  };
+  const start = text === otherText ? 0 : Math.max(trim(text, otherText).a[0] - contextLength, 0);
+  return [...(start > 0 ? [make('small', {}, `${count(start, 'unchanged character')} … `)] : []), ...part(start)];
+}
+
+const maxWordEdits = 8; // more marks in a line help nobody
+
+function markedWords(text, other) {
+  const words = wordsOf(text);
+  const ranges = diff(words, wordsOf(other)).edits.map((edit) => edit.a).filter(lengthOf);
+  const between = (from, to) => words.slice(from, to).join('');
+  const kept = [...ranges, []].map(([from], i) => between(ranges[i - 1]?.[1], from));
+  if (ranges.length > maxWordEdits || !/[\p{L}\p{N}]/u.test(kept.join(''))) {
+    return visible(text);
+  }
+  return kept.flatMap((part, i) => [...visible(part),
+    ...(ranges[i] ? [make('mark', {}, ...visible(between(...ranges[i])))] : [])]);
+}

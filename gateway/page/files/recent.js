@@ -1,0 +1,178 @@
+// Shows the recent changes of a folder and its subfolders, newest first, while no key is open. The changes of one
+// transaction are one entry, and can be undone together.
+import { author, badge, changeRow, expandable, verbOf } from './change.js';
+import { button, changed, command, count, explain, find, gatewayFlag, make, setRows, visibleName } from './dom.js';
+import { folderOf, linkTo, reloadFolder } from './folder.js';
+import { follow } from './follow.js';
+import { RecentLog } from './recentlog.js';
+import { canUndo, undoButton } from './restore.js';
+import { age, local } from './time.js';
+import { undoAllButton } from './undoall.js';
+
+const pageSize = 20; // entries
+const maxPerKey = 3; // so that a heartbeat doesn't hide everything else
+const cheapLines = 2500; // a longer log is widened and read again only on request
+// Reading a log makes gateways retry the transactions in its way, so a forgotten tab must not keep polling.
+const pollPause = 10_000; // ms
+const maxPolls = 30;
+
+const container = find('#recent');
+const notice = find('#recent [role=status]');
+const choices = [...container.querySelectorAll('[aria-pressed]')];
+let shown = null; // the folder; null while a key is open
+let onlyDeleted = false;
+let reading = new AbortController();
+
+// showRecent shows the changes of a folder, or none if it is null.
+export function showRecent(folder) {
+  shown = folder;
+  reading.abort();
+  reading = new AbortController();
+  container.hidden = folder === null;
+  notice.replaceChildren();
+  find('#timeline').replaceChildren(...(folder === null ? [] : timeline(folder, reading.signal)));
+}
+
+function timeline(folder, signal) {
+  const log = new RecentLog(folder, signal);
+  const list = make('div', { class: 'entries' });
+  const remarks = make('div', { class: 'where' }, make('p', {}, 'Loading …'));
+  const more = button('Show earlier changes', addPage);
+  more.hidden = true;
+  let rows = new Map(); // by the ID of their entry
+  let limit = 0;
+  let queue = Promise.resolve(); // the last use of log
+  const inTurn = (work) => (queue = queue.then(work).catch((problem) => {
+    changed(remarks, null);
+    remarks.replaceChildren(make('p', {}, explain('Can\'t load the changes', problem)));
+  }));
+
+  // render reports whether the list is full.
+  function render(isFinal) {
+    const { entries, capped } = entriesOf(log);
+    rows = new Map(entries.slice(0, limit).map((entry) => [entry.id, rows.get(entry.id) ?? entryRow(folder, entry)]));
+    setRows(list, [...rows.values()]);
+    if (isFinal) {
+      const paragraphs = remarksOn(folder, log, entries.length, entries.length > limit, capped);
+      if (changed(remarks, paragraphs.map((p) => p.textContent))) {
+        remarks.replaceChildren(...paragraphs);
+      }
+      more.hidden = entries.length <= limit && !log.canWiden;
+    }
+    return entries.length >= limit;
+  }
+  function addPage() {
+    return inTurn(async () => {
+      limit = rows.size + pageSize;
+      const linesBefore = log.complete?.lines ?? 0;
+      if (!render(false) && log.canWiden) {
+        await log.widen(() => (!log.overflow && render(false)) || log.complete.lines > linesBefore + cheapLines);
+      }
+      render(true);
+    });
+  }
+
+  let polls = 0;
+  const mayPoll = () => polls < maxPolls && log.complete?.lines <= cheapLines && !list.querySelector('.confirm');
+  addEventListener('focus', () => { polls = 0; }, { signal });
+  addPage().then(() => follow(remarks, () => inTurn(async () => {
+    if (mayPoll()) {
+      polls = await log.refresh() ? polls + 1 : maxPolls;
+      limit = Math.max(limit, entriesOf(log).entries.findLastIndex(({ id }) => rows.get(id)?.open) + 1);
+      render(true);
+    }
+  }), pollPause));
+  return [list, remarks, more];
+}
+
+// entriesOf groups the changes by version, newest first. capped is set if it has left out some changes of a key.
+function entriesOf({ complete, overflow }) {
+  const known = new Set(complete?.changes.map(({ version }) => version));
+  const changes = [...overflow?.changes.filter(({ version }) => !known.has(version)) ?? [], ...complete?.changes ?? []];
+  const entries = new Map();
+  const counts = new Map(); // of each key's later changes
+  for (const change of changes.sort((a, b) => (a.version < b.version) - (a.version > b.version))) {
+    const { key, version } = change;
+    const later = counts.get(key) ?? 0;
+    counts.set(key, later + 1);
+    if (!onlyDeleted || (!change.hasValue && later === 0)) {
+      const entry = entries.get(version) ?? { changes: [], isWhole: known.has(version) };
+      entry.changes.push(change);
+      entry.id = `${version} ${entry.changes.length}`;
+      entry.isListed ||= later < maxPerKey;
+      entries.set(version, entry);
+    }
+  }
+  const listed = [...entries.values()].filter((entry) => entry.isListed);
+  return { entries: listed, capped: listed.length < entries.size };
+}
+
+// remarksOn says how far back the list reaches, and what it lacks.
+function remarksOn(folder, { complete, overflow, restricted }, entries, hasMore, capped) {
+  const what = onlyDeleted ? 'deleted keys' : 'changes';
+  const reach = complete?.isOldest ? 'in the retained history' : `since ${local(complete?.from ?? 0)}`;
+  return [
+    overflow && make('p', { class: 'incomplete' }, 'There are too many changes to list them all',
+      complete ? ` before ${local(complete.from)}` : '', '. Open a subfolder, or run ',
+      command(['ringkv', 'log', ...gatewayFlag, '-since', new Date(overflow.from).toISOString()], folder), '.'),
+    !overflow && !hasMore && !restricted && make('p', {}, `No ${entries > 0 ? 'other ' : ''}${what} ${reach}.`),
+    capped && make('p', {}, `Only the last ${maxPerKey} changes of each key are listed. Its history has the others.`),
+    restricted && make('p', { class: 'incomplete' }, 'Some changes here need another token, and others may be missing. ' +
+      'The list is complete in a folder of which you may read every key.'),
+    complete?.inConsul && make('p', {}, 'Keys that are stored in Consul have no history.'),
+  ].filter(Boolean);
+}
+
+const meta = (change) => make('span', { class: 'meta' }, age(change.time), ...author(change));
+
+// report lists the keys and their changes again after an undo, and says what it did.
+function report(...what) {
+  reloadFolder();
+  notice.replaceChildren(...what);
+  notice.focus();
+}
+
+function keyRow(folder, change, ...summary) {
+  const { key, hasValue } = change;
+  const done = () => report(hasValue ? 'Undid the change of ' : 'Restored ',
+    make('a', { href: linkTo('key', key) }, ...visibleName(key)), '.');
+  return changeRow(change, [badge(verbOf(change)),
+    make('span', { class: 'subject' }, ...visibleName(key.slice(folder.length) || key)), ...summary],
+  () => [...(canUndo(change) ? [undoButton(change, done)] : []),
+    make('a', { class: 'button', href: linkTo('key', key) }, 'Open key')]);
+}
+
+function entryRow(folder, { changes, isWhole }) {
+  const [first] = changes;
+  if (changes.length === 1) {
+    return keyRow(folder, first, meta(first));
+  }
+  let common = folderOf(first.key);
+  while (!changes.every(({ key }) => key.startsWith(common))) {
+    common = folderOf(common.slice(0, -1));
+  }
+  const verb = changes.every((change) => verbOf(change) === verbOf(first)) ? verbOf(first) : 'changed';
+  return expandable('transaction', [badge(verb), make('span', { class: 'subject' }, isWhole ? '' : 'at least ',
+    count(changes.length, 'key'), ...(common === folder ? [] : [' in ', ...visibleName(common.slice(folder.length))])),
+  meta(first)], async () => {
+    const list = make('div', { class: 'entries' });
+    const more = button('Show more keys', () => {
+      const listed = list.children.length;
+      list.append(...changes.slice(listed, 2 * listed + pageSize).map((change) => keyRow(common, change)));
+      more.hidden = list.children.length === changes.length;
+    });
+    more.click();
+    return [list, make('p', { class: 'actions' }, ...(isWhole ? [undoAllButton(folder, changes, report)] : []), more,
+      make('time', {}, first.time))];
+  });
+}
+
+for (const choice of choices) {
+  choice.addEventListener('click', () => {
+    onlyDeleted = choice.value === 'deleted';
+    choices.forEach((other) => { other.ariaPressed = other === choice; });
+    showRecent(shown);
+  });
+}
+find('#refresh').addEventListener('click', () => showRecent(shown));
+document.addEventListener('keyschange', () => showRecent(shown));

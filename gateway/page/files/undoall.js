@@ -1,0 +1,63 @@
+// Undoes the changes of one transaction atomically. Each key must still be as the transaction has left it.
+import { button, count, make, names } from './dom.js';
+import { failure, withLabel } from './edit.js';
+import { changeFolder } from './kv.js';
+import { spared } from './lock.js';
+import { justBefore } from './log.js';
+import { canUndo } from './restore.js';
+
+// blockedKeys returns the keys because of which an undo of many has changed nothing: they have changed again, or their
+// old values have expired.
+export const blockedKeys = (problem) => problem.changed ?? (problem.status === 409 && problem.key ? [problem] : []);
+
+function effectOn({ hasValue, before }) {
+  const effect = !before.hasValue ? 'will be deleted' : hasValue ? 'gets its previous value' : 'will be recreated';
+  return before.session ? `${effect}, but no restore brings its lock back` : effect;
+}
+
+// undoAllButton returns a button for a row of actions. It asks, undoes the changes, and calls done with a message.
+export function undoAllButton(folder, changes, done) {
+  const reasons = new Map(changes.map((change) => [change.key, // why a key stays as it is
+    spared(change, change.before) || (canUndo(change) ? '' : 'its lock or its TTL has ended')]));
+  const start = button('Undo all', () => propose(''));
+  const panel = make('div', { class: 'confirm' });
+  const cancel = button('Cancel', () => {
+    panel.remove();
+    start.focus();
+  });
+
+  function propose(remark) {
+    const going = changes.filter(({ key }) => !reasons.get(key));
+    const staying = changes.filter(({ key }) => reasons.get(key));
+    const message = make('p', { role: 'alert' }, remark,
+      going.length > 0 ? `This changes ${count(going.length, 'key')} at once.` : 'There is nothing to undo.');
+    const confirm = button(withLabel(`Undo ${count(going.length, 'change')}`), () => commit(going, message), 'save');
+    confirm.hidden = going.length === 0;
+    panel.replaceChildren(message, ...(going.length > 0 ? [names(folder, going, effectOn)] : []),
+      ...(staying.length === 0 ? [] : [make('p', {}, `${count(staying.length, 'key is', 'keys are')} left out:`),
+        names(folder, staying, ({ key }) => reasons.get(key))]),
+      make('p', { class: 'actions' }, confirm, cancel));
+    start.parentElement.after(panel);
+    cancel.focus(); // so that pressing Enter twice writes nothing
+  }
+
+  async function commit(going, message) {
+    const keys = going.map(({ key, version, hasValue }) => (hasValue ? { key, version } : { key }));
+    cancel.disabled = true; // it can't take back a request that is under way
+    const problem = await changeFolder('undo/', folder, keys, `?to=${justBefore(going[0].version)}`)
+      .then(() => null, (error) => error);
+    cancel.disabled = false;
+    if (!problem) {
+      done(`Undid ${count(keys.length, 'change')}.`);
+    } else if (blockedKeys(problem).length === 0) {
+      message.replaceChildren(failure(problem));
+    } else {
+      for (const { key, same, expired, message: cause } of blockedKeys(problem)) {
+        reasons.set(key, cause ?? (same ? 'it is restored already'
+          : expired ? 'its old value has expired' : 'it has changed again'));
+      }
+      propose('Nothing was written. ');
+    }
+  }
+  return start;
+}

@@ -1,0 +1,106 @@
+//go:build unix
+
+package page_test
+
+import (
+	"testing"
+
+	"ringkv/gateway/record"
+)
+
+// The page opens on the recent changes, where users undo them without knowing a key's name.
+func TestRecentChanges(t *testing.T) {
+	b := startBrowser(t)
+	runAll(t, b, false, map[string]func(*operator){
+		"a deleted key":   findsDeletedKey,
+		"a transaction":   undoesTransaction,
+		"100,000 changes": seesChangeAfterImport,
+	})
+	runAll(t, b, true, map[string]func(*operator){"a token for a part": seesReadableChanges})
+}
+
+func findsDeletedKey(o *operator) {
+	o.store.Fill("app/<img>")
+	o.store.Remove("app/<img>")
+	for range 25 {
+		o.store.Fill("heartbeat")
+	}
+	o.onLoad(fastTimers + `Date.now = () => 0`)
+	o.visit("")
+	o.await(`all('.badge').join() === 'changed,changed,changed,deleted,created' && !document.images.length`)
+	o.click("[value=deleted]")
+	o.await(`all('.badge').join() === 'deleted'`)
+	o.click("summary")
+	o.click("details .actions button")
+	o.click(".save")
+	o.shows("#timeline", "No deleted keys")
+	o.hasValue("app/<img>", "app/<img>")
+	o.store.Remove("heartbeat")
+	o.run(`dispatchEvent(new Event('focus'))`)
+	o.shows("summary", "heartbeat")
+}
+
+func undoesTransaction(o *operator) {
+	o.store.Fill("app/changed", "app/deleted", "app/theirs")
+	o.store.Seed(record.Record{Key: "app/leader", Lock: &record.Lock{Session: "s", Index: 1}})
+	o.visit("")
+	o.run(`fetch('list/app/').then((answer) => answer.json()).then(({ keys }) => fetch('apply/', { method: 'POST',
+		body: JSON.stringify({ keys: [...keys, { key: 'app/new' }].map(({ key, version }) => ({ key, version,
+			...(key === 'app/deleted' ? { delete: true } : { value: 'applied' }) })) }) }))`)
+	o.click("#refresh")
+	o.click(".transaction summary")
+	o.click(".transaction .actions button")
+	o.shows(".confirm", "leader a session holds its lock")
+	o.store.Seed(record.Record{Key: "app/theirs", Value: []byte("later")})
+	o.click(".save")
+	o.shows(".confirm", "theirs it has changed again")
+	o.hasValue("app/changed", "applied")
+	o.click(".save")
+	o.shows("#recent [role=status]", "Undid 3 changes.")
+	for key, value := range map[string]string{"app/changed": "app/changed", "app/deleted": "app/deleted",
+		"app/leader": "applied", "app/new": "", "app/theirs": "later"} {
+		o.hasValue(key, value)
+	}
+}
+
+// importedLog plays the log of 100,000 keys that were written 50 minutes ago. The last key by name was written 20
+// minutes ago. window.sent counts the lines that the page has taken.
+const importedLog = `{
+	const send = fetch, now = Date.now();
+	const line = (key, minutes, n) => JSON.stringify({ key, time: new Date(now - minutes * 60000), change: 'put', size: 1,
+		version: n.toString(16).padStart(16, '0') + '-' + '0'.repeat(16) }) + '\n';
+	function* chunks(minutes) {
+		for (let n = 1; n <= 100000 && minutes > 50; sent += 500) {
+			yield Array.from({ length: 500 }, () => line('imported/' + n, 50, n++)).join('');
+		}
+		if (minutes > 20) yield line('wanted', 20, 200000);
+	}
+	window.sent = 0;
+	window.fetch = async (url, options) => {
+		if (!url.startsWith('log/?changed')) return send(url, options);
+		const since = new URL(url, location).searchParams.get('since'), log = chunks((now - Date.parse(since)) / 60000);
+		return new Response(new ReadableStream({ pull(stream) {
+			const { done, value } = log.next();
+			done ? stream.close() : stream.enqueue(new TextEncoder().encode(value));
+		} }), { headers: { 'Ringkv-Since': since } });
+	};
+}`
+
+func seesChangeAfterImport(o *operator) {
+	o.onLoad(importedLog)
+	o.visit("")
+	o.shows("#timeline", "too many changes to list them all before")
+	o.await(`all('.subject')[0] === 'wanted' && all('summary').length === 20`)
+	o.check(`sent < 40000`)
+}
+
+func seesReadableChanges(o *operator) {
+	o.store.Fill("app/a", "app/db/gone", "app/db/host", "app/secret", "web/a")
+	o.store.Remove("app/db/gone")
+	o.visit("")
+	o.shows("#timeline", "need another token")
+	o.useToken("reader")
+	o.await(`all('.subject').sort().join() === 'app/a,app/db/gone,app/db/gone,app/db/host'`)
+	o.shows("#timeline", "need another token")
+	o.check(`$('#token').hidden`)
+}
