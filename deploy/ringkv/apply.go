@@ -55,6 +55,7 @@ affect the exit status.`,
 			return a.run(ctx, ask)
 		}
 	},
+	writes: true, noMeans: "-dry-run finds a difference",
 }
 
 // An applyRun is one invocation of apply.
@@ -79,7 +80,7 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	case a.todo == 0:
 		inform("%s is up to date", printable(a.folder))
 	case a.dryRun:
-		return &settings.Exit{Status: 1}
+		return answerNo(&settings.Exit{Status: 1})
 	}
 	return nil
 }
@@ -101,7 +102,7 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 	if err != nil {
 		return err
 	}
-	if a.remarks = files.Remarks; files.Spared > 0 {
+	if a.remarks = files.Remarks; files.Spared > 0 && !a.quiet {
 		a.remarks = append(a.remarks, fmt.Sprintf("keeping %s without a file: see -delete", count(files.Spared, "key")))
 	}
 	for _, s := range append(steps, files.Locked...) {

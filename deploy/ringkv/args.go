@@ -8,12 +8,6 @@ import (
 	"strings"
 )
 
-// otherFlags has flags that people try, with the flag that some command has for that purpose.
-var otherFlags = map[string]string{"since": "to", "to": "since", "recurse": "r", "R": "r",
-	"http-addr": "gateway", "endpoints": "gateway", "recursive": "r", "prefix": "r", "detailed": "l", "long": "l",
-	"ignore-case": "i", "fixed-strings": "F", "files-with-matches": "l", "format": "json", "o": "json", "w": "json",
-	"cas": "if-version", "modify-index": "if-version", "y": "yes", "f": "yes", "force": "yes", "n": "dry-run"}
-
 var negativeNumber = regexp.MustCompile(`^-\d`)
 
 // parse parses flags, which may stand before, between and after the positional arguments, and
@@ -32,10 +26,10 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 		case isUnknown && wantsValue && negativeNumber.MatchString(last):
 			positional, args = append(positional, last), rest
 			continue
-		case isUnknown && flags.Lookup(otherFlags[unknown]) != nil:
-			return nil, fmt.Errorf("there is no -%s: use -%s", unknown, otherFlags[unknown])
-		case isUnknown && splitLetters(flags, last) != nil:
-			args = append(splitLetters(flags, last), rest...)
+		case isUnknown && c.adviceOnFlag(flags, unknown) != "":
+			return nil, fmt.Errorf("there is no -%s: %s", unknown, c.adviceOnFlag(flags, unknown))
+		case isUnknown && !wantsValue && c.splitLetters(flags, last) != nil:
+			args = append(c.splitLetters(flags, last), rest...)
 			continue
 		case errors.Is(err, flag.ErrHelp):
 			return nil, err
@@ -56,10 +50,11 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 	}
 }
 
-// splitLetters returns -i and -l for -il, or nil unless each letter of the argument is a flag.
-func splitLetters(flags *flag.FlagSet, arg string) (split []string) {
+// splitLetters returns -i and -l for -il, or nil unless each letter of the argument is a flag. In a short
+// argument, which is hardly a misspelled word, it may also be the flag of another tool.
+func (c command) splitLetters(flags *flag.FlagSet, arg string) (split []string) {
 	for _, letter := range strings.TrimPrefix(arg, "-") {
-		if flags.Lookup(string(letter)) == nil {
+		if flags.Lookup(string(letter)) == nil && (len(arg) > len("-rniw") || c.adviceOnFlag(flags, string(letter)) == "") {
 			return nil
 		}
 		split = append(split, "-"+string(letter))

@@ -83,6 +83,7 @@ keys. SSH keys and age's plugins are not supported.`,
 			return b.run(ctx)
 		}
 	},
+	writes: true,
 }
 
 func s3RoleFlag(flags *flag.FlagSet) *bool {
@@ -135,7 +136,7 @@ func (b *backupRun) run(ctx context.Context) error {
 			"restore PLACE takes the latest name", printable(last.Name))
 	}
 	if b.remarks.printShadowed(); b.remarks.ephemeral.n > 0 {
-		hint("left out keys that are deleted when their session ends: %s", b.remarks.ephemeral)
+		inform("left out keys that are deleted when their session ends: %s", b.remarks.ephemeral)
 	}
 	if err := b.printResult(); err != nil {
 		return err
@@ -181,8 +182,7 @@ func (b *backupRun) printResult() error {
 	if b.notOneMoment != "" {
 		moment = ", not of one moment: " + b.notOneMoment
 	}
-	_, err := fmt.Fprintf(b.out, "%s: %s%s. Read back: whole.\n", b.note.Name, count(b.note.Keys, "key"), moment)
-	return err
+	return b.printSummary("%s: %s%s. Read back: whole.", b.note.Name, count(b.note.Keys, "key"), moment)
 }
 
 func (b *backupRun) readError(err error) error {

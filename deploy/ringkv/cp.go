@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"iter"
+	"os"
 	"path"
 	"strings"
 
@@ -36,6 +37,7 @@ Keys that a session holds are neither copied nor overwritten.
 At the end, cp prints the ringkv undo command that takes the change back. The exit status is 0
 if DEST has all keys of the plan, and otherwise 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, false) },
+	writes:  true, noMeans: "SOURCE doesn't exist",
 }
 
 // A copyRun is one invocation of cp or mv.
@@ -60,6 +62,7 @@ func prepareCopy(flags *flag.FlagSet, moves bool) func(context.Context, call) er
 	r.keyByKeyFlag(flags)
 	return func(ctx context.Context, c call) error {
 		r.call, r.single = c, !*recursive
+		r.mayAsk = r.mayAsk && !r.single
 		if err := r.choosePlaces(); err != nil {
 			return &settings.UsageError{Problem: err.Error()}
 		} else if err := c.gateway.CheckIsGateway(ctx); err != nil {
@@ -72,8 +75,10 @@ func prepareCopy(flags *flag.FlagSet, moves bool) func(context.Context, call) er
 // choosePlaces sets from and to by the arguments.
 func (r *copyRun) choosePlaces() error {
 	switch r.from, r.to = r.args[0], r.args[1]; {
-	case r.from == "" || r.to == "":
-		return errors.New("SOURCE or DEST is empty: is a variable of the shell not set?")
+	case r.from != "" && r.to == "":
+		return errors.New("DEST is empty: is a variable of the shell not set? " + r.topLevelAdvice())
+	case r.from == "":
+		return errors.New("SOURCE is empty: is a variable of the shell not set?")
 	case !r.single:
 		r.from, r.to = asFolder(r.from), asFolder(r.to)
 	case r.from == asFolder(r.from):
@@ -99,15 +104,71 @@ func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	if r.single {
 		propose = r.proposeKey
 	}
-	err := r.carryOut(ctx, ask, propose)
+	if err := r.checkDestination(ctx, ask); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+	if err := r.carryOut(ctx, ask, propose); err != nil {
+		return r.explainSource(err)
+	}
+	if !r.single {
+		r.mentionNamesake(ctx)
+	}
 	switch {
-	case err != nil:
 	case r.todo == 0:
 		inform("%s is up to date", printable(r.to))
 	case r.moves && !r.single && !r.dryRun:
 		r.mentionNewKeys(ctx, r.from)
 	}
-	return err
+	return nil
+}
+
+// checkDestination checks the name that the user has typed as DEST.
+func (r *copyRun) checkDestination(ctx context.Context, ask askFunc) error {
+	switch warning := nameWarning(r.to, false); {
+	case r.args[1] == "/":
+		if isFolder, _ := r.gateway.HasKeysBelow(ctx, "/"); !isFolder { // an import can have made it
+			return errors.New("a new key can't begin with a slash. " + r.topLevelAdvice())
+		}
+	case warning == "" || checkNewName(r.to) != nil: // the plan refuses such a name, unless its keys exist
+	case r.single && !r.dryRun:
+		return r.confirmName(ctx, r.to, true, ask)
+	default: // the warning belongs between the rows and their question
+		r.remarks = append(r.remarks, warning)
+		r.gateway.MuteNameWarnings()
+	}
+	return nil
+}
+
+// topLevelAdvice says how to get keys to the top level. No DEST means that: / is a folder's name, and the empty name is
+// most often an unset variable.
+func (r *copyRun) topLevelAdvice() string {
+	if r.single {
+		return "For the top level, write the key's new name as DEST: " + shellWord(path.Base(r.from))
+	}
+	return fmt.Sprintf("No DEST means the top level. Take each folder and key that ringkv ls %s shows by itself, as in "+
+		"ringkv %s -r %s NAME/", shellOperand(asFolder(r.from)), r.undo.flags.Name(), shellOperand(asFolder(r.from)+"NAME/"))
+}
+
+// explainSource returns err, with the right command if SOURCE is no key because it is a file or a backup.
+func (r *copyRun) explainSource(err error) error {
+	if _, isMissing := errors.AsType[noError](err); !isMissing {
+		return err
+	}
+	switch info, statErr := os.Stat(r.arg()); {
+	case urlScheme.MatchString(r.arg()):
+		return fmt.Errorf("%w. SOURCE names keys, and no URL: to read a backup, use ringkv restore", err)
+	case statErr != nil:
+		return err
+	case info.IsDir():
+		return fmt.Errorf("%w. To store the files of the directory of that name, run ringkv apply %s %s", err,
+			shellOperand(r.arg()), shellWord(asFolder(r.args[1])))
+	}
+	key := r.args[1]
+	if key == asFolder(key) {
+		key += path.Base(r.arg())
+	}
+	return fmt.Errorf("%w. To store the file of that name, run ringkv put %s %s", err, shellOperand(key),
+		shellWord("@"+r.arg()))
 }
 
 func (r *copyRun) proposal(source, target record.Record) proposal {

@@ -42,6 +42,7 @@ they begin to differ. A terminal shows the changed lines of a text value instead
 			return err
 		}
 	},
+	noMeans: "neither the cluster nor its history has KEY",
 }
 
 func diff(ctx context.Context, c call, since record.Version) error {

@@ -24,6 +24,7 @@ The columns are keys, bytes of their values, and folder. Keys directly in PREFIX
 counted on the last line. The nodes add up the sizes from their indexes. If you need an
 ACL token, or during a rebalance or a migration from Consul, each key is listed instead,
 which takes longer.`,
+	noMeans: "no key begins with PREFIX",
 }
 
 func du(ctx context.Context, c call) error {

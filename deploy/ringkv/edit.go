@@ -47,6 +47,7 @@ command that takes the change back.`,
 			return e.run(ctx)
 		})
 	},
+	writes: true, noMeans: "KEY doesn't exist",
 }
 
 // An editRun is one invocation of edit.

@@ -38,8 +38,8 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 		} else if !known && c.gateway.LeftOut() != "" {
 			return allInConsul(c.gateway.LeftOut())
 		} else if !known {
-			return fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
-				c.leadingSlashAdvice(), c.folderAdvice())
+			return c.noSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
+				c.leadingSlashAdvice(), c.folderAdvice()))
 		}
 	}
 	if since.IsZero() {
@@ -91,7 +91,8 @@ func (c call) explainEmptyList(found int, err error) error {
 	case c.gateway != nil && c.gateway.LeftOut() != "":
 		return allInConsul(c.gateway.LeftOut())
 	}
-	return fmt.Errorf("there is no key that begins with %q%s", c.arg(), cmp.Or(c.leadingSlashAdvice(), c.listAdvice()))
+	return c.noSuchKey(fmt.Errorf("there is no key that begins with %q%s", c.arg(),
+		cmp.Or(c.leadingSlashAdvice(), c.listAdvice())))
 }
 
 // listAdvice returns a sentence to append to a message if the argument may have a typo. It names the command that

@@ -54,6 +54,7 @@ earlier versions, and needs no gateway.`,
 			return exportData(ctx, c, dirs, *incomplete)
 		}
 	},
+	noMeans: "no key begins with PREFIX",
 }
 
 // An exporter passes complete lines from a gateway to write.

@@ -57,7 +57,7 @@ var replaceHelp = map[string]string{
 }
 
 func moveCommand(name, to, about, more string) command {
-	return command{name: name, args: "[FOLDER]", about: about,
+	return command{name: name, args: "[FOLDER]", about: about, writes: true,
 		json: "print the result as a JSON object, and the plan on standard error",
 		more: more + `
 The plan is printed first, and needs confirmation. If the move fails or is interrupted,
@@ -194,7 +194,9 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		} else if result.Keys+result.Deletes == 0 {
 			hint("neither store has a key in %s: is the name right?", folder)
 		}
-		if c.json {
+		if lost := result.Count > 0; c.quiet && (c.mayAsk || lost) {
+			hint("%s", strings.TrimSpace(plan))
+		} else if c.json || c.quiet {
 			inform("%s", strings.TrimSpace(plan))
 		} else if _, err := io.WriteString(c.out, plan); err != nil {
 			return err
@@ -237,14 +239,12 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 	if c.json {
 		return c.printJSON(answer)
 	}
-	text := fmt.Sprintf("%s is in %s. Requests waited %.1f s.\n", folder, store, result.Held)
 	if result.Already && query.Has("no-copy") {
-		text = fmt.Sprintf("%s has no keys that -no-copy would give to %s.\n", folder, store)
+		return c.printSummary("%s has no keys that -no-copy would give to %s.", folder, store)
 	} else if result.Already {
-		text = fmt.Sprintf("%s is in %s already.\n", folder, store)
+		return c.printSummary("%s is in %s already.", folder, store)
 	}
-	_, err := io.WriteString(c.out, text)
-	return err
+	return c.printSummary("%s is in %s. Requests waited %.1f s.", folder, store, result.Held)
 }
 
 func storeName(in string) string { return printable(strings.Replace(in, "consul", "Consul", 1)) }

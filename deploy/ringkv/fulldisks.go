@@ -23,8 +23,6 @@ const (
 	// maxCopiedValue is the largest value that is deleted with a condition on full disks. The nodes' reserves hold
 	// keyByKeyConcurrency such values.
 	maxCopiedValue = 16 << 10
-	// maxDeletingBytes limits the values that are being read and deleted at one time.
-	maxDeletingBytes = 16 << 20
 )
 
 var errNoRoomForCopies = errors.New("the disks are full or nearly so, and an atomic change would store the values " +
@@ -58,11 +56,6 @@ func lacksRoomForCopies(ctx context.Context, gateway *client.Client, oldBytes in
 // deleteWithoutCopy is commitStep for a delete on full disks. A large value is compared with the plan just before its
 // delete, and not atomically with it.
 func (p *guardedPlan) deleteWithoutCopy(ctx context.Context, s *guardedStep) (whyNot string, err error) {
-	weight := min(s.Replaces, maxDeletingBytes)
-	if err := p.deleting.Acquire(ctx, weight); err != nil {
-		return "", err
-	}
-	defer p.deleting.Release(weight)
 	r := client.Request{Method: http.MethodDelete, Path: client.KeyRoute(s.Key), Key: s.Key}
 	if s.Replaces <= maxCopiedValue {
 		r.Path, r.Header = "/kv/", http.Header{"If-Match": {`"` + s.Version.String() + `"`}}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,23 +25,33 @@ var getCommand = command{
   ringkv get app/logo > logo.png
   ringkv get -r app/
   ringkv get -json app/limit | jq -r .version
+  ringkv get -at 14:05 app/db/host
+  limit=$(ringkv get -q -exit-if-no 0 app/limit) || exit; echo "${limit:-10}"
 
 A pipe or a file gets exactly the bytes of the value. On a terminal, control
 characters and invalid UTF-8 are shown as escapes such as \x1b, and the output ends
-with a newline. The exit status is 1 if KEY doesn't exist.`,
+with a newline. The exit status is 1 if KEY doesn't exist, and after a failure:
+-exit-if-no tells the two apart.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		recursive := flags.Bool("r", false, "print all keys of the folder KEY and its subfolders, as KEY:VALUE. As "+
 			"KEY, app means app/, and '' means all keys. Values may have several lines, so scripts should add -json")
+		at := timeFlag(flags, "at", "print the value as it was at")
 		return func(ctx context.Context, c call) error {
+			if c.at = *at; !at.IsZero() {
+				inform("as of %s", timeWithZone(*at))
+			}
 			switch {
 			case *recursive:
-				return getFolder(ctx, c)
+				return c.explainTooOld(ctx, getFolder(ctx, c))
+			case !at.IsZero():
+				return c.explainTooOld(ctx, onKey(getPast)(ctx, c))
 			case c.json:
 				return onKey(getJSON)(ctx, c)
 			}
 			return onKey(runGet)(ctx, c)
 		}
 	},
+	noMeans: "KEY doesn't exist",
 }
 
 func runGet(ctx context.Context, c call) error {
@@ -62,10 +73,14 @@ func runGet(ctx context.Context, c call) error {
 	} else if err != nil {
 		return fmt.Errorf("get %s: %w", printable(c.arg()), err)
 	}
+	return c.printValue(value)
+}
+
+func (c call) printValue(value []byte) error {
 	if output.IsTerminal(c.out) {
 		value = output.ForTerminal(value)
 	}
-	_, err = c.out.Write(value)
+	_, err := c.out.Write(value)
 	return err
 }
 
@@ -86,6 +101,34 @@ func getJSON(ctx context.Context, c call) error {
 		return err
 	}
 	return c.printJSON(json.RawMessage(keyfile.AppendLine(nil, rec)))
+}
+
+// getPast prints what a key held at c.at.
+func getPast(ctx context.Context, c call) error {
+	rec, err := c.readRecord(ctx, c.arg())
+	if err != nil {
+		return err
+	}
+	table, err := readOwnerTable(ctx, c.gateway) // the token may not read it
+	mayBeInConsul := err != nil && !rec.Exists() && c.gateway.LeftOut() != ""
+	switch c.gateway.ForgetLeftOut(); {
+	case mayBeInConsul || table.isPinned(c.arg()) || table.owners().of(c.arg()).In == inConsul:
+		return fmt.Errorf("%s is, or may be, in Consul, which keeps no history", printable(c.arg()))
+	case !rec.Exists():
+		return c.noSuchKey(fmt.Errorf("there was no key %s at that time%s", printable(c.arg()),
+			cmp.Or(c.leadingSlashAdvice(), ". ringkv log shows its changes. For a folder, add -r")))
+	case c.json:
+		return c.printJSON(json.RawMessage(keyfile.AppendLine(nil, rec)))
+	}
+	return c.printValue(rec.Value)
+}
+
+// explainTooOld returns err, with a time that would work if the history doesn't reach back to the requested one.
+func (c call) explainTooOld(ctx context.Context, err error) error {
+	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
+		return &tooOldError{f.Since, c.adoptedAt(ctx, f.Since)}
+	}
+	return err
 }
 
 func getFolder(ctx context.Context, c call) error {

@@ -38,17 +38,25 @@ the search is incomplete, or if no key begins with PREFIX.`,
 		onlyKeys := flags.Bool("l", false, "print only the keys whose values match")
 		fixed := flags.Bool("F", false, "take PATTERN as plain text, and not as a regular expression")
 		flags.Bool("r", false, "has no effect, since subfolders are always searched")
+		extended := flags.Bool("E", false, "has no effect on PATTERN, which always has the extended syntax")
+		numbered := flags.Bool("n", false, "print the number of each line, as KEY:NUMBER:LINE")
+		flags.Bool("q", false, "quiet: print only errors and warnings, and stop at the first match")
 		return func(ctx context.Context, c call) error {
-			pattern, err := compilePattern(c.arg(), *fixed, *ignoreCase)
+			typed := c.arg()
+			pattern, err := compilePattern(typed, *fixed, *ignoreCase)
 			if err != nil {
 				return &settings.UsageError{Problem: output.Line(err.Error()) + ". To search for plain text, add -F"}
 			}
 			c.args = c.args[1:] // messages about empty results take the first argument for the prefix
 			s := search{call: c, pattern: pattern, onlyKeys: *onlyKeys, bar: output.NewKeyCounter(nil,
 				progressbar.OptionSetSpinnerChangeInterval(0))} // a spinner's goroutine would draw between matches
+			if s.numbered = *numbered; !*fixed {
+				s.typed, s.otherEscape = []byte(typed), findOtherEscape(typed, *extended)
+			}
 			return s.run(ctx)
 		}
 	},
+	noMeans: "no line matches",
 }
 
 // compilePattern takes each line of a pattern as an alternative, as grep does.
@@ -62,13 +70,35 @@ func compilePattern(pattern string, fixed, ignoreCase bool) (*regexp.Regexp, err
 	return regexp.Compile(pattern)
 }
 
+var escapeSequence = regexp.MustCompile(`\\.`)
+
+// findOtherEscape returns the first escape in a pattern that is an operator for the system's grep, and plain text here.
+func findOtherEscape(pattern string, extended bool) string {
+	operators := "<>"
+	if !extended {
+		operators += "|(){}+?"
+	}
+	for _, sequence := range escapeSequence.FindAllString(pattern, -1) {
+		if strings.Contains(operators, sequence[1:]) {
+			return sequence
+		}
+	}
+	return ""
+}
+
 // A search is one invocation of ringkv grep.
 type search struct {
 	call
 	pattern  *regexp.Regexp
 	onlyKeys bool
 	bar      *progressbar.ProgressBar
+	numbered bool
 	matched  bool
+
+	// These explain a search without a match. They are zero with -F.
+	typed       []byte // the pattern as plain text
+	sawTyped    bool   // a value contains typed
+	otherEscape string // see findOtherEscape
 }
 
 // A match is what -json prints.
@@ -85,6 +115,7 @@ func (s *search) run(ctx context.Context) error {
 	defer stop()
 	out, isTerminal := bufio.NewWriter(s.out), output.IsTerminal(s.out)
 	err := s.scan(open, s.bar, func(rec record.Record) error {
+		s.sawTyped = s.sawTyped || !s.matched && len(s.typed) > 0 && bytes.Contains(rec.Value, s.typed)
 		if err := s.searchValue(rec, out, isTerminal); err != nil {
 			return err
 		}
@@ -92,16 +123,33 @@ func (s *search) run(ctx context.Context) error {
 	})
 	isClosed := err != nil && ctx.Err() == nil && (open.Err() != nil || errors.Is(err, syscall.EPIPE))
 	switch {
-	case isClosed && s.matched: // the reader, such as head, has what it wants
+	case errors.Is(err, errMatched), isClosed && s.matched: // the reader, such as head, has what it wants
 		return nil
 	case isClosed:
 		return &settings.Exit{Status: 2}
 	case err != nil:
-		return &settings.Exit{Status: 2, Err: err}
+		return &settings.Exit{Status: 2, Err: errors.New(err.Error())} // not a noError, even for a wrong PREFIX
 	case !s.matched:
-		return &settings.Exit{Status: 1}
+		s.explainNoMatch()
+		return answerNo(&settings.Exit{Status: 1})
 	}
 	return nil
+}
+
+// errMatched ends a quiet search.
+var errMatched = errors.New("a line matches")
+
+// explainNoMatch warns if the system's grep would have read the pattern otherwise.
+func (s *search) explainNoMatch() {
+	switch {
+	case s.otherEscape == `\<` || s.otherEscape == `\>`:
+		hint(`nothing matches, but %s is a plain %s here. For the edge of a word, write \b`, s.otherEscape, s.otherEscape[1:])
+	case s.otherEscape != "":
+		hint("nothing matches, but %s is a plain %s here, as for grep -E. For the operator, leave out the backslash. If "+
+			"you mean the character, -E turns this warning off", s.otherEscape, s.otherEscape[1:])
+	case s.sawTyped:
+		hint("nothing matches PATTERN as a regular expression, but a value has it as plain text: add -F")
+	}
 }
 
 // searchValue prints the matches in one value.
@@ -112,6 +160,9 @@ func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bo
 		if number++; !s.pattern.Match(line) {
 			continue
 		}
+		if s.quiet {
+			return errMatched
+		}
 		if isFirst {
 			s.matched, isFirst = true, false
 			_ = s.bar.Clear() // fails only if the terminal is gone
@@ -121,6 +172,8 @@ func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bo
 		}
 		if s.json {
 			err = s.printJSON(match{Key: rec.Key, Line: number, Text: new(string(line))})
+		} else if s.numbered {
+			err = printKeyAndText(out, rec.Key, fmt.Appendf(nil, "%d:%s", number, line), isTerminal)
 		} else {
 			err = printKeyAndText(out, rec.Key, line, isTerminal)
 		}

@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/schollz/progressbar/v3"
-	"golang.org/x/sync/semaphore"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
@@ -72,8 +71,8 @@ type guardedPlan struct {
 	remarks  []string // notes that the proposer wants printed after the plan's rows
 	tooLarge error    // why the plan isn't atomic, though keyByKey isn't set
 
-	// deleting is set if the disks lack room for transactions, and limits the bytes of deleteWithoutCopy's reads.
-	deleting *semaphore.Weighted
+	// disksFull is set if the disks lack room for transactions: see deleteWithoutCopy.
+	disksFull bool
 }
 
 // newGuardedPlan defines -include-locked, and returns an empty plan. effect is as for includeLockedFlag.
@@ -134,7 +133,7 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 	if err := p.chooseMode(ctx, d); err != nil {
 		return err
 	}
-	_, err = d.steps.Print(ctx, p.out, "", 1, func(_ context.Context, s *guardedStep) (string, error) {
+	_, err = d.steps.Print(ctx, p.rowsOut(), "", 1, func(_ context.Context, s *guardedStep) (string, error) {
 		if d.late[s.Key] {
 			return "", nil
 		}
@@ -154,9 +153,9 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 // chooseMode decides whether the plan is atomic, and returns the error with which the gateway would refuse it.
 func (p *guardedPlan) chooseMode(ctx context.Context, d *draft) error {
 	if (p.keyByKey || p.mayGoKeyByKey) && d.deletes && lacksRoomForCopies(ctx, p.gateway, d.oldBytes) {
-		p.atomic, p.tooLarge, p.deleting = false, errNoRoomForCopies, semaphore.NewWeighted(maxDeletingBytes)
+		p.atomic, p.tooLarge, p.disksFull = false, errNoRoomForCopies, true
 	}
-	if p.keyByKey || p.deleting != nil {
+	if p.keyByKey || p.disksFull {
 		return p.try(ctx, d)
 	}
 	err := d.checkFits(p.maxBytes)
@@ -397,7 +396,7 @@ func isTooLarge(err error) bool {
 
 // commitStep is the plan's writeKey. A key and its copy change in one transaction.
 func (p *guardedPlan) commitStep(ctx context.Context, s *guardedStep) (whyNot string, err error) {
-	if p.deleting != nil && s.Delete && s.Target == nil {
+	if p.disksFull && s.Delete && s.Target == nil {
 		return p.deleteWithoutCopy(ctx, s)
 	}
 	outcome, err := p.gateway.Commit(ctx, client.OneStep{Path: p.request.Path, Changes: s.changes()})

@@ -54,6 +54,7 @@ be repeated. Locks aren't imported. jq may round flags above 2^53, which import 
 			"store the values of lines as text, even if they all look like base64")
 		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace, *asText) }
 	},
+	writes: true,
 }
 
 // A replaceMode says which keys an import writes, besides the new ones.
@@ -106,7 +107,7 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 	i.describe(backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys))
 	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
 	_ = bar.Finish()
-	return i.report(ctx, c.out)
+	return i.report(ctx, c)
 }
 
 // validate reads the whole input, and returns an error unless it can be imported. A partial import
@@ -184,7 +185,7 @@ func (i *importer) describe(about backups.Manifest) {
 }
 
 // report prints the counts once send has returned, and returns its error.
-func (i *importer) report(ctx context.Context, out io.Writer) error {
+func (i *importer) report(ctx context.Context, c call) error {
 	// If no gateway answers at all, the error isn't about the first line.
 	switch f, refused := errors.AsType[*client.Failure](i.err); {
 	case i.err != nil && ctx.Err() != nil:
@@ -236,9 +237,10 @@ func (i *importer) report(ctx context.Context, out io.Writer) error {
 		counts["dry_run"], stored = true, "would be stored"
 	}
 	if i.json {
-		return errors.Join(i.err, call{out: out}.printJSON(counts))
+		return errors.Join(i.err, c.printJSON(counts))
 	}
-	_, err := fmt.Fprintf(out, "%d keys %s, %d left alone since they were there, %d expired\n",
+	c.quiet = c.quiet && !i.dryRun && i.err == nil // the counts are the result, or say how far the command got
+	err := c.printSummary("%d keys %s, %d left alone since they were there, %d expired",
 		i.counts.Stored, stored, i.counts.Kept, i.counts.Expired)
 	return errors.Join(i.err, err)
 }

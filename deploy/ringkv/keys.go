@@ -32,5 +32,5 @@ func (c call) explainNoKey(ctx context.Context) error {
 	} else if advice == "" {
 		advice = ". ringkv ls lists the keys, and ringkv log shows whether this one was deleted"
 	}
-	return fmt.Errorf("%w %s at %s%s", client.ErrNoKey, printable(c.arg()), c.gateway, advice)
+	return c.noSuchKey(fmt.Errorf("%w %s at %s%s", client.ErrNoKey, printable(c.arg()), c.gateway, advice))
 }

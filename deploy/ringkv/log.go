@@ -50,6 +50,7 @@ the key was freed.`,
 			return logText(ctx, c, *since)
 		}
 	},
+	noMeans: "neither the cluster nor its history has KEY",
 }
 
 func logJSON(ctx context.Context, c call, since record.Version) error {

@@ -46,6 +46,7 @@ Consul are left out.`,
 			return listNames(ctx, c, *recursive)
 		}
 	},
+	noMeans: "no key begins with PREFIX",
 }
 
 // lsPageSize is the most names that a gateway sends in one page.
@@ -74,6 +75,12 @@ type listedFolder struct {
 	Folder string `json:"folder"`
 }
 
+// A listedKey is what -l -json prints for a key.
+type listedKey struct {
+	client.Entry
+	Time time.Time `json:"time"` // of the last write
+}
+
 // listedName returns a name as it is, unless it has control characters: then it is quoted.
 func listedName(name string) string {
 	if strings.ContainsFunc(name, output.IsInvisible) {
@@ -90,7 +97,7 @@ func listDetails(ctx context.Context, c call, recursive bool) (err error) {
 			if printed++; e.IsFolder {
 				return c.printJSON(listedFolder{e.Key})
 			}
-			return c.printJSON(e)
+			return c.printJSON(listedKey{e, e.Version.Moment().UTC()})
 		})
 	} else {
 		printed, err = output.PrintRows(ctx, c.out, "SIZE\tWRITTEN\tEXPIRES\tHOLDER\tKEY\n", 1,

@@ -26,6 +26,7 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
+	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -38,6 +39,11 @@ type command struct {
 
 	// json is the help text of the command's -json flag, which sets call.json. Without it, there is no such flag.
 	json string
+
+	// noMeans continues "if", and says when the command returns a noError. Without it, there is no -exit-if-no.
+	noMeans string
+	// writes says that the command's job is a change, and that its output only reports on that.
+	writes bool
 
 	offline     bool   // the command never uses a gateway
 	offlineWith string // a boolean flag with which it uses none
@@ -52,8 +58,10 @@ type call struct {
 	gateway *client.Client
 	args    []string
 	out     io.Writer
-	json    bool // print results with printJSON
-	quiet   bool // -q is set
+	json    bool           // print results with printJSON
+	quiet   bool           // -q is set
+	mayAsk  bool           // the command asks before it carries out a plan
+	at      record.Version // the point in time at which scan and readRecord read; zero for the present
 }
 
 // printJSON prints a result as one line.
@@ -188,10 +196,13 @@ func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.
 	if c.json != "" {
 		flags.Bool("json", false, c.json)
 	}
-	if c.prepare != nil {
-		return flags, address, c.prepare(flags)
+	if run = c.run; c.prepare != nil {
+		run = c.prepare(flags)
 	}
-	return flags, address, c.run
+	if !c.offline {
+		run = c.withEnding(flags, run)
+	}
+	return flags, address, run
 }
 
 // start parses the arguments of a command, and returns the function that runs it.
@@ -217,13 +228,12 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 		return nil, fmt.Errorf("unexpected argument %q: see ringkv %s -h", named[most], c.name)
 	}
 	var gateway *client.Client
-	offline := c.offline || c.offlineWith != "" && flags.Lookup(c.offlineWith).Value.String() == "true"
+	offline := c.offline || isSet(flags, c.offlineWith)
 	if !offline && !settings.Given(flags)["data"] { // export -data needs no gateway
 		gateway, err = client.Connect(*address)
 	}
 	return func(ctx context.Context) error {
-		asJSON := c.json != "" && flags.Lookup("json").Value.String() == "true"
-		err := run(ctx, call{gateway: gateway, args: named, out: out, json: asJSON})
+		err := run(ctx, call{gateway: gateway, args: named, out: out, json: isSet(flags, "json")})
 		if gateway != nil && gateway.LeftOut() != "" && !errors.Is(err, errAllInConsul) {
 			hintLeftOut(gateway.LeftOut())
 		}

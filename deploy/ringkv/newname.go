@@ -25,10 +25,22 @@ func (c call) confirmNewName(ctx context.Context, key string, hasValue bool, ask
 		return nil
 	}
 	hint("%s", warning)
+	c.gateway.MuteNameWarnings()
 	if ask == nil || !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr) {
 		return nil
 	}
 	return ask(ctx, "Use this name? [y/N] ")
+}
+
+// confirmName is confirmNewName for a key that may exist. Such a key gets only the warning.
+func (c call) confirmName(ctx context.Context, key string, hasValue bool, ask askFunc) error {
+	return c.confirmNewName(ctx, key, hasValue, func(ctx context.Context, question string) error {
+		// A folder's name may exist as an empty marker.
+		if key != asFolder(key) && c.gateway.CheckExists(ctx, key) == nil {
+			return nil
+		}
+		return ask(ctx, question)
+	})
 }
 
 var urlScheme = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*://`)

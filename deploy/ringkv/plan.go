@@ -7,11 +7,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
+	"os/signal"
 	"strings"
 	"sync"
-
-	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -19,10 +19,6 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
-
-// keyByKeyConcurrency is the number of writes in flight. It is high because each waits for an fsync, which
-// group commit shares among them.
-const keyByKeyConcurrency = client.Concurrency
 
 // A plan is what a command is going to do to many keys. The command calls row for each step, and then remark, confirm
 // and commit. K is what it knows of one key.
@@ -38,6 +34,7 @@ type plan[K any] struct {
 	verb           verb   // zero for "change"
 	replan, resume string // advice after a failure of request, and of writeKey
 	undo           undoLine
+	printing       sync.Mutex // guards out while steps are under way; a write to it may block
 
 	mu                  sync.Mutex             // guards what follows, request and undo, while steps are under way
 	steps               output.Spool[*step[K]] // the command closes it; empty if atomic is set before row
@@ -61,6 +58,7 @@ type step[K any] struct {
 	Item     K                 `json:",omitzero"`
 	Tag      string            `json:",omitzero"` // the ETag of the key's present value; empty if it has none
 	Replaces int64             `json:",omitzero"` // the size of the values that the step replaces
+	Restores int64             `json:",omitzero"` // the size of the value that the gateway takes from the history
 	Skip     bool              `json:",omitzero"` // the change is needed, but not possible
 	Spared   bool              `json:",omitzero"` // the key is left to its session; without Skip, that is no failure
 	EndsLock bool              `json:",omitzero"` // the step deletes a key that a session holds
@@ -89,19 +87,36 @@ func (s *step[K]) changes() []changeset.Change {
 func (p *plan[K]) showsDiffs() bool { return !p.json && !p.quiet && output.IsTerminal(p.out) }
 
 // row adds a step to the plan, and returns its line. It is safe for concurrent use.
-func (p *plan[K]) row(s *step[K]) (string, error) {
-	if !p.json {
-		line := fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(s.Key), s.Action, s.Reason, s.Values)
-		if p.showsDiffs() {
-			line += s.Diff
+func (p *plan[K]) row(s *step[K]) (line string, err error) {
+	switch {
+	case p.json:
+		row := planRow{Key: s.Key, Action: s.Action, Reason: s.Reason}
+		if s.Target != nil {
+			row.To = s.Target.Key
 		}
-		return line, p.add(s)
+		line = row.line()
+	case !p.quiet:
+		line = fmt.Sprintf("%s\t%s\t%s\t%s\n", printable(s.Key), s.Action, s.Reason, s.Values)
+	default:
+		line = fmt.Sprintf("%s\t%s\t%s\n", printable(s.Key), s.Action, s.Reason)
 	}
-	row := planRow{Key: s.Key, Action: s.Action, Reason: s.Reason}
-	if s.Target != nil {
-		row.To = s.Target.Key
+	if p.showsDiffs() {
+		line += s.Diff
+	} else if s.Skip && p.hidesRows() {
+		hint("%s stays: %s", printable(s.Key), s.Reason)
 	}
-	return row.line(), p.add(s)
+	return line, p.add(s)
+}
+
+// hidesRows reports whether quiet mode leaves out the rows, as it does unless somebody has to read them.
+func (p *plan[K]) hidesRows() bool { return p.quiet && !p.json && !p.dryRun && !p.mayAsk }
+
+// rowsOut returns where the rows are printed.
+func (p *plan[K]) rowsOut() io.Writer {
+	if p.hidesRows() {
+		return io.Discard
+	}
+	return p.out
 }
 
 // remark says what the rows imply, and don't show.
@@ -156,6 +171,7 @@ func (p *plan[K]) confirm(ctx context.Context, ask askFunc) error {
 // commit carries out the plan unless it is a dry run, and prints the outcome. It returns nil only if no key was left
 // alone.
 func (p *plan[K]) commit(ctx context.Context) (err error) {
+	defer p.reportSecondInterrupt()()
 	switch {
 	case p.todo == 0 || p.dryRun:
 		if p.json {
@@ -180,12 +196,14 @@ func (p *plan[K]) commitAtomically(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("nothing was changed: %w", err)
 	case len(outcome.Conflicts) == 0:
+		p.mu.Lock()
 		p.done = p.todo
 		p.undo.add(outcome.Version, p.request.Changes)
+		p.mu.Unlock()
 		return p.printOutcome(ctx)
 	}
 	for _, conflict := range outcome.Conflicts {
-		_, _ = fmt.Fprint(p.out, p.staysLine(conflict.Key, explainConflict(conflict)))
+		_ = p.printStays(conflict.Key, explainConflict(conflict))
 	}
 	_ = p.printOutcome(ctx) // the conflict is the error to report
 	return &conflictError{len(outcome.Conflicts), p.replan}
@@ -202,68 +220,42 @@ func (e *conflictError) Error() string {
 		"shows who: if that may be overwritten, %s", count(e.keys, "key"), e.replan)
 }
 
-func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
-	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionShowCount())
-	unknown := 0
-	carryOut := func(deferred bool) error {
-		_, err := p.steps.Print(ctx, p.out, "", keyByKeyConcurrency,
-			func(ctx context.Context, s *step[K]) (line string, err error) {
-				if s.Deferred != deferred {
-					return "", nil
-				}
-				whyNot, err := p.writeKey(ctx, s)
-				p.mu.Lock()
-				defer p.mu.Unlock()
-				if errors.Is(err, client.ErrUnknown) {
-					unknown++
-				}
-				if err != nil {
-					return "", fmt.Errorf("%s: %w", printable(s.Key), err)
-				}
-				_ = bar.Add(1) // fails only if the terminal is gone
-				if whyNot == "" {
-					p.done++
-					return "", nil
-				}
-				p.skipped++
-				return p.staysLine(s.Key, whyNot), nil
-			})
-		return err
-	}
-	err := carryOut(false)
-	switch {
-	case err != nil || p.deferred == 0:
-	case p.skipped > 0:
-		err = errors.New("not all keys could go back to the source of the move, so its destination stays as it is")
-		p.resume = "If keys are in the way, delete or move them, and undo again"
-	default:
-		err = carryOut(true)
-	}
-	if _ = bar.Finish(); err == nil {
-		return p.printOutcome(ctx)
-	}
-	if p.json {
-		_ = p.printOutcome(ctx) // err is the error to report
-	} else if p.undo.print(ctx, p.gateway) != "" {
-		hint("keep that line: a second run prints the undo of only its own keys")
-	}
-	more := ""
-	if unknown > 0 {
-		more = fmt.Sprintf(", and perhaps up to %d more", unknown)
-	}
-	return fmt.Errorf("stopped when %d of %s were %s%s: %w. %s", p.done, count(p.todo, "key"),
-		p.verb.orChange().outcome, more, err, p.resume)
-}
-
 // printOutcome prints the counts, and the command that takes the change back.
 func (p *plan[K]) printOutcome(ctx context.Context) error {
+	undo := p.undo.checked(ctx, p.gateway)
 	if p.json {
-		return p.printJSON(planOutcome{Planned: p.todo, Changed: p.done, Skipped: p.skipped, DryRun: p.dryRun,
-			Atomic: p.atomic || p.todo <= 1, Undo: p.undo.print(ctx, p.gateway)})
+		return p.printUndo(undo, p.printJSON(p.outcome(undo)))
 	}
-	_, err := fmt.Fprintf(p.out, "%d of %s %s\n", p.done, count(p.todo, "key"), p.verb.orChange().outcome)
-	p.undo.print(ctx, p.gateway)
-	return err
+	return p.printUndo(undo, p.printSummary("%d of %s %s", p.done, count(p.todo, "key"), p.verb.orChange().outcome))
+}
+
+func (p *plan[K]) outcome(undo string) planOutcome {
+	return planOutcome{Planned: p.todo, Changed: p.done, Skipped: p.skipped, DryRun: p.dryRun,
+		Atomic: p.atomic || p.todo <= 1, Undo: undo}
+}
+
+// reportSecondInterrupt handles the second Ctrl-C until stop is called. The first one lets the writes in flight end.
+// The second one ends the program at once, but not without the undo command for the writes so far.
+func (p *plan[K]) reportSecondInterrupt() (stop func()) {
+	interrupts := make(chan os.Signal, 2)
+	signal.Notify(interrupts, os.Interrupt)
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		<-interrupts
+		if _, again := <-interrupts; !again {
+			return
+		}
+		p.mu.Lock()
+		output.Insist("interrupted when %d of %s were %s. The outcome of the writes in flight is unknown: look at "+
+			"ringkv log", p.done, count(p.todo, "key"), p.verb.orChange().outcome)
+		insistOnUndo(p.undo.command())
+		os.Exit(130) // as a shell reports death by SIGINT
+	})
+	return func() {
+		signal.Stop(interrupts)
+		close(interrupts)
+		waiting.Wait()
+	}
 }
 
 // planJSON is the help text of -json for the commands that have a plan.
@@ -293,12 +285,19 @@ type planOutcome struct {
 	Undo    string `json:"undo,omitempty"`
 }
 
-// staysLine returns the line for a key that isn't changed after all.
-func (p *plan[K]) staysLine(key, why string) string {
-	if p.json {
-		return planRow{Key: key, Action: "stays", Reason: why}.line()
+// printStays reports a key that isn't changed after all. It is safe for concurrent use.
+func (p *plan[K]) printStays(key, why string) (err error) {
+	p.printing.Lock()
+	defer p.printing.Unlock()
+	switch {
+	case p.json:
+		err = p.printJSON(planRow{Key: key, Action: "stays", Reason: why})
+	case p.quiet:
+		hint("%s stays: %s", printable(key), why)
+	default:
+		_, err = fmt.Fprintf(p.out, "%s stays: %s\n", printable(key), why)
 	}
-	return printable(key) + " stays: " + why + "\n"
+	return err
 }
 
 func explainConflict(c changeset.Conflict) string {

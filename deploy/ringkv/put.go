@@ -16,6 +16,8 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/moment"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -37,10 +39,12 @@ VALUE, standard input must be a pipe or an unread file, and not empty. The bytes
 unchanged, including a final newline. Write -- before a value that begins with a dash,
 unless it is a negative number. Pipe in a value that begins with @ or is a single dash.
 
-The key's earlier flags and TTL are removed. A new key must not begin with a slash.
+The key's earlier flags and TTL are removed. A new key must not begin with a slash. A name
+that looks like a mistake, such as app/ or a//b, gets a warning, and on a terminal a question.
 The exit status is 1 if the condition of -if-absent or -if-version doesn't hold, if the
 write failed, or if its outcome is unknown: the message says which.`,
-	json: "print the key and the size of its value as a JSON object, and after -if-version its new version",
+	json: "print the key and the size of its value as a JSON object. After -if-absent or -if-version, it also has the " +
+		"new version, unless the key is in Consul",
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		query := url.Values{}
 		flags.Func("ttl", "delete the key after this `duration`, such as 30s, 12h or 7d; at least 10s",
@@ -61,8 +65,11 @@ write failed, or if its outcome is unknown: the message says which.`,
 				}
 				return nil
 			})
-		return onKey(func(ctx context.Context, c call) error { return runPut(ctx, c, query, only) })
+		ask := yesFlag(flags)
+		flags.Lookup("yes").Usage = "on a terminal, don't ask before creating a key whose name looks like a mistake"
+		return onKey(func(ctx context.Context, c call) error { return runPut(ctx, c, query, only, ask) })
 	},
+	writes: true, noMeans: "the condition of -if-absent or -if-version doesn't hold",
 }
 
 // A putCondition is what a key has to hold for put to replace it. The zero putCondition always holds.
@@ -77,9 +84,10 @@ func (only putCondition) write(ctx context.Context, c call, r client.Request) (r
 	case !only.version.IsZero(): // Consul's API knows only indexes
 		r.Path = "/kv/" + c.arg()
 		r.Header.Set("If-Match", `"`+only.version.String()+`"`)
-	case only.absent && client.IsConsulName(c.arg()):
+	case only.absent && client.IsConsulName(c.arg()) && (!c.json || !c.isOwnKey(ctx)):
 		r.Query.Set("cas", "0")
 	case only.absent:
+		r.Path = "/kv/" + c.arg()
 		r.Header.Set("If-None-Match", "*")
 	}
 	var answer json.RawMessage // true or false from Consul's API, and otherwise an object
@@ -87,16 +95,24 @@ func (only putCondition) write(ctx context.Context, c call, r client.Request) (r
 	f, failed := errors.AsType[*client.Failure](err)
 	switch refused := string(answer) == "false" || failed && f.Status == http.StatusPreconditionFailed; {
 	case refused && only.absent:
-		err = errors.New("nothing was stored, since the key exists")
+		err = answerNo(errors.New("nothing was stored, since the key exists"))
 	case refused && failed && !f.Present.IsZero():
-		err = fmt.Errorf("nothing was stored, since the key has the version %s, written %s", f.Present,
-			shortTime(f.Present.Time()))
+		err = answerNo(fmt.Errorf("nothing was stored, since the key has the version %s, written %s", f.Present,
+			shortTime(f.Present.Time())))
 	case refused:
-		err = errors.New("nothing was stored, since ringkv has no such key")
+		err = answerNo(errors.New("nothing was stored, since ringkv has no such key"))
 	}
 	var stored struct{ Version record.Version }
 	_ = json.Unmarshal(answer, &stored) // Consul's API tells no version
 	return stored.Version, err
+}
+
+// isOwnKey reports whether the argument is certain to be the same key at /kv/ as in Consul's API. It asks /apply/, which
+// refuses the keys that are Consul's, since the token may not read the table of owners.
+func (c call) isOwnKey(ctx context.Context) bool {
+	_, err := c.gateway.DryRun(ctx, client.OneStep{Path: "/apply/",
+		Changes: []changeset.Change{{Key: c.arg(), Value: []byte{}}}})
+	return err == nil
 }
 
 // A putResult is the output of put -json.
@@ -106,7 +122,7 @@ type putResult struct {
 	Version record.Version `json:"version,omitzero"`
 }
 
-func runPut(ctx context.Context, c call, query url.Values, only putCondition) error {
+func runPut(ctx context.Context, c call, query url.Values, only putCondition, ask askFunc) error {
 	if only.absent && !only.version.IsZero() {
 		return &settings.UsageError{Problem: "no key is absent and has a version: leave out -if-absent, or -if-version"}
 	}
@@ -119,6 +135,10 @@ func runPut(ctx context.Context, c call, query url.Values, only putCondition) er
 		if err = c.gateway.CheckExists(ctx, c.arg()); errors.Is(err, client.ErrNoKey) {
 			err = errors.New("Consul's clients couldn't read this key, so it isn't created" + advice +
 				". If you do mean this name, create it with ringkv import")
+		}
+	} else if keyname.CheckPath(c.arg()) == nil { // the gateway refuses other names
+		if err := c.confirmName(ctx, c.arg(), len(value) > 0, ask); err != nil {
+			return fmt.Errorf("nothing was stored: %w", err)
 		}
 	}
 	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: query, Body: value,
@@ -141,7 +161,7 @@ func runPut(ctx context.Context, c call, query url.Values, only putCondition) er
 		hint("another key looks the same, in Unicode's decomposed form (NFD): %+q", twin)
 	}
 	if c.json {
-		return c.printJSON(result)
+		return explainLostOutcome(c.printJSON(result))
 	}
 	return nil
 }

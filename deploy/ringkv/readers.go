@@ -22,6 +22,7 @@ Clients watch with blocking queries or /watch/ streams. Each line has the client
 address, the key or prefix that it watches, for how long, and whether it has the newest
 value. Clients that got a response within the last minute and have sent no new query are
 listed too.`,
+	noMeans: "KEY doesn't exist, and nobody waits for it",
 }
 
 // A reader is a client that watches a key.
@@ -46,8 +47,8 @@ func listReaders(ctx context.Context, c call) error {
 		if missing := c.isMissing(ctx); missing && c.gateway.LeftOut() != "" {
 			return allInConsul(c.gateway.LeftOut())
 		} else if missing {
-			return fmt.Errorf("there is no key %s, and nobody waits for it%s%s", printable(c.arg()),
-				c.leadingSlashAdvice(), c.folderAdvice())
+			return c.noSuchKey(fmt.Errorf("there is no key %s, and nobody waits for it%s%s", printable(c.arg()),
+				c.leadingSlashAdvice(), c.folderAdvice()))
 		}
 		inform("nobody waits for changes of %s", printable(c.arg()))
 	}

@@ -43,10 +43,23 @@ func (c call) eachInFolder(ctx context.Context, name string, do func(record.Reco
 		found++
 		return do(now)
 	})
-	if found == 0 && err == nil && name != asFolder(name) && c.gateway.CheckExists(ctx, name) == nil {
-		return fmt.Errorf("%s is a key, and no folder: leave out -r", printable(name))
+	if found == 0 && err == nil && name != asFolder(name) {
+		keyErr := c.gateway.CheckExists(ctx, name)
+		if f, failed := errors.AsType[*client.Failure](keyErr); failed && f.Transient {
+			return keyErr
+		} else if keyErr == nil {
+			return fmt.Errorf("%s is a key, and no folder: leave out -r", printable(name))
+		}
 	}
 	return call{gateway: c.gateway, args: []string{asFolder(name)}}.explainEmptyList(found, err)
+}
+
+// exportPath returns the route that exports the keys as of c.at.
+func (c call) exportPath() string {
+	if c.at.IsZero() {
+		return "/export"
+	}
+	return "/at/" + c.at.String() + "/export"
 }
 
 // readRecord returns what a key holds, with only its Key if it has no value.
@@ -56,7 +69,7 @@ func (c call) readRecord(ctx context.Context, key string) (record.Record, error)
 		return rec, fmt.Errorf("%s: %w", printable(key), err)
 	}
 	// A gateway that doesn't know ?key takes the prefix, whose first line is the key's.
-	line, err := firstLine(c.gateway.FetchWithRetry(ctx, client.Request{Path: "/export",
+	line, err := firstLine(c.gateway.FetchWithRetry(ctx, client.Request{Path: c.exportPath(),
 		Query: url.Values{"key": {key}, "prefix": {key}, "locks": {""}}}))
 	if err != nil {
 		return rec, fmt.Errorf("read %s: %w", printable(key), err)
@@ -77,13 +90,24 @@ func (c call) readRecord(ctx context.Context, key string) (record.Record, error)
 // readArgument is readRecord for the first argument, which has to exist.
 func (c call) readArgument(ctx context.Context) (record.Record, error) {
 	rec, err := c.readRecord(ctx, c.arg())
-	switch {
-	case err != nil || rec.Exists():
+	if err != nil || rec.Exists() {
 		return rec, err
-	case c.gateway.CheckExists(ctx, c.arg()) == nil:
+	}
+	switch err := c.gateway.CheckExists(ctx, c.arg()); {
+	case err == nil:
 		return rec, fmt.Errorf("%s is in Consul, where this command doesn't reach: use ringkv get and put", printable(c.arg()))
+	case !errors.Is(err, client.ErrNoKey): // Consul may have the key
+		return rec, fmt.Errorf("read %s: %w", printable(c.arg()), err)
 	}
 	return rec, c.explainNoKey(ctx)
+}
+
+// mentionNamesake warns if the argument of a command with -r also names a key, which isn't in the folder.
+func (c call) mentionNamesake(ctx context.Context) {
+	if name := c.arg(); name != asFolder(name) && c.gateway.CheckExists(ctx, name) == nil {
+		hint("the key %s isn't in the folder %s, and is left alone. For that key, run the command without -r",
+			printable(name), printable(asFolder(name)))
+	}
 }
 
 // mentionNewKeys says so if a folder that a plan has emptied has keys all the same.

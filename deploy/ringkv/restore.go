@@ -84,6 +84,7 @@ Keys that have expired are skipped, too. To rehearse a restore on kvnode -dev, a
 			return r.restore(ctx)
 		}
 	},
+	writes: true,
 }
 
 // A restoreRun is one invocation of ringkv restore.
@@ -169,8 +170,7 @@ func (r *restoreRun) verify(ctx context.Context) error {
 	if r.only != "" {
 		keys += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
 	}
-	_, err = fmt.Fprintf(r.out, "%s: %s. Checked: whole.\n", r.from.Name, keys)
-	return err
+	return r.printSummary("%s: %s. Checked: whole.", r.from.Name, keys)
 }
 
 func (r *restoreRun) restore(ctx context.Context) error {
@@ -218,7 +218,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 			"those is back for good: delete it", r.from.Name)
 	}
 	isLocked := i.locked.n > 0 && i.locked.first == r.only // that very key was asked for
-	if err = i.report(ctx, r.out); err == nil && (isLocked || ownersLost) {
+	if err = i.report(ctx, r.call); err == nil && (isLocked || ownersLost) {
 		return &settings.Exit{Status: 1}
 	}
 	return err

@@ -21,16 +21,17 @@ var rmCommand = command{
   ringkv rm app/db/host
   ringkv rm -r app/old/
   ringkv rm -r -dry-run app/old/
+  ringkv rm -rf -yes -q preview/pr-17/
 
 Without -r, rm deletes one key, even a locked one, and refuses a folder that has keys.
-ringkv undo restores a deleted key.
+It prints the ringkv undo command that restores the key.
 
 With -r, app means the folder app/, and neither the key app nor apple. The plan is printed
 first, and needs confirmation. Up to 1024 keys are deleted atomically. If someone else has
 changed one of those keys since the plan, nothing is deleted. Larger folders are deleted key
 by key, as are all but small ones on full disks, and the plan says so. At the end, rm prints
 the ringkv undo command that brings the keys back, unless the disks are full. rm -r skips
-locked keys, and the plan names them.
+locked keys, and the plan names them. The plan shows values: -q keeps them out of a log.
 
 The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, or if the
 outcome is unknown: the message says which.`,
@@ -39,15 +40,24 @@ outcome is unknown: the message says which.`,
 		recursive := flags.Bool("r", false, "delete all keys in the folder KEY, and in its subfolders")
 		flags.BoolVar(&p.dryRun, "dry-run", false, "with -r: only print the plan")
 		p.keyByKeyFlag(flags)
-		return onKey(func(ctx context.Context, c call) error {
-			if p.call = c; *recursive {
-				return removeFolder(ctx, p, ask)
-			} else if p.dryRun || p.keyByKey {
-				return &settings.UsageError{Problem: "-dry-run and -key-by-key go with -r"}
+		missingOK := flags.Bool("f", false, "succeed if there is nothing to delete, as with -exit-if-no 0. "+
+			"This doesn't skip the confirmation")
+		return onKey(func(ctx context.Context, c call) (err error) {
+			switch p.call = c; {
+			case *recursive:
+				err = removeFolder(ctx, p, ask)
+			case p.dryRun || p.keyByKey:
+				err = &settings.UsageError{Problem: "-dry-run and -key-by-key go with -r"}
+			default:
+				err = runRm(ctx, c, flags)
 			}
-			return runRm(ctx, c)
+			if *missingOK {
+				return exitIfNo(0, err)
+			}
+			return err
 		})
 	},
+	writes: true, noMeans: "KEY doesn't exist",
 }
 
 func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
@@ -63,16 +73,19 @@ func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
 	if err == nil && !p.dryRun {
 		p.mentionNewKeys(ctx, folder)
 	}
+	if err == nil {
+		p.mentionNamesake(ctx)
+	}
 	return err
 }
 
-func runRm(ctx context.Context, c call) error {
+func runRm(ctx context.Context, c call, flags *flag.FlagSet) error {
 	// Consul's API doesn't say whether a DELETE has found a key, so a typo would be a success.
 	readErr := c.gateway.CheckExists(ctx, c.arg())
 	var err error
 	// A folder may also be a key, as Consul's UI creates it. To delete only that isn't what is meant.
 	if errors.Is(readErr, client.ErrNoKey) || readErr == nil && strings.HasSuffix(c.arg(), "/") {
-		err = c.refuseFolder(ctx)
+		err = c.refuseFolder(ctx, readErr == nil)
 	}
 	switch {
 	case err != nil:
@@ -93,17 +106,30 @@ func runRm(ctx context.Context, c call) error {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
 	inform("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
+	undo := c.undoOfDelete(ctx, flags)
 	if c.json {
-		return c.printJSON(map[string]any{"key": c.arg(), "deleted": true})
+		err = c.printJSON(rmResult{Deleted: true, Key: c.arg(), Undo: undo})
 	}
-	return nil
+	return c.printUndo(undo, err)
+}
+
+// An rmResult is the output of rm -json for one key.
+type rmResult struct {
+	Deleted bool   `json:"deleted"`
+	Key     string `json:"key"`
+	Undo    string `json:"undo,omitempty"`
 }
 
 // refuseFolder returns an error if the argument, with or without its slash, is a folder with keys.
-func (c call) refuseFolder(ctx context.Context) error {
+func (c call) refuseFolder(ctx context.Context, isKeyToo bool) error {
 	isFolder, err := c.gateway.HasKeysBelow(ctx, asFolder(c.arg()))
 	if !isFolder || err != nil {
 		return err
 	}
-	return errors.New("this is a folder. To delete all keys in it, add -r")
+	advice := ""
+	if isKeyToo {
+		advice = ". To drop only a value that is stored under the folder's own name, run ringkv put " +
+			shellOperand(c.arg()) + " ''"
+	}
+	return errors.New("this is a folder. To delete all keys in it, add -r" + advice)
 }

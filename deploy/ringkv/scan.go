@@ -31,10 +31,10 @@ func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(re
 		}
 		return pass(rec)
 	}}
-	err := e.run(ctx, "/export")
+	err := e.run(ctx, c.exportPath())
 	// An export has all keys or none. A list is slower, but leaves out those that the token can't read.
 	f, failed := errors.AsType[*client.Failure](err)
-	isPartial := failed && f.Answer.Error == "forbidden" && e.keys == 0
+	isPartial := failed && f.Answer.Error == "forbidden" && e.keys == 0 && c.at.IsZero() // lists have no past
 	if isPartial {
 		l := client.EntryLister{Gateway: c.gateway, Prefix: c.arg(), Recursive: true, Values: true}
 		err = l.Each(ctx, func(k client.Entry) error {

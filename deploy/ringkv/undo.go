@@ -86,6 +86,7 @@ folder, they don't affect the exit status.`,
 			return u.run(ctx, *keyByKey, ask)
 		}
 	},
+	writes: true, noMeans: "neither the cluster nor its history has KEY",
 }
 
 // An undoRun is one invocation of undo.
@@ -138,7 +139,7 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 
 // prepare prints the plan, with what the user should know before confirming it.
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
-	printed, err := output.PrintRows(ctx, u.out, "", requestConcurrency,
+	printed, err := output.PrintRows(ctx, u.rowsOut(), "", requestConcurrency,
 		func(add func(change) error) error { return u.list(ctx, add) },
 		func(ctx context.Context, ch change) (string, error) {
 			s, err := u.revert(ctx, ch)
@@ -317,7 +318,8 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},
-		Tag: is.tag, Replaces: is.size, Skip: do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
+		Tag: is.tag, Replaces: is.size, Restores: was.size,
+		Skip: do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
 		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff}, nil
 }
 

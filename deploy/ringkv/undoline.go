@@ -63,7 +63,7 @@ func (r *versionRange) parse(text string) error {
 	}
 	if r.first.UnmarshalText([]byte(first)) != nil || r.last.UnmarshalText([]byte(last)) != nil ||
 		r.first.HLC == 0 || r.first.After(r.last) {
-		return errors.New("want a version or FIRST..LAST, as rm -r, cp, mv, edit and apply print it. For a time, use -to")
+		return errors.New("want a version or FIRST..LAST, as rm, cp, mv, edit and apply print it. For a time, use -to")
 	}
 	return nil
 }
@@ -89,20 +89,26 @@ func (l *undoLine) add(version record.Version, changes []changeset.Change) {
 	}
 }
 
-// print prints the command to standard error, and returns it. It returns "" if there is nothing to take back, or no
-// history for that.
-func (l *undoLine) print(ctx context.Context, gateway *client.Client) string {
-	if len(l.places) == 0 || !l.writes.isSet() {
-		return ""
-	} else if l.lacksHistory(ctx, gateway) {
+// checked is command, but warns and returns "" if the cluster has no history for it.
+func (l *undoLine) checked(ctx context.Context, gateway *client.Client) string {
+	line := l.command()
+	if line != "" && l.lacksHistory(ctx, gateway) {
 		hint("ringkv undo can't take this back, since the cluster has no history of these keys from before the change")
+		return ""
+	}
+	return line
+}
+
+// command returns the command line, or "" if there is nothing to take back.
+func (l *undoLine) command() string {
+	if len(l.places) == 0 || !l.writes.isSet() {
 		return ""
 	}
 	words, given := []string{"ringkv", "undo"}, settings.Given(l.flags)
 	if given["gateway"] {
 		words = append(words, "-gateway", password.ReplaceAllString(l.flags.Lookup("gateway").Value.String(), "$1"))
 	}
-	if given["include-locked"] && l.flags.Lookup("include-locked").Value.String() == "true" {
+	if isSet(l.flags, "include-locked") {
 		words = append(words, "-include-locked")
 	}
 	words = append(words, "-change", l.writes.String())
@@ -113,9 +119,61 @@ func (l *undoLine) print(ctx context.Context, gateway *client.Client) string {
 	for i, word := range words {
 		words[i] = shellWord(word)
 	}
-	line := strings.Join(words, " ")
-	hint("to take this back, run:\n  %s", line)
-	return line
+	return strings.Join(words, " ")
+}
+
+// printUndo prints an undo command, if any, after an outcome whose printing has ended with err. In quiet mode, standard
+// error is for trouble, so the command goes to standard output if that takes it. With -json, the outcome has it.
+func (c call) printUndo(line string, err error) error {
+	if line != "" && c.quiet && !c.json && err == nil {
+		_, err = fmt.Fprintln(c.out, line)
+	}
+	if !c.quiet || err != nil || output.WasClosed(c.out) {
+		insistOnUndo(line)
+	}
+	return explainLostOutcome(err)
+}
+
+func insistOnUndo(line string) {
+	if line != "" {
+		output.Insist("to take this back, run:\n  %s", line)
+	}
+}
+
+// undoLookupTimeout limits the requests for an undo command, which are sent even after Ctrl-C.
+const undoLookupTimeout = 2 * time.Second
+
+// undoOfDelete returns the undo command for the key that a plain DELETE has just deleted, or "" if the history lacks
+// that. The response to a DELETE has no version.
+func (c call) undoOfDelete(ctx context.Context, flags *flag.FlagSet) string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoLookupTimeout)
+	defer cancel()
+	undo := undoLine{flags: flags, places: c.args}
+	find := func(query url.Values) error {
+		var previous event
+		return c.gateway.FetchLines(ctx, client.Request{Path: "/log/", Key: c.arg(), Query: query}, func(line []byte) error {
+			var e event
+			err := client.Decode(line, &e)
+			if e.Key == c.arg() && e.Change == "delete" && previous.put() && !e.Shadowed {
+				undo.writes = versionRange{e.Version, e.Version}
+			}
+			previous = e
+			return err
+		})
+	}
+	// A busy key has a long history. All of it is read only if it is short, or if this machine's clock is ahead.
+	err := find(url.Values{"since": {record.At(time.Now().Add(-maxClockDifference)).String()}})
+	if err != nil || !undo.writes.isSet() {
+		err = find(nil)
+	}
+	if f, failed := errors.AsType[*client.Failure](err); ctx.Err() != nil || failed && f.Transient {
+		hint("the history doesn't answer. To take this back, give ringkv undo a time from ringkv log %s",
+			shellOperand(c.arg()))
+	}
+	if err != nil {
+		return ""
+	}
+	return undo.command()
 }
 
 // password matches the credentials in the address of a gateway, which must stay out of logs.
@@ -123,7 +181,7 @@ var password = regexp.MustCompile(`^([a-z]+://)?[^/]*@`)
 
 // lacksHistory reports whether the gateway says that it doesn't know what the keys held before the change.
 func (l *undoLine) lacksHistory(ctx context.Context, gateway *client.Client) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second) // also after Ctrl-C
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoLookupTimeout)
 	defer cancel()
 	return slices.ContainsFunc(l.samples, func(key string) bool {
 		_, err := firstLine(gateway.Fetch(ctx, client.Request{Path: "/log/", Key: key,

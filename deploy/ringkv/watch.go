@@ -42,7 +42,7 @@ func runWatch(ctx context.Context, c call) error {
 			hint(hiddenKeys)
 		}
 		if isFirst && end.Keys == 0 && c.arg() != "" {
-			hint("there is no key at %s yet%s", printable(c.arg()), cmp.Or(c.leadingSlashAdvice(), c.folderAdvice()))
+			inform("there is no key at %s yet%s", printable(c.arg()), cmp.Or(c.leadingSlashAdvice(), c.folderAdvice()))
 		}
 		isFirst = false
 		for _, line := range batch { // Flush returns the errors of these writes

@@ -25,7 +25,8 @@ func (e *Exit) Error() string { return fmt.Sprint("exit status ", e.Status) }
 func (e *Exit) Unwrap() error { return e.Err }
 
 // Main runs a program until it ends or SIGINT or SIGTERM stops it. A second Ctrl-C kills a program
-// that hangs. start parses args, writes any help to out, and returns the function to run.
+// that hangs, unless it handles that itself. start parses args, writes any help to out, and
+// returns the function to run.
 //
 // Main prints an error as one line on errs, and returns the exit status: that of an Exit, 2 if the
 // flags are invalid or don't fit the machine, and 1 for any other error.
@@ -48,9 +49,11 @@ func Main(name, version string, args []string, out, errs io.Writer,
 		printError(errs, name, err)
 		return 2
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	defer context.AfterFunc(ctx, func() { signal.Reset(os.Interrupt) })()
+	ctx, stopInterrupts := signal.NotifyContext(ctx, os.Interrupt)
+	defer stopInterrupts()
+	defer context.AfterFunc(ctx, stopInterrupts)()
 	err = run(ctx)
 	status := 0
 	if exit, chosen := errors.AsType[*Exit](err); chosen {

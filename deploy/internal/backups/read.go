@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"ringkv/deploy/internal/input"
@@ -179,41 +178,32 @@ func checkFormat(start []byte) error {
 	return nil
 }
 
-// A Copy is a backup that Fetch has checked. It is in a temporary file without a name, so it can't
+// A Copy is a backup that Fetch has checked. It is in memory or in an unlinked file, so it can't
 // change between the check and the restore, as the file in the place could.
 type Copy struct {
 	Contents
-	file *os.File
+	file *output.TempBuffer
 	keys Identities
 }
 
 // Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy, unless there is an error.
 func Fetch(ctx context.Context, from Source, seen func(key string)) (c Copy, err error) {
-	if c.file, err = output.TempFile(); err != nil {
-		return c, tempError(err)
-	}
-	c.keys = from.Identities
-	if c.Contents, err = check(ctx, from, seen, tempWriter{c.file}); err != nil {
+	c.file, c.keys = new(output.TempBuffer), from.Identities
+	if c.Contents, err = check(ctx, from, seen, c.file); err != nil {
 		c.Close()
 	}
 	return c, err
 }
 
-type tempWriter struct{ file *os.File }
-
-func (w tempWriter) Write(b []byte) (int, error) {
-	n, err := w.file.Write(b)
-	if err != nil {
-		err = tempError(err)
-	}
-	return n, err
-}
-
 // Records reads the copy from its beginning. The caller calls done, which removes the progress bar.
 func (c *Copy) Records(ctx context.Context) (_ *keyfile.Reader, done func(), err error) {
+	file, err := c.file.Reader()
+	if err != nil {
+		return nil, nil, err
+	}
 	bar := newBar("restoring", c.size)
 	done = func() { _ = bar.Finish() }
-	text, err := unpack(input.Track(ctx, c.file, c.size, bar), c.keys)
+	text, err := unpack(input.Track(ctx, file, c.size, bar), c.keys)
 	if err != nil {
 		done()
 		return nil, nil, err
@@ -222,4 +212,4 @@ func (c *Copy) Records(ctx context.Context) (_ *keyfile.Reader, done func(), err
 }
 
 // Close removes the temporary file.
-func (c *Copy) Close() { _ = c.file.Close() } // nothing is read from it afterwards
+func (c *Copy) Close() { c.file.Close() }

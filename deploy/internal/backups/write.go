@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"os"
 	"time"
 
 	"ringkv/deploy/internal/input"
@@ -34,7 +33,7 @@ const (
 // A Draft is a backup that is being written to a temporary file, which never holds plain text of an
 // encrypted backup.
 type Draft struct {
-	file             *os.File
+	file             output.TempBuffer
 	lines            *bufio.Writer
 	finish           []func() error // flushes the layers, from the lines down to the file
 	about            Manifest
@@ -46,21 +45,15 @@ type Draft struct {
 
 // NewDraft begins a backup. The caller closes it.
 func NewDraft(to Recipients) (*Draft, error) {
-	file, err := output.TempFile()
-	if err != nil {
-		return nil, tempError(err)
-	}
-	d := &Draft{file: file, textSum: sha256.New(), fileSum: sha256.New()}
-	buffered := bufio.NewWriterSize(file, bufferSize)
-	var out io.Writer = buffered
-	d.finish = []func() error{buffered.Flush}
+	d := &Draft{textSum: sha256.New(), fileSum: sha256.New()}
+	var out io.Writer = &d.file
 	if len(to) > 0 {
 		encrypted, ownKey, err := to.encrypt(out, &d.stanza)
 		if err != nil {
 			d.Close()
 			return nil, fmt.Errorf("encrypt: %w", err)
 		}
-		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close, buffered.Flush}
+		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close}
 	}
 	zipped := gzip.NewWriter(out)
 	if zipped.Comment = hasManifest; len(to) == 0 {
@@ -72,10 +65,6 @@ func NewDraft(to Recipients) (*Draft, error) {
 	return d, nil
 }
 
-func tempError(err error) error {
-	return fmt.Errorf("write a temporary copy of the backup: %w. Set TMPDIR to a folder with room for it", err)
-}
-
 // Add takes a line of an export. It leaves out ringkv's own keys, which older gateways export, too.
 func (d *Draft) Add(line []byte) error {
 	rec, err := keyfile.ParseLine(line)
@@ -85,17 +74,15 @@ func (d *Draft) Add(line []byte) error {
 		return nil
 	}
 	d.keys++
-	if _, err := d.lines.Write(output.EscapeJSON(line, d.lines)); err != nil {
-		return tempError(err)
-	}
-	return nil
+	_, err = d.lines.Write(output.EscapeJSON(line, d.lines))
+	return err
 }
 
 // Keys returns the number of keys in the backup.
 func (d *Draft) Keys() int { return d.keys }
 
 // Close removes the temporary file.
-func (d *Draft) Close() { _ = d.file.Close() } // nothing is read from it afterwards
+func (d *Draft) Close() { d.file.Close() }
 
 // Publish stores the backup under the name for the manifest's time, and proves that the place returns it unchanged.
 // If the place has a backup of that second, the error is fs.ErrExist.
@@ -107,24 +94,25 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 	d.about, d.about.Keys = about, d.keys
 	for _, flush := range d.finish {
 		if err := flush(); err != nil {
-			return "", tempError(err)
+			return "", err
 		}
 	}
-	size, err := d.file.Seek(0, io.SeekCurrent)
+	file, err := d.file.Reader()
+	size := file.Size()
 	if err == nil {
-		err = d.setLabel(ctx, label{originOf(about), d.keys, size})
+		err = d.setLabel(ctx, file, label{originOf(about), d.keys, size})
 	}
 	if err == nil {
-		_, err = io.Copy(d.fileSum, input.Track(ctx, d.file, size, nil))
+		_, err = io.Copy(d.fileSum, input.Track(ctx, file, size, nil))
 	}
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
 	} else if err != nil {
-		return "", tempError(err)
+		return "", err
 	}
 	name = nameAt(about.Time, d.ownKey != nil)
 	bar := newBar("storing", size)
-	err = in.Put(ctx, name, input.Track(ctx, d.file, size, bar))
+	err = in.Put(ctx, name, input.Track(ctx, file, size, bar))
 	_ = bar.Finish()
 	if err != nil {
 		return "", fmt.Errorf("store %s in %s: %w", name, in, err)
@@ -133,14 +121,13 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 }
 
 // setLabel replaces the empty label with which the file has begun.
-func (d *Draft) setLabel(ctx context.Context, l label) error {
+func (d *Draft) setLabel(ctx context.Context, file io.ReaderAt, l label) error {
 	if d.ownKey == nil {
-		_, err := d.file.WriteAt(l.gzipExtra(), gzipExtraOffset)
-		return err
+		return d.file.Overwrite(l.gzipExtra(), gzipExtraOffset)
 	}
-	header, err := d.stanza.header(input.Track(ctx, d.file, l.size, nil), l)
+	header, err := d.stanza.header(input.Track(ctx, file, l.size, nil), l)
 	if err == nil {
-		_, err = d.file.WriteAt(header, 0)
+		err = d.file.Overwrite(header, 0)
 	}
 	return err
 }

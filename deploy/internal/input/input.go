@@ -30,7 +30,8 @@ const PipeInMemory = 32 << 20
 type File struct {
 	*io.SectionReader
 	Piped bool
-	files []*os.File // the files that Close has to close
+	named *os.File // nil for standard input
+	copy  output.TempBuffer
 }
 
 // Open opens what the arguments name: standard input for none or "-", else a file. As for
@@ -52,7 +53,7 @@ func Open(ctx context.Context, args []string) (*File, error) {
 		if err != nil {
 			return nil, err
 		}
-		in.files = append(in.files, file)
+		in.named = file
 	}
 	if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
 		start, _ := file.Seek(0, io.SeekCurrent) // a shell may have read a part of standard input
@@ -117,14 +118,11 @@ func (in *File) copyFrom(ctx context.Context, from io.Reader) error {
 	if err != nil || len(start) < PipeInMemory {
 		return err
 	}
-	file, err := output.TempFile()
-	if err == nil {
-		var size int64
-		size, err = io.Copy(file, io.MultiReader(in.SectionReader, pipe))
-		in.SectionReader, in.files = io.NewSectionReader(file, 0, size), append(in.files, file)
+	if _, err = io.Copy(&in.copy, io.MultiReader(in.SectionReader, pipe)); err == nil {
+		in.SectionReader, err = in.copy.Reader()
 	}
 	if err != nil {
-		return fmt.Errorf("keep a copy of the input: %w. Name a file, or set TMPDIR", err)
+		return fmt.Errorf("keep a copy of the input, since it is no file: %w", err)
 	}
 	return nil
 }
@@ -145,9 +143,8 @@ func Interruptible(ctx context.Context, from io.Reader) (_ io.Reader, stop func(
 
 // Close releases the file and its temporary copy.
 func (in *File) Close() {
-	for _, file := range in.files {
-		_ = file.Close() // nothing is read from it afterwards
-	}
+	_ = in.named.Close() // it was only read
+	in.copy.Close()
 }
 
 // Track returns a reader of a file that fails once ctx is done, and shows the position of each read on bar.

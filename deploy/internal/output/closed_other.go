@@ -11,3 +11,8 @@ import (
 func UntilClosed(ctx context.Context, _ io.Writer) (_ context.Context, stop func()) {
 	return ctx, func() {}
 }
+
+func surviveClosedPipes(io.Writer) {}
+
+// UntilHangup returns ctx: this system has no such signal.
+func UntilHangup(ctx context.Context) (_ context.Context, stop func()) { return ctx, func() {} }

@@ -22,7 +22,7 @@ func UntilClosed(ctx context.Context, out io.Writer) (_ context.Context, stop fu
 	ctx, cancel := context.WithCancel(ctx)
 	var polling sync.WaitGroup
 	if file, ok := out.(*os.File); ok {
-		signal.Ignore(unix.SIGPIPE)
+		surviveClosedPipes(out)
 		fds := []unix.PollFd{{Fd: int32(file.Fd()), Events: unix.POLLOUT}}
 		polling.Go(func() {
 			for ; ctx.Err() == nil; poll.Pause(ctx, 250*time.Millisecond) {
@@ -33,4 +33,23 @@ func UntilClosed(ctx context.Context, out io.Writer) (_ context.Context, stop fu
 		})
 	}
 	return ctx, func() { cancel(); polling.Wait() }
+}
+
+// brokenPipes is never read. If the signal were ignored instead, an editor would inherit that.
+var brokenPipes = make(chan os.Signal, 1)
+
+// surviveClosedPipes has writes to standard output and standard error fail with EPIPE instead of killing the program.
+func surviveClosedPipes(out io.Writer) {
+	if _, isFile := out.(*os.File); isFile {
+		signal.Notify(brokenPipes, unix.SIGPIPE)
+	}
+}
+
+// UntilHangup returns a context that ends when the terminal goes away, which would otherwise kill the program before it
+// has logged how far it got. Under nohup, the context doesn't end. The caller must call stop.
+func UntilHangup(ctx context.Context) (_ context.Context, stop func()) {
+	if signal.Ignored(unix.SIGHUP) {
+		return ctx, func() {}
+	}
+	return signal.NotifyContext(ctx, unix.SIGHUP)
 }

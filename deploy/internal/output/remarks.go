@@ -28,6 +28,19 @@ func Hint(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
 }
 
+// Insist is Hint for what the user must not miss. If standard error is closed, as in 2>&1 | head, it prints to the
+// terminal.
+func Insist(format string, args ...any) {
+	line := fmt.Sprintf("ringkv: "+format+"\n", args...)
+	if _, err := os.Stderr.WriteString(line); err == nil {
+		return
+	}
+	if terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0); err == nil {
+		_, _ = terminal.WriteString(line) // there is no place left to report a failure
+		_ = terminal.Close()
+	}
+}
+
 // Printable returns a name in a form that is safe for a terminal: quoted if it has special
 // characters, and a dot if it is empty.
 func Printable(name string) string {

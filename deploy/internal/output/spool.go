@@ -45,15 +45,31 @@ func (b *TempBuffer) Write(p []byte) (int, error) {
 }
 
 func (b *TempBuffer) spill() error {
-	file, err := TempFile()
+	file, err := os.CreateTemp("", "ringkv-")
 	if err != nil {
 		return err
 	}
-	if _, err := file.Write(b.memory); err != nil {
+	if err = os.Remove(file.Name()); err == nil {
+		_, err = file.Write(b.memory)
+	}
+	if err != nil {
 		return errors.Join(err, file.Close())
 	}
 	b.memory, b.file, b.toFile = nil, file, bufio.NewWriterSize(file, 64<<10)
 	return nil
+}
+
+// Overwrite replaces bytes that have been written. Existing readers see the change.
+func (b *TempBuffer) Overwrite(p []byte, offset int64) error {
+	if b.file == nil {
+		copy(b.memory[offset:], p)
+		return nil
+	}
+	err := b.toFile.Flush()
+	if err == nil {
+		_, err = b.file.WriteAt(p, offset)
+	}
+	return ExplainTempFile(err)
 }
 
 // Reader returns a new reader of all that has been written.
@@ -68,18 +84,6 @@ func (b *TempBuffer) Reader() (*io.SectionReader, error) {
 func (b *TempBuffer) Close() {
 	_ = b.file.Close() // nothing is read from it afterwards
 	*b = TempBuffer{}
-}
-
-// TempFile returns a file that is gone once it is closed.
-func TempFile() (*os.File, error) {
-	file, err := os.CreateTemp("", "ringkv-")
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(file.Name()); err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
 }
 
 // ExplainTempFile adds the next step to an error of a temporary file. It returns nil for nil.

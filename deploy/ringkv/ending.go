@@ -1,0 +1,130 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"strconv"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/settings"
+)
+
+// This file has the rules by which all commands end:
+//
+//	"no" is an answer, and a failure is none    answerNo, -exit-if-no
+//	quiet mode                                  -q, inform, printSummary
+//	a closed pipe doesn't stop a change         command.writes, output.Report
+
+// A noError says that the cluster has answered, and that the answer is no: a key is missing, or a condition doesn't
+// hold. If a token or Consul may be hiding the key, that is no such answer.
+type noError struct {
+	error
+	doubtful bool // the user has probably asked the wrong question, so -exit-if-no doesn't apply
+}
+
+func (e noError) Unwrap() error { return e.error }
+
+// answerNo marks an error as a noError, and keeps its text and its exit status.
+func answerNo(err error) error { return noError{error: err} }
+
+// noSuchKey is answerNo for an argument that matches no key. A name with a leading slash stays a failure, since the key
+// that consul kv would take it for may exist.
+func (c call) noSuchKey(err error) error { return noError{err, c.leadingSlashAdvice() != ""} }
+
+// exitIfNo returns err, unless that is a noError. That becomes a remark, and the exit status.
+func exitIfNo(status int, err error) error {
+	if no, isNo := errors.AsType[noError](err); !isNo || no.doubtful {
+		return err
+	}
+	if _, isSilent := errors.AsType[*settings.Exit](err); !isSilent {
+		inform("%v", err)
+	}
+	return &settings.Exit{Status: status}
+}
+
+// withEnding defines -q and -exit-if-no, and wraps the function that runs the command.
+func (c command) withEnding(flags *flag.FlagSet, run func(context.Context, call) error) func(context.Context, call) error {
+	if flags.Lookup("q") == nil {
+		help := "quiet: print only the result, errors and warnings"
+		if c.writes {
+			help = "quiet: print only errors and warnings, and any undo command, which goes to standard output. " +
+				"This keeps values out of logs"
+		}
+		flags.Bool("q", false, help)
+	}
+	var statusOfNo *int
+	if c.noMeans != "" {
+		flags.Func("exit-if-no", "exit with this `status`, such as 0 or 10, if "+c.noMeans+
+			". Failures, such as an outage or a refused token, keep their status", func(text string) error {
+			status, err := strconv.Atoi(text)
+			if err != nil || status < 0 || status > 125 { // shells use the higher ones
+				return errors.New("want an exit status from 0 to 125")
+			}
+			statusOfNo = &status
+			return nil
+		})
+	}
+	return func(ctx context.Context, in call) (err error) {
+		in.mayAsk = flags.Lookup("yes") != nil && !isSet(flags, "yes")
+		if in.quiet = isSet(flags, "q"); in.quiet {
+			defer output.BeQuiet()()
+		}
+		if c.writes && !isSet(flags, "dry-run") && !isSet(flags, "check") {
+			err = c.runToTheEnd(ctx, in, run)
+		} else {
+			err = run(ctx, in)
+		}
+		if statusOfNo != nil {
+			return exitIfNo(*statusOfNo, err)
+		}
+		return err
+	}
+}
+
+// isSet reports whether a command has a boolean flag, and that is true.
+func isSet(flags *flag.FlagSet, name string) bool {
+	f := flags.Lookup(name)
+	return f != nil && f.Value.String() == "true"
+}
+
+// runToTheEnd runs a command whose job is a change, and whose output is only the report of it.
+func (c command) runToTheEnd(ctx context.Context, in call, run func(context.Context, call) error) error {
+	ctx, stop := output.UntilHangup(ctx)
+	defer stop()
+	in.out = output.Report(in.out)
+	err := run(ctx, in)
+	exit, chosen := errors.AsType[*settings.Exit](err)
+	switch {
+	case !output.WasClosed(in.out):
+	case err == nil:
+		output.Insist("standard output was closed, but %s has finished its job", c.name)
+	case chosen && exit.Err == nil && exit.Status != 0: // only the lost output has the reason
+		output.Insist("standard output was closed, and %s has not done all of its job", c.name)
+	}
+	return err
+}
+
+// printSummary prints the line that says what a command has changed, except in quiet mode. If standard output doesn't
+// take the line, standard error gets it.
+func (c call) printSummary(format string, args ...any) error {
+	if c.quiet {
+		return nil
+	}
+	line := fmt.Sprintf(format, args...)
+	_, err := io.WriteString(c.out, line+"\n")
+	if err != nil || output.WasClosed(c.out) {
+		output.Insist("%s", line)
+	}
+	return err
+}
+
+// explainLostOutcome keeps an error of the output from passing for a failure of the change. It returns nil for nil.
+func explainLostOutcome(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("the command has run, but can't print its outcome: %w", err)
+}

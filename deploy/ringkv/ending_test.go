@@ -1,0 +1,239 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"ringkv/gateway/settings"
+	"ringkv/hashring/machine"
+	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
+)
+
+// A sample has the arguments with which the tests of all commands run one of them. Beforehand, the folder app/ has just
+// the keys a and b, with the value secret, and BEFORE is a time at which it was empty.
+type sample struct {
+	succeeds string
+	no       []string // each gets the answer no
+	first    string   // a command that prepares for succeeds
+	// proof is a command that fails until succeeds has run, or with ! one that fails afterwards. Only commands that
+	// write have one.
+	proof    string
+	undoable bool
+	newName  []string // creates the key NAME, as the user has typed it
+}
+
+const secret = "tr0ub4dor"
+
+var samples = map[string]sample{
+	"get":   {succeeds: "app/a", no: []string{"none", "-json none", "-r none/", "-at BEFORE app/a"}},
+	"ls":    {succeeds: "-l app", no: []string{"none/", "-l none/"}},
+	"grep":  {succeeds: "tr0 app/", no: []string{"none app/"}},
+	"watch": {succeeds: "app/none"},
+	"du":    {succeeds: "app/", no: []string{"none/"}},
+	"put": {succeeds: "app/c " + secret, proof: "get app/c", newName: []string{"--", "NAME", "v"},
+		no: []string{"-if-absent app/a v", "-json -if-absent app/a v", "-if-version 0000000000000001-0000000000000001 app/a v"}},
+	"edit": {succeeds: "app/a", proof: "grep edited app/", undoable: true, no: []string{"none"}},
+	"cp": {succeeds: "app/a app/c", proof: "get app/c", undoable: true, no: []string{"none x", "-r -yes none/ x/"},
+		newName: []string{"--", "source", "NAME"}},
+	"mv": {succeeds: "app/a app/c", proof: "get app/c", undoable: true, no: []string{"none x", "-r -yes none x"},
+		newName: []string{"--", "source", "NAME"}},
+	"rm":         {succeeds: "-r -yes -key-by-key app/", proof: "! ls app/", undoable: true, no: []string{"none", "-r -yes none/"}},
+	"apply":      {succeeds: "-yes files app/", proof: "get app/c", undoable: true, no: []string{"-dry-run files app/"}},
+	"log":        {succeeds: "-since BEFORE app/", no: []string{"none"}},
+	"diff":       {succeeds: "-since BEFORE app/", no: []string{"-since BEFORE none"}},
+	"undo":       {succeeds: "-yes -to BEFORE app/", proof: "! ls app/", no: []string{"-yes -to BEFORE none"}},
+	"status":     {},
+	"top":        {},
+	"where":      {succeeds: "app/a"},
+	"readers":    {succeeds: "app/a", no: []string{"none"}},
+	"backup":     {succeeds: "backups", proof: "restore -check backups"},
+	"restore":    {first: "backup backups; rm app/a", succeeds: "backups", proof: "get app/a"},
+	"export":     {succeeds: "app/", no: []string{"none/"}},
+	"import":     {succeeds: "keys.jsonl", proof: "get app/c"},
+	"adopt":      {first: "release -yes m/", succeeds: "-yes m/", proof: "export m/"},
+	"release":    {first: "adopt -yes m/", succeeds: "-yes m/", proof: "! export m/"},
+	"folders":    {},
+	"completion": {succeeds: "bash"},
+	"version":    {},
+}
+
+// A sampleRun is one command on a cluster that is prepared for its sample.
+type sampleRun struct {
+	testCluster
+	sample
+	command command
+	before  string
+}
+
+// forAllCommands calls check for each command that uses a gateway, and fails for one that has no sample.
+func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
+	tier.SkipUnderRace(t)
+	t.Chdir(t.TempDir())
+	t.Setenv("VISUAL", "echo edited >")
+	if err := os.Mkdir("files", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"files/c": secret, "keys.jsonl": `{"key":"app/c","value":"` + secret + `"}`} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"RINGKV_FROM_CONSUL=m/"}}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		c.expect(0, "", "put", "m/a", secret)
+		c.expect(0, "", "adopt", "-yes", "m/")
+		c.outwaitSkew()
+		before := time.Now().Add(-time.Second).Format(time.RFC3339)
+		for _, command := range commands {
+			s, known := samples[command.name]
+			if !known || command.writes != (s.proof != "") || (command.noMeans != "") != (s.no != nil) {
+				t.Errorf("%s needs a sample that agrees with its fields writes and noMeans", command.name)
+			} else if !command.offline {
+				c.expect(0, "", "rm", "-rf", "-yes", "app/")
+				c.put("/kv/app/a", "", []byte(secret))
+				c.put("/kv/app/b", "", []byte(secret))
+				for line := range strings.FieldsFuncSeq(s.first, func(r rune) bool { return r == ';' }) {
+					c.expect(0, "", strings.Fields(line)...)
+				}
+				check(t, sampleRun{c, s, command, before})
+			}
+		}
+	})
+}
+
+// run runs the command, and returns its exit status and its standard error.
+func (r sampleRun) run(out io.Writer, args string) (int, string) {
+	ctx := machine.With(r.t.Context(), r.Machine())
+	if r.command.name == "watch" {
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, time.Second)
+		defer cancel()
+	}
+	words := strings.Fields(r.command.name + " " + strings.ReplaceAll(args, "BEFORE", r.before))
+	status := settings.Main("ringkv", "test", words, out, os.Stderr,
+		func(args []string, out io.Writer) (func(context.Context) error, error) {
+			run, err := start(args, out)
+			return func(context.Context) error { return run(ctx) }, err
+		})
+	return status, r.hints()
+}
+
+func (r sampleRun) isDone() bool {
+	line, negated := strings.CutPrefix(r.proof, "!")
+	status, _, _ := r.ringkv(strings.Fields(line)...)
+	return (status == 0) != negated
+}
+
+var undoCommandLine = regexp.MustCompile(`ringkv (undo -change .*)\n`)
+
+// undoBy runs the undo command in a text.
+func (c testCluster) undoBy(text string) {
+	c.t.Helper()
+	found := undoCommandLine.FindStringSubmatch(text)
+	if found == nil {
+		c.t.Fatalf("there is no undo command in %q", text)
+	}
+	c.expect(0, "", append(strings.Fields(found[1]), "-yes")...)
+}
+
+func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
+	var broken []string
+	forAllCommands(t, func(t *testing.T, r sampleRun) {
+		for _, status := range []int{http.StatusForbidden, http.StatusNotFound}[len(broken):] {
+			broken = append(broken, r.listen(9000+status, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+				if req.Method != http.MethodHead { // the health check passes
+					w.WriteHeader(status)
+				}
+			})))
+		}
+		for _, args := range r.no {
+			for flags, want := range map[string]int{"": 1, "-exit-if-no 10 ": 10, "-q -exit-if-no 0 ": 0} {
+				if got, errs := r.run(io.Discard, flags+args); got != want || want == 0 && errs != "" {
+					t.Errorf("%s %s: status %d, want %d: %s", r.command.name, flags+args, got, want, errs)
+				}
+			}
+			down := strings.Replace(broken[0], ":9403", ":9", 1)
+			for _, gateway := range append([]string{down}, broken...) {
+				if got, errs := r.run(io.Discard, "-q -exit-if-no 0 -gateway "+gateway+" "+args); got == 0 || errs == "" {
+					t.Errorf("%s %s takes the failure of %s for no: status %d: %s", r.command.name, args, gateway, got, errs)
+				}
+			}
+		}
+	})
+}
+
+func TestAllCommandsCanBeQuiet(t *testing.T) {
+	forAllCommands(t, func(t *testing.T, r sampleRun) {
+		var out strings.Builder
+		status, errs := r.run(&out, "-q "+r.succeeds)
+		// adopt warns that Consul keeps the old keys.
+		if status != 0 || errs != "" && r.command.name != "adopt" || strings.Contains(errs, "through the gateway") {
+			t.Errorf("%s -q: status %d: %s", r.command.name, status, errs)
+		}
+		rest := undoCommandLine.ReplaceAllString(out.String(), "")
+		hasResult := !r.command.writes && !slices.Contains([]string{"grep", "readers"}, r.command.name)
+		if (rest != "") != hasResult || r.command.writes && !r.isDone() {
+			t.Errorf("%s -q hasn't done its job, or prints %q", r.command.name, rest)
+		}
+		if r.undoable {
+			if r.undoBy(out.String()); r.isDone() {
+				t.Errorf("the undo of %s -q has no effect", r.command.name)
+			}
+		}
+		if flags, _, _ := r.command.newFlags(); flags.Lookup("dry-run") != nil {
+			out.Reset()
+			if _, errs := r.run(&out, "-q -dry-run "+r.succeeds); out.Len() == 0 || strings.Contains(out.String()+errs, secret) {
+				t.Errorf("%s -q -dry-run prints no plan, or a value: %s%s", r.command.name, &out, errs)
+			}
+		}
+	})
+}
+
+type closedPipe struct{}
+
+func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
+
+func TestAllChangesOutliveAClosedPipe(t *testing.T) {
+	forAllCommands(t, func(t *testing.T, r sampleRun) {
+		if !r.command.writes {
+			status, _ := r.run(closedPipe{}, r.succeeds)
+			if status == 0 && !slices.Contains([]string{"grep", "watch", "readers"}, r.command.name) {
+				t.Errorf("%s passes an incomplete result for a whole one", r.command.name)
+			}
+			return
+		}
+		for _, flags := range []string{"-json ", "", "-q ", "-q -json "} {
+			wasDone := r.isDone()
+			status, errs := r.run(closedPipe{}, flags+r.succeeds)
+			if wasDone || status != 0 || !r.isDone() || !strings.Contains(errs, "has finished its job") {
+				t.Errorf("%s %s: done before: %v, status %d: %s", r.command.name, flags, wasDone, status, errs)
+			}
+			if !r.undoable {
+				break
+			}
+			r.undoBy(errs)
+		}
+	})
+}
+
+func TestNoCommandNeedsAFileForASmallResult(t *testing.T) {
+	missing := filepath.Join(t.TempDir(), "missing")
+	forAllCommands(t, func(t *testing.T, r sampleRun) {
+		t.Setenv("TMPDIR", missing)
+		status, errs := r.run(io.Discard, r.succeeds)
+		if needsFile := r.command.name == "edit"; (status != 0) != needsFile || strings.Contains(errs, "TMPDIR") != needsFile {
+			t.Errorf("%s: status %d: %s", r.command.name, status, errs)
+		}
+	})
+}

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
+)
+
+func TestAdviceNamesOnlyFlagsOfItsCommand(t *testing.T) {
+	named := regexp.MustCompile(` -([A-Za-z][a-z-]*)`)
+	for _, h := range habits {
+		for name := range strings.FieldsSeq(h.commands) {
+			c := commands[slices.IndexFunc(commands, func(c command) bool { return c.name == name })]
+			flags, _, _ := c.newFlags()
+			for other := range strings.FieldsSeq(h.flags) {
+				if _, err := c.parse(flags, []string{"-" + other}); err == nil || !strings.HasSuffix(err.Error(), h.advice) {
+					t.Errorf("%s -%s: %v, want %q", name, other, err, h.advice)
+				}
+			}
+			for _, found := range named.FindAllStringSubmatch(h.advice, -1) {
+				if flags.Lookup(found[1]) == nil {
+					t.Errorf("%s has no -%s, but advises: %s", name, found[1], h.advice)
+				}
+			}
+		}
+	}
+}
+
+func TestHabitsOfOtherTools(t *testing.T) {
+	tier.SkipUnderRace(t)
+	o := inprocess.Options{Nodes: 1, Replicas: 1,
+		GatewayArgs: []string{"RINGKV_CONSUL_KEYS=pinned/,*/.lock", "RINGKV_FROM_CONSUL=m/"}}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		s := clusterShell{testCluster: c, interrupted: t.Context()}
+		s.put("app", "namesake")
+		s.put("app/db", "port(1)\nhost db1\n")
+
+		s.run(1, "leave out the backslash", `ringkv grep 'db1\|db2' app/`)
+		s.run(1, `write \\b`, `ringkv grep -E '\<db1\>' app/`)
+		s.run(1, "add -F", `ringkv grep 'port(1)' app/`)
+		s.run(0, "(?m)^app/db:2:host db1$", `ringkv grep -rnE 'db1|db2' app/`)
+		s.run(2, "no -w: write", "ringkv grep -rnw db1 app/")
+		s.run(2, "", "ringkv grep -exit-if-no 0 db1 none/")
+		if got := findOtherEscape(`a\\|b\.`, false); got != "" {
+			t.Errorf("%s passes for an operator", got)
+		}
+
+		s.run(2, "no -f: use -replace", "ringkv cp -rf app new")
+		s.run(0, "no backup.*ringkv backup", "ringkv cp -q -r -yes app/ s3://bucket/app/")
+		s.run(1, "ringkv mv -r app/NAME/ NAME/", "ringkv mv -r app/ /")
+		s.run(2, "ringkv mv -r app/NAME/ NAME/", "ringkv mv -r app/ ''")
+		s.run(1, "as DEST: db", "ringkv mv app/db /")
+		s.run(1, "ringkv put app/main.go @main.go", "ringkv cp main.go app/")
+		s.run(1, "ringkv apply testdata app/", "ringkv cp -r testdata app")
+		s.run(0, "the key app isn't in the folder app/", "ringkv mv -r -yes app new")
+
+		s.run(1, "Add -yes", "ringkv rm -rf new/")
+		s.run(1, "is a folder", "ringkv rm -f new")
+		s.run(1, "leading slash", "ringkv rm -f /new/db")
+		s.run(0, "", "ringkv rm -rf -yes none/")
+		s.run(1, "in Consul", "ringkv rm -rf -yes pinned/")
+		s.run(1, "in Consul", "ringkv rm -rf -yes m/")
+		time.Sleep(2 * time.Second)
+		deleted := s.run(0, "", "ringkv rm new/db")
+		s.run(0, `^port\(1\)\nhost db1\n$`, "ringkv get -q -at 1s new/db")
+		s.run(0, `"key":"new/db"`, "ringkv get -r -json -at 1s new")
+		s.run(10, "no key new/d at", "ringkv get -exit-if-no 10 -at 1s new/d")
+		s.run(1, "in Consul", "ringkv get -exit-if-no 10 -at 1s pinned/a")
+		c.undoBy(deleted)
+		s.run(0, "db1", "ringkv get new/db")
+
+		var claimed, listed, logged struct{ Version, Time string }
+		decode := func(into any, args ...string) {
+			if err := json.Unmarshal([]byte(c.expect(0, "", args...)), into); err != nil {
+				t.Fatal(err)
+			}
+		}
+		decode(&claimed, "put", "-json", "-if-absent", "-ttl", "1h", "owner", "me")
+		decode(&listed, "ls", "-l", "-json", "owner")
+		decode(&logged, "log", "-json", "owner")
+		if listed != logged || claimed.Version != listed.Version {
+			t.Errorf("put says %v, ls %v, and log %v", claimed, listed, logged)
+		}
+		s.run(0, `"value":"me","version":"[^"]*","expires"`, "ringkv get -json owner")
+		for _, inConsul := range []string{"pinned/a", "m/a", "a/.lock"} {
+			s.run(0, `"size":2}`, "ringkv put -json -if-absent "+inConsul+" me")
+			s.run(0, "^me$", "ringkv get "+inConsul)
+			s.run(0, "^$", "ringkv rm -q "+inConsul)
+		}
+	})
+}
