@@ -441,7 +441,7 @@ func (s clusterShell) putAndRestore() {
 	s.run(2, "want a version", "ringkv put -if-version '' p/a 5")
 	place := s.t.TempDir()
 	s.run(0, "", "ringkv backup "+place)
-	s.run(0, `{"deleted":true,"key":"p/a"}`, "ringkv rm -json p/a")
+	s.run(0, `{"deleted":true,"key":"p/a","undo":"ringkv undo -change \S+ p/a"}`, "ringkv rm -json p/a")
 	s.put("p//odd", "later")
 	before := s.keys("p/")
 	s.run(0, "1 keys would be stored, 1 left alone", "ringkv restore -dry-run -only p/ "+place)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 
 	"ringkv/deploy/internal/client"
@@ -89,6 +90,13 @@ func (c call) explainEmptyList(found int, err error) error {
 		inform("there are no keys")
 		return nil
 	case c.gateway != nil && c.gateway.LeftOut() != "":
+		// A suffix such as */.lock applies to every folder, so it must not keep all of them from being missing.
+		hasPrefix := slices.ContainsFunc(c.gateway.LeftOutNames(), func(name string) bool {
+			return name == "*" || !strings.HasPrefix(name, "*")
+		})
+		if !hasPrefix && c.folderAdvice() == "" {
+			return c.noSuchKey(allInConsul(c.gateway.LeftOut()))
+		}
 		return allInConsul(c.gateway.LeftOut())
 	}
 	return c.noSuchKey(fmt.Errorf("there is no key that begins with %q%s", c.arg(),

@@ -13,7 +13,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"ringkv/deploy/internal/client"
@@ -300,9 +299,7 @@ func listFolders(ctx context.Context, c call) error {
 	if c.json {
 		err = c.printJSON(json.RawMessage(answer))
 	} else {
-		table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-		_, err = io.WriteString(table, rows)
-		err = cmp.Or(err, table.Flush())
+		_, err = io.WriteString(c.out, output.ScreenOf(c.out).Align(rows))
 	}
 	switch {
 	case err != nil:

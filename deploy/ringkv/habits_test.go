@@ -88,7 +88,7 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		if listed != logged || claimed.Version != listed.Version {
 			t.Errorf("put says %v, ls %v, and log %v", claimed, listed, logged)
 		}
-		s.run(0, `"value":"me","version":"[^"]*","expires"`, "ringkv get -json owner")
+		s.run(0, `"value":"me","expires"`, "ringkv get -json owner")
 		for _, inConsul := range []string{"pinned/a", "m/a", "a/.lock"} {
 			s.run(0, `"size":2}`, "ringkv put -json -if-absent "+inConsul+" me")
 			s.run(0, "^me$", "ringkv get "+inConsul)

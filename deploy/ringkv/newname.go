@@ -34,6 +34,9 @@ func (c call) confirmNewName(ctx context.Context, key string, hasValue bool, ask
 
 // confirmName is confirmNewName for a key that may exist. Such a key gets only the warning.
 func (c call) confirmName(ctx context.Context, key string, hasValue bool, ask askFunc) error {
+	if keyname.CheckPath(key) != nil { // the gateway creates no such key, and says why
+		return nil
+	}
 	return c.confirmNewName(ctx, key, hasValue, func(ctx context.Context, question string) error {
 		// A folder's name may exist as an empty marker.
 		if key != asFolder(key) && c.gateway.CheckExists(ctx, key) == nil {

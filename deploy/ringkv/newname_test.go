@@ -29,7 +29,7 @@ func readNameCases(t *testing.T) (cases []nameCase) {
 func TestVerdictsOnNewNames(t *testing.T) {
 	for _, tt := range readNameCases(t) {
 		got := "ok"
-		if checkNewName(tt.Name) != nil {
+		if checkNewName(tt.Name) != nil || keyname.CheckPath(tt.Name) != nil {
 			got = "refuse"
 		} else if nameWarning(tt.Name, !tt.EmptyValue) != "" {
 			got = "warn"
@@ -52,7 +52,7 @@ func TestAllCommandsCheckNewNames(t *testing.T) {
 			args := slices.Concat([]string{r.command.name, "-q"}, r.newName)
 			args[slices.Index(args, "NAME")] = tt.Name
 			status, _, errs := r.ringkv(args...)
-			refused := tt.Verdict == "refuse" || isPut && keyname.CheckPath(tt.Name) != nil
+			refused := tt.Verdict == "refuse"
 			if (status != 0) != refused || (errs == "") != (tt.Verdict == "ok") || strings.Count(errs, "\n") > 1 {
 				t.Errorf("%+q: status %d and %q, want %s", args, status, errs, tt.Verdict)
 			}

@@ -17,7 +17,6 @@ import (
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
-	"ringkv/gateway/keyname"
 	"ringkv/gateway/moment"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -136,10 +135,8 @@ func runPut(ctx context.Context, c call, query url.Values, only putCondition, as
 			err = errors.New("Consul's clients couldn't read this key, so it isn't created" + advice +
 				". If you do mean this name, create it with ringkv import")
 		}
-	} else if keyname.CheckPath(c.arg()) == nil { // the gateway refuses other names
-		if err := c.confirmName(ctx, c.arg(), len(value) > 0, ask); err != nil {
-			return fmt.Errorf("nothing was stored: %w", err)
-		}
+	} else if err := c.confirmName(ctx, c.arg(), len(value) > 0, ask); err != nil {
+		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: query, Body: value,
 		Header: http.Header{}}

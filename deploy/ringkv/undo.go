@@ -38,7 +38,7 @@ that someone else changes. undo says beforehand whether it will be atomic. The e
 0 if all keys were restored. It is 1 otherwise, and if neither the cluster nor its history
 has a key at KEY. An undo is an ordinary write, so it can be undone too.
 
-rm -r, cp, mv, edit and apply each print an undo -change command that takes back only their
+rm, cp, mv, edit and apply each print an undo -change command that takes back only their
 own writes. That command skips a key whose value has changed again since. After mv, the
 command names both the source and the destination. It leaves the destination as it is unless
 all keys can go back to the source. If you name only the destination, the moved keys are
