@@ -326,6 +326,8 @@ var variables = []struct{ name, readBy, help string }{
 		"start there"},
 	{"VISUAL", "ringkv", "editor for `edit`, which may have arguments"},
 	{"EDITOR", "ringkv", "default of `VISUAL`; `vi` if both are unset"},
+	{"NO_COLOR", "ringkv", "any value but an empty one turns off the colours of tables and diffs"},
+	{"TERM", "ringkv", "`dumb` turns off colours"},
 	{"TZ", "ringkv", "time zone for printed times, and for time arguments without a zone"},
 	{"TMPDIR", "ringkv", "directory for temporary files, such as those of `backup`, `restore`, `import`, " +
 		"`edit` and of plans; `/tmp` if unset"},

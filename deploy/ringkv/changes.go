@@ -127,7 +127,8 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 		since = record.At(begin)
 	} else if mode == forUndo && begin.After(since.Moment()) {
 		_ = resp.Body.Close() // it was only read
-		return fmt.Errorf("the cluster didn't exist yet, and %w", &tooOldError{known: begin})
+		return fmt.Errorf("the history doesn't reach that far back: before %s, the cluster didn't exist yet. Take a "+
+			"time from ringkv log. To delete the keys, use ringkv rm", shortTime(begin))
 	}
 	var shadowed someKeys
 	defer func() {

@@ -31,7 +31,7 @@ func examples(t testing.TB) (all []example) {
 
 // marked returns the numbers of the marked lines, as a reader would count them from the hunks' headers.
 func marked(t *testing.T, diff iter.Seq[Line]) (removed, added []int) {
-	var was, is, length int
+	was, is, length := 1, 1, 0
 	for l := range diff {
 		switch l.Kind {
 		case Hunk:
@@ -114,10 +114,13 @@ func numbered(size int, format string) string {
 func TestLongLineShowsEachChange(t *testing.T) {
 	was := numbered(100_000, `"é%d":1,`)
 	got := textOf(Abridged(was, strings.NewReplacer(`"é70":1`, `"é70":2`, `"é7000":1`, `"é7000":true`).Replace(was)))
-	for _, want := range []string{`"é70":1`, `"é70":2`, `"é7000":1`, `"é7000":true`} {
-		if !strings.Contains(got, want) || len(got) > 400 {
-			t.Errorf("want %s in a short diff:\n%s", want, got)
-		}
+	const want = `-…é68":1,"é69":1,"é70":1,"é71":1,"é72":1,"é73…
+-…":1,"é6999":1,"é7000":1,"é7001":1,"é7002":1,"…
++…é68":1,"é69":1,"é70":2,"é71":1,"é72":1,"é73…
++…":1,"é6999":1,"é7000":true,"é7001":1,"é7002":1,"…
+`
+	if got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }
 

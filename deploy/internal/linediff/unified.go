@@ -73,6 +73,7 @@ func (p *printer) print() {
 	if !exact {
 		p.emit(Notef("Too many lines to match them all: some marked lines may be unchanged"))
 	}
+	needsNumbers := !p.abridges || countLines(p.was) > 1 || countLines(p.is) > 1
 	var previous edit
 	wasLine, isLine := 0, 0 // lines before the hunk
 	for len(edits) > 0 {
@@ -83,7 +84,7 @@ func (p *printer) print() {
 		hunk := p.withContext(edits[0], edits[n-1])
 		wasLine += countLines(p.was[previous.was.start:hunk.was.start])
 		isLine += countLines(p.is[previous.is.start:hunk.is.start])
-		if !p.isFull() {
+		if needsNumbers && !p.isFull() {
 			p.emit(Line{Hunk, fmt.Sprintf("@ -%s +%s @@", lineRange(wasLine, hunk.was.of(p.was)),
 				lineRange(isLine, hunk.is.of(p.is)))})
 		}
@@ -173,15 +174,25 @@ func (p *printer) printRun(kind Kind, adjective, run, other string) {
 	}
 }
 
-// fold shortens the stretches that two long lines share, such as those between the changes of minified JSON.
+// fold leaves out the stretches that two long lines share, as in minified JSON. Each part that remains gets a line of
+// its own, so that the old and the new text begin in the same column.
 func fold(was, is string) (string, string) {
 	if max(len(was), len(is)) <= longLine {
 		return was, is
 	}
 	var a, b strings.Builder
-	keep := func(shared string) {
-		if len(shared) > 3*contextBytes {
-			shared = shared[:runeStart(shared, contextBytes)] + "…" + shared[runeStart(shared, len(shared)-contextBytes):]
+	keep := func(start, end int) {
+		shared := was[start:end]
+		if len(shared) > 2*contextBytes {
+			head, tail := shared[:runeStart(shared, contextBytes)], shared[runeStart(shared, len(shared)-contextBytes):]
+			switch {
+			case b.Len() == 0 && start == 0:
+				shared = "…" + tail
+			case end == len(was) && strings.HasSuffix(is, shared):
+				shared = head + "…" + tail[len(strings.TrimSuffix(tail, "\n")):]
+			default:
+				shared = head + "…\n…" + tail
+			}
 		}
 		a.WriteString(shared)
 		b.WriteString(shared)
@@ -190,12 +201,12 @@ func fold(was, is string) (string, string) {
 	at := 0
 	for _, e := range edits {
 		prefix, suffix := commonEnds(e.was.of(was), e.is.of(is))
-		keep(was[at : e.was.start+prefix])
+		keep(at, e.was.start+prefix)
 		at = e.was.end - suffix
 		a.WriteString(was[e.was.start+prefix : at])
 		b.WriteString(is[e.is.start+prefix : e.is.end-suffix])
 	}
-	keep(was[at:])
+	keep(at, len(was))
 	return a.String(), b.String()
 }
 
