@@ -19,7 +19,8 @@ func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
 		c.expect(0, `"first"`, "log", "-since", "30d", "app/k")
 		c.expect(1, "didn't exist yet", "undo", "-yes", "-to", "1h", "app/")
 		c.expect(1, "didn't exist yet", "undo", "-yes", "-to", "1h", "app/k")
-		for path, want := range map[string]int{"/kv/app/k": 404, "/export": 410, "/v1/kv/app/k": 410, "/v1/kv/?recurse": 410} {
+		statuses := map[string]int{"/kv/app/k": 404, "/export": 410, "/v1/kv/app/k": 410, "/v1/kv/?recurse": 410}
+		for path, want := range statuses {
 			if r := c.Client.Do(t.Context(), "GET", c.addr, "/at/"+before+path, nil); r.Status != want {
 				t.Errorf("/at/TIME%s = %v, want %d", path, r, want)
 			}

@@ -112,7 +112,7 @@ func dirWithFile(t *testing.T, name, text string) string {
 
 func TestAllTablesFitANarrowTerminal(t *testing.T) {
 	tables := map[string][]string{
-		"ls": {"-l -r $F"}, "du": {"$F"}, "edit": {"$K"}, "cp": {"-r -dry-run $F copy/$F"}, "mv": {"-r -dry-run $F to/"},
+		"ls": {"-l -r $F"}, "du": {"$F"}, "edit": {"$K"}, "cp": {"-r -dry-run $F to/$F"}, "mv": {"-r -dry-run $F to/"},
 		"rm": {"-r -dry-run $F"}, "apply": {"-yes $D $F"}, "log": {"$F", "-p $F"}, "diff": {"-since $T $F"},
 		"undo": {"-yes -to $T $F"}, "status": {""}, "top": {""}, "where": {"$K"}, "readers": {"$K"},
 	}

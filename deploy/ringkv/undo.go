@@ -109,7 +109,8 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 		what += " and " + printable(u.args[1])
 	}
 	if u.only.isSet() {
-		inform("undoing the change of %s in %s, through the gateway %s", shortTime(u.only.first.Time()), what, u.gateway)
+		inform("undoing the change of %s in %s, through the gateway %s", shortTime(u.only.first.Time()), what,
+			u.gateway)
 	} else {
 		inform("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
 	}

@@ -145,7 +145,8 @@ func TestAbridgedCountsWhatItLeavesOut(t *testing.T) {
 // largePairs returns values of 8 MiB that are costly in different ways.
 func largePairs() map[string][2]string {
 	const size = 8 << 20
-	random, lines := rand.New(rand.NewPCG(1, 2)), []string{strings.Repeat("a", 34) + "\n", strings.Repeat("b", 34) + "\n"}
+	random := rand.New(rand.NewPCG(1, 2))
+	lines := []string{strings.Repeat("a", 34) + "\n", strings.Repeat("b", 34) + "\n"}
 	either := func(int) string { return lines[random.IntN(2)] }
 	return map[string][2]string{
 		"no shared line":   {numbered(size, "a%33d\n"), numbered(size, "b%33d\n")},
