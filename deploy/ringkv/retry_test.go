@@ -29,6 +29,7 @@ type script func(r *http.Request, body string) (status int, answer io.Reader)
 
 func (s script) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, err := io.ReadAll(r.Body)
+	httptrace.ContextClientTrace(r.Context()).GetConn(r.Host)
 	status, answer := s(r, string(body))
 	if status == 0 {
 		return nil, errors.New("connection refused")

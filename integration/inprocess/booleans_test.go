@@ -42,7 +42,8 @@ func TestBooleanParameters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := c.Client.Do(t.Context(), "PUT", c.Address(t, "g1"), "/v1/kv/app/a?acquire="+session, new("1")); r.Status != 200 {
+		r := c.Client.Do(t.Context(), "PUT", c.Address(t, "g1"), "/v1/kv/app/a?acquire="+session, new("1"))
+		if r.Status != 200 {
 			t.Fatal(r)
 		}
 		time.Sleep(10 * time.Second)
@@ -88,12 +89,14 @@ func checkBoolean(t *testing.T, c *inprocess.Cluster, method, url, name string) 
 		want := send(plain)
 		for _, query := range spellings {
 			if got := send(query); got != want {
-				t.Errorf("%s %s, parameter %s: %q gets\n%s\nbut %q gets\n%s", method, url, name, query, got, plain, want)
+				t.Errorf("%s %s, parameter %s: %q gets\n%s\nbut %q gets\n%s",
+					method, url, name, query, got, plain, want)
 			}
 		}
 	}
 	for _, query := range []string{"&NAME=maybe", "&NAME=false&NAME"} {
-		if got := send(query); !strings.HasPrefix(got, "Bad Request") || method != "HEAD" && !strings.Contains(got, name+" is ") {
+		got := send(query)
+		if !strings.HasPrefix(got, "Bad Request") || method != "HEAD" && !strings.Contains(got, name+" is ") {
 			t.Errorf("%s %s, parameter %s: %q gets\n%s", method, url, name, query, got)
 		}
 	}
@@ -113,7 +116,8 @@ func responseShape(t *testing.T, c *inprocess.Cluster, method, url string) strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: c.DialContext, DisableKeepAlives: true}}
+	client := http.Client{Timeout: time.Second,
+		Transport: &http.Transport{DialContext: c.DialContext, DisableKeepAlives: true}}
 	resp, err := client.Do(r)
 	if err != nil {
 		t.Fatal(err)

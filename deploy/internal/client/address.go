@@ -145,25 +145,7 @@ func clientOf(u *url.URL, token string) (c *Client, err error) {
 		user, password, _ := strings.Cut(auth, ":")
 		u.User = url.UserPassword(user, password)
 	}
-	return &Client{url: *u, token: token, HTTP: http.Client{Transport: transport, CheckRedirect: checkRedirect}}, nil
-}
-
-// A foreignRedirect is the target of a redirect that would give the token away.
-type foreignRedirect struct{ to *url.URL }
-
-func (f foreignRedirect) Error() string { return "a redirect to " + f.to.Scheme + "://" + f.to.Host }
-
-// checkRedirect keeps the token from other hosts, and from plain HTTP after HTTPS. net/http would pass it on, since its
-// header isn't a standard one. To go on without it could make a folder look empty.
-func checkRedirect(next *http.Request, earlier []*http.Request) error {
-	from, to := earlier[len(earlier)-1].URL, next.URL
-	if next.Header.Get(tokenHeader) != "" &&
-		(!strings.EqualFold(to.Hostname(), from.Hostname()) || from.Scheme == "https" && to.Scheme != "https") {
-		return foreignRedirect{to}
-	} else if len(earlier) >= maxRedirects {
-		return fmt.Errorf("stopped after %d redirects", maxRedirects)
-	}
-	return nil
+	return &Client{url: *u, token: token, HTTP: http.Client{Transport: transport}}, nil
 }
 
 // SetHeaderTimeout replaces IdleTimeout for the header of responses; 0 is no limit. No request may be under way.

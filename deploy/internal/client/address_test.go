@@ -10,7 +10,7 @@ import (
 func TestTheTokenFollowsNoRedirectToAnotherHost(t *testing.T) {
 	var got string
 	target := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		got = "token " + r.Header.Get(tokenHeader)
+		got = "token " + r.Header.Get("X-Consul-Token")
 	}))
 	defer target.Close()
 	otherHost := strings.Replace(target.URL, "127.0.0.1", "localhost", 1)

@@ -1,30 +1,26 @@
-// Package client is the HTTP client of the ringkv command. It chooses a gateway, retries what may be
-// retried, and turns each failure into a sentence that says what to do next.
+// Package client adapts ringkv/gateway/client to the ringkv command. It chooses a gateway, adds Consul's API and the
+// retries of long transfers, and turns each failure into a sentence that says what to do next.
 //
 // Start reading at Connect, then Client.Fetch.
 package client
 
 import (
 	"bufio"
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptrace"
 	"net/url"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
+	library "ringkv/gateway/client"
 	"ringkv/hashring/poll"
 )
 
@@ -36,9 +32,6 @@ const (
 	// The pause before a retry doubles from minBackoff. The retry after maxBackoff is the last.
 	minBackoff = time.Second
 	maxBackoff = 16 * time.Second
-
-	maxRedirects = 10
-	tokenHeader  = "X-Consul-Token"
 )
 
 // A Client sends HTTP requests to one gateway.
@@ -56,133 +49,28 @@ type Client struct {
 }
 
 // A Request is an HTTP request to a gateway, without the address and credentials.
-type Request struct {
-	Method string // empty for GET
-	Path   string // not encoded; a key in it may have any form, such as a//b
-	Key    string // follows Path, or goes into the query if no path can name it; may be empty
-	Query  url.Values
-	Header http.Header
-	Body   []byte
-
-	idleTimeout time.Duration // replaces IdleTimeout with a shorter one, unless it is 0
-}
+type Request = library.Request
 
 // Fetch sends a request once, and returns a successful response, whose body is subject to
 // IdleTimeout. Unless ctx has ended, the error is a *Failure.
 func (c *Client) Fetch(ctx context.Context, r Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	if r.idleTimeout > 0 { // for the header
-		defer time.AfterFunc(r.idleTimeout, func() { cancel(Truncated(errSilent)) }).Stop()
-	}
 	resp, err := c.send(ctx, r)
-	if err != nil {
-		cancel(nil)
-		return nil, err
+	if resp != nil {
+		c.observe(resp)
 	}
-	resp.Body = &idleTimeoutBody{resp.Body, ctx, cancel, cmp.Or(r.idleTimeout, IdleTimeout)}
+	if err != nil {
+		return nil, c.explain(ctx, r, err)
+	}
 	return resp, nil
 }
 
 // do sends a request, and returns the response whatever its status.
 func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
-	if c.refusal != nil {
-		return nil, c.refusal
-	}
-	var connected atomic.Bool
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	to := c.URLOf(r)
-	req, err := http.NewRequestWithContext(traced, r.Method, to.String(), bytes.NewReader(r.Body))
-	if err != nil {
-		return nil, err
-	}
-	maps.Copy(req.Header, r.Header)
-	req.Header.Set("User-Agent", "ringkv") // for ringkv top and the access log
-	req.Header.Set(endMarkerHeader, "true")
-	if c.token != "" {
-		req.Header.Set(tokenHeader, c.token)
-	}
-	resp, err := c.HTTP.Do(req)
-	if err != nil {
-		return nil, cmp.Or(context.Cause(ctx), c.unreachable(err, connected.Load()))
+	resp, err := c.send(ctx, r)
+	if resp == nil || isRedirect(resp) {
+		return nil, c.explain(ctx, r, err)
 	}
 	return resp, nil
-}
-
-// URLOf returns the URL to which a request is sent.
-func (c *Client) URLOf(r Request) url.URL {
-	if r.keyInQuery() {
-		query := url.Values{"key": {r.Key}}
-		maps.Copy(query, r.Query)
-		r.Query = query
-	} else {
-		r.Path += r.Key
-	}
-	to := c.url
-	to.Path, to.RawPath = strings.TrimSuffix(to.Path, "/")+r.Path, ""
-	to.RawQuery = r.Query.Encode()
-	return to
-}
-
-// send is do, but turns anything other than a successful response into an error.
-func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
-	resp, err := c.do(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	// Otherwise it may be only a proxy: see failureOf.
-	if resp.StatusCode < http.StatusBadGateway && resp.StatusCode != http.StatusNotFound {
-		c.reached.Store(true)
-	}
-	c.noteLeftOut(resp)
-	c.warnings.print(resp)
-	if err := checkEcho(r, resp); err != nil {
-		_ = resp.Body.Close() // nothing is read from it
-		return nil, err
-	}
-	// A proxy may answer with a page of its own, such as a login form. Only a value may be text.
-	isValue := strings.HasSuffix(strings.Trim(resp.Header.Get("ETag"), `"`), "-raw") ||
-		resp.Header.Get("X-Consul-Index") != ""
-	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/") && !isValue
-	// After a 301 or 302, net/http repeats any request as a GET, which would pass for the write.
-	becameGet := r.Method != "" && resp.Request != nil && resp.Request.Method != r.Method
-	if resp.StatusCode == http.StatusOK && !isPage && !becameGet {
-		return resp, nil
-	}
-	defer resp.Body.Close()
-	if becameGet {
-		to := resp.Request.URL
-		return nil, &Failure{NoEffect: true, Answer: Answer{Detail: fmt.Sprintf("%s redirects to "+
-			"%s://%s, which loses the request: name that address with -gateway or RINGKV_GATEWAY",
-			c.url.Host+c.origin, to.Scheme, to.Host)}}
-	}
-	return nil, c.failureOf(r, resp)
-}
-
-var errSilent = errors.New("the gateway went silent")
-
-// An idleTimeoutBody is a response body that fails when the gateway sends nothing for timeout.
-// Only the time within Read counts, so a slow consumer never triggers it.
-type idleTimeoutBody struct {
-	io.ReadCloser
-	ctx     context.Context // the request's context, which cancel ends
-	cancel  context.CancelCauseFunc
-	timeout time.Duration
-}
-
-func (b *idleTimeoutBody) Read(p []byte) (int, error) {
-	silence := time.AfterFunc(b.timeout, func() { b.cancel(errSilent) })
-	defer silence.Stop()
-	n, err := b.ReadCloser.Read(p)
-	if err != nil && err != io.EOF {
-		err = cmp.Or(context.Cause(b.ctx), err)
-	}
-	return n, err
-}
-
-func (b *idleTimeoutBody) Close() error {
-	defer b.cancel(nil)
-	return b.ReadCloser.Close()
 }
 
 // ErrUnreadable is the error of Decode.
@@ -284,9 +172,13 @@ func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err err
 		if wait > maxBackoff {
 			return err
 		}
-		c.announce.Do(func() { output.Hint("trying again, up to 5 times in a row: %v", err) })
+		c.announceRetry(err)
 		if poll.Pause(ctx, wait/2+rand.N(wait)); ctx.Err() != nil {
 			return err
 		}
 	}
+}
+
+func (c *Client) announceRetry(cause error) {
+	c.announce.Do(func() { output.Inform("trying again, up to 5 times in a row: %v", cause) })
 }

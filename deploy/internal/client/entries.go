@@ -3,16 +3,14 @@ package client
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
-	"ringkv/deploy/internal/input"
+	library "ringkv/gateway/client"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
@@ -47,12 +45,7 @@ type EntryLister struct {
 // Each calls do with each entry, in the order of their names. If it returns nil, the list was complete.
 func (l *EntryLister) Each(ctx context.Context, do func(Entry) error) error {
 	for after := before(l.Prefix); ; {
-		var entries []Entry
-		var next string
-		err := l.Gateway.Retry(ctx, func() (_ bool, err error) {
-			entries, next, err = l.page(ctx, after)
-			return false, err
-		})
+		entries, next, err := l.page(ctx, after)
 		if LacksRoute(err) {
 			return ErrNoList
 		} else if err != nil {
@@ -85,37 +78,31 @@ func before(prefix string) string {
 
 // page returns the entries behind a name in the prefix's folder, and the name at which the next page begins.
 func (l *EntryLister) page(ctx context.Context, after string) (entries []Entry, next string, err error) {
-	resp, err := l.Gateway.Fetch(ctx, Request{Path: "/list/", Key: l.Prefix[:strings.LastIndex(l.Prefix, "/")+1],
-		Query: url.Values{"after": {after}, "recursive": {fmt.Sprint(l.Recursive)}, "values": {fmt.Sprint(l.Values)}}})
-	if err != nil {
-		return nil, "", err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, 8*input.MaxValue)) // JSON escapes a byte as up to six
-	if err != nil {
-		return nil, "", Truncated(err)
-	}
-	var page struct {
-		Keys []struct {
-			Entry
-			Text     string `json:"value"`
-			Encoding string
+	r := Request{Path: "/list/", Key: l.Prefix[:strings.LastIndex(l.Prefix, "/")+1],
+		Query: url.Values{"after": {after}, "recursive": {fmt.Sprint(l.Recursive)}, "values": {fmt.Sprint(l.Values)}}}
+	shouldRetry := func(f *Failure) bool {
+		if f.Transient {
+			l.Gateway.announceRetry(f)
 		}
-		Folders  []string
-		Next     string
-		Filtered bool
+		return f.Transient
 	}
-	if err := Decode(body, &page); err != nil {
+	var page library.Page
+	if err := l.Gateway.withLibrary(ctx, r, shouldRetry, func(c *library.Client) (err error) {
+		page, err = c.ListPage(ctx, r.Key, r.Query)
+		return err
+	}); err != nil {
 		return nil, "", err
 	}
 	l.Filtered = l.Filtered || page.Filtered
 	for _, k := range page.Keys {
-		if k.Encoding != "base64" {
-			k.Value = []byte(k.Text)
-		} else if k.Value, err = base64.StdEncoding.DecodeString(k.Text); err != nil {
+		e := Entry{Key: k.Key, Size: k.Size, Type: k.Type, Flags: k.Flags, Session: k.Session, Value: k.Value}
+		if e.Version, err = record.ParseVersion(k.Version); err != nil && k.Version != "" {
 			return nil, "", fmt.Errorf("%w: %w", ErrUnreadable, err)
 		}
-		entries = append(entries, k.Entry)
+		if !k.Expires.IsZero() {
+			e.Expires = k.Expires.Unix()
+		}
+		entries = append(entries, e)
 	}
 	for _, folder := range page.Folders {
 		entries = append(entries, Entry{Key: folder, IsFolder: true})

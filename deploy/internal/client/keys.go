@@ -36,21 +36,6 @@ func KeyRoute(key string) string {
 // IsConsulName reports whether Consul's API takes a key or a prefix as it is.
 func IsConsulName(name string) bool { return keyname.CheckConsul(name) == nil }
 
-// keyInQuery reports whether only ?key= can name the key of a request.
-func (r Request) keyInQuery() bool {
-	return keyname.Check(r.Key) == nil && keyname.CheckPath(r.Key) != nil
-}
-
-// checkEcho returns an error if the gateway has ignored the ?key= of a request.
-func checkEcho(r Request, resp *http.Response) error {
-	understood := resp.Header.Get(keyname.EchoHeader) != ""
-	if !r.keyInQuery() || understood || resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusBadRequest {
-		return nil
-	}
-	return &Failure{NoEffect: true, Answer: Answer{Detail: fmt.Sprintf("the gateway is too old for names such as "+
-		"%s: upgrade it", output.Printable(r.Key))}}
-}
-
 // maxWarnings is how many warnings of the gateway a command prints. An import may get one for each batch.
 const maxWarnings = 5
 

@@ -12,18 +12,14 @@ import (
 )
 
 // unreachable explains why a request got no answer.
-func (c *Client) unreachable(err error, connected bool) error {
+func (c *Client) unreachable(err error, mayHaveWritten bool) error {
 	_, wrongName := errors.AsType[x509.HostnameError](err)
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	op, isOp := errors.AsType[*net.OpError](err)
-	f, format := &Failure{NoEffect: !connected}, ""
+	f, format := &Failure{NoEffect: !mayHaveWritten}, ""
 	switch {
-	case errors.As(err, new(foreignRedirect)):
-		format = "%s redirects to an address that your token isn't meant for. If you trust it, name it with -gateway " +
-			"or RINGKV_GATEWAY"
-		f.NoEffect = true
 	case wrongName:
 		format = "the certificate of %s is for another name: ask for the gateway by that name, or set " +
 			api.HTTPTLSServerName + " to it"

@@ -1,0 +1,132 @@
+// Package client reads, writes and watches the keys of a ringkv cluster through a gateway.
+//
+//	kv := &client.Client{Address: "localhost:8001", Token: os.Getenv("CONSUL_HTTP_TOKEN")}
+//	value, version, err := kv.Get(ctx, "app/limit")
+//
+// It needs only the standard library of Go 1.22, so its files can be copied into another module. It uses ringkv's own
+// routes: for sessions, locks, and keys that are still in Consul, use Consul's client.
+//
+// Most programs need only Get, Put, Delete, Update, List and Watch. Those are built on ListPage, Stream and Do, as is
+// the ringkv command. Start reading at keys.go.
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// A Client talks to one gateway, or to a proxy in front of several. It is safe for concurrent use, as long as its
+// fields don't change.
+//
+// After a transient failure, a call tries again up to five times within about half a minute, unless that could make a
+// write take effect twice. An address that has never responded is probably wrong, and fails at once.
+type Client struct {
+	Address string       // host:port, or a URL such as https://kv.example.com
+	Token   string       // a Consul ACL token; may be empty
+	HTTP    *http.Client // nil means http.DefaultClient. Its Timeout doesn't apply to Watch and Stream
+
+	// ShouldRetry, if set, decides in place of Error.Retryable whether to repeat a failed request that is safe to
+	// repeat. It is also where a program learns that Watch has lost its connection.
+	ShouldRetry func(*Error) bool
+
+	reached atomic.Bool // the gateway has responded before
+}
+
+const (
+	maxRetries = 5
+	// The mean pause before a retry doubles from minBackoff to maxBackoff.
+	minBackoff = time.Second
+	maxBackoff = 16 * time.Second
+
+	// maxJSON limits a response, or a line of a stream. A value has up to 64 MiB, and JSON escapes a byte as up to six.
+	maxJSON = 512 << 20
+)
+
+// call sends a request, with retries, and passes the body of the response to decode. After an unknown outcome it
+// repeats the request only if that is idempotent, and only a success makes the outcome known again.
+func (c *Client) call(ctx context.Context, r Request, idempotent bool, decode func([]byte) error) error {
+	var unknown *Error
+	for retries, wait := 0, minBackoff; ; retries, wait = retries+1, 2*wait {
+		err := c.callOnce(ctx, r, decode)
+		if err == nil {
+			return nil
+		} else if err.Unknown {
+			unknown = err
+		}
+		if (idempotent || !err.Unknown) && retries < maxRetries && c.shouldRetry(ctx, err) && pause(ctx, wait) {
+			continue
+		}
+		if unknown != nil {
+			err = unknown
+		}
+		if ctx.Err() != nil {
+			err.cause = errors.Join(err.cause, ctx.Err())
+		}
+		return err
+	}
+}
+
+func (c *Client) callOnce(ctx context.Context, r Request, decode func([]byte) error) *Error {
+	resp, failure := c.send(ctx, r, timeouts{header: idleTimeout, read: idleTimeout})
+	if failure != nil {
+		return failure
+	}
+	defer resp.Body.Close()
+	if body, err := io.ReadAll(io.LimitReader(resp.Body, maxJSON)); err != nil {
+		failure = truncated(err)
+	} else if err = decode(body); err != nil {
+		failure = unreadable(err)
+	} else {
+		return nil
+	}
+	failure.Unknown = r.isWrite()
+	return failure
+}
+
+func (c *Client) shouldRetry(ctx context.Context, err *Error) bool {
+	if ctx.Err() != nil {
+		return false
+	} else if c.ShouldRetry != nil {
+		return c.ShouldRetry(err)
+	}
+	return err.Retryable
+}
+
+// pause waits for a random time around mean, and reports whether ctx has lasted that long.
+func pause(ctx context.Context, mean time.Duration) bool {
+	timer := time.NewTimer(mean/2 + rand.N(mean))
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// A result is the body of a successful response of /kv/, /apply/ or /list/.
+type result struct {
+	Success bool
+	jsonEntry
+
+	Keys     []jsonEntry
+	Folders  []string
+	Next     string
+	Filtered bool
+}
+
+func (r *result) decode(body []byte) error {
+	*r = result{}
+	if err := json.Unmarshal(body, r); err != nil {
+		return err
+	} else if !r.Success && r.Keys == nil {
+		return errors.New(`it lacks "success", so check that the address is a gateway's`)
+	}
+	return nil
+}

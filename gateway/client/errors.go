@@ -1,0 +1,96 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+)
+
+// ErrNotFound says that a key has no value. Test for it with errors.Is. The 404 of a proxy never matches it.
+var ErrNotFound = errors.New("no such key")
+
+// An Error is a request that has failed.
+type Error struct {
+	Name      string // the gateway's name of the error, such as "forbidden"; empty if the error isn't the gateway's
+	Detail    string // the cause, for people
+	Unknown   bool   // the write may have been committed, or may still be. If false, nothing was written
+	Retryable bool   // the cause may pass
+
+	// Response is the response that refused the request, or nil. Its body is in memory, and needs no Close.
+	Response *http.Response
+
+	cause error
+}
+
+func (e *Error) Error() string {
+	if e.Unknown {
+		return "ringkv: the outcome of the write is unknown: " + e.Detail
+	}
+	return "ringkv: " + e.Detail
+}
+
+// Unwrap returns ErrNotFound, the error of the connection or the context, or nil.
+func (e *Error) Unwrap() error { return e.cause }
+
+func truncated(err error) *Error {
+	return &Error{Detail: "the answer breaks off: " + err.Error(), Retryable: true, cause: err}
+}
+
+func unreadable(err error) *Error {
+	return &Error{Detail: "the gateway's answer can't be read: " + err.Error(), cause: err}
+}
+
+// A problem is an error as a gateway sends it.
+type problem struct {
+	Error, Detail, Outcome, Key string
+	Retryable                   bool
+}
+
+// maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.
+const maxErrorBody = 8 << 20
+
+// refusal returns the error that a response stands for, and closes its body.
+func (c *Client) refusal(r Request, resp *http.Response) *Error {
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body fails to decode below
+	_ = resp.Body.Close()                                          // it was only read
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+
+	var p problem
+	if json.Unmarshal(body, &p) != nil || p.Error == "" || p.Outcome == "" {
+		return c.foreignRefusal(r, resp)
+	}
+	c.reached.Store(true)
+	e := &Error{Name: p.Error, Detail: p.Detail, Unknown: r.isWrite() && p.Outcome != "none", Retryable: p.Retryable,
+		Response: resp}
+	if p.Key != "" {
+		e.Detail = fmt.Sprintf("%q: %s", p.Key, p.Detail)
+	}
+	if p.Error == "not_found" && p.Key != "" {
+		e.cause = ErrNotFound
+	} else if p.Error == "not_found" {
+		e.Detail = "the server has no route " + r.Path + ": check that the address is a gateway's, and not a node's"
+	}
+	return e
+}
+
+// foreignRefusal returns the error for a response that isn't in the form of ringkv's own routes.
+func (c *Client) foreignRefusal(r Request, resp *http.Response) *Error {
+	status := resp.StatusCode
+	// Some proxies send even 503 for a connection that broke after the request.
+	e := &Error{Response: resp, Unknown: r.isWrite() && (status < 300 || status >= 500),
+		Detail: fmt.Sprintf("the answer %q to %q is not a gateway's: check the address, and any proxy in between",
+			resp.Status, r.Path+r.Key)}
+	switch status {
+	case http.StatusNotFound, // some proxies drop their route while no gateway is healthy
+		http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		e.Retryable = c.reached.Load()
+	}
+	if to, err := resp.Location(); err == nil && status/100 == 3 {
+		e.Detail = fmt.Sprintf("the server redirects to %s://%s, which would lose the request or give the token "+
+			"away. If you trust that address, name it", to.Scheme, to.Host)
+	}
+	return e
+}

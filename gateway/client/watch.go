@@ -1,0 +1,117 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+)
+
+// heartbeat is how often the gateway is to send a batch, even an empty one.
+const heartbeat = 10 * time.Second
+
+// Watch keeps a copy of a folder such as "app/", of one key such as "app/limit", or with "" of all keys. It calls
+// changed with the keys that the token may read, by their full names: once at the start, and then after each change.
+// Changes in quick succession may come as one. changed may keep the map, but must not modify the bytes of the values.
+//
+// After a transient failure, Watch reconnects for as long as it takes, and resumes where it was. It returns the error
+// of ctx, that of changed, or an *Error that no retry mends.
+func (c *Client) Watch(ctx context.Context, name string, changed func(keys map[string]Entry) error) error {
+	keys := map[string]Entry{}
+	return c.Stream(ctx, name, func(batch []json.RawMessage) error {
+		if len(batch) == 1 { // a heartbeat
+			return nil
+		}
+		for _, text := range batch[:len(batch)-1] {
+			var line struct {
+				jsonEntry
+				Reset, Delete bool
+			}
+			if err := json.Unmarshal(text, &line); err != nil {
+				return unreadable(err)
+			}
+			switch e, err := line.entry(); {
+			case err != nil:
+				return err
+			case line.Reset:
+				clear(keys)
+			case line.Delete:
+				delete(keys, e.Key)
+			case e.Key != "": // later releases may add other kinds of lines
+				keys[e.Key] = e
+			}
+		}
+		return changed(maps.Clone(keys))
+	})
+}
+
+// Stream is Watch without the copy. It calls do with the lines of each whole batch of /watch/, heartbeats included.
+// The last line of a batch has the cursor.
+func (c *Client) Stream(ctx context.Context, name string, do func(batch []json.RawMessage) error) error {
+	r := Request{Path: "/watch/", Key: name, Query: url.Values{"heartbeat": {heartbeat.String()}}, Header: http.Header{
+		"Ringkv-End-Marker": {"true"},     // required behind a proxy that speaks HTTP/1.0
+		"Accept-Encoding":   {"identity"}, // a proxy that compresses holds lines back
+	}}
+	if name != "" && !strings.HasSuffix(name, "/") {
+		r.Query.Set("single", "")
+	}
+	for wait := minBackoff; ; wait = min(2*wait, maxBackoff) {
+		var err error
+		failure := c.readBatches(ctx, r, func(batch []json.RawMessage, cursor string) bool {
+			r.Query.Set("cursor", cursor)
+			wait, err = minBackoff, do(batch)
+			return err == nil
+		})
+		switch {
+		case failure == nil:
+			return err
+		case c.shouldRetry(ctx, failure) && pause(ctx, wait):
+		case ctx.Err() != nil:
+			return ctx.Err()
+		default:
+			return failure
+		}
+	}
+}
+
+// readBatches reads one stream until it fails, or yield returns false.
+func (c *Client) readBatches(ctx context.Context, r Request, yield func([]json.RawMessage, string) bool) *Error {
+	resp, failure := c.send(ctx, r, timeouts{header: 3 * heartbeat, read: 3 * heartbeat, endless: true})
+	if failure != nil {
+		return failure
+	}
+	defer resp.Body.Close()
+	var batch []json.RawMessage
+	limited := &io.LimitedReader{R: resp.Body}
+	for in := bufio.NewReader(limited); ; {
+		limited.N = maxJSON
+		text, err := in.ReadBytes('\n')
+		if err != nil { // a gateway never ends a stream without an error line, but a proxy may
+			return truncated(err)
+		} else if len(bytes.TrimSpace(text)) == 0 {
+			continue
+		}
+		var line struct {
+			problem
+			Cursor string
+		}
+		if err := json.Unmarshal(text, &line); err != nil {
+			return unreadable(err)
+		} else if line.Error != "" {
+			return &Error{Name: line.Error, Detail: line.Detail, Retryable: line.Retryable}
+		}
+		batch = append(batch, text)
+		if line.Cursor != "" {
+			if !yield(batch, line.Cursor) {
+				return nil
+			}
+			batch = nil
+		}
+	}
+}
