@@ -79,8 +79,8 @@ var (
 
 // What this program tells itself when it starts itself again.
 const (
-	programsEnv = "RINGKV_PROGRAMS" // where the programs were built
-	apartEnv    = "RINGKV_APART"    // set once it has a network and mounts of its own
+	programsEnv = "TEST_PROGRAMS" // where the programs were built
+	apartEnv    = "TEST_APART"    // set once it has a network and mounts of its own
 )
 
 func TestMain(m *testing.M) {
@@ -107,6 +107,11 @@ func build() error {
 	dir, err := filepath.Abs("../../bin/processes")
 	if err != nil {
 		return err
+	}
+	if tier.IncludesLong() {
+		if out, err := exec.Command("../clients/generated/build.sh", dir).CombinedOutput(); err != nil {
+			return fmt.Errorf("generate a client from openapi.yaml: %w: %s", err, out)
+		}
 	}
 	for name, build := range map[string]string{
 		"kvnode":        "build ./node",

@@ -27,7 +27,7 @@ import (
 // behind. Its commands exit with status 0, except as wantedFailures says. To follow it with installed programs, name
 // their directory:
 //
-//	RINGKV_PROGRAMS=/usr/bin go test -count=1 -tags integration,nomsgpack -run Tutorial ./integration/processes
+//	TEST_PROGRAMS=/usr/bin go test -count=1 -tags integration,nomsgpack -run Tutorial ./integration/processes
 func TestTheTutorialIsRight(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()

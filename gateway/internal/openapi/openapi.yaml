@@ -1,4 +1,5 @@
 # The source of /openapi.json. The gateway fills in info.version.
+# A route with JSON lines declares 4XX and 5XX: oapi-codegen would parse its lines as a default response.
 openapi: 3.0.3
 info:
   title: ringkv
@@ -182,7 +183,8 @@ paths:
                   - $ref: '#/components/schemas/WatchDelete'
                   - $ref: '#/components/schemas/WatchEnd'
                   - $ref: '#/components/schemas/Error'
-        default: *error
+        4XX: *error
+        5XX: *error
 
   /log/{name}:
     get:
@@ -191,7 +193,8 @@ paths:
       summary: List the changes of a key, or of all keys in a folder
       description: >-
         Without `since`, the log begins at the start of the retained history. A value that a key had when the log begins
-        is a `put` with its earlier time. To read that value, use Ringkv-Since as the time.
+        is a `put` with its earlier time. To read that value, use Ringkv-Since as the time. If `since` is before the
+        cluster was founded, and its history is complete, the log begins at the founding.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
@@ -221,7 +224,8 @@ paths:
             Ringkv-Since: {description: Where the log begins., schema: &time {type: string, format: date-time}}
           content: {application/x-ndjson: {schema: {$ref: '#/components/schemas/LogEntry'}}}
         '410': *error
-        default: *error
+        4XX: *error
+        5XX: *error
 
   /at/{time}/kv/{key}:
     get:
@@ -259,7 +263,8 @@ paths:
           description: A line for each key, in key order. If the export fails halfway, the connection is aborted.
           headers: *leftOut
           content: {application/x-ndjson: {schema: {$ref: '#/components/schemas/Record'}}}
-        default: *error
+        4XX: *error
+        5XX: *error
 
   /undo/{name}:
     post:
@@ -404,7 +409,8 @@ paths:
                 type: object
                 required: [name, keys, bytes]
                 properties: {name: *string, keys: &integer {type: integer, format: int64}, bytes: *integer}
-        default: *error
+        4XX: *error
+        5XX: *error
 
   /locks:
     get:
@@ -774,7 +780,7 @@ components:
         The response names the time in the header Ringkv-At. A time before the history gets 410. The nodes wait for a
         time in the future, but one that is further ahead than both -max-clock-skew and 5 seconds gets 400.
     raw: {name: raw, in: query, allowEmptyValue: true, schema: *boolean,
-          description: Send the value itself with its Content-Type.}
+          description: Send the value itself with its Content-Type. Even a JSON value then has no schema.}
     prefix: {name: prefix, in: query, schema: *string, description: Only the keys that begin with this.}
     after: {name: after, in: query, schema: *string, description: Only the keys that sort after this.}
     locks: {name: locks, in: query, allowEmptyValue: true, schema: *boolean, description: Add the holders of locks.}
