@@ -28,6 +28,7 @@ import (
 	"ringkv/gateway/moment"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
+	"ringkv/hashring/machine"
 )
 
 // A command is a subcommand of ringkv, with its help text.
@@ -207,6 +208,9 @@ func (c command) newFlags() (_ *flag.FlagSet, address *string, run func(context.
 
 // start parses the arguments of a command, and returns the function that runs it.
 func (c command) start(args []string, out io.Writer) (func(context.Context) error, error) {
+	for _, warning := range settings.EnvironmentWarnings(machine.Machine{}, nil) {
+		hint("%s", warning)
+	}
 	if slices.Contains([]string{"backup", "restore", "import"}, c.name) && slices.ContainsFunc(args, backups.HasPrivateKey) {
 		// Most errors repeat their argument.
 		return nil, errors.New("an argument has a private key. -identity takes the name of its file, and " +

@@ -104,6 +104,7 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	if c.datacenters, err = consulkv.ParseDatacenters(datacenters); err != nil {
 		return c, fmt.Errorf("-datacenters: %w", err)
 	}
+	c.Warnings = settings.EnvironmentWarnings(m, fs)
 	given := settings.Given(fs)
 	c.TrustLoopbackGiven = given["trust-loopback"]
 	if given["read-quorum"] {

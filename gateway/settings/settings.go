@@ -94,20 +94,6 @@ func ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out io.Writer, 
 	return nil
 }
 
-// setFromEnvironment sets the flags that weren't given. An empty variable counts as missing.
-func setFromEnvironment(m machine.Machine, fs *flag.FlagSet) (err error) {
-	given := Given(fs)
-	fs.VisitAll(func(f *flag.Flag) {
-		name := "RINGKV_" + strings.NewReplacer("-", "_", ".", "_", "/", "_").Replace(strings.ToUpper(f.Name))
-		if value := m.Getenv(name); err == nil && value != "" && !given[f.Name] {
-			if err = fs.Set(f.Name, value); err != nil {
-				err = fmt.Errorf("error setting flag %q from environment variable %q: %w", f.Name, name, err)
-			}
-		}
-	})
-	return err
-}
-
 // PrintFlags is fs.PrintDefaults with lines that fit 80 columns.
 func PrintFlags(fs *flag.FlagSet, out io.Writer) error {
 	var plain, wrapped strings.Builder
@@ -157,6 +143,8 @@ func explain(fs *flag.FlagSet, what string) string {
 		switch got.Get().(type) {
 		case time.Duration:
 			what = before + "want a time with its unit, such as 500ms, 2s or 1m"
+		case bool:
+			what = before + "want true or false"
 		case int:
 			what = before + "want a whole number"
 		}
@@ -238,7 +226,7 @@ type Flags struct {
 	LogLevel                 slog.Level
 	LogFormat                string
 
-	Warnings []string // messages about flags that have no effect, logged at start-up
+	Warnings []string // messages about settings that have no effect or look mistaken, logged at start-up
 
 	added bool // Add was called. Flags that are filled by hand need no MaxSkew
 }

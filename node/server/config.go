@@ -129,6 +129,7 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	if err := settings.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
 		return c, err
 	}
+	c.Warnings = settings.EnvironmentWarnings(m, fs)
 	given := settings.Given(fs)
 	c.historySizeGiven, c.TrustLoopbackGiven = given["history-size"], given["trust-loopback"]
 	if text := m.Getenv("RINGKV_FAULT_SEGMENT_BYTES"); text != "" && (withFaults || !m.IsOS()) {
