@@ -114,12 +114,13 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 	tables := map[string][]string{
 		"ls": {"-l -r $F"}, "du": {"$F"}, "edit": {"$K"}, "cp": {"-r -dry-run $F to/$F"}, "mv": {"-r -dry-run $F to/"},
 		"rm": {"-r -dry-run $F"}, "apply": {"-yes $D $F"}, "log": {"$F", "-p $F"}, "diff": {"-since $T $F"},
-		"undo": {"-yes -to $T $F"}, "status": {""}, "top": {""}, "where": {"$K"}, "readers": {"$K"},
+		"undo": {"-yes -to $T $F"}, "status": {""}, "top": {""}, "where": {"$K"}, "readers": {"$K"}, "folders": {""},
 	}
-	without := strings.Fields("get grep watch put backup restore export import adopt release folders completion version")
+	without := strings.Fields("get grep watch put backup restore export import adopt release completion version")
 	colour, sentence := regexp.MustCompile("\x1b\\[(1|3[1236])?m"), regexp.MustCompile(`copy\.|requests a second`)
 	s := newTestScreen(t)
-	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+	fromConsul := []string{"-from-consul", strings.Repeat("legacy/", 10)}
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: fromConsul}, func(t *testing.T, c testCluster) {
 		const folder = "config/payments-service/本番環境のデータベース設定🙂/production/eu-central-1/primary/"
 		const value = "a: \x1b[2J\tb\u202e\n"
 		c.expect(0, "", "put", folder+"sub/pool-size", value+strings.Repeat("東京", 50))
@@ -187,6 +188,9 @@ func TestPlansAndHistoryShowEachChange(t *testing.T) {
 		text := s.show(c, "cp -replace -dry-run binary new")
 		if !strings.Contains(text, "flags 0 becomes flags 42") || !strings.Contains(text, "Not shown") {
 			t.Errorf("the plan hides a change:\n%s", text)
+		}
+		if text := s.show(c, "cp -q -replace f04/k new"); strings.Contains(text, "port=") {
+			t.Errorf("a quiet plan has a diff:\n%s", text)
 		}
 		out := c.expect(0, "only the first difference", "cp", "-replace", "-dry-run", "binary", "new")
 		if strings.Count(out, "\n") != 1 {
