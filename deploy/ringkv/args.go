@@ -54,7 +54,8 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 // argument, which is hardly a misspelled word, it may also be the flag of another tool.
 func (c command) splitLetters(flags *flag.FlagSet, arg string) (split []string) {
 	for _, letter := range strings.TrimPrefix(arg, "-") {
-		if flags.Lookup(string(letter)) == nil && (len(arg) > len("-rniw") || c.adviceOnFlag(flags, string(letter)) == "") {
+		if flags.Lookup(string(letter)) == nil &&
+			(len(arg) > len("-rniw") || c.adviceOnFlag(flags, string(letter)) == "") {
 			return nil
 		}
 		split = append(split, "-"+string(letter))

@@ -139,14 +139,15 @@ func (r *copyRun) checkDestination(ctx context.Context, ask askFunc) error {
 	return nil
 }
 
-// topLevelAdvice says how to get keys to the top level. No DEST means that: / is a folder's name, and the empty name is
+// topLevelAdvice says how to get keys to the top level. It can't be a DEST: / is a folder's name, and the empty name is
 // most often an unset variable.
 func (r *copyRun) topLevelAdvice() string {
 	if r.single {
 		return "For the top level, write the key's new name as DEST: " + shellWord(path.Base(r.from))
 	}
-	return fmt.Sprintf("No DEST means the top level. Take each folder and key that ringkv ls %s shows by itself, as in "+
-		"ringkv %s -r %s NAME/", shellOperand(asFolder(r.from)), r.undo.flags.Name(), shellOperand(asFolder(r.from)+"NAME/"))
+	folder := asFolder(r.from)
+	return fmt.Sprintf("The top level can't be a DEST. Name each folder and key of ringkv ls %s separately, as in "+
+		"ringkv %s -r %s NAME/", shellOperand(folder), r.undo.flags.Name(), shellOperand(folder+"NAME/"))
 }
 
 // explainSource returns err, with the right command if SOURCE is no key because it is a file or a backup.

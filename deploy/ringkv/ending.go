@@ -45,8 +45,11 @@ func exitIfNo(status int, err error) error {
 	return &settings.Exit{Status: status}
 }
 
+// A runFunc runs a command whose flags are parsed.
+type runFunc = func(context.Context, call) error
+
 // withEnding defines -q and -exit-if-no, and wraps the function that runs the command.
-func (c command) withEnding(flags *flag.FlagSet, run func(context.Context, call) error) func(context.Context, call) error {
+func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 	if flags.Lookup("q") == nil {
 		help := "quiet: print only the result, errors and warnings"
 		if c.writes {
@@ -91,7 +94,7 @@ func isSet(flags *flag.FlagSet, name string) bool {
 }
 
 // runToTheEnd runs a command whose job is a change, and whose output is only the report of it.
-func (c command) runToTheEnd(ctx context.Context, in call, run func(context.Context, call) error) error {
+func (c command) runToTheEnd(ctx context.Context, in call, run runFunc) error {
 	ctx, stop := output.UntilHangup(ctx)
 	defer stop()
 	in.out = output.Report(in.out)

@@ -41,14 +41,17 @@ var samples = map[string]sample{
 	"watch": {succeeds: "app/none"},
 	"du":    {succeeds: "app/", no: []string{"none/"}},
 	"put": {succeeds: "app/c " + secret, proof: "get app/c", newName: []string{"--", "NAME", "v"},
-		no: []string{"-if-absent app/a v", "-json -if-absent app/a v", "-if-version 0000000000000001-0000000000000001 app/a v"}},
+		no: []string{"-if-absent app/a v", "-json -if-absent app/a v",
+			"-if-version 0000000000000001-0000000000000001 app/a v"}},
 	"edit": {succeeds: "app/a", proof: "grep edited app/", undoable: true, no: []string{"none"}},
 	"cp": {succeeds: "app/a app/c", proof: "get app/c", undoable: true, no: []string{"none x", "-r -yes none/ x/"},
 		newName: []string{"--", "source", "NAME"}},
 	"mv": {succeeds: "app/a app/c", proof: "get app/c", undoable: true, no: []string{"none x", "-r -yes none x"},
 		newName: []string{"--", "source", "NAME"}},
-	"rm":         {succeeds: "-r -yes -key-by-key app/", proof: "! ls app/", undoable: true, no: []string{"none", "-r -yes none/"}},
-	"apply":      {succeeds: "-yes files app/", proof: "get app/c", undoable: true, no: []string{"-dry-run files app/"}},
+	"rm": {succeeds: "-r -yes -key-by-key app/", proof: "! ls app/", undoable: true,
+		no: []string{"none", "-r -yes none/"}},
+	"apply": {succeeds: "-yes files app/", proof: "get app/c", undoable: true,
+		no: []string{"-dry-run files app/"}},
 	"log":        {succeeds: "-since BEFORE app/", no: []string{"none"}},
 	"diff":       {succeeds: "-since BEFORE app/", no: []string{"-since BEFORE none"}},
 	"undo":       {succeeds: "-yes -to BEFORE app/", proof: "! ls app/", no: []string{"-yes -to BEFORE none"}},
@@ -83,7 +86,8 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 	if err := os.Mkdir("files", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"files/c": secret, "keys.jsonl": `{"key":"app/c","value":"` + secret + `"}`} {
+	for name, text := range map[string]string{"files/c": secret,
+		"keys.jsonl": `{"key":"app/c","value":"` + secret + `"}`} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -166,7 +170,8 @@ func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
 			down := strings.Replace(broken[0], ":9403", ":9", 1)
 			for _, gateway := range append([]string{down}, broken...) {
 				if got, errs := r.run(io.Discard, "-q -exit-if-no 0 -gateway "+gateway+" "+args); got == 0 || errs == "" {
-					t.Errorf("%s %s takes the failure of %s for no: status %d: %s", r.command.name, args, gateway, got, errs)
+					t.Errorf("%s %s takes the failure of %s for no: status %d: %s",
+						r.command.name, args, gateway, got, errs)
 				}
 			}
 		}

@@ -143,10 +143,11 @@ var errMatched = errors.New("a line matches")
 func (s *search) explainNoMatch() {
 	switch {
 	case s.otherEscape == `\<` || s.otherEscape == `\>`:
-		hint(`nothing matches, but %s is a plain %s here. For the edge of a word, write \b`, s.otherEscape, s.otherEscape[1:])
+		hint(`nothing matches, but %s is a plain %s here. For the edge of a word, write \b`,
+			s.otherEscape, s.otherEscape[1:])
 	case s.otherEscape != "":
-		hint("nothing matches, but %s is a plain %s here, as for grep -E. For the operator, leave out the backslash. If "+
-			"you mean the character, -E turns this warning off", s.otherEscape, s.otherEscape[1:])
+		hint("nothing matches, but %s is a plain %s here, as for grep -E. For the operator, leave out the backslash. "+
+			"If you mean the character, -E turns this warning off", s.otherEscape, s.otherEscape[1:])
 	case s.sawTyped:
 		hint("nothing matches PATTERN as a regular expression, but a value has it as plain text: add -F")
 	}

@@ -28,7 +28,8 @@ func printOverview(out io.Writer) error {
 		}
 	}
 	_, err := io.WriteString(out, text+"\nringkv help COMMAND describes a command, with examples. -gateway or "+
-		"RINGKV_GATEWAY names the\ngateway, and CONSUL_HTTP_TOKEN has the ACL token. For scripts, see -json, -q and -exit-if-no.\n")
+		"RINGKV_GATEWAY names the\ngateway, and CONSUL_HTTP_TOKEN has the ACL token.\n"+
+		"For scripts, see -json, -q and -exit-if-no.\n")
 	return err
 }
 

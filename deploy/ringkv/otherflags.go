@@ -9,16 +9,23 @@ import (
 // This file answers the flags of other tools, which people try out of habit.
 
 // synonyms has flags that mean the same in every tool, with the flag that some command has for that purpose.
-var synonyms = map[string]string{"since": "to", "to": "since", "recurse": "r", "R": "r", "recursive": "r", "prefix": "r",
-	"http-addr": "gateway", "endpoints": "gateway", "detailed": "l", "long": "l", "ignore-case": "i", "fixed-strings": "F",
-	"files-with-matches": "l", "extended-regexp": "E", "line-number": "n", "format": "json", "o": "json", "w": "json",
-	"cas": "if-version", "modify-index": "if-version", "y": "yes", "n": "dry-run", "quiet": "q", "silent": "q", "s": "q",
-	"overwrite": "replace", "rev": "at"}
+var synonyms = map[string]string{
+	"since": "to", "to": "since", "rev": "at",
+	"recurse": "r", "R": "r", "recursive": "r", "prefix": "r",
+	"http-addr": "gateway", "endpoints": "gateway",
+	"detailed": "l", "long": "l", "files-with-matches": "l",
+	"ignore-case": "i", "fixed-strings": "F", "extended-regexp": "E", "line-number": "n",
+	"format": "json", "o": "json", "w": "json",
+	"cas": "if-version", "modify-index": "if-version",
+	"y": "yes", "n": "dry-run", "overwrite": "replace",
+	"quiet": "q", "silent": "q", "s": "q",
+}
 
 // habits has flags whose meaning depends on the command. They take precedence over synonyms.
 var habits = []struct{ commands, flags, advice string }{
 	{"cp mv", "f force", "use -replace to overwrite keys, and with -r add -yes to skip the question"},
-	{"cp mv", "n no-clobber i", "leave it out, since no key is overwritten without -replace. To only see the plan, use -dry-run"},
+	{"cp mv", "n no-clobber i",
+		"leave it out, since no key is overwritten without -replace. To only see the plan, use -dry-run"},
 	{"cp", "a p", "a copy always keeps its type, flags and expiry. For a folder, use -r"},
 	{"cp", "s l", "leave it out, since keys have no links"},
 	{"rm", "force ignore-not-found missing-ok", "use -f to accept a missing key, and -yes to skip the question"},
@@ -40,10 +47,12 @@ var habits = []struct{ commands, flags, advice string }{
 	{"diff", "w", "leave it out, since white space always counts"},
 	{"grep", "w word-regexp", `write \b before and after the pattern`},
 	{"grep", "x line-regexp", "write ^ before the pattern, and $ after it"},
-	{"grep", "e regexp f", "give one PATTERN, with | between its alternatives, and -- before it if it begins with a dash"},
+	{"grep", "e regexp f",
+		"give one PATTERN, with | between its alternatives, and -- before it if it begins with a dash"},
 	{"grep", "c count", "pipe the output to wc"},
 	{"grep", "m max-count", "pipe the output to head"},
-	{"grep", "o only-matching v invert-match L A B C context", "pipe all lines to the system's grep, from ringkv grep '' PREFIX"},
+	{"grep", "o only-matching v invert-match L A B C context",
+		"pipe all lines to the system's grep, from ringkv grep '' PREFIX"},
 	{"grep", "include exclude", "name a PREFIX after the pattern"},
 	{"grep", "P G", "leave it out, and write the pattern as for -E"},
 	{"grep", "H I a s color colour", "leave it out"},

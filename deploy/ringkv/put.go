@@ -42,8 +42,8 @@ The key's earlier flags and TTL are removed. A new key must not begin with a sla
 that looks like a mistake, such as app/ or a//b, gets a warning, and on a terminal a question.
 The exit status is 1 if the condition of -if-absent or -if-version doesn't hold, if the
 write failed, or if its outcome is unknown: the message says which.`,
-	json: "print the key and the size of its value as a JSON object. After -if-absent or -if-version, it also has the " +
-		"new version, unless the key is in Consul",
+	json: "print the key and the size of its value as a JSON object. After -if-absent or -if-version, it also has " +
+		"the new version, unless the key is in Consul",
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		query := url.Values{}
 		flags.Func("ttl", "delete the key after this `duration`, such as 30s, 12h or 7d; at least 10s",
@@ -106,8 +106,8 @@ func (only putCondition) write(ctx context.Context, c call, r client.Request) (r
 	return stored.Version, err
 }
 
-// isOwnKey reports whether the argument is certain to be the same key at /kv/ as in Consul's API. It asks /apply/, which
-// refuses the keys that are Consul's, since the token may not read the table of owners.
+// isOwnKey reports whether the argument is certain to be the same key at /kv/ as in Consul's API. It asks /apply/,
+// which refuses the keys that are Consul's, since the token may not read the table of owners.
 func (c call) isOwnKey(ctx context.Context) bool {
 	_, err := c.gateway.DryRun(ctx, client.OneStep{Path: "/apply/",
 		Changes: []changeset.Change{{Key: c.arg(), Value: []byte{}}}})

@@ -17,7 +17,8 @@ import (
 	"time"
 )
 
-// Only a real process gets signals. Its standard output is a closed pipe, and it deletes more keys than it sends at a time.
+// Only a real process gets signals. Its standard output is a closed pipe, and it deletes more keys than it
+// sends at a time.
 func TestUndoCommandSurvivesSignals(t *testing.T) {
 	const version, keys = "000d162d6dcd290e-3f667a0e42feb466", keyByKeyConcurrency + 1
 	self, err := os.Executable()

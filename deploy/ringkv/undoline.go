@@ -151,7 +151,8 @@ func (c call) undoOfDelete(ctx context.Context, flags *flag.FlagSet) string {
 	undo := undoLine{flags: flags, places: c.args}
 	find := func(query url.Values) error {
 		var previous event
-		return c.gateway.FetchLines(ctx, client.Request{Path: "/log/", Key: c.arg(), Query: query}, func(line []byte) error {
+		r := client.Request{Path: "/log/", Key: c.arg(), Query: query}
+		return c.gateway.FetchLines(ctx, r, func(line []byte) error {
 			var e event
 			err := client.Decode(line, &e)
 			if e.Key == c.arg() && e.Change == "delete" && previous.put() && !e.Shadowed {
