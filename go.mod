@@ -27,6 +27,7 @@ require (
 	github.com/moby/moby/client v0.6.4
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
+	github.com/rivo/uniseg v0.4.7
 	github.com/schollz/progressbar/v3 v3.19.1
 	github.com/testcontainers/testcontainers-go v0.45.0
 	github.com/tidwall/btree v1.8.2
@@ -40,8 +41,6 @@ require (
 	golang.org/x/time v0.16.0
 	golang.org/x/tools v0.53.0
 )
-
-require github.com/rivo/uniseg v0.4.7
 
 require (
 	dario.cat/mergo v1.0.2 // indirect
