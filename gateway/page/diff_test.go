@@ -86,9 +86,13 @@ view = compare(some.join(''), some.map((line, i) => (i % 2 ? line : 'x\n')).join
 expect('many edits', texts(view, '.fold'), '4,900 more changes');
 const long = 'word '.repeat(100000);
 view = compare(long + 'old ' + long, long + 'new ' + long);
-expect('one long line', [texts(view, 'mark'), view.textContent.length < 3000], ['old', 'new', true]);`
+expect('one long line', [texts(view, 'mark'), view.textContent.length < 3000], ['old', 'new', true]);
+const part = long.slice(0, 2000);
+view = compare([part, 'a ', part, 'b ', part].join(''), [part, 'longer ', part, 'c ', part].join(''));
+expect('two changes in a long line', texts(view, 'mark'), ['a', 'b', 'longer', 'c']);`
 
-const jsonDiffs = `expect('numbers', texts(compare('{"a":9007199254740992,"b":1}', '{"a":9007199254740993,"b":1}'), 'ins'),
+const jsonDiffs = `
+expect('numbers', texts(compare('{"a":9007199254740992,"b":1}', '{"a":9007199254740993,"b":1}'), 'ins'),
 	'  "a": 9007199254740993,');
 expect('only spaces', texts(compare('{"a":1}', '{"a": 1}'), 'ins'), '{"a": 1}');
 expect('deep nesting', indented('['.repeat(1000) + ']'.repeat(1000)), null);

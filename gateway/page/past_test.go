@@ -277,6 +277,15 @@ func readsMessages(u *user) {
 		u.open("app/x")
 		u.await(fmt.Sprintf(`all('#changes').join().includes(%q)`, want))
 	}
+	u.mu.Lock()
+	u.err = &past.TooOld{}
+	u.mu.Unlock()
+	u.open("")
+	u.await(`all('#recent').join().includes('-history 0')`)
+	u.click("#folder a")
+	u.await(`all('#byline').join().startsWith('Written ')`)
+	u.click("#delete")
+	u.awaitText("This key has no history")
 }
 
 func startBrowser(t *testing.T) *browser.Browser {

@@ -47,7 +47,8 @@ export const changeRow = (change, summary, actions) => expandable(change.change,
   return [
     ...(before ? [] : remark('What the key held before this is no longer retained.')),
     ...(change.change === 'lock' ? remark('Acquired by ', holder(session), '.') : []),
-    ...(before?.session && before.session !== session ? remark('This ended the lock of ', holder(before.session), '.') : []),
+    ...(before?.session && before.session !== session
+      ? remark('This ended the lock of ', holder(before.session), '.') : []),
     ...(was.version || is.version ? [diffView(was, is)] : []),
     make('p', { class: 'actions' }, ...actions(), ...(is.version ? [button('Download', () => download(is))] : []),
       make('time', {}, time)),

@@ -1,6 +1,6 @@
 // Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
 // the user has seen.
-import { button, make, visibleName } from './dom.js';
+import { button, find, make, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { remove } from './kv.js';
 import { lockWarning } from './lock.js';
@@ -12,7 +12,8 @@ export function deleteButton(value, actions, done) {
   const confirm = button(withLabel('Delete'), async () => {
     try {
       await remove(value);
-      await done(`Deleted. You can restore the value under History${value.session ? ', but not the lock' : ''}.`);
+      await done(find('#changes.unavailable') ? 'Deleted.'
+        : `Deleted. You can restore the value under History${value.session ? ', but not the lock' : ''}.`);
     } catch (problem) {
       if (problem.status === 412) {
         await done('Nothing was deleted: the key was changed or deleted after you opened it. ' +
@@ -32,8 +33,10 @@ export function deleteButton(value, actions, done) {
   const start = button('Delete', () => {
     actions.hidden = true;
     actions.after(confirmation);
-    message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? You can ' +
-      'restore its value under History within the retention period (up to seven days by default).');
+    message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? ',
+      make('span', { class: 'with-history' },
+        'You can restore its value under History within the retention period (up to seven days by default).'),
+      make('span', { class: 'without-history' }, 'This key has no history, so you may not be able to restore it.'));
     cancel.focus(); // so that pressing Enter twice deletes nothing
   });
   start.id = 'delete';

@@ -102,8 +102,8 @@ function refusal(folder, { going, complete }) {
 function describe(folder, { going, staying, filtered, inConsul }) {
   return [
     ...(going.length === 0 ? [paragraph('There are no keys to delete.')]
-      : [paragraph(`This deletes ${count(going.length, 'key')} at once. You can undo it while the nodes retain history.`),
-        names(folder, going)]),
+      : [paragraph(`This deletes ${count(going.length, 'key')} at once. `,
+        'You can undo it while the nodes retain history.'), names(folder, going)]),
     ...(staying.length === 0 ? [] : [paragraph(`${count(staying.length, 'key stays', 'keys stay')}:`),
       names(folder, staying, (entry) => make('span', {}, spared(entry),
         ...(entry.session ? [': ', holder(entry.session)] : [])))]),

@@ -5,7 +5,6 @@
 // differing item to the last, and the difference is called coarse.
 
 const maxItems = 1_000_000; // in both sequences, without their common beginning and end
-const maxDistance = 3000; // removed or added items that the other sequence has too; takes 18 MB
 const maxSteps = 50_000_000;
 
 // linesOf returns the lines of a text, each with its newline. It stores only offsets: there may be millions.
@@ -38,14 +37,15 @@ export function trim(a, b) {
 export const lengthOf = ([from, to]) => to - from;
 
 // diff returns the edits that turn one sequence of strings into another: arrays, or results of linesOf.
-export function diff(a, b) {
+// maxDistance limits the removed or added items that the other sequence has too. The default takes up to 18 MB.
+export function diff(a, b, maxDistance = 3000) {
   const whole = trim(a, b);
   const items = lengthOf(whole.a) + lengthOf(whole.b);
   if (lengthOf(whole.a) === 0 || lengthOf(whole.b) === 0) {
     return { edits: items === 0 ? [] : [whole], coarse: false };
   }
   const [left, right] = items <= maxItems ? sharedItems(a, b, whole) : [];
-  const rounds = left && search(left.ids, right.ids);
+  const rounds = left && search(left.ids, right.ids, maxDistance);
   if (!rounds) {
     return { edits: [whole], coarse: true };
   }
@@ -87,7 +87,7 @@ function sharedItems(a, b, edit) {
 
 // search is Myers' greedy algorithm. rounds[d][r] is how far a path gets in a with d changes, of which r remove an
 // item. It returns null at a limit.
-function search(a, b) {
+function search(a, b, maxDistance) {
   const rounds = [];
   for (let d = 0, steps = 0; d <= maxDistance && steps <= maxSteps; d++) {
     rounds.push(new Int32Array(d + 1));

@@ -8,8 +8,11 @@ import { describe, hexOf, sameBytes, textOf } from './kv.js';
 const contextLines = 3; // unchanged lines on each side of an edit
 const linesAtOnce = 100; // of one run of removed, added or unfolded lines
 const rowsAtOnce = 300; // no further edit is begun after these
-const maxLineLength = 1000; // characters; a longer line is cut around its first difference
-const contextLength = 60; // characters before that difference
+const maxStretch = 300; // characters in a row, all marked or all unmarked; more are folded
+const contextLength = 60; // characters on each side of such a fold
+const charactersAtOnce = 5000; // of an unfolded stretch
+const maxWordsLength = 10_000; // characters; a longer line has one mark, from its first difference to its last
+const maxMarks = 8; // in a line; more become one
 
 // diffView returns the difference between two values, either of which may be absent.
 export function diffView(before, after) {
@@ -70,7 +73,8 @@ function editRows(a, b, edits, first) {
 
 // unchangedRows folds a range of lines, except next to edits. shift is how much higher their new numbers are.
 function unchangedRows(lines, [from, to], shift, followsEdit = false, precedesEdit = true) {
-  const rows = (...range) => run(range, 'unchanged line', (i) => row('div', i + 1, i + 1 + shift, content(lines.at(i))));
+  const rows = (...range) => run(range, 'unchanged line',
+    (i) => row('div', i + 1, i + 1 + shift, content(lines.at(i))));
   const [start, end] = [from + (followsEdit ? contextLines : 0), to - (precedesEdit ? contextLines : 0)];
   return end - start < 2 ? rows(from, to)
     : [...rows(from, start), fold(count(end - start, 'unchanged line'), () => rows(start, end)), ...rows(end, to)];
@@ -116,28 +120,34 @@ const wordsOf = (text) => text.match(/[\p{L}\p{M}\p{N}]+|./gsu) ?? [];
 // content returns the nodes of a line. If it resembles the other line, the words that differ are marked.
 function content(line, other = line) {
   const [text, otherText] = [line, other].map(withoutNewline);
-  if (text.length <= maxLineLength) {
-    return markedWords(text, otherText.slice(0, maxLineLength));
-  }
-  const part = (from) => {
-    const to = from + maxLineLength;
-    return [...markedWords(text.slice(from, to), otherText.slice(from, to)),
-      ...(to < text.length ? [fold(count(text.length - to, 'more character'), () => part(to))] : [])];
-  };
-  const start = text === otherText ? 0 : Math.max(trim(text, otherText).a[0] - contextLength, 0);
-  return [...(start > 0 ? [make('small', {}, `${count(start, 'unchanged character')} … `)] : []), ...part(start)];
-}
-
-const maxWordEdits = 8; // more marks in a line help nobody
-
-function markedWords(text, other) {
-  const words = wordsOf(text);
-  const ranges = diff(words, wordsOf(other)).edits.map((edit) => edit.a).filter(lengthOf);
-  const between = (from, to) => words.slice(from, to).join('');
-  const kept = [...ranges, []].map(([from], i) => between(ranges[i - 1]?.[1], from));
-  if (ranges.length > maxWordEdits || !/[\p{L}\p{N}]/u.test(kept.join(''))) {
+  const ranges = text === otherText ? [] : differingRanges(text, otherText);
+  const kept = [...ranges, []].map(([from], i) => text.slice(ranges[i - 1]?.[1], from));
+  if (text.length <= maxStretch && !/[\p{L}\p{N}]/u.test(kept.join(''))) {
     return visible(text);
   }
-  return kept.flatMap((part, i) => [...visible(part),
-    ...(ranges[i] ? [make('mark', {}, ...visible(between(...ranges[i])))] : [])]);
+  return kept.flatMap((part, i) => [...stretch(part),
+    ...(ranges[i] ? [make('mark', {}, ...stretch(text.slice(...ranges[i])))] : [])]);
+}
+
+// differingRanges returns the ranges of characters that a line has and the other lacks.
+function differingRanges(text, other) {
+  if (Math.max(text.length, other.length) > maxWordsLength) {
+    return [trim(text, other).a];
+  }
+  const words = wordsOf(text);
+  const { edits } = diff(words, wordsOf(other), 100);
+  return (edits.length > maxMarks ? [[edits[0].a[0], edits.at(-1).a[1]]] : edits.map((edit) => edit.a))
+    .map((range) => range.map((end) => words.slice(0, end).join('').length));
+}
+
+// stretch returns the nodes of a part of a line. Of a long one, it shows the first characters and the last.
+function stretch(text, first = contextLength) {
+  if (text.length <= Math.max(maxStretch, first + contextLength)) {
+    return visible(text);
+  }
+  const whole = (index) => index - (text.codePointAt(index - 1) > 0xffff ? 1 : 0); // splits no surrogate pair
+  const [from, to] = [whole(first), whole(text.length - contextLength)];
+  return [...visible(text.slice(0, from)),
+    fold(count(to - from, 'character'), () => stretch(text.slice(from, to), charactersAtOnce)),
+    ...visible(text.slice(to))];
 }

@@ -22,7 +22,10 @@ export function make(tag, attributes = {}, ...children) {
 // button returns a button of a class. It is disabled while its action runs, and shows the error if that fails.
 export function button(text, action, kind) {
   const b = make('button', { type: 'button', class: kind }, text);
-  b.addEventListener('click', async () => {
+  b.addEventListener('click', async (event) => {
+    if (kind === 'save' && event.detail > 1) { // a double click on the button that this one replaced confirms nothing
+      return;
+    }
     b.disabled = true;
     try {
       await action();

@@ -18,6 +18,7 @@ export function historyOf(key, container, byline) {
   const rows = (changes) => changes.toReversed().map((change) => row(change, container, () => change === newest));
   const more = button('Show earlier changes', addPage);
   more.hidden = true;
+  const section = make('section', { id: 'changes' }, make('h3', {}, 'History'), message, list, more);
 
   function addPage() {
     list.append(...rows(older.splice(-pageSize)));
@@ -25,6 +26,7 @@ export function historyOf(key, container, byline) {
   }
   async function update() {
     const { changes, all, since } = await readKeyLog(key, newest.version);
+    section.classList.remove('unavailable');
     const found = changes.filter(({ version }) => version > newest.version);
     if (newest.version && all) {
       list.prepend(...rows(found));
@@ -46,11 +48,12 @@ export function historyOf(key, container, byline) {
     }
   }
   container.addEventListener('shown', ({ detail: { version } }) => update().catch((problem) => {
+    section.classList.toggle('unavailable', [410, 501].includes(problem.status)); // 501: Consul stores the key
     byline.replaceChildren(...(version ? ['written ', age(timeOfVersion(version))] : []));
     message.replaceChildren(problem.notFound ? 'This gateway is too old to serve history.'
       : explain('Can\'t load the history', problem));
   }));
-  return make('section', { id: 'changes' }, make('h3', {}, 'History'), message, list, more);
+  return section;
 }
 
 function row(change, container, isNewest) {

@@ -17,7 +17,8 @@ function lookUp(id) {
 
 // readSession returns nothing if the session has ended, the token lacks session:read, or Consul is down.
 async function readSession(id) {
-  const list = await requestWithToken(pathOf('v1/session/info/', id), { optional: true, signal: AbortSignal.timeout(5000) })
+  const options = { optional: true, signal: AbortSignal.timeout(5000) };
+  const list = await requestWithToken(pathOf('v1/session/info/', id), options)
     .then((answer) => answer.json()).catch(() => null);
   if (!list?.[0]) {
     sessions.delete(id);

@@ -1,4 +1,4 @@
-// Reads the change log of a key or a folder from /log/. The gateway sends it by key, and each key's oldest change first.
+// Reads the change log of a key or a folder from /log/. The gateway sends it by key, and oldest first.
 //
 // A change is an entry of the log with three more members. hasValue says whether it left a value, and at is the time at
 // which a point-in-time read sees it. before is the state that it replaced, with the same two members and the lock. It
@@ -57,7 +57,8 @@ function changeOf(entry, last, start) {
   }
   const { hasValue = false, at, session, ends_with_session } = last?.key === entry.key ? last : {};
   // A value is no longer readable just before its expiry is logged.
-  const before = { hasValue, session, ends_with_session, at: entry.change === 'expire' ? at : justBefore(entry.version) };
+  const before = { hasValue, session, ends_with_session,
+    at: entry.change === 'expire' ? at : justBefore(entry.version) };
   return { ...change, at: entry.version, before };
 }
 

@@ -30,12 +30,14 @@ export function showRecent(folder) {
   reading = new AbortController();
   container.hidden = folder === null;
   notice.replaceChildren();
+  find('#as-of').replaceChildren();
   find('#timeline').replaceChildren(...(folder === null ? [] : timeline(folder, reading.signal)));
 }
 
 function timeline(folder, signal) {
   const log = new RecentLog(folder, signal);
   const list = make('div', { class: 'entries' });
+  const gaps = make('div', { class: 'where' });
   const remarks = make('div', { class: 'where' }, make('p', {}, 'Loading …'));
   const more = button('Show earlier changes', addPage);
   more.hidden = true;
@@ -56,6 +58,7 @@ function timeline(folder, signal) {
       const paragraphs = remarksOn(folder, log, entries.length, entries.length > limit, capped);
       if (changed(remarks, paragraphs.map((p) => p.textContent))) {
         remarks.replaceChildren(...paragraphs);
+        gaps.replaceChildren(...remarks.querySelectorAll('.incomplete'));
       }
       more.hidden = entries.length <= limit && !log.canWiden;
     }
@@ -81,8 +84,9 @@ function timeline(folder, signal) {
       limit = Math.max(limit, entriesOf(log).entries.findLastIndex(({ id }) => rows.get(id)?.open) + 1);
       render(true);
     }
+    find('#as-of').replaceChildren(...(mayPoll() || !log.readAt ? [] : ['read ', age(log.readAt)]));
   }), pollPause));
-  return [list, remarks, more];
+  return [gaps, list, remarks, more];
 }
 
 // entriesOf groups the changes by version, newest first. capped is set if it has left out some changes of a key.
@@ -117,8 +121,8 @@ function remarksOn(folder, { complete, overflow, restricted }, entries, hasMore,
       command(['ringkv', 'log', ...gatewayFlag, '-since', new Date(overflow.from).toISOString()], folder), '.'),
     !overflow && !hasMore && !restricted && make('p', {}, `No ${entries > 0 ? 'other ' : ''}${what} ${reach}.`),
     capped && make('p', {}, `Only the last ${maxPerKey} changes of each key are listed. Its history has the others.`),
-    restricted && make('p', { class: 'incomplete' }, 'Some changes here need another token, and others may be missing. ' +
-      'The list is complete in a folder of which you may read every key.'),
+    restricted && make('p', { class: 'incomplete' }, 'Some changes here need another token, and others may be ' +
+      'missing. The list is complete in a folder of which you may read every key.'),
     complete?.inConsul && make('p', {}, 'Keys that are stored in Consul have no history.'),
   ].filter(Boolean);
 }

@@ -1,6 +1,6 @@
 // Finds the newest changes of a folder, at a cost that depends on neither its keys nor the length of its history.
 //
-// /log/?changed costs in proportion to the changes since a time, but sends them by key, so a part of its answer need not
+// /log/?changed costs in proportion to the changes since a time, but sends them by key, so a partial answer need not
 // have the newest. The search therefore begins with the last minute, and widens that window until it has enough. If a
 // window has too many changes, it breaks off, and tries half way between that window and the widest complete one.
 import { listNames } from './list.js';
@@ -33,6 +33,11 @@ export class RecentLog {
     return !this.overflow && !this.complete?.isOldest;
   }
 
+  // readAt is when the newest changes were read.
+  get readAt() {
+    return (this.complete ?? this.overflow)?.readAt;
+  }
+
   // widen reads at least one wider window. It calls isEnough after each complete one.
   async widen(isEnough) {
     await clockIsSet;
@@ -40,7 +45,9 @@ export class RecentLog {
       const now = gatewayTime();
       const reached = this.complete?.from ?? now;
       const wider = windows.find((length) => length > 1.5 * (now - reached));
-      const found = await this.#read(this.overflow ? (this.overflow.from + reached) / 2 : wider && now - wider);
+      // If even the last minute has too many changes, the window has to shrink fast.
+      const narrower = this.overflow && reached - (reached - this.overflow.from) / (this.complete ? 2 : 8);
+      const found = await this.#read(narrower ?? (wider && now - wider));
       if (!found.all) {
         this.overflow = found;
         overflows++;
@@ -66,7 +73,8 @@ export class RecentLog {
   // #read returns the changes since from, in Unix milliseconds. Without from, it returns all that are retained.
   async #read(from) {
     const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(timeout)]);
-    const found = { from: from ?? 0, changes: [], lines: 0, all: true, isOldest: true, inConsul: false };
+    const found = { from: from ?? 0, changes: [], lines: 0, all: true, isOldest: true, inConsul: false,
+      readAt: new Date(gatewayTime()).toISOString() };
     for (let i = 0; i < this.#names.length && found.all;) {
       try {
         const log = await readSince(this.#names[i], from, signal, maxChanges - found.lines);
@@ -80,7 +88,7 @@ export class RecentLog {
       } catch (problem) {
         if (problem.status !== 403 && !(this.restricted && problem.status === 501)) { // 501: Consul stores it
           throw signal.reason?.name === 'TimeoutError'
-            ? new Error(`the gateway needs more than ${timeout / 1000} seconds for them. Open a subfolder`) : problem;
+            ? new Error(`no answer within ${timeout / 1000} seconds. Try again, or open a subfolder`) : problem;
         }
         this.restricted = true;
         this.#names.splice(i, 1, ...await this.#readableIn(this.#names[i], signal));

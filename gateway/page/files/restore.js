@@ -11,7 +11,8 @@ export const canUndo = ({ change, before }) => Boolean(before) && ['put', 'delet
 
 // undoButton returns the button that takes a change back, and restoreButton the one that returns to its result. Both
 // belong into a row of actions, and call done after the write.
-export const undoButton = (change, done) => startButton(change.hasValue ? 'Undo' : 'Restore', change, change.before, done);
+export const undoButton = (change, done) => startButton(change.hasValue ? 'Undo' : 'Restore',
+  change, change.before, done);
 export const restoreButton = (change, done) => startButton('Restore this version', change, change, done);
 
 const isSame = (a, b) => a.version === b.version ||

@@ -15,6 +15,13 @@ function effectOn({ hasValue, before }) {
   return before.session ? `${effect}, but no restore brings its lock back` : effect;
 }
 
+function summaryOf(folder, going) {
+  const deleted = going.filter(({ before }) => !before.hasValue).length;
+  const effects = [['restores', going.length - deleted], ['deletes', deleted]].filter(([, n]) => n > 0)
+    .map(([verb, n]) => `${verb} ${count(n, 'key')}`);
+  return `This ${effects.join(' and ')} at once.${folder && ' Keys outside this folder stay as they are.'}`;
+}
+
 // undoAllButton returns a button for a row of actions. It asks, undoes the changes, and calls done with a message.
 export function undoAllButton(folder, changes, done) {
   const reasons = new Map(changes.map((change) => [change.key, // why a key stays as it is
@@ -30,7 +37,7 @@ export function undoAllButton(folder, changes, done) {
     const going = changes.filter(({ key }) => !reasons.get(key));
     const staying = changes.filter(({ key }) => reasons.get(key));
     const message = make('p', { role: 'alert' }, remark,
-      going.length > 0 ? `This changes ${count(going.length, 'key')} at once.` : 'There is nothing to undo.');
+      going.length > 0 ? summaryOf(folder, going) : 'There is nothing to undo.');
     const confirm = button(withLabel(`Undo ${count(going.length, 'change')}`), () => commit(going, message), 'save');
     confirm.hidden = going.length === 0;
     panel.replaceChildren(message, ...(going.length > 0 ? [names(folder, going, effectOn)] : []),
