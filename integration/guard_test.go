@@ -32,6 +32,8 @@ var behindTheGuard = map[string]string{
 	"gateway/consulkv/readers.go":           "tells only whether a reader of an authorized key is up to date",
 	"gateway/internal/migration/acquire.go": "tells only whether the lock that a request names is held",
 	"gateway/internal/migration/mover/":     "copies whole folders, and authorizes what it reports: see names.go",
+	"gateway/internal/staging/table.go":     "keeps the rollouts' IDs, progress and leases",
+	"gateway/internal/staging/plan.go":      "keeps plans, whose keys clients get only through the guard.Store of a View",
 	"gateway/internal/writers/":             "notes who writes, which the log shows to all readers of a key",
 	"gateway/internal/status/lastbackup.go": "reads the time and name of the last backup, which the status shows to all",
 }

@@ -47,6 +47,9 @@ var scenarios = []scenario{
 		"ten folders of 1,000 keys are watched while the nodes restart, and one folder changes at each step. All " +
 			"bytes that the gateway reads are counted, also those from Consul and clients, from the second restart on. " +
 			"Reference: one list of the names from all nodes."},
+	{"rollout", (*scale).rollout, 2 * time.Minute,
+		"500 machines watch a folder of 200 keys at one gateway, and ringkv apply -rollout changes one key. The bytes " +
+			"include the rollout's own state, and the nodes' idle traffic. Reference: one list for each machine."},
 	{"waiting", (*scale).waiting, 2 * time.Minute,
 		"5,000 clients wait on one key, and then each on its own. Reference: the gateway's memory without them."},
 	{"stream", (*scale).streamLarge, 3 * time.Minute,

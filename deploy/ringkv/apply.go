@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 
@@ -16,6 +18,7 @@ var applyCommand = command{
   ringkv apply config app/
   ringkv apply -delete -yes config app/
   ringkv apply -delete -dry-run config app/
+  ringkv apply -rollout web config app/
 
 The file config/db/host is the key app/db/host. The plan is printed first, and needs
 confirmation. All keys of the plan change atomically. If someone else has changed one of
@@ -31,10 +34,14 @@ apply refuses to delete the keys of files that Git has left out, as in a submodu
 isn't checked out, and it refuses to store a placeholder file, such as a Git LFS pointer.
 
 apply skips locked keys, and the plan names them. A locked key that has no file doesn't
-affect the exit status.`,
+affect the exit status.
+
+With -rollout, the keys change only after the machines of a service have had the change
+wave by wave, and their health checks have passed. If the change is taken back from them,
+the exit status is 3.`,
 	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		a := applyRun{guardedPlan: newGuardedPlan(flags, deletionEndsLock)}
+		a := applyRun{guardedPlan: newGuardedPlan(flags, deletionEndsLock), rollout: newRolloutRun(flags)}
 		ask := yesFlag(flags)
 		flags.BoolVar(&a.scope.Delete, "delete", false,
 			"also delete the keys that have no file, except keys that are named like dot files")
@@ -52,6 +59,9 @@ affect the exit status.`,
 			if a.folder, err = checkout.Folder(prefix); err != nil {
 				return &settings.UsageError{Problem: err.Error()}
 			}
+			if err := a.rollout.checkFlags(flags, a.guardedPlan); err != nil {
+				return err
+			}
 			return a.run(ctx, ask)
 		}
 	},
@@ -61,8 +71,9 @@ affect the exit status.`,
 // An applyRun is one invocation of apply.
 type applyRun struct {
 	*guardedPlan
-	folder string
-	scope  checkout.Scope
+	folder  string
+	scope   checkout.Scope
+	rollout *rolloutRun
 }
 
 func (a *applyRun) run(ctx context.Context, ask askFunc) error {
@@ -71,18 +82,42 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 		verb = "comparing %s with %s"
 	}
 	inform(verb+", through the gateway %s", printable(a.arg()), printable(a.folder), a.gateway)
+	if warning := nameWarning(a.folder, false); warning != "" && a.folder != "" {
+		hint("%s", warning)
+	}
 	a.request.Path, a.undo.places = "/apply/"+a.folder, []string{a.folder}
 	a.replan, a.resume = "apply again to see a new plan", "Apply again to go on"
 	a.scope.IsLocked = func(now record.Record) bool { return a.whyLocked(now, record.Record{}) != "" }
+	if a.rollout.isWanted() {
+		ask = a.withRollout(ask)
+		defer a.rollout.end(ctx)
+	}
 	switch err := a.carryOut(ctx, ask, a.propose); {
+	case errors.Is(err, checkout.ErrTooLarge) && a.rollout.isWanted():
+		return fmt.Errorf("%w. With -rollout, only a smaller plan will do", err)
 	case err != nil:
 		return err
 	case a.todo == 0:
 		inform("%s is up to date", printable(a.folder))
+	case a.dryRun && a.rollout.isWanted():
+		return cmp.Or(a.rollout.prepare(ctx, a.guardedPlan, a.folder), answerNo(&settings.Exit{Status: 1}))
 	case a.dryRun:
 		return answerNo(&settings.Exit{Status: 1})
 	}
 	return nil
+}
+
+// withRollout returns the confirmation of a plan by the user, and then by the machines of the rollout.
+func (a *applyRun) withRollout(ask askFunc) askFunc {
+	return func(ctx context.Context, question string) error {
+		if err := a.rollout.prepare(ctx, a.guardedPlan, a.folder); err != nil {
+			return err
+		}
+		if err := ask(ctx, question); err != nil {
+			return err
+		}
+		return a.rollout.run(ctx)
+	}
 }
 
 // propose is a proposer of the keys that differ from their files.

@@ -56,6 +56,7 @@ var samples = map[string]sample{
 	"diff":       {succeeds: "-since BEFORE app/", no: []string{"-since BEFORE none"}},
 	"undo":       {succeeds: "-yes -to BEFORE app/", proof: "! ls app/", no: []string{"-yes -to BEFORE none"}},
 	"status":     {},
+	"rollouts":   {},
 	"top":        {},
 	"where":      {succeeds: "app/a"},
 	"readers":    {succeeds: "app/a", no: []string{"none"}},
@@ -187,7 +188,7 @@ func TestAllCommandsCanBeQuiet(t *testing.T) {
 			t.Errorf("%s -q: status %d: %s", r.command.name, status, errs)
 		}
 		rest := undoCommandLine.ReplaceAllString(out.String(), "")
-		hasResult := !r.command.writes && !slices.Contains([]string{"grep", "readers"}, r.command.name)
+		hasResult := !r.command.writes && !slices.Contains([]string{"grep", "readers", "rollouts"}, r.command.name)
 		if (rest != "") != hasResult || r.command.writes && !r.isDone() {
 			t.Errorf("%s -q hasn't done its job, or prints %q", r.command.name, rest)
 		}
@@ -213,7 +214,7 @@ func TestAllChangesOutliveAClosedPipe(t *testing.T) {
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		if !r.command.writes {
 			status, _ := r.run(closedPipe{}, r.succeeds)
-			if status == 0 && !slices.Contains([]string{"grep", "watch", "readers"}, r.command.name) {
+			if status == 0 && !slices.Contains([]string{"grep", "watch", "readers", "rollouts"}, r.command.name) {
 				t.Errorf("%s passes an incomplete result for a whole one", r.command.name)
 			}
 			return

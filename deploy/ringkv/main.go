@@ -111,6 +111,7 @@ var groups = []group{
 		mvCommand,
 		rmCommand,
 		applyCommand,
+		rolloutsCommand,
 	}},
 	{"History", []command{logCommand, diffCommand, undoCommand}},
 	{"Cluster and clients", []command{

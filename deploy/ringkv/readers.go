@@ -32,6 +32,8 @@ type reader struct {
 	Since  time.Time `json:"since"`
 	Newest bool      `json:"newest"`
 	Waits  bool      `json:"waits"`
+
+	InRollout bool `json:"in_rollout,omitempty"`
 }
 
 func listReaders(ctx context.Context, c call) error {
@@ -67,6 +69,8 @@ func printReaders(c call, readers []reader) error {
 	for _, r := range readers {
 		value := "has the newest value"
 		switch {
+		case !r.Newest && r.InRollout:
+			value = "has the value of a rollout"
 		case !r.Newest && r.Waits:
 			value = "is about to get a new value"
 		case !r.Newest:

@@ -116,7 +116,7 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 		"rm": {"-r -dry-run $F"}, "apply": {"-yes $D $F"}, "log": {"$F", "-p $F"}, "diff": {"-since $T $F"},
 		"undo": {"-yes -to $T $F"}, "status": {""}, "top": {""}, "where": {"$K"}, "readers": {"$K"}, "folders": {""},
 	}
-	without := strings.Fields("get grep watch put backup restore export import adopt release completion version")
+	without := strings.Fields("get grep watch put rollouts backup restore export import adopt release completion version")
 	colour, sentence := regexp.MustCompile("\x1b\\[(1|3[1236])?m"), regexp.MustCompile(`copy\.|requests a second`)
 	s := newTestScreen(t)
 	fromConsul := []string{"-from-consul", strings.Repeat("legacy/", 10)}

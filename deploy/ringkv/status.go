@@ -43,6 +43,11 @@ func status(ctx context.Context, c call) error {
 	if _, err := c.out.Write(text); err != nil {
 		return err
 	}
+	if !c.json && s.State != cluster.Down {
+		ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+		defer cancel()
+		_, _ = printRollouts(ctx, c) // the status needs neither a token, nor a gateway that knows rollouts
+	}
 	if status := exitStatusOf[s.State]; status != 0 {
 		return &settings.Exit{Status: status}
 	}

@@ -26,6 +26,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
@@ -157,7 +158,8 @@ func (s *server) serveKV(w http.ResponseWriter, r *http.Request, migration Migra
 		return err
 	}
 	if to := cleanURL(r.URL); to != "" {
-		http.Redirect(w, r, httpapi.Base(r.Context())+to, http.StatusTemporaryRedirect)
+		http.Redirect(w, r, staging.MachineOf(r.Context()).Path()+httpapi.Base(r.Context())+to,
+			http.StatusTemporaryRedirect)
 		return nil
 	}
 	q, err := parse(w, r, s.methods...)
@@ -224,6 +226,12 @@ func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (er
 	}
 	if q.client, err = s.router.Guard(r); err != nil {
 		return err
+	}
+	if machine := staging.MachineOf(r.Context()); machine != nil && r.Method == http.MethodGet && s.checkPlace(q) == nil {
+		if q.view, err = machine.Read(r.Context(), q.client, q.key, q.prefix); err != nil {
+			return err
+		}
+		defer q.view.Close()
 	}
 	if err := s.checkName(r.Context(), q); err != nil {
 		return err

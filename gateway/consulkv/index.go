@@ -54,6 +54,24 @@ func keyIndex(client uint64, r record.Record) uint64 {
 	return r.Known().Index()
 }
 
+// risingKeyIndex is keyIndex for a key that may return to an earlier version, as when a rollout is taken back. Like the
+// index of a list, it then is the next number above the client's that ends in the same 32 bits.
+func risingKeyIndex(client uint64, r record.Record) uint64 {
+	const span, end = 1 << 32, 1 << 53
+	index := keyIndex(client, r)
+	if index < client && client < end-span {
+		index += (client - index + span - 1) / span * span
+	}
+	return index
+}
+
+func (q *query) keyIndex(r record.Record) uint64 {
+	if q.view != nil {
+		return risingKeyIndex(q.index, r)
+	}
+	return keyIndex(q.index, r)
+}
+
 // ListIndex is keyIndex for a list. It returns the client's index if that ends in the list's hash,
 // else the next higher number that does. It begins again when the numbers of lists are used up.
 func ListIndex(client uint64, list watch.Summary) uint64 {

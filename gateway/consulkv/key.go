@@ -63,10 +63,10 @@ func (s *server) exists(ctx context.Context, q *query) (bool, error) {
 	if err != nil {
 		return false, err
 	} else if !q.prefix {
-		rec, err := s.store.Get(ctx, key, consistent)
+		rec, err := s.storeFor(q).Get(ctx, key, consistent)
 		return rec.Exists(), err
 	}
-	scan := s.store.Scan(q.client, guard.Range{Prefix: q.key})
+	scan := s.storeFor(q).Scan(q.client, guard.Range{Prefix: q.key})
 	scan.Limit = 1
 	for page, err := range scan.Pages(ctx) {
 		if err != nil || page.Len() > 0 {

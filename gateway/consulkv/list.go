@@ -35,6 +35,9 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	if q.Has("keys") {
 		spec.Format = namesFormat
 	}
+	if spec.Separator != "" && q.seesRollout() { // the plan may change which key is a subfolder's first
+		return s.listFromAllKeys(w, r, q)
+	}
 	if spec.Separator != "" && q.index != 0 && !q.client.Unrestricted() {
 		// Which keys count for the index has to be known before the wait.
 		if all, err := s.needsAllKeys(r, q, spec); err != nil {
@@ -79,7 +82,7 @@ func (s *server) checkList(w http.ResponseWriter, r *http.Request, q *query) err
 func (s *server) listUncached(w http.ResponseWriter, r *http.Request, q *query) (err error) {
 	l := s.newLister(r, q, q.separator() != "" && q.index == 0, guard.Folder{})
 	if !l.paged {
-		q.waitFor(r, func(ctx context.Context) { err = s.store.AwaitList(ctx, q.key, q.listChanged) })
+		q.waitFor(r, func(ctx context.Context) { err = s.storeFor(q).AwaitList(ctx, q.key, q.listChanged) })
 	}
 	if err != nil {
 		return err
@@ -96,7 +99,7 @@ func (s *server) listInOrder(w http.ResponseWriter, r *http.Request, q *query, s
 		return err
 	}
 	semaphore := l.semaphore && l.summary.Keys <= folders.MaxOrdered
-	folder, err := s.store.CurrentFolder(r.Context(), spec, semaphore)
+	folder, err := s.storeFor(q).CurrentFolder(r.Context(), spec, semaphore)
 	switch {
 	case err != nil:
 		return err
@@ -121,15 +124,16 @@ func (s *server) awaitFolder(r *http.Request, q *query, spec folders.Spec) (
 	folder guard.Folder, err error,
 ) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
-		folder, err = s.store.AwaitFolder(ctx, spec, q.listChanged)
+		folder, err = s.storeFor(q).AwaitFolder(ctx, spec, q.listChanged)
 	}); !waited {
-		return s.store.CachedFolder(r.Context(), spec)
+		return s.storeFor(q).CachedFolder(r.Context(), spec)
 	}
 	if seen := q.index - 1; folder.Exists() && seen%2 == 0 && ListIndex(seen, folder.Summary()) == seen {
 		q.wait = min(q.wait, consulapi.ForeignPause) // the client has added 1 to the list's index
 		q.waitFor(r, func(ctx context.Context) {
 			folder.Release()
-			folder, err = s.store.AwaitFolder(ctx, spec, func(list watch.Summary) bool { return ListIndex(seen, list) != seen })
+			folder, err = s.storeFor(q).AwaitFolder(ctx, spec,
+				func(list watch.Summary) bool { return ListIndex(seen, list) != seen })
 		})
 	}
 	return folder, err
@@ -137,7 +141,7 @@ func (s *server) awaitFolder(r *http.Request, q *query, spec folders.Spec) (
 
 // needsAllKeys reports whether the client may not read the first key of some subfolder.
 func (s *server) needsAllKeys(r *http.Request, q *query, spec folders.Spec) (bool, error) {
-	folder, err := s.store.CachedFolder(r.Context(), spec)
+	folder, err := s.storeFor(q).CachedFolder(r.Context(), spec)
 	if err != nil {
 		return false, err
 	}

@@ -39,7 +39,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err != nil {
 		return err
 	}
-	setMeta(w, keyIndex(q.index, rec))
+	setMeta(w, q.keyIndex(rec))
 	q.markStale(w)
 	if !rec.Exists() {
 		w.WriteHeader(http.StatusNotFound)
@@ -64,16 +64,19 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 // another one.
 func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Record, err error) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
-		rec, err = s.store.Await(ctx, key, func(r record.Record) bool {
-			return keyIndex(q.index, r) != q.index
+		rec, err = s.storeFor(q).Await(ctx, key, func(r record.Record) bool {
+			return q.keyIndex(r) != q.index
 		})
 	}); !waited {
 		return s.storeFor(q).Get(r.Context(), key, consistent)
 	}
-	if seen := keyIndex(q.index, rec); err == nil && seen < q.index { // the index is of another key
-		q.wait = min(q.wait, consulapi.ForeignPause)
+	if seen := q.keyIndex(rec); err == nil && seen != q.index && keyIndex(q.index, rec) < q.index {
+		q.wait = min(q.wait, consulapi.ForeignPause) // the index is of another key
+		if q.view != nil {                           // or of a planned value that has been taken back, which is urgent
+			q.wait = min(q.wait, consulapi.ForeignPause/4)
+		}
 		q.waitFor(r, func(ctx context.Context) {
-			rec, err = s.store.Await(ctx, key, func(r record.Record) bool { return keyIndex(q.index, r) != seen })
+			rec, err = s.storeFor(q).Await(ctx, key, func(r record.Record) bool { return q.keyIndex(r) != seen })
 		})
 	}
 	return rec, err
@@ -85,6 +88,9 @@ func (q *query) waitFor(r *http.Request, wait func(context.Context)) bool {
 	return q.index != 0 && q.bound == nil && httpapi.Wait(r, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, q.wait)
 		defer cancel()
+		if q.view != nil {
+			defer context.AfterFunc(q.view.Outdated, cancel)()
+		}
 		wait(ctx)
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/internal/staleness"
 )
 
@@ -33,10 +34,14 @@ type query struct {
 
 	stale bool             // the client accepts an old value
 	bound *staleness.Bound // nil unless the request is read from last replicas
+	view  *staging.View    // nil unless the request is a read below /as/
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most
 }
+
+// seesRollout reports whether the request is answered with planned values.
+func (q *query) seesRollout() bool { return q.view != nil && q.view.Store != nil }
 
 // number returns the value of a parameter that has to be a number if it is there.
 func (q *query) number(name string) (n uint64, given bool, err error) {

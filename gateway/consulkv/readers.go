@@ -15,7 +15,11 @@ func (s *server) trackReader(w http.ResponseWriter, r *http.Request, q *query) f
 	if s.Readers == nil || q.index == 0 || r.Method != http.MethodGet || q.separator() != "" {
 		return func() {}
 	}
-	answered := s.Readers.Wait(r.RemoteAddr, q.key, q.Has("keys") || q.Has("recurse"), q.index)
+	wait := s.Readers.Wait
+	if q.seesRollout() {
+		wait = s.Readers.WaitInRollout
+	}
+	answered := wait(r.RemoteAddr, q.key, q.Has("keys") || q.Has("recurse"), q.index)
 	return func() {
 		index, _ := strconv.ParseUint(w.Header().Get("X-Consul-Index"), 10, 64) // 0 after an error
 		answered(index)
@@ -32,5 +36,5 @@ func (o *Options) IsNewest(ctx context.Context, r readers.Reader) (is bool, err 
 		return is, err
 	}
 	rec, err := o.Store.Get(ctx, r.Key, consistent)
-	return keyIndex(r.Index, rec) == r.Index, err
+	return risingKeyIndex(r.Index, rec) == r.Index, err
 }

@@ -65,7 +65,7 @@ func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, or
 		err = s.get(w, r, &q)
 	} else if err = s.checkList(w, r, &q); err == nil {
 		// The same keys count for the index as in list.
-		firstOnly := q.separator() != "" && (s.hasCache || q.index == 0)
+		firstOnly := q.separator() != "" && (s.hasCache || q.index == 0) && !q.seesRollout()
 		err = s.newLister(r, &q, firstOnly, guard.Folder{}).stream(w)
 	}
 	if _, stale := q.bound.Age(); stale {
@@ -78,10 +78,14 @@ func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, or
 
 // storeFor returns the store from which a request reads.
 func (s *server) storeFor(q *query) *guard.Store {
-	if q.bound == nil {
-		return s.store
+	store := s.store
+	if q.seesRollout() {
+		store = q.view.Store
 	}
-	return s.store.FromLastReplicas(q.bound)
+	if q.bound == nil {
+		return store
+	}
+	return store.FromLastReplicas(q.bound)
 }
 
 const staleHeader = "Ringkv-Stale"

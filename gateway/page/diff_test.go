@@ -5,17 +5,12 @@ package page_test
 import (
 	"fmt"
 	"os"
-	"strings"
 	"testing"
-
-	"ringkv/gateway/record"
 )
 
 // The page compares values, and checks names, as the ringkv command does.
 func TestDiffAndNames(t *testing.T) {
-	b := startBrowser(t)
-	runAll(t, b, false, map[string]func(*operator){"three lines of 70, in each view": editsYAML})
-	o := newOperator(t, b, false)
+	o := newOperator(t, startBrowser(t), false)
 	o.visit("?view=cluster")
 	o.run(`Promise.all(['diff', 'diffview', 'json', 'keyname', 'kv'].map((name) => import('./page/' + name + '.js')))
 		.then((modules) => { Object.assign(window, ...modules); })`)
@@ -37,40 +32,6 @@ func TestDiffAndNames(t *testing.T) {
 			}
 		})
 	}
-}
-
-func editsYAML(o *operator) {
-	before := strings.Join(numbered("  setting: ", 70), "\n") + "\n"
-	after := strings.NewReplacer("0002", "two", "0035", "<b>", "0066", "many").Replace(before)
-	marks := func(within, words string) {
-		o.t.Helper()
-		o.await(fmt.Sprintf(`all('%[1]s mark').join() === %[2]q && all('%[1]s .fold').length === 2 &&
-			Array.from(document.querySelectorAll('%[1]s :is(del, ins)'), (row) => row.dataset.old + row.dataset.new)
-				.join() === '3,3,36,36,67,67'`, within, words))
-	}
-	const forward, backward = "0002,two,0035,<b>,0066,many", "two,0002,<b>,0035,many,0066"
-	o.store.Seed(record.Record{Key: "app/a.yaml", Value: []byte(before)})
-	o.must(o.tab.LookAt(o.ctx, 1280, 900, "light"))
-	o.visit("?key=app/a.yaml")
-	o.click("#value .actions button")
-	o.fill("textarea", after)
-	o.check(`$('textarea').clientHeight > 600 && document.documentElement.scrollHeight === 900`)
-	o.await(`all('.numbers div').at(-1) === '71'`)
-	o.click(".review")
-	marks("#edit", forward)
-	o.click(".save")
-	o.shows("#byline", "Changed ")
-	o.click("summary")
-	marks("#changes", forward)
-
-	o.click("#path a")
-	o.click("#recent summary")
-	marks("#recent", forward)
-	o.click("#recent .actions button")
-	marks(".confirm", backward)
-	o.click(".save")
-	o.shows("#recent [role=status]", "Undid the change of app/a.yaml.")
-	o.hasValue("app/a.yaml", before)
 }
 
 func withExamples(t *testing.T, path, script string) string {

@@ -3,21 +3,56 @@
 package page_test
 
 import (
+	"fmt"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
 	"ringkv/gateway/record"
-	"ringkv/integration/tier"
 )
 
-// An edit keeps a key's flags and lock, and each write says what it does to that lock.
-func TestFlagsAndLocks(t *testing.T) {
-	tier.Long(t)
+// Before each write, users see which lines it changes, and what it does to a lock.
+func TestReview(t *testing.T) {
 	runAll(t, startBrowser(t), false, map[string]func(*operator){
-		"a key with flags": keepsFlags,
-		"a locked key":     meetsLock,
+		"three lines of 70": editsYAML,
+		"a key with flags":  keepsFlags,
+		"a locked key":      meetsLock,
 	})
+}
+
+func editsYAML(o *operator) {
+	before := strings.Join(numbered("  setting: ", 70), "\n") + "\n"
+	after := strings.NewReplacer("0002", "two", "0035", "<b>", "0066", "many").Replace(before)
+	marks := func(within, words string) {
+		o.t.Helper()
+		o.await(fmt.Sprintf(`all('%[1]s mark').join() === %[2]q && all('%[1]s .fold').length === 2 &&
+			Array.from(document.querySelectorAll('%[1]s :is(del, ins)'), (row) => row.dataset.old + row.dataset.new)
+				.join() === '3,3,36,36,67,67'`, within, words))
+	}
+	const forward, backward = "0002,two,0035,<b>,0066,many", "two,0002,<b>,0035,many,0066"
+	o.store.Seed(record.Record{Key: "app/a.yaml", Value: []byte(before)})
+	o.must(o.tab.LookAt(o.ctx, 1280, 900, "light"))
+	o.visit("?key=app/a.yaml")
+	o.click("#value .actions button")
+	o.fill("textarea", after)
+	o.check(`$('textarea').clientHeight > 600 && document.documentElement.scrollHeight === 900`)
+	o.await(`all('.numbers div').at(-1) === '71'`)
+	o.click(".review")
+	marks("#edit", forward)
+	o.click(".save")
+	o.shows("#byline", "Changed ")
+	o.click("summary")
+	marks("#changes", forward)
+
+	o.click("#path a")
+	o.click("#recent summary")
+	marks("#recent", forward)
+	o.click("#recent .actions button")
+	marks(".confirm", backward)
+	o.click(".save")
+	o.shows("#recent [role=status]", "Undid the change of app/a.yaml.")
+	o.hasValue("app/a.yaml", before)
 }
 
 func keepsFlags(o *operator) {

@@ -18,6 +18,7 @@ func TestViews(t *testing.T) {
 		"a folder opened as a key":     opensFolderAsKey,
 		"the cluster":                  seesCluster,
 		"a tab in the background":      returnsToCluster,
+		"a rollout shows its waves":    seesARollout,
 	})
 }
 
@@ -79,6 +80,16 @@ func seesCluster(o *operator) {
 	o.await(`$('textarea').checkVisibility() && $('textarea').value === 'unsaved app/x'`)
 	o.run(`requests = []; pauses = []`)
 	o.await(noLoadIsRead)
+}
+
+func seesARollout(o *operator) {
+	o.onLoad(`window.canned = { rollouts: [{ folder: 'a b/', service: '<img>', began: '2027-01-01T12:00:00Z',
+		machines: 6, waves: [1, 2, 3], reached: 3, held: 1 }] }`)
+	o.visit("")
+	for _, text := range []string{"A change of a b/ is rolling out to <img> since", "3 of 6 machines have it.",
+		"1 machine: passed", "2 machines: running", "3 machines: waiting", "'a b/'"} {
+		o.await(fmt.Sprintf(`$('#rollouts').textContent.includes(%q)`, text))
+	}
 }
 
 // A hidden tab doesn't ask for the load. When it is shown, it asks at once, and not at its next poll.

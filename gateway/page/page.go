@@ -6,6 +6,7 @@
 //	files/api.js           requests, errors and the ACL token
 //	files/follow.js        polling for the open folder and key
 //	files/cluster.js       status summary, problems, nodes             /cluster
+//	files/rollouts.js      running rollouts and their waves            /rollouts
 //	files/ring.js          the drawing of the ring
 //	files/traffic.js       request rate, p50 and p99 latency           /traffic
 //	files/top.js           the busiest keys, folders and clients       /top

@@ -6,12 +6,10 @@ import (
 	"testing"
 
 	"ringkv/gateway/record"
-	"ringkv/integration/tier"
 )
 
 // The page opens on the recent changes, where users undo them without knowing a key's name.
 func TestRecentChanges(t *testing.T) {
-	tier.Long(t)
 	b := startBrowser(t)
 	runAll(t, b, false, map[string]func(*operator){
 		"a deleted key":   findsDeletedKey,

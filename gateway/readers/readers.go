@@ -33,6 +33,8 @@ type Reader struct {
 	Since  time.Time // when it first waited
 	Index  uint64    // the index that the client was last sent, or already had
 	Waits  bool      // false if it was answered, and hasn't asked again yet
+	// InRollout says that a rollout has reached the client's machine, so that it sees planned values.
+	InRollout bool
 
 	answered time.Time
 }
@@ -56,6 +58,15 @@ type Readers struct {
 // Wait notes that a client waits until key has another index. Call the result with the index that the
 // client is sent, or with 0 if it gets an error. Then it is forgotten.
 func (r *Readers) Wait(client, key string, prefix bool, index uint64) (answered func(index uint64)) {
+	return r.wait(client, key, prefix, index, false)
+}
+
+// WaitInRollout is Wait for a client that a rollout has reached.
+func (r *Readers) WaitInRollout(client, key string, prefix bool, index uint64) (answered func(index uint64)) {
+	return r.wait(client, key, prefix, index, true)
+}
+
+func (r *Readers) wait(client, key string, prefix bool, index uint64, inRollout bool) func(index uint64) {
 	host, _, _ := net.SplitHostPort(client)
 	at := place{host, key, prefix}
 	r.mu.Lock()
@@ -64,7 +75,7 @@ func (r *Readers) Wait(client, key string, prefix bool, index uint64) (answered 
 	if reader == nil {
 		reader = &Reader{Key: key, Prefix: prefix, Since: time.Now()}
 	}
-	reader.Client, reader.Index, reader.Waits = client, index, true
+	reader.Client, reader.Index, reader.Waits, reader.InRollout = client, index, true, inRollout
 	r.addLocked(reader)
 	return func(index uint64) {
 		r.mu.Lock()

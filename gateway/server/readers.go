@@ -31,6 +31,8 @@ type reader struct {
 	Newest  bool      `json:"newest"` // the client has the current value
 	// Waits is true during a blocking query or stream. Otherwise a query returned within the last minute.
 	Waits bool `json:"waits"`
+	// InRollout says that a rollout has reached the client's machine, so that it sees planned values.
+	InRollout bool `json:"in_rollout,omitempty"`
 }
 
 // A readersHandler serves /readers.
@@ -85,7 +87,7 @@ func (g *readersHandler) localReaders(ctx context.Context, key string) ([]reader
 			}
 			newest[keyAtIndex{r.Key, r.Index}] = isNewest
 		}
-		found = append(found, reader{r.Client, g.id, r.Key, r.Prefix, r.Since.UTC(), isNewest, r.Waits})
+		found = append(found, reader{r.Client, g.id, r.Key, r.Prefix, r.Since.UTC(), isNewest, r.Waits, r.InRollout})
 	}
 	return found, nil
 }

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/internal/status"
 	"ringkv/gateway/internal/top"
 	"ringkv/gateway/internal/writers"
@@ -42,6 +43,7 @@ type gateway struct {
 	load         *top.Sketch          // the busiest keys and clients
 	seenSessions seenSessions         // sessions that clients have used through this gateway; empty without -from-consul
 	migration    *migration.Migration // nil without Consul
+	rollouts     *staging.Server
 }
 
 // backends are the clients through which a gateway reaches the nodes and Consul.
@@ -73,6 +75,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	}
 	router := g.newRouter()
 	g.migration = g.newMigration(b.coordinator, b.watcher, b.consulProxy)
+	g.rollouts = staging.New(b.coordinator, b.watcher, g.Clock.Now)
 	if err := g.mountRoutes(router, b); err != nil {
 		return err
 	}
@@ -137,10 +140,11 @@ func (g *gateway) newBackends() (b backends, err error) {
 	return b, nil
 }
 
-// followCluster starts the loops that keep the placement and the ownership table current. That table says which
-// folders are still stored in Consul.
+// followCluster starts the loops that keep the placement, the rollouts and the ownership table current. That table
+// says which folders are still stored in Consul.
 func (g *gateway) followCluster() {
 	g.Go(g.Source.Run)
+	g.Go(g.rollouts.Run)
 	if g.migration != nil {
 		g.Go(g.migration.Run)
 	}
@@ -152,5 +156,5 @@ func (g *gateway) serve(ctx context.Context, router *httpapi.Router, b backends)
 		Limits: g.Limits, Log: g.Log})
 	g.Go(writerNotes.Run)
 	g.Log.Info("gateway is serving", "addr", g.Listener.Addr().String(), "id", g.id, "version", g.cfg.version)
-	g.Serve(ctx, writerNotes.Tag(router), maxConns, nil)
+	g.Serve(ctx, g.rollouts.Wrap(writerNotes.Tag(router)), maxConns, nil)
 }

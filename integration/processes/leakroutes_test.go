@@ -114,6 +114,16 @@ var readEntries = []routeEntry{
 	{request: `PUT /at/{time}/v1/txn | | [{"KV":{"Verb":"get-tree","Key":""}}]`, route: "any /at/TIME/v1",
 		status: 501},
 
+	{request: "GET /rollouts", shows: markerFolder},
+	{request: "GET /as/m1/v1/kv/{path}", route: "GET /v1/kv", only: "gateway", proof: deniedKey, shows: markerValue},
+	{request: "GET /as/m1/v1/kv/{path}?recurse&index=1&wait=1ms", route: "GET /v1/kv", only: "gateway", proof: "app/",
+		shows: markerPlanned},
+	{request: "GET /as/m1/v1/kv/{path}?keys&separator=/&per_page=9", route: "GET /v1/kv", only: "gateway",
+		proof: deniedFolder, shows: markerPlanned},
+	{request: "PUT /rollouts/{path}?id={rollout} | | {}", proof: deniedFolder},
+	{request: "DELETE /rollouts/{path}", proof: deniedFolder, status: 409, shows: "all waves have passed"},
+	{request: "POST /rollouts/{path}?dry-run | | " + rolloutPlan("app/secret/new"), proof: "app/secret/"},
+
 	{request: "GET /locks?prefix={query}", only: "gateway", proof: "app/", shows: markerLock},
 	{request: "GET /locks?prefix={query}", only: "node", proof: "app/", shows: markerLock, forPeers: true},
 	{request: "GET /usage?generation=0&prefix={query}", proof: "app/", forPeers: true},

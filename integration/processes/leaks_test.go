@@ -80,6 +80,7 @@ type leakTest struct {
 	version   string                 // the version of scratchKey during a proof, and otherwise that of deniedKey
 	latest    atomic.Pointer[string] // the version of the latest transaction
 	session   string                 // holds deniedLock
+	rollout   string                 // the ID of the running rollout
 	writerKey string                 // a key below record.WritersPrefix
 
 	writeDue      chan struct{} // nil while the cluster is at rest

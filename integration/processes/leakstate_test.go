@@ -3,18 +3,21 @@
 package processes
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/hashring/poll"
 	"ringkv/integration/load"
 )
 
@@ -31,6 +34,7 @@ const (
 	markerDeleted   = "canaryDeleted" // a key that only the history has
 	markerLock      = "canaryLock"
 	markerBusy      = "canaryBusy"      // keys that are written during the test
+	markerPlanned   = "canaryPlanned"   // a key that only a rollout has
 	markerPinned    = "canaryPinned"    // in -consul-keys
 	markerMoving    = "canaryMoving"    // in -from-consul
 	markerInConsul  = "canaryInConsul"  // a key that -from-consul leaves in Consul
@@ -41,7 +45,7 @@ const (
 )
 
 var markers = []string{markerValue, markerKey, markerExact, markerFolder, markerDeleted, markerLock, markerBusy,
-	markerPinned, markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerOpen}
+	markerPinned, markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOpen}
 
 const (
 	readableKey = "pub/a"
@@ -115,7 +119,8 @@ func (lt *leakTest) names() []string {
 		"app/secret", "app/", "", // their parents
 		deniedPin, "pinned/", // -consul-keys
 		consulsKey, movingFolder, "moving/", "old/shared/", "old/adopted/", "old/", // -from-consul
-		record.ReservedPrefix, record.FoldersKey, record.BackupKey, record.WritersPrefix, lt.writerKey)
+		record.ReservedPrefix, record.FoldersKey, record.BackupKey, record.WritersPrefix, lt.writerKey,
+		record.WritersPrefix+"rollouts", record.DecisionPrefix+"rollout/"+lt.rollout)
 }
 
 // changingNames returns the names for which writeOnce makes a difference.
@@ -133,7 +138,7 @@ func (lt *leakTest) records() []string {
 // fill replaces the placeholders that don't stand for a name.
 func (lt *leakTest) fill(request string, with *token) string {
 	return strings.NewReplacer("{start}", lt.start, "{time}", lt.time, "{version}", lt.version,
-		"{session}", lt.session, "{cursor}", with.cursor).Replace(request)
+		"{session}", lt.session, "{rollout}", lt.rollout, "{cursor}", with.cursor).Replace(request)
 }
 
 // must sends a request to the gateway with full rights until it succeeds, and returns the response.
@@ -212,6 +217,33 @@ func (lt *leakTest) writeState() {
 			return fmt.Errorf("%s is empty", record.WritersPrefix)
 		}
 		return nil
+	})
+	lt.keepRollout()
+}
+
+// rolloutPlan returns a plan that creates keys for the machine m1.
+func rolloutPlan(keys ...string) string {
+	var changes []string
+	for _, key := range keys {
+		changes = append(changes, fmt.Sprintf(`{"key":%q,"value":%q}`, key, valueFor(key)))
+	}
+	return `{"service":"web","machines":["m1"],"waves":[1],"change":{"keys":[` + strings.Join(changes, ",") + "]}}"
+}
+
+// keepRollout shows a new key in a denied folder to the machine m1 until the test ends. Nobody can abort that.
+func (lt *leakTest) keepRollout() {
+	const path = "/rollouts/" + deniedFolder
+	var begun struct{ ID string }
+	if err := json.Unmarshal(lt.must("POST "+path+" | | "+rolloutPlan(deniedFolder+markerPlanned)).body, &begun); err != nil {
+		lt.t.Fatal(err)
+	}
+	lt.rollout = begun.ID
+	var driver sync.WaitGroup
+	lt.t.Cleanup(driver.Wait)
+	driver.Go(func() {
+		poll.Every(lt.t.Context(), time.Second, nil, func(context.Context) {
+			lt.send(lt.gateway.addr, lt.management, "PUT "+path+"?id="+begun.ID+` | | {"reached":1,"passed":true}`)
+		})
 	})
 }
 

@@ -32,6 +32,7 @@
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
+//	rollout_test.go   a change reaches consul-template and nginx in waves, or is taken back
 //	past_test.go      old values are the same in every mix of releases
 //	migration_test.go folders move between Consul and ringkv, as the manual says
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed

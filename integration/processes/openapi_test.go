@@ -45,9 +45,13 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		}
 		return nil
 	})
+	rollout := strings.Split(c.awaitOK(t, "POST", "g1", "/rollouts/app/", rolloutPlan("app/b")).Text, `"`)[3]
 	fill := strings.NewReplacer("VERSION", version, "LONG", strings.Repeat("k", 1025),
 		"LARGE", strings.Repeat("v", 1<<20+1), "EXPIRES", fmt.Sprint(time.Now().Add(time.Hour).Unix()))
 	for _, line := range []string{
+		"200 PUT /rollouts/app/?id=" + rollout + ` | | {"reached":1}`, "200 GET /rollouts", "200 DELETE /rollouts/app/",
+		"409 DELETE /rollouts/app/", "200 POST /rollouts/app/?dry-run | | " + rolloutPlan("app/b"),
+
 		"200 PUT /kv/app/db/ttl?ttl=1h | Content-Type: text/csv | a,b",
 		"200 PUT /kv/app/bytes | If-None-Match: * | \xff",
 		"200 PUT /kv/?key=app/%01 | | v",
@@ -110,7 +114,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		}
 	})
 	t.Run("a write refuses the parameters of other routes", func(t *testing.T) {
-		accepted := []string{"raw", "stale", "consistent", "ttl"}
+		accepted := []string{"raw", "stale", "consistent", "ttl", "id"} // released versions ignore ?id
 		for _, name := range d.queryParameters() {
 			r := c.client.Do(t.Context(), "PUT", d.addr, "/kv/a?"+name+"=30s", new("v"))
 			if (r.Status == http.StatusOK) != slices.Contains(accepted, name) {

@@ -59,7 +59,7 @@ func fromConsulAddress(address, token string) (*Client, error) {
 		return nil, fmt.Errorf("%s: %w", api.HTTPAddrEnvName, err)
 	}
 	path, at, isPast := strings.Cut(u.Path, "/at/")
-	u.Path = path
+	u.Path, _, _ = strings.Cut(path, "/as/") // a machine's own address has only Consul's API
 	c, err := clientOf(u, token)
 	found := nobody
 	if err == nil {

@@ -115,7 +115,7 @@ func About(key string, err error) error {
 
 // Serve serves one request. It authorizes each key, and not the folder.
 func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) error {
-	folder, dryRun, err := parseURL(r, route)
+	folder, dryRun, err := ParseURL(r, route)
 	if err != nil {
 		return err
 	}
@@ -185,8 +185,8 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	return httpapi.RawJSON(w, http.StatusOK, body)
 }
 
-// parseURL refuses unknown parameters, since a misspelt ?dry-run must not write.
-func parseURL(r *http.Request, route Route) (folder string, dryRun bool, err error) {
+// ParseURL returns the folder of a request. It refuses unknown parameters, since a misspelt ?dry-run must not write.
+func ParseURL(r *http.Request, route Route) (folder string, dryRun bool, err error) {
 	folder = r.URL.Path[len(route.Path):]
 	if folder != "" && !strings.HasSuffix(folder, "/") {
 		return "", false, httpapi.BadKey.WithDetail("name a folder, with its slash: " + route.Path + "app/")

@@ -47,6 +47,7 @@ type Snapshot struct {
 	ordered uint64 // sum of the hashes of the ordered records: see update.runInOrder
 	refs    atomic.Int32
 	diffs   diffs
+	variant lastVariant
 }
 
 // A Chunk is a run of keys, and the unit that a change replaces. It is immutable and never empty.

@@ -10,7 +10,8 @@ info:
     [KV](https://developer.hashicorp.com/consul/api-docs/kv),
     [transactions](https://developer.hashicorp.com/consul/api-docs/txn) and
     [sessions](https://developer.hashicorp.com/consul/api-docs/session). `/at/{time}/v1/kv/` is Consul's KV API as of a
-    past time. All routes below `/at/` take only GET and HEAD.
+    past time. All routes below `/at/` take only GET and HEAD. `/as/{machine}/v1/` is Consul's API as one machine sees
+    it during a rollout.
 
     A `{key}` or `{folder}` may contain slashes, which may be sent as they are or as `%2F`. For the type
     `application/x-ndjson`, the schema describes each line. Later releases may add fields to any object.
@@ -143,6 +144,68 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/Applied'}}}
         '412': *error
         default: *error
+
+  /rollouts:
+    get:
+      operationId: listRollouts
+      tags: [keys]
+      summary: List the running rollouts of which the token may read the folder or a planned key
+      responses:
+        '200':
+          description: The rollouts, in the order of their folders.
+          content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Rollout'}}}}
+        default: *error
+
+  /rollouts/{folder}:
+    parameters: [$ref: '#/components/parameters/folder']
+    post:
+      operationId: beginRollout
+      tags: [keys]
+      summary: Store a plan, which no machine sees yet
+      description: >-
+        `ringkv apply -rollout` drives these routes, which never change a key. All need `key:write` on the planned keys.
+        A rollout ends unless it is renewed within 30 seconds.
+      parameters: [$ref: '#/components/parameters/dryRun']
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [service, machines, waves, change]
+              properties:
+                service: {type: string}
+                machines: {type: array, items: {type: string}, description: Node names in the order of the waves.}
+                waves: &waves {type: array, items: {type: integer}, description: The planned size of each wave.}
+                change: {$ref: '#/components/schemas/Changes'}
+      responses: &rollout
+        '200':
+          description: The rollout.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
+        '409': *error
+        default: *error
+    put:
+      operationId: renewRollout
+      tags: [keys]
+      summary: Store the progress of a rollout, which never goes back, and renew its lease
+      parameters: [{name: id, in: query, required: true, schema: {type: string}}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                reached: &reached {type: integer, description: How many of the first machines see the change.}
+                held: &held {type: integer, description: How many reached machines are past their hold.}
+                passed: &passed {type: boolean, description: The change is being committed and can't be aborted.}
+      responses: *rollout
+    delete:
+      operationId: endRollout
+      tags: [keys]
+      summary: End a rollout, so that all machines see the stored keys
+      parameters: [{name: id, in: query, schema: {type: string}, description: The driver sends this. An abort doesn't.}]
+      responses: *rollout
 
   /watch/{name}:
     get:
@@ -600,6 +663,7 @@ paths:
                         since: *time
                         newest: {type: boolean, description: The client has the current value.}
                         waits: {type: boolean, description: A blocking query or a stream is open.}
+                        in_rollout: {type: boolean, description: A rollout shows planned values to the client.}
         default: *error
 
   /top:
@@ -1244,6 +1308,25 @@ components:
         leaving:
           type: object
           properties: {detail: {type: string, description: What the node waits for before it can stop.}}
+    Rollout:
+      type: object
+      required: [id, folder, service, machines, waves, reached, held, passed, began]
+      properties:
+        id: *string
+        folder: *string
+        service: *string
+        machines: {type: integer}
+        waves: *waves
+        reached: *reached
+        held: *held
+        passed: *passed
+        began: *time
+        silent:
+          type: array
+          items: {type: integer}
+          description: >-
+            After a PUT, the positions of the machines that haven't read the folder since the rollout began, reached
+            them, or ended their hold.
     Rebalance:
       type: object
       nullable: true

@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/list"
 	"ringkv/gateway/past"
 	"ringkv/gateway/readers"
@@ -69,6 +70,7 @@ type Options struct {
 	ClusterID  func() string
 	Readers    *readers.Readers // records the clients of blocking queries and streams
 	Metrics    prometheus.Registerer
+	Rollouts   *staging.Server
 }
 
 // Mount adds the routes, and sets router.Owners. It also adds the fallback that forwards the rest of /v1/ to Consul.
@@ -84,6 +86,9 @@ func Mount(router *httpapi.Router, o Options) {
 		CheckOwned: owned.checkKeys})
 	history.Mount(router, history.Options{Source: owned.history, Store: owned.store, Notes: o.Store, Folders: folders,
 		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, Founded: o.founded})
+	if o.Rollouts != nil {
+		o.Rollouts.Mount(router, folders, owned.checkFolder)
+	}
 	stream.Mount(router, stream.Options{Watcher: o.Watcher, History: owned.history, Owned: owned.checkFolder,
 		Readers: o.Readers, Metrics: o.Metrics, Cluster: o.ClusterID})
 }

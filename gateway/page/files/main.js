@@ -9,6 +9,7 @@ import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
 import { showCreateForm, showKey } from './key.js';
 import './keyboard.js';
 import { showRecent } from './recent.js';
+import { refreshRollouts } from './rollouts.js';
 import { bestMatch, endSearch, searchedFolder } from './search.js';
 import { refreshAges } from './time.js';
 import { refreshTop } from './top.js';
@@ -125,6 +126,7 @@ onToken(() => {
 
 open();
 refreshCluster().then(() => repeat(2, refreshCluster));
+refreshRollouts().then(() => repeat(2, refreshRollouts));
 repeat(5, refreshLoad);
 repeat(20, refreshAges);
 document.addEventListener('visibilitychange', refreshLoad);

@@ -53,6 +53,13 @@ func main() {
 	expect(ok(c.ImportDryRunWithBodyWithResponse(ctx, nil, ndjson, body(export))).JSON200.Kept == 3)
 	expect(ok(c.ImportWithBodyWithResponse(ctx, &ImportParams{Replace: yes}, ndjson, body(export))).JSON200.Stored == 3)
 
+	changes.Keys[0].Value = new("planned")
+	plan := BeginRolloutJSONRequestBody{Service: "web", Machines: []string{"m1"}, Waves: []int{1}, Change: changes}
+	renewal := &RenewRolloutParams{Id: ok(c.BeginRolloutWithResponse(ctx, "app/", nil, plan)).JSON200.Id}
+	ok(c.RenewRolloutWithResponse(ctx, "app/", renewal, RenewRolloutJSONRequestBody{Reached: new(1)}))
+	expect(len(*ok(c.ListRolloutsWithResponse(ctx)).JSON200) == 1)
+	expect(ok(c.EndRolloutWithResponse(ctx, "app/", nil)).JSON200.Reached == 1)
+
 	ok(c.GetFoldersWithResponse(ctx))
 	ok(c.MoveFolderWithResponse(ctx, &MoveFolderParams{Folder: "old/", To: "ringkv", Plan: yes, Obstacles: yes}))
 	ok(c.RestoreFoldersWithBodyWithResponse(ctx, "application/json", body(`{"format":1,"folders":{}}`)))

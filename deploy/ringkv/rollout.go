@@ -1,0 +1,247 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/waves"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/rollout"
+	"ringkv/gateway/settings"
+	"ringkv/hashring/poll"
+)
+
+// This file drives apply -rollout, between the confirmation of the plan and its transaction. Package waves makes the
+// decisions, and the gateways end a rollout whose driver has gone.
+
+const (
+	takenBackStatus = 3 // the exit status if some machines have had the change, and the keys stay as they were
+	pollEvery       = time.Second
+	pollTimeout     = 10 * time.Second
+	maxNamed        = 6 // how many machines or waves a remark names
+)
+
+// A rolloutRun is the part of an apply that shows the change to the machines of a service.
+type rolloutRun struct {
+	waves.Rules
+	consulAddress string
+	plan          rollout.Plan
+
+	gateway *client.Client
+	checks  serviceChecks
+	folder  string
+	step    client.OneStep // the transaction that follows the last wave
+	judge   *waves.Judge
+	looked  time.Time      // when Consul was last asked; zero after an error
+	status  rollout.Status // the gateway's last response. Its ID is empty until the rollout has begun
+	shown   int            // how many machines may have the change, since a request for a wave may have lost its response
+}
+
+func newRolloutRun(flags *flag.FlagSet) *rolloutRun {
+	r := &rolloutRun{Rules: waves.Rules{Sizes: waves.Sizes{"1", "5%", "25%"}}}
+	flags.StringVar(&r.plan.Service, "rollout", "", "first show the change to the machines of this Consul `service` in "+
+		"waves, and take it back if their health checks fail. Each machine must read its keys below /as/MACHINE")
+	flags.Var(&r.Sizes, "waves", "with -rollout, the `sizes` of the waves, rounded up. The last size repeats")
+	flags.DurationVar(&r.Hold, "hold", time.Minute, "with -rollout, how long a wave's checks must pass before the "+
+		"next wave. It must exceed the time in which a bad value fails a check")
+	flags.DurationVar(&r.Grace, "grace", 30*time.Second, "with -rollout, how long a machine's checks may fail in "+
+		"total, as during a restart, and how long the machine may take to read the change")
+	flags.IntVar(&r.Tolerate, "tolerate", 0, "with -rollout, the `number` of machines that may exceed -grace")
+	flags.StringVar(&r.consulAddress, "consul", "", "with -rollout, the `address` of the Consul agent that is asked "+
+		"for health checks. Defaults to CONSUL_HTTP_ADDR, then to 127.0.0.1:8500")
+	return r
+}
+
+func (r *rolloutRun) isWanted() bool { return r.plan.Service != "" }
+
+// checkFlags refuses the settings of a rollout without a service, since the change would reach all machines at once.
+func (r *rolloutRun) checkFlags(flags *flag.FlagSet, p *guardedPlan) error {
+	for _, name := range []string{"rollout", "waves", "hold", "grace", "tolerate", "consul"} {
+		if settings.Given(flags)[name] && !r.isWanted() {
+			return &settings.UsageError{Problem: "-" + name + " needs the name of a service, as in -rollout web"}
+		}
+	}
+	if r.isWanted() && (p.keyByKey || p.includeLocked) {
+		return &settings.UsageError{Problem: "-rollout can't be combined with -key-by-key or -include-locked"}
+	} else if r.Hold < pollEvery || r.Grace < 3*pollEvery || r.Tolerate < 0 {
+		return &settings.UsageError{Problem: "-hold is at least 1s, -grace at least 3s, and -tolerate at least 0"}
+	}
+	return nil
+}
+
+// prepare chooses and announces the machines for a plan, unless the rollout would be refused.
+func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string) (err error) {
+	r.gateway, r.folder, r.step = p.gateway, folder, p.request
+	if r.checks, err = newServiceChecks(r.consulAddress, r.plan.Service); err != nil {
+		return err
+	}
+	var failing []string
+	if r.plan.Machines, failing, err = r.checks.machines(ctx); err != nil {
+		return err
+	}
+	r.plan.Waves, r.plan.Change = r.Sizes.For(len(r.plan.Machines)), changeset.Encode(r.step.Changes)
+	err = r.post(ctx, url.Values{"dry-run": {""}})
+	if err != nil && !(p.dryRun && hasStatus(err, http.StatusForbidden)) { // CI may only read
+		return err
+	}
+	if len(failing) > 0 {
+		hint("failing already, and so left out until the keys change: %s", firstFew(failing))
+	}
+	inform("%s of %s will get the change first, in %s of %s, each held for %v", count(len(r.plan.Machines), "machine"),
+		printable(r.plan.Service), count(len(r.plan.Waves), "wave"), firstFew(r.plan.Waves), r.Hold)
+	return nil
+}
+
+func (r *rolloutRun) post(ctx context.Context, query url.Values) error {
+	body, _ := json.Marshal(r.plan) // never fails for this type
+	return r.gateway.Call(ctx,
+		client.Request{Method: http.MethodPost, Path: rolloutsPath + r.folder, Query: query, Body: body}, &r.status)
+}
+
+// run returns nil once all waves have passed. The caller then commits the step, and calls end in any case.
+func (r *rolloutRun) run(ctx context.Context) error {
+	if err := r.post(ctx, nil); err != nil {
+		return err
+	}
+	r.judge, r.looked = waves.NewJudge(r.Rules, r.plan.Machines), time.Now()
+	switch err := r.drive(ctx); {
+	case err == nil:
+		inform("%s all waves have passed", shortTime(time.Now()))
+		return nil
+	case r.shown == 0:
+		return fmt.Errorf("the first wave can't begin: %w", err)
+	default:
+		r.judge.Confirm(rollout.Progress{Reached: r.shown})
+		return &settings.Exit{Status: takenBackStatus, Err: fmt.Errorf("taken back in wave %d, from %d of %s: %w. No "+
+			"key was changed", r.judge.Wave, r.shown, count(len(r.plan.Machines), "machine"), err)}
+	}
+}
+
+// drive polls until all waves have passed. Time without answers counts neither for nor against the machines.
+func (r *rolloutRun) drive(ctx context.Context) error {
+	for answered := time.Now(); ; poll.Pause(ctx, pollEvery) {
+		verdict, err := r.poll(ctx)
+		switch f, fromGateway := errors.AsType[*client.Failure](err); {
+		case ctx.Err() != nil:
+			return errors.New("the command was interrupted")
+		case verdict != nil, r.status.Passed:
+			return verdict
+		case err == nil:
+			answered = time.Now()
+		case fromGateway && len(f.Changed) > 0:
+			return fmt.Errorf("%s: %s", printable(f.Changed[0].Key), explainConflict(f.Changed[0]))
+		case fromGateway && !f.Transient, time.Since(answered) >= r.Grace:
+			return err
+		default:
+			r.looked = time.Time{}
+		}
+	}
+}
+
+var errNoAnswer = errors.New("the gateway or Consul doesn't answer in time")
+
+// poll renews the lease, looks at the keys and the machines, and makes the progress that they allow. So a wave only ever
+// begins right after such a look. A verdict takes the rollout back.
+func (r *rolloutRun) poll(ctx context.Context) (verdict, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, min(pollTimeout, r.Grace), errNoAnswer)
+	defer cancel()
+	if err := r.renew(ctx, r.status.Progress); err != nil || r.status.Passed {
+		return nil, err
+	}
+	if err := r.checkVersions(ctx); err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	// More than pollTimeout passes if this process was suspended, and so has seen nothing.
+	// A look after an error counts for one interval, or a rollout of which every second poll fails would never end.
+	since := cmp.Or(r.looked, now.Add(-pollEvery))
+	seen := waves.Observation{Elapsed: min(now.Sub(since), pollTimeout), Silent: r.status.Silent}
+	r.looked = now
+	if seen.Failures, err = r.checks.failures(ctx, r.plan.Machines); err != nil {
+		return nil, err
+	}
+	next, losses, verdict := r.judge.Observe(seen)
+	for _, loss := range losses[:min(len(losses), maxNamed)] {
+		hint("%s", output.Line(loss))
+	}
+	if verdict != nil || next == r.status.Progress {
+		return verdict, nil
+	}
+	err = r.renew(ctx, next)
+	if f, failed := errors.AsType[*client.Failure](err); !failed || f.Transient {
+		r.shown = max(r.shown, next.Reached)
+	}
+	return nil, err
+}
+
+func (r *rolloutRun) renew(ctx context.Context, to rollout.Progress) error {
+	request := r.request(http.MethodPut)
+	request.Body, _ = json.Marshal(to) // never fails for this type
+	var status rollout.Status
+	if _, err := r.gateway.FetchJSON(ctx, request, &status); err != nil {
+		return err
+	} else if status.Reached > len(r.plan.Machines) {
+		return client.ErrUnreadable
+	}
+	r.status = status
+	if wave := r.judge.Confirm(status.Progress); len(wave) > 0 {
+		inform("%s wave %d: %s (%d of %d)", shortTime(time.Now()), r.judge.Wave, firstFew(wave), status.Reached,
+			status.Machines)
+	}
+	return nil
+}
+
+// checkVersions fails if somebody has written a planned key.
+func (r *rolloutRun) checkVersions(ctx context.Context) error {
+	checks := make([]changeset.Change, len(r.step.Changes))
+	for i, c := range r.step.Changes {
+		checks[i] = changeset.Change{Key: c.Key, Version: c.Version, Check: true}
+	}
+	_, err := r.gateway.FetchJSON(ctx,
+		client.Request{Method: http.MethodPost, Path: r.step.Path, Body: changeset.Encode(checks)}, new(changeset.Result))
+	return err
+}
+
+// end removes the rollout, if one has begun. That takes the change back unless it has been committed.
+func (r *rolloutRun) end(ctx context.Context) {
+	if r.status.ID == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), pollTimeout, errNoAnswer)
+	defer cancel()
+	err := r.gateway.Call(ctx, r.request(http.MethodDelete), new(rollout.Status))
+	if err != nil && !hasStatus(err, http.StatusConflict) { // that status says that it has ended already
+		hint("can't end the rollout now, so the gateways will end it within %v: %v", rollout.Lease, err)
+	}
+}
+
+func (r *rolloutRun) request(method string) client.Request {
+	return client.Request{Method: method, Path: rolloutsPath + r.folder, Query: url.Values{"id": {r.status.ID}}}
+}
+
+func hasStatus(err error, status int) bool {
+	f, failed := errors.AsType[*client.Failure](err)
+	return failed && f.Status == status
+}
+
+// firstFew lists the first of some names or numbers, and counts the others.
+func firstFew[T string | int](all []T) string {
+	var named []string
+	for _, each := range all[:min(len(all), maxNamed)] {
+		named = append(named, printable(fmt.Sprint(each)))
+	}
+	if len(all) > maxNamed {
+		return fmt.Sprintf("%s and %d more", strings.Join(named, ", "), len(all)-maxNamed)
+	}
+	return strings.Join(named, ", ")
+}

@@ -1,0 +1,36 @@
+package apply
+
+import (
+	"context"
+
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/guard"
+)
+
+// Preview returns the flags that each key would have if a client applied some changes without metadata. It refuses the
+// keys that POST /apply/ refuses, and locked keys. It changes nothing, and compares no versions.
+func (s *Server) Preview(ctx context.Context, client guard.Client, folder string, changes []changeset.Change) (
+	flags []uint64, _ error,
+) {
+	keys := guard.Set{}
+	written, checked, err := s.checkKeys(ctx, Route{}, folder, changes)
+	if err == nil {
+		err = authorize(ctx, client, keys, written, checked)
+	}
+	if err != nil {
+		return nil, err
+	}
+	records, err := recordsInRequest(keys, changes, nil)
+	if err != nil {
+		return nil, err
+	}
+	held, err := s.withChecked(ctx, client, keys, nil, written)
+	for _, next := range records {
+		if why := changeset.Spared(held[next.Key], next); why != "" {
+			return nil, About(next.Key, httpapi.Conflict.WithDetail("this key belongs to a lock: "+why))
+		}
+		flags = append(flags, held[next.Key].Flags)
+	}
+	return flags, err
+}
