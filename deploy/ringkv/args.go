@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"ringkv/gateway/settings"
 )
 
 var negativeNumber = regexp.MustCompile(`^-\d`)
@@ -39,8 +41,10 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 				"the value, write -- before it")
 		case isUnknown:
 			return nil, fmt.Errorf("%w: see ringkv %s -h", err, c.name)
-		case err != nil || len(rest) == 0:
-			return positional, err
+		case err != nil:
+			return nil, errors.New(settings.Explain(flags, err.Error()))
+		case len(rest) == 0:
+			return positional, nil
 		}
 		n := 1
 		if last == "--" {

@@ -87,7 +87,7 @@ func ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out io.Writer, 
 		}
 		return cmp.Or(PrintFlags(fs, out), flag.ErrHelp)
 	case err != nil:
-		return errors.New(explain(fs, err.Error()))
+		return errors.New(Explain(fs, err.Error()))
 	case fs.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
 	}
@@ -124,9 +124,9 @@ func wrap(help string) string {
 	return strings.Join(lines, "\n    \t")
 }
 
-// explain rewrites an error message of package flag, so that it says which values the flag accepts
+// Explain rewrites an error message of package flag, so that it says which values the flag accepts
 // instead of "parse error".
-func explain(fs *flag.FlagSet, what string) string {
+func Explain(fs *flag.FlagSet, what string) string {
 	if before, _, found := strings.Cut(what, "slog: "); found {
 		return before + "want debug, info, warn or error"
 	}
