@@ -236,3 +236,15 @@ func TestHeadIsLikeGet(t *testing.T) {
 		}
 	}
 }
+
+func TestAReadNamesTheHolderOfALock(t *testing.T) {
+	const session = "adf4238a-882b-9ddc-4a9d-5b6758e4159e"
+	h, store := withValue(t, "free", "")
+	store.Seed(record.Record{Key: "held", Value: []byte("v"), Lock: &record.Lock{Session: session}})
+	for request, want := range map[string]string{"GET /kv/a": "", "GET /kv/held": session,
+		"GET /kv/held?raw": session, "HEAD /kv/held": session} {
+		if w := do(h, request, nil); w.Code != 200 || w.Header().Get("Ringkv-Session") != want {
+			t.Errorf("%s = %d with %v, want Ringkv-Session %q", request, w.Code, w.Header(), want)
+		}
+	}
+}
