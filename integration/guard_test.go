@@ -30,6 +30,7 @@ var behindTheGuard = map[string]string{
 
 	"gateway/stream/log.go":                 "is shared by all streams, which send only guard.Keys",
 	"gateway/consulkv/readers.go":           "tells only whether a reader of an authorized key is up to date",
+	"gateway/history/founding.go":           "tells only whether the cluster had stored anything when its history began",
 	"gateway/internal/migration/acquire.go": "tells only whether the lock that a request names is held",
 	"gateway/internal/migration/mover/":     "copies whole folders, and authorizes what it reports: see names.go",
 	"gateway/internal/staging/table.go":     "keeps the rollouts' IDs, progress and leases",

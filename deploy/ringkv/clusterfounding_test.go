@@ -47,3 +47,65 @@ func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestNoKeysIsOnlySaidIfNothingWasLost(t *testing.T) {
+	tier.SkipUnderRace(t)
+	three := inprocess.Options{Static: true, Nodes: 3, Replicas: 3}
+	write := func(c testCluster) {
+		c.expect(0, "", "put", "app/gone", "first")
+		c.expect(0, "", "rm", "app/gone")
+		time.Sleep(time.Minute)
+	}
+	wipe := func(c testCluster, ids ...string) {
+		c.Kill(c.t, ids...)
+		for _, id := range ids {
+			c.Wipe(c.t, id)
+			c.Start(c.t, id)
+		}
+		c.WaitWhole(c.t)
+	}
+	for _, state := range []struct {
+		name     string
+		options  inprocess.Options
+		complete bool
+		reach    func(c testCluster)
+	}{
+		{"new", three, true, write},
+		{"restarted", smallCluster, true, func(c testCluster) { write(c); c.Restart(c.t, "n1") }},
+		{"two nodes begin late", three, true, func(c testCluster) { time.Sleep(time.Minute); wipe(c, "n1", "n2"); write(c) }},
+		{"one disk replaced", three, true, func(c testCluster) { write(c); wipe(c, "n1") }},
+		{"two disks replaced", three, false, func(c testCluster) { write(c); wipe(c, "n1", "n2") }},
+		{"and the third node is down", three, false, func(c testCluster) { write(c); wipe(c, "n1", "n2"); c.Kill(c.t, "n3") }},
+		{"in memory", inMemory, false, write},
+		{"switched off", smallCluster, false, func(c testCluster) { write(c); c.Restart(c.t, "n1", "-history", "0") }},
+		{"switched off and on", smallCluster, false, func(c testCluster) {
+			write(c)
+			c.Restart(c.t, "n1", "-history", "0")
+			c.WaitWhole(c.t)
+			c.Restart(c.t, "n1", "-history", "168h")
+		}},
+		{"adopted", inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/"}}, false,
+			func(c testCluster) { write(c); c.expect(0, "", "adopt", "-yes", "app/") }},
+	} {
+		t.Run(state.name, func(t *testing.T) {
+			if state.name != "new" && state.name != "two disks replaced" {
+				tier.Long(t)
+			}
+			withCluster(t, state.options, func(_ *testing.T, c testCluster) {
+				state.reach(c)
+				time.Sleep(20 * time.Second)
+				c.expect(0, "", "put", "app/k", "now")
+				c.expect(1, "history", "undo", "-yes", "-to", "1h", "app/")
+				if state.complete {
+					c.expect(0, "app/k\t-\t\"now\"", "diff", "-since", "1h", "app/")
+					c.expect(0, `"first"`, "log", "-since", "30d", "app/")
+					c.expect(10, "no key app/k at that time", "get", "-exit-if-no", "10", "-at", "1h", "app/k")
+					return
+				}
+				c.expect(1, "history", "diff", "-since", "1h", "app/")
+				c.expect(1, "history", "log", "-since", "1h", "app/k")
+				c.expect(1, "history", "get", "-exit-if-no", "10", "-at", "1h", "app/k")
+			})
+		})
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"path"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
@@ -106,7 +107,7 @@ func getJSON(ctx context.Context, c call) error {
 // getPast prints what a key held at c.at.
 func getPast(ctx context.Context, c call) error {
 	rec, err := c.readRecord(ctx, c.arg())
-	if err != nil {
+	if err != nil && !c.predatesCluster(ctx, err) {
 		return err
 	}
 	table, err := readOwnerTable(ctx, c.gateway) // the token may not read it
@@ -121,6 +122,18 @@ func getPast(ctx context.Context, c call) error {
 		return c.printJSON(json.RawMessage(keyfile.AppendLine(nil, rec)))
 	}
 	return c.printValue(rec.Value)
+}
+
+// predatesCluster reports whether the export of a key has failed only because the cluster had no keys yet at c.at.
+// An export refuses such a time, and /at/TIME/kv/ doesn't.
+func (c call) predatesCluster(ctx context.Context, err error) bool {
+	if f, ok := errors.AsType[*client.Failure](err); !ok || f.Since.IsZero() {
+		return false
+	}
+	read := client.Request{Path: path.Dir(c.exportPath()) + "/kv/", Key: c.arg()}
+	_, err = c.gateway.FetchJSON(ctx, read, new(struct{}))
+	f, ok := errors.AsType[*client.Failure](err)
+	return ok && f.Answer.Error == "not_found"
 }
 
 // explainTooOld returns err, with a time that would work if the history doesn't reach back to the requested one.

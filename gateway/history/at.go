@@ -141,7 +141,7 @@ func (s *pointInTimeStore) Get(ctx context.Context, key string, _ coordinator.Re
 // concludes that it has none now. Like /kv/, it also shows a value that -consul-keys shadows.
 type reader struct {
 	*pointInTimeStore
-	hadNoKeys func(at record.Version, err error) bool
+	hadNoKeys func(context.Context, error) bool
 }
 
 // Get implements httpapi.Reader.
@@ -152,7 +152,7 @@ func (r reader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) 
 	if err == nil {
 		rec, err = recordIn(func(yield func([]past.Line, error) bool) {
 			for lines, err := range Pages(ctx, r.source, queryAt(key, at)) {
-				if r.hadNoKeys(at, err) || !yield(lines, err) {
+				if r.hadNoKeys(ctx, err) || !yield(lines, err) {
 					return
 				}
 			}

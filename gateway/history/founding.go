@@ -1,32 +1,88 @@
 package history
 
 import (
+	"context"
 	"errors"
 	"time"
 
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
 )
 
-// This file lets a log, and the read of one key, reach back before the cluster was founded, when there were no keys.
+// This file lets a log, and the read of one key, reach back before the cluster began, when there were no keys.
 // Undo, exports and Consul's API still refuse such a time: an undo would delete all keys, and the others would give
 // tools an empty copy to act on.
 
-// foundedAfter reports whether the cluster is known to be younger than a point in time.
-func (s *server) foundedAfter(at record.Version) bool {
-	return s.Founded != nil && s.Founded().After(at.Time())
-}
+// newStoreLead is how long the history of a new store begins before its slots, at least: such a store lacks nothing, so
+// it claims its retention period and an hour. After an upgrade both begin together, and after a gap or an eviction the
+// history begins later.
+const newStoreLead = 30 * time.Minute
 
-// beginsAtFounding reports whether history that is complete since a time has all that the cluster ever stored. The
-// first replicas date their coverage one margin before they begin, empty. Retention, lost history and an adoption all
-// move its start past the founding. A much earlier start means that nodes have brought data into the cluster.
-func (s *server) beginsAtFounding(since time.Time) bool {
-	founded := s.Founded()
-	return !since.After(founded) && founded.Sub(since) <= 2*past.Margin(s.MaxSkew)
-}
-
-// hadNoKeys reports whether a query at a point in time has failed only because the cluster didn't exist yet.
-func (s *server) hadNoKeys(at record.Version, err error) bool {
+// hadNoKeys reports whether a query has failed only because it reaches back before the cluster's first write.
+func (s *server) hadNoKeys(ctx context.Context, err error) bool {
 	old, ok := errors.AsType[*past.TooOld](err)
-	return ok && s.foundedAfter(at) && s.beginsAtFounding(old.Since)
+	return ok && !old.Since.IsZero() && s.EmptyUntil != nil && s.EmptyUntil(ctx, old.Since)
+}
+
+// EmptyUntil reports whether the cluster is known to have stored nothing up to since, the start of a quorum's coverage.
+//
+// The placement's date can show that. The first replicas date their coverage one margin before they begin, empty.
+// Retention, lost history and an adoption all move it past the founding, and a much earlier start means that nodes have
+// brought data along. But -nodes has no such date, and nodes may begin late. Then the first nodes have to show it.
+func (n *Nodes) EmptyUntil(ctx context.Context, since time.Time) bool {
+	view := n.View()
+	if view == nil {
+		return false
+	}
+	if founded := view.Document().Founded; !since.After(founded) {
+		return founded.Sub(since) <= 2*past.Margin(n.MaxSkew)
+	}
+	return view.Generation() == 0 && n.foundersWereEmpty(ctx, view, record.At(since))
+}
+
+// foundersWereEmpty reports whether each node retains all that it has ever stored, and nothing of that dates from until
+// or earlier. A majority won't do: with -nodes, a node on a replaced disk looks like one that has started late.
+func (n *Nodes) foundersWereEmpty(ctx context.Context, view *placement.View, until record.Version) bool {
+	if len(view.Down()) > 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
+	defer cancel()
+	q := past.Query{Most: 1, Placement: view.Generation()} // without To, nodes only report their coverage
+	r := newRound(view, q, n.Self, n.Random)
+	for _, m := range r.nodes {
+		identity := placement.Identity(m.ID, m.Disk)
+		a, err := n.Ask(ctx, m, q)
+		if err != nil || !retainsAll(view, identity, a) {
+			return false
+		}
+		r.Answers[identity] = a
+	}
+	if covered, ok := r.Known(); !ok || until.After(covered) { // an adoption, of which nodes know nothing
+		return false
+	}
+	q.To = until
+	for _, m := range r.nodes {
+		for next := new(past.Place); next != nil; {
+			q.After = *next
+			a, err := n.Ask(ctx, m, q)
+			if err != nil || len(a.Lines) > 0 || !retainsAll(view, placement.Identity(m.ID, m.Disk), a) {
+				return false
+			}
+			next = a.Next
+		}
+	}
+	return true
+}
+
+// retainsAll reports whether a node has begun its slots in a new store, whose history is still complete.
+func retainsAll(view *placement.View, identity string, a *past.Answer) bool {
+	for slot := range hashring.Slots {
+		if view.ReplicaSet(slot).Has(identity) && a.Late[slot].Sub(a.Since) < newStoreLead {
+			return false
+		}
+	}
+	return !a.Since.IsZero()
 }

@@ -91,8 +91,8 @@ type Options struct {
 
 	Datacenters consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
 
-	// Founded returns when the cluster began, zero if that is unknown: see founding.go. It may be nil.
-	Founded func() time.Time
+	// EmptyUntil is Nodes.EmptyUntil. If it is nil, every time before the history's start is refused.
+	EmptyUntil func(ctx context.Context, since time.Time) bool
 
 	// InConsul selects more keys that Consul stores, and that so have no history. It may be nil.
 	//

@@ -74,6 +74,22 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if changed {
 		q.Filter = past.Changed
 	}
+	err = s.serveLog(ctx, w, of, q, snapshot, pinned)
+	hasBegun := w.Header().Get("Ringkv-Since") != ""
+	if err == nil || hasBegun || s.EmptyUntil == nil || httpapi.ProblemOf(err).Outcome != httpapi.Gone {
+		return err
+	}
+	covered, failure := s.coverage(ctx, of, q)
+	if failure != nil || !s.EmptyUntil(ctx, covered.Moment()) {
+		return err
+	}
+	q.From = record.Later(q.From, covered) // nothing has happened in between
+	return s.serveLog(ctx, w, of, q, snapshot, pinned)
+}
+
+// serveLog sends the log from q.From on.
+func (s *server) serveLog(ctx context.Context, w http.ResponseWriter, of logSubject, q past.Query, snapshot bool,
+	pinned pins.Set) error {
 	q.To = past.Never                 // a wrong clock may have dated a change far ahead
 	if q.Key == "" && of.restricted { // a dry run, so that a denied key gets a status, and doesn't cut the log off
 		if err := s.forEachLogPage(ctx, of, q, logEnd{}, func([]past.Line) error { return nil }); err != nil {
@@ -173,29 +189,19 @@ func addValues(r *http.Request, q *past.Query) (err error) {
 	return nil
 }
 
-// logStart returns the time at which a log starts. That is ?since=TIME, unless it is missing or the cluster had no
-// keys yet: then it is the earliest time that a quorum covers.
+// logStart returns the time at which a log starts: ?since=TIME, or else the earliest time that a quorum covers.
 func (s *server) logStart(r *http.Request, of logSubject, q past.Query) (record.Version, error) {
-	asked := r.URL.Query()
-	if !asked.Has("since") {
-		return s.coverage(r, of, q)
+	if asked := r.URL.Query(); asked.Has("since") {
+		return s.parsePointInTime(asked.Get("since"))
 	}
-	since, err := s.parsePointInTime(asked.Get("since"))
-	if err != nil || !s.foundedAfter(since) {
-		return since, err
-	}
-	covered, err := s.coverage(r, of, q)
-	if err == nil && s.beginsAtFounding(covered.Moment()) {
-		since = record.Later(since, covered)
-	}
-	return since, err
+	return s.coverage(r.Context(), of, q)
 }
 
 // coverage returns the earliest time that a quorum covers for the keys of a log.
-func (s *server) coverage(r *http.Request, of logSubject, q past.Query) (record.Version, error) {
-	// From and To are zero, which no node covers, so the error reports the coverage.
+func (s *server) coverage(ctx context.Context, of logSubject, q past.Query) (record.Version, error) {
+	q.From, q.To = record.Version{}, record.Version{} // no node covers that, so the error reports the coverage
 	var err error
-	for _, err = range s.logPages(r.Context(), of, q, nil) {
+	for _, err = range s.logPages(ctx, of, q, nil) {
 		break
 	}
 	if old, ok := errors.AsType[*past.TooOld](err); ok && !old.Since.IsZero() {

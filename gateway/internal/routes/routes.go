@@ -85,7 +85,7 @@ func Mount(router *httpapi.Router, o Options) {
 	folders := apply.Mount(router, apply.Options{Store: owned.store, Reader: owned.store, Outdated: o.Outdated,
 		CheckOwned: owned.checkKeys})
 	history.Mount(router, history.Options{Source: owned.history, Store: owned.store, Notes: o.Store, Folders: folders,
-		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, Founded: o.founded})
+		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, EmptyUntil: o.historyNodes().EmptyUntil})
 	if o.Rollouts != nil {
 		o.Rollouts.Mount(router, folders, owned.checkFolder)
 	}
@@ -93,12 +93,8 @@ func Mount(router *httpapi.Router, o Options) {
 		Readers: o.Readers, Metrics: o.Metrics, Cluster: o.ClusterID})
 }
 
-// founded is history.Options.Founded.
-func (o *Options) founded() time.Time {
-	if view := o.View(); view != nil {
-		return view.Document().Founded
-	}
-	return time.Time{}
+func (o *Options) historyNodes() *history.Nodes {
+	return &history.Nodes{View: o.View, Ask: o.Past, Timeout: historyTimeout, Random: rand.Float64, MaxSkew: o.MaxSkew}
 }
 
 // ownedKeys gives access to the keys that ringkv owns. The routes outside Consul's API use it, because they can't
@@ -113,8 +109,7 @@ type ownedKeys struct {
 }
 
 func (o *Options) ownedKeys() ownedKeys {
-	nodes := &history.Nodes{View: o.View, Ask: o.Past, Timeout: historyTimeout, Random: rand.Float64, MaxSkew: o.MaxSkew}
-	source := &history.Transactions{Source: nodes, Outcome: o.Store.Outcome}
+	source := &history.Transactions{Source: o.historyNodes(), Outcome: o.Store.Outcome}
 	if o.Migration == nil {
 		return ownedKeys{store: o.Store, history: source}
 	}
