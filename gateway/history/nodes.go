@@ -67,7 +67,7 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
 		q.Placement, q.Former = view.Generation(), true
-		p, err := n.queryQuorum(ctx, view, q)
+		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, n.Random))
 		if !errors.Is(err, errPlacementChanged) {
 			return p, err
 		}
@@ -77,12 +77,12 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 // queryQuorum queries the nodes of one placement. The first quorum may not cover the query, have
 // damaged lines, or disagree on which keys changed. Then it waits for the other nodes, which may
 // make up for that: see stragglerWait.
-func (n *Nodes) queryQuorum(ctx context.Context, view *placement.View, q past.Query) (page, error) {
+func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r := newRound(view, q, n.Self, n.Random)
+	q := r.Query
 	r.MaxSkew = n.MaxSkew
 	replies, hedged := make(chan reply), make(chan struct{})
 	hedge := sync.OnceFunc(func() { close(hedged) })
@@ -102,22 +102,22 @@ func (n *Nodes) queryQuorum(ctx context.Context, view *placement.View, q past.Qu
 	var slow <-chan time.Time
 	stopWaiting := false // set once a bare quorum has to do
 	for n.View().Generation() == q.Placement {
-		coveredFrom, quorum := r.Known()
-		last := stopWaiting || !slices.Contains(slices.Collect(maps.Values(r.pending)), true)
+		quorum, covered := r.check()
+		last := stopWaiting || !r.awaitsPassingNode()
 		switch {
 		case !quorum && (len(r.pending) == 0 || ctx.Err() != nil):
 			return page{}, r.failure()
 		case !quorum:
-		case !coveredFrom.After(q.From):
+		case covered && (last || !r.doubts.worthWaiting()):
 			p := merge(&r.Union)
-			isDamaged := func(l past.Line) bool { return l.Damaged }
-			if last || !slices.ContainsFunc(p.lines, isDamaged) && len(p.unconfirmed) <= fewLookups {
+			if r.doubts = doubtsOf(p); last || !r.doubts.worthWaiting() {
 				return p, nil
 			}
 		case last:
+			coveredFrom, _ := r.Known()
 			return page{}, tooOld(coveredFrom)
 		}
-		if quorum && slow == nil && (!coveredFrom.After(q.From) || q.To.IsZero()) {
+		if quorum && slow == nil && (covered || q.To.IsZero()) {
 			slow = time.After(stragglerWait)
 		}
 		if r.replyCount >= r.initialFanout {
@@ -180,7 +180,9 @@ func (n *Nodes) pollNode(
 
 // A round is the state of one query to the nodes of one placement.
 type round struct {
-	past.Union
+	progress
+	doubts doubts // what remains of those of the last merge
+
 	nodes []placement.Member // the nodes to ask; those that fail their checks come last
 	// initialFanout is the number of nodes asked before hedging. They are a majority of each slot.
 	initialFanout int
@@ -239,6 +241,16 @@ func newRound(view *placement.View, q past.Query, self string, random func() flo
 	return r
 }
 
+// awaitsPassingNode reports whether a node that passes its checks is still polled.
+func (r *round) awaitsPassingNode() bool {
+	for _, passing := range r.pending {
+		if passing {
+			return true
+		}
+	}
+	return false
+}
+
 func (r *round) take(reply reply) {
 	id, a := reply.node.ID, reply.answer
 	identity := placement.Identity(id, reply.node.Disk)
@@ -255,7 +267,11 @@ func (r *round) take(reply reply) {
 		r.notes[id] = "fails: " + reply.err.Error()
 		return
 	}
-	r.Answers[identity] = a
+	if old := r.Answers[identity]; old != nil {
+		r.doubts.drop(old)
+	}
+	r.doubts.drop(a)
+	r.add(identity, a)
 	switch {
 	case !a.Same:
 		r.notes[id] = "knows another placement"

@@ -1,0 +1,110 @@
+package history
+
+import (
+	"slices"
+	"strings"
+
+	"ringkv/gateway/past"
+	"ringkv/hashring"
+)
+
+// This file keeps the work for one reply small. To check all slots or merge all lines after each reply would make a
+// query dearer with every node that is late.
+
+// A progress is a Union that remembers which slots its answers suffice for. Answers must come through add.
+type progress struct {
+	past.Union
+	withQuorum, covered sweep
+}
+
+// add takes in the answer of a node. Its first one can only help a slot. A later one may take back what it replaces.
+func (p *progress) add(identity string, a *past.Answer) {
+	if old := p.Answers[identity]; old != nil && old.Same {
+		p.covered.passed = 0
+		if !a.Same || !isSubsequence(a.Others, old.Others) {
+			p.withQuorum.passed = 0
+		}
+	}
+	p.Answers[identity] = a
+}
+
+// isSubsequence reports whether all has the elements of some, in the same order.
+func isSubsequence(some, all []int) bool {
+	for _, v := range all {
+		if len(some) > 0 && some[0] == v {
+			some = some[1:]
+		}
+	}
+	return len(some) == 0
+}
+
+// check reports what Known would: whether each slot has a quorum, and whether the quorums cover the query.
+func (p *progress) check() (quorum, covered bool) {
+	q := &p.Query
+	if q.Key != "" {
+		from, ok := p.Known()
+		return ok, ok && !from.After(q.From)
+	}
+	present := p.Union // usually enough, and a third of the work for a slot that has ever moved
+	present.Previous = nil
+	hasQuorum := func(slot int) bool {
+		_, _, ok := present.KnownOf(slot)
+		return ok
+	}
+	isCovered := func(slot int) bool {
+		from, _, ok := present.KnownOf(slot)
+		if ok && from.After(q.From) {
+			from, _, _ = p.KnownOf(slot)
+		}
+		return ok && !from.After(q.From)
+	}
+	if p.covered.all(&q.Slots, isCovered) {
+		return true, true
+	}
+	return hasQuorum(p.covered.next) && p.withQuorum.all(&q.Slots, hasQuorum), false
+}
+
+// A sweep checks a condition for all slots, in a circle. It stops at a slot that fails, and resumes there.
+type sweep struct {
+	next   int
+	passed int // number of slots just before next that are known to pass
+}
+
+// all reports whether each of the slots passes.
+func (s *sweep) all(slots *past.Slots, passes func(slot int) bool) bool {
+	for ; s.passed < hashring.Slots; s.passed++ {
+		if slots.Has(s.next) && !passes(s.next) {
+			return false
+		}
+		s.next = (s.next + 1) % hashring.Slots
+	}
+	return true
+}
+
+// doubts are the keys of a page for which further answers are wanted. They only decide when to merge again.
+type doubts struct {
+	damaged, unconfirmed []string
+}
+
+func doubtsOf(p page) doubts {
+	d := doubts{unconfirmed: slices.Clone(p.unconfirmed)}
+	for _, l := range p.lines {
+		if l.Damaged {
+			d.damaged = append(d.damaged, l.Key)
+		}
+	}
+	return d
+}
+
+// worthWaiting reports whether a quorum should wait for other nodes.
+func (d *doubts) worthWaiting() bool { return len(d.damaged) > 0 || len(d.unconfirmed) > fewLookups }
+
+// drop forgets the keys that an answer may settle, or move to the next page.
+func (d *doubts) drop(a *past.Answer) {
+	isAffected := func(key string) bool {
+		_, found := slices.BinarySearchFunc(a.Lines, key,
+			func(l past.Line, key string) int { return strings.Compare(l.Key, key) })
+		return found || a.Next != nil && a.Next.Key <= key
+	}
+	d.damaged, d.unconfirmed = slices.DeleteFunc(d.damaged, isAffected), slices.DeleteFunc(d.unconfirmed, isAffected)
+}
