@@ -44,8 +44,8 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 	a.Same, a.Late, a.Former = true, map[int]time.Time{}, map[int]time.Time{}
 	answered, needed := r.opt.Now(), q.From.Time().Add(-past.Margin(r.opt.MaxSkew))
 	slotOfKey := hashring.SlotOf(q.Key)
-	for slot, s := range now.states {
-		set := now.view.ReplicaSet(slot)
+	for _, slot := range now.held {
+		s, set := now.states[slot], now.view.ReplicaSet(slot)
 		if !r.opt.Only(slot) || !q.Slots.Has(slot) || q.Key != "" && slot != slotOfKey {
 			continue
 		}

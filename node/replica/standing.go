@@ -12,6 +12,7 @@ type standing struct {
 	view   *placement.View // nil while no placement is known
 	states [hashring.Slots]*State
 	others []wire.SlotHold // slots whose state differs from the placement of view
+	held   []int           // slots, in order, of which this node is a replica in view, or still has a copy
 	epoch  uint64          // see wire.SlotReport.Epoch
 	swaps  uint64          // Replica.swaps before the states were read
 }
@@ -37,6 +38,9 @@ func (r *Replica) standing() *standing {
 		}
 		if view != nil {
 			next.epoch = max(next.epoch, s.promisedBeside(view.ReplicaSet(slot), view.Generation()))
+			if s != nil && s.InSync != nil || view.ReplicaSet(slot).Has(r.self) {
+				next.held = append(next.held, slot)
+			}
 		}
 		if r.opt.Only(slot) && (view == nil || !r.asPlaced(s, view.ReplicaSet(slot))) {
 			next.others = append(next.others, hold(slot, s))
