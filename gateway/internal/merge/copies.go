@@ -128,8 +128,10 @@ func (s *Survey) Copies(w Writer) Copies {
 			out.FullDisks = append(out.FullDisks, id)
 		}
 	}
+	strays := s.strayHolders()
 	for slot := range hashring.Slots {
 		if s.only(slot) {
+			t.holders = s.appendReplicas(append(t.holders[:0], strays[slot]...), slot)
 			t.count(slot, w.Quorum)
 		}
 	}
@@ -139,11 +141,35 @@ func (s *Survey) Copies(w Writer) Copies {
 	return t.out
 }
 
+// strayHolders returns, by slot, the answers of the nodes that report a slot without being one of its replicas.
+func (s *Survey) strayHolders() map[int][]*Answer {
+	strays := map[int][]*Answer{}
+	for _, a := range s.Parts {
+		for _, h := range a.Holds {
+			if h.Slot < hashring.Slots && !s.View.ReplicaSet(h.Slot).Has(a.Node) && !slices.Contains(strays[h.Slot], a) {
+				strays[h.Slot] = append(strays[h.Slot], a)
+			}
+		}
+	}
+	return strays
+}
+
+// appendReplicas appends the answers of a slot's replicas.
+func (s *Survey) appendReplicas(answers []*Answer, slot int) []*Answer {
+	for _, identity := range s.View.ReplicaSet(slot).Nodes {
+		if a := s.Parts[identity]; a != nil {
+			answers = append(answers, a)
+		}
+	}
+	return answers
+}
+
 // A tally is Copies while the slots are counted.
 type tally struct {
 	*Survey
 	out                       Copies
 	awaited, outdated, cutOff map[string]bool
+	holders                   []*Answer // the nodes that may hold the slot that is being counted
 }
 
 // count adds one slot.
@@ -153,7 +179,7 @@ func (t *tally) count(slot, writeQuorum int) {
 	// While a slot moves, the nodes that it leaves count as well: they keep it until the new ones have all of it.
 	// They get no new writes, so they don't stand in for a replica that is behind.
 	whole, current, behind, base := 0, 0, 0, uint64(0)
-	for _, a := range t.Parts {
+	for _, a := range t.holders {
 		if h, ok := a.hold(slot, set, false); ok && h.Whole {
 			whole, base = whole+1, max(base, h.Since)
 			if !a.Condition.IsBehind(slot) {
@@ -223,8 +249,8 @@ func (t *tally) reads(identity string, slot int) bool {
 		return b != nil && a.Condition.Reaches(other) && !b.refuses(slot, set)
 	}
 	base, held := uint64(0), false
-	for other, b := range t.Parts {
-		if h, ok := b.hold(slot, set, false); ok && h.Whole && answers(other) {
+	for _, b := range t.holders {
+		if h, ok := b.hold(slot, set, false); ok && h.Whole && answers(b.Node) {
 			base, held = max(base, h.Since), true
 		}
 	}
