@@ -94,7 +94,7 @@ func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without
 		}
 	}
 	spare := (len(view.Replicas(0)) - 1) / 2
-	if len(without) > spare {
+	if len(without) > spare && !s.hasMajorities(view) {
 		return nil, nil
 	}
 	for len(without) < spare {
@@ -104,6 +104,22 @@ func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without
 	}
 	slices.SortStableFunc(asked, func(a, b placement.RingNode) int { return b.Slots - a.Slots })
 	return asked, without
+}
+
+// hasMajorities reports whether each slot has a majority of usable replicas, as it has if the others are in one zone.
+func (s *Scan) hasMajorities(view *placement.View) bool {
+	for slot := range hashring.Slots {
+		replicas, usable := view.Replicas(slot), 0
+		for _, r := range replicas {
+			if r.Passing && !s.failed[r.ID] {
+				usable++
+			}
+		}
+		if usable <= len(replicas)/2 {
+			return false
+		}
+	}
+	return true
 }
 
 // sum adds up the answers of the nodes. The first chooses the range. It returns nil if one fails.
