@@ -48,6 +48,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -96,6 +97,7 @@ type Coordinator struct {
 	fullDisks     fullDisks
 
 	queues
+	layouts      merge.Layouts
 	listRotation atomic.Uint32 // counts lists, to rotate the nodes that are asked
 	latches      latches
 	hotKeys      contendedKeys // recently contended keys, which a writer reads before it starts a ballot

@@ -21,7 +21,7 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 	if c.clock != nil {
 		writer.Now = c.clock.Now()
 	}
-	s := merge.NewRound(view, c.quorum, c.opt.Only)
+	s := c.layouts.NewRound(view, c.quorum, c.opt.Only)
 	answered := s.AskHolders(func(id, addr string, req *wire.Request, to chan<- wire.Reply) {
 		c.peers.Send(id, addr, req, deadline, to)
 	})

@@ -60,7 +60,7 @@ func (r *feedRead) scanMayHelp() bool {
 // collect makes one attempt to read the change feeds. It returns tryAgain if too few nodes can be reached.
 func (r *feedRead) collect() result {
 	nodes, first, usable := r.candidates()
-	if !r.s.Covers(r.since.Generation, func(identity string) bool { return slices.Contains(usable, identity) }) {
+	if !r.s.Covers(r.since.Generation, among(usable)) {
 		for _, n := range r.s.View.Down() {
 			r.errs.add(nodeDown, n.ID, "is not passing its check")
 		}
@@ -120,13 +120,20 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
 	}
 	if r.opt.From == nil && r.opt.Pause == 0 && first > 0 {
-		if enough, _ := r.s.CoversByCount(r.since.Generation, func(identity string) bool {
-			return slices.Contains(identities[:first-1], identity)
-		}); enough {
+		if enough, _ := r.s.CoversByCount(r.since.Generation, among(identities[:first-1])); enough {
 			first--
 		}
 	}
 	return nodes, first, identities
+}
+
+// among returns a function that reports whether a node is one of these.
+func among(identities []string) func(identity string) bool {
+	set := make(map[string]bool, len(identities))
+	for _, identity := range identities {
+		set[identity] = true
+	}
+	return func(identity string) bool { return set[identity] }
 }
 
 // add merges one node's changed keys into the answers. If the node can't continue its change feed at the cursor, as

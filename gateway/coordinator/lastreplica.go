@@ -42,7 +42,7 @@ func (c *Coordinator) getFromLastReplica(ctx context.Context, key string, bound 
 	}
 	slot, asked := hashring.SlotOf(key), time.Now()
 	l := &listing{call: &o.call, prefix: key, opt: ReadOptions{LastReplica: bound}}
-	s := merge.NewRound(c.view(), c.quorum, func(other int) bool { return other == slot })
+	s := c.layouts.NewRound(c.view(), c.quorum, func(other int) bool { return other == slot })
 	open, err := l.askOnce(s, s.Replicas([]int{slot}), func(n placement.Replica) {
 		l.fan.send(n.ID, n.Addr, &wire.Request{Op: wire.OpList, Key: key, Limit: 1, Generation: s.View.Generation(),
 			List: wire.ListOptions{Proofs: true, OneKey: true}})

@@ -134,9 +134,10 @@ type listing struct {
 
 	// The remaining fields describe the list round that is being read.
 	*call
-	wanted      int             // approximate number of keys to fetch
-	asked       map[string]bool // nodes that were sent the request, by id
-	splitValues bool            // two nodes each send half of the values, unless allValues is set
+	wanted      int                  // approximate number of keys to fetch
+	nodes       []placement.RingNode // the nodes that pass their checks
+	asked       map[string]bool      // nodes that were sent the request, by id
+	splitValues bool                 // two nodes each send half of the values, unless allValues is set
 	fan         fanOut
 	awaited     bool // the list has already waited for a newer placement, and won't wait again
 }
@@ -200,7 +201,7 @@ func (l *listing) addToDigest(keys []Entry) {
 }
 
 func (c *Coordinator) newListRound() *merge.Round {
-	return merge.NewRound(c.view(), c.quorum, c.opt.Only)
+	return c.layouts.NewRound(c.view(), c.quorum, c.opt.Only)
 }
 
 func (l *listing) newRound() *merge.Round {
@@ -276,7 +277,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 // share is too large to read key by key, all nodes send all of their values.
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
-	l.asked = map[string]bool{}
+	l.nodes, l.asked = nodes, make(map[string]bool, all)
 	l.fan = fanOut{o: l.call, replies: make(chan wire.Reply, all+len(s.View.Members())),
 		add: func(node string, report *wire.SlotReport) {
 			s.Add(report)
@@ -303,7 +304,7 @@ func (l *listing) collect(s *merge.Round) result {
 // askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.
 func (l *listing) askRemaining(s *merge.Round) bool {
 	before := len(l.asked)
-	for _, n := range s.View.Nodes() {
+	for _, n := range l.nodes {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
 	return len(l.asked) > before
@@ -311,7 +312,7 @@ func (l *listing) askRemaining(s *merge.Round) bool {
 
 // awaitsLiveNode reports whether an answer is still to come from a node that answers other requests.
 func (l *listing) awaitsLiveNode(s *merge.Round) bool {
-	return l.fan.pending > 0 && slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {
+	return l.fan.pending > 0 && slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
 		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.hangs(n.ID)
 	})
 }
@@ -319,12 +320,11 @@ func (l *listing) awaitsLiveNode(s *merge.Round) bool {
 // gather receives answers until they include a quorum of every slot. If all is set, it also waits for the remaining
 // nodes until they are late. It waits at least stragglerWait for nodes that are alive.
 //
-// Many lists may wait here at once, so waiting must be cheap. gather computes which slots lack a quorum at most once
-// per answer, and only after all nodes have been asked.
+// Many lists may wait here at once, so waiting must be cheap. While answers are pending, gather only asks whether some
+// slot lacks a quorum, and not which do.
 func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) result {
-	var open []int
-	// answersChecked is how many nodes had answered when open, the slots that lack a quorum, was last computed. widened
-	// says that all other replicas of those slots have been asked since.
+	// answersChecked is how many nodes had answered when some slot last lacked a quorum. widened says that all other
+	// replicas of such slots have been asked since.
 	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
@@ -342,11 +342,16 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 			return keepWaiting
 		}
 		if answersChecked != len(s.Parts) {
-			open, answersChecked, widened = s.UncoveredSlots(), len(s.Parts), false
+			if s.IsCovered() {
+				return answered
+			}
+			answersChecked, widened = len(s.Parts), false
+		}
+		var open []int
+		if !pending {
+			open = s.UncoveredSlots()
 		}
 		switch {
-		case len(open) == 0:
-			return answered
 		case pending && (widened || waited < listSlow):
 			return keepWaiting
 		case !pending && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
@@ -357,7 +362,7 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 		}
 		// Also ask all other replicas of the slots that lack a quorum. That includes earlier replicas that have left
 		// the placement, and nodes that fail their health checks, since both may still answer.
-		for _, n := range s.Replicas(open) {
+		for _, n := range s.Unasked(l.asked) {
 			l.send(s, n.ID, n.Addr, hashring.Slots)
 		}
 		widened = true

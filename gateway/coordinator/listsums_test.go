@@ -181,7 +181,7 @@ func (c *cluster) plantFolder(rng *rand.Rand, prefix string) (disputes []dispute
 // merged returns the round of some nodes' answers to a request, and all that a list takes from it: the keys that
 // have a value, are ordered, or have to be read.
 func (c *cluster) merged(ids []string, req wire.Request) (s *merge.Round, keys []string) {
-	s = merge.NewRound(c.view.Load(), func(int) int { return 2 }, func(int) bool { return true })
+	s = new(merge.Layouts).NewRound(c.view.Load(), func(int) int { return 2 }, func(int) bool { return true })
 	s.Prefix, s.Separator, s.SumBefore, s.UpTo = req.Key, req.List.Separator, req.List.SumBefore, req.List.UpTo
 	for _, id := range ids {
 		answer := make(chan wire.Response, 1)

@@ -63,9 +63,7 @@ func (r *feedRead) planComparison() *comparison {
 		return nil
 	}
 	c := &comparison{Comparison: merge.Comparison{Answers: map[int]*wire.SlotReport{}}}
-	for _, n := range r.s.View.Document().Nodes {
-		c.identities = append(c.identities, placement.Identity(n.ID, n.Disk))
-	}
+	c.identities = r.s.Identities()
 	c.nodes = r.s.View.Locate(&placement.ReplicaSet{Nodes: c.identities})
 	asked, witness := map[string]bool{}, map[string]bool{}
 	for i, identity := range c.identities {

@@ -22,6 +22,8 @@ type View struct {
 	snap     *Snapshot
 	replicas [hashring.Slots][]Replica
 	peers    map[string]peer // the nodes of the placement, by id
+
+	passing, down []RingNode
 }
 
 // A peer is a node of the placement as membership knows it.
@@ -53,6 +55,7 @@ func (v *View) Next(doc *Document, snap *Snapshot) *View {
 	next := &View{tables: t, snap: snap}
 	next.meet(v)
 	next.fill()
+	next.passing, next.down = next.nodes(true), next.nodes(false)
 	return next
 }
 
@@ -155,10 +158,10 @@ type RingNode struct {
 }
 
 // Nodes returns the nodes of the placement that pass, sorted by id.
-func (v *View) Nodes() []RingNode { return v.nodes(true) }
+func (v *View) Nodes() []RingNode { return slices.Clone(v.passing) }
 
 // Down returns the nodes of the placement that don't pass, sorted by id.
-func (v *View) Down() []RingNode { return v.nodes(false) }
+func (v *View) Down() []RingNode { return slices.Clone(v.down) }
 
 func (v *View) nodes(passing bool) []RingNode {
 	var out []RingNode

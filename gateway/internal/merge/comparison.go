@@ -1,12 +1,6 @@
 package merge
 
-import (
-	"slices"
-
-	"ringkv/gateway/wire"
-	"ringkv/hashring"
-	"ringkv/hashring/placement"
-)
+import "ringkv/gateway/wire"
 
 // A Comparison decides whether nodes that have lost their change feeds may rejoin a Trail without a list.
 //
@@ -62,23 +56,4 @@ func (c *Comparison) Rejoining(s *Survey) (rejoining []*wire.SlotReport) {
 		return nil
 	}
 	return rejoining
-}
-
-// Touches reports whether some nodes include a replica of every slot, in the view's placement.
-func (s *Survey) Touches(has func(identity string) bool) bool {
-	missing := 0
-	for _, n := range s.View.Document().Nodes {
-		if !has(placement.Identity(n.ID, n.Disk)) {
-			missing++
-		}
-	}
-	if missing < len(s.View.ReplicaSet(0).Nodes) {
-		return true
-	}
-	for slot := range hashring.Slots { // the missing nodes may fill no replica set, as in two zones of three
-		if s.only(slot) && !slices.ContainsFunc(s.View.ReplicaSet(slot).Nodes, has) {
-			return false
-		}
-	}
-	return true
 }

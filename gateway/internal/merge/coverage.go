@@ -39,23 +39,84 @@ type Survey struct {
 	// count, whatever the slot. It is valid after HasQuorum or UncoveredSlots.
 	plain bool
 
-	// These are indexed by slot. They are nil until UncoveredSlots has run.
-	acting []*placement.ReplicaSet // set for slots that act in another epoch than the view's
-	moving []bool                  // slots that no single replica set speaks for
+	// elsewhere has the slots for which the view's replica set doesn't speak, once UncoveredSlots has run. A slot has
+	// the set that does, or nil if it is moving.
+	elsewhere map[int]*placement.ReplicaSet
+	open      int // the slot at which IsCovered goes on
 
-	members map[*placement.ReplicaSet][]*Answer // during UncoveredSlots: the answers of each set's nodes
+	layouts *Layouts
+	placed  *layout
+	totals  totals
 }
 
-// An Answer is what one node says.
-type Answer struct {
-	*wire.SlotReport
-	places []uint16 // index in Holds plus one, by slot; built on first use
+// totals sum up the first answers of a Survey. Each answer is added once, and only if the slots have to be looked at.
+type totals struct {
+	answers  int
+	inSync   slotCount        // each slot's replicas that are in sync as the view says, up to a quorum
+	reported map[int]reported // by slot
 }
+
+// reported sums up the wire.SlotHolds of one slot.
+type reported struct {
+	promised uint64 // the latest epoch that a node has promised
+	base     uint64 // the latest epoch in which a node was in sync
+	whole    bool   // some node was in sync
+}
+
+// An Answer is what one node says. Its Holds are sorted by slot.
+type Answer struct{ *wire.SlotReport }
 
 // Add adds what one node says.
 func (s *Survey) Add(report *wire.SlotReport) {
-	a := &Answer{SlotReport: report}
+	bySlot := func(a, b wire.SlotHold) int { return a.Slot - b.Slot }
+	if !slices.IsSortedFunc(report.Holds, bySlot) {
+		report = new(*report)
+		report.Holds = slices.SortedFunc(slices.Values(report.Holds), bySlot)
+	}
+	if earlier := s.Parts[report.Node]; earlier != nil { // a node must not count twice
+		earlier.SlotReport, s.totals = report, totals{}
+		return
+	}
+	a := &Answer{report}
 	s.Parts[report.Node], s.answers = a, append(s.answers, a)
+}
+
+// sumUp returns the totals of all answers.
+func (s *Survey) sumUp() *totals {
+	t, present := &s.totals, &s.layout().generations[0]
+	if t.inSync == nil {
+		t.inSync, t.reported = make(slotCount, s.quorum(present.replicas)), map[int]reported{}
+	}
+	for ; t.answers < len(s.answers); t.answers++ {
+		a := s.answers[t.answers]
+		var inSync slotSet
+		placed := present.holders().slots[a.Node]
+		if a.Same && placed != nil {
+			inSync = *placed
+		}
+		for _, h := range a.Holds {
+			if h.Slot >= hashring.Slots {
+				break
+			}
+			inSync.remove(h.Slot)
+			if placed != nil && placed.has(h.Slot) && isInSync(h, s.View.ReplicaSet(h.Slot)) {
+				inSync.add(h.Slot)
+			}
+			if h.Promised > 0 || h.Whole {
+				t.reported[h.Slot] = t.reported[h.Slot].with(h)
+			}
+		}
+		t.inSync.add(&inSync)
+	}
+	return t
+}
+
+func (r reported) with(h wire.SlotHold) reported {
+	r.promised = max(r.promised, h.Promised)
+	if h.Whole {
+		r.base, r.whole = max(r.base, h.Since), true
+	}
+	return r
 }
 
 // IsCopying reports whether a node says that it has yet to copy a slot of which it is a replica.
@@ -69,9 +130,12 @@ func (s *Survey) IsCopying(report *wire.SlotReport) bool {
 // three replicas, and a quorum is two. Then one node may be missing, if all others hold what the
 // placement says. If so, it discards what UncoveredSlots found before the last answers came.
 func (s *Survey) HasQuorum() bool {
-	nodes, well := s.View.Document().Nodes, 0
-	for _, n := range nodes {
-		p := s.Parts[placement.Identity(n.ID, n.Disk)]
+	nodes, well := s.Identities(), 0
+	if len(nodes)-len(s.Parts) > s.Spare() {
+		return false
+	}
+	for _, identity := range nodes {
+		p := s.Parts[identity]
 		if p != nil && p.Same && len(p.Holds) == 0 {
 			well++
 		}
@@ -79,7 +143,7 @@ func (s *Survey) HasQuorum() bool {
 	if len(nodes)-well > s.Spare() {
 		return false
 	}
-	s.acting, s.moving, s.plain = nil, nil, well == len(s.Parts)
+	s.elsewhere, s.plain = nil, well == len(s.Parts)
 	return true
 }
 
@@ -89,31 +153,75 @@ func (s *Survey) Spare() int {
 	return n - s.quorum(n)
 }
 
-// UncoveredSlots returns the slots of which too little is known. It fills s.acting and s.moving.
+// UncoveredSlots returns the slots of which too little is known. It fills s.elsewhere.
 func (s *Survey) UncoveredSlots() (open []int) {
-	s.acting, s.moving = make([]*placement.ReplicaSet, hashring.Slots), make([]bool, hashring.Slots)
-	s.plain, s.members = false, map[*placement.ReplicaSet][]*Answer{}
-	for slot := range hashring.Slots {
+	s.plain, s.elsewhere = false, map[int]*placement.ReplicaSet{}
+	for slot := range s.sumUp().inSync.full().missing(0) {
 		if !s.only(slot) {
 			continue
 		}
-		set := s.View.ReplicaSet(slot)
-		if s.acts(slot, set) {
-			continue
-		}
-		for _, known := range s.sets(slot) {
-			if s.acts(slot, known) {
-				s.acting[slot] = known
-			}
-		}
-		if s.acting[slot] != nil {
-			continue
-		}
-		if s.moving[slot] = true; !s.named(slot, set) {
+		acting, covered := s.judge(slot)
+		if s.elsewhere[slot] = acting; !covered {
 			open = append(open, slot)
 		}
 	}
 	return open
+}
+
+// IsCovered reports whether UncoveredSlots returns none, and has called it if so. It may be called after each answer,
+// since it stops at the first uncovered slot, and begins there the next time.
+func (s *Survey) IsCovered() bool {
+	for s.open = range s.sumUp().inSync.full().missing(s.open) {
+		if s.isOpen(s.open) {
+			return false
+		}
+	}
+	open := s.UncoveredSlots() // a late answer may name a later epoch of a slot that seemed covered
+	if len(open) > 0 {
+		s.open = open[0]
+	}
+	return len(open) == 0
+}
+
+// judge looks at a slot for which the view's replica set doesn't speak. It returns the set that does, if any.
+func (s *Survey) judge(slot int) (acting *placement.ReplicaSet, covered bool) {
+	for _, known := range slices.Backward(s.sets(slot)) {
+		if known != s.View.ReplicaSet(slot) && s.acts(slot, known) {
+			return known, true
+		}
+	}
+	return nil, s.named(slot, s.View.ReplicaSet(slot))
+}
+
+// isOpen is judge for a slot that may not count.
+func (s *Survey) isOpen(slot int) bool {
+	if !s.only(slot) {
+		return false
+	}
+	_, covered := s.judge(slot)
+	return !covered
+}
+
+// Unasked returns the present and former replicas of uncovered slots that can be asked, and whose IDs asked lacks.
+func (s *Survey) Unasked(asked map[string]bool) (nodes []placement.Replica) {
+	if len(s.Later) > 0 { // the layout doesn't know those sets
+		return slices.DeleteFunc(s.Replicas(s.UncoveredSlots()), func(n placement.Replica) bool { return asked[n.ID] })
+	}
+	ever := s.layout().ever()
+	for _, identity := range ever.identities {
+		if asked[placement.NodeID(identity)] {
+			continue
+		}
+		for _, n := range s.locate([]string{identity}) {
+			for slot := range s.sumUp().inSync.full().missing(0) {
+				if ever.slots[identity].has(slot) && s.isOpen(slot) {
+					nodes = append(nodes, n)
+					break
+				}
+			}
+		}
+	}
+	return nodes
 }
 
 // sets returns the replica sets that a slot is known to have had, the latest last.
@@ -128,34 +236,13 @@ func (s *Survey) sets(slot int) []*placement.ReplicaSet {
 // IsBehind reports whether a node acts in a later epoch of the slot than the view knows, and nobody
 // has said yet which nodes that has.
 func (s *Survey) IsBehind(slot int) bool {
-	set := s.View.ReplicaSet(slot)
-	for _, a := range s.answers {
-		if h, ok := a.hold(slot, set, false); ok && h.Promised > set.Epoch {
-			return s.Later[slot] == nil
-		}
-	}
-	return false
+	return s.sumUp().reported[slot].promised > s.View.ReplicaSet(slot).Epoch && s.Later[slot] == nil
 }
 
 // acts reports whether a quorum of a slot's replica set has answered, holds all of the slot, and
 // has promised no later epoch.
 func (s *Survey) acts(slot int, set *placement.ReplicaSet) bool {
-	members, known := s.members[set]
-	if !known {
-		for _, identity := range set.Nodes {
-			if a := s.Parts[identity]; a != nil {
-				members = append(members, a)
-			}
-		}
-		s.members[set] = members
-	}
-	placed, missing := s.View.ReplicaSet(slot), s.quorum(len(set.Nodes))
-	for _, a := range members {
-		if h, ok := a.hold(slot, placed, set == placed); ok && isInSync(h, set) {
-			missing--
-		}
-	}
-	return missing <= 0
+	return count(set, func(identity string) bool { return s.InSync(identity, slot, set) }) >= s.quorum(len(set.Nodes))
 }
 
 func isInSync(h wire.SlotHold, set *placement.ReplicaSet) bool {
@@ -179,17 +266,10 @@ func (s *Survey) Hold(identity string, slot int, set *placement.ReplicaSet) (h w
 
 // hold is Survey.Hold for this node. member says that it is known to be one of the set, which saves comparing names.
 func (a *Answer) hold(slot int, set *placement.ReplicaSet, member bool) (h wire.SlotHold, ok bool) {
-	if a.places == nil && len(a.Holds) > 0 {
-		a.places = make([]uint16, hashring.Slots)
-		for i, h := range a.Holds {
-			if h.Slot < hashring.Slots {
-				a.places[h.Slot] = uint16(i + 1)
-			}
-		}
-	}
+	i, found := slices.BinarySearchFunc(a.Holds, slot, func(h wire.SlotHold, slot int) int { return h.Slot - slot })
 	switch {
-	case a.places != nil && a.places[slot] > 0:
-		return a.Holds[a.places[slot]-1], true
+	case found:
+		return a.Holds[i], true
 	case a.Same && (member || set.Has(a.Node)):
 		return wire.SlotHold{Promised: set.Epoch, Since: set.Epoch, Whole: true}, true
 	}
@@ -225,31 +305,37 @@ func (s *Survey) named(slot int, set *placement.ReplicaSet) bool {
 // Base returns the latest epoch in which one of the nodes was in sync in a slot. ok is false if none
 // ever was, or if one has promised a later epoch than that of set.
 func (s *Survey) Base(slot int, set *placement.ReplicaSet) (epoch uint64, ok bool) {
-	for _, a := range s.answers {
-		h, holds := a.hold(slot, set, false)
-		if holds && h.Promised > set.Epoch { // the node knows a later placement
-			return 0, false
-		}
-		if holds && h.Whole {
-			epoch, ok = max(epoch, h.Since), true
+	r := s.sumUp().reported[slot]
+	if r.promised > set.Epoch { // a node knows a later placement
+		return 0, false
+	}
+	for _, identity := range set.Nodes { // a replica that is as placed doesn't report the slot
+		if h, holds := s.Hold(identity, slot, set); holds {
+			r = r.with(h)
 		}
 	}
-	return epoch, ok
+	return r.base, r.whole
 }
 
 // Replicas returns all present and former replicas of these slots that can be asked.
-func (s *Survey) Replicas(slots []int) (nodes []placement.Replica) {
-	all := new(placement.ReplicaSet)
+func (s *Survey) Replicas(slots []int) []placement.Replica {
+	var identities []string
+	found := map[string]bool{}
 	for _, slot := range slots {
 		for _, set := range s.sets(slot) {
 			for _, identity := range set.Nodes {
-				if !all.Has(identity) {
-					all.Nodes = append(all.Nodes, identity)
+				if !found[identity] {
+					identities, found[identity] = append(identities, identity), true
 				}
 			}
 		}
 	}
-	return slices.DeleteFunc(s.View.Locate(all),
+	return s.locate(identities)
+}
+
+// locate returns those of some nodes that can be asked.
+func (s *Survey) locate(identities []string) []placement.Replica {
+	return slices.DeleteFunc(s.View.Locate(&placement.ReplicaSet{Nodes: identities}),
 		func(n placement.Replica) bool { return n.Addr == "" })
 }
 
@@ -257,15 +343,12 @@ func (s *Survey) Replicas(slots []int) (nodes []placement.Replica) {
 // as the answers tell.
 func (s *Survey) Generation() uint64 {
 	oldest := s.View.Generation()
-	for slot, acting := range s.acting {
+	for slot, acting := range s.elsewhere {
 		var epoch uint64
-		switch {
-		case acting != nil:
+		if acting != nil {
 			epoch = acting.Epoch
-		case s.moving[slot]:
+		} else {
 			epoch, _ = s.Base(slot, s.View.ReplicaSet(slot))
-		default:
-			continue
 		}
 		for _, set := range s.View.History(slot) {
 			if set.Epoch > epoch {
@@ -278,11 +361,8 @@ func (s *Survey) Generation() uint64 {
 
 // Acting returns the replica set whose nodes in sync speak for a slot, nil if the slot is moving.
 func (s *Survey) Acting(slot int) *placement.ReplicaSet {
-	switch {
-	case s.moving != nil && s.moving[slot]:
-		return nil
-	case s.acting != nil && s.acting[slot] != nil:
-		return s.acting[slot]
+	if acting, found := s.elsewhere[slot]; found {
+		return acting
 	}
 	return s.View.ReplicaSet(slot)
 }
@@ -313,55 +393,6 @@ func count(set *placement.ReplicaSet, has func(identity string) bool) (n int) {
 }
 
 func majority(n int) int { return n/2 + 1 }
-
-// Covers reports whether some nodes include a quorum of every replica set that was in force in the
-// view's placement, or in an earlier one back to that generation.
-func (s *Survey) Covers(generation uint64, has func(identity string) bool) bool {
-	if enough, known := s.CoversByCount(generation, has); enough || !known {
-		return enough
-	}
-	for slot := range hashring.Slots { // the missing nodes may share no slot, as in one zone
-		if !s.only(slot) {
-			continue
-		}
-		for _, set := range slices.Backward(s.View.History(slot)) {
-			if count(set, has) < s.quorum(len(set.Nodes)) {
-				return false
-			}
-			if set.Epoch <= generation {
-				break
-			}
-		}
-	}
-	return true
-}
-
-// CoversByCount is Covers without a look at the slots: each placement lacks no more nodes than any
-// replica set can spare. known is false if the view doesn't have all of these placements.
-func (s *Survey) CoversByCount(generation uint64, has func(identity string) bool) (enough, known bool) {
-	doc := s.View.Document()
-	if doc.Generation < generation || doc.Generation-generation > uint64(len(doc.Log)) {
-		return false, false
-	}
-	spares := func(nodes []placement.Node, replicas int) bool {
-		n := min(replicas, len(nodes))
-		spare := n - s.quorum(n)
-		for _, node := range nodes {
-			if !has(placement.Identity(node.ID, node.Disk)) {
-				spare--
-			}
-		}
-		return spare >= 0
-	}
-	enough = spares(doc.Nodes, doc.Replicas)
-	for i, earlier := range doc.Log[:doc.Generation-generation] { // the latest comes first
-		if earlier.Generation != doc.Generation-1-uint64(i) { // the log has a gap
-			return false, false
-		}
-		enough = enough && spares(earlier.Nodes, earlier.Replicas)
-	}
-	return enough, true
-}
 
 // SomeKey returns a key of the slot.
 func SomeKey(slot int) string { return someKeys()[slot] }

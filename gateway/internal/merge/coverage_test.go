@@ -50,7 +50,7 @@ func viewOf(t *testing.T, history string, lost ...string) *placement.View {
 }
 
 func roundOf(view *placement.View, said says) *Round {
-	s := NewRound(view, majority, func(slot int) bool { return slot == testSlot })
+	s := new(Layouts).NewRound(view, majority, func(slot int) bool { return slot == testSlot })
 	for id, hold := range said {
 		report := &wire.SlotReport{Node: id, Same: true}
 		if hold != nil {

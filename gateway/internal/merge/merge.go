@@ -34,9 +34,10 @@ type Round struct {
 
 // NewRound returns a Round without answers. quorum says how many of some replicas must hold the same, and
 // only which slots are looked at.
-func NewRound(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Round {
-	return &Round{Survey: Survey{View: view, Parts: map[string]*Answer{}, Later: map[int]*placement.ReplicaSet{},
-		quorum: quorum, only: only}}
+func (ls *Layouts) NewRound(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Round {
+	nodes := len(view.Document().Nodes)
+	return &Round{Survey: Survey{View: view, Parts: make(map[string]*Answer, nodes), answers: make([]*Answer, 0, nodes),
+		Later: map[int]*placement.ReplicaSet{}, quorum: quorum, only: only, layouts: ls}}
 }
 
 // Limit returns how many keys to ask of a node with so many slots, if the round is to have about wanted
@@ -70,7 +71,7 @@ func (s *Round) MissingValues(keys []Entry, asked int) (missing int) {
 // End returns the last key up to which all answers are complete. It is empty if they have all keys.
 func (s *Round) End() (end string) {
 	end = s.UpTo
-	for _, p := range s.Parts {
+	for _, p := range s.answers {
 		if p.More {
 			if last := p.Records[len(p.Records)-1].Key; end == "" || last < end {
 				end = last
@@ -80,27 +81,19 @@ func (s *Round) End() (end string) {
 	return end
 }
 
-// A part is what is left of a node's answer.
-type part struct {
-	node string // the node's placement.Identity
-	rest []record.Record
-	held *record.Record // record of the key being merged; nil if the node didn't list it
-}
-
 // Keys merges the answers up to End. It returns the keys in order, deleted ones included. unsure has
 // the places of keys that have to be read, since no version is settled. Both count only if SumsAgree.
 func (s *Round) Keys() (keys []Entry, unsure []int) {
-	end, most, summed := s.End(), 0, s.hasSums()
-	parts := make([]part, 0, len(s.Parts))
-	for _, p := range s.Parts {
-		parts = append(parts, part{node: p.Node, rest: p.Records})
-		most = max(most, len(p.Records))
-	}
-	keys, s.Skipped = make([]Entry, 0, most), nil
-	for {
-		key := takeFirst(parts)
+	end, summed := s.End(), s.hasSums()
+	rest, longest := remaindersOf(s.answers)
+	keys, s.Skipped = make([]Entry, 0, longest), nil
+	for parts := make([]part, 0, 8); ; parts = parts[:0] {
+		key := rest.first()
 		if key == "" || end != "" && key > end {
 			return keys, unsure
+		}
+		for rest.first() == key {
+			parts = append(parts, rest.take())
 		}
 		newest, settled := s.newest(parts, key)
 		settled = settled || summed && wire.Summable(newest, s.SumBefore) // other nodes have it in their sums
@@ -117,7 +110,7 @@ func (s *Round) Keys() (keys []Entry, unsure []int) {
 			e.Record = newest
 		}
 		if keys = append(keys, e); s.Separator != "" {
-			s.skipSubfolder(parts, key)
+			s.skipSubfolder(&rest, parts, key)
 		}
 	}
 }
@@ -130,7 +123,7 @@ func (s *Round) openBallot(parts []part, key string, newest *record.Record) (bal
 		return ballot
 	}
 	for _, p := range parts {
-		if p.held != nil && p.held.Ballot != unusable && p.held.Ballot != wire.NotStored {
+		if p.held.Ballot != unusable && p.held.Ballot != wire.NotStored {
 			ballot = record.Later(ballot, p.held.Ballot)
 		}
 	}
@@ -140,39 +133,20 @@ func (s *Round) openBallot(parts []part, key string, newest *record.Record) (bal
 	return ballot
 }
 
-// takeFirst moves the records of the first key that is left to held, and returns that key. It is
-// empty if none is left.
-func takeFirst(parts []part) (key string) {
-	for i := range parts {
-		if rest := parts[i].rest; len(rest) > 0 && (key == "" || rest[0].Key < key) {
-			key = rest[0].Key
-		}
-	}
-	for i := range parts {
-		p := &parts[i]
-		if p.held = nil; len(p.rest) > 0 && p.rest[0].Key == key {
-			p.held, p.rest = &p.rest[0], p.rest[1:]
-		}
-	}
-	return key
-}
-
 // skipSubfolder drops the rest of key's subfolder from all answers if a node has a value for key.
 // That node may have left out the rest, so the answers aren't complete there.
-func (s *Round) skipSubfolder(parts []part, key string) {
+func (s *Round) skipSubfolder(rest *remainders, parts []part, key string) {
 	folder, nested := wire.Subfolder(key, s.Prefix, s.Separator)
 	exists := false
 	for _, p := range parts {
-		exists = exists || p.held != nil && p.held.Exists()
+		exists = exists || p.held.Exists()
 	}
 	if !nested || !exists {
 		return
 	}
 	s.Skipped = append(s.Skipped, key)
-	for i := range parts {
-		for p := &parts[i]; len(p.rest) > 0 && strings.HasPrefix(p.rest[0].Key, folder); {
-			p.rest = p.rest[1:]
-		}
+	for strings.HasPrefix(rest.first(), folder) {
+		rest.take()
 	}
 }
 
@@ -217,7 +191,7 @@ func (s *Round) newest(parts []part, key string) (newest *record.Record, settled
 	newest, same := &noRecord, 0
 	for i := range parts {
 		rec := parts[i].held
-		if rec == nil || !all && !s.InSync(parts[i].node, slot, set) || newest.Version.After(rec.Version) {
+		if !all && !s.InSync(parts[i].node, slot, set) || newest.Version.After(rec.Version) {
 			continue
 		}
 		if rec.Version.After(newest.Version) {
@@ -234,7 +208,7 @@ func (s *Round) newest(parts []part, key string) (newest *record.Record, settled
 	}
 	return newest, s.Spans(slot, func(identity string) bool {
 		return slices.ContainsFunc(parts, func(p part) bool {
-			return p.node == identity && p.held != nil && p.held.Version == newest.Version &&
+			return p.node == identity && p.held.Version == newest.Version &&
 				!p.held.Ballot.After(p.held.Version)
 		})
 	})
@@ -254,7 +228,7 @@ func (s *Round) unchanged(parts []part, key string) (cached Entry, ok bool) {
 		return cached, false
 	}
 	for _, p := range parts {
-		if p.held != nil && (p.held.Version.IsZero() || p.held.Version.After(cached.Stored)) {
+		if p.held.Version.IsZero() || p.held.Version.After(cached.Stored) {
 			return cached, false
 		}
 	}
@@ -266,8 +240,7 @@ func (s *Round) unchanged(parts []part, key string) (cached Entry, ok bool) {
 	base, known := s.Base(slot, set)
 	for _, p := range parts {
 		h, holds := s.Hold(p.node, slot, set)
-		if known && holds && h.Whole && h.Since == base && p.held != nil &&
-			p.held.Version == cached.Stored {
+		if known && holds && h.Whole && h.Since == base && p.held.Version == cached.Stored {
 			return cached, true
 		}
 	}

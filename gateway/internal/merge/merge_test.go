@@ -65,7 +65,7 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 		"all is as placed": {
 			says{"d": inSync, "e": inSync}, "settled"},
 	} {
-		s := NewRound(view, majority, func(n int) bool { return n == slot })
+		s := new(Layouts).NewRound(view, majority, func(n int) bool { return n == slot })
 		for id, hold := range c.said {
 			report := &wire.SlotReport{Node: id, Same: true}
 			if hold != nil {
@@ -104,7 +104,7 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := NewRound(view, majority, func(int) bool { return true })
+	s := new(Layouts).NewRound(view, majority, func(int) bool { return true })
 	held := []record.Record{{Key: "k", Version: record.Version{HLC: 1}}}
 	s.Add(&wire.SlotReport{Node: "a", Same: true, Records: held})
 	if open := s.UncoveredSlots(); len(open) != hashring.Slots {
@@ -154,7 +154,7 @@ func TestKeysOfAMovingSlotAreSettledByBothEpochs(t *testing.T) {
 		"the new one has a later one": {holds{"a": v5, "b": v5, "d": v7}, false},
 		"one has promised a ballot":   {holds{"a": v5, "b": promised}, false},
 	} {
-		s := NewRound(view, majority, func(n int) bool { return n == slot })
+		s := new(Layouts).NewRound(view, majority, func(n int) bool { return n == slot })
 		for _, n := range nodes {
 			report := &wire.SlotReport{Node: n.ID, Same: true,
 				Holds: []wire.SlotHold{{Slot: slot, Promised: 1, Whole: true}}}

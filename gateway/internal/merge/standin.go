@@ -49,7 +49,7 @@ func newestAtStandIns(parts []part, nodes []string) (newest *record.Record, sett
 	newest = &noRecord
 	for _, p := range parts {
 		switch {
-		case p.held == nil || !slices.Contains(nodes, p.node):
+		case !slices.Contains(nodes, p.node):
 		case p.held.Ballot == unusable:
 			return &noRecord, false
 		case p.held.Version.After(newest.Version):
@@ -61,10 +61,10 @@ func newestAtStandIns(parts []part, nodes []string) (newest *record.Record, sett
 
 // Record is Keys for the answers to wire.ListOptions.OneKey. The record may be pending on a transaction.
 func (s *Round) Record(key string) (rec record.Record, settled bool) {
-	parts := make([]part, len(s.answers))
-	for i, a := range s.answers {
-		if parts[i].node = a.Node; len(a.Records) > 0 && a.Records[0].Key == key { // an older node sends any first key
-			parts[i].held = &a.Records[0]
+	var parts []part
+	for _, a := range s.answers {
+		if len(a.Records) > 0 && a.Records[0].Key == key { // an older node sends any first key
+			parts = append(parts, part{a.Node, &a.Records[0]})
 		}
 	}
 	newest, settled := s.newest(parts, key)

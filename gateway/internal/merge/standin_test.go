@@ -27,7 +27,7 @@ func TestOnlyAWholeReplicaOfTheLatestEpochStandsIn(t *testing.T) {
 		"d is in sync in a later epoch":  {fencedOff, inSyncNow, false},
 		"the gateway's placement is old": {fencedOff, inLaterEpoch, false},
 	} {
-		s := NewRound(view, majority, func(slot int) bool { return slot == testSlot })
+		s := new(Layouts).NewRound(view, majority, func(slot int) bool { return slot == testSlot })
 		s.Add(&wire.SlotReport{Node: placement.Identity("a", ""), Holds: []wire.SlotHold{*c.a},
 			Proofs: []wire.Proof{{Age: time.Minute, Slots: []int{testSlot}}}})
 		s.Add(&wire.SlotReport{Node: placement.Identity("d", ""), Holds: []wire.SlotHold{*c.d}})

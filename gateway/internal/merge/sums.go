@@ -76,8 +76,12 @@ func (s *Round) sumsByNode() (sums map[int][]uint64, ok bool) {
 
 // asPlaced reports whether all nodes that have answered hold what the placement says, and are a quorum of every slot.
 func (s *Round) asPlaced() bool {
-	return !slices.Contains(s.moving, true) &&
-		!slices.ContainsFunc(s.answers, func(a *Answer) bool { return !a.Same || len(a.Holds) > 0 })
+	for _, acting := range s.elsewhere {
+		if acting == nil {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(s.answers, func(a *Answer) bool { return !a.Same || len(a.Holds) > 0 })
 }
 
 // RangesMayDiffer reports whether another attempt may get equal sums, because the nodes have looked at different keys:

@@ -31,7 +31,7 @@ func TestSumsCountOnlyFromNodesThatHoldWhatThePlacementSays(t *testing.T) {
 		"a slot moves":      {wire.SlotReport{Node: "c", Same: true, Sums: sums, Holds: []wire.SlotHold{{}}}, false},
 		"a stranger":        {wire.SlotReport{Node: "d", Same: true, Sums: sums}, false},
 	} {
-		s := NewRound(view, majority, func(int) bool { return true })
+		s := new(Layouts).NewRound(view, majority, func(int) bool { return true })
 		s.Add(&wire.SlotReport{Node: "a", Same: true, Sums: sums})
 		s.Add(&wire.SlotReport{Node: "b", Same: true, Sums: sums})
 		if s.Add(&tt.third); !s.HasQuorum() || s.SumsAgree() != tt.want {
