@@ -15,9 +15,9 @@ const (
 // A fanOut sends a list's request to many nodes and collects their replies. It is the counterpart of the type round,
 // which does that for the replicas of one key.
 //
-// A node counts as late once it has taken twice as long as the first reply, or 5*listSlow while no node has
-// replied. The limit is relative because a slow first reply means that the gateway or the whole cluster is busy,
-// and asking more nodes would then only add to the load.
+// A node counts as late once it has taken twice as long as the median reply. Until half have replied, the latest reply
+// stands in for the median, and before the first the limit is 5*listSlow. The limit is relative because slow replies
+// mean that the gateway or the whole cluster is busy, and asking more nodes would then only add to the load.
 type fanOut struct {
 	o         *call
 	add       func(node string, report *wire.SlotReport) // called with each successful reply
@@ -25,6 +25,7 @@ type fanOut struct {
 	pending   int                                        // replies that are still to come
 	backlog   bool                                       // a request timed out, or found the queue to its node full
 	lateAfter time.Duration                              // how long gather waits before it counts missing replies as late
+	heard     time.Time                                  // when the latest reply came, or gather began
 }
 
 func (f *fanOut) send(id, addr string, req *wire.Request) {
@@ -37,9 +38,9 @@ func (f *fanOut) send(id, addr string, req *wire.Request) {
 // pending replies are late. The callback may then send more requests. It must not return keepWaiting while no reply
 // is pending.
 func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) result {
-	began, gotReply, tick := time.Now(), false, time.NewTicker(listTick)
+	began, replies, tick := time.Now(), 0, time.NewTicker(listTick)
 	defer tick.Stop()
-	f.lateAfter = 5 * listSlow
+	f.lateAfter, f.heard = 5*listSlow, began
 	for late := false; ; {
 		if res := enough(late || f.pending == 0, time.Since(began)); res != keepWaiting {
 			return res
@@ -50,9 +51,10 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 		}
 		select {
 		case reply := <-f.replies:
-			if !gotReply {
-				gotReply, f.lateAfter = true, 2*time.Since(began)
+			if f.heard = time.Now(); replies < f.pending {
+				f.lateAfter = 2 * f.heard.Sub(began)
 			}
+			replies++
 			f.handleReply(reply)
 		case <-tick.C:
 			late = len(f.replies) == 0 && time.Since(began) >= f.lateAfter
@@ -60,6 +62,12 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 			return gaveUp
 		}
 	}
+}
+
+// isSilentFor reports whether no reply has come for so long. While replies trickle in, the cluster is only busy, and a
+// dearer request would do no better.
+func (f *fanOut) isSilentFor(d time.Duration) bool {
+	return time.Since(f.heard) > max(d, f.lateAfter/2)
 }
 
 // handleReply passes a successful reply to f.add, and records the cause of a failed reply.

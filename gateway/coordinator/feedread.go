@@ -76,7 +76,7 @@ func (r *feedRead) collect() result {
 		}
 	}
 	sendTo(first)
-	return r.fan.gather(func(stalled bool, waited time.Duration) result {
+	return r.fan.gather(func(stalled bool, _ time.Duration) result {
 		if !stalled {
 			return keepWaiting
 		}
@@ -85,8 +85,7 @@ func (r *feedRead) collect() result {
 		}
 		answersChecked = len(r.s.Parts)
 		sendTo(len(nodes))
-		if r.fan.pending == 0 ||
-			answersChecked > 0 && waited > max(r.fan.lateAfter, r.c.timing.feedWait) && r.scanMayHelp() {
+		if r.fan.pending == 0 || answersChecked > 0 && r.fan.isSilentFor(r.c.timing.feedWait) && r.scanMayHelp() {
 			return tryAgain
 		}
 		return keepWaiting

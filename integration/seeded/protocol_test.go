@@ -325,7 +325,7 @@ var protocolBugs = []testedBug{
 	{bug{"epoch of a lost placement taken for a known one", "gateway/coordinator/feedread.go",
 		"if r.next.Epoch <= r.s.View.Epoch() {", "if r.next.Epoch <= r.s.View.Generation() {"},
 		"./gateway/coordinator -run TestChangesWithAnotherPlacement"},
-	{bug{"one change feed is enough", "gateway/internal/merge/coverage.go",
+	{bug{"one change feed is enough", "gateway/internal/merge/layout.go",
 		"return spare >= 0", "return spare >= -1"},
 		"./gateway/coordinator -run TestChangesOutlive"},
 	{bug{"restarted node rejoins with other records", "gateway/internal/merge/comparison.go",

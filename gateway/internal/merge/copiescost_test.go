@@ -13,7 +13,7 @@ import (
 // While a slot is counted, only its replicas have a report, so a look at any other node panics.
 func TestCopiesLookOnlyAtTheHoldersOfASlot(t *testing.T) {
 	view, reports := zonetest.View(t, "", 30), map[string]*wire.SlotReport{}
-	s := NewRound(view, majority, nil)
+	s := new(Layouts).NewRound(view, majority, nil)
 	for _, n := range view.Nodes() {
 		reports[n.ID] = &wire.SlotReport{Node: n.ID, Same: true}
 		if n.ID == view.ReplicaSet(testSlot).Nodes[0] {
