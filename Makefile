@@ -171,7 +171,7 @@ bench: build consul etcd ## measure beside Consul's KV and etcd: 20 minutes; TRY
 	$(BUILD) -o bin/bench ./deploy/bench
 	@exec bin/bench $(if $(TRY)$(SHORT),-try -rounds 1 -each 1s) $(ARGS)
 
-scale: build consul ## measure watches, lists and overload at fleet size
+scale: build consul etcd ## measure capacity from 3 to 12 nodes, and watches, lists and overload at fleet size
 	$(BUILD) -o bin/bench ./deploy/bench
 	@exec bin/bench -scale $(ARGS)
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"testing"
@@ -10,7 +11,20 @@ import (
 	"time"
 )
 
-// The manual promises that more nodes add capacity for single keys and transactions, and none for lists.
+// countOperations returns the load of each of countedOperations, on so many new keys.
+func (c *countedCluster) countOperations(ctx context.Context, keys int) (loads []nodeLoad, err error) {
+	k := newKeyspace("f", keys)
+	for _, op := range countedOperations {
+		l, err := c.count(ctx, keys/op.keysEach, func(ask asker, i int) error { return op.send(k, ask, i) })
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", op.name, err)
+		}
+		loads = append(loads, l)
+	}
+	return loads, nil
+}
+
+// More nodes share the requests for single keys and transactions, while a list asks each of them once.
 func TestTheBusiestNodesLoadFallsWithTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		loadsOf := func(nodes int) (loads []nodeLoad) {
@@ -24,7 +38,7 @@ func TestTheBusiestNodesLoadFallsWithTheNodes(t *testing.T) {
 			return loads
 		}
 		few, many := loadsOf(4), loadsOf(16)
-		for i, op := range growthOperations {
+		for i, op := range countedOperations {
 			switch {
 			case op.asksAll:
 				if many[i].busiest != 1 || many[i].total < 15 {
@@ -61,7 +75,7 @@ func TestIdleTrafficIsNotCounted(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		})
-		if err != nil || l.String() != "2 (3)" {
+		if err != nil || fmt.Sprintf("%.2g (%.2g)", l.busiest, l.total) != "2 (3)" {
 			t.Errorf("count() = %v, %v, want 2 (3)", l, err)
 		}
 		time.Sleep(time.Minute) // until the idle traffic has ended

@@ -44,6 +44,8 @@ type deployment struct {
 	addrs    []string // where the nodes listen, behind their relays
 	relays   []func() // stop them
 	stopped  bool
+
+	containers containers // of the servers, if they have a quota
 }
 
 // newDeployment returns a deployment without programs.
@@ -346,6 +348,7 @@ func (d *deployment) stop() (err error) {
 			err = errors.Join(err, p.Kill())
 		}
 	}
+	err = errors.Join(err, d.containers.do("rm", "--force"))
 	for _, stop := range d.relays {
 		stop()
 	}

@@ -52,15 +52,16 @@ type bench struct {
 
 func main() {
 	b := new(bench)
-	flag.IntVar(&b.rounds, "rounds", 3, "how often each measurement is made; the median counts")
-	flag.DurationVar(&b.each, "each", 2*time.Second, "how long one measurement takes")
+	flag.IntVar(&b.rounds, "rounds", standardCapacity.rounds, "how often each measurement is made; the median counts")
+	flag.DurationVar(&b.each, "each", standardCapacity.each, "how long one measurement takes")
 	flag.IntVar(&b.nodes, "nodes", 3, "how many nodes ringkv has")
 	flag.IntVar(&b.keys, "keys", 10_000, "how many keys there are")
-	flag.StringVar(&b.wanted, "systems", "ringkv,consul,etcd", "which systems are measured")
+	flag.StringVar(&b.wanted, "systems", standardCapacity.systems, "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
 	flag.BoolVar(&b.headline, "headline", false,
-		"measure and write only the table of the project's README, and the chart of its first rows")
+		"measure and write only the table of the project's README, and the chart of its first rows. "+
+			"With -scale: capacity leaves out overload and the node that hangs")
 	flag.BoolVar(&b.vault, "vault", false, "measure and print only the table of Vault's workload")
 	flag.StringVar(&b.rows, "rows", "", "measure and print only the rows of the first tables with this `text` in their name")
 	atScale := flag.Bool("scale", false,
@@ -68,6 +69,7 @@ func main() {
 	s := &scale{out: os.Stdout, rows: map[string]string{}}
 	s.addFlags()
 	flag.Parse()
+	s.systems, s.rounds, s.each, s.headline = b.wanted, b.rounds, b.each, b.headline
 	run := b.run
 	if s.try = b.try; *atScale {
 		run = s.run

@@ -30,6 +30,15 @@ func (m *meter) start(c process.Command) error {
 	return err
 }
 
+func (m *meter) startAll(commands []process.Command) error {
+	for _, c := range commands {
+		if err := m.start(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // pids are processes that need not be children of this one.
 type pids []int
 

@@ -12,7 +12,7 @@ const scaleHeader = "| Scenario | Measurement | ringkv | Reference | Ratio |\n" 
 
 // isStandard reports whether the options leave each scenario as the README describes it.
 func (s *scale) isStandard() bool {
-	return !s.try && s.kinds+s.during+s.against == "" &&
+	return !s.try && s.kinds+s.during+s.against == "" && s.capacityOptions == standardCapacity &&
 		s.programs == defaultPrograms && s.large == defaultLarge && s.huge == defaultHuge
 }
 
@@ -21,8 +21,8 @@ func (s *scale) publish(page string) error {
 	if !s.isStandard() || s.only != "" && !s.write {
 		return nil
 	}
-	if s.growthColumns != nil {
-		if err := writeGrowth(page, s.growthColumns); err != nil {
+	if s.capacityColumns != nil {
+		if err := writeCapacity(page, s.capacityColumns); err != nil {
 			return err
 		}
 	}

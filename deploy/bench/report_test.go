@@ -3,7 +3,6 @@
 package main
 
 import (
-	"encoding/xml"
 	"io"
 	"os"
 	"path/filepath"
@@ -86,7 +85,7 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := &scale{out: io.Discard, programs: defaultPrograms, large: defaultLarge, huge: defaultHuge,
-			rows: map[string]string{}}
+			rows: map[string]string{}, capacityOptions: standardCapacity}
 		option(s)
 		s.scenario = "fenced"
 		s.compare("writes", medianRate([]figures{{rate: 3000}, {rate: 900}, {rate: 2000}}),
@@ -126,6 +125,7 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 		"-during":   func(s *scale) { s.during = "join" },
 		"-against":  func(s *scale) { s.against = "other" },
 		"-programs": func(s *scale) { s.programs = "other" },
+		"-sizes":    func(s *scale) { s.sizes = "3" },
 		"-large":    func(s *scale) { s.large = 1000 },
 		"-huge":     func(s *scale) { s.huge = 1000 },
 	} {
@@ -147,73 +147,5 @@ func TestScenariosThatDidNotRunKeepTheirRows(t *testing.T) {
 		if got := mergeResults(old, fresh, measuredOn); got != rows+footer {
 			t.Errorf("mergeResults() =\n%s\nwant\n%s", got, rows+footer)
 		}
-	}
-}
-
-func TestGrowthAloneWritesItsTableAndChart(t *testing.T) {
-	before, err := os.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	page := filepath.Join(dir, "README.md")
-	if err := os.WriteFile(page, before, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	s := &scale{only: "growth", write: true, programs: defaultPrograms, large: defaultLarge, huge: defaultHuge,
-		growthColumns: []clusterLoads{
-			{nodes: 3, loads: []nodeLoad{{1.667, 5}, {1, 2.004}, {2, 6}, {1, 3}, {8, 24}}},
-			{nodes: 100, inProcess: true, loads: []nodeLoad{{0.1, 5}, {0.01, 2}, {0.1, 6}, {1, 100}, {0.3, 24}}},
-		}}
-	if err := s.publish(page); err != nil {
-		t.Fatal(err)
-	}
-	after, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, row := range []string{
-		"| 3 nodes | 100 nodes in one process |\n", "| PUT | 1.7 (5) | 0.1 (5) |\n| GET | 1 (2) | 0.01 (2) |\n",
-		"| first list | 1 (3) | 1 (100) |\n",
-	} {
-		if !strings.Contains(string(after), row) {
-			t.Errorf("the page lacks %q", row)
-		}
-	}
-	_, results, _ := strings.Cut(string(before), "<!-- make scale writes the results")
-	if !strings.HasSuffix(string(after), results) {
-		t.Error("the results of the other scenarios have changed")
-	}
-
-	svg, err := os.ReadFile(filepath.Join(dir, "growth.svg"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var chart struct {
-		Texts []string `xml:"text"`
-		Lines []struct {
-			Class string `xml:"class,attr"`
-			Path  struct {
-				D string `xml:"d,attr"`
-			} `xml:"path"`
-			Label struct {
-				Y float64 `xml:"y,attr"`
-			} `xml:"text"`
-		} `xml:"g"`
-	}
-	if err := xml.Unmarshal(svg, &chart); err != nil || len(chart.Lines) != len(growthOperations) {
-		t.Fatalf("chart (%v):\n%s\nwant a line for each operation", err, svg)
-	}
-	if !strings.Contains(strings.Join(chart.Texts, " "), "counts requests, and is not a measured rate") {
-		t.Errorf("the chart says %q, and not that it shows no rate", chart.Texts)
-	}
-	if list := chart.Lines[0]; list.Class != "stays" || list.Path.D != "M56.0 156.0L500.0 156.0" {
-		t.Errorf("the highest line is %+v, want the list, level at 1", list)
-	}
-	if get := chart.Lines[4]; get.Class != "falls" || get.Path.D != "M56.0 156.0L500.0 336.0" {
-		t.Errorf("the lowest line is %+v, want the GET, from 1 to the bottom", get)
-	}
-	if above, below := chart.Lines[2].Label.Y, chart.Lines[3].Label.Y; below-above < 14 {
-		t.Errorf("the labels of two lines that end together are at %v and %v, and overlap", above, below)
 	}
 }

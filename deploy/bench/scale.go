@@ -24,12 +24,13 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
-	{"growth", (*scale).growth, 6 * time.Minute,
-		"five kinds of operation run on 3 to 100 nodes, and the requests to nodes are counted. Reference: three " +
-			"nodes."},
+	{"capacity", (*scale).capacity, 30 * time.Minute,
+		"each server has a container with 9 % of a CPU, and 48 clients. GETs, PUTs and lists run on 3, 6 and 12 " +
+			"nodes. The largest cluster also gets four times the clients, and a node that hangs. Reference: Consul " +
+			"and etcd under the same quota, and -against."},
 	{"adopted", (*scale).adopted, 2 * time.Minute,
 		"one client sends PUTs and GETs for a folder of -from-consul that is adopted. Requests to nodes are " +
-			"counted, as in growth. Reference: keys outside that flag, at the same gateway."},
+			"counted. Reference: keys outside that flag, at the same gateway."},
 	{"fleet", (*scale).fleet, 4 * time.Minute,
 		"10,000 clients watch 1,000 folders of 10 keys at one gateway. A node joins, and another restarts during " +
 			"the rebalance, while keys are read and up to 20 folders change each second. Reference: the gateway's CPU " +
@@ -122,7 +123,7 @@ var scenarios = []scenario{
 }
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
-// rows of the others are only printed, apart from a summary. growth has a table of its own.
+// rows of the others are only printed, apart from a summary. capacity has a table of its own.
 var published = []string{"fleet", "waiting", "whole", "connections", "fenced", "transactions"}
 
 // onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
@@ -138,16 +139,18 @@ type scale struct {
 	during            string
 	large, huge       int
 	try, write, list  bool
+	capacityOptions
 
 	out      io.Writer
-	requests []requestKind // those that -kinds names
-	scenario string        // name of the running scenario
-	dir      string        // for its data and logs
-	running  []*deployment // that it has started
+	requests []requestKind  // those that -kinds names
+	scenario string         // name of the running scenario
+	dir      string         // for its data and logs
+	running  []*deployment  // that it has started
+	cleanups []func() error // run when those have stopped
 
 	// what publish writes
-	rows          map[string]string // each scenario's rows for the README's table of results
-	growthColumns []clusterLoads    // nil unless growth has finished
+	rows            map[string]string // each scenario's rows for the README's table of results
+	capacityColumns []capacityColumn  // nil unless capacity has finished
 }
 
 func (s *scale) addFlags() {
@@ -159,10 +162,13 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of lists, fill and single. "+
+		"with -scale: `directory` with another build, the reference of capacity, lists, fill and single. "+
 			"It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
-		strings.Join(names(requestKinds), ","))
+		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
+	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")
+	flag.StringVar(&s.profiles, "profiles", "",
+		"with -scale: `directory` in which capacity saves each node's CPU profile, for each kind and size")
 	flag.StringVar(&s.during, "during", "",
 		"with -scale: `event` during each overload, join or restart")
 	flag.IntVar(&s.large, "large", defaultLarge, "with -scale: `keys` in separator and diff")
@@ -250,7 +256,7 @@ func (s *scale) run(ctx context.Context) error {
 }
 
 func (s *scale) runOne(ctx context.Context, sc scenario) (err error) {
-	s.scenario, s.running = sc.name, nil
+	s.scenario, s.running, s.cleanups = sc.name, nil, nil
 	if s.dir, err = tempDir(); err != nil {
 		return err
 	}
@@ -259,6 +265,9 @@ func (s *scale) runOne(ctx context.Context, sc scenario) (err error) {
 	err = errors.Join(sc.run(s, ctx), ctx.Err())
 	for _, d := range s.running {
 		err = errors.Join(err, d.stop())
+	}
+	for _, cleanup := range s.cleanups {
+		err = errors.Join(err, cleanup())
 	}
 	debug.FreeOSMemory() // now, and not during the next measurement
 	if err != nil {
@@ -320,9 +329,9 @@ func medianOf(rounds []figures, of func(figures) float64, show func(float64) qua
 
 func medianRate(rounds []figures) quantity { return medianOf(rounds, rate, perSecond) }
 
-func medianCPU(rounds []figures) quantity {
-	return medianOf(rounds, cpuMicros, func(micros float64) quantity { return quantity{micros, short(micros) + " µs"} })
-}
+func micros(n float64) quantity { return quantity{n, short(n) + " µs"} }
+
+func medianCPU(rounds []figures) quantity { return medianOf(rounds, cpuMicros, micros) }
 
 // compare prints a row with a figure, its reference, and the ratio of the two.
 func (s *scale) compare(what string, own quantity, name string, reference quantity) {

@@ -29,7 +29,7 @@ func (s *scale) adopted(ctx context.Context) error {
 	c.clients = c.clients[:1] // concurrent requests would share their reads of the table of folders
 	keys := sized(s, 1000, 100)
 	inside, outside := newKeyspace(folder, keys), newKeyspace("other/", keys)
-	for _, op := range growthOperations[:2] {
+	for _, op := range countedOperations[:2] {
 		var requests []quantity
 		for _, k := range []*keyspace{inside, outside} {
 			l, err := c.count(ctx, keys, func(ask asker, i int) error { return op.send(k, ask, i) })

@@ -198,30 +198,36 @@ func startClientAgent(server process.Consul, into *meter) (process.Consul, error
 }
 
 // startConsulServers starts three servers with their data below dir, and further flags.
-func startConsulServers(dir string, into *meter, flags ...string) (servers []process.Consul, err error) {
-	ports, err := process.FreePorts(9)
+func startConsulServers(dir string, into *meter, flags ...string) ([]process.Consul, error) {
+	servers, commands, err := consulServers(dir, 3, flags...)
 	if err != nil {
 		return nil, err
 	}
-	for i := range 3 {
+	return servers, into.startAll(commands)
+}
+
+// consulServers returns the n servers of a cluster, and what starts them.
+func consulServers(dir string, n int, flags ...string) (servers []process.Consul, all []process.Command, err error) {
+	ports, err := process.FreePorts(3 * n)
+	if err != nil {
+		return nil, nil, err
+	}
+	for i := range n {
 		c := process.Consul{
 			Name: fmt.Sprintf("consul-%d", i+1), Dir: dir, Ports: [3]int(ports[3*i : 3*i+3]),
 			Args: append([]string{
-				"-bootstrap-expect=3", "-retry-join=" + process.Loopback(ports[2]),
+				fmt.Sprint("-bootstrap-expect=", n), "-retry-join=" + process.Loopback(ports[2]),
 				"-retry-interval=1s",
 				manyConnections,
 			}, flags...),
 		}
 		command, err := c.Command()
-		if err == nil {
-			err = into.start(command)
-		}
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		servers = append(servers, c)
+		servers, all = append(servers, c), append(all, command)
 	}
-	return servers, nil
+	return servers, all, nil
 }
 
 // leader returns the HTTP address of the server that leads, once all servers are there.
@@ -246,46 +252,60 @@ func leader(ctx context.Context, servers []process.Consul) (string, error) {
 
 // startEtcd starts three members. The leader is asked.
 func (b *bench) startEtcd() (system, error) {
-	ports, err := process.FreePorts(6)
+	addrs, commands, err := etcdMembers(b.dir, 3)
 	if err != nil {
 		return system{}, err
 	}
+	return system{name: "etcd", grpc: true, streams: true, url: func(ctx context.Context) (string, error) {
+		addr, err := etcdLeader(ctx, addrs)
+		return "http://" + addr, err
+	}}, b.processes.startAll(commands)
+}
+
+// etcdMembers returns where clients reach the n members of a cluster, and what starts them.
+func etcdMembers(dir string, n int) (addrs []string, commands []process.Command, err error) {
+	ports, err := process.FreePorts(2 * n)
+	if err != nil {
+		return nil, nil, err
+	}
 	url := func(i int) string { return "http://" + process.Loopback(ports[i]) }
-	cluster := fmt.Sprintf("etcd-0=%s,etcd-1=%s,etcd-2=%s", url(3), url(4), url(5))
-	for i := range 3 {
+	var peers []string
+	for i := range n {
+		addrs, peers = append(addrs, process.Loopback(ports[i])), append(peers, fmt.Sprintf("etcd-%d=%s", i, url(i+n)))
+	}
+	for i := range n {
 		name := fmt.Sprintf("etcd-%d", i)
-		err := b.processes.start(process.Command{
-			Name: name, Path: "bin/etcd", Log: filepath.Join(b.dir, name+".log"),
+		commands = append(commands, process.Command{
+			Name: name, Path: "bin/etcd", Log: filepath.Join(dir, name+".log"),
 			Args: []string{
-				"--name=" + name, "--data-dir=" + filepath.Join(b.dir, name),
+				"--name=" + name, "--data-dir=" + filepath.Join(dir, name),
 				"--listen-client-urls=" + url(i), "--advertise-client-urls=" + url(i),
-				"--listen-peer-urls=" + url(i+3), "--initial-advertise-peer-urls=" + url(i+3),
-				"--initial-cluster=" + cluster, "--initial-cluster-state=new",
+				"--listen-peer-urls=" + url(i+n), "--initial-advertise-peer-urls=" + url(i+n),
+				"--initial-cluster=" + strings.Join(peers, ","), "--initial-cluster-state=new",
 				"--auto-compaction-mode=revision", "--auto-compaction-retention=1000",
 				"--quota-backend-bytes=8589934592", // the most that its documentation suggests
 			},
 		})
-		if err != nil {
-			return system{}, err
+	}
+	return addrs, commands, nil
+}
+
+// etcdLeader returns the one of addrs whose member leads.
+func etcdLeader(ctx context.Context, addrs []string) (string, error) {
+	for _, addr := range addrs {
+		var status struct {
+			Header struct {
+				Member string `json:"member_id"`
+			}
+			Leader string
+		}
+		ask := "http://" + addr + "/v3/maintenance/status"
+		if err := process.Ask(ctx, "POST", ask, "{}", &status); err != nil {
+			return "", err
+		}
+		if status.Leader == status.Header.Member {
+			return addr, nil
 		}
 	}
-	leads := func(ctx context.Context) (string, error) {
-		for i := range 3 {
-			var status struct {
-				Header struct {
-					Member string `json:"member_id"`
-				}
-				Leader string
-			}
-			ask := url(i) + "/v3/maintenance/status"
-			if err := process.Ask(ctx, "POST", ask, "{}", &status); err != nil {
-				return "", err
-			}
-			if status.Leader == status.Header.Member {
-				return url(i), nil
-			}
-		}
-		return "", fmt.Errorf("no member of etcd leads")
-	}
-	return system{name: "etcd", grpc: true, streams: true, url: leads}, nil
+	return "", fmt.Errorf("no member of etcd leads")
 }

@@ -115,6 +115,19 @@ func (t *tally) answers() int {
 	return len(t.latencies)
 }
 
+// counts is for measurements in which a request for existing keys may fail, but must not get a wrong answer.
+func (t *tally) counts() (answered, unanswered int, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for cause, n := range t.failures {
+		unanswered += n
+		if cause == "wrong answer" || strings.HasPrefix(cause, "404") {
+			err = fmt.Errorf("%d requests got a %s; the first failure: %w", n, cause, t.first)
+		}
+	}
+	return len(t.latencies), unanswered + t.refusals, err
+}
+
 // figures are those of the answers, which came within some time.
 func (t *tally) figures(took time.Duration) figures {
 	return figures{rate: float64(t.answers()) / took.Seconds(), p50: t.percentile(50),

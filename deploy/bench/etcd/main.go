@@ -32,11 +32,19 @@ var (
 	keys        = flag.Int("keys", 10_000, "how many keys there are")
 	size        = flag.Int("bytes", 100, "the size of a value, which begins the names of the keys")
 	last        = flag.Duration("for", 2*time.Second, "how long the clients ask")
+	steady      = flag.Bool("steady", false, "ask until standard input ends. -what is get, put or list, "+
+		"and -keys is the length of a list")
 )
 
 func main() {
 	flag.Parse()
-	if err := run(flag.Arg(0)); err != nil {
+	var err error
+	if *steady {
+		err = runSteady(flag.Args())
+	} else {
+		err = run(flag.Arg(0))
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "etcdload:", err)
 		os.Exit(1)
 	}

@@ -5,15 +5,12 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"strings"
 )
 
 // A keyspace is the keys of one count, in folders of five. Its methods are operations: each sends the i-th request of
-// its kind, and checks the answer. They rely on the order of growthOperations.
+// its kind, and checks the answer. They rely on the order of countedOperations.
 type keyspace struct {
 	layout
 	indexes []uint64 // the ModifyIndex that the GET of each key has returned
@@ -78,12 +75,12 @@ func (k *keyspace) list(ask asker, i int) error {
 	return cmp.Or(err, expect(a.objects, k.each))
 }
 
-// growthOperations are the rows of the growth table, in the order in which they run.
-var growthOperations = []struct {
+// countedOperations are in the order in which they run.
+var countedOperations = []struct {
 	name     string
 	send     func(*keyspace, asker, int) error
 	keysEach int  // the number of keys for which the operation is sent once
-	asksAll  bool // the operation asks every node, so the chart draws its line in another color
+	asksAll  bool // the operation asks every node
 }{
 	{name: "PUT", send: (*keyspace).put, keysEach: 1},
 	{name: "GET", send: (*keyspace).get, keysEach: 1},
@@ -91,68 +88,4 @@ var growthOperations = []struct {
 	{name: "first list", send: (*keyspace).list, keysEach: 10, asksAll: true},
 	// Transactions come last, since a list of keys that they have written takes further rounds.
 	{name: "transaction, two keys", send: (*keyspace).transact, keysEach: 2},
-}
-
-// A clusterLoads is one column of the growth table.
-type clusterLoads struct {
-	nodes     int
-	inProcess bool
-	loads     []nodeLoad // in the order of growthOperations
-}
-
-func (c clusterLoads) String() string {
-	if c.inProcess {
-		return fmt.Sprint(c.nodes, " nodes in one process")
-	}
-	return fmt.Sprint(c.nodes, " nodes")
-}
-
-// countOperations returns the load of each of growthOperations, on so many new keys.
-func (c *countedCluster) countOperations(ctx context.Context, keys int) (loads []nodeLoad, err error) {
-	k := newKeyspace("f", keys)
-	for _, op := range growthOperations {
-		l, err := c.count(ctx, keys/op.keysEach, func(ask asker, i int) error { return op.send(k, ask, i) })
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", op.name, err)
-		}
-		loads = append(loads, l)
-	}
-	return loads, nil
-}
-
-// growth counts the requests at the busiest node for each kind of operation, in ever larger clusters.
-func (s *scale) growth(ctx context.Context) (err error) {
-	columns := sized(s,
-		[]clusterLoads{{nodes: 3}, {nodes: 6}, {nodes: 12}, {nodes: 24}, {nodes: 100, inProcess: true}},
-		[]clusterLoads{{nodes: 3}, {nodes: 6, inProcess: true}})
-	for i, column := range columns {
-		if columns[i].loads, err = s.countLoads(ctx, column); err != nil {
-			return fmt.Errorf("%v: %w", column, err)
-		}
-		var cells []string
-		for op, l := range columns[i].loads {
-			cells = append(cells, growthOperations[op].name+" "+l.String())
-		}
-		s.note(column.String()+": requests at the busiest node (at all nodes)", strings.Join(cells, "; "))
-	}
-	s.growthColumns = columns
-	return nil
-}
-
-// countLoads starts the cluster of a column, counts, and stops it. The fewer keys a node has, the further the busiest
-// one is above the mean by chance. So the largest cluster, which has no disks to wait for, gets the most.
-func (s *scale) countLoads(ctx context.Context, column clusterLoads) (loads []nodeLoad, err error) {
-	if column.inProcess {
-		err = countInProcess(ctx, column.nodes, func(c *countedCluster) (err error) {
-			loads, err = c.countOperations(ctx, sized(s, 10_000, 100))
-			return err
-		})
-		return loads, err
-	}
-	d, c, err := s.deployCounted(ctx, column.nodes)
-	if err != nil {
-		return nil, err
-	}
-	loads, err = c.countOperations(ctx, sized(s, 2000, 100))
-	return loads, errors.Join(err, d.stop())
 }
