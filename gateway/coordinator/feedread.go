@@ -166,12 +166,7 @@ func (r *feedRead) awaitPlacement() error {
 			return ErrCursorLost
 		}
 	}
-	r.s.View = r.c.view()
-	for _, p := range r.s.Parts {
-		// Same says that the node holds its slots as the placement in the request says. This process has since moved to
-		// a later placement, for which that may be false.
-		p.Same = false
-	}
+	r.s.MoveTo(r.c.view())
 	if !r.s.Covers(r.since.Generation, r.s.Answered) {
 		return ErrCursorLost
 	}

@@ -81,6 +81,14 @@ func (s *Survey) Add(report *wire.SlotReport) {
 	s.Parts[report.Node], s.answers = a, append(s.answers, a)
 }
 
+// MoveTo judges the answers by a later placement than that of the request, to which their Same refers.
+func (s *Survey) MoveTo(later *placement.View) {
+	s.View, s.totals = later, totals{}
+	for _, a := range s.answers {
+		a.Same = false
+	}
+}
+
 // sumUp returns the totals of all answers.
 func (s *Survey) sumUp() *totals {
 	t, present := &s.totals, &s.layout().generations[0]

@@ -43,7 +43,10 @@ func (h remainders) first() string {
 func (h *remainders) take() part {
 	top := &(*h)[0]
 	taken := part{top.node, &top.records[0]}
-	if top.records = top.records[1:]; len(top.records) == 0 {
+	for len(top.records) > 0 && top.records[0].Key == taken.held.Key { // a node has one vote, even if it repeats a key
+		top.records = top.records[1:]
+	}
+	if len(top.records) == 0 {
 		*top, *h = (*h)[len(*h)-1], (*h)[:len(*h)-1]
 	}
 	h.siftDown(0)
