@@ -77,7 +77,7 @@ func (s slot) uncompared() int { return len(s.set.Nodes) - 1 - len(s.others) }
 func (c *comparison) round(ctx context.Context) error {
 	c.began = time.Now()
 	slots, problem := c.slots(ctx)
-	pairs := map[pair]difference{}
+	pairs := make(map[pair]difference, len(c.pairs))
 	due, differing := make([][]string, len(slots)), 0
 	c.unanswered = false
 	for i, s := range slots {
@@ -158,13 +158,12 @@ func (c *comparison) slots(ctx context.Context) (slots []slot, problem error) {
 			members[other] = true
 		}
 	}
-	reports, problem := askAll(ctx, c.r, slices.Collect(maps.Keys(members)), &wire.Request{Op: wire.OpStatus})
-	told := bySlot(reports)
+	told, problem := statuses(ctx, c.r, members)
 	for i, s := range slots {
 		for _, other := range c.r.Others(s.set) {
-			if reports[other] == nil {
+			if told[other] == nil {
 				slots[i].silent++
-			} else if status, ok := told[pair{s.number, other}]; ok && status.Current &&
+			} else if status, ok := told.of(pair{s.number, other}); ok && status.Current &&
 				status.InSync == s.set.Epoch {
 				s.others[other] = status
 			}
@@ -174,22 +173,22 @@ func (c *comparison) slots(ctx context.Context) (slots []slot, problem error) {
 }
 
 // statuses asks nodes how they stand to all of their slots: one message to each.
-func statuses(ctx context.Context, r *replica.Replica,
-	members map[string]bool) (map[pair]wire.SlotStatus, error) {
-	reports, problem := askAll(ctx, r, slices.Collect(maps.Keys(members)),
-		&wire.Request{Op: wire.OpStatus})
-	return bySlot(reports), problem
+func statuses(ctx context.Context, r *replica.Replica, members map[string]bool) (slotStatuses, error) {
+	reports, problem := askAll(ctx, r, slices.Collect(maps.Keys(members)), &wire.Request{Op: wire.OpStatus})
+	return slotStatuses(reports), problem
 }
 
-// bySlot returns the statuses in the answers to OpStatus.
-func bySlot(reports replica.Pages) map[pair]wire.SlotStatus {
-	told := map[pair]wire.SlotStatus{}
-	for identity, report := range reports {
-		for _, status := range report.Slots {
-			told[pair{status.Slot, identity}] = status
+// slotStatuses are the answers to OpStatus, by identity. Each is in the order of the slots.
+type slotStatuses replica.Pages
+
+func (told slotStatuses) of(at pair) (status wire.SlotStatus, found bool) {
+	if report := told[at.other]; report != nil {
+		bySlot := func(s wire.SlotStatus, slot int) int { return s.Slot - slot }
+		if i, found := slices.BinarySearchFunc(report.Slots, at.slot, bySlot); found {
+			return report.Slots[i], true
 		}
 	}
-	return told
+	return status, false
 }
 
 // askAll asks several nodes at once. It returns what those have reported that answer, and an error

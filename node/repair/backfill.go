@@ -291,7 +291,7 @@ func (b *Backfill) identicalSlots(ctx context.Context, slots map[int]time.Time) 
 		}
 		told, err := statuses(ctx, r, members)
 		maps.DeleteFunc(unseen, func(at pair, _ bool) bool {
-			status, ok := told[at]
+			status, ok := told.of(at)
 			return ok && status.Current && status.Digest == r.Store().Digest(at.slot)
 		})
 		if err != nil { // the slots of a node that doesn't answer are copied whole

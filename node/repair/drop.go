@@ -51,7 +51,7 @@ func drop(ctx context.Context, r *replica.Replica, nodes ProgressAsker) error {
 	for number, set := range held {
 		inSync := 0
 		for _, identity := range set.Nodes {
-			if status, ok := told[pair{number, identity}]; ok && status.InSync >= set.Epoch {
+			if status, ok := told.of(pair{number, identity}); ok && status.InSync >= set.Epoch {
 				inSync++
 			}
 		}
