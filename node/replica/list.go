@@ -19,6 +19,21 @@ import (
 // Instead Holds says which slots aren't here as the placement says. The gateway makes up for that:
 // see coordinator.List.
 func (r *Replica) list(req *wire.Request) wire.Response {
+	fill := r.names
+	if req.List.OneKey {
+		fill = r.oneKey
+	}
+	answer, err := r.listBy(fill, req)
+	if err != nil {
+		return unreadable(err)
+	}
+	return answer
+}
+
+// listBy is list with the function that adds the records.
+func (r *Replica) listBy(fill func(*wire.SlotReport, *wire.Request, *standing) error, req *wire.Request) (
+	wire.Response, error,
+) {
 	before := r.standing()
 	p := &wire.SlotReport{Node: r.self}
 	if req.List.DiskState {
@@ -30,12 +45,8 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 	if req.List.Proofs { // before the keys are read, so that those are no older than the proofs say
 		p.Proofs = r.proofsFor(req, before)
 	}
-	fill := r.names
-	if req.List.OneKey {
-		fill = r.oneKey
-	}
 	if err := fill(p, req, before); err != nil {
-		return unreadable(err)
+		return wire.Response{}, err
 	}
 	now := r.standing()
 	p.Same, p.Epoch = now.knows(req.Generation), now.epoch
@@ -44,7 +55,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 	}
 	if p.Same && now == before {
 		p.Holds = holdsFor(req, now.others)
-		return wire.Response{Status: wire.OK, Report: p}
+		return wire.Response{Status: wire.OK, Report: p}, nil
 	}
 	for slot, s := range &now.states {
 		if !r.opt.Only(slot) {
@@ -59,7 +70,7 @@ func (r *Replica) list(req *wire.Request) wire.Response {
 		p.Holds = append(p.Holds, h)
 	}
 	p.Holds = holdsFor(req, p.Holds)
-	return wire.Response{Status: wire.OK, Report: p}
+	return wire.Response{Status: wire.OK, Report: p}, nil
 }
 
 const (
@@ -237,7 +248,27 @@ func (r *Replica) names(p *wire.SlotReport, req *wire.Request, st *standing) err
 	if err != nil {
 		return err
 	}
-	p.Records, p.More = d.records, d.more
+	return r.complete(p, req, view, &d)
+}
+
+var errNotFew = errors.New("the page is too long to be made at once")
+
+// fewNames is names for a page that takes less time than starting a goroutine. It returns errNotFew for any other.
+func (r *Replica) fewNames(p *wire.SlotReport, req *wire.Request, st *standing) error {
+	short := *req
+	short.Limit = min(req.Limit, fewRecords)
+	d, err := r.draft(&short, st.view, nil)
+	if err != nil || d.more || len(d.onDisk) > fewChanges || d.isWorthSums(&req.List) {
+		return cmp.Or(err, errNotFew)
+	}
+	return r.complete(p, req, st.view, &d)
+}
+
+// complete fills p with a draft, and with what has to be read from disk for it.
+func (r *Replica) complete(p *wire.SlotReport, req *wire.Request, view *placement.View, d *draft) (err error) {
+	if p.Records, p.More = d.records, d.more; len(d.onDisk) == 0 {
+		return nil
+	}
 	onDisk, places, size, marked := d.onDisk, d.places, d.size, d.marked
 	end := 0 // if not 0, the page ends there, after a key that has lost its value since the scan
 	r.store.Read(onDisk, func(i int, rec record.Record, failed error) bool {

@@ -22,9 +22,10 @@ const (
 // A listQueue bounds the pages of lists that wait. A fleet of gateways may ask at the same moment.
 // It is no limits.Queue, which bounds the wait and not the length, and can't refuse first pages sooner.
 type listQueue struct {
-	pages atomic.Int64  // pages that are waiting or being looked up
-	turns chan struct{} // has a token for each page that is being looked up
-	full  *limits.Limit
+	pages  atomic.Int64  // pages that are waiting or being looked up
+	turns  chan struct{} // has a token for each page that is being looked up
+	full   *limits.Limit
+	sorted atomic.Bool // a page has been made, so the store has sorted its keys
 }
 
 // startList answers an OpList. Unless that is quick, another goroutine does it, since the connection has other requests.
@@ -38,6 +39,14 @@ func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
 	if req.Brief && onlyChanges && r.feeds.Behind(req.Key, req.List.Since) <= fewChanges {
 		respond(r.changes(req))
 		return
+	}
+	isFirstPage := !onlyChanges && req.After == "" && req.List.Compare == "" && !req.List.OneKey
+	if req.Brief && isFirstPage && !req.List.Proofs && !req.List.DiskState && r.lists.sorted.Load() {
+		// In a large cluster, most nodes have one or two keys of a folder.
+		if answer, err := r.listBy(r.fewNames, req); err == nil {
+			respond(answer)
+			return
+		}
 	}
 	work := func(context.Context) { respond(r.changes(req)) }
 	if !onlyChanges {
@@ -54,6 +63,9 @@ func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
 		work = func(context.Context) {
 			r.lists.turns <- struct{}{} // each holder ends by itself, and Run waits for all
 			answer := walk(req)
+			if isFirstPage {
+				r.lists.sorted.Store(true)
+			}
 			<-r.lists.turns
 			r.lists.pages.Add(-1)
 			respond(answer)

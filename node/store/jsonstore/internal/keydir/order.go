@@ -29,8 +29,9 @@ type keyOrder struct {
 
 	mu     sync.Mutex // guards the rest, and all tables: see Index.lock
 	tree   *btree.BTreeG[ref]
-	sought string // the key that refSought stands for
-	slots  int    // the tree has the keys of so many slots: see catchUp
+	sought string        // the key that refSought stands for
+	walked [ListStep]ref // memory for List
+	slots  int           // the tree has the keys of so many slots: see catchUp
 }
 
 // A ref says where a key lies: 16 bits for its slot, 16 for its length, 32 for table.keys.
@@ -84,7 +85,7 @@ func (x *Index) List(prefix, after string, keys []store.Listed) (_ []store.Liste
 	o := x.order
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	refs := make([]ref, 0, ListStep)
+	refs := o.walked[:0]
 	o.sought = max(prefix, after)
 	o.tree.Ascend(refSought, func(r ref) bool {
 		refs = append(refs, r)
@@ -94,6 +95,9 @@ func (x *Index) List(prefix, after string, keys []store.Listed) (_ []store.Liste
 		}
 		return len(refs) < ListStep
 	})
+	if n := len(refs); n > 0 && n <= fetchStep && !strings.HasPrefix(o.keyLocked(refs[n-1]), prefix) {
+		refs = refs[:n-1]
+	}
 	o.sought, keys = "", slices.Grow(keys, len(refs))
 	for some := range slices.Chunk(refs, fetchStep) {
 		o.prefetchLocked(some)
