@@ -98,6 +98,7 @@ type Coordinator struct {
 
 	queues
 	layouts      merge.Layouts
+	feedPolls    feedPolls
 	listRotation atomic.Uint32 // counts lists, to rotate the nodes that are asked
 	latches      latches
 	hotKeys      contendedKeys // recently contended keys, which a writer reads before it starts a ballot

@@ -105,6 +105,7 @@ func (r *feedRead) request(since wire.Cursor) *wire.Request {
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
 	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listRotation.Add(1))
+	nodes, identities = make([]placement.Replica, 0, len(all)), make([]string, 0, len(all))
 	for i := range all {
 		i = (i + turn) % len(all)
 		n := located[i]

@@ -6,6 +6,8 @@ import (
 	"maps"
 
 	"ringkv/gateway/internal/merge"
+	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
 )
 
 // This file keeps a cached copy of a folder, the keys with one prefix, up to date at a cost proportional to the
@@ -27,7 +29,12 @@ var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
 
 // A Cursor is the position in the nodes' change feeds up to which a cached copy of a folder is current. It is
 // immutable.
-type Cursor struct{ trail merge.Trail }
+type Cursor struct {
+	trail merge.Trail
+	// atRest, unless nil, lets the next read join a feedPoll. It has a position for each node of placement.
+	atRest    []wire.Cursor
+	placement *placement.Document
+}
 
 // Recheck reports whether the caller has to poll the folder, because its watches at the nodes (those that
 // ReadOptions.From selects) may miss a change. A watch fires only when its node stores a record, or promises an
@@ -105,6 +112,12 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if since == nil || since.trail.Epoch > c.view().Epoch() {
 		return nil, nil, ErrCursorLost
 	}
+	if since.atRest != nil && opt.From == nil && opt.Pause == 0 {
+		defer c.feedPolls.reads.Add(-1)
+		if c.feedPolls.reads.Add(1) >= pollFrom && c.isCurrent(ctx, since) {
+			return nil, since, nil
+		}
+	}
 	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
 		next: &merge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
 	if err = r.read(); errors.Is(err, ErrCursorLost) {
@@ -118,5 +131,9 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		return nil, nil, err
 	}
 	r.next.Advance(r.s, keys)
-	return merge.WithoutHidden(prefix, keys), &Cursor{trail: *r.next}, nil
+	next := &Cursor{trail: *r.next}
+	if len(keys) == 0 && opt.From == nil { // a folder that has just changed would likely wait for a poll in vain
+		next.atRest, next.placement = r.next.AtRest(r.s), r.s.View.Document()
+	}
+	return merge.WithoutHidden(prefix, keys), next, nil
 }

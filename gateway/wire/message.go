@@ -73,8 +73,11 @@ const (
 	// clock is off names itself in Key, that clock's time in Ballot, and the right one in Base. It needs
 	// no ReplicaSet, and version 5 of the protocol.
 	OpTime
+	// OpFeeds asks which of Feeds aren't at the end of a change feed. The answer has SlotReport.Moved and
+	// SlotReport.Epoch. It needs no ReplicaSet, and version 7 of the protocol.
+	OpFeeds
 
-	lastOp = OpTime
+	lastOp = OpFeeds
 )
 
 // A Request is about one key, or one slot, in one epoch. It is immutable once sent.
@@ -85,6 +88,7 @@ type Request struct {
 	Slot       int            // the slot that is meant if Key is empty
 	After      string         // OpHandoff without Key, OpFence, OpList: start after this key
 	Keys       []string       // OpCopy: the keys to send, sorted and unique
+	Feeds      []Cursor       // OpFeeds: at most MaxFeeds positions
 	Digest     uint64         // OpHandoff of a slot, OpFence: digest of the sender's records
 	Record     record.Record  // OpWrite, OpWriteBack, OpAccept, OpRepair; Record.Key is Key
 	Base       record.Version // the newest version that the writer has seen
@@ -265,6 +269,8 @@ type SlotReport struct {
 	Sums []uint64
 	// Proofs answers ListOptions.Proofs. No slot is in two of them.
 	Proofs []Proof
+	// Moved answers OpFeeds with indexes in Request.Feeds. It is nil only in other answers.
+	Moved []int
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same

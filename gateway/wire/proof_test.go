@@ -43,3 +43,22 @@ func TestProofsAndSizesArrive(t *testing.T) {
 		t.Errorf("%+v arrives as %+v", sent, got.Report)
 	}
 }
+
+func TestPollsOfFeedsArrive(t *testing.T) {
+	var c codec
+	var req Request
+	sent := Request{Op: OpFeeds, Feeds: []Cursor{{1, 2}, {}, {3, 4}}}
+	c.request(&sent)
+	if err := decodeRequest(c.buf, false, 1, nil, &req); err != nil || !reflect.DeepEqual(req, sent) {
+		t.Errorf("%+v arrives as %+v, %v", sent, req, err)
+	}
+	for _, moved := range [][]int{{}, {0}, {1, MaxFeeds - 1}} {
+		var c codec
+		var got Response
+		c.response(&Response{Status: OK, Report: &SlotReport{Moved: moved, Epoch: 7}})
+		err := decodeResponse(c.buf, false, 1, nil, &got)
+		if err != nil || !reflect.DeepEqual(got.Report.Moved, moved) || got.Report.Epoch != 7 {
+			t.Errorf("%v arrives as %+v, %v", moved, got.Report, err)
+		}
+	}
+}

@@ -17,12 +17,14 @@ func (op Op) ofSlotOnly() bool {
 }
 
 // ofNode reports whether requests of this op are about all that a node holds, in whatever epoch.
-func (op Op) ofNode() bool { return op == OpStatus || op == OpList || op == OpWatch || op == OpTime }
+func (op Op) ofNode() bool {
+	return op == OpStatus || op == OpList || op == OpWatch || op == OpTime || op == OpFeeds
+}
 
 // ofGateways reports whether gateways send requests of this op. Nodes send all.
 func (op Op) ofGateways() bool {
 	switch op {
-	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch, OpTrace, OpTime:
+	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch, OpTrace, OpTime, OpFeeds:
 		return true
 	}
 	return false
@@ -89,7 +91,7 @@ func checkReplicaSet(set *placement.ReplicaSet) error {
 // size is what req takes on the wire, roughly.
 func (req *Request) size() int {
 	size := 128 + len(req.Key) + len(req.After) + len(req.Record.Value) +
-		len(req.List.Separator) + len(req.List.UpTo) + len(req.List.Compare)
+		len(req.List.Separator) + len(req.List.UpTo) + len(req.List.Compare) + 16*len(req.Feeds)
 	for _, key := range req.Keys {
 		size += 2 + len(key)
 	}
@@ -170,6 +172,8 @@ func (c *codec) request(req *Request) {
 	switch req.Op {
 	case OpCopy:
 		list(c, &req.Keys, MaxPage, errTooManyKeys, c.string)
+	case OpFeeds:
+		list(c, &req.Feeds, MaxFeeds, errMalformed, c.cursor)
 	case OpList:
 		c.string(&req.After)
 		c.uint16(&req.Limit)

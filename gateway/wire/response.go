@@ -111,6 +111,7 @@ func decodeResponse(
 const (
 	MaxPage    = 512  // records in a page of a slot
 	MaxList    = 2048 // records in a page of a list
+	MaxFeeds   = 2048 // change feeds in one OpFeeds
 	MaxHistory = 128  // promised replica sets in a report
 	maxPage    = MaxPage * (MaxKey + MaxType + 96)
 )
@@ -164,10 +165,18 @@ func (c *codec) report(p *SlotReport) {
 	damaged, slots, holds := len(p.Damaged) > 0, len(p.Slots) > 0, len(p.Holds) > 0
 	cursor, ceiling, traced := p.Cursor != Cursor{}, !p.Ceiling.IsZero(), p.Lineage != nil
 	sums, condition, proofs := len(p.Sums) > 0, p.Condition != nil, len(p.Proofs) > 0
-	extended := cursor || p.DiskFull || ceiling || traced || sums || condition || proofs // version 3 has none of these
+	moved := p.Moved != nil
+	// Version 3 has none of these.
+	extended := cursor || p.DiskFull || ceiling || traced || sums || condition || proofs || moved
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended)
 	if extended {
-		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition, &proofs)
+		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition, &proofs, &moved)
+	}
+	if moved {
+		if c.uint64(&p.Epoch); c.reading {
+			p.Moved = []int{}
+		}
+		list(c, &p.Moved, MaxFeeds, errMalformed, c.uint16)
 	}
 	if proofs {
 		list(c, &p.Proofs, hashring.Slots, errMalformed, c.proof)

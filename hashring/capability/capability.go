@@ -85,6 +85,9 @@ const (
 	// ListSizes is a node's sending the sizes of values in a list, in place of the values: see wire.ListOptions.Sizes.
 	// Detected by the wire version.
 	ListSizes = 7
+
+	// FeedPolls let one request ask about many change feeds: see wire.OpFeeds. Detected by the answer to that.
+	FeedPolls = 7
 )
 
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as

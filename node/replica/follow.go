@@ -24,6 +24,12 @@ func (r *Replica) changes(req *wire.Request) wire.Response {
 	return r.changed(req, before, keys, next)
 }
 
+// movedFeeds answers an OpFeeds.
+func (r *Replica) movedFeeds(req *wire.Request) wire.Response {
+	return wire.Response{Status: wire.OK,
+		Report: &wire.SlotReport{Node: r.self, Moved: r.feeds.Moved(req.Feeds), Epoch: r.standing().epoch}}
+}
+
 // compare answers an OpList that has wire.ListOptions.Compare. merge.Comparison relies on the order of its steps. A
 // new feed starts before the walk, so it names whatever the sums lack. An old feed is read after the walk, so the
 // answer names whatever the sums have that is new.

@@ -250,6 +250,8 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	switch req.Op {
 	case wire.OpStatus:
 		respond(r.status())
+	case wire.OpFeeds:
+		respond(r.movedFeeds(req))
 	case wire.OpList:
 		r.pauses.begin(req.Key, req.List.Pause)
 		r.startList(req, respond)
@@ -268,7 +270,7 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 func wrong(req *wire.Request) string {
 	ofSlot := reports(req.Op) || req.Op == wire.OpFence || req.Op == wire.OpCollect
 	switch {
-	case req.Op == wire.OpStatus || req.Op == wire.OpList:
+	case req.Op == wire.OpStatus || req.Op == wire.OpList || req.Op == wire.OpFeeds:
 		return ""
 	case req.ReplicaSet == nil || req.Key == "" && !ofSlot || req.Slot < 0 ||
 		req.Slot >= hashring.Slots:

@@ -172,7 +172,7 @@ func add(p *wire.SlotReport, rec record.Record, size *int) bool {
 
 // status says of all slots at once how this node stands to them. It promises nothing.
 func (r *Replica) status() wire.Response {
-	p := &wire.SlotReport{Node: r.self}
+	p := &wire.SlotReport{Node: r.self, Slots: make([]wire.SlotStatus, 0, len(r.standing().held))}
 	for slot := range hashring.Slots {
 		if s := r.State(slot); s != nil && s.InSync != nil {
 			p.Slots = append(p.Slots, wire.SlotStatus{

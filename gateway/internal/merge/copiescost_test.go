@@ -42,7 +42,7 @@ func TestCopiesLookOnlyAtTheHoldersOfASlot(t *testing.T) {
 func TestPossibleHoldersHaveEachHolderOnce(t *testing.T) {
 	view := zonetest.View(t, "", 6, 12)
 	for seed := range uint64(20) {
-		rng, s := rand.New(rand.NewPCG(seed, 0)), NewRound(view, majority, nil)
+		rng, s := rand.New(rand.NewPCG(seed, 0)), new(Layouts).NewRound(view, majority, nil)
 		for range 15 { // some nodes answer twice, and some never
 			report := &wire.SlotReport{Node: view.Members()[rng.IntN(12)].ID, Same: rng.IntN(4) > 0}
 			for range rng.IntN(2) * 1000 {

@@ -136,3 +136,20 @@ func (t *Trail) Advance(s *Round, keys []Entry) {
 		t.Generation = s.View.Generation()
 	}
 }
+
+// AtRest returns the positions of the nodes of a round's placement, in its order. It returns nil unless the copy stays
+// current for as long as a quorum of every slot stays at these positions, and each node that passes its checks has one.
+func (t *Trail) AtRest(s *Round) []wire.Cursor {
+	if t.Generation != s.View.Generation() || len(t.Feeds) < len(s.View.Nodes()) || t.Recheck {
+		return nil
+	}
+	positions := make([]wire.Cursor, len(s.Identities()))
+	for i, identity := range s.Identities() {
+		feed := t.Feeds[identity]
+		if len(feed.unsettled) > 0 {
+			return nil
+		}
+		positions[i] = feed.At
+	}
+	return positions
+}

@@ -36,6 +36,7 @@ type Set struct {
 
 	mu       sync.Mutex // guards the rest, and each feed
 	byPrefix map[string]*feed
+	byID     map[uint64]*feed
 	lengths  map[int]int // how many prefixes there are of each length
 	byUse    list.List   // all *feed values, the most recently used first
 	changes  []*feed     // the feed of each remembered change, oldest first
@@ -60,7 +61,7 @@ func (fs *Set) Open(prefix string) wire.Cursor {
 	f := fs.byPrefix[prefix]
 	if f == nil {
 		if fs.byPrefix == nil {
-			fs.byPrefix, fs.lengths = map[string]*feed{}, map[int]int{}
+			fs.byPrefix, fs.byID, fs.lengths = map[string]*feed{}, map[uint64]*feed{}, map[int]int{}
 		}
 		if len(fs.byPrefix) == Max {
 			fs.Full.Reached()
@@ -68,7 +69,7 @@ func (fs *Set) Open(prefix string) wire.Cursor {
 		}
 		f = &feed{prefix: prefix, next: wire.Cursor{Feed: rand.Uint64() | 1}}
 		f.use = fs.byUse.PushFront(f)
-		fs.byPrefix[prefix] = f
+		fs.byPrefix[prefix], fs.byID[f.next.Feed] = f, f
 		fs.lengths[len(prefix)]++
 	}
 	f.unread = 0
@@ -80,6 +81,7 @@ func (fs *Set) closeLocked(f *feed) {
 	f.keys = nil
 	fs.byUse.Remove(f.use)
 	delete(fs.byPrefix, f.prefix)
+	delete(fs.byID, f.next.Feed)
 	if fs.lengths[len(f.prefix)]--; fs.lengths[len(f.prefix)] == 0 {
 		delete(fs.lengths, len(f.prefix))
 	}
@@ -105,6 +107,22 @@ func (fs *Set) Since(prefix string, from wire.Cursor) (keys []string, next wire.
 	return keys, f.next
 }
 
+// Moved returns the indexes of the cursors for which Since would return a key, or no cursor. The result is never nil.
+func (fs *Set) Moved(cursors []wire.Cursor) []int {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	moved, moving := []int{}, map[*feed]bool{}
+	fs.eachStoringLocked(func(f *feed, _ string) { moving[f] = true })
+	for i, at := range cursors {
+		if f := fs.byID[at.Feed]; f == nil || f.next != at || moving[f] {
+			moved = append(moved, i)
+		} else {
+			fs.byUse.MoveToFront(f.use)
+		}
+	}
+	return moved
+}
+
 // Behind returns how many keys Since would return at most, if nothing is stored meanwhile.
 func (fs *Set) Behind(prefix string, from wire.Cursor) uint64 {
 	fs.mu.Lock()
@@ -127,14 +145,19 @@ func (fs *Set) Begin(recs []record.Record) {
 func (fs *Set) Commit() {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
+	fs.eachStoringLocked(fs.addLocked)
+	fs.storing = nil
+}
+
+// eachStoringLocked calls visit for each key that is being stored, with each feed that it belongs to.
+func (fs *Set) eachStoringLocked(visit func(f *feed, key string)) {
 	for length := range fs.lengths {
 		for i := range fs.storing {
 			if key := fs.storing[i].Key; length <= len(key) && fs.byPrefix[key[:length]] != nil {
-				fs.addLocked(fs.byPrefix[key[:length]], key)
+				visit(fs.byPrefix[key[:length]], key)
 			}
 		}
 	}
-	fs.storing = nil
 }
 
 func (fs *Set) addLocked(f *feed, key string) {
