@@ -164,10 +164,17 @@ func (r *round) nextReply() (wire.Reply, result) {
 }
 
 // noteFirstReply delays hedging after the round's first reply: the other replicas get as much time again as that
-// reply took, up to maxHedgeGrace.
+// reply took, up to maxHedgeGrace. A read also waits for a multiple of the usual first reply. In a busy cluster one
+// quick reply is luck, and hedges would add to the load. One slow node doesn't delay first replies.
 func (r *round) noteFirstReply() {
 	took := time.Since(r.began)
-	more := min(took, r.o.c.timing.maxHedgeGrace)
+	more := took
+	if r.req.Op == wire.OpRead {
+		usual := time.Duration(r.o.c.usualFirstReply.Load())
+		r.o.c.usualFirstReply.Store(int64(usual + (took-usual)/16)) // a concurrent sample may be lost
+		more = max(took, 4*usual-took)
+	}
+	more = min(more, r.o.c.timing.maxHedgeGrace)
 	r.gotReply, r.hedgeDelay = true, took+more
 	if r.timerFiredFirst && r.timer.Stop() { // if Stop fails, the timer has fired, and nextReply will reset it
 		r.timer.Reset(min(more, time.Until(r.o.deadline)))
