@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/record"
 )
@@ -72,8 +73,6 @@ func answerJSON(w http.ResponseWriter, q *query, status int, body []byte) error 
 	if h["Content-Type"] == nil {
 		h["Content-Type"] = jsonType
 	}
-	h["Content-Length"] = []string{strconv.Itoa(len(body))}
-	w.WriteHeader(status)
-	_, _ = w.Write(body) // if this fails, the client is gone
+	httpapi.Send(w, status, body)
 	return nil
 }

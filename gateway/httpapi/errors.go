@@ -167,7 +167,7 @@ func sendError(w http.ResponseWriter, r *http.Request, status int, body []byte) 
 		// drainRefused flushes before the handler ends, so net/http can't set the length.
 		h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	}
-	send(w, status, body)
+	Send(w, status, body)
 }
 
 // body returns the JSON of p. A key that would make it too long is left out: half a key would be

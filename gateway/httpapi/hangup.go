@@ -14,7 +14,7 @@ import (
 const hangupDelay = 20 * time.Millisecond
 
 // delayHangupRead waits for hangupDelay, or until the read is aborted.
-func (c *conn) delayHangupRead() {
+func (c *conn) delayHangupRead() (aborted bool) {
 	if c.hangupTimer == nil {
 		c.hangupTimer = time.NewTimer(hangupDelay)
 	} else {
@@ -23,7 +23,9 @@ func (c *conn) delayHangupRead() {
 	select {
 	case <-c.aborted:
 		c.hangupTimer.Stop()
+		return true
 	case <-c.hangupTimer.C:
+		return false
 	}
 }
 

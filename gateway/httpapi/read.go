@@ -139,7 +139,7 @@ func (g *getter) respond(
 		buf := buffers.Get().(*[]byte)
 		defer buffers.Put(buf)
 		*buf = appendGet((*buf)[:0], key, rec)
-		send(w, http.StatusOK, *buf)
+		Send(w, http.StatusOK, *buf)
 	}
 	return nil
 }

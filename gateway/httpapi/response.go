@@ -78,9 +78,9 @@ func Begun(w http.ResponseWriter) bool { return w.(interface{ Written() bool }).
 // shorter bodies.
 const lengthFrom = 2048
 
-// send writes the status and the body of a response. It ignores write errors: they mean that the
+// Send writes the status and the body of a response. It ignores write errors: they mean that the
 // client is gone.
-func send(w http.ResponseWriter, status int, body []byte) {
+func Send(w http.ResponseWriter, status int, body []byte) {
 	if len(body) >= lengthFrom {
 		w.Header()["Content-Length"] = []string{strconv.Itoa(len(body))}
 	}
@@ -94,7 +94,7 @@ func Text(w http.ResponseWriter, status int, body string) {
 	h["Content-Type"] = textType
 	h["Cache-Control"] = noStore
 	h["X-Content-Type-Options"] = nosniff
-	send(w, status, []byte(body))
+	Send(w, status, []byte(body))
 }
 
 // JSON answers with v, indented for people.
@@ -111,7 +111,7 @@ func RawJSON(w http.ResponseWriter, status int, body []byte) error {
 	h := w.Header()
 	h["Content-Type"] = jsonType
 	h["Cache-Control"] = noStore
-	send(w, status, body)
+	Send(w, status, body)
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime"
 	"sync/atomic"
 	"time"
 )
@@ -32,8 +33,13 @@ func (c *conn) setRequestTLS(r *http.Request) {
 
 // Read returns the client's bytes, decrypted if it speaks TLS. It is for one goroutine at a time.
 func (c *conn) Read(b []byte) (int, error) {
-	if len(b) == 1 && !c.hijacked {
-		c.delayHangupRead()
+	if len(b) == 1 && !c.hijacked && c.delayHangupRead() {
+		return 0, os.ErrDeadlineExceeded
+	}
+	if c.idleSince.Load() != 0 {
+		// Right after a response, a read would find nothing. On a busy server, the next request has often come by
+		// this goroutine's next turn, which saves a system call.
+		runtime.Gosched()
 	}
 	n, err := c.read(b)
 	return c.head.measure(b[:n], err)
