@@ -299,6 +299,26 @@ func TestNoHedgesWhileAllRepliesAreSlow(t *testing.T) {
 	})
 }
 
+// Throttled nodes answer at any time within their period, so one reply often takes many times as long as the other.
+func TestFewHedgesWhileRepliesScatter(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			c.deliverAfter(time.Duration(c.random()*float64(50*time.Millisecond)), m)
+		})
+		mustPut(t, co, "k", "v")
+		c.messages.Wait()
+		const reads = 500
+		before := c.count(wire.OpRead)
+		for range reads {
+			wantValue(t, co, "k", "v")
+		}
+		c.messages.Wait()
+		if hedges := c.count(wire.OpRead) - before - 2*reads; hedges > reads/10 {
+			t.Errorf("%d of %d reads have asked a third replica", hedges, reads)
+		}
+	})
+}
+
 func TestFailuresNameTheirCause(t *testing.T) {
 	slow := func(n *testNode) { n.delay = time.Minute } // its answers lie unread, say
 	frozen := func(n *testNode) { n.deaf = true }

@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"testing"
 
 	"ringkv/gateway/record"
@@ -87,6 +88,37 @@ func TestValuesOfAListComeFromSeveralNodes(t *testing.T) {
 		for _, rec := range r.list(&c.req).Report.Records {
 			if got, want := len(rec.Value) > 0, c.adds(hashring.SlotOf(rec.Key)); got != want {
 				t.Errorf("%s: the value of %q comes along: %v, want %v", name, rec.Key, got, want)
+			}
+		}
+	}
+}
+
+// A connection's own goroutine makes only pages with a few keys and reads of the disk, once the keys are sorted.
+func TestShortListsAreAnsweredAtOnce(t *testing.T) {
+	st, view := jsonstore.InMemory(jsonstore.Options{Manual: true}), chain(t, "a b c")
+	r, err := New(st, Options{ID: "a", View: func() *placement.View { return view }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for keys := 1; keys <= 2*fewRecords; keys++ {
+		rec := record.Record{Key: fmt.Sprint(keys), Version: record.Version{HLC: 1, Writer: 1}, Value: []byte("v")}
+		if err := st.Apply(store.Batch{Records: []record.Record{rec}}); err != nil {
+			t.Fatal(err)
+		}
+		for i, most := range []int{fewRecords, fewChanges} {
+			req := &wire.Request{Op: wire.OpList, Limit: 1000, Brief: true, HeadOnly: i == 0, Even: true, Odd: true}
+			for range listsAtOnce {
+				r.lists.turns <- struct{}{}
+			}
+			answers := make(chan wire.Response, 1)
+			r.Handle(req, func(resp wire.Response) { answers <- resp })
+			atOnce := len(answers) > 0
+			for range listsAtOnce {
+				<-r.lists.turns
+			}
+			isFirst := keys == 1 && i == 0
+			if got := <-answers; atOnce != (keys <= most && !isFirst) || !reflect.DeepEqual(got, r.list(req)) {
+				t.Errorf("%d keys, values %v: at once %v, with %+v", keys, !req.HeadOnly, atOnce, got.Report)
 			}
 		}
 	}
