@@ -97,14 +97,14 @@ type Coordinator struct {
 	fullDisks     fullDisks
 
 	queues
-	layouts      merge.Layouts
-	feedPolls    feedPolls
+	layouts   merge.Layouts
+	feedPolls feedPolls
 
-	usualFirstReply atomic.Int64 // moving average of the time until the first reply to a read, in nanoseconds
-	listRotation atomic.Uint32 // counts lists, to rotate the nodes that are asked
-	latches      latches
-	hotKeys      contendedKeys // recently contended keys, which a writer reads before it starts a ballot
-	rounds       sync.Pool     // finished *round values, for reuse
+	usualFirstReply atomic.Int64  // moving average of the time until the first reply to a read, in nanoseconds
+	listRotation    atomic.Uint32 // counts lists, to rotate the nodes that are asked
+	latches         latches
+	hotKeys         contendedKeys // recently contended keys, which a writer reads before it starts a ballot
+	rounds          sync.Pool     // finished *round values, for reuse
 
 	transactions seenTransactions
 

@@ -2,10 +2,13 @@ package coordinator
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/internal/merge"
+	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
@@ -90,13 +93,12 @@ func (c *Coordinator) runPoll(ctx context.Context, p, before *feedPoll) {
 
 // pollFeeds returns which cursors are at the end of all feeds that have answered. It returns nil unless those include a
 // quorum of every replica set, or if a node has promised an epoch that the view lacks.
-func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) (current []bool) {
+func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) []bool {
 	s, isViewOld := c.newListRound(), false
 	nodes := s.View.Locate(&placement.ReplicaSet{Nodes: s.Identities()})
-	for _, cursor := range cursors {
-		current = append(current, cursor.placement == s.View.Document())
-	}
-	fan := fanOut{o: new(c.newCall(ctx)), replies: make(chan wire.Reply, len(nodes)),
+	current, leftOut := admitToPoll(s, cursors)
+	spare := s.Spare() // while more replies are pending, a quorum is unlikely
+	fan := fanOut{o: new(c.newCall(patience.With(ctx, 0))), replies: make(chan wire.Reply, len(nodes)),
 		add: func(_ string, report *wire.SlotReport) {
 			s.Add(report)
 			isViewOld = isViewOld || report.Epoch > s.View.Epoch()
@@ -105,8 +107,10 @@ func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) (current
 			}
 		}}
 	for i, n := range nodes {
-		if !n.Passing {
+		if n.Addr == "" || slices.Contains(leftOut, s.Identities()[i]) {
 			continue
+		} else if !n.Passing || c.peers.Silent(n.ID) {
+			spare++
 		}
 		feeds := make([]wire.Cursor, len(cursors))
 		for place, cursor := range cursors {
@@ -118,7 +122,7 @@ func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) (current
 	}
 	if fan.gather(func(stalled bool, _ time.Duration) result {
 		switch {
-		case (stalled || fan.pending <= s.Spare()) && s.Covers(s.View.Generation(), s.Answered):
+		case (stalled || fan.pending <= spare) && s.Covers(s.View.Generation(), s.Answered):
 			return answered
 		case fan.pending == 0 || stalled && fan.isSilentFor(c.timing.feedWait):
 			return gaveUp
@@ -128,4 +132,26 @@ func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) (current
 		return nil
 	}
 	return current
+}
+
+// admitToPoll returns which cursors a poll can answer for, and the nodes at which one of those has no position, as after
+// a restart. The other nodes include a quorum of every replica set.
+func admitToPoll(s *merge.Round, cursors []*Cursor) (admitted []bool, leftOut []string) {
+	admitted = make([]bool, len(cursors))
+	for place, cursor := range cursors {
+		if cursor.placement != s.View.Document() {
+			continue
+		}
+		more := leftOut
+		for i, identity := range s.Identities() {
+			if cursor.atRest[i] == (wire.Cursor{}) && !slices.Contains(more, identity) {
+				more = append(more, identity)
+			}
+		}
+		isAsked := func(identity string) bool { return !slices.Contains(more, identity) }
+		if len(more) == len(leftOut) || s.Covers(s.View.Generation(), isAsked) {
+			admitted[place], leftOut = true, more
+		}
+	}
+	return admitted, leftOut
 }

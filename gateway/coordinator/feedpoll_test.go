@@ -39,12 +39,21 @@ func (m *mirror) changesInACrowd(wantKeys int, wantErr error) {
 }
 
 func TestPollsAreShared(t *testing.T) {
-	for name, fault := range map[string]func(*testNode){"healthy": func(*testNode) {},
-		"a node is down": func(n *testNode) { n.down = true }, "a node hangs": func(n *testNode) { n.mute = true }} {
+	for name, fault := range map[string]func(*cluster, *mirror){
+		"healthy":        func(*cluster, *mirror) {},
+		"a node is down": func(c *cluster, _ *mirror) { c.kill("a") },
+		"a node hangs":   func(c *cluster, _ *mirror) { c.set("a", func(n *testNode) { n.mute = true }) },
+		"a node has restarted": func(c *cluster, m *mirror) {
+			c.restart("a")
+			for range 3 { // whichever nodes are asked first
+				m.wantCurrent("after the restart")
+			}
+		},
+	} {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			m := restingMirror(t, c)
 			mustPut(t, m.co, "other", "v")
-			c.set("a", fault)
+			fault(c, m)
 			before := c.count(wire.OpList)
 			m.changesInACrowd(0, nil)
 			if asked := c.count(wire.OpList) - before + c.count(wire.OpFeeds); asked > 15 {
@@ -73,6 +82,12 @@ func TestPollsHideNothing(t *testing.T) {
 			c.restart("a")
 			c.restart("b")
 			m.changesInACrowd(0, coordinator.ErrCursorLost)
+		},
+		"all nodes take most of the timeout": func(c *cluster, m *mirror) {
+			m.co = c.intercepted(2, coordinator.Options{Timeout: 2 * time.Second}, func(sent message) {
+				c.deliverAfter(1600*time.Millisecond, sent)
+			})
+			m.changesInACrowd(0, nil)
 		},
 		"the nodes know no polls": func(c *cluster, m *mirror) {
 			missedWrite(c, m)

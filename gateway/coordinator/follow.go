@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"time"
 
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
@@ -117,6 +118,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		if c.feedPolls.reads.Add(1) >= pollFrom && c.isCurrent(ctx, since) {
 			return nil, since, nil
 		}
+		o.extendDeadline(time.Now(), c.timing.timeout)
 	}
 	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
 		next: &merge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}

@@ -171,7 +171,8 @@ func (r *round) noteFirstReply() {
 	more := took
 	if r.req.Op == wire.OpRead {
 		usual := time.Duration(r.o.c.usualFirstReply.Load())
-		r.o.c.usualFirstReply.Store(int64(usual + (took-usual)/16)) // a concurrent sample may be lost
+		sample := min(took, r.o.c.timing.maxHedgeGrace/4)             // one stall shall not put off hedges for long
+		r.o.c.usualFirstReply.Store(int64(usual + (sample-usual)/16)) // a concurrent sample may be lost
 		more = max(took, 4*usual-took)
 	}
 	more = min(more, r.o.c.timing.maxHedgeGrace)

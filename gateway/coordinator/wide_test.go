@@ -44,7 +44,8 @@ func newWideCluster(t testing.TB, nodes int, down string, joining int) *wideClus
 			}
 		}
 		for _, key := range []string{"a", "b", "c", "d", "e"} {
-			if slices.ContainsFunc(view.History(hashring.SlotOf(key)), func(s *placement.ReplicaSet) bool { return s.Has(n.ID) }) {
+			if slices.ContainsFunc(view.History(hashring.SlotOf(key)),
+				func(s *placement.ReplicaSet) bool { return s.Has(n.ID) }) {
 				report.Records = append(report.Records, record.Record{Key: key, Version: record.Version{HLC: 1, Writer: 1}})
 			}
 		}
@@ -52,7 +53,8 @@ func newWideCluster(t testing.TB, nodes int, down string, joining int) *wideClus
 	}
 	var err error
 	if c.Coordinator, err = coordinator.New(func() *placement.View { return view }, c,
-		record.NewClock(time.Now, 1, time.Second), coordinator.Options{Only: func(int) bool { c.looks++; return true }}); err != nil {
+		record.NewClock(time.Now, 1, time.Second),
+		coordinator.Options{Only: func(int) bool { c.looks++; return true }}); err != nil {
 		t.Fatal(err)
 	}
 	return c

@@ -138,9 +138,9 @@ func (t *Trail) Advance(s *Round, keys []Entry) {
 }
 
 // AtRest returns the positions of the nodes of a round's placement, in its order. It returns nil unless the copy stays
-// current for as long as a quorum of every slot stays at these positions, and each node that passes its checks has one.
+// current for as long as a quorum of every slot stays at these positions. A node without a feed gets the zero Cursor.
 func (t *Trail) AtRest(s *Round) []wire.Cursor {
-	if t.Generation != s.View.Generation() || len(t.Feeds) < len(s.View.Nodes()) || t.Recheck {
+	if t.Generation != s.View.Generation() || t.Recheck {
 		return nil
 	}
 	positions := make([]wire.Cursor, len(s.Identities()))
