@@ -209,7 +209,8 @@ lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files,
 	cd deploy/lint && go vet . && go test -count=1 .
 	@if command -v promtool >/dev/null; then promtool test rules deploy/alerts_test.yaml; \
 	else echo "PROMTOOL DID NOT RUN: apt-get install prometheus"; test -z "$$CI"; fi
-	@for m in . deploy/consul deploy/bench/etcd deploy/lint deploy/package integration/clients integration/clients/generated; do \
+	@for m in . deploy/consul deploy/bench/etcd deploy/lint deploy/package integration/clients \
+		integration/clients/generated; do \
 		(cd $$m && go mod tidy -diff) || exit; done
 	@# Exit status 3 means that something was found. Any other error is a database out of reach.
 	@report=$$(bin/lint/govulncheck ./... 2>&1); case $$? in 0) ;; 3) echo "$$report" >&2; exit 1;; \

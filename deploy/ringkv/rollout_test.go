@@ -212,7 +212,8 @@ func (f *fleet) rollOutWithFault(fault rolloutFault, n int) (happened bool) {
 	var then rollout.Status
 	stops := false
 	f.interfere(func(r *http.Request, serve func()) {
-		if r.Method == http.MethodDelete || requests.Load() == 0 && r.Method != http.MethodPut || requests.Add(1) != int64(n) {
+		if r.Method == http.MethodDelete || requests.Load() == 0 && r.Method != http.MethodPut ||
+			requests.Add(1) != int64(n) {
 			serve()
 			return
 		}

@@ -60,7 +60,8 @@ func (s serviceChecks) read(ctx context.Context) (map[string]checkedNode, error)
 		n := nodes[strings.ToLower(e.Node.Node)]
 		for _, c := range e.Checks {
 			if c.Status == api.HealthCritical && n.failure == "" {
-				n.failure = fmt.Sprintf("the check %q is critical: %.200q", c.Name, strings.TrimSpace(cmp.Or(c.Output, c.Notes)))
+				n.failure = fmt.Sprintf("the check %q is critical: %.200q", c.Name,
+					strings.TrimSpace(cmp.Or(c.Output, c.Notes)))
 			} else if c.Status == api.HealthWarning && !s.warned[c.Name] && len(s.warned) < maxNamed {
 				s.warned[c.Name] = true
 				hint("the check %q of %s warns, which doesn't stop a rollout. A script has to exit with 2 for that",
@@ -68,7 +69,8 @@ func (s serviceChecks) read(ctx context.Context) (map[string]checkedNode, error)
 			}
 		}
 		n.name = e.Node.Node
-		n.unchecked = n.unchecked || !slices.ContainsFunc(e.Checks, func(c *api.HealthCheck) bool { return c.ServiceID != "" })
+		n.unchecked = n.unchecked ||
+			!slices.ContainsFunc(e.Checks, func(c *api.HealthCheck) bool { return c.ServiceID != "" })
 		nodes[strings.ToLower(n.name)] = n
 	}
 	return nodes, nil

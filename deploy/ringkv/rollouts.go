@@ -44,7 +44,8 @@ func abortRollout(ctx context.Context, c call) error {
 	}
 	folder := strings.TrimSuffix(c.arg(), "/") + "/"
 	var ended rollout.Status
-	if err := c.gateway.Call(ctx, client.Request{Method: http.MethodDelete, Path: rolloutsPath + folder}, &ended); err != nil {
+	request := client.Request{Method: http.MethodDelete, Path: rolloutsPath + folder}
+	if err := c.gateway.Call(ctx, request, &ended); err != nil {
 		return err
 	} else if c.json {
 		return c.printJSON(ended)

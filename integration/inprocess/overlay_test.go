@@ -214,7 +214,8 @@ func rollOutRandomPlans(t *testing.T, c *inprocess.Cluster) {
 }
 
 func TestRolloutRoutes(t *testing.T) {
-	inprocess.Test(t, inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-consul-keys", "pins/a", "-from-consul", "old/a/"}},
+	inprocess.Test(t, inprocess.Options{Nodes: 1, Replicas: 1,
+		GatewayArgs: []string{"-consul-keys", "pins/a", "-from-consul", "old/a/"}},
 		func(t *testing.T, c *inprocess.Cluster) {
 			d := newRolloutDriver(t, c)
 			d.expect(200, "PUT", "/v1/kv/old/a/k", "in Consul")

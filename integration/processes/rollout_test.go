@@ -124,7 +124,8 @@ func TestRolloutOfASyntaxErrorToNginx(t *testing.T) {
 	need(t, "nginx", "nginx-light")
 	t.Parallel()
 	dir := t.TempDir()
-	guide := regexp.MustCompile("(?s)```hcl\n(.*?)```").FindAllStringSubmatch(string(read(t, "../../deploy/docs/rollouts.md")), -1)
+	guide := regexp.MustCompile("(?s)```hcl\n(.*?)```").
+		FindAllStringSubmatch(string(read(t, "../../deploy/docs/rollouts.md")), -1)
 	here := strings.NewReplacer(`"nginx`, `"`+dir+"/nginx", "/etc/nginx/conf.d", dir, "/etc/nginx", dir, "5s", "1s")
 	const good = "worker_processes 1;"
 	for name, text := range map[string]string{
