@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -91,6 +90,9 @@ func (e *tooOldError) next() string {
 	return strings.Replace(shortTime(second), " ", "T", 1)
 }
 
+// orFounding is the parameter with which a log may reach back before the cluster's founding.
+const orFounding = "or-founding"
+
 // A logMode says what a command needs of a log.
 type logMode int
 
@@ -111,6 +113,9 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	if !since.IsZero() {
 		query.Set("changed", "")
 	}
+	if mode != forUndo {
+		query.Set(orFounding, "")
+	}
 	resp, err := c.log(ctx, since, query)
 	if err != nil {
 		return err
@@ -125,10 +130,6 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, do
 	begin, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
-	} else if mode == forUndo && begin.After(since.Moment()) {
-		_ = resp.Body.Close() // it was only read
-		return fmt.Errorf("the history doesn't reach that far back: before %s, the cluster didn't exist yet. Take a "+
-			"time from ringkv log. To delete the keys, use ringkv rm", shortTime(begin))
 	}
 	var shadowed someKeys
 	defer func() {

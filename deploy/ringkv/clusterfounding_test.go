@@ -17,13 +17,17 @@ func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
 		version := strings.Trim(c.send("PUT", "/kv/app/k", "", []byte("second")).Get("ETag"), `"`)
 		c.expect(0, "app/k\t-\t\"second\"", "diff", "-since", "1h", "app/")
 		c.expect(0, `"first"`, "log", "-since", "30d", "app/k")
-		c.expect(1, "didn't exist yet", "undo", "-yes", "-to", "1h", "app/")
-		c.expect(1, "didn't exist yet", "undo", "-yes", "-to", "1h", "app/k")
-		statuses := map[string]int{"/kv/app/k": 404, "/export": 410, "/v1/kv/app/k": 410, "/v1/kv/?recurse": 410}
+		c.expect(1, "doesn't reach that far back", "undo", "-yes", "-to", "1h", "app/")
+		c.expect(1, "doesn't reach that far back", "undo", "-yes", "-to", "1h", "app/k")
+		statuses := map[string]int{"/kv/app/k": 410, "/export": 410, "/v1/kv/app/k": 410, "/v1/kv/?recurse": 410}
 		for path, want := range statuses {
 			if r := c.Client.Do(t.Context(), "GET", c.addr, "/at/"+before+path, nil); r.Status != want {
 				t.Errorf("/at/TIME%s = %v, want %d", path, r, want)
 			}
+		}
+		// Released commands plan an undo from this log.
+		if r := c.Client.Do(t.Context(), "GET", c.addr, "/log/app/?changed&snapshot&since="+before, nil); r.Status != 410 {
+			t.Errorf("/log/ = %v, want 410", r)
 		}
 		body := `{"keys":[{"key":"app/k","version":"` + version + `"}]}`
 		if r := c.Client.Do(t.Context(), "POST", c.addr, "/undo/app/?to="+before, &body); r.Status != 410 {
@@ -42,9 +46,6 @@ func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
 			c.outwaitSkew()
 		}
 		c.expect(1, "doesn't reach that far back", "log", "-since", "1h", "app/")
-		if r := c.Client.Do(t.Context(), "GET", c.addr, "/at/"+before+"/kv/app/k", nil); r.Status != 410 {
-			t.Errorf("/at/TIME/kv/ = %v after a gap, want 410", r)
-		}
 	})
 }
 

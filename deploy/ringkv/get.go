@@ -9,7 +9,8 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"path"
+	"net/url"
+	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
@@ -125,15 +126,18 @@ func getPast(ctx context.Context, c call) error {
 }
 
 // predatesCluster reports whether the export of a key has failed only because the cluster had no keys yet at c.at.
-// An export refuses such a time, and /at/TIME/kv/ doesn't.
+// An export refuses such a time, and a log begins at the founding.
 func (c call) predatesCluster(ctx context.Context, err error) bool {
 	if f, ok := errors.AsType[*client.Failure](err); !ok || f.Since.IsZero() {
 		return false
 	}
-	read := client.Request{Path: path.Dir(c.exportPath()) + "/kv/", Key: c.arg()}
-	_, err = c.gateway.FetchJSON(ctx, read, new(struct{}))
-	f, ok := errors.AsType[*client.Failure](err)
-	return ok && f.Answer.Error == "not_found"
+	resp, err := c.log(ctx, c.at, url.Values{orFounding: {""}})
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	begin, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
+	return err == nil && begin.After(c.at.Moment())
 }
 
 // explainTooOld returns err, with a time that would work if the history doesn't reach back to the requested one.

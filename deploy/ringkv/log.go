@@ -54,7 +54,7 @@ the key was freed.`,
 }
 
 func logJSON(ctx context.Context, c call, since record.Version) error {
-	resp, err := c.log(ctx, since, url.Values{})
+	resp, err := c.log(ctx, since, url.Values{orFounding: {""}})
 	if err != nil {
 		return err
 	}

@@ -584,19 +584,16 @@ func TestAYoungCluster(t *testing.T) {
 		time.Sleep(time.Until(inprocess.Epoch.Add(10 * time.Second)))
 		c.write(write{key: "food", value: "f"})
 		time.Sleep(time.Second)
-		for _, tt := range []struct {
-			c    command
-			args string
-		}{{diffCommand, "-since 1h food"}, {logCommand, "-since 1h food"}, {undoCommand, "-to 1h food"}} {
-			_, err := c.play(tt.c, strings.Fields(tt.args)...)
-			// The history begins 5 s before the first start, which is how far clocks may differ.
-			if err == nil || !strings.Contains(err.Error(), "11:59:56 or a later time") {
-				t.Errorf("%s %s: %v, want a time to name", tt.c.name, tt.args, err)
-			}
+		// The history begins 5 s before the first start, which is how far clocks may differ.
+		_, err := c.play(undoCommand, "-to", "1h", "food")
+		if err == nil || !strings.Contains(err.Error(), "11:59:56 or a later time") {
+			t.Errorf("undo: %v, want a time to name", err)
 		}
-		out, err := c.play(diffCommand, "food")
-		if want := "2027-01-01T12:00:10.0000000Z	food	-	\"f\"\n"; err != nil || onTheSecond(out) != want {
-			t.Errorf("diff: %s%v, want %s", out, err, want)
+		for _, args := range []string{"food", "-since 1h food"} {
+			out, err := c.play(diffCommand, strings.Fields(args)...)
+			if want := "2027-01-01T12:00:10.0000000Z	food	-	\"f\"\n"; err != nil || onTheSecond(out) != want {
+				t.Errorf("diff %s: %s%v, want %s", args, out, err, want)
+			}
 		}
 	})
 }

@@ -26,7 +26,7 @@ func (s *server) mountAt(source *queuedSource) {
 	r := s.router.Below(atPath, "TIME")
 	r.Routes = r.With(s.resolveTime)
 	asOf := &pointInTimeStore{router: s.router, source: source}
-	httpapi.MountReads(r, reader{asOf, s.hadNoKeys}, func(r *http.Request) time.Time {
+	httpapi.MountReads(r, reader{asOf}, func(r *http.Request) time.Time {
 		at, _ := requestTime(r.Context()) // the read has already failed if the time is invalid
 		return at.Time()
 	})
@@ -139,10 +139,7 @@ func (s *pointInTimeStore) Get(ctx context.Context, key string, _ coordinator.Re
 
 // A reader serves /at/TIME/kv/. Its 404 says that the key had no value then, so that nobody
 // concludes that it has none now. Like /kv/, it also shows a value that -consul-keys shadows.
-type reader struct {
-	*pointInTimeStore
-	hadNoKeys func(context.Context, error) bool
-}
+type reader struct{ *pointInTimeStore }
 
 // Get implements httpapi.Reader.
 func (r reader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
@@ -150,13 +147,7 @@ func (r reader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) 
 ) {
 	at, err := requestTime(ctx)
 	if err == nil {
-		rec, err = recordIn(func(yield func([]past.Line, error) bool) {
-			for lines, err := range Pages(ctx, r.source, queryAt(key, at)) {
-				if r.hadNoKeys(ctx, err) || !yield(lines, err) {
-					return
-				}
-			}
-		})
+		rec, err = r.readAt(ctx, key, at)
 	}
 	if err == nil && !rec.Exists() { // Consul may have had one
 		err = cmp.Or(refuseConsulKey(requestPins(ctx), key), error(httpapi.NotFound.WithDetail("this key had no value at that time")))

@@ -2,7 +2,6 @@ package history
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"ringkv/gateway/past"
@@ -11,20 +10,13 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// This file lets a log, and the read of one key, reach back before the cluster began, when there were no keys.
-// Undo, exports and Consul's API still refuse such a time: an undo would delete all keys, and the others would give
-// tools an empty copy to act on.
+// This file lets a log reach back before the cluster began, when there were no keys. A client has to ask for that by
+// ?or-founding, since an undo that was planned from such a log would delete all keys.
 
 // newStoreLead is how long the history of a new store begins before its slots, at least: such a store lacks nothing, so
 // it claims its retention period and an hour. After an upgrade both begin together, and after a gap or an eviction the
 // history begins later.
 const newStoreLead = 30 * time.Minute
-
-// hadNoKeys reports whether a query has failed only because it reaches back before the cluster's first write.
-func (s *server) hadNoKeys(ctx context.Context, err error) bool {
-	old, ok := errors.AsType[*past.TooOld](err)
-	return ok && !old.Since.IsZero() && s.EmptyUntil != nil && s.EmptyUntil(ctx, old.Since)
-}
 
 // EmptyUntil reports whether the cluster is known to have stored nothing up to since, the start of a quorum's coverage.
 //

@@ -59,10 +59,10 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if err == nil && q.Key == "" {
 		_, err = s.router.NoteLeftOut(w, r, name)
 	}
-	var changed, snapshot bool
+	var changed, snapshot, orFounding bool
 	if query := r.URL.Query(); err == nil {
 		err = cmp.Or(addValues(r, &q), httpapi.ParseFlag(query, "changed", &changed),
-			httpapi.ParseFlag(query, "snapshot", &snapshot))
+			httpapi.ParseFlag(query, "snapshot", &snapshot), httpapi.ParseFlag(query, "or-founding", &orFounding))
 	}
 	if err == nil {
 		q.From, err = s.logStart(r, of, q)
@@ -76,7 +76,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	}
 	err = s.serveLog(ctx, w, of, q, snapshot, pinned)
 	hasBegun := w.Header().Get("Ringkv-Since") != ""
-	if err == nil || hasBegun || s.EmptyUntil == nil || httpapi.ProblemOf(err).Outcome != httpapi.Gone {
+	if err == nil || !orFounding || hasBegun || s.EmptyUntil == nil || httpapi.ProblemOf(err).Outcome != httpapi.Gone {
 		return err
 	}
 	covered, failure := s.coverage(ctx, of, q)

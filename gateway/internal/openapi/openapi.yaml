@@ -256,13 +256,19 @@ paths:
       summary: List the changes of a key, or of all keys in a folder
       description: >-
         Without `since`, the log begins at the start of the retained history. A value that a key had when the log begins
-        is a `put` with its earlier time. To read that value, use Ringkv-Since as the time. If `since` is before the
-        cluster was founded, and its history is complete, the log begins at the founding.
+        is a `put` with its earlier time. To read that value, use Ringkv-Since as the time.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
         - {name: since, in: query, schema: &pointInTime {$ref: '#/components/schemas/PointInTime'},
            description: Begin with what each key was at this time.}
+        - name: or-founding
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            If `since` is before the cluster was founded, and its history is complete, begin at the founding in place of
+            a 410.
         - name: changed
           in: query
           allowEmptyValue: true

@@ -115,7 +115,7 @@ async function readSince(name, from, signal, limit) {
   try {
     const parameters = { changed: '', ...(from && { since: new Date(from).toISOString() }) };
     const log = await readLog(name, parameters, { signal, optional: true }, limit);
-    return { ...log, isOldest: !from || Date.parse(log.since) > from };
+    return { ...log, isOldest: !from };
   } catch (problem) {
     if (problem.status === 410 && from) {
       return readSince(name, undefined, signal, limit);
