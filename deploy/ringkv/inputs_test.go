@@ -27,7 +27,10 @@ func hints(t *testing.T) func() string {
 	before, seen := os.Stderr, 0
 	os.Stderr = file
 	t.Cleanup(func() { os.Stderr, _ = before, file.Close() })
+	var mu sync.Mutex // a command may run in the background
 	return func() string {
+		mu.Lock()
+		defer mu.Unlock()
 		text, _ := os.ReadFile(file.Name())
 		text, seen = text[seen:], len(text)
 		return string(text)

@@ -107,7 +107,7 @@ func TestPage(t *testing.T) {
 		tab.click("#delete")
 		tab.await(`all('#confirm .save') === 'Delete in Staging'`)
 		tab.click("#confirm .save")
-		tab.await(`all('[role=status]:not(h1)').startsWith('Deleted.') &&
+		tab.await(`all('#value [role=status]').startsWith('Deleted.') &&
 			all('#folder').includes('greeting') && !all('#folder').includes('new 100%?')`)
 	})
 	t.Run("on a phone, in the dark", func(t *testing.T) {
