@@ -124,15 +124,16 @@ func TestPollsHideNothing(t *testing.T) {
 					c.deliver(sent)
 				}
 			})
-			for _, absent := range []string{"", "", "", "a"} {
-				m.from = func(node string) bool { return node != absent }
+			for i := range 4 { // a names the write in one of three reads, and misses the fourth
+				c.set("a", func(n *testNode) { n.down = i == 3 })
 				if _, err := m.follow(); err != nil {
 					m.t.Fatal(err)
 				}
 			}
+			c.set("a", func(n *testNode) { n.down = false })
 			c.tell(m.t, "b", write)
 			c.kill("b")
-			m.co, m.from = co, nil
+			m.co = co
 			m.changesInACrowd(1, nil)
 		},
 	} {
