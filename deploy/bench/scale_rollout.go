@@ -66,5 +66,8 @@ func (s *scale) rollout(ctx context.Context) error {
 		number(int(answers.Load()))+" answered; "+w.problems())
 	s.note("how often the gateway's cache has read the whole folder", count(fullReads))
 	s.compare("bytes from nodes", size(sent), "a list for each machine", size(oneList*float64(machines)))
+	if answers.Load() > int64(machines) { // the watchers' tally knows only the answers to their own writes
+		w.answered(0)
+	}
 	return errors.Join(err, w.err())
 }
