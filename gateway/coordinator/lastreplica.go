@@ -78,18 +78,12 @@ func (c *Coordinator) getFromLastReplica(ctx context.Context, key string, bound 
 // runRoundOnLastReplicas is runRound with ReadOptions.LastReplica.
 func (l *listing) runRoundOnLastReplicas() (*merge.Round, []Entry, error) {
 	s, asked := l.newRound(), time.Now()
-	var slots []int
-	for slot := range hashring.Slots {
-		if l.c.opt.Only(slot) {
-			slots = append(slots, slot)
-		}
-	}
 	held := map[string]int{}
 	for _, n := range s.View.Nodes() {
 		held[n.ID] = n.Slots
 	}
 	l.asked, l.allValues = map[string]bool{}, true
-	open, err := l.askOnce(s, s.Replicas(slots), func(n placement.Replica) {
+	open, err := l.askOnce(s, s.Unasked(l.asked), func(n placement.Replica) {
 		l.send(s, n.ID, n.Addr, cmp.Or(held[n.ID], hashring.Slots))
 	})
 	if err != nil {

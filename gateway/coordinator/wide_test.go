@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/staleness"
 	"ringkv/gateway/internal/zonetest"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -35,8 +36,11 @@ func newWideCluster(t testing.TB, nodes int, down string, joining int) *wideClus
 	view := zonetest.View(t, down, slices.Compact([]int{nodes - joining, nodes})...)
 	c := &wideCluster{reports: map[string]wire.SlotReport{}}
 	for _, n := range view.Nodes() {
-		report := wire.SlotReport{Node: n.ID, Same: true, Cursor: wire.Cursor{Feed: 1}}
+		report := wire.SlotReport{Node: n.ID, Same: true, Cursor: wire.Cursor{Feed: 1}, Proofs: []wire.Proof{{}}}
 		for slot := range hashring.Slots {
+			if view.ReplicaSet(slot).Has(n.ID) {
+				report.Proofs[0].Slots = append(report.Proofs[0].Slots, slot)
+			}
 			if sets := view.History(slot); len(sets) > 1 && sets[0].Has(n.ID) {
 				report.Holds = append(report.Holds, wire.SlotHold{Slot: slot, Promised: 1, Whole: true})
 			} else if len(sets) > 1 && sets[1].Has(n.ID) {
@@ -79,7 +83,14 @@ func (c *wideCluster) Send(id, _ string, req *wire.Request, _ time.Time, to chan
 	c.sent++
 }
 
-// requests returns a first list of the folder, and a read of its changes.
+func (c *wideCluster) list(t testing.TB, opt coordinator.ReadOptions) {
+	c.sent, c.looks = 0, 0
+	if page, err := c.List(t.Context(), "", "", 1000, opt); len(page.Keys) != 5 {
+		t.Fatalf("List = %v, %v", page, err)
+	}
+}
+
+// requests returns a first list of the folder, a transaction's read of it as a tree, and a read of its changes.
 func (c *wideCluster) requests(t testing.TB) map[string]func() {
 	cursor, err := c.Scan(t.Context(), "", coordinator.FollowOptions{},
 		func([]coordinator.Entry, string) (bool, error) { return false, nil })
@@ -87,12 +98,8 @@ func (c *wideCluster) requests(t testing.TB) map[string]func() {
 		t.Fatal(err)
 	}
 	return map[string]func(){
-		"list": func() {
-			c.sent, c.looks = 0, 0
-			if page, err := c.List(t.Context(), "", "", 1000, coordinator.ReadOptions{}); len(page.Keys) != 5 {
-				t.Fatalf("List = %v, %v", page, err)
-			}
-		},
+		"list": func() { c.list(t, coordinator.ReadOptions{}) },
+		"tree": func() { c.list(t, coordinator.ReadOptions{Values: true, Digest: true, UnderIntent: true}) },
 		"changes": func() {
 			c.sent, c.looks = 0, 0
 			if _, _, err := c.Changes(t.Context(), "", cursor, coordinator.FollowOptions{}); err != nil {
@@ -124,9 +131,15 @@ func TestLateRepliesMakeNoListDearer(t *testing.T) {
 
 func BenchmarkLists(b *testing.B) {
 	for _, nodes := range []int{12, 30, 100} {
+		b.Run(fmt.Sprint("stale/", nodes, "/two zones are down"), func(b *testing.B) {
+			b.ReportAllocs()
+			for c := newWideCluster(b, nodes, "bc", 0); b.Loop(); {
+				c.list(b, coordinator.ReadOptions{LastReplica: new(staleness.Bound)})
+			}
+		})
 		for _, state := range wideStates {
 			requests := newWideCluster(b, nodes, state.down, state.joining).requests(b)
-			for _, name := range []string{"list", "changes"} {
+			for _, name := range []string{"list", "tree", "changes"} {
 				b.Run(fmt.Sprint(name, "/", nodes, "/", state.name), func(b *testing.B) {
 					b.ReportAllocs()
 					for b.Loop() {

@@ -19,11 +19,14 @@ import (
 // acknowledged before asOf. ok is false if some slot has none. asked is when the first request was sent. Call
 // UncoveredSlots first.
 func (s *Round) ChooseStandIns(slots []int, asked time.Time) (asOf time.Time, ok bool) {
-	asOf, s.standIns = asked, map[int][]string{}
+	asOf, s.standIns = asked, make(map[int][]string, len(slots))
+	strays := s.strayHolders()
+	var holders []*Answer
 	for _, slot := range slots {
 		set, best := s.View.ReplicaSet(slot), time.Time{}
 		base, known := s.Base(slot, set)
-		for _, a := range s.answers {
+		holders = s.appendReplicas(append(holders[:0], strays[slot]...), slot)
+		for _, a := range holders {
 			h, holds := a.hold(slot, set, false)
 			age, proven := a.ProofAge(slot)
 			at := asked.Add(-age)
