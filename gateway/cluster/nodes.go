@@ -19,7 +19,10 @@ const (
 	stateRefused = "refused" // it runs, and can't join as it is
 )
 
-const reasonSilent = "doesn't answer this gateway"
+const (
+	reasonSilent = "doesn't answer this gateway"
+	reasonWaits  = "waits for its turn"
+)
 
 var impedimentNotes = map[wire.Impediment]string{
 	wire.DiskIsFull: "disk is full", wire.DiskIsSlow: "disk is slow", wire.ClockIsLate: "clock differs",
@@ -69,7 +72,7 @@ func (f *Facts) stateOfPlaced(id string) (state, reason string) {
 	case r != nil && r.Failure != "":
 		return stateFailed, "see below"
 	case r != nil && r.Leaving != nil:
-		return stateLeaving, "waits for its turn"
+		return stateLeaving, reasonWaits
 	case f.Unreached[id] != "":
 		return stateUp, reasonSilent
 	case slices.Contains(f.Copies.Outdated, id):
@@ -105,10 +108,8 @@ func (f *Facts) outsider(m placement.Member) (row Node, listed bool) {
 		row.State, row.Reason = stateJoining, reasonSilent
 	case m.Failing:
 		row.State, row.Reason = stateJoining, "fails a check"
-	case len(f.lackingToJoin(m)) > 0:
-		row.State, row.Reason = stateJoining, "has too little room"
 	default:
-		row.State, row.Reason = stateJoining, "waits for its turn"
+		row.State, row.Reason = stateJoining, reasonWaits
 	}
 	return row, true
 }

@@ -34,9 +34,7 @@ func (f *Facts) adviseOnRoom(s *Status) {
 		}
 	}
 	for _, m := range f.View.Joining() {
-		if lacking := f.lackingToJoin(m); len(lacking) > 0 {
-			s.add("give it a larger disk, or a lower -weight", "%s can't join: %s", m.ID, lacks(lacking))
-		}
+		f.adviseOnRoomToJoin(s, m)
 	}
 	doc := f.View.Document()
 	if len(doc.Nodes) <= doc.Replicas { // no other node would take over
@@ -88,11 +86,20 @@ func (f *Facts) rooms() map[string]placement.Room {
 	return rooms
 }
 
-// lackingToJoin returns who has no room for the move by which a member would join.
-func (f *Facts) lackingToJoin(m placement.Member) []placement.Shortfall {
+// adviseOnRoomToJoin adds who has no room for the move by which a member would join, and notes that in its row.
+func (f *Facts) adviseOnRoomToJoin(s *Status, m placement.Member) {
 	doc := f.View.Document()
 	nodes := slices.DeleteFunc(slices.Clone(doc.Nodes), func(n placement.Node) bool { return n.ID == m.ID })
-	return doc.Shortfalls(append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Zone: m.Zone, Disk: m.Disk}), f.rooms())
+	lacking := doc.Shortfalls(append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Zone: m.Zone, Disk: m.Disk}), f.rooms())
+	if len(lacking) == 0 {
+		return
+	}
+	s.add("give it a larger disk, or a lower -weight", "%s can't join: %s", m.ID, lacks(lacking))
+	for i, n := range s.Nodes {
+		if n.ID == m.ID && n.State == stateJoining && n.Reason == reasonWaits {
+			s.Nodes[i].Reason = "has too little room"
+		}
+	}
 }
 
 func lacks(lacking []placement.Shortfall) string {

@@ -155,15 +155,7 @@ func since(sets []*ReplicaSet, oldest uint64) []*ReplicaSet {
 // are new: they may have been others in between.
 func (t *tables) add(i int) {
 	g := t.gens[i]
-	members := make([]hashring.Member, len(g.Nodes))
-	for i, n := range g.Nodes {
-		members[i] = hashring.Member{ID: n.ID, Weight: n.Weight, Zone: n.Zone}
-	}
-	ring, err := hashring.New(members, g.Replicas)
-	if err != nil {
-		panic(err) // a valid document has valid members
-	}
-	t.ring = ring
+	t.ring = ringOf(g.Nodes, g.Replicas)
 	identity := make(map[string]string, len(g.Nodes))
 	for _, n := range g.Nodes {
 		identity[n.ID] = Identity(n.ID, n.Disk)
@@ -171,7 +163,7 @@ func (t *tables) add(i int) {
 	gap := i > 0 && t.gens[i-1].Generation+1 != g.Generation
 	shared := Shared{}
 	for slot, sets := range t.history {
-		ids := ring.Replicas(slot)
+		ids := t.ring.Replicas(slot)
 		nodes := make([]string, len(ids))
 		for i, id := range ids {
 			nodes[i] = identity[id]
@@ -181,6 +173,19 @@ func (t *tables) add(i int) {
 		}
 		t.history[slot] = append(sets, shared.Of(&ReplicaSet{Epoch: g.Generation, Nodes: nodes}))
 	}
+}
+
+// ringOf returns the ring of a valid document's nodes.
+func ringOf(nodes []Node, replicas int) *hashring.Ring {
+	members := make([]hashring.Member, len(nodes))
+	for i, n := range nodes {
+		members[i] = hashring.Member{ID: n.ID, Weight: n.Weight, Zone: n.Zone}
+	}
+	ring, err := hashring.New(members, replicas)
+	if err != nil {
+		panic(err) // a valid document has valid members
+	}
+	return ring
 }
 
 func (t *tables) replicaSet(slot int) *ReplicaSet {

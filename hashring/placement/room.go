@@ -1,6 +1,10 @@
 package placement
 
-import "slices"
+import (
+	"slices"
+
+	"ringkv/hashring"
+)
 
 // A Room is what a node says of its disk.
 type Room struct {
@@ -25,28 +29,17 @@ func (d *Document) Shortfalls(nodes []Node, rooms map[string]Room) (lacking []Sh
 }
 
 func (d *Document) shortfalls(nodes []Node, replicas int, rooms map[string]Room) (lacking []Shortfall) {
-	next := &Document{Slots: d.Slots, Replicas: replicas, Nodes: sorted(nodes)}
-	if len(rooms) == 0 || len(nodes) == 0 || checkNodes(next.Nodes) != nil {
+	nodes = sorted(nodes)
+	if len(rooms) == 0 || len(nodes) == 0 || checkNodes(nodes) != nil {
 		return nil
 	}
-	held, gained := map[string]int64{}, map[string]int64{}                                    // slots, by identity
-	before := (&Document{Slots: d.Slots, Replicas: d.Replicas, Nodes: d.Nodes}).ReplicaSets() // the log would cost time
-	for slot, set := range next.ReplicaSets() {
-		for _, identity := range before[slot].Nodes {
-			held[identity]++
-		}
-		for _, identity := range set.Nodes {
-			if !before[slot].Has(identity) {
-				gained[identity]++
-			}
-		}
-	}
+	before, after := ringOf(d.Nodes, d.Replicas), ringOf(nodes, replicas)
 	var sizes []float64
-	for identity, slots := range held {
-		id, disk := split(identity)
-		later, stays := find(next.Nodes, id)
-		if room, known := rooms[id]; known && (!stays || later.Disk == disk) { // else it is the room of a new disk
-			sizes = append(sizes, float64(room.Used)/float64(slots))
+	for _, n := range d.Nodes {
+		later, stays := find(nodes, n.ID)
+		sameDisk := !stays || later.Disk == n.Disk // otherwise rooms has the room of the new disk
+		if room, known := rooms[n.ID]; known && sameDisk && before.Count(n.ID) > 0 {
+			sizes = append(sizes, float64(room.Used)/float64(before.Count(n.ID)))
 		}
 	}
 	if len(sizes) == 0 {
@@ -54,14 +47,18 @@ func (d *Document) shortfalls(nodes []Node, replicas int, rooms map[string]Room)
 	}
 	slices.Sort(sizes)
 	slotBytes := sizes[len(sizes)/2] // the median, since a node may have yet to copy slots, or to drop them
-	for _, n := range next.Nodes {
-		identity := Identity(n.ID, n.Disk)
+	gains := gainedSlots(before, after)
+	for _, n := range nodes {
+		held, gained := before.Count(n.ID), gains[n.ID]
+		if !d.Has(n.ID, n.Disk) {
+			held, gained = 0, after.Count(n.ID)
+		}
 		room, known := rooms[n.ID]
-		if !known || gained[identity] == 0 {
+		if !known || gained == 0 {
 			continue
 		}
-		needs := int64(float64(held[identity]+gained[identity]) * slotBytes)
-		if held[identity] > 0 { // a new node gets none: it may replace one whose disk was just as large
+		needs := int64(float64(held+gained) * slotBytes)
+		if held > 0 { // a new node gets none: it may replace one whose disk was just as large
 			needs += needs / headroomShare
 		}
 		if lacks := needs - room.Used - room.Free; lacks > 0 || room.Free == 0 {
@@ -69,4 +66,17 @@ func (d *Document) shortfalls(nodes []Node, replicas int, rooms map[string]Room)
 		}
 	}
 	return lacking
+}
+
+// gainedSlots returns how many slots each node has only in the later ring, by id.
+func gainedSlots(before, after *hashring.Ring) map[string]int {
+	gained := map[string]int{}
+	for slot := range hashring.Slots {
+		for _, id := range after.Replicas(slot) {
+			if !slices.Contains(before.Replicas(slot), id) {
+				gained[id]++
+			}
+		}
+	}
+	return gained
 }
