@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"runtime"
 	"time"
 
 	"ringkv/gateway/record"
@@ -162,6 +163,7 @@ func (r *Replica) Go(work func(ctx context.Context)) bool {
 
 // gather takes what has queued up behind first, within the bounds of a batch.
 func (r *Replica) gather(first *item) []*item {
+	r.yieldToWriters()
 	items, size := []*item{first}, first.size
 	for most := min(batchBytes, r.room.BatchBytes()); len(items) < batchItems && size < most; {
 		select {
@@ -172,6 +174,23 @@ func (r *Replica) gather(first *item) []*item {
 		}
 	}
 	return items
+}
+
+// yieldToWriters lets the goroutines that are ready to run add to the next batch. The first connection with a write
+// wakes the committer, which Go runs next. Without a yield, the more peers a node has, the fewer writes would share an
+// fsync. An idle node doesn't wait, since nothing else is ready.
+func (r *Replica) yieldToWriters() {
+	const maxYields, enough = 4, 64
+	for range maxYields {
+		queued := len(r.queue)
+		if queued >= enough {
+			return
+		}
+		runtime.Gosched()
+		if len(r.queue) == queued {
+			return
+		}
+	}
 }
 
 // commit is one group commit: it decides the items in order, makes what they change durable in one

@@ -3,8 +3,10 @@ package replica_test
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,6 +97,28 @@ func TestWaitingWritesShareASync(t *testing.T) {
 		f.wantRead("k0", "3")
 		f.wantRead("k1", "4")
 		f.wantRead("k2", "2")
+	})
+}
+
+// Each goroutine stands for a connection whose write has arrived while the node had no CPU to spare.
+func TestWritesThatAreReadyShareASync(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	bubble(t, func(t *testing.T) {
+		const bursts, connections = 100, 8
+		st := newStore()
+		f := start(t, st, true)
+		before := len(st.applies)
+		for burst := range bursts {
+			var writers sync.WaitGroup
+			for i := range connections {
+				writers.Go(func() { f.want(f.request(wire.OpWrite, fmt.Sprint("k", i), ver(1+burst), "v"), wire.OK) })
+			}
+			writers.Wait()
+		}
+		// Now and then, the scheduler resumes a goroutine that has yielded ahead of the others.
+		if syncs := len(st.applies) - before; syncs > 2*bursts {
+			t.Errorf("%d bursts of %d writes took %d syncs, want about one each", bursts, connections, syncs)
+		}
 	})
 }
 
