@@ -278,7 +278,7 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.nodes, l.asked = nodes, make(map[string]bool, all)
-	l.fan = fanOut{o: l.call, replies: make(chan wire.Reply, all+len(s.View.Members())),
+	l.fan = fanOut{o: l.call, replies: make(chan wire.Reply, knownNodes(s.View)),
 		add: func(node string, report *wire.SlotReport) {
 			s.Add(report)
 			if s.IsCopying(report) {
@@ -299,6 +299,18 @@ func (l *listing) collect(s *merge.Round) result {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
 	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil, 0)
+}
+
+// knownNodes returns the most nodes that a round can ask: those of the placement, and the members outside it.
+func knownNodes(view *placement.View) int {
+	doc, members := view.Document(), view.Members()
+	known := len(doc.Nodes)
+	for i := range members {
+		if !doc.Has(members[i].ID, members[i].Disk) {
+			known++
+		}
+	}
+	return known
 }
 
 // askRemaining hedges to the nodes that weren't asked at first. It returns false if there are none.

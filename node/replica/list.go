@@ -168,9 +168,9 @@ type draft struct {
 	summable int            // number of tombstones that sums could stand for, or do
 }
 
-// draft walks the keys that req asks for, until the page is full. Summable tombstones go into omitted instead of
-// the page, unless that is nil.
-func (r *Replica) draft(req *wire.Request, view *placement.View, omitted wire.Tally) (d draft, err error) {
+// draft walks the keys that req asks for, until the page is full or has limit records. Summable tombstones go into
+// omitted instead of the page, unless that is nil.
+func (r *Replica) draft(req *wire.Request, limit int, view *placement.View, omitted wire.Tally) (d draft, err error) {
 	valueBytes, short, shortest := 0, req.List.ShortPage, minShortPage
 	if req.Even && req.Odd { // the page has three times as many values as with one sender for each
 		shortest /= 3
@@ -179,7 +179,7 @@ func (r *Replica) draft(req *wire.Request, view *placement.View, omitted wire.Ta
 		if req.List.UpTo != "" && k.Key > req.List.UpTo {
 			return false
 		}
-		if d.more = len(d.records) == req.Limit || d.size > listBytes || d.summable > maxSummed; d.more {
+		if d.more = len(d.records) == limit || d.size > listBytes || d.summable > maxSummed; d.more {
 			return false
 		}
 		rec, lockBytes := record.Record{Key: k.Key, Version: k.Version, Deleted: k.Deleted}, 0
@@ -217,7 +217,7 @@ func (r *Replica) draft(req *wire.Request, view *placement.View, omitted wire.Ta
 			}
 		}
 		if len(d.records) == fewRecords {
-			d.records = slices.Grow(d.records, min(req.Limit, 1024)-fewRecords)
+			d.records = slices.Grow(d.records, min(limit, 1024)-fewRecords)
 		}
 		d.records = append(d.records, rec)
 		return true
@@ -239,10 +239,10 @@ func (d *draft) isWorthSums(o *wire.ListOptions) bool {
 // nearly all names and versions in memory. Only values, and marked records, are read from disk.
 func (r *Replica) names(p *wire.SlotReport, req *wire.Request, st *standing) error {
 	view := st.view
-	d, err := r.draft(req, view, nil)
+	d, err := r.draft(req, req.Limit, view, nil)
 	if err == nil && d.isWorthSums(&req.List) && st.knows(req.Generation) && len(st.others) == 0 {
 		omitted := wire.Tally{}
-		d, err = r.draft(req, view, omitted)
+		d, err = r.draft(req, req.Limit, view, omitted)
 		p.Sums = omitted.Sums(view.Document())
 	}
 	if err != nil {
@@ -255,9 +255,7 @@ var errNotFew = errors.New("the page is too long to be made at once")
 
 // fewNames is names for a page that takes less time than starting a goroutine. It returns errNotFew for any other.
 func (r *Replica) fewNames(p *wire.SlotReport, req *wire.Request, st *standing) error {
-	short := *req
-	short.Limit = min(req.Limit, fewRecords)
-	d, err := r.draft(&short, st.view, nil)
+	d, err := r.draft(req, min(req.Limit, fewRecords), st.view, nil)
 	if err != nil || d.more || len(d.onDisk) > fewChanges || d.isWorthSums(&req.List) {
 		return cmp.Or(err, errNotFew)
 	}
