@@ -45,7 +45,7 @@ type deployment struct {
 	relays   []func() // stop them
 	stopped  bool
 
-	containers containers // of the servers, if they have a quota
+	containers containers // the servers' containers; empty unless they have a CPU quota
 }
 
 // newDeployment returns a deployment without programs.

@@ -144,8 +144,8 @@ type scale struct {
 	out      io.Writer
 	requests []requestKind  // those that -kinds names
 	scenario string         // name of the running scenario
-	dir      string         // for its data and logs
-	running  []*deployment  // that it has started
+	dir      string         // directory of the scenario's data and logs
+	running  []*deployment  // deployments that the scenario has started
 	cleanups []func() error // run when those have stopped
 
 	// what publish writes

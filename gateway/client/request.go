@@ -47,8 +47,8 @@ func (c *Client) Do(ctx context.Context, r Request) (*http.Response, error) {
 
 // timeouts limit how long a gateway may be silent.
 type timeouts struct {
-	header  time.Duration // 0 for no limit
-	read    time.Duration // for each read of the body
+	header  time.Duration // longest wait for the response's header; 0 for no limit
+	read    time.Duration // longest wait in each read of the body
 	endless bool          // the response is a stream, which http.Client.Timeout would cut
 }
 

@@ -38,7 +38,7 @@ type feedPolls struct {
 type feedPoll struct {
 	cursors []*Cursor
 	done    chan struct{}
-	current []bool // for each cursor, once done is closed; nil after a failure
+	current []bool // whether each cursor is up to date; set before done is closed, and nil after a failure
 }
 
 // isCurrent reports whether a poll shows that nothing has changed since a cursor.

@@ -100,7 +100,7 @@ func (j *Judge) Confirm(p rollout.Progress) (wave []string) {
 // An Observation is what the caller has seen of the machines.
 type Observation struct {
 	Elapsed  time.Duration // the time since the last Observation, without that in which the caller saw nothing
-	Failures []string      // for each machine, why it fails, or "" if it passes
+	Failures []string      // why each machine fails; empty for one that passes
 	Silent   []int         // as in rollout.Status, sorted
 }
 

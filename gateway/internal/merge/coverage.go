@@ -53,7 +53,7 @@ type Survey struct {
 type totals struct {
 	answers  int
 	inSync   slotCount        // each slot's replicas that are in sync as the view says, up to a quorum
-	reported map[int]reported // by slot
+	reported map[int]reported // what the answers' Holds say of each slot
 }
 
 // reported sums up the wire.SlotHolds of one slot.
