@@ -354,7 +354,7 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 			return keepWaiting
 		}
 		if answersChecked != len(s.Parts) {
-			if s.IsCovered() {
+			if pending && s.IsCovered() {
 				return answered
 			}
 			answersChecked, widened = len(s.Parts), false
@@ -364,6 +364,8 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 			open = s.UncoveredSlots()
 		}
 		switch {
+		case !pending && len(open) == 0:
+			return answered
 		case pending && (widened || waited < listSlow):
 			return keepWaiting
 		case !pending && slices.ContainsFunc(open, s.IsBehind) && l.awaitPlacement(s.View):
