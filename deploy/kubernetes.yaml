@@ -99,7 +99,7 @@ spec:
             - name: CONSUL_HTTP_TOKEN
               valueFrom: {secretKeyRef: {name: ringkv-consul, key: node-token, optional: true}}
           ports: [{name: http, containerPort: 5000}]
-          # Rollouts and drains wait for this: the node has its data.
+          # Rolling updates and drains wait for this: the node has its data.
           readinessProbe: {httpGet: {path: /in-sync, port: http}, periodSeconds: 5}
           # 512Mi are for 600,000 keys on this node: see deploy/docs/limits.md#sizing.
           resources: {requests: {cpu: 500m, memory: 512Mi}}

@@ -2,7 +2,7 @@
 // what only a node can show or do. Handlers translate; they decide nothing. Start reading at New.
 //
 //	GET  /health-check  /status  /metrics    for Consul, people and Prometheus
-//	GET  /in-sync                            for rollouts and drains: whether it has its data
+//	GET  /in-sync                            for rolling updates and drains: whether it has its data
 //	GET  /local/KEY                          what this node itself stores of a key
 //	GET  /placement  /move  /locks           for other nodes and gateways: see package nodeclient
 //	GET  /members                            for other nodes: see membership.Roster

@@ -9,11 +9,11 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// backfillWait is how long after its start a node holds up rollouts while it copies history. A
+// backfillWait is how long after its start a node holds up rolling updates while it copies history. A
 // backfill may never succeed, and must not block them for good.
 const backfillWait = time.Hour
 
-// outOfSync says why a rollout or a drain must not stop another node yet; empty if it may. Only
+// outOfSync says why a rolling update or a drain must not stop another node yet; empty if it may. Only
 // orchestrators ask. Nodes join and catch up whatever the answer is, so waiting can't deadlock.
 func (n *node) outOfSync() string {
 	if !n.storage.servesLists() { // with another node stopped, lists would lack a quorum
