@@ -50,11 +50,10 @@ func TestSlownessIsNobodysElse(t *testing.T) {
 			after = hedgeAfter
 			wantValue(t, co, "k", "v")
 			c.messages.Wait()
-			after, reads = 0, 0
-			start := time.Now()
-			wantValue(t, co, "k", "v")
-			if took := time.Since(start); reads > 2 && took < hedgeAfter {
-				t.Fatalf("a read asked %d replicas and took %v", reads, took)
+			// A stale read hedges as soon as its timer fires. A quorum read would allow for the slow reads before it.
+			after, reads = time.Millisecond, 0
+			if _, err := co.Get(t.Context(), "k", coordinator.ReadOptions{Stale: true}); err != nil || reads != 1 {
+				t.Fatalf("a stale read asked %d replicas, want 1; error: %v", reads, err)
 			}
 			c.messages.Wait()
 		}
