@@ -25,6 +25,7 @@ import (
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
+	"ringkv/node/highwater"
 )
 
 // What deploy/docs/migration.md says is true. Each part has folders of its own.
@@ -52,11 +53,33 @@ func TestMigrationInDetail(t *testing.T) {
 	t.Parallel()
 	m := newMigration(t, consultest.StartDurable(t))
 	t.Run("any request", func(t *testing.T) {
-		kvtest.RunForwarded(t, consultest.StartDurable(t).Addr, m.Address(t, "g1"), harmless)
+		other := consultest.StartDurable(t)
+		m.waitMarked(t)
+		kvtest.RunForwarded(t, other.Addr, m.Address(t, "g1"), harmless)
 	})
 	t.Run("consul-template", m.renderWhileMoving)
 	t.Run("killed movers", func(t *testing.T) {
 		m.killMovers(t, "command copy", "command drain", "gateway drain", "gateway closed")
+	})
+}
+
+// waitMarked waits until each node has stored its high-water mark since the table of folders was written. Those writes
+// change Consul's index of a list of all keys.
+func (m migration) waitMarked(t *testing.T) {
+	t.Helper()
+	kv := m.Consul.Client.KV()
+	load.Eventually(t, patience, "all nodes have stored their marks", func() error {
+		table, _, err := kv.Get("ringkv/ringkv-node/folders", nil)
+		if table == nil {
+			return cmp.Or(err, errors.New("Consul has no table of folders"))
+		}
+		for _, id := range m.Nodes() {
+			mark, _, err := kv.Get(highwater.Key("ringkv-node", id), nil)
+			if mark == nil || mark.ModifyIndex < table.ModifyIndex {
+				return cmp.Or(err, fmt.Errorf("%s has no mark that is newer than the table", id))
+			}
+		}
+		return nil
 	})
 }
 
