@@ -25,6 +25,7 @@ import (
 // notice a new one.
 
 func TestEveryRequestAfterThreeSteps(t *testing.T) {
+	tier.Long(t)
 	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, ownerChanges, 3, func(sc *scenario) { sc.sendAllRequests(s) })
