@@ -129,7 +129,11 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 		}
 	}
 	if e, ok := err.(*Error); ok {
-		return record.Undecided, nil, &Error{Err: e.Err, NoEffect: true,
+		cause := e.Err
+		if cause == ErrOutcomeUnknown { // the write in doubt is the abort, which no client has asked for
+			cause = o.explainFailure("", o.replicas).Err
+		}
+		return record.Undecided, nil, &Error{Err: cause, NoEffect: true,
 			Detail: "the key is in a transaction whose outcome can't be read: " + e.Detail}
 	}
 	if err != nil || verdict != record.Committed {
