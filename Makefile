@@ -1,7 +1,7 @@
 # ringkv. `make` lists the targets. All of them need Go. Images, up and down need Docker too.
 
 NODES ?= 3
-CONSUL_IMAGE ?= hashicorp/consul:1.22
+CONSUL_IMAGE ?= hashicorp/consul:1.22.3
 export CONSUL_IMAGE
 # The version is the number in the source with the commit, such as 0.7.0-dev+b74dc93, as after a plain
 # `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
@@ -137,7 +137,7 @@ containers: consul ## break containers, their disks and their network
 	TEST_LONG=1 $(CLUSTERS) ./integration/containers
 
 .PHONY: tools
-tools: consul ## run Patroni, Terraform and Vault's storage backend on ringkv
+tools: consul ## run Patroni and Terraform on ringkv
 	@command -v patroni >/dev/null && ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || \
 		{ echo "this needs Patroni: apt-get install patroni python3-consul postgresql" >&2; exit 1; }
 	integration/clients/build.sh bin/tools

@@ -5,7 +5,7 @@
 # It copies the executable out of the official image, if Docker has the image or can pull it.
 # Otherwise it builds Consul from source, which takes several minutes.
 set -eu
-image=${CONSUL_IMAGE:-hashicorp/consul:1.22}
+image=${CONSUL_IMAGE:-hashicorp/consul:1.22.3}
 mkdir -p "$1"
 target=$(cd "$1" && pwd)/consul
 if command -v consul >/dev/null || [ -x "$target" ]; then
@@ -39,7 +39,7 @@ if from_image >/dev/null 2>&1; then
 	echo "copied consul out of the image"
 else
 	rm -f "$target.new"
-	echo "can't get the image: building Consul from source, once. That takes six to nine minutes on two cores."
+	echo "can't get the image: building Consul 1.14 from source, once. That takes about six minutes on two cores."
 	echo "To try ringkv without waiting, press Ctrl-C and run make demo, which needs no Consul."
 	cd "$(dirname "$0")"
 	CGO_ENABLED=0 BUILD_SECONDS=${2:-} ../run/build.sh "$target" -trimpath -ldflags "-s -w" \

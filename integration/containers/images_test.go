@@ -63,7 +63,7 @@ func getConsul() (image string, err error) {
 		return "", err
 	}
 	defer docker.Close()
-	image = cmp.Or(os.Getenv("CONSUL_IMAGE"), "hashicorp/consul:1.22")
+	image = cmp.Or(os.Getenv("CONSUL_IMAGE"), "hashicorp/consul:1.22.3")
 	if _, err := docker.ImageInspect(background, image); err == nil {
 		return image, nil
 	}

@@ -16,7 +16,7 @@
 //	clients_test.go   programs that know Consul's KV use ringkv
 //	locks_test.go     locks have no more holders than allowed, and fence a leader that stalls
 //	counter_test.go   contended conditional writes learn their outcome, unless their key moves
-//	tools_test.go     Vault's storage backend and Terraform keep their keys and locks in ringkv
+//	tools_test.go     Terraform keeps its keys and locks in ringkv
 //	vault_test.go     no request of Vault's fails while Consul, or a quorum, stands still
 //	patroni_test.go   Patroni fails over, and never has two primaries
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little

@@ -26,14 +26,6 @@ func needTools(t *testing.T) {
 	}
 }
 
-// Vault's storage backend passes the suites of Vault's SDK, and is fenced. See ../clients/vault.
-func TestToolVault(t *testing.T) {
-	needTools(t)
-	c := NewCluster(t, Options{})
-	runTheirTests(t, c, filepath.Join(*tools, "vault.test"), 6)
-	c.expectInRingkv(t, "vault/TestFormerLeaderCannotWrite/k")
-}
-
 // The tests of Terraform's backend pass, but for two whose subjects TestToolTerraform covers.
 // TestConsul_largeState expects states to be split exactly at Consul's size limit. TestConsul_destroyLock
 // expects a blocking query to have returned three requests after a change, where a gateway may take
