@@ -3,7 +3,7 @@
 NODES ?= 3
 CONSUL_IMAGE ?= hashicorp/consul:1.22.3
 export CONSUL_IMAGE
-# The version is the number in the source with the commit, such as 0.7.0-dev+b74dc93, as after a plain
+# The version is the number in the source with the commit, such as 0.8.0-dev+b74dc93, as after a plain
 # `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
 NUMBER := $(shell sed -n 's/^const number = "\(.*\)"/\1/p' gateway/settings/version.go)
 COMMIT := $(shell git describe --always --dirty --abbrev=7 --exclude '*' 2>/dev/null)
@@ -182,7 +182,7 @@ reference: ## regenerate deploy/docs/reference.md from the programs' help and me
 # deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
 # apidiff exits with status 0 whatever it finds, so its output decides. It also reports a main package
 # that has moved, though nobody can import one.
-LAST_RELEASE := 33f96a0e
+LAST_RELEASE := acfa3fe3
 apidiff:
 	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/exp/cmd/apidiff
 	bin/lint/apidiff -m -w bin/lint/api.zip ringkv

@@ -3,12 +3,15 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // Each folder has backups that a release made of a cluster with held locks, a table of folders and notes
@@ -45,4 +48,32 @@ func restoreReleased(t *testing.T, dir string, flags ...string) {
 			})
 		})
 	}
+}
+
+// The file is what release 0.7 printed for the same rollout. Never replace it. The object may gain members.
+func TestRolloutsPrintsTheJSONOfARelease(t *testing.T) {
+	withCluster(t, rolloutCluster, func(t *testing.T, c testCluster) {
+		decode := func(line string) (object map[string]any) {
+			if err := json.Unmarshal([]byte(line), &object); err != nil || strings.Count(line, "\n") != 1 {
+				t.Fatalf("%q isn't one line of JSON (%v)", line, err)
+			}
+			return object
+		}
+		want := decode(string(readFile(t, "testdata/rollouts-acfa3fe3.json")))
+		c.send("POST", "/rollouts/app/", "", []byte(`{"service":"web","machines":["m1","m2","m3","m4"],`+
+			`"waves":[1,1,2],"change":{"keys":[{"key":"app/added","value":"new"}]}}`))
+		id, _ := decode(c.expect(0, "", "rollouts", "-json"))["id"].(string)
+		c.put("/rollouts/app/?id="+id, "", []byte(`{"reached":2,"held":1}`))
+		got := decode(c.expect(0, "", "rollouts", "-json"))
+		began, err := time.Parse(time.RFC3339, fmt.Sprint(got["began"]))
+		if err != nil || time.Since(began).Abs() > time.Minute {
+			t.Errorf("the rollout began at %v (%v), want just now", got["began"], err)
+		}
+		want["id"], want["began"] = id, got["began"]
+		for name, value := range want {
+			if !reflect.DeepEqual(got[name], value) {
+				t.Errorf("%q is %v, want %v", name, got[name], value)
+			}
+		}
+	})
 }

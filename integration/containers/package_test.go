@@ -32,6 +32,7 @@ func TestPackage(t *testing.T) {
 		{"from installation to purge", machine.installAndPurge},
 		{"upgrade from 0.5", func(m machine) { m.upgradeAndGoBack("0.5.deb") }},
 		{"upgrade from 0.6", func(m machine) { m.upgradeAndGoBack("0.6.deb") }},
+		{"upgrade from 0.7", func(m machine) { m.upgradeAndGoBack("0.7.deb") }},
 		{"after a question of dpkg", machine.upgradeAfterAQuestion},
 		{"after the removal of a release", machine.installAfterRemovedRelease},
 		{"settings before the installation", machine.installOverSettings},
@@ -48,18 +49,21 @@ func TestPackage(t *testing.T) {
 	}
 }
 
-// buildReleasedPackages writes 0.5.deb and 0.6.deb. They have the scripts and the conffiles of those releases, and
-// otherwise today's files: TestUpgrade runs the released programs.
+// buildReleasedPackages writes 0.5.deb, 0.6.deb and 0.7.deb. They have the scripts and the settings of those releases,
+// and otherwise today's files: TestUpgrade runs the released programs. The settings are conffiles up to 0.6.
 const buildReleasedPackages = `dpkg-deb --raw-extract ringkv_*.deb tree
-	rm -rf tree/DEBIAN/md5sums tree/usr/share/ringkv/default
+	rm -f tree/DEBIAN/md5sums
+	build() { # NUMBER COMMIT MODE-OF-SETTINGS DIRECTORY-OF-SETTINGS
+		install -m 755 /released/$2/{postinst,prerm,postrm} tree/DEBIAN
+		install -m $3 -D -t tree/$4 /released/$2/ringkv-*
+		sed -i "s/^Version: .*/Version: $1.0~~dev/" tree/DEBIAN/control
+		dpkg-deb -Znone --build tree $1.deb
+	}
+	build 0.7 acfa3fe3 644 usr/share/ringkv/default
+	rm -r tree/usr/share/ringkv/default
 	printf '/etc/default/ringkv-%s\n' node gateway backup >tree/DEBIAN/conffiles
-	for release in 0.5:262088aa 0.6:33f96a0e; do
-		number=${release%:*} files=/released/${release#*:}
-		install -m 755 $files/{postinst,prerm,postrm} tree/DEBIAN
-		install -m 640 -D -t tree/etc/default $files/ringkv-*
-		sed -i "s/^Version: .*/Version: $number.0~~dev/" tree/DEBIAN/control
-		dpkg-deb -Znone --build tree $number.deb
-	done`
+	build 0.6 33f96a0e 640 etc/default
+	build 0.5 262088aa 640 etc/default`
 
 const (
 	// installToday fails if dpkg asks a question, since it has no terminal.

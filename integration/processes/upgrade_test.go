@@ -23,7 +23,7 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "33f96a0e"
+	lastRelease   = "acfa3fe3"
 	beforeReserve = "262088aa" // the last one without the reserve of disk space, and with history only in JSON
 	beforeLocks   = "3b7a25c"  // the last one without locks and transactions
 	beforeTrust   = "f621583"  // the last one without -trust

@@ -60,6 +60,7 @@ var requests = []string{
 	`POST /import?compare {"key":"listed/a","value":"other"}`,
 	"GET /members", "GET /sessions/seen?session=a", "GET /debug/pprof/heap",
 	"GET /du?prefix=listed/ Ringkv-End-Marker: true",
+	"GET /log/listed/a?since=2001-01-01T00:00:00Z&or-founding",
 }
 
 // cluster adds what a cluster of the programs in dir answers, while all is well and while not.

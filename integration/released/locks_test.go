@@ -116,6 +116,7 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		c.ringkv(t, work, line, args)
 	}
 	c.await(t, "kvgateway", "GET /cluster", ".jsonl.gz") // the last backup
+	c.rollout(t)
 	for name := range c.addrs {
 		c.askAll(t, name, []string{"GET /metrics"})
 	}

@@ -89,3 +89,16 @@ run backup -json later
 run restore -check -json later
 run put tree/a changed
 run restore -json later
+
+before=$(date +%Y-%m-%dT%H:%M:%S.%N%:z)
+run put -q tree/a later
+run get -at "$before" tree/a
+run get -q -exit-if-no 10 tree/nothing
+run put -if-absent -exit-if-no 10 tree/a again
+run apply -q -dry-run -exit-if-no 10 config tree/
+run grep -n later tree/
+run grep -q later tree/
+run rm -f tree/nothing
+run rm -rf -yes -q tree/
+run rollouts
+run rollouts -json

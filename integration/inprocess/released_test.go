@@ -1,0 +1,189 @@
+package inprocess_test
+
+import (
+	"archive/zip"
+	"encoding/json"
+	"io/fs"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/rollout"
+	"ringkv/hashring"
+	"ringkv/integration/inprocess"
+	"ringkv/node/replica"
+	"ringkv/node/store/datadir"
+	"ringkv/node/store/jsonstore"
+)
+
+// The cluster of release 0.7 ran with Consul and -replicas 1:
+//
+//	n1 deletes collected/ ─► a copy, n1-outdated ─► tombstone collection, after 10 minutes ─► changed/ is written twice
+//	─► a rollout in app/ reaches m1 and m2 ─► m1 to m3 read, m4 doesn't ─► n2 joins ─► SIGTERM before n2's backfill
+//
+// So only n1 has the history of the slots that have moved to n2. The archive has the data directories without their
+// hints and reserve, consul.json from `consul kv export ringkv/`, and expected.json. Never replace it.
+const releasedArchive = "testdata/acfa3fe3.zip"
+
+// A releasedCluster has the data directories and Consul's keys of a release, and no running program yet.
+type releasedCluster struct {
+	rolloutDriver
+	archive  fs.FS
+	expected struct {
+		Stopped time.Time
+		History map[string]string          // responses to point-in-time reads, by path
+		Reads   map[string]json.RawMessage // responses during the rollout, by path
+		Rollout rollout.Status             // the response to the last renewal of the lease
+	}
+}
+
+// withReleased calls body at the fake time at which the release stopped, so that the rollout's lease still lasts.
+func withReleased(t *testing.T, body func(t *testing.T, c *releasedCluster)) {
+	t.Parallel()
+	archive, err := zip.OpenReader(releasedArchive)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer archive.Close()
+	synctest.Test(t, func(t *testing.T) {
+		c := &releasedCluster{archive: archive}
+		var pairs api.KVPairs
+		for name, into := range map[string]any{"expected.json": &c.expected, "consul.json": &pairs} {
+			text, err := fs.ReadFile(archive, name)
+			if err == nil {
+				err = json.Unmarshal(text, into)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Until(c.expected.Stopped))
+		t.Cleanup(func() { time.Sleep(inprocess.Patience) }) // lets timeouts expire, as inprocess.Test does
+		c.rolloutDriver = newRolloutDriver(t,
+			inprocess.New(t, inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None, Replicas: 1}))
+		for _, pair := range pairs {
+			if _, err := c.ConsulClient(t, inprocess.ConsulAddress).KV().Put(pair, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.restore("n1", "n1")
+		c.restore("n2", "n2")
+		body(t, c)
+	})
+}
+
+// restore replaces a node's data directory with a directory of the archive.
+func (c *releasedCluster) restore(id, from string) {
+	c.t.Helper()
+	c.Wipe(c.t, id)
+	dir, err := fs.Sub(c.archive, from)
+	if err == nil {
+		err = os.CopyFS(c.NodeData(id), dir)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *releasedCluster) startAll() {
+	c.t.Helper()
+	for _, name := range []string{"n1", "n2", "g1"} {
+		c.Start(c.t, name)
+	}
+	c.WaitWhole(c.t)
+}
+
+func TestHighWaterMarksOfARelease(t *testing.T) {
+	withReleased(t, func(t *testing.T, c *releasedCluster) {
+		c.restore("n1", "n1-outdated")
+		c.Start(t, "n1")
+		if err := c.AwaitExit(t, "n1"); err == nil || !strings.Contains(err.Error(), "is outdated") {
+			t.Fatalf("a node that is behind its mark ends with %v, want it to be outdated", err)
+		}
+		c.restore("n1", "n1")
+		c.startAll()
+		c.ExpectKeys(t, "g1", "app/", inprocess.Keys{"app/gone": "old", "app/pool": "old"})
+	})
+}
+
+func TestKeptHistoryOfARelease(t *testing.T) {
+	withReleased(t, func(t *testing.T, c *releasedCluster) {
+		if len(c.expected.History) == 0 {
+			t.Fatal("the archive has no point-in-time reads")
+		}
+		c.startAll()
+		time.Sleep(30 * time.Second) // n2 backfills, and n1 drops the slots
+		for path, want := range c.expected.History {
+			if got := c.expect(200, "GET", path, ""); got != want {
+				t.Errorf("GET %s = %q, want %q", path, got, want)
+			}
+		}
+	})
+}
+
+// n2 has collected no tombstone itself, so each of its GC watermarks is inherited from n1.
+func TestInheritedWatermarksOfARelease(t *testing.T) {
+	withReleased(t, func(t *testing.T, c *releasedCluster) {
+		dir, err := datadir.Open(c.NodeData("n2"), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer dir.Close()
+		who := dir.Identity()
+		store, err := jsonstore.Open(dir.Disk(), jsonstore.Options{Node: who.Node, Disk: who.Disk, Manual: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer store.Close()
+		r, err := replica.New(store, replica.Options{ID: who.Node, Disk: who.Disk})
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := false
+		for slot := range hashring.Slots {
+			if s := r.State(slot); s != nil && !s.Watermark.IsZero() {
+				found = true
+				if s.Inherited != s.Watermark {
+					t.Errorf("slot %d has inherited the watermark %v, want %v", slot, s.Inherited, s.Watermark)
+				}
+			}
+		}
+		if !found {
+			t.Error("no slot has a watermark")
+		}
+	})
+}
+
+func TestARunningRolloutOfARelease(t *testing.T) {
+	withReleased(t, func(t *testing.T, c *releasedCluster) {
+		c.startAll()
+		// The renewal comes before any read, so only the release's notes can tell which machines are silent.
+		want := c.expected.Rollout
+		expectJSON(t, c.expect(200, "PUT", "/rollouts/app/?id="+want.ID, "{}"), want)
+		for _, machine := range []string{"m1", "m2", "m3"} {
+			path := "/as/" + machine + "/v1/kv/app/?recurse"
+			var pairs []api.KVPair
+			if err := json.Unmarshal(c.expected.Reads[path], &pairs); err != nil {
+				t.Fatal(err)
+			}
+			expectJSON(t, c.expect(200, "GET", path, ""), pairs)
+		}
+		c.expect(200, "DELETE", "/rollouts/app/", "")
+		if got := c.expect(200, "GET", "/as/m1/v1/kv/app/pool?raw", ""); got != "old" {
+			t.Errorf("after the abort, m1 reads %q, want the stored value", got)
+		}
+	})
+}
+
+func expectJSON[T any](t *testing.T, text string, want T) {
+	t.Helper()
+	var got T
+	if err := json.Unmarshal([]byte(text), &got); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("the response is %s (%v), want %+v", text, err, want)
+	}
+}
