@@ -3,7 +3,6 @@ package consulkv
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -24,8 +23,6 @@ import (
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership/consultest"
 )
-
-var paths = flag.Int("paths", 3000, "random `paths` that are sent to Consul as well")
 
 var (
 	_ Store   = (*coordinator.Coordinator)(nil)
@@ -88,20 +85,26 @@ func TestAnswersAreThoseOfConsul(t *testing.T) {
 	consul := consultest.StartDurable(t)
 	ringkv := serve(t, newRouter(t, clustertest.NewStore(t), Options{Datacenter: DatacenterOf(consul.Client)}))
 	kvtest.Run(t, consul.Addr, ringkv)
-	kvtest.RunTable(t, randomPaths(*paths), consul.Addr, ringkv)
+	kvtest.RunTable(t, randomPaths(), consul.Addr, ringkv)
 	kvtest.RunTable(t, kvtest.RandomTransactions(200), consul.Addr, ringkv)
 }
 
-// randomPaths writes to n paths, and reads all keys in the end. The paths are made of what cleaning
+func TestAnswersAreThoseThatWereRecorded(t *testing.T) {
+	ringkv := serve(t, newRouter(t, clustertest.NewStore(t), Options{}))
+	kvtest.Run(t, "", ringkv)
+	kvtest.RunTable(t, randomPaths(), "", ringkv)
+}
+
+// randomPaths writes to the paths that were recorded, and reads all keys in the end. The paths are made of what cleaning
 // and checks look at, and of what hides it.
-func randomPaths(n int) string {
+func randomPaths() string {
 	pieces := []string{"a", "b", "/", "/", "//", ".", "..", "...", "%2F", "%2f", "%2E", "%2e%2E",
 		"%20", "+", "%25", "%252E", "%2520", "%252F", "%25zz", "%C3%A9", "%00", "%7F", "%C2%A0",
 		"%EF%BF%BD", "%E2%80%8B", "~", ";", "=", "@", "!", "%3F", "%23", "%5C", "%3C"}
 	random := rand.New(rand.NewPCG(1, 0))
 	var table strings.Builder
 	table.WriteString("== random paths\n")
-	for i := range n {
+	for i := range 3000 {
 		table.WriteString("PUT /v1/kv/")
 		for range 1 + random.IntN(6) {
 			table.WriteString(pieces[random.IntN(len(pieces))])

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -25,7 +26,6 @@ var contract = []struct {
 }{
 	{name: "agent", run: agentRequests, racy: true},
 	{name: "keys", run: keyRequests},
-	{name: "key names", run: keyNameRequests},
 	{name: "transactions", run: txnRequests},
 	{name: "sessions", run: sessionRequests},
 	{name: "locks", run: lockRequests},
@@ -72,6 +72,33 @@ func TestContract(t *testing.T) {
 	}
 }
 
+// The recording has the stand-in's responses at acfa3fe3, the last commit that was compared with Consul 1.22.3.
+func TestContractWhereVersionsDiffer(t *testing.T) {
+	want, err := os.ReadFile("testdata/acfa3fe3.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	standIn := httptest.NewServer(fakeconsul.New(t, new(net.Dialer).DialContext))
+	t.Cleanup(standIn.Close)
+	client := standIn.Client()
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	compare := func(t *testing.T, name, url string) {
+		tr := &transcript{t: t, client: client, url: url, variables: map[string]string{}}
+		versionedRequests(tr)
+		if got := tr.normalized(true); got != string(want) {
+			t.Errorf("the responses differ:\n%s", udiff.Unified("recorded", name, string(want), got))
+		}
+	}
+	compare(t, "fakeconsul", standIn.URL)
+	t.Run("Consul", func(t *testing.T) {
+		agent := consultest.Start(t)
+		if !consultest.IsReference(t, agent.Client) {
+			t.Skip("only Consul 1.22.0 to 1.22.3 responds as recorded")
+		}
+		compare(t, "Consul", "http://"+agent.Addr)
+	})
+}
+
 func agentRequests(tr *transcript) {
 	tr.send(
 		"GET /v1/agent/self",
@@ -103,19 +130,25 @@ func keyRequests(tr *transcript) {
 		"DELETE /v1/kv/f/?recurse", "PUT /v1/kv/a 6", "GET /v1/kv/f/?keys", "GET /v1/kv/f/g/?keys",
 		"DELETE /v1/kv/?recurse", "GET /v1/kv/?keys",
 
-		"PUT /v1/kv/a?cas=x", "PUT /v1/kv/a?flags=-1", "PUT /v1/kv/a?cas=0&acquire=x", "DELETE /v1/kv/a?cas=0&recurse",
+		"PUT /v1/kv/a?cas=x", "PUT /v1/kv/a?flags=-1",
 		"GET /v1/kv/a?index=x", "GET /v1/kv/a?wait=x", "GET /v1/kv/a?stale&consistent", "GET /v1/kv/a?dc=dc2",
-		"PUT /v1/kv/large "+strings.Repeat("x", 512<<10), "PUT /v1/kv/large "+strings.Repeat("x", 512<<10+1),
-		"DELETE /v1/kv/large",
+		"PUT /v1/kv/large "+strings.Repeat("x", 512<<10), "DELETE /v1/kv/large",
 	)
 }
 
-func keyNameRequests(tr *transcript) {
+// versionedRequests are those that versions of Consul answer differently.
+func versionedRequests(tr *transcript) {
 	for _, name := range []string{"n/a%20b", "n/%20", "n/%C3%A4%3F", "n//a", "n%2F%2Fb", "n%2F%2E%2Fc",
 		"n%2F%2E%2E%2Fn%2Fd", "%2E%2E%2Fa", "n/a%2520b", "n/%252E%252E", "n/100%25"} {
 		tr.send("PUT /v1/kv/" + name + " 1")
 	}
 	tr.send(txn(`"set","Key":"n//e"`), "GET /v1/kv/n%2F%2Fe", "GET /v1/kv/n/?keys")
+	tr.send(
+		"PUT /v1/kv/a?cas=0&acquire=x", "DELETE /v1/kv/a?cas=0&recurse",
+		"PUT /v1/kv/large "+strings.Repeat("x", 512<<10+1),
+		txn(`"set","Key":"t/a","Value":"`+strings.Repeat("x", 512<<10)+`"`),
+		txn(`"get","Key":"t/none"`, `"set"`, `"shout","Key":"t/a"`),
+	)
 }
 
 // txn returns the request for a transaction. Each operation is its JSON from the value of Verb on.
@@ -139,12 +172,10 @@ func txnRequests(tr *transcript) {
 		txn(`"cas","Key":"t/a","Index":$index`, `"delete-cas","Key":"t/b","Index":$index`, `"get-tree","Key":"t/"`),
 		txn(`"delete","Key":"t/a"`, `"set","Key":"t/a"`, `"set","Key":"t/d/e"`, `"delete-tree","Key":"t/d/"`),
 		"GET /v1/kv/t/?recurse",
-		txn(`"get","Key":"t/none"`, `"set"`, `"shout","Key":"t/a"`),
 		"PUT /v1/txn []",
 		"PUT /v1/txn [x]",
 		txn(strings.Fields(strings.Repeat(`"delete","Key":"t/a" `, 128))...),
 		txn(strings.Fields(strings.Repeat(`"delete","Key":"t/a" `, 129))...),
-		txn(`"set","Key":"t/a","Value":"`+strings.Repeat("x", 512<<10)+`"`),
 	)
 }
 

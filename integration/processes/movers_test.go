@@ -153,8 +153,8 @@ func TestMigrationWhileConsulsLeaderChanges(t *testing.T) {
 	clients.finish(t)
 }
 
-// startConsulServers starts three servers, and returns one that doesn't lead. leader waits until another
-// server than that one leads, and returns it.
+// startConsulServers starts three servers, and returns one that doesn't lead. leader waits until a server
+// leads, and returns it.
 func startConsulServers(t *testing.T) (leader func() *process.Process, follower *consultest.Agent) {
 	ports, err := process.FreePorts(9)
 	if err != nil {
@@ -178,22 +178,23 @@ func startConsulServers(t *testing.T) (leader func() *process.Process, follower 
 	}
 	follower = &consultest.Agent{Addr: process.Loopback(ports[0]), Client: apiAt(t, process.Loopback(ports[0]))}
 	leader = func() (p *process.Process) {
-		load.Eventually(t, patience, "another server leads", func() error {
+		load.Eventually(t, patience, "a server leads", func() error {
 			consistent := &api.QueryOptions{RequireConsistent: true}
 			if _, _, err := follower.Client.KV().Get("any", consistent); err != nil {
 				return err
 			}
 			addr, err := follower.Client.Status().Leader()
-			if addr == process.Loopback(ports[1]) {
-				_, err = follower.Client.Operator().RaftLeaderTransfer("", nil)
-			} else if p = servers[addr]; p != nil {
+			if p = servers[addr]; p != nil {
 				return nil
 			}
 			return fmt.Errorf("the leader is %q (%v)", addr, err)
 		})
 		return p
 	}
-	leader()
+	if leader() == servers[process.Loopback(ports[1])] {
+		follower = &consultest.Agent{Addr: process.Loopback(ports[3]), Client: apiAt(t, process.Loopback(ports[3]))}
+		leader()
+	}
 	return leader, follower
 }
 

@@ -145,9 +145,13 @@ func TestRightsDuringAMigration(t *testing.T) {
 func TestMigrationWithOtherLimitsOfConsul(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
+	limits, probe := "kv_max_value_size = 2097152, http_max_conns_per_client = 200", consultest.Start(t)
+	if consultest.AtLeast(t, probe.Client, 1, 15) { // rpc_rate, which earlier versions have, limits reads too
+		limits += `, request_limits { mode = "enforcing", write_rate = 5, read_rate = 100000 }`
+	}
+	probe.Kill()
 	m := migration{Cluster: NewCluster(t, Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=*", "RINGKV_MAX_VALUE=1MiB"},
-		Consul: consultest.StartWith(t, `limits { kv_max_value_size = 2097152, http_max_conns_per_client = 200,
-			request_limits { mode = "enforcing", write_rate = 5, read_rate = 100000 } }`)})}
+		Consul: consultest.StartWith(t, "limits { "+limits+" }")})}
 	kv, large := m.keysAt(t, "g1"), strings.Repeat("x", 700_000)
 	m.move(t, "adopt", "app/", "g1")
 	putKey(t, kv, "app/large", large)

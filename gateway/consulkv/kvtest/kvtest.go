@@ -12,9 +12,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"ringkv/hashring/membership/consultest"
 )
 
-// Run sends the requests of requests.txt to a Consul and to ringkv, each by its host:port.
+// Run sends the requests of requests.txt to a Consul and to ringkv, each by its host:port. If consul is empty,
+// it compares only the recorded answers.
 func Run(t *testing.T, consul, ringkv string) { RunTable(t, requests, consul, ringkv) }
 
 // RunTable sends requests that are written as in requests.txt.
@@ -41,32 +44,71 @@ type store struct {
 
 func run(t *testing.T, table string, consul, ringkv store) {
 	for _, b := range parse(t, table) {
-		t.Run(b.name, func(t *testing.T) {
-			want, got := newClient(t, consul), newClient(t, ringkv)
-			for _, r := range b.rows {
-				want.send(r)
-				got.send(r)
-			}
-			for i, r := range b.rows {
-				if ringkv.forwards && ringkv.except.MatchString(r.line) {
-					continue
-				}
-				if r.differs == nil {
-					compare(t, want, got, i)
-				} else if !ringkv.forwards || got.answers[i].status != want.answers[i].status {
-					r.differs.check(t, r.line, got.answers[i])
-				}
-			}
-		})
+		t.Run(b.name, func(t *testing.T) { runBlock(t, b, consul, ringkv) })
 	}
 }
 
-// compare makes sure that both have answered request i alike.
+func runBlock(t *testing.T, b block, consul, ringkv store) {
+	got, recorded := newClient(t, ringkv), recordedAnswers(t, b.name)
+	var want *client // nil if there is no Consul to compare with
+	if consul.addr != "" {
+		want = newClient(t, consul)
+		want.isReference = consultest.IsReference(t, want.api(consul.addr))
+	}
+	for _, r := range b.rows {
+		if want != nil {
+			want.send(r)
+		}
+		got.send(r)
+	}
+	for i, r := range b.rows {
+		if want != nil && want.answers[i].refusesTxnKey() {
+			want = nil
+		}
+		answers := recorded[r.line]
+		if len(answers) > 0 {
+			recorded[r.line] = answers[1:]
+		}
+		switch {
+		case ringkv.forwards && (want == nil || ringkv.except.MatchString(r.line)):
+		case r.differs != nil:
+			if !ringkv.forwards || got.answers[i].status != want.answers[i].status {
+				r.differs.check(t, r.line, got.answers[i])
+			}
+		case len(answers) == 0:
+			compare(t, want, got, i)
+		case ringkv.forwards: // the answer is the gateway's own, or that of its Consul
+			if want.isReference || inOlderWording(answers[0]) != inOlderWording(got.shown(i)) {
+				compare(t, want, got, i)
+			}
+		default:
+			expectEqual(t, r.line, "recorded", answers[0], got.shown(i))
+			if want != nil && want.isReference {
+				compare(t, want, got, i)
+			}
+		}
+	}
+}
+
+// compare makes sure that both have answered request i alike, unless consul is nil.
 func compare(t *testing.T, consul, ringkv *client, i int) {
 	t.Helper()
+	if consul == nil {
+		return
+	}
 	want, got := consul.shown(i), ringkv.shown(i)
-	if a, b := consul.answers[i], ringkv.answers[i]; a.silent() && a.status == b.status &&
-		b.body != "" || want == got {
+	if !consul.isReference {
+		want, got = inOlderWording(want), inOlderWording(got)
+	}
+	if a, b := consul.answers[i], ringkv.answers[i]; !a.silent() || a.status != b.status || b.body == "" {
+		expectEqual(t, a.line, "Consul", want, got)
+	}
+}
+
+// expectEqual reports where ringkv's answer to a request differs from that of a source.
+func expectEqual(t *testing.T, request, source, want, got string) {
+	t.Helper()
+	if want == got {
 		return
 	}
 	same := 0 // length of the common prefix, of which only the end is shown
@@ -74,8 +116,7 @@ func compare(t *testing.T, consul, ringkv *client, i int) {
 		same++
 	}
 	from := max(0, same-200)
-	t.Errorf("%s\nConsul: %s\nringkv: %s",
-		clip(consul.answers[i].line), clip(want[from:]), clip(got[from:]))
+	t.Errorf("%s\n%s: %s\nringkv: %s", clip(request), source, clip(want[from:]), clip(got[from:]))
 }
 
 // silent reports whether an error has no reason. Consul has such errors. ringkv adds the reason.
@@ -106,6 +147,8 @@ type client struct {
 	answers []answer
 	indexes map[string]uint64 // ModifyIndex by key, as last seen
 	seen    []uint64          // every ModifyIndex seen so far
+
+	isReference bool // see consultest.IsReference
 }
 
 type answer struct {

@@ -2,6 +2,8 @@
 // Both get the same requests, those of requests.txt, and must respond alike. It is not for a
 // cluster in use: it deletes all keys of both.
 //
+// Where versions of Consul differ, ringkv follows 1.22.3. Those answers are compared with a recording in testdata.
+//
 // Both are in the datacenter dc1. ringkv takes values up to 1 MiB, and Consul has a data directory:
 // with -dev it would answer in another form.
 //
