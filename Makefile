@@ -70,46 +70,47 @@ TAGS := -tags integration,nomsgpack
 
 # `make lint` runs go vet. go test would repeat it, on all dependencies and for each kind of build.
 GO_TEST ?= go test
-TEST := $(GO_TEST) -vet=off
+# This ends with a list of the tests that this machine can't run.
+LIST_SKIPPED := integration/tier/skipped.sh
+# The user's variables may name a real cluster, or change the defaults of the programs.
+SETTINGS := $(filter-out CONSUL_IMAGE,$(filter CONSUL_% RINGKV_%,$(.VARIABLES)))
+TEST := $(LIST_SKIPPED) $(SETTINGS:%=-u %) $(GO_TEST) -vet=off
 # CI adds up the time of each target: see integration/timed.
 export TEST_TARGET = $@
+# A ring of 128 slots. In GOFLAGS, the tag would also reach the programs that tests build.
+SMALL_RING := -tags smallring,nomsgpack
 # Real clusters wait for much of the time, so three run at once. Some of these tests run make themselves.
 CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
 CLUSTER_DIRS := integration/containers integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
-PACKAGES := -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
-# Each seed of the simulation is another history of a whole cluster, in fake time.
-SEEDS := 24
 
-.PHONY: short-clusters short-simulation test-long long-clusters long-fake-time race race-build timing
-test: consul ## prove what the README promises: 9 minutes on two cores
-	$(TEST) $(PACKAGES)
-	$(MAKE) --no-print-directory -j 2 TOGETHER=1 short-clusters short-simulation
+.PHONY: test-long side-by-side short-clusters short-simulation long-clusters long-fake-time race race-build timing
+test: ## prove what the README promises, with Go alone
+	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
+	$(TEST) -short ./hashring
+	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
-short-clusters:
-	$(CLUSTERS) $(CLUSTER_DIRS:%=./%)
-
-short-simulation:
-	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -seeds $(SEEDS) -fewslots -stuck 30m
-
-test-long: consul ## run what make test leaves out: long tests, more seeds, planted bugs, the race detector
-	$(MAKE) --no-print-directory -j 2 TOGETHER=1 long-clusters long-fake-time
-	$(MAKE) --no-print-directory race
+test-long: consul ## run all tests on the real ring, with Consul and containers, and then the race detector
+	@$(LIST_SKIPPED) $(MAKE) --no-print-directory packages side-by-side race
 
 verify: test test-long ## make test, then make test-long
 
-long-clusters:
-	long=$$(integration/tier/long.sh $(CLUSTER_DIRS)) && $(CLUSTERS) $$long
+packages: consul
+	TEST_LONG=1 $(TEST) -timeout 60m -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
 
-# These need only CPU, and take what the real clusters leave of it. On the repeating runtime, a seed that
-# fails does so again. The commit decides which twentieth of the known bugs is planted.
+side-by-side:
+	$(MAKE) --no-print-directory -j 2 TOGETHER=1 integration long-fake-time
+
+# These need only CPU, and take what the real clusters leave of it. Each seed of the simulation is another history
+# of a whole cluster, in fake time. On the repeating runtime, a seed that fails does so again. The commit decides
+# which twentieth of the known bugs is planted.
 IDLE := nice -n 19
+SEEDS := 24
 long-fake-time:
+	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m ./integration/simulation -seeds $(SEEDS) -stuck 30m
 	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -run '^TestSimulation$$' -runtime repeating \
 		-seeds 150 -regressions -stuck 30m
-	long=$$(integration/tier/long.sh $(filter-out $(CLUSTER_DIRS),$(wildcard integration/*)) \
-		deploy gateway hashring node) && $(IDLE) $(TEST) -timeout 60m $$long
 	$(IDLE) $(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 \
 		-offset 0x$(or $(shell git rev-parse --short=7 HEAD 2>/dev/null),0)
 	$(IDLE) $(MAKE) --no-print-directory race-build
@@ -117,15 +118,12 @@ long-fake-time:
 # With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
 # It finds races by the missing order between goroutines, so one thread will do. It needs cgo, but the
 # programs that tests build don't.
-RACED := $$(go list ./... | grep -vE '^ringkv/integration(/|$$)') ./integration/inprocess
+RACED := $$(go list $(SMALL_RING) ./... | grep -vE '^ringkv/integration(/|$$)') ./integration/inprocess
 race:
-	CGO_ENABLED=1 $(TEST) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0' $(SLOWEST) $(RACED)
+	CGO_ENABLED=1 $(TEST) $(SMALL_RING) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0' $(SLOWEST) $(RACED)
 
 race-build:
-	CGO_ENABLED=1 go list -race -test -deps -export $(RACED) >/dev/null
-
-packages: consul
-	TEST_LONG=1 $(TEST) $(PACKAGES)
+	CGO_ENABLED=1 go list $(SMALL_RING) -race -test -deps -export $(RACED) >/dev/null
 
 integration: consul ## run all tests with real containers and processes: about 20 minutes
 	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS:%=./%)
@@ -141,7 +139,7 @@ tools: consul ## run Patroni and Terraform on ringkv
 	@command -v patroni >/dev/null && ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || \
 		{ echo "this needs Patroni: apt-get install patroni python3-consul postgresql" >&2; exit 1; }
 	integration/clients/build.sh bin/tools
-	go test -count=1 -timeout 20m -v $(TAGS) ./integration/processes -run '^TestTool' \
+	$(TEST) -count=1 -timeout 20m -v $(TAGS) ./integration/processes -run '^TestTool' \
 		-args -tools $(CURDIR)/bin/tools
 
 MINUTES ?= 60
@@ -153,9 +151,9 @@ soak: consul ## run new seeds of the simulation and the models, then real faults
 	$(TEST) -timeout 0 ./integration/model/locks -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/moves -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/transactions -from $(FROM) -runs 500000
-	go test -count=1 -timeout 0 -v $(TAGS) ./integration/processes \
+	$(TEST) -count=1 -timeout 0 -v $(TAGS) ./integration/processes \
 	-run TestAnyThreeFaultsLoseNothing -args -minutes $(MINUTES)
-	go test -count=1 -timeout 0 -v $(TAGS) ./integration/processes -run '^TestDrill$$' -args -minutes $(MINUTES)
+	$(TEST) -count=1 -timeout 0 -v $(TAGS) ./integration/processes -run '^TestDrill$$' -args -minutes $(MINUTES)
 
 seeded: ## put each known bug into a copy of the source: a test must fail; about an hour
 	go test -count=1 -timeout 0 -v ./integration/seeded -planted 1
@@ -202,6 +200,7 @@ lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files,
 	$(TEST) -count=1 ./integration/seeded -quotations
 	$(TEST) -count=1 ./integration -run '^Test(DocumentsAreUpToDate|MentionsOfTheManual|ReleasedAnchors)'
 	go vet $(TAGS) ./...
+	go vet $(SMALL_RING) ./hashring ./integration/tier
 	cd deploy/lint && go build -o ../../bin/lint/ tool
 	bin/lint/staticcheck -checks inherit,-ST1005 $(TAGS) ./...
 	bin/lint/errcheck $(TAGS) -ignoretests -exclude deploy/lint/errcheck.txt ./...
@@ -226,8 +225,8 @@ down: ## stop what `make up` started; the data stays in Docker's volumes
 	$(COMPOSE) down
 
 # These are names of earlier versions.
-process: integration
-unit modules: test
+process short-clusters long-clusters: integration
+unit modules short-simulation: test
 vulnerabilities: lint
 
 clean: ## remove bin/ and data/: what was built, and what `make run` and `make demo` stored

@@ -1,3 +1,5 @@
+//go:build !smallring
+
 // Kvgateway is the stateless front end of ringkv. It serves the HTTP API for all keys, and
 // coordinates quorum reads and writes on the nodes. Start reading at package server.
 package main

@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package main
 
 import (
@@ -10,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"ringkv/integration/tier"
 )
 
 // probe prints whether its //go:debug line has an effect, and crashes when its input ends.
@@ -32,6 +36,7 @@ func main() {
 // millisecond. The linker doesn't complain if a later Go has no such variable. The program must keep its own
 // GODEBUG, and the manual's pattern must find the cause of its crash.
 func TestLinkerReachesTheRuntime(t *testing.T) {
+	tier.Need(t, tier.Installed("make", "make"))
 	dir := t.TempDir()
 	for name, text := range map[string]string{"go.mod": "module probe\ngo 1.26\n", "main.go": probe} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

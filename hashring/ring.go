@@ -32,7 +32,6 @@ import (
 )
 
 const (
-	slotBits = 12
 	// Slots is the number of equal arcs of the circle. It is fixed for the life of a cluster.
 	Slots = 1 << slotBits
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"ringkv/integration/tier"
+
 	"github.com/cespare/xxhash/v2"
 )
 
@@ -59,6 +61,7 @@ func join(t testing.TB, trial, n int) (most, movement float64) {
 }
 
 func TestLoadIsEvenAndJoinsMoveLittle(t *testing.T) {
+	tier.RealRing(t)
 	for _, tc := range []struct {
 		nodes    int
 		movement float64 // on average over the trials
@@ -88,6 +91,7 @@ func TestLoadIsEvenAndJoinsMoveLittle(t *testing.T) {
 }
 
 func TestWeights(t *testing.T) {
+	tier.RealRing(t)
 	members := cluster(0, 8)
 	for _, unit := range []int{1, 100, 10_000} {
 		total := 0
@@ -134,6 +138,7 @@ func TestWeightChangeMovesLittle(t *testing.T) {
 }
 
 func TestAJoinIntoAZoneMovesLittle(t *testing.T) {
+	tier.RealRing(t)
 	for perZone, most := range map[int]float64{1: 1.01, 3: 1.01, 10: 1.1, 33: 1.25} {
 		before := mustNew(t, inZones(perZone, perZone, perZone), 3)
 		after := mustNew(t, inZones(perZone+1, perZone, perZone), 3)
@@ -193,6 +198,7 @@ func TestCopiesAreInDifferentZones(t *testing.T) {
 
 // A zone stores its part however few members it has, and they share it evenly.
 func TestLoadIsEvenInEachZone(t *testing.T) {
+	tier.RealRing(t)
 	for _, tc := range []struct {
 		sizes    []int
 		replicas int
@@ -260,6 +266,7 @@ func TestSlotOf(t *testing.T) {
 // releases would disagree, and an upgrade would move data. Don't adapt the test without a way for
 // clusters to change over.
 func TestRingIsWhatItWas(t *testing.T) {
+	tier.RealRing(t)
 	mixed := []Member{
 		{ID: "n1", Weight: 1, Zone: "a"}, {ID: "n2", Weight: 2, Zone: "b"},
 		{ID: "n3", Weight: 1, Zone: "c"},

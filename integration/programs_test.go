@@ -16,6 +16,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"ringkv/integration/tier"
 )
 
 // root is the top of the repository.
@@ -69,9 +71,7 @@ var buildPrograms = sync.OnceValue(func() error {
 // programPath returns the path of a program, which is built without the Makefile on first use.
 func programPath(t *testing.T, name string) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("builds the programs")
-	}
+	tier.Need(t)
 	// `go test` repeats a cached test only if a file that the test itself has read has changed.
 	readSource.Do(func() { files(t) })
 	if err := buildPrograms(); err != nil {

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 const versionFile = "gateway/settings/version.go"
@@ -30,9 +32,7 @@ func TestProgramsPrintTheVersionNumber(t *testing.T) {
 // Debian package must be an upgrade from the one before.
 func TestVersionsOfBuildsGrow(t *testing.T) {
 	for _, tool := range []string{"git", "make", "dpkg"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skip(err)
-		}
+		tier.NeedTools(t, tier.Installed(tool, tool))
 	}
 	dir := t.TempDir()
 	shell := func(script string) string {

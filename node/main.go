@@ -1,3 +1,5 @@
+//go:build !smallring
+
 // Kvnode is a storage node of ringkv. It holds replicas of a share of the keys and, like a gateway,
 // serves requests for all keys over HTTP. Start reading at package server.
 package main

@@ -5,18 +5,17 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
-	"os/exec"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"ringkv/integration/tier"
 )
 
 // One answer takes half of the run. With wrk's correction for coordinated omission, it would stand for about half
 // of all latencies, and the p99 would be nearly as long.
 func TestWrkCountsASlowRequestOnce(t *testing.T) {
-	if _, err := exec.LookPath("wrk"); err != nil {
-		t.Skip("wrk is not installed")
-	}
+	tier.Need(t, tier.Installed("wrk", "wrk"))
 	t.Chdir("../..")
 	const stall = 500 * time.Millisecond
 	var requests atomic.Int64

@@ -32,7 +32,6 @@ import (
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 const (
@@ -465,7 +464,6 @@ func TestNoFolderMovesWithoutConsul(t *testing.T) {
 }
 
 func TestBackupsOfACluster(t *testing.T) {
-	tier.SkipUnderRace(t)
 	s3 := s3mem.New()
 	if err := s3.CreateBucket("backups"); err != nil {
 		t.Fatal(err)

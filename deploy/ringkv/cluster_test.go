@@ -19,7 +19,6 @@ import (
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // smallCluster is one node and one gateway, without Consul.
@@ -188,7 +187,6 @@ func (c testCluster) proxy() http.Handler {
 
 // With the default flags, a dead node is evicted after a minute, and misses no delete when it returns.
 func TestStatusFollowsAnEviction(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
 		for _, key := range strings.Fields("a b c d e f g h") {
 			c.expect(0, "", "put", "app/"+key, "v")

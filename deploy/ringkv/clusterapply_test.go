@@ -12,12 +12,10 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // A client that watches a folder sees one release or another, never a mixture.
 func TestApplyAndUndoAreOneStep(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Gateways: 2}, applyAndUndoReleases)
 }
 
@@ -60,7 +58,6 @@ func applyAndUndoReleases(t *testing.T, c testCluster) {
 }
 
 func TestApplyKeyByKey(t *testing.T) {
-	tier.SkipUnderRace(t)
 	dir := t.TempDir()
 	for i := range 1100 {
 		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), make([]byte, i%3*1000), 0o600); err != nil {

@@ -32,7 +32,6 @@ import (
 // The commands that change keys by a plan, on one cluster. Each part has folders of its own. The cases that need ACLs are
 // in TestTokensOpenKeys of integration/processes.
 func TestCopyMoveDeleteAndEdit(t *testing.T) {
-	tier.SkipUnderRace(t)
 	o := inprocess.Options{GatewayArgs: []string{"RINGKV_CONSUL_KEYS=pinned/", "RINGKV_MAX_VALUE=256KiB"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
@@ -87,6 +86,7 @@ func (s clusterShell) words(line string) []string {
 	if plainWord.MatchString(strings.ReplaceAll(line, " ", "")) {
 		return strings.Fields(line)
 	}
+	tier.NeedTools(s.t, tier.Installed("bash", "bash"))
 	out, err := exec.CommandContext(s.t.Context(), "bash", "-c", `printf '%s\0' `+line).Output()
 	if err != nil {
 		s.t.Fatalf("bash can't split %s: %v", line, err)

@@ -10,7 +10,6 @@ import (
 )
 
 func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		before := time.Now().Add(-time.Hour).UTC().Format(time.RFC3339)
 		c.expect(0, "", "put", "app/k", "first")
@@ -50,7 +49,6 @@ func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
 }
 
 func TestNoKeysIsOnlySaidIfNothingWasLost(t *testing.T) {
-	tier.SkipUnderRace(t)
 	three := inprocess.Options{Static: true, Nodes: 3, Replicas: 3}
 	write := func(c testCluster) {
 		c.expect(0, "", "put", "app/gone", "first")

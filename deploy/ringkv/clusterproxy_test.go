@@ -8,14 +8,11 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"ringkv/integration/tier"
 )
 
 // A proxy may lose its route before any request of a command. Its 404 must never pass for a missing key, an empty
 // folder or an old gateway.
 func TestNoCommandBelievesThe404OfAProxy(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
 		c.expect(0, "", "put", "app/a", "1")
 		c.expect(0, "", "put", "app//odd", "1")

@@ -12,12 +12,10 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // Under -consul-keys, /kv/ stores another key than Consul's. That one can be undone and restored, too.
 func TestShadowedKeys(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{GatewayArgs: []string{"RINGKV_CONSUL_KEYS=locks/"}}, undoAndRestoreShadowed)
 }
 

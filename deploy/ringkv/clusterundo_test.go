@@ -14,12 +14,10 @@ import (
 
 	"ringkv/hashring/poll"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // Undo meets what clients do besides plain writes.
 func TestUndoKnowsMoreThanValues(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
 		undoATTL(c)

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -60,10 +61,9 @@ func TestCandidates(t *testing.T) {
 
 // An interactive bash gets lines with tabs in them, and runs what it has completed.
 func TestCompletionInBash(t *testing.T) {
-	tier.SkipUnderRace(t)
 	bash, err := exec.LookPath("bash")
 	if err != nil || exec.Command(bash, "-c", "type compopt").Run() != nil {
-		t.Skip("there is no bash of version 4 or later")
+		tier.NeedTools(t, errors.New("it needs Bash 4 or later"))
 	}
 	ctx, outside, dir := t.Context(), newBridge(t), t.TempDir()
 	self, err := os.Executable()

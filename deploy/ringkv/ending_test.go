@@ -16,7 +16,6 @@ import (
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // A sample has the arguments with which the tests of all commands run one of them. Beforehand, the folder app/ has just
@@ -81,7 +80,6 @@ type sampleRun struct {
 
 // forAllCommands calls check for each command that uses a gateway, and fails for one that has no sample.
 func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
-	tier.SkipUnderRace(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("VISUAL", "echo edited >")
 	if err := os.Mkdir("files", 0o700); err != nil {

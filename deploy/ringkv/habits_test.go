@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 func TestAdviceNamesOnlyFlagsOfItsCommand(t *testing.T) {
@@ -33,7 +32,6 @@ func TestAdviceNamesOnlyFlagsOfItsCommand(t *testing.T) {
 }
 
 func TestHabitsOfOtherTools(t *testing.T) {
-	tier.SkipUnderRace(t)
 	o := inprocess.Options{Nodes: 1, Replicas: 1,
 		GatewayArgs: []string{"RINGKV_CONSUL_KEYS=pinned/,*/.lock", "RINGKV_FROM_CONSUL=m/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {

@@ -18,7 +18,6 @@ import (
 
 // The copy, x1, reaches its agent late. It is the original's agent, so both have one name in Consul.
 func TestANodeThatRunsTwiceServesOnce(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
 		addr, original := c.Address(t, "x1"), c.Address(t, "n1")
 		if err := os.CopyFS(c.NodeData("x1"), os.DirFS(c.NodeData("n1"))); err != nil {
@@ -74,7 +73,6 @@ func programStatus(err error) int {
 // The agent of n1 hangs, and the new node's firewall admits only Consul's check at first.
 func TestANodeJoinsOnceItIsReachedAlsoWithoutAnAgent(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	mutualTLS := []string{"RINGKV_TRUST=loopback"}
 	// If the agent still answers the queries that it has, n1 hears of n4 from Consul. Otherwise other nodes tell it.
 	for name, lastAnswers := range map[string]bool{"silent": false, "with last answers": true} {

@@ -13,7 +13,6 @@ import (
 
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
-	"ringkv/integration/tier"
 )
 
 // A stepper is a gateway that has app/a and app/b. Its responses to the requests for one step are given, such as
@@ -109,7 +108,6 @@ func TestApply(t *testing.T) {
 }
 
 func TestUndoInOneStep(t *testing.T) {
-	tier.SkipUnderRace(t)
 	const done = "2 of 2 keys changed\n"
 	for _, tt := range []struct {
 		flags, dryRun, commit string

@@ -20,7 +20,6 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // noon is now in the tests that play a gateway.
@@ -262,7 +261,6 @@ func TestMoments(t *testing.T) {
 }
 
 func TestLogAndDiff(t *testing.T) {
-	tier.SkipUnderRace(t)
 	config := strings.Repeat("server_name example.com;\n", 4000) // which takes two pieces
 	type example struct {
 		name   string
@@ -436,7 +434,6 @@ func undoAnHour(interrupt context.Context, keyByKey bool, answer func() error) c
 func yes() error { return nil }
 
 func TestUndo(t *testing.T) {
-	tier.SkipUnderRace(t)
 	const plan = "app/db/host	bring back	deleted 11:40:00	\"db1.internal\"\n" +
 		"app/db/port	put back	changed 11:42:00	\"5432\", is \"5433\" now\n"
 	for _, tt := range []struct {
@@ -552,7 +549,6 @@ func TestTheDocumentsShowAPlan(t *testing.T) {
 }
 
 func TestUndoAllKeys(t *testing.T) {
-	tier.SkipUnderRace(t)
 	for args, want := range map[string]string{
 		"-to 1h -all -yes":      "exit status 1", // a ttl is over
 		"-to 1h -yes":           "write ringkv undo -all -to 14:05",
@@ -633,7 +629,6 @@ func (c testCluster) storeMany(step int, value string) {
 }
 
 func TestUndoInTrouble(t *testing.T) {
-	tier.SkipUnderRace(t)
 	isUndo := func(r *http.Request) bool { return r.Method == "POST" && !r.URL.Query().Has("dry-run") }
 	var asked atomic.Int32
 	var stop context.CancelFunc // what Ctrl-C does

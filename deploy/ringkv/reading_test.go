@@ -18,7 +18,6 @@ import (
 
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/settings"
-	"ringkv/integration/tier"
 )
 
 func TestEachCommandWithAResultHasJSON(t *testing.T) {
@@ -31,7 +30,6 @@ func TestEachCommandWithAResultHasJSON(t *testing.T) {
 }
 
 func TestReadingCommands(t *testing.T) {
-	tier.SkipUnderRace(t)
 	run := func(name string, test func(t *testing.T, c testCluster)) {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, inMemory, func(t *testing.T, c testCluster) {

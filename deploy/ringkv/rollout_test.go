@@ -187,7 +187,6 @@ func (f *fleet) status() rollout.Status {
 // get the change once, or go back to the stored value in time. The exit status says which.
 func TestFaultsAtEachMomentOfARollout(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	for name, fault := range rolloutFaults {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, rolloutCluster, func(t *testing.T, c testCluster) {

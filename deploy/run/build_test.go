@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // fakeGo has 20 packages to compile, and ends its build with the commands in $THEN.
@@ -23,9 +25,7 @@ func TestConsulBuildShowsProgress(t *testing.T) {
 	path := t.TempDir() // has neither consul nor docker
 	for _, tool := range []string{"date", "dirname", "grep", "mkdir", "rm", "sleep", "timeout", "uname"} {
 		found, err := exec.LookPath(tool)
-		if err != nil {
-			t.Skip(err)
-		}
+		tier.NeedTools(t, err)
 		if err := os.Symlink(found, filepath.Join(path, tool)); err != nil {
 			t.Fatal(err)
 		}

@@ -209,9 +209,6 @@ func (c *fullReadCounter) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestRealStream checks what fakeAgent assumes of Consul's indexes, stream and ACLs.
 func TestRealStream(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul")
-	}
 	consul := consultest.StartACL(t)
 	register := func(key string) {
 		t.Helper()

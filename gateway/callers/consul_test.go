@@ -11,9 +11,6 @@ import (
 
 // TestRightsThatAListNeeds: without them Consul leaves gateways out, and says so.
 func TestRightsThatAListNeeds(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul")
-	}
 	agent := consultest.StartACL(t)
 	for id, service := range map[string]string{"n": "ringkv-node", "g": "ringkv-gateway"} {
 		if err := agent.Client.Agent().ServiceRegister(&api.AgentServiceRegistration{ID: id,

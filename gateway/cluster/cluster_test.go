@@ -9,6 +9,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/integration/tier"
 )
 
 // factsOf returns what is known of a cluster that is well. Its nodes have 4 GiB each.
@@ -41,6 +42,7 @@ func factsOf(t *testing.T, replicas int) Facts {
 }
 
 func TestTheFirstSentence(t *testing.T) {
+	const all = hashring.Slots
 	for _, tt := range []struct {
 		replicas int
 		copies   int // of the first slots
@@ -52,13 +54,13 @@ func TestTheFirstSentence(t *testing.T) {
 	}{
 		{3, 3, 0, 1, 0, Well, "All keys have three copies. One node may fail."},
 		{1, 1, 0, 0, 0, Well, "All keys have one copy. No node may fail."},
-		{3, 2, 4096, 0, 0, Short, "All keys have only two copies. No other node may fail."},
-		{3, 2, 1169, 0, 0, Short, "28 % of the keys have only two copies. No other node may fail."},
+		{3, 2, all, 0, 0, Short, "All keys have only two copies. No other node may fail."},
+		{3, 2, all*28/100 + all/128, 0, 0, Short, "28 % of the keys have only two copies. No other node may fail."},
 		{3, 2, 1, 0, 0, Short, "1 % of the keys have only two copies. No other node may fail."},
-		{5, 4, 4095, 1, 0, Short, "99 % of the keys have only four copies. One node may still fail."},
+		{5, 4, all - 1, 1, 0, Short, "99 % of the keys have only four copies. One node may still fail."},
 		{5, 5, 0, 2, 0, Well, "All keys have five copies. Two nodes may fail."},
-		{3, 1, 4096, 0, 4096, Down, "No key can be read or written now: too few nodes answer."},
-		{3, 1, 1000, 0, 410, Down, "10 % of the keys can't be read or written now: too few of the " +
+		{3, 1, all, 0, all, Down, "No key can be read or written now: too few nodes answer."},
+		{3, 1, all / 4, 0, all/10 + 1, Down, "10 % of the keys can't be read or written now: too few of the " +
 			"nodes that have them answer."},
 	} {
 		f := factsOf(t, tt.replicas)
@@ -103,6 +105,7 @@ func TestEmptyListsAreNotNull(t *testing.T) {
 }
 
 func TestText(t *testing.T) {
+	tier.RealRing(t) // the time left depends on the nodes' exact shares
 	f := factsOf(t, 3)
 	f.Reports["b"].Damaged, *f.Reports["b"].Free = 2, 9<<30
 	f.Reports["a"].Damaged, f.Reports["a"].Unrepaired = 3, 1
@@ -142,13 +145,13 @@ To do:
 func TestTimeLeft(t *testing.T) {
 	for rate, want := range map[int64]string{
 		8 << 30:   "about 1 second left.",
-		20 << 20:  "about 50 seconds left.",
+		20 << 20:  "about 51 seconds left.",
 		12 << 20:  "about a minute left.",
 		256 << 10: "about an hour left.",
 	} {
 		f := factsOf(t, 3)
 		f.Reports["d"].MoveRate = rate
-		f.Move = &Move{Why: "d joined", Slots: 3000, Settled: 2250, Waiting: []string{"d"}}
+		f.Move = &Move{Why: "d joined", Slots: hashring.Slots * 3 / 4, Settled: hashring.Slots * 9 / 16, Waiting: []string{"d"}}
 		if s := Judge(f); !strings.Contains(s.Text(), ", "+want) {
 			t.Errorf("%d bytes a second: %s\nwant %s", rate, s.Text(), want)
 		}

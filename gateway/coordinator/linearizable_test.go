@@ -14,7 +14,10 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/integration/oracle"
+	"ringkv/integration/tier"
 )
+
+var defaultSeeds = tier.UnderRace(20, 100)
 
 var (
 	seed  = flag.Uint64("seed", 0, "run only this `seed`, and print its history")

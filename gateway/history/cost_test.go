@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
+	"ringkv/integration/tier"
 )
 
 // A trouble is the state of a large cluster. Its nodes reply one by one, zone after zone.
@@ -102,6 +103,7 @@ func (tr trouble) query(t *testing.T, size int) func() (looks int) {
 }
 
 func TestLateRepliesDoNotMakeAQueryDearer(t *testing.T) {
+	tier.RealRing(t)
 	for name, tr := range troubles {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

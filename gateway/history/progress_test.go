@@ -19,7 +19,8 @@ func TestProgressAgreesWithAllSlots(t *testing.T) {
 	for seed := range uint64(120) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		q := past.Query{From: record.At(time.Unix(100, 0))}
-		slots := []int{0, 1 + rng.IntN(2000), 2001 + rng.IntN(2000), hashring.Slots - 1}
+		const half = hashring.Slots / 2
+		slots := []int{0, 1 + rng.IntN(half-1), half + rng.IntN(half-1), hashring.Slots - 1}
 		if seed%10 > 0 {
 			for _, slot := range slots {
 				q.Slots.Add(slot)

@@ -8,8 +8,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -25,6 +23,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/traffic"
 	"ringkv/integration/browser"
+	"ringkv/integration/tier"
 )
 
 // Users browse the history of keys and restore old versions. Their unsaved input is never lost.
@@ -290,15 +289,7 @@ func readsMessages(u *user) {
 
 func startBrowser(t *testing.T) *browser.Browser {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("it takes a browser, and up to a minute: go test ./gateway/page/")
-	}
-	if _, err := exec.LookPath("chromium"); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skip("it needs chromium: apt-get install chromium")
-	}
+	tier.Need(t, tier.Installed("chromium", "chromium"))
 	b, err := browser.Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

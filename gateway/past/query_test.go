@@ -5,9 +5,10 @@ import (
 	"testing"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring"
 )
 
-var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, 511: 128},
+var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, hashring.Slots/8 - 1: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
 	Filter: Changed, Ceiling: record.Version{HLC: 4}, Binary: true}

@@ -11,7 +11,6 @@ import (
 
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -215,9 +214,8 @@ func TestAnswersThatCantBeSent(t *testing.T) {
 				MaxList+1)}}, errPageTooLong.Error()},
 		"reported value": {Response{Status: OK, Report: &SlotReport{Records: long(100)}},
 			"100 bytes, 99 are accepted"},
-		"long page": {Response{Status: OK, Report: &SlotReport{Records: slices.Repeat(long(99),
-			MaxList), Damaged: slices.Repeat([]string{strings.Repeat("k", MaxKey)}, MaxPage),
-			Holds: make([]SlotHold, hashring.Slots), Slots: make([]SlotStatus, hashring.Slots)}},
+		"long page": {Response{Status: OK, Report: &SlotReport{Records: slices.Repeat([]record.Record{
+			{Key: strings.Repeat("k", MaxKey), Version: record.Version{HLC: 1}}}, MaxList)}},
 			"more than the asker accepts"},
 		"reported node": {Response{Status: OK,
 			Report: &SlotReport{InSync: &placement.ReplicaSet{Nodes: []string{strings.Repeat("n",

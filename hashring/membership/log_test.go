@@ -1,9 +1,11 @@
 package membership
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 )
@@ -24,7 +26,7 @@ func TestTheLogTellsOfNodesAndQuorums(t *testing.T) {
 		{"a b c!?", []string{`WARN msg="node is down" node=c addr=c:5000`}},
 		{"a b", nil},
 		{"a b?", []string{"removed=[b] size=1 generation=1", `"node is down" node=b addr=b:5000`,
-			`ERROR msg="quorum lost" unavailable_slots=4096 down="[b c]"`}},
+			fmt.Sprintf(`ERROR msg="quorum lost" unavailable_slots=%d down="[b c]"`, hashring.Slots)}},
 		{"a b!?", nil},
 		{"a b!? c!", []string{`INFO msg="node is back" node=c addr=c:5000`, `INFO msg="quorum restored"`}},
 	} {

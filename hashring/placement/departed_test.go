@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/hashring"
 )
 
 func TestDepartedNodesStayNamed(t *testing.T) {
@@ -92,17 +94,17 @@ func TestLosses(t *testing.T) {
 		inSync bool
 		want   Losses
 	}{
-		{"none", three, "", true, Losses{Whole: 4096}},
-		{"one of three", three, "a/1", true, Losses{Whole: 4096}},
-		{"two of three", three, "a/1 b/1", true, Losses{Short: 4096}},
+		{"none", three, "", true, Losses{Whole: hashring.Slots}},
+		{"one of three", three, "a/1", true, Losses{Whole: hashring.Slots}},
+		{"two of three", three, "a/1 b/1", true, Losses{Short: hashring.Slots}},
 		{"one of two, both of which had to acknowledge", chain(t, 3, "a/1 b/1"), "a/1", true,
-			Losses{Whole: 4096}},
-		{"two of four", chain(t, 4, "a/1 b/1 c/1 d/1"), "a/1 b/1", true, Losses{Whole: 4096}},
-		{"three of four", chain(t, 4, "a/1 b/1 c/1 d/1"), "a/1 b/1 c/1", true, Losses{Short: 4096}},
-		{"all", three, "a/1 b/1 c/1", true, Losses{Empty: 4096}},
-		{"another disk", three, "a/2 b/2", true, Losses{Whole: 4096}},
-		{"those of an earlier generation", moved, "a/1 b/1 c/1", true, Losses{Whole: 4096}},
-		{"the same before all are in sync", moved, "a/1 b/1 c/1", false, Losses{Short: 4096}},
+			Losses{Whole: hashring.Slots}},
+		{"two of four", chain(t, 4, "a/1 b/1 c/1 d/1"), "a/1 b/1", true, Losses{Whole: hashring.Slots}},
+		{"three of four", chain(t, 4, "a/1 b/1 c/1 d/1"), "a/1 b/1 c/1", true, Losses{Short: hashring.Slots}},
+		{"all", three, "a/1 b/1 c/1", true, Losses{Empty: hashring.Slots}},
+		{"another disk", three, "a/2 b/2", true, Losses{Whole: hashring.Slots}},
+		{"those of an earlier generation", moved, "a/1 b/1 c/1", true, Losses{Whole: hashring.Slots}},
+		{"the same before all are in sync", moved, "a/1 b/1 c/1", false, Losses{Short: hashring.Slots}},
 	} {
 		if got := tt.doc.Losses(strings.Fields(tt.lost), tt.inSync); got != tt.want {
 			t.Errorf("%s: Losses = %+v, want %+v", tt.name, got, tt.want)
@@ -110,7 +112,7 @@ func TestLosses(t *testing.T) {
 	}
 	five := chain(t, 3, "a/1 b/1 c/1 d/1 e/1")
 	if got := five.Losses([]string{"a/1", "b/1"}, true); got.Whole == 0 || got.Short == 0 ||
-		got.Whole+got.Short != 4096 {
+		got.Whole+got.Short != hashring.Slots {
 		t.Errorf("two of five: Losses = %+v, want some slots short and none empty", got)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // list returns nodes named by the words of ids, each "id" or "id/disk", of weight 1.
@@ -65,6 +67,7 @@ func TestDocumentReadsWhatItWrote(t *testing.T) {
 }
 
 func TestDocumentReadsWell(t *testing.T) {
+	tier.RealRing(t)
 	d := first(t, []Node{{ID: "a", Weight: 1, Zone: "z", Disk: "d1"}, {ID: "b", Weight: 2}}, 2)
 	d.Why = "b joined"
 	d = next(t, d, list("a"))
@@ -101,6 +104,7 @@ func TestParseTakesTheJSONOfAnyWriter(t *testing.T) {
 }
 
 func TestParseRefuses(t *testing.T) {
+	tier.RealRing(t)
 	const (
 		begin = `{"generation":0,"slots":4096,"replicas":3,`
 		nodes = `"nodes":[{"id":"a","weight":1},{"id":"b","weight":1}]`
@@ -162,6 +166,7 @@ func TestParseRefuses(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
+	tier.RealRing(f)
 	for _, d := range []*Document{chain(f, 3, "a/1"), chain(f, 2, "a b", "a b c", "a/2 c")} {
 		data, err := d.Encode()
 		if err != nil {

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"ringkv/hashring"
-	"ringkv/integration/tier"
 )
 
 // A reference computes what the package should, slot by slot and generation by generation.
@@ -251,7 +250,6 @@ func step(r *rand.Rand, nodes []Node) []Node {
 // Random chains, trimmed at random, hold what the package promises of replica sets, whether they
 // are computed from the document alone or on top of an earlier one.
 func TestReplicaSetsOverRandomChains(t *testing.T) {
-	tier.SkipUnderRace(t)
 	for seed := range uint64(20) {
 		r, rings := rand.New(rand.NewPCG(seed, 1)), reference{}
 		two := []Node{{ID: "n00", Weight: 1, Disk: "0"}, {ID: "n01", Weight: 1, Disk: "0"}}

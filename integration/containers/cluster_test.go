@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"fmt"
 	"io"
 	"maps"
 	"net/netip"
@@ -17,6 +18,7 @@ import (
 	networks "github.com/testcontainers/testcontainers-go/network"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // A Cluster is Consul, nodes n1, n2 and so on, and gateways g1, g2 and so on. Its methods are what
@@ -52,7 +54,7 @@ func connect(t *testing.T) *Cluster {
 	t.Helper()
 	docker, err := testcontainers.NewDockerClientWithOpts(t.Context())
 	if err != nil {
-		cannot(t, "there is no Docker: "+err.Error())
+		tier.Need(t, fmt.Errorf("there is no Docker: %w", err))
 	}
 	t.Cleanup(func() { _ = docker.Close() })
 	c := &Cluster{

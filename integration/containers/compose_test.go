@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,7 +46,7 @@ func composed(t *testing.T) *Cluster {
 		compose = []string{"docker", "compose"}
 	}
 	if err := exec.Command(compose[0], append(compose[1:], "version")...).Run(); err != nil {
-		cannot(t, "there is no Docker Compose: apt-get install docker-compose")
+		tier.Need(t, errors.New("there is no Docker Compose: apt-get install docker-compose"))
 	}
 	c := connect(t)
 	text, err := os.ReadFile("../../deploy/compose.yaml")

@@ -20,6 +20,7 @@ import (
 	networks "github.com/testcontainers/testcontainers-go/network"
 
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // debianDockerfile lets root log in from each machine to each, and puts the package into root's home.
@@ -86,12 +87,10 @@ type machine struct {
 // Docker's bind mounts.
 func startMachines(t *testing.T, count int, binds ...string) (machines []machine) {
 	t.Helper()
-	if _, err := exec.LookPath("mmdebstrap"); err != nil {
-		cannot(t, "there is no mmdebstrap: apt-get install mmdebstrap")
-	}
+	tier.Need(t, tier.Installed("mmdebstrap", "mmdebstrap"))
 	network, err := networks.New(t.Context(), networks.WithInternal())
 	if err != nil {
-		cannot(t, "Docker creates no network: "+err.Error())
+		tier.Need(t, fmt.Errorf("Docker creates no network: %w", err))
 	}
 	testcontainers.CleanupNetwork(t, network)
 	image, err := debianImage()

@@ -8,6 +8,7 @@ package containers
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -31,6 +32,10 @@ var background = context.Background()
 // TestMain starts this program again, which then runs the tests, and removes what they leave. So
 // nothing stays if they panic, time out or are interrupted.
 func TestMain(m *testing.M) {
+	flag.Parse()
+	if testing.Short() { // each test needs Docker or built programs
+		return
+	}
 	log.SetDefault(log.NewNoopLogger())
 	if strings.HasPrefix(os.Getenv(sessionEnv), "ringkv-") {
 		os.Exit(m.Run())
@@ -51,15 +56,6 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-}
-
-// cannot skips a test that this machine doesn't allow. With CI=true it fails.
-func cannot(t *testing.T, why string) {
-	t.Helper()
-	if os.Getenv("CI") == "true" {
-		t.Fatal(why)
-	}
-	t.Skip(why)
 }
 
 // sweep removes the containers, networks, volumes and images of a run, and of Docker Compose in it.

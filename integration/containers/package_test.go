@@ -248,9 +248,7 @@ func (m machine) installAndPurge() {
 }
 
 func TestPackageVersionsGrow(t *testing.T) {
-	if _, err := exec.LookPath("dpkg"); err != nil {
-		cannot(t, "there is no dpkg")
-	}
+	tier.Need(t, tier.Installed("dpkg", "dpkg"))
 	before := "0~20261224000000+3b7a25c"
 	for _, tag := range []string{"v1.0.0-alpha", "v1.0.0-beta.2", "v1.0.0-rc1", "v1.0.0-rc1-3-gabcdef0",
 		"v1.0.0-rc2", "v1.0.0", "v1.0.0-3-gabcdef0-dirty", "v1.0.1"} {

@@ -113,9 +113,7 @@ func commandsOf(t *testing.T, page, title string) string {
 func startSecuredConsul(t *testing.T, dir string) []machine {
 	t.Helper()
 	consul, err := process.FindConsul()
-	if err != nil {
-		cannot(t, err.Error())
-	}
+	tier.Need(t, err)
 	machines := startMachines(t, 3, dir+":/mnt:ro", consul+":/usr/local/bin/consul:ro")
 	for _, args := range []string{"ca create", "cert create -server", "cert create -client", "cert create -cli"} {
 		if _, err := output(dir, consul, strings.Fields("tls "+args)...); err != nil {

@@ -8,7 +8,6 @@ import (
 
 	"ringkv/gateway/past"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // deletedKeys are keys below past/ that only the history has.
@@ -85,18 +84,15 @@ func TestHistoryOutlastsChangesOfMembers(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		before, after, replicas int
-		zones, short            bool
+		zones                   bool
 		leaving                 []string
 	}{
 		"three become six":               {before: 3, after: 6, replicas: 3, leaving: []string{"n1", "n5"}},
 		"three become six, in zones":     {before: 3, after: 6, replicas: 3, leaving: []string{"n1", "n5"}, zones: true},
 		"one becomes three":              {before: 1, after: 3, replicas: 3},
-		"one becomes two, with one copy": {before: 1, after: 2, replicas: 1, leaving: []string{"n1"}, short: true},
+		"one becomes two, with one copy": {before: 1, after: 2, replicas: 1, leaving: []string{"n1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if !tc.short {
-				tier.Long(t)
-			}
 			t.Parallel()
 			o := inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None, Replicas: tc.replicas}
 			inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {

@@ -16,7 +16,6 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/rollout"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // A rolloutDriver uses /rollouts/ at g1, for the machines m1 and m2.
@@ -109,13 +108,11 @@ func (q *repeatedQuery) ask(d rolloutDriver) string {
 }
 
 func TestAReachedMachineSeesWhatTheCommitStores(t *testing.T) {
-	tier.SkipUnderRace(t)
 	inprocess.Test(t, inprocess.Options{Static: true}, rollOutRandomPlans)
 }
 
 // Lists are then streamed from the nodes, in several pages.
 func TestARolloutInAFolderThatIsTooLargeForTheCache(t *testing.T) {
-	tier.SkipUnderRace(t)
 	inprocess.Test(t, inprocess.Options{Static: true, Nodes: 1, Replicas: 1, GatewayArgs: []string{"-folder-cache", "1MiB"}},
 		func(t *testing.T, c *inprocess.Cluster) {
 			d, list := newRolloutDriver(t, c), repeatedQuery{path: "app/?recurse"}

@@ -27,7 +27,6 @@ var diarySeed = flag.Uint64("diary-seed", 0, "`seed` of the writes of TestThePas
 // The past is what clients were told, though compaction has replaced most files since. After an
 // undo to some time, all keys are what they were then.
 func TestThePastIsWhatItWas(t *testing.T) {
-	tier.Long(t)
 	t.Parallel()
 	o := inprocess.Options{Gateways: 2, NodeArgs: []string{"RINGKV_FAULT_SEGMENT_BYTES=65536"}}
 	seed := cmp.Or(*diarySeed, rand.Uint64())

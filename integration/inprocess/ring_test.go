@@ -15,7 +15,6 @@ import (
 	"ringkv/integration/inprocess"
 	"ringkv/integration/load"
 	"ringkv/integration/oracle"
-	"ringkv/integration/tier"
 )
 
 // idleRate is the rate of a load while the cluster only waits for a timer.
@@ -32,7 +31,6 @@ func changingRing(nodes int) inprocess.Options {
 // Nodes join, leave and are replaced, while clients read, write, delete, and compare and set. The judge looks for an
 // order of all operations on a key that explains every answer.
 func TestRingChangesAreLinearizable(t *testing.T) {
-	tier.Long(t)
 	t.Parallel()
 	for _, q := range []struct {
 		name    string
@@ -114,7 +112,6 @@ func TestRingChangesAreLinearizable(t *testing.T) {
 }
 
 func TestTwoNodesFailAtOnce(t *testing.T) {
-	tier.Long(t)
 	t.Parallel()
 	for name, body := range map[string]func(*testing.T, *inprocess.Cluster){
 		"dead, and back": twoNodesDead, "lost for good": twoNodesLost,
@@ -128,7 +125,6 @@ func TestTwoNodesFailAtOnce(t *testing.T) {
 
 // A key may have one or two replicas only. While one is down its keys fail, but nothing is lost.
 func TestSmallClustersLoseNothing(t *testing.T) {
-	tier.SkipUnderRace(t)
 	t.Parallel()
 	for n := 1; n <= 2; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

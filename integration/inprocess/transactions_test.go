@@ -17,7 +17,6 @@ import (
 	"ringkv/hashring/poll"
 	"ringkv/integration/inprocess"
 	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 const (
@@ -28,7 +27,6 @@ const (
 // Clients transfer between accounts by /v1/txn, while gateways and nodes are killed or isolated and a node
 // joins. Every way to read the accounts shows the same sum.
 func TestTransfersKeepTheSum(t *testing.T) {
-	tier.Long(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {
 		b := openBank(t, c)

@@ -25,7 +25,7 @@ import (
 func TestAlarms(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	need(t, "prometheus", "prometheus")
+	tier.Need(t, tier.Installed("prometheus", "prometheus"))
 	c := NewCluster(t, Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "3s"}})
 	p := startPrometheus(t, c)
 	c.put(t, "k", "v")

@@ -9,13 +9,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // followAPIGuide runs the commands of the API guide at a gateway that has no keys below app/, and compares their output.
 // Each version in the guide stands for the one that the gateway has printed in its place first.
 func followAPIGuide(t *testing.T, addr string) {
-	need(t, "curl", "curl")
-	need(t, "python3", "python3")
+	tier.Need(t, tier.Installed("curl", "curl"), tier.Installed("python3", "python3"))
 	guide, dir := string(read(t, "../../deploy/docs/api.md")), t.TempDir()
 	client := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(guide)
 	steps := regexp.MustCompile(`(?m)^    \$ (.+)\n((?:    [^$\n].*\n)+)`).FindAllStringSubmatch(guide, -1)

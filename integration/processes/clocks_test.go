@@ -7,6 +7,7 @@ import (
 	"compress/gzip"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -36,13 +37,13 @@ const day = 24 * time.Hour
 func withClock(t *testing.T, path string, offset time.Duration) string {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
-		t.Skip("a program's clock can only be set on amd64")
+		tier.Need(t, errors.New("a program's clock can only be set on amd64"))
 	}
 	const from1885 = 2682288000
 	encode := func(n int64) []byte { return binary.LittleEndian.AppendUint32(nil, uint32(n)) }
 	code := read(t, path)
 	if n := bytes.Count(code, encode(from1885)); n != 1 {
-		cannot(t, fmt.Sprintf("%s has the constant of time.Now %d times, not once: adapt withClock to %s",
+		tier.Need(t, fmt.Errorf("%s has the constant of time.Now %d times, not once: adapt withClock to %s",
 			path, n, runtime.Version()))
 	}
 	copy(code[bytes.Index(code, encode(from1885)):], encode(from1885+int64(offset/time.Second)))

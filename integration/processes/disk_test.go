@@ -262,7 +262,7 @@ func fill(t testing.TB, dir string) {
 // fsync:error=EIO. The function that it returns ends that.
 func inject(t testing.TB, p *process.Process, what string) (stop func()) {
 	t.Helper()
-	need(t, "strace", "strace")
+	tier.Need(t, tier.Installed("strace", "strace"))
 	call, _, _ := strings.Cut(what, ":")
 	tracer := exec.Command("strace", "-f", "-qq", "-o", os.DevNull,
 		"-e", "trace="+call, "-e", "inject="+what, "-p", fmt.Sprint(p.PID()))

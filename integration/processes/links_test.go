@@ -124,7 +124,7 @@ func port(t testing.TB, addr string) string {
 func needLinks(t testing.TB) {
 	t.Helper()
 	needApart(t)
-	need(t, "iptables", "iptables")
+	tier.Need(t, tier.Installed("iptables", "iptables"))
 }
 
 // A cut is a firewall rule that stands, in the network that is the test's own.

@@ -20,6 +20,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // The values are the member's name, its directory, its gateway, the addresses of its API and of its
@@ -50,7 +51,7 @@ postgresql:
 // ringkv: exactly one replica takes over, and the former leader comes back as a replica.
 func TestToolPatroni(t *testing.T) {
 	needTools(t)
-	need(t, "patroni", "patroni python3-consul")
+	tier.Need(t, tier.Installed("patroni", "patroni python3-consul"))
 	c := NewCluster(t, Options{Gateways: 3})
 	var members []*patroni
 	for i, gateway := range c.Gateways() {
@@ -88,7 +89,7 @@ type patroni struct {
 func newPatroni(t *testing.T, name, gateway string) *patroni {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb") // the pattern is valid
 	if len(found) == 0 {
-		cannot(t, "it needs PostgreSQL: apt-get install postgresql")
+		tier.Need(t, errors.New("it needs PostgreSQL: apt-get install postgresql"))
 	}
 	ports, err := process.FreePorts(2)
 	if err != nil {

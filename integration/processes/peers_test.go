@@ -303,7 +303,7 @@ func (c *Cluster) expectImpostorFound(t *testing.T) {
 func TestCertificates(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	need(t, "curl", "curl")
+	tier.Need(t, tier.Installed("curl", "curl"))
 	const trust = "RINGKV_TRUST=loopback"
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Away: true, NodeEnv: []string{trust},
 		GatewayEnv: []string{trust}})

@@ -230,9 +230,9 @@ type disk struct{ dir, image string }
 func newDisk(t testing.TB) *disk {
 	t.Helper()
 	needApart(t)
-	need(t, "mkfs.ext4", "e2fsprogs")
+	tier.Need(t, tier.Installed("mkfs.ext4", "e2fsprogs"))
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
-		cannot(t, "it needs loop devices: "+err.Error())
+		tier.Need(t, fmt.Errorf("it needs loop devices: %w", err))
 	}
 	d := &disk{dir: t.TempDir(), image: filepath.Join(mountTmpfs(t, "512m"), "ext4.img")}
 	command(t, "truncate", "-s", "400M", d.image)

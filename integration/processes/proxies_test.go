@@ -90,8 +90,7 @@ func (p reverseProxy) start(t *testing.T, gateway string) (string, *process.Proc
 // All commands and the page work through nginx and HAProxy, with the manual's configurations and with the shortest.
 func TestBehindProxies(t *testing.T) {
 	tier.Long(t)
-	need(t, "nginx", "nginx-light")
-	need(t, "haproxy", "haproxy")
+	tier.Need(t, tier.Installed("nginx", "nginx-light"), tier.Installed("haproxy", "haproxy"))
 	t.Parallel()
 	c := newGuarded(t, "loopback", Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=old/"}})
 	gateway := c.Address(t, "g1")
@@ -254,7 +253,7 @@ func cutAfterOneLine(t *testing.T, gateway string) string {
 
 // usePageThrough opens the page through nginx with its defaults, and through one whose gateway cuts logs off.
 func (c *Cluster) usePageThrough(t *testing.T, nginx, cutting string) {
-	need(t, "chromium", "chromium")
+	tier.Need(t, tier.Installed("chromium", "chromium"))
 	b, err := browser.Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -121,7 +121,7 @@ func runUntilCleanup(t *testing.T, command process.Command, stop syscall.Signal)
 // Consul's agent and consul-template have the configurations of the guide.
 func TestRolloutOfASyntaxErrorToNginx(t *testing.T) {
 	tier.Long(t)
-	need(t, "nginx", "nginx-light")
+	tier.Need(t, tier.Installed("nginx", "nginx-light"))
 	t.Parallel()
 	dir := t.TempDir()
 	guide := regexp.MustCompile("(?s)```hcl\n(.*?)```").
@@ -164,7 +164,7 @@ func TestRolloutOfASyntaxErrorToNginx(t *testing.T) {
 
 func TestRolloutOfTheReadme(t *testing.T) {
 	tier.Long(t)
-	need(t, "curl", "curl")
+	tier.Need(t, tier.Installed("curl", "curl"))
 	t.Parallel()
 	_, section, _ := strings.Cut(string(read(t, "../../README.md")), "\n## A bad value stops itself\n")
 	blocks := regexp.MustCompile(`(?m)(^    .+\n)+`).FindAllString(section, 2)

@@ -19,6 +19,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // What `make run` starts serves, does as it says, stops in order, and finds its data again.
@@ -71,7 +72,7 @@ func TestMakeRun(t *testing.T) {
 // Every command that `make demo` prints works, although the user's variables name another cluster.
 // Ctrl-C stops all nodes, including a restarted one, and the next run finds the data.
 func TestMakeDemo(t *testing.T) {
-	need(t, "curl", "curl")
+	tier.Need(t, tier.Installed("curl", "curl"))
 	ports, err := process.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)

@@ -31,8 +31,7 @@ import (
 func TestTheTutorialIsRight(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	need(t, "bash", "bash")
-	need(t, "curl", "curl")
+	tier.Need(t, tier.Installed("bash", "bash"), tier.Installed("curl", "curl"))
 	consul, err := process.FindConsul()
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +189,7 @@ func openTerminal(t *testing.T) (terminal, device *os.File) {
 	t.Helper()
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
-		cannot(t, "it needs a pseudo-terminal: "+err.Error())
+		tier.Need(t, fmt.Errorf("it needs a pseudo-terminal: %w", err))
 	}
 	terminal = os.NewFile(uintptr(fd), "/dev/ptmx")
 	t.Cleanup(func() { terminal.Close() })

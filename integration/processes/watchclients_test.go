@@ -13,12 +13,13 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // The manual's client and ringkv watch catch up on what has changed while their gateway was down.
 func TestWatchClientsResume(t *testing.T) {
 	t.Parallel()
-	need(t, "python3", "python3")
+	tier.Need(t, tier.Installed("python3", "python3"))
 	found := regexp.MustCompile("(?s)\n## A client that keeps a copy\n.*?```python\n(.*?)```").
 		FindStringSubmatch(string(read(t, "../../deploy/docs/watch.md")))
 	if found == nil || strings.Count(found[1], "\n") > 20 {

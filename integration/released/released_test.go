@@ -26,6 +26,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/deploy/process"
+	"ringkv/integration/tier"
 )
 
 var (
@@ -69,9 +72,8 @@ func read(t *testing.T, file string) facts {
 }
 
 func TestWhatWasReleasedGoesOn(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul, nodes and gateways")
-	}
+	_, missing := process.FindConsul()
+	tier.Need(t, missing) // before the programs are built
 	dir := *programs
 	if dir == "" {
 		dir = build(t)

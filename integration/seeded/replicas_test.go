@@ -8,7 +8,7 @@ const raiseTests = "./node/controller -run TestRaise"
 var replicaBugs = []testedBug{
 	{bug{"one node's flag raises the replicas", "node/controller/raise.go",
 		"asked = min(asked, s.present[i].Replicas)", "asked = max(asked, s.present[i].Replicas)"},
-		"./integration/simulation -run ^TestSimulation$ -fewslots -growth=raise -seeds 12"},
+		"./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -growth=raise -seeds 12"},
 	{bug{"raise beside a node that fails its check", "node/controller/raise.go", " || s.present[i].Failing", ""},
 		raiseTests},
 	{bug{"raise to more replicas than nodes", "node/controller/raise.go", "asked > len(s.stored.Nodes)", "false"},

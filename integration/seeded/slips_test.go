@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 // slipSeeds runs seeds of the simulation that play the slip whose name follows, until one fails.
-const slipSeeds = "./integration/simulation -run ^TestSimulation$ -fewslots -seeds 24 -slips="
+const slipSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 24 -slips="
 
 // slipBugs let a slip of an operator, or a clock, lose an acknowledged write or a lock.
 var slipBugs = []testedBug{

@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 const (
-	snapshotSeeds = "./integration/simulation -run ^TestSimulation$ -fewslots -seeds 24 -snapshots"
+	snapshotSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 24 -snapshots"
 	keeperFile    = "node/highwater/keeper.go"
 )
 

@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 // staleSeeds has each way into an outage twice.
-const staleSeeds = "./integration/simulation -run ^TestSimulation$ -fewslots -seeds 12 -status=last-replica"
+const staleSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 12 -status=last-replica"
 
 // staleBugs let a read with ?stale lack what it claims to have, or make a list cost more than it must.
 var staleBugs = []testedBug{

@@ -15,7 +15,7 @@ var streamBugs = []testedBug{
 		"./gateway/stream -run TestASnapshotNeedsAQuietPass"},
 	{bug{"first batch from an earlier read", "gateway/stream/stream.go",
 		"Refresh(ctx, 0)", "Refresh(ctx, time.Hour)"},
-		"./integration/simulation -run ^TestSimulation$ -fewslots -seeds 30"},
+		"./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 30"},
 	{bug{"digest without the expiry time", "gateway/internal/folders/diff.go", "uint64(expires)", "0"},
 		"./gateway/stream -run TestARenewedTTL"},
 	{bug{"history trusted without the digest", "gateway/stream/resume.go", "return nil, noMatch, nil", "break"},

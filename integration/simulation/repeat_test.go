@@ -23,12 +23,10 @@ func TestRepeats(t *testing.T) {
 		t.Skip("seeds repeat only on the repeating runtime, and without the race detector")
 	}
 	w, fallback := newWorker(t, repeating)
-	if fallback != nil {
-		if os.Getenv("CI") == "true" && !errors.Is(fallback, errDownloadedToolchain) {
-			t.Fatal(fallback)
-		}
+	if errors.Is(fallback, errDownloadedToolchain) {
 		t.Skip(fallback)
 	}
+	tier.Need(t, fallback)
 	var seeds []uint64
 	for seed := *from; len(seeds) < 8; seed++ {
 		if planOf(seed).slots != nil { // all slots take too long

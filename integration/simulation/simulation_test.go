@@ -15,11 +15,9 @@ import (
 
 var (
 	oneSeed     = flag.Uint64("seed", 0, "run only this `seed`, and print its trace")
-	seeds       = flag.Uint64("seeds", manySeeds, "how `many` seeds to run")
+	seeds       = flag.Uint64("seeds", 24, "how `many` seeds to run")
 	from        = flag.Uint64("from", 1, "the first `seed`")
 	regressions = flag.Bool("regressions", false, "also run the seeds that once failed")
-	fewSlots    = flag.Bool("fewslots", false,
-		"leave out one seed in 50, which has all slots and takes as long as the others together")
 	onlyLocks   = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
 	onlyBank    = flag.Bool("bank", false, "run only the one seed in six whose users write several keys at once")
 	digest      = flag.Bool("digest", false, "print a digest of each trace")
@@ -97,7 +95,7 @@ func chosenSeeds() []uint64 {
 	slices.Sort(asked)
 	for _, seed := range slices.Compact(asked) {
 		switch p := planOf(seed); {
-		case *fewSlots && p.slots == nil || *onlyLocks && !p.locks || *onlyBank && !p.bank:
+		case *onlyLocks && !p.locks || *onlyBank && !p.bank:
 		case p.slots == nil:
 			slow = append(slow, seed)
 		default:

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // The values of -runtime.
@@ -19,6 +21,9 @@ const (
 	stock     = "stock"
 	repeating = "repeating"
 )
+
+// racing says that the race detector is on, with which Go runs goroutines in a random order.
+var racing = tier.UnderRace(true, false)
 
 // A worker is a test binary of this package, which runs each seed in a process of its own. That
 // process has one processor: with several, the kernel would decide which goroutine goes on first.

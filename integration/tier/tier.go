@@ -2,6 +2,8 @@
 // imports nothing of ringkv.
 //
 //	tier.Long(t)          make test leaves the test to make test-long
+//	tier.Need(t, ...)     so does this, for a test that needs more than Go
+//	tier.RealRing(t)      and this, for a test that needs all 4,096 slots
 //	tier.SkipUnderRace(t) the test is too slow with the race detector
 //	tier.Limit(a, b)      make timing asserts the real time a; other runs allow b
 package tier
@@ -19,12 +21,30 @@ var long = flag.Bool("long", os.Getenv("TEST_LONG") != "", "also run the long te
 // Flags must have been parsed.
 func IncludesLong() bool { return *long || flag.Lookup("test.run").Value.String() != "" }
 
-// Long skips a test unless long tests run. Call it in the test function itself, where long.sh finds it.
+// Long skips a test unless long tests run.
 func Long(t *testing.T) {
 	t.Helper()
 	if !IncludesLong() {
 		t.Skip("a long test: name it with -run, or set TEST_LONG=1")
 	}
+}
+
+// RealRing skips a test that is built with the tag smallring. It is for tests of released data, of the ring's balance,
+// and of the cost for each slot.
+func RealRing(t testing.TB) {
+	t.Helper()
+	if smallRing {
+		t.Skip("it needs the real ring: leave out the build tag smallring")
+	}
+}
+
+// UnderRace returns raced if the race detector is on, and otherwise usual. The detector makes a test about ten times
+// slower, and finds the same races in fewer rounds.
+func UnderRace[T any](raced, usual T) T {
+	if race {
+		return raced
+	}
+	return usual
 }
 
 // SkipUnderRace skips a test if the race detector is on.

@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"ringkv/hashring/placement"
+	"ringkv/integration/tier"
 )
 
 func TestMovesNeedRoom(t *testing.T) {
+	tier.RealRing(t) // the small ring is so uneven that an old node gains slots in a join
 	abc, abcd := doc(t, "a b c"), doc(t, "a b c d")
 	type rooms = map[string]placement.Room
 	at := func(percent int64, ids string, others rooms) rooms {

@@ -85,7 +85,6 @@ func TestAFormerReplicaThatNobodyNeedsKeepsNothing(t *testing.T) {
 // Nodes are away while k is deleted, and return with their data once the others have evicted k from their history.
 func TestReturningReplicasBringNoDeletedKeyBack(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	for name, replicas := range map[string][]string{"one": {"a", "d", "e"}, "two": {"a", "b", "d"}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { returnAfterADeletion(newEra(t, 0, false, "e", "f"), replicas) })

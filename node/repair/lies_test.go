@@ -10,7 +10,6 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -18,7 +17,6 @@ import (
 // b answers wrongly, in each of the ways that a node with a bug might. The others keep what they
 // hold, and once b is well again all hold the same.
 func TestLyingReplicaDoesNoHarm(t *testing.T) {
-	tier.SkipUnderRace(t)
 	page := func(change func(p *wire.SlotReport)) func(req *wire.Request, p *wire.SlotReport) {
 		return func(req *wire.Request, p *wire.SlotReport) {
 			if req.Op == wire.OpHandoff && req.HeadOnly {

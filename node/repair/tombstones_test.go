@@ -79,7 +79,6 @@ func TestOldTombstonesAreCollected(t *testing.T) {
 // While a replica is down, no tombstone is collected.
 func TestNothingComesBackWithANodeThatWasAwayForAnHour(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 5 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -107,7 +106,6 @@ func TestNothingComesBackWithANodeThatWasAwayForAnHour(t *testing.T) {
 // watermark says that they were deleted.
 func TestNothingComesBackWithAFormerReplica(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 5 * time.Minute}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
@@ -149,7 +147,6 @@ func TestNothingComesBackWithAFormerReplica(t *testing.T) {
 // only the one that collects learns of that. Then each of them is started again. No write from
 // before is accepted anywhere, and nothing comes back.
 func TestCollectionIsCutOffBeforeTheWatermarkIsTold(t *testing.T) {
-	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -203,7 +200,6 @@ func TestCollectionIsCutOffBeforeTheWatermarkIsTold(t *testing.T) {
 // being collected, c can't hear of it: it stays. A write below it on its way to one replica must
 // not be taken by that one once the others have given the tombstone up.
 func TestNothingIsCollectedUntilAllReplicasHoldIt(t *testing.T) {
-	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -257,7 +253,6 @@ func TestTombstonesUnderABallotAreCollected(t *testing.T) {
 // k is older than the watermark, and b alone has a write of it above the next fence. That is no
 // reason for a and c to take k for deleted.
 func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
-	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time

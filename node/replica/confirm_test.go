@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -96,6 +97,7 @@ func TestReplicasThatStayWaitForNoLostAnswer(t *testing.T) {
 // A new node copies for minutes, and a later placement doesn't wait for that. Slots that are in
 // sync by then are soon in sync in the later one.
 func TestLaterPlacementDoesNotWaitForAMove(t *testing.T) {
+	tier.RealRing(t) // on the small ring, no move lasts long enough
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time

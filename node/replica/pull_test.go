@@ -72,11 +72,11 @@ type answerer func(j *joining, node string, req *wire.Request) *wire.Response
 // join runs a over st, without its background part. more nodes may pass beside a, b, c and d.
 func join(t *testing.T, st *troubledStore, answer answerer, more ...string) *joining {
 	t.Helper()
-	first, err := placement.First(replicatest.NodesOf("b", "c", "d"), 3, "test")
+	first, err := placement.First(inOrderForK(t, "b", "c", "d"), 3, "test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := placement.Next(first, replicatest.NodesOf("a", "b", "c"), "test")
+	doc, err := placement.Next(first, inOrderForK(t, "a", "b", "c"), "test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,6 +109,29 @@ func join(t *testing.T, st *troubledStore, answer answerer, more ...string) *joi
 	history := view.History(hashring.SlotOf("k"))
 	j.old, j.now = history[0], history[1]
 	return j
+}
+
+// inOrderForK returns three nodes with weights by which they are the replicas of the key k in this order. That order
+// decides which of them a new replica asks first.
+func inOrderForK(t *testing.T, ids ...string) []placement.Node {
+	t.Helper()
+	nodes := replicatest.NodesOf(ids...)
+	for i := range 512 {
+		nodes[0].Weight, nodes[1].Weight, nodes[2].Weight = 1<<(i%8), 1<<(i/8%8), 1<<(i/64)
+		doc, err := placement.First(nodes, 3, "test")
+		if err != nil {
+			t.Fatal(err)
+		}
+		view, err := placement.NewView(doc, &placement.Snapshot{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if slices.Equal(view.ReplicaSet(hashring.SlotOf("k")).Nodes, later(0, ids...).Nodes) {
+			return nodes
+		}
+	}
+	t.Fatalf("no weights put %v in this order", ids)
+	return nil
 }
 
 // moveFor lets the node catch up in the background for a while.
@@ -320,7 +343,8 @@ func TestRequestsForOneSlotLeaveRoomForOthers(t *testing.T) {
 		synctest.Wait()
 		for i := range 100 { // some of them move to this node, too
 			key := fmt.Sprint("other", i)
-			if set := j.replicas(key); set.Epoch == j.now.Epoch && set.Has(j.Self()) {
+			if set := j.replicas(key); set.Epoch == j.now.Epoch && set.Has(j.Self()) &&
+				hashring.SlotOf(key) != hashring.SlotOf("k") {
 				j.want(&wire.Request{Op: wire.OpRead, ReplicaSet: set, Key: key}, wire.OK)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -139,6 +140,7 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 // Slots wait for the network side by side, and don't rest for it. Work on a busy node is spread out,
 // however many slots are in flight.
 func TestCopyingRestsForWorkAndNotForTheNetwork(t *testing.T) {
+	tier.RealRing(t)                   // the first second alone copies most of the small ring
 	const step = 10 * time.Millisecond // fake time
 	took, slots, early := timeToFill(t, step, 0)
 	if early > int(time.Second/step) {

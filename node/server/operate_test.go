@@ -124,9 +124,6 @@ func freeAddr(t *testing.T) string {
 // TestAnOperatorsDay: one of four nodes leaves. Another one dies with its disk, and is removed by
 // force. The two that are left still have every value.
 func TestAnOperatorsDay(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul and four nodes")
-	}
 	agent := consultest.Start(t)
 	t.Setenv("CONSUL_HTTP_ADDR", agent.Addr)
 	dir := t.TempDir()

@@ -28,9 +28,6 @@ func TestStrangersAreRefused(t *testing.T) {
 // token by its file, and all is well again. The other can only say what is wrong. When it dies, the
 // others find out by themselves.
 func TestTokensThatAreDeleted(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul and three nodes")
-	}
 	agent := consultest.StartACL(t)
 	token := agent.Grant(`
 		service "ringkv-node" { policy = "write" }

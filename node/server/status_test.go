@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/tier"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore"
@@ -52,9 +53,7 @@ func TestOnlyABrokenDiskIsAReasonToLeave(t *testing.T) {
 // TestReadyIsWhoServes: once /health-check without an id answers 200, the node takes writes. The
 // check with its id passes earlier, since the first placement needs nodes that pass.
 func TestReadyIsWhoServes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts Consul")
-	}
+	tier.Need(t)
 	t.Setenv("CONSUL_HTTP_ADDR", freeAddr(t)) // nobody listens there
 	alone := operate(t, "alone", freeAddr(t), t.TempDir())
 	defer alone.end()

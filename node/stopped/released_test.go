@@ -47,9 +47,7 @@ type expectation *struct {
 // unpack returns the data directories of a released version, and what they hold.
 func unpack(t *testing.T, version string) (dirs []string, expected map[string]expectation) {
 	t.Helper()
-	if version == "3b7a25c" { // its data directories take 240 MB
-		tier.SkipUnderRace(t)
-	}
+	tier.RealRing(t)
 	packed, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
 	if err != nil {
 		t.Fatal(err)
@@ -139,7 +137,6 @@ func compare(t *testing.T, got map[string]record.Record, want map[string]expecta
 }
 
 func TestReadsWhatReleasedVersionsStored(t *testing.T) {
-	tier.SkipUnderRace(t)
 	for _, version := range released {
 		t.Run(version, func(t *testing.T) {
 			dirs, expected := unpack(t, version)
@@ -267,7 +264,6 @@ func TestTornEndsAndDamage(t *testing.T) {
 
 // A copy of a directory may have broken off, or lack a file. What is left counts.
 func TestIncompleteCopies(t *testing.T) {
-	tier.SkipUnderRace(t)
 	for _, version := range onePerFormat {
 		for what, change := range map[string]func(t *testing.T, dir string){
 			"a cut segment": func(t *testing.T, dir string) {

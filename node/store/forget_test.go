@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/record"
+	"ringkv/hashring"
 	"ringkv/node/store"
 )
 
@@ -69,7 +70,9 @@ func (s *subject) deleteAndForget(order string) {
 		s.apply(put(key, "first", next()))
 		for range i * 40 {
 			n := next()
-			s.apply(put(fmt.Sprintf("filler-%d", n%90), fmt.Sprint("a filler ", n), n))
+			if filler := fmt.Sprint("filler-", n%90); hashring.SlotOf(filler) != slot {
+				s.apply(put(filler, fmt.Sprint("a filler ", n), n))
+			}
 		}
 		s.apply(put(key, "second", next()), tombstone(keys[i/2], next()))
 	}

@@ -6,14 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // Each case runs a script in a clone of a repository, and then plans with deletions. The keys are equal to the
 // repository's files.
 func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
-	if _, err := exec.LookPath("git"); err != nil {
-		t.Skip(err)
-	}
+	tier.NeedTools(t, tier.Installed("git", "git"))
 	shell := func(t *testing.T, dir, script string) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", `git() { command git -c user.name=a -c user.email=a@b `+

@@ -40,10 +40,6 @@ type Cluster struct {
 	writers atomic.Uint64    // counts the coordinators
 	onlyA   atomic.Bool      // see LoseQuorum
 
-	founding sync.Mutex                  // held by found; guards founded
-	founded  int                         // number of slots in use
-	inUse    [hashring.Slots]atomic.Bool // whether each slot is in use
-
 	mu      sync.Mutex // guards the rest
 	watches map[*watch]bool
 	held    bool // see HoldReports
@@ -101,43 +97,17 @@ func New(t testing.TB) *Cluster {
 	t.Cleanup(func() { stop(); running.Wait() })
 	for _, m := range view.Members() {
 		options := jsonstore.Options{Manual: true, History: time.Hour, HistoryBytes: 1 << 30}
-		r, err := replica.New(withoutSlotStates{jsonstore.InMemory(options)},
-			replica.Options{ID: m.ID, View: c.View, Only: func(slot int) bool { return c.inUse[slot].Load() }})
+		r, err := replica.New(withoutSlotStates{jsonstore.InMemory(options)}, replica.Options{ID: m.ID, View: c.View})
 		if err != nil {
 			t.Fatal(err)
 		}
 		running.Go(func() { _ = r.Run(ctx) }) // nil, once ctx is done
+		if err := r.Found(ctx, view); err != nil {
+			t.Fatalf("start the slots of node %s: %v", m.ID, err)
+		}
 		c.nodes[m.ID] = &node{r, wire.NewWatches(r)}
 	}
 	return c
-}
-
-// found has the nodes begin with the slots that a request needs, as new nodes do with all of theirs. All
-// slots take 25 ms, and most tests use a few keys. The first list or watch gets all, so none ever sees a
-// slot begin.
-func (c *Cluster) found(req *wire.Request) {
-	const few = 32 // beyond so many slots, all at once are cheaper
-	c.founding.Lock()
-	defer c.founding.Unlock()
-	slot, all := hashring.SlotOf(req.Key), req.Op == wire.OpList || req.Op == wire.OpWatch
-	switch {
-	case c.founded == hashring.Slots || !all && c.inUse[slot].Load():
-		return
-	case all || c.founded == few:
-		for slot := range c.inUse {
-			c.inUse[slot].Store(true)
-		}
-		c.founded = hashring.Slots
-	default:
-		c.inUse[slot].Store(true)
-		c.founded++
-	}
-	view, _ := firstView() // New has checked the error
-	for id, n := range c.nodes {
-		if err := n.Found(context.Background(), view); err != nil {
-			c.t.Errorf("start the slots of node %s: %v", id, err)
-		}
-	}
 }
 
 // withoutSlotStates is a store that doesn't keep the states of slots. A replica reads them only when it
@@ -174,7 +144,6 @@ func (c *Cluster) LoseQuorum() {
 // noted a watch before it gets the next read. Unlike one, it waits until a write is stored. Otherwise the
 // scheduler would decide whether the next read meets a replica that lags, and backs off.
 func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
-	c.found(req)
 	switch n := c.nodes[node]; {
 	case n == nil || c.onlyA.Load() && node != "a":
 		to <- wire.Reply{Node: node, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}

@@ -16,7 +16,7 @@ func TestTotalsEqualALookAtEachSlot(t *testing.T) {
 	for _, history := range []string{"a abc", "abc abd", "abcdef", "abcde abcdef bcdefg", "abc def abc"} {
 		view, layouts := viewOf(t, history), new(Layouts)
 		for range 100 {
-			slots := []int{random.IntN(64), 64 + random.IntN(4000), hashring.Slots - 1}
+			slots := []int{random.IntN(64), 64 + random.IntN(hashring.Slots-65), hashring.Slots - 1}
 			s := layouts.NewRound(view, majority, func(slot int) bool { return slices.Contains(slots, slot) })
 			for range 10 { // some nodes answer twice
 				s.Add(randomReport(random, view, slots))

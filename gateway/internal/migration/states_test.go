@@ -26,7 +26,6 @@ import (
 
 func TestEveryRequestAfterThreeSteps(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, ownerChanges, 3, func(sc *scenario) { sc.sendAllRequests(s) })
 	s.reportFaults()
@@ -36,7 +35,6 @@ func TestEveryRequestAfterThreeSteps(t *testing.T) {
 
 func TestEveryRequestAfterFourSteps(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, ownerChanges, 4, func(sc *scenario) {
 		if len(sc.played) == 4 {
@@ -49,7 +47,6 @@ func TestEveryRequestAfterFourSteps(t *testing.T) {
 
 func TestEveryRequestAfterADisaster(t *testing.T) {
 	tier.Long(t)
-	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, slices.Concat([]scenarioStep{pinStep("app/k")}, unpinAndMoves, disasters), 3, func(sc *scenario) {
 		if sc.hadDisaster {

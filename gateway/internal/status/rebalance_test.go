@@ -47,6 +47,7 @@ func moving(t *testing.T, passing string, lists ...string) *placement.View {
 }
 
 func TestMoveOf(t *testing.T) {
+	const all = hashring.Slots
 	changed := moving(t, "d e f", "a b c", "d e f")
 	twice := moving(t, "g h i", "a b c", "d e f", "g h i")
 	away := moving(t, "d e", "a b c", "d e f")
@@ -64,27 +65,27 @@ func TestMoveOf(t *testing.T) {
 		{"all hold everything", changed,
 			progress{"d": settled, "e": settled, "f": settled}, "nothing"},
 		{"none has begun", changed,
-			progress{"d": {}, "e": {}, "f": {}}, "0 to 1: 0 of 12288, 0.000, [d e f]"},
+			progress{"d": {}, "e": {}, "f": {}}, fmt.Sprintf("0 to 1: %d of %d, 0.000, [d e f]", 0, 3*all)},
 		{"one has a quarter to go", changed,
-			progress{"d": settled, "e": settled, "f": unsettled(1024)},
-			"0 to 1: 11264 of 12288, 0.916, [f]"},
+			progress{"d": settled, "e": settled, "f": unsettled(all / 4)},
+			fmt.Sprintf("0 to 1: %d of %d, 0.916, [f]", 3*all-all/4, 3*all)},
 		{"one doesn't answer", changed,
-			progress{"d": settled, "f": settled}, "0 to 1: 8192 of 12288, 0.666, [e]"},
+			progress{"d": settled, "f": settled}, fmt.Sprintf("0 to 1: %d of %d, 0.666, [e]", 2*all, 3*all)},
 		{"one that is down isn't counted", away,
-			progress{"d": settled, "e": unsettled(2048)}, "0 to 1: 6144 of 8192, 0.750, [e]"},
+			progress{"d": settled, "e": unsettled(all / 2)}, fmt.Sprintf("0 to 1: %d of %d, 0.750, [e]", all+all/2, 2*all)},
 		{"all that pass hold everything", away, progress{"d": settled, "e": settled}, "nothing"},
 		{"the one before isn't done either", twice,
 			progress{
 				"g": {Generation: 2, Oldest: 2},
-				"h": {Generation: 2, Oldest: 1, Unsettled: 24},
+				"h": {Generation: 2, Oldest: 1, Unsettled: all / 128},
 				"i": {Generation: 2, Oldest: 2},
-			}, "0 to 2: 12264 of 12288, 0.998, [h]"},
+			}, fmt.Sprintf("0 to 2: %d of %d, 0.997, [h]", 3*all-all/128, 3*all)},
 		{"none has taken it yet, and all hold what was before", twice,
 			progress{"g": settled, "h": settled, "i": settled},
-			"1 to 2: 0 of 12288, 0.000, [g h i]"},
+			fmt.Sprintf("1 to 2: %d of %d, 0.000, [g h i]", 0, 3*all)},
 		{"more than there is", changed,
 			progress{"d": settled, "e": settled, "f": unsettled(9999)},
-			"0 to 1: 8192 of 12288, 0.666, [f]"},
+			fmt.Sprintf("0 to 1: %d of %d, 0.666, [f]", 2*all, 3*all)},
 	} {
 		got := "nothing"
 		if m := sumProgress(tt.view, tt.nodes); m != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
+	"ringkv/integration/tier"
 )
 
 // An Agent is a Consul server that ends with its test. It is for one goroutine.
@@ -29,7 +30,7 @@ type Agent struct {
 }
 
 // Start runs a Consul that keeps its state in memory, and waits until it has a leader.
-// Without a consul on PATH or in bin/, the test is skipped; with CI=true it fails.
+// It needs a consul on PATH or in bin/: see tier.Need.
 func Start(t testing.TB) *Agent {
 	t.Helper()
 	return start(t, "", process.Consul{Memory: true})
@@ -60,12 +61,8 @@ func StartWith(t testing.TB, hcl string) *Agent {
 
 func start(t testing.TB, token string, server process.Consul) *Agent {
 	t.Helper()
-	if _, err := process.FindConsul(); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skip(err)
-	}
+	_, missing := process.FindConsul()
+	tier.Need(t, missing)
 	ports, err := process.FreePorts(3)
 	if err != nil {
 		t.Fatal(err)

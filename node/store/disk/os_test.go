@@ -1,10 +1,12 @@
 package disk_test
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"testing"
 
+	"ringkv/integration/tier"
 	"ringkv/node/store/disk"
 )
 
@@ -33,9 +35,11 @@ func TestReadOnlyFileSystemsCanBeRead(t *testing.T) {
 		c.Env = append(os.Environ(), variable+"="+dir)
 		return c.CombinedOutput()
 	}
-	if out, err := run("true"); err != nil {
-		t.Skipf("this system lets nobody mount a directory: %v, %s", err, out)
+	out, err := run("true")
+	if err != nil {
+		err = fmt.Errorf("it needs to mount a directory in a user namespace: %w: %s", err, out)
 	}
+	tier.Need(t, err)
 	if out, err := run(`"$0" -test.run='^` + t.Name() + `$'`); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}

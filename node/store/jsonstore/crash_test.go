@@ -8,8 +8,16 @@ import (
 	"testing"
 
 	"ringkv/gateway/record"
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
+)
+
+// The race detector finds nothing in the tests that try everything, so they are thinned out for it.
+var (
+	every     = tier.UnderRace(23, 1)   // distance between the bytes that are damaged
+	steps     = tier.UnderRace(40, 100) // length of the script whose power is cut at every operation
+	minStates = tier.UnderRace[int64](1500, 5000)
 )
 
 // TestSurvivesPowerCutAtEveryOperation cuts the power before every change that a script makes to

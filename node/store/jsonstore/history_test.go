@@ -89,7 +89,7 @@ func tellsOf(t *testing.T, s *Store) map[string]bool {
 // was acknowledged must still be in some file, after the next start and compaction as well. Past
 // must tell of it.
 func TestThePastStays(t *testing.T) {
-	tier.SkipUnderRace(t)
+	tier.Long(t)
 	states, files, all := 0, 0, 0
 	for seed := range uint64(3) {
 		rng := rand.New(rand.NewPCG(seed, 77))

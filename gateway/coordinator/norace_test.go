@@ -1,5 +1,0 @@
-//go:build !race
-
-package coordinator_test
-
-const defaultSeeds = 100

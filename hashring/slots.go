@@ -1,0 +1,5 @@
+//go:build !smallring
+
+package hashring
+
+const slotBits = 12

@@ -1,8 +1,0 @@
-//go:build !race
-
-package simulation
-
-const (
-	manySeeds = 200
-	racing    = false
-)

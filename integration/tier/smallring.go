@@ -1,0 +1,5 @@
+//go:build smallring
+
+package tier
+
+const smallRing = true

@@ -1,9 +1,0 @@
-//go:build !race
-
-package jsonstore
-
-const (
-	every     = 1
-	steps     = 100
-	minStates = 5000
-)
