@@ -184,7 +184,7 @@ func short(x float64) string {
 
 // versions are the first lines that the programs print of themselves.
 func versions() (all []string) {
-	for _, program := range [][2]string{{"consul", "version"}, {"bin/etcd", "--version"}} {
+	for _, program := range [][2]string{{"bin/ringkv", "-version"}, {"consul", "version"}, {"bin/etcd", "--version"}} {
 		output, err := exec.Command(program[0], program[1]).CombinedOutput()
 		if line, _, _ := strings.Cut(string(output), "\n"); err == nil {
 			all = append(all, strings.Replace(line, " Version:", "", 1))
