@@ -17,7 +17,6 @@ import (
 	"ringkv/hashring/membership"
 	"ringkv/integration/inprocess"
 	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // nodeService is the default of -service.
@@ -25,7 +24,6 @@ const nodeService = "ringkv-node"
 
 // A node that is started under the service of another cluster changes nothing in either of them.
 func TestStrayNodeStaysOut(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{}, func(t *testing.T, production testCluster) {
 		staging := newStaging(t, production)
 		live, test := inprocess.NumberedKeys("app/", 200, "production"), inprocess.NumberedKeys("app/", 50, "staging")
@@ -129,7 +127,6 @@ func (c testCluster) awaitFailingCheck(t *testing.T, id, reason string) {
 // A power cut costs Consul its data and one of five nodes its disk. That node boots first, and founds a
 // new cluster. No key of either cluster is lost, and ringkv status names the way back to the old one.
 func TestClusterFoundedByMistake(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Nodes: 5, Gateways: 2}, func(t *testing.T, c testCluster) {
 		old := inprocess.NumberedKeys("app/", 300, "old")
 		c.Store(t, "g1", old)
@@ -174,7 +171,8 @@ func TestClusterFoundedByMistake(t *testing.T) {
 		c.ExpectKeys(t, "g2", "app/", old)
 
 		status := c.awaitStatusText(t, oldID, newID+" (n5)", "stop the nodes")
-		way := regexp.MustCompile("keys of " + oldID + ", then run `consul kv delete ([^` ]+)`").FindStringSubmatch(status)
+		way := regexp.MustCompile("keys of " + oldID + ", then run `consul kv delete -http-addr=CONSUL_AGENT ([^` ]+)`").
+			FindStringSubmatch(status)
 		if way == nil {
 			t.Fatalf("the status names no command that leads to %s: %s", oldID, status)
 		}
@@ -205,7 +203,6 @@ func TestClusterFoundedByMistake(t *testing.T) {
 
 // A cluster without Consul has an identity, too.
 func TestFixedListsDoNotMix(t *testing.T) {
-	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Static: true}, func(t *testing.T, c testCluster) {
 		nodes, all := c.Nodes(), append(c.Nodes(), "g1")
 		// fill stores keys in a cluster that has just been founded, kills it, and moves its directories to dir.

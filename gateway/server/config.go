@@ -21,16 +21,17 @@ import (
 // config holds the settings from the flags and their RINGKV_ environment variables.
 type config struct {
 	settings.Flags
-	version     string // the release of this program
-	writeQuorum int
-	consulKeys  settings.List
-	fromConsul  ownership.Folders
-	datacenters consulkv.Datacenters
-	timeout     time.Duration
-	maxInflight settings.Bytes
-	folderCache settings.Bytes
-	label       string
-	accessLog   bool
+	version       string // the release of this program
+	consulAddress string // the agent's address, for advice
+	writeQuorum   int
+	consulKeys    settings.List
+	fromConsul    ownership.Folders
+	datacenters   consulkv.Datacenters
+	timeout       time.Duration
+	maxInflight   settings.Bytes
+	folderCache   settings.Bytes
+	label         string
+	accessLog     bool
 
 	// consulAPITimeout is how long requests under /v1/ wait for stalled nodes. It is 0 if -timeout is given, which
 	// then applies to them too.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -60,7 +59,7 @@ func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch
 	opt.Folders, opt.ConsulKeys = g.cfg.fromConsul, consulproxy.Keys(g.cfg.consulKeys)
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
 	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
-	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, addressOf(g.Consul.Config()), g.Outdated()
+	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, g.cfg.consulAddress, g.Outdated()
 	opt.MoversOutlastLeases = g.watchForOldMovers()
 	return migration.New(opt)
 }
@@ -87,14 +86,6 @@ func (g *gateway) watchForOldMovers() func() bool {
 		return nil
 	})
 	return allRecent.Load
-}
-
-// addressOf returns the address of a Consul client as consul's flag -http-addr takes it.
-func addressOf(config *api.Config) string {
-	if strings.Contains(config.Address, "://") || config.Scheme == "http" {
-		return config.Address
-	}
-	return config.Scheme + "://" + config.Address
 }
 
 // otherGateways returns the registered gateways that may be running with another -from-consul.

@@ -9,6 +9,7 @@ import (
 	"context"
 	"io"
 
+	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 )
 
@@ -16,6 +17,6 @@ import (
 // it writes the usage to out, and returns flag.ErrHelp.
 func Start(m machine.Machine, version string, args []string, out io.Writer) (func(context.Context) error, error) {
 	cfg, err := parseConfig(m, args, out)
-	cfg.version = version
+	cfg.version, cfg.consulAddress = version, settings.ConsulAddress(m)
 	return func(ctx context.Context) error { return run(machine.With(ctx, m), cfg, cfg.Logger(m.Stderr())) }, err
 }

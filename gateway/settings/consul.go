@@ -106,6 +106,18 @@ func (c *Consul) Config() *api.Config {
 	return config
 }
 
+// ConsulAddress returns the address of a machine's Consul agent, as consul's flag -http-addr takes it. Advice needs
+// that flag, because the operator's CONSUL_HTTP_ADDR may name a gateway.
+func ConsulAddress(m machine.Machine) string {
+	config := (&Consul{machine: m}).Config()
+	if hasCredentials(config.Address) {
+		return "CONSUL_AGENT"
+	} else if strings.Contains(config.Address, "://") || config.Scheme == "http" {
+		return config.Address
+	}
+	return config.Scheme + "://" + config.Address
+}
+
 // Run polls the address until it has verified the agent or ctx is done. Errors are as for NewConsul.
 func (c *Consul) Run(ctx context.Context) error {
 	for !c.verified && ctx.Err() == nil {

@@ -110,7 +110,8 @@ func (o *Options) contest(doc *placement.Document, foreign []placement.Member) (
 
 // WayBack says how to make a cluster the one that Consul leads to.
 func WayBack(service, cluster string) string {
-	return fmt.Sprintf("To go on with the keys of %s, then run `consul kv delete %s`", cluster, Key(service))
+	return fmt.Sprintf("To go on with the keys of %s, then run `consul kv delete -http-addr=CONSUL_AGENT %s`, "+
+		"with the address of a Consul agent", cluster, Key(service))
 }
 
 // displacedBy returns the conflict with the placement in Consul. held is nil for a node that has lost its own.

@@ -122,7 +122,7 @@ func TestAGatewayLeavesAClusterThatWasFoundedByMistake(t *testing.T) {
 		s.want("prod:2", false, false)
 		s.has(mistake, "e=prod:2 a=prod:1")
 		s.want("prod:2", false, true)
-		if text := s.Waits(); !strings.Contains(text, "consul kv delete ringkv/prod/placement") {
+		if text := s.Waits(); !strings.Contains(text, "consul kv delete -http-addr=CONSUL_AGENT ringkv/prod/placement") {
 			t.Errorf("the gateway says %q, which names no way back", text)
 		}
 		s.has(founded(s.t, "prod:1", 24*time.Hour, "a b c", "a b c"), prodNodes)

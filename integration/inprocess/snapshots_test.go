@@ -132,12 +132,12 @@ func (r *rollback) startEmpty(id, message string) {
 // acceptLoss follows the second advice of a refusal, word for word.
 func (r *rollback) acceptLoss(id, message string) {
 	r.t.Helper()
-	named := regexp.MustCompile("`consul kv delete (\\S+)`, and delete (\\S+)$").FindStringSubmatch(message)
+	named := regexp.MustCompile("`consul kv delete -http-addr=(\\S+) (\\S+)`, and delete (\\S+)$").FindStringSubmatch(message)
 	if named == nil {
-		r.t.Fatalf("%q names no key and no file to delete", message)
+		r.t.Fatalf("%q names no agent, no key and no file to delete", message)
 	}
-	_, err := r.consul.KV().Delete(named[1], nil)
-	r.must(errors.Join(err, os.Remove(named[2])))
+	_, err := r.ConsulClient(r.t, named[1]).KV().Delete(named[2], nil)
+	r.must(errors.Join(err, os.Remove(named[3])))
 	r.Start(r.t, id)
 }
 

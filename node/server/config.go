@@ -22,6 +22,7 @@ import (
 type config struct {
 	settings.Flags
 	version         string // the release of this program
+	consulAddress   string // the agent's address, for advice
 	dev             bool
 	id, data, store string
 	format          int

@@ -67,8 +67,8 @@ func outdatedProblem(cfg config, id, why string) error {
 	return &settings.UsageError{Problem: fmt.Sprintf("-data %s is outdated: %s. It was restored from a snapshot, is "+
 		"a clone, or its disk has lost writes. If other nodes have its keys, move its files away, start this node "+
 		"again, and follow `ringkv status`. To serve this data all the same, which can lose acknowledged writes, run "+
-		"`consul kv delete %s`, and delete %s",
-		cfg.data, why, highwater.Key(cfg.Service, id), filepath.Join(cfg.data, copyName))}
+		"`consul kv delete -http-addr=%s %s`, and delete %s",
+		cfg.data, why, cfg.consulAddress, highwater.Key(cfg.Service, id), filepath.Join(cfg.data, copyName))}
 }
 
 // A markingOperator is an api.Operator that also deletes the marks of the nodes that it removes by force.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"strings"
 
+	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 )
 
@@ -20,6 +21,6 @@ func Start(m machine.Machine, version string, args []string, out io.Writer) (fun
 		return func(ctx context.Context) error { return call.run(machine.With(ctx, m)) }, err
 	}
 	cfg, err := parseConfig(m, args, out)
-	cfg.version = version
+	cfg.version, cfg.consulAddress = version, settings.ConsulAddress(m)
 	return func(ctx context.Context) error { return run(machine.With(ctx, m), cfg, cfg.Logger(m.Stderr())) }, err
 }
