@@ -21,7 +21,6 @@ import (
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/hashring/machine"
-	"ringkv/integration/tier"
 )
 
 // A session runs commands as a shell does, and checks how they end.
@@ -59,7 +58,6 @@ func (e ending) check(t *testing.T, status int, out, says string, args []string)
 }
 
 func TestGetPutLsRm(t *testing.T) {
-	tier.SkipUnderRace(t)
 	run := func(name string, test func(t *testing.T, c testCluster)) {
 		t.Run(name, func(t *testing.T) { withCluster(t, inMemory, test) })
 	}
@@ -98,7 +96,7 @@ func TestGetPutLsRm(t *testing.T) {
 
 	run("a name that Consul's clients can't use", func(t *testing.T, c testCluster) {
 		c.expectExactly(0, "", `can't name the key "app//host": it has two slashes`, "put", "app//host", "v")
-		c.expectExactly(0, "", `can't name the key "app/host "`, "put", "app/host ", "v")
+		c.expectExactly(0, "", `later refuse the key "app/host "`, "put", "app/host ", "v")
 		c.expectExactly(0, "", `only looks like the key "caf\u00e9"`, "put", "cafe\u0301", "v")
 		if _, _, errs := c.ringkv("put", "app/café", "v"); strings.Contains(errs, "the key") {
 			t.Error("an ordinary name gets a warning")

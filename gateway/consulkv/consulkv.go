@@ -233,9 +233,6 @@ func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (er
 		}
 		defer q.view.Close()
 	}
-	if err := s.checkName(r.Context(), q); err != nil {
-		return err
-	}
 	defer s.trackReader(w, r, q)()
 	switch {
 	case r.Method == http.MethodPut:

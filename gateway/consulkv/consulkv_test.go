@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -19,6 +20,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/membership/consultest"
@@ -105,11 +107,15 @@ func randomPaths() string {
 	var table strings.Builder
 	table.WriteString("== random paths\n")
 	for i := range 3000 {
-		table.WriteString("PUT /v1/kv/")
+		path := ""
 		for range 1 + random.IntN(6) {
-			table.WriteString(pieces[random.IntN(len(pieces))])
+			path += pieces[random.IntN(len(pieces))]
 		}
-		fmt.Fprintf(&table, " < %d\n", i)
+		// requests.txt has the names that only ringkv takes. Here they would change the list at the end.
+		name, _ := url.PathUnescape(path) // all pieces are valid
+		if key := httpapi.CleanPath(name); keyname.ValidateAsConsul(key) == nil || strings.HasPrefix(key+"/", "../") {
+			fmt.Fprintf(&table, "PUT /v1/kv/%s < %d\n", path, i)
+		}
 	}
 	table.WriteString("GET /v1/kv/?recurse\n")
 	return table.String()

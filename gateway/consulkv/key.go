@@ -1,13 +1,11 @@
 package consulkv
 
 import (
-	"context"
 	"fmt"
 	"net/url"
 	"strings"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/keyname"
 )
 
@@ -29,52 +27,17 @@ func cleanURL(u *url.URL) string {
 }
 
 // keyOf returns the key that a path names. The path is decoded, and has no prefix any more. The key has yet
-// to pass checkLimits and checkName, unless it is Consul's.
+// to pass checkLimits, unless it is Consul's. Apart from a path that leaves the root, it takes the names that Consul
+// has refused since 1.22, because the clients of an older Consul use them.
 func keyOf(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
 	key := httpapi.CleanPath(path)
 	if strings.HasPrefix(key+"/", "../") {
-		return "", invalidName(keyname.ValidateAsConsul(key))
+		return "", status500(httpapi.BadKey, "invalid key name, "+keyname.ValidateAsConsul(key).Error())
 	}
 	return key, nil
-}
-
-func invalidName(why error) error { return status500(httpapi.BadKey, "invalid key name, "+why.Error()) }
-
-// checkName refuses the names that Consul's validation refuses, unless ringkv has such a key: a Consul without
-// that validation has served it until its adoption. A client that may not read the key learns nothing of it.
-func (s *server) checkName(ctx context.Context, q *query) error {
-	why := keyname.ValidateAsConsul(q.key)
-	if why == nil {
-		return nil
-	}
-	exists, err := s.exists(ctx, q)
-	if exists || err != nil && !guard.IsDenied(err) {
-		return err
-	}
-	return invalidName(why)
-}
-
-// exists reports whether a request names a key that has a value, or the prefix of one that the client may read.
-func (s *server) exists(ctx context.Context, q *query) (bool, error) {
-	key, err := q.client.Key(ctx, guard.Read, q.key)
-	if err != nil {
-		return false, err
-	} else if !q.prefix {
-		rec, err := s.storeFor(q).Get(ctx, key, consistent)
-		return rec.Exists(), err
-	}
-	scan := s.storeFor(q).Scan(q.client, guard.Range{Prefix: q.key})
-	scan.Limit = 1
-	for page, err := range scan.Pages(ctx) {
-		if err != nil || page.Len() > 0 {
-			return err == nil, err
-		}
-		scan.Limit = 0 // the first key is denied
-	}
-	return false, nil
 }
 
 // checkPrintable refuses a path with a character that Consul doesn't take. Most come unseen, with a

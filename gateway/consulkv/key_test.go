@@ -10,7 +10,7 @@ import (
 )
 
 // Before 1.22, or with disable_kv_key_validation, Consul has such keys, and adopt copies them.
-func TestKeysThatConsulsValidationRefusesAreServedIfTheyExist(t *testing.T) {
+func TestKeysThatConsulsValidationRefusesAreServed(t *testing.T) {
 	f := clustertest.NewStore(t)
 	f.Fill("odd/name ", "odd/My%20Report", "odd/My%20Files/a")
 	h, _ := withCache(t, f, 1<<20)
@@ -19,11 +19,13 @@ func TestKeysThatConsulsValidationRefusesAreServedIfTheyExist(t *testing.T) {
 		code    int
 	}{
 		{"GET odd/name%20?token=all", 200},
-		{"GET odd/name%20?token=app", 500},
-		{"GET odd/other%20?token=app", 500},
-		{"GET odd/other%20?token=all", 500},
-		{"PUT odd/other%20?token=all", 500},
-		{"PUT odd/My%2520?recurse&token=all", 500},
+		{"GET odd/name%20?token=app", 403},
+		{"GET odd/other%20?token=app", 403},
+		{"GET odd/other%20?token=all", 404},
+		{"PUT odd/other%20?token=all", 200},
+		{"GET odd/other%20?token=all", 200},
+		{"DELETE odd/other%20?token=all", 200},
+		{"PUT odd/My%2520Files/new?token=all", 200},
 		{"PUT odd/My%2520Report?token=all", 200},
 		{"GET odd/My%2520Files/?keys&token=all", 200},
 		{"DELETE odd/My%2520Files/?recurse&token=all", 200},

@@ -3,7 +3,7 @@
 //
 //	Check         what can be a key                    "a\tb", "a/./b"   /v1/txn, /import, and ?key= elsewhere
 //	CheckPath     what a path of ringkv can name       "a//b", "a "      /kv/, /log/, /undo/
-//	CheckConsul   what Consul's clients can name       "a/b"             /v1/kv/
+//	CheckConsul   what every Consul takes in a path    "a/b"             /v1/kv/, which also takes "a "
 //
 // Each rule takes only names that the one above it takes. Every key can be read, deleted and restored by
 // ?key=, and whoever stores one beyond the last rule gets a Warning. Start reading at Check.
@@ -142,6 +142,9 @@ func ValidateAsConsul(name string) error {
 // Warning returns what to tell whoever stores a key, in printable ASCII. It is empty for an ordinary name.
 func Warning(key string) string {
 	if err := CheckConsul(key); err != nil {
+		if CheckConsul(strings.NewReplacer("%", "_", " ", "_").Replace(key)) == nil {
+			return fmt.Sprintf("Consul 1.22 and later refuse the key %+.200q, though ringkv takes it: %v", key, err)
+		}
 		who := "ringkv get and ringkv rm"
 		if strings.Contains(key, "\x00") { // no argument of a command can have it
 			who = "A request for /kv/?key=, with %00,"
