@@ -10,11 +10,13 @@
 // Start reading at classify in this file, then at Client.May. cache.go caches decisions,
 // authorize.go batches the calls to Consul, and consul.go interprets its responses. proof.go keeps
 // decisions on whole prefixes, prover.go makes the calls for them, and staleness.go says which agents
-// may answer those. probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
+// may answer those. names.go asks such an agent about the keys whose names Consul's servers refuse.
+// probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
 // may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
 package access
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -65,6 +67,7 @@ type Control struct {
 	acls    atomic.Pointer[bool]          // whether Consul has ACLs; nil before the first probe
 	probed  atomic.Pointer[chan struct{}] // closed and replaced whenever Consul answers a probe
 	outage  atomic.Pointer[time.Time]     // start of the current Consul outage; nil if there is none
+	refusal atomic.Pointer[Error]         // set if Consul has refused the last probe, which counts as an outage
 	failed  chan struct{}                 // makes Run probe Consul after a failed call
 	warning atomic.Pointer[string]        // the current Status.Warning
 
@@ -159,7 +162,7 @@ func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	token := strings.TrimSpace(r.Token) // as HTTP does to header values
 	if ac.Trust.Auto() && ac.Consul != nil {
 		if acls == nil {
-			return Client{}, errACLsNotKnown
+			return Client{}, cmp.Or(ac.refusal.Load(), errACLsNotKnown)
 		} else if *acls {
 			r.Trusted, r.Doubt = false, ""
 		}
@@ -172,7 +175,7 @@ func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	case ac.Consul == nil:
 		return Client{}, denied("this node or gateway runs without Consul (-nodes)"+ac.onlyTrusted(r), "")
 	case acls == nil:
-		return Client{}, errNotKnown
+		return Client{}, cmp.Or(ac.refusal.Load(), errNotKnown)
 	case !*acls:
 		return Client{}, denied("Consul has no ACLs"+ac.onlyTrusted(r)+", or enable ACLs", "")
 	case strings.ContainsFunc(token, unicode.IsControl):

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -63,7 +64,7 @@ func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 	if fresh {
 		return last, nil
 	}
-	why, hasStale := errNotKnown, c.control.usableStale(last)
+	why, hasStale := cmp.Or(c.control.refusal.Load(), errNotKnown), c.control.usableStale(last)
 	if c.control.outage.Load() == nil {
 		wait := 2 * consulTimeout
 		if hasStale {
@@ -85,6 +86,8 @@ func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 			}
 			if b.err == errBusy {
 				why = errBusy
+			} else {
+				why = cmp.Or(refusalError(b.err), why)
 			}
 		case <-ctx.Done():
 			why = errSlow
@@ -157,9 +160,9 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	var a Answer
 	var at time.Time
 	if b.err == nil && len(questions) > 0 {
-		a, b.err = ac.Consul.Ask(calling, c.token, questions)
+		a, b.err = c.askConsul(calling, questions)
 		if at = time.Now(); b.err != nil {
-			ac.warnThrottled("can't reach Consul to authorize a client's ACL token", "error", b.err)
+			ac.warnThrottled("Consul has failed to authorize a client's ACL token", "error", b.err)
 		} else if !a.Unknown {
 			c.fetchExpiry(calling, t)
 			c.reviewProofs(ctx, t, b, a.Allowed)
@@ -242,7 +245,8 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Ti
 	n := 0
 	for _, s := range b.sets {
 		r := decision{at: at, unknown: a.Unknown, expiryKnown: t.expiryKnown}
-		for i := range s.questions {
+		for i, q := range s.questions {
+			r.byAgent = r.byAgent || slices.Contains(a.unasked, q)
 			if !a.Unknown && a.Allowed[n] {
 				r.allowed.set(i)
 			}

@@ -33,6 +33,8 @@ type token struct {
 	decisions map[hash]decision
 	proofs    proofs
 
+	nameObstacle string // why the agent may not authorize the names that Consul refuses: see names.go
+
 	expiryKnown bool
 	expires     time.Time // zero if the token never expires
 
@@ -49,6 +51,18 @@ type decision struct {
 	unknown bool      // Consul doesn't know the token, or it has expired
 
 	expiryKnown bool // the token's expiry time was known when Consul gave this answer
+	byAgent     bool // the agent has answered some of the questions in place of the leader
+}
+
+// ttl returns how long the decision is fresh.
+func (r decision) ttl() time.Duration {
+	switch {
+	case r.unknown:
+		return unknownTokenTTL
+	case r.byAgent:
+		return recheckInterval
+	}
+	return decisionTTL
 }
 
 // allowed is a bit set of the questions in a set that Consul allowed.
@@ -76,18 +90,18 @@ func (ac *Control) lookUp(id, set hash, keys []string) (r decision, fresh bool) 
 }
 
 func (ac *Control) lookUpLocked(id, set hash, keys []string) (r decision, fresh bool) {
-	ttl, now := decisionTTL, time.Now()
+	now := time.Now()
 	if at, ok := ac.unknownTokens[id]; ok {
-		r, ttl = decision{at: at, unknown: true}, unknownTokenTTL
+		r = decision{at: at, unknown: true}
 	} else if t := ac.tokens[id]; t != nil {
 		if !t.expires.IsZero() && !now.Before(t.expires) {
 			return decision{at: t.expires, unknown: true}, true
 		}
-		if r = t.decisions[set]; now.Sub(r.at) >= ttl && t.proofs.at.After(r.at) && t.proofs.use(keys, now) {
+		if r = t.decisions[set]; now.Sub(r.at) >= r.ttl() && t.proofs.at.After(r.at) && t.proofs.use(keys, now) {
 			return decision{allowed: everything, at: t.proofs.at, expiryKnown: t.expiryKnown}, t.proofs.fresh(now)
 		}
 	}
-	return r, !r.at.IsZero() && now.Sub(r.at) < ttl
+	return r, !r.at.IsZero() && now.Sub(r.at) < r.ttl()
 }
 
 // isVerified reports whether Consul has accepted a token before.

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/internal/txnname"
+
 	"github.com/hashicorp/consul/api"
 )
 
@@ -36,6 +38,9 @@ type Answer struct {
 	Allowed []bool // one result per question
 	Name    string // how Consul refers to the token; set only if something is denied
 	Strange string // the text of a response that wasn't recognized, and counts as a denial
+
+	// unasked has the questions whose keys Consul refuses in a transaction. They are not allowed: see names.go.
+	unasked []Question
 }
 
 // A Consul evaluates the ACL policies of tokens.
@@ -56,7 +61,7 @@ func NewConsul(config *api.Config) (Consul, error) {
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
-	config.HttpClient.Transport = forbiddenTransport{config.HttpClient.Transport}
+	config.HttpClient.Transport = refusalTransport{config.HttpClient.Transport}
 	return agent{client, config}, nil
 }
 
@@ -84,16 +89,44 @@ func (a agent) Ask(ctx context.Context, token string, questions []Question) (Ans
 		}
 		return answer, nil
 	}
-	if err != nil && len(questions) > 1 && strings.Contains(err.Error(), "too many operations") {
+	refusal, _ := errors.AsType[api.StatusError](err)
+	badName := txnname.IsRefusal(refusal.Body)
+	switch {
+	case err == nil:
+		return parseTxnErrors(resp.Errors, questions), nil
+	case !badName && refusal.Code != http.StatusRequestEntityTooLarge:
+	case badName && slices.ContainsFunc(questions, func(q Question) bool { return txnname.MayBeRefused(q.Key) }):
+		return a.askWithout(ctx, token, questions, txnname.MayBeRefused)
+	case len(questions) > 1:
 		return a.askInHalves(ctx, token, questions)
+	case len(questions) == 1 && questions[0].Key != unmatchedKey:
+		return a.askWithout(ctx, token, questions, func(string) bool { return true })
 	}
-	if err != nil {
-		return Answer{}, err
-	}
-	return parseTxnErrors(resp.Errors, questions), nil
+	return Answer{}, err
 }
 
-// askInHalves is for Consul before 1.14, whose transactions have 64 operations at most.
+// askWithout is Ask without the keys that Consul refuses. Another key stands in for them, so that the leader confirms
+// the token even if no question is left.
+func (a agent) askWithout(ctx context.Context, token string, questions []Question, isRefused func(key string) bool) (
+	Answer, error,
+) {
+	sent := slices.Clone(questions)
+	for i, q := range questions {
+		if isRefused(q.Key) {
+			sent[i].Key = unmatchedKey
+		}
+	}
+	answer, err := a.Ask(ctx, token, sent)
+	for i := range answer.Allowed {
+		if sent[i] != questions[i] {
+			answer.Allowed[i], answer.unasked = false, append(answer.unasked, questions[i])
+		}
+	}
+	return answer, err
+}
+
+// askInHalves is for a transaction that is too large, or has a name that Consul refuses by a rule which package txnname
+// lacks. Before Consul 1.14, a transaction has 64 operations at most.
 func (a agent) askInHalves(ctx context.Context, token string, questions []Question) (Answer, error) {
 	half := len(questions) / 2
 	first, err := a.Ask(ctx, token, questions[:half])
@@ -104,7 +137,7 @@ func (a agent) askInHalves(ctx context.Context, token string, questions []Questi
 	if err != nil || second.Unknown {
 		return second, err
 	}
-	return Answer{Allowed: append(first.Allowed, second.Allowed...),
+	return Answer{Allowed: append(first.Allowed, second.Allowed...), unasked: append(first.unasked, second.unasked...),
 		Name: cmp.Or(first.Name, second.Name), Strange: cmp.Or(first.Strange, second.Strange)}, nil
 }
 
@@ -146,20 +179,32 @@ type forbiddenError string
 
 func (r forbiddenError) Error() string { return string(r) }
 
-// forbiddenTransport turns a 403 response into a forbiddenError, because the errors of Consul's
-// client don't expose the status.
-type forbiddenTransport struct{ http.RoundTripper }
+// refusalTransport turns a 403 response into a forbiddenError, and other refusals into an api.StatusError, because
+// the errors of a transaction in Consul's client don't expose the status. A 409 is a transaction's ordinary result.
+type refusalTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (t forbiddenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t refusalTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := t.RoundTripper.RoundTrip(r)
-	if err != nil || resp.StatusCode != http.StatusForbidden {
+	if err != nil || resp.StatusCode/100 != 4 || resp.StatusCode == http.StatusConflict {
 		return resp, err
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 	if err != nil {
 		return nil, err
+	} else if resp.StatusCode == http.StatusForbidden {
+		return nil, forbiddenError(text)
 	}
-	return nil, forbiddenError(text)
+	return nil, api.StatusError{Code: resp.StatusCode, Body: strings.TrimSpace(string(text))}
+}
+
+// refusalStatus returns the HTTP status with which Consul has refused a call, or 0 if err is another error.
+func refusalStatus(err error) int {
+	if _, forbidden := errors.AsType[forbiddenError](err); forbidden {
+		return http.StatusForbidden
+	} else if status, _ := errors.AsType[api.StatusError](err); status.Code/100 == 4 {
+		return status.Code
+	}
+	return 0
 }

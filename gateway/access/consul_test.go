@@ -49,6 +49,10 @@ func TestWhatARealConsulSays(t *testing.T) {
 		t.Fatal(err)
 	}
 	consul := connect(t, agent)
+	emptyKey := "Must provide key"
+	if consultest.AtLeast(t, agent.Client, 1, 22, 4) {
+		emptyKey = ""
+	}
 	long := strings.Repeat("<", 1000)
 	for _, tt := range []struct {
 		name, token string
@@ -63,13 +67,15 @@ func TestWhatARealConsulSays(t *testing.T) {
 		{"a key that is a part of the answer", app.SecretID, "r exists|w doesn't exist", "nn", ""},
 		{"long keys", app.SecretID, strings.Repeat("|r app/"+long, maxKeyBytes/1000)[1:],
 			strings.Repeat("y", maxKeyBytes/1000), ""},
+		{"too much for one transaction", app.SecretID, strings.Repeat("|r app/"+long, AtOnce)[1:],
+			strings.Repeat("y", AtOnce), ""},
 		{"many keys", app.SecretID, strings.Repeat("|r x", AtOnce)[1:],
 			strings.Repeat("n", AtOnce), ""},
 		{"no token", anonymous, "r app/a|w app/a", "nn", ""},
 		{"a deleted token", deleted.SecretID, "r app/a", "", ""},
 		{"an unknown token", "8d6c1b1e-7a53-4c0e-9d0c-2f5f5d0f8a11", "r app/a", "", ""},
 		{"a long token", strings.Repeat("t", 15<<10), "r app/a", "", ""},
-		{"words that nobody here knows", consultest.Root, "r app/a|r ", "yn", "Must provide key"},
+		{"words that nobody here knows", consultest.Root, "r app/a|r ", "yn", emptyKey},
 	} {
 		var questions []Question
 		for part := range strings.SplitSeq(tt.questions, "|") {

@@ -3,6 +3,7 @@ package access
 import (
 	"errors"
 	"fmt"
+	"net/http"
 
 	"ringkv/gateway/record"
 )
@@ -45,6 +46,20 @@ var (
 	errDecision = denied(ownRecord, ownRecord)
 )
 
+// refusalError returns the Error for a call that Consul has refused, or nil if err is another error. It leaves out
+// Consul's text, which may name a key that the client may not read.
+func refusalError(err error) *Error {
+	status, advice := refusalStatus(err), "the log of this node or gateway has its reason"
+	switch status {
+	case 0:
+		return nil
+	case http.StatusTooManyRequests:
+		advice = "try again, or raise its limits on requests and connections"
+	}
+	return &Error{Err: ErrNotKnown, Detail: fmt.Sprintf("Consul refuses to check tokens, with %d %s: %s",
+		status, http.StatusText(status), advice)}
+}
+
 // Lacks returns the "permission denied" error for a key.
 func (c Client) Lacks(p Permission, key string) *Error {
 	return c.lacks(p, "this key", fmt.Sprintf("key %q", key), key)
@@ -62,6 +77,8 @@ func (c Client) LacksAll(p Permission, prefix string) *Error {
 func (c Client) lacks(p Permission, keys, rule, name string) *Error {
 	if record.IsDecisionKey(name) {
 		return errDecision
+	} else if err := c.uncheckedName(name); err != nil {
+		return err
 	}
 	consul := fmt.Sprintf("Permission denied: %s lacks permission 'key:%s'", c.control.name(c.id), p)
 	if name != "" {

@@ -1,9 +1,11 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +20,7 @@ import (
 // that ends in $ is about one key.
 type fake struct {
 	took   time.Duration // for an answer
+	via    Consul        // if set, the way by which a Control reaches the fake
 	proves bool          // it answers questions about prefixes
 
 	mu       sync.Mutex // guards what follows
@@ -79,13 +82,17 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 	}
 	a := Answer{Name: "token with AccessorID '" + token + "'"}
 	for _, q := range questions {
-		rule, exact := rules[q.Key+"$"]
-		if !exact {
-			rule = prefixRule(rules, q.Key)
-		}
-		a.Allowed = append(a.Allowed, len(f.tokens) == 0 || rule == Write || rule == q.Permission)
+		a.Allowed = append(a.Allowed, len(f.tokens) == 0 || permits(rules, q))
 	}
 	return a, nil
+}
+
+func permits(rules map[string]Permission, q Question) bool {
+	rule, exact := rules[q.Key+"$"]
+	if !exact {
+		rule = prefixRule(rules, q.Key)
+	}
+	return rule == Write || rule == q.Permission
 }
 
 func prefixRule(rules map[string]Permission, key string) Permission {
@@ -120,16 +127,9 @@ func (f *fake) hasOnePolicy(ctx context.Context, token string) (bool, error) {
 
 // writablePrefixes answers at once, also while the servers are down.
 func (f *fake) writablePrefixes(_ context.Context, token string, prefixes []string) (writable []string, _ error) {
-	if len(prefixes) > prefixesAtOnce {
-		panic("too many prefixes for one call")
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.local++
-	rules := f.tokens[token]
-	if f.cached != nil {
-		rules = f.cached
-	}
+	rules := f.agentRulesLocked(token, len(prefixes))
 	for _, prefix := range prefixes {
 		all := prefixRule(rules, prefix) == Write
 		for name, rule := range rules {
@@ -140,6 +140,25 @@ func (f *fake) writablePrefixes(_ context.Context, token string, prefixes []stri
 		}
 	}
 	return writable, f.noProofs
+}
+
+func (f *fake) allows(_ context.Context, token string, questions []Question) ([]Question, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	rules := f.agentRulesLocked(token, len(questions))
+	return slices.DeleteFunc(slices.Clone(questions), func(q Question) bool { return !permits(rules, q) }), f.noProofs
+}
+
+// agentRulesLocked counts a call that only the agent gets, and returns the rules that the agent has for a token.
+func (f *fake) agentRulesLocked(token string, questions int) map[string]Permission {
+	if questions > prefixesAtOnce {
+		panic("too many questions for one call")
+	}
+	f.local++
+	if f.cached != nil {
+		return f.cached
+	}
+	return f.tokens[token]
 }
 
 // askedAgent returns how many calls only the agent has got since the last time.
@@ -177,7 +196,7 @@ func (f *fake) asked(token string) (n int) {
 // start returns a Control that asks f, and runs until the test ends.
 func start(t testing.TB, f *fake, trust string, reached ...string) *Control {
 	t.Helper()
-	o := Options{Consul: f, Placement: "ringkv/ringkv-node/placement", Addr: "127.0.0.1:8001",
+	o := Options{Consul: cmp.Or(f.via, Consul(f)), Placement: "ringkv/ringkv-node/placement", Addr: "127.0.0.1:8001",
 		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 		Limits: limitstest.Expect(t, reached...)}
 	if err := o.Trust.Set(trust); err != nil {

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 )
@@ -11,7 +12,7 @@ import (
 // refuses nobody.
 func (ac *Control) WhyAllAreRefused() error {
 	if ac != nil && ac.Trust.Auto() && ac.Consul != nil && ac.acls.Load() == nil {
-		return errors.New(errACLsNotKnown.Detail)
+		return errors.New(cmp.Or(ac.refusal.Load(), errACLsNotKnown).Detail)
 	}
 	return nil
 }

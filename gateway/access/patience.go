@@ -40,7 +40,7 @@ func (c Client) persist(ctx context.Context, attempt func() error) error {
 	}
 	defer ac.waiting.Release(1)
 	for err != nil {
-		if err == errNotKnown { // the other errors have taken their time, and no probe need follow them
+		if err != errSlow && err != errBusy { // those errors have taken their time, and no probe need follow them
 			select {
 			case <-recovered:
 			case <-ctx.Done():

@@ -52,12 +52,9 @@ func (ac *Control) probe(ctx context.Context) bool {
 	if ctx.Err() == context.Canceled { // the program is shutting down
 		return false
 	}
+	ac.refusal.Store(refusalError(err))
 	if err != nil {
-		if ac.outage.CompareAndSwap(nil, new(time.Now())) && ac.Trust.On() {
-			ac.warnThrottled("can't reach Consul to check ACL tokens", "error", err)
-			ac.warn("Consul doesn't answer. During the outage, an ACL token can only do what Consul " +
-				"authorized for it in the two minutes before")
-		}
+		ac.noteOutage(err)
 		return false
 	}
 	ac.verdict.Store(nil)
@@ -77,6 +74,18 @@ func (ac *Control) probe(ctx context.Context) bool {
 		ac.warn("")
 	}
 	return true
+}
+
+// noteOutage records that a probe has failed with err, and warns of it unless the last one has failed likewise.
+func (ac *Control) noteOutage(err error) {
+	ac.outage.CompareAndSwap(nil, new(time.Now()))
+	cause := "Consul doesn't answer. During the outage"
+	if refusal := refusalError(err); refusal != nil {
+		cause = refusal.Detail + ". Meanwhile"
+	}
+	if ac.Trust.On() {
+		ac.warn(cause+", an ACL token can only do what Consul authorized for it in the two minutes before", "error", err)
+	}
 }
 
 const keyListWarning = "Consul has acl.enable_key_list_policy, which ringkv doesn't enforce: a token that may read " +
@@ -120,9 +129,9 @@ func (ac *Control) warnAuthOff() {
 }
 
 // warn sets the warning that Status shows, and logs it if it is new. An empty text clears it.
-func (ac *Control) warn(text string) {
+func (ac *Control) warn(text string, logged ...any) {
 	if before := ac.warning.Swap(&text); text != "" && (before == nil || *before != text) {
-		ac.Log.Warn(text)
+		ac.Log.Warn(text, logged...)
 	}
 }
 

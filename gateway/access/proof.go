@@ -250,8 +250,7 @@ func (c Client) askLeader(ctx context.Context, v agentVerdict, prefixes []string
 		// Without unmatchedKey, a rule for the prefix and one more letter might match by chance.
 		questions[i] = Question{prefix + unmatchedKey + rand.Text(), Write}
 	}
-	if a, err := c.control.Consul.Ask(ctx, c.token, questions); err != nil || a.Unknown ||
-		slices.Contains(a.Allowed, false) {
+	if a, err := c.askConsul(ctx, questions); err != nil || a.Unknown || slices.Contains(a.Allowed, false) {
 		return nil, err
 	}
 	if ok, err := c.seesAllPolicies(ctx, v); !ok {

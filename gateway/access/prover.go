@@ -20,11 +20,13 @@ const prefixesAtOnce = 64
 // authorizePath is the route at which an agent evaluates a token's rules by itself. It changes nothing.
 const authorizePath = "/v1/internal/acl/authorize"
 
-// A prover makes the calls to Consul that proofs need beside Consul.Ask. All of them only read.
+// A prover makes the calls to Consul that proofs and refused names need beside Consul.Ask. All of them only read.
 type prover interface {
 	// writablePrefixes returns those of at most prefixesAtOnce prefixes under which, in the agent's own view, a
 	// token may write every key. It returns none for a token that the agent doesn't know.
 	writablePrefixes(ctx context.Context, token string, prefixes []string) ([]string, error)
+	// allows returns those of at most prefixesAtOnce questions that the agent allows in its own view.
+	allows(ctx context.Context, token string, questions []Question) ([]Question, error)
 	// hasOnePolicy reports whether, according to the servers, a token has one policy and no role.
 	hasOnePolicy(ctx context.Context, token string) (bool, error)
 	// settings returns the agent's settings, or a forbiddenError if the program may not read them.
@@ -37,14 +39,28 @@ type agentProver struct {
 	own *api.Client // has the program's own token
 }
 
-func (a agentProver) writablePrefixes(ctx context.Context, token string, prefixes []string) ([]string, error) {
+func (a agentProver) writablePrefixes(ctx context.Context, token string, prefixes []string) (writable []string, _ error) {
+	questions := make([]Question, len(prefixes))
+	for i, prefix := range prefixes {
+		questions[i] = Question{prefix, "write-prefix"}
+	}
+	allowed, err := a.allows(ctx, token, questions)
+	for _, q := range allowed {
+		writable = append(writable, q.Key)
+	}
+	return writable, err
+}
+
+var errUnrecognized = errors.New("unrecognized response from " + authorizePath)
+
+func (a agentProver) allows(ctx context.Context, token string, asked []Question) ([]Question, error) {
 	type question struct {
 		Resource, Segment, Access string
 		Allow                     bool `json:",omitempty"` // the response repeats each question, and adds this
 	}
 	var questions, answers []question
-	for _, prefix := range prefixes {
-		questions = append(questions, question{Resource: "key", Segment: prefix, Access: "write-prefix"})
+	for _, q := range asked {
+		questions = append(questions, question{Resource: "key", Segment: q.Key, Access: string(q.Permission)})
 	}
 	body, err := json.Marshal(questions)
 	if err != nil {
@@ -57,20 +73,20 @@ func (a agentProver) writablePrefixes(ctx context.Context, token string, prefixe
 	if err != nil {
 		return nil, err
 	}
-	unrecognized := fmt.Errorf("unrecognized response from %s: %.200q", authorizePath, body)
+	unrecognized := fmt.Errorf("%w: %.200q", errUnrecognized, body)
 	if json.Unmarshal(body, &answers) != nil || len(answers) != len(questions) {
 		return nil, unrecognized
 	}
-	var writable []string
+	var allowed []Question
 	for i, answer := range answers {
 		if answer.Allow {
-			writable = append(writable, prefixes[i])
+			allowed = append(allowed, asked[i])
 		}
 		if answer.Allow = false; answer != questions[i] {
 			return nil, unrecognized
 		}
 	}
-	return writable, nil
+	return allowed, nil
 }
 
 // post returns the body of a successful response to a POST, for which Consul's client has no method.

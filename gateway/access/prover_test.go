@@ -23,6 +23,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/fakeconsul"
 	"ringkv/integration/tier"
 )
 
@@ -174,7 +175,8 @@ func startAgent(t *testing.T, server *consultest.Agent, acl string) string {
 	return client.Addr()
 }
 
-// onlyReads returns the address of a proxy to an agent, which fails the test on any request that could write.
+// onlyReads returns the address of a proxy to an agent, which fails the test on any request that could write. It
+// validates names as the latest Consul does.
 func onlyReads(t *testing.T, addr string) string {
 	proxy, transport := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr}), &http.Transport{}
 	proxy.Transport, proxy.ErrorLog = transport, log.New(io.Discard, "", 0)
@@ -196,7 +198,7 @@ func onlyReads(t *testing.T, addr string) string {
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		proxy.ServeHTTP(w, r)
+		fakeconsul.ValidatingTxns(proxy).ServeHTTP(w, r)
 	}))
 	t.Cleanup(func() { server.Close(); transport.CloseIdleConnections() })
 	return server.Listener.Addr().String()

@@ -3,7 +3,6 @@ package fakeconsul
 import (
 	"errors"
 	"net/http"
-	"net/url"
 	"path"
 	"slices"
 	"strconv"
@@ -22,7 +21,7 @@ func bodyTooLarge(r *request, setting string) response {
 		"See https://developer.hashicorp.com/docs/agent/config/config-files#%s.", len(r.body), maxBodySize, setting)
 }
 
-// withKey cleans and validates the key in a path, as Consul does since 1.22. Transactions take any key.
+// withKey cleans and validates the key in a path, as Consul does since 1.22.
 func withKey(serve func(*request) response) func(*request) response {
 	return func(r *request) response {
 		if r.name != "" {
@@ -32,13 +31,8 @@ func withKey(serve func(*request) response) func(*request) response {
 				r.name += "/"
 			}
 		}
-		unescaped, err := url.PathUnescape(r.name)
-		isEscaped := err == nil && unescaped != r.name
-		switch {
-		case slices.Contains(strings.Split(r.name, "/"), ".."), isEscaped && strings.Contains(unescaped, ".."):
-			return failure(http.StatusInternalServerError, "invalid key name, path traversal is not allowed")
-		case strings.Trim(r.name, " ") != r.name, isEscaped && strings.Contains(unescaped, " "):
-			return failure(http.StatusInternalServerError, "invalid key name, leading/trailing spaces are not allowed")
+		if err := validateName(r.name); err != nil {
+			return failure(http.StatusInternalServerError, "%v", err)
 		}
 		return serve(r)
 	}

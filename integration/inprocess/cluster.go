@@ -115,7 +115,7 @@ func newCluster(t testing.TB, o Options, n *network, consul *fakeconsul.Consul) 
 	if c.Consul = consul; consul == nil && !o.Static {
 		h := c.newHost(t, "consul")
 		c.Consul = fakeconsul.New(t, h.DialContext)
-		serve(t, h, ConsulAddress, c.Consul)
+		serve(t, h, ConsulAddress, fakeconsul.ValidatingTxns(c.Consul))
 	}
 	t.Cleanup(func() { c.discard(t) })
 	for i := range o.Nodes {

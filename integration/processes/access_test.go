@@ -19,6 +19,7 @@ import (
 	"ringkv/deploy/process"
 	"ringkv/gateway/consulkv/kvtest"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/fakeconsul"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
@@ -38,8 +39,12 @@ func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 	if _, err := consul.Client.Agent().UpdateAgentACLToken(consultest.Root, nil); err != nil {
 		t.Fatal(err)
 	}
+	addr := consul.Addr
+	if o.NewerConsul {
+		addr = newConsulLink(t, addr, fakeconsul.ValidatingTxns).addr
+	}
 	env := func(programs string) []string {
-		return []string{"RINGKV_TRUST=" + trust,
+		return []string{"RINGKV_TRUST=" + trust, "CONSUL_HTTP_ADDR=" + addr,
 			"CONSUL_HTTP_TOKEN=" + consul.Grant(documentedRules(t, programs)).SecretID}
 	}
 	o.Consul, o.Away, o.NodeEnv = consul, true, env("nodes")

@@ -41,6 +41,8 @@ type Options struct {
 	// loopback.
 	Away   bool
 	Consul *consultest.Agent // one of its own without ACLs if nil
+	// NewerConsul has newGuarded put the validation of Consul after 1.22.3 before its Consul.
+	NewerConsul bool
 	// Static gives all programs the addresses of the nodes in -nodes. The cluster has no Consul.
 	Static bool
 	// Grouped runs each program under a group id of its own, by which firewall rules tell it apart.

@@ -94,7 +94,7 @@ type leakTest struct {
 func newLeakTest(t *testing.T) *leakTest {
 	// Requests go to loopback, where the local routes are open, and need a token there. Only forPeers uses the other
 	// address.
-	c := newGuarded(t, "auto", Options{Programs: *leaksOf, NodeArgs: []string{"-trust", away},
+	c := newGuarded(t, "auto", Options{Programs: *leaksOf, NodeArgs: []string{"-trust", away}, NewerConsul: true,
 		GatewayEnv: []string{"RINGKV_CONSUL_KEYS=" + deniedPin,
 			"RINGKV_FROM_CONSUL=old/shared/,old/adopted/," + movingFolder}})
 	lt := &leakTest{Cluster: c, t: t, findings: map[string]map[string]*finding{},

@@ -30,6 +30,7 @@ const (
 	markerValue     = "canaryValue" // the value of each denied key
 	markerKey       = "canaryKey"
 	markerExact     = "canaryExact" // a key that a rule of its own denies
+	markerOdd       = "canaryOdd"   // another such key, whose name Consul refuses in a transaction
 	markerFolder    = "canaryFolder"
 	markerDeleted   = "canaryDeleted" // a key that only the history has
 	markerLock      = "canaryLock"
@@ -45,7 +46,7 @@ const (
 )
 
 var markers = []string{markerValue, markerKey, markerExact, markerFolder, markerDeleted, markerLock, markerBusy,
-	markerPinned, markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOpen}
+	markerPinned, markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOdd, markerOpen}
 
 const (
 	readableKey = "pub/a"
@@ -53,6 +54,7 @@ const (
 	deniedKey   = "app/secret/" + markerKey // the first of its folder
 	deniedLock  = "app/secret/" + markerLock
 	exactKey    = "app/" + markerExact
+	oddKey      = "app/" + markerOdd + "%20name"
 	deniedPin   = "pinned/" + markerPinned
 	consulsKey  = "old/shared/" + markerInConsul
 	adoptedKey  = "old/adopted/secret/" + markerAdopted
@@ -67,7 +69,7 @@ const (
 
 var (
 	deniedFolders = []string{"app/secret/", deniedFolder, movingFolder, "old/adopted/secret/"}
-	deniedKeys    = []string{exactKey, deniedPin, consulsKey}
+	deniedKeys    = []string{exactKey, oddKey, deniedPin, consulsKey}
 )
 
 // isDenied reports whether only the management token may read key.
@@ -115,7 +117,7 @@ func (lt *leakTest) grantTokens() {
 func (lt *leakTest) names() []string {
 	return append(lt.records(),
 		readableKey, "app/open", // readable
-		deniedKey, exactKey, deniedFolder, "app/secret/", // denied
+		deniedKey, exactKey, oddKey, deniedFolder, "app/secret/", // denied
 		"app/secret", "app/", "", // their parents
 		deniedPin, "pinned/", // -consul-keys
 		consulsKey, movingFolder, "moving/", "old/shared/", "old/adopted/", "old/", // -from-consul
@@ -197,6 +199,7 @@ func (lt *leakTest) writeState() {
 	for _, key := range []string{"app/tail", "pinned/open", deniedPin, exactKey, deniedFolder + "a"} {
 		lt.put(key)
 	}
+	lt.must(transaction(oddKey, "app/open ", deniedFolder+"../odd"))
 	lt.must(fmt.Sprintf(`PUT /kv/%s | | {"time":%q,"name":%q,"keys":1}`, record.BackupKey,
 		time.Now().Format(time.RFC3339), "backup.jsonl.gz"))
 	lt.must("PUT /v1/kv/" + deniedLock + "?acquire=" + lt.session + " | | " + markerValue)

@@ -39,6 +39,7 @@
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	leak*_test.go     no route shows or changes a key that the token may not read or write
+//	oddnames_test.go  names that a newer Consul refuses stop no list, backup or move
 //	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
@@ -49,11 +50,12 @@
 // Tests run in parallel, after those that need the machine for themselves: they set firewall rules or
 // the environment, use ports that aren't reserved, or saturate the CPU or the disk.
 //
-// Some tests need root on Linux: they use a network and mounts of their own, which end with them. A
-// test that this machine doesn't allow is skipped, and says so in capitals. With CI=true it fails.
+// Some tests need root on Linux: they use a network and mounts of their own, which end with them.
+// tier.Need says what happens to a test that this machine doesn't allow.
 package processes
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -86,6 +88,9 @@ const (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	if testing.Short() { // each test needs built programs
+		return
+	}
 	if os.Getenv(programsEnv) == "" {
 		if err := build(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -207,29 +212,11 @@ func standApart() error {
 	return syscall.Exec("/proc/self/exe", os.Args, os.Environ())
 }
 
-// cannot skips a test that this machine doesn't allow, and says so where nobody can miss it.
-func cannot(t testing.TB, why string) {
-	t.Helper()
-	fmt.Fprintf(os.Stderr, "%s DID NOT RUN: %s\n", strings.ToUpper(t.Name()), why)
-	if os.Getenv("CI") == "true" {
-		t.Fatal(why)
-	}
-	t.Skip(why)
-}
-
 // needApart is for tests that mount file systems or set firewall rules.
 func needApart(t testing.TB) {
 	t.Helper()
 	if os.Getenv(apartEnv) == "" {
-		cannot(t, "it needs root, for a network and mounts of its own")
-	}
-}
-
-// need is for tests that use a program which may not be installed.
-func need(t testing.TB, program, from string) {
-	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
-		cannot(t, "it needs "+program+": apt-get install "+from)
+		tier.Need(t, errors.New("it needs root, for a network and mounts of its own"))
 	}
 }
 

@@ -340,12 +340,16 @@ type heldRequest struct {
 	release                     func()
 }
 
-func newConsulLink(t *testing.T, agent string) *consulLink {
+func newConsulLink(t *testing.T, agent string, wrappers ...func(http.Handler) http.Handler) *consulLink {
 	l := new(consulLink)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: agent})
 	transport := &http.Transport{MaxIdleConnsPerHost: 64}
 	proxy.Transport = transport
 	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	forward := http.Handler(proxy)
+	for _, wrap := range wrappers {
+		forward = wrap(forward)
+	}
 	l.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil || l.isCut.Load() {
@@ -361,7 +365,7 @@ func newConsulLink(t *testing.T, agent string) *consulLink {
 			defer cancel()
 			r = r.WithContext(ctx)
 		}
-		proxy.ServeHTTP(w, r)
+		forward.ServeHTTP(w, r)
 	}))
 	t.Cleanup(func() { l.server.Close(); transport.CloseIdleConnections() })
 	l.addr = l.server.Listener.Addr().String()

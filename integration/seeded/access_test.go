@@ -6,6 +6,14 @@ const guardTests = "./gateway/internal/guard -run "
 
 // accessBugs each reveal a name or a value that a token may not read.
 var accessBugs = []testedBug{
+	{bug{"refused name gets the verdict of its substitute", "gateway/access/consul.go",
+		"answer.unasked = false,", "answer.unasked = answer.Allowed[i],"},
+		"./gateway/access -run TestRulesHoldForNamesThatConsulRefuses"},
+	{bug{"refused name authorized by an unreliable agent", "gateway/access/names.go",
+		`err != nil || v.obstacle != ""`, "err != nil"},
+		"./gateway/access -run TestAnUnreliableAgentAllowsNoRefusedName"},
+	{bug{"agent's verdict cached as long as the leader's", "gateway/access/cache.go", "case r.byAgent:", "case false:"},
+		"./gateway/access -run TestAnAgentsAnswerIsSoonCheckedAgain"},
 	{bug{"decision authorized by its name", "gateway/access/client.go",
 		"if record.IsDecisionKey(key) {\n\t\treturn errDecision", "if false {\n\t\treturn errDecision"},
 		"./gateway/access -run TestNoClientHasRightsOnDecisions"},

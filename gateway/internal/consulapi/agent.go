@@ -20,6 +20,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/internal/txnname"
 	"ringkv/hashring/poll"
 )
 
@@ -124,10 +125,17 @@ func ErrorOf(resp *http.Response) error {
 		Detail: fmt.Sprintf("Consul responds %d: %s", resp.StatusCode, bytes.TrimSpace(text))}
 	if resp.StatusCode == http.StatusForbidden {
 		p.Outcome = httpapi.Forbidden
+	} else if txnname.IsRefusal(p.Consul) || strings.HasPrefix(p.Consul, "invalid key name") { // the latter has a 500
+		p.Outcome = httpapi.BadKey
 	} else if resp.StatusCode < http.StatusInternalServerError {
 		p.Outcome = httpapi.BadRequest
 	}
 	return p
+}
+
+// RefusesName reports whether an error of an Agent says that Consul doesn't take the name of a key.
+func RefusesName(err error) bool {
+	return err != nil && httpapi.ProblemOf(err).Outcome == httpapi.BadKey
 }
 
 // Unreadable explains to a client an error in reading or parsing a response of Consul. It returns nil if err is nil.
@@ -204,11 +212,35 @@ func (a Agent) DelayedKeys(ctx context.Context, keys []string) (found []string, 
 					found = append(found, some[i])
 				}
 			}
+		} else if RefusesName(err) {
+			for _, key := range some {
+				if delayed, err := a.isDelayed(ctx, key); err != nil {
+					return nil, err
+				} else if delayed {
+					found = append(found, key)
+				}
+			}
 		} else if err != nil {
 			return nil, err
 		}
 	}
 	return found, nil
+}
+
+// isDelayed is DelayedKeys for one key, without a transaction. If Consul refuses the name in a path too, no client can
+// lock the key there.
+func (a Agent) isDelayed(ctx context.Context, key string) (bool, error) {
+	resp, err := a.Send(ctx, http.MethodPut, KeyURL(key), url.Values{"acquire": {""}}, nil)
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode < http.StatusInternalServerError {
+		return resp.StatusCode == http.StatusOK, nil // the leader answers false before it looks for the session
+	} else if err = ErrorOf(resp); RefusesName(err) || strings.Contains(err.Error(), "missing session") {
+		return false, nil
+	}
+	return false, err
 }
 
 // Txn runs a transaction, and returns the ModifyIndex of its last result. If Consul rolls the transaction back, the

@@ -14,6 +14,8 @@ import (
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/internal/txnname"
 )
 
 // deleteInBoth serves DELETE ?recurse for a prefix that has keys in both stores.
@@ -69,6 +71,7 @@ func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
 // see neither.
 func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View, prefix string) error {
 	var ops []*consul.KVTxnOp
+	odd := "" // a name that the client may read, and that Consul may refuse
 	for _, name := range view.ConsulPrefixes(prefix) {
 		if !strings.HasPrefix(ownership.PlacementFolder, name) {
 			ops = append(ops, &consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: name})
@@ -92,6 +95,9 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 			if strings.HasSuffix(op.Key, "/") {
 				op.Verb = consul.KVDeleteTree
 			}
+			if txnname.MayBeRefused(op.Key) {
+				odd = op.Key
+			}
 			if op.Key != ownership.PlacementFolder {
 				ops = append(ops, op)
 			}
@@ -105,6 +111,9 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 			// as Forbidden. Consul's text would name a folder that the client hasn't sent, and may not read.
 			if _, refused := errors.AsType[*consulapi.Rollback](err); refused {
 				p = *httpapi.Forbidden.WithDetail("Permission denied: the token can't write all of these keys")
+			} else if consulapi.RefusesName(err) && odd != "" {
+				p = *httpapi.BadKey.WithDetail("Consul refuses the name " + problem.Quote(odd, problem.LongName) +
+					" in a transaction: delete it in Consul first")
 			}
 			p.Unknown = p.Unknown || deleted
 			return &p

@@ -1,7 +1,9 @@
 package status
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"slices"
@@ -12,6 +14,7 @@ import (
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/cached"
+	"ringkv/gateway/internal/txnname"
 	"ringkv/hashring/placement"
 )
 
@@ -82,17 +85,20 @@ func (f *splitFinder) search(ctx context.Context, consul *api.Client, token stri
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodeQueryTimeout)
 	defer cancel()
 	split := splitLocks{map[string]string{}, map[string]string{}}
-	for keys := range slices.Chunk(slices.Collect(maps.Keys(holders)), maxTxnOps) {
+	for _, keys := range inTransactions(holders) {
 		var ops api.TxnOps
 		for _, key := range keys { // a get would fail the whole transaction if its key is missing
-			ops = append(ops, &api.TxnOp{KV: &api.KVTxnOp{Verb: api.KVGetTree, Key: key}})
+			ops = append(ops, &api.TxnOp{KV: &api.KVTxnOp{Verb: api.KVGetTree, Key: cmp.Or(txnname.AcceptedPrefix(key), key)}})
 		}
 		var copies struct {
 			Results               []struct{ KV api.KVPair }
 			ResultsFilteredByACLs bool // Consul sends no header for this, and the Txn of its client drops the field
 		}
 		options := (&api.WriteOptions{Token: token}).WithContext(ctx)
-		if _, err := consul.Raw().Write("/v1/txn", ops, &copies, options); err != nil {
+		_, err := consul.Raw().Write("/v1/txn", ops, &copies, options)
+		if refusal, _ := errors.AsType[api.StatusError](err); txnname.IsRefusal(refusal.Body) {
+			continue
+		} else if err != nil {
 			return splitLocks{}, err
 		}
 		for _, key := range keys {
@@ -108,6 +114,19 @@ func (f *splitFinder) search(ctx context.Context, consul *api.Client, token stri
 		}
 	}
 	return split, nil
+}
+
+// inTransactions groups the locks for search. Those that Consul may refuse even by a prefix stay apart from the others.
+func inTransactions(holders map[string]string) [][]string {
+	var usual, odd []string
+	for key := range holders {
+		if txnname.AcceptedPrefix(key) == "" {
+			odd = append(odd, key)
+		} else {
+			usual = append(usual, key)
+		}
+	}
+	return slices.AppendSeq(slices.Collect(slices.Chunk(usual, maxTxnOps)), slices.Chunk(odd, maxTxnOps))
 }
 
 // findAsClient searches the hidden locks that the client of r may read, with that client's token.

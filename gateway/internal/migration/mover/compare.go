@@ -135,7 +135,7 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 	}
 	if source == nil {
 		deletion := &record.Record{Key: old.Key, Deleted: true}
-		return deletion, m.checkOldHolder(ctx, deletion, old)
+		return deletion, cmp.Or(m.checkOldHolder(ctx, deletion, old), m.checkWritable(ctx, *deletion))
 	}
 	res.Keys++
 	m.noteVersion(source.Known())
@@ -157,7 +157,7 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 		// A non-nil Lock makes opsFor replace the key's lock holder in Consul with the holder in ringkv, or with none.
 		rec.Lock = &record.Lock{Session: source.Holder()}
 	}
-	return rec, checkWritable(*rec)
+	return rec, m.checkWritable(ctx, *rec)
 }
 
 // noteVersion raises m.newest, the time of the folder's newest record in ringkv, to the time of version.

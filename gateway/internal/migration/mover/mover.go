@@ -105,6 +105,8 @@ type mover struct {
 	newest       time.Time // the time of the folder's newest version in ringkv
 	largestValue int       // the size of the largest value that Consul is known to accept
 	unprotected  string    // the clients that an adoption would let use the folder without a token
+	// takesAllNames says that Consul is known not to validate the keys of a transaction.
+	takesAllNames bool
 	// ringkvIsEmpty says that a release with -no-copy has found no key of the folder in ringkv.
 	ringkvIsEmpty bool
 	// unmarked are the versions of ringkv's records that the final pass of a release has seen, and that a client wrote

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"io"
 	"math"
 	"net/http"
@@ -17,6 +18,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/internal/txnname"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
@@ -178,14 +180,27 @@ func (m *mover) writeLarge(ctx context.Context, rec record.Record) error {
 	return refuseKey("somebody else writes %s in Consul: stop that program, and start again", rec.Key)
 }
 
-// checkWritable refuses a record that is too large for a Consul transaction, and so needs a PUT, if Consul may reject
-// its key in a URL path. That includes the names which Consul rejects only if its optional validation of keys is on.
-func checkWritable(rec record.Record) error {
+// checkWritable refuses a change whose key Consul doesn't take. A record that is too large for a transaction needs a
+// PUT, so its key must be valid in a URL path, even if Consul's optional validation of keys is on.
+func (m *mover) checkWritable(ctx context.Context, rec record.Record) error {
 	if encodedSize(rec) > MaxTxnBytes && keyname.CheckConsul(rec.Key) != nil {
 		return refuseKey("Consul takes the name %s only in a transaction, and its value is too large for one: "+
 			"rename it, or make it smaller", rec.Key)
+	} else if m.takesAllNames || !txnname.MayBeRefused(rec.Key) {
+		return nil
 	}
-	return nil
+	_, err := m.agent.Txn(ctx, &consul.KVTxnOp{Verb: consul.KVCheckNotExists, Key: rec.Key})
+	switch _, rolledBack := errors.AsType[*consulapi.Rollback](err); {
+	case err == nil || rolledBack:
+		m.takesAllNames = true
+		return nil
+	case !consulapi.RefusesName(err):
+		return err
+	case rec.Deleted:
+		return refuseKey("Consul has an old copy of %s, and refuses that name in a transaction: delete the folder's old "+
+			"keys in Consul first", rec.Key)
+	}
+	return refuseKey("Consul refuses the name %s: rename the key with ringkv mv, or delete it", rec.Key)
 }
 
 // fitsConsul reports whether Consul accepts a value of size bytes. Consul shows its limit only to its own

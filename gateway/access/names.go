@@ -1,0 +1,94 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"unicode/utf8"
+
+	"ringkv/gateway/internal/txnname"
+	"ringkv/gateway/keyname"
+)
+
+// This file authorizes the keys that the leader can't be asked about, because Consul refuses their names in a
+// transaction (see package txnname). The leader confirms the token, and the agent evaluates its rules. As with a
+// proof, the agent counts only under the conditions of staleness.go, and only for recheckInterval. Where it doesn't
+// count, such a key is denied, and the denial says why.
+
+// askConsul is Consul.Ask for all names.
+func (c Client) askConsul(ctx context.Context, questions []Question) (Answer, error) {
+	ac := c.control
+	a, err := ac.Consul.Ask(ctx, c.token, questions)
+	// These can't be keys, or the agent's response wouldn't repeat them whole and unchanged.
+	a.unasked = slices.DeleteFunc(a.unasked, func(q Question) bool {
+		return q.Key == "" || len(q.Key) > 2*keyname.MaxLen || !utf8.ValidString(q.Key)
+	})
+	if err != nil || len(a.unasked) == 0 {
+		return a, err
+	}
+	allowed, obstacle, err := c.askAgentAboutKeys(ctx, a.unasked)
+	if status := refusalStatus(err); status != 0 && status != http.StatusTooManyRequests {
+		obstacle = fmt.Sprintf("the agent responds %d: let ringkv use %s and /v1/acl/token/self", status, authorizePath)
+	} else if errors.Is(err, errUnrecognized) {
+		obstacle = errUnrecognized.Error()
+	} else if err != nil {
+		return Answer{}, err
+	}
+	for i, q := range questions {
+		a.Allowed[i] = a.Allowed[i] || slices.Contains(allowed, q)
+	}
+	if obstacle != "" {
+		ac.warnThrottled("a key is denied, since Consul's servers refuse to check its name, and the agent can't check it "+
+			"in their place", "key", a.unasked[0].Key, "reason", obstacle)
+	}
+	ac.mu.Lock()
+	defer ac.mu.Unlock()
+	if t := ac.tokens[c.id]; t != nil && (obstacle != "" || len(allowed) > 0) {
+		t.nameObstacle = obstacle
+	}
+	return a, nil
+}
+
+// askAgentAboutKeys returns the questions that the agent allows, or else why its answer doesn't count.
+func (c Client) askAgentAboutKeys(ctx context.Context, questions []Question) (allowed []Question, obstacle string, _ error) {
+	ac := c.control
+	if ac.prover == nil {
+		return nil, "this program doesn't read the agent's settings", nil
+	}
+	for chunk := range slices.Chunk(questions, prefixesAtOnce) {
+		some, err := ac.prover.allows(ctx, c.token, chunk)
+		if err != nil {
+			return nil, "", err
+		}
+		allowed = append(allowed, some...)
+	}
+	if len(allowed) == 0 {
+		return nil, "", nil
+	}
+	v, err := ac.judgeAgent(ctx)
+	if err != nil || v.obstacle != "" {
+		return nil, v.obstacle, err
+	}
+	if ok, err := c.seesAllPolicies(ctx, v); !ok {
+		return nil, "the agent caches ACLs, and may overlook a policy: send a token with one policy and no role", err
+	}
+	return allowed, "", nil
+}
+
+// uncheckedName returns the error for a name that was denied because nobody could check it, and otherwise nil.
+func (c Client) uncheckedName(name string) *Error {
+	if name == "" || !txnname.MayBeRefused(name) {
+		return nil
+	}
+	c.control.mu.Lock()
+	defer c.control.mu.Unlock()
+	t := c.control.tokens[c.id]
+	if t == nil || t.nameObstacle == "" {
+		return nil
+	}
+	detail := fmt.Sprintf("Consul's servers refuse to check permissions on the name %q, and the agent can't check them "+
+		"in their place: %s", name, t.nameObstacle)
+	return denied(detail, "Permission denied: "+detail)
+}

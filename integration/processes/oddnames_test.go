@@ -1,0 +1,89 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/hashring/membership/consultest"
+)
+
+// Consul has ACLs, and refuses some names in transactions, as it does after 1.22.3.
+func TestNamesThatANewerConsulRefuses(t *testing.T) {
+	t.Parallel()
+	c := newGuarded(t, "auto", Options{NewerConsul: true, GatewayEnv: []string{"RINGKV_FROM_CONSUL=app/,locks/"}})
+	operator := migration{Cluster: c, token: consultest.Root}
+	as := func(rules string) migration { return migration{Cluster: c, token: c.Consul.Grant(rules).SecretID} }
+	keysFor := func(m migration) *api.KV {
+		client := apiAt(t, c.Address(t, "g1"))
+		client.AddHeader("X-Consul-Token", m.token)
+		return client.KV()
+	}
+	inConsul := func(verb api.KVOp, key, session string) {
+		t.Helper()
+		if ok, _, _, err := c.Consul.Client.KV().Txn(api.KVTxnOps{{Verb: verb, Key: key, Session: session}}, nil); !ok {
+			t.Fatalf("%s %s in Consul: %v", verb, key, err)
+		}
+	}
+	newSession := func() string {
+		id, _, err := c.Consul.Client.Session().CreateNoChecks(&api.SessionEntry{LockDelay: time.Minute}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+
+	inConsul(api.KVSet, "app/a", "")
+	operator.move(t, "adopt", "app/", "g1")
+	const deny = ` key "app/My%20Secret" { policy = "deny" }`
+	reader, writer := as(`key_prefix "app/" { policy = "read" }`+deny), as(`key_prefix "app/" { policy = "write" }`+deny)
+	putKey(t, keysFor(operator), "app/My%20Secret", "secret")
+	putKey(t, keysFor(writer), "app/My%20Report", "report")
+	putKey(t, keysFor(writer), "app/name ", "name")
+
+	want := []string{"app/My%20Report", "app/a", "app/name "}
+	if got, _, err := keysFor(reader).Keys("app/", "", nil); !slices.Equal(got, want) {
+		t.Errorf("a reader lists %q, %v, want %q", got, err, want)
+	}
+	if got, _, err := keysFor(as(`key_prefix "other/" { policy = "read" }`)).Keys("", "", nil); len(got) > 0 || err != nil {
+		t.Errorf("another team lists %q, %v, want nothing", got, err)
+	}
+	expectKey(t, keysFor(reader), "app/a ", "")
+	reader.run(t, "get app/My%20Report", 0, "report")
+	reader.run(t, "get app/My%20Secret", 1, "lacks key:read")
+	reader.run(t, "rm app/My%20Report", 1, "lacks key:write")
+	as(string(read(t, "../../deploy/package/policies/ringkv-backup.hcl"))).run(t, "backup "+t.TempDir(), 0)
+	operator.run(t, "release -dry-run app/", 1, "Consul refuses the name", "app/My%20Report", "app/My%20Secret", "app/name ")
+	operator.run(t, "release -yes app/", 1, "Consul refuses the name", "app/My%20Report")
+	writer.run(t, "rm app/My%20Report", 0)
+	writer.run(t, "rm -r -yes app/n", 0)
+	operator.run(t, "mv -yes app/My%20Secret app/secret", 0)
+	operator.move(t, "release", "app/", "g1")
+	expectKey(t, c.Consul.Client.KV(), "app/secret", "secret")
+
+	if consultest.AtLeast(t, c.Consul.Client, 1, 22, 4) {
+		return // the rest needs such names in Consul
+	}
+	ended, holder := newSession(), newSession()
+	inConsul(api.KVLock, "locks/a/My%20Lock", holder)
+	inConsul(api.KVUnlock, "locks/a/My%20Lock", holder)
+	inConsul(api.KVLock, "locks/b", ended)
+	if _, err := c.Consul.Client.Session().Destroy(ended, nil); err != nil {
+		t.Fatal(err)
+	}
+	operator.run(t, "adopt -yes locks/", 1, "locks/b", "lock delay")
+	operator.move(t, "adopt", "locks/a/", "g1")
+	if ok, _, err := keysFor(operator).Acquire(&api.KVPair{Key: "locks/a/My%20Lock", Session: holder}, nil); !ok {
+		t.Fatalf("acquire the adopted lock: %v", err)
+	}
+	inConsul(api.KVLock, "locks/a/My%20Lock", newSession())
+	consultest.Await(t, "the status finds the second holder", func() bool {
+		r := c.ask(t, c.Address(t, "g1"), "X-Consul-Token: "+consultest.Root, "GET /cluster")
+		return strings.Contains(r.Text, "Split brain")
+	})
+}
