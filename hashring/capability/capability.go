@@ -95,5 +95,6 @@ const (
 func Lacks(version string, capability int) bool {
 	return strings.HasPrefix(version, "0.4.") && capability > Locks ||
 		strings.HasPrefix(version, "0.5.") && capability > ClusterID ||
-		strings.HasPrefix(version, "0.6.") && capability > DiskCondition
+		strings.HasPrefix(version, "0.6.") && capability > DiskCondition ||
+		strings.HasPrefix(version, "0.7.") && capability > FeedPolls
 }

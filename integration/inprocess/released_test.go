@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/rollout"
 	"ringkv/hashring"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 	"ringkv/node/replica"
 	"ringkv/node/store/datadir"
 	"ringkv/node/store/jsonstore"
@@ -44,6 +45,7 @@ type releasedCluster struct {
 
 // withReleased calls body at the fake time at which the release stopped, so that the rollout's lease still lasts.
 func withReleased(t *testing.T, body func(t *testing.T, c *releasedCluster)) {
+	tier.RealRing(t)
 	t.Parallel()
 	archive, err := zip.OpenReader(releasedArchive)
 	if err != nil {

@@ -199,7 +199,7 @@ func (lt *leakTest) writeState() {
 	for _, key := range []string{"app/tail", "pinned/open", deniedPin, exactKey, deniedFolder + "a"} {
 		lt.put(key)
 	}
-	lt.must(transaction(oddKey, "app/open ", deniedFolder+"../odd"))
+	lt.must(transaction(oddKey, "app/tail ", deniedFolder+"../odd"))
 	lt.must(fmt.Sprintf(`PUT /kv/%s | | {"time":%q,"name":%q,"keys":1}`, record.BackupKey,
 		time.Now().Format(time.RFC3339), "backup.jsonl.gz"))
 	lt.must("PUT /v1/kv/" + deniedLock + "?acquire=" + lt.session + " | | " + markerValue)

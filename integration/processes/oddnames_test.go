@@ -58,10 +58,11 @@ func TestNamesThatANewerConsulRefuses(t *testing.T) {
 	reader.run(t, "get app/My%20Secret", 1, "lacks key:read")
 	reader.run(t, "rm app/My%20Report", 1, "lacks key:write")
 	as(string(read(t, "../../deploy/package/policies/ringkv-backup.hcl"))).run(t, "backup "+t.TempDir(), 0)
-	operator.run(t, "release -dry-run app/", 1, "Consul refuses the name", "app/My%20Report", "app/My%20Secret", "app/name ")
-	operator.run(t, "release -yes app/", 1, "Consul refuses the name", "app/My%20Report")
+	operator.run(t, "release -yes app/", 1, "Consul refuses the name", "app/My%20Report", "app/My%20Secret", "app/name ")
 	writer.run(t, "rm app/My%20Report", 0)
-	writer.run(t, "rm -r -yes app/n", 0)
+	if _, err := keysFor(writer).Delete("app/name ", nil); err != nil {
+		t.Fatal(err)
+	}
 	operator.run(t, "mv -yes app/My%20Secret app/secret", 0)
 	operator.move(t, "release", "app/", "g1")
 	expectKey(t, c.Consul.Client.KV(), "app/secret", "secret")

@@ -24,6 +24,7 @@ import (
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
 	lastRelease   = "acfa3fe3"
+	beforeMarks   = "33f96a0e" // the last one without high-water marks and polls of change feeds
 	beforeReserve = "262088aa" // the last one without the reserve of disk space, and with history only in JSON
 	beforeLocks   = "3b7a25c"  // the last one without locks and transactions
 	beforeTrust   = "f621583"  // the last one without -trust
@@ -156,7 +157,7 @@ func upgradeToClusterIDs(t *testing.T) {
 // upgradeWithoutConsul upgrades a cluster of the last release that runs with -nodes. Such a cluster
 // has no sessions, and so no locks. Its transactions store the same format, and go on throughout.
 func upgradeWithoutConsul(t *testing.T) {
-	old, today := buildReleased(t, lastRelease), program("")
+	old, today := buildReleased(t, beforeMarks), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old, Static: true})
 	c.lasting = new(transactor)
 	load.Eventually(t, patience, "the first transaction", func() error {
