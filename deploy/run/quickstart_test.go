@@ -6,10 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,9 +46,11 @@ func TestQuickStart(t *testing.T) {
 		tier.Need(t, missing)
 		d.paste(t, shellQuote(cli)+" "+consul[1], consul[2])
 	})
-	if err := process.Ask(t.Context(), "POST", "http://"+process.Loopback(d.nodePort)+"/destroy", "", nil); err != nil {
+	resp, err := http.Post("http://"+process.Loopback(d.nodePort)+"/destroy", "", nil) // sends the node SIGKILL
+	if err != nil {
 		t.Fatal(err)
 	}
+	_ = resp.Body.Close()
 	d.awaitOutput(t, "To start it again:")
 	d.paste(t, "bin/ringkv get app/greeting -gateway localhost:8001", "hello")
 	d.paste(t, blocks[0], blocks[1])
@@ -61,11 +65,15 @@ type runningDemo struct {
 
 // startDemo builds the programs, and runs the demo until the test ends.
 func startDemo(t *testing.T) runningDemo {
-	ports, err := process.FreePorts(1)
-	if err != nil {
-		t.Fatal(err)
+	// Only the first node's port can be reserved, since the others follow it.
+	ports, err := process.FreePorts(10)
+	first := slices.IndexFunc(ports, func(port int) bool {
+		return errors.Join(process.Listenable(port+1), process.Listenable(port+2), process.Listenable(port+3)) == nil
+	})
+	if first < 0 {
+		t.Fatalf("found no four free ports in a row: %v", err)
 	}
-	d := runningDemo{dir: t.TempDir(), nodePort: ports[0], gatewayPort: ports[0] + 10}
+	d := runningDemo{dir: t.TempDir(), nodePort: ports[first], gatewayPort: ports[first] + 3}
 	bin := filepath.Join(d.dir, "bin") + "/"
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", bin,
 		"ringkv/node", "ringkv/gateway", "ringkv/deploy/ringkv", ".").CombinedOutput(); err != nil {

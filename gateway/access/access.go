@@ -87,6 +87,7 @@ type Control struct {
 
 	callLimit, cacheLimit *limits.Limit
 	lastWarned            rate.Sometimes // throttles warnings about Consul's responses
+	loggedNames           rate.Sometimes // throttles warnings about keys that are denied for their names
 
 	mu            sync.Mutex // guards what follows
 	tokens        map[hash]*token
@@ -94,13 +95,16 @@ type Control struct {
 	proofs        int                // number of proven prefixes, over all tokens
 	unknownTokens map[hash]time.Time // negative cache: when Consul rejected each token
 	answered      time.Time          // when Consul last answered about a client's token
+
+	nameObstacle   string    // the latest nameObstacle of any token
+	nameObstacleAt time.Time // when that obstacle last denied a key
 }
 
 // New returns a Control.
 func New(o Options) *Control {
 	ac := &Control{Options: o, probeToken: rand.Text(),
-		lastWarned: rate.Sometimes{Interval: time.Minute},
-		failed:     make(chan struct{}, 1), tokens: map[hash]*token{}, unknownTokens: map[hash]time.Time{},
+		lastWarned: rate.Sometimes{Interval: time.Minute}, loggedNames: rate.Sometimes{Interval: time.Minute},
+		failed: make(chan struct{}, 1), tokens: map[hash]*token{}, unknownTokens: map[hash]time.Time{},
 		calls: semaphore.NewWeighted(maxCalls), unverifiedCalls: semaphore.NewWeighted(maxUnverifiedCalls),
 		tokenless: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ringkv_http_requests_without_token_total",

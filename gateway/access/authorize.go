@@ -246,9 +246,9 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Ti
 	for _, s := range b.sets {
 		r := decision{at: at, unknown: a.Unknown, expiryKnown: t.expiryKnown}
 		for i, q := range s.questions {
-			r.byAgent = r.byAgent || slices.Contains(a.unasked, q)
 			if !a.Unknown && a.Allowed[n] {
 				r.allowed.set(i)
+				r.byAgent = r.byAgent || slices.Contains(a.unasked, q)
 			}
 			n++
 		}

@@ -51,7 +51,7 @@ type decision struct {
 	unknown bool      // Consul doesn't know the token, or it has expired
 
 	expiryKnown bool // the token's expiry time was known when Consul gave this answer
-	byAgent     bool // the agent has answered some of the questions in place of the leader
+	byAgent     bool // the agent has allowed some of the questions in place of the leader
 }
 
 // ttl returns how long the decision is fresh.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 
 	"ringkv/gateway/record"
 )
@@ -77,7 +78,7 @@ func (c Client) LacksAll(p Permission, prefix string) *Error {
 func (c Client) lacks(p Permission, keys, rule, name string) *Error {
 	if record.IsDecisionKey(name) {
 		return errDecision
-	} else if err := c.uncheckedName(name); err != nil {
+	} else if err := c.uncheckedName(name, strconv.Quote(name)); err != nil {
 		return err
 	}
 	consul := fmt.Sprintf("Permission denied: %s lacks permission 'key:%s'", c.control.name(c.id), p)

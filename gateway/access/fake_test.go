@@ -118,11 +118,14 @@ func (f *fake) settings(context.Context) (agentSettings, error) {
 	return f.agent, f.noAgent
 }
 
-func (f *fake) hasOnePolicy(ctx context.Context, token string) (bool, error) {
+func (f *fake) onlyPolicy(ctx context.Context, token string) (string, error) {
 	_, err := f.Ask(ctx, token, nil)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return err == nil && !f.several, err
+	if err != nil || f.several {
+		return "", err
+	}
+	return "policy", nil
 }
 
 // writablePrefixes answers at once, also while the servers are down.

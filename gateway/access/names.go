@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"ringkv/gateway/internal/txnname"
@@ -16,6 +17,13 @@ import (
 // transaction (see package txnname). The leader confirms the token, and the agent evaluates its rules. As with a
 // proof, the agent counts only under the conditions of staleness.go, and only for recheckInterval. Where it doesn't
 // count, such a key is denied, and the denial says why.
+
+const (
+	// globalManagement is the ID of Consul's built-in policy that allows everything. Its rules can't be changed.
+	globalManagement = "00000000-0000-0000-0000-000000000001"
+	// uncheckedShown is how long the status reports that a key was denied for its name.
+	uncheckedShown = time.Hour
+)
 
 // askConsul is Consul.Ask for all names.
 func (c Client) askConsul(ctx context.Context, questions []Question) (Answer, error) {
@@ -40,11 +48,16 @@ func (c Client) askConsul(ctx context.Context, questions []Question) (Answer, er
 		a.Allowed[i] = a.Allowed[i] || slices.Contains(allowed, q)
 	}
 	if obstacle != "" {
-		ac.warnThrottled("a key is denied, since Consul's servers refuse to check its name, and the agent can't check it "+
-			"in their place", "key", a.unasked[0].Key, "reason", obstacle)
+		ac.loggedNames.Do(func() {
+			ac.Log.Warn("keys are denied, since Consul's servers refuse to check their names, and the agent can't check "+
+				"them in their place", "keys", fmt.Sprintf("%q", a.unasked[:min(len(a.unasked), 10)]), "reason", obstacle)
+		})
 	}
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
+	if obstacle != "" {
+		ac.nameObstacle, ac.nameObstacleAt = obstacle, time.Now()
+	}
 	if t := ac.tokens[c.id]; t != nil && (obstacle != "" || len(allowed) > 0) {
 		t.nameObstacle = obstacle
 	}
@@ -68,8 +81,13 @@ func (c Client) askAgentAboutKeys(ctx context.Context, questions []Question) (al
 		return nil, "", nil
 	}
 	v, err := ac.judgeAgent(ctx)
-	if err != nil || v.obstacle != "" {
-		return nil, v.obstacle, err
+	if err != nil {
+		return nil, "", err
+	} else if v.obstacle != "" {
+		if policy, err := ac.prover.onlyPolicy(ctx, c.token); policy != globalManagement {
+			return nil, v.obstacle, err
+		}
+		return allowed, "", nil
 	}
 	if ok, err := c.seesAllPolicies(ctx, v); !ok {
 		return nil, "the agent caches ACLs, and may overlook a policy: send a token with one policy and no role", err
@@ -77,9 +95,23 @@ func (c Client) askAgentAboutKeys(ctx context.Context, questions []Question) (al
 	return allowed, "", nil
 }
 
-// uncheckedName returns the error for a name that was denied because nobody could check it, and otherwise nil.
-func (c Client) uncheckedName(name string) *Error {
-	if name == "" || !txnname.MayBeRefused(name) {
+// WhyNamesAreDenied returns why a key has lately been denied because nobody could check its name, or "" if none has.
+func (ac *Control) WhyNamesAreDenied() string {
+	if ac == nil {
+		return ""
+	}
+	ac.mu.Lock()
+	defer ac.mu.Unlock()
+	if time.Since(ac.nameObstacleAt) >= uncheckedShown {
+		return ""
+	}
+	return ac.nameObstacle
+}
+
+// uncheckedName returns the error for a name that was denied because nobody could check it, and otherwise nil. In the
+// error, shown stands for the name.
+func (c Client) uncheckedName(name, shown string) *Error {
+	if c.Free() || name == "" || !txnname.MayBeRefused(name) {
 		return nil
 	}
 	c.control.mu.Lock()
@@ -88,7 +120,7 @@ func (c Client) uncheckedName(name string) *Error {
 	if t == nil || t.nameObstacle == "" {
 		return nil
 	}
-	detail := fmt.Sprintf("Consul's servers refuse to check permissions on the name %q, and the agent can't check them "+
-		"in their place: %s", name, t.nameObstacle)
+	detail := fmt.Sprintf("Consul's servers refuse to check permissions on the name %s, and the agent can't check them "+
+		"in their place: %s", shown, t.nameObstacle)
 	return denied(detail, "Permission denied: "+detail)
 }

@@ -120,6 +120,14 @@ func TestRefusedNamesBesideARealConsul(t *testing.T) {
 			expectOnlyDenied(t, with(t, ac, token.SecretID), denied)
 		}
 	}
+	unreliable := startControl(t, startAgent(t, server, `default_policy = "allow"`), consultest.Root)
+	stranger := server.Grant(`key_prefix "other/" { policy = "read" }`).SecretID
+	for token, want := range map[string]error{consultest.Root: nil, stranger: ErrDenied, anonymous: ErrDenied} {
+		c := with(t, unreliable, token)
+		if err := decided(t, func() error { return c.May(t.Context(), Write, oddNames[0]) }); !errors.Is(err, want) {
+			t.Errorf("at an agent that allows by default, the token %s gets %v, want %v", token, err, want)
+		}
+	}
 }
 
 // In each row, the agent has outdated rules that allow everything.
@@ -145,6 +153,16 @@ func TestAnUnreliableAgentAllowsNoRefusedName(t *testing.T) {
 			if text := fmt.Sprint(err); !errors.Is(err, ErrDenied) || !strings.Contains(text, cause) ||
 				!strings.Contains(text, `"app/secret "`) {
 				t.Errorf("May = %v, want a denial with the name and %q", err, cause)
+			}
+			err = c.requireAll(t.Context(), Read, "app/", []string{"app/a", "app/secret "}, ErrDenied)
+			for _, text := range []string{fmt.Sprint(err), c.control.WhyNamesAreDenied()} {
+				if !strings.Contains(text, cause) || strings.Contains(text, "secret") {
+					t.Errorf("an export or the status says %q, want %q without the name", text, cause)
+				}
+			}
+			time.Sleep(uncheckedShown)
+			if why := c.control.WhyNamesAreDenied(); why != "" {
+				t.Errorf("much later, the status still says %q", why)
 			}
 		})
 	}

@@ -41,10 +41,12 @@ func (c Client) requireAll(
 	ctx context.Context, p Permission, prefix string, keys []string, keyDenied error,
 ) error {
 	may, err := c.Which(ctx, p, keys)
-	switch {
-	case !slices.Contains(may, false):
+	first := slices.Index(may, false)
+	if first < 0 {
 		return err
-	case keyDenied != nil:
+	} else if err := c.uncheckedName(keys[first], "of one of these keys (see the gateway's log)"); err != nil {
+		return err
+	} else if keyDenied != nil {
 		return keyDenied
 	}
 	return c.LacksAll(p, prefix)

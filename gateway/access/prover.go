@@ -27,8 +27,9 @@ type prover interface {
 	writablePrefixes(ctx context.Context, token string, prefixes []string) ([]string, error)
 	// allows returns those of at most prefixesAtOnce questions that the agent allows in its own view.
 	allows(ctx context.Context, token string, questions []Question) ([]Question, error)
-	// hasOnePolicy reports whether, according to the servers, a token has one policy and no role.
-	hasOnePolicy(ctx context.Context, token string) (bool, error)
+	// onlyPolicy returns the ID of a token's policy if, according to the servers, it has one and no role. Otherwise it
+	// returns "".
+	onlyPolicy(ctx context.Context, token string) (string, error)
 	// settings returns the agent's settings, or a forbiddenError if the program may not read them.
 	settings(ctx context.Context) (agentSettings, error)
 }
@@ -116,12 +117,14 @@ func (a agentProver) post(ctx context.Context, path, token string, body []byte) 
 	return body, err
 }
 
-func (a agentProver) hasOnePolicy(ctx context.Context, token string) (bool, error) {
+func (a agentProver) onlyPolicy(ctx context.Context, token string) (string, error) {
 	self, _, err := a.client.ACL().TokenReadSelf((&api.QueryOptions{Token: token}).WithContext(ctx))
 	if isUnknownToken(err) {
-		return false, nil
+		return "", nil
+	} else if err != nil || len(self.Policies) != 1 || len(self.Roles) > 0 {
+		return "", err
 	}
-	return err == nil && len(self.Policies) == 1 && len(self.Roles) == 0, err
+	return self.Policies[0].ID, nil
 }
 
 func (a agentProver) settings(ctx context.Context) (s agentSettings, err error) {

@@ -104,12 +104,12 @@ func (c Client) seesAllPolicies(ctx context.Context, v agentVerdict) (bool, erro
 	if !v.caches {
 		return true, nil
 	}
-	one, err := c.control.prover.hasOnePolicy(ctx, c.token)
-	if err == nil && !one {
+	policy, err := c.control.prover.onlyPolicy(ctx, c.token)
+	if err == nil && policy == "" {
 		c.control.loggedPolicies.Do(func() {
 			c.control.Log.Info("a client's ACL token is checked key by key: this Consul agent caches ACLs, so it " +
 				"can authorize a whole prefix only for tokens with one policy and no role")
 		})
 	}
-	return one, err
+	return policy != "", err
 }

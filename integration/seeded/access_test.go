@@ -10,7 +10,7 @@ var accessBugs = []testedBug{
 		"answer.unasked = false,", "answer.unasked = answer.Allowed[i],"},
 		"./gateway/access -run TestRulesHoldForNamesThatConsulRefuses"},
 	{bug{"refused name authorized by an unreliable agent", "gateway/access/names.go",
-		`err != nil || v.obstacle != ""`, "err != nil"},
+		"policy != globalManagement", `policy == ""`},
 		"./gateway/access -run TestAnUnreliableAgentAllowsNoRefusedName"},
 	{bug{"agent's verdict cached as long as the leader's", "gateway/access/cache.go", "case r.byAgent:", "case false:"},
 		"./gateway/access -run TestAnAgentsAnswerIsSoonCheckedAgain"},

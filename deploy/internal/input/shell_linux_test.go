@@ -6,9 +6,12 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 func TestSharedWithShell(t *testing.T) {
+	tier.NeedTools(t, tier.Installed("timeout", "coreutils"))
 	if os.Getenv("IS_CHILD") != "" {
 		fmt.Println(SharedWithShell(os.Stdin))
 		return

@@ -147,7 +147,7 @@ func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) erro
 	held, err := m.isHeldByOther(r.Context(), old.Value, old.Session, session)
 	if held {
 		return problem.NotReady("another session holds this lock in Consul, where -consul-keys kept it: stop its holders, " +
-			"or delete the key in Consul")
+			"or delete the key at a Consul agent, with -http-addr")
 	}
 	return err
 }

@@ -96,9 +96,9 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 				op.Verb = consul.KVDeleteTree
 			}
 			if txnname.MayBeRefused(op.Key) {
-				odd = op.Key
-			}
-			if op.Key != ownership.PlacementFolder {
+				odd, ops = op.Key, append(ops, op)
+				ops[0], ops[len(ops)-1] = op, ops[0] // so that a refusal comes before any deletion
+			} else if op.Key != ownership.PlacementFolder {
 				ops = append(ops, op)
 			}
 		}
@@ -113,7 +113,7 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 				p = *httpapi.Forbidden.WithDetail("Permission denied: the token can't write all of these keys")
 			} else if consulapi.RefusesName(err) && odd != "" {
 				p = *httpapi.BadKey.WithDetail("Consul refuses the name " + problem.Quote(odd, problem.LongName) +
-					" in a transaction: delete it in Consul first")
+					" in a transaction: first delete it by itself, which needs disable_kv_key_validation in Consul")
 			}
 			p.Unknown = p.Unknown || deleted
 			return &p

@@ -21,6 +21,7 @@ const maxNamedFolders = 10
 type unserved struct {
 	folders []migration.Failure
 	tokens  bool   // Consul can't check tokens
+	names   string // why keys with odd names have lately been denied
 	unready string // why the gateway isn't ready, for whatever cause
 }
 
@@ -33,7 +34,7 @@ func (o *overview) findUnserved(ctx context.Context) (u unserved) {
 	if o.Migration != nil {
 		u.folders = o.Migration.Failures(ctx)
 	}
-	u.tokens = <-tokens
+	u.tokens, u.names = <-tokens, o.Access.WhyNamesAreDenied()
 	if !o.Draining.Load() { // a gateway that is shutting down still serves
 		u.unready = o.WhyNotReady(context.WithoutCancel(ctx))
 	}
@@ -69,6 +70,12 @@ func (u unserved) addTo(s cluster.Status, describe func(names []string) string) 
 	if u.tokens {
 		todo = append(todo, cluster.Todo{Trouble: "Consul can't check ACL tokens, so a token may do only what it has " +
 			"done in the two minutes before", Do: "repair Consul, or this gateway's agent"})
+	}
+	if u.names != "" {
+		s.Todo = append(slices.Clip(s.Todo), cluster.Todo{
+			Trouble: "in the last hour, keys were denied and left out of lists, because Consul's servers refuse to check " +
+				"their names, and " + u.names,
+			Do: "remove that cause, or rename the keys with a management token. This gateway's log has their names"})
 	}
 	if s.State == cluster.Down { // the nodes come first, since they may be the cause
 		s.Todo = slices.Concat(s.Todo, todo)

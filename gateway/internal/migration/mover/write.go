@@ -197,8 +197,9 @@ func (m *mover) checkWritable(ctx context.Context, rec record.Record) error {
 	case !consulapi.RefusesName(err):
 		return err
 	case rec.Deleted:
-		return refuseKey("Consul has an old copy of %s, and refuses that name in a transaction: delete the folder's old "+
-			"keys in Consul first", rec.Key)
+		return refuseKey("Consul has an old copy of %s, and refuses that name in a transaction: delete that copy by "+
+			"consul kv delete -http-addr=%s, and never through a gateway. That needs disable_kv_key_validation, or "+
+			"-recurse with a prefix that only old copies have", rec.Key, cmp.Or(m.ConsulAddress, "CONSUL_AGENT"))
 	}
 	return refuseKey("Consul refuses the name %s: rename the key with ringkv mv, or delete it", rec.Key)
 }
