@@ -74,8 +74,9 @@ func TestALateWriteDoesNotReplaceALock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
-				// A gateway that is ahead of the nodes would write by a ballot, and need no ceiling.
-				ahead, behind := c.coordinator(1, 0, coordinator.Options{}),
+				// A gateway that is further ahead of the nodes would write by a ballot, and need no ceiling. One that
+				// isn't ahead would be protected by the history's ceiling, which a restart sets to the present.
+				ahead, behind := c.coordinator(1, record.MaxCeilingLead/2, coordinator.Options{}),
 					c.coordinator(2, -2*time.Second, coordinator.Options{})
 				var once sync.Once
 				_, err := ahead.Replace(t.Context(), valued("k", "late"), func(record.Record) bool {
