@@ -41,14 +41,9 @@ func TestHowSoonAGatewayNoticesADeadNode(t *testing.T) {
 				}
 				began := time.Now()
 				tt.fault(t, c)
-				for {
-					ring, err := c.Client.Ring(t, c.Address(t, "g1"))
-					if err != nil || time.Since(began) > tt.within {
-						t.Fatalf("after %v, the gateway uses %v: %v", time.Since(began), ring.Passing, err)
-					} else if !slices.Contains(ring.Passing, "n3") {
-						return
-					}
-					time.Sleep(100 * time.Millisecond)
+				time.Sleep(time.Until(began.Add(tt.within)))
+				if ring, err := c.Client.Ring(t, c.Address(t, "g1")); err != nil || slices.Contains(ring.Passing, "n3") {
+					t.Fatalf("%v after the fault at %v, the gateway uses %v: %v", tt.within, began, ring.Passing, err)
 				}
 			})
 		})
