@@ -276,7 +276,7 @@ func TestSnapshotThatIsNoticedLate(t *testing.T) {
 		load.Eventually(r.t, inprocess.Patience, "n1 takes a write", func() error {
 			time.Sleep(time.Second)
 			r.write("newer")
-			if got := r.Client.Local(r.t.Context(), r.Address(r.t, "n1"), "k/0"); got.Status != 200 {
+			if got := r.Client.Local(r.t.Context(), r.Address(r.t, "n1"), "k/0"); got.Value != r.keys["k/0"] {
 				return fmt.Errorf("it has %v", got)
 			}
 			return nil
