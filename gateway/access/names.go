@@ -16,7 +16,7 @@ import (
 // This file authorizes the keys that the leader can't be asked about, because Consul refuses their names in a
 // transaction (see package txnname). The leader confirms the token, and the agent evaluates its rules. As with a
 // proof, the agent counts only under the conditions of staleness.go, and only for recheckInterval. Where it doesn't
-// count, such a key is denied, and the denial says why.
+// count, only a management token gets such a key, and the denial of other tokens says why.
 
 const (
 	// globalManagement is the ID of Consul's built-in policy that allows everything. Its rules can't be changed.
@@ -65,7 +65,9 @@ func (c Client) askConsul(ctx context.Context, questions []Question) (Answer, er
 }
 
 // askAgentAboutKeys returns the questions that the agent allows, or else why its answer doesn't count.
-func (c Client) askAgentAboutKeys(ctx context.Context, questions []Question) (allowed []Question, obstacle string, _ error) {
+func (c Client) askAgentAboutKeys(ctx context.Context, questions []Question) (
+	allowed []Question, obstacle string, _ error,
+) {
 	ac := c.control
 	if ac.prover == nil {
 		return nil, "this program doesn't read the agent's settings", nil
