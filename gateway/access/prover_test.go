@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/deploy/process"
+	"ringkv/gateway/internal/txnname"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/fakeconsul"
 	"ringkv/integration/tier"
@@ -274,7 +275,10 @@ type policyTest struct {
 // compareRandomPolicies changes a token's policy again and again. After each change, a Control at an agent must
 // decide on each key as the server does.
 func compareRandomPolicies(t *testing.T, server *consultest.Agent, addr string, tt policyTest) {
-	keys := []string{"a", "/", "é"} // and all of up to four such letters
+	keys := []string{"a", "/", "é"}                     // and all of up to four such letters
+	if consultest.AtLeast(t, server.Client, 1, 22, 4) { // the server judges no name that begins with a slash
+		keys[1] = "-"
+	}
 	for i := 0; len(keys) < 120; i++ {
 		keys = append(keys, keys[i]+"a", keys[i]+"/", keys[i]+"é")
 	}
@@ -288,7 +292,7 @@ func compareRandomPolicies(t *testing.T, server *consultest.Agent, addr string, 
 	for seed := range uint64(tt.policies) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		// Under the empty prefix, the leader confirms an agent that still has the first policy.
-		rules := randomRules(random, []string{"", "a", "", "/", "é"}[seed%5], keys)
+		rules := randomRules(random, []string{"", "a", "", keys[1], "é"}[seed%5], keys)
 		if tt.newTokens {
 			token = server.Grant(rules)
 		} else if _, _, err := server.Client.ACL().PolicyUpdate(
@@ -305,6 +309,9 @@ func compareRandomPolicies(t *testing.T, server *consultest.Agent, addr string, 
 			truth, err := judge.Ask(t.Context(), token.SecretID, questions)
 			if err != nil || truth.Unknown || truth.Strange != "" {
 				t.Fatalf("the server says %+v, %v", truth, err)
+			}
+			for i, key := range keys { // only an agent that may prove prefixes may allow these names
+				truth.Allowed[i] = truth.Allowed[i] && (tt.proves || !txnname.MayBeRefused(key))
 			}
 			for _, i := range random.Perm(len(keys)) {
 				if r, fresh := ac.lookUp(c.id, hashOf(keys[i]), keys[i:i+1]); fresh && r.allowed == everything {
