@@ -85,19 +85,26 @@ CLUSTER_DIRS := integration/containers integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
 
-.PHONY: test-long side-by-side short-clusters short-simulation long-clusters long-fake-time race race-build timing
+.PHONY: test-long real-time-packages side-by-side long-fake-time race race-build timing
 test: ## prove what the README promises, with Go alone
 	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
 test-long: consul ## run all tests on the real ring, with Consul and containers, and then the race detector
-	@$(LIST_SKIPPED) $(MAKE) --no-print-directory packages side-by-side race
+	@$(LIST_SKIPPED) $(MAKE) --no-print-directory real-time-packages side-by-side race
 
 verify: test test-long ## make test, then make test-long
 
-packages: consul
-	TEST_LONG=1 $(TEST) -timeout 60m -p 3 $(SLOWEST) $$(go list ./... | grep -v integration/simulation)
+# These packages wait for nothing, so make test-long runs them beside the real clusters.
+FAKE_TIME := ./gateway/internal/migration ./integration/inprocess ./gateway/coordinator ./node/repair
+
+packages: real-time-packages
+	TEST_LONG=1 $(TEST) -timeout 60m $(FAKE_TIME)
+
+real-time-packages: consul
+	TEST_LONG=1 $(TEST) -timeout 60m -p 3 $(filter-out $(FAKE_TIME),$(SLOWEST)) \
+		$$(go list ./... | grep -vx -e ringkv/integration/simulation $(FAKE_TIME:./%=-e ringkv/%))
 
 side-by-side:
 	$(MAKE) --no-print-directory -j 2 TOGETHER=1 integration long-fake-time
@@ -108,6 +115,7 @@ side-by-side:
 IDLE := nice -n 19
 SEEDS := 24
 long-fake-time:
+	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m $(FAKE_TIME)
 	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m ./integration/simulation -seeds $(SEEDS) -stuck 30m
 	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -run '^TestSimulation$$' -runtime repeating \
 		-seeds 150 -regressions -stuck 30m
@@ -225,8 +233,11 @@ down: ## stop what `make up` started; the data stays in Docker's volumes
 	$(COMPOSE) down
 
 # These are names of earlier versions.
-process short-clusters long-clusters: integration
-unit modules short-simulation: test
+.PHONY: short-clusters long-clusters short-simulation
+process: integration
+short-clusters long-clusters: integration
+unit modules: test
+short-simulation: test
 vulnerabilities: lint
 
 clean: ## remove bin/ and data/: what was built, and what `make run` and `make demo` stored
