@@ -85,7 +85,7 @@ CLUSTER_DIRS := integration/containers integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
 
-.PHONY: test-long real-time-packages side-by-side long-fake-time race race-build timing
+.PHONY: test-long real-time-packages side-by-side long-clusters long-fake-time race race-build timing
 test: ## prove what the README promises, with Go alone
 	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
@@ -106,8 +106,12 @@ real-time-packages: consul
 	TEST_LONG=1 $(TEST) -timeout 60m -p 3 $(filter-out $(FAKE_TIME),$(SLOWEST)) \
 		$$(go list ./... | grep -vx -e ringkv/integration/simulation $(FAKE_TIME:./%=-e ringkv/%))
 
-side-by-side:
-	$(MAKE) --no-print-directory -j 2 TOGETHER=1 integration long-fake-time
+# Neither of the two may have a prerequisite: make could then start it only after the other has ended.
+side-by-side: consul
+	$(MAKE) --no-print-directory -j 2 TOGETHER=1 long-clusters long-fake-time
+
+long-clusters:
+	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS:%=./%)
 
 # These need only CPU, and take what the real clusters leave of it. Each seed of the simulation is another history
 # of a whole cluster, in fake time. On the repeating runtime, a seed that fails does so again. The commit decides
@@ -133,8 +137,7 @@ race:
 race-build:
 	CGO_ENABLED=1 go list $(SMALL_RING) -race -test -deps -export $(RACED) >/dev/null
 
-integration: consul ## run all tests with real containers and processes: about 20 minutes
-	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS:%=./%)
+integration: consul long-clusters ## run all tests with real containers and processes: about 20 minutes
 
 timing: consul ## run them one at a time and assert real times, too; needs an idle machine
 	TEST_LONG=1 TEST_TIMING=1 $(CLUSTERS) -parallel 1 $(CLUSTER_DIRS:%=./%)
@@ -233,9 +236,9 @@ down: ## stop what `make up` started; the data stays in Docker's volumes
 	$(COMPOSE) down
 
 # These are names of earlier versions.
-.PHONY: short-clusters long-clusters short-simulation
+.PHONY: short-clusters short-simulation
 process: integration
-short-clusters long-clusters: integration
+short-clusters: integration
 unit modules: test
 short-simulation: test
 vulnerabilities: lint
