@@ -89,11 +89,12 @@ func (u *user) onLoad(script string) {
 	u.must(u.tab.Do(u.ctx, "Page.addScriptToEvaluateOnNewDocument", browser.Object{"source": script}, nil))
 }
 
-// visit opens the page with a query, and waits until its scripts have run.
+// visit opens the page with a query, and waits until its scripts have run. It also waits for the cluster's status: no
+// test mounts that route, and the banner that says so moves all that is below it.
 func (o *operator) visit(query string) {
 	o.t.Helper()
 	o.must(o.tab.Go(o.ctx, o.home+"/"+query))
-	o.await(`document.body.dataset.view !== undefined`)
+	o.await(`document.body.dataset.view !== undefined && !$('#cluster.pending')`)
 }
 
 // check fails unless a condition holds now.
