@@ -20,17 +20,14 @@ func (v *View) PreviousSet(slot int) *ReplicaSet {
 	return sets[len(sets)-2]
 }
 
-// HistoryKeepers returns the identities of the nodes that slot has moved away from, if its history still needs them.
-// That is so if the replicas that have stayed are no majority of the previous set.
+// HistoryKeepers returns the identities of the nodes that slot has moved away from. They keep its history until
+// the new replicas have backfilled, since any other replica may die before that.
 func (v *View) HistoryKeepers(slot int) []string {
 	previous := v.PreviousSet(slot)
 	if previous == nil {
 		return nil
 	}
 	former := slices.DeleteFunc(slices.Clone(previous.Nodes), v.ReplicaSet(slot).Has)
-	if stayed := len(previous.Nodes) - len(former); stayed > len(previous.Nodes)/2 {
-		return nil
-	}
 	return slices.DeleteFunc(former, v.tables.doc.IsLost)
 }
 

@@ -79,12 +79,12 @@ var pastBugs = []testedBug{
 	{bug{"failed write below the watermark stays", "node/repair/outdated.go",
 		"l.Until.IsZero() && !l.Deleted &&", "l.Until.IsZero() && l.Deleted &&"},
 		"./node/repair -run TestAFailedWriteOfAFormerReplica"},
-	{bug{"reboot during a backfill evicts the node", "node/controller/propose.go",
-		"after *= evictionDelay", "after += evictionDelay"},
-		"./node/controller -run TestARebootDuringABackfill"},
-	{bug{"node leaves before its history is copied", "node/controller/history.go",
-		"(!ok || p.CopiesPast)", "(!ok && p.CopiesPast)"},
-		"./node/controller -run TestALeavingNodeWaits"},
+	{bug{"eviction waits for a backfill", "node/controller/propose.go",
+		"if s.rebalanceAfter == 0 ||", "if s.rebalanceAfter == 0 || len(s.copying()) > 0 ||"},
+		"./node/controller -run TestABackfillDelaysNoEviction"},
+	{bug{"node leaves before its history is copied", "node/controller/leave.go",
+		"} else if p.CopiesPast {", "} else if p.CopiesPast && !ok {"},
+		"./node/controller -run TestLeavingWaitsForThePast"},
 
 	// The answers of several nodes become a wrong one.
 	{bug{"oldest line counts", "gateway/past/merge.go",

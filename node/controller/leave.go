@@ -10,10 +10,7 @@ import (
 	"ringkv/hashring/placement"
 )
 
-const (
-	leaveEvery   = time.Second // how often a node that leaves looks how far the others have come
-	backfillWait = time.Hour   // how long changes wait at most for backfills of history
-)
+const leaveEvery = time.Second // how often a node that leaves looks how far the others have come
 
 // Leaving is how far a node has come in leaving the cluster for good. First it is taken out of the
 // placement. Then it goes on serving the nodes that take over its data, until all of them have it.
@@ -109,13 +106,15 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 		return at
 	}
 	at.State, at.Generation = "handing over", doc.Generation
-	if at.Waiting = c.behindOn(ctx, doc); len(at.Waiting) > 0 {
+	behind, backfilling := c.behindOn(ctx, doc)
+	if at.Waiting = behind; len(at.Waiting) > 0 {
 		at.Detail = fmt.Sprintf("%d of %d nodes have to catch up with generation %d first",
 			len(at.Waiting), len(doc.Nodes), doc.Generation)
 		return at
 	}
-	if ids := c.backfillingFromHere(ctx, doc); len(ids) > 0 {
-		at.Waiting, at.Detail = ids, "these nodes have to backfill history from this one first, or it is lost: "+names(ids)
+	if len(backfilling) > 0 {
+		at.Waiting = backfilling
+		at.Detail = "these nodes have to backfill history from this one first: " + names(backfilling)
 		return at
 	}
 	if err := c.o.Remember(true); err != nil { // it would start again after that
@@ -126,22 +125,24 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 	return at
 }
 
-// behindOn returns the nodes of doc that haven't caught up with it. A node that doesn't answer
-// counts as one of them.
-func (c *Controller) behindOn(ctx context.Context, doc *placement.Document) []string {
+// behindOn returns the nodes of doc that haven't caught up with it or don't answer, and those that have yet to
+// backfill history.
+func (c *Controller) behindOn(ctx context.Context, doc *placement.Document) (behind, backfilling []string) {
 	var nodes []placement.Member
 	if snap := c.o.Members.Snapshot(); snap != nil {
 		nodes = slices.DeleteFunc(snap.Answering(),
 			func(m placement.Member) bool { return !doc.Has(m.ID, m.Disk) })
 	}
 	answers := nodeclient.AskAll(ctx, nodes, c.o.Progress)
-	behind := []string{}
+	behind = []string{}
 	for _, n := range doc.Nodes {
 		if p, ok := answers[n.ID]; !ok || !p.CaughtUp(doc) {
 			behind = append(behind, n.ID)
+		} else if p.CopiesPast {
+			backfilling = append(backfilling, n.ID)
 		}
 	}
-	return behind
+	return behind, backfilling
 }
 
 // leave proposes the placement without a node that leaves; nil if that is done.

@@ -169,8 +169,7 @@ func TestLeavingTakesItsTime(t *testing.T) {
 	})
 }
 
-// Others copy history from this node, which waits for them, but not for ever. Whether it copies
-// some itself doesn't matter.
+// Backfills keep this node in the placement for a limited time, and running until they end. Its own doesn't matter.
 func TestLeavingWaitsForThePast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFarewell(t, &fakeKey{}, true)
@@ -186,6 +185,9 @@ func TestLeavingWaitsForThePast(t *testing.T) {
 		f.step("asked")
 		time.Sleep(time.Second)
 		f.step("asked")
+		f.step("handing over", "b")
+		f.wantDetail("backfill history from this one")
+		f.copies = nil
 		f.step("left")
 
 		f = newFarewell(t, &fakeKey{}, true)

@@ -52,6 +52,15 @@ func (s *state) mayCopy(id string) (ids []string) {
 	return ids
 }
 
+// backfillWait is how long a change waits at most for backfills of history.
+const backfillWait = time.Hour
+
+// waitsForBackfills reports whether a change still waits for backfills that it has waited for since a time. The handoff
+// before them may take hours, and doesn't count while it makes progress.
+func (s *state) waitsForBackfills(since time.Time) bool {
+	return s.now.Sub(since) < backfillWait || s.now.Sub(s.moved) < backfillWait
+}
+
 // busy reports whether changes that can wait have to. None waits for a node with a full disk, which may
 // need the next change to get room.
 func (s *state) busy() bool {

@@ -131,9 +131,6 @@ func (s *state) change() (*placement.Document, string, error) {
 	if t.why == "" && len(s.down) > 0 && len(s.roomUnknown) > 0 {
 		return nil, cmp.Or(s.leftOut(), "no node is evicted while "+s.silentOnRoom()), nil
 	}
-	if ids := s.backfillingAfterPlannedChange(); t.why == "" && len(s.down) > 0 && len(ids) > 0 {
-		return nil, cmp.Or(s.leftOut(), "evictions are delayed while these nodes backfill history: "+names(ids)), nil
-	}
 	if t.why == "" && s.askedReplicas() > s.stored.Replicas {
 		return s.raise()
 	}
@@ -237,13 +234,9 @@ func (s *state) gone(nodes map[string]placement.Node) (ids []string) {
 	if s.rebalanceAfter == 0 || left < s.stored.Replicas || len(s.roomUnknown) > 0 {
 		return nil
 	}
-	after := s.rebalanceAfter
-	if len(s.backfillingAfterPlannedChange()) > 0 {
-		after *= evictionDelay
-	}
 	for _, n := range s.stored.Nodes {
 		since, down := s.down[n.ID]
-		if down && nodes[n.ID] == n && s.now.Sub(since) >= after &&
+		if down && nodes[n.ID] == n && s.now.Sub(since) >= s.rebalanceAfter &&
 			!s.reached(placement.Identity(n.ID, n.Disk)) {
 			ids = append(ids, n.ID)
 		}

@@ -39,8 +39,8 @@ import (
 //   4. It durably moves the slots' coverage back (Replica.Recall). Only then do the files count, so
 //      an interrupted backfill is harmless, and starts over.
 //
-// Meanwhile the node reports Busy, and the next rebalance waits for it. If one rebalance replaces a majority of a slot's
-// replicas, the quorum of step 2 includes the previous ones, which keep the slot for as long as the node is Busy.
+// Meanwhile the node reports Busy, and the next planned change waits for it. Former replicas keep the slot for as
+// long, so that the quorum of step 2 can include them if the present ones are new or dead.
 
 const (
 	backfillEvery  = time.Second      // interval of the check for slots that need a backfill

@@ -236,6 +236,8 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 				return others.Changes(ctx, q)
 			}}
 		silent.Store(true)
+		e.stops["c"]()
+		e.Kill("c") // it would stand in for a
 		e.stops["d"]()
 		e.run("d", d)
 		began := time.Now()

@@ -17,8 +17,8 @@ import (
 
 // drop frees slots that this node holds something of and doesn't own any more. Others may still
 // need what it holds: so a slot stays until each member of its replica set has said itself that it
-// is in sync. They are of this node's cluster, since a node follows and reaches no other one. If they
-// need its history, the slot also stays until they have backfilled, or until this node's disk is full.
+// is in sync. They are of this node's cluster, since a node follows and reaches no other one. For
+// its history, the slot also stays until they have backfilled, or until this node's disk is full.
 //
 // A node that was removed by force frees nothing. The others are in sync without its data then, and it
 // may have the last copy.

@@ -69,16 +69,23 @@ func TestFormerReplicasKeepTheHistoryUntilItIsCopied(t *testing.T) {
 	})
 }
 
-// The two replicas that stay have all history, so the third frees its disk at once.
-func TestAFormerReplicaThatNobodyNeedsKeepsNothing(t *testing.T) {
+// The two replicas that stay have all history, but one of them dies.
+func TestASingleFormerReplicaKeepsTheHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		time.Sleep(time.Minute) // fake time
+		first := e.At(20 * time.Second)
+		e.Write("k", first, "first", "a", "c")
+		e.Write("k", e.At(0), "second", "a", "b", "c")
 		e.stops["d"]()
 		e.Move("a", "b", "d")
-		if time.Sleep(time.Minute); e.holdsSlotOfK("c") {
-			t.Error("c holds the slot until d has backfilled")
-		}
+		time.Sleep(time.Minute)
+		e.stops["a"]()
+		e.Kill("a")
+		e.copyPast("d")
+		time.Sleep(time.Minute)
+		e.Kill("c")
+		e.expectAt("k", first, "first")
 	})
 }
 
