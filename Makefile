@@ -120,6 +120,7 @@ IDLE := nice -n 19
 SEEDS := 24
 long-fake-time:
 	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m $(FAKE_TIME)
+	$(IDLE) $(TEST) -timeout 60m $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 7
 	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m ./integration/simulation -seeds $(SEEDS) -stuck 30m
 	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -run '^TestSimulation$$' -runtime repeating \
 		-seeds 150 -regressions -stuck 30m
@@ -158,6 +159,7 @@ MINUTES ?= 60
 FROM := $(shell date +%s)
 soak: consul ## run new seeds of the simulation and the models, then real faults and the drill for MINUTES=60 each
 	$(TEST) -timeout 0 ./integration/simulation -run '^TestSimulation$$' -runtime stock -from $(FROM) -seeds 500
+	$(TEST) -count=1 -timeout 0 $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 1
 	$(TEST) -timeout 0 ./integration/model -from $(FROM) -runs 200000
 	$(TEST) -timeout 0 ./integration/model/locks -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/moves -from $(FROM) -runs 50000

@@ -47,6 +47,9 @@ const (
 // errPlacementChanged restarts a query under the new placement.
 var errPlacementChanged = errors.New("the placement has changed")
 
+var errCatchingUp = &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true,
+	Detail: "this history is on nodes that are catching up with a rebalance: try again later"}
+
 // Changes implements Source.
 func (n *Nodes) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
@@ -66,7 +69,7 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 			return page{}, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
-		q.Placement, q.Former = view.Generation(), true
+		q.Placement, q.Former, q.Returned = view.Generation(), true, true
 		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, n.Random))
 		if !errors.Is(err, errPlacementChanged) {
 			return p, err
@@ -113,6 +116,8 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			if r.doubts = doubtsOf(p); last || !r.doubts.worthWaiting() {
 				return p, nil
 			}
+		case last && !q.To.IsZero() && r.mayYetCover():
+			return page{}, errCatchingUp
 		case last:
 			coveredFrom, _ := r.Known()
 			return page{}, tooOld(coveredFrom)

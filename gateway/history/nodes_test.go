@@ -110,6 +110,8 @@ func TestNodes(t *testing.T) {
 			want: "known since 205", within: limit},
 		"and not if it's known to be down": {a: well, b: late, c: fake{err: errDown}, failing: "c",
 			want: "known since 205"},
+		"the node that knows more is catching up": {a: well, b: late, c: fake{since: 10, syncs: hangs},
+			want: "catching up with a rebalance: try again later", within: limit},
 		"two nodes are late": {a: well, b: late, c: fake{since: 300},
 			want: "known since 205"},
 		"two nodes keep nothing": {a: well, b: fake{}, c: fake{},

@@ -64,6 +64,24 @@ func (p *progress) check() (quorum, covered bool) {
 	return hasQuorum(p.covered.next) && p.withQuorum.all(&q.Slots, hasQuorum), false
 }
 
+// mayYetCover reports whether the quorums may cover the query once the nodes that have answered have caught up.
+func (p *progress) mayYetCover() bool {
+	moving := map[int]bool{}
+	for _, a := range p.Answers {
+		for _, slot := range a.Others {
+			moving[slot] = true
+		}
+	}
+	mayCover := func(slot int) bool {
+		from, best, _ := p.KnownOf(slot)
+		return !from.After(p.Query.From) || moving[slot] && !best.After(p.Query.From)
+	}
+	if p.Query.Key != "" {
+		return mayCover(hashring.SlotOf(p.Query.Key))
+	}
+	return new(sweep).all(&p.Query.Slots, mayCover)
+}
+
 // A sweep checks a condition for all slots, in a circle. It stops at a slot that fails, and resumes there.
 type sweep struct {
 	next   int

@@ -29,11 +29,13 @@ type Union struct {
 	Previous func(slot int) []string // the same for its previous replica set, nil if unknown; may be nil
 	Answers  map[string]*Answer      // by the identity of the node
 	MaxSkew  time.Duration           // -max-clock-skew, or zero for the default: see Margin
+
+	earlier func(slot int) []*placement.ReplicaSet // View.EarlierSets; without it, only Previous counts
 }
 
 // NewUnion returns a Union without answers for a query to the nodes of a placement.
 func NewUnion(view *placement.View, q Query) Union {
-	return Union{Query: q, Answers: map[string]*Answer{},
+	return Union{Query: q, Answers: map[string]*Answer{}, earlier: view.EarlierSets,
 		Replicas: func(slot int) []string { return view.ReplicaSet(slot).Nodes },
 		Previous: func(slot int) []string {
 			if set := view.PreviousSet(slot); set != nil {
@@ -75,14 +77,20 @@ func (u *Union) Known() (from record.Version, ok bool) {
 // had unlimited coverage.
 func (u *Union) KnownOf(slot int) (from, best record.Version, ok bool) {
 	from, best, ok = u.majority(u.Replicas(slot), slot, u.coveredFrom)
-	withPrevious, bestWithPrevious, helps := u.knownWithPrevious(slot)
-	if helps && from.After(withPrevious) {
-		from = withPrevious
-	}
-	if best.After(bestWithPrevious) {
-		best = bestWithPrevious
+	for c := range u.chains(slot) {
+		if c.ok {
+			from = earliest(from, c.from)
+		}
+		best = earliest(best, c.best)
 	}
 	return from, best, ok
+}
+
+func earliest(a, b record.Version) record.Version {
+	if a.After(b) {
+		return b
+	}
+	return a
 }
 
 // A reach returns the earliest From for which the answer of a node counts in a slot with which it is in sync.
@@ -157,23 +165,23 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 			next = a.Next
 		}
 	}
-	needsPrevious := map[int]bool{}
-	counts := func(node string, slot int) bool {
+	depths := map[int]int{}
+	counts := func(node string, l *Line) bool {
+		slot := hashring.SlotOf(l.Key)
 		if u.covers(node, slot) {
 			return true
 		}
-		if _, known := needsPrevious[slot]; !known {
-			needsPrevious[slot] = u.needsPrevious(slot)
+		if _, known := depths[slot]; !known {
+			depths[slot] = u.neededDepth(slot)
 		}
-		return needsPrevious[slot] && u.contributes(node, slot)
+		return depths[slot] > 0 && u.contributes(node, slot, depths[slot], l)
 	}
 	runs := make([][]*Line, 0, 2*len(u.Answers))
 	for node, a := range u.Answers {
 		run := make([]*Line, 0, len(a.Lines))
 		for i := range a.Lines {
 			l := &a.Lines[i]
-			if (next == nil || u.Query.Place(*l).Compare(*next) <= 0) &&
-				counts(node, hashring.SlotOf(l.Key)) {
+			if (next == nil || u.Query.Place(*l).Compare(*next) <= 0) && counts(node, l) {
 				run = append(run, l)
 			}
 		}

@@ -50,6 +50,9 @@ type Query struct {
 	// Former asks for the slots that the node keeps for the backfill of their new replicas, too: see Answer.Former.
 	// Nodes of earlier releases ignore it.
 	Former bool
+	// Returned extends Former to the slots that have moved away from the node, and back to it. Nodes of earlier
+	// releases ignore it.
+	Returned bool
 
 	// Binary asks for the answer in the binary encoding. Nodes without capability.BinaryHistory send JSON
 	// nonetheless, and ParseAnswer reads both.
@@ -89,9 +92,12 @@ type Answer struct {
 	// replicates there, except Others. Lines has only keys of slots that it replicates, or of those in Former.
 	Same   bool  `json:"same"`
 	Others []int `json:"others,omitempty"`
-	// Former has the start of the node's coverage for slots of whose previous replica set it was an in-sync member, and
-	// in which it accepts no more writes. While it still would, the slot is in Others.
+	// Former has the start of the node's coverage in its last ended term as a replica of a slot, if it has kept what it
+	// stored then. While it would still accept writes of that term, the slot is in Others.
 	Former map[int]time.Time `json:"former,omitempty"`
+	// Inherited has a watermark for slots in Former that have returned to the node. It may have missed deletions up to
+	// there, so its records at From up to that version are valid only for the ended term.
+	Inherited map[int]record.Version `json:"inherited,omitempty"`
 }
 
 // A Line is one version of a key: its record from Version until the key's next Line. Origin is the

@@ -1,76 +1,129 @@
 package past
 
 import (
+	"iter"
 	"slices"
 
 	"ringkv/gateway/record"
 )
 
-// This file is how a Union covers a slot whose new replicas are a majority, and have yet to backfill. Say the slot has
-// moved from A, B and C to A, D and E at noon, and the query is for 11:00:
+// This file is how a Union covers a slot whose present replicas don't, because they are dead or have yet to backfill.
+// Say D replaces C at noon, A dies, and its eviction brings C back. A query for 11:00 needs a chain of replica sets:
 //
-//	two of A, B, C    cover 11:00, and accept no more writes in their epoch    all that was written before noon
-//	two of A, D, E    are in sync, and have deleted no file since 11:00        all that was written after noon
+//	depth 2   two of A, B, C   cover 11:00, and accept no more writes in that epoch   all that was written before noon
+//	depth 1   two of A, B, D   have kept the slot, and deleted no file since 11:00    all until the eviction
+//	depth 0   two of B, C, D   the same, and are in sync                              all since then
 //
-// B and C never learn of later deletions. So they would bring back a key whose tombstone the present replicas have
-// collected, and then evicted from their history. But a tombstone is collected only once all present replicas are in
-// sync. If a node's retention begins after that, they cover the query by themselves, and B and C don't count. Retention
-// therefore gets a second margin here: it is compared with the clock of another node.
+// A node's term is a run of consecutive sets that have it. C has two, and reports the ended one in Answer.Former.
+//
+// A node doesn't learn of deletions after its term. So it would bring back a key whose tombstone later replicas have
+// collected, and then evicted from their history. But a tombstone is collected only once all replicas of a set are in
+// sync. If a node's retention begins after that, this set covers the query, and only the shortest chain counts.
+// Retention therefore gets a second margin here: it is compared with the clock of another node.
 
-// knownWithPrevious is KnownOf for a slot's previous and present replicas together.
-func (u *Union) knownWithPrevious(slot int) (from, best record.Version, ok bool) {
-	// A former replica's current record may be one that was replaced, and the filter would leave it out.
-	if u.Previous == nil || u.Query.Filter == Replaced {
-		return from, Never, false
-	}
-	previous := u.Previous(slot)
-	if previous == nil {
-		return from, Never, false
-	}
-	before, bestBefore, okBefore := u.majority(previous, slot, u.earlierWritesFrom)
-	after, bestAfter, okAfter := u.majority(u.Replicas(slot), slot, u.laterWritesFrom)
-	return record.Later(before, after), record.Later(bestBefore, bestAfter), okBefore && okAfter
+// A chain is the replica sets of a slot from the present one back to some depth, with the results of KnownOf for them.
+type chain struct {
+	depth      int
+	from, best record.Version
+	ok         bool
 }
 
-// earlierWritesFrom is the reach of a node of the previous set: since when it has its share of that set's writes.
-func (u *Union) earlierWritesFrom(node string, a *Answer, slot int) record.Version {
-	from := u.laterWritesFrom(node, a, slot)
-	if slices.Contains(u.Replicas(slot), node) {
-		return record.Later(from, u.coveredFrom(node, a, slot))
-	}
-	since, kept := a.Former[slot]
-	if !kept {
-		return Never
-	}
-	return record.Later(from, record.At(since.Add(Margin(u.MaxSkew))))
+// extended returns c with the majority of one more set.
+func (c chain) extended(from, best record.Version, ok bool) chain {
+	return chain{c.depth + 1, record.Later(c.from, from), record.Later(c.best, best), c.ok && ok}
 }
 
-// laterWritesFrom is the reach of a present replica: since when it retains all that it has stored.
-func (u *Union) laterWritesFrom(_ string, a *Answer, _ int) record.Version {
+// chains yields the chains of a slot that have more than its present set, the shortest first.
+func (u *Union) chains(slot int) iter.Seq[chain] {
+	return func(yield func(chain) bool) {
+		// A former replica's current record may be one that was replaced, and the filter would leave it out.
+		if u.Previous == nil || u.Query.Filter == Replaced {
+			return
+		}
+		newer := chain{depth: -1, ok: true}
+		for depth := 1; u.setAt(slot, depth) != nil && newer.best != Never; depth++ {
+			newer = newer.extended(u.majority(u.setAt(slot, depth-1), slot, u.reachAt(depth-1, false)))
+			if !yield(newer.extended(u.majority(u.setAt(slot, depth), slot, u.reachAt(depth, true)))) {
+				return
+			}
+		}
+	}
+}
+
+// setAt returns the replicas that a slot had so many moves ago, nil if they are unknown.
+func (u *Union) setAt(slot, depth int) []string {
+	switch {
+	case depth == 0:
+		return u.Replicas(slot)
+	case depth == 1:
+		return u.Previous(slot)
+	case u.earlier != nil:
+		if sets := u.earlier(slot); depth <= len(sets) {
+			return sets[len(sets)-depth].Nodes
+		}
+	}
+	return nil
+}
+
+// endedTerms counts the terms of a node that have ended within a chain.
+func (u *Union) endedTerms(node string, slot, depth int) (n int) {
+	for ; depth > 0; depth-- {
+		if slices.Contains(u.setAt(slot, depth), node) && !slices.Contains(u.setAt(slot, depth-1), node) {
+			n++
+		}
+	}
+	return n
+}
+
+// reachAt returns the reach of the members of a chain's set: since when each has its share of that set's writes. In the
+// oldest set, it must also have its share of all earlier ones.
+func (u *Union) reachAt(depth int, isOldest bool) reach {
+	return func(node string, a *Answer, slot int) record.Version {
+		from, ended := Never, u.endedTerms(node, slot, depth)
+		since, kept := a.Former[slot]
+		switch kept = kept && ended == 1; {
+		case !isOldest && (kept || ended == 0):
+			from = record.Version{}
+		case kept:
+			from = record.At(since.Add(Margin(u.MaxSkew)))
+		}
+		if slices.Contains(u.Replicas(slot), node) {
+			from = earliest(from, u.coveredFrom(node, a, slot))
+		}
+		return record.Later(from, u.retainedFrom(a))
+	}
+}
+
+// retainedFrom returns since when a node has deleted none of its files.
+func (u *Union) retainedFrom(a *Answer) record.Version {
 	if a.Since.IsZero() {
 		return Never
 	}
 	return record.At(a.Since.Add(2 * Margin(u.MaxSkew)))
 }
 
-// needsPrevious reports whether the previous replicas of a slot cover the query, and its present ones alone don't.
-func (u *Union) needsPrevious(slot int) bool {
+// neededDepth returns the depth of the shortest chain that covers the query in a slot. It is 0 if the present replicas
+// do, or if no chain does.
+func (u *Union) neededDepth(slot int) int {
 	if from, _, _ := u.majority(u.Replicas(slot), slot, u.coveredFrom); !from.After(u.Query.From) {
-		return false
+		return 0
 	}
-	from, _, ok := u.knownWithPrevious(slot)
-	return ok && !from.After(u.Query.From)
+	for c := range u.chains(slot) {
+		if c.ok && !c.from.After(u.Query.From) {
+			return c.depth
+		}
+	}
+	return 0
 }
 
-// contributes reports whether the lines of a node count in a slot that needsPrevious.
-func (u *Union) contributes(node string, slot int) bool {
-	a, from := u.Answers[node], Never
-	switch {
-	case !a.inSync(slot):
-	case slices.Contains(u.Replicas(slot), node):
-		from = u.laterWritesFrom(node, a, slot)
-	case slices.Contains(u.Previous(slot), node):
-		from = u.earlierWritesFrom(node, a, slot)
+// contributes reports whether a line of a node counts in a chain.
+func (u *Union) contributes(node string, slot, depth int, l *Line) bool {
+	a := u.Answers[node]
+	if !a.inSync(slot) || u.retainedFrom(a).After(u.Query.From) {
+		return false
 	}
-	return !from.After(u.Query.From)
+	if _, kept := a.Former[slot]; kept && u.endedTerms(node, slot, depth) > 0 {
+		return true
+	}
+	return slices.Contains(u.Replicas(slot), node) && l.Version.After(earliest(a.Inherited[slot], u.Query.From))
 }

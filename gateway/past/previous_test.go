@@ -5,7 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/placement"
 )
 
 // The slot of x has moved from a, b and c to a, d and e at 100. The query is for 50 and later.
@@ -50,6 +52,52 @@ func TestPreviousReplicasStandInForNewOnes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			u := Union{Query: Query{Key: "x", From: version(50), To: version(200), Filter: row.filter}, Previous: abc,
 				Replicas: func(int) []string { return []string{"a", "d", "e"} }, Answers: row.answers}
+			from, ok := u.Known()
+			if covered := ok && !from.After(u.Query.From); covered != (row.want != refused) {
+				t.Fatalf("the answers are complete from %v on (%v), want %s", from.Time().Unix(), ok, row.want)
+			}
+			if got, _ := u.Merge(); row.want != refused && !reflect.DeepEqual(got, lines(row.want)) {
+				t.Errorf("the lines are %v, want %s", got, row.want)
+			}
+		})
+	}
+}
+
+// The slot of x has moved from a, b and c to a, b and d, and after the death of a to b, c and d. The query is for 50
+// and later.
+func TestAChainOfReplicaSets(t *testing.T) {
+	slot := hashring.SlotOf("x")
+	replica := func(covers int, text string) *Answer {
+		return &Answer{Same: true, Since: at(0), Late: map[int]time.Time{slot: at(covers)}, Lines: lines(text)}
+	}
+	returned := func(text string) *Answer {
+		a := replica(150, text)
+		a.Former, a.Inherited = map[int]time.Time{slot: at(0)}, map[int]record.Version{slot: version(40)}
+		return a
+	}
+	evicted := &Answer{Same: true, Since: at(0), Former: map[int]time.Time{slot: at(0)}}
+	const refused = "refused"
+	for name, row := range map[string]struct {
+		answers map[string]*Answer
+		want    string
+	}{
+		"a majority of each set": {want: "x9 x60 x120",
+			answers: map[string]*Answer{"b": replica(0, "x7 x60"), "c": returned("x9"), "d": replica(100, "x120")}},
+		"the set in between lacks one": {want: refused,
+			answers: map[string]*Answer{"b": replica(0, "x7"), "c": returned("x9")}},
+		"c had freed the slot": {want: refused,
+			answers: map[string]*Answer{"b": replica(0, "x7"), "c": replica(150, ""), "d": replica(100, "")}},
+		"c has backfilled, and b came late": {want: "x9",
+			answers: map[string]*Answer{"a": evicted, "b": replica(70, ""), "c": replica(0, "x9")}},
+		"c has missed the deletion": {want: "",
+			answers: map[string]*Answer{"a": evicted, "b": replica(0, ""), "c": returned("x9")}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sets := []*placement.ReplicaSet{{Nodes: abc(0)}, {Nodes: []string{"a", "b", "d"}}}
+			u := Union{Query: Query{Key: "x", From: version(50), To: version(200)}, Answers: row.answers,
+				Replicas: func(int) []string { return []string{"b", "c", "d"} },
+				Previous: func(int) []string { return sets[1].Nodes },
+				earlier:  func(int) []*placement.ReplicaSet { return sets }}
 			from, ok := u.Known()
 			if covered := ok && !from.After(u.Query.From); covered != (row.want != refused) {
 				t.Fatalf("the answers are complete from %v on (%v), want %s", from.Time().Unix(), ok, row.want)

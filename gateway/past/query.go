@@ -22,6 +22,9 @@ func (q Query) Parameters() url.Values {
 	if q.Former {
 		values.Set("former", "true")
 	}
+	if q.Returned {
+		values.Set("returned", "true")
+	}
 	if q.Binary {
 		values.Set("binary", binaryVersion)
 	}
@@ -37,7 +40,7 @@ func ParseQuery(text string) (q Query, err error) {
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
 	q.Filter, q.Binary = Filter(given.Get("filter")), given.Get("binary") == binaryVersion
-	q.Former = given.Get("former") == "true"
+	q.Former, q.Returned = given.Get("former") == "true", given.Get("returned") == "true"
 	if !given.Has("ceiling") { // earlier releases send none
 		given.Set("ceiling", record.Version{}.String())
 	}

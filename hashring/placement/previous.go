@@ -1,34 +1,42 @@
 package placement
 
 import (
-	"cmp"
 	"slices"
 )
 
-// PreviousSet returns the replica set that slot had just before its present one. It returns nil if the log doesn't
-// reach back that far, or has a gap there. The set is shared: read only.
-func (v *View) PreviousSet(slot int) *ReplicaSet {
+// maxEarlierSets bounds the work of a history query. Planned changes wait for backfills, so few of them overlap.
+const maxEarlierSets = 8
+
+// EarlierSets returns the last few replica sets that slot had before its present one, newest last. It goes back only as
+// far as the log has no gap. It is shared: read only.
+func (v *View) EarlierSets(slot int) []*ReplicaSet {
 	sets := v.tables.history[slot]
-	if len(sets) < 2 {
-		return nil
+	sets = sets[max(0, len(sets)-1-maxEarlierSets) : len(sets)-1]
+	for len(sets) > 0 && sets[0].Epoch < v.tables.afterGap {
+		sets = sets[1:]
 	}
-	_, logged := slices.BinarySearchFunc(v.tables.gens, sets[len(sets)-1].Epoch-1,
-		func(e Entry, generation uint64) int { return cmp.Compare(e.Generation, generation) })
-	if !logged {
-		return nil
+	return slices.Clip(sets)
+}
+
+// PreviousSet returns the last of EarlierSets, nil if there is none.
+func (v *View) PreviousSet(slot int) *ReplicaSet {
+	if sets := v.EarlierSets(slot); len(sets) > 0 {
+		return sets[len(sets)-1]
 	}
-	return sets[len(sets)-2]
+	return nil
 }
 
 // HistoryKeepers returns the identities of the nodes that slot has moved away from. They keep its history until
 // the new replicas have backfilled, since any other replica may die before that.
-func (v *View) HistoryKeepers(slot int) []string {
-	previous := v.PreviousSet(slot)
-	if previous == nil {
-		return nil
+func (v *View) HistoryKeepers(slot int) (keepers []string) {
+	for _, set := range v.EarlierSets(slot) {
+		for _, identity := range set.Nodes {
+			if !v.ReplicaSet(slot).Has(identity) && !v.tables.doc.IsLost(identity) && !slices.Contains(keepers, identity) {
+				keepers = append(keepers, identity)
+			}
+		}
 	}
-	former := slices.DeleteFunc(slices.Clone(previous.Nodes), v.ReplicaSet(slot).Has)
-	return slices.DeleteFunc(former, v.tables.doc.IsLost)
+	return keepers
 }
 
 // FormerMembers returns the members that pass, and were part of an earlier generation but not of this one, such as a

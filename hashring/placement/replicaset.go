@@ -71,6 +71,8 @@ type tables struct {
 	ring    *hashring.Ring  // the ring of the current generation
 	groups  []*group
 	epoch   uint64 // the latest of any replica set
+
+	afterGap uint64 // the generation that follows the last gap in the log; 0 if there is none
 }
 
 // A group is the slots that share a replica set now.
@@ -85,6 +87,11 @@ func newTables(doc *Document, prev *tables) *tables {
 	t := &tables{doc: doc, gens: doc.generations(), history: make([][]*ReplicaSet, hashring.Slots)}
 	for i := t.adopt(prev); i < len(t.gens); i++ {
 		t.add(i)
+	}
+	for i := range t.gens {
+		if t.followsGap(i) {
+			t.afterGap = t.gens[i].Generation
+		}
 	}
 	place := make(map[string]int, len(doc.Nodes))
 	for i, n := range doc.Nodes {
@@ -160,7 +167,7 @@ func (t *tables) add(i int) {
 	for _, n := range g.Nodes {
 		identity[n.ID] = Identity(n.ID, n.Disk)
 	}
-	gap := i > 0 && t.gens[i-1].Generation+1 != g.Generation
+	gap := t.followsGap(i)
 	shared := Shared{}
 	for slot, sets := range t.history {
 		ids := t.ring.Replicas(slot)
@@ -173,6 +180,11 @@ func (t *tables) add(i int) {
 		}
 		t.history[slot] = append(sets, shared.Of(&ReplicaSet{Epoch: g.Generation, Nodes: nodes}))
 	}
+}
+
+// followsGap reports whether the log lacks generations just before t.gens[i], and has earlier ones.
+func (t *tables) followsGap(i int) bool {
+	return i > 0 && t.gens[i-1].Generation+1 != t.gens[i].Generation
 }
 
 // ringOf returns the ring of a valid document's nodes.

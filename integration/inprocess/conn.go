@@ -1,6 +1,7 @@
 package inprocess
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"net/netip"
@@ -84,6 +85,11 @@ func (c *conn) isHeldLocked() bool {
 	return c.host.isHeldLocked(c.link()) || c.host.isHeldLocked(link{c.remote.Addr(), c.local.Addr()})
 }
 
+// isStalledLocked reports whether b is a node's query for history, and has to wait.
+func (c *conn) isStalledLocked(b []byte) bool {
+	return c.host.backfillsStall && nodeAddresses.Contains(c.local.Addr()) && bytes.HasPrefix(b, []byte("GET /past/"))
+}
+
 func (c *conn) fail(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
 }
@@ -127,7 +133,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 		case c.out.abandoned && !c.isHeldLocked(): // as with TCP, only the next write learns of it
 			c.out.reset = true
 			return len(b), nil
-		case c.out.size >= window:
+		case c.out.size >= window, c.isStalledLocked(b):
 			c.out.wait(c.writeDeadline)
 		default:
 			part := b[n:min(len(b), n+window-c.out.size)]

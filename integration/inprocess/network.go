@@ -24,6 +24,8 @@ type network struct {
 	isolated  map[netip.Addr]bool // all links of these machines are held
 	changed   chan struct{}       // closed and replaced whenever a link changes or a host dies
 	ports     uint16
+
+	backfillsStall bool // see Cluster.StallBackfills
 }
 
 // A link is one direction between two machines.

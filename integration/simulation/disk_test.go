@@ -30,7 +30,7 @@ func (n *node) openStore(by *process, rng *rand.Rand) (_ *slowStore, err error) 
 	d := n.disk.Load()
 	options := jsonstore.Options{
 		Node: n.name, Disk: n.diskID(), Manual: true, Now: n.now, At: s.at,
-		SegmentBytes: n.w.plan.segment, History: time.Minute, HistoryBytes: n.w.plan.history,
+		SegmentBytes: n.w.plan.segment, History: n.w.plan.retention(), HistoryBytes: n.w.plan.history,
 	}
 	if _, size := d.Space(); size > 0 { // as retention.go of kvnode does
 		options.HistoryBytes = size / 10

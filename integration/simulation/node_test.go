@@ -157,7 +157,7 @@ func (n *node) run(p *process) error {
 		ID: n.name, Disk: n.diskID(), Replicas: n.replicasFlag(), RebalanceAfter: w.plan.rebalance,
 		Service: service, HasData: options.HasData,
 		Key: local, Members: source.Members, Own: source.Documents.Snapshot, Roster: options.Peers.Roster,
-		Remembered: w.remembered(p), Progress: w.progress(p), LastOutage: source.Outage,
+		Remembered: w.remembered(p), Progress: w.progressForController(p), LastOutage: source.Outage,
 		Load:    w.load(p),
 		Leaving: asked, Remember: leaving.remember, Log: log,
 	})

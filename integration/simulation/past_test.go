@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 	"ringkv/integration/oracle"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -54,12 +55,17 @@ func (w *world) newPast(
 ) *repair.Backfill {
 	others := &history.Nodes{View: source.View, Ask: w.askNode(p), Timeout: 5 * time.Second,
 		Self: p.m.name, Random: w.random(fmt.Sprint("past of ", p.m.name, p.life)).Float64}
-	return &repair.Backfill{Replica: data, History: time.Minute, Ask: w.askNode(p),
-		Changes: others.Changes}
+	return &repair.Backfill{Replica: data, History: w.plan.retention(), Ask: w.askNode(p),
+		Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+			if w.plan.backfillLag > 0 {
+				poll.Pause(ctx, w.plan.backfillLag)
+			}
+			return others.Changes(ctx, q)
+		}}
 }
 
-// A backfillAsker asks for the progress of a node, with the state of its backfill. Controllers here don't learn of
-// that, so that slots also move while their history is being copied.
+// A backfillAsker asks for the progress of a node, with the state of its backfill. Without plan.keepsHistory,
+// controllers don't learn of that, so that slots also move while their history is being copied.
 type backfillAsker struct {
 	w  *world
 	by *process
@@ -73,6 +79,13 @@ func (a backfillAsker) Progress(ctx context.Context, m placement.Member) (placem
 	parts := a.w.nodeAt(m).look()
 	p.CopiesPast = parts == nil || parts.backfill.Busy()
 	return p, nil
+}
+
+func (w *world) progressForController(by *process) func(context.Context, placement.Member) (placement.Progress, error) {
+	if w.plan.keepsHistory {
+		return backfillAsker{w, by}.Progress
+	}
+	return w.progress(by)
 }
 
 // usePast asks what keys were, until done is closed.

@@ -54,6 +54,16 @@ type plan struct {
 	bank       bool  // users write several keys in one step instead: see bank
 
 	growth growth // set by planGrowth
+
+	keepsHistory bool          // nodes retain the history of the whole run, and changes wait for backfills
+	backfillLag  time.Duration // what each backfill takes longer
+}
+
+func (p *plan) retention() time.Duration {
+	if p.keepsHistory {
+		return 24 * time.Hour
+	}
+	return time.Minute
 }
 
 // A mix says how many of twenty operations are of which kind; the others are reads.

@@ -45,6 +45,7 @@ func init() {
 	for _, s := range scenarios {
 		withStatus.names = slices.Compact(append(withStatus.names, s.name))
 	}
+	withStatus.names = append(withStatus.names, deathInAChange.name)
 	flag.Var(&withStatus, "status", "judge the status under lasting faults with each seed, not only with one in seven; "+
 		"-status=NAME chooses the first fault among "+strings.Join(withStatus.names, ", "))
 }
@@ -65,8 +66,12 @@ func newStatusRun(w *world) *statusRun {
 	if i := slices.IndexFunc(scenarios, func(c scenario) bool { return c.name == withStatus.value }); i >= 0 {
 		first = scenarios[i]
 	}
+	dies := withStatus.value == deathInAChange.name || !withStatus.always() && w.random("whether a death").IntN(4) == 0
+	if dies {
+		first = deathInAChange
+	}
 	s.scenarios = []scenario{first}
-	if second := pick(rng, scenarios...); rng.IntN(3) > 0 && !second.onlyFirst {
+	if second := pick(rng, scenarios...); rng.IntN(3) > 0 && !second.onlyFirst && !dies {
 		s.scenarios = append(s.scenarios, second)
 	}
 	if slices.ContainsFunc(s.scenarios, func(c scenario) bool { return c.fills }) {
@@ -83,6 +88,8 @@ func newStatusRun(w *world) *statusRun {
 	}
 	if first.name == "eviction" {
 		w.plan.rebalance = 20 * time.Second
+	} else if dies {
+		s.planDeath()
 	}
 	w.plan.nodes, w.nodes, w.gateways = w.plan.first+spareNodes, nil, w.gateways[:w.plan.gateways]
 	for i := range w.plan.nodes {

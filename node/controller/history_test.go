@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +14,26 @@ func TestABackfillDelaysNoEviction(t *testing.T) {
 	s.progress["d"] = placement.Progress{Generation: 1, CopiesPast: true}
 	if d, why := propose(s); line(d) != "2: b c d" {
 		t.Errorf("propose = %s, %q, want that a is evicted", line(d), why)
+	}
+}
+
+func TestABackfillDelaysNoJoinWhileCopiesAreMissing(t *testing.T) {
+	for _, tt := range []struct{ before, placed, down, want string }{
+		{"a b c", "a b c d", "a", "2: a b c d e"},
+		{"b", "b d", "", "2: b d e"},
+	} {
+		running := strings.TrimPrefix(tt.placed, tt.down+" ")
+		s := seen(t, doc(t, tt.before, tt.placed), running+" e")
+		s.progress, s.changed, s.rebalanceAfter = reached(1, running), s.now, time.Hour
+		s.progress["d"] = placement.Progress{Generation: 1, CopiesPast: true}
+		if tt.down != "" {
+			s.down[tt.down] = s.now
+		}
+		if d, why := propose(s); line(d) != tt.want {
+			t.Errorf("propose = %s, %q, want %s", line(d), why, tt.want)
+		} else if len(d.Log) != 2 {
+			t.Errorf("the log has %d generations, and the backfill needs both", len(d.Log))
+		}
 	}
 }
 

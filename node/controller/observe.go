@@ -85,11 +85,11 @@ func (c *Controller) noteOutage(err error) time.Time {
 func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s *state) {
 	nodes := snap.Answering()
 	s.remembered = nodeclient.AskAll(ctx, nodes, c.o.Remembered)
-	s.progress = nodeclient.AskAll(ctx, nodes, c.o.Progress)
+	s.progress = nodeclient.AskAll(ctx, c.stillAnswering(nodes), c.o.Progress)
 	c.pollRosters(ctx, nodes, s)
 	s.separate()
 	if s.stored != nil && c.o.Load != nil {
-		s.loads = nodeclient.AskAll(ctx, nodes, c.o.Load)
+		s.loads = nodeclient.AskAll(ctx, c.stillAnswering(nodes), c.o.Load)
 		s.rooms = roomsOf(s.loads)
 		for _, m := range nodes {
 			if _, answered := s.loads[m.ID]; !answered {
@@ -108,6 +108,16 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 		s.stalled = c.pace.stalled(s.stored.Generation, s.progress, s.now)
 		s.moved = c.pace.moved
 	}
+}
+
+// stillAnswering leaves out the nodes that have fallen silent meanwhile. A timeout for each question would delay their
+// eviction.
+func (c *Controller) stillAnswering(nodes []placement.Member) []placement.Member {
+	snap := c.o.Members.Snapshot()
+	return slices.DeleteFunc(slices.Clone(nodes), func(m placement.Member) bool {
+		now := snap.Member(m.ID)
+		return now != nil && now.Silent
+	})
 }
 
 // write sets next in place of what was written at modified, and reports whether it did.

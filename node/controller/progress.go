@@ -27,17 +27,19 @@ func (s *state) catchingUp() (ids []string) {
 	return ids
 }
 
-// copying returns the nodes of the placement that copy history, or may do so once they are back.
-// If slots move meanwhile from replicas that have them, too few may know them.
+// copying returns the nodes of the placement that backfill history. A planned change waits for them, so that former
+// replicas have to keep the slots of only one move.
 func (s *state) copying() (ids []string) {
 	for _, n := range s.stored.Nodes {
-		since, down := s.down[n.ID]
-		if s.progress[n.ID].CopiesPast || down && s.now.Sub(since) < s.rebalanceAfter {
+		if s.progress[n.ID].CopiesPast {
 			ids = append(ids, n.ID)
 		}
 	}
 	return ids
 }
+
+// lacksCopies reports whether some keys have a copy too few. Then no change waits for history.
+func (s *state) lacksCopies() bool { return len(s.down) > 0 || len(s.stored.Nodes) < s.stored.Replicas }
 
 // mayCopy returns the nodes of the placement other than id that copy history, or don't say.
 func (s *state) mayCopy(id string) (ids []string) {
@@ -71,10 +73,10 @@ func (s *state) busy() bool {
 }
 
 // trimmed returns the stored placement without the part of its log that nobody needs any more. Once
-// all nodes have caught up, that is everything before the oldest epoch of a replica set. But the log
+// all nodes have backfilled, that is everything before the oldest epoch of a replica set. But the log
 // is also the only record of evicted nodes, which the status lists until they are given up.
 func (s *state) trimmed() *placement.Document {
-	if len(s.missing(s.stored))+len(s.catchingUp()) > 0 {
+	if len(s.missing(s.stored))+len(s.catchingUp())+len(s.copying()) > 0 {
 		return s.stored
 	}
 	oldest := s.stored.Generation

@@ -78,8 +78,7 @@ func TestAMoveHoldsBackWhatCanWait(t *testing.T) {
 	}
 }
 
-// If a replica that knows the past is replaced while another one copies it, too few know it. But a
-// copy that doesn't end keeps nobody out.
+// A backfill that doesn't end keeps nobody out.
 func TestWhoJoinsWaitsForThePast(t *testing.T) {
 	s := seen(t, doc(t, "a b c", "a b c d"), "a b c d e")
 	s.progress = reached(1, "a b c d")
@@ -93,12 +92,6 @@ func TestWhoJoinsWaitsForThePast(t *testing.T) {
 	s.changed = s.now.Add(-backfillWait)
 	if d, why := propose(s); line(d) != "2: a b c d e" {
 		t.Errorf("after an hour, propose = %s, %q, want that e joins", line(d), why)
-	}
-	s = seen(t, doc(t, "a b c", "a b c d"), "a b c e")
-	s.progress, s.changed, s.rebalanceAfter = reached(1, "a b c"), s.now, time.Minute
-	s.down = map[string]time.Time{"d": s.now}
-	if d, why := propose(s); d != nil || !strings.Contains(why, "backfill history: d") {
-		t.Errorf("while d restarts, propose = %s, %q, want that d copies history", line(d), why)
 	}
 }
 

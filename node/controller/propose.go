@@ -151,7 +151,7 @@ func (s *state) change() (*placement.Document, string, error) {
 		return nil, fmt.Sprintf("%s; first these nodes have to catch up with generation %d: %s",
 			t.why, s.stored.Generation, names(s.catchingUp())), nil
 	}
-	if ids := s.copying(); !t.urgent && len(ids) > 0 && s.waitsForBackfills(s.changed) {
+	if ids := s.copying(); !t.urgent && !s.lacksCopies() && len(ids) > 0 && s.waitsForBackfills(s.changed) {
 		return nil, fmt.Sprintf("%s; first these nodes have to backfill history: %s", t.why,
 			names(ids)), nil
 	}

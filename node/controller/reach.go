@@ -25,6 +25,7 @@ func (c *Controller) pollRosters(ctx context.Context, nodes []placement.Member, 
 	}) {
 		return
 	}
+	nodes = c.stillAnswering(nodes)
 	s.rosters = nodeclient.AskAll(ctx, nodes, func(ctx context.Context, m placement.Member) (membership.Roster, error) {
 		roster, err := c.o.Roster(ctx, m)
 		if errors.Is(err, nodeclient.ErrOutdated) {

@@ -185,13 +185,21 @@ func later(a, b time.Time) time.Time {
 // queryCoverage asks all nodes for their coverage of the slots.
 func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *past.Union {
 	view := b.Replica.View()
-	u := past.NewUnion(view, past.Query{Placement: view.Generation(), Most: 1, Former: true})
+	u := past.NewUnion(view, past.Query{Placement: view.Generation(), Most: 1, Former: true, Returned: true})
 	u.MaxSkew = b.Replica.Options().MaxSkew
+	gone := &past.Answer{Same: true} // has no history, so nobody waits for it
 	for slot := range slots {
 		u.Query.Slots.Add(slot)
+		for _, set := range view.EarlierSets(slot) {
+			for _, identity := range set.Nodes {
+				u.Answers[identity] = gone
+			}
+		}
+	}
+	for slot, since := range slots {
 		for _, identity := range u.Previous(slot) {
-			if !view.Document().HasLeft(identity) || b.Replica.Options().Now().Sub(slots[slot]) > leaverWait {
-				u.Answers[identity] = &past.Answer{Same: true} // stands for a node that is gone: nobody waits for it
+			if view.Document().HasLeft(identity) && b.Replica.Options().Now().Sub(since) <= leaverWait {
+				delete(u.Answers, identity)
 			}
 		}
 	}
@@ -203,7 +211,7 @@ func (b *Backfill) queryCoverage(ctx context.Context, slots map[int]time.Time) *
 			}
 			a, err := b.Ask(ctx, m, u.Query)
 			if errors.Is(err, nodeclient.ErrOutdated) {
-				return &past.Answer{Same: true}, nil // an older release, without history
+				return gone, nil // an older release, without history
 			}
 			return a, err
 		})

@@ -2,7 +2,9 @@ package repair_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -165,4 +167,42 @@ func TestAFailedWriteOfAFormerReplicaStaysOutOfTheHistory(t *testing.T) {
 		e.expectAt("k", e.At(0), "live")
 		e.expectAt("key", e.At(0), "")
 	})
+}
+
+// Replicas change again and again, and no backfill ends. Each write is on a, which dies, and on one other node.
+func TestHistoryOutlastsMovesWithoutBackfills(t *testing.T) {
+	for name, moves := range map[string][]string{
+		"a former replica returns": {"a b d", "b c d"},
+		"it is two moves back":     {"a b d", "b d e"},
+		"all are replaced twice":   {"a d e", "a e f", "b c f"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e := newEra(t, 0, false, "e", "f")
+				time.Sleep(time.Minute) // fake time
+				for _, stop := range e.stops {
+					stop()
+				}
+				var written []record.Version
+				for _, next := range moves {
+					for _, id := range e.in[1:] {
+						written = append(written, e.At(-time.Millisecond))
+						e.Write("k", written[len(written)-1], fmt.Sprint(len(written)-1), "a", id)
+						time.Sleep(5 * time.Millisecond)
+					}
+					e.Write("k", e.At(0), "", e.in...)
+					time.Sleep(3 * time.Minute) // the tombstone is collected
+					e.in = strings.Fields(next)
+					e.Move(e.in...)
+					time.Sleep(time.Minute)
+				}
+				e.Kill("a")
+				e.Kill("c")
+				e.Start("c")
+				for i, at := range written {
+					e.expectAt("k", at, fmt.Sprint(i))
+				}
+			})
+		})
+	}
 }

@@ -55,7 +55,7 @@ func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from recor
 	}
 	ownFiles := func(slot int) store.Counts {
 		if s := b.Replica.State(slot); s != nil {
-			return store.Counts{Dropped: s.Dropped}
+			return store.Counts{Dropped: s.Dropped, CopiedEarlier: s.Earlier.Made}
 		}
 		return store.Counts{}
 	}

@@ -50,10 +50,10 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 			continue
 		}
 		isFormer := !set.Has(r.self)
-		if isFormer && !(q.Former && r.keepsHistory(now.view, slot, s)) {
+		if isFormer && !q.Former {
 			continue
 		}
-		settled := r.asPlaced(s, set) || isFormer && s.Promised.Equal(set)
+		settled := r.asPlaced(s, set) || isFormer && r.hasEndedTerm(now.view, slot, s)
 		if !settled || hold(slot, s) != hold(slot, before.states[slot]) {
 			a.Others = append(a.Others, slot)
 			continue
@@ -66,40 +66,42 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 			a.Former[slot] = since
 		} else if since.After(a.Since) && since.After(needed) {
 			a.Late[slot] = since
+			if q.Returned {
+				r.addEndedTerm(a, now.view, slot, before.states[slot], q.From)
+			}
 		}
 	}
 	a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool {
 		slot := hashring.SlotOf(l.Key)
-		if _, isFormer := a.Former[slot]; !isFormer && !now.view.ReplicaSet(slot).Has(r.self) {
-			return true
+		_, hasEnded := a.Former[slot]
+		isReplica := now.view.ReplicaSet(slot).Has(r.self)
+		if hasEnded && isReplica {
+			return before.states[slot].Earlier.mayBeOutdated(l, q.From)
 		}
-		return before.states[slot].mayBeOutdated(l, q.From)
+		return !hasEnded && !isReplica || before.states[slot].term().mayBeOutdated(l, q.From)
 	})
 	return a, nil
 }
 
-// KeepsHistory reports whether a slot has moved away from this node, and its new replicas may need the history here.
-func (r *Replica) KeepsHistory(slot int) bool {
-	view := r.View()
-	return view != nil && !r.store.Stats().PastSince.IsZero() && r.keepsHistory(view, slot, r.State(slot))
-}
-
-func (r *Replica) keepsHistory(view *placement.View, slot int, s *State) bool {
-	return s != nil && s.InSync != nil && !s.KnownSince().IsZero() && s.InSync.Equal(view.PreviousSet(slot)) &&
-		slices.Contains(view.HistoryKeepers(slot), r.self)
-}
-
-// mayBeOutdated reports whether a line claims to be a key's record at from, although this node may have missed the
-// key's deletion before that time: see Inherited.
-func (s *State) mayBeOutdated(l past.Line, from record.Version) bool {
-	return s != nil && !s.Inherited.IsZero() && !l.Version.After(s.Inherited) && !l.Version.After(from) &&
-		s.KnownSince().After(from.Moment())
+// addEndedTerm reports this node's earlier coverage of a slot, if that has moved away and come back.
+func (r *Replica) addEndedTerm(a *past.Answer, view *placement.View, slot int, s *State, from record.Version) {
+	t, kept := r.endedTerm(view, slot, s)
+	if !kept {
+		return
+	}
+	a.Former[slot] = t.Since
+	if doubtful := s.term().doubtfulUpTo(from); !doubtful.IsZero() {
+		if a.Inherited == nil {
+			a.Inherited = map[int]record.Version{}
+		}
+		a.Inherited[slot] = doubtful
+	}
 }
 
 // counts returns which of the store's files are valid history of a slot.
 func (s *standing) counts(slot int) store.Counts {
 	if state := s.states[slot]; state != nil {
-		return store.Counts{Dropped: state.Dropped, Copied: state.Copied.Made}
+		return store.Counts{Dropped: state.Dropped, Copied: state.Copied.Made, CopiedEarlier: state.Earlier.Made}
 	}
 	return store.Counts{}
 }

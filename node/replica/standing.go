@@ -12,7 +12,7 @@ type standing struct {
 	view   *placement.View // nil while no placement is known
 	states [hashring.Slots]*State
 	others []wire.SlotHold // slots whose state differs from the placement of view
-	held   []int           // slots, in order, of which this node is a replica in view, or still has a copy
+	held   []int           // slots, in order, of which this node is a replica in view, or keeps the history
 	epoch  uint64          // see wire.SlotReport.Epoch
 	swaps  uint64          // Replica.swaps before the states were read
 }
@@ -38,7 +38,7 @@ func (r *Replica) standing() *standing {
 		}
 		if view != nil {
 			next.epoch = max(next.epoch, s.promisedBeside(view.ReplicaSet(slot), view.Generation()))
-			if s != nil && s.InSync != nil || view.ReplicaSet(slot).Has(r.self) {
+			if view.ReplicaSet(slot).Has(r.self) || r.keepsTerm(view, slot, s) {
 				next.held = append(next.held, slot)
 			}
 		}

@@ -43,6 +43,9 @@ type State struct {
 	// Inherited is the watermark with which this node got in sync at Since. It may have missed deletions up to there,
 	// so for a time before Since, its own records up to there prove nothing. Older releases don't store it.
 	Inherited record.Version `json:"inherited_watermark,omitzero"`
+	// Earlier is the term before the present one, if the slot came back before it was dropped. It is no promise, and
+	// older releases don't store it.
+	Earlier Term `json:"earlier_term,omitzero"`
 	// Dropped is when the slot's records were last dropped. Older files of the store aren't valid
 	// history of the slot: keys may have been deleted while this node was no replica.
 	Dropped time.Time `json:"dropped,omitzero"`
@@ -129,6 +132,7 @@ func (s *State) fenced(v record.Version) *State {
 func (s *State) caughtUp(watermark record.Version, missed bool) *State {
 	next := *s.fenced(watermark)
 	if missed {
+		next.Earlier = s.term()
 		next.Since, next.Copied = time.Time{}, Copied{}
 	}
 	next.InSync, next.History = s.Promised, []*placement.ReplicaSet{s.Promised}

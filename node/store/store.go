@@ -109,6 +109,8 @@ type Counts struct {
 	// Copied is the time of the slot's backfill: see Store.KeepPast. Files of other backfills are
 	// ignored.
 	Copied time.Time
+	// CopiedEarlier is the time of one more valid backfill, from before the slot moved away and came back.
+	CopiedEarlier time.Time
 }
 
 // An OldLine is a line of history from another node. Until is when it was superseded, zero if it

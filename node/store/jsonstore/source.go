@@ -37,7 +37,7 @@ func (src *source) name() string {
 // validFor reports whether the file is part of the history of the slot that c describes.
 func (src *source) validFor(c store.Counts) bool {
 	if src.retained.IsBackfill() {
-		return src.made.Equal(c.Copied)
+		return src.made.Equal(c.Copied) || src.made.Equal(c.CopiedEarlier)
 	}
 	return !src.made.Before(c.Dropped)
 }
