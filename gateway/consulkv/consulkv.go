@@ -31,6 +31,7 @@ import (
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
+	"ringkv/hashring/placement"
 )
 
 // A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
@@ -73,6 +74,8 @@ type Migration interface {
 type Options struct {
 	Store   Store
 	Watcher Watcher
+	// View tells stale reads since when a quorum is lost. It may be nil, or return nil.
+	View func() *placement.View
 	// Datacenter returns the name of Consul's datacenter, empty while it isn't known. Requests for
 	// another one are refused, unless Datacenters has it. See DatacenterOf. Without Consul, it is nil.
 	Datacenter func() string
@@ -138,7 +141,7 @@ func newServer(r *httpapi.Router, o Options) *server {
 	s := &server{Options: o, router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
 	s.store, s.extras = guarded(o)
-	s.Store, s.Watcher = nil, nil
+	s.Store, s.Watcher, s.outage.view = nil, nil, o.View
 	// The quota for heads is a part of that for all that is optional. To be out of them is no limit that the
 	// status reports.
 	s.spare = (*limits.Limit)(nil).Budget(s.values.MaxInflight/2, "")
@@ -227,22 +230,34 @@ func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (er
 	if q.client, err = s.router.Guard(r); err != nil {
 		return err
 	}
-	if machine := staging.MachineOf(r.Context()); machine != nil && r.Method == http.MethodGet && s.checkPlace(q) == nil {
-		if q.view, err = machine.Read(r.Context(), q.client, q.key, q.prefix); err != nil {
-			return err
-		}
-		defer q.view.Close()
+	if q.stale && r.Method == http.MethodGet && s.ReadOnly == "" { // the past has no last replica
+		return s.serveStale(w, r, q)
 	}
+	closeView, err := s.openView(r.Context(), r, q)
+	if err != nil {
+		return err
+	}
+	defer closeView()
 	defer s.trackReader(w, r, q)()
-	switch {
-	case r.Method == http.MethodPut:
+	switch r.Method {
+	case http.MethodPut:
 		return s.put(w, r, q)
-	case r.Method == http.MethodDelete:
+	case http.MethodDelete:
 		return s.delete(w, r, q)
-	case q.stale && s.ReadOnly == "": // the past has no last replica
-		return s.readStale(w, r, q)
 	}
 	return s.readKeys(w, r, q)
+}
+
+// openView sets q.view for a read below /as/MACHINE.
+func (s *server) openView(ctx context.Context, r *http.Request, q *query) (closeView func(), err error) {
+	machine := staging.MachineOf(ctx)
+	if machine == nil || r.Method != http.MethodGet || s.checkPlace(q) != nil {
+		return func() {}, nil
+	}
+	if q.view, err = machine.Read(ctx, q.client, q.key, q.prefix); err != nil {
+		return nil, err
+	}
+	return q.view.Close, nil
 }
 
 // readKeys serves a GET.

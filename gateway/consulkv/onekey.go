@@ -17,7 +17,7 @@ import (
 
 var errNoKey = badRequest("Missing key name")
 
-// consistent are the options of all reads, even if the client asks for ?stale: see readStale.
+// consistent are the options of all reads, even if the client asks for ?stale: see serveStale.
 var consistent guard.ReadOptions
 
 // get answers with what one key holds.

@@ -1,14 +1,15 @@
 package consulkv
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/internal/staleness"
 )
 
@@ -16,29 +17,38 @@ import (
 // consul-template ask for ?stale by default, and would take an old value for the new one. In place of the error for a
 // missed quorum, the last replicas answer, as Consul's last server does: see package staleness.
 
-// outageTTL is how long after an answer from last replicas the outage is taken to go on.
-const outageTTL = time.Minute
+// rolloutWait is how long a read from last replicas waits for the table of rollouts, which may have no quorum either.
+const rolloutWait = 300 * time.Millisecond
 
-// An outage remembers that a read has waited for a quorum in vain, so that the next ones needn't.
-type outage struct{ seen atomic.Pointer[time.Time] }
-
-func (o *outage) goesOn() bool {
-	seen := o.seen.Load()
-	return seen != nil && time.Since(*seen) < outageTTL
-}
-
-// readStale serves a GET with ?stale.
-func (s *server) readStale(w http.ResponseWriter, r *http.Request, q *query) error {
-	if q.index == 0 && s.outage.goesOn() {
-		if err := s.readFromLastReplicas(w, r, q); !mayReadAgain(w, err) {
+// serveStale serves a GET with ?stale. Its patience counts from the loss of the quorum.
+func (s *server) serveStale(w http.ResponseWriter, r *http.Request, q *query) (err error) {
+	loss, opening := s.outage.lossOf(q), r.Context()
+	left := patience.Of(opening) - time.Since(loss.since)
+	isOverdue := loss.isOpen() && left <= 0 || s.outage.goesOn()
+	if loss.isOpen() || isOverdue {
+		var cancel context.CancelFunc
+		opening, cancel = context.WithTimeout(patience.With(opening, 0), rolloutWait)
+		defer cancel()
+	}
+	closeView, err := s.openView(opening, r, q)
+	if err != nil {
+		return err
+	}
+	defer closeView()
+	defer s.trackReader(w, r, q)()
+	if loss.isOpen() {
+		r = r.WithContext(patience.With(r.Context(), max(left, 0)))
+	}
+	if q.index == 0 && isOverdue {
+		if err := s.readFromLastReplicas(w, r, q, loss); !mayReadAgain(w, err) {
 			return err
 		}
 	}
-	err := s.readKeys(w, r, q)
-	if !mayReadAgain(w, err) {
+	if err = s.readKeys(w, r, q); !mayReadAgain(w, err) {
+		loss.closeIfAnswered(err)
 		return err
 	}
-	if last := s.readFromLastReplicas(w, r, q); !errors.Is(last, staleness.ErrHasQuorum) {
+	if last := s.readFromLastReplicas(w, r, q, loss); !errors.Is(last, staleness.ErrHasQuorum) {
 		return last
 	}
 	return err
@@ -58,7 +68,7 @@ func mayReadAgain(w http.ResponseWriter, err error) bool {
 }
 
 // readFromLastReplicas serves a GET without waiting, and past the folder cache.
-func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, original *query) (err error) {
+func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, original *query, loss quorumLoss) (err error) {
 	q := *original
 	q.bound = new(staleness.Bound)
 	if !q.prefix {
@@ -72,6 +82,8 @@ func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, or
 		s.outage.seen.Store(new(time.Now()))
 	} else if errors.Is(err, staleness.ErrHasQuorum) {
 		s.outage.seen.Store(nil)
+	} else {
+		loss.closeIfAnswered(err)
 	}
 	return err
 }

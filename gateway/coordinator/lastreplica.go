@@ -22,6 +22,15 @@ import (
 // getStale reads any one replica. A move that is blocked leaves no replica that answers such a read, but one of the
 // earlier ones may still stand in.
 func (c *Coordinator) getStale(ctx context.Context, key string, opt getOptions) (record.Record, error) {
+	if view := c.view(); view != nil && opt.nodeFilter == nil && !view.QuorumLost(hashring.SlotOf(key)).IsZero() {
+		brief, cancel := context.WithTimeout(ctx, c.timing.timeout/8) // a new replica may wait for the silent ones
+		defer cancel()
+		if rec, err := c.get(brief, key, opt); err == nil {
+			return rec, nil
+		} else if rec, err := c.getFromLastReplica(ctx, key, new(staleness.Bound)); err == nil {
+			return rec, nil
+		}
+	}
 	rec, err := c.get(ctx, key, opt)
 	if errors.Is(err, ErrQuorumUnavailable) && opt.nodeFilter == nil {
 		if rec, err := c.getFromLastReplica(ctx, key, new(staleness.Bound)); err == nil {

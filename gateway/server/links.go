@@ -98,17 +98,21 @@ func (l links) hasLasted(d time.Duration) bool {
 }
 
 // mayHaveStandIn reports whether some usable node may answer stale reads in place of a quorum. This gateway must have
-// seen it pass its checks since before the last other node went down.
+// seen it pass its checks while the last other node went down.
 func (l links) mayHaveStandIn() bool {
 	var lost time.Time
 	for _, n := range l.view.Down() {
-		if n.Since.After(lost) {
+		if !l.usable[n.ID] && n.Since.After(lost) {
 			lost = n.Since
 		}
 	}
-	for id := range l.usable {
-		if lost.IsZero() || l.view.PassesSince(id, lost.Add(-time.Nanosecond)) {
-			return true
+	for slot := range hashring.Slots {
+		set := l.view.ReplicaSet(slot)
+		for _, identity := range set.Nodes {
+			if l.usable[placement.NodeID(identity)] &&
+				(lost.IsZero() || l.view.PassedWhileWritable(identity, set, lost.Add(-time.Nanosecond))) {
+				return true
+			}
 		}
 	}
 	return false

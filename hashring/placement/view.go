@@ -3,6 +3,7 @@ package placement
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"ringkv/hashring"
@@ -24,6 +25,9 @@ type View struct {
 	peers    map[string]peer // the nodes of the placement, by id
 
 	passing, down []RingNode
+
+	silences       map[string]silence // by identity
+	lastQuorumLost func() time.Time
 }
 
 // A peer is a node of the placement as membership knows it.
@@ -54,6 +58,8 @@ func (v *View) Next(doc *Document, snap *Snapshot) *View {
 	}
 	next := &View{tables: t, snap: snap}
 	next.meet(v)
+	next.noteSilences(v)
+	next.lastQuorumLost = sync.OnceValue(next.findLastQuorumLost)
 	next.fill()
 	next.passing, next.down = next.nodes(true), next.nodes(false)
 	return next
@@ -141,10 +147,9 @@ func (v *View) History(slot int) []*ReplicaSet { return slices.Clip(v.tables.his
 func (v *View) Replicas(slot int) []Replica { return v.replicas[slot] }
 
 // PassesSince reports whether this process has seen a node of the placement pass its checks ever since a time.
-func (v *View) PassesSince(id string, since time.Time) bool {
-	p := v.peers[id]
-	return p.Passing && !p.back.After(since)
-}
+func (v *View) PassesSince(id string, since time.Time) bool { return v.peers[id].passesSince(since) }
+
+func (p peer) passesSince(since time.Time) bool { return p.Passing && !p.back.After(since) }
 
 // A RingNode is a node of the placement.
 type RingNode struct {

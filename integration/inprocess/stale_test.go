@@ -292,3 +292,76 @@ func TestALastNodeThatMayLackWritesAnswersNoStaleRead(t *testing.T) {
 		})
 	}
 }
+
+// Each gateway gets only one request after each event, so none of them relies on an earlier, patient client.
+func TestTheFirstStaleReadOfAnOutageIsQuick(t *testing.T) {
+	t.Parallel()
+	paths := []string{"/v1/kv/app/?recurse&stale", "/v1/kv/app/?keys&max_stale=1h", "/v1/kv/%s?stale", "/kv/%s?stale",
+		"/as/web-1/v1/kv/%s?stale", "/as/web-1/v1/kv/app/?recurse&stale", "/v1/kv/app/?recurse&stale&per_page=5"}
+	for name, tc := range map[string]struct {
+		nodes int
+		hang  bool
+		after time.Duration
+	}{
+		"killed":  {3, false, 10 * time.Second},
+		"hung":    {3, true, 10 * time.Second},
+		"evicted": {5, true, 90 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inprocess.Test(t, inprocess.Options{Nodes: tc.nodes, Gateways: len(paths)}, func(t *testing.T, c *inprocess.Cluster) {
+				c.Store(t, "g1", inprocess.Keys{"app/key": "value"})
+				var ring struct{ Owners []struct{ ID string } }
+				if err := c.Client.Ask(t, c.Address(t, "g1"), "/ring/owners?key=app/key", &ring); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(twoRounds / 2)
+				for _, owner := range ring.Owners[1:] {
+					if tc.hang {
+						c.Isolate(t, owner.ID)
+					}
+					c.Kill(t, owner.ID)
+				}
+				expectAnswers := func(when string) {
+					for i, path := range paths {
+						began, gateway := time.Now(), c.Gateways()[i]
+						status, header, body := getAt(t, c, gateway, strings.ReplaceAll(path, "%s", "app/key"))
+						if took := time.Since(began); status != 200 || header.Get("Ringkv-Stale") == "" || took > time.Second {
+							t.Errorf("%s, %s gets %d %.200s in %v", when, path, status, body, took)
+						}
+						if status, _, body := getAt(t, c, gateway, "/readyz"); status != 200 {
+							t.Errorf("%s, /readyz gets %d %s", when, status, body)
+						}
+					}
+				}
+				time.Sleep(tc.after)
+				expectAnswers("at first")
+				for range 2 {
+					time.Sleep(time.Minute)
+					resume := c.Isolate(t, ring.Owners[0].ID)
+					time.Sleep(4 * time.Second)
+					resume()
+					time.Sleep(time.Second)
+					expectAnswers("after a pause of the last replica")
+				}
+			})
+		})
+	}
+}
+
+// Two dead nodes were a majority of an earlier replica set, whose handoff has ended in time.
+func TestStaleReadsOutlastAStallAfterTwoEvictions(t *testing.T) {
+	t.Parallel()
+	o := inprocess.Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "5s"}}
+	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
+		keys := storeFolder(t, c, 20)
+		for _, id := range []string{"n4", "n5"} {
+			c.Kill(t, id)
+			time.Sleep(twoRounds / 2)
+		}
+		listStale(t, c, "g1", api.QueryOptions{}).expect(t, keys, true)
+		reconnect2, reconnect3 := c.Isolate(t, "n2"), c.Isolate(t, "n3")
+		time.AfterFunc(4*time.Second, func() { reconnect2(); reconnect3() })
+		listStale(t, c, "g1", api.QueryOptions{}).expect(t, keys, true)
+	})
+}

@@ -73,7 +73,7 @@ func (g *gateway) start() {
 	changes := watch.New(watching)
 	then := &history.Transactions{Outcome: co.Outcome, Source: &history.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
-	keys := consulkv.Options{Store: co, Watcher: changes,
+	keys := consulkv.Options{Store: co, Watcher: changes, View: source.View,
 		Sessions: sessions.OfCluster(local.api(), nil, service, source)}
 	api := consulAPI(co, keys, then, gate)
 	stream.Mount(api, stream.Options{Watcher: changes, History: then})

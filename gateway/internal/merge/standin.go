@@ -13,7 +13,7 @@ import (
 //
 //  1. holds all of the slot, in the latest epoch in which any node that has answered was in sync,
 //  2. has a wire.Proof for the slot, and
-//  3. has passed its checks ever since that proof, as far as this process has seen.
+//  3. has passed its checks from that proof until the quorum was lost, as far as this process has seen.
 
 // ChooseStandIns makes Keys and Record take the records of these slots from stand-ins. Those have every write that was
 // acknowledged before asOf. ok is false if some slot has none. asked is when the first request was sent. Call
@@ -30,8 +30,7 @@ func (s *Round) ChooseStandIns(slots []int, asked time.Time) (asOf time.Time, ok
 			h, holds := a.hold(slot, set, false)
 			age, proven := a.ProofAge(slot)
 			at := asked.Add(-age)
-			if !known || !holds || !h.Whole || h.Since != base || !proven ||
-				!s.View.PassesSince(placement.NodeID(a.Node), at) {
+			if !known || !holds || !h.Whole || h.Since != base || !proven || !s.hasStayed(a.Node, slot, base, at) {
 				continue
 			}
 			if s.standIns[slot] = append(s.standIns[slot], a.Node); at.After(best) {
@@ -45,6 +44,14 @@ func (s *Round) ChooseStandIns(slots []int, asked time.Time) (asOf time.Time, ok
 		}
 	}
 	return asOf, true
+}
+
+// hasStayed is the third condition, for a node that is in sync in an epoch of a slot.
+func (s *Round) hasStayed(identity string, slot int, epoch uint64, proven time.Time) bool {
+	return s.View.PassesSince(placement.NodeID(identity), proven) ||
+		slices.ContainsFunc(s.View.History(slot), func(set *placement.ReplicaSet) bool {
+			return set.Epoch == epoch && s.View.PassedWhileWritable(identity, set, proven)
+		})
 }
 
 // newestAtStandIns returns the newest record of a key among some nodes. It is unsettled if one has it damaged.

@@ -122,7 +122,7 @@ func (o *Options) ownedKeys() ownedKeys {
 // forwards the rest of Consul's API to the agent.
 func (o *Options) mountConsulAPI(router *httpapi.Router) {
 	api := consulkv.Options{Store: o.Store, Watcher: o.Watcher, Datacenter: o.Datacenter, Datacenters: o.Datacenters,
-		Readers: o.Readers, Outdated: o.Outdated, ObserveTxn: o.ObserveTxn}
+		Readers: o.Readers, Outdated: o.Outdated, ObserveTxn: o.ObserveTxn, View: o.View}
 	if o.Consul != nil {
 		api.Consul, api.Sessions = o.Consul, o.Sessions
 	}

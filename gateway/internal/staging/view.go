@@ -107,7 +107,7 @@ func (v *View) open(ctx context.Context) error {
 	s.mu.Unlock()
 	if !watched {
 		// No lease is renewed while the table has no quorum, and keys that do have one must stay readable.
-		if _, err := s.refresh(ctx); err != nil && !errors.Is(err, guard.ErrQuorumUnavailable) {
+		if _, err := s.refresh(ctx); err != nil && !errors.Is(err, guard.ErrQuorumUnavailable) && ctx.Err() == nil {
 			return err
 		}
 	} else if len(v.stagesIn(table)) > 0 {

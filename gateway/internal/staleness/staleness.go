@@ -3,11 +3,12 @@
 //	12:00:00  anti-entropy finds a level with b: a has a proof as of 12:00:00      node/repair/proof.go
 //	12:00:09  b and c die
 //	12:01:00  GET ?stale misses its quorum, and asks for proofs                    coordinator/lastreplica.go
-//	          the gateway has seen a pass its checks since 12:00:00, so a counts   merge/standin.go
+//	          the gateway has seen a pass its checks until 12:00:09, so a counts   merge/standin.go
 //	          200, X-Consul-LastContact: 60000                                     consulkv/stale.go
 //
 // A lone replica may lack acknowledged writes. Without the proof, and without the gateway's own evidence that the node
-// wasn't away since, a node that returns during an outage would answer with false 404s and shrunken folders.
+// wasn't away while others took writes, a node that returns during an outage would answer with false 404s and shrunken
+// folders.
 package staleness
 
 import (
