@@ -98,6 +98,8 @@ type Report struct {
 	Tombstones int64    `json:"tombstones"`        // deleted keys that await garbage collection
 	Failure    string   `json:"failure,omitempty"` // why the node can't serve, and what to do
 	Leaving    *Leaving `json:"leaving,omitempty"` // nil unless the node was asked to leave
+	// WriteError is why its last write has failed, unless a full disk explains that.
+	WriteError string `json:"write_error,omitempty"`
 }
 
 // Leaving is how far a node has come in leaving the cluster.
@@ -139,6 +141,8 @@ type Facts struct {
 	// Refusals has the words of each node that refuses it for another cause, and Unreached the error of the connection
 	// to each node that runs according to others. Both are by node id.
 	Refusals, Unreached map[string]string
+	// OutdatedDisks has the key of the high-water mark of each node that has refused its data directory, by identity.
+	OutdatedDisks map[string]string
 	// GatewayOutdated says that keys fail, and that the nodes have a later placement than View.
 	GatewayOutdated bool
 	// NeedsConsul says that some requests fail while Consul does.
@@ -281,7 +285,7 @@ func (f *Facts) damagedNodes() (n int) {
 func (f *Facts) whyReadOnly() string {
 	kinds := slices.Compact(slices.Sorted(maps.Values(f.Copies.Impediments)))
 	switch {
-	case len(kinds) > 1:
+	case len(kinds) > 1, slices.ContainsFunc(f.Copies.FullDisks, f.failsToWrite):
 		return "too many nodes refuse writes"
 	case slices.Contains(kinds, wire.DiskIsSlow):
 		return "too many disks are slow"

@@ -19,7 +19,12 @@ func (f *Facts) adviseOnDown(s *Status) {
 	}
 	var todo []Todo
 	var gone []string // ids for kvnode remove
+	var outdated []placement.Node
 	down := func(n placement.Node, trouble, do string) {
+		if f.isOutdated(n) {
+			outdated = append(outdated, n)
+			return
+		}
 		if r := f.Reports[n.ID]; r != nil && r.Failure != "" && (f.Copies.Answered[n.ID] || f.isEvicted(n.ID)) {
 			s.addFailure(n.ID, r.Failure)
 			return
@@ -39,7 +44,11 @@ func (f *Facts) adviseOnDown(s *Status) {
 		}
 		if noQuorum && slices.ContainsFunc(f.View.Joining(),
 			func(m placement.Member) bool { return m.ID == n.ID }) {
-			down(n.Node, fmt.Sprintf(replaced, n.ID), restore)
+			do := restore
+			if f.OutdatedDisks[placement.Identity(n.ID, n.Disk)] != "" {
+				do = "start it with a copy of that disk that isn't outdated"
+			}
+			down(n.Node, fmt.Sprintf(replaced, n.ID), do)
 			continue
 		}
 		do := "start it. If its disk is lost, start it without its data"
@@ -63,12 +72,14 @@ func (f *Facts) adviseOnDown(s *Status) {
 			todo, gone = append(todo, Todo{fmt.Sprintf(replaced, id), restore}), append(gone, id)
 		}
 	}
-	if f.View.Document().Nodes[0].Disk != "" { // a fixed list of nodes can't be changed
+	// A fixed list of nodes can't be changed. And outdated data may bring a quorum back without a removal.
+	if f.View.Document().Nodes[0].Disk != "" && (!noQuorum || len(outdated) == 0) {
 		for i := range todo {
 			todo[i].Do += f.removalAdvice(gone, noQuorum, s.RoomLacking > 0)
 		}
 	}
-	s.Todo = slices.Insert(s.Todo, 0, todo...)
+	stopped := slices.DeleteFunc(gone, func(id string) bool { return f.Reports[id] != nil })
+	s.Todo = slices.Insert(s.Todo, 0, append(todo, f.adviseOnOutdated(outdated, stopped)...)...)
 }
 
 // removalAdvice says how to remove lost nodes from the cluster.

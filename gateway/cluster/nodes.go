@@ -35,6 +35,8 @@ func (f *Facts) addNodes(s *Status) {
 			Slots: n.Slots, Report: f.Reports[n.ID]}
 		if f.Copies.Answered[n.ID] || f.isOwnFault(n.ID) {
 			row.State, row.Reason = f.stateOfPlaced(n.ID)
+		} else if f.isOutdated(n.Node) {
+			row.Reason = "data is outdated"
 		}
 		s.Nodes = append(s.Nodes, row)
 	}
@@ -77,6 +79,8 @@ func (f *Facts) stateOfPlaced(id string) (state, reason string) {
 		return stateUp, reasonSilent
 	case slices.Contains(f.Copies.Outdated, id):
 		return stateUp, "placement is outdated"
+	case f.failsToWrite(id):
+		return stateUp, "fails to write"
 	case f.Copies.Impediments[id] != 0:
 		return stateUp, impedimentNotes[f.Copies.Impediments[id]]
 	case f.Copies.Behind[id] > 0, slices.Contains(f.Copies.CutOff, id):

@@ -23,6 +23,9 @@ const (
 func (f *Facts) adviseOnRoom(s *Status) {
 	for _, n := range s.Nodes {
 		switch c := f.Copies.Conditions[n.ID]; {
+		case f.failsToWrite(n.ID):
+			s.add("check the free inodes (df -i), the quota and the permissions of its data directory, and the node's limits "+
+				"on files. It needs no restart", "%s fails to write: %s", n.ID, printable(f.Reports[n.ID].WriteError))
 		case slices.Contains(f.Copies.FullDisks, n.ID):
 			s.add(f.roomAdvice(n.ID), "%s rejects writes of new values, since its disk is full", n.ID)
 			if s.Move != nil && slices.Contains(s.Move.Waiting, n.ID) {
@@ -59,6 +62,12 @@ func (f *Facts) adviseOnRoom(s *Status) {
 	for _, n := range nodes {
 		s.add(f.roomAdvice(lacking[0].ID), trouble, n.ID, lacks(lacking))
 	}
+}
+
+// failsToWrite reports whether a node's disk refuses writes for another cause than a lack of free bytes.
+func (f *Facts) failsToWrite(id string) bool {
+	r := f.Reports[id]
+	return r != nil && r.WriteError != "" && r.Failure == ""
 }
 
 // roomAdvice says how a node gets more room.

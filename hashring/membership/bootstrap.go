@@ -15,7 +15,7 @@ func (s *Source) waitsForPlacement() string {
 	switch answered := !s.Documents.LastContact().IsZero(); {
 	case answered && len(withData) > 0:
 		return fmt.Sprintf("Consul has lost the placement of %s, which is restored once most of that cluster's nodes "+
-			"run: start them", few(withData))
+			"run: start them, or `kvnode remove` those whose disks are lost", few(withData))
 	case answered && len(running) < expected:
 		return fmt.Sprintf("Consul has no placement, and -bootstrap-expect waits for %d nodes, of which %d can be "+
 			"reached: start the nodes that have data or, for a new cluster, more empty ones", expected, len(running))

@@ -41,6 +41,7 @@ func TestUpgrade(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{lastRelease, upgradeWithLocksHeld},
+		{"during a join", upgradeDuringAJoin},
 		{"static", upgradeWithoutConsul},
 		{beforeReserve, upgradeOnNearlyFullDisks},
 		{beforeClusterIDs, upgradeToClusterIDs},

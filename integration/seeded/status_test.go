@@ -15,6 +15,19 @@ var statusBugs = []testedBug{
 		"return names(lacking)", "return names(lacking[:0])"},
 		statusSeeds + "eviction"},
 
+	// The advice leads nowhere.
+	{bug{"outdated node is only called down", "node/server/outdated.go", "n.marks.NoteRefusal(ctx)", ""},
+		"./integration/inprocess -run TestAdviceOnRestoredSnapshots"},
+	{bug{"refusal of a clone lasts", "node/highwater/keeper.go", `next.Refused = ""`, ""},
+		"./integration/inprocess -run TestTheRefusalOfAClone"},
+	{bug{"lost disks get no advice without a placement", "gateway/cluster/outdated.go", " && m.Disk == n.Disk", ""},
+		"./integration/inprocess -run TestAdviceOnTwoLostDisks"},
+	{bug{"unknown path is an empty folder", "gateway/httpapi/router.go",
+		`strings.Contains(c.Request.URL.Path, "/v1/kv/")`, "false"},
+		"./integration/inprocess -run TestAnAddressWithAnUnknownPath"},
+	{bug{"lack of inodes doesn't show", "node/store/jsonstore/segment.go", "free > s.reserve.Size()", "free < 0"},
+		"./node/store/jsonstore -run TestRefusedWritesShow"},
+
 	// A full disk ends reads, or deletes.
 	{bug{"no reserve", "node/store/jsonstore/room.go", "min(want, size/maxReserveShare)", "min(want, 0)"},
 		statusSeeds + "runaway"},

@@ -151,5 +151,6 @@ func cost(slots placement.Losses, settled bool) string {
 	}
 	return fmt.Sprintf("acknowledged writes may be lost%s: %d slots keep copies that may lack the "+
 		"latest writes, %d slots begin empty, and %d slots lose nothing. If a disk can be saved, "+
-		"start its node instead", worst, slots.Short, slots.Empty, slots.Whole)
+		"start its node instead. Otherwise the slots that lose something lose their history, so undo can't go back "+
+		"before the removal", worst, slots.Short, slots.Empty, slots.Whole)
 }

@@ -141,13 +141,13 @@ func (k *Keeper) pause() time.Duration {
 }
 
 // compare returns the node's mark and its index in Consul, or an *OutdatedError.
-func (k *Keeper) compare(ctx context.Context) (stored mark, modified uint64, err error) {
+func (k *Keeper) compare(ctx context.Context) (stored markJSON, modified uint64, err error) {
 	if stored, modified, err = load(ctx, k.o.Marks, k.o.ID); err != nil {
-		return nil, 0, err
+		return stored, 0, err
 	}
 	k.compared = true
-	if version := stored[k.o.Disk]; version.After(k.known) {
-		return nil, 0, &OutdatedError{Mark: version}
+	if version := stored.Disks[k.o.Disk]; version.After(k.known) {
+		return stored, 0, &OutdatedError{Mark: version}
 	}
 	return stored, modified, nil
 }
@@ -167,14 +167,31 @@ func (k *Keeper) update(ctx context.Context) error {
 		return !doc.Knows(identity) || doc.IsLost(identity)
 	})
 	if version := k.o.MaxVersion(); k.hasLeft() || doc.IsLost(placement.Identity(k.o.ID, k.o.Disk)) {
-		delete(next, k.o.Disk)
+		delete(next.Disks, k.o.Disk)
 	} else if !version.IsZero() {
-		next[k.o.Disk], k.known = version, version // before the request, since its response may get lost
+		next.Disks[k.o.Disk], k.known = version, version // before the request, since its response may get lost
 	}
-	if maps.Equal(next, stored) {
+	if next.Refused == k.o.Disk { // that was a copy of this directory
+		next.Refused = ""
+	}
+	if maps.Equal(next.Disks, stored.Disks) && next.Refused == stored.Refused {
 		return nil
 	}
 	return next.save(ctx, k.o.Marks, k.o.ID, modified)
+}
+
+// NoteRefusal tells the cluster's status that the node ends because of an *OutdatedError. It only logs a failure.
+func (k *Keeper) NoteRefusal(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), consulTimeout)
+	defer cancel()
+	stored, modified, err := load(ctx, k.o.Marks, k.o.ID)
+	if stored.Refused = k.o.Disk; err == nil {
+		err = stored.save(ctx, k.o.Marks, k.o.ID, modified)
+	}
+	if err != nil {
+		k.o.Log.Warn("can't note in Consul that the data directory is outdated: the status only says that this node is down",
+			"error", err)
+	}
 }
 
 func (k *Keeper) hasLeft() bool {
@@ -198,7 +215,7 @@ func (k *Keeper) Forget(ctx context.Context, identities []string) {
 		id := placement.NodeID(identity)
 		stored, modified, err := load(ctx, k.o.Marks, id)
 		next := stored.without(func(disk string) bool { return placement.Identity(id, disk) == identity })
-		if err == nil && len(next) < len(stored) {
+		if err == nil && len(next.Disks) < len(stored.Disks) {
 			err = next.save(ctx, k.o.Marks, id, modified)
 		}
 		if err != nil {

@@ -27,36 +27,40 @@ type mark map[string]record.Version
 // markJSON is how a mark is stored.
 type markJSON struct {
 	Disks mark `json:"disks"`
+	// Refused is the disk that a node has last found outdated, for the cluster's status. It is no promise.
+	Refused string `json:"refused,omitempty"`
 }
 
 // load returns the mark of a node. A value that can't be parsed counts as an empty mark, and so is replaced.
-func load(ctx context.Context, marks Marks, id string) (_ mark, modified uint64, _ error) {
+func load(ctx context.Context, marks Marks, id string) (stored markJSON, modified uint64, _ error) {
 	value, modified, err := marks.Get(ctx, id)
-	var stored markJSON
 	if err != nil || json.Unmarshal(value, &stored) != nil {
-		return nil, modified, err
+		return markJSON{}, modified, err
 	}
-	return stored.Disks, modified, nil
+	return stored, modified, nil
 }
 
 // save replaces the mark that load has returned with modified. An empty mark deletes it.
-func (m mark) save(ctx context.Context, marks Marks, id string, modified uint64) (err error) {
+func (m markJSON) save(ctx context.Context, marks Marks, id string, modified uint64) (err error) {
 	var value []byte
-	if len(m) > 0 {
-		if value, err = json.Marshal(markJSON{m}); err != nil {
+	if len(m.Disks) > 0 {
+		if value, err = json.Marshal(m); err != nil {
 			return err
 		}
 	}
 	return marks.Replace(ctx, id, value, modified)
 }
 
-// without returns a copy of m, never nil, that lacks the disks for which drop is true.
-func (m mark) without(drop func(disk string) bool) mark {
-	kept := mark{}
-	for disk, version := range m {
+// without returns a copy of m that lacks the disks for which drop is true. Its Disks is never nil.
+func (m markJSON) without(drop func(disk string) bool) markJSON {
+	kept := markJSON{Disks: mark{}}
+	for disk, version := range m.Disks {
 		if !drop(disk) {
-			kept[disk] = version
+			kept.Disks[disk] = version
 		}
+	}
+	if _, stays := kept.Disks[m.Refused]; stays {
+		kept.Refused = m.Refused
 	}
 	return kept
 }

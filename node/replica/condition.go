@@ -100,7 +100,8 @@ func (r *Replica) Vouched() bool {
 func (r *Replica) Condition() *wire.SlotReport {
 	c := &wire.Condition{Horizon: r.opt.Now().Add(r.opt.MaxSkew), Unreachable: r.unreachable()}
 	c.Room, c.DiskSize = r.Room()
-	full := r.DiskFull() || r.opt.LowOnSpace != nil && r.rejected.Load() && r.opt.LowOnSpace()
+	full := r.DiskFull() || r.store.Stats().WriteError != "" ||
+		r.opt.LowOnSpace != nil && r.rejected.Load() && r.opt.LowOnSpace()
 	m := &r.measured
 	m.mu.Lock()
 	defer m.mu.Unlock()

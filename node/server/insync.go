@@ -35,7 +35,7 @@ const writeTimeout = 2 * time.Second
 func conditionProblem(report *wire.SlotReport, vouched bool, now time.Time) string {
 	switch report.Impediment(now, writeTimeout) {
 	case wire.DiskIsFull:
-		return "this node takes no new values, since its disk is full: see ringkv status"
+		return "this node takes no new values, since its disk is full or refuses writes: see ringkv status"
 	case wire.DiskIsSlow:
 		return "this node's disk is too slow for writes: see ringkv status"
 	}

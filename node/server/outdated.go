@@ -32,13 +32,13 @@ func (n *node) keepMark(ctx context.Context) error {
 		return nil
 	}
 	if behind := n.marks.Check(ctx); behind != nil {
-		n.noteOutdated(behind)
+		n.noteOutdated(ctx, behind)
 		return outdatedProblem(n.cfg, n.storage.id, behind.Error())
 	}
 	n.Go(func(ctx context.Context) error {
 		if behind := n.marks.Run(ctx); behind != nil {
 			n.Abort(outdatedProblem(n.cfg, n.storage.id, behind.Error())) // first, since the disk may be slow
-			n.noteOutdated(behind)
+			n.noteOutdated(ctx, behind)
 		}
 		return nil
 	})
@@ -56,10 +56,11 @@ func (n *node) servedPlacement() *placement.Document {
 
 // noteOutdated marks the data directory. The mark in Consul wouldn't do: Consul may be out of reach at the next start,
 // and a node that has served meanwhile may be past its mark.
-func (n *node) noteOutdated(behind error) {
+func (n *node) noteOutdated(ctx context.Context, behind error) {
 	if err := disk.WriteFile(n.storage.disk, copyName, fmt.Appendln(nil, outdatedNote+behind.Error())); err != nil {
 		n.Log.Error("can't mark the data directory as outdated: the next start may not refuse it", "error", err)
 	}
+	n.marks.NoteRefusal(ctx)
 }
 
 // outdatedProblem returns the error for an outdated data directory. systemd restarts no node after a UsageError.

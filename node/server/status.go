@@ -218,6 +218,9 @@ func (n *node) status() any {
 	}
 	out["conflict"] = n.displaced()
 	out["wrong_clocks"] = n.Clock.Reports()
+	if stats.WriteError != "" {
+		out["write_error"] = stats.WriteError
+	}
 	out["unrepaired"] = stats.Unrepaired
 	out["transaction_records"] = n.replica.Locked().UnfinishedLen()
 	if since := n.replica.PastSince(); !since.IsZero() {

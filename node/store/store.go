@@ -138,6 +138,8 @@ type Stats struct {
 	Unrepaired int       // damaged records that haven't been replaced yet
 	PastBytes  int64     // size of the retained history
 	PastSince  time.Time // history is complete since this time; zero if it hasn't begun
+	// WriteError is why the disk has refused the last write, unless it is full. Check tries again.
+	WriteError string
 }
 
 // Store keeps the newest record of each key. All methods may be called concurrently. Apply, Compact

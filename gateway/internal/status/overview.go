@@ -46,6 +46,8 @@ type findings struct {
 	split   splitLocks        // status doesn't include them
 
 	unserved unserved // status doesn't include that either
+
+	remembered *placement.Document // without a view: the newest placement that a node remembers
 }
 
 // status returns the cluster's status as the client of r may see it, or nil if the request is cancelled while it
@@ -53,7 +55,7 @@ type findings struct {
 func (o *overview) status(r *http.Request) *cluster.Status {
 	view := o.Source.View()
 	if view == nil {
-		return cluster.Unknown(o.WhyNotServing())
+		return o.statusWithoutPlacement(r.Context())
 	}
 	// The last backup isn't cached with the findings: a status right after a backup has to show it.
 	backup := make(chan *cluster.Backup, 1)
@@ -90,6 +92,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	queries.Go(func() { signals = o.readSignals() })
 	queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), CheckConsul(ctx, o.Program)) })
 	queries.Go(func() { facts.Dissenters = o.DisagreeingGateways(ctx) })
+	queries.Go(func() { facts.OutdatedDisks = o.findOutdatedDisks(ctx, view) })
 	queries.Go(func() { failing = o.findUnserved(ctx) })
 	queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
 	queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
@@ -119,7 +122,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	if signals.view == view {
 		o.metrics.store(signals, failing.addTo(status, noNames).WithSplitLocks(len(split.found)))
 	}
-	return findings{&status, endless, split, failing}
+	return findings{status: &status, endless: endless, split: split, unserved: failing}
 }
 
 // surveyCopies asks the nodes which copies they can serve. If some slots have no quorum, the ownership table may be in

@@ -64,6 +64,7 @@ func (s *Store) probeDisk() error {
 		return s.fail("check the disk", store.ErrDetached)
 	}
 	if writeErr == nil || disk.IsFull(writeErr) {
+		s.retryRefused()
 		s.refill()
 	}
 	return writeErr

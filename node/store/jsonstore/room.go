@@ -200,6 +200,17 @@ func refused(cause error) error {
 	return refusal{cause}
 }
 
+// retryRefused finds out whether the cause of writeError has ended, since no client may try.
+func (s *Store) retryRefused() {
+	if s.writeError.Load() == nil || !s.commit.TryLock() {
+		return
+	}
+	defer s.commit.Unlock()
+	if !s.closed.Load() && s.Failed() == nil {
+		_ = s.rotateLocked(s.format()) // it sets writeError
+	}
+}
+
 // A lateFull is store.ErrFailed for a lack of room, which NFS reports only at fsync. The disk needs no repair.
 type lateFull struct{ cause error }
 

@@ -210,3 +210,24 @@ func TestAFullDiskAtFsyncAsksForRoomAndARestart(t *testing.T) {
 		}
 	}
 }
+
+// The disk has free bytes, and the probe of Check succeeds.
+func TestRefusedWritesShowUntilTheirCauseEnds(t *testing.T) {
+	for cause, kind := range map[syscall.Errno]string{syscall.ENOSPC: "create", syscall.EACCES: "create", syscall.EIO: "write"} {
+		f := newFilling(t)
+		f.disk.Before(func(op faulty.Op) error {
+			if op.Kind == kind && strings.HasPrefix(op.Name, "segment") {
+				return cause
+			}
+			return nil
+		})
+		f.fill(store.ForValues, 1<<10)
+		if err := f.Check(t.Context()); err != nil || !strings.Contains(f.Stats().WriteError, cause.Error()) {
+			t.Errorf("with %q, the check gives %v, and the write error is %q", cause, err, f.Stats().WriteError)
+		}
+		f.disk.Before(nil)
+		if err := f.Check(t.Context()); err != nil || f.Stats().WriteError != "" {
+			t.Errorf("after %q, the check gives %v, and the write error is %q", cause, err, f.Stats().WriteError)
+		}
+	}
+}

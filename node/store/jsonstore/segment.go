@@ -220,6 +220,11 @@ func (s *Store) refuse(err error) error {
 	if errors.Is(err, disk.ErrSync) {
 		return s.fail("begin a segment", err)
 	}
-	s.log.Warn("can't create a segment file", "error", err)
+	if s.writeError.Load() == nil {
+		s.log.Warn("can't create a segment file", "error", err)
+	}
+	if free, _ := s.space(); !disk.IsFull(err) || free > s.reserve.Size() { // then it is inodes that are lacking
+		s.writeError.Store(new(err.Error()))
+	}
 	return refused(err)
 }

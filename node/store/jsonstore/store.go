@@ -38,6 +38,7 @@ type Store struct {
 	partial  bool // a read-only Open has skipped unreadable lines
 
 	space      func() (free, size int64) // see disk.Sized
+	writeError atomic.Pointer[string]    // see store.Stats
 	loggedFull atomic.Bool               // the log last said that the disk is full
 
 	probing sync.Mutex // held while a Check waits for the disk
@@ -142,6 +143,9 @@ func (s *Store) observe(v record.Version) {
 func (s *Store) Stats() store.Stats {
 	keys, tombstones, _ := s.index.Counts()
 	st := store.Stats{Keys: int(keys), Tombstones: int(tombstones), Damaged: int(s.damaged.Load())}
+	if text := s.writeError.Load(); text != nil {
+		st.WriteError = *text
+	}
 	st.Unrepaired = int(s.index.Damaged())
 	st.PastSince, st.PastBytes = s.archive.Extent()
 	for _, seg := range s.segments.list() {

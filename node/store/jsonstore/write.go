@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/node/store"
+	"ringkv/node/store/disk"
 	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
@@ -154,6 +155,7 @@ func (s *Store) appendLocked(b []byte, floor reserve.Floor) error {
 	}
 	s.last.add(seg.id, seg.size.Load(), b)
 	seg.size.Add(int64(len(b)))
+	s.writeError.Store(nil)
 	return nil
 }
 
@@ -169,5 +171,9 @@ func (s *Store) rollBackLocked(cause error) error {
 	if !s.loggedFull.Load() {
 		s.log.Warn("can't write to a segment file", "file", seg.name(), "error", cause)
 	}
-	return refused(fmt.Errorf("append to %s: %w", seg.name(), cause))
+	cause = fmt.Errorf("append to %s: %w", seg.name(), cause)
+	if !disk.IsFull(cause) {
+		s.writeError.Store(new(cause.Error()))
+	}
+	return refused(cause)
 }

@@ -1,0 +1,59 @@
+package status
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/cluster"
+	"ringkv/gateway/nodeclient"
+	"ringkv/hashring/placement"
+)
+
+// This file finds out why nodes or the placement don't come back by themselves.
+
+// findOutdatedDisks returns cluster.Facts.OutdatedDisks. It reads the marks that package highwater of the node writes.
+func (o *overview) findOutdatedDisks(ctx context.Context, view *placement.View) map[string]string {
+	if o.Consul == nil || len(view.Down())+len(view.Evicted()) == 0 {
+		return nil
+	}
+	prefix := "ringkv/" + o.Service + "/marks/"
+	// After an error, the nodes count as down. CheckConsul reports an outage.
+	pairs, _, _ := o.Consul.Client.KV().List(prefix, (&api.QueryOptions{AllowStale: true}).WithContext(ctx))
+	outdated := map[string]string{}
+	for _, pair := range pairs {
+		var mark struct {
+			Refused string `json:"refused"`
+		}
+		if json.Unmarshal(pair.Value, &mark) == nil && mark.Refused != "" {
+			outdated[placement.Identity(strings.TrimPrefix(pair.Key, prefix), mark.Refused)] = pair.Key
+		}
+	}
+	return outdated
+}
+
+// statusWithoutPlacement returns the status of a gateway that knows no placement. Nodes with data may remember one.
+func (o *overview) statusWithoutPlacement(ctx context.Context) *cluster.Status {
+	status, snap := cluster.Unknown(o.WhyNotServing()), o.Source.Members.Snapshot()
+	if snap == nil || o.Source.Trouble() != nil {
+		return status
+	}
+	found := o.last.Get(ctx, nil, func(ctx context.Context, _ findings) (f findings) {
+		ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
+		defer cancel()
+		withData := slices.DeleteFunc(snap.Answering(), func(m placement.Member) bool { return m.Cluster == "" })
+		for _, doc := range nodeclient.AskAll(ctx, withData, o.Nodes.Remembered) {
+			if doc != nil && (f.remembered == nil || doc.Generation > f.remembered.Generation) {
+				f.remembered = doc
+			}
+		}
+		return f
+	})
+	if found.remembered == nil {
+		return status
+	}
+	return status.WithLostPlacement(found.remembered, snap.Answering())
+}
