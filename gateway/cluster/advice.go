@@ -41,7 +41,7 @@ func (f *Facts) advise(s *Status) {
 		if n.Report == nil {
 			continue
 		}
-		if n.Copying {
+		if n.Copying && f.Copies.Silent == 0 { // otherwise a removal may be the only way on
 			s.add("wipe or remove no other node until it is done, or history may be lost",
 				"%s is backfilling history", n.ID)
 		}

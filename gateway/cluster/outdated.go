@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -20,36 +19,22 @@ func (f *Facts) isOutdated(n placement.Node) bool {
 
 // adviseOnOutdated returns a Todo for each of these nodes. down has the ids of the other nodes that are down.
 func (f *Facts) adviseOnOutdated(nodes []placement.Node, down []string) (todo []Todo) {
-	const empty = "move its files away, and start it again"
 	for _, n := range nodes {
 		do := fmt.Sprintf("run `consul kv delete -http-addr=CONSUL_AGENT %s` with the address of a Consul agent, delete "+
 			"copy.txt in its data directory, and start it. That can lose acknowledged writes",
 			f.OutdatedDisks[placement.Identity(n.ID, n.Disk)])
 		switch {
 		case f.Copies.Silent == 0:
-			do = "other nodes have its keys, so " + empty
+			do = "other nodes have its keys, so move its files away, and start it again. If that was a clone, start " +
+				"the original instead. If the other nodes were restored too, serve its old data: " + do
 		case len(down) > 0:
 			do = "keep its files, and first start " + names(down) + ". If that fails, serve the old data: " + do
-		case f.Move == nil && f.hasReplicaOfEachSlot():
-			do = "each key has a copy on a running node. To go on with those, " + empty +
-				". To serve the old data instead, " + do
 		default:
 			do = "keep its files, since some keys may have no other copy. To serve the old data, " + do
 		}
 		todo = append(todo, Todo{n.ID + " refuses to start, since its data directory is outdated", do})
 	}
 	return todo
-}
-
-// hasReplicaOfEachSlot reports whether some replica of each slot answers.
-func (f *Facts) hasReplicaOfEachSlot() bool {
-	answers := func(r placement.Replica) bool { return r.Addr != "" && f.Copies.Answered[r.ID] }
-	for slot := range hashring.Slots {
-		if !slices.ContainsFunc(f.View.Replicas(slot), answers) {
-			return false
-		}
-	}
-	return true
 }
 
 // WithLostPlacement adds advice to the Unknown status of a cluster whose placement only its nodes remember.

@@ -39,7 +39,7 @@ func (o *outage) lossOf(q *query) quorumLoss {
 	}
 	view := o.view()
 	switch {
-	case view == nil || view.LastQuorumLost().IsZero():
+	case view == nil || !(quorumLoss{view.LastQuorumLost(), &o.closed[hashring.Slots]}).isOpen(): // a list closes all
 		return quorumLoss{}
 	case q.prefix:
 		return quorumLoss{view.LastQuorumLost(), &o.closed[hashring.Slots]}

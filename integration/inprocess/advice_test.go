@@ -26,7 +26,7 @@ func statusOf(t *testing.T, c *inprocess.Cluster) (s cluster.Status) {
 var firstStep = regexp.MustCompile("^start it(?:$|\\.)|first start|move its files away|" +
 	"`consul kv delete -http-addr=CONSUL_AGENT (\\S+)`|`kvnode remove (-yes [^`]+)`")
 
-// followAdvice does what the status says until the cluster is well, and returns the first words of its steps.
+// followAdvice takes one step of the status at a time until the cluster is well, and returns their first words.
 func (r *rollback) followAdvice() string {
 	r.t.Helper()
 	var steps []string
@@ -55,6 +55,7 @@ func (r *rollback) followAdvice() string {
 				r.Wipe(r.t, id)
 			}
 			r.Start(r.t, id)
+			break
 		}
 	}
 	r.t.Fatalf("the cluster isn't well after the steps %v", steps)
@@ -66,8 +67,8 @@ func TestAdviceOnRestoredSnapshots(t *testing.T) {
 	for _, tc := range []struct{ restored, down, steps, value string }{
 		{"n3", "", "move", "new"},
 		{"n3", "n2", "start move", "new"},
-		{"n2 n3", "", "move move kvnode", "new"},
-		{"n1 n2 n3", "", "consul consul consul", "old"},
+		{"n2 n3", "", "consul move", "new"},
+		{"n1 n2 n3", "", "consul consul move", "old"},
 	} {
 		t.Run(fmt.Sprintf("%s restored, %q down", tc.restored, tc.down), func(t *testing.T) {
 			withRollback(t, nil, func(r *rollback) {

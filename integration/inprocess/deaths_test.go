@@ -210,6 +210,23 @@ func TestAllMachinesAreReplacedInTurn(t *testing.T) {
 	}
 }
 
+// If each join went ahead at the death, slots would move more often than former replicas can stand in.
+func TestJoinsWaitForABackfillWhileANodeIsEvicted(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	change := plannedChange{nodes: 5, begin: func(o *ordeal) { o.start("n6") }}
+	withOrdeal(t, change, false, func(o *ordeal) {
+		resume := o.reach(change, longBackfill)
+		o.start("n7")
+		o.start("n8")
+		time.Sleep(15 * time.Second)
+		o.die("n1", forGood)
+		o.until(time.Minute, "the copies are replaced", o.hasHandedOff)
+		resume()
+		o.settle()
+	})
+}
+
 // settle waits until all running nodes are placed and have all history, and checks the history without one of them.
 func (o *ordeal) settle() {
 	o.t.Helper()

@@ -335,6 +335,10 @@ func TestTheFirstStaleReadOfAnOutageIsQuick(t *testing.T) {
 					}
 				}
 				time.Sleep(tc.after)
+				began := time.Now()
+				if status, _, _ := getAt(t, c, ring.Owners[0].ID, paths[0]); status != 200 || time.Since(began) > time.Second {
+					t.Errorf("the last replica itself answers %d in %v", status, time.Since(began))
+				}
 				expectAnswers("at first")
 				for range 2 {
 					time.Sleep(time.Minute)

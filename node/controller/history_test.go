@@ -19,7 +19,8 @@ func TestABackfillDelaysNoEviction(t *testing.T) {
 
 func TestABackfillDelaysNoJoinWhileCopiesAreMissing(t *testing.T) {
 	for _, tt := range []struct{ before, placed, down, want string }{
-		{"a b c", "a b c d", "a", "2: a b c d e"},
+		{"a b c", "a b d", "a", "2: a b d e"},
+		{"a b c", "a b c d", "a", "nothing"}, // the eviction needs no further node
 		{"b", "b d", "", "2: b d e"},
 	} {
 		running := strings.TrimPrefix(tt.placed, tt.down+" ")
@@ -31,7 +32,7 @@ func TestABackfillDelaysNoJoinWhileCopiesAreMissing(t *testing.T) {
 		}
 		if d, why := propose(s); line(d) != tt.want {
 			t.Errorf("propose = %s, %q, want %s", line(d), why, tt.want)
-		} else if len(d.Log) != 2 {
+		} else if d != nil && len(d.Log) != 2 {
 			t.Errorf("the log has %d generations, and the backfill needs both", len(d.Log))
 		}
 	}

@@ -38,8 +38,16 @@ func (s *state) copying() (ids []string) {
 	return ids
 }
 
-// lacksCopies reports whether some keys have a copy too few. Then no change waits for history.
-func (s *state) lacksCopies() bool { return len(s.down) > 0 || len(s.stored.Nodes) < s.stored.Replicas }
+// lacksCopies reports whether some keys have a copy too few, and no eviction will replace it without a further node.
+// Then no change waits for history.
+func (s *state) lacksCopies() bool {
+	for _, since := range s.down {
+		if s.rebalanceAfter > 0 && s.now.Sub(since) >= s.rebalanceAfter {
+			return true
+		}
+	}
+	return len(s.stored.Nodes)-len(s.down) < s.stored.Replicas
+}
 
 // mayCopy returns the nodes of the placement other than id that copy history, or don't say.
 func (s *state) mayCopy(id string) (ids []string) {

@@ -155,7 +155,7 @@ func (b *Backfill) nextBatch(ctx context.Context) (slots map[int]time.Time, sinc
 	for slot, have := range wanted {
 		b.asked[slot] = have
 		from, best, ok := coverage.KnownOf(slot)
-		if at := later(begin, from.Moment()); ok && tenth(at).Before(have) {
+		if at := later(begin, from.Moment()); ok && b.isWorthCopying(slot, at, tenth(at)) {
 			known[slot] = at
 			if at.Before(first) {
 				first = at
@@ -173,6 +173,13 @@ func (b *Backfill) nextBatch(ctx context.Context) (slots map[int]time.Time, sinc
 		slots[slot], since = wanted[slot], later(since, at)
 	}
 	return slots, since, coverage
+}
+
+// isWorthCopying reports whether a backfill from a time on would extend a slot's coverage. After the first, it has to do
+// so even from a rounded time on.
+func (b *Backfill) isWorthCopying(slot int, from, rounded time.Time) bool {
+	s := b.Replica.State(slot)
+	return rounded.Before(s.KnownSince()) || s.Copied.Since.IsZero() && from.Before(s.Since)
 }
 
 func later(a, b time.Time) time.Time {

@@ -206,3 +206,20 @@ func TestHistoryOutlastsMovesWithoutBackfills(t *testing.T) {
 		})
 	}
 }
+
+func TestALateBackfillCopiesAShortHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEra(t, 0, false)
+		time.Sleep(20 * time.Second) // fake time
+		first := e.At(time.Second)
+		e.Write("k", first, "first", "a", "c")
+		e.Write("k", e.At(0), "second", "a", "b", "c")
+		e.stops["d"]()
+		e.Move("a", "b", "d")
+		time.Sleep(10 * time.Minute)
+		e.copyPast("d")
+		time.Sleep(time.Minute)
+		e.Kill("a")
+		e.expectAt("k", first, "first")
+	})
+}

@@ -214,7 +214,8 @@ func (n *node) newRouter(b backends, links *wire.Server) (*httpapi.Router, error
 	router := api.New(routes)
 	router.Patience = httpapi.ConsulPatience
 	n.Obey(owners, router)
-	keys := consulkv.Options{Store: b.coordinator, Watcher: b.watcher, Datacenter: n.Datacenter,
+	keys := consulkv.Options{View: n.Source.View,
+		Store: b.coordinator, Watcher: b.watcher, Datacenter: n.Datacenter,
 		Outdated: n.Outdated(), Migration: owners.Migration}
 	if n.Sessions != nil {
 		keys.Sessions = n.Sessions

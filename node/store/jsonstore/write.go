@@ -168,7 +168,7 @@ func (s *Store) rollBackLocked(cause error) error {
 	if err := seg.file.Sync(); err != nil {
 		return s.fail("sync "+seg.name()+" after a failed write", errors.Join(err, cause))
 	}
-	if !s.loggedFull.Load() {
+	if !s.loggedFull.Load() && s.writeError.Load() == nil {
 		s.log.Warn("can't write to a segment file", "file", seg.name(), "error", cause)
 	}
 	cause = fmt.Errorf("append to %s: %w", seg.name(), cause)
