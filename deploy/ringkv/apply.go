@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"strings"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/gateway/record"
@@ -130,6 +131,9 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 	if err := files.CheckSizes(a.maxBytes); err != nil {
 		return err
 	}
+	a.findRivals(ctx, a.folder, func(key string) bool {
+		return files.Has(key) || a.scope.Delete && strings.HasPrefix(key, a.folder)
+	})
 	if err := a.eachRecord(ctx, a.folder, func(now record.Record) error { return files.Compare(now, a.scope) }); err != nil {
 		return err
 	}

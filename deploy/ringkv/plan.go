@@ -17,6 +17,7 @@ import (
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
+	"ringkv/gateway/rollout"
 	"ringkv/gateway/settings"
 )
 
@@ -44,6 +45,8 @@ type plan[K any] struct {
 	endedLocks          someKeys               // held keys that are to be deleted
 	newTTLs             someKeys               // keys whose rows don't show that their expiry changes
 	replaced            int64                  // bytes of the values that the steps replace
+
+	rivals []rollout.Status // see findRivals
 }
 
 // A verb says what a plan does, in the question and in the outcome.
@@ -181,6 +184,9 @@ func (p *plan[K]) commit(ctx context.Context) (err error) {
 		err = p.commitAtomically(ctx)
 	default:
 		err = p.commitKeyByKey(ctx)
+	}
+	if err == nil && !p.dryRun {
+		err = p.checkRivals()
 	}
 	if err == nil && p.skipped > 0 {
 		return &settings.Exit{Status: 1}

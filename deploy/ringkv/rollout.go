@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,6 +46,9 @@ type rolloutRun struct {
 	looked  time.Time      // when Consul was last asked; zero after an error
 	status  rollout.Status // the gateway's last response. Its ID is empty until the rollout has begun
 	shown   int            // how many machines may have the change, since a request for a wave may have lost its response
+
+	keys      []string        // the planned ones, sorted
+	unwatched map[string]bool // the keys in which checkUntested has found no fault, and whether after the last wave
 }
 
 func newRolloutRun(flags *flag.FlagSet) *rolloutRun {
@@ -53,7 +57,7 @@ func newRolloutRun(flags *flag.FlagSet) *rolloutRun {
 		"waves, and take it back if their health checks fail. Each machine must read its keys below /as/MACHINE")
 	flags.Var(&r.Sizes, "waves", "with -rollout, the `sizes` of the waves, rounded up. The last size repeats")
 	flags.DurationVar(&r.Hold, "hold", time.Minute, "with -rollout, how long a wave's checks must pass before the "+
-		"next wave. It must exceed the time in which a bad value fails a check")
+		"next wave. It is extended until each check has run in its second half")
 	flags.DurationVar(&r.Grace, "grace", 30*time.Second, "with -rollout, how long a machine's checks may fail in "+
 		"total, as during a restart, and how long the machine may take to read the change")
 	flags.IntVar(&r.Tolerate, "tolerate", 0, "with -rollout, the `number` of machines that may exceed -grace")
@@ -79,29 +83,6 @@ func (r *rolloutRun) checkFlags(flags *flag.FlagSet, p *guardedPlan) error {
 	return nil
 }
 
-// prepare chooses and announces the machines for a plan, unless the rollout would be refused.
-func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string) (err error) {
-	r.gateway, r.folder, r.step = p.gateway, folder, p.request
-	if r.checks, err = newServiceChecks(r.consulAddress, r.plan.Service); err != nil {
-		return err
-	}
-	var failing []string
-	if r.plan.Machines, failing, err = r.checks.machines(ctx); err != nil {
-		return err
-	}
-	r.plan.Waves, r.plan.Change = r.Sizes.For(len(r.plan.Machines)), changeset.Encode(r.step.Changes)
-	err = r.post(ctx, url.Values{"dry-run": {""}})
-	if err != nil && !(p.dryRun && hasStatus(err, http.StatusForbidden)) { // CI may only read
-		return err
-	}
-	if len(failing) > 0 {
-		hint("failing already, and so left out until the keys change: %s", firstFew(failing))
-	}
-	inform("%s of %s will get the change first, in %s of %s, each held for %v", count(len(r.plan.Machines), "machine"),
-		printable(r.plan.Service), count(len(r.plan.Waves), "wave"), firstFew(r.plan.Waves), r.Hold)
-	return nil
-}
-
 func (r *rolloutRun) post(ctx context.Context, query url.Values) error {
 	body, _ := json.Marshal(r.plan) // never fails for this type
 	return r.gateway.Call(ctx,
@@ -113,7 +94,11 @@ func (r *rolloutRun) run(ctx context.Context) error {
 	if err := r.post(ctx, nil); err != nil {
 		return err
 	}
-	r.judge, r.looked = waves.NewJudge(r.Rules, r.plan.Machines), time.Now()
+	r.judge, r.looked, r.unwatched = waves.NewJudge(r.Rules, r.plan.Machines), time.Now(), map[string]bool{}
+	for _, c := range r.step.Changes {
+		r.keys = append(r.keys, c.Key)
+	}
+	slices.Sort(r.keys)
 	switch err := r.drive(ctx); {
 	case err == nil:
 		inform("%s all waves have passed", shortTime(time.Now()))
@@ -122,6 +107,8 @@ func (r *rolloutRun) run(ctx context.Context) error {
 		return fmt.Errorf("the first wave can't begin: %w", err)
 	default:
 		r.judge.Confirm(rollout.Progress{Reached: r.shown})
+		r.end(ctx)
+		r.awaitRecovery(ctx)
 		return &settings.Exit{Status: takenBackStatus, Err: fmt.Errorf("taken back in wave %d, from %d of %s: %w. No "+
 			"key was changed", r.judge.Wave, r.shown, count(len(r.plan.Machines), "machine"), err)}
 	}
@@ -165,23 +152,44 @@ func (r *rolloutRun) poll(ctx context.Context) (verdict, err error) {
 	// More than pollTimeout passes if this process was suspended, and so has seen nothing.
 	// A look after an error counts for one interval, or a rollout of which every second poll fails would never end.
 	since := cmp.Or(r.looked, now.Add(-pollEvery))
-	seen := waves.Observation{Elapsed: min(now.Sub(since), pollTimeout), Silent: r.status.Silent}
 	r.looked = now
-	if seen.Failures, err = r.checks.failures(ctx, r.plan.Machines); err != nil {
+	sights, err := r.look(ctx)
+	if err != nil {
 		return nil, err
 	}
-	next, losses, verdict := r.judge.Observe(seen)
+	next, losses, verdict := r.judge.Observe(sights, min(now.Sub(since), pollTimeout))
 	for _, loss := range losses[:min(len(losses), maxNamed)] {
 		hint("%s", output.Line(loss))
 	}
 	if verdict != nil || next == r.status.Progress {
 		return verdict, nil
 	}
+	if r.status.Reached > 0 && r.status.Held == r.status.Reached {
+		if done, verdict, err := r.checkUntested(ctx, next.Passed); !done {
+			return verdict, err
+		}
+	}
 	err = r.renew(ctx, next)
 	if f, failed := errors.AsType[*client.Failure](err); !failed || f.Transient {
 		r.shown = max(r.shown, next.Reached)
 	}
 	return nil, err
+}
+
+// look joins the checks in Consul with what the gateway has last said of the machines' reads.
+func (r *rolloutRun) look(ctx context.Context) (sights []waves.Sight, _ error) {
+	nodes, err := r.checks.read(ctx)
+	for i, name := range r.plan.Machines {
+		s := waves.Sight{Checks: nodes.checksOf(name)}
+		if _, s.Silent = slices.BinarySearch(r.status.Silent, i); i < len(r.status.Read) {
+			s.Read = r.status.Read[i]
+		}
+		if key, owes := r.status.Owed[i]; owes && uint(key) < uint(len(r.keys)) {
+			s.Owed = r.keys[key]
+		}
+		sights = append(sights, s)
+	}
+	return sights, err
 }
 
 func (r *rolloutRun) renew(ctx context.Context, to rollout.Progress) error {
@@ -220,8 +228,27 @@ func (r *rolloutRun) end(ctx context.Context) {
 	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), pollTimeout, errNoAnswer)
 	defer cancel()
 	err := r.gateway.Call(ctx, r.request(http.MethodDelete), new(rollout.Status))
-	if err != nil && !hasStatus(err, http.StatusConflict) { // that status says that it has ended already
+	if r.status.ID = ""; err != nil && !hasStatus(err, http.StatusConflict) { // that status says that it has ended already
 		hint("can't end the rollout now, so the gateways will end it within %v: %v", rollout.Lease, err)
+	}
+}
+
+// awaitRecovery gives the reached machines their grace to pass again, and names those that don't.
+func (r *rolloutRun) awaitRecovery(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, r.Grace)
+	defer cancel()
+	var failing []string
+	for ; ctx.Err() == nil; poll.Pause(ctx, pollEvery) {
+		if nodes, err := r.checks.read(ctx); err == nil {
+			failing = r.judge.Unrecovered(nodes.checksOf)
+		}
+		if len(failing) == 0 {
+			return
+		}
+	}
+	if len(failing) > 0 {
+		hint("still failing without the change: %s. See whether their clients run, and have restored their files",
+			firstFew(failing))
 	}
 }
 

@@ -99,9 +99,9 @@ func TestRolloutsThatAreRefused(t *testing.T) {
 		f.expectHad(nobodyReached)
 
 		f.edit = func(_ http.Header, e entries) entries {
-			return e[len(f.values[0])-1:] // web-3 is gone once web-1 has the change
+			return e[min(1, len(f.values[0])-1):] // web-3 is gone once web-1 has the change
 		}
-		f.expectRollout(3, "no longer registered", "new")
+		f.expectRollout(0, "web-3 drops out before its wave", "new")
 		f.reset()
 		f.edit = func(_ http.Header, e entries) entries { e[2].Checks[0].Status = "critical"; return e }
 		f.expectRollout(0, "left out until the keys change: web-1", "new")
@@ -127,6 +127,7 @@ type rolloutFault struct {
 
 func restartAt(gateway string) rolloutFault {
 	return rolloutFault{happen: func(m faultTime) bool {
+		time.Sleep(20 * time.Millisecond) // in fake time, Kill would wait for the timeout of a list that has just begun
 		m.Kill(m.t, gateway)
 		m.later.Go(func() { time.Sleep(1500 * time.Millisecond); m.Start(m.t, gateway) })
 		m.serve()

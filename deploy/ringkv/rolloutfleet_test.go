@@ -32,7 +32,8 @@ var rolloutCluster = inprocess.Options{Static: true, Nodes: 1, Replicas: 1, Gate
 // while it has the value "bad". The command reaches Consul and its gateway through the fleet, which can interfere.
 type fleet struct {
 	testCluster
-	url, dir string
+	url, dir   string
+	stopSecond func() // ends the client of web-2
 
 	mu        sync.Mutex  // guards what follows
 	values    [3][]string // the values that each machine has had
@@ -48,7 +49,11 @@ func newFleet(c testCluster) *fleet {
 	f.reset()
 	for i, gateway := range []string{"g2", "g1", "g2"} {
 		kv := c.ConsulClient(c.t, fmt.Sprintf("http://%s/as/WEB-%d", c.Address(c.t, gateway), i+1)).KV()
-		machines.Go(func() { f.watch(c.t.Context(), i, kv) })
+		ctx := c.t.Context()
+		if i == 1 {
+			ctx, f.stopSecond = context.WithCancel(ctx)
+		}
+		machines.Go(func() { f.watch(ctx, i, kv) })
 	}
 	time.Sleep(time.Second)
 	return f

@@ -124,6 +124,9 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	}
 	u.writeKey = u.restoreKey
 	defer u.steps.Close()
+	if !u.only.isSet() {
+		u.findRivals(ctx, u.arg(), u.isInSource)
+	}
 	err := u.prepare(ctx, keyByKey)
 	// The plan spares locks, since the log names their holders even without capability.LockListing.
 	if err == nil && u.todo > 0 {
@@ -196,10 +199,12 @@ func (u *undoRun) list(ctx context.Context, add func(change) error) error {
 }
 
 // isAtDestination reports whether a move is being undone, and a key that it has changed is outside of its source.
-func (u *undoRun) isAtDestination(key string) bool {
+func (u *undoRun) isAtDestination(key string) bool { return len(u.args) > 1 && !u.isInSource(key) }
+
+// isInSource reports whether the first argument names a key, or its folder.
+func (u *undoRun) isInSource(key string) bool {
 	source := u.arg()
-	inSource := key == source || source == asFolder(source) && strings.HasPrefix(key, source)
-	return len(u.args) > 1 && !inSource
+	return key == source || source == "" || source == asFolder(source) && strings.HasPrefix(key, source)
 }
 
 // prepareChange is the end of prepare for -change.

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/semaphore"
@@ -254,9 +255,14 @@ func (s *server) openView(ctx context.Context, r *http.Request, q *query) (close
 	if machine == nil || r.Method != http.MethodGet || s.checkPlace(q) != nil {
 		return func() {}, nil
 	}
-	if q.view, err = machine.Read(ctx, q.client, q.key, q.prefix); err != nil {
+	if q.view, err = machine.Read(ctx, q.key, q.prefix); err != nil {
 		return nil, err
 	}
+	how := staging.Query{Client: q.client, NamesOnly: q.Has("keys")}
+	if q.index != 0 {
+		how.Pause = func(d time.Duration) { q.pause(r, d) }
+	}
+	q.view.Note(r.Context(), how)
 	return q.view.Close, nil
 }
 

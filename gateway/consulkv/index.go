@@ -1,7 +1,10 @@
 package consulkv
 
 import (
+	"fmt"
 	"net/http"
+
+	"github.com/cespare/xxhash/v2"
 
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/record"
@@ -65,9 +68,30 @@ func risingKeyIndex(client uint64, r record.Record) uint64 {
 	return index
 }
 
+// machineKeyIndex is keyIndex below /as/. The index of a planned value ends in a hash of its content, and a client that
+// has it keeps it when that content is committed. Otherwise consul watch would run its handler on all machines at once.
+func machineKeyIndex(client uint64, r record.Record, isPlanned bool) uint64 {
+	const span, end = 1 << 32, 1 << 53
+	index := risingKeyIndex(client, r)
+	if !r.Exists() || r.Lock != nil && r.Lock.Index > 0 || index == client || !isPlanned && client < endOfLists {
+		return index
+	}
+	hash := uint32(xxhash.Sum64(r.Value)^xxhash.Sum64String(fmt.Sprint(r.Flags, r.Key))) &^ 1
+	below := index - uint64(uint32(index)-hash) // so that the index of the next write is higher, if possible
+	switch {
+	case uint32(client) == hash:
+		return client
+	case !isPlanned || below >= end-span:
+		return index
+	case below < max(client, endOfLists):
+		return below + span
+	}
+	return below
+}
+
 func (q *query) keyIndex(r record.Record) uint64 {
 	if q.view != nil {
-		return risingKeyIndex(q.index, r)
+		return machineKeyIndex(q.index, r, q.view.IsPlanned(r))
 	}
 	return keyIndex(q.index, r)
 }

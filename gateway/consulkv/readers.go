@@ -36,5 +36,5 @@ func (o *Options) IsNewest(ctx context.Context, r readers.Reader) (is bool, err 
 		return is, err
 	}
 	rec, err := o.Store.Get(ctx, r.Key, consistent)
-	return risingKeyIndex(r.Index, rec) == r.Index, err
+	return machineKeyIndex(r.Index, rec, false) == r.Index, err
 }

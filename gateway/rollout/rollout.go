@@ -24,6 +24,8 @@ type Plan struct {
 	Waves    []int    `json:"waves"`    // the planned number of machines in each wave, which gateways only report
 	// Change is the body of the request to /apply/ that follows the last wave. It has only values and deletions.
 	Change json.RawMessage `json:"change"`
+	// Warnings has the names of the checks that warn at the start, by machine. Gateways only report them, in an Attempt.
+	Warnings map[string][]string `json:"warnings,omitempty"`
 }
 
 // Progress says how far a rollout has come. It never goes back.
@@ -43,7 +45,23 @@ type Status struct {
 	Progress
 	Began time.Time `json:"began"`
 
-	// Silent is only in the response to a PUT. It has the positions in Plan.Machines of the machines that haven't read
-	// the folder since the rollout began, since they were reached, or since their hold ended.
-	Silent []int `json:"silent,omitempty"`
+	// Keys is only in the response to a GET. It has the planned keys that the client may read.
+	Keys []string `json:"keys,omitempty"`
+	// Earlier is only in the response to a POST with ?dry-run.
+	Earlier []Attempt `json:"earlier,omitempty"`
+
+	// The rest is only in the response to a PUT, and names machines by their positions in Plan.Machines.
+
+	// Silent has the machines with a client that hasn't read since the rollout began, since they were reached, or since
+	// their hold ended. Owed has the position of a key that it has to read, where that is known.
+	Silent []int       `json:"silent,omitempty"`
+	Owed   map[int]int `json:"owed,omitempty"`
+	// Read has the planned keys that each machine has read: since it was reached, if it was.
+	Read []KeySet `json:"read,omitempty"`
+}
+
+// An Attempt is an earlier rollout of the same folder to the same service, which hasn't passed.
+type Attempt struct {
+	Reached  map[string][]string `json:"reached"`  // the machines that have had its change, with their Plan.Warnings
+	Repeated bool                `json:"repeated"` // the new plan has all of its changes
 }

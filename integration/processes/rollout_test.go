@@ -4,6 +4,7 @@ package processes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -118,47 +119,72 @@ func runUntilCleanup(t *testing.T, command process.Command, stop syscall.Signal)
 	return p
 }
 
-// Consul's agent and consul-template have the configurations of the guide.
-func TestRolloutOfASyntaxErrorToNginx(t *testing.T) {
+// The agent, consul-template and the command have the snippets of the guide.
+func TestRolloutsOfTheGuide(t *testing.T) {
 	tier.Long(t)
 	tier.Need(t, tier.Installed("nginx", "nginx-light"))
 	t.Parallel()
 	dir := t.TempDir()
-	guide := regexp.MustCompile("(?s)```hcl\n(.*?)```").
-		FindAllStringSubmatch(string(read(t, "../../deploy/docs/rollouts.md")), -1)
-	here := strings.NewReplacer(`"nginx`, `"`+dir+"/nginx", "/etc/nginx/conf.d", dir, "/etc/nginx", dir, "5s", "1s")
-	const good = "worker_processes 1;"
-	for name, text := range map[string]string{
-		"nginx":        fmt.Sprintf("#!/bin/sh\nexec nginx -p %s -e stderr -c nginx.conf \"$@\"\n", dir),
-		"nginx.conf":   "daemon off; pid pid; events {} include app.conf;",
-		"app.conf":     good,
-		"app.conf.tpl": `{{key "app/pool"}}`,
-		"template.hcl": here.Replace(guide[1][1]),
-	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
+	here := strings.NewReplacer(`"nginx`, `"`+dir+"/nginx", "/etc/nginx/conf.d", dir, "/etc/nginx", dir, `"5s"`, `"2s"`,
+		"consul-template", program("consul-template"), "ringkv apply", program("ringkv")+" apply",
+		"localhost:8001/as/web-01", "$(cat "+dir+"/address)")
+	var snippets []string
+	for _, found := range regexp.MustCompile("(?s)```hcl\n(.*?)```|\n\n    ([^\n]+)").
+		FindAllStringSubmatch(string(read(t, "../../deploy/docs/rollouts.md")), -1) {
+		snippets = append(snippets, here.Replace(found[1]+found[2]))
+	}
+	if len(snippets) != 4 {
+		t.Fatalf("the guide has %d snippets, and this test runs 4", len(snippets))
+	}
+	write := func(name, text string) {
+		if err := errors.Join(os.MkdirAll(dir+"/config", 0o700), os.WriteFile(dir+"/"+name, []byte(text), 0o700)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Consul: consultest.StartWith(t, here.Replace(guide[0][1]))})
-	c.store(t, "g1", load.KeySet{"app/pool": good})
+	const good = "worker_processes 1;"
+	write("nginx", fmt.Sprintf("#!/bin/sh\nexec nginx -p %s -e stderr -c nginx.conf \"$@\"\n", dir))
+	write("nginx.conf", "daemon off; pid pid; events {} include app.conf;")
+	write("app.conf", good)
+	write("app.conf.tpl", `{{key "app/pool"}}`)
+	write("template.hcl", snippets[1])
+	write("size.tpl", `{{key "app/size" | parseInt}}`)
+	write("address", "127.0.0.1:1") // until the gateway has one
+	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Gateways: 2, Consul: consultest.StartWith(t, snippets[0])})
+	c.store(t, "g1", load.KeySet{"app/pool": good, "app/size": "20"})
 	node, err := c.Consul.Client.Agent().NodeName()
 	if err != nil {
 		t.Fatal(err)
 	}
+	write("address", c.Address(t, "g2")+"/as/"+node)
 	runUntilCleanup(t, process.Command{Path: dir + "/nginx"}, syscall.SIGTERM)
-	runUntilCleanup(t, process.Command{Path: program("consul-template"), Args: []string{"-config", dir + "/template.hcl"},
-		Env: []string{"CONSUL_HTTP_ADDR=http://" + c.Address(t, "g1") + "/as/" + node}}, syscall.SIGINT)
+	for _, flags := range []string{"-config template.hcl", "-template size.tpl:size"} { // no check looks at the second
+		runUntilCleanup(t, process.Command{Path: "/bin/sh", Args: []string{"-c", fmt.Sprintf(`cd %s; trap 'kill -KILL $!; exit' TERM
+			for i in $(seq 600); do %s %s %s & wait; sleep 0.5 & wait; done`, dir, snippets[2], program("consul-template"), flags)}},
+			syscall.SIGTERM)
+	}
 	second := c.startMachine(t, node+"-2", `{{key "app/pool"}}`)
-	passing := func() string {
-		entries, _, _ := c.Consul.Client.Health().Service("web", "", true, nil)
-		return fmt.Sprint(len(entries))
+	for _, change := range []struct{ pool, size, flags, says string }{
+		{"worker_proceses 2;", "20", "-grace=8s", `"configuration" has begun to warn.*unknown directive.*back in wave 1`},
+		{"", "20", "-grace=8s", `"keys" is critical.*back in wave 1`},
+		{good, "30\n", "-grace=8s -hold=1s", `the change \("app/size"\).*back in wave 1`},
+		{good, "30", "-hold=1s", "runs every 2s, so its wave is held for longer.*all waves have passed"},
+	} {
+		awaitEqual(t, "the number of passing machines, and of watchers", func() string {
+			entries, _, _ := c.Consul.Client.Health().Service("web", "", true, nil)
+			readers, _ := c.ringkv(t, "g1", "readers", "-json", "app/size")
+			return fmt.Sprint(len(entries), strings.Count(readers, `"waits":true`))
+		}, "2 1")
+		write("config/size", change.size)
+		if write("config/pool", change.pool); change.pool == "" {
+			command(t, "rm", dir+"/config/pool")
+		}
+		shell := exec.CommandContext(t.Context(), "sh", "-c", snippets[3]+" -yes -delete "+change.flags)
+		shell.Dir, shell.Env = dir, append(os.Environ(), "RINGKV_GATEWAY="+c.Address(t, "g1"), "CONSUL_HTTP_ADDR="+c.Consul.Addr)
+		if out, _ := shell.CombinedOutput(); !regexp.MustCompile("(?s)" + change.says).Match(out) {
+			t.Fatalf("%+v ends with %v:\n%s", change, shell.ProcessState, out)
+		}
 	}
-	awaitEqual(t, "the number of passing machines", passing, "2")
-	if got := c.rollOut(t, "worker_proceses 2;", "-grace=8s"); !takenBackInWaveOne.MatchString(got) ||
-		!strings.Contains(got, "unknown directive") {
-		t.Fatalf("a syntax error ends with %s", got)
-	}
-	awaitEqual(t, "the number of passing machines", passing, "2")
+	c.expectKeys(t, "g1", "app/", load.KeySet{"app/pool": good, "app/size": "30"})
 	awaitEqual(t, "the second machine's file", second, good)
 }
 

@@ -16,6 +16,20 @@ var rolloutBugs = []testedBug{
 		"timeout = min(timeout, r.Until.Sub(s.now()))", "timeout += r.Until.Sub(s.now())"}, rolloutFaults + "/killed"},
 	{bug{"abort succeeds before the commit", "gateway/internal/staging/routes.go",
 		`if stored.Passed && id == "" {`, "if false {"}, rolloutFaults + "/aborts"},
+
+	// A wave passes without evidence.
+	{bug{"watch of a crashing client counts", "gateway/internal/staging/view.go", "ctx.Err() != nil || v.Outdated", "v.Outdated"},
+		"./deploy/ringkv -run TestRolloutOfAValueThatCrashes"},
+	{bug{"key passes that only others watch", "deploy/ringkv/rolloutwatchers.go", "!w.InRollout &&", "w.InRollout &&"},
+		"./deploy/ringkv -run TestRolloutOfAKeyThatOnlyOthers"},
+	{bug{"new warning passes", "deploy/internal/waves/checks.go", "len(added) > 0", "len(added) > 1"},
+		"./deploy/internal/waves"},
+	{bug{"wave passes before its check has run", "deploy/internal/waves/machine.go", "s.Checks.Hold(r.Hold)", "r.Hold"},
+		"./deploy/ringkv -run TestRolloutWaitsForASlowCheck"},
+	{bug{"retry forgets the first attempt", "gateway/internal/staging/routes.go", "to.Reached > e.Reached || ", ""},
+		"./deploy/ringkv -run TestRetriesOfARollout"},
+	{bug{"revert during a rollout is up to date", "deploy/ringkv/plan.go", "err = p.checkRivals()", "_ = p.checkRivals()"},
+		"./deploy/ringkv -run TestARevertDuringARollout"},
 }
 
 func TestEachBugOfRolloutsIsNoticed(t *testing.T) {

@@ -61,6 +61,12 @@ type Scope struct {
 // ErrTooLarge ends the error for a plan that doesn't fit into one step.
 var ErrTooLarge = errors.New("add -key-by-key if clients may see each state in between")
 
+// Has reports whether a key has a file. Call it before Compare.
+func (c *Checkout) Has(key string) bool {
+	_, has := c.files[key]
+	return has
+}
+
 // Compare notes how a key of the folder differs from its file. Call it once for each key. A key with a TTL
 // always differs, since files don't expire. With in.Delete, a key without a file is to be deleted,
 // unless it has the name of a dot file, or ends in a slash and has a directory.

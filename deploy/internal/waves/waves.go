@@ -1,5 +1,5 @@
 // Package waves decides when a rollout goes on to its next wave, and when it is taken back. It does no I/O: the caller
-// reports what it sees of the machines, about once a second. Start reading at Judge.Observe.
+// reports what it sees of the machines, about once a second. Start reading at assess in machine.go.
 package waves
 
 import (
@@ -54,7 +54,7 @@ func (s *Sizes) For(machines int) (sizes []int) {
 // Rules are the settings of a rollout.
 type Rules struct {
 	Sizes    Sizes
-	Hold     time.Duration // how long a machine has to pass without a break once it has the change
+	Hold     time.Duration // how long a machine has to pass at least, without a break, once it has the change
 	Grace    time.Duration // how long a machine may fail in total, or stay silent at a stretch
 	Tolerate int           // how many machines may exceed Grace
 }
@@ -67,13 +67,6 @@ type Judge struct {
 	machines  []machine
 	at        rollout.Progress
 	waveBegin int // the position of the present wave's first machine
-}
-
-type machine struct {
-	name                            string
-	failedFor, silentFor, passedFor time.Duration
-	passing                         bool // the last observation has found the machine healthy, with the change
-	lost                            bool // the machine has exceeded Grace, and no longer holds up a wave
 }
 
 // NewJudge returns the Judge of some machines, in the order in which they are to be reached.
@@ -97,40 +90,29 @@ func (j *Judge) Confirm(p rollout.Progress) (wave []string) {
 	return wave
 }
 
-// An Observation is what the caller has seen of the machines.
-type Observation struct {
-	Elapsed  time.Duration // the time since the last Observation, without that in which the caller saw nothing
-	Failures []string      // why each machine fails; empty for one that passes
-	Silent   []int         // as in rollout.Status, sorted
-}
-
-// Observe returns the progress that the rollout may make now, and says why each machine is lost that has just exceeded
-// its grace. After an error, the rollout must be taken back.
+// Observe takes a Sight of each machine, and the time since the last ones without that in which the caller saw nothing.
+// It returns the progress that the rollout may make now, and a sentence on each machine that has just been lost or
+// dropped out. After an error, the rollout must be taken back.
 //
 // A machine that hasn't been reached counts, too: a change may harm the neighbours of those that have it.
-func (j *Judge) Observe(o Observation) (next rollout.Progress, losses []string, _ error) {
-	lost, ready := 0, true
-	for i := range j.machines {
-		m, failure, reached, held := &j.machines[i], o.Failures[i], i < j.at.Reached, i < j.at.Held
-		_, silent := slices.BinarySearch(o.Silent, i)
-		m.observe(o.Elapsed, failure != "", silent, held || reached && !silent)
-		if !m.lost && max(m.failedFor, m.silentFor) >= j.rules.Grace {
-			m.lost, losses = true, append(losses, m.explain(failure, reached, held))
+func (j *Judge) Observe(sights []Sight, elapsed time.Duration) (next rollout.Progress, losses []string, _ error) {
+	verdicts := map[verdict]int{}
+	for i, before := range j.machines {
+		m := assess(j.rules, before, j.phaseOf(i), sights[i], elapsed)
+		if j.machines[i] = m; m.isOut() && !before.isOut() {
+			losses = append(losses, m.why)
 		}
-		if m.lost {
-			lost++
-		} else if failure != "" || silent || reached && m.passedFor < j.rules.Hold {
-			ready = false
-		}
+		verdicts[m.verdict]++
 	}
+	ready := verdicts[unproven] == 0
 	wave := j.machines
 	if j.Wave > 0 {
 		wave = j.machines[j.waveBegin:j.at.Reached]
 	}
 	switch next = j.at; {
-	case lost > j.rules.Tolerate:
-		return next, losses, fmt.Errorf("%d failed, and -tolerate allows %d", lost, j.rules.Tolerate)
-	case !slices.ContainsFunc(wave, func(m machine) bool { return !m.lost }):
+	case verdicts[lost] > j.rules.Tolerate:
+		return next, losses, fmt.Errorf("%d failed, and -tolerate allows %d", verdicts[lost], j.rules.Tolerate)
+	case !slices.ContainsFunc(wave, func(m machine) bool { return !m.isOut() }):
 		return next, losses, errors.New("all machines of the wave failed")
 	case ready && next.Held < next.Reached:
 		next.Held = next.Reached
@@ -141,44 +123,43 @@ func (j *Judge) Observe(o Observation) (next rollout.Progress, losses []string, 
 	return next, losses, nil
 }
 
-// endOfNextWave returns the position behind the next wave. Lost machines don't count for its size.
+func (j *Judge) phaseOf(position int) phase {
+	switch {
+	case position < j.at.Held:
+		return held
+	case position < j.at.Reached:
+		return reached
+	}
+	return waiting
+}
+
+// Read returns the planned keys that are read by the machines that aren't out.
+func (j *Judge) Read() (keys rollout.KeySet) {
+	for _, m := range j.machines {
+		if !m.isOut() {
+			keys = keys.Union(m.read)
+		}
+	}
+	return keys
+}
+
+// Unrecovered returns the reached machines whose checks are worse than before their wave.
+func (j *Judge) Unrecovered(checksOf func(name string) Checks) (names []string) {
+	for _, m := range j.machines[:j.at.Reached] {
+		if m.verdict != droppedOut && m.failure(checksOf(m.name)) != "" {
+			names = append(names, m.name)
+		}
+	}
+	return names
+}
+
+// endOfNextWave returns the position behind the next wave. Machines that are out don't count for its size.
 func (j *Judge) endOfNextWave() int {
 	end := j.at.Reached
 	for i, left := end, j.rules.Sizes.of(j.Wave, len(j.machines)); i < len(j.machines) && left > 0; i++ {
-		if !j.machines[i].lost {
+		if !j.machines[i].isOut() {
 			end, left = i+1, left-1
 		}
 	}
 	return end
-}
-
-func (m *machine) observe(elapsed time.Duration, fails, silent, hasChange bool) {
-	if fails {
-		m.failedFor += elapsed
-	}
-	m.silentFor += elapsed
-	if !silent {
-		m.silentFor = 0
-	}
-	m.passedFor += elapsed
-	if fails || !m.passing {
-		m.passedFor = 0
-	}
-	m.passing = hasChange && !fails
-}
-
-func (m *machine) explain(failure string, reached, held bool) string {
-	switch {
-	case failure != "" && reached:
-		return m.name + " fails with the change: " + failure
-	case failure != "":
-		return m.name + " fails, though it doesn't have the change: " + failure
-	case held:
-		return m.name + " has stopped reading since it got the change: its client may have exited, and left the change " +
-			"in its files"
-	case reached:
-		return m.name + " has not read the change: is its client still running?"
-	}
-	return fmt.Sprintf("%s doesn't read the folder at http://GATEWAY/as/%[1]s: check its address and its token, and "+
-		"that its gateway is up to date", m.name)
 }

@@ -178,6 +178,10 @@ paths:
                 machines: {type: array, items: {type: string}, description: Node names in the order of the waves.}
                 waves: &waves {type: array, items: {type: integer}, description: The planned size of each wave.}
                 change: {$ref: '#/components/schemas/Changes'}
+                warnings: &warnings
+                  type: object
+                  additionalProperties: {type: array, items: {type: string}}
+                  description: By machine, the names of the checks that warned at the start of the rollout.
       responses: &rollout
         '200':
           description: The rollout.
@@ -1331,8 +1335,25 @@ components:
           type: array
           items: {type: integer}
           description: >-
-            After a PUT, the positions of the machines that haven't read the folder since the rollout began, reached
+            After a PUT, the positions of the machines with a client that hasn't read since the rollout began, reached
             them, or ended their hold.
+        owed:
+          type: object
+          additionalProperties: {type: integer}
+          description: For silent machines, the position of a key to be read, among the sorted keys of the plan.
+        read:
+          type: array
+          items: {type: string, format: byte}
+          description: After a PUT, a bitmap for each machine of the planned keys that it has read, lowest bit first.
+        keys: {type: array, items: *string, description: 'In a list, the planned keys that the token may read.'}
+        earlier:
+          type: array
+          description: After a dry run, the last rollouts of this folder to this service that haven't passed.
+          items:
+            type: object
+            properties:
+              reached: *warnings
+              repeated: {type: boolean, description: The new plan has all changes of that rollout.}
     Rebalance:
       type: object
       nullable: true

@@ -5,12 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/guard"
-	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/overlay"
 	"ringkv/gateway/record"
 	"ringkv/gateway/rollout"
@@ -26,6 +24,8 @@ type description struct {
 	Machines []string  `json:"machines"`
 	Waves    []int     `json:"waves"`
 	Began    time.Time `json:"began"`
+
+	Warnings map[string][]string `json:"warnings,omitempty"`
 }
 
 func (d *description) expires() int64 { return d.Began.Add(maxAge + rollout.Lease).Unix() }
@@ -45,10 +45,13 @@ type storedPlan struct {
 type plan struct {
 	description
 	id       string
+	version  record.Version // with which clients see the planned values
 	position map[string]int // each machine's index in Machines, by its name in lower case
-	keys     []string       // the planned names, which are only for package guard, and never for a response
+	keys     []string       // the planned names, which only package guard may pass to a client
 	layer    overlay.Layer
-	notes    sync.Map // has true for the key of each note that is known to be stored, and false during its write
+	deleted  rollout.KeySet
+	digests  []uint64
+	notes    notebook
 }
 
 func (s *Server) storePlan(ctx context.Context, id string, p storedPlan) error {
@@ -66,13 +69,16 @@ func (s *Server) loadPlan(ctx context.Context, id string) (*plan, error) {
 	if err := json.Unmarshal(rec.Value, &stored); err != nil {
 		return nil, fmt.Errorf("decode the plan of rollout %s: %w", id, err)
 	}
-	p := &plan{description: stored.description, id: id, position: map[string]int{},
-		layer: overlay.NewLayer(rec.Known(), stored.Changes)}
+	p := &plan{description: stored.description, id: id, version: rec.Known(), position: map[string]int{},
+		layer: overlay.NewLayer(rec.Known(), stored.Changes), digests: digestsOf(stored.Changes),
+		notes: notebook{machines: make([]evidence, len(stored.Machines)), unsaved: map[stage]bool{}}}
 	for i, name := range p.Machines {
 		p.position[strings.ToLower(name)] = i
 	}
-	for _, c := range stored.Changes {
-		p.keys = append(p.keys, c.Key)
+	for i, c := range stored.Changes {
+		if p.keys = append(p.keys, c.Key); c.Deleted {
+			p.deleted.Add(i)
+		}
 	}
 	return p, nil
 }
@@ -86,15 +92,13 @@ func (p *plan) isKnownTo(ctx context.Context, c guard.Client) (bool, error) {
 	return len(readable) > 0, err
 }
 
-// A phase says how far a rollout has come for one machine. The machine has to read the folder in each phase. That
-// shows that it uses its own address, that it has got the change, and that its client has survived the change.
-type phase string
-
-const (
-	listed  phase = "listed"
-	reached phase = "reached"
-	held    phase = "held"
-)
+// keysBetween returns the planned keys from one position up to another.
+func (p *plan) keysBetween(first, end int) (keys rollout.KeySet) {
+	for i := first; i < end; i++ {
+		keys.Add(i)
+	}
+	return keys
+}
 
 // A stage is one machine's part in a rollout at one time.
 type stage struct {
@@ -111,54 +115,4 @@ func (r running) stageAt(position int) stage {
 		return stage{r.plan, position, reached}
 	}
 	return stage{r.plan, position, listed}
-}
-
-func (st stage) noteFolder() string { return notesPrefix + st.plan.id + "/" + string(st.phase) + "/" }
-
-func (st stage) noteKey() string { return fmt.Sprintf("%s%06d", st.noteFolder(), st.position) }
-
-func (st stage) isNoted() bool {
-	stored, _ := st.plan.notes.Load(st.noteKey())
-	return stored == true
-}
-
-// note records that a machine has read the folder in its present phase, unless another request is doing that.
-func (s *Server) note(ctx context.Context, st stage) error {
-	key := st.noteKey()
-	if _, taken := st.plan.notes.LoadOrStore(key, false); taken {
-		return nil
-	}
-	if _, err := s.store.Put(context.WithoutCancel(ctx), record.Record{Key: key, Expires: st.plan.expires()}); err != nil {
-		st.plan.notes.Delete(key)
-		return err
-	}
-	st.plan.notes.Store(key, true)
-	return nil
-}
-
-// silent returns the positions of the machines that have no note for their present phase.
-func (s *Server) silent(ctx context.Context, r running) (positions []int, _ error) {
-	var scanned phase
-	for i := range r.Machines {
-		st := r.stageAt(i)
-		if !st.isNoted() && st.phase != scanned { // another gateway may have stored this note, and later ones
-			scanned = st.phase
-			scan := kv.Scanner{From: s.store, Prefix: st.noteFolder()}
-			if i > 0 {
-				scan.After = stage{r.plan, i - 1, st.phase}.noteKey()
-			}
-			for page, err := range scan.Pages(ctx) {
-				if err != nil {
-					return nil, err
-				}
-				for _, k := range page.Keys {
-					r.notes.Store(k.Key, true)
-				}
-			}
-		}
-		if !st.isNoted() {
-			positions = append(positions, i)
-		}
-	}
-	return positions, nil
 }

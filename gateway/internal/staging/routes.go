@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -74,7 +75,11 @@ func (h handlers) begin(w http.ResponseWriter, r *http.Request) error {
 	case len(table) >= maxRunning:
 		return httpapi.Conflict.WithDetail(fmt.Sprint(maxRunning, " rollouts are running: wait for one to end"))
 	case dryRun:
-		return httpapi.JSON(w, http.StatusOK, p.status(entry{}))
+		status := p.status(entry{})
+		if status.Earlier, err = h.earlierAttempts(ctx, p); err != nil {
+			return err
+		}
+		return httpapi.JSON(w, http.StatusOK, status)
 	}
 	added := entry{ID: strings.ToLower(rand.Text()[:12]), Until: p.Began.Add(rollout.Lease)}
 	if err := h.storePlan(ctx, added.ID, p); err != nil {
@@ -127,7 +132,7 @@ func (h handlers) readPlan(w http.ResponseWriter, r *http.Request, folder string
 	if err != nil {
 		return p, err
 	}
-	p.description = description{folder, sent.Service, sent.Machines, sent.Waves, h.now().UTC()}
+	p.description = description{folder, sent.Service, sent.Machines, sent.Waves, h.now().UTC(), sent.Warnings}
 	for i, c := range changes {
 		p.Changes = append(p.Changes,
 			overlay.Change{Replaces: c.Version, Key: c.Key, Value: c.Value, Flags: flags[i], Deleted: c.Delete})
@@ -162,13 +167,19 @@ func (h handlers) visible(r *http.Request) (client guard.Client, visible []runni
 }
 
 func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
-	_, table, err := h.visible(r)
+	client, table, err := h.visible(r)
 	if err != nil {
 		return err
 	}
 	all := []rollout.Status{}
 	for _, e := range table {
-		all = append(all, e.status(e.entry))
+		status := e.status(e.entry)
+		readable, err := client.Readable(r.Context(), e.keys)
+		if err != nil {
+			return err
+		}
+		status.Keys = slices.Sorted(maps.Keys(readable))
+		all = append(all, status)
 	}
 	return httpapi.JSON(w, http.StatusOK, all)
 }
@@ -203,6 +214,11 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 	} else if h.now().Sub(e.Began) > maxAge {
 		return httpapi.Conflict.WithDetail("a rollout may take a day at most: use fewer waves, or a shorter hold")
 	}
+	if to.Reached > e.Reached || to.Passed && !e.Passed {
+		if err := h.noteAttempt(r.Context(), e.plan, to); err != nil {
+			return err
+		}
+	}
 	if until := h.now().UTC().Add(rollout.Lease); to != e.Progress || until.Sub(e.Until) >= renewEvery {
 		err = h.changeEntry(r.Context(), id, func(stored *entry) error {
 			stored.Reached, stored.Held = max(stored.Reached, to.Reached), max(stored.Held, to.Held)
@@ -213,7 +229,7 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 	}
 	status := e.status(e.entry)
 	if err == nil {
-		status.Silent, err = h.silent(r.Context(), e)
+		err = h.addEvidence(r.Context(), e, &status)
 	}
 	if err != nil {
 		return err

@@ -1,10 +1,11 @@
 // Package staging serves rollouts: /rollouts/, by which a driver says which machines see a planned change, and
 // /as/MACHINE/v1/, which is Consul's API as one machine sees it. It never writes a client's key, and knows nothing
-// of health checks. Its state is three kinds of hidden key:
+// of health checks. Its state is four kinds of hidden key:
 //
 //	the table   one key, with the progress and the lease of each rollout                  table.go
 //	a plan      one key for each rollout, written once, with all its names and values     plan.go
-//	a note      one key for each machine and each phase in which it has read the folder   plan.go
+//	notes       what the machines have read in each phase                                 notes.go
+//	attempts    the machines that rollouts have reached without passing                   attempts.go
 //
 // A gateway ignores a rollout whose lease has ended. So whatever fails, machines end up with the stored keys.
 // Start reading at Server.Wrap in view.go.
@@ -17,12 +18,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
 	"ringkv/gateway/rollout"
 	"ringkv/gateway/watch"
@@ -51,7 +54,12 @@ type Server struct {
 	watcher *watch.Watcher
 	now     func() time.Time
 	used    chan struct{}      // wakes Run at the first read below /as/
+	noted   chan struct{}      // wakes saveNotes
 	loading singleflight.Group // lets concurrent requests share the read of a plan
+
+	sharedReads atomic.Uint64 // how many reads refreshShared has begun
+	refreshing  chan struct{} // held during such a read; guards lastShared
+	lastShared  uint64        // the number of the last one that wasn't cancelled
 
 	mu      sync.Mutex     // guards what follows
 	version record.Version // the version of the table's key
@@ -75,7 +83,8 @@ type running struct {
 
 // New returns a Server, which needs Mount, Wrap and Run. now is the clock of the leases.
 func New(store Store, watcher *watch.Watcher, now func() time.Time) *Server {
-	return &Server{store: store, watcher: watcher, now: now, used: make(chan struct{}, 1), views: map[*View]struct{}{}}
+	return &Server{store: store, watcher: watcher, now: now, used: make(chan struct{}, 1), views: map[*View]struct{}{},
+		noted: make(chan struct{}, 1), refreshing: make(chan struct{}, 1)}
 }
 
 // Run keeps the table current until ctx is done. It does nothing until a client has used /as/.
@@ -84,6 +93,9 @@ func (s *Server) Run(ctx context.Context) error {
 	case <-s.used:
 	case <-ctx.Done():
 	}
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { s.saveNotes(ctx) })
 	for ctx.Err() == nil {
 		known, table := s.current()
 		timeout := rollout.Lease
@@ -112,6 +124,24 @@ func (s *Server) refresh(ctx context.Context) ([]running, error) {
 	return s.update(ctx, rec, err)
 }
 
+// refreshShared is refresh for the machines of a wave, which ask at once. It returns after a read that has begun after the
+// call, or when ctx is done.
+func (s *Server) refreshShared(ctx context.Context) {
+	arrived := s.sharedReads.Load()
+	select {
+	case s.refreshing <- struct{}{}:
+		defer func() { <-s.refreshing }()
+	case <-ctx.Done():
+		return
+	}
+	if s.lastShared <= arrived {
+		number := s.sharedReads.Add(1)
+		if _, _ = s.refresh(patience.With(ctx, 0)); ctx.Err() == nil {
+			s.lastShared = number
+		}
+	}
+}
+
 // update takes in the result of a read of the table. Leases end here, even if the read has failed.
 func (s *Server) update(ctx context.Context, rec record.Record, err error) ([]running, error) {
 	known, table := s.current()
@@ -122,6 +152,11 @@ func (s *Server) update(ctx context.Context, rec record.Record, err error) ([]ru
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil && rec.Known().After(s.version) {
+		for i, r := range table { // a concurrent call may have loaded the plan, too, and that copy has the notes
+			if j := slices.IndexFunc(s.table, func(known running) bool { return known.ID == r.ID }); j >= 0 {
+				table[i].plan = s.table[j].plan
+			}
+		}
 		s.version, s.table = rec.Known(), table
 	} else if !slices.ContainsFunc(s.table, hasLapsed) {
 		return s.table, err

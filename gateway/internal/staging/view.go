@@ -5,12 +5,14 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/overlay"
-	"ringkv/gateway/internal/patience"
+	"ringkv/gateway/record"
+	"ringkv/gateway/rollout"
 	"ringkv/hashring/poll"
 )
 
@@ -69,14 +71,10 @@ type View struct {
 	isPrefix bool
 	stages   []stage
 	outdate  context.CancelFunc
-	retry    *time.Timer
 }
 
-// noteRetry is how soon a client is made to ask again if its read couldn't be noted.
-const noteRetry = time.Second
-
-// Read returns the View for a read of a key or a prefix, and notes that the machine has read.
-func (m *Machine) Read(ctx context.Context, client guard.Client, name string, isPrefix bool) (*View, error) {
+// Read returns the View for a read of a key or a prefix.
+func (m *Machine) Read(ctx context.Context, name string, isPrefix bool) (*View, error) {
 	s, v := m.server, &View{machine: m, name: name, isPrefix: isPrefix}
 	if err := v.open(ctx); err != nil {
 		return nil, err
@@ -85,9 +83,6 @@ func (m *Machine) Read(ctx context.Context, client guard.Client, name string, is
 	for _, st := range v.stages {
 		if st.phase != listed {
 			layers = append(layers, st.plan.layer)
-		}
-		if err := v.note(patience.With(ctx, 0), client, st); err != nil && !guard.IsDenied(err) && v.retry == nil {
-			v.retry = time.AfterFunc(noteRetry, v.outdate)
 		}
 	}
 	if len(layers) > 0 {
@@ -113,7 +108,7 @@ func (v *View) open(ctx context.Context) error {
 	} else if len(v.stagesIn(table)) > 0 {
 		// A client must not go back and forth between the copies of two gateways. After an error, this gateway's copy
 		// serves until its leases end.
-		_, _ = s.refresh(patience.With(ctx, 0))
+		s.refreshShared(ctx)
 	}
 	v.Outdated, v.outdate = context.WithCancel(context.Background())
 	s.mu.Lock()
@@ -124,9 +119,6 @@ func (v *View) open(ctx context.Context) error {
 
 // Close ends the use of v.
 func (v *View) Close() {
-	if v.retry != nil {
-		v.retry.Stop()
-	}
 	s := v.machine.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,20 +136,75 @@ func (v *View) stagesIn(table []running) (stages []stage) {
 	return stages
 }
 
-// note records the read, unless the client's token gets nothing of the folder by it.
-func (v *View) note(ctx context.Context, client guard.Client, st stage) error {
-	if st.isNoted() {
-		return nil
+// steadyAfter is how long a blocking query has to stay open to show that its client has survived a change.
+const steadyAfter = time.Second
+
+// A Query is how a client reads.
+type Query struct {
+	Client    guard.Client
+	NamesOnly bool
+	// Pause is nil unless the query is a blocking one. It lets a part of its wait pass, even if the keys change.
+	Pause func(time.Duration)
+}
+
+// Note records the read, as far as the client's token allows it. ctx must end when the client goes away.
+func (v *View) Note(ctx context.Context, q Query) {
+	for _, st := range v.stages {
+		known, keys := st.evidence()[st.phase], v.plannedKeys(st.plan, q)
+		if known.contains(v.readsOf(q, keys)) {
+			continue
+		}
+		keys, allowed := v.readable(ctx, q.Client, st.plan, keys)
+		if !allowed || known.contains(v.readsOf(q, keys)) {
+			continue
+		}
+		if st.phase == held && q.Pause != nil {
+			if q.Pause(steadyAfter); ctx.Err() != nil || v.Outdated.Err() != nil {
+				return
+			}
+		}
+		st.add(v.readsOf(q, keys), true)
+		poll.Wake(v.machine.server.noted)
 	}
-	_, err := client.Prefix(ctx, guard.Read, max(v.name, st.plan.Folder)) // the longer of the two names
-	if guard.IsDenied(err) && v.isPrefix {
-		var known bool
-		if known, err = st.plan.isKnownTo(ctx, client); !known {
-			return err
+}
+
+// plannedKeys returns the planned keys whose values the query asks for.
+func (v *View) plannedKeys(p *plan, q Query) rollout.KeySet {
+	first, _ := slices.BinarySearch(p.keys, v.name)
+	end := first
+	for !q.NamesOnly && end < len(p.keys) && (p.keys[end] == v.name || v.isPrefix && strings.HasPrefix(p.keys[end], v.name)) {
+		end++
+	}
+	return p.keysBetween(first, end)
+}
+
+func (v *View) readsOf(q Query, keys rollout.KeySet) reads {
+	r := reads{Any: true, Watches: q.Pause != nil, Keys: keys}
+	if r.Watches && v.isPrefix {
+		r.WatchedInList = keys
+	} else if r.Watches {
+		r.WatchedAlone = keys
+	}
+	return r
+}
+
+// readable returns those of the keys that a client may read, and whether its query gets anything of the folder.
+func (v *View) readable(ctx context.Context, c guard.Client, p *plan, keys rollout.KeySet) (_ rollout.KeySet, allowed bool) {
+	if !v.isPrefix {
+		return keys, c.May(ctx, guard.Read, v.name) == nil
+	}
+	_, denied := c.Prefix(ctx, guard.Read, max(v.name, p.Folder)) // the longer of the two names
+	names, err := c.Readable(ctx, p.keys)
+	var readable rollout.KeySet
+	for i, name := range p.keys {
+		if keys.Has(i) && !names[name].Denied() {
+			readable.Add(i)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	return v.machine.server.note(ctx, st)
+	return readable, err == nil && (denied == nil || len(names) > 0)
+}
+
+// IsPlanned reports whether a record that was read through the View is a planned one.
+func (v *View) IsPlanned(rec record.Record) bool {
+	return slices.ContainsFunc(v.stages, func(st stage) bool { return st.plan.version == rec.Known() })
 }

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"ringkv/deploy/internal/waves"
+	"ringkv/gateway/changeset"
+)
+
+// This file chooses the machines of a rollout, and refuses one that can't test its change.
+
+// prepare chooses and announces the machines for a plan, unless the rollout would be refused.
+func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string) (err error) {
+	r.gateway, r.folder, r.step, r.plan.Change = p.gateway, folder, p.request, changeset.Encode(p.request.Changes)
+	if r.checks, err = newServiceChecks(r.consulAddress, r.plan.Service); err != nil {
+		return err
+	}
+	nodes, err := r.checks.read(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := r.choose(nodes, nil); err != nil {
+		return err
+	}
+	err = r.post(ctx, url.Values{"dry-run": {""}})
+	if err != nil && !(p.dryRun && hasStatus(err, http.StatusForbidden)) { // CI may only read
+		return err
+	}
+	broken := r.brokenEarlier(nodes, false)
+	failing, err := r.choose(nodes, broken)
+	if err != nil {
+		return err
+	}
+	const repair = "Repair them first, or put them into maintenance mode if the change isn't the cause"
+	if same := r.brokenEarlier(nodes, true); len(same) > r.Tolerate {
+		return fmt.Errorf("this change was taken back before, and these machines have failed since: %s. %s",
+			firstFew(same), repair)
+	} else if len(r.plan.Machines)-r.plan.Waves[0] < len(broken) {
+		return fmt.Errorf("too little of the service is left for another attempt, since these machines still fail "+
+			"after earlier ones: %s. %s", firstFew(broken), repair)
+	}
+	if len(failing) > 0 {
+		hint("failing already, and so left out until the keys change: %s", firstFew(failing))
+	}
+	inform("%s of %s will get the change first, in %s of %s, each held for %v", count(len(r.plan.Machines), "machine"),
+		printable(r.plan.Service), count(len(r.plan.Waves), "wave"), firstFew(r.plan.Waves), r.longestHold(nodes))
+	return nil
+}
+
+// choose puts the nodes that pass and aren't broken into the plan, and returns the others.
+func (r *rolloutRun) choose(nodes checkedNodes, broken []string) (failing []string, _ error) {
+	service := printable(r.plan.Service)
+	r.plan.Machines, r.plan.Warnings = nil, map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		n := nodes[name]
+		switch warnings := n.checks.Warnings(); {
+		case n.checks == nil:
+			return nil, fmt.Errorf("%s has no health check on %s, so a bad value would pass: add one", service,
+				printable(n.name))
+		case !slices.ContainsFunc(n.checks, func(c waves.Check) bool { return c.OfService && c.IsAwaited() }):
+			return nil, fmt.Errorf("no check of %s on %s runs once an hour, so a bad value would pass: shorten an interval",
+				service, printable(n.name))
+		case n.checks.Failure(warnings) != "" || slices.Contains(broken, n.name):
+			failing = append(failing, n.name)
+		default:
+			if r.plan.Machines = append(r.plan.Machines, n.name); len(warnings) > 0 {
+				r.plan.Warnings[n.name] = warnings
+			}
+		}
+	}
+	if r.plan.Waves = r.Sizes.For(len(r.plan.Machines)); len(nodes) == 0 {
+		return nil, fmt.Errorf("Consul has no service %s that this token may read: see consul catalog services", service)
+	} else if len(r.plan.Machines) == 0 {
+		return nil, fmt.Errorf("no machine of %s passes its checks. To repair them all at once, leave out -rollout", service)
+	}
+	return failing, nil
+}
+
+// brokenEarlier returns the machines that are worse than before an earlier attempt, or before one of the same change.
+func (r *rolloutRun) brokenEarlier(nodes checkedNodes, sameChange bool) (names []string) {
+	for _, attempt := range r.status.Earlier {
+		for name, warnings := range attempt.Reached {
+			checks := nodes.checksOf(name)
+			if (attempt.Repeated || !sameChange) && !checks.IsWithdrawn() && checks.Failure(warnings) != "" {
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// longestHold returns how long a wave is held at most, and remarks on the checks that are slow or can't tell.
+func (r *rolloutRun) longestHold(nodes checkedNodes) time.Duration {
+	longest, named := r.Hold, map[string]bool{}
+	for _, name := range r.plan.Machines {
+		longest = max(longest, nodes.checksOf(name).Hold(r.Hold))
+		for _, c := range nodes.checksOf(name) {
+			remark := ""
+			switch {
+			case !c.IsAwaited():
+				remark = fmt.Sprint("runs only every ", c.Interval, ", and no wave waits for it")
+			case waves.Checks{c}.Hold(r.Hold) > r.Hold:
+				remark = fmt.Sprint("runs every ", c.Interval, ", so its wave is held for longer than -hold")
+			case c.Warns:
+				remark = "already warns, which doesn't stop a rollout"
+			}
+			if remark != "" && !named[c.Name] && len(named) < maxNamed {
+				named[c.Name] = true
+				hint("the check %q of %s %s", c.Name, printable(name), remark)
+			}
+		}
+	}
+	return longest
+}
