@@ -142,7 +142,7 @@ func newProgram(
 		WireVersion: capability.LastReplica}
 	pool := wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
-		IsNode: isNode, Limits: p.Limits, ClusterID: p.ClusterID}
+		IsNode: isNode, Measure: true, Limits: p.Limits, ClusterID: p.ClusterID}
 	if len(flags.Nodes) == 0 {
 		pool.PlacedReplicas = p.placedReplicas
 	}

@@ -58,6 +58,8 @@ type peer struct {
 	silent atomic.Bool   // result of Pool.Silent; written under mu
 	heard  atomic.Bool   // bytes were received since the last check
 
+	roundTrip atomic.Int64 // result of Pool.RoundTrip; written under mu
+
 	version int // protocol version of the connection; set before its writer starts
 
 	mu       sync.Mutex       // guards the rest
@@ -167,7 +169,8 @@ func (n *peer) connect(timeout time.Duration) (net.Conn, *bufio.Reader, error) {
 	// Each step of a handshake waits for a CPU. Without time for that, a saturated program couldn't
 	// connect to a node that has joined or restarted.
 	const steps = 16
-	ctx, cancel := context.WithTimeout(n.ctx, timeout+steps*n.pool.Lag())
+	const trips = 4 // for TCP, TLS and the upgrade. The first connection to a far node may need slowDial
+	ctx, cancel := context.WithTimeout(n.ctx, timeout+steps*n.pool.Lag()+trips*n.pool.RoundTrip(n.node))
 	defer cancel()
 	conn, err := n.pool.opts.Dial(ctx, n.addr)
 	if err != nil {
@@ -243,6 +246,9 @@ func (n *peer) fail(c *call, why error) {
 func (n *peer) removeLocked(c *call) {
 	delete(n.calls, c.id)
 	delete(n.watches, c.id)
+	if n.health.stopwatch.call == c {
+		n.health.stopwatch.call = nil
+	}
 	if c.left {
 		n.sent -= c.weight
 	} else {

@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"ringkv/hashring/poll"
 )
@@ -67,6 +68,9 @@ func (n *peer) read(frames *frameReader) error {
 			}
 		case kindPong:
 			n.mu.Lock()
+			if n.health.pinged && !n.health.due {
+				n.sampleLocked(n.health.stopwatch.pinged)
+			}
 			n.health.pinged = false
 			n.mu.Unlock()
 		case kindLeaving:
@@ -84,6 +88,9 @@ func (n *peer) answered(id uint64, body []byte, owned bool, known replicaSets) e
 	if c == nil || !c.left { // a late answer
 		n.mu.Unlock()
 		return nil
+	}
+	if w := &n.health.stopwatch; w.call == c {
+		n.sampleLocked(w.callSent)
 	}
 	n.removeLocked(c)
 	if len(n.queue) > 0 { // queued calls may be waiting for room in the window
@@ -151,7 +158,7 @@ func (n *peer) takeCalls(calls []*call, out *batch) []*call {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.health.due {
-		n.health.due = false
+		n.health.due, n.health.stopwatch.pinged = false, time.Now()
 		out.signal(kindPing)
 	}
 	bytes := 0
@@ -160,6 +167,7 @@ func (n *peer) takeCalls(calls []*call, out *batch) []*call {
 			break
 		}
 		c.left = true
+		n.startLocked(c)
 		bytes += c.size
 		n.sent += c.weight
 		if c.req.Op == OpWatch {

@@ -26,6 +26,7 @@ type PoolOptions struct {
 	Replicas int    // copies of each key; a node with another number refuses, but see PlacedReplicas
 	Cluster  string // the nodes' service name in Consul; a node of another refuses
 	MaxValue int    // bytes of the largest value; default 1 MiB
+	Measure  bool   // ping a new connection a few times, for Pool.RoundTrip
 	IsNode   bool   // the caller is a node, for which other nodes reserve connections
 
 	// ClusterID, if given, returns the ID of the caller's cluster, or "" while that has none. A node of

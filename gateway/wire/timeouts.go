@@ -21,10 +21,11 @@ type call struct {
 	start    int       // offset of the call in the writer's batch
 }
 
+// Only silentAfter follows the distance. The others are intervals, or far above any round trip.
 const (
 	checkEvery     = 10 * time.Millisecond  // how late a deadline may be noticed
 	checkIdleEvery = time.Second            // check interval while no request is pending
-	silentAfter    = 50 * time.Millisecond  // a node is silent once a request is unanswered this long
+	silentAfter    = 50 * time.Millisecond  // a node is silent once a request takes this much longer than the network
 	silentFor      = time.Second            // how long a node stays silent after the last sign of it
 	pingEvery      = 250 * time.Millisecond // ping interval while the node is silent
 	pingWatches    = time.Second            // ping interval while the node holds watches: see watches.go
@@ -40,6 +41,8 @@ type health struct {
 	pinged bool // a ping has no answer yet
 	heard  bool // bytes were received since the time in at
 	wanted bool // Pool.Outages has asked about the node since the last ping
+
+	stopwatch stopwatch
 
 	at    time.Time // listening time of the last ping, or of the last look for bytes behind it
 	quiet time.Time // listening time since which an answer is awaited and no byte came, or zero
@@ -164,11 +167,12 @@ func (n *peer) judgeLocked(t tick, unanswered time.Duration) (slow bool) {
 	if h.pinged {
 		unanswered = max(unanswered, t.listening.Sub(h.at))
 	}
-	if unanswered >= silentAfter {
+	limit := silentAfter + n.pool.RoundTrip(n.node)
+	if unanswered >= limit {
 		h.until = t.now.Add(silentFor)
 	}
 	slow = t.now.Before(h.until)
-	silent := n.why != nil || slow && (!t.mostSlow || n.unheard >= silentAfter)
+	silent := n.why != nil || slow && (!t.mostSlow || n.unheard >= limit)
 	if silent && !n.silent.Load() {
 		n.pool.metrics.silent.Inc()
 	}
@@ -188,7 +192,7 @@ func (n *peer) pingLocked(listening time.Time, slow bool) {
 		}
 		h.at, h.heard = listening, false // the pong is queued behind other answers
 	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches ||
-		h.wanted && since >= pingWanted):
+		h.wanted && since >= pingWanted || n.wantsSampleLocked()):
 		h.due, h.pinged, h.at, h.heard, h.wanted = true, true, listening, false, false
 		poll.Wake(n.wake)
 	}

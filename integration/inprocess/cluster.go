@@ -50,6 +50,7 @@ type Options struct {
 	GatewayArgs []string
 	// Static gives all programs the addresses of the nodes in -nodes. The cluster has no Consul.
 	Static bool
+	Zones  *Zones // nil for no zones
 }
 
 // None is a number of Options that really is zero.
@@ -94,7 +95,9 @@ var startSignals = sync.OnceFunc(func() {
 // New starts a further cluster within Test, on a network of its own, and returns when it is whole.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
-	return newCluster(t, o, newNetwork(), nil)
+	n := newNetwork()
+	n.zones = o.Zones
+	return newCluster(t, o, n, nil)
 }
 
 // Neighbor returns a further cluster with the network and the Consul of c, and no programs yet. Their names must differ

@@ -24,6 +24,7 @@ type conn struct {
 
 	closed                      bool
 	readDeadline, writeDeadline time.Time
+	busyUntil                   time.Time // when the last byte that was written leaves
 }
 
 // A pipe is one direction of a connection.
@@ -53,8 +54,8 @@ func (p *pipe) wait(times ...time.Time) {
 	p.changed.Wait()
 }
 
-func (p *pipe) send(data []byte) {
-	p.segments = append(p.segments, segment{data, time.Now().Add(latency)})
+func (p *pipe) send(data []byte, arrives time.Time) {
+	p.segments = append(p.segments, segment{data, arrives})
 	p.size += len(data)
 	p.changed.Broadcast()
 }
@@ -137,7 +138,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 			c.out.wait(c.writeDeadline)
 		default:
 			part := b[n:min(len(b), n+window-c.out.size)]
-			c.out.send(slices.Clone(part))
+			c.sendLocked(slices.Clone(part))
 			n += len(part)
 		}
 	}
@@ -157,7 +158,7 @@ func (c *conn) Close() error {
 func (c *conn) closeLocked() {
 	c.closed, c.in.abandoned = true, true
 	delete(c.host.conns, c)
-	c.out.send(nil)
+	c.sendLocked(nil)
 	c.in.changed.Broadcast()
 }
 

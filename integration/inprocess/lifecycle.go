@@ -28,6 +28,9 @@ func (c *Cluster) Start(t testing.TB, name string, extra ...string) {
 		args = append(args, "-nodes", strings.Join(c.staticNodes(t), ","), "-advertise", c.Address(t, name))
 	} else if strings.HasPrefix(name, "n") {
 		args = append(args, "-id", name)
+		if c.options.Zones != nil {
+			args = append(args, "-zone", string(rune('a'+zoneOf(p.host.ip))))
+		}
 	}
 	if isNode(name) {
 		p.data = c.NodeData(name)

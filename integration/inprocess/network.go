@@ -25,7 +25,9 @@ type network struct {
 	changed   chan struct{}       // closed and replaced whenever a link changes or a host dies
 	ports     uint16
 
-	backfillsStall bool // see Cluster.StallBackfills
+	zones          *Zones // nil if all machines are next door; never changes
+	crossed        int    // see Cluster.BytesBetweenZones
+	backfillsStall bool   // see Cluster.StallBackfills
 }
 
 // A link is one direction between two machines.

@@ -83,3 +83,14 @@ func (p *peers) Unheard(node string) time.Duration { return p.pool.Unheard(node)
 
 // Silent implements coordinator.Peers.
 func (p *peers) Silent(node string) bool { return node != p.self && p.pool.Silent(node) }
+
+// RoundTrip implements distance.Source.
+func (p *peers) RoundTrip(node string) time.Duration {
+	if node == p.self {
+		return time.Nanosecond
+	}
+	return p.pool.RoundTrip(node)
+}
+
+// AwaitsLarge is that of the pool.
+func (p *peers) AwaitsLarge(node string) bool { return p.pool.AwaitsLarge(node) }
