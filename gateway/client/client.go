@@ -29,7 +29,7 @@ import (
 type Client struct {
 	Address string       // host:port, or a URL such as https://kv.example.com
 	Token   string       // a Consul ACL token; may be empty
-	HTTP    *http.Client // nil means http.DefaultClient. Its Timeout doesn't apply to Watch and Stream
+	HTTP    *http.Client // nil means http.DefaultClient, with HTTP/1.1. Its Timeout doesn't apply to Watch and Stream
 
 	// ShouldRetry, if set, decides in place of Error.Retryable whether to repeat a failed request that is safe to
 	// repeat. It is also where a program learns that Watch has lost its connection.

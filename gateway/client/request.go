@@ -56,15 +56,25 @@ var errSilent = errors.New("the gateway went silent")
 
 func (c *Client) send(ctx context.Context, r Request, limits timeouts) (*http.Response, *Error) {
 	ctx, cancel := context.WithCancelCause(ctx)
+	var used atomic.Pointer[httptrace.GotConnInfo]
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(info httptrace.GotConnInfo) { used.Store(&info) },
+	})
+	giveUp := func() {
+		cancel(errSilent)
+		if info := used.Load(); info != nil {
+			c.abandon(info.Conn)
+		}
+	}
 	if limits.header > 0 {
-		defer time.AfterFunc(limits.header, func() { cancel(errSilent) }).Stop()
+		defer time.AfterFunc(limits.header, giveUp).Stop()
 	}
 	resp, err := c.roundTrip(ctx, r, limits.endless)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = &idleTimeoutBody{resp.Body, ctx, cancel, limits.read}
+	resp.Body = &idleTimeoutBody{resp.Body, ctx, cancel, limits.read, giveUp}
 	switch ok := resp.StatusCode == http.StatusOK; {
 	case r.keyInQuery() && resp.Header.Get("Ringkv-Key") == "" && (ok || resp.StatusCode == http.StatusBadRequest):
 		_ = resp.Body.Close() // nothing is read from it
@@ -84,7 +94,7 @@ func isWebPage(h http.Header) bool {
 
 // roundTrip returns the response to a request, whatever its status.
 func (c *Client) roundTrip(ctx context.Context, r Request, endless bool) (*http.Response, *Error) {
-	sender := *cmp.Or(c.HTTP, http.DefaultClient)
+	sender := c.httpClient()
 	sender.CheckRedirect = checkRedirect(sender.CheckRedirect)
 	if endless {
 		sender.Timeout = 0
@@ -182,10 +192,11 @@ type idleTimeoutBody struct {
 	ctx     context.Context // the request's context, which cancel ends
 	cancel  context.CancelCauseFunc
 	timeout time.Duration
+	giveUp  func() // ends the request after timeout
 }
 
 func (b *idleTimeoutBody) Read(p []byte) (int, error) {
-	silence := time.AfterFunc(b.timeout, func() { b.cancel(errSilent) })
+	silence := time.AfterFunc(b.timeout, b.giveUp)
 	defer silence.Stop()
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {

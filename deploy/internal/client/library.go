@@ -66,6 +66,8 @@ func (t observingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
+func (t observingTransport) CloseIdleConnections() { t.client.HTTP.CloseIdleConnections() }
+
 // observe takes note of the headers of a response.
 func (c *Client) observe(resp *http.Response) {
 	// Otherwise it may be only a proxy: see failureOf.
