@@ -48,9 +48,12 @@ const (
 	maxJSON = 512 << 20
 )
 
-// call sends a request, with retries, and passes the body of the response to decode. After an unknown outcome it
+// A decoder reads a successful response.
+type decoder = func(h http.Header, body []byte) error
+
+// call sends a request, with retries, and passes the response to decode. After an unknown outcome it
 // repeats the request only if that is idempotent, and only a success makes the outcome known again.
-func (c *Client) call(ctx context.Context, r Request, idempotent bool, decode func([]byte) error) error {
+func (c *Client) call(ctx context.Context, r Request, idempotent bool, decode decoder) error {
 	var unknown *Error
 	for retries, wait := 0, minBackoff; ; retries, wait = retries+1, 2*wait {
 		err := c.callOnce(ctx, r, decode)
@@ -72,7 +75,7 @@ func (c *Client) call(ctx context.Context, r Request, idempotent bool, decode fu
 	}
 }
 
-func (c *Client) callOnce(ctx context.Context, r Request, decode func([]byte) error) *Error {
+func (c *Client) callOnce(ctx context.Context, r Request, decode decoder) *Error {
 	resp, failure := c.send(ctx, r, timeouts{header: idleTimeout, read: idleTimeout})
 	if failure != nil {
 		return failure
@@ -80,7 +83,7 @@ func (c *Client) callOnce(ctx context.Context, r Request, decode func([]byte) er
 	defer resp.Body.Close()
 	if body, err := io.ReadAll(io.LimitReader(resp.Body, maxJSON)); err != nil {
 		failure = truncated(err)
-	} else if err = decode(body); err != nil {
+	} else if err = decode(resp.Header, body); err != nil {
 		failure = unreadable(err)
 	} else {
 		return nil
@@ -119,10 +122,11 @@ type result struct {
 	Folders  []string
 	Next     string
 	Filtered bool
+	inConsul bool
 }
 
-func (r *result) decode(body []byte) error {
-	*r = result{}
+func (r *result) decode(h http.Header, body []byte) error {
+	*r = result{inConsul: leavesOutPrefixes(h)}
 	if err := json.Unmarshal(body, r); err != nil {
 		return err
 	} else if !r.Success && r.Keys == nil {

@@ -70,6 +70,9 @@ func (c *Client) refusal(r Request, resp *http.Response) *Error {
 	}
 	if p.Error == "not_found" && p.Key != "" {
 		e.cause = ErrNotFound
+		if p.Key[0] == '/' {
+			e.Detail += ". Unlike Consul's client, this one takes the leading slash as part of the name"
+		}
 	} else if p.Error == "not_found" {
 		e.Detail = "the server has no route " + r.Path + ": check that the address is a gateway's, and not a node's"
 	}

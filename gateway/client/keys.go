@@ -45,6 +45,9 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 
 // List returns the keys of a folder and its subfolders that the token may read, sorted and with their values. "app"
 // means "app/", and "" all keys. A list is no snapshot. For a folder that may not fit into memory, use ListPage.
+//
+// In place of an empty list, it returns an error if keys may be hidden from the token or are still in Consul, or if the
+// folder exists only without its leading slash.
 func (c *Client) List(ctx context.Context, folder string) ([]Entry, error) {
 	var all []Entry
 	for query := (url.Values{"recursive": {"true"}, "values": {"true"}}); ; {
@@ -52,7 +55,12 @@ func (c *Client) List(ctx context.Context, folder string) ([]Entry, error) {
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Keys...); page.Next == "" {
+		if all = append(all, page.Keys...); page.Next == "" && len(all) == 0 {
+			if !isFolder(folder) {
+				folder += "/"
+			}
+			return nil, c.checkEmpty(ctx, folder, page)
+		} else if page.Next == "" {
 			return all, nil
 		}
 		query.Set("after", page.Next)
@@ -65,6 +73,7 @@ type Page struct {
 	Folders  []string // the full names of subfolders
 	Next     string   // the parameter "after" for the next page; empty on the last page
 	Filtered bool     // keys may be hidden from the token
+	InConsul bool     // a part of the folder is still in Consul, and is left out
 }
 
 // ListPage returns one page of a folder. query has the parameters of /list/: recursive, values, limit and after.
@@ -73,7 +82,7 @@ func (c *Client) ListPage(ctx context.Context, folder string, query url.Values) 
 	if err := c.call(ctx, Request{Path: "/list/", Key: folder, Query: query}, true, got.decode); err != nil {
 		return Page{}, err
 	}
-	page := Page{Folders: got.Folders, Next: got.Next, Filtered: got.Filtered}
+	page := Page{Folders: got.Folders, Next: got.Next, Filtered: got.Filtered, InConsul: got.inConsul}
 	for _, key := range got.Keys {
 		e, err := key.entry()
 		if err != nil {

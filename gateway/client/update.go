@@ -54,7 +54,7 @@ func (c *Client) Update(ctx context.Context, key string, change func(*Entry) err
 func (c *Client) readEntry(ctx context.Context, key string) (Entry, error) {
 	var line jsonEntry
 	r := Request{Path: "/export", Query: url.Values{"key": {key}, "prefix": {key}}}
-	if err := c.call(ctx, r, true, func(body []byte) error {
+	if err := c.call(ctx, r, true, func(_ http.Header, body []byte) error {
 		if len(body) == 0 {
 			return nil
 		}

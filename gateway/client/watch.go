@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 )
 
@@ -21,17 +20,19 @@ const heartbeat = 10 * time.Second
 // Changes in quick succession may come as one. changed may keep the map, but must not modify the bytes of the values.
 //
 // After a transient failure, Watch reconnects for as long as it takes, and resumes where it was. It returns the error
-// of ctx, that of changed, or an *Error that no retry mends.
+// of ctx, that of changed, or an *Error that no retry mends. In place of an empty copy, it fails as List does, and also
+// if it starts on a missing key that has the name of a folder.
 func (c *Client) Watch(ctx context.Context, name string, changed func(keys map[string]Entry) error) error {
-	keys := map[string]Entry{}
+	keys, isFirst := map[string]Entry{}, true
 	return c.Stream(ctx, name, func(batch []json.RawMessage) error {
 		if len(batch) == 1 { // a heartbeat
 			return nil
 		}
-		for _, text := range batch[:len(batch)-1] {
+		var isReset, filtered bool
+		for _, text := range batch {
 			var line struct {
 				jsonEntry
-				Reset, Delete bool
+				Reset, Delete, Filtered bool
 			}
 			if err := json.Unmarshal(text, &line); err != nil {
 				return unreadable(err)
@@ -41,12 +42,22 @@ func (c *Client) Watch(ctx context.Context, name string, changed func(keys map[s
 				return err
 			case line.Reset:
 				clear(keys)
+				isReset = true
+			case line.Filtered:
+				filtered = true
 			case line.Delete:
 				delete(keys, e.Key)
 			case e.Key != "": // later releases may add other kinds of lines
 				keys[e.Key] = e
 			}
 		}
+		// A change of the token's rights comes as a reset. Deletions that empty the copy are no error.
+		if len(keys) == 0 && (isFirst || isReset && filtered) {
+			if err := c.checkEmpty(ctx, name, Page{Filtered: filtered}); err != nil {
+				return err
+			}
+		}
+		isFirst = false
 		return changed(maps.Clone(keys))
 	})
 }
@@ -58,7 +69,7 @@ func (c *Client) Stream(ctx context.Context, name string, do func(batch []json.R
 		"Ringkv-End-Marker": {"true"},     // required behind a proxy that speaks HTTP/1.0
 		"Accept-Encoding":   {"identity"}, // a proxy that compresses holds lines back
 	}}
-	if name != "" && !strings.HasSuffix(name, "/") {
+	if !isFolder(name) {
 		r.Query.Set("single", "")
 	}
 	for wait := minBackoff; ; wait = min(2*wait, maxBackoff) {

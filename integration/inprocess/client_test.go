@@ -311,3 +311,63 @@ func TestClientTakesNoAnswerOfAProxyForAGateways(t *testing.T) {
 		}
 	}
 }
+
+var errDelivered = errors.New("a copy was delivered")
+
+func watchOnce(t *testing.T, kv *client.Client, name string) error {
+	return kv.Watch(t.Context(), name, func(map[string]client.Entry) error { return errDelivered })
+}
+
+func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
+	options := inprocess.Options{Nodes: 1, Replicas: 1,
+		GatewayArgs: []string{"-from-consul", "team/old/", "-consul-keys", "*/.lock"}}
+	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
+		ctx, kv := t.Context(), clientOf(t, c, c.Address(t, "g1"))
+		c.Store(t, "g1", inprocess.Keys{"app/db/host": "1", "both": "1", "both/k": "1"})
+		for name, want := range map[string]string{"app": `"app/"`, "/app": `"app/"`, "/app/": "leading slash",
+			"/app/db/host": "leading slash", "team/": "Consul", "team": `"team/"`, "team/old": `"team/old/"`,
+			"team/old/k": "Consul", "app/.lock": "Consul",
+			"ap": "delivered", "new/": "delivered", "/new/": "delivered", "both": "delivered"} {
+			if err := watchOnce(t, kv, name); !strings.Contains(err.Error(), want) {
+				t.Errorf("Watch(%q) = %v, want %s", name, err, want)
+			}
+		}
+		for name, want := range map[string]string{"/app": "leading slash", "/": "leading slash", "team": "Consul",
+			"team/old/": "Consul", "new": "<nil>", "/new/": "<nil>"} {
+			if _, err := kv.List(ctx, name); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("List(%q) = %v, want %s", name, err, want)
+			}
+		}
+		if _, _, err := kv.Get(ctx, "/both"); !strings.Contains(fmt.Sprint(err), "leading slash") {
+			t.Errorf("Get with a leading slash = %v", err)
+		}
+		for _, key := range []string{"team/old/k", "app/.lock"} {
+			_, _, get := kv.Get(ctx, key)
+			_, update := kv.Update(ctx, key, func(*client.Entry) error { return errDelivered })
+			for i, err := range []error{get, update, kv.Delete(ctx, key)} {
+				if !strings.Contains(fmt.Sprint(err), "Consul") || errors.Is(err, client.ErrNotFound) {
+					t.Errorf("call %d for %s returns %v", i, key, err)
+				}
+			}
+		}
+	})
+}
+
+func TestClientTakesNoHiddenKeysForMissing(t *testing.T) {
+	for keys, want := range map[string]string{"": "key:read", `{"key":"app/a"}`: "<nil>"} {
+		_, err := scriptedClient(t, 200, "", `{"keys":[`+keys+`],"filtered":true}`).List(t.Context(), "app/")
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("List of [%s] = %v, want %s", keys, err, want)
+		}
+	}
+	const reset, end = `{"reset":true} `, `{"cursor":"1","filtered":true} `
+	const first = reset + `{"key":"a"} ` + end
+	for stream, want := range map[string]string{reset + end: "key:read", first + reset + end: "key:read",
+		first + `{"key":"a","delete":true} ` + end: "EOF"} {
+		err := scriptedClient(t, 200, "", strings.ReplaceAll(stream, " ", "\n")).Watch(t.Context(), "",
+			func(map[string]client.Entry) error { return nil })
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("Watch of %s= %v, want %s", stream, err, want)
+		}
+	}
+}
