@@ -1,6 +1,6 @@
 // Package client reads, writes and watches the keys of a ringkv cluster through a gateway.
 //
-//	kv := &client.Client{Address: "localhost:8001", Token: os.Getenv("CONSUL_HTTP_TOKEN")}
+//	kv, err := client.FromEnv(os.Getenv)
 //	value, version, err := kv.Get(ctx, "app/limit")
 //
 // It needs only the standard library of Go 1.22, so its files can be copied into another module. It uses ringkv's own
@@ -35,7 +35,8 @@ type Client struct {
 	// repeat. It is also where a program learns that Watch has lost its connection.
 	ShouldRetry func(*Error) bool
 
-	reached atomic.Bool // the gateway has responded before
+	reached   atomic.Bool // the gateway has responded before
+	tokenFile *tokenFile  // nil unless FromEnv has found one
 }
 
 const (

@@ -86,6 +86,9 @@ func (c *Client) foreignRefusal(r Request, resp *http.Response) *Error {
 	e := &Error{Response: resp, Unknown: r.isWrite() && (status < 300 || status >= 500),
 		Detail: fmt.Sprintf("the answer %q to %q is not a gateway's: check the address, and any proxy in between",
 			resp.Status, r.Path+r.Key)}
+	if status == http.StatusNotFound && !c.reached.Load() {
+		e.Detail += ". If CONSUL_HTTP_ADDR names a Consul agent, name a gateway in RINGKV_GATEWAY"
+	}
 	switch status {
 	case http.StatusNotFound, // some proxies drop their route while no gateway is healthy
 		http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:

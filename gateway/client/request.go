@@ -123,14 +123,11 @@ func (c *Client) roundTrip(ctx context.Context, r Request, endless bool) (*http.
 }
 
 func (c *Client) newRequest(ctx context.Context, r Request) (*http.Request, error) {
-	address := c.Address
-	if !strings.Contains(address, "://") {
-		address = "http://" + address
-	}
-	to, err := url.Parse(address)
-	if err != nil || to.Host == "" || to.Scheme != "http" && to.Scheme != "https" { // err could reveal a password
+	token := c.currentToken()
+	to, err := parseAddress(c.Address)
+	if err != nil {
 		return nil, errors.New("Client.Address is no address such as localhost:8001 or https://host:8001")
-	} else if strings.ContainsFunc(c.Token, unicode.IsControl) {
+	} else if strings.ContainsFunc(token, unicode.IsControl) {
 		return nil, errors.New("the token has a control character, such as a newline at its end")
 	}
 	query := url.Values{}
@@ -146,8 +143,8 @@ func (c *Client) newRequest(ctx context.Context, r Request) (*http.Request, erro
 		return nil, err
 	}
 	maps.Copy(req.Header, r.Header)
-	if c.Token != "" {
-		req.Header.Set(tokenHeader, c.Token)
+	if token != "" {
+		req.Header.Set(tokenHeader, token)
 	}
 	return req, nil
 }

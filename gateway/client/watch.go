@@ -72,13 +72,19 @@ func (c *Client) Stream(ctx context.Context, name string, do func(batch []json.R
 	if !isFolder(name) {
 		r.Query.Set("single", "")
 	}
+	// A rotation may revoke the old token before the file has the new one, or before all of Consul knows that.
+	tokenRetries := 0
 	for wait := minBackoff; ; wait = min(2*wait, maxBackoff) {
 		var err error
 		failure := c.readBatches(ctx, r, func(batch []json.RawMessage, cursor string) bool {
 			r.Query.Set("cursor", cursor)
-			wait, err = minBackoff, do(batch)
+			wait, tokenRetries, err = minBackoff, maxRetries, do(batch)
 			return err == nil
 		})
+		if failure != nil && failure.Name == "forbidden" && c.followsTokenFile() && tokenRetries > 0 {
+			failure.Retryable = true
+			tokenRetries--
+		}
 		switch {
 		case failure == nil:
 			return err

@@ -17,11 +17,11 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/client"
 	"ringkv/gateway/identity"
 	"ringkv/hashring/machine"
 	"ringkv/hashring/poll"
@@ -178,32 +178,26 @@ func (c *Consul) getJSON(ctx context.Context, path string, answer any) error {
 // Consul's CLI, CONSUL_HTTP_TOKEN_FILE takes precedence over CONSUL_HTTP_TOKEN, unless the file is
 // empty.
 func ClientToken() (string, error) {
-	token, from := os.Getenv(api.HTTPTokenEnvName), api.HTTPTokenEnvName
-	if file := os.Getenv(api.HTTPTokenFileEnvName); file != "" {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			return "", cmp.Or(checkTokenFile(), fmt.Errorf("read the token that %s names: %w", api.HTTPTokenFileEnvName, err))
+	c, err := client.FromEnv(func(name string) string {
+		if name != api.HTTPTokenEnvName && name != api.HTTPTokenFileEnvName {
+			return ""
 		}
-		if len(bytes.TrimSpace(text)) > 0 {
-			token, from = string(text), file
-		}
+		return os.Getenv(name)
+	})
+	if err != nil {
+		return "", err
 	}
-	if token = strings.TrimSpace(token); strings.ContainsFunc(token, unicode.IsControl) {
-		return "", fmt.Errorf("the token in %s has a line break, or another control character", from)
-	}
-	return token, nil
+	return c.Token, nil
 }
 
-var hasToken = regexp.MustCompile(`[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`).MatchString
-
-// checkTokenFile refuses a token in place of its file's name, which other errors would repeat.
+// checkTokenFile reports a missing token file. Consul's client would repeat its name, which may be a token.
 func checkTokenFile() error {
 	name := os.Getenv(api.HTTPTokenFileEnvName)
-	if _, err := os.Stat(name); err != nil && hasToken(name) && !strings.Contains(name, "/") {
-		return fmt.Errorf("%s has a token, and not the name of a file: set %s instead", api.HTTPTokenFileEnvName,
-			api.HTTPTokenEnvName)
+	if _, err := os.Stat(name); err == nil || name == "" {
+		return nil
 	}
-	return nil
+	_, err := ClientToken()
+	return err
 }
 
 // checkAddress refuses credentials in the agent's address. Consul's client would take them for a part of the host name,

@@ -1,26 +1,26 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"crypto/tls"
-	"fmt"
+	"errors"
 	"net"
 	"net/http"
 	"net/url"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/internal/output"
+	library "ringkv/gateway/client"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 )
 
-// This file chooses the gateway of a command, and applies Consul's environment variables to it.
+// This file chooses the gateway of a command. The library applies Consul's environment variables to it.
+
+const gatewayVariable = "RINGKV_GATEWAY"
 
 // These are variables so that tests can use ports of their own.
 var (
@@ -46,7 +46,7 @@ func Connect(address string) (*Client, error) {
 	}
 	// CONSUL_HTTP_SSL is meant for the agent in this case. Plain HTTP is safe for the token, since
 	// the default gateway is on this machine.
-	return clientOf(&url.URL{Scheme: "http", Host: DefaultGateway}, token)
+	return clientOf(map[string]string{gatewayVariable: DefaultGateway, api.HTTPSSLEnvName: ""}, token)
 }
 
 // fromConsulAddress returns a client of what CONSUL_HTTP_ADDR names, or nil if that is an agent.
@@ -54,13 +54,20 @@ func fromConsulAddress(address, token string) (*Client, error) {
 	if strings.HasPrefix(address, "unix://") { // gateways don't listen on sockets
 		return nil, nil
 	}
-	u, err := parseAddress(address)
+	if !strings.Contains(address, "://") {
+		address = "http://" + address
+	}
+	u, err := url.Parse(address)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", api.HTTPAddrEnvName, err)
+		u = new(url.URL) // clientOf reports that, without the password
 	}
 	path, at, isPast := strings.Cut(u.Path, "/at/")
-	u.Path, _, _ = strings.Cut(path, "/as/") // a machine's own address has only Consul's API
-	c, err := clientOf(u, token)
+	variables := map[string]string{gatewayVariable: ""}
+	if isPast {
+		u.Path = path
+		variables[api.HTTPAddrEnvName] = u.String()
+	}
+	c, err := clientOf(variables, token)
 	found := nobody
 	if err == nil {
 		c.origin = " (from " + api.HTTPAddrEnvName + ")"
@@ -84,67 +91,36 @@ func fromConsulAddress(address, token string) (*Client, error) {
 
 // New returns a client of the gateway at address, with or without a scheme and a port.
 func New(address, token string) (*Client, error) {
-	if _, _, err := net.SplitHostPort(address); err != nil && !strings.Contains(address, "/") {
-		address = net.JoinHostPort(strings.Trim(address, "[]"), "8001")
-	}
-	u, err := parseAddress(address)
+	c, err := clientOf(map[string]string{gatewayVariable: address}, token)
 	if err != nil {
-		return nil, fmt.Errorf("-gateway: %w", err)
+		return nil, errors.New(strings.Replace(err.Error(), gatewayVariable, "-gateway", 1))
 	}
-	return clientOf(u, token)
+	return c, nil
 }
 
-// parseAddress returns the URL of an address. As for `consul kv`, CONSUL_HTTP_SSL=true selects
-// https, even if the address begins with http://.
-func parseAddress(address string) (*url.URL, error) {
-	text := address
-	if !strings.Contains(text, "://") {
-		text = "http://" + text
-	}
-	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		if at := strings.LastIndex(address, "@"); at >= 0 { // what precedes it may be a password
-			return nil, fmt.Errorf("%q is no address such as https://user:password@host:8001. Percent-encode the password, "+
-				"or set %s", "…"+address[at:], api.HTTPAuthEnvName)
+// clientOf returns the client that the environment describes, with some of its variables overridden.
+func clientOf(overrides map[string]string, token string) (*Client, error) {
+	overrides[api.HTTPTokenEnvName], overrides[api.HTTPTokenFileEnvName] = "", "" // a pipe can be read only once
+	l, err := library.FromEnv(func(name string) string {
+		if value, ok := overrides[name]; ok {
+			return value
 		}
-		return nil, fmt.Errorf("%q is no address such as localhost:8001 or https://host:8001", address)
-	}
-	secure, err := boolVariable(api.HTTPSSLEnvName, false)
-	if secure {
-		u.Scheme = "https"
-	}
-	return u, err
-}
-
-func boolVariable(name string, unset bool) (bool, error) {
-	value, err := strconv.ParseBool(cmp.Or(os.Getenv(name), strconv.FormatBool(unset)))
+		return os.Getenv(name)
+	})
 	if err != nil {
-		return false, fmt.Errorf("%s=%s: want true or false", name, os.Getenv(name))
+		return nil, err
 	}
-	return value, nil
-}
-
-func clientOf(u *url.URL, token string) (c *Client, err error) {
-	if strings.Contains(u.Path+"/", ConsulKV) { // the paths of requests would become a part of the key's name
-		return nil, fmt.Errorf("the gateway's address has the path %s: leave out /v1/kv and what follows it",
-			output.Printable(u.Path))
+	u, err := url.Parse(l.Address)
+	if err != nil {
+		return nil, errors.Unwrap(err) // without the URL, which may have a password
 	}
-	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport := l.HTTP.Transport.(*http.Transport)
 	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, network, addr)
 	}
 	transport.ResponseHeaderTimeout = IdleTimeout
 	transport.MaxIdleConnsPerHost = Concurrency
 	transport.DisableCompression = true // a proxy that compresses changes ETags, and holds the lines of a stream back
-	// An http:// address may redirect to https, so it gets the TLS settings too. It may never need
-	// them, so an error in them is ignored.
-	if transport.TLSClientConfig, err = consulTLS(); err != nil && u.Scheme == "https" {
-		return nil, err
-	}
-	if auth := os.Getenv(api.HTTPAuthEnvName); auth != "" && u.User == nil {
-		user, password, _ := strings.Cut(auth, ":")
-		u.User = url.UserPassword(user, password)
-	}
 	return &Client{url: *u, token: token, HTTP: http.Client{Transport: transport}}, nil
 }
 
@@ -153,26 +129,6 @@ func (c *Client) SetHeaderTimeout(d time.Duration) {
 	if transport, ok := c.HTTP.Transport.(*http.Transport); ok {
 		transport.ResponseHeaderTimeout = d
 	}
-}
-
-// consulTLS returns the TLS settings that `consul kv` takes from the environment.
-func consulTLS() (*tls.Config, error) {
-	verify, err := boolVariable(api.HTTPSSLVerifyEnvName, true)
-	if err != nil {
-		return nil, err
-	}
-	if err := settings.CheckTLSVariables(); err != nil {
-		return nil, err
-	}
-	config, err := api.SetupTLSConfig(&api.TLSConfig{Address: os.Getenv(api.HTTPTLSServerName),
-		CAFile: os.Getenv(api.HTTPCAFile), CAPath: os.Getenv(api.HTTPCAPath),
-		CertFile: os.Getenv(api.HTTPClientCert), KeyFile: os.Getenv(api.HTTPClientKey),
-		InsecureSkipVerify: !verify})
-	if err != nil {
-		return nil, fmt.Errorf("set up TLS from %s, %s, %s and %s: %w", api.HTTPCAFile, api.HTTPCAPath,
-			api.HTTPClientCert, api.HTTPClientKey, err)
-	}
-	return config, nil
 }
 
 // String names the gateway for people, without a password.

@@ -2,7 +2,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"log"
 	"os"
@@ -11,12 +10,13 @@ import (
 )
 
 func main() {
-	ctx, address := context.Background(), cmp.Or(os.Getenv("RINGKV_GATEWAY"), "localhost:8001")
-	kv := &client.Client{Address: address, Token: os.Getenv("CONSUL_HTTP_TOKEN")}
-
+	kv, err := client.FromEnv(os.Getenv)
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx := context.Background()
 	hosts, _, err := kv.Get(ctx, "app/hosts") // errors.Is(err, client.ErrNotFound) if it has no value
 	log.Printf("read %q, error: %v", hosts, err)
-
 	if _, err := kv.Update(ctx, "app/hosts", func(e *client.Entry) error {
 		e.Value = append(e.Value, "db1;"...)
 		return nil

@@ -1,0 +1,151 @@
+package client
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// FromEnv returns a client that is set up by the variables of the ringkv command. getenv is usually os.Getenv.
+//
+//	address      RINGKV_GATEWAY, or else CONSUL_HTTP_ADDR, or else localhost:8001
+//	token        CONSUL_HTTP_TOKEN_FILE, or else CONSUL_HTTP_TOKEN
+//	TLS          CONSUL_HTTP_SSL, CONSUL_HTTP_SSL_VERIFY, CONSUL_CACERT, CONSUL_CAPATH, CONSUL_TLS_SERVER_NAME,
+//	             CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY
+//	basic auth   CONSUL_HTTP_AUTH
+//
+// Each request reads the token's file again, unless the caller has changed Token. FromEnv sends no request, so it can't
+// tell whether CONSUL_HTTP_ADDR names a Consul agent: set RINGKV_GATEWAY then.
+func FromEnv(getenv func(name string) string) (*Client, error) {
+	env := environment(getenv)
+	u, err := env.address()
+	if err != nil {
+		return nil, err
+	}
+	transport := newTransport()
+	// An http:// address may redirect to https, so it gets the TLS settings too. It may never need them, so an error in
+	// them is ignored.
+	if transport.TLSClientConfig, err = env.tlsConfig(); err != nil && u.Scheme == "https" {
+		return nil, err
+	}
+	c := &Client{Address: u.String(), HTTP: &http.Client{Transport: transport}}
+	if c.Token, c.tokenFile, err = env.token(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// An environment returns the value of a variable, which is empty if it isn't set.
+type environment func(name string) string
+
+func (env environment) address() (*url.URL, error) {
+	from := "RINGKV_GATEWAY"
+	address := cmp.Or(env(from), "localhost")
+	if env(from) == "" && env("CONSUL_HTTP_ADDR") != "" {
+		from, address = "CONSUL_HTTP_ADDR", env("CONSUL_HTTP_ADDR")
+	} else if _, _, err := net.SplitHostPort(address); err != nil && !strings.Contains(address, "/") {
+		address = net.JoinHostPort(strings.Trim(address, "[]"), "8001")
+	}
+	u, err := parseAddress(address)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", from, err)
+	}
+	if from == "CONSUL_HTTP_ADDR" {
+		u.Path, _, _ = strings.Cut(u.Path, "/as/") // a machine's own address has only Consul's API
+	}
+	if strings.Contains(u.Path+"/", "/v1/kv/") { // the paths of requests would become a part of the key's name
+		return nil, fmt.Errorf("the gateway's address has the path %s: leave out /v1/kv and what follows it",
+			u.EscapedPath())
+	}
+	if auth := env("CONSUL_HTTP_AUTH"); auth != "" && u.User == nil {
+		user, password, _ := strings.Cut(auth, ":")
+		u.User = url.UserPassword(user, password)
+	}
+	secure, err := env.boolean("CONSUL_HTTP_SSL", false)
+	if secure { // as for `consul kv`, even if the address begins with http://
+		u.Scheme = "https"
+	}
+	return u, err
+}
+
+// parseAddress returns the URL of an address, or an error that reveals no password.
+func parseAddress(address string) (*url.URL, error) {
+	text := address
+	if !strings.Contains(text, "://") {
+		text = "http://" + text
+	}
+	if u, err := url.Parse(text); err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https") {
+		return u, nil
+	} else if at := strings.LastIndex(address, "@"); at >= 0 {
+		return nil, fmt.Errorf("%q is no address such as https://user:password@host:8001. Percent-encode the "+
+			"password, or set CONSUL_HTTP_AUTH", "…"+address[at:])
+	}
+	return nil, fmt.Errorf("%q is no address such as localhost:8001 or https://host:8001", address)
+}
+
+func (env environment) boolean(name string, unset bool) (bool, error) {
+	value, err := strconv.ParseBool(cmp.Or(env(name), strconv.FormatBool(unset)))
+	if err != nil {
+		return false, fmt.Errorf("%s=%s: want true or false", name, env(name))
+	}
+	return value, nil
+}
+
+// tlsConfig returns the TLS settings that `consul kv` takes from the environment.
+func (env environment) tlsConfig() (*tls.Config, error) {
+	verify, err := env.boolean("CONSUL_HTTP_SSL_VERIFY", true)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{"CONSUL_CLIENT_KEY", "CONSUL_CLIENT_CERT", "CONSUL_CACERT", "CONSUL_CAPATH"} {
+		if strings.Contains(env(name), "PRIVATE KEY-----") { // the errors below would repeat it
+			return nil, fmt.Errorf("%s has a private key: name its file instead", name)
+		}
+	}
+	config := &tls.Config{InsecureSkipVerify: !verify, ServerName: env("CONSUL_TLS_SERVER_NAME")}
+	if host, _, err := net.SplitHostPort(config.ServerName); err == nil {
+		config.ServerName = host
+	}
+	if cert, key := env("CONSUL_CLIENT_CERT"), env("CONSUL_CLIENT_KEY"); (cert == "") != (key == "") {
+		return nil, errors.New("set both CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY, or neither")
+	} else if cert != "" {
+		pair, err := tls.LoadX509KeyPair(cert, key)
+		if err != nil {
+			return nil, fmt.Errorf("load CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY: %w", err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	for _, name := range []string{"CONSUL_CACERT", "CONSUL_CAPATH"} {
+		if env(name) != "" && config.RootCAs == nil {
+			if config.RootCAs, err = loadCAs(env(name)); err != nil {
+				return nil, fmt.Errorf("load %s: %w", name, err)
+			}
+		}
+	}
+	return config, nil
+}
+
+// loadCAs returns the certificates in a file, or in all files below a directory.
+func loadCAs(root string) (*x509.CertPool, error) {
+	pool := x509.NewCertPool()
+	return pool, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		if err == nil && !pool.AppendCertsFromPEM(text) {
+			return fmt.Errorf("%s has no certificate in PEM format", path)
+		}
+		return err
+	})
+}
