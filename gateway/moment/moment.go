@@ -74,13 +74,18 @@ func Parse(text string, now time.Time, local *time.Location) (time.Time, error) 
 	if err != nil || !today {
 		return t, err
 	}
+	// Today is that of the named zone. If the time hasn't come there yet, it may still be one of the local day.
+	if there := now.In(t.Location()); there.Day() != t.Day() {
+		onLocalDay := t
+		t = time.Date(there.Year(), there.Month(), there.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(),
+			t.Location())
+		if t.After(now) && onLocalDay.AddDate(0, 0, 1).Equal(t) {
+			t = onLocalDay
+		}
+	}
 	if t.After(now) {
 		return time.Time{}, fmt.Errorf("it is %s, so this hasn't come yet. For yesterday's, write %s",
 			now.In(t.Location()).Format("15:04 MST"), t.AddDate(0, 0, -1).Format(time.RFC3339))
-	}
-	if next := t.AddDate(0, 0, 1); !next.After(now) {
-		return time.Time{}, fmt.Errorf("that zone is a day ahead of the local one: write %s or %s",
-			t.Format(time.RFC3339), next.Format(time.RFC3339))
 	}
 	return t, nil
 }

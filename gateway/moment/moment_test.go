@@ -77,15 +77,19 @@ func TestLocalTimes(t *testing.T) {
 		check(t, text, local, want)
 		check(t, text, nil, ErrNoZone.Error())
 	}
-	evening, west := time.Date(2026, 12, 25, 1, 0, 0, 0, time.UTC), time.FixedZone("", -5*3600)
-	if _, err := Parse("00:30 UTC", evening, west); err == nil ||
-		!strings.Contains(err.Error(), "ahead") {
-		t.Errorf("with two dates for today: %v, want a refusal", err)
-	}
 	night := time.Date(2026, 10, 25, 0, 45, 0, 0, time.UTC) // between the two
 	if _, err := Parse("02:30", night, local); err == nil || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("in the night when clocks go back: %v, want a refusal", err)
 	}
+}
+
+func TestTodayIsThatOfTheNamedZone(t *testing.T) {
+	east := time.FixedZone("", 11*3600) // where it is the 25th already
+	check(t, "14:00 UTC", east, "2026-12-24T14:00:00Z")
+	check(t, "09:00 -05:00", east, "2026-12-24T14:00:00Z")
+	check(t, "15:00 UTC", east, "For yesterday's, write 2026-12-23T15:00:00Z")
+	check(t, "01:00 +11:00", time.UTC, "2026-12-24T14:00:00Z")
+	check(t, "23:00 +11:00", time.UTC, "2026-12-24T12:00:00Z")
 }
 
 func TestLocalZone(t *testing.T) {
