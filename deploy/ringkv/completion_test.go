@@ -36,7 +36,8 @@ func TestCandidates(t *testing.T) {
 	for line, want := range map[string]string{
 		"l": "ls log", "help gr": "grep", "grep -gateway GW x ap": "app/", "grep ": "",
 		"nothing ": "", "completion z": "zsh", "status ": "",
-		"undo -":    "-all -change -exit-if-no -gateway -include-locked -include-shadowed -json -key-by-key -q -to -yes",
+		"undo -": "-all -change -dry-run -exit-if-no -gateway -include-locked -include-shadowed -json " +
+			"-key-by-key -q -to -yes",
 		"put k --t": "--ttl", "undo -to ": "",
 		"apply ": files, "apply -gateway GW dir a": "app/",
 		"import ": files, "export -data ": files, "export -data=d": files, "export > k": files,

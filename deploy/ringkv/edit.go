@@ -42,6 +42,7 @@ with status 1, and names the file that has your edit. At the end, edit prints th
 command that takes the change back.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		e := editRun{guardedPlan: newGuardedPlan(flags, "A locked key stays locked"), ask: confirmOnTerminal}
+		flags.BoolVar(&e.dryRun, "dry-run", false, "only print the plan, and keep the edited file")
 		return onKey(func(ctx context.Context, c call) error {
 			e.call = c
 			return e.run(ctx)
@@ -139,7 +140,7 @@ func (e *editRun) confirmAccident(ctx context.Context, old, value []byte) error 
 	if len(value) == 0 && e.unsaved == e.file {
 		e.unsaved = "" // there is no edit to keep
 	}
-	if !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr) {
+	if e.dryRun || !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr) {
 		return nil
 	}
 	return e.ask(ctx, "Store it? [y/N] ")

@@ -180,6 +180,16 @@ func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
 func TestAllCommandsCanBeQuiet(t *testing.T) {
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		var out strings.Builder
+		if flags, _, _ := r.command.newFlags(); flags.Lookup("dry-run") != nil {
+			_, errs := r.run(&out, "-q -dry-run "+r.succeeds)
+			if out.Len() == 0 || strings.Contains(out.String()+errs, secret) {
+				t.Errorf("%s -q -dry-run prints no plan, or a value: %s%s", r.command.name, &out, errs)
+			}
+			if r.isDone() {
+				t.Errorf("%s -dry-run has changed something", r.command.name)
+			}
+			out.Reset()
+		}
 		status, errs := r.run(&out, "-q "+r.succeeds)
 		// adopt warns that Consul keeps the old keys.
 		if status != 0 || errs != "" && r.command.name != "adopt" || strings.Contains(errs, "through the gateway") {
@@ -193,12 +203,6 @@ func TestAllCommandsCanBeQuiet(t *testing.T) {
 		if r.undoable {
 			if r.undoBy(out.String()); r.isDone() {
 				t.Errorf("the undo of %s -q has no effect", r.command.name)
-			}
-		}
-		if flags, _, _ := r.command.newFlags(); flags.Lookup("dry-run") != nil {
-			out.Reset()
-			if _, errs := r.run(&out, "-q -dry-run "+r.succeeds); out.Len() == 0 || strings.Contains(out.String()+errs, secret) {
-				t.Errorf("%s -q -dry-run prints no plan, or a value: %s%s", r.command.name, &out, errs)
 			}
 		}
 	})

@@ -64,6 +64,7 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 		prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 			all := flags.Bool("all", false, "move all folders of -from-consul; takes no FOLDER")
 			ask := yesFlag(flags)
+			dryRun := flags.Bool("dry-run", false, "only print the plan")
 			noCopy := flags.Bool("no-copy", false, noCopyHelp[to])
 			split := flags.Bool("split", false, "move FOLDER even if that separates a lock from the keys that "+
 				"transactions use with the lock. Those transactions fail until the lock and the keys are in one "+
@@ -94,7 +95,7 @@ the folder stays where it was. With ACLs, this needs an operator's token.`,
 						query.Set(name, "")
 					}
 				}
-				return moveFolder(ctx, c, query, ask)
+				return moveFolder(ctx, c, query, *dryRun, ask)
 			}
 		}}
 }
@@ -140,7 +141,7 @@ func hintKeys(some []string, total int) {
 	}
 }
 
-func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) error {
+func moveFolder(ctx context.Context, c call, query url.Values, dryRun bool, ask askFunc) error {
 	var result struct {
 		Already               bool
 		Keys, Copies, Deletes int
@@ -165,7 +166,11 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		return err
 	}
 	folder, store := printable(cmp.Or(c.arg(), "*")), storeName(query.Get("to"))
-	inform("moving %s to %s, through the gateway %s", folder, store, c.gateway)
+	doing := "moving"
+	if dryRun {
+		doing, c.quiet = "planning to move", false // the plan is the result
+	}
+	inform("%s %s to %s, through the gateway %s", doing, folder, store, c.gateway)
 	query.Set("plan", "")
 	query.Set("obstacles", "")
 	if err := post(); err != nil {
@@ -216,6 +221,11 @@ func moveFolder(ctx context.Context, c call, query url.Values, ask askFunc) erro
 		if result.IgnoresKeyListPolicy {
 			hint("Consul has acl.enable_key_list_policy, which ringkv doesn't enforce. Afterwards, a token that may " +
 				"read these keys can also list them, without key:list")
+		}
+		if dryRun && c.json {
+			return c.printJSON(answer)
+		} else if dryRun {
+			return nil
 		}
 		if err := ask(ctx, "Move it? [y/N] "); err != nil {
 			return fmt.Errorf("nothing was moved: %w", err)

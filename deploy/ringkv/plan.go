@@ -163,9 +163,9 @@ func (p *plan[K]) add(s *step[K]) error {
 	return p.steps.Add(s)
 }
 
-// confirm returns an error unless the user agrees to the plan, or it changes nothing.
+// confirm returns an error unless the user agrees to the plan, or it changes nothing, as in a dry run.
 func (p *plan[K]) confirm(ctx context.Context, ask askFunc) error {
-	if p.todo == 0 {
+	if p.todo == 0 || p.dryRun {
 		return nil
 	}
 	return ask(ctx, p.verb.orChange().question+" "+count(p.todo, "key")+"? [y/N] ")

@@ -55,6 +55,7 @@ folder, they don't affect the exit status.`,
 			"in place of -to", only.parse)
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)
+		dryRun := flags.Bool("dry-run", false, "only print the plan")
 		var includeLocked bool
 		includeLockedFlag(flags, &includeLocked, deletionEndsLock+". Keys whose session had the behavior "+
 			"\"delete\" are recreated without a lock")
@@ -82,7 +83,7 @@ folder, they don't affect the exit status.`,
 				*to = only.before()
 			}
 			u := &undoRun{to: *to, only: only, includeShadowed: *includeShadowed,
-				plan: plan[change]{call: c, includeLocked: includeLocked}}
+				plan: plan[change]{call: c, includeLocked: includeLocked, dryRun: *dryRun}}
 			return u.run(ctx, *keyByKey, ask)
 		}
 	},
@@ -108,11 +109,15 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	if len(u.args) > 1 {
 		what += " and " + printable(u.args[1])
 	}
+	doing := "undoing"
+	if u.dryRun {
+		doing = "planning to undo"
+	}
 	if u.only.isSet() {
-		inform("undoing the change of %s in %s, through the gateway %s", shortTime(u.only.first.Time()), what,
+		inform("%s the change of %s in %s, through the gateway %s", doing, shortTime(u.only.first.Time()), what,
 			u.gateway)
 	} else {
-		inform("undoing %s to %s, through the gateway %s", what, timeWithZone(u.to), u.gateway)
+		inform("%s %s to %s, through the gateway %s", doing, what, timeWithZone(u.to), u.gateway)
 	}
 	u.resume, u.replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
 	u.request = client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}}
@@ -137,6 +142,9 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
+	}
+	if u.dryRun && u.todo > 0 {
+		inform("%s would change", count(u.todo, "key"))
 	}
 	return u.commit(ctx)
 }
@@ -246,6 +254,8 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 		case why == nil:
 		case !failed:
 			return false, why
+		case f.Status == http.StatusForbidden && u.dryRun: // a dry run needs no permission to write
+			why = nil
 		// An older gateway takes the folder for a key, and misses the condition or the permission for that.
 		case f.Status == http.StatusBadRequest, f.Status == http.StatusForbidden && f.Key == u.arg() && !u.only.isSet():
 			why = errors.New("the gateway is too old for an atomic undo")
@@ -257,7 +267,9 @@ func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool
 		hint("this will go key by key, and clients may see each state in between: %v", why)
 		return false, nil
 	}
-	inform("the keys will change atomically")
+	if !u.dryRun {
+		inform("the keys will change atomically")
+	}
 	return u.todo > 1, nil
 }
 

@@ -1,0 +1,33 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/integration/inprocess"
+)
+
+var migratingCluster = inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "m/"}}
+
+func TestEachCommandWithAPlanHasADryRun(t *testing.T) {
+	for _, c := range commands {
+		if flags, _, _ := c.newFlags(); strings.Contains(c.json, "the plan") && flags.Lookup("dry-run") == nil {
+			t.Errorf("%s lacks -dry-run", c.name)
+		}
+	}
+	withCluster(t, migratingCluster, func(t *testing.T, c testCluster) {
+		time.Sleep(time.Minute)
+		for _, key := range []string{"app/a", "app/b", "m/a"} {
+			c.expect(0, "", "put", key, "kept")
+		}
+		c.expect(0, "2 keys would change", "undo", "-to", "10s", "-dry-run", "app/")
+		c.expect(0, `"dry_run":true`, "undo", "-to", "10s", "-dry-run", "-yes", "-json", "app/a")
+		c.expect(0, "kept", "get", "app/a")
+		for _, move := range []string{"adopt", "release"} {
+			c.expect(0, "1 key: ", move, "-dry-run", "-q", "m/")
+			c.expect(0, `"keys":1`, move, "-dry-run", "-yes", "-json", "m/")
+			c.expect(0, "Requests waited", move, "-yes", "m/")
+		}
+	})
+}
