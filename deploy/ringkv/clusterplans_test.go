@@ -31,3 +31,17 @@ func TestEachCommandWithAPlanHasADryRun(t *testing.T) {
 		}
 	})
 }
+
+func TestAnEmptyFolderIsAFolder(t *testing.T) {
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		c.put("/v1/kv/app/new/", "", nil)
+		c.put("/v1/kv/app/x", "", []byte("1"))
+		for _, command := range []string{"cp", "mv"} {
+			c.expect(1, "write app/new/ to put the key into it", command, "app/x", "app/new")
+			c.expect(1, "is a folder: add -r", command, "app/new", "app/y")
+		}
+		c.expect(1, "It is a folder", "get", "app/new")
+		c.expect(1, "It is a folder", "rm", "app/new")
+		c.expect(0, "deleted", "rm", "app/new/")
+	})
+}

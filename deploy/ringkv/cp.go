@@ -180,7 +180,7 @@ func (r *copyRun) proposal(source, target record.Record) proposal {
 func (r *copyRun) proposeKey(ctx context.Context, add func(proposal) error) error {
 	source, err := r.readArgument(ctx)
 	if err != nil {
-		if isFolder, _ := r.gateway.HasKeysBelow(ctx, asFolder(r.from)); isFolder && errors.Is(err, client.ErrNoKey) {
+		if isFolder, _ := r.gateway.HasFolder(ctx, asFolder(r.from)); isFolder && errors.Is(err, client.ErrNoKey) {
 			return fmt.Errorf("%s is a folder: add -r", printable(r.from))
 		}
 		return err
@@ -190,7 +190,7 @@ func (r *copyRun) proposeKey(ctx context.Context, add func(proposal) error) erro
 		return err
 	}
 	// cp(1) would copy into the folder, so a key of its name is hardly meant. A token may lack the right to list it.
-	if isFolder, _ := r.gateway.HasKeysBelow(ctx, asFolder(r.to)); isFolder && !target.Exists() {
+	if isFolder, _ := r.gateway.HasFolder(ctx, asFolder(r.to)); isFolder && !target.Exists() {
 		return fmt.Errorf("%s is a folder: write %s to put the key into it", printable(r.to), printable(asFolder(r.to)))
 	}
 	return add(r.proposal(source, target))

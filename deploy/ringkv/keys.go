@@ -27,7 +27,7 @@ func onKey(run func(context.Context, call) error) func(context.Context, call) er
 // explainNoKey returns the error for an argument that is no key, with the likeliest next step.
 func (c call) explainNoKey(ctx context.Context) error {
 	advice, folder := c.leadingSlashAdvice(), strings.TrimSuffix(c.arg(), "/")+"/"
-	if isFolder, _ := c.gateway.HasKeysBelow(ctx, folder); isFolder { // it is only for the advice
+	if isFolder, _ := c.gateway.HasFolder(ctx, folder); isFolder { // it is only for the advice
 		advice = ". It is a folder: ringkv ls " + shellOperand(folder) + " lists its keys"
 	} else if advice == "" {
 		advice = ". ringkv ls lists the keys, and ringkv log shows whether this one was deleted"

@@ -22,6 +22,16 @@ func (c *Client) HasKeysBelow(ctx context.Context, folder string) (found bool, e
 	return found, err
 }
 
+// HasFolder is HasKeysBelow, but also counts an empty folder as Consul's UI makes it: a key with the folder's name.
+func (c *Client) HasFolder(ctx context.Context, folder string) (found bool, err error) {
+	l := Lister{Gateway: c, Prefix: folder, PageSize: 100}
+	err = l.Each(ctx, func(string) error {
+		found = true
+		return errStopListing
+	})
+	return found, err
+}
+
 // errStopListing ends a list early, without an error.
 var errStopListing = errors.New("no more names are needed")
 
