@@ -45,3 +45,14 @@ func TestAnEmptyFolderIsAFolder(t *testing.T) {
 		c.expect(0, "deleted", "rm", "app/new/")
 	})
 }
+
+func TestRestoreAndUndoNameALeadingSlash(t *testing.T) {
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		time.Sleep(time.Minute)
+		version := strings.Trim(c.send("PUT", "/kv/app/x", "", []byte("1")).Get("ETag"), `"`)
+		dir := t.TempDir()
+		c.expect(0, "", "backup", dir)
+		c.expect(1, "leading slash", "restore", "-only", "/app/", dir)
+		c.expect(1, "leading slash", "undo", "-change", version, "/app/")
+	})
+}

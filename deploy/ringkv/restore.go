@@ -122,10 +122,12 @@ func (r *restoreRun) tally(key string) {
 
 // checkSelection returns an error if -only has selected no key.
 func (r *restoreRun) checkSelection() error {
-	switch {
+	switch slashAdvice := (call{args: []string{r.only}}).leadingSlashAdvice(); {
 	case r.selected == 0 && r.isFolder:
 		return fmt.Errorf("%s has no key %s. For the folder, add a slash: -only %s", r.from.Name,
 			printable(r.only), printable(r.only+"/"))
+	case r.selected == 0 && slashAdvice != "":
+		return fmt.Errorf("%s has no key at %s%s", r.from.Name, printable(r.only), slashAdvice)
 	case r.selected == 0:
 		return fmt.Errorf("%s has no key at %s. To take an older backup, name it as PLACE/NAME",
 			r.from.Name, printable(r.only))

@@ -219,7 +219,8 @@ func (u *undoRun) isInSource(key string) bool {
 func (u *undoRun) prepareChange(ctx context.Context, printed int, keyByKey bool) (err error) {
 	switch {
 	case !u.matched.Load():
-		return errors.New("no key there was written at that version: ringkv log -json shows the versions" + u.folderAdvice())
+		return errors.New("no key there was written at that version: ringkv log -json shows the versions" +
+			u.leadingSlashAdvice() + u.folderAdvice())
 	case printed == 0:
 		inform("there is nothing to take back: those keys are as they were before that change")
 	case len(u.args) > 1 && u.skipped > 0: // a moved value could be deleted at its new place, and not return to its old one

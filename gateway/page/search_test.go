@@ -104,6 +104,8 @@ func searchesPastedText(o *operator) {
 	o.fill("#key", "\u200bat\u00a0db1.internal ")
 	o.click("#grep")
 	o.shows(".progress", "1 match in 1 value")
+	o.fill("#key", "/app/db/host")
+	o.shows("#found", "Leave out the leading slash")
 	o.fill("#key", " app/db/host ")
 	o.press("Enter")
 	o.shows("#value pre", "db1.internal")

@@ -209,6 +209,9 @@ function showOutcome(search, failure) {
   if (failure) {
     remark(explain('Can\'t search', failure));
   }
+  if (!inValues && matches === 0 && text.startsWith('/')) {
+    remark('Leave out the leading slash: it counts as part of the name.');
+  }
   if (filtered) {
     remark('Keys that need another token weren\'t searched.');
   }
