@@ -56,3 +56,15 @@ func TestRestoreAndUndoNameALeadingSlash(t *testing.T) {
 		c.expect(1, "leading slash", "undo", "-change", version, "/app/")
 	})
 }
+
+func TestAMoveOfAMistypedFolderWarns(t *testing.T) {
+	withCluster(t, migratingCluster, func(t *testing.T, c testCluster) {
+		c.expect(0, "", "put", "m/web/a", "1")
+		c.expect(0, "neither store has a key in m/webb/", "release", "-yes", "m/webb/")
+		if _, _, errs := c.ringkv("release", "-yes", "m/web/"); strings.Contains(errs, "name right") {
+			t.Errorf("a folder with keys gets a warning: %s", errs)
+		}
+		c.expect(0, "", "adopt", "-yes", "m/")
+		c.expect(0, "ringkv has no key in m/webb/", "adopt", "-yes", "m/webb/")
+	})
+}

@@ -185,7 +185,9 @@ func moveFolder(ctx context.Context, c call, query url.Values, dryRun bool, ask 
 		}
 		return fmt.Errorf("%s can't move, because of %s", folder, count(result.ObstacleCount, "obstacle"))
 	}
-	if !result.Already {
+	if result.Already {
+		c.warnOfEmptyFolder(ctx, store)
+	} else {
 		plan := fmt.Sprintf("%s%s: %d to copy, %d to delete in %s.\n", result.lines(", and will be replaced"),
 			count(result.Keys, "key"), result.Copies, result.Deletes, store)
 		if query.Has("no-copy") {
@@ -254,6 +256,20 @@ func moveFolder(ctx context.Context, c call, query url.Values, dryRun bool, ask 
 		return c.printSummary("%s is in %s already.", folder, store)
 	}
 	return c.printSummary("%s is in %s. Requests waited %.1f s.", folder, store, result.Held)
+}
+
+// warnOfEmptyFolder warns if a folder that needn't move has no keys, since a mistyped name has an owner, too.
+func (c call) warnOfEmptyFolder(ctx context.Context, owner string) {
+	if c.arg() == "" {
+		return
+	} else if found, err := c.gateway.HasFolder(ctx, c.arg()); found || err != nil {
+		return
+	}
+	finding := "neither store has a key"
+	if owner == "ringkv" { // Consul may have keys there, which gateways don't show
+		finding = "ringkv has no key"
+	}
+	hint("%s in %s%s", finding, printable(c.arg()), cmp.Or(c.leadingSlashAdvice(), ": is the name right?"))
 }
 
 func storeName(in string) string { return printable(strings.Replace(in, "consul", "Consul", 1)) }

@@ -67,7 +67,7 @@ func TestAdoptAndRelease(t *testing.T) {
 			out: `"a\x1b[2J\n" was written in Consul after the switch, and will be replaced` +
 				"\n… and 2 more keys\n1 key: 0 to copy, 0 to delete in Consul.\n" +
 				"* is in Consul. Requests waited 0.5 s.\n"},
-		{args: "adopt \x1b/", responses: []string{`200 {"already":true}`},
+		{args: "adopt \x1b/", responses: []string{`200 {"already":true}`, `200 ["\u001b/k"]`},
 			out: `"\x1b/" is in ringkv already.` + "\n"},
 		{args: "adopt a/", responses: []string{plan}, status: 1, out: planned, says: "Add -yes",
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&to=ringkv"},
