@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/settings"
@@ -17,6 +18,7 @@ import (
 //	"no" is an answer, and a failure is none    answerNo, -exit-if-no
 //	quiet mode                                  -q, inform, printSummary
 //	a closed pipe doesn't stop a change         command.writes, output.Report
+//	a signal stops a read at once               runUntilSignal
 
 // A noError says that the cluster has answered, and that the answer is no: a key is missing, or a condition doesn't
 // hold. If a token or Consul may be hiding the key, that is no such answer.
@@ -77,8 +79,10 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 		}
 		if c.writes && !isSet(flags, "dry-run") && !isSet(flags, "check") {
 			err = c.runToTheEnd(ctx, in, run)
-		} else {
+		} else if c.writes || in.gateway == nil { // edit -dry-run and export -data have files to remove
 			err = run(ctx, in)
+		} else {
+			err = runUntilSignal(ctx, in, run)
 		}
 		if statusOfNo != nil {
 			return exitIfNo(*statusOfNo, err)
@@ -91,6 +95,27 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 func isSet(flags *flag.FlagSet, name string) bool {
 	f := flags.Lookup(name)
 	return f != nil && f.Value.String() == "true"
+}
+
+// signalGrace is how long a command that only reads may take to end by itself, as by restoring the terminal.
+const signalGrace = time.Second
+
+// runUntilSignal runs a command that only reads. After ctx has ended, it abandons one that is stuck where no context
+// reaches: in a regular expression, a diff, or a write to a full pipe.
+func runUntilSignal(ctx context.Context, in call, run runFunc) error {
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx, in) }()
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-ended:
+		return err
+	case <-time.After(signalGrace):
+		return &settings.Exit{Status: 2, Err: context.Cause(ctx)} // for grep, 1 would mean that nothing matches
+	}
 }
 
 // runToTheEnd runs a command whose job is a change, and whose output is only the report of it.
