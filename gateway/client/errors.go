@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 )
 
 // ErrNotFound says that a key has no value. Test for it with errors.Is. The 404 of a proxy never matches it.
@@ -68,7 +69,9 @@ func (c *Client) refusal(r Request, resp *http.Response) *Error {
 	if p.Key != "" {
 		e.Detail = fmt.Sprintf("%q: %s", p.Key, p.Detail)
 	}
-	if p.Error == "not_found" && p.Key != "" {
+	if p.Error == "not_found" && strings.Contains(resp.Header.Get("Ringkv-Warning"), "-consul-keys") {
+		e.Name, e.Detail = "", fmt.Sprintf("%q: -consul-keys keeps this key in Consul: use Consul's client", p.Key)
+	} else if p.Error == "not_found" && p.Key != "" {
 		e.cause = ErrNotFound
 		if p.Key[0] == '/' {
 			e.Detail += ". Unlike Consul's client, this one takes the leading slash as part of the name"

@@ -56,15 +56,16 @@ func (g *getter) read(w http.ResponseWriter, r *http.Request, key guard.Key) err
 		w.Header()["Ringkv-Stale"] = staleAnswer
 	}
 	rec, err := g.from.Get(r.Context(), key, opt)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	g.router.WarnIfShadowed(w, key.Name())
+	switch {
 	case !rec.Exists() && strings.HasSuffix(key.Name(), "/"):
 		return NotFound.WithDetail("no value is stored under this key. To list the folder, use " + listPath(key.Name()))
 	case !rec.Exists():
 		return NotFound.WithDetail("no value is stored under this key")
 	}
-	g.router.WarnIfShadowed(w, key.Name())
 	g.observeSize(int64(len(rec.Value)))
 	if more := len(rec.Value) - mem.Held(); more > 0 {
 		if err := mem.Grow(more); err != nil {

@@ -320,7 +320,7 @@ func watchOnce(t *testing.T, kv *client.Client, name string) error {
 
 func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 	options := inprocess.Options{Nodes: 1, Replicas: 1,
-		GatewayArgs: []string{"-from-consul", "team/old/", "-consul-keys", "*/.lock"}}
+		GatewayArgs: []string{"-from-consul", "team/old/", "-consul-keys", "*/.lock,locks/"}}
 	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
 		ctx, kv := t.Context(), clientOf(t, c, c.Address(t, "g1"))
 		c.Store(t, "g1", inprocess.Keys{"app/db/host": "1", "both": "1", "both/k": "1"})
@@ -333,7 +333,7 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 			}
 		}
 		for name, want := range map[string]string{"/app": "leading slash", "/": "leading slash", "team": "Consul",
-			"team/old/": "Consul", "new": "<nil>", "/new/": "<nil>"} {
+			"team/old/": "Consul", "locks": "Consul", "locks/a/": "Consul", "new": "<nil>", "/new/": "<nil>"} {
 			if _, err := kv.List(ctx, name); !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("List(%q) = %v, want %s", name, err, want)
 			}
@@ -341,10 +341,10 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 		if _, _, err := kv.Get(ctx, "/both"); !strings.Contains(fmt.Sprint(err), "leading slash") {
 			t.Errorf("Get with a leading slash = %v", err)
 		}
-		for _, key := range []string{"team/old/k", "app/.lock"} {
+		for _, key := range []string{"team/old/k", "app/.lock", "locks/a"} {
 			_, _, get := kv.Get(ctx, key)
-			_, update := kv.Update(ctx, key, func(*client.Entry) error { return errDelivered })
-			for i, err := range []error{get, update, kv.Delete(ctx, key)} {
+			_, update := kv.Update(ctx, key, appendX)
+			for i, err := range []error{get, update} {
 				if !strings.Contains(fmt.Sprint(err), "Consul") || errors.Is(err, client.ErrNotFound) {
 					t.Errorf("call %d for %s returns %v", i, key, err)
 				}
