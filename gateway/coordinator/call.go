@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"ringkv/gateway/distance"
 	"ringkv/gateway/internal/patience"
 	"ringkv/hashring/poll"
 )
@@ -15,7 +16,8 @@ type call struct {
 	c               *Coordinator
 	ctx             context.Context
 	began, deadline time.Time
-	patient         bool // the context asks the operation to wait out a stall of the nodes, so its deadline is later
+	patient         bool            // the context asks the operation to wait out a stall of the nodes, so its deadline is later
+	distances       *distance.Table // as of began
 	contender
 
 	errs       replicaErrors
@@ -27,6 +29,7 @@ type call struct {
 func (c *Coordinator) newCall(ctx context.Context) call {
 	outlasts := patience.Of(ctx)
 	o := call{c: c, ctx: ctx, began: time.Now(), patient: outlasts > 0}
+	o.distances = c.distances.Table(c.view(), o.began)
 	o.extendDeadline(o.began, max(c.timing.timeout, outlasts))
 	return o
 }
@@ -82,7 +85,8 @@ func (o *call) backOffList() bool {
 }
 
 // timing holds the durations that are derived from Options.Timeout. Waits that are a fraction of an operation's
-// remaining time are computed where they are used.
+// remaining time are computed where they are used. Only hedgeAfter is as short as a round trip between zones, so its users
+// add the distance. The others divide the client's time, and -timeout has to be ten round trips or more.
 type timing struct {
 	timeout    time.Duration // limits a whole operation, with all its rounds
 	hedgeAfter time.Duration // how long a round waits for a replica before it asks another

@@ -158,6 +158,7 @@ func (p *proposal) decideAndAccept(before record.Record, f changeFunc) (after re
 	}
 	p.highestSeen = record.Later(p.highestSeen, p.ballot)
 	if next != nil {
+		p.noteWin()
 		p.c.hotKeys.noteSuccess(p.key)
 	}
 	return after, nil

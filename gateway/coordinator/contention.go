@@ -30,6 +30,8 @@ const (
 	// txnAbortAfter is how long requests wait for a transaction before they abort it. A large transaction needs
 	// this much time. If a transaction's gateway has died, its keys stall for this long.
 	txnAbortAfter = 500 * time.Millisecond
+	// txnTrips is how many round trips a transaction gets besides txnAbortAfter.
+	txnTrips = 8
 	// txnStaleAfter is the age of a transaction beyond which requests abort it without waiting. The age is the local
 	// time minus a time from the transaction's gateway, so the limit allows for clock skew.
 	txnStaleAfter = 2 * record.DefaultMaxSkew
@@ -144,7 +146,7 @@ func (c *contender) next(t *timing, seen conflict) (action, time.Duration) {
 // try, because a write whose replies come too late would end with an unknown outcome.
 func (c *contender) backOff(t *timing, seen conflict) (action, time.Duration) {
 	c.backoffs++
-	wait := time.Millisecond << min(c.backoffs, 5)
+	wait := time.Millisecond << min(c.backoffs, 5) // each try takes a round trip besides
 	if roleRules[c.role].longBackoff && seen.latched && seen.ballotTime > 0 {
 		wait = min(seen.ballotTime<<min(2*c.backoffs, 10), t.maxBackoff)
 	}

@@ -48,6 +48,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/distance"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -86,11 +87,13 @@ type Options struct {
 // A Coordinator runs reads, writes, lists and transactions against quorums of replicas. It is safe for concurrent
 // use.
 type Coordinator struct {
-	view   func() *placement.View
-	peers  Peers
-	clock  *record.Clock
-	opt    Options
-	timing timing
+	distances distance.Meter
+	streaks   streaks
+	view      func() *placement.View
+	peers     Peers
+	clock     *record.Clock
+	opt       Options
+	timing    timing
 
 	refusingNodes recentNodes // nodes that recently couldn't store a record, for example on a full disk
 	catchingUp    recentNodes // nodes that were recently still copying a requested slot in a handoff
@@ -132,6 +135,7 @@ func New(view func() *placement.View, peers Peers, clock *record.Clock, opt Opti
 	}
 	c := &Coordinator{view: view, peers: peers, clock: clock, opt: opt, timing: newTiming(opt),
 		latches: latches{byKey: map[string]*latch{}}, queues: newQueues(opt.Limits, opt.Timeout)}
+	c.distances.Source, _ = peers.(distance.Source)
 	c.latchWait = opt.Limits.Declare("hot_key_wait", int(c.timing.latchWait.Milliseconds()),
 		"milliseconds that a write waits for earlier ones of its key", "spread conditional writes over more keys")
 	return c, nil

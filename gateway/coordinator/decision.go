@@ -184,12 +184,13 @@ func (o *register) transactionIn(f *quorumRead) (txn txnConflict) {
 }
 
 // observeTxn notes that the transaction with the given ballot blocks the operation. It returns the transaction's
-// age, and how long this coordinator has known of it.
+// age, and how long this coordinator has known of it beyond the time that it needs on the network.
 func (o *register) observeTxn(ballot record.Version) txnConflict {
 	if o.lastTxnSeen == nil || o.lastTxnSeen.ballot != ballot {
 		o.lastTxnSeen = o.c.transactions.firstSeenOf(ballot)
 	}
-	return txnConflict{waited: time.Since(o.lastTxnSeen.at), age: time.Since(ballot.Time())}
+	network := min(txnTrips*o.distances.Farthest(), o.c.timing.timeout/2)
+	return txnConflict{waited: max(time.Since(o.lastTxnSeen.at)-network, 0), age: time.Since(ballot.Time())}
 }
 
 // Settle makes sure that a quorum holds a record of key that isn't pending, and whose version is at least floor. If

@@ -40,7 +40,8 @@ func (f *fanOut) send(id, addr string, req *wire.Request) {
 func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) result {
 	began, replies, tick := time.Now(), 0, time.NewTicker(listTick)
 	defer tick.Stop()
-	f.lateAfter, f.heard = 5*listSlow, began
+	network := f.o.listTrip() // a near reply doesn't make the far ones late
+	f.lateAfter, f.heard = 5*listSlow+network, began
 	for late := false; ; {
 		if res := enough(late || f.pending == 0, time.Since(began)); res != keepWaiting {
 			return res
@@ -52,7 +53,7 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 		select {
 		case reply := <-f.replies:
 			if f.heard = time.Now(); replies < f.pending {
-				f.lateAfter = 2 * f.heard.Sub(began)
+				f.lateAfter = max(2*f.heard.Sub(began), f.heard.Sub(began)+network+network/2)
 			}
 			replies++
 			f.handleReply(reply)

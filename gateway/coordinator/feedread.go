@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/distance"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -100,14 +101,16 @@ func (r *feedRead) request(since wire.Cursor) *wire.Request {
 
 // candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their
 // identities. Nodes that are unlikely to answer come last. If the quorums allow it, one healthy node is also left
-// for later, a different one each time. No healthy node is left for later if the caller has selected the nodes
+// for later, a different one each time, or the farthest ones. None is left for later if the caller has selected the nodes
 // (ReadOptions.From), or wants all of them to delay lock acquisitions at the same time (ReadOptions.Pause).
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
-	located, turn := r.s.View.Locate(&placement.ReplicaSet{Nodes: all}), int(r.c.listRotation.Add(1))
+	turn := int(r.c.listRotation.Add(1)) % max(len(all), 1)
+	all = slices.Concat(all[turn:], all[:turn])
+	distance.NearestFirst(r.distances, all, placement.NodeID)
+	located := r.s.View.Locate(&placement.ReplicaSet{Nodes: all})
 	nodes, identities = make([]placement.Replica, 0, len(all)), make([]string, 0, len(all))
 	for i := range all {
-		i = (i + turn) % len(all)
 		n := located[i]
 		if _, has := r.next.Feeds[all[i]]; !has || n.Addr == "" ||
 			r.opt.From != nil && !r.opt.From(n.ID) {
@@ -120,7 +123,9 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
 	}
 	if r.opt.From == nil && r.opt.Pause == 0 && first > 0 {
-		if enough, _ := r.s.CoversByCount(r.since.Generation, among(identities[:first-1])); enough {
+		if near := r.withoutFarthest(r.s, r.since.Generation, identities[:first]); near < first {
+			first = near
+		} else if enough, _ := r.s.CoversByCount(r.since.Generation, among(identities[:first-1])); enough {
 			first--
 		}
 	}

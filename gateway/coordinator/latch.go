@@ -140,6 +140,9 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 			return before, after, err
 		}
 	}
+	if !isRead {
+		p.awaitTurn()
+	}
 	p.refreshReplicaSet(nil)
 	began := time.Now()
 	p.currentAfter = began

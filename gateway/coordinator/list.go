@@ -138,6 +138,7 @@ type listing struct {
 	nodes       []placement.RingNode // the nodes that pass their checks
 	asked       map[string]bool      // nodes that were sent the request, by id
 	splitValues bool                 // two nodes each send half of the values, unless allValues is set
+	near        int                  // unless 0 or with allValues, so many nodes send all values, and later ones none
 	fan         fanOut
 	awaited     bool // the list has already waited for a newer placement, and won't wait again
 }
@@ -273,8 +274,8 @@ func (l *listing) runRound() (*merge.Round, []Entry, error) {
 // It leaves none out for a Scan, or if ReadOptions.Digest or ReadOptions.From is set. Nor does it for a list with
 // values if there are more nodes than replicas, since each node then has different values to send.
 //
-// Normally each value comes from only one node. If some node is unlikely to send its share of the values, and that
-// share is too large to read key by key, all nodes send all of their values.
+// Normally each value comes from only one node, in the nearest zone. If some node is unlikely to send its share of the
+// values, and that share is too large to read key by key, all nodes send all of their values.
 func (l *listing) collect(s *merge.Round) result {
 	nodes, all := s.View.Nodes(), len(s.View.Document().Nodes)
 	l.nodes, l.asked = nodes, make(map[string]bool, all)
@@ -285,17 +286,26 @@ func (l *listing) collect(s *merge.Round) result {
 				l.c.catchingUp.add(node, catchingUpTTL)
 			}
 		}}
-	enough, turn := len(nodes), int(l.c.listRotation.Add(1))
-	alike := all == len(s.View.Replicas(0)) // every node holds every slot
-	if l.follow == nil && !l.opt.Digest && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values) {
-		enough -= s.Spare()
-	}
-	l.splitValues = alike && l.opt.Values && len(nodes) > 1
+	enough, turn := len(nodes), int(l.c.listRotation.Add(1))%max(len(nodes), 1)
 	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.has(n.ID) })
-	l.allValues = l.allValues || l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
+	if nodes, l.near = slices.Concat(nodes[turn:], nodes[:turn]), 0; l.distances.Differ() && !s.Moving && l.opt.From == nil {
+		nodes = l.nearestFirst(nodes)
+		l.near = l.nearCopy(nodes)
+	}
+	alike := all == len(s.View.Replicas(0)) // every node holds every slot
+	if l.follow == nil && !l.opt.Digest && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values || l.near > 0) {
+		if enough -= s.Spare(); l.near > 0 {
+			var identities []string
+			for _, n := range nodes {
+				identities = append(identities, placement.Identity(n.ID, n.Disk))
+			}
+			enough = min(enough, l.withoutFarthest(s, s.View.Generation(), identities))
+		}
+	}
+	l.splitValues = alike && l.opt.Values && len(nodes) > 1 && l.near == 0
+	l.allValues = l.allValues || l.near == 0 && l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
 		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }))
-	for i := range enough {
-		n := nodes[(turn+i)%len(nodes)]
+	for _, n := range nodes[:enough] {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
 	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil, 0)
@@ -347,7 +357,7 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 			}
 			return keepWaiting
 		}
-		if s.HasQuorum() {
+		if s.HasQuorum() || !pending && l.near > 0 && s.IsCovered() {
 			return answered
 		}
 		if l.askRemaining(s) {
@@ -439,11 +449,12 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	}
 	place := len(l.asked)
 	l.asked[id] = true
+	sendsAll := l.opt.Values && (l.allValues || place < l.near)
 	l.fan.send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
 		Limit: s.Limit(l.wanted, slots), Generation: s.View.Generation(),
-		HeadOnly: !l.opt.Values || l.splitValues && place > 1 && !l.allValues,
-		Even:     l.splitValues && place == 0 || l.opt.Values && l.allValues,
-		Odd:      l.splitValues && place == 1 || l.opt.Values && l.allValues,
+		HeadOnly: !l.opt.Values || !sendsAll && (l.splitValues && place > 1 || l.near > 0),
+		Even:     l.splitValues && place == 0 || sendsAll,
+		Odd:      l.splitValues && place == 1 || sendsAll,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause,
 			Sizes: l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil},

@@ -50,9 +50,9 @@ type ReadOptions struct {
 // Without opt.Stale and opt.LastReplica, the record is the newest that was acknowledged when Get was called, or that of
 // a write in flight. A write quorum holds it, so no later Get returns anything older. Errors are *Error.
 //
-// Normally only the first replica that is asked sends the value. Get begins at a random replica, so that all
-// replicas share the load of a hot key. Any quorum will do, since it intersects every write quorum and every
-// ballot's majority.
+// Normally only the first replica that is asked sends the value. Get begins at the nearest replica. Among equals it
+// picks one at random, so that they share the load of a hot key. Any quorum will do, since it intersects every write
+// quorum and every ballot's majority.
 func (c *Coordinator) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
 	how := getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.UnderIntent, spread: true}
 	switch {
@@ -273,7 +273,9 @@ func (o *register) queryOnce(q readMode, need int, replicas, reserve []placement
 	f := quorumRead{accepted: make([]string, 0, need)}
 	r := o.newRound(req, replicas[need:], reserve)
 	defer r.end()
-	r.send(replicas[0], req)
+	if r.send(replicas[0], req); q == oneValue || q == anyValue {
+		r.valueFrom = replicas[0].ID
+	}
 	others := req
 	if q == oneValue && need > 1 {
 		others = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true, Ballot: o.ceiling}
@@ -289,9 +291,14 @@ func (o *register) queryOnce(q readMode, need int, replicas, reserve []placement
 		if resp := &reply.Response; resp.Status == wire.OK {
 			// The last argument says whether the reply has the value. In the mode oneValue, the value comes only from
 			// the first replica, and from replicas that were asked in place of slow or failed replicas.
-			f.add(reply.Node, resp, !others.HeadOnly || !req.HeadOnly &&
+			f.add(reply.Node, resp, !others.HeadOnly || !r.req.HeadOnly &&
 				!slices.ContainsFunc(replicas[1:need], func(r placement.Replica) bool { return r.ID == reply.Node }))
 			o.highestSeen = record.Later(o.highestSeen, record.Later(resp.Record.Version, resp.Version))
+		}
+		if reply.Node == r.valueFrom {
+			if r.valueFrom = ""; reply.Response.Status == wire.OK && o.distances.Differ() {
+				r.req = others // a hedge needn't fetch the value from afar
+			}
 		}
 	}
 	return f, answered

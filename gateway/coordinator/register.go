@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/gateway/distance"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
@@ -146,6 +147,7 @@ func (o *register) candidates() (passing, reserve []placement.Replica) {
 			good = append(good, replica)
 		}
 	}
+	distance.NearestFirst(o.distances, good, func(r placement.Replica) string { return r.ID })
 	o.orderByDiskSpace(good)
 	return append(append(good, catchingUp...), silent...), reserve
 }

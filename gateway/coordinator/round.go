@@ -22,7 +22,8 @@ const (
 	unknown                   // the record may have taken effect before a newer record replaced it
 )
 
-// maxHedgeInterval is the longest interval between two hedges of a round that is waiting for slow replicas.
+// maxHedgeInterval is the longest interval between two hedges of a round that is waiting for slow replicas. A hedge
+// never repeats a pending request, so it needn't follow the distance.
 const maxHedgeInterval = 100 * time.Millisecond
 
 // A round sends a request to replicas of one epoch, and collects their replies until a quorum is
@@ -44,7 +45,8 @@ type round struct {
 	// is set.
 	slowReplicaWait time.Duration
 
-	preempted bool // a replica has refused the round's prepare
+	valueFrom string // the replica that alone was asked for the value, until it replies
+	preempted bool   // a replica has refused the round's prepare
 
 	// replies receives the replicas' replies, and errSlow from the timer, because waiting on one channel is cheaper
 	// than on two. Its buffer never fills, since a replica is asked again only after it has replied.
@@ -65,7 +67,11 @@ var errSlow = errors.New("replies are slow to come")
 // end. The round sends req to the replicas in unasked and reserve if the first replicas fail or are slow.
 func (o *register) newRound(req *wire.Request, unasked, reserve []placement.Replica) *round {
 	now := time.Now()
-	wait := min(o.c.timing.hedgeAfter, o.deadline.Sub(now))
+	wait := o.c.timing.hedgeAfter
+	if req.Op == wire.OpRead { // a write that a near replica has refused doesn't wait for the far ones
+		wait += o.distances.ToQuorum(len(o.replicas)-len(unasked)-len(reserve), o.replicas)
+	}
+	wait = min(wait, o.deadline.Sub(now))
 	r, _ := o.c.rounds.Get().(*round)
 	if r == nil || cap(r.replies) <= len(o.replicas) || !r.drainLateReplies(&o.c.fullDisks) {
 		replies := make(chan wire.Reply, len(o.replicas)+1)
@@ -158,7 +164,9 @@ func (r *round) nextReply() (wire.Reply, result) {
 		}
 		r.hedgeInterval = min(2*r.hedgeInterval, maxHedgeInterval)
 		r.timer.Reset(min(r.hedgeInterval, left))
-		r.hedge()
+		if !r.awaitsNearValue() {
+			r.hedge()
+		}
 	}
 	return wire.Reply{}, r.endWithoutQuorum()
 }

@@ -48,14 +48,16 @@ const (
 	// in memory.
 	MaxReplacedBytes = 32 << 20
 
-	maxKeysInFlight = 128 // most keys of a transaction with a request in flight
+	maxKeysInFlight = 128 // most keys of a transaction with a request in flight, unless isFar
 	// maxReadFirst is the most keys that a contended transaction may have and still read them before its prepare.
 	// Larger transactions prepare at once.
 	maxReadFirst = 16
 	// firstFetchKeys is how many keys' old values a transaction fetches before the others, so that it fails early if
 	// the old values exceed MaxReplacedBytes.
 	firstFetchKeys = 16
-	timePerKey     = 2 * time.Millisecond // time that each key adds to a transaction's timeout
+	// farFirstFetchKeys spares a transaction of Consul's usual limit that round trip between zones.
+	farFirstFetchKeys = 64
+	timePerKey        = 2 * time.Millisecond // time that each key adds to a transaction's timeout
 	// decisionChoices is how many transaction IDs are tried to find one whose decision key has a quorum of healthy
 	// replicas.
 	decisionChoices = 16
@@ -134,6 +136,7 @@ type transactionRun struct {
 	members       []*member
 	permits       int          // permits held in the admission queue of transactions
 	oldValueBytes atomic.Int64 // bytes of old values, which Memory is charged with
+	largestNew    int          // bytes of the largest new value
 	failedMember  *member      // the key whose error forEachMember returned last
 	roomChecked   bool         // refuseIfFull has read the keys, which it does only once
 }
@@ -165,6 +168,9 @@ func (r *transactionRun) begin() error {
 		}
 	}
 	permits := min(len(r.Keys), maxKeysInFlight)
+	if r.isFar() {
+		permits = min(len(r.Keys), maxWrites/2)
+	}
 	if err := r.c.acquire(r.ctx, r.c.transacting, permits); err != nil {
 		return err
 	}
@@ -210,10 +216,15 @@ const (
 func (r *transactionRun) forEachMember(how eachMode, do func(*member) error) (err error) {
 	var failed atomic.Bool
 	var group errgroup.Group
-	group.SetLimit(maxKeysInFlight)
+	group.SetLimit(r.keysInFlight())
+	firstBatch := firstFetchKeys
+	if r.isFar() {
+		firstBatch = farFirstFetchKeys
+	}
 	for i, m := range r.members {
-		if i == firstFetchKeys && how == firstBatchAhead {
+		if i == firstBatch && how == firstBatchAhead {
 			_ = group.Wait()
+			group.SetLimit(r.keysInFlight())
 		}
 		run := func() error {
 			m.err = nil
@@ -410,7 +421,7 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 			rec.Lock = old.LockAfterWrite(rec.Deleted, r.c.clock.Now())
 		}
 		records[i] = rec.WithPending(record.Version{})
-		changes[rec.Key] = records[i]
+		changes[rec.Key], r.largestNew = records[i], max(r.largestNew, len(rec.Value))
 	}
 	value := record.EncodeChanges(records)
 	if len(value) > r.MaxBytes {

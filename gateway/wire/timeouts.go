@@ -180,13 +180,22 @@ func (n *peer) judgeLocked(t tick, unanswered time.Duration) (slow bool) {
 	return slow
 }
 
+// uploadTimeLocked returns how long a ping may be behind large requests on a slow link.
+func (n *peer) uploadTimeLocked() time.Duration {
+	const slowestLink = 1 << 20 // bytes a second
+	if !n.large || n.pool.Silent(n.node) {
+		return 0
+	}
+	return time.Duration(n.sent) * time.Second / slowestLink
+}
+
 // pingLocked decides whether to ping the node, and when to give its connection up.
 func (n *peer) pingLocked(listening time.Time, slow bool) {
 	h := &n.health
 	since := listening.Sub(h.at)
 	switch {
 	case n.end == nil:
-	case h.pinged && since >= muteAfter:
+	case h.pinged && since >= muteAfter+n.uploadTimeLocked():
 		if !h.heard {
 			n.end(errMute)
 		}

@@ -165,7 +165,8 @@ func (h *host) handshake(ctx context.Context, to netip.Addr) error {
 		var done <-chan time.Time
 		h.mu.Lock()
 		if h.dead || !h.isHeldLocked(link{h.ip, to}) && !h.isHeldLocked(link{to, h.ip}) {
-			done = time.After(2 * latency)
+			delay, _ := h.zones.delay(link{h.ip, to})
+			done = time.After(2 * (latency + delay))
 		}
 		changed := h.changed
 		h.mu.Unlock()

@@ -132,7 +132,7 @@ func (n *network) travel(s subject) (d time.Duration, arrives, cut bool) {
 			slow += time.Second
 		}
 	}
-	d = 50*time.Microsecond + exponential(rng, 300*time.Microsecond+slow)
+	d = 50*time.Microsecond + exponential(rng, 300*time.Microsecond+slow) + n.w.plan.roundTrip(s.from, s.to)/2
 	if n.refused == [2]string{s.from, s.key} {
 		return d, false, true
 	}

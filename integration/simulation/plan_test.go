@@ -53,7 +53,8 @@ type plan struct {
 	locks      bool  // users use locks instead of plain keys: see lockRun
 	bank       bool  // users write several keys in one step instead: see bank
 
-	growth growth // set by planGrowth
+	growth    growth           // set by planGrowth
+	distances [3]time.Duration // set by planDistances
 
 	keepsHistory bool          // nodes retain the history of the whole run, and changes wait for backfills
 	backfillLag  time.Duration // what each backfill takes longer

@@ -43,6 +43,7 @@ func (w *world) run() (o *outcome) {
 	w.slips = newSlipRun(w)
 	w.planGrowth()
 	w.planSnapshots()
+	w.planDistances()
 	shown := *w.plan
 	shown.slots = nil // an address, which would make each trace another one
 	w.trace.note("-", "%+v, all slots: %v", shown, w.plan.slots == nil)

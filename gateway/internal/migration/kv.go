@@ -30,6 +30,9 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 	if r.URL.RawQuery != "" && len(view.PinsBelow(key)) > 0 && consulapi.IsTree(opOf(r, key)) {
 		m.nameLeftOutPins(w, r, view, key)
 	}
+	if r.Method != http.MethodGet {
+		m.follower.ExpectWrite()
+	}
 	needsLease := m.follower.NeedsLeaseToRead(view)
 	if view.IsIdle() && !needsLease {
 		return local(w, r)

@@ -44,6 +44,9 @@ func (g Guarded) run(ctx context.Context, keys []string, k kind, operation func(
 
 // runBy runs an operation on keys, provided that ringkv owns them all. view is the view with which the request began.
 func (g Guarded) runBy(ctx context.Context, view *ownership.View, keys []string, k kind, operation func() error) error {
+	if k == writing {
+		g.m.follower.ExpectWrite()
+	}
 	var spans []ownership.Span
 	for _, key := range keys {
 		if s := ownership.Key(key); !view.IsIdle() && view.NeedsGuard(s) {

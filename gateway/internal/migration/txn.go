@@ -20,6 +20,7 @@ func (m *Migration) ServeTxn(w http.ResponseWriter, r *http.Request, body []byte
 	if err != nil {
 		return err
 	}
+	m.follower.ExpectWrite()
 	serve := func(w http.ResponseWriter, r *http.Request) error { return m.routeTxn(w, r, view, body, ops, local) }
 	allPinnedHere := true
 	for _, op := range ops {

@@ -128,6 +128,7 @@ func New(o Options) *Follower {
 	f := &Follower{Options: o, droppingPins: semaphore.NewWeighted(1),
 		tableReads:    newSharedRead[*ownership.View](),
 		restoreChecks: newSharedRead[struct{}](), staleRestoreChecks: newSharedRead[struct{}]()}
+	f.lease.wanted = make(chan struct{}, 1)
 	first := ownership.NewView(ownership.EmptyTable(), o.Flags)
 	first.Known = false
 	f.view.Store(first)

@@ -36,6 +36,8 @@ const (
 type lease struct {
 	began    atomic.Pointer[time.Time] // the view has all changes of the ownership table up to this time; nil at first
 	renewals singleflight.Group
+	wanted   chan struct{} // wakes renewAhead
+	took     atomic.Int64  // nanoseconds of the last renewal
 	// mirrorFailedAt is when the lease last couldn't be renewed from the mirror. It needs no mutex, because only one
 	// renewal runs at a time.
 	mirrorFailedAt time.Time
@@ -72,12 +74,7 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 	}
 	var err error
 	patience.Retry(ctx, func() (stalled bool) {
-		// Concurrent requests share one renewal of the lease. It ignores this request's context, and has its own
-		// timeouts.
-		_, _, _ = f.lease.renewals.Do("", func() (any, error) {
-			f.renewLease(patience.With(context.WithoutCancel(ctx), 0))
-			return nil, nil
-		})
+		f.shareRenewal(context.WithoutCancel(ctx))
 		if !f.lease.validAt(called) {
 			_, err = f.tableReads.do(ctx, f.refresh)
 		}
@@ -87,6 +84,42 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// shareRenewal renews the lease, or waits for the renewal that is under way. That has its own timeouts.
+func (f *Follower) shareRenewal(ctx context.Context) {
+	_, _, _ = f.lease.renewals.Do("", func() (any, error) {
+		began := time.Now()
+		f.renewLease(patience.With(ctx, 0))
+		f.lease.took.Store(int64(time.Since(began)))
+		return nil, nil
+	})
+}
+
+// ExpectWrite has the lease renewed beside a write that begins now, if it would expire before the write's AwaitLease.
+func (f *Follower) ExpectWrite() {
+	if f.leaseEndsSoon() {
+		poll.Wake(f.lease.wanted)
+	}
+}
+
+func (f *Follower) leaseEndsSoon() bool {
+	const trips = 4 // of the longest write; a renewal takes one
+	return !f.lease.validAt(time.Now().Add(min(trips*time.Duration(f.lease.took.Load()), LeaseTime/2)))
+}
+
+// renewAhead serves ExpectWrite until ctx is done.
+func (f *Follower) renewAhead(ctx context.Context) {
+	for {
+		select {
+		case <-f.lease.wanted:
+		case <-ctx.Done():
+			return
+		}
+		if f.leaseEndsSoon() && f.Current().Known {
+			f.shareRenewal(ctx)
+		}
+	}
 }
 
 // ReadFor returns a view that has the current owner of the keys in spans, and shows whether a move blocks requests

@@ -35,6 +35,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
 	background.Go(func() { f.pollMirrorAtStart(ctx) })
+	background.Go(func() { f.renewAhead(ctx) })
 	background.Go(func() { f.keepMirror(ctx) })
 	for _, pin := range f.Flags.ConsulKeys {
 		background.Go(func() { f.keepPinClear(ctx, pin) })

@@ -1,0 +1,92 @@
+package coordinator
+
+import (
+	"slices"
+	"time"
+
+	"ringkv/gateway/distance"
+	"ringkv/gateway/internal/merge"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// This file applies an operation's distances: see package distance.
+
+// quorumTrip returns the time that the network adds to one round of the key.
+func (o *register) quorumTrip() time.Duration { return o.distances.ToQuorum(o.quorumSize, o.replicas) }
+
+// listTrip returns the time that the network adds to one round of a list. One slot stands for all, as it does in zones.
+func (o *call) listTrip() time.Duration {
+	if !o.distances.Differ() {
+		return o.distances.Farthest()
+	}
+	replicas := o.c.view().Replicas(0)
+	return o.distances.ToQuorum(o.c.quorum(len(replicas)), replicas)
+}
+
+// awaitsNearValue reports whether a large value is on its way from a healthy node, which is nearer than the one that a
+// hedge would ask for it.
+func (r *round) awaitsNearValue() bool {
+	peers, tells := r.o.c.peers.(interface{ AwaitsLarge(node string) bool })
+	return tells && r.valueFrom != "" && len(r.unasked) > 0 && r.o.distances.Compare(r.valueFrom, r.unasked[0].ID) < 0 &&
+		peers.AwaitsLarge(r.valueFrom) && !r.o.c.peers.Silent(r.valueFrom) && !r.o.isUnheard(r.valueFrom)
+}
+
+// nearestFirst sorts the nodes of a list by distance, with those last that are unlikely to answer.
+func (l *listing) nearestFirst(nodes []placement.RingNode) []placement.RingNode {
+	var well, silent []placement.RingNode
+	distance.NearestFirst(l.distances, nodes, func(n placement.RingNode) string { return n.ID })
+	for _, n := range nodes {
+		if l.c.peers.Silent(n.ID) {
+			silent = append(silent, n)
+		} else {
+			well = append(well, n)
+		}
+	}
+	return append(well, silent...)
+}
+
+// nearCopy returns how many of the sorted nodes are one zone that holds each slot once, and is nearer than the rest. It
+// returns 0 if there is no such zone.
+func (l *listing) nearCopy(nodes []placement.RingNode) int {
+	slots := 0
+	for i, n := range nodes {
+		if slots == hashring.Slots && l.distances.Compare(nodes[i-1].ID, n.ID) < 0 {
+			return i
+		} else if slots += n.Slots; n.Zone != nodes[0].Zone {
+			break
+		}
+	}
+	return 0
+}
+
+// withoutFarthest returns how many of some identities, the nearest first, are left without the farthest ones. That is all
+// of them if the quorums since a generation can't spare those.
+func (o *call) withoutFarthest(s *merge.Round, since uint64, identities []string) int {
+	near := slices.IndexFunc(identities, func(identity string) bool {
+		return o.distances.To(placement.NodeID(identity)) == o.distances.Farthest()
+	})
+	if near > 0 && s.Covers(since, among(identities[:near])) {
+		return near
+	}
+	return len(identities)
+}
+
+const (
+	// farTrip is the round trip from which on the batches of a large transaction take longer than the nodes' work.
+	farTrip = 5 * time.Millisecond
+	// maxBytesInFlight bounds the values of a transaction that has more than maxKeysInFlight keys in flight.
+	maxBytesInFlight = 4 << 20
+)
+
+// keysInFlight returns how many of a transaction's keys may have a request in flight. It takes each value for as large
+// as the largest so far.
+func (r *transactionRun) keysInFlight() int {
+	largest := max(r.largestNew, 1)
+	for _, m := range r.members {
+		largest = max(largest, len(m.old.Value))
+	}
+	return max(min(r.permits, maxBytesInFlight/largest), maxKeysInFlight)
+}
+
+func (r *transactionRun) isFar() bool { return r.members[0].quorumTrip() >= farTrip }
