@@ -46,7 +46,8 @@ type plan[K any] struct {
 	newTTLs             someKeys               // keys whose rows don't show that their expiry changes
 	replaced            int64                  // bytes of the values that the steps replace
 
-	rivals []rollout.Status // see findRivals
+	rivals    []rollout.Status // see findRivals
+	rivalsErr error            // why they are unknown
 }
 
 // A verb says what a plan does, in the question and in the outcome.

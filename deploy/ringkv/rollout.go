@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"ringkv/deploy/internal/client"
@@ -49,6 +50,8 @@ type rolloutRun struct {
 
 	keys      []string        // the planned ones, sorted
 	unwatched map[string]bool // the keys in which checkUntested has found no fault, and whether after the last wave
+
+	warnOfGateways sync.Once
 }
 
 func newRolloutRun(flags *flag.FlagSet) *rolloutRun {

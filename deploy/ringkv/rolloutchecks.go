@@ -61,9 +61,9 @@ func (c consulCheck) convert() waves.Check {
 	timeout, _ := time.ParseDuration(c.Timeout)
 	return waves.Check{Name: c.Name, Output: strings.TrimSpace(cmp.Or(c.Output, c.Notes)),
 		Warns: c.Status == api.HealthWarning, IsCritical: c.Status == api.HealthCritical, OfService: c.ServiceID != "",
-		OfPresence: c.CheckID == "serfHealth" || c.CheckID == api.NodeMaint ||
-			strings.HasPrefix(c.CheckID, api.ServiceMaintPrefix),
-		Interval: cmp.Or(interval, c.Definition.IntervalDuration), Timeout: cmp.Or(timeout, c.Definition.TimeoutDuration)}
+		OfAgent:       c.CheckID == "serfHealth",
+		OfMaintenance: c.CheckID == api.NodeMaint || strings.HasPrefix(c.CheckID, api.ServiceMaintPrefix),
+		Interval:      cmp.Or(interval, c.Definition.IntervalDuration), Timeout: cmp.Or(timeout, c.Definition.TimeoutDuration)}
 }
 
 // read returns the service's nodes.

@@ -89,6 +89,8 @@ func TestRolloutOfAKeyThatOnlyOthersWatch(t *testing.T) {
 				f.every(time.Second, func(ctx context.Context) { f.Client.Do(ctx, "GET", f.addr, "/v1/kv/"+path+"index=1", nil) })
 				f.expectRollout(3, "no machine of web reads app/second", "new")
 				f.expect(0, "unread", "get", "app/second")
+				f.expect(0, "", "rm", "app/second")
+				f.expectRollout(map[string]int{"key": 3, "prefix": 0}[name], "", "created")
 			})
 		})
 	}
@@ -208,5 +210,27 @@ func TestGoodRolloutsPassInARestlessFleet(t *testing.T) {
 			}
 			f.expectRollout(0, []string{"wave 3: web-4", "web-4 drops out"}[min(round%4, 1)], fmt.Sprint(round), "-grace=8s")
 		}
+	})
+}
+
+func TestTheReadsOfACheckAreNoEvidenceForARollout(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		f.stopSecond()
+		f.every(time.Second, func(ctx context.Context) {
+			if r := f.Client.Do(ctx, "GET", f.addr, "/as/web-2/check/v1/kv/app/pool?raw", nil); r.Err == nil && r.Text != "old" {
+				f.t.Errorf("the check reads %v", r)
+			}
+		})
+		f.expectRollout(1, "web-2 doesn't read the folder", "new")
+	})
+}
+
+func TestARetryAfterARolloutHasDeregisteredAService(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		f.edit = func(_ http.Header, e []*api.ServiceEntry) []*api.ServiceEntry { return e[:4-min(2, len(f.values[0]))] }
+		f.expectRollout(3, "no longer registered", "new")
+		f.put("/kv/app/second", "", []byte("new")) // so the next plan is a part of the first
+		f.expectRollout(1, "have failed since: web-1", "new")
+		f.expectRollout(0, "1 of 1 key", "new", "-tolerate=1")
 	})
 }

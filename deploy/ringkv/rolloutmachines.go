@@ -37,11 +37,11 @@ func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string)
 	if err != nil {
 		return err
 	}
-	const repair = "Repair them first, or put them into maintenance mode if the change isn't the cause"
+	const repair = "Repair them first. If the cause is another one, put them into maintenance mode, or raise -tolerate"
 	if same := r.brokenEarlier(nodes, true); len(same) > r.Tolerate {
 		return fmt.Errorf("this change was taken back before, and these machines have failed since: %s. %s",
 			firstFew(same), repair)
-	} else if len(r.plan.Machines)-r.plan.Waves[0] < len(broken) {
+	} else if len(r.plan.Machines)-r.plan.Waves[0] < len(broken)-r.Tolerate {
 		return fmt.Errorf("too little of the service is left for another attempt, since these machines still fail "+
 			"after earlier ones: %s. %s", firstFew(broken), repair)
 	}
@@ -82,12 +82,16 @@ func (r *rolloutRun) choose(nodes checkedNodes, broken []string) (failing []stri
 	return failing, nil
 }
 
+// recentAttempt is how long an attempt is blamed for a machine that is gone, or holds up another change.
+const recentAttempt = time.Hour
+
 // brokenEarlier returns the machines that are worse than before an earlier attempt, or before one of the same change.
 func (r *rolloutRun) brokenEarlier(nodes checkedNodes, sameChange bool) (names []string) {
 	for _, attempt := range r.status.Earlier {
 		for name, warnings := range attempt.Reached {
 			checks := nodes.checksOf(name)
-			if (attempt.Repeated || !sameChange) && !checks.IsWithdrawn() && checks.Failure(warnings) != "" {
+			counts := r.status.Began.Sub(attempt.Time) < recentAttempt || attempt.Repeated && !checks.IsWithdrawn()
+			if counts && (attempt.Repeated || !sameChange) && !checks.InMaintenance() && checks.Failure(warnings) != "" {
 				names = append(names, name)
 			}
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"net/http"
@@ -64,12 +65,14 @@ func (c call) rolloutsAround(ctx context.Context, prefix string) (all []rollout.
 }
 
 // findRivals notes the rollouts that would change a key that the command is about. Call it before the keys are read,
-// since a rollout may commit in between. Nodes and older gateways don't have the route, and while it fails otherwise,
-// no rollout can go on.
+// since a rollout may commit in between. Nodes and older gateways don't have the route.
 func (p *plan[K]) findRivals(ctx context.Context, prefix string, isAbout func(key string) bool) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	all, _ := p.rolloutsAround(ctx, prefix)
+	all, err := p.rolloutsAround(ctx, prefix)
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Transient {
+		p.rivalsErr = fmt.Errorf("nothing is to change, but a rollout may be running: %w", err)
+	}
 	p.rivals = slices.DeleteFunc(all, func(s rollout.Status) bool {
 		return len(s.Keys) > 0 && !slices.ContainsFunc(s.Keys, isAbout)
 	})
@@ -78,6 +81,9 @@ func (p *plan[K]) findRivals(ctx context.Context, prefix string, isAbout func(ke
 // checkRivals returns an error if a rival outlasts the plan. A write of one of its keys would end it, but a plan leaves
 // out the keys that are as they should be.
 func (p *plan[K]) checkRivals() error {
+	if p.todo == 0 && p.rivalsErr != nil {
+		return p.rivalsErr
+	}
 	for _, rival := range p.rivals {
 		isPlanned := func(c changeset.Change) bool {
 			_, is := slices.BinarySearch(rival.Keys, c.Key)

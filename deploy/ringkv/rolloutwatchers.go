@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/changeset"
 )
 
 // This file finds the planned keys that somebody watches, and that no machine of the rollout tests.
@@ -26,7 +27,10 @@ type keyWatcher struct {
 // checkUntested looks for watchers of the keys that no machine reads. It runs after a wave, since a change may make a
 // client read further keys. It isn't done if it needs another call, so that the lease is renewed in between.
 func (r *rolloutRun) checkUntested(ctx context.Context, isLast bool) (done bool, verdict, _ error) {
-	if r.status.Read == nil { // a gateway of an earlier release doesn't tell
+	if r.status.Read == nil {
+		if isLast {
+			hint("the gateway is too old to tell which keys the machines have read, and whether their clients still run")
+		}
 		return true, nil, nil
 	}
 	var unread []string
@@ -56,16 +60,26 @@ func (r *rolloutRun) checkUntested(ctx context.Context, isLast bool) (done bool,
 }
 
 // checkUnwatched returns a verdict if a key has a watcher outside of the rollout. Until the last wave, the watcher of a
-// prefix may be a later machine that lists only names.
+// prefix may be a later machine that lists only names. It doesn't count for a new key, or a mirror of the folder would
+// keep out all keys that nobody uses yet.
 func (r *rolloutRun) checkUnwatched(ctx context.Context, key string, isLast bool) (verdict, _ error) {
-	var page struct{ Readers []keyWatcher }
+	var page struct {
+		Readers []keyWatcher
+		Silent  []string
+	}
+	isNew := slices.ContainsFunc(r.step.Changes, func(c changeset.Change) bool { return c.Key == key && c.Version.IsZero() })
 	_, err := r.gateway.FetchJSON(ctx, client.Request{Path: "/readers", Query: url.Values{"key": {key}}}, &page)
 	for _, w := range page.Readers {
-		if !w.InRollout && (isLast || !w.Prefix) {
-			return fmt.Errorf("no machine of %s reads %s, so the client at %s would get it untested. Roll that key out to "+
-				"the client's service, or apply it without -rollout", printable(r.plan.Service), printable(key),
+		if !w.InRollout && (isLast && !isNew || !w.Prefix) {
+			return fmt.Errorf("no machine of %s reads %s, so the client at %s would get it untested. Roll that key out "+
+				"when the client's machine takes part, or apply it without -rollout", printable(r.plan.Service), printable(key),
 				printable(w.Client)), nil
 		}
+	}
+	if isLast && len(page.Silent) > 0 {
+		r.warnOfGateways.Do(func() {
+			hint("no machine reads %s, and some gateways don't say who else does: %s", printable(key), firstFew(page.Silent))
+		})
 	}
 	return nil, err
 }

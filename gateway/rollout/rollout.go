@@ -63,5 +63,6 @@ type Status struct {
 // An Attempt is an earlier rollout of the same folder to the same service, which hasn't passed.
 type Attempt struct {
 	Reached  map[string][]string `json:"reached"`  // the machines that have had its change, with their Plan.Warnings
-	Repeated bool                `json:"repeated"` // the new plan has all of its changes
+	Repeated bool                `json:"repeated"` // the new plan has all of its changes, or no others
+	Time     time.Time           `json:"time"`     // when its last wave began
 }

@@ -18,7 +18,8 @@ type Check struct {
 	Name, Output      string
 	Warns, IsCritical bool
 	OfService         bool          // and not of its node
-	OfPresence        bool          // it is that of maintenance mode, or of the node's agent
+	OfAgent           bool          // it says whether the node's agent is alive
+	OfMaintenance     bool          // it exists only in maintenance mode
 	Interval, Timeout time.Duration // zero if Consul doesn't tell, as for a TTL check
 }
 
@@ -33,7 +34,12 @@ type Checks []Check
 
 // IsWithdrawn reports whether the machine is in maintenance mode, or gone.
 func (cs Checks) IsWithdrawn() bool {
-	return len(cs) == 0 || slices.ContainsFunc(cs, func(c Check) bool { return c.OfPresence && c.IsCritical })
+	return len(cs) == 0 || cs.InMaintenance() || slices.ContainsFunc(cs, func(c Check) bool { return c.OfAgent && c.IsCritical })
+}
+
+// InMaintenance reports whether the node or an instance is in maintenance mode.
+func (cs Checks) InMaintenance() bool {
+	return slices.ContainsFunc(cs, func(c Check) bool { return c.OfMaintenance })
 }
 
 // Warnings returns the name of each check that warns. Unlike IDs, names outlast a new registration.

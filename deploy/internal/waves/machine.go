@@ -108,7 +108,7 @@ func explain(name string, p phase, failure, owed string) string {
 		return " fails, though it doesn't have the change: " + failure
 	case p == held:
 		return " has stopped reading since it got the change" + owed + ": its client may have exited, or crash at each " +
-			"start, and its files may still have the change"
+			"start, and its files may still have the change. If it just needs a key no more, change that one separately"
 	case p == reached:
 		return " has not read the change" + owed + ": is its client still running?"
 	}

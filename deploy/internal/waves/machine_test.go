@@ -21,7 +21,7 @@ var sights = map[byte]Sight{
 	'H': {Checks: Checks{{Name: "http", Warns: true}, {Name: "disk"}}},
 	'1': {Checks: Checks{{Name: "http", Warns: true}, passes}},
 	'2': {Checks: Checks{{Name: "http", Warns: true}, {Name: "http", Warns: true}}},
-	'M': {Checks: Checks{passes, {OfPresence: true, IsCritical: true}}},
+	'M': {Checks: Checks{passes, {OfMaintenance: true, IsCritical: true}}},
 	'G': {},
 	'I': {Checks: Checks{{OfService: true, Interval: 3 * time.Second, Timeout: time.Second}}},
 	'N': {Checks: Checks{passes, {Interval: time.Hour}}},

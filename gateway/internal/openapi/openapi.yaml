@@ -1353,7 +1353,8 @@ components:
             type: object
             properties:
               reached: *warnings
-              repeated: {type: boolean, description: The new plan has all changes of that rollout.}
+              repeated: {type: boolean, description: One of the two plans has all changes of the other.}
+              time: *time
     Rebalance:
       type: object
       nullable: true

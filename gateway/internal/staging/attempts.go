@@ -27,16 +27,16 @@ const (
 // An attempt is stored before each wave, since its driver may die.
 type attempt struct {
 	ID      string              `json:"id"`
+	Time    time.Time           `json:"time"`
 	Digests []uint64            `json:"digests"`
 	Reached map[string][]string `json:"reached"` // see rollout.Attempt
 }
 
-// digestsOf returns a sorted hash of each change.
+// digestsOf returns a hash of each change.
 func digestsOf(changes []overlay.Change) (digests []uint64) {
 	for _, c := range changes {
 		digests = append(digests, xxhash.Sum64(fmt.Appendf(nil, "%q %t %s", c.Key, c.Deleted, c.Value)))
 	}
-	slices.Sort(digests)
 	return digests
 }
 
@@ -57,11 +57,9 @@ func (s *Server) earlierAttempts(ctx context.Context, p storedPlan) (earlier []r
 	attempts, err := s.loadAttempts(ctx, &p.description)
 	digests := digestsOf(p.Changes)
 	for _, a := range attempts {
-		isRepeated := !slices.ContainsFunc(a.Digests, func(digest uint64) bool {
-			_, found := slices.BinarySearch(digests, digest)
-			return !found
-		})
-		earlier = append(earlier, rollout.Attempt{Reached: a.Reached, Repeated: isRepeated})
+		both := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Digests, digests))))
+		earlier = append(earlier, rollout.Attempt{Reached: a.Reached, Time: a.Time,
+			Repeated: len(both) == max(len(digests), len(a.Digests))})
 	}
 	return earlier, err
 }
@@ -73,7 +71,7 @@ func (s *Server) noteAttempt(ctx context.Context, p *plan, to rollout.Progress) 
 	if err != nil {
 		return err
 	}
-	own := attempt{p.id, p.digests, map[string][]string{}}
+	own := attempt{p.id, s.now().UTC(), p.digests, map[string][]string{}}
 	for _, name := range p.Machines[:to.Reached] {
 		own.Reached[name] = append([]string{}, p.Warnings[name]...)
 	}

@@ -123,11 +123,9 @@ func (s *Server) saveBatch(ctx context.Context, p *plan, batch []stage) error {
 	return markers.Wait()
 }
 
-// addEvidence sets what a status says of the machines' reads. While some are missing, it gets other gateways' notes.
+// addEvidence sets what a status says of the machines' reads. It first gets the other gateways' notes.
 func (s *Server) addEvidence(ctx context.Context, r running, status *rollout.Status) error {
-	if r.describeReads(status); len(status.Silent) == 0 {
-		return nil
-	}
+	r.describeReads(status)
 	markers, err := s.findMarkers(ctx, r, status.Silent)
 	if err == nil {
 		err = s.loadBatches(ctx, r.plan) // after the markers, so that none is found without its note

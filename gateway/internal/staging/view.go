@@ -22,6 +22,8 @@ const asPath = "/as/"
 type Machine struct {
 	server *Server
 	name   string // in lower case, since Consul ignores the case of node names
+	// isCheck marks a health check's read, below /as/MACHINE/check. It is no evidence of a working client.
+	isCheck bool
 }
 
 type machineKey struct{}
@@ -32,9 +34,10 @@ func (s *Server) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, asPath) {
 			name, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), asPath), "/")
+			rest, isCheck := strings.CutPrefix(rest, "check/")
 			if name != "" && strings.HasPrefix(rest, "v1/") {
 				name, _ = url.PathUnescape(name) // can't fail: the whole path was valid
-				r = r.WithContext(context.WithValue(r.Context(), machineKey{}, &Machine{s, strings.ToLower(name)}))
+				r = r.WithContext(context.WithValue(r.Context(), machineKey{}, &Machine{s, strings.ToLower(name), isCheck}))
 				r.URL = new(*r.URL)
 				r.URL.RawPath = "/" + rest
 				r.URL.Path, _ = url.PathUnescape(r.URL.RawPath)
@@ -54,6 +57,8 @@ func MachineOf(ctx context.Context) *Machine {
 func (m *Machine) Path() string {
 	if m == nil {
 		return ""
+	} else if m.isCheck {
+		return asPath + url.PathEscape(m.name) + "/check"
 	}
 	return asPath + url.PathEscape(m.name)
 }
@@ -151,7 +156,7 @@ type Query struct {
 func (v *View) Note(ctx context.Context, q Query) {
 	for _, st := range v.stages {
 		known, keys := st.evidence()[st.phase], v.plannedKeys(st.plan, q)
-		if known.contains(v.readsOf(q, keys)) {
+		if v.machine.isCheck || known.contains(v.readsOf(q, keys)) {
 			continue
 		}
 		keys, allowed := v.readable(ctx, q.Client, st.plan, keys)
