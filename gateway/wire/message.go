@@ -51,7 +51,9 @@ const (
 	// the tombstones up to there.
 	OpCollect
 	// OpStatus asks how a node stands to all slots that it was ever in sync with. It needs no
-	// ReplicaSet. Nodes compare digests with it: one message for all slots.
+	// ReplicaSet. Nodes compare digests with it: one message for all slots. If After is the sender's
+	// identity, the node may leave out slots that it doesn't share with the sender, or isn't in sync with.
+	// If the rest has Digest, it may answer Same and name no slot. Nodes up to 0.7 ignore both fields.
 	OpStatus
 	// OpCopy asks for the whole records of Keys of Slot, as many as fit a page. A key that doesn't
 	// come may exist all the same.
@@ -86,10 +88,10 @@ type Request struct {
 	ReplicaSet *placement.ReplicaSet
 	Key        string
 	Slot       int            // the slot that is meant if Key is empty
-	After      string         // OpHandoff without Key, OpFence, OpList: start after this key
+	After      string         // OpHandoff without Key, OpFence, OpList: start after this key; see also OpStatus
 	Keys       []string       // OpCopy: the keys to send, sorted and unique
 	Feeds      []Cursor       // OpFeeds: at most MaxFeeds positions
-	Digest     uint64         // OpHandoff of a slot, OpFence: digest of the sender's records
+	Digest     uint64         // OpHandoff of a slot, OpFence: digest of the sender's records; see also OpStatus
 	Record     record.Record  // OpWrite, OpWriteBack, OpAccept, OpRepair; Record.Key is Key
 	Base       record.Version // the newest version that the writer has seen
 	Ballot     record.Version // a ballot, fence, watermark or ceiling: see each Op

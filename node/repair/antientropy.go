@@ -38,8 +38,7 @@ type difference struct {
 }
 
 // A comparison is the anti-entropy of this node's slots. Each round asks each other node once for
-// the digests of all its slots. Where two differ, the records are compared and repaired both ways,
-// if
+// the digests of the slots that they share. Where two differ, the records are compared and repaired both ways, if
 //   - this node's digest is what it was a round ago, so that no write under way explains it; or
 //   - this node's disk is full; or
 //   - the other node, or this one, was down the last time; or
@@ -158,7 +157,7 @@ func (c *comparison) slots(ctx context.Context) (slots []slot, problem error) {
 			members[other] = true
 		}
 	}
-	told, problem := statuses(ctx, c.r, members)
+	told, problem := sharedStatuses(ctx, c.r, members)
 	for i, s := range slots {
 		for _, other := range c.r.Others(s.set) {
 			if told[other] == nil {
@@ -175,6 +174,13 @@ func (c *comparison) slots(ctx context.Context) (slots []slot, problem error) {
 // statuses asks nodes how they stand to all of their slots: one message to each.
 func statuses(ctx context.Context, r *replica.Replica, members map[string]bool) (slotStatuses, error) {
 	reports, problem := askAll(ctx, r, slices.Collect(maps.Keys(members)), &wire.Request{Op: wire.OpStatus})
+	return slotStatuses(reports), problem
+}
+
+// sharedStatuses is statuses for the slots in which this node is in sync, too. It takes few bytes where nodes agree.
+func sharedStatuses(ctx context.Context, r *replica.Replica, members map[string]bool) (slotStatuses, error) {
+	reports, problem := gatherReports(slices.Collect(maps.Keys(members)),
+		func(identity string) (*wire.SlotReport, error) { return r.AskSharedStatus(ctx, identity) })
 	return slotStatuses(reports), problem
 }
 
@@ -195,18 +201,26 @@ func (told slotStatuses) of(at pair) (status wire.SlotStatus, found bool) {
 // if some don't.
 func askAll(ctx context.Context, r *replica.Replica, nodes []string,
 	req *wire.Request) (replica.Pages, error) {
+	return gatherReports(nodes, func(identity string) (*wire.SlotReport, error) {
+		resp, err := r.Ask(ctx, identity, req)
+		return resp.Report, err
+	})
+}
+
+// gatherReports is askAll with a function that asks one node.
+func gatherReports(nodes []string, ask func(identity string) (*wire.SlotReport, error)) (replica.Pages, error) {
 	reports := replica.Pages{}
 	var mu sync.Mutex // guards reports
 	var g errgroup.Group
 	for _, identity := range nodes {
 		g.Go(func() error {
-			resp, err := r.Ask(ctx, identity, req)
+			report, err := ask(identity)
 			if err != nil {
 				return err
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			reports[identity] = resp.Report
+			reports[identity] = report
 			return nil
 		})
 	}

@@ -304,7 +304,7 @@ func (b *Backfill) identicalSlots(ctx context.Context, slots map[int]time.Time) 
 		for at := range unseen {
 			members[at.other] = true
 		}
-		told, err := statuses(ctx, r, members)
+		told, err := sharedStatuses(ctx, r, members)
 		maps.DeleteFunc(unseen, func(at pair, _ bool) bool {
 			status, ok := told.of(at)
 			return ok && status.Current && status.Digest == r.Store().Digest(at.slot)

@@ -249,7 +249,7 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	}
 	switch req.Op {
 	case wire.OpStatus:
-		respond(r.status())
+		respond(r.status(req))
 	case wire.OpFeeds:
 		respond(r.movedFeeds(req))
 	case wire.OpList:

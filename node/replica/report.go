@@ -6,7 +6,6 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring"
 	"ringkv/node/store"
 )
 
@@ -168,20 +167,6 @@ func add(p *wire.SlotReport, rec record.Record, size *int) bool {
 	}
 	p.Records, *size = append(p.Records, rec), next
 	return true
-}
-
-// status says of all slots at once how this node stands to them. It promises nothing.
-func (r *Replica) status() wire.Response {
-	p := &wire.SlotReport{Node: r.self, Slots: make([]wire.SlotStatus, 0, len(r.standing().held))}
-	for slot := range hashring.Slots {
-		if s := r.State(slot); s != nil && s.InSync != nil {
-			p.Slots = append(p.Slots, wire.SlotStatus{
-				Slot: slot, InSync: s.InSync.Epoch, Current: s.Ready(), Watermark: s.Watermark,
-				Digest: r.store.Digest(slot),
-			})
-		}
-	}
-	return wire.Response{Status: wire.OK, Report: p}
 }
 
 // Digest is of what this node holds of a slot, its watermark included. Two nodes with the same
