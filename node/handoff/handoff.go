@@ -34,6 +34,7 @@ import (
 	"ringkv/node/store"
 )
 
+// retryEvery and slowStart only space out work, and cut no request short. So they needn't follow the distance.
 const (
 	retryEvery    = time.Second // retry interval for slots that failed to catch up
 	compareRounds = 3           // comparisons are repeated, since concurrent writes make digests differ

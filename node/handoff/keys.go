@@ -16,8 +16,10 @@ import (
 // the background hasn't reached yet.
 
 const (
-	getTime = 1500 * time.Millisecond // timeout for fetching one key
-	maxKeys = 4096                    // fetched keys that are remembered per slot
+	// getTime is the timeout for fetching one key. That takes one round trip as a rule, and any is far shorter.
+	// So it needn't follow the distance.
+	getTime = 1500 * time.Millisecond
+	maxKeys = 4096 // fetched keys that are remembered per slot
 
 	// Above these, requests that wait for keys are told to come back.
 	maxWaiting = 2048

@@ -15,8 +15,10 @@ import (
 )
 
 const (
-	askAgain = 50 * time.Millisecond // delay before nodes that failed are retried
-	maxAsked = 32                    // concurrent requests of one survey
+	// askAgain is the delay before nodes that failed are retried. It needn't follow the distance, since a node
+	// with a pending request isn't asked again.
+	askAgain = 50 * time.Millisecond
+	maxAsked = 32 // concurrent requests of one survey
 )
 
 // A survey asks all who may hold something of a slot what that is. It is complete when nothing

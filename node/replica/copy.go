@@ -46,10 +46,25 @@ func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 		return err
 	}
 	lacking := slices.DeleteFunc(slices.Clone(differ), func(d Difference) bool { return !r.Lacks(d) })
+	for i, d := range lacking {
+		lacking[i].Holder = r.nearestHolder(d)
+	}
 	if err := r.copy(ctx, slot, set, lacking); err != nil {
 		return err
 	}
 	return r.Merge(ctx, slot, set, record.Version{}, collided)
+}
+
+// nearestHolder returns the replica to copy a value from. It uses no distance.Table, in which a node that is leaving
+// counts as the farthest: that is often the only holder in this zone.
+func (r *Replica) nearestHolder(d Difference) string {
+	nearest, shortest := d.Holder, r.roundTrip(d.Holder)
+	for _, other := range d.otherHolders {
+		if trip := r.roundTrip(other); trip > 0 && (shortest == 0 || trip < shortest) {
+			nearest, shortest = other, trip
+		}
+	}
+	return nearest
 }
 
 // copy gets the newest records of keys from those who hold them, some at a time, and stores them

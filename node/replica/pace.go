@@ -13,7 +13,8 @@ import (
 // on the network burdens nobody and doesn't count.
 const (
 	restFactor = 3 // a slot rests this many times as long as it has worked
-	// restMost caps a rest, so that one long wait isn't followed by a longer one.
+	// restMost caps a rest, so that one long wait isn't followed by a longer one. Rests are for work,
+	// so it needn't follow the distance.
 	restMost = 250 * time.Millisecond
 	// However many slots are in flight, on average only one works on a full page. A step with few
 	// keys mostly waits for a sync, which it shares with other slots, so up to syncSharers of those
@@ -25,7 +26,8 @@ const (
 type pace struct {
 	mu sync.Mutex // guards the rest
 	// roundTrips is the shortest time that each node has taken to answer, by identity. It stands
-	// for the network's share of every answer.
+	// for the network's share of every answer. Unlike the distance, it includes what even an idle node
+	// takes, such as the sync of a promise, which is no reason to rest.
 	roundTrips map[string]time.Duration
 	next       time.Time // when the rest that the work so far requires is over
 }

@@ -72,6 +72,8 @@ type Difference struct {
 	Newest record.Record // the newest record without its value, with the highest ballot of all
 	Holder string        // a replica that holds Newest
 	Behind []string      // the replicas that lack Newest, sorted
+
+	otherHolders []string // the replicas that hold Newest besides Holder
 }
 
 // Of returns what the pages say of one key.
@@ -92,7 +94,9 @@ func (pages Pages) Of(key string) Difference {
 		}
 		rec, _ = Seen(rec, p.Watermark)
 		if held[i] = rec; rec.Version.After(d.Newest.Version) {
-			d.Holder = owner
+			d.Holder, d.otherHolders = owner, nil
+		} else if rec.Exists() && rec.Version == d.Newest.Version {
+			d.otherHolders = append(d.otherHolders, owner)
 		}
 		d.Newest = record.Newer(d.Newest, rec)
 	}

@@ -7,21 +7,31 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/distance"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
 // AskTime is how long one question to another node may take, with a page of values as its answer.
+// It is far above any round trip, so it needn't follow the distance.
 const AskTime = 10 * time.Second
 
 var errOtherDisk = errors.New("has another disk than before")
 
-// Peers carries requests to other nodes.
+// Peers carries requests to other nodes. If it is also a distance.Source, values are copied from the nearest holder.
 type Peers interface {
 	// Send puts req on its way to the node and returns at once. Exactly one Reply is sent to `to`,
 	// which has room for it, at the latest at the deadline.
 	Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply)
+}
+
+// roundTrip returns the distance to the node of that identity, or 0 if that is unknown.
+func (r *Replica) roundTrip(identity string) time.Duration {
+	if source, ok := r.opt.Peers.(distance.Source); ok {
+		return source.RoundTrip(placement.NodeID(identity))
+	}
+	return 0
 }
 
 // Send is Peers.Send by identity. The error says why the node can't be asked.
