@@ -71,6 +71,7 @@ type peer struct {
 	queue    []*call   // calls waiting to be written, in order
 	bytes    int       // total size of the calls in queue
 	sent     int       // total weight of the calls that are sent and unanswered
+	copied   int       // size of the largest recent answer to an OpCopy; 0 before the first
 	maxValue int       // largest value that the node accepts; known once connected
 	why      error     // why Send refuses requests; nil while it accepts them
 	health   health

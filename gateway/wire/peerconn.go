@@ -92,6 +92,9 @@ func (n *peer) answered(id uint64, body []byte, owned bool, known replicaSets) e
 	if w := &n.health.stopwatch; w.call == c {
 		n.sampleLocked(w.callSent)
 	}
+	if c.req.Op == OpCopy {
+		n.copied = max(len(body), n.copied-n.copied/maxCopies)
+	}
 	n.removeLocked(c)
 	if len(n.queue) > 0 { // queued calls may be waiting for room in the window
 		poll.Wake(n.wake)
@@ -163,6 +166,9 @@ func (n *peer) takeCalls(calls []*call, out *batch) []*call {
 	}
 	bytes := 0
 	for _, c := range n.queue {
+		if c.req.Op == OpCopy {
+			c.weight = n.copyWeightLocked()
+		}
 		if bytes >= writeChunk || n.sent > 0 && n.sent+c.weight > window {
 			break
 		}

@@ -52,3 +52,24 @@ func TestAJoiningNodeTakesValuesFromItsOwnZone(t *testing.T) {
 		})
 	}
 }
+
+func TestTheOnlyNodeOfAZoneCopiesSeveralSlotsInARoundTrip(t *testing.T) {
+	tier.RealRing(t)
+	t.Parallel()
+	const apart = 40 * time.Millisecond
+	o := inprocess.Options{Zones: &inprocess.Zones{AC: apart, BC: 2 * apart}}
+	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
+		c.Stop(t, "n3")
+		c.Store(t, "g1", inprocess.NumberedKeys("k/", 6000, "v"))
+		c.Wipe(t, "n3")
+		began := time.Now()
+		c.Start(t, "n3")
+		for c.Client.Do(t.Context(), "GET", c.Address(t, "n3"), "/in-sync", nil).Status != 200 {
+			time.Sleep(time.Second)
+			if time.Since(began) > 1500*apart {
+				t.Fatal("n3 is not in sync after 1,500 round trips, with values in about 3,100 slots")
+			}
+		}
+		t.Logf("%d round trips", time.Since(began)/apart)
+	})
+}
