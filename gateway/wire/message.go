@@ -53,7 +53,7 @@ const (
 	// OpStatus asks how a node stands to all slots that it was ever in sync with. It needs no
 	// ReplicaSet. Nodes compare digests with it: one message for all slots. If After is the sender's
 	// identity, the node may leave out slots that it doesn't share with the sender, or isn't in sync with.
-	// If the rest has Digest, it may answer Same and name no slot. Nodes up to 0.7 ignore both fields.
+	// If the rest has Digest, it may answer Same and name no slot. Older nodes ignore both fields.
 	OpStatus
 	// OpCopy asks for the whole records of Keys of Slot, as many as fit a page. A key that doesn't
 	// come may exist all the same.
