@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"encoding/base64"
 	"fmt"
 	"slices"
 	"strings"
@@ -125,8 +124,7 @@ func (q *quotaCluster) startEtcd(ctx context.Context, image string, n int) error
 	for keys := range slices.Chunk(slices.Collect(q.layout.keys), 128) { // the most in one transaction
 		var puts []string
 		for _, key := range keys {
-			puts = append(puts, fmt.Sprintf(`{"request_put":{"key":%q,"value":%q}}`,
-				base64.StdEncoding.EncodeToString([]byte(key)), encodedValue))
+			puts = append(puts, etcdPut(key, value))
 		}
 		body := `{"success":[` + strings.Join(puts, ",") + "]}"
 		if err := process.Ask(ctx, "POST", "http://"+q.addr+"/v3/kv/txn", body, nil); err != nil {

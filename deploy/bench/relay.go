@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,6 +17,18 @@ func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), 
 	if err != nil {
 		return "", nil, err
 	}
+	stop = serveRelay(listener, addr, func(net.Conn) (link, bool) { return link{roundTrip: roundTrip}, true })
+	return listener.Addr().String(), stop, nil
+}
+
+// A link is the simulated network of one relayed connection.
+type link struct {
+	roundTrip time.Duration
+	bytes     *atomic.Int64 // counts both directions; may be nil
+}
+
+// serveRelay forwards each connection to addr over the link that route returns, or closes it if there is none.
+func serveRelay(listener net.Listener, addr string, route func(caller net.Conn) (link, bool)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	all.Go(func() {
@@ -26,23 +39,27 @@ func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), 
 			}
 			all.Go(func() {
 				defer near.Close()
+				over, ok := route(near)
+				if !ok {
+					return
+				}
 				far, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 				if err != nil {
 					return
 				}
 				hangUp := func() { _, _ = near.Close(), far.Close() }
 				defer context.AfterFunc(ctx, hangUp)()
-				all.Go(func() { forward(near, far, roundTrip/2, hangUp) })
-				forward(far, near, roundTrip/2, hangUp)
+				all.Go(func() { forward(near, far, over, hangUp) })
+				forward(far, near, over, hangUp)
 			})
 		}
 	})
-	return listener.Addr().String(), func() { cancel(); _ = listener.Close(); all.Wait() }, nil
+	return func() { cancel(); _ = listener.Close(); all.Wait() }
 }
 
 // forward copies one direction. It goes on reading while earlier data waits, so the delay doesn't
 // limit the bandwidth.
-func forward(to, from net.Conn, delay time.Duration, hangUp func()) {
+func forward(to, from net.Conn, over link, hangUp func()) {
 	type chunk struct {
 		data []byte
 		due  time.Time
@@ -55,7 +72,10 @@ func forward(to, from net.Conn, delay time.Duration, hangUp func()) {
 			if err != nil {
 				return
 			}
-			queue <- chunk{append([]byte(nil), buffer[:n]...), time.Now().Add(delay)}
+			if over.bytes != nil {
+				over.bytes.Add(int64(n))
+			}
+			queue <- chunk{append([]byte(nil), buffer[:n]...), time.Now().Add(over.roundTrip / 2)}
 		}
 	}()
 	defer hangUp()

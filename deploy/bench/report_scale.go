@@ -26,6 +26,11 @@ func (s *scale) publish(page string) error {
 			return err
 		}
 	}
+	if s.zonesTable != "" {
+		if err := replacePart(page, "make scale", "zones", s.zonesTable+machine()+"\n\n"); err != nil {
+			return err
+		}
+	}
 	if len(s.rows) == 0 {
 		return nil
 	}

@@ -120,10 +120,14 @@ var scenarios = []scenario{
 			"three Consul servers."},
 	{"single", (*scale).singleKeys, 5 * time.Minute,
 		"GET and PUT at /v1/kv/ by wrk, twenty rounds in turns; then forty of ?cas on one key. Reference: -against."},
+	{"zones", (*scale).zones, 5 * time.Minute,
+		"three zones are a simulated round trip of 40 ms apart, and for ringkv's PUTs also 150 ms. Requests are " +
+			"timed in round trips, and the bytes between zones are counted. Reference: Consul and etcd, from outside " +
+			"their leader's zone."},
 }
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
-// rows of the others are only printed, apart from a summary. capacity has a table of its own.
+// rows of the others are only printed, apart from a summary. capacity and zones have tables of their own.
 var published = []string{"fleet", "waiting", "whole", "connections", "fenced", "transactions"}
 
 // onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
@@ -151,6 +155,7 @@ type scale struct {
 	// what publish writes
 	rows            map[string]string // each scenario's rows for the README's table of results
 	capacityColumns []capacityColumn  // nil unless capacity has finished
+	zonesTable      string            // empty unless zones has finished
 }
 
 func (s *scale) addFlags() {

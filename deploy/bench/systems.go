@@ -242,7 +242,7 @@ func leader(ctx context.Context, servers []process.Consul) (string, error) {
 		return "", err
 	}
 	for _, s := range servers {
-		if len(peers) == len(servers) && leads == process.Loopback(s.Ports[1]) {
+		if len(peers) == len(servers) && strings.HasSuffix(leads, fmt.Sprint(":", s.Ports[1])) {
 			return s.Addr(), nil
 		}
 	}
