@@ -37,6 +37,9 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.URL.Path == "/status":
 		fmt.Fprintf(w, `{"version":%q}`, s.version)
 		return w.Result(), nil
+	case r.URL.Path == "/rollouts":
+		fmt.Fprint(w, `[]`)
+		return w.Result(), nil
 	case r.ContentLength == 0:
 		return s.history.RoundTrip(r)
 	case r.ContentLength == int64(len(`{"keys":[]}`)):
