@@ -119,6 +119,7 @@ type server struct {
 	snapshots *limits.Queue // admits transactions that read several keys
 	streaks   streaks
 	outage    outage
+	freed     freedLock
 
 	lookupFailed atomic.Bool // the latest lookup of an acquiring session has failed or timed out
 }

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -21,7 +23,7 @@ import (
 // Without contention, the operations cost:
 //
 //	                           round trips to nodes   besides
-//	?acquire of a free key     3                      one consistent read of the session in Consul for each attempt
+//	?acquire of a free key     3, or 2 after a wait   one consistent read of the session in Consul for each attempt
 //	?acquire of a held key     1                      two consistent reads of sessions, and no write
 //	?release                   2                      two fsyncs
 //	a fenced write             3                      two fsyncs
@@ -93,6 +95,31 @@ func checkSession(now record.Record, op *consul.KVTxnOp) string {
 			now.Holder(), op.Session)
 	}
 	return ""
+}
+
+// A freedLock is the last lock that a blocking query has found free. Its client is about to acquire it, which then needs
+// no further read before the ballot. That is only a hint, since the ballot reads the key, too.
+type freedLock struct {
+	mu  sync.Mutex
+	key string
+	at  time.Time
+}
+
+func (f *freedLock) note(key string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.key, f.at = key, time.Now()
+}
+
+// take reports whether key was found free just now. It does so once, since only one client can win.
+func (f *freedLock) take(key string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.key != key || time.Since(f.at) > time.Second {
+		return false
+	}
+	f.at = time.Time{}
+	return true
 }
 
 // prepareToAcquire frees the keys of the lock operations if their holders have ended. If a read shows that

@@ -79,6 +79,9 @@ func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Reco
 			rec, err = s.storeFor(q).Await(ctx, key, func(r record.Record) bool { return q.keyIndex(r) != seen })
 		})
 	}
+	if err == nil && rec.LockIndex() > 0 && rec.Holder() == "" && !rec.Delayed(s.router.Now()) {
+		s.freed.note(q.key)
+	}
 	return rec, err
 }
 

@@ -35,6 +35,12 @@ func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() 
 			t.sessions[id] = record.Lock{Session: id}
 		}
 	}
+	if len(t.ops) == 1 && s.freed.take(t.ops[0].KV.Key) {
+		if err := s.writeOnceConsulAnswers(ctx, t, write); err != nil || t.unconfirmed == nil {
+			return err
+		}
+		// Another session was faster. It may have ended since, so that is no answer yet.
+	}
 	done, err := s.prepareToAcquire(ctx, t)
 	if !done && err == nil {
 		err = s.writeOnceConsulAnswers(ctx, t, write)

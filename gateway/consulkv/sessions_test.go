@@ -251,3 +251,18 @@ func TestAcquisitionsThatWaitForConsulDoNotHoldUpTheirKey(t *testing.T) {
 		})
 	}
 }
+
+func TestAWaiterFindsItsLockTakenAgain(t *testing.T) {
+	for _, ended := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			waiter, other := newLockGateways(t)
+			other.takeOver()
+			waiter.expect("GET", "/v1/kv/lock?index=1", "", http.StatusOK, `"LockIndex":1`)
+			other.expect("PUT", "/v1/kv/lock?acquire=b", "b", http.StatusOK, "true")
+			if ended {
+				other.ended.Store("b", true)
+			}
+			waiter.expect("PUT", "/v1/kv/lock?acquire=c", "c", http.StatusOK, fmt.Sprint(ended))
+		})
+	}
+}

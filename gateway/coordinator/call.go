@@ -87,6 +87,9 @@ func (o *call) backOffList() bool {
 // timing holds the durations that are derived from Options.Timeout. Waits that are a fraction of an operation's
 // remaining time are computed where they are used. Only hedgeAfter is as short as a round trip between zones, so its users
 // add the distance. The others divide the client's time, and -timeout has to be ten round trips or more.
+//
+// This package's constants of a second or more needn't follow the distance: they bound a queue, or say how long a hint
+// about a node or key is kept.
 type timing struct {
 	timeout    time.Duration // limits a whole operation, with all its rounds
 	hedgeAfter time.Duration // how long a round waits for a replica before it asks another

@@ -7,6 +7,7 @@ import (
 	"ringkv/gateway/wire"
 )
 
+// fanOut.gather adds the distance to the waits that it derives from these.
 const (
 	listTick = 20 * time.Millisecond // shortest wait before a list proceeds without slow nodes
 	listSlow = 5 * listTick          // wait before a list hedges to nodes that fail their health checks

@@ -61,7 +61,9 @@ func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch
 	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
 	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, g.cfg.consulAddress, g.Outdated()
 	opt.MoversOutlastLeases = g.watchForOldMovers()
-	return migration.New(opt)
+	m := migration.New(opt)
+	changes.OnLockChange(m.ExpectAcquire)
+	return m
 }
 
 // watchForOldMovers returns the function for migration.Options.MoversOutlastLeases. In the background, it asks Consul

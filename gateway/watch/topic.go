@@ -114,6 +114,9 @@ func (t *topic) read(ctx context.Context, from func(node string) bool) (recheck 
 	if t.folder {
 		return t.cached.Refresh(ctx, from)
 	}
+	if f := t.w.onLockChange.Load(); f != nil && t.last.Load().rec.Holder() != "" {
+		(*f)()
+	}
 	s, err := t.w.readKey(ctx, t.Prefix, from)
 	if err == nil {
 		t.publish(s)

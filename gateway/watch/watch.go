@@ -24,6 +24,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -96,6 +97,8 @@ type Watcher struct {
 
 	reserve *folders.Cache // see Current
 
+	onLockChange atomic.Pointer[func()]
+
 	readingKeys, readingFolders *semaphore.Weighted
 	manyTopics                  *limits.Limit
 
@@ -130,6 +133,9 @@ func New(opt Options) *Watcher {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
+
+// OnLockChange has f called when a watched key that a session held is about to be read again. f must not block.
+func (w *Watcher) OnLockChange(f func()) { w.onLockChange.Store(&f) }
 
 // Close ends all topics, and returns when they have ended. Clients that still wait get what there
 // is.

@@ -160,7 +160,7 @@ type ListOptions struct {
 	Sizes bool
 }
 
-// MaxPause is the longest ListOptions.Pause.
+// MaxPause is the longest ListOptions.Pause. Below it, the pause follows the time of a pass, and so the distance.
 const MaxPause = 250 * time.Millisecond
 
 // A Cursor is a position in a node's change feed for one prefix. The zero Cursor is no position.

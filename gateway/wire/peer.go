@@ -16,6 +16,7 @@ import (
 	"ringkv/hashring/poll"
 )
 
+// These space out attempts, or are far above any round trip. The time for one attempt follows the distance: see connect.
 const (
 	firstRetry  = 20 * time.Millisecond
 	lastRetry   = time.Second

@@ -218,3 +218,37 @@ func TestEachZoneWinsContendedWrites(t *testing.T) {
 		}
 	})
 }
+
+// The stand-in for Consul is next door. A real one adds one or two round trips to the acquisition.
+func TestRoundTripsOfALockHandover(t *testing.T) {
+	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
+		var sessions [2]string
+		for i := range sessions {
+			var err error
+			if sessions[i], _, err = r.ConsulClient(r.t, r.Address(r.t, "g1")).Session().CreateNoChecks(nil, nil); err != nil {
+				r.t.Fatal(err)
+			}
+		}
+		if won, _, err := r.kv[1].Acquire(&api.KVPair{Key: "lock", Session: sessions[1]}, nil); !won {
+			r.t.Fatal("no lock: ", err)
+		}
+		_, held, err := r.kv[0].Get("lock", nil)
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		released := time.Now().Add(3 * time.Second)
+		var holder sync.WaitGroup
+		defer holder.Wait()
+		holder.Go(func() {
+			time.Sleep(time.Until(released))
+			if ok, _, err := r.kv[1].Release(&api.KVPair{Key: "lock", Session: sessions[1]}, nil); !ok {
+				r.t.Error("not released: ", err)
+			}
+		})
+		r.do("GET", fmt.Sprint("/v1/kv/lock?index=", held.LastIndex), "")
+		woken, acquired := time.Since(released), r.do("PUT", "/v1/kv/lock?acquire="+sessions[0], "")
+		if woken > apart*28/10 || acquired > apart*22/10 {
+			r.t.Errorf("the waiter wakes after %v, and acquires in %v: want 2.5 and 2 round trips", woken, acquired)
+		}
+	})
+}

@@ -23,6 +23,9 @@ import (
 //
 // A pin is an entry of -consul-keys. See Pins, ClearPins and FormerPins in ownership.Table for its three states.
 
+// ExpectAcquire renews the lease in the background, so that a CheckAcquire that follows needn't wait for it.
+func (m *Migration) ExpectAcquire() { m.follower.ExpectWrite() }
+
 // CheckAcquire returns an error if key is still held or in its lock delay in the store that had it before -consul-keys
 // changed. The given session must not acquire the key then. If session is empty, the request is a compare-and-set of
 // the key that lists a semaphore's holders, by which a client may join those holders.
