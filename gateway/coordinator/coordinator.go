@@ -89,6 +89,7 @@ type Options struct {
 type Coordinator struct {
 	distances distance.Meter
 	streaks   streaks
+	finishing finishing
 	view      func() *placement.View
 	peers     Peers
 	clock     *record.Clock

@@ -39,7 +39,7 @@ import (
 //
 // Besides its reads, such a transaction takes four round trips and four sequential fsyncs, and stores each key four
 // times: the old value twice, and the new value twice. A transaction that writes only one key needs no decision, and
-// takes two round trips and two fsyncs.
+// takes two round trips and two fsyncs. Between zones, the client needn't wait for the last step: see early.go.
 
 const (
 	// MaxTransactionKeys is how many keys one transaction may write.
@@ -138,6 +138,7 @@ type transactionRun struct {
 	oldValueBytes atomic.Int64 // bytes of old values, which Memory is charged with
 	largestNew    int          // bytes of the largest new value
 	failedMember  *member      // the key whose error forEachMember returned last
+	rest          func()       // stores the new values after the answer; usually nil
 	roomChecked   bool         // refuseIfFull has read the keys, which it does only once
 }
 
@@ -183,12 +184,18 @@ func (r *transactionRun) begin() error {
 	return nil
 }
 
+// end releases the latches and permits. What is left to do after the answer keeps them, and so is bounded.
 func (r *transactionRun) end() {
-	for _, m := range r.members {
-		m.releaseLatch()
+	release := func() {
+		for _, m := range r.members {
+			m.releaseLatch()
+		}
+		r.c.transacting.Release(r.permits)
 	}
-	r.c.transacting.Release(r.permits)
-	if len(r.members) > 0 {
+	if r.rest != nil {
+		r.members[0].commitWait()
+		r.c.finishing.run(func() { r.rest(); release() })
+	} else if release(); len(r.members) > 0 {
 		r.members[0].commitWait()
 	}
 }
@@ -300,13 +307,20 @@ func (r *transactionRun) try() (record.Version, error) {
 	}
 	// The transaction has committed. If a new value can't be stored here, the key's next reader or writer stores
 	// it, or the nodes do.
-	if r.forEachMember(everyMember, func(m *member) error {
-		if next, changed := changes[m.key]; changed {
-			return m.store(next, id)
+	finish := func() {
+		if r.forEachMember(everyMember, func(m *member) error {
+			if next, changed := changes[m.key]; changed {
+				return m.store(next, id)
+			}
+			return nil
+		}) == nil {
+			decision.deleteDecision(id)
 		}
-		return nil
-	}) == nil {
-		decision.deleteDecision(id)
+	}
+	if r.mayAnswerEarly(len(value)) {
+		r.rest = finish
+	} else {
+		finish()
 	}
 	return id, nil
 }

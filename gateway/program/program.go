@@ -260,7 +260,7 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 	}
 	changes := watch.New(watch.Options{Store: requests, View: p.Source.View, Peers: peers,
 		Admit: p.admitKeys, Now: p.now, CacheBytes: p.FolderCache, Metrics: p.Metrics, Limits: p.Limits})
-	p.AtEnd(func(context.Context) { changes.Close() })
+	p.AtEnd(func(context.Context) { changes.Close(); requests.Close() })
 	return requests, changes, nil
 }
 

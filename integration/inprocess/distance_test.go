@@ -88,8 +88,8 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 		{"PUT /v1/kv/", large, request("PUT", "/v1/kv/NAME", "w"), 2, 2, false},
 		{"?cas", small, request("PUT", "/v1/kv/NAME/new?cas=0", "w"), 2, 2, false},
 		{"DELETE", small, request("DELETE", "/v1/kv/NAME", ""), 2, 2, false},
-		{"transaction of 10", small, transaction(10), 4, 15, false},
-		{"transaction of 64", small, transaction(64), 4, 90, false},
+		{"transaction of 10", small, transaction(10), 3, 15, false},
+		{"transaction of 64", small, transaction(64), 3, 90, false},
 		{"first list of 1,000", folder, list, 1, 60, true},
 		{"DELETE ?recurse of 1,000", folder, request("DELETE", "/v1/kv/NAME/?recurse", ""), 5, 600, true},
 	}
@@ -249,6 +249,22 @@ func TestRoundTripsOfALockHandover(t *testing.T) {
 		woken, acquired := time.Since(released), r.do("PUT", "/v1/kv/lock?acquire="+sessions[0], "")
 		if woken > apart*28/10 || acquired > apart*22/10 {
 			r.t.Errorf("the waiter wakes after %v, and acquires in %v: want 2.5 and 2 round trips", woken, acquired)
+		}
+	})
+}
+
+func TestATransactionShowsEverywhereOnceItIsAnswered(t *testing.T) {
+	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
+		for i, path := range []string{"/v1/kv/app/a", "/v1/kv/app/?recurse", "/v1/kv/app/?recurse", "/v1/kv/app/b?stale"} {
+			for g, gateway := range r.Gateways() {
+				value := fmt.Sprintf(`"Value":"AA%d%d"`, i, g)
+				r.do("PUT", "/v1/txn", fmt.Sprintf(`[{"KV":{"Verb":"set","Key":"app/a",%s}},
+					{"KV":{"Verb":"set","Key":"app/b",%[1]s}}]`, value))
+				got := r.Client.Do(r.t.Context(), "GET", r.Address(r.t, gateway), path, nil)
+				if n := strings.Count(got.Text, value); n == 0 || n != strings.Count(got.Text, `"Value"`) {
+					r.t.Errorf("GET %s at %s = %v, want %s", path, gateway, got, value)
+				}
+			}
 		}
 	})
 }

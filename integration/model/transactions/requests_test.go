@@ -117,7 +117,7 @@ func (c *client) begin(name string) *call {
 
 func (c *client) end(call *call) {
 	c.w.now++
-	call.end = c.w.now
+	call.end = min(call.end, c.w.now) // a transaction has been answered before
 }
 
 func (c *client) put(key int) {
@@ -209,7 +209,7 @@ func (c *client) transaction() {
 			}
 		}
 	}
-	for !c.transact(written, plan, func(t *try, old *[keys]cell) bool {
+	for !c.transact(call, written, plan, func(t *try, old *[keys]cell) bool {
 		call.read = c.snapshot(checked, tree)
 		call.describe(t, written, old)
 		return true
@@ -261,7 +261,7 @@ func (c *client) deleteTree(tree keySet) {
 		}
 		plan := func(*try) { call.read, call.written = assignment{}, assignment{} }
 		for !ended && !grew {
-			ended = c.transact(written, plan, decide)
+			ended = c.transact(call, written, plan, decide)
 		}
 	}
 	c.end(call)

@@ -51,7 +51,8 @@ func (c *client) newTry(written keySet) *try {
 
 // transact makes one try, and reports whether it took effect. If not, it never will. plan has the new
 // values. decide runs under the intents, and returns false to roll back.
-func (c *client) transact(written keySet, plan func(t *try), decide func(t *try, old *[keys]cell) bool) bool {
+func (c *client) transact(call *call, written keySet, plan func(t *try),
+	decide func(t *try, old *[keys]cell) bool) bool {
 	w, t := c.w, c.newTry(written)
 	plan(t)
 	var m members
@@ -88,6 +89,7 @@ func (c *client) transact(written keySet, plan func(t *try), decide func(t *try,
 		return false
 	}
 	w.reach(commits)
+	call.end = w.now // the earliest time at which a gateway answers
 	stored := c.each(t.changed, true, func(key int) bool {
 		if w.without == valuesAtCommitVersion {
 			return accept(key, t.newRecord(key).again(), c.nextVersion(t.id))

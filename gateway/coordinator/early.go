@@ -1,0 +1,42 @@
+package coordinator
+
+import "sync"
+
+// This file answers a transaction once its decision is durable, and stores the new values afterwards. Whoever meets a
+// pending record meanwhile looks up the decision, as after a gateway's crash.
+
+// maxEarlyBytes bounds the old and new values of such a transaction for each of its permits, since no request's memory
+// budget covers them after the answer.
+const maxEarlyBytes = 16 << 10
+
+// mayAnswerEarly reports whether a committed transaction stores its new values after the answer. With near nodes, that
+// would cost the next reader more than it saves. A lock has to be in its key before its holder hears of it.
+func (r *transactionRun) mayAnswerEarly(newBytes int) bool {
+	return r.isFar() && !r.Locking && int(r.oldValueBytes.Load())+newBytes <= r.permits*maxEarlyBytes
+}
+
+// finishing owns the goroutines of transactions that have been answered.
+type finishing struct {
+	mu     sync.Mutex
+	closed bool
+	all    sync.WaitGroup
+}
+
+// run starts rest in the background. After Close, it calls rest itself.
+func (f *finishing) run(rest func()) {
+	f.mu.Lock()
+	if f.closed {
+		defer rest()
+	} else {
+		f.all.Go(rest)
+	}
+	f.mu.Unlock()
+}
+
+// Close waits until all transactions that have been answered have stored their values, or run out of time.
+func (c *Coordinator) Close() {
+	c.finishing.mu.Lock()
+	c.finishing.closed = true
+	c.finishing.mu.Unlock()
+	c.finishing.all.Wait()
+}
