@@ -22,7 +22,7 @@ var transactionBugs = []testedBug{
 		"return c.Settle(ctx, key, id) })", "_ = key; return nil })"},
 		deaths},
 	{bug{"decision deleted though a new value is missing", "gateway/coordinator/transaction.go",
-		"}) == nil {\n\t\tdecision.deleteDecision(id)", "}) == nil || true {\n\t\tdecision.deleteDecision(id)"},
+		"}) == nil {\n\t\t\tdecision.deleteDecision(id)", "}) == nil || true {\n\t\t\tdecision.deleteDecision(id)"},
 		bankSeeds},
 	{bug{"transaction taken for aborted without a ballot", "gateway/coordinator/decision.go",
 		"verdict, value, err = o.settleDecision(id)", "verdict = record.Aborted"},
