@@ -35,6 +35,8 @@ var behindTheGuard = map[string]string{
 	"gateway/internal/migration/mover/":     "copies whole folders, and authorizes what it reports: see names.go",
 	"gateway/internal/staging/table.go":     "keeps the rollouts' IDs, progress and leases",
 	"gateway/internal/staging/plan.go":      "keeps plans, whose keys clients get only through the guard.Store of a View",
+	"gateway/internal/staging/attempts.go":  "tells the author of a plan only which machines have had the same changes",
+	"gateway/internal/staging/notes.go":     "keeps which machines have read a plan's keys, by their positions in it",
 	"gateway/internal/writers/":             "notes who writes, which the log shows to all readers of a key",
 	"gateway/internal/status/lastbackup.go": "reads the time and name of the last backup, which the status shows to all",
 }

@@ -27,7 +27,7 @@ const (
 // permits of other work that it is waiting for.
 type queues struct {
 	reads, writes *limits.Queue
-	// transacting admits transactions. Each takes one permit per key, up to the keys that it may have in flight, and keeps its
+	// transacting admits transactions. Each takes one permit per key, up to maxKeysInFlight, and keeps its
 	// permits while it backs off.
 	transacting *limits.Queue
 	lists       *limits.Queue

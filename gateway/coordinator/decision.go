@@ -190,6 +190,7 @@ func (o *register) observeTxn(ballot record.Version) txnConflict {
 		o.lastTxnSeen = o.c.transactions.firstSeenOf(ballot)
 	}
 	network := min(txnTrips*o.distances.Farthest(), o.c.timing.timeout/2)
+	o.extendDeadline(o.began, o.c.timing.timeout+network) // or no time would be left to abort it
 	return txnConflict{waited: max(time.Since(o.lastTxnSeen.at)-network, 0), age: time.Since(ballot.Time())}
 }
 

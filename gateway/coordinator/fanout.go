@@ -54,7 +54,7 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 		select {
 		case reply := <-f.replies:
 			if f.heard = time.Now(); replies < f.pending {
-				f.lateAfter = max(2*f.heard.Sub(began), f.heard.Sub(began)+network+network/2)
+				f.lateAfter = max(2*f.heard.Sub(began), 2*network)
 			}
 			replies++
 			f.handleReply(reply)

@@ -24,12 +24,12 @@ func (o *call) listTrip() time.Duration {
 	return o.distances.ToQuorum(o.c.quorum(len(replicas)), replicas)
 }
 
-// awaitsNearValue reports whether a large value is on its way from a healthy node, which is nearer than the one that a
-// hedge would ask for it.
+// awaitsNearValue reports whether a large value is arriving from a node that is nearer than the one that a hedge would
+// ask for it, and there is time to wait.
 func (r *round) awaitsNearValue() bool {
 	peers, tells := r.o.c.peers.(interface{ AwaitsLarge(node string) bool })
 	return tells && r.valueFrom != "" && len(r.unasked) > 0 && r.o.distances.Compare(r.valueFrom, r.unasked[0].ID) < 0 &&
-		peers.AwaitsLarge(r.valueFrom) && !r.o.c.peers.Silent(r.valueFrom) && !r.o.isUnheard(r.valueFrom)
+		time.Since(r.began) < r.o.c.timing.maxHedgeGrace && peers.AwaitsLarge(r.valueFrom)
 }
 
 // nearestFirst sorts the nodes of a list by distance, with those last that are unlikely to answer.
@@ -75,18 +75,38 @@ func (o *call) withoutFarthest(s *merge.Round, since uint64, identities []string
 const (
 	// farTrip is the round trip from which on the batches of a large transaction take longer than the nodes' work.
 	farTrip = 5 * time.Millisecond
-	// maxBytesInFlight bounds the values of a transaction that has more than maxKeysInFlight keys in flight.
-	maxBytesInFlight = 4 << 20
+	// A wide transaction has up to maxWideKeys in flight, if their values are expected to fit into maxBytesInFlight. The
+	// keys beyond maxKeysInFlight take no permits, so that small transactions don't wait for them.
+	maxWideTransactions = 2
+	maxWideKeys         = 512
+	maxBytesInFlight    = 4 << 20
 )
 
+// widen makes a large transaction between zones wide, unless too many are.
+func (r *transactionRun) widen() {
+	if r.isWide = len(r.Keys) > maxKeysInFlight && r.isFar(); r.isWide && r.c.wide.Add(1) > maxWideTransactions {
+		r.narrow()
+	}
+}
+
+func (r *transactionRun) narrow() {
+	if r.isWide {
+		r.isWide = false
+		r.c.wide.Add(-1)
+	}
+}
+
 // keysInFlight returns how many of a transaction's keys may have a request in flight. It takes each value for as large
-// as the largest so far.
+// as the largest so far. If later ones are far larger, the nodes refuse them as an overload, and the next try is narrow.
 func (r *transactionRun) keysInFlight() int {
+	if !r.isWide {
+		return maxKeysInFlight
+	}
 	largest := max(r.largestNew, 1)
 	for _, m := range r.members {
 		largest = max(largest, len(m.old.Value))
 	}
-	return max(min(r.permits, maxBytesInFlight/largest), maxKeysInFlight)
+	return max(min(maxWideKeys, maxBytesInFlight/largest), maxKeysInFlight)
 }
 
 func (r *transactionRun) isFar() bool { return r.members[0].quorumTrip() >= farTrip }

@@ -81,7 +81,8 @@ func (c *Coordinator) get(ctx context.Context, key string, opt getOptions) (reco
 	defer o.releasePermit()
 	o.nodeFilter, o.bypassLatch = opt.nodeFilter, opt.bypassLatch
 	if opt.spread {
-		o.firstReplica = int(c.opt.Random() * float64(len(o.replicas)))
+		order := int(c.opt.Random() * float64(2*len(o.replicas)))
+		o.firstReplica, o.backwards = order/2, order%2 == 1 && o.distances.Differ()
 	}
 	if opt.stale {
 		f, err := o.queryQuorum(anyValue)

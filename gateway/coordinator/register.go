@@ -26,6 +26,8 @@ type register struct {
 	down       []string              // unhealthy replicas that have failed a request; they aren't asked again
 	// firstReplica is the index in replicas, modulo their number, of the replica to ask first. Only Get sets it.
 	firstReplica int
+	// backwards reverses the order among equals. Otherwise the successor of a far replica would get all its turns.
+	backwards bool
 
 	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
 	// ceiling is the highest version that a Replace may write. The Replace sends it to the replicas with its reads.
@@ -146,6 +148,9 @@ func (o *register) candidates() (passing, reserve []placement.Replica) {
 		default:
 			good = append(good, replica)
 		}
+	}
+	if o.backwards && o.c.opt.Self == "" {
+		slices.Reverse(good)
 	}
 	distance.NearestFirst(o.distances, good, func(r placement.Replica) string { return r.ID })
 	o.orderByDiskSpace(good)

@@ -158,15 +158,13 @@ func (r *round) nextReply() (wire.Reply, result) {
 			r.timer.Reset(min(maxHedgeInterval, left))
 			continue
 		}
-		if grace := r.hedgeDelay - time.Since(r.began); grace > 0 || len(r.replies) > 0 {
+		if grace := r.hedgeDelay - time.Since(r.began); grace > 0 || len(r.replies) > 0 || r.awaitsNearValue() {
 			r.timer.Reset(min(max(grace, time.Millisecond), left))
 			continue
 		}
 		r.hedgeInterval = min(2*r.hedgeInterval, maxHedgeInterval)
 		r.timer.Reset(min(r.hedgeInterval, left))
-		if !r.awaitsNearValue() {
-			r.hedge()
-		}
+		r.hedge()
 	}
 	return wire.Reply{}, r.endWithoutQuorum()
 }

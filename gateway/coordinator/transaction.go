@@ -48,7 +48,7 @@ const (
 	// in memory.
 	MaxReplacedBytes = 32 << 20
 
-	maxKeysInFlight = 128 // most keys of a transaction with a request in flight, unless isFar
+	maxKeysInFlight = 128 // most keys of a transaction with a request in flight, unless it is wide
 	// maxReadFirst is the most keys that a contended transaction may have and still read them before its prepare.
 	// Larger transactions prepare at once.
 	maxReadFirst = 16
@@ -111,7 +111,10 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 		if done, err := r.readBeforePrepare(); done {
 			return record.Version{}, err
 		}
-		if id, err := r.try(); err != errPreempted {
+		id, err := r.try()
+		if e, ok := errors.AsType[*Error](err); ok && r.isWide && e.NoEffect && errors.Is(e, ErrOverloaded) {
+			r.narrow()
+		} else if err != errPreempted {
 			return id, err
 		}
 		if err := r.refuseIfFull(); err != nil {
@@ -139,6 +142,7 @@ type transactionRun struct {
 	largestNew    int          // bytes of the largest new value
 	failedMember  *member      // the key whose error forEachMember returned last
 	rest          func()       // stores the new values after the answer; usually nil
+	isWide        bool         // see maxWideKeys
 	roomChecked   bool         // refuseIfFull has read the keys, which it does only once
 }
 
@@ -169,13 +173,11 @@ func (r *transactionRun) begin() error {
 		}
 	}
 	permits := min(len(r.Keys), maxKeysInFlight)
-	if r.isFar() {
-		permits = min(len(r.Keys), maxWrites/2)
-	}
 	if err := r.c.acquire(r.ctx, r.c.transacting, permits); err != nil {
 		return err
 	}
 	r.permits = permits
+	r.widen()
 	for _, m := range r.members {
 		m.extendDeadline(time.Now(), r.c.timing.timeout+time.Duration(len(r.Keys))*timePerKey)
 		// Finish a try even if the client has gone: readers would have to wait for a half-done try.
@@ -190,6 +192,7 @@ func (r *transactionRun) end() {
 		for _, m := range r.members {
 			m.releaseLatch()
 		}
+		r.narrow()
 		r.c.transacting.Release(r.permits)
 	}
 	if r.rest != nil {

@@ -42,7 +42,7 @@ func (p *Pool) RoundTrip(node string) time.Duration {
 	return 0
 }
 
-// AwaitsLarge reports whether a large message is on its way to or from a node.
+// AwaitsLarge reports whether a large message of a node is arriving right now, and no request queues behind it.
 func (p *Pool) AwaitsLarge(node string) bool {
 	n := (*p.peers.Load())[link{node, true}]
 	if n == nil {
@@ -50,5 +50,5 @@ func (p *Pool) AwaitsLarge(node string) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.calls) > 0
+	return len(n.calls) > 0 && len(n.queue) == 0 && n.unheard < checkEvery
 }

@@ -186,7 +186,13 @@ func (n *peer) uploadTimeLocked() time.Duration {
 	if !n.large || n.pool.Silent(n.node) {
 		return 0
 	}
-	return time.Duration(n.sent) * time.Second / slowestLink
+	bytes := 0
+	for _, c := range n.calls {
+		if c.left {
+			bytes += c.size
+		}
+	}
+	return time.Duration(bytes) * time.Second / slowestLink
 }
 
 // pingLocked decides whether to ping the node, and when to give its connection up.

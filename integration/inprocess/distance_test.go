@@ -268,3 +268,38 @@ func TestATransactionShowsEverywhereOnceItIsAnswered(t *testing.T) {
 		}
 	})
 }
+
+func TestOtherZonesTakeOverALargeValue(t *testing.T) {
+	withRegion(t, 3, inprocess.Apart(2*time.Millisecond), func(r region) {
+		r.do("PUT", "/kv/large", strings.Repeat("v", 300_000))
+		time.Sleep(3 * time.Second)
+		var fault sync.WaitGroup
+		defer fault.Wait()
+		fault.Go(func() {
+			time.Sleep(900 * time.Microsecond) // the near node has said that the value is large
+			r.Isolate(r.t, "n1")
+		})
+		if took := r.do("GET", "/kv/large", ""); took > 40*time.Millisecond {
+			r.t.Error("the read takes ", took)
+		}
+	})
+}
+
+func TestAReadOutlastsTheTransactionOfADeadGateway(t *testing.T) {
+	const apart = 150 * time.Millisecond
+	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
+		body := `[{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"b"}}]`
+		write := func() { r.Client.Do(r.t.Context(), "PUT", r.Address(r.t, "g2"), "/v1/txn", &body) }
+		write() // the first transaction also asks for the nodes' versions
+		r.do("PUT", "/v1/kv/a", "another value")
+		time.Sleep(10 * time.Second)
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		writer.Go(write)
+		time.Sleep(apart * 18 / 10) // the records are pending
+		defer r.Isolate(r.t, "g2")()
+		if took := r.do("GET", "/kv/a", ""); took < 8*apart {
+			r.t.Errorf("the read takes %v, so it has met no transaction", took)
+		}
+	})
+}
