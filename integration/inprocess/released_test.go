@@ -163,6 +163,8 @@ func TestInheritedWatermarksOfARelease(t *testing.T) {
 
 func TestARunningRolloutOfARelease(t *testing.T) {
 	withReleased(t, func(t *testing.T, c *releasedCluster) {
+		allKeys := rollout.KeySet{0b111} // the release has noted only that a machine has read
+		c.expected.Rollout.Read = []rollout.KeySet{allKeys, allKeys, allKeys, {}}
 		c.startAll()
 		// The renewal comes before any read, so only the release's notes can tell which machines are silent.
 		want := c.expected.Rollout
