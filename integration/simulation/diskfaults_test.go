@@ -108,7 +108,7 @@ func flipBits(w *world, rng *rand.Rand) {
 	name, size := n.lastSegment()
 	if how == "stopped" {
 		n.stop()
-	} else if size = n.outgrown(name); size == 0 {
+	} else if size = n.outgrown(name); size == 0 || len(w.atRisk(n.identity())) > 0 { // it may have joined meanwhile
 		w.unhurt(n)
 		return
 	}
