@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -268,6 +269,27 @@ func TestAListWaitsForAPlacementThatIsOnItsWay(t *testing.T) {
 		}, peers, record.NewClock(time.Now, 2, 5*time.Second), coordinator.Options{})
 		if got := listAll(t, co, "", 9); !slices.Equal(got, []string{"k"}) || reads.Load() > 0 {
 			t.Errorf("List = %q after %d reads, want k and none", got, reads.Load())
+		}
+	})
+}
+
+// d replaces c, and a dies and is evicted before d has heard of the slot. Only b and d are left of the set in between.
+func TestAListCountsANewReplicaThatHasSkippedAnEpoch(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, slot := c.coordinator(1, 0, coordinator.Options{}), hashring.SlotOf("k")
+		mustPut(t, co, "k", "v")
+		c.kill("a")
+		c.add("d")
+		c.moveTo("a", "b", "d")
+		c.moveTo("b", "c", "d")
+		c.start("d")
+		c.passing("b", "c", "d")
+		for _, id := range []string{"b", "c", "d"} {
+			c.tell(t, id, &wire.Request{Op: wire.OpHandoff, ReplicaSet: c.view.Load().ReplicaSet(slot), Slot: slot})
+		}
+		began := time.Now()
+		if got := listAll(t, co, "", 15); !slices.Equal(got, []string{"k"}) || time.Since(began) > 100*time.Millisecond {
+			t.Errorf("List = %q after %v, want k without a wait for the handoff", got, time.Since(began))
 		}
 	})
 }

@@ -97,6 +97,8 @@ var pastBugs = []testedBug{
 	{bug{"join waits for a backfill while copies are missing", "node/controller/propose.go",
 		" && !s.lacksCopies()", ""},
 		"./node/controller -run TestABackfillDelaysNoJoin"},
+	{bug{"lists fail if an eviction overtakes a join", "node/replica/list.go", "case !s.Founded:", "case false:"},
+		"./gateway/coordinator -tags=smallring,nomsgpack -run SkippedAnEpoch"},
 	{bug{"eviction waits for a backfill", "node/controller/propose.go",
 		"if s.rebalanceAfter == 0 ||", "if s.rebalanceAfter == 0 || len(s.copying()) > 0 ||"},
 		"./node/controller -run TestABackfillDelaysNoEviction"},
