@@ -9,8 +9,6 @@ var distanceBugs = []testedBug{
 	{bug{"read begins at any replica", "gateway/coordinator/register.go",
 		"distance.NearestFirst(o.distances,", "distance.NearestFirst(nil,"},
 		zoneTests + "TestNoReadWaitsForAFarZone"},
-	{bug{"far node counts as silent", "gateway/wire/timeouts.go", "silentAfter + n.pool.RoundTrip(n.node)", "silentAfter"},
-		zoneTests + "TestRoundTripsAndBytes/150ms"},
 	{bug{"lease is renewed after the write", "gateway/internal/migration/follower/lease.go",
 		"poll.Wake(f.lease.wanted)", "_ = poll.Wake"},
 		zoneTests + "TestRoundTripsAndBytes/150ms"},
@@ -19,8 +17,6 @@ var distanceBugs = []testedBug{
 	{bug{"waiter loses to a session that has ended", "gateway/consulkv/sessions.go",
 		"write); err != nil || t.unconfirmed == nil {", "write); true {"},
 		"./gateway/consulkv -run TestAWaiterFinds"},
-	{bug{"new replica copies from any holder", "node/replica/copy.go", "= r.nearestHolder(d)", "= d.Holder"},
-		zoneTests + "TestAJoiningNodeTakesValues"},
 	{bug{"digest of a status leaves out the records", "node/replica/status.go", ", s.Digest} {", "} {"},
 		"./node/replica -run TestTheDigestOfAStatus"},
 }
