@@ -139,13 +139,15 @@ func TestARevertDuringARolloutFails(t *testing.T) {
 	withHistory.NodeArgs = nil
 	withCluster(t, withHistory, func(_ *testing.T, c testCluster) {
 		f := newFleet(c)
-		before, dir, ended := fmt.Sprint(time.Now().Unix()), f.t.TempDir(), make(chan int)
+		before, dir, ended := fmt.Sprint(time.Now().Unix()), f.t.TempDir(), make(chan int, 1)
 		write := func(name, value string) {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600); err != nil {
 				f.t.Fatal(err)
 			}
 		}
-		go func() { status, _ := f.rollOut(f.t.Context(), "new", "-hold=1m"); ended <- status }()
+		var driver sync.WaitGroup
+		defer driver.Wait()
+		driver.Go(func() { status, _ := f.rollOut(f.t.Context(), "new", "-hold=1m"); ended <- status })
 		time.Sleep(5500 * time.Millisecond)
 		const advice = "ringkv rollouts -abort app/"
 		write("other", "1")
