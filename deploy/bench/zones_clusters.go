@@ -26,7 +26,7 @@ type zonedCluster struct {
 	crossed    atomic.Int64 // bytes between zones, without those among ringkv's Consul servers
 	apis       []string     // the address that each zone's client asks
 	leaderZone func(context.Context) (int, error)
-	cells      map[string]string // by the title of the row
+	cells      map[string]string // the column's figures, by row title
 }
 
 // startInZone starts a server that listens at addr, and its relay.

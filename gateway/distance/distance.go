@@ -29,7 +29,7 @@ type Source interface {
 type Table struct {
 	doc    *placement.Document
 	made   time.Time
-	trips  map[string]time.Duration // by id; the same for nodes that count as equally far
+	trips  map[string]time.Duration // round-trip times by node ID; the same for nodes that count as equally far
 	differ bool
 	most   time.Duration
 }

@@ -26,7 +26,7 @@ type View struct {
 
 	passing, down []RingNode
 
-	silences       map[string]silence // by identity
+	silences       map[string]silence // the nodes that have stopped answering, by identity
 	lastQuorumLost func() time.Time
 }
 

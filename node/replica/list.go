@@ -336,7 +336,7 @@ func hold(slot int, s *State) wire.SlotHold {
 	case s.InSync != nil:
 		return wire.SlotHold{Slot: slot, Promised: s.Promised.Epoch, Since: s.InSync.Epoch,
 			Whole: true}
-	case !s.Founded: // it has never dropped the slot, so it counts for epochs before its first promise, too
+	case !s.Founded: // the node has never dropped the slot, so it counts for epochs before its first promise, too
 		return wire.SlotHold{Slot: slot, Promised: s.Promised.Epoch}
 	}
 	return wire.SlotHold{Slot: slot, Promised: s.Promised.Epoch, Since: s.History[0].Epoch}

@@ -17,9 +17,9 @@ const (
 type Check struct {
 	Name, Output      string
 	Warns, IsCritical bool
-	OfService         bool          // and not of its node
-	OfAgent           bool          // it says whether the node's agent is alive
-	OfMaintenance     bool          // it exists only in maintenance mode
+	OfService         bool          // the check belongs to the service, not to the node
+	OfAgent           bool          // the check says whether the node's agent is alive
+	OfMaintenance     bool          // the check exists only in maintenance mode
 	Interval, Timeout time.Duration // zero if Consul doesn't tell, as for a TTL check
 }
 

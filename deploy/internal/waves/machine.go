@@ -41,8 +41,8 @@ type machine struct {
 	verdict verdict
 	why     string // a sentence on a final verdict
 
-	warnings []string // of its checks, at any time before its wave
-	checks   int      // how many it had then
+	warnings []string // names of the checks that have warned before the machine's wave
+	checks   int      // number of checks before that wave
 	read     rollout.KeySet
 
 	failedFor, silentFor, passedFor time.Duration

@@ -39,7 +39,7 @@ type note struct {
 // A notebook is what a gateway knows of the reads of one rollout's machines.
 type notebook struct {
 	mu       sync.Mutex     // guards the rest
-	machines []evidence     // by position
+	machines []evidence     // each machine's reads, by its position in the plan
 	unsaved  map[stage]bool // the notes of this gateway that have yet to be stored
 	stored   sync.Map       // has the keys of the markers that exist, and of the batches that are in machines
 }
