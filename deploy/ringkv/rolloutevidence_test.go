@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/readers"
 	"ringkv/hashring/poll"
 	"ringkv/integration/tier"
 )
@@ -234,5 +235,28 @@ func TestARetryAfterARolloutHasDeregisteredAService(t *testing.T) {
 		f.put("/kv/app/second", "", []byte("new")) // so the next plan is a part of the first
 		f.expectRollout(1, "have failed since: web-1", "new")
 		f.expectRollout(0, "1 of 1 key", "new", "-tolerate=1")
+	})
+}
+
+// web-2 polls one planned key. Somebody reads the other one there while the machine waits for its wave.
+func TestASingleReadBeforeItsWaveIsNoClientOfARollout(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		read := func(ctx context.Context, key string) {
+			f.Client.Do(ctx, "GET", f.addr, "/as/web-2/v1/kv/app/"+key, nil)
+		}
+		f.stopSecond()
+		time.Sleep(2 * readers.Linger)
+		f.every(time.Second, func(ctx context.Context) { read(ctx, "pool") })
+		for reads, status := range []int{0, 0, 3} {
+			var operator sync.WaitGroup
+			operator.Go(func() {
+				for range reads {
+					time.Sleep(4 * time.Second)
+					read(f.t.Context(), "second")
+				}
+			})
+			f.expectRollout(status, "", fmt.Sprint(reads), "-hold=10s")
+			operator.Wait()
+		}
 	})
 }

@@ -38,10 +38,11 @@ type note struct {
 
 // A notebook is what a gateway knows of the reads of one rollout's machines.
 type notebook struct {
-	mu       sync.Mutex     // guards the rest
-	machines []evidence     // each machine's reads, by its position in the plan
-	unsaved  map[stage]bool // the notes of this gateway that have yet to be stored
-	stored   sync.Map       // has the keys of the markers that exist, and of the batches that are in machines
+	mu       sync.Mutex               // guards the rest
+	machines []evidence               // each machine's reads, by its position in the plan
+	unsaved  map[stage]bool           // the notes of this gateway that have yet to be stored
+	readOnce map[stage]rollout.KeySet // see stage.repeated
+	stored   sync.Map                 // has the keys of the markers that exist, and of the batches that are in machines
 }
 
 func (n *notebook) isStored(key string) bool {
@@ -70,6 +71,20 @@ func (st stage) add(r reads, isOwn bool) {
 	if isOwn {
 		n.unsaved[st] = true
 	}
+}
+
+// repeated returns those of the keys that an earlier call has had, too.
+func (st stage) repeated(keys rollout.KeySet) (again rollout.KeySet) {
+	n := &st.plan.notes
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for i := range st.plan.keys {
+		if keys.Has(i) && n.readOnce[st].Has(i) {
+			again.Add(i)
+		}
+	}
+	n.readOnce[st] = n.readOnce[st].Union(keys)
+	return again
 }
 
 func (n *notebook) takeUnsaved() []stage {

@@ -71,7 +71,8 @@ func (s *Server) loadPlan(ctx context.Context, id string) (*plan, error) {
 	}
 	p := &plan{description: stored.description, id: id, version: rec.Known(), position: map[string]int{},
 		layer: overlay.NewLayer(rec.Known(), stored.Changes), digests: digestsOf(stored.Changes),
-		notes: notebook{machines: make([]evidence, len(stored.Machines)), unsaved: map[stage]bool{}}}
+		notes: notebook{machines: make([]evidence, len(stored.Machines)), unsaved: map[stage]bool{},
+			readOnce: map[stage]rollout.KeySet{}}}
 	for i, name := range p.Machines {
 		p.position[strings.ToLower(name)] = i
 	}

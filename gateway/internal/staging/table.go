@@ -118,6 +118,12 @@ func (s *Server) current() (record.Version, []running) {
 	return s.version, s.table
 }
 
+// hasBegun reports whether the first wave of a plan has begun.
+func (s *Server) hasBegun(p *plan) bool {
+	_, table := s.current()
+	return slices.ContainsFunc(table, func(r running) bool { return r.plan == p && r.Reached > 0 })
+}
+
 // refresh reads the table from a quorum, and returns the rollouts whose lease lasts.
 func (s *Server) refresh(ctx context.Context) ([]running, error) {
 	rec, err := s.store.Get(ctx, tableKey, coordinator.ReadOptions{})

@@ -160,6 +160,10 @@ func (v *View) Note(ctx context.Context, q Query) {
 			continue
 		}
 		keys, allowed := v.readable(ctx, q.Client, st.plan, keys)
+		if allowed && q.Pause == nil && st.phase == listed && v.machine.server.hasBegun(st.plan) {
+			// A machine may wait long for its wave. One read in that time, as by an operator, is no client that polls.
+			keys = st.repeated(keys)
+		}
 		if !allowed || known.contains(v.readsOf(q, keys)) {
 			continue
 		}
