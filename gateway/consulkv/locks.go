@@ -100,15 +100,18 @@ func checkSession(now record.Record, op *consul.KVTxnOp) string {
 // A freedLock is the last lock that a blocking query has found free. Its client is about to acquire it, which then needs
 // no further read before the ballot. That is only a hint, since the ballot reads the key, too.
 type freedLock struct {
-	mu  sync.Mutex
-	key string
-	at  time.Time
+	mu      sync.Mutex
+	key     string
+	version record.Version
+	at      time.Time
 }
 
-func (f *freedLock) note(key string) {
+func (f *freedLock) note(key string, version record.Version) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.key, f.at = key, time.Now()
+	if f.key != key || f.version != version { // all waiters find the same release
+		f.key, f.version, f.at = key, version, time.Now()
+	}
 }
 
 // take reports whether key was found free just now. It does so once, since only one client can win.

@@ -80,7 +80,7 @@ func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Reco
 		})
 	}
 	if err == nil && rec.LockIndex() > 0 && rec.Holder() == "" && !rec.Delayed(s.router.Now()) {
-		s.freed.note(q.key)
+		s.freed.note(q.key, rec.Known())
 	}
 	return rec, err
 }

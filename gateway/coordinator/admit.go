@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -30,6 +32,7 @@ type queues struct {
 	// transacting admits transactions. Each takes one permit per key, up to maxKeysInFlight, and keeps its
 	// permits while it backs off.
 	transacting *limits.Queue
+	wide        *semaphore.Weighted // admits wide transactions: see maxWideKeys
 	lists       *limits.Queue
 	// intentLists admits the lists that a change makes while it holds an intent. They can't share the queue of ordinary
 	// lists, because all of its permits may be held by lists that are waiting for that intent to end.
@@ -54,6 +57,7 @@ func newQueues(set *limits.Set, maxWait time.Duration) queues {
 	return queues{
 		reads:       reads.Queue(maxReads, maxWait, "too many reads"+underWay),
 		writes:      writes.Queue(maxWrites, maxWait, "too many writes"+underWay),
+		wide:        semaphore.NewWeighted(maxWideTransactions),
 		transacting: writes.Queue(maxWrites, maxWait, "too many transactions"+underWay),
 		lists:       lists.Queue(maxLists, maxWait, manyLists),
 		intentLists: lists.Queue(maxLists, maxWait, manyLists),

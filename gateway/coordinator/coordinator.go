@@ -90,7 +90,6 @@ type Coordinator struct {
 	distances distance.Meter
 	streaks   streaks
 	finishing finishing
-	wide      atomic.Int32 // transactions that are wide: see maxWideKeys
 	view      func() *placement.View
 	peers     Peers
 	clock     *record.Clock

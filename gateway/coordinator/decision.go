@@ -162,6 +162,7 @@ func (p *proposal) resolve(rec record.Record) (record.Record, error) {
 		return rec.Resolved(nil), nil
 	}
 	p.releasePermit()
+	p.allowForTxn()
 	verdict, changes, err := p.c.Outcome(p.ctx, id)
 	if err == nil && (verdict == record.Finished || verdict == record.Forgotten) {
 		p.forgottenTxn, err = id, errPreempted
@@ -189,9 +190,15 @@ func (o *register) observeTxn(ballot record.Version) txnConflict {
 	if o.lastTxnSeen == nil || o.lastTxnSeen.ballot != ballot {
 		o.lastTxnSeen = o.c.transactions.firstSeenOf(ballot)
 	}
+	return txnConflict{waited: max(time.Since(o.lastTxnSeen.at)-o.allowForTxn(), 0), age: time.Since(ballot.Time())}
+}
+
+// allowForTxn returns the time that another transaction needs on the network, and adds it to the operation's timeout.
+// Otherwise no time would be left to abort that transaction.
+func (o *register) allowForTxn() time.Duration {
 	network := min(txnTrips*o.distances.Farthest(), o.c.timing.timeout/2)
-	o.extendDeadline(o.began, o.c.timing.timeout+network) // or no time would be left to abort it
-	return txnConflict{waited: max(time.Since(o.lastTxnSeen.at)-network, 0), age: time.Since(ballot.Time())}
+	o.extendDeadline(o.began, o.c.timing.timeout+network)
+	return network
 }
 
 // Settle makes sure that a quorum holds a record of key that isn't pending, and whose version is at least floor. If

@@ -10,9 +10,11 @@ import "sync"
 const maxEarlyBytes = 16 << 10
 
 // mayAnswerEarly reports whether a committed transaction stores its new values after the answer. With near nodes, that
-// would cost the next reader more than it saves. A lock has to be in its key before its holder hears of it.
+// would cost the next reader more than it saves. A lock has to be in its key before its holder hears of it. And a
+// transaction that is dated ahead has to delay its answer anyway: see commitWait.
 func (r *transactionRun) mayAnswerEarly(newBytes int) bool {
-	return r.isFar() && !r.Locking && int(r.oldValueBytes.Load())+newBytes <= r.permits*maxEarlyBytes
+	return r.isFar() && !r.Locking && int(r.oldValueBytes.Load())+newBytes <= r.permits*maxEarlyBytes &&
+		!r.members[0].leadingBallot.Moment().After(r.c.clock.Now())
 }
 
 // finishing owns the goroutines of transactions that have been answered.

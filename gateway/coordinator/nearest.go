@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -46,6 +47,21 @@ func (l *listing) nearestFirst(nodes []placement.RingNode) []placement.RingNode 
 	return append(well, silent...)
 }
 
+// isNearestSilent reports whether the zone that would send a list's values has a silent node.
+func (l *listing) isNearestSilent() bool {
+	return l.distances.Differ() && slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
+		return l.c.peers.Silent(n.ID) && l.distances.To(n.ID) < l.distances.Farthest()
+	})
+}
+
+// awaitsOnlySilentNodes reports whether a list between zones needn't wait until its missing replies are late, which takes
+// two round trips to another zone.
+func (l *listing) awaitsOnlySilentNodes(s *merge.Round) bool {
+	return l.distances.Differ() && !slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
+		return l.asked[n.ID] && !l.c.peers.Silent(n.ID) && s.Parts[placement.Identity(n.ID, n.Disk)] == nil
+	})
+}
+
 // nearCopy returns how many of the sorted nodes are one zone that holds each slot once, and is nearer than the rest. It
 // returns 0 if there is no such zone.
 func (l *listing) nearCopy(nodes []placement.RingNode) int {
@@ -82,17 +98,20 @@ const (
 	maxBytesInFlight    = 4 << 20
 )
 
-// widen makes a large transaction between zones wide, unless too many are.
+// widen makes a large transaction between zones wide. If too many are, it waits for its turn, since readers would abort a
+// narrow one. After the wait, it stays narrow.
 func (r *transactionRun) widen() {
-	if r.isWide = len(r.Keys) > maxKeysInFlight && r.isFar(); r.isWide && r.c.wide.Add(1) > maxWideTransactions {
-		r.narrow()
+	if len(r.Keys) > maxKeysInFlight && r.isFar() {
+		ctx, cancel := context.WithTimeout(r.ctx, r.c.timing.timeout)
+		defer cancel()
+		r.isWide = r.c.wide.Acquire(ctx, 1) == nil
 	}
 }
 
 func (r *transactionRun) narrow() {
 	if r.isWide {
 		r.isWide = false
-		r.c.wide.Add(-1)
+		r.c.wide.Release(1)
 	}
 }
 

@@ -26,8 +26,6 @@ type register struct {
 	down       []string              // unhealthy replicas that have failed a request; they aren't asked again
 	// firstReplica is the index in replicas, modulo their number, of the replica to ask first. Only Get sets it.
 	firstReplica int
-	// backwards reverses the order among equals. Otherwise the successor of a far replica would get all its turns.
-	backwards bool
 
 	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
 	// ceiling is the highest version that a Replace may write. The Replace sends it to the replicas with its reads.
@@ -47,6 +45,8 @@ type register struct {
 	permitQueue     *limits.Queue // the admission queue whose permit the operation holds; nil if none
 	fullDisksFirst  bool          // ask replicas with full disks first: they may lack room for a repair or a ballot
 	deadlineRenewed bool          // renewUnderOverload has already extended the deadline
+	// backwards reverses the order of equally far replicas. Otherwise the successor of a far replica would get all its turns.
+	backwards bool
 	// latch points to the key's latch while the operation holds it. writeBarrier does so while the operation holds the
 	// latch's barrier, which keeps other writes of the key from being sent during a ballot.
 	latch, writeBarrier *latch

@@ -172,12 +172,12 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 	}
+	r.widen()
 	permits := min(len(r.Keys), maxKeysInFlight)
 	if err := r.c.acquire(r.ctx, r.c.transacting, permits); err != nil {
 		return err
 	}
 	r.permits = permits
-	r.widen()
 	for _, m := range r.members {
 		m.extendDeadline(time.Now(), r.c.timing.timeout+time.Duration(len(r.Keys))*timePerKey)
 		// Finish a try even if the client has gone: readers would have to wait for a half-done try.
@@ -196,7 +196,6 @@ func (r *transactionRun) end() {
 		r.c.transacting.Release(r.permits)
 	}
 	if r.rest != nil {
-		r.members[0].commitWait()
 		r.c.finishing.run(func() { r.rest(); release() })
 	} else if release(); len(r.members) > 0 {
 		r.members[0].commitWait()
@@ -321,7 +320,7 @@ func (r *transactionRun) try() (record.Version, error) {
 		}
 	}
 	if r.mayAnswerEarly(len(value)) {
-		r.rest = finish
+		r.rest, r.Decide = finish, nil // Decide may keep the results of large reads alive
 	} else {
 		finish()
 	}

@@ -42,7 +42,10 @@ func (p *Pool) RoundTrip(node string) time.Duration {
 	return 0
 }
 
-// AwaitsLarge reports whether a large message of a node is arriving right now, and no request queues behind it.
+// maxAwaitedQueue is how many large requests may queue for a node before other zones have to help it.
+const maxAwaitedQueue = 4
+
+// AwaitsLarge reports whether a large message of a node is arriving right now, and few requests queue behind it.
 func (p *Pool) AwaitsLarge(node string) bool {
 	n := (*p.peers.Load())[link{node, true}]
 	if n == nil {
@@ -50,5 +53,5 @@ func (p *Pool) AwaitsLarge(node string) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.calls) > 0 && len(n.queue) == 0 && n.unheard < checkEvery
+	return len(n.calls) > 0 && len(n.queue) <= maxAwaitedQueue && n.unheard < checkEvery
 }

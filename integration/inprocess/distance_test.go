@@ -173,6 +173,37 @@ func TestOtherZonesTakeOverFromANearNodeThatHangs(t *testing.T) {
 	})
 }
 
+func TestOtherZonesTakeOverAList(t *testing.T) {
+	for nodes, trips := range map[int]time.Duration{3: 5, 6: 4} {
+		for _, keys := range []int{10, 200} {
+			t.Run(fmt.Sprint(nodes, " nodes, ", keys, " keys"), func(t *testing.T) {
+				withRegion(t, nodes, inprocess.Apart(apart), func(r region) {
+					r.fill("a/", keys)
+					r.fill("b/", keys)
+					time.Sleep(time.Second)
+					r.Isolate(r.t, "n1")
+					first, next := r.do("GET", "/v1/kv/a/?recurse", ""), r.do("GET", "/v1/kv/b/?recurse", "")
+					if r.t.Log(first, next); first > trips*apart+apart/3 || next > apart+apart/3 {
+						r.t.Errorf("want %d round trips at most for the first list, and one for the next", trips)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A write takes the slow path while a replica counts as silent.
+func TestAFarNodeDoesNotCountAsSilent(t *testing.T) {
+	const apart = 150 * time.Millisecond
+	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
+		for i := range 20 {
+			if took := r.do("PUT", fmt.Sprint("/kv/key", i), "value"); i > 0 && took > apart*13/10 {
+				r.t.Errorf("write %d takes %v, want one round trip", i, took)
+			}
+		}
+	})
+}
+
 func TestWatchersAbortNoLargeTransaction(t *testing.T) {
 	tier.Long(t)
 	for _, apart := range []time.Duration{apart, 150 * time.Millisecond} {
@@ -191,6 +222,23 @@ func TestWatchersAbortNoLargeTransaction(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReadersAbortNoneOfSeveralLargeTransactions(t *testing.T) {
+	tier.Long(t)
+	withRegion(t, 3, inprocess.Apart(100*time.Millisecond), func(r region) {
+		folders := []string{"a/", "b/", "c/"}
+		for _, folder := range folders {
+			r.fill(folder, 1000)
+			r.WatchFolder(r.t, "g2", folder)
+		}
+		time.Sleep(2 * time.Second)
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		for _, folder := range folders {
+			clients.Go(func() { r.do("PUT", "/v1/txn", `[{"KV":{"Verb":"delete-tree","Key":"`+folder+`"}}]`) })
+		}
+	})
 }
 
 func TestEachZoneWinsContendedWrites(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/hashring"
 	"ringkv/integration/inprocess"
 	"ringkv/integration/tier"
 )
@@ -46,8 +47,8 @@ func TestAJoiningNodeTakesValuesFromItsOwnZone(t *testing.T) {
 				}
 			}
 			t.Logf("%v apart: %d bytes between zones, %d bytes of values taken", apart, crossed, taken)
-			if crossed > taken*2/3 {
-				t.Error("want two thirds of the values' bytes at most")
+			if crossed > taken/10+2000*hashring.Slots {
+				t.Error("want a tenth of the values' bytes at most, and 2 kB for each slot")
 			}
 		})
 	}
