@@ -27,6 +27,7 @@ type serviceChecks struct {
 func newServiceChecks(address, service string) (_ serviceChecks, err error) {
 	config := api.DefaultConfig()
 	config.Address, config.TokenFile = cmp.Or(address, config.Address), ""
+	config.Transport.ForceAttemptHTTP2 = false // with HTTP/1.1, a request that times out closes its dead connection
 	config.Transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: pollTimeout}, network, addr)
 	}

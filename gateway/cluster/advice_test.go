@@ -52,7 +52,7 @@ func TestTheStatusGoesByWhatNodesMeasure(t *testing.T) {
 		{"a disk is too slow", three, of("a", slow(2500*time.Millisecond)), Short, 3, 0, "an fsync takes 2.5s"},
 		{"two disks are", three, of("ab", slow(2500*time.Millisecond)), Down, 3, 0, "too many disks are slow"},
 		{"a clock is behind while a node is down", scene{generations: three.generations, running: "a:0 b:0"},
-			of("b", late), Down, 2, 0, "All keys can't be written now: the clocks differ"},
+			of("b", late), Down, 2, 0, "No keys can be written now: the clocks differ"},
 		{"a full disk has to stand in for a node that is down", scene{generations: three.generations, running: "a:0 c:0", full: "c"},
 			of("c", behind), Down, 1, 0, "Reads can fail, too"},
 		{"a node hasn't heard of the new one", joined, of("a", func(c *wire.Condition) { c.Known = identities("a b c") }),

@@ -100,6 +100,8 @@ type Report struct {
 	Leaving    *Leaving `json:"leaving,omitempty"` // nil unless the node was asked to leave
 	// WriteError is why its last write has failed, unless a full disk explains that.
 	WriteError string `json:"write_error,omitempty"`
+	// WaitsToStop is why a node that was told to stop still serves: see -stop-wait.
+	WaitsToStop string `json:"waits_to_stop,omitempty"`
 }
 
 // Leaving is how far a node has come in leaving the cluster.
@@ -232,18 +234,18 @@ func (f *Facts) sentence(s *Status, short int) string {
 		return "No key can be read or written through this gateway now: the clocks differ."
 	case f.WritesBlocked:
 		return "No key can be written now, since the table of folders is out of reach on its nodes and in Consul. " +
-			part(silent) + " can't be read either."
+			cannot(silent) + " be read either."
 	case silent > 0 && len(f.Copies.Outdated)+len(f.Copies.CutOff) > 0:
-		return part(silent) + " can't be read or written now: too few of their nodes can serve them."
+		return cannot(silent) + " be read or written now: too few of their nodes can serve them."
 	case silent == hashring.Slots:
 		return "No key can be read or written now: too few nodes answer."
 	case silent > 0:
-		return part(silent) + " can't be read or written now: too few of the nodes that have them answer."
+		return cannot(silent) + " be read or written now: too few of the nodes that have them answer."
 	case s.Unavailable > 0 && f.Copies.Unrepairable > 0:
-		return part(s.Unavailable) + " can't be written now: " + f.whyReadOnly() +
+		return cannot(s.Unavailable) + " be written now: " + f.whyReadOnly() +
 			". Reads can fail, too, since a full disk lacks writes and another node is out."
 	case s.Unavailable > 0:
-		return part(s.Unavailable) + " can't be written now: " + f.whyReadOnly() + "."
+		return cannot(s.Unavailable) + " be written now: " + f.whyReadOnly() + "."
 	case s.Copies == 0: // all of their replicas were given up
 		return fmt.Sprintf("%s no whole copy. %s", have(short), other)
 	case short > 0 && s.Copies == placed && s.MayFail == 0:
@@ -301,6 +303,14 @@ func part(slots int) string {
 		return "All keys"
 	}
 	return fmt.Sprintf("%d %% of the keys", max(1, 100*slots/hashring.Slots))
+}
+
+// cannot begins a sentence on what the keys of so many slots can't do.
+func cannot(slots int) string {
+	if slots == hashring.Slots {
+		return "No keys can"
+	}
+	return part(slots) + " can't"
 }
 
 func have(slots int) string { return part(slots) + " have" }

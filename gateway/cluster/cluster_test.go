@@ -168,7 +168,7 @@ func TestDownSinceNamesItsZone(t *testing.T) {
 		}
 	}
 	f.View, f.Copies.Answered["d"] = f.View.Next(f.View.Document(), snap), false
-	const want = "d is down since 2026-12-24 14:05:12 UTC"
+	const want = "d has been down since 2026-12-24 14:05:12 UTC"
 	if s := Judge(f); len(s.Todo) != 1 || s.Todo[0].Trouble != want {
 		t.Errorf("to do: %v, want %s", s.Todo, want)
 	}

@@ -55,7 +55,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 		if noQuorum { // an empty node would bring no key back
 			do = "start it"
 		}
-		down(n.Node, n.ID+" is down since "+n.Since.UTC().Format(time.DateTime+" UTC"), do)
+		down(n.Node, n.ID+" has been down since "+n.Since.UTC().Format(time.DateTime+" UTC"), do)
 	}
 	for _, n := range f.View.Evicted() {
 		if id, _ := f.leftOut(); id != n.ID { // that one runs

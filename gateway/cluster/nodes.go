@@ -75,6 +75,8 @@ func (f *Facts) stateOfPlaced(id string) (state, reason string) {
 		return stateFailed, "see below"
 	case r != nil && r.Leaving != nil:
 		return stateLeaving, reasonWaits
+	case r != nil && r.WaitsToStop != "":
+		return stateUp, "waits to stop"
 	case f.Unreached[id] != "":
 		return stateUp, reasonSilent
 	case slices.Contains(f.Copies.Outdated, id):

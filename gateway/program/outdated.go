@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/nodeclient"
 	"ringkv/hashring"
 	"ringkv/hashring/capability"
@@ -218,18 +219,18 @@ func (c *versionCheck) anyHasLocks(ctx context.Context, view *placement.View) bo
 // oldGateway returns a sentence about a registered gateway that names no wire version, or "". One
 // that fails only one of its checks counts too: it may still serve.
 func oldGateway(ctx context.Context, client *api.Client, service string) (string, error) {
-	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", registry.WireMeta)}
-	old, meta, err := client.Health().Service(service, "", false, query.WithContext(ctx))
+	query := api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", registry.WireMeta)}
+	old, hidden, err := instances.Running(ctx, client, service, query)
 	if err != nil {
 		return "", fmt.Errorf("ask Consul whether all gateways know locks: %w", err)
 	}
 	for _, e := range old {
-		if e.Service != nil && e.Node != nil && !registry.HasEnded(e) {
+		if e.Node != nil {
 			return fmt.Sprintf("gateway %s on %s is too old: upgrade it or, if it is gone, deregister "+
 				"it from Consul", e.Service.ID, e.Node.Node), nil
 		}
 	}
-	if meta.ResultsFilteredByACLs {
+	if hidden {
 		return "", fmt.Errorf("can't tell whether all gateways know locks: ringkv's own Consul token "+
 			`needs service %q { policy = "read" } and node_prefix "" { policy = "read" }`, service)
 	}

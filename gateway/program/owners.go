@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/sessions"
@@ -22,7 +23,6 @@ import (
 	"ringkv/hashring/capability"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/registry"
 )
 
 // Owners keeps a node from serving keys that Consul has during a migration.
@@ -64,15 +64,13 @@ const trustMeta = "trust"
 func (p *Program) trusted(ctx context.Context) (string, error) {
 	entries := strings.Split(p.Trust.WithACLs().String(), ",")
 	for _, service := range []string{p.Service, GatewayService(p.Service)} {
-		options := &api.QueryOptions{Filter: fmt.Sprintf("Service.Meta.%s != none", trustMeta)}
-		all, _, err := p.Consul.Health().Service(service, "", false, options.WithContext(ctx))
+		options := api.QueryOptions{Filter: fmt.Sprintf("Service.Meta.%s != none", trustMeta)}
+		all, _, err := instances.Running(ctx, p.Consul.Client, service, options)
 		if err != nil {
 			return "", fmt.Errorf("ask Consul for the -trust of gateways and nodes: %w", err)
 		}
 		for _, e := range all {
-			if e.Service != nil && !registry.HasEnded(e) {
-				entries = append(entries, strings.Split(e.Service.Meta[trustMeta], ",")...)
-			}
+			entries = append(entries, strings.Split(e.Service.Meta[trustMeta], ",")...)
 		}
 	}
 	slices.Sort(entries)
@@ -136,22 +134,23 @@ func (p *Program) GatewaysWithout(ctx context.Context, datacenter, member string
 	if p.Consul == nil {
 		return nil, nil
 	}
-	service, options := GatewayService(p.Service), &api.QueryOptions{Datacenter: datacenter}
+	service, options := GatewayService(p.Service), api.QueryOptions{Datacenter: datacenter}
 	if values[0] != "" && !strings.ContainsAny(values[0], "`") { // a fleet has thousands
 		options.Filter = fmt.Sprintf("Service.Meta.%s != `%s`", member, values[0])
 	}
-	all, meta, err := p.Consul.Health().Service(service, "", false, options.WithContext(ctx))
+	all, hidden, err := instances.Running(ctx, p.Consul.Client, service, options)
 	if err != nil {
 		return nil, fmt.Errorf("ask Consul whether all gateways have the same flags: %w", err)
 	}
 	for _, e := range all {
-		if e.Service != nil && !slices.Contains(values, e.Service.Meta[member]) && !registry.HasEnded(e) {
+		if !slices.Contains(values, e.Service.Meta[member]) {
 			ids = append(ids, e.Service.ID)
 		}
 	}
-	if meta.ResultsFilteredByACLs {
+	if hidden {
 		err = fmt.Errorf("can't tell whether all gateways have the same flags: ringkv's own "+
 			`Consul token needs service %q { policy = "read" } and node_prefix "" { policy = "read" }`, service)
 	}
-	return ids, err
+	slices.Sort(ids)
+	return slices.Compact(ids), err
 }

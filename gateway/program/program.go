@@ -37,6 +37,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/identity"
+	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/sessions"
@@ -49,8 +50,12 @@ import (
 	"ringkv/hashring/registry"
 )
 
-// shutdownTimeout is how long a graceful shutdown waits for requests in flight.
-const shutdownTimeout = 15 * time.Second
+const (
+	// shutdownTimeout is how long a graceful shutdown waits for requests in flight.
+	shutdownTimeout = 15 * time.Second
+	// removeStaleTimeout outlasts a dial that first tries a dead Consul server.
+	removeStaleTimeout = 3 * time.Second
+)
 
 // A Program holds the components of a running node or gateway. Consul, Sessions, Registrar and
 // Datacenter are nil with a fixed list of nodes.
@@ -250,6 +255,16 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 	return err
 }
 
+// deregister takes the program out of Consul, also at the agents with which it was registered before.
+func (p *Program) deregister(ctx context.Context, permanent bool) error {
+	if err := p.Registrar.Drain(ctx, permanent); err != nil || !p.Registrar.MayHaveMoved() {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, removeStaleTimeout)
+	defer cancel()
+	return instances.RemoveStale(ctx, p.Consul.Client, p.registered)
+}
+
 // Coordinate returns the coordinator of reads and writes, and the watcher for blocking queries.
 func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 	opt coordinator.Options) (*coordinator.Coordinator, *watch.Watcher, error) {
@@ -289,7 +304,7 @@ func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left 
 			if p.Aborted() || !p.isCleared() { // the agent's registration may be that of another process
 				return
 			}
-			if err := p.Registrar.Drain(ctx, permanent); err != nil {
+			if err := p.deregister(ctx, permanent); err != nil {
 				p.Log.Warn("can't deregister: Consul may list this node or gateway until its health check fails",
 					"error", err)
 			}

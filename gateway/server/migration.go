@@ -12,11 +12,11 @@ import (
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/program"
 	"ringkv/gateway/watch"
 	"ringkv/hashring/poll"
-	"ringkv/hashring/registry"
 )
 
 // fromConsulMeta is the field of a gateway's registration in Consul that has its -from-consul.
@@ -73,14 +73,13 @@ func (g *gateway) watchForOldMovers() func() bool {
 	if len(g.cfg.fromConsul) == 0 {
 		return allRecent.Load
 	}
-	query := &api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", program.OwnersMeta)}
-	isRunning := func(e *api.ServiceEntry) bool { return !registry.HasEnded(e) }
+	query := api.QueryOptions{Filter: fmt.Sprintf("%q not in Service.Meta", program.OwnersMeta)}
 	g.Go(func(ctx context.Context) error {
 		backoff := poll.Backoff{First: time.Second, Last: 10 * time.Minute, Random: rand.Float64}
 		for ; ctx.Err() == nil; poll.Pause(ctx, backoff.Next()) {
 			// An error isn't logged: requests work without the answer, and the status names a Consul that fails.
-			old, meta, err := g.Consul.Health().Service(program.GatewayService(g.Service), "", false, query.WithContext(ctx))
-			if err == nil && !meta.ResultsFilteredByACLs && !slices.ContainsFunc(old, isRunning) {
+			old, hidden, err := instances.Running(ctx, g.Consul.Client, program.GatewayService(g.Service), query)
+			if err == nil && !hidden && len(old) == 0 {
 				allRecent.Store(true)
 				break
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/program"
 )
 
@@ -53,7 +54,7 @@ func askPeers[T any](ctx context.Context, g *gateway, passingOnly bool,
 	var queries errgroup.Group
 	queries.SetLimit(16)
 	var mu sync.Mutex // guards answers and silent
-	for _, e := range all {
+	for _, e := range instances.Distinct(all) {
 		id := cmp.Or(e.Service.Meta["node_id"], e.Service.ID)
 		if id == g.id {
 			continue

@@ -41,10 +41,12 @@ type Consul struct {
 
 	machine   machine.Machine
 	log       *slog.Logger
-	single    bool // several agents behind one address are an error, not a warning
+	single    bool // several agents behind one connection are an error, not a warning
 	verified  bool // a Consul agent has answered at the address
 	transport http.RoundTripper
-	closeIdle func() // closes idle connections
+	// oneAgent carries the requests to /v1/agent/. It has a single connection, and so stays with one of several agents
+	// behind the address. When that connection breaks, the program registers with the next agent.
+	oneAgent  *http.Transport
 	tokenFile string // empty if the token doesn't come from a file
 
 	mu      sync.Mutex // guards token and refused
@@ -53,8 +55,8 @@ type Consul struct {
 }
 
 // NewConsul returns a client, after waiting up to a second for an agent that may still be starting.
-// It returns a UsageError if the address leads to ringkv itself or, if single is set, to a load
-// balancer in front of several agents.
+// It returns a UsageError if the address leads to ringkv itself or, if single is set, to a proxy
+// that spreads the requests of one connection over several agents.
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
 	c := &Consul{machine: machine.Of(ctx), log: log, single: single, refused: map[string]string{}}
@@ -66,7 +68,8 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
-	c.transport, c.closeIdle = config.HttpClient.Transport, config.Transport.CloseIdleConnections
+	c.transport, c.oneAgent = config.HttpClient.Transport, config.HttpClient.Transport.(*http.Transport).Clone()
+	c.oneAgent.MaxConnsPerHost = 1
 	c.token, c.tokenFile = config.Token, config.TokenFile
 	config.HttpClient.Transport = c
 	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "ringkv_consul_refusals",
@@ -99,6 +102,7 @@ func (c *Consul) loadCertificate() (err error) {
 func (c *Consul) Config() *api.Config {
 	config := api.DefaultConfig()
 	config.Transport.TLSClientConfig = c.tls.Clone()
+	detectDeadConnections(config.Transport)
 	if m := c.machine; !m.IsOS() { // Consul's client only knows the environment of the process
 		config.Address, config.Token = cmp.Or(m.Getenv(api.HTTPAddrEnvName), "127.0.0.1:8500"), m.Getenv(api.HTTPTokenEnvName)
 		config.Transport.DialContext = m.Network.DialContext
@@ -143,10 +147,9 @@ func (c *Consul) verifyAgent(ctx context.Context) error {
 			"nodes and gateways the address of a Consul agent"}
 	}
 	c.Host = "" // the agent's address may have changed since an earlier attempt
-	// Each query takes a new connection, which a load balancer may route to another agent.
+	// The queries share a connection, but a proxy may route each of them to another agent.
 	for range 8 {
 		var self struct{ Member struct{ Addr string } }
-		c.closeIdle()
 		err, status := c.getJSON(ctx, "/v1/agent/self", &self), api.StatusError{}
 		if errors.As(err, &status) && status.Code == http.StatusForbidden {
 			break // the token lacks agent:read, which this program can do without
@@ -156,8 +159,8 @@ func (c *Consul) verifyAgent(ctx context.Context) error {
 		}
 		if c.Host = cmp.Or(c.Host, self.Member.Addr); c.Host != self.Member.Addr {
 			err := &UsageError{fmt.Sprintf("CONSUL_HTTP_ADDR leads to several Consul agents, at %s "+
-				"and %s. Set it to the address of one agent: each agent knows only the services that "+
-				"were registered with it", c.Host, self.Member.Addr)}
+				"and %s. Have the proxy balance TCP connections instead of requests: each agent knows only the "+
+				"services that were registered with it", c.Host, self.Member.Addr)}
 			if c.single {
 				return err
 			}
@@ -243,7 +246,11 @@ func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.Header.Set("X-Consul-Token", token)
 	}
-	resp, err := c.transport.RoundTrip(r)
+	transport := c.transport
+	if strings.Contains(r.URL.Path, "/v1/agent/") {
+		transport = c.oneAgent
+	}
+	resp, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}

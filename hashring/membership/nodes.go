@@ -157,7 +157,8 @@ func (n *Nodes) separateLocked() (own []Entry) {
 		if k := n.known[e.ID]; k != nil && k.Disk == e.Disk {
 			delete(n.known, e.ID)
 		}
-		if !e.Ended {
+		isSame := func(m placement.Member) bool { return m.ID == e.ID && m.Addr == e.Addr }
+		if !e.Ended && !slices.ContainsFunc(n.foreign, isSame) {
 			n.foreign = append(n.foreign, e.Member)
 		}
 	}

@@ -16,6 +16,10 @@ type Progress struct {
 	Silent []string `json:"silent,omitempty"`
 	// CopiesPast says that other nodes may have more history of its slots: backfill is not done.
 	CopiesPast bool `json:"history_copying,omitempty"`
+	// OutOfSync is the reason for which the node fails /in-sync. Only /move has it.
+	OutOfSync string `json:"out_of_sync,omitempty"`
+	// Stopping is the node's place in the queue of nodes that wait to stop, the lowest first. It is 0 if the node stays.
+	Stopping int64 `json:"stopping,omitempty"`
 }
 
 // MaxSilent is how many nodes Silent has at most. If there are more, a node is cut off itself.

@@ -48,6 +48,9 @@ func (r *Registrar) beat(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("look for %s: %w", id, err)
 	}
+	if have == nil && r.last != nil {
+		r.moved.Store(true)
+	}
 	now.shared = shared(id, checks)
 	status, output := r.health()
 	desired := r.desired.inCluster(r.opt.Cluster())

@@ -44,6 +44,7 @@ type Registrar struct {
 
 	wake    chan struct{}          // requests an immediate heartbeat
 	failure atomic.Pointer[string] // why the program can't serve, nil if it can
+	moved   atomic.Bool            // see MayHaveMoved
 	last    *state                 // last registration, or nil; only Run uses it
 	tidied  bool                   // tidy has succeeded; only Run uses it
 
@@ -86,6 +87,9 @@ func (r *Registrar) Run(ctx context.Context) error {
 	r.keep(ctx)
 	return nil
 }
+
+// MayHaveMoved reports whether an agent has lacked the registration, which may then still stand with another agent.
+func (r *Registrar) MayHaveMoved() bool { return r.moved.Load() }
 
 // Fail takes the program out of the ring within milliseconds, for a reason that Consul's UI will
 // show. The program's /health-check should fail too. It doesn't wait.

@@ -119,6 +119,17 @@ func (c *Cluster) Stop(t testing.TB, name string) {
 	}
 }
 
+// Signal is SIGTERM, without waiting for the end.
+func (c *Cluster) Signal(t testing.TB, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		c.program(t, name).stop()
+	}
+}
+
+// Runs reports whether a program has yet to end.
+func (c *Cluster) Runs(t testing.TB, name string) bool { return !c.program(t, name).hasEnded() }
+
 // Interrupt is Stop for a program that may end with an error, which it returns.
 func (c *Cluster) Interrupt(t testing.TB, name string) error {
 	t.Helper()

@@ -41,6 +41,8 @@ type Options struct {
 	// loopback.
 	Away   bool
 	Consul *consultest.Agent // one of its own without ACLs if nil
+	// ConsulAddress, unless nil, returns each program's CONSUL_HTTP_ADDR, and takes the place of Consul.
+	ConsulAddress func(name string) string
 	// NewerConsul has newGuarded put the validation of Consul after 1.22.3 before its Consul.
 	NewerConsul bool
 	// Static gives all programs the addresses of the nodes in -nodes. The cluster has no Consul.
@@ -76,7 +78,7 @@ func NewCluster(t testing.TB, o Options) *Cluster {
 	o.Nodes, o.Gateways = cmp.Or(o.Nodes, 3), cmp.Or(o.Gateways, 1)
 	o.Replicas, o.NodeProgram = cmp.Or(o.Replicas, 3), cmp.Or(o.NodeProgram, "kvnode")
 	o.Programs = cmp.Or(o.Programs, program(""))
-	if o.Consul == nil && !o.Static {
+	if o.Consul == nil && o.ConsulAddress == nil && !o.Static {
 		o.Consul = consultest.StartDurable(t)
 	}
 	c := &Cluster{
@@ -151,6 +153,8 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 	}
 	if c.options.Static {
 		command.Args = append(command.Args, "-nodes", strings.Join(c.static, ","))
+	} else if c.options.ConsulAddress != nil {
+		command.Env = []string{"CONSUL_HTTP_ADDR=" + c.options.ConsulAddress(name)}
 	} else {
 		command.Env = []string{"CONSUL_HTTP_ADDR=" + c.Consul.Addr}
 	}

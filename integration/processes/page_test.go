@@ -125,7 +125,7 @@ func TestPage(t *testing.T) {
 		c.Kill(t, "n2")
 		home.await(`all('#summary').includes('only two copies')`)
 		home.await(`all('tbody tr').includes('down') && all('tbody tr').includes('n2')`)
-		home.await(`all('#todo').includes('n2 is down')`)
+		home.await(`all('#todo').includes('n2 has been down')`)
 		c.Kill(t, "g1")
 		home.await(`all('#silent').includes('unreachable since')`)
 		c.Start(t, "g1")

@@ -141,7 +141,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			c.store(t, "g1", kept)
 			stop := c.keepReading(t)
 			acked, refused := c.writeJunk(t, func() bool { return false })
-			c.awaitState(t, cluster.Down, "All keys can't be written now: too many disks are full", "delete keys, add a node")
+			c.awaitState(t, cluster.Down, "No keys can be written now: too many disks are full", "delete keys, add a node")
 			for _, key := range refused {
 				if r := c.client.Get(t.Context(), c.Address(t, "g1"), key); r.Status != 404 {
 					t.Errorf("GET %s, which was refused: %.200s", key, r)
@@ -206,7 +206,7 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 	stop := c.keepReading(t)
 	fill(t, mounts["n2"])
 	fill(t, mounts["n3"])
-	c.awaitState(t, cluster.Down, "All keys can't be written", "n3 rejects writes", "which other files fill")
+	c.awaitState(t, cluster.Down, "No keys can be written", "n3 rejects writes", "which other files fill")
 	if r := c.client.Do(t.Context(), "GET", c.Address(t, "n2"), "/metrics", nil); !strings.Contains(r.Text, "\nringkv_store_disk_full 1\n") {
 		t.Error("the metrics of n2 have no full disk")
 	}

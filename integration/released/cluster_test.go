@@ -99,7 +99,7 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 		t.Fatal(err)
 	}
 	c.await(t, "kvgateway", "GET /ring", `"since": `)
-	c.await(t, "kvgateway", "GET /cluster", "n2 is down")
+	c.await(t, "kvgateway", "GET /cluster", " down since ")
 	c.await(t, "kvnode", "GET /lost?node=n2", `"loss": `)
 	agent.Kill()
 	for name := range c.addrs {

@@ -36,6 +36,7 @@ type config struct {
 	destroy        string
 	moveRate       rate
 	rebalanceAfter time.Duration
+	stopWait       time.Duration
 
 	bootstrapExpect int
 
@@ -113,6 +114,9 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"-replicas nodes remain and have room. Use the same value on all nodes: the nodes take turns as "+
 			"controller, a minute each, so the lowest value may apply. With higher values, restarts move less "+
 			"data, but keys stay under-replicated for longer")
+	fs.DurationVar(&c.stopWait, "stop-wait", 0,
+		"how long this node serves on after SIGTERM while another node is down, is not in sync, or stops first. It "+
+			"doesn't wait if no other node stays, or after a second signal. Have its supervisor wait 20s longer")
 	fs.IntVar(&c.bootstrapExpect, "bootstrap-expect", 1,
 		"`number` of empty nodes that it takes to found a cluster. With 3, one or two empty nodes can't found a "+
 			"second cluster after Consul has lost its data. It has no effect on a cluster that exists, so leave it set")
@@ -204,6 +208,8 @@ func (c *config) validate() error {
 		return fmt.Errorf("-destroy %q: want loopback, any or off", c.destroy)
 	case c.rebalanceAfter < time.Second:
 		return fmt.Errorf("-rebalance-after %v: want 1s or more", c.rebalanceAfter)
+	case c.stopWait < 0:
+		return fmt.Errorf("-stop-wait %v: want 0 or more", c.stopWait)
 	case c.bootstrapExpect < 1:
 		return fmt.Errorf("-bootstrap-expect %d: want 1 or more", c.bootstrapExpect)
 	}

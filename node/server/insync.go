@@ -3,6 +3,8 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"ringkv/gateway/wire"
@@ -50,12 +52,18 @@ func syncProblem(
 	view *placement.View, id, disk string, progress placement.Progress, uptime time.Duration,
 ) string {
 	doc, answering := view.Document(), 0
+	var emptied []string // nodes of the placement that run with another disk
 	for _, m := range view.Members() {
 		if !m.Silent && doc.Has(m.ID, m.Disk) {
 			answering++
+		} else if m.Passing() && slices.ContainsFunc(doc.Nodes, func(n placement.Node) bool { return n.ID == m.ID }) {
+			emptied = append(emptied, m.ID)
 		}
 	}
 	switch {
+	case len(emptied) == len(doc.Nodes): // no gateway is ready then, so its status may be out of reach
+		return "all nodes have new disks: start them with their old ones. To give up all keys instead, run " +
+			"`kvnode remove -yes " + strings.Join(emptied, " ") + "`"
 	case !doc.Has(id, disk): // without slots, the node would count as caught up
 		return "this node is not in the placement: it has yet to join, or is leaving"
 	case 2*answering <= len(doc.Nodes): // the remembered placement may be outdated

@@ -51,6 +51,8 @@ type node struct {
 	controller *controller.Controller // nil with -nodes
 	marks      *highwater.Keeper      // nil with -nodes
 	failure    atomic.Pointer[string] // why this node can't serve; nil if it can
+	stopping   atomic.Int64           // see placement.Progress.Stopping
+	stopsAfter atomic.Pointer[string] // what keeps this node from stopping; nil unless it waits
 	reported   string                 // why its check in Consul fails; only watchDisk uses it
 }
 
@@ -109,7 +111,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	log.Info("node is serving", "id", n.storage.id, "addr", p.Listener.Addr().String(), "version", cfg.version)
-	p.Serve(ctx, router, maxConns, n.controller.Left())
+	p.Serve(n.untilSpared(ctx), router, maxConns, n.controller.Left())
 	return nil
 }
 

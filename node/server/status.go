@@ -54,7 +54,7 @@ func (n *node) routes(requests httpapi.Coordinator, links http.Handler) api.Node
 		Usage:      n.replica.Usage,
 		EachLock:   n.replica.Locked().Each,
 		Placement:  n.Source.Documents.Snapshot,
-		Progress:   n.progress,
+		Progress:   n.progressForPeers,
 		Destroy:    n.kill,
 		MayDestroy: api.Access(n.cfg.destroy),
 	}
@@ -215,6 +215,9 @@ func (n *node) status() any {
 	}
 	if n.Source.View() == nil { // a node can tell why there is no placement even when it isn't the controller
 		out["waiting"] = cmp.Or(turn.Waiting, health.Waits)
+	}
+	if why := n.stopsAfter.Load(); why != nil {
+		out["waits_to_stop"] = *why
 	}
 	out["conflict"] = n.displaced()
 	out["wrong_clocks"] = n.Clock.Reports()

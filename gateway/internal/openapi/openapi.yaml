@@ -1315,6 +1315,7 @@ components:
         slots_unsettled: *integer
         tombstones: *integer
         failure: *string
+        waits_to_stop: {type: string, description: Why a node that was told to stop still serves.}
         leaving:
           type: object
           properties: {detail: {type: string, description: What the node waits for before it can stop.}}
