@@ -107,11 +107,10 @@ func (c *Cluster) awaitLocks(t *testing.T, token string) []time.Duration {
 	var clients sync.WaitGroup
 	for i, gateway := range c.Gateways() {
 		put := func(path, body string) load.Reply {
-			r := c.client.Do(ctx, "PUT", c.Away(t, gateway), path, &body, "X-Consul-Token: "+token)
-			if r.Status != 200 {
-				t.Logf("after %v, PUT %.20s at %s = %.200v", time.Since(began), path, gateway, r)
-			}
-			return r
+			// Consul itself holds on to a request that it has forwarded to a dead leader.
+			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+			defer cancel()
+			return c.client.Do(ctx, "PUT", c.Away(t, gateway), path, &body, "X-Consul-Token: "+token)
 		}
 		clients.Go(func() {
 			var last load.Reply
