@@ -78,7 +78,7 @@ func TestRolloutOfAValueThatCrashesAClient(t *testing.T) {
 }
 
 func TestRolloutOfAKeyThatOnlyOthersWatch(t *testing.T) {
-	for name, path := range map[string]string{"key": "app/second?", "prefix": "app/sec?recurse&"} {
+	for name, path := range map[string]string{"key": "app/second?", "prefix": "app/sec?recurse&", "folder": "app?recurse&"} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
 				f.edit = func(_ http.Header, e []*api.ServiceEntry) []*api.ServiceEntry { return slices.Delete(e, 1, 2) }
@@ -91,10 +91,22 @@ func TestRolloutOfAKeyThatOnlyOthersWatch(t *testing.T) {
 				f.expectRollout(3, "no machine of web reads app/second", "new")
 				f.expect(0, "unread", "get", "app/second")
 				f.expect(0, "", "rm", "app/second")
-				f.expectRollout(map[string]int{"key": 3, "prefix": 0}[name], "", "created")
+				f.expectRollout(map[string]int{"key": 3, "prefix": 3, "folder": 0}[name], "", "created")
 			})
 		})
 	}
+}
+
+func TestRolloutWithAllDefaults(t *testing.T) {
+	tier.SkipUnderRace(t)
+	withFleet(t, func(f *fleet) {
+		f.settings = nil
+		f.expectRollout(3, "taken back in wave 1, from 1 of 3 machines", "bad")
+		f.expectHad("[[old bad old] [old] [old]]")
+		f.reset()
+		f.expectRollout(0, "each held for 1m0s", "new")
+		f.expectHad(allChanged)
+	})
 }
 
 func TestRolloutWaitsForASlowCheck(t *testing.T) {

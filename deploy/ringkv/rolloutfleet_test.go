@@ -33,7 +33,8 @@ var rolloutCluster = inprocess.Options{Static: true, Nodes: 1, Replicas: 1, Gate
 type fleet struct {
 	testCluster
 	url, dir   string
-	stopSecond func() // ends the client of web-2
+	settings   []string // the flags of each rollout
+	stopSecond func()   // ends the client of web-2
 
 	mu        sync.Mutex  // guards what follows
 	values    [3][]string // the values that each machine has had
@@ -42,7 +43,7 @@ type fleet struct {
 }
 
 func newFleet(c testCluster) *fleet {
-	f := &fleet{testCluster: c, dir: c.t.TempDir()}
+	f := &fleet{testCluster: c, dir: c.t.TempDir(), settings: []string{"-waves=1,2", "-hold=1s", "-grace=5s"}}
 	f.url = c.listen(9000, f)
 	var machines sync.WaitGroup
 	c.t.Cleanup(machines.Wait)
@@ -174,7 +175,7 @@ func (f *fleet) rollOut(ctx context.Context, value string, flags ...string) (sta
 	}
 	var out strings.Builder
 	status = settings.Main("ringkv", "test", slices.Concat([]string{"apply", "-yes", "-gateway", f.url, "-consul", f.url,
-		"-rollout=web", "-waves=1,2", "-hold=1s", "-grace=5s"}, flags, []string{f.dir, "app/"}), &out, &out,
+		"-rollout=web"}, f.settings, flags, []string{f.dir, "app/"}), &out, &out,
 		func(args []string, out io.Writer) (func(context.Context) error, error) {
 			run, err := start(args, out)
 			return func(context.Context) error { return run(machine.With(ctx, f.Machine())) }, err

@@ -114,6 +114,8 @@ func (r *rolloutRun) longestHold(nodes checkedNodes) time.Duration {
 				remark = fmt.Sprint("runs every ", c.Interval, ", so its wave is held for longer than -hold")
 			case c.Warns:
 				remark = "already warns, which doesn't stop a rollout"
+			case c.OfService && c.Interval == 0:
+				remark = "has no interval, so make -hold long enough for it to notice a bad value"
 			}
 			if remark != "" && !named[c.Name] && len(named) < maxNamed {
 				named[c.Name] = true

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -60,8 +61,8 @@ func (r *rolloutRun) checkUntested(ctx context.Context, isLast bool) (done bool,
 }
 
 // checkUnwatched returns a verdict if a key has a watcher outside of the rollout. Until the last wave, the watcher of a
-// prefix may be a later machine that lists only names. It doesn't count for a new key, or a mirror of the folder would
-// keep out all keys that nobody uses yet.
+// prefix may be a later machine that lists only names. A watcher of the whole folder doesn't count for a new key, or a
+// mirror would keep out all keys that nobody uses yet.
 func (r *rolloutRun) checkUnwatched(ctx context.Context, key string, isLast bool) (verdict, _ error) {
 	var page struct {
 		Readers []keyWatcher
@@ -70,7 +71,8 @@ func (r *rolloutRun) checkUnwatched(ctx context.Context, key string, isLast bool
 	isNew := slices.ContainsFunc(r.step.Changes, func(c changeset.Change) bool { return c.Key == key && c.Version.IsZero() })
 	_, err := r.gateway.FetchJSON(ctx, client.Request{Path: "/readers", Query: url.Values{"key": {key}}}, &page)
 	for _, w := range page.Readers {
-		if !w.InRollout && (isLast && !isNew || !w.Prefix) {
+		mayBeMirror := isNew && strings.HasPrefix(r.folder, w.Key)
+		if !w.InRollout && (isLast && !mayBeMirror || !w.Prefix) {
 			return fmt.Errorf("no machine of %s reads %s, so the client at %s would get it untested. Roll that key out "+
 				"when the client's machine takes part, or apply it without -rollout", printable(r.plan.Service), printable(key),
 				printable(w.Client)), nil

@@ -53,7 +53,7 @@ func (l *listing) collect(s *merge.Round) result {
 	}
 	l.splitValues = alike && l.opt.Values && len(nodes) > 1 && l.near == 0
 	l.allValues = l.allValues || l.near == 0 && l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
-		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }) || l.isNearestSilent())
+		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }) || !alike && l.hasMuteNearNode())
 	for _, n := range nodes[:enough] {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
@@ -99,7 +99,7 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
-		stalled = stalled || l.awaitsOnlySilentNodes(s)
+		stalled = stalled || l.awaitsOnlyMuteNodes(s)
 		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.asked) ||
 			waited < stragglerWait && l.awaitsLiveNode(s)) {
 			if !all && s.HasQuorum() {

@@ -47,18 +47,24 @@ func (l *listing) nearestFirst(nodes []placement.RingNode) []placement.RingNode 
 	return append(well, silent...)
 }
 
-// isNearestSilent reports whether the zone that would send a list's values has a silent node.
-func (l *listing) isNearestSilent() bool {
+// isMute reports whether a node is silent, and sends nothing at all. One that is only slow still sends its values.
+func (l *listing) isMute(node string) bool {
+	hearer, tells := l.c.peers.(Hearer)
+	return tells && l.c.peers.Silent(node) && hearer.Unheard(node) >= 2*listTick+l.distances.To(node)
+}
+
+// hasMuteNearNode reports whether a zone that would send a list's values has a mute node.
+func (l *listing) hasMuteNearNode() bool {
 	return l.distances.Differ() && slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
-		return l.c.peers.Silent(n.ID) && l.distances.To(n.ID) < l.distances.Farthest()
+		return l.distances.To(n.ID) < l.distances.Farthest() && l.isMute(n.ID)
 	})
 }
 
-// awaitsOnlySilentNodes reports whether a list between zones needn't wait until its missing replies are late, which takes
+// awaitsOnlyMuteNodes reports whether a list between zones needn't wait until its missing replies are late, which takes
 // two round trips to another zone.
-func (l *listing) awaitsOnlySilentNodes(s *merge.Round) bool {
+func (l *listing) awaitsOnlyMuteNodes(s *merge.Round) bool {
 	return l.distances.Differ() && !slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
-		return l.asked[n.ID] && !l.c.peers.Silent(n.ID) && s.Parts[placement.Identity(n.ID, n.Disk)] == nil
+		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.isMute(n.ID)
 	})
 }
 
@@ -98,14 +104,21 @@ const (
 	maxBytesInFlight    = 4 << 20
 )
 
-// widen makes a large transaction between zones wide. If too many are, it waits for its turn, since readers would abort a
-// narrow one. After the wait, it stays narrow.
-func (r *transactionRun) widen() {
-	if len(r.Keys) > maxKeysInFlight && r.isFar() {
-		ctx, cancel := context.WithTimeout(r.ctx, r.c.timing.timeout)
-		defer cancel()
-		r.isWide = r.c.wide.Acquire(ctx, 1) == nil
+// widen makes a large transaction between zones wide. If too many are, one that readers would abort if it were narrow
+// waits for its turn, up to the timeout. widen fails only if the client gives up meanwhile.
+func (r *transactionRun) widen() error {
+	if len(r.Keys) <= maxKeysInFlight || !r.isFar() {
+		return nil
 	}
+	if r.isWide = r.c.wide.TryAcquire(1); r.isWide || len(r.Keys) <= 2*maxKeysInFlight {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, r.c.timing.timeout)
+	defer cancel()
+	if r.isWide = r.c.wide.Acquire(ctx, 1) == nil; r.ctx.Err() != nil {
+		return &Error{Err: ErrOverloaded, NoEffect: true, Detail: "too many large transactions are under way here: try again"}
+	}
+	return nil
 }
 
 func (r *transactionRun) narrow() {

@@ -172,7 +172,9 @@ func (r *transactionRun) begin() error {
 			return err
 		}
 	}
-	r.widen()
+	if err := r.widen(); err != nil {
+		return err
+	}
 	permits := min(len(r.Keys), maxKeysInFlight)
 	if err := r.c.acquire(r.ctx, r.c.transacting, permits); err != nil {
 		return err
