@@ -42,11 +42,12 @@ type Registrar struct {
 	agent   Agent
 	opt     Options
 
-	wake    chan struct{}          // requests an immediate heartbeat
-	failure atomic.Pointer[string] // why the program can't serve, nil if it can
-	moved   atomic.Bool            // see MayHaveMoved
-	last    *state                 // last registration, or nil; only Run uses it
-	tidied  bool                   // tidy has succeeded; only Run uses it
+	wake     chan struct{}          // requests an immediate heartbeat
+	failure  atomic.Pointer[string] // why the program can't serve, nil if it can
+	moved    atomic.Bool            // see MayHaveMoved
+	takenOut atomic.Bool            // Drain has found the registration
+	last     *state                 // last registration, or nil; only Run uses it
+	tidied   bool                   // tidy has succeeded; only Run uses it
 
 	running chan struct{} // holds a token while Run or Drain is under way
 	drained context.Context
@@ -88,8 +89,8 @@ func (r *Registrar) Run(ctx context.Context) error {
 	return nil
 }
 
-// MayHaveMoved reports whether an agent has lacked the registration, which may then still stand with another agent.
-func (r *Registrar) MayHaveMoved() bool { return r.moved.Load() }
+// MayHaveMoved reports, after Drain, whether an agent has lacked the registration. Another agent may then still have it.
+func (r *Registrar) MayHaveMoved() bool { return r.moved.Load() || !r.takenOut.Load() }
 
 // Fail takes the program out of the ring within milliseconds, for a reason that Consul's UI will
 // show. The program's /health-check should fail too. It doesn't wait.
@@ -171,6 +172,7 @@ func (r *Registrar) takeOut(ctx context.Context, forGood bool) error {
 	if err != nil || have == nil {
 		return err
 	}
+	r.takenOut.Store(true)
 	err = r.agent.UpdateTTL(ctx, r.desired.ttlCheckID(), api.HealthCritical, endedText)
 	if shared(id, checks) && !forGood {
 		return err

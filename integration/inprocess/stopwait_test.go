@@ -79,12 +79,14 @@ func TestStopWaitLetsFiveNodesBecomeThree(t *testing.T) {
 func TestStopWaitHoldsUpAnUpdateWhileANodeIsDown(t *testing.T) {
 	withStopWait(t, 3, func(t *testing.T, c *inprocess.Cluster) {
 		c.Stop(t, "n1")
-		c.Signal(t, "n3")
-		useKeys(t, c, after(15*time.Second))
-		reconnect := c.Isolate(t, "n2") // the only node that stays has a hiccup
-		time.Sleep(4 * time.Second)
-		reconnect()
-		time.Sleep(5 * time.Second)
+		for range 2 { // the only node that stays has a hiccup at the signal, and another one later
+			reconnect := c.Isolate(t, "n2")
+			c.Signal(t, "n3") // here, a further signal has no effect
+			time.Sleep(4 * time.Second)
+			reconnect()
+			time.Sleep(5 * time.Second)
+			useKeys(t, c, after(5*time.Second))
+		}
 		awaitText(t, c, "g1", "/", "n3 waits to stop, because n1 is down")
 		c.Start(t, "n1")
 		useKeys(t, c, func() bool { return !c.Runs(t, "n3") })

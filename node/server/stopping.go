@@ -47,8 +47,8 @@ func (n *node) untilSpared(ctx context.Context) context.Context {
 }
 
 // awaitTurn returns when the cluster can spare this node, after -stop-wait, or at the next signal.
-func (n *node) awaitTurn(ctx context.Context, m machine.Machine) {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.stopWait)
+func (n *node) awaitTurn(running context.Context, m machine.Machine) {
+	ctx, cancel := context.WithTimeout(running, n.cfg.stopWait)
 	defer cancel()
 	if m.IsOS() {
 		ctx, cancel = signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
@@ -56,7 +56,7 @@ func (n *node) awaitTurn(ctx context.Context, m machine.Machine) {
 	}
 	defer n.stopping.Store(stoppingNow)
 	nodes, ticket := n.NodeClient(), time.Now().UnixMilli()
-	turn := stopTurn{id: n.storage.id, disk: n.storage.placementDisk(n.cfg), place: ticket, stayed: map[string]time.Time{}}
+	turn := stopTurn{id: n.storage.id, disk: n.storage.placementDisk(n.cfg), place: ticket}
 	var blocked time.Time
 	for n.stopping.Store(ticket); ctx.Err() == nil; poll.Pause(ctx, askEvery) {
 		view := n.Source.View()
@@ -79,7 +79,7 @@ func (n *node) awaitTurn(ctx context.Context, m machine.Machine) {
 		}
 		n.stopping.Store(turn.place)
 	}
-	if why := n.stopsAfter.Load(); why != nil {
+	if why := n.stopsAfter.Load(); why != nil && running.Err() == nil {
 		n.Log.Warn("stopping without waiting any longer, so some keys may be unavailable", "reason", *why)
 	}
 }
@@ -112,8 +112,12 @@ func (t *stopTurn) obstacle(view *placement.View, answers map[string]placement.P
 	if !doc.Has(t.id, t.disk) && !doc.HasLeft(placement.Identity(t.id, t.disk)) { // no other node needs its data
 		return "", false
 	}
+	isFirst := t.stayed == nil
+	if isFirst {
+		t.stayed = map[string]time.Time{}
+	}
 	for _, m := range t.others(view) {
-		if p, answered := answers[m.ID]; answered && p.Stopping == 0 {
+		if p, answered := answers[m.ID]; p.Stopping == 0 && (answered || isFirst && m.Passing()) {
 			t.stayed[m.ID] = now
 		} else if answered || m.Unlisted {
 			delete(t.stayed, m.ID)
