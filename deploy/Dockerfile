@@ -14,6 +14,8 @@ ENTRYPOINT ["/bin/kvnode"]
 FROM scratch AS gateway
 COPY --chown=65532:65532 empty /tmp
 COPY kvgateway /bin/kvgateway
+# `ringkv status` works in here even while no load balancer leads to the gateway.
+COPY ringkv /bin/ringkv
 USER 65532:65532
 WORKDIR /
 EXPOSE 8001

@@ -19,7 +19,7 @@ import (
 	"ringkv/deploy/process"
 )
 
-// images returns the image of each program: node, gateway and consul. The first test builds them as
+// images returns the image of each program: node, gateway, cli and consul. The first test builds them as
 // `make images` does, from deploy/Dockerfile.
 var images = sync.OnceValues(func() (map[string]string, error) {
 	dir, err := os.MkdirTemp("", "ringkv-images-")
@@ -30,8 +30,9 @@ var images = sync.OnceValues(func() (map[string]string, error) {
 	consul, err := getConsul()
 	err = errors.Join(err, os.Mkdir(filepath.Join(dir, "empty"), 0o755),
 		copyFile(filepath.Join(dir, "Dockerfile"), root+"/deploy/Dockerfile"),
-		// No test runs the client's image, but Docker builds it on its way to Consul's.
-		os.WriteFile(filepath.Join(dir, "ringkv"), nil, 0o644),
+		buildProgram(dir, "kvnode", "./node"),
+		buildProgram(dir, "kvgateway", "./gateway"),
+		buildProgram(dir, "ringkv", "./deploy/ringkv"),
 		os.WriteFile(filepath.Join(dir, "ca-certificates.crt"), nil, 0o644),
 		// `go test` repeats its last answer unless a file has changed that the tests have seen.
 		filepath.WalkDir(root, func(string, fs.DirEntry, error) error { return nil }))
@@ -39,18 +40,15 @@ var images = sync.OnceValues(func() (map[string]string, error) {
 		return nil, err
 	}
 	built := map[string]string{"consul": consul}
-	for _, target := range []string{"node", "gateway", "consul"} {
-		if built[target] != "" {
-			continue
-		}
-		if err := addProgram(dir, target); err != nil {
-			return nil, err
-		}
+	for _, target := range []string{"node", "gateway", "cli"} {
 		if built[target], err = buildImage(dir, target); err != nil {
 			return nil, err
 		}
 	}
-	return built, nil
+	if consul == "" {
+		built["consul"], err = buildConsulImage(dir)
+	}
+	return built, err
 })
 
 const root = "../.."
@@ -82,18 +80,23 @@ func getConsul() (image string, err error) {
 	return "", nil
 }
 
-// addProgram puts a program where the Dockerfile expects it.
-func addProgram(dir, target string) error {
-	if target == "consul" {
-		path, err := process.FindConsul()
-		if err != nil {
-			return err
-		}
-		return copyFile(filepath.Join(dir, target), path)
+// buildConsulImage builds an image from this machine's Consul.
+func buildConsulImage(dir string) (string, error) {
+	path, err := process.FindConsul()
+	if err != nil {
+		return "", err
 	}
+	if err := copyFile(filepath.Join(dir, "consul"), path); err != nil {
+		return "", err
+	}
+	return buildImage(dir, "consul")
+}
+
+// buildProgram puts a program where the Dockerfile expects it.
+func buildProgram(dir, name, pkg string) error {
 	// These are the flags of `make build`, with which this shares the build cache.
 	build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w",
-		"-o", filepath.Join(dir, "kv"+target), "./"+target)
+		"-o", filepath.Join(dir, name), pkg)
 	build.Dir, build.Env = root, append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w: %s", build, err, out)
