@@ -1,6 +1,6 @@
-# Installation, packages and images. The Makefile at the root includes this, and paths are relative to it.
+# Installation, packages, images and the chart. The Makefile at the root includes this, and paths are relative to it.
 
-.PHONY: install deb release images
+.PHONY: install deb release images chart
 
 # Under `sudo`, Go may be out of reach. Then it installs what `make build` has built.
 PREFIX ?= /usr/local
@@ -12,7 +12,7 @@ ZSH_COMPLETIONS := share/zsh/site-functions
 # The manual links to these. They are installed below pages/, in the layout of the repository.
 PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
 	$(wildcard deploy/docs/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
-	$(wildcard deploy/package/policies/*.hcl deploy/bench/*.svg) gateway/page/page.png
+	$(wildcard deploy/package/policies/*.hcl deploy/bench/*.svg) deploy/chart/values.yaml gateway/page/page.png
 install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
 	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))
 	install -m 755 $(addprefix $(INTO)/,kvnode kvgateway ringkv) $(DESTDIR)$(PREFIX)/bin
@@ -86,4 +86,11 @@ images: consul ## build the images ringkv/node, ringkv/gateway, ringkv/cli and r
 	@test -z "$(REGISTRY)" || { for file in kubernetes.yaml nomad.hcl nomad-gateway.hcl nomad-backup.hcl; do \
 		sed 's|registry.example/ringkv/\([a-z]*\):VERSION|$(call IMAGE,\1)|' deploy/$$file >bin/$$file || exit; \
 		done; echo "bin/kubernetes.yaml and bin/nomad*.hcl name these images. Push them first:"; \
-		printf '  docker push %s\n' $(call IMAGE,node) $(call IMAGE,gateway) $(call IMAGE,cli); }
+		printf '  docker push %s\n' $(call IMAGE,node) $(call IMAGE,gateway) $(call IMAGE,cli); \
+		echo "Then, with Helm:"; \
+		echo "  helm install ringkv deploy/chart --set-string image.registry=$(REGISTRY),image.tag=$(TAG)"; }
+
+# Helm takes minutes to build, even without optimization. So CI checks only the committed renderings, in deploy/lint.
+chart: ## check the Helm chart, and render deploy/kubernetes.yaml from it; builds Helm first
+	cd deploy/helm && go build -gcflags 'all=-N -l -dwarf=false' -ldflags '-s -w' -o ../../bin/helm helm.sh/helm/v4/cmd/helm
+	cd deploy && helm/check-schema.sh ../bin/helm && helm/render.sh ../bin/helm

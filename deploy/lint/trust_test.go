@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"bytes"
 	"os"
 	"slices"
 	"strings"
@@ -13,8 +12,10 @@ import (
 // Where Consul asks for a token, a new installation does, too. A node or gateway without RINGKV_TRUST trusts everyone.
 func TestManifestsTrustNobodyWhereConsulHasACLs(t *testing.T) {
 	for file, parse := range map[string]func(*testing.T, []byte) []workload{
-		"../kubernetes.yaml": kubernetesWorkloads,
-		"../compose.yaml":    composeWorkloads,
+		hostAgentsFile:    kubernetesWorkloads,
+		defaultsFile:      kubernetesWorkloads,
+		securedFile:       kubernetesWorkloads,
+		"../compose.yaml": composeWorkloads,
 	} {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -45,30 +46,8 @@ type workload struct {
 
 func kubernetesWorkloads(t *testing.T, text []byte) (all []workload) {
 	t.Helper()
-	type container struct {
-		Name, Image string
-		Env         []struct{ Name, Value string }
-	}
-	for manifest := range bytes.SplitSeq(text, []byte("\n---\n")) {
-		var object struct {
-			Spec struct {
-				Template struct {
-					Spec struct{ Containers []container }
-				}
-			}
-		}
-		if err := yaml.Unmarshal(manifest, &object); err != nil {
-			t.Fatal(err)
-		}
-		for _, c := range object.Spec.Template.Spec.Containers {
-			w := workload{name: c.Name, image: c.Image}
-			for _, v := range c.Env {
-				if v.Name == "RINGKV_TRUST" {
-					w.trust = v.Value
-				}
-			}
-			all = append(all, w)
-		}
+	for app, pod := range decodeManifest(t, text).pods() {
+		all = append(all, workload{name: app, image: pod.Containers[0].Image, trust: environmentOf(pod)["RINGKV_TRUST"]})
 	}
 	return all
 }

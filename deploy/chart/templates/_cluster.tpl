@@ -1,0 +1,53 @@
+{{/*
+The variables by which a node or gateway finds Consul and its cluster. `token` is the key of its token in the Secret.
+Kubernetes expands $(NAMESPACE), so one rendering fits every namespace.
+*/}}
+{{- define "ringkv.clusterEnv" -}}
+{{- $consul := .Values.consul -}}
+{{- $host := $consul.host -}}
+- name: NAMESPACE
+  valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+- name: RINGKV_SERVICE
+  value: {{ quote .Values.service }}
+- name: RINGKV_TRUST
+  value: {{ quote .Values.trust }}
+{{- if $consul.hostAgents }}
+{{- $host = "$(HOST)" }}
+- name: HOST
+  valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+{{- end }}
+- name: CONSUL_HTTP_ADDR
+  value: {{ if $consul.tls }}https://{{ $host }}:8501{{ else }}{{ $host }}:8500{{ end }}
+- name: CONSUL_CACERT
+  value: {{ if $consul.tls }}/consul/ca.pem{{ else }}""{{ end }}
+{{- if and $consul.tls (not $consul.hostAgents) }}
+- name: CONSUL_TLS_SERVER_NAME
+  value: {{ quote $consul.tlsServerName }}
+{{- end }}
+{{- if $consul.acls }}
+- name: CONSUL_HTTP_TOKEN_FILE
+  value: /consul/token
+{{- else }}
+- name: CONSUL_HTTP_TOKEN
+  valueFrom: {secretKeyRef: {name: {{ quote $consul.secret }}, key: {{ .token }}, optional: true}}
+{{- end }}
+{{- end }}
+
+{{/*
+The volume for /consul, with the same arguments. A pod gets only its own token.
+A required Secret must have all listed keys, so ACLs without TLS leave out ca.pem.
+*/}}
+{{- define "ringkv.consulVolume" -}}
+{{- $consul := .Values.consul -}}
+- name: consul
+  secret:
+    secretName: {{ quote $consul.secret }}
+    optional: {{ not (or $consul.tls $consul.acls) }}
+    items:
+      {{- if or $consul.tls (not $consul.acls) }}
+      - {key: ca.pem, path: ca.pem}
+      {{- end }}
+      {{- if $consul.acls }}
+      - {key: {{ .token }}, path: token}
+      {{- end }}
+{{- end }}

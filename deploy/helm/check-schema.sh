@@ -1,0 +1,34 @@
+#!/bin/sh
+# Checks that the chart's schema refuses wrong values by name. Usage, in deploy/: helm/check-schema.sh HELM
+set -eu
+
+# Each line has a wrong value, and what the error must name.
+while read -r value name; do
+	if output=$("$1" template ringkv chart -f helm/values/images.yaml --set "$value" 2>&1); then
+		echo "the chart accepts $value" >&2
+		exit 1
+	elif ! echo "$output" | grep -qF "'$name'"; then
+		echo "the error for $value doesn't name $name: $output" >&2
+		exit 1
+	fi
+done <<END
+replicas=5                       replicas
+image.registry=                  /image/registry
+image.tag=1.0+abc                /image/tag
+consul.acl=true                  acl
+consul.tls=yes                   /consul/tls
+consul.host=consul:8500          /consul/host
+trust=                           /trust
+trust=null                       trust
+trust=all                        /trust
+node.replica=5                   replica
+node.replicas=2                  /node/replicas
+node.storage=20GB                /node/storage
+node.stopWaitSeconds=5m          /node/stopWaitSeconds
+node.resources.limits.memory=1GB /node/resources/limits/memory
+node.resources.limits.mem=1Gi    mem
+gateway.pod.toleration=x         toleration
+backup.place=/tmp                /backup/place
+backup.place=/backups            /backup/claim
+backup.schedule=hourly           /backup/schedule
+END

@@ -1,0 +1,128 @@
+package lint
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	core "k8s.io/api/core/v1"
+)
+
+// `make chart` renders these files.
+const (
+	hostAgentsFile = "../kubernetes.yaml"
+	defaultsFile   = "../helm/rendered/defaults.yaml"
+	securedFile    = "../helm/rendered/secured.yaml"
+)
+
+// The last line of a rendering has a hash of its sources and of its other lines: see ../helm/render.sh.
+func TestRenderingsAreUpToDate(t *testing.T) {
+	var paths []string
+	for _, source := range []string{"../chart", "../helm/values", "../helm/header.txt", "../helm/render.sh"} {
+		err := filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
+			if err == nil && !entry.IsDir() && !strings.HasPrefix(entry.Name(), ".") {
+				paths = append(paths, path)
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	slices.Sort(paths)
+	var sources []byte
+	for _, path := range paths {
+		sources = append(sources, readFile(t, path)...)
+	}
+	for _, file := range []string{hostAgentsFile, defaultsFile, securedFile} {
+		text, hash, _ := bytes.Cut(readFile(t, file), []byte("# Rendered from deploy/chart by `make chart`. Hash: "))
+		if string(hash) != fmt.Sprintf("%.8x\n", sha256.Sum256(slices.Concat(sources, text))) {
+			t.Errorf("%s was edited, or the chart has changed: edit only the chart, and run `make chart`", file)
+		}
+	}
+}
+
+func TestRenderings(t *testing.T) {
+	for file, consul := range map[string]string{
+		hostAgentsFile: "<status.hostIP>:8500",
+		defaultsFile:   "consul-server.consul.svc:8500",
+		securedFile:    "https://consul-server.consul.svc:8501",
+	} {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			m := decodeManifest(t, readFile(t, file))
+			for _, pod := range m.pods() {
+				checkImage(t, pod.Containers[0].Name, pod.Containers[0].Image)
+			}
+			for _, app := range []string{"ringkv-node", "ringkv-gateway"} {
+				pod := m.pods()[app]
+				env := environmentOf(pod)
+				wantEqual(t, "Consul of "+app, env["CONSUL_HTTP_ADDR"], consul)
+				wantEqual(t, "service of "+app, env["RINGKV_SERVICE"], "ringkv-<metadata.namespace>-node")
+				wantEqual(t, app+" starts without a Secret", *pod.Volumes[0].Secret.Optional, file != securedFile)
+			}
+			wantEqual(t, "backups are suspended", *m.backup.Spec.Suspend, file != securedFile)
+			checkNodePod(t, m.nodes.Spec.Template.Spec)
+		})
+	}
+}
+
+func checkNodePod(t *testing.T, pod core.PodSpec) {
+	const shutdownTime = 15 * time.Second
+	wait, err := time.ParseDuration(environmentOf(pod)["RINGKV_STOP_WAIT"])
+	if grace := time.Duration(*pod.TerminationGracePeriodSeconds) * time.Second; wait == 0 || grace <= wait+shutdownTime {
+		t.Errorf("a node waits for up to %v (%v), and is killed after %v", wait, err, grace)
+	}
+	if path := pod.Containers[0].ReadinessProbe.HTTPGet.Path; path != "/in-sync" {
+		t.Errorf("rollouts wait for %s, which passes before a node has its data", path)
+	}
+	if !slices.ContainsFunc(pod.TopologySpreadConstraints, func(c core.TopologySpreadConstraint) bool {
+		return c.TopologyKey == core.LabelTopologyZone && c.WhenUnsatisfiable == core.ScheduleAnyway
+	}) {
+		t.Error("nodes don't spread over zones, or can't be scheduled without zones")
+	}
+}
+
+// Applying the manifest over the released one keeps the cluster, its data, its Consul agents, and whom it trusts.
+func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
+	m, released := decodeManifest(t, readFile(t, hostAgentsFile)), decodeManifest(t, readFile(t, "testdata/acfa3fe3.yaml"))
+	for app, old := range released.pods() {
+		pod, ok := m.pods()[app]
+		if !ok {
+			t.Fatalf("no pod has the label app: %s", app)
+		}
+		env := environmentOf(pod)
+		delete(env, "RINGKV_STOP_WAIT") // the only new variable
+		wantEqual(t, "variables of "+app, env, environmentOf(old))
+		wantEqual(t, "volumes of "+app, pod.Volumes, old.Volumes)
+		wantEqual(t, "affinity of "+app, pod.Affinity, old.Affinity)
+		wantEqual(t, "user of "+app, *pod.SecurityContext.RunAsUser, *old.SecurityContext.RunAsUser)
+		pod.Containers[0].Env, old.Containers[0].Env = nil, nil
+		wantEqual(t, "container of "+app, pod.Containers[0].String(), old.Containers[0].String())
+	}
+
+	// Names, selectors, claims and all immutable fields are outside the pods' templates.
+	for _, each := range []*manifest{&m, &released} {
+		each.nodes.Spec.Template = core.PodTemplateSpec{}
+		each.gateways.Spec.Template = core.PodTemplateSpec{}
+		each.backup.Spec.JobTemplate.Spec.Template = core.PodTemplateSpec{}
+	}
+	wantEqual(t, "StatefulSet", &m.nodes, &released.nodes)
+	wantEqual(t, "Deployment", &m.gateways, &released.gateways)
+	wantEqual(t, "CronJob", &m.backup, &released.backup)
+	wantEqual(t, "Services", m.services, released.services)
+	wantEqual(t, "PodDisruptionBudgets", m.budgets, released.budgets)
+}
+
+func wantEqual[T any](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s:\n got %v\nwant %v", what, got, want)
+	}
+}

@@ -1,0 +1,95 @@
+package lint
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
+	core "k8s.io/api/core/v1"
+	policy "k8s.io/api/policy/v1"
+	"sigs.k8s.io/yaml"
+)
+
+// A manifest has the Kubernetes objects of one installation.
+type manifest struct {
+	nodes    apps.StatefulSet
+	gateways apps.Deployment
+	backup   batch.CronJob
+	services map[string]core.ServiceSpec               // by name
+	budgets  map[string]policy.PodDisruptionBudgetSpec // by name
+}
+
+// decodeManifest fails the test on unknown kinds, and on unknown or repeated fields.
+func decodeManifest(t *testing.T, text []byte) manifest {
+	t.Helper()
+	m := manifest{services: map[string]core.ServiceSpec{}, budgets: map[string]policy.PodDisruptionBudgetSpec{}}
+	for object := range bytes.SplitSeq(text, []byte("\n---\n")) {
+		var head struct{ APIVersion, Kind string }
+		err := yaml.Unmarshal(object, &head)
+		switch head.APIVersion + " " + head.Kind {
+		case "apps/v1 StatefulSet":
+			err = yaml.UnmarshalStrict(object, &m.nodes)
+		case "apps/v1 Deployment":
+			err = yaml.UnmarshalStrict(object, &m.gateways)
+		case "batch/v1 CronJob":
+			err = yaml.UnmarshalStrict(object, &m.backup)
+		case "v1 Service":
+			var service core.Service
+			err = yaml.UnmarshalStrict(object, &service)
+			m.services[service.Name] = service.Spec
+		case "policy/v1 PodDisruptionBudget":
+			var budget policy.PodDisruptionBudget
+			err = yaml.UnmarshalStrict(object, &budget)
+			m.budgets[budget.Name] = budget.Spec
+		default:
+			t.Fatalf("unexpected kind %v (%v)", head, err)
+		}
+		if err != nil {
+			t.Fatalf("%s: %v", head.Kind, err)
+		}
+	}
+	return m
+}
+
+// pods returns the pods of nodes, gateways and backups by their label app.
+func (m manifest) pods() map[string]core.PodSpec {
+	pods := map[string]core.PodSpec{}
+	for _, pod := range []core.PodTemplateSpec{
+		m.nodes.Spec.Template, m.gateways.Spec.Template, m.backup.Spec.JobTemplate.Spec.Template,
+	} {
+		pods[pod.Labels["app"]] = pod.Spec
+	}
+	return pods
+}
+
+// environmentOf returns the variables of a pod. What only Kubernetes knows is in angle brackets: <status.hostIP>.
+func environmentOf(pod core.PodSpec) map[string]string {
+	env := map[string]string{}
+	for _, v := range pod.Containers[0].Env {
+		switch from := v.ValueFrom; {
+		case from == nil:
+			for name, value := range env { // only variables that stand above are expanded
+				v.Value = strings.ReplaceAll(v.Value, "$("+name+")", value)
+			}
+			env[v.Name] = v.Value
+		case from.FieldRef != nil:
+			env[v.Name] = "<" + from.FieldRef.FieldPath + ">"
+		default:
+			env[v.Name] = fmt.Sprintf("<%v>", from)
+		}
+	}
+	return env
+}
+
+func readFile(t *testing.T, path string) []byte {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
