@@ -36,10 +36,7 @@ type Cluster struct {
 func NewCluster(t *testing.T) *Cluster {
 	t.Helper()
 	c := connect(t)
-	var err error
-	c.network, err = networks.New(t.Context())
-	testcontainers.CleanupNetwork(t, c.network)
-	c.must("create a network", err)
+	c.createNetwork()
 	for _, node := range []string{"n1", "n2", "n3"} {
 		c.StartNode(node)
 	}
@@ -64,6 +61,14 @@ func connect(t *testing.T) *Cluster {
 	c.images, err = images()
 	c.must("build the images", err)
 	return c
+}
+
+func (c *Cluster) createNetwork() {
+	c.t.Helper()
+	var err error
+	c.network, err = networks.New(c.t.Context())
+	testcontainers.CleanupNetwork(c.t, c.network)
+	c.must("create a network", err)
 }
 
 func (c *Cluster) must(what string, err error) {
@@ -95,19 +100,32 @@ func (c *Cluster) StartGateway(name string) {
 
 func (c *Cluster) start(name, image, port string, args ...string) {
 	c.t.Helper()
-	ctr, err := testcontainers.Run(c.t.Context(), c.images[image],
+	c.run(name, image,
 		testcontainers.WithCmd(args...),
 		testcontainers.WithEnv(map[string]string{"CONSUL_HTTP_ADDR": "consul:8500"}),
 		testcontainers.WithExposedPorts(port),
 		testcontainers.WithHostConfigModifier(func(host *container.HostConfig) {
-			host.PortBindings = network.PortMap{
-				network.MustParsePort(port): {{HostIP: netip.MustParseAddr("127.0.0.1")}},
-			}
+			host.PortBindings = onLoopback(port)
 			// Docker then knows at once that a stopped container has no address.
 			host.DNSOptions = []string{"ndots:1"}
 		}),
 		networks.WithNetwork([]string{name}, c.network),
 	)
+}
+
+// onLoopback publishes the ports of a container only to this machine.
+func onLoopback(ports ...string) network.PortMap {
+	bindings := network.PortMap{}
+	for _, port := range ports {
+		bindings[network.MustParsePort(port)] = []network.PortBinding{{HostIP: netip.MustParseAddr("127.0.0.1")}}
+	}
+	return bindings
+}
+
+// run starts a container, and removes it when the test ends.
+func (c *Cluster) run(name, image string, options ...testcontainers.ContainerCustomizer) {
+	c.t.Helper()
+	ctr, err := testcontainers.Run(c.t.Context(), c.images[image], options...)
 	testcontainers.CleanupContainer(c.t, ctr, testcontainers.StopTimeout(0))
 	if ctr != nil {
 		c.add(name, ctr)
