@@ -76,7 +76,7 @@ job "ringkv" {
     # Without this block, a missed heartbeat makes Nomad start an empty node elsewhere, and stop the node that has
     # the data. With it, Nomad waits for the machine until lost_after has passed. To give a machine up sooner:
     #   nomad operator api -X POST /v1/node/MACHINE_ID/purge
-    # Then wait for three copies, and run `kvnode remove`. See deploy/docs/nomad.md#giving-a-machine-up.
+    # Then wait for three copies, and run `kvnode remove`. See deploy/docs/nomad.md#abandoning-a-machine.
     disconnect {
       lost_after = "6h"
       replace    = false

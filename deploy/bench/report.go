@@ -116,8 +116,8 @@ func (b *bench) headlineTable(results []result) string {
 	text += "\n| --- |" + strings.Repeat(" ---: |", len(columns)) + "\n"
 	row := func(name string, r result, of func(figures) float64) string {
 		line := "| " + name + " |"
-		for _, main := range columns {
-			switch i := b.headlineColumn(main, r.workload); {
+		for _, i := range columns {
+			switch {
 			case r.failed[i]:
 				line += " failed |"
 			case len(r.rounds[i]) == 0:

@@ -46,7 +46,7 @@ func (l *quotaLoad) details() quantity {
 
 // writeCapacity writes the tables into a page, and the chart beside that page.
 func writeCapacity(page string, columns []capacityColumn) error {
-	text := capacityTable("Answers a second", columns, func(l *quotaLoad) string {
+	text := capacityTable("Responses per second", columns, func(l *quotaLoad) string {
 		if l.cluster.leader == nil {
 			return count(l.rate())
 		}
@@ -125,7 +125,7 @@ text { fill: #e6edf3 }
 .other { fill: #6e7681 }
 }
 </style>
-<text class="heading" y="20">Answers a second, with %.0f %% of a CPU for each server</text>
+<text class="heading" y="20">Responses per second, with %.0f %% of a CPU for each server</text>
 <text class="note" y="42">Consul and etcd have the better of 3 and 5 servers. Each panel has its own scale.</text>
 %s</svg>
 `, 2*panelWidth-20, top+(len(columns[0].cells)+1)/2*panelHeight-12, 100*quotaCores, body.String())

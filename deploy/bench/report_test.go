@@ -59,13 +59,13 @@ func TestHeadlineHasOnlyItsRowsAndColumns(t *testing.T) {
 	}
 }
 
-func TestHeadlineComparesStreamsWithAConnectionEach(t *testing.T) {
+func TestHeadlineHasOneSetupOfEtcd(t *testing.T) {
 	b := &bench{systems: []system{{name: "ringkv"}, {name: "Consul KV"}, {name: "etcd", grpc: true},
 		{grpc: true, apart: true, variant: true}}}
 	text := b.headlineTable([]result{{workload{name: "stream", what: "watch-stream", headline: true}, [][]figures{
-		{{rate: 1, cpu: 10 * time.Microsecond}}, nil, {{rate: 2}}, {{rate: 3, cpu: 30 * time.Microsecond}}}, nil}})
-	if !strings.Contains(text, "| stream | 1 | – | 3 |") || !strings.Contains(text, "| 10 | – | 30 |") {
-		t.Errorf("headlineTable():\n%s\nwant the rate and the CPU time of the first and the last system", text)
+		{{rate: 1, cpu: 10 * time.Microsecond}}, nil, {{rate: 2, cpu: 20 * time.Microsecond}}, {{rate: 3}}}, nil}})
+	if !strings.Contains(text, "| stream | 1 | – | 2 |") || !strings.Contains(text, "| 10 | – | 20 |") {
+		t.Errorf("headlineTable():\n%s\nwant the rate and the CPU time of the systems that are not variants", text)
 	}
 }
 

@@ -143,15 +143,6 @@ func (b *bench) mainSystems() (columns []int) {
 	return columns
 }
 
-// headlineColumn returns the column whose figure the project's README shows for one of mainSystems. Each stream of
-// ringkv has a connection of its own, so etcd's have, too.
-func (b *bench) headlineColumn(main int, w workload) int {
-	if w.what == "watch-stream" && b.systems[main].grpc {
-		return slices.IndexFunc(b.systems, func(s system) bool { return s.apart })
-	}
-	return main
-}
-
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.
 func (b *bench) startConsul() (system, error) {
 	servers, err := startConsulServers(b.dir, &b.processes)

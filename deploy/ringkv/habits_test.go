@@ -51,7 +51,7 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		}
 
 		s.run(2, "no -f: use -replace", "ringkv cp -rf app new")
-		s.run(0, "no backup.*ringkv backup", "ringkv cp -q -r -yes app/ s3://bucket/app/")
+		s.run(0, "not a backup.*ringkv backup", "ringkv cp -q -r -yes app/ s3://bucket/app/")
 		s.run(1, "ringkv mv -r app/NAME/ NAME/", "ringkv mv -r app/ /")
 		s.run(2, "ringkv mv -r app/NAME/ NAME/", "ringkv mv -r app/ ''")
 		s.run(1, "as DEST: db", "ringkv mv app/db /")

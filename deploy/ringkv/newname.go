@@ -53,7 +53,7 @@ func nameWarning(key string, hasValue bool) string {
 	switch general := keyname.Warning(key); {
 	case urlScheme.MatchString(key):
 		return fmt.Sprintf("%s… looks like a URL, but names keys in this cluster: nothing is stored anywhere else, "+
-			"so this is no backup. For that, use ringkv backup", urlScheme.FindString(key))
+			"so this is not a backup. For that, use ringkv backup", urlScheme.FindString(key))
 	case general != "":
 		return general
 	case hasValue && strings.HasSuffix(key, "/"):

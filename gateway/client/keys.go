@@ -44,7 +44,7 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 }
 
 // List returns the keys of a folder and its subfolders that the token may read, sorted and with their values. "app"
-// means "app/", and "" all keys. A list is no snapshot. For a folder that may not fit into memory, use ListPage.
+// means "app/", and "" all keys. A list is not a snapshot. For a folder that may not fit into memory, use ListPage.
 //
 // In place of an empty list, it returns an error if keys may be hidden from the token or are still in Consul, or if the
 // folder exists only without its leading slash.

@@ -58,7 +58,7 @@ func (s *server) sendSnapshot(ctx context.Context, w http.ResponseWriter, pages 
 		return clientError(err)
 	case after != before:
 		return httpapi.Overloaded.WithDetail("a transaction has changed keys that a wrong clock has dated " +
-			"in the future, so this log is no snapshot: try again")
+			"in the future, so this log is not a snapshot: try again")
 	}
 	return nil
 }

@@ -3,7 +3,7 @@
 //	GET /list/app/
 //	{"success":true,"keys":[{"key":"app/limit","version":"000cdd…","size":2}],"folders":["app/db/"]}
 //
-// Gateways and nodes serve the route alike. A list is no snapshot and doesn't wait for changes: package stream does
+// Gateways and nodes serve the route alike. A list is not a snapshot and doesn't wait for changes: package stream does
 // both. Consul's lists are in package consulkv.
 //
 // Start reading at serve. request.go parses the parameters, scan.go finds the names, and page.go encodes them.

@@ -46,7 +46,7 @@ func TestAStreamOfOneKey(t *testing.T) {
 		g.put("app/a", "2")
 		c.want("app/a=2")
 		if !c.resume(g, "app/a?single&once&snapshot&").want("").End.Snapshot {
-			t.Error("the read of a key is no snapshot")
+			t.Error("the read of a key is not a snapshot")
 		}
 		g.put("app/a", "3")
 		c.resume(g, "app/a?single&once&").want("reset app/a=3")

@@ -83,7 +83,7 @@ func check(ctx context.Context, from Source, seen func(string), keep io.Writer) 
 	case errors.Is(err, errExport):
 		return Contents{}, fmt.Errorf("%s in %s %w", from.Name, from.Place, err)
 	case isOtherFormat:
-		return Contents{}, fmt.Errorf("%s in %s is no backup as ringkv backup writes it: %w", from.Name, from.Place,
+		return Contents{}, fmt.Errorf("%s in %s is not a backup as ringkv backup writes it: %w", from.Name, from.Place,
 			otherFormat)
 	case err != nil:
 		return Contents{}, &damageError{from, err}

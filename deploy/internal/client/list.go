@@ -66,8 +66,8 @@ func (l *Lister) Each(ctx context.Context, do func(name string) error) error {
 
 // page passes on the names of one page. Consul, for keys that are kept there, sends all in one.
 func (l *Lister) page(ctx context.Context, do func(name string) error) error {
-	// Only Consul's API has lists. For a prefix that it can't express, such as "app/.", a shorter one
-	// is listed, and pass drops the other names.
+	// Only Consul's API also lists the keys that are in Consul. For a prefix that it can't express, such as "app/.",
+	// a shorter one is listed, and pass drops the other names.
 	prefix := l.Prefix
 	for !IsConsulName(prefix) {
 		prefix = prefix[:len(prefix)-1]

@@ -101,7 +101,7 @@ paths:
       summary: List the keys and subfolders of a folder
       description: |
         Returns one page, in the order of the names' bytes. `/list/app` means `/list/app/`, and a folder without keys is
-        an empty list. A list is no snapshot, so a page may show a part of a transaction. Without `values`, the cost of
+        an empty list. A list is not a snapshot, so a page may show a part of a transaction. Without `values`, the cost of
         a page depends on the size of neither the values nor the subfolders.
 
         A subfolder is listed if the token may read a key in it. As in Consul, a client without a token isn't told that
@@ -402,7 +402,7 @@ paths:
       tags: [backup]
       summary: Export keys
       description: >-
-        An export is no snapshot: each key is as it was at some moment during the request. /at/{time}/export and /watch/
+        An export is not a snapshot: each key is as it was at some moment during the request. /at/{time}/export and /watch/
         have snapshots. To resume an export, send the key of the last complete line as `after`. The token must be
         allowed to read all keys with the prefix.
       parameters:

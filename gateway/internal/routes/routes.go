@@ -1,6 +1,6 @@
 // Package routes mounts all routes of a gateway that serve keys, and connects each to the migration, which knows
 // whether a key belongs to Consul or to ringkv. The gateway and the tests of the migration both call Mount, so the
-// tests see the wiring that is shipped. The routes for status, health and metrics are in package main.
+// tests see the wiring that is shipped. The routes for status, health and metrics are in package server.
 package routes
 
 import (

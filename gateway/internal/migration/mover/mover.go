@@ -235,7 +235,8 @@ func (m *mover) checkCluster(ctx context.Context) error {
 	}
 	if len(others) > 0 {
 		err = m.obstacle(refuse("%d of the gateways, such as %s, don't have -from-consul '%.100s', so their "+
-			"clients would miss the move: restart them with it. ringkv folders names all", len(others),
+			"clients would miss the move: restart them with it. ringkv folders names all. If one has died "+
+			"together with its Consul agent, run consul force-leave for that agent", len(others),
 			problem.Quote(others[0], 2*problem.ShortName), m.fromConsul(ctx)))
 	}
 	if err != nil || m.split {
