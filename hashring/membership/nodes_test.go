@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 )
@@ -332,5 +333,17 @@ func TestASaturatedProgramWaitsLongerForNodes(t *testing.T) {
 				t.Errorf("with a lag of %v: %s, want silent = %v", lag, shown(n.Snapshot()), want)
 			}
 		})
+	}
+}
+
+func TestANodeCountsOnceWithSeveralAgents(t *testing.T) {
+	current := Entry{Member: placement.Member{Member: hashring.Member{ID: "a"}, Addr: "a:1", Key: "new"}, Created: 1}
+	orphaned, stale := current, current
+	orphaned.Failing = true // its agent has just died
+	stale.Failing, stale.expired, stale.Key, stale.Created = true, true, "old", 2
+	for _, entries := range [][]Entry{{current, current}, {stale, current}, {stale, orphaned}} {
+		if members, warnings := newest(entries); len(members) != 1 || members[0].Key != "new" || len(warnings) > 0 {
+			t.Errorf("newest(%+v) = %+v, %q, want the current registration, and no warning", entries, members, warnings)
+		}
 	}
 }

@@ -103,6 +103,48 @@ func TestRolloutToTemplates(t *testing.T) {
 	}
 }
 
+// These changes would pass untested, or be taken back though they are good.
+func TestRolloutsBesideOtherEvents(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := NewCluster(t, Options{Nodes: 1, Replicas: 1})
+	c.store(t, "g1", load.KeySet{"app/pool": "old", "app/queue": "old"})
+	// The first machine never recovers from a bad value.
+	first := c.startMachine(t, "web-1", `{{key "app/pool"}}{{keyOrDefault "damage" ""}}`)
+	c.startMachine(t, "web-2", `{{key "app/pool"}}`)
+	c.startMachine(t, "web-3", `{{key "app/pool"}}`)
+	renderAll(t, "http://"+c.Address(t, "g1")+"/as/worker", `{{key "app/queue"}}`)
+	s := shell{T: t, c: c}.with("D="+t.TempDir(), "CONSUL_HTTP_ADDR="+c.Consul.Addr)
+	s.run(3, "no machine of web reads app/queue", "printf bad >$D/queue; ringkv apply -yes -rollout web -hold 1s $D app/")
+
+	inFirstWave := func(value, flag, files string, meanwhile func()) (result string) {
+		var driver sync.WaitGroup
+		defer driver.Wait()
+		driver.Go(func() { result = c.rollOut(t, value, flag) })
+		awaitEqual(t, "the first machine's file", first, files)
+		meanwhile()
+		driver.Wait()
+		return result
+	}
+	if got := inFirstWave("new", "-hold=5s", "old new", func() {
+		if _, err := c.Consul.Client.Catalog().Register(&api.CatalogRegistration{Node: "web-3", SkipNodeUpdate: true,
+			Check: &api.AgentCheck{CheckID: api.NodeMaint, Name: "maintenance", Status: api.HealthCritical}}, nil); err != nil {
+			t.Fatal(err)
+		}
+		s.run(1, "rollouts -abort", "rm $D/queue; printf old >$D/pool; ringkv apply -yes $D app/")
+	}); got != "<nil>" {
+		t.Fatalf("a good value ends with %s", got)
+	}
+	got := inFirstWave("bad", "-grace=5s", "old new bad", func() { c.store(t, "g1", load.KeySet{"damage": "bad"}) })
+	if !strings.Contains(got, "still failing without the change: web-1") {
+		t.Fatalf("a bad value ends with %s", got)
+	}
+	if got := c.rollOut(t, "bad"); !strings.Contains(got, "have failed since: web-1") {
+		t.Errorf("its retry ends with %s", got)
+	}
+	c.expectKeys(t, "g1", "app/", load.KeySet{"app/pool": "new", "app/queue": "old"})
+}
+
 // runUntilCleanup runs a program, and stops it by a signal at the end of the test.
 func runUntilCleanup(t *testing.T, command process.Command, stop syscall.Signal) *process.Process {
 	command.Name, command.Log = filepath.Base(command.Path), filepath.Join(t.TempDir(), "log")

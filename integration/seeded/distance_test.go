@@ -2,22 +2,22 @@ package seeded
 
 import "testing"
 
-const zoneTests = "./integration/inprocess -tags=smallring,nomsgpack -run "
+const inProcessTests = "./integration/inprocess -tags=smallring,nomsgpack -run "
 
 // distanceBugs cost round trips or bytes between zones, or save them wrongly.
 var distanceBugs = []testedBug{
 	{bug{"read begins at any replica", "gateway/coordinator/register.go",
 		"distance.NearestFirst(o.distances,", "distance.NearestFirst(nil,"},
-		zoneTests + "TestNoReadWaitsForAFarZone"},
+		inProcessTests + "TestNoReadWaitsForAFarZone"},
 	{bug{"far node counts as silent", "gateway/wire/timeouts.go", "silentAfter + n.pool.RoundTrip(n.node)", "silentAfter"},
-		zoneTests + "TestAFarNodeDoesNotCountAsSilent"},
+		inProcessTests + "TestAFarNodeDoesNotCountAsSilent"},
 	{bug{"new replica copies from any holder", "node/replica/copy.go", "= r.nearestHolder(d)", "= d.Holder"},
-		zoneTests + "TestAJoiningNodeTakesValues"},
+		inProcessTests + "TestAJoiningNodeTakesValues"},
 	{bug{"lease is renewed after the write", "gateway/internal/migration/follower/lease.go",
 		"poll.Wake(f.lease.wanted)", "_ = poll.Wake"},
-		zoneTests + "TestRoundTripsAndBytes/150ms"},
+		inProcessTests + "TestRoundTripsAndBytes/150ms"},
 	{bug{"one zone wins each contended write", "gateway/coordinator/latch.go", "p.awaitTurn()", ""},
-		zoneTests + "TestEachZoneWins"},
+		inProcessTests + "TestEachZoneWins"},
 	{bug{"waiter loses to a session that has ended", "gateway/consulkv/sessions.go",
 		"write); err != nil || t.unconfirmed == nil {", "write); true {"},
 		"./gateway/consulkv -run TestAWaiterFinds"},
