@@ -2,6 +2,7 @@ package server
 
 import (
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"testing"
 )
@@ -9,6 +10,7 @@ import (
 // TestReserveCountsAsLiving: the garbage collector waits until the heap is twice the reserve.
 func TestReserveCountsAsLiving(t *testing.T) {
 	t.Setenv("GOGC", "")
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the node of an earlier test may have lowered it
 	reserved := reserve()
 	runtime.GC()
 	goal := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
