@@ -3,6 +3,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +27,7 @@ type program struct {
 }
 
 func programOf(e *api.ServiceEntry) program {
-	return program{e.Service.ID, e.Service.Address, e.Service.Port}
+	return program{cmp.Or(e.Service.Meta["node_id"], e.Service.ID), e.Service.Address, e.Service.Port}
 }
 
 // isCurrent reports whether a live agent gets the program's heartbeats for this registration.
