@@ -174,8 +174,9 @@ func TestOtherZonesTakeOverFromANearNodeThatHangs(t *testing.T) {
 }
 
 func TestOtherZonesTakeOverAList(t *testing.T) {
-	for nodes, trips := range map[int]time.Duration{3: 5, 6: 4} {
-		for _, keys := range []int{10, 200} {
+	for _, nodes := range []int{3, 6} {
+		// A list reads a few missing values singly, which can take one more round trip than asking for all again.
+		for keys, trips := range map[int]time.Duration{10: 5, 200: 4} {
 			t.Run(fmt.Sprint(nodes, " nodes, ", keys, " keys"), func(t *testing.T) {
 				withRegion(t, nodes, inprocess.Apart(apart), func(r region) {
 					r.fill("a/", keys)
