@@ -165,13 +165,16 @@ func TestMentionsOfTheManualLeadSomewhere(t *testing.T) {
 func TestReleasedAnchorsStay(t *testing.T) {
 	for _, target := range []string{
 		"deploy/README.md#when-something-is-wrong",
+		"deploy/docs/installation.md#kubernetes",
 		"deploy/docs/limits.md#sizing",
 		"deploy/docs/locks.md#sessions-of-remote-clients",
+		"deploy/docs/nomad.md#abandoning-a-machine",
 		"deploy/docs/nomad.md#giving-a-machine-up",
 		"deploy/docs/nomad.md#removing-a-node",
 		"deploy/docs/nomad.md#upgrading",
 		"deploy/docs/troubleshooting.md#client-errors",
 		"deploy/docs/troubleshooting.md#crashes",
+		"deploy/docs/versions.md#rolling-upgrade",
 	} {
 		if err := checkLink(t, filepath.Join(root, "README.md"), target); err != nil {
 			t.Errorf("a release links to %s: %v", target, err)

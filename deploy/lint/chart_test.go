@@ -3,6 +3,7 @@ package lint
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	core "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
 )
 
 // `make chart` renders these files.
@@ -89,17 +91,60 @@ func checkNodePod(t *testing.T, pod core.PodSpec) {
 	}
 }
 
-// Applying the manifest over the released one keeps the cluster, its data, its Consul agents, and whom it trusts.
+// Applying a rendering over the released one keeps the cluster, its data, its Consul, and whom it trusts.
 func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
-	m, released := decodeManifest(t, readFile(t, hostAgentsFile)), decodeManifest(t, readFile(t, "testdata/acfa3fe3.yaml"))
+	for released, today := range map[string]string{
+		"testdata/acfa3fe3.yaml":            hostAgentsFile,
+		"testdata/3e82f80d/kubernetes.yaml": hostAgentsFile,
+		"testdata/3e82f80d/defaults.yaml":   defaultsFile,
+		"testdata/3e82f80d/secured.yaml":    securedFile,
+	} {
+		t.Run(released, func(t *testing.T) {
+			checkUpgrade(t, decodeManifest(t, readFile(t, released)), decodeManifest(t, readFile(t, today)))
+		})
+	}
+}
+
+// An upgrade with --reset-then-reuse-values takes today's defaults for all values that the user hasn't set.
+func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
+	today := flatValues(t, "../chart/values.yaml")
+	for name, want := range flatValues(t, "testdata/3e82f80d/values.yaml") {
+		wantEqual(t, "default of "+name, today[name], want)
+	}
+}
+
+// flatValues returns the values of a chart as JSON, by their paths.
+func flatValues(t *testing.T, file string) map[string]string {
+	text, err := yaml.YAMLToJSON(readFile(t, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	flat := map[string]string{}
+	var add func(path string, value json.RawMessage)
+	add = func(path string, value json.RawMessage) {
+		var members map[string]json.RawMessage
+		if json.Unmarshal(value, &members) != nil || len(members) == 0 {
+			flat[path] = string(value)
+		}
+		for name, member := range members {
+			add(path+"."+name, member)
+		}
+	}
+	add("", text)
+	return flat
+}
+
+func checkUpgrade(t *testing.T, released, m manifest) {
 	for app, old := range released.pods() {
 		pod, ok := m.pods()[app]
 		if !ok {
 			t.Fatalf("no pod has the label app: %s", app)
 		}
-		env := environmentOf(pod)
-		delete(env, "RINGKV_STOP_WAIT") // the only new variable
-		wantEqual(t, "variables of "+app, env, environmentOf(old))
+		env, oldEnv := environmentOf(pod), environmentOf(old)
+		if oldEnv["RINGKV_STOP_WAIT"] == "" {
+			delete(env, "RINGKV_STOP_WAIT") // the only variable that 0.7 lacks
+		}
+		wantEqual(t, "variables of "+app, env, oldEnv)
 		wantEqual(t, "volumes of "+app, pod.Volumes, old.Volumes)
 		wantEqual(t, "affinity of "+app, pod.Affinity, old.Affinity)
 		wantEqual(t, "user of "+app, *pod.SecurityContext.RunAsUser, *old.SecurityContext.RunAsUser)

@@ -26,7 +26,7 @@ var recordWith = flag.String("record-with", "", "`directory` with the programs o
 var varying = regexp.MustCompile(`\b[0-9a-f]{16}-[0-9a-f]{16}\b|\d{8}T\d{6}Z|` +
 	`(\d{4}-\d\d-\d\d[T ])?\d\d:\d\d:\d\d(\.\d+)?([+-]\d\d:\d\d)?|[\d.]+ s\b| {2,}`)
 
-// Scripts read the standard output and the exit status of commands. The transcript is that of the released programs.
+// Scripts read the standard output and the exit status of commands. The transcripts are those of released programs.
 func TestAScriptOfTheLastRelease(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -53,9 +53,15 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := os.ReadFile(transcript)
-	if err != nil || !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
-		t.Errorf("the output differs from %s (%v):\n%s\nstandard error:\n%s", transcript, err, out, &remarks)
+	transcripts, err := filepath.Glob("testdata/script-*.txt")
+	if err != nil || !slices.Contains(transcripts, transcript) {
+		t.Fatalf("%s is missing (%v): write it with -record-with", transcript, err)
+	}
+	for _, name := range transcripts {
+		want, err := os.ReadFile(name)
+		if err != nil || !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
+			t.Errorf("the output differs from %s (%v):\n%s\nstandard error:\n%s", name, err, out, &remarks)
+		}
 	}
 }
 

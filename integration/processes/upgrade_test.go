@@ -23,7 +23,8 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "acfa3fe3"
+	lastRelease   = "3e82f80d"
+	beforeTerms   = "acfa3fe3" // the last one without earlier terms in the states of slots
 	beforeMarks   = "33f96a0e" // the last one without high-water marks and polls of change feeds
 	beforeReserve = "262088aa" // the last one without the reserve of disk space, and with history only in JSON
 	beforeLocks   = "3b7a25c"  // the last one without locks and transactions

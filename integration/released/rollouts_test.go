@@ -31,4 +31,5 @@ func (c *cluster) rollout(t *testing.T) {
 	for _, line := range []string{"rollouts", "rollouts -json", "rollouts -abort -json staged/", "rollouts -abort nothing/"} {
 		c.ringkv(t, t.TempDir(), line, line)
 	}
+	send("POST /rollouts/staged/?dry-run PLAN again", "POST /rollouts/staged/?dry-run "+plan)
 }
