@@ -3,7 +3,7 @@
 NODES ?= 3
 CONSUL_IMAGE ?= hashicorp/consul:1.22.3
 export CONSUL_IMAGE
-# The version is the number in the source with the commit, such as 0.8.0-dev+b74dc93, as after a plain
+# The version is the number in the source with the commit, such as 0.9.0-dev+b74dc93, as after a plain
 # `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
 NUMBER := $(shell sed -n 's/^const number = "\(.*\)"/\1/p' gateway/settings/version.go)
 COMMIT := $(shell git describe --always --dirty --abbrev=7 --exclude '*' 2>/dev/null)
@@ -28,11 +28,9 @@ COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-comp
 # The programs and tests find here what was built. A Consul that is installed comes first.
 export PATH := $(PATH):$(CURDIR)/bin
 
-.PHONY: help demo run build programs consul test verify integration soak seeded containers bench scale lint up down \
-	clean etcd packages apidiff process unit modules vulnerabilities
-ifndef TOGETHER
+.PHONY: help demo run build programs consul integration timing soak seeded containers bench scale lint static up down \
+	clean etcd apidiff process unit modules vulnerabilities
 .NOTPARALLEL:
-endif
 
 help: ## list the targets
 	@sed -n 's/^\([a-z]*\):.*## /  make \1	/p' $(MAKEFILE_LIST) | expand -t 20
@@ -81,67 +79,72 @@ export TEST_TARGET = $@
 SMALL_RING := -tags smallring,nomsgpack
 # Real clusters wait for much of the time, so three run at once. Some of these tests run make themselves.
 CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
-CLUSTER_DIRS := integration/containers integration/processes
+CLUSTER_DIRS := ./integration/containers ./integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
+# $(call CALLERS,FUNCTION PACKAGES) selects the tests that call a function of package tier.
+CALLERS = $$(go run ./integration/tier/callers $(1))
+LAST_RELEASE := 3e82f80d
+# The first seed of what looks for new bugs is the time. FROM= names another.
+FROM := $(shell date +%s)
 
-.PHONY: test-long real-time-packages side-by-side long-clusters long-fake-time race race-build timing
-test: ## prove what the README promises, with Go alone
+.PHONY: test ci verify test-long ci-packages ci-clusters race verify-packages verify-clusters
+test: ## while you work: test each guarantee with Go alone; 3 minutes
 	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
-test-long: consul ## run all tests on the real ring, with Consul and containers, and then the race detector
-	@$(LIST_SKIPPED) $(MAKE) --no-print-directory real-time-packages side-by-side race
+# What CI runs has fixed seeds, so that the same source gets the same answer.
+ci: static test ci-packages race ci-clusters ## before you push: what CI runs, with Consul and Docker; 25 minutes
 
-verify: test test-long ## make test, then make test-long
+verify: ci verify-packages verify-clusters vulnerabilities ## after a change of protocol or store: all tests; an hour
 
-# These packages wait for nothing, so make test-long runs them beside the real clusters.
-FAKE_TIME := ./gateway/internal/migration ./integration/inprocess ./gateway/coordinator ./node/repair
+test-long: ci-packages race ci-clusters verify-packages verify-clusters
 
-packages: real-time-packages
-	TEST_LONG=1 $(TEST) -timeout 60m $(FAKE_TIME)
-
-real-time-packages: consul
-	TEST_LONG=1 $(TEST) -timeout 60m -p 3 $(filter-out $(FAKE_TIME),$(SLOWEST)) \
-		$$(go list ./... | grep -vx -e ringkv/integration/simulation $(FAKE_TIME:./%=-e ringkv/%))
-
-# Neither of the two may have a prerequisite: make could then start it only after the other has ended.
-side-by-side: consul
-	$(MAKE) --no-print-directory -j 2 TOGETHER=1 long-clusters long-fake-time
-
-long-clusters:
-	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS:%=./%)
-
-# These need only CPU, and take what the real clusters leave of it. Each seed of the simulation is another history
-# of a whole cluster, in fake time. On the repeating runtime, a seed that fails does so again. The commit decides
-# which twentieth of the known bugs is planted.
-IDLE := nice -n 19
-SEEDS := 24
-long-fake-time:
-	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m $(FAKE_TIME)
-	$(IDLE) $(TEST) -timeout 60m $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 7
-	TEST_LONG=1 $(IDLE) $(TEST) -timeout 60m ./integration/simulation -seeds $(SEEDS) -stuck 30m
-	$(IDLE) $(TEST) -timeout 60m ./integration/simulation -run '^TestSimulation$$' -runtime repeating \
-		-seeds 150 -regressions -stuck 30m
-	$(IDLE) $(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 \
-		-offset 0x$(or $(shell git rev-parse --short=7 HEAD 2>/dev/null),0)
-	$(IDLE) $(MAKE) --no-print-directory race-build
+# Each seed of the simulation is another history of a whole cluster, in fake time. On the repeating runtime, a seed that
+# fails does so again. The other tests that need more than Go run with the race detector.
+ci-packages: consul
+	$(TEST) -timeout 30m $(SMALL_RING) -p 3 $(call CALLERS,Long ./...)
+	$(TEST) -timeout 30m -p 3 $(call CALLERS,RealRing ./...)
+	$(TEST) -timeout 30m -p 3 ./integration ./integration/released ./integration/fakeconsul
+	$(TEST) -timeout 30m ./integration/simulation -run '^TestSimulation$$' -runtime repeating -seeds 150 -stuck 30m
 
 # With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
 # It finds races by the missing order between goroutines, so one thread will do. It needs cgo, but the
 # programs that tests build don't.
-RACED := $$(go list $(SMALL_RING) ./... | grep -vE '^ringkv/integration(/|$$)') ./integration/inprocess
-race:
-	CGO_ENABLED=1 $(TEST) $(SMALL_RING) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0' $(SLOWEST) $(RACED)
+RACE := CGO_ENABLED=1 $(TEST) $(SMALL_RING) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0'
+race: consul
+	$(RACE) $(SLOWEST) $$(go list $(SMALL_RING) ./... | grep -vE '^ringkv/integration(/|$$)')
 
-race-build:
-	CGO_ENABLED=1 go list $(SMALL_RING) -race -test -deps -export $(RACED) >/dev/null
+# CI runs these long tests of real clusters. TestCIHasATestOfEachPromise compares them with integration/README.md.
+CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMachines TestAnEvictionFillsNoDisk \
+	TestARunawayWriterIsNoOutage TestAScriptOfTheLastRelease TestChangesWakeWaitingClients TestConsulsOwnTests \
+	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestOnlyPeersSpeakToNodes TestPackage TestPowerCutsLoseNothing \
+	TestReadsAndWritesSurviveWhileTheRingChanges TestRequestsGoOnWithoutConsul TestRolloutToTemplates \
+	TestTheTutorialIsRight TestTokensInDetail TestUpgrade/$(LAST_RELEASE) TestWrongClocks
+CI_CLUSTER_PATTERN := '$(subst $() ,|,$(CI_CLUSTER_TESTS:%=^%$$))'
+ci-clusters: consul
+	$(CLUSTERS) $(CLUSTER_DIRS)
+	$(CLUSTERS) $(CLUSTER_DIRS) -run $(CI_CLUSTER_PATTERN)
 
-integration: consul long-clusters ## run all tests with real containers and processes: about 20 minutes
+# These look for new bugs: on the real ring, on Go's stock runtime, and with a new seed. That seed also decides which
+# twentieth of the known bugs is planted.
+verify-packages: consul
+	TEST_LONG=1 TEST_SEED=$(FROM) $(TEST) -timeout 60m -p 3 ./integration/inprocess $(SLOWEST) \
+		$$(go list ./... | grep -vx -e ringkv/integration/simulation -e ringkv/integration/released)
+	TEST_LONG=1 $(TEST) -timeout 60m ./integration/simulation -runtime stock -seeds 0 -regressions -stuck 30m
+	$(TEST) -timeout 60m $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 7
+	$(RACE) ./integration/inprocess
+	$(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 -offset $(FROM)
+
+verify-clusters: consul
+	TEST_SEED=$(FROM) $(CLUSTERS) $(call CALLERS,Long $(TAGS) $(CLUSTER_DIRS)) -skip $(CI_CLUSTER_PATTERN)
+
+integration: consul ## run all tests with real containers and processes: about 20 minutes
+	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS)
 
 timing: consul ## run them one at a time and assert real times, too; needs an idle machine
-	TEST_LONG=1 TEST_TIMING=1 $(CLUSTERS) -parallel 1 $(CLUSTER_DIRS:%=./%)
+	TEST_LONG=1 TEST_TIMING=1 $(CLUSTERS) -parallel 1 $(CLUSTER_DIRS)
 
 containers: consul ## break containers, their disks and their network
 	TEST_LONG=1 $(CLUSTERS) ./integration/containers
@@ -155,8 +158,7 @@ tools: consul ## run Patroni and Terraform on ringkv
 		-args -tools $(CURDIR)/bin/tools
 
 MINUTES ?= 60
-# The first seed is the time, so that each soak tries new ones. FROM= names another.
-FROM := $(shell date +%s)
+soak: export TEST_SEED = $(FROM)
 soak: consul ## run new seeds of the simulation and the models, then real faults and the drill for MINUTES=60 each
 	$(TEST) -timeout 0 ./integration/simulation -run '^TestSimulation$$' -runtime stock -from $(FROM) -seeds 500
 	$(TEST) -count=1 -timeout 0 $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 1
@@ -193,7 +195,6 @@ reference: ## regenerate deploy/docs/reference.md from the programs' help and me
 # deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
 # apidiff exits with status 0 whatever it finds, so its output decides. It also reports a main package
 # that has moved, though nobody can import one.
-LAST_RELEASE := acfa3fe3
 apidiff:
 	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/exp/cmd/apidiff
 	bin/lint/apidiff -m -w bin/lint/api.zip ringkv
@@ -207,14 +208,18 @@ apidiff:
 	@bin/lint/apidiff -m deploy/lint/api/$(LAST_RELEASE).zip bin/lint/api.zip 2>&1 | sed -n 's/^- \(.*\): added$$/\1/p' | \
 		while read -r name package; do echo "  $$name $$package"; test -z "$$package" || go doc -short $$package | sed 's/^ */      /'; done
 
+lint: static vulnerabilities ## check format, vet, staticcheck, errcheck, Go API, go.mod, manifests, links, vulnerabilities
+
 # ST1005 wants errors to begin with a small letter. Consul has a capital one.
-lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files, manifests, links, known vulnerabilities
+# The linters would spend much of their time collecting garbage.
+static: export GOGC = 300
+static: apidiff
 	@files=$$(gofmt -l .); test -z "$$files" || { echo "gofmt -w these:" $$files >&2; exit 1; }
 	$(TEST) -count=1 ./integration/seeded -quotations
 	$(TEST) -count=1 ./integration -run '^Test(DocumentsAreUpToDate|MentionsOfTheManual|ReleasedAnchors)'
 	go vet $(TAGS) ./...
 	go vet $(SMALL_RING) ./hashring ./integration/tier
-	cd deploy/lint && go build -o ../../bin/lint/ tool
+	cd deploy/lint && go build -o ../../bin/lint/ honnef.co/go/tools/cmd/staticcheck github.com/kisielk/errcheck
 	bin/lint/staticcheck -checks inherit,-ST1005 $(TAGS) ./...
 	bin/lint/errcheck $(TAGS) -ignoretests -exclude deploy/lint/errcheck.txt ./...
 	cd deploy/bench/etcd && go vet . && ../../../bin/lint/staticcheck . && ../../../bin/lint/errcheck .
@@ -224,7 +229,11 @@ lint: apidiff ## check format, vet, staticcheck, errcheck, Go API, go.mod files,
 	@for m in . deploy/consul deploy/bench/etcd deploy/lint deploy/package integration/clients \
 		integration/clients/generated; do \
 		(cd $$m && go mod tidy -diff) || exit; done
-	@# Exit status 3 means that something was found. Any other error is a database out of reach.
+
+# The database changes from day to day, so CI doesn't ask it. Exit status 3 means that something was found. Any other
+# error is a database out of reach.
+vulnerabilities:
+	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/vuln/cmd/govulncheck
 	@report=$$(bin/lint/govulncheck ./... 2>&1); case $$? in 0) ;; 3) echo "$$report" >&2; exit 1;; \
 	*) echo "GOVULNCHECK DID NOT RUN: $$(echo "$$report" | tail -1)";; esac
 
@@ -243,7 +252,6 @@ process: integration
 short-clusters: integration
 unit modules: test
 short-simulation: test
-vulnerabilities: lint
 
 clean: ## remove bin/ and data/: what was built, and what `make run` and `make demo` stored
 	rm -rf bin data

@@ -1,8 +1,6 @@
 package inprocess_test
 
 import (
-	"cmp"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -22,15 +20,12 @@ import (
 	"ringkv/integration/tier"
 )
 
-var diarySeed = flag.Uint64("diary-seed", 0, "`seed` of the writes of TestThePastIsWhatItWas; 0 takes a random one")
-
 // The past is what clients were told, though compaction has replaced most files since. After an
 // undo to some time, all keys are what they were then.
 func TestThePastIsWhatItWas(t *testing.T) {
 	t.Parallel()
 	o := inprocess.Options{Gateways: 2, NodeArgs: []string{"RINGKV_FAULT_SEGMENT_BYTES=65536"}}
-	seed := cmp.Or(*diarySeed, rand.Uint64())
-	t.Logf("-diary-seed %d", seed)
+	seed := tier.Seed(t)
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) { readAndUndoDiary(t, c, rand.New(rand.NewPCG(seed, 0))) })
 }
 

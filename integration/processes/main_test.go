@@ -69,7 +69,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"ringkv/integration/tier"
 )
@@ -77,7 +76,7 @@ import (
 var (
 	rounds  = flag.Int("rounds", 1, "how many `rounds` of repeated faults there are")
 	minutes = flag.Int("minutes", 0, "`minutes` for which random faults go on")
-	seed    = flag.Uint64("seed", 0, "`seed` of what is random; 0 takes one from the clock")
+	seed    = flag.Uint64("seed", 0, "`seed` of what is random; 0 takes that of tier.Seed")
 )
 
 // What this program tells itself when it starts itself again.
@@ -233,7 +232,7 @@ func newRandom(t testing.TB) *rand.Rand {
 	t.Helper()
 	s := *seed
 	if s == 0 {
-		s = uint64(time.Now().UnixNano())
+		s = tier.Seed(t)
 	}
 	t.Logf("-seed %d", s)
 	return rand.New(rand.NewPCG(s, 0))

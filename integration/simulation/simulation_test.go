@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"flag"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"testing"
@@ -22,7 +23,8 @@ var (
 	onlyBank    = flag.Bool("bank", false, "run only the one seed in six whose users write several keys at once")
 	digest      = flag.Bool("digest", false, "print a digest of each trace")
 	runtimeName = flag.String("runtime", "", "the Go `runtime` to run seeds on: stock, or repeating, which gives a "+
-		"seed the same trace each time but takes minutes to build at first (default repeating with -seed, else stock)")
+		"seed the same trace each time but takes minutes to build at first (default repeating with -seed or CI=true, "+
+		"else stock)")
 	histories  = flag.String("histories", "../../bin/simulation", "the `directory` for the histories of failed runs")
 	judgeFile  = flag.String("judge", "", "run no seed, but let the oracle judge the history in this `file` again")
 	reportFile = flag.String("report", "", "for the test's own processes: run -seed, and report to this `file`")
@@ -54,7 +56,7 @@ func TestSimulation(t *testing.T) {
 		withSlips.value, withStatus.value = "false", "false"
 	}
 	usual := stock
-	if *oneSeed != 0 {
+	if *oneSeed != 0 || os.Getenv("CI") == "true" {
 		usual = repeating
 	}
 	w, fallback := newWorker(t, cmp.Or(*runtimeName, usual))

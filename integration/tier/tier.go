@@ -1,16 +1,19 @@
 // Package tier lets a test say which runs it belongs to. Tests of every folder may import it, so it
 // imports nothing of ringkv.
 //
-//	tier.Long(t)          make test leaves the test to make test-long
+//	tier.Long(t)          make test leaves the test to make ci and make verify
 //	tier.Need(t, ...)     so does this, for a test that needs more than Go
 //	tier.RealRing(t)      and this, for a test that needs all 4,096 slots
 //	tier.SkipUnderRace(t) the test is too slow with the race detector
 //	tier.Limit(a, b)      make timing asserts the real time a; other runs allow b
+//	tier.Seed(t)          the same seed in each run, and a new one in make verify
 package tier
 
 import (
+	"cmp"
 	"flag"
 	"os"
+	"strconv"
 	"testing"
 	"time"
 )
@@ -36,6 +39,18 @@ func RealRing(t testing.TB) {
 	if smallRing {
 		t.Skip("it needs the real ring: leave out the build tag smallring")
 	}
+}
+
+// Seed returns the seed of a test that draws what it does: TEST_SEED, or else 1. So CI's answer depends only on the
+// source.
+func Seed(t testing.TB) uint64 {
+	t.Helper()
+	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("TEST_SEED"), "1"), 10, 64)
+	if err != nil {
+		t.Fatalf("TEST_SEED must be a number: %v", err)
+	}
+	t.Logf("TEST_SEED=%d", seed)
+	return seed
 }
 
 // UnderRace returns raced if the race detector is on, and otherwise usual. The detector makes a test about ten times

@@ -8,18 +8,16 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"time"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 )
 
 // isItLikeAMap does random things to the store and to a map, closes, opens, and compares.
 func isItLikeAMap(s *subject) {
-	seed := uint64(time.Now().UnixNano())
-	s.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(tier.Seed(s.T), 0))
 	s.open()
 	m := newModel()
 	for range 40 {

@@ -61,7 +61,8 @@ func TestCompactionSortsLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for version, keys := range [][]int{rand.Perm(300), rand.Perm(200)} { // 100 stay as they are
+	rng := rand.New(rand.NewPCG(1, 0))
+	for version, keys := range [][]int{rng.Perm(300), rng.Perm(200)} { // 100 stay as they are
 		for _, i := range keys {
 			r := record.Record{Key: scriptKey(i), Version: record.Version{HLC: uint64(version + 1)}}
 			if err := s.Apply(store.Batch{Records: []record.Record{r}}); err != nil {
