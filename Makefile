@@ -82,39 +82,48 @@ CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
 CLUSTER_DIRS := ./integration/containers ./integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
-# $(call CALLERS,FUNCTION PACKAGES) selects the tests that call a function of package tier.
+# $(call CALLERS,FUNCTION PACKAGES) selects the tests that call a function, such as tier.Long.
 CALLERS = $$(go run ./integration/tier/callers $(1))
 LAST_RELEASE := 3e82f80d
 # The first seed of what looks for new bugs is the time. FROM= names another.
 FROM := $(shell date +%s)
 
-.PHONY: test ci verify test-long ci-packages ci-clusters race verify-packages verify-clusters
+.PHONY: test ci verify test-long ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters race
 test: ## while you work: test each guarantee with Go alone; 3 minutes
 	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
 # What CI runs has fixed seeds, so that the same source gets the same answer.
-ci: static test ci-packages race ci-clusters ## before you push: what CI runs, with Consul and Docker; 25 minutes
+ci: static test ci-packages ci-race ci-clusters ## before you push: what CI runs, with Consul and Docker; 25 minutes
 
-verify: ci verify-packages verify-clusters vulnerabilities ## after a change of protocol or store: all tests; an hour
+verify: ci verify-packages verify-race verify-clusters vulnerabilities ## after a change of protocol or store: all tests; an hour
 
-test-long: ci-packages race ci-clusters verify-packages verify-clusters
+test-long: ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters
 
 # Each seed of the simulation is another history of a whole cluster, in fake time. On the repeating runtime, a seed that
-# fails does so again. The other tests that need more than Go run with the race detector.
+# fails does so again. make test has the first 24.
+ON_REAL_RING := ./integration ./integration/released ./integration/fakeconsul
 ci-packages: consul
-	$(TEST) -timeout 30m $(SMALL_RING) -p 3 $(call CALLERS,Long ./...)
-	$(TEST) -timeout 30m -p 3 $(call CALLERS,RealRing ./...)
-	$(TEST) -timeout 30m -p 3 ./integration ./integration/released ./integration/fakeconsul
-	$(TEST) -timeout 30m ./integration/simulation -run '^TestSimulation$$' -runtime repeating -seeds 150 -stuck 30m
+	$(TEST) -timeout 30m $(SMALL_RING) -p 3 \
+		$(call CALLERS,tier.Long+tier.Need $$(go list ./... | grep -vx $(ON_REAL_RING:./%=-e ringkv/%)))
+	$(TEST) -timeout 30m -p 3 $(call CALLERS,tier.RealRing ./...)
+	$(TEST) -timeout 30m -p 3 $(ON_REAL_RING)
+	$(TEST) -timeout 30m ./integration/simulation -run '^TestSimulation$$' -runtime repeating -from 25 -seeds 126 -stuck 30m
 
 # With fake time on several threads, the race detector itself may crash: https://go.dev/issue/78156.
 # It finds races by the missing order between goroutines, so one thread will do. It needs cgo, but the
 # programs that tests build don't.
 RACE := CGO_ENABLED=1 $(TEST) $(SMALL_RING) -timeout 40m -race -cpu 1 -p 3 -exec 'env CGO_ENABLED=0'
-race: consul
-	$(RACE) $(SLOWEST) $$(go list $(SMALL_RING) ./... | grep -vE '^ringkv/integration(/|$$)')
+# These packages have most of the state that goroutines share, and whole nodes and gateways run in the servers' tests.
+CI_RACED := ./gateway/coordinator ./node/server ./node/replica ./node/handoff ./gateway/server ./gateway/wire \
+	./gateway/watch ./gateway/internal/folders ./gateway/limits ./gateway/httpapi ./hashring/membership
+ci-race: consul
+	$(RACE) $(CI_RACED)
+
+verify-race: consul
+	$(RACE) ./integration/inprocess \
+		$$(go list $(SMALL_RING) ./... | grep -vEx -e 'ringkv/integration(/.*)?' $(CI_RACED:./%=-e ringkv/%))
 
 # CI runs these long tests of real clusters. TestCIHasATestOfEachPromise compares them with integration/README.md.
 CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMachines TestAnEvictionFillsNoDisk \
@@ -134,11 +143,10 @@ verify-packages: consul
 		$$(go list ./... | grep -vx -e ringkv/integration/simulation -e ringkv/integration/released)
 	TEST_LONG=1 $(TEST) -timeout 60m ./integration/simulation -runtime stock -seeds 0 -regressions -stuck 30m
 	$(TEST) -timeout 60m $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 7
-	$(RACE) ./integration/inprocess
 	$(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 -offset $(FROM)
 
 verify-clusters: consul
-	TEST_SEED=$(FROM) $(CLUSTERS) $(call CALLERS,Long $(TAGS) $(CLUSTER_DIRS)) -skip $(CI_CLUSTER_PATTERN)
+	TEST_SEED=$(FROM) $(CLUSTERS) $(call CALLERS,tier.Long $(TAGS) $(CLUSTER_DIRS)) -skip $(CI_CLUSTER_PATTERN)
 
 integration: consul ## run all tests with real containers and processes: about 20 minutes
 	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS)
@@ -249,6 +257,7 @@ down: ## stop what `make up` started; the data stays in Docker's volumes
 # These are names of earlier versions.
 .PHONY: short-clusters short-simulation
 process: integration
+race: ci-race verify-race
 short-clusters: integration
 unit modules: test
 short-simulation: test

@@ -1,9 +1,10 @@
-// Command callers prints the arguments with which go test runs only the tests that call a function of package tier,
-// directly or through helpers in their package's test files:
+// Command callers prints the arguments with which go test runs only the tests that call one of some functions,
+// directly or through helpers and fixtures:
 //
-//	go test $(go run ./integration/tier/callers RealRing ./...)
+//	go test $(go run ./integration/tier/callers tier.Long+tier.Need ./...)
 //
-// It goes by the names of functions and methods, so it may select too many tests, but never too few.
+// It goes by the names of functions and methods, so it may select too many tests. It misses a call that is only
+// in a method of another package's fixture, or in a variable.
 package main
 
 import (
@@ -27,10 +28,10 @@ var testName = regexp.MustCompile(`^(Test|Fuzz)`)
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: callers FUNCTION PACKAGE...")
+		fmt.Fprintln(os.Stderr, "usage: callers FUNCTION[+FUNCTION...] PACKAGE...")
 		os.Exit(2)
 	}
-	args, err := goTestArguments(os.Args[1], os.Args[2:])
+	args, err := goTestArguments(strings.Split(os.Args[1], "+"), os.Args[2:])
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "callers:", err)
 		os.Exit(1)
@@ -40,44 +41,80 @@ func main() {
 
 // A listedPackage is a part of what go list -json prints.
 type listedPackage struct {
-	ImportPath, Dir           string
-	TestGoFiles, XTestGoFiles []string
+	ImportPath, Name, Dir              string
+	GoFiles, TestGoFiles, XTestGoFiles []string
 }
 
-func goTestArguments(function string, patterns []string) ([]string, error) {
-	list := exec.Command("go", append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles"}, patterns...)...)
-	list.Stderr = os.Stderr
-	out, err := list.Output()
+func goTestArguments(functions, patterns []string) ([]string, error) {
+	tested, err := listPackages(patterns...)
 	if err != nil {
-		return nil, fmt.Errorf("go list: %w", err)
+		return nil, err
 	}
-	var packages, tests []string
-	for in := json.NewDecoder(bytes.NewReader(out)); in.More(); {
-		var p listedPackage
-		if err := in.Decode(&p); err != nil {
+	all, err := listPackages("-deps", "ringkv/...") // each package comes after those that it imports
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range all {
+		if !strings.HasPrefix(p.ImportPath, "ringkv/") {
+			continue
+		}
+		files, err := parse(p.Dir, p.GoFiles)
+		if err != nil {
 			return nil, err
 		}
-		var files []*ast.File
-		for _, name := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
-			file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
-			if err != nil {
-				return nil, err
-			}
-			files = append(files, file)
+		for _, fixture := range callersOf(functions, files) {
+			functions = append(functions, p.Name+"."+fixture)
 		}
-		if found := testsThatCall("tier."+function, files); len(found) > 0 {
+	}
+	var packages, tests []string
+	for _, p := range tested {
+		files, err := parse(p.Dir, slices.Concat(p.TestGoFiles, p.XTestGoFiles))
+		if err != nil {
+			return nil, err
+		}
+		found := slices.DeleteFunc(callersOf(functions, files), func(name string) bool { return !testName.MatchString(name) })
+		if len(found) > 0 {
 			packages = append(packages, p.ImportPath)
 			tests = append(tests, found...)
 		}
 	}
 	if len(tests) == 0 {
-		return nil, errors.New("no test calls tier." + function)
+		return nil, errors.New("no test calls " + functions[0])
 	}
 	return append(packages, "-run", "^("+strings.Join(tests, "|")+")$"), nil
 }
 
-// testsThatCall returns the sorted names of the tests from which a chain of mentions leads to function.
-func testsThatCall(function string, files []*ast.File) []string {
+func listPackages(args ...string) (packages []listedPackage, _ error) {
+	const fields = "-json=ImportPath,Name,Dir,GoFiles,TestGoFiles,XTestGoFiles"
+	list := exec.Command("go", append([]string{"list", fields}, args...)...)
+	list.Stderr = os.Stderr
+	out, err := list.Output()
+	if err != nil {
+		return nil, fmt.Errorf("go list: %w", err)
+	}
+	for in := json.NewDecoder(bytes.NewReader(out)); in.More(); {
+		var p listedPackage
+		if err := in.Decode(&p); err != nil {
+			return nil, err
+		}
+		packages = append(packages, p)
+	}
+	return packages, nil
+}
+
+func parse(dir string, names []string) (files []*ast.File, _ error) {
+	for _, name := range names {
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, file)
+	}
+	return files, nil
+}
+
+// callersOf returns the sorted names of the functions in files from which a chain of mentions leads to one of targets.
+func callersOf(targets []string, files []*ast.File) []string {
 	mentionedBy := map[string][]string{}
 	for _, file := range files {
 		for _, declaration := range file.Decls {
@@ -89,7 +126,7 @@ func testsThatCall(function string, files []*ast.File) []string {
 		}
 	}
 	callers := map[string]bool{}
-	for queue := []string{function}; len(queue) > 0; queue = queue[1:] {
+	for queue := slices.Clone(targets); len(queue) > 0; queue = queue[1:] {
 		for _, caller := range mentionedBy[queue[0]] {
 			if !callers[caller] {
 				callers[caller] = true
@@ -97,7 +134,7 @@ func testsThatCall(function string, files []*ast.File) []string {
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(callers)), func(name string) bool { return !testName.MatchString(name) })
+	return slices.Sorted(maps.Keys(callers))
 }
 
 // mentions returns the identifiers in a function. For a selector such as tier.Long, it returns that form, too.

@@ -5,6 +5,7 @@ import (
 	"go/parser"
 	"go/token"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -20,8 +21,16 @@ func TestCallersAreFoundThroughHelpers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"FuzzMethod", "TestDirect", "TestHelper"}
-	if got := testsThatCall("tier.Long", []*ast.File{file}); !slices.Equal(got, want) {
+	want := []string{"FuzzMethod", "TestDirect", "TestHelper", "open", "outer"}
+	if got := callersOf([]string{"tier.Long"}, []*ast.File{file}); !slices.Equal(got, want) {
 		t.Errorf("the callers are %q, want %q", got, want)
+	}
+}
+
+// This test calls only consultest.Start, which calls tier.Need.
+func TestCallersAreFoundThroughFixtures(t *testing.T) {
+	args, err := goTestArguments([]string{"tier.Need"}, []string{"ringkv/integration/fakeconsul", "ringkv/hashring"})
+	if err != nil || len(args) != 3 || args[0] != "ringkv/integration/fakeconsul" || !strings.Contains(args[2], "TestContract") {
+		t.Errorf("the arguments are %q (%v), want the package fakeconsul with TestContract", args, err)
 	}
 }
