@@ -32,6 +32,7 @@ func (f *Facts) advise(s *Status) {
 			f.adviseOnReplica(s, n.ID)
 		}
 	}
+	f.adviseOnGrowth(s)
 	f.adviseOnRoom(s)
 	f.adviseOnDown(s)
 	f.adviseOnOutdatedGateway(s)

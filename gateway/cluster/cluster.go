@@ -91,6 +91,9 @@ type Report struct {
 	Copying  bool   `json:"history_copying,omitempty"` // history backfill is in progress
 	// Unrepaired is the number of its damaged records that haven't been replaced yet.
 	Unrepaired int `json:"unrepaired"`
+	// MemoryFree is what is left of MemorySize, the node's memory for keys. It is nil if the node knows no limit.
+	MemoryFree *int64 `json:"memory_free_bytes,omitempty"`
+	MemorySize int64  `json:"memory_size_bytes,omitempty"`
 	// While data moves, a node takes over one slot after the other.
 	Owned     int `json:"slots_owned"`     // slots taken over so far
 	Unsettled int `json:"slots_unsettled"` // owned slots that are not in sync yet

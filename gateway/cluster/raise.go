@@ -3,6 +3,8 @@ package cluster
 import (
 	"fmt"
 	"slices"
+
+	"ringkv/hashring/placement"
 )
 
 // adviseOnRaise says what a raise of the number of replicas waits for, if a node of the placement asks for one. The
@@ -44,6 +46,9 @@ func (f *Facts) adviseOnRaise(s *Status) {
 	}
 	if lacking := doc.RaiseShortfalls(asked, f.rooms()); len(lacking) > 0 {
 		waits(f.roomAdvice(lacking[0].ID)+giveUp, "room: %s", lacks(lacking))
+	}
+	if lacking := doc.RaiseShortfalls(asked, placement.MemoryForMoves(f.memories())); len(lacking) > 0 {
+		waits(f.memoryAdvice()+giveUp, "memory: %s", lacks(lacking))
 	}
 	if len(s.Todo) == before {
 		waits("wait. If that lasts, see \"waiting\" in the nodes' /status", "%s", s.unfinishedMove())

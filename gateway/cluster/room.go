@@ -50,17 +50,23 @@ func (f *Facts) adviseOnRoom(s *Status) {
 			func(a, b placement.RingNode) int { return cmp.Compare(a.Slots, b.Slots) })
 		nodes, trouble = append(nodes, largest), "if %s fails, its copies won't fit on the other nodes: %s"
 	}
-	lacking := doc.Shortfalls(slices.DeleteFunc(slices.Clone(doc.Nodes), func(n placement.Node) bool {
-		return slices.ContainsFunc(nodes, func(gone placement.RingNode) bool { return gone.ID == n.ID })
-	}), f.rooms())
-	if len(lacking) == 0 || len(doc.Nodes)-len(nodes) < doc.Replicas {
+	if len(doc.Nodes)-len(nodes) < doc.Replicas {
 		return
 	}
-	for _, short := range lacking {
+	rest := slices.DeleteFunc(slices.Clone(doc.Nodes), func(n placement.Node) bool {
+		return slices.ContainsFunc(nodes, func(gone placement.RingNode) bool { return gone.ID == n.ID })
+	})
+	onDisk, inMemory := doc.Shortfalls(rest, f.rooms()), doc.Shortfalls(rest, placement.MemoryForMoves(f.memories()))
+	for _, short := range slices.Concat(onDisk, inMemory) {
 		s.RoomLacking += short.Bytes
 	}
 	for _, n := range nodes {
-		s.add(f.roomAdvice(lacking[0].ID), trouble, n.ID, lacks(lacking))
+		if len(onDisk) > 0 {
+			s.add(f.roomAdvice(onDisk[0].ID), trouble, n.ID, lacks(onDisk))
+		}
+		if len(inMemory) > 0 {
+			s.add(f.memoryAdvice(), trouble, n.ID, lacks(inMemory)+" of memory")
+		}
 	}
 }
 
@@ -99,11 +105,16 @@ func (f *Facts) rooms() map[string]placement.Room {
 func (f *Facts) adviseOnRoomToJoin(s *Status, m placement.Member) {
 	doc := f.View.Document()
 	nodes := slices.DeleteFunc(slices.Clone(doc.Nodes), func(n placement.Node) bool { return n.ID == m.ID })
-	lacking := doc.Shortfalls(append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Zone: m.Zone, Disk: m.Disk}), f.rooms())
-	if len(lacking) == 0 {
+	nodes = append(nodes, placement.Node{ID: m.ID, Weight: m.Weight, Zone: m.Zone, Disk: m.Disk})
+	onDisk, inMemory := doc.Shortfalls(nodes, f.rooms()), doc.Shortfalls(nodes, placement.MemoryForMoves(f.memories()))
+	switch {
+	case len(onDisk) > 0:
+		s.add("give it a larger disk, or a lower -weight", "%s can't join: %s", m.ID, lacks(onDisk))
+	case len(inMemory) > 0:
+		s.add("give it more memory, or a lower -weight", "%s can't join: %s of memory", m.ID, lacks(inMemory))
+	default:
 		return
 	}
-	s.add("give it a larger disk, or a lower -weight", "%s can't join: %s", m.ID, lacks(lacking))
 	for i, n := range s.Nodes {
 		if n.ID == m.ID && n.State == stateJoining && n.Reason == reasonWaits {
 			s.Nodes[i].Reason = "has too little room"

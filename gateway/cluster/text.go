@@ -31,19 +31,29 @@ func (s *Status) TextParts() (nodes, notes string) {
 	if hasNotes {
 		header += "\tNOTE"
 	}
+	hasMemory := slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Report != nil && n.MemoryFree != nil })
+	if hasMemory {
+		header += "\tMEMORY FREE" // last, since scripts count the columns
+	}
 	fmt.Fprintln(rows, header)
 	for _, n := range s.Nodes {
-		keys, size, free, version := "-", "-", "-", "-"
+		keys, size, free, memory, version := "-", "-", "-", "-", "-"
 		if n.Report != nil {
 			keys, size, version = fmt.Sprint(n.Keys), bytes(n.Bytes), n.Version
 			if n.Free != nil {
 				free = bytes(*n.Free)
+			}
+			if n.MemoryFree != nil {
+				memory = bytes(*n.MemoryFree)
 			}
 		}
 		fmt.Fprintf(rows, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s",
 			n.ID, n.State, cmp.Or(n.Zone, "-"), n.Weight, keys, size, free, printable(version), printable(cmp.Or(n.Address, "-")))
 		if hasNotes {
 			fmt.Fprint(rows, "\t", cmp.Or(n.Reason, "-"))
+		}
+		if hasMemory {
+			fmt.Fprint(rows, "\t", memory)
 		}
 		fmt.Fprintln(rows)
 	}

@@ -86,6 +86,9 @@ func (c *Coordinator) change(ctx context.Context, key string, intent *Intent,
 	if held, done, err := p.refuseIfFull(f); done {
 		return held, held, err
 	}
+	if held, done, err := p.refuseIfStopped(f); done {
+		return held, held, err
+	}
 	defer p.commitWait()
 	return p.changeUnderLatch(f, record.Version{})
 }
@@ -260,4 +263,23 @@ func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent I
 		err = failed
 	}
 	return before, after, err
+}
+
+// transactOneKey implements Transaction.NoDecision.
+func (c *Coordinator) transactOneKey(ctx context.Context, t Transaction) (record.Version, error) {
+	key, changed := t.Keys[0], false
+	_, after, err := c.ChangeWithIntent(ctx, key, Intent{Checks: true, Locking: t.Locking},
+		func(held record.Record) (*record.Record, error) {
+			held.Key = key
+			next, err := t.Decide(map[string]record.Record{key: held})
+			changed = len(next) > 0
+			if !changed {
+				return nil, err
+			}
+			return &next[0], err
+		})
+	if err != nil || !changed {
+		return record.Version{}, err
+	}
+	return after.Version, nil
 }

@@ -99,6 +99,7 @@ type Coordinator struct {
 	refusingNodes recentNodes // nodes that recently couldn't store a record, for example on a full disk
 	catchingUp    recentNodes // nodes that were recently still copying a requested slot in a handoff
 	fullDisks     fullDisks
+	stops         stoppedFolders
 
 	queues
 	layouts   merge.Layouts
@@ -137,6 +138,9 @@ func New(view func() *placement.View, peers Peers, clock *record.Clock, opt Opti
 	c := &Coordinator{view: view, peers: peers, clock: clock, opt: opt, timing: newTiming(opt),
 		latches: latches{byKey: map[string]*latch{}}, queues: newQueues(opt.Limits, opt.Timeout)}
 	c.distances.Source, _ = peers.(distance.Source)
+	if source, ok := peers.(stopSource); ok {
+		source.OnStop(c.stops.note)
+	}
 	c.latchWait = opt.Limits.Declare("hot_key_wait", int(c.timing.latchWait.Milliseconds()),
 		"milliseconds that a write waits for earlier ones of its key", "spread conditional writes over more keys")
 	return c, nil

@@ -30,6 +30,11 @@ func (c *Coordinator) Copies(view *placement.View, timeout time.Duration) Copies
 	// are refused for lack of space, this gateway then refuses the next write, in agreement with that status.
 	for identity, a := range s.Parts {
 		c.fullDisks.set(placement.NodeID(identity), a.DiskFull, asked)
+		if a.Condition != nil && a.Condition.Growth != nil {
+			for _, stop := range a.Condition.Growth.Stops {
+				c.stops.note(placement.NodeID(identity), stop)
+			}
+		}
 	}
 	out.Answered = answered
 	return out

@@ -48,6 +48,11 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if err != nil || keep(present) {
 			return present.Known(), err
 		}
+		if !present.Exists() && !rec.Deleted {
+			if err := o.checkStops(o.currentStops(), present, &rec); err != nil {
+				return record.Version{}, err
+			}
+		}
 		if o.ceiling.IsZero() || present.Lock != nil && present.Locked(c.clock.Now()) {
 			break
 		}

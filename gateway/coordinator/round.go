@@ -203,6 +203,9 @@ func (r *round) noteTimeouts() {
 func (r *round) handleReply(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
 	o.c.fullDisks.note(reply, r.began)
+	if resp.Stop != nil {
+		o.c.stops.note(reply.Node, *resp.Stop)
+	}
 	if resp.CaughtUp {
 		o.c.catchingUp.add(reply.Node, catchingUpTTL)
 	}

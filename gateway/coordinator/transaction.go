@@ -78,6 +78,9 @@ type Transaction struct {
 	Decide func(held map[string]record.Record) ([]record.Record, error)
 	// Locking says that the transaction may acquire locks on its keys, as Intent.Locking does for one key.
 	Locking bool
+	// NoDecision runs a transaction of one key as ChangeWithIntent does, which leaves no tombstone of a decision in the
+	// nodes' memory. MaxBytes and Memory don't apply then. It has no effect on a transaction of several keys.
+	NoDecision bool
 	// MaxBytes bounds the size of the decision record, which holds all new keys and values. The flag -max-value
 	// sets it.
 	MaxBytes int
@@ -98,12 +101,18 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 		_, err := t.Decide(map[string]record.Record{})
 		return record.Version{}, err
 	}
+	if len(t.Keys) == 1 && t.NoDecision {
+		return c.transactOneKey(ctx, t)
+	}
 	r := &transactionRun{Transaction: t, c: c, ctx: ctx}
 	defer r.end()
 	if err := r.begin(); err != nil {
 		return record.Version{}, err
 	}
 	if err := r.refuseIfFull(); err != nil {
+		return record.Version{}, err
+	}
+	if err := r.refuseIfStopped(); err != nil {
 		return record.Version{}, err
 	}
 	defer c.opt.Metrics.observeWrite(time.Now())
@@ -153,6 +162,7 @@ type member struct {
 	inLiveTxn bool           // the last read of the key met another transaction that may still be running
 	old       record.Record  // the key's record, as the transaction's last read or prepare found it
 	err       error          // why the transaction's last step, such as a prepare, failed for this key
+	stops     []knownStop    // why the key must not be created; nil if it may
 }
 
 // begin acquires the latch of each key, and then the transaction's admission permits. Latches are acquired in key
@@ -427,6 +437,9 @@ func (r *transactionRun) decide(id record.Version) (map[string]record.Record, []
 	held := r.oldRecords()
 	decided, err := r.Decide(held)
 	if err != nil || len(decided) == 0 {
+		return nil, nil, err
+	}
+	if err := r.checkStops(decided); err != nil {
 		return nil, nil, err
 	}
 	changes, records := make(map[string]record.Record, len(decided)), make([]record.Record, len(decided))

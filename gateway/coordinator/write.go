@@ -25,6 +25,9 @@ func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Versio
 	}
 	defer o.releasePermit()
 	rec.Lock = nil
+	if err := o.refusePutIfStopped(&rec); err != nil {
+		return record.Version{}, err
+	}
 	if o.allReplicasHealthy() {
 		c.opt.Metrics.fast.Inc()
 		return o.write(rec, writeOptions{})

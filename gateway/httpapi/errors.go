@@ -51,6 +51,7 @@ var (
 	NotReady            = &Outcome{503, "not_ready", "Not ready", true}
 	RightsNotKnown      = &Outcome{503, "not_ready", "Not ready", true} // with Retry-After
 	OutcomeUnknown      = &Outcome{504, "outcome_unknown", "The write may have happened", true}
+	FolderStopped       = &Outcome{507, "folder_stopped", "The folder takes no new keys", false}
 )
 
 // Error implements error.
@@ -77,7 +78,7 @@ func respondError(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 		if p.Unknown {
 			text += "; a write may have happened"
 		}
-		if p.Outcome.Status >= 500 && p.Outcome.retryable { // operators look errors up by name
+		if p.Outcome.Status >= 500 && p.Outcome.retryable || p.Outcome == FolderStopped { // operators look errors up by name
 			text += " (" + p.Outcome.name + ")"
 		}
 		FailText(w, r, status, text)
@@ -117,6 +118,7 @@ func ProblemOf(err error) *Problem {
 		coordinator.ErrOutcomeUnknown:     OutcomeUnknown,
 		coordinator.ErrPreconditionFailed: PreconditionFailed,
 		coordinator.ErrTooLarge:           ValueTooLarge,
+		coordinator.ErrFolderStopped:      FolderStopped,
 		access.ErrDenied:                  Forbidden,
 		access.ErrNotKnown:                RightsNotKnown,
 		access.ErrOverloaded:              Overloaded,

@@ -24,6 +24,8 @@ type Condition struct {
 	// Known has the identities of the nodes that this one has heard of. It refuses replica sets with others.
 	// Known is left out if SlotReport.Same is set.
 	Known []string
+	// Growth is nil for a node without capability.StoppedFolders.
+	Growth *Growth
 }
 
 // An Impediment is why a node that answers takes no new values. The zero Impediment is none.

@@ -313,6 +313,9 @@ type Response struct {
 	// DiskFull says that the node wants no new values, although it may still take a few. It comes with the
 	// answers to reads, writes and ballots, from version 6 on.
 	DiskFull bool
+	// Stop says that the node wants no new key of this name; nil if it has room. It comes with the answers to writes,
+	// ballots and HeadOnly reads, from version 8 on.
+	Stop *Stop
 }
 
 // A Reply is what became of one Request: the node's Response, or Err.

@@ -111,6 +111,7 @@ func (n *peer) answered(id uint64, body []byte, owned bool, known replicaSets) e
 		return nil
 	}
 	reply.Response.Record.Key = c.req.Key
+	n.pool.noteStop(&reply)
 	deliver(c.to, reply)
 	return nil
 }

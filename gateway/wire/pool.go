@@ -94,6 +94,8 @@ type Pool struct {
 
 	cluster atomic.Pointer[string] // ID of the cluster that all connections lead to; nil until one is named
 
+	onStop atomic.Pointer[func(node string, stop Stop)] // see OnStop
+
 	peers atomic.Pointer[map[link]*peer] // copy-on-write map of the connections
 	mu    sync.Mutex                     // guards changes of peers, and closing against new ones
 }

@@ -29,6 +29,15 @@ func (resp *Response) check(maxValue int) error {
 
 // inVersion leaves out the members that an older caller doesn't know, and that are sent without being asked for.
 func (resp *Response) inVersion(version int) {
+	if version >= capability.StoppedFolders {
+		return
+	}
+	resp.Stop = nil
+	if p := resp.Report; p != nil && p.Condition != nil {
+		old, condition := *p, *p.Condition
+		condition.Growth, old.Condition = nil, &condition
+		resp.Report = &old
+	}
 	if version >= capability.DiskCondition {
 		return
 	}
@@ -43,8 +52,11 @@ func (resp *Response) inVersion(version int) {
 	}
 }
 
-// diskFullBit is set in the status for Response.DiskFull, since all flags are taken.
-const diskFullBit = 0x80
+// These bits are set in the status for Response.DiskFull and Response.Stop, since all flags are taken.
+const (
+	diskFullBit = 0x80
+	stopBit     = 0x40
+)
 
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
 func (c *codec) response(resp *Response) {
@@ -52,8 +64,14 @@ func (c *codec) response(resp *Response) {
 	if resp.DiskFull {
 		status |= diskFullBit
 	}
+	if resp.Stop != nil {
+		status |= stopBit
+	}
 	if c.uint8(&status); c.reading {
-		resp.Status, resp.DiskFull = Status(status&^diskFullBit), status&diskFullBit != 0
+		resp.Status, resp.DiskFull = Status(status&^(diskFullBit|stopBit)), status&diskFullBit != 0
+	}
+	if status&stopBit != 0 {
+		c.stop(optional(c, &resp.Stop))
 	}
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()
 	hasVersion, hasReport := !resp.Version.IsZero(), resp.Report != nil
@@ -168,7 +186,8 @@ func (c *codec) report(p *SlotReport) {
 	moved := p.Moved != nil
 	// Version 3 has none of these.
 	extended := cursor || p.DiskFull || ceiling || traced || sums || condition || proofs || moved
-	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended)
+	growth := condition && p.Condition.Growth != nil
+	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth)
 	if extended {
 		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition, &proofs, &moved)
 	}
@@ -183,6 +202,11 @@ func (c *codec) report(p *SlotReport) {
 	}
 	if condition {
 		c.condition(optional(c, &p.Condition))
+	}
+	if growth && !condition {
+		c.fail(errMalformed)
+	} else if growth {
+		c.growth(optional(c, &p.Condition.Growth))
 	}
 	if cursor {
 		c.cursor(&p.Cursor)

@@ -90,11 +90,19 @@ const (
 	FeedPolls = 7
 )
 
+// Introduced by release 0.9.
+const (
+	// StoppedFolders is a node's reporting its memory and the folders that grow too much, and a coordinator's refusing
+	// new keys there: see wire.Stop. Detected by the wire version.
+	StoppedFolders = 8
+)
+
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as
 // 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
 func Lacks(version string, capability int) bool {
 	return strings.HasPrefix(version, "0.4.") && capability > Locks ||
 		strings.HasPrefix(version, "0.5.") && capability > ClusterID ||
 		strings.HasPrefix(version, "0.6.") && capability > DiskCondition ||
-		strings.HasPrefix(version, "0.7.") && capability > FeedPolls
+		strings.HasPrefix(version, "0.7.") && capability > FeedPolls ||
+		strings.HasPrefix(version, "0.8.") && capability > FeedPolls
 }

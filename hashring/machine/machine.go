@@ -20,6 +20,7 @@ type Machine struct {
 	Env     map[string]string
 	Log     io.Writer
 	Kill    func() // ends the program as a crash would
+	Memory  int64  // bytes of memory that a program may use; may be 0 for no limit
 }
 
 // A Network carries the TCP connections of one Machine.

@@ -6,7 +6,7 @@ import (
 	"ringkv/hashring"
 )
 
-// A Room is what a node says of its disk.
+// A Room is what a node says of its disk, or of its memory for keys.
 type Room struct {
 	Used int64 // bytes of the node's current records
 	Free int64 // bytes that the node can still take; 0 if its disk is full
@@ -16,6 +16,16 @@ type Room struct {
 type Shortfall struct {
 	ID    string
 	Bytes int64 // how much room is lacking
+}
+
+// MemoryForMoves turns the memory for keys of each node into rooms for Shortfalls. It keeps back the last sixteenth, in
+// which a node may refuse to copy keys.
+func MemoryForMoves(memories map[string]Room) map[string]Room {
+	rooms := make(map[string]Room, len(memories))
+	for id, m := range memories {
+		rooms[id] = Room{Used: m.Used, Free: max(0, m.Free-(m.Used+m.Free)/16)}
+	}
+	return rooms
 }
 
 // headroomShare is the part of its data that a node of the placement must have room for on top of a move. It

@@ -51,6 +51,8 @@ type Options struct {
 	// Static gives all programs the addresses of the nodes in -nodes. The cluster has no Consul.
 	Static bool
 	Zones  *Zones // nil for no zones
+	// Memory has the memory limits that nodes find when they start, by name. Nothing enforces them.
+	Memory map[string]int64
 }
 
 // None is a number of Options that really is zero.

@@ -21,7 +21,7 @@ import (
 // RINGKV_TIMEOUT=1s. They are for this once.
 func (c *Cluster) Start(t testing.TB, name string, extra ...string) {
 	t.Helper()
-	p := &program{host: c.newHost(t, name), log: &logBuffer{}}
+	p := &program{host: c.newHost(t, name), log: &logBuffer{}, memory: c.options.Memory[name]}
 	start, own := starter(gateway.Start), c.options.GatewayArgs
 	args := []string{"-addr", c.Address(t, name), "-replicas", fmt.Sprint(c.options.Replicas)}
 	if c.options.Static {

@@ -22,12 +22,13 @@ type starter func(m machine.Machine, version string, args []string, out io.Write
 
 // A program is one run of a node or gateway: what a process is otherwise.
 type program struct {
-	host  *host
-	data  string // the data directory; empty for a gateway
-	log   *logBuffer
-	stop  context.CancelFunc // what SIGTERM does
-	ended chan struct{}
-	err   error // set before ended is closed
+	host   *host
+	data   string // the data directory; empty for a gateway
+	memory int64  // see machine.Machine
+	log    *logBuffer
+	stop   context.CancelFunc // what SIGTERM does
+	ended  chan struct{}
+	err    error // set before ended is closed
 
 	killed   chan struct{} // asks for a crash; has room for one request
 	expected bool          // the test has ended the program, or waited for its end
@@ -36,7 +37,7 @@ type program struct {
 // start runs the program until it ends, is stopped or is killed.
 func (p *program) start(start starter, name string, args []string, env map[string]string) error {
 	p.ended, p.killed = make(chan struct{}), make(chan struct{}, 1)
-	m := machine.Machine{Network: p.host, Name: name, Env: env, Log: p.log, Kill: p.kill}
+	m := machine.Machine{Network: p.host, Name: name, Env: env, Log: p.log, Kill: p.kill, Memory: p.memory}
 	run, err := start(m, "dev", args, p.log)
 	if err != nil {
 		return err

@@ -37,6 +37,8 @@ type Options struct {
 	NodeEnv     []string // what each node has in its environment
 	GatewayEnv  []string // what each gateway has there
 	NodeFiles   int      // how many descriptors a node may have; 0 is what the test may
+	// ControlGroups has the directories of the control groups in which nodes run, by id.
+	ControlGroups map[string]string
 	// Away has all programs listen on all addresses, and ask each other through the one that isn't
 	// loopback.
 	Away   bool
@@ -173,6 +175,10 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 	command.Args = append(command.Args, "-data", c.NodeData(name), "-destroy", "any")
 	command.Args = append(command.Args, c.options.NodeArgs...)
 	command.Env = append(command.Env, c.options.NodeEnv...)
+	if group := c.options.ControlGroups[name]; group != "" {
+		command.Args = append([]string{"-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, group, command.Path}, command.Args...)
+		command.Path = "/bin/sh"
+	}
 	if n := c.options.NodeFiles; n > 0 {
 		limited := fmt.Sprintf(`ulimit -n %d; exec "$0" "$@"`, n)
 		command.Args = append([]string{"-c", limited, command.Path}, command.Args...)

@@ -65,15 +65,27 @@ func (c *Cluster) awaitState(t *testing.T, level cluster.Level, says ...string) 
 
 var junkValue = strings.Repeat("j", 32<<10)
 
-// writeJunk has eight clients write new keys, each until it is refused or has enough. It returns the keys that were
-// acknowledged, and those that were refused with the outcome none.
+// writeJunk has eight clients give large values to existing keys, each until it is refused or has enough. New keys would
+// be stopped before the disks are full. It returns the keys that were acknowledged, and those that were refused with the
+// outcome none, and so are still empty.
 func (c *Cluster) writeJunk(t *testing.T, enough func() bool) (acked, refused []string) {
 	var mu sync.Mutex
 	var clients sync.WaitGroup
 	gateway := c.Address(t, "g1")
+	const keysEach = 500
 	for client := range 8 {
 		clients.Go(func() {
-			for i := 0; i < 1000 && !enough(); i++ {
+			for i := range keysEach {
+				if r := c.client.Put(t.Context(), gateway, fmt.Sprint("junk/", client, "/", i), ""); r.Status != 200 {
+					t.Errorf("PUT of an empty key: %v", r)
+				}
+			}
+		})
+	}
+	clients.Wait()
+	for client := range 8 {
+		clients.Go(func() {
+			for i := 0; i < keysEach && !enough(); i++ {
 				key := fmt.Sprint("junk/", client, "/", i)
 				r := c.client.Put(t.Context(), gateway, key, junkValue)
 				mu.Lock()
@@ -143,7 +155,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			acked, refused := c.writeJunk(t, func() bool { return false })
 			c.awaitState(t, cluster.Down, "No keys can be written now: too many disks are full", "delete keys, add a node")
 			for _, key := range refused {
-				if r := c.client.Get(t.Context(), c.Address(t, "g1"), key); r.Status != 404 {
+				if r := c.client.Get(t.Context(), c.Address(t, "g1"), key); r.Status != 200 || r.Value != "" {
 					t.Errorf("GET %s, which was refused: %.200s", key, r)
 				}
 			}

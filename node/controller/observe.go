@@ -90,7 +90,7 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 	s.separate()
 	if s.stored != nil && c.o.Load != nil {
 		s.loads = nodeclient.AskAll(ctx, c.stillAnswering(nodes), c.o.Load)
-		s.rooms = roomsOf(s.loads)
+		s.rooms, s.memories = roomsOf(s.loads), memoriesOf(s.loads)
 		for _, m := range nodes {
 			if _, answered := s.loads[m.ID]; !answered {
 				s.roomUnknown = append(s.roomUnknown, m.ID)

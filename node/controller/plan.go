@@ -14,7 +14,7 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// A Load is what a node says of its disk.
+// A Load is what a node says of its disk and its memory.
 type Load struct {
 	Bytes int64  `json:"bytes"`           // size of its current records
 	Slots int    `json:"slots_owned"`     // how many slots it is a replica of
@@ -22,13 +22,16 @@ type Load struct {
 	Room  *int64 `json:"room_bytes"`      // bytes that it can take before its disk is full; nil if it doesn't say
 	Rate  int64  `json:"move_rate"`       // bytes a second that it copies at most; 0 if it doesn't say
 	Past  bool   `json:"history_copying"` // history backfill is in progress
+
+	MemoryFree int64 `json:"memory_free_bytes"` // memory that is left for keys
+	MemorySize int64 `json:"memory_size_bytes"` // memory for keys; 0 if it doesn't say
 }
 
 // A Plan says what it would take for a node to leave.
 type Plan struct {
 	Bytes   int64   `json:"bytes"`   // bytes that other nodes would copy
 	Seconds int64   `json:"seconds"` // estimated duration
-	Room    bool    `json:"room"`    // the other nodes have enough disk space
+	Room    bool    `json:"room"`    // the other nodes have enough disk space and memory
 	Nodes   []Taker `json:"nodes"`
 	Detail  string  `json:"detail"` // the plan as a sentence
 }
@@ -82,6 +85,9 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 	var full, copying []string
 	for _, short := range now.Shortfalls(next.Nodes, roomsOf(loads)) {
 		full = append(full, short.ID)
+	}
+	for _, short := range now.Shortfalls(next.Nodes, memoriesOf(loads)) {
+		full = append(full, short.ID+" (memory)")
 	}
 	for _, n := range next.Nodes {
 		load := loads[n.ID]

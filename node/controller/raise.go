@@ -50,7 +50,8 @@ func (s *state) obstacleToRaise(replicas int) string {
 	if len(s.roomUnknown) > 0 {
 		return ", but " + s.silentOnRoom()
 	}
-	if lacking := lacks(s.stored.RaiseShortfalls(replicas, s.rooms)); lacking != "" {
+	lacking := lacks(s.stored.RaiseShortfalls(replicas, s.rooms), s.stored.RaiseShortfalls(replicas, s.memories))
+	if lacking != "" {
 		return ", but there is no room for that move: " + lacking
 	}
 	return ""

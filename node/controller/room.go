@@ -24,19 +24,33 @@ func roomsOf(loads map[string]Load) map[string]placement.Room {
 	return rooms
 }
 
+// memoriesOf returns the memory that a move may fill on the nodes that report theirs, by id.
+func memoriesOf(loads map[string]Load) map[string]placement.Room {
+	memories := map[string]placement.Room{}
+	for id, load := range loads {
+		if load.MemorySize > 0 {
+			memories[id] = placement.Room{Used: load.MemorySize - load.MemoryFree, Free: load.MemoryFree}
+		}
+	}
+	return placement.MemoryForMoves(memories)
+}
+
 // noRoom says who has too little room for the move to a placement of these nodes; empty if nobody has.
 func (s *state) noRoom(nodes []placement.Node) string {
 	if s.stored == nil {
 		return ""
 	}
-	return lacks(s.stored.Shortfalls(nodes, s.rooms))
+	return lacks(s.stored.Shortfalls(nodes, s.rooms), s.stored.Shortfalls(nodes, s.memories))
 }
 
 // lacks says which nodes lack how much room.
-func lacks(shortfalls []placement.Shortfall) string {
+func lacks(onDisk, inMemory []placement.Shortfall) string {
 	var lacking []string
-	for _, short := range shortfalls {
+	for _, short := range onDisk {
 		lacking = append(lacking, fmt.Sprint(short.ID, " lacks ", units.BytesSize(float64(short.Bytes))))
+	}
+	for _, short := range inMemory {
+		lacking = append(lacking, fmt.Sprint(short.ID, " lacks ", units.BytesSize(float64(short.Bytes)), " of memory"))
 	}
 	return names(lacking)
 }

@@ -37,7 +37,7 @@ type Options struct {
 	// Full is after how long a slot is repaired even if clients always write to it; 10 min.
 	Full time.Duration
 	// CollectAfter is how old a tombstone is before it is given up; 10 min, and a minute on a full
-	// disk. It must be far above the longest request and the largest difference between clocks.
+	// disk or with little memory. It must be far above the longest request and the largest difference between clocks.
 	CollectAfter time.Duration
 	// Rand spreads the rounds of several nodes; required. Only Run may use it.
 	Rand *rand.Rand

@@ -45,10 +45,10 @@ func (c *comparison) collectAll(ctx context.Context, slots []slot) error {
 }
 
 // collectAfter returns how old a tombstone is before it is given up. That is sooner on a full disk, since the
-// tombstone of a small value takes as much room as the value did. Only this node's disk counts, so the shorter wait
-// applies to the slots whose first replica is full.
+// tombstone of a small value takes as much room as the value did, and likewise when memory is short. Only this node
+// counts, so the shorter wait applies to the slots whose first replica lacks room.
 func (c *comparison) collectAfter() time.Duration {
-	if !c.r.DiskFull() {
+	if !c.r.DiskFull() && !c.r.ShortOfMemory() {
 		return c.opt.CollectAfter
 	}
 	return min(c.opt.CollectAfter, max(collectAfterWhenFull, 4*c.r.Options().MaxSkew))

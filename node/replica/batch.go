@@ -59,12 +59,13 @@ func (b *batch) held(key string, whole bool) (record.Record, error) {
 
 var errNoTransactions = errors.New("runs with -format 4, which has no transactions")
 
-// mayStage returns an error if rec means something else without its Lock, which this node would drop.
+// mayStage returns an error if rec means something else without its Lock, which this node would drop, or if the
+// node has no memory for it.
 func (b *batch) mayStage(rec record.Record) error {
 	if b.r.opt.NoLocks && !rec.Unfinished().IsZero() {
 		return errNoTransactions
 	}
-	return nil
+	return b.checkMemory(&rec, rec.Holder() != "")
 }
 
 // stage puts a record into the batch, in place of an older one of its key.

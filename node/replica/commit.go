@@ -264,6 +264,9 @@ func (r *Replica) answer(it *item) {
 		}
 	}
 	it.answer.DiskFull = r.DiskFull()
+	if req != nil && !betweenReplicas(req.Op) {
+		it.answer.Stop = r.stopOf(req.Key)
+	}
 	switch {
 	case req != nil && it.answer.Status == catchUpFirst:
 		r.await(req, it.respond)

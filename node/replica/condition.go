@@ -98,7 +98,7 @@ func (r *Replica) Vouched() bool {
 
 // Condition returns the node's answer to wire.ListOptions.DiskState, without Condition.Known.
 func (r *Replica) Condition() *wire.SlotReport {
-	c := &wire.Condition{Horizon: r.opt.Now().Add(r.opt.MaxSkew), Unreachable: r.unreachable()}
+	c := &wire.Condition{Horizon: r.opt.Now().Add(r.opt.MaxSkew), Unreachable: r.unreachable(), Growth: r.Growth()}
 	c.Room, c.DiskSize = r.Room()
 	full := r.DiskFull() || r.store.Stats().WriteError != "" ||
 		r.opt.LowOnSpace != nil && r.rejected.Load() && r.opt.LowOnSpace()

@@ -53,6 +53,9 @@ func (r *Replica) lookup(s *State, req *wire.Request) wire.Response {
 		return unreadable(err)
 	}
 	answer := wire.Response{Status: wire.OK, Version: record.Later(rec.Ballot, s.Fence), DiskFull: r.DiskFull()}
+	if req.HeadOnly {
+		answer.Stop = r.stopOf(req.Key)
+	}
 	answer.Record, answer.Collected = Seen(rec, s.Watermark)
 	answer.Accepted = r.accepted.counts(req.Key, answer.Record.Version, rec.Ballot,
 		req.ReplicaSet.Epoch)
@@ -78,6 +81,8 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 		return b.r.ceilingRefusal(req)
 	case req.Intent && !b.r.hasRoomForIntent(own):
 		return noRoomForIntent
+	case b.checkMemory(&record.Record{Key: req.Key}, req.Locking) != nil:
+		return unreadable(errNoMemory)
 	}
 	if refusal, refused := b.r.historyRefusal(req); refused {
 		return refusal

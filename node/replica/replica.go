@@ -87,6 +87,7 @@ type Replica struct {
 	self    string // this node's identity, as replica sets name it
 	store   store.Store
 	room    store.Bounded
+	budget  store.Budgeted
 	handoff Handoff
 	limit   *rate.Limiter                         // enforces Options.MoveRate; nil if unlimited
 	slots   [hashring.Slots]atomic.Pointer[State] // an entry is nil until something is promised
@@ -146,6 +147,10 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	r.measured.doubts = map[int]doubt{}
 	if r.room, _ = st.(store.Bounded); r.room == nil {
 		r.room = unbounded{}
+	}
+	r.budget = unbudgeted{}
+	if budgeted, ok := st.(store.Budgeted); ok {
+		r.budget = budgeted
 	}
 	r.full = opt.Limits.Declare("write_queue", opt.Queue, "writes waiting for its disk",
 		"check its disk; if that is healthy, write less or add nodes")

@@ -92,5 +92,8 @@ func (p *peers) RoundTrip(node string) time.Duration {
 	return p.pool.RoundTrip(node)
 }
 
+// OnStop is that of the pool.
+func (p *peers) OnStop(note func(node string, stop wire.Stop)) { p.pool.OnStop(note) }
+
 // AwaitsLarge is that of the pool.
 func (p *peers) AwaitsLarge(node string) bool { return p.pool.AwaitsLarge(node) }

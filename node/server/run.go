@@ -74,6 +74,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	defer p.StandByIfDouble(ctx, &err)
+	cfg.memory = memoryLimit(m)
 	n := &node{Program: p, cfg: cfg, kill: m.Kill}
 	defer func() {
 		if double, is := errors.AsType[*membership.DoubleError](err); is {
@@ -84,9 +85,13 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	if m.IsOS() {
 		n.kill = kill
 		p.Go(limitGarbage) // before the store loads its keys
+		limitRuntime(cfg.memory)
 	}
 	if err := n.openData(); err != nil {
 		return err
+	}
+	if m.IsOS() {
+		p.Go(n.followMemoryLimit)
 	}
 	if err := n.join(ctx); err != nil {
 		return err
@@ -145,6 +150,7 @@ func (n *node) startReplica(clock *record.Clock) (moves *handoff.Handoff, err er
 		return nil, err
 	}
 	n.registerMetrics()
+	n.registerGrowthMetrics()
 	moves = handoff.New(n.replica) // before the replica runs, since it registers itself there
 	n.Go(n.replica.Run)
 	n.Clock.WhenBehind(n.replica.AssumeCeilings)

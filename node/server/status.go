@@ -246,6 +246,9 @@ func (n *node) status() any {
 		room, _ := n.replica.Room()
 		out["room_bytes"], out["disk_full"] = room.Free, n.replica.DiskFull()
 	}
+	if memory := n.replica.Growth().Memory; memory != (placement.Room{}) {
+		out["memory_free_bytes"], out["memory_size_bytes"] = max(memory.Free, 0), memory.Used+memory.Free
+	}
 	return out
 }
 

@@ -26,6 +26,8 @@ type storage struct {
 	disk   disk.Disk    // dir's disk; once the store is open, writes may evict history
 	// servesLists reports whether the store has sorted its keys since the start.
 	servesLists func() bool
+	// limitMemory sets how many bytes of memory the keys may take.
+	limitMemory func(bytes int64)
 	// clock is nil until it has been compared with those of the other nodes.
 	clock atomic.Pointer[clusterclock.Clock]
 }
@@ -34,8 +36,9 @@ type storage struct {
 func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 	if cfg.store == "memory" {
 		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
-		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks()})
-		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists}, nil
+		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks(), KeyMemory: keyMemory(cfg.memory)})
+		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists,
+			limitMemory: st.LimitMemory}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
 	if err != nil {
@@ -58,7 +61,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	if err := s.refuseCopy(cfg); err != nil {
 		return err
 	}
-	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log,
+	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log, KeyMemory: keyMemory(cfg.memory),
 		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cfg.segmentBytes,
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
 		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
@@ -70,6 +73,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	switch {
 	case err == nil:
 		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
+		s.limitMemory = opened.LimitMemory
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)

@@ -57,7 +57,7 @@ type Answer struct {
 // maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.
 const maxErrorBody = 8 << 20
 
-// errorName finds the name with which a gateway ends a transient error of Consul's API.
+// errorName finds the name with which a gateway ends a transient error, or folder_stopped, in Consul's API.
 var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
 
 // failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
@@ -83,9 +83,10 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 		f.Transient, f.NoEffect = f.Retryable, f.Outcome == "none"
 	case isConsulText && status != http.StatusNotFound:
 		f.Detail = strings.TrimSpace(string(output.ForTerminal(body[:min(len(body), 1000)])))
-		f.Transient = errorName.MatchString(f.Detail)
+		isNamed := errorName.MatchString(f.Detail)
+		f.Transient = isNamed && !strings.HasSuffix(f.Detail, " (folder_stopped)")
 		f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
-			f.Transient && !strings.Contains(f.Detail, "a write may have happened")
+			isNamed && !strings.Contains(f.Detail, "a write may have happened")
 		if strings.Contains(f.Detail, "ACL not found") || strings.Contains(f.Detail, "Permission denied") {
 			f.Detail = strings.TrimSuffix(f.Detail, ".") +
 				". Set CONSUL_HTTP_TOKEN to a valid token that may do this"

@@ -164,6 +164,8 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 		result.MaxBytes = s.values.MaxValue
 	} else if result.Version, err = s.store.Transact(r.Context(), keys, guard.Transaction{
 		Keys: written, MaxBytes: int(s.values.MaxValue), Memory: s.values,
+		// ringkv rm -r sends one such request for each key of a large folder, which must not take more memory.
+		NoDecision: len(changes) == 1 && changes[0].Delete,
 		Decide: func(held map[string]record.Record) (writes []record.Record, err error) {
 			if held, err = s.withChecked(r.Context(), client, keys, held, checked); err == nil {
 				writes, conflict = decide(changes, records, held, route.KeepsMetadata, s.router.Now())

@@ -47,6 +47,8 @@ type findings struct {
 
 	unserved unserved // status doesn't include that either
 
+	stopped []cluster.StoppedFolder // nor these
+
 	remembered *placement.Document // without a view: the newest placement that a node remembers
 }
 
@@ -68,6 +70,7 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	status := found.unserved.addTo(*found.status, func(names []string) string { return o.describeFolders(r, names) })
 	status = o.splitLocks.report(r, *status, found.split)
 	status.Backup = last
+	status.Todo = append(slices.Clip(status.Todo), o.stoppedFoldersTodo(r, found.stopped)...)
 	if len(found.endless) > 0 {
 		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
 	}
@@ -122,7 +125,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	if signals.view == view {
 		o.metrics.store(signals, failing.addTo(status, noNames).WithSplitLocks(len(split.found)))
 	}
-	return findings{status: &status, endless: endless, split: split, unserved: failing}
+	return findings{status: &status, endless: endless, split: split, unserved: failing, stopped: facts.StoppedFolders()}
 }
 
 // surveyCopies asks the nodes which copies they can serve. If some slots have no quorum, the ownership table may be in

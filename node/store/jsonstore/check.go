@@ -67,6 +67,9 @@ func (s *Store) probeDisk() error {
 		s.retryRefused()
 		s.refill()
 	}
+	if s.wantsMemoryBack() {
+		s.background.wake()
+	}
 	return writeErr
 }
 

@@ -38,6 +38,8 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 	s.reserve = reserve.New(s.disk)
 	s.newest.Store(&record.Version{})
 	s.index = keydir.New(s.segments.addLive)
+	s.index.LinesInMemory = options.inMemory
+	s.LimitMemory(options.KeyMemory) // before the keys load, so that the folders that grew last stay stopped
 	err := s.open()
 	if errors.Is(err, store.ErrLost) { // whoever reads this error may set the files aside
 		if other := s.findForeign(); errors.Is(other, store.ErrFormat) {
@@ -67,7 +69,7 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 // InMemory returns an empty store on files in memory. Nothing of it survives the process. It takes
 // two to three times the memory of what it holds.
 func InMemory(options Options) *Store {
-	options.SegmentBytes = 4 << 20
+	options.SegmentBytes, options.inMemory = 4<<20, true
 	s, err := Open(disk.NewMemory(), options)
 	if err != nil {
 		panic(err) // memory doesn't fail

@@ -46,6 +46,8 @@ type Options struct {
 	// HistoryBegan is since when only programs that keep history have used the disk. Compaction
 	// rewrites older segments, and then history begins.
 	HistoryBegan time.Time
+	// KeyMemory is how many bytes of memory the keys may take: see store.Budgeted. 0 is no limit.
+	KeyMemory int64
 	// Now is time.Now by default.
 	Now func() time.Time
 	// ClockInDoubt reports whether Now may be far off. The erasure of old values waits meanwhile, unless
@@ -55,6 +57,8 @@ type Options struct {
 	Log *slog.Logger
 	// At is called at the points named below, for tests that kill the process there.
 	At func(point string)
+
+	inMemory bool // the files are in memory, and count against KeyMemory
 }
 
 const (

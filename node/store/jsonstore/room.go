@@ -97,6 +97,7 @@ func (s *Store) refill() {
 		s.log.Warn("can't reserve the spare space that this node needs when its disk is "+
 			"full", "file", reserve.Name, "error", err)
 	}
+	s.resizeDiskBudget()
 	switch full := s.Full(); {
 	case s.loggedFull.Swap(full) == full:
 	case full:

@@ -11,6 +11,10 @@ import (
 // An Index knows where the newest line of each key and of each slot lies. It is safe for concurrent
 // use.
 type Index struct {
+	Memory, Disk Budget
+	// LinesInMemory has Memory count the lines of records, too. Set it before the first Put.
+	LinesInMemory bool
+
 	tables    [hashring.Slots]atomic.Pointer[table] // nil until first used
 	order     *keyOrder
 	addLive   func(seg uint32, bytes int64)
@@ -71,7 +75,10 @@ func (x *Index) put(l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
 		t := x.table(slot)
 		x.lock(t)
 		old, replaced := t.replaceLocked(l.Key, e, l.ValueSize(), l.Expires)
-		if !replaced {
+		if replaced {
+			x.chargeLocked(l.Key, &old, &e)
+		} else {
+			x.chargeLocked(l.Key, nil, &e)
 			t.addLocked(l.Key, &e, l.ValueSize(), l.Expires)
 			x.order.addLocked(slot, &e)
 		}
@@ -132,9 +139,11 @@ func (x *Index) keepLocked(slot int, t *table, keep func(e *Entry) bool) {
 			continue
 		}
 		x.account(&e, -1)
+		key := jsonl.StringOf(t.keys[e.key : e.key+uint32(e.keyLen)])
+		x.chargeLocked(key, &e, nil)
 		t.gone = append(t.gone, refOf(slot, &e))
 		if e.has(flagExpires) {
-			t.expiry.set(jsonl.StringOf(t.keys[e.key:e.key+uint32(e.keyLen)]), 0)
+			t.expiry.set(key, 0)
 		}
 	}
 }

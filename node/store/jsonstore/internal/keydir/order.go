@@ -162,7 +162,7 @@ func (o *keyOrder) prune(slot int, t *table) {
 	for i := range t.entries {
 		size += int(t.entries[i].keyLen)
 	}
-	if size > len(t.keys)/2 {
+	if size > len(t.keys)/4*3 { // Index.memoryOf allows for that much waste
 		return
 	}
 	for i := range t.entries {

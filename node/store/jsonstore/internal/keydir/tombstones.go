@@ -63,3 +63,19 @@ func (x *Index) Releasable(from map[uint32]uint32) map[uint32]int64 {
 	}
 	return bytes
 }
+
+// ForgottenByOldest counts the forgotten tombstones by Entry.oldest, the number of the next segment that compaction has
+// to replace for them to go.
+func (x *Index) ForgottenByOldest() map[int]int {
+	counts := map[int]int{}
+	for _, t := range x.all() {
+		t.mu.RLock()
+		for i := range t.entries {
+			if e := &t.entries[i]; e.has(flagForgotten) {
+				counts[int(e.oldest)]++
+			}
+		}
+		t.mu.RUnlock()
+	}
+	return counts
+}

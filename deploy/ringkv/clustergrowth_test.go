@@ -1,0 +1,340 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/integration/inprocess"
+	"ringkv/integration/load"
+	"ringkv/integration/tier"
+)
+
+// A node with smallMemory has room for about 540 keys with names of 80 bytes.
+const smallMemory, largeMemory = 512 << 10, 1 << 30
+
+func withMemory(limits ...int64) inprocess.Options {
+	o := inprocess.Options{Nodes: len(limits), Memory: map[string]int64{}}
+	for i, limit := range limits {
+		o.Memory[fmt.Sprint("n", i+1)] = limit
+	}
+	return o
+}
+
+// longName returns a name of 80 bytes.
+func longName(prefix string, i int) string { return fmt.Sprintf("%s%0*d", prefix, 80-len(prefix), i) }
+
+func inFolder(folder string) func(int) string {
+	return func(i int) string { return longName(folder, i) }
+}
+
+func (c testCluster) tryPut(key string) load.Reply {
+	return c.Client.Put(c.t.Context(), c.addr, key, "v")
+}
+
+func (c testCluster) expectTaken(keys ...string) {
+	c.t.Helper()
+	for _, key := range keys {
+		if r := c.tryPut(key); r.Status != 200 {
+			c.t.Fatalf("PUT %s = %v, want 200", key, r)
+		}
+	}
+}
+
+func (c testCluster) expectStopped(key string) {
+	c.t.Helper()
+	if r := c.tryPut(key); r.Status != 507 || r.Error != "folder_stopped" || r.Outcome != "none" {
+		c.t.Fatalf("PUT %s = %v, want folder_stopped with the outcome none", key, r)
+	}
+	if r := c.Client.Get(c.t.Context(), c.addr, key); r.Status != 404 {
+		c.t.Fatalf("GET %s, which was refused = %v", key, r)
+	}
+}
+
+// runAway creates keys until one is refused, and returns how many were taken.
+func (c testCluster) runAway(name func(int) string) int {
+	c.t.Helper()
+	for i := range 2000 {
+		if r := c.tryPut(name(i)); r.Error == "folder_stopped" {
+			c.expectStopped(name(i))
+			return i
+		} else if r.Status != 200 {
+			c.t.Fatalf("PUT %s = %v", name(i), r)
+		}
+	}
+	c.t.Fatal("the client is never stopped")
+	return 0
+}
+
+type nodeMemory struct {
+	Keys, Tombstones int
+	Free             int64 `json:"memory_free_bytes"`
+	Size             int64 `json:"memory_size_bytes"`
+}
+
+func (c testCluster) memoryOf(id string) (m nodeMemory) {
+	c.t.Helper()
+	if err := c.Client.Ask(c.t, c.Address(c.t, id), "/status", &m); err != nil {
+		c.t.Fatal(err)
+	}
+	return m
+}
+
+// removeAsAdvised runs the rm -r of the status, and waits until the folder takes keys again.
+func (c testCluster) removeAsAdvised(want string, within time.Duration, flags ...string) {
+	c.t.Helper()
+	time.Sleep(2 * time.Second) // the gateway reuses a status for a second
+	_, status, _ := c.ringkv("status")
+	step := regexp.MustCompile(`ringkv rm -r '([^']+)'`).FindStringSubmatch(status)
+	if step == nil || step[1] != want {
+		c.t.Fatalf("the status doesn't say to delete %s:\n%s", want, status)
+	}
+	c.expect(0, "", append(append([]string{"rm", "-r", "-yes", "-q"}, flags...), step[1])...)
+	for removed := time.Now(); c.tryPut(want+"again").Status != 200; {
+		if time.Since(removed) > within {
+			c.t.Fatalf("%v after rm -r, PUT = %v", within, c.tryPut(want+"again"))
+		}
+		time.Sleep(10 * time.Second)
+	}
+}
+
+func (c testCluster) newLocker() func(key string) (bool, error) {
+	c.t.Helper()
+	consul := c.ConsulClient(c.t, c.addr)
+	session, _, err := consul.Session().CreateNoChecks(&api.SessionEntry{}, nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return func(key string) (bool, error) {
+		held, _, err := consul.KV().Acquire(&api.KVPair{Key: key, Session: session}, nil)
+		return held, err
+	}
+}
+
+func TestAFolderThatGrowsIsStopped(t *testing.T) {
+	for name, o := range map[string]inprocess.Options{
+		"equal nodes":    withMemory(smallMemory, smallMemory, smallMemory),
+		"one small node": withMemory(largeMemory, largeMemory, smallMemory),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, o, func(t *testing.T, c testCluster) {
+				watcher, lock := c.WatchFolder(t, "g1", "app/config/"), c.newLocker()
+				taken := c.runAway(inFolder("app/jobs/"))
+				if m := c.memoryOf("n3"); m.Free < m.Size*15/100 || m.Free > m.Size*18/100 {
+					t.Errorf("after %d keys, %d of %d bytes are free, want a sixth", taken, m.Free, m.Size)
+				}
+				c.expectTaken("app/config/a", "other/b", "c", longName("app/jobs/", 0))
+				watcher.Await(t, inprocess.Keys{"app/config/a": "v"})
+				if held, err := lock("app/jobs/leader"); !held || err != nil {
+					t.Errorf("a lock on a new key of the folder = %v, %v", held, err)
+				}
+				c.expect(0, "deleted", "rm", longName("app/jobs/", 1))
+				c.expect(0, `the folder "app/jobs/" takes no new keys, since its growth would fill the memory of`, "status")
+				c.expect(0, "MEMORY FREE", "status")
+
+				c.Kill(t, "n3")
+				time.Sleep(30 * time.Second)
+				c.expectStopped("app/jobs/while-down")
+				c.expectTaken("other/while-down")
+				c.Start(t, "n3")
+				c.WaitWhole(t)
+				time.Sleep(time.Minute)
+				if r := c.Client.Local(t.Context(), c.Address(t, "n3"), "other/while-down"); r.Status != 200 {
+					t.Errorf("n3 hasn't taken the repair: %v", r)
+				}
+				c.runAway(inFolder("app/jobs/more"))
+				c.removeAsAdvised("app/jobs/", 5*time.Minute, "-include-locked")
+			})
+		})
+	}
+}
+
+func TestEachRouteRefusesANewKeyInAStoppedFolder(t *testing.T) {
+	withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
+		c.expectTaken("jobs/old", "jobs/gone", "other/source")
+		time.Sleep(time.Second)
+		_, _, errs := c.ringkv("rm", "jobs/gone")
+		undo := regexp.MustCompile(`ringkv (undo .*)`).FindStringSubmatch(errs)
+		if undo == nil {
+			t.Fatalf("rm prints no undo: %s", errs)
+		}
+		c.runAway(inFolder("jobs/"))
+		before := c.memoryOf("n1")
+
+		const set = `{"KV":{"Verb":"set","Key":"%s","Value":"dg=="}}`
+		for _, r := range []struct {
+			method, path, body, header string
+			status                     int
+		}{
+			{"PUT", "/kv/jobs/new", "v", "If-None-Match: *", 507},
+			{"PUT", "/v1/kv/jobs/new", "v", "", 500},
+			{"PUT", "/v1/kv/jobs/new?cas=0", "v", "", 500},
+			{"PUT", "/v1/txn", fmt.Sprintf("["+set+"]", "jobs/new"), "", 500},
+			{"PUT", "/v1/txn", fmt.Sprintf("["+set+","+set+"]", "other/new", "jobs/new"), "", 500},
+			{"POST", "/apply/jobs/", `{"keys":[{"key":"jobs/new","value":"v"}]}`, "Content-Type: application/json", 507},
+			{"POST", "/import", `{"key":"jobs/new","value":"v"}` + "\n", "", 507},
+			{"POST", "/import?replace", `{"key":"jobs/new","value":"v"}` + "\n", "", 507},
+		} {
+			var headers []string
+			if r.header != "" {
+				headers = append(headers, r.header)
+			}
+			got := c.Client.Do(t.Context(), r.method, c.addr, r.path, &r.body, headers...)
+			mayHaveHappened := got.Outcome == "unknown" || strings.Contains(got.Text, "may have happened")
+			if got.Status != r.status || !strings.Contains(got.Text, "folder_stopped") || mayHaveHappened {
+				t.Errorf("%s %s = %v, want %d folder_stopped without effect", r.method, r.path, got, r.status)
+			}
+		}
+		if got := c.Client.Do(t.Context(), "PUT", c.addr, "/v1/kv/jobs/absent?cas=7", new("v")); !strings.HasPrefix(got.Text, "false") {
+			t.Errorf("a condition that fails = %v, want false", got)
+		}
+		file := filepath.Join(t.TempDir(), "keys.jsonl")
+		if err := os.WriteFile(file, []byte(`{"key":"jobs/new","value":"a value"}`+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		for _, args := range [][]string{
+			{"put", "jobs/new", "v"}, {"import", file}, {"cp", "other/source", "jobs/new"},
+			append(strings.Fields(undo[1]), "-yes"),
+		} {
+			c.expect(1, `the folder "jobs/" takes no new keys`, args...)
+		}
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("the commands took %v, so they have retried", took)
+		}
+		if after := c.memoryOf("n1"); after != before {
+			t.Errorf("the refused requests have changed n1 from %+v to %+v", before, after)
+		}
+
+		for path, body := range map[string]string{
+			"/v1/kv/jobs/old": "w",
+			"/v1/txn":         fmt.Sprintf("["+set+","+set+"]", "other/new", "jobs/old"),
+		} {
+			if got := c.Client.Do(t.Context(), "PUT", c.addr, path, &body); got.Status != 200 {
+				t.Errorf("PUT %s of an existing key = %v", path, got)
+			}
+		}
+		c.addr = c.Address(t, "n2") // a node coordinates, too. It learns of the stop from its first write
+		c.expectTaken("jobs/old")
+		c.expectStopped("jobs/new")
+	})
+}
+
+func TestOtherWaysToGrowAreStopped(t *testing.T) {
+	for name, runAway := range map[string]func(c testCluster){
+		"keys outside folders":  func(c testCluster) { c.runAway(inFolder("")) },
+		"a folder for each key": func(c testCluster) { c.runAway(func(i int) string { return longName("", i) + "/k" }) },
+		"locks": func(c testCluster) {
+			lock := c.newLocker()
+			for i := range 2000 {
+				if _, err := lock(longName("locks/", i)); err != nil && strings.Contains(err.Error(), "folder_stopped") {
+					return
+				} else if err != nil {
+					c.t.Fatal(err)
+				}
+			}
+			c.t.Fatal("the client is never stopped")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
+				c.expectTaken("app/a")
+				runAway(c)
+				c.expectTaken("app/b")
+				c.expect(0, "takes no new keys", "status")
+			})
+		})
+	}
+}
+
+// The other nodes take far more keys than the small one has room for, and repair would bring it all of them.
+func TestASmallNodeThatWasDownTakesNoMoreThanFits(t *testing.T) {
+	tier.Long(t)
+	withCluster(t, withMemory(largeMemory, largeMemory, smallMemory), func(t *testing.T, c testCluster) {
+		c.Kill(t, "n3")
+		for i := range 1100 {
+			c.expectTaken(longName("jobs/", i))
+		}
+		c.Start(t, "n3")
+		time.Sleep(2 * time.Minute)
+		if m := c.memoryOf("n3"); m.Free == 0 || m.Keys < 400 {
+			t.Fatalf("n3 has %+v, want most of its memory used, and some free", m)
+		}
+		c.expectTaken("other/a")
+		const usualCollection = 20 * time.Minute // the tombstones that n3 lacks take the memory that it frees early
+		c.removeAsAdvised("jobs/", usualCollection)
+		time.Sleep(usualCollection)
+		c.expect(0, "All keys have three copies", "status")
+		if m := c.memoryOf("n3"); m.Keys != c.memoryOf("n1").Keys {
+			t.Errorf("n3 has %+v, and n1 has %+v", m, c.memoryOf("n1"))
+		}
+	})
+}
+
+func TestRemovingKeyByKeyTakesNoMemory(t *testing.T) {
+	withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
+		c.Store(t, "g1", inprocess.NumberedKeys("jobs/", 50, "v"))
+		time.Sleep(time.Second)
+		before := c.memoryOf("n1")
+		c.expect(0, "50 of 50 keys deleted", "rm", "-r", "-yes", "-key-by-key", "jobs/")
+		if after := c.memoryOf("n1"); after.Tombstones != before.Tombstones+50 {
+			t.Errorf("n1 had %+v, and now has %+v, want one tombstone for each key", before, after)
+		}
+	})
+}
+
+func TestAnHonestFolderIsWarnedAndGetsRoom(t *testing.T) {
+	o := withMemory(smallMemory, smallMemory, smallMemory)
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		name := inFolder("vault/logical/kv/")
+		for i := range 420 {
+			c.expectTaken(name(i))
+		}
+		time.Sleep(2 * time.Second)
+		if out := c.expect(0, "raise the nodes' memory limit", "status"); strings.Contains(out, "takes no new keys") {
+			t.Errorf("the warning comes only with the stop:\n%s", out)
+		}
+		c.runAway(name)
+		for _, id := range c.Nodes() {
+			o.Memory[id] *= 2
+			c.Stop(t, id)
+			c.Start(t, id)
+			c.WaitWhole(t)
+		}
+		c.expectTaken(name(2000))
+		time.Sleep(time.Minute)
+		if out := c.expect(0, "All keys have three copies", "status"); strings.Contains(out, "To do") {
+			t.Errorf("the status still warns:\n%s", out)
+		}
+	})
+}
+
+func TestNoRebalanceBeginsThatMemoryCannotHold(t *testing.T) {
+	o := withMemory(smallMemory, smallMemory, smallMemory, smallMemory)
+	o.Memory["n5"], o.NodeArgs = smallMemory/4, []string{"-rebalance-after", "10s"}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		for i := range 500 {
+			c.expectTaken(longName("app/", i))
+		}
+		generation := c.Generation(t)
+		c.expect(0, "its copies won't fit on the other nodes", "status")
+		if out, err := c.Operate(t, "n4", "leave"); err == nil || !strings.Contains(err.Error(), "of memory") {
+			t.Errorf("kvnode leave = %q, %v, want a refusal for memory", out, err)
+		}
+		c.Start(t, "n5")
+		time.Sleep(time.Minute)
+		c.expect(0, "give it more memory, or a lower -weight", "status")
+		c.Kill(t, "n4")
+		time.Sleep(time.Minute)
+		c.expect(1, "n4 stays in the placement", "status")
+		if now := c.Generation(t); now != generation {
+			t.Errorf("the generation has gone from %d to %d", generation, now)
+		}
+	})
+}
