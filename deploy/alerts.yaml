@@ -98,7 +98,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'The disks lack {{ $value | humanize1024 }}B to replace the copies of a node'
+          summary: 'Disks or memory lack {{ $value | humanize1024 }}B to replace the copies of a node'
           page: deploy/docs/troubleshooting.md
           line: fit on the other nodes
 
@@ -119,6 +119,36 @@ groups:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space'
           page: deploy/docs/troubleshooting.md
           line: A disk is nearly full
+
+      # From here on, a node counts which folders grow. It stops them at 80 to 88 %.
+      - alert: RingkvMemoryNearlyFull
+        expr: ringkv_store_memory_free_bytes / ringkv_store_memory_size_bytes < 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its memory for keys free'
+          page: deploy/docs/troubleshooting.md
+          line: Keys near the end of their room
+
+      - alert: RingkvKeysFillDisk
+        expr: >-
+          ringkv_store_disk_room_bytes / (ringkv_store_disk_room_bytes + ringkv_store_live_bytes) < 0.25
+          and ringkv_store_disk_size_bytes > 0 unless ringkv_store_disk_full == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space for keys free'
+          page: deploy/docs/troubleshooting.md
+          line: Keys near the end of their room
+
+      - alert: RingkvFolderStopped
+        expr: max by (job) (ringkv_store_stopped_folders) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A folder has grown by as much as the room of a node allows: see ringkv status'
+          page: deploy/docs/troubleshooting.md
+          line: '"takes no new keys"'
 
       - alert: RingkvDiskFails
         expr: increase(ringkv_replica_commit_failures_total[10m]) > 0 unless max_over_time(ringkv_store_disk_full[15m]) == 1

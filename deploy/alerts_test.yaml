@@ -273,6 +273,36 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingkvNodeDown"}', value: 1}
 
+  - name: keys fill the memory, then the disk, and a folder is stopped
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x120'}
+      - {series: 'ringkv_store_memory_size_bytes{instance="a"}', values: '100x120'}
+      - {series: 'ringkv_store_memory_free_bytes{instance="a"}', values: '30x20 20x20 90x80'}
+      - {series: 'ringkv_store_disk_size_bytes{instance="a"}', values: '120x120'}
+      - {series: 'ringkv_store_live_bytes{instance="a"}', values: '70x60 80x60'}
+      - {series: 'ringkv_store_disk_room_bytes{instance="a"}', values: '30x60 20x60'}
+      - {series: 'ringkv_store_stopped_folders{instance="a"}', values: '0x80 1x40'}
+      # b has -store memory, and knows no limit.
+      - {series: 'ringkv_store_memory_size_bytes{instance="b"}', values: '0x120'}
+      - {series: 'ringkv_store_memory_free_bytes{instance="b"}', values: '0x120'}
+      - {series: 'ringkv_store_disk_size_bytes{instance="b"}', values: '0x120'}
+      - {series: 'ringkv_store_live_bytes{instance="b"}', values: '70x120'}
+      - {series: 'ringkv_store_disk_room_bytes{instance="b"}', values: '0x120'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: []
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="RingkvMemoryNearlyFull"}', value: 1}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="RingkvKeysFillDisk"}', value: 1}
+          - {labels: '{alertname="RingkvFolderStopped"}', value: 1}
+
   - name: a damaged record is repaired only after 100 minutes
     interval: 1m
     input_series:

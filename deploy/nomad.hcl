@@ -133,7 +133,8 @@ job "ringkv" {
       kill_timeout = "20s" # a program takes up to 15 s to end what is under way
       # memory is a hard limit, and all nodes reach it at about the same time. With a margin, this limit
       # is enough for 4.5 million keys on a node; of three nodes, each has all keys. Raise it before
-      # ringkv_store_keys gets there. See deploy/docs/limits.md#sizing.
+      # ringkv_store_keys gets there, or folders that grow are stopped.
+      # See deploy/docs/limits.md#sizing.
       resources {
         cpu    = 500
         memory = 2048

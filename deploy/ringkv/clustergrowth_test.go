@@ -155,6 +155,17 @@ func TestAFolderThatGrowsIsStopped(t *testing.T) {
 	}
 }
 
+// The small node's replies come after each quorum, and after the next write has begun.
+func TestAFarSmallNodeStopsAFolder(t *testing.T) {
+	o := withMemory(largeMemory, largeMemory, smallMemory)
+	o.Zones = &inprocess.Zones{AB: 2 * time.Millisecond, AC: 20 * time.Millisecond, BC: 20 * time.Millisecond}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		if taken := c.runAway(inFolder("jobs/")); taken > 500 {
+			t.Errorf("the folder has taken %d keys, want 478 and those in flight", taken)
+		}
+	})
+}
+
 func TestEachRouteRefusesANewKeyInAStoppedFolder(t *testing.T) {
 	withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
 		c.expectTaken("jobs/old", "jobs/gone", "other/source")

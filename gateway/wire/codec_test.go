@@ -167,6 +167,13 @@ func TestResponseRoundTrip(t *testing.T) {
 				DiskSize: r.Int64(), SyncTime: time.Duration(r.Int64()), Horizon: time.UnixMicro(r.Int64N(1 << 52)),
 				Behind: r.Perm(1 + r.IntN(9)), Unreachable: []string{"a"}, Known: []string{"a/1", "b/1"}}
 		}
+		if r.IntN(2) == 0 {
+			want.Stop = &Stop{Folder: "a/", All: r.IntN(2) == 0, Disk: r.IntN(2) == 0, Locks: r.IntN(2) == 0}
+		}
+		if want.Stop != nil && want.Report != nil && want.Report.Condition != nil {
+			want.Report.Condition.Growth = &Growth{Memory: placement.Room{Used: r.Int64(), Free: -r.Int64()},
+				Stops: []Stop{*want.Stop}}
+		}
 		if want.Report != nil && r.IntN(2) == 0 {
 			traced := &lineage.Report{Complete: r.IntN(2) == 0, Floor: randomVersion(r)}
 			for range r.IntN(4) {

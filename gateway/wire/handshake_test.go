@@ -77,12 +77,12 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		want          string
 	}{
 		"good":        {"", "", 101, "3"},
-		"later range": {headerVersions, "1-9", 101, "7"},
+		"later range": {headerVersions, "1-9", 101, "8"},
 		"next range":  {headerVersions, "3-4", 101, "4"},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
-		"version too new": {headerVersions, "8-9", 426,
-			"this node speaks versions 3-7 of the protocol, and the caller speaks 8-9"},
+		"version too new": {headerVersions, "9-10", 426,
+			"this node speaks versions 3-8 of the protocol, and the caller speaks 9-10"},
 		"version turned":  {headerVersions, "3-1", 426, "the caller speaks 3-1"},
 		"no version":      {headerVersions, "", 426, "the caller speaks none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},

@@ -70,7 +70,7 @@ func (c *codec) response(resp *Response) {
 	if c.uint8(&status); c.reading {
 		resp.Status, resp.DiskFull = Status(status&^(diskFullBit|stopBit)), status&diskFullBit != 0
 	}
-	if status&stopBit != 0 {
+	if resp.Stop != nil || c.reading && status&stopBit != 0 {
 		c.stop(optional(c, &resp.Stop))
 	}
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()

@@ -23,7 +23,7 @@ import (
 	"ringkv/integration/tier"
 )
 
-var nodeMemory = flag.Int64("node-memory", 160e6, "the memory limit of the small nodes in TestKeysWithoutEndKillNoNode")
+var nodeMemory = flag.Int64("node-memory", 200e6, "the memory limit of the small nodes in TestKeysWithoutEndKillNoNode")
 
 // limitedGroup makes a memory control group of version 1 below the test's own, and returns its directory.
 func limitedGroup(t *testing.T, limit int64) string {
@@ -97,14 +97,15 @@ func (c *Cluster) startBystanders(t *testing.T) (stop func()) {
 	return stop
 }
 
-// runAway has clients create keys with names of 80 bytes in jobs/, each until it is stopped.
-func (c *Cluster) runAway(t *testing.T, clients int, value string) {
+// runAway has clients create keys with names of 80 bytes in jobs/, each until it is stopped. Each run has its own
+// names.
+func (c *Cluster) runAway(t *testing.T, run, clients int, value string) {
 	var writers sync.WaitGroup
 	var next atomic.Int64
 	for range clients {
 		writers.Go(func() {
 			for !t.Failed() {
-				r := c.client.Put(t.Context(), c.Address(t, "g1"), fmt.Sprintf("jobs/%075d", next.Add(1)), value)
+				r := c.client.Put(t.Context(), c.Address(t, "g1"), fmt.Sprintf("jobs/%d%074d", run, next.Add(1)), value)
 				if r.Error == "folder_stopped" && r.Outcome == "none" {
 					return
 				} else if r.Status != 200 && r.Error != "overloaded" {
@@ -145,13 +146,13 @@ func TestKeysWithoutEndKillNoNode(t *testing.T) {
 			}
 			c := NewCluster(t, Options{ControlGroups: groups})
 			stop := c.startBystanders(t)
-			c.runAway(t, 64, "v")
+			c.runAway(t, 1, 64, "v")
 			c.logPeakMemory(t)
 			c.Kill(t, "n3")
 			c.store(t, "g1", load.NumberedKeys("missed/", 100, "v"))
 			c.Start(t, "n3")
 			c.WaitWhole(t)
-			c.runAway(t, 64, "v")
+			c.runAway(t, 2, 64, "v")
 			c.removeStoppedFolder(t, "memory")
 			stop()
 			c.logPeakMemory(t)
@@ -178,7 +179,7 @@ func TestLargeValuesUnderNewNamesFillNoDisk(t *testing.T) {
 	_, data := smallDisks(t, "256m", "n1", "n2", "n3")
 	c, value := NewCluster(t, Options{Data: data}), strings.Repeat("j", 200<<10)
 	stop := c.startBystanders(t)
-	c.runAway(t, 8, value)
+	c.runAway(t, 1, 8, value)
 	c.put(t, "other/large", value)
 	c.removeStoppedFolder(t, "disk")
 	stop()

@@ -925,7 +925,7 @@ components:
           enum: [bad_key, bad_request, forbidden, not_found, method_not_allowed, body_timeout, conflict, gone,
                  length_required, precondition_failed, value_too_large, key_too_long, expectation_failed,
                  headers_too_large, internal, not_supported, no_ring, quorum_unavailable, overloaded, not_ready,
-                 outcome_unknown]
+                 outcome_unknown, folder_stopped]
         title: *string
         status: {type: integer}
         detail: {type: string, description: The cause and the next step. It is for people.}
@@ -1307,6 +1307,8 @@ components:
         bytes: *integer
         disk_free_bytes: *integer
         disk_size_bytes: *integer
+        memory_free_bytes: *integer
+        memory_size_bytes: *integer
         move_rate: *integer
         damaged: *integer
         unrepaired: *integer

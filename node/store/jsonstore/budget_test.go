@@ -1,0 +1,83 @@
+package jsonstore
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	"ringkv/gateway/record"
+	"ringkv/hashring"
+	"ringkv/node/store"
+	"ringkv/node/store/disk/faulty"
+)
+
+// growUntilStopped creates keys in a folder until the store wants no more, and returns them.
+func (f *filling) growUntilStopped(folder string, size int) (keys []string) {
+	f.t.Helper()
+	for key := folder + "0"; f.StopOf(key) == nil; key = fmt.Sprint(folder, len(keys)) {
+		if err := f.write(store.ForValues, key, size); err != nil {
+			f.t.Fatal(err)
+		}
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func newFillingMemory(t *testing.T, bytes int64) *filling {
+	f := &filling{t: t, disk: faulty.New()}
+	var err error
+	if f.Store, err = Open(f.disk, Options{Manual: true, SegmentBytes: 32 << 10, KeyMemory: bytes}); err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+func TestFoldersStopByTheirLevel(t *testing.T) {
+	for folder, want := range map[string]struct {
+		stopped string
+		percent float64
+	}{"": {"", 87.5}, "a/": {"a/", 87.5}, "a/b/": {"a/b/", 83.3}, "a/b/c/": {"a/b/c/", 80}, "a/b/c/d/": {"a/b/c/", 80}} {
+		f := newFillingMemory(t, 200<<10)
+		f.growUntilStopped(folder, 1)
+		used, size := f.Memory()
+		stops, percent := f.Stops(), 100*float64(used)/float64(size)
+		if len(stops) != 1 || stops[0] != (store.Stop{Folder: want.stopped}) || math.Abs(percent-want.percent) > 0.2 {
+			t.Errorf("keys in %q stop %+v at %.1f %%, want %+v", folder, stops, percent, want)
+		}
+	}
+}
+
+func TestLargeValuesStopTheirFolderBeforeTheDiskIsFull(t *testing.T) {
+	f := newFilling(t)
+	f.growUntilStopped("junk/", 4<<10)
+	f.tend()
+	if stop := f.StopOf("junk/new"); stop == nil || !stop.Disk || f.Full() {
+		t.Fatalf("StopOf = %+v, and Full = %v, want a stop for the disk, which has room", stop, f.Full())
+	}
+	if stop, err := f.StopOf("other/new"), f.write(store.ForValues, "other/new", 4<<10); stop != nil || err != nil {
+		t.Errorf("another folder gets %+v and %v", stop, err)
+	}
+}
+
+// Segments without garbage lie between the keys and their tombstones, and ordinary compaction would never take those.
+func TestCollectedTombstonesGiveTheirMemoryBack(t *testing.T) {
+	f := newFillingMemory(t, 100<<10)
+	keys := f.growUntilStopped("junk/", 1)
+	for i := range 4 {
+		if err := f.write(store.ForValues, fmt.Sprint("kept/", i), 40<<10); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, key := range keys {
+		if err := f.write(store.ForMetadata, key, -1); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.Forget(hashring.SlotOf(key), record.Version{HLC: f.version}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.tend()
+	if used, size := f.Memory(); f.ShortOfMemory() || len(f.Stops()) > 0 {
+		t.Errorf("the keys take %d of %d bytes, and %+v are stopped", used, size, f.Stops())
+	}
+}
