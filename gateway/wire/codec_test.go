@@ -381,7 +381,7 @@ func TestFramesOfAnySize(t *testing.T) {
 }
 
 func TestUnknownStatusLeavesItOpen(t *testing.T) {
-	for _, status := range []Status{0, lastStatus + 1, 255} {
+	for _, status := range []Status{0, lastStatus + 1, stopBit - 1} {
 		var got Response
 		body := responseFrame(nil, 1,
 			&Response{Status: status, Detail: "why"})[headerSize+1+idSize:]

@@ -47,6 +47,22 @@ func TestFoldersStopByTheirLevel(t *testing.T) {
 	}
 }
 
+func TestAStartBlamesNoFolder(t *testing.T) {
+	f := newFillingMemory(t, 200<<10)
+	f.growUntilStopped("a/b/", 1)
+	usedBefore, _ := f.Memory()
+	err := f.Close()
+	if err == nil {
+		f.Store, err = Open(f.disk, f.options)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if used, _ := f.Memory(); used != usedBefore || f.StopOf("a/b/new") != nil {
+		t.Errorf("the keys took %d bytes and now take %d, and StopOf = %+v", usedBefore, used, f.StopOf("a/b/new"))
+	}
+}
+
 func TestLargeValuesStopTheirFolderBeforeTheDiskIsFull(t *testing.T) {
 	f := newFilling(t)
 	f.growUntilStopped("junk/", 4<<10)

@@ -39,8 +39,8 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 	s.newest.Store(&record.Version{})
 	s.index = keydir.New(s.segments.addLive)
 	s.index.LinesInMemory = options.inMemory
-	s.LimitMemory(options.KeyMemory) // before the keys load, so that the folders that grew last stay stopped
 	err := s.open()
+	s.LimitMemory(options.KeyMemory) // only now, or loading would count as growth, and stop the wrong folders
 	if errors.Is(err, store.ErrLost) { // whoever reads this error may set the files aside
 		if other := s.findForeign(); errors.Is(other, store.ErrFormat) {
 			err = other

@@ -35,8 +35,8 @@ type Budget struct {
 	size atomic.Int64 // 0 for no limit
 	used atomic.Int64
 
-	// grown has the bytes that each folder has added since the Budget became short, as a count-min sketch. A client
-	// that creates folders without end can't make it larger.
+	// grown has the bytes that each folder has added since the Budget became short, or since the start. It is a
+	// count-min sketch, so a client that creates folders without end can't make it larger.
 	grown    [2][counters]atomic.Int64
 	counting bool // grown may have counts; Index.lock guards it
 
@@ -202,7 +202,7 @@ func (x *Index) StopOf(b *Budget, key string) *store.Stop {
 
 // HasMemoryFor implements store.Budgeted. It is the last defence, against what gateways haven't refused: writes through
 // older gateways, and the repair of a small node that was down while a folder grew. The last sixteenth of the memory is
-// closed to folders that gateways would have stopped long before. Beyond maxMargin, the index takes no new key.
+// closed to folders that have added twice their allowance. Beyond maxMargin, the index takes no new key.
 func (x *Index) HasMemoryFor(key string, staged int, urgent bool) bool {
 	b := &x.Memory
 	used, size := b.Usage()
@@ -216,7 +216,7 @@ func (x *Index) HasMemoryFor(key string, staged int, urgent bool) bool {
 	if used > size+maxMargin {
 		return record.Record{Key: key}.IsOwnState()
 	}
-	isFarBeyond := func(folder string) bool { return b.needs(folder) >= size/8 }
+	isFarBeyond := func(folder string) bool { return b.needs(folder) >= max(2*(size-used), size/32) }
 	folders, n := foldersOf(key)
 	closed := slices.ContainsFunc(folders[:n], isFarBeyond) || isFarBeyond("") && x.opensFolder(key)
 	return urgent || !closed
