@@ -202,7 +202,8 @@ func TestEachRouteRefusesANewKeyInAStoppedFolder(t *testing.T) {
 				t.Errorf("%s %s = %v, want %d folder_stopped without effect", r.method, r.path, got, r.status)
 			}
 		}
-		if got := c.Client.Do(t.Context(), "PUT", c.addr, "/v1/kv/jobs/absent?cas=7", new("v")); !strings.HasPrefix(got.Text, "false") {
+		got := c.Client.Do(t.Context(), "PUT", c.addr, "/v1/kv/jobs/absent?cas=7", new("v"))
+		if !strings.HasPrefix(got.Text, "false") {
 			t.Errorf("a condition that fails = %v, want false", got)
 		}
 		file := filepath.Join(t.TempDir(), "keys.jsonl")

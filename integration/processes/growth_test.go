@@ -45,8 +45,8 @@ func limitedGroup(t *testing.T, limit int64) string {
 	return dir
 }
 
-// startBystanders runs clients that must see no error until stop is called: one renews a session and its lock, and writes
-// a new key, one watches that key's folder, and one reads.
+// startBystanders runs clients that must see no error until stop is called: one renews a session and its lock, and
+// writes a new key, one watches that key's folder, and one reads.
 func (c *Cluster) startBystanders(t *testing.T) (stop func()) {
 	consul, err := api.NewClient(&api.Config{Address: c.Address(t, "g1")})
 	if err != nil {

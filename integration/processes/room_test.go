@@ -65,9 +65,9 @@ func (c *Cluster) awaitState(t *testing.T, level cluster.Level, says ...string) 
 
 var junkValue = strings.Repeat("j", 32<<10)
 
-// writeJunk has eight clients give large values to existing keys, each until it is refused or has enough. New keys would
-// be stopped before the disks are full. It returns the keys that were acknowledged, and those that were refused with the
-// outcome none, and so are still empty.
+// writeJunk has eight clients give large values to existing keys, each until it is refused or has enough. New keys
+// would be stopped before the disks are full. It returns the keys that were acknowledged, and those that were refused
+// with the outcome none, and so are still empty.
 func (c *Cluster) writeJunk(t *testing.T, enough func() bool) (acked, refused []string) {
 	var mu sync.Mutex
 	var clients sync.WaitGroup

@@ -38,9 +38,9 @@ func (r *Replica) stopOf(key string) *wire.Stop {
 	return (*wire.Stop)(r.budget.StopOf(key))
 }
 
-// checkMemory returns errNoMemory if rec is of a new key for which the node has no memory. Locks go further, and so does a
-// tombstone up to the write fence: a slot's tombstones are collected only when all replicas have them, and that frees
-// memory.
+// checkMemory returns errNoMemory if rec is of a new key for which the node has no memory. Locks go further, and so
+// does a tombstone up to the write fence: a slot's tombstones are collected only when all replicas have them, and that
+// frees memory.
 func (b *batch) checkMemory(rec *record.Record, isLock bool) error {
 	if !b.r.ShortOfMemory() {
 		return nil

@@ -25,8 +25,8 @@ var (
 	unavailableDesc = prometheus.NewDesc("ringkv_cluster_unavailable_slots",
 		"Slots, out of 4096, whose keys this gateway can't serve, or can only read.", nil, nil)
 	roomLackingDesc = prometheus.NewDesc("ringkv_cluster_room_lacking_bytes",
-		"Disk space and memory that the other nodes lack to take over the data of the down nodes, or of the largest "+
-			"node if none is down.",
+		"Disk space and memory that the other nodes lack to take over the data of the down nodes, or of the "+
+			"largest node if none is down.",
 		nil, nil)
 	splitLocksDesc = prometheus.NewDesc("ringkv_cluster_split_locks",
 		"Locks of adopted folders that have another holder in Consul. With ACLs, only keys that the gateway's token may read count.",
