@@ -167,6 +167,18 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: '`ringkv_store_damaged` grows'
 
+      # Metrics need no token, so they can't name the key.
+      - alert: RingkvHistoryShort
+        expr: ringkv_store_history_seconds and ringkv_store_history_short == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The history on {{ $labels.instance }} reaches back only {{ $value | humanizeDuration }}, for lack of room.
+            ringkv status names the key that fills it
+          page: deploy/docs/troubleshooting.md
+          line: History is shorter than it should be
+
       - alert: RingkvRebalanceStuck
         expr: >-
           min_over_time(ringkv_replica_slots_unsettled[30m]) > 0

@@ -303,6 +303,27 @@ tests:
           - {labels: '{alertname="RingkvKeysFillDisk"}', value: 1}
           - {labels: '{alertname="RingkvFolderStopped"}', value: 1}
 
+  - name: one node evicts history for its size, and another one is new
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x60'}
+      - {series: 'ringkv_store_history_seconds{instance="a"}', values: '1980x60'}
+      - {series: 'ringkv_store_history_short{instance="a"}', values: '0x4 1x35 0x20'}
+      - {series: 'ringkv_store_history_seconds{instance="b"}', values: '0+60x60'}
+      - {series: 'ringkv_store_history_short{instance="b"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: RingkvHistoryShort, exp_alerts: []}
+      - eval_time: 30m
+        alertname: RingkvHistoryShort
+        exp_alerts:
+          - exp_labels: {instance: a, severity: warning}
+            exp_annotations:
+              summary: >-
+                The history on a reaches back only 33m 0s, for lack of room. ringkv status names the key that fills it
+              page: deploy/docs/troubleshooting.md
+              line: History is shorter than it should be
+      - {eval_time: 45m, alertname: RingkvHistoryShort, exp_alerts: []}
+
   - name: a damaged record is repaired only after 100 minutes
     interval: 1m
     input_series:

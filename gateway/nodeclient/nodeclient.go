@@ -107,6 +107,12 @@ func (c *Client) Past(ctx context.Context, m placement.Member, q past.Query) (*p
 	return past.ParseAnswer(body)
 }
 
+// Shortage asks node m whether its history lacks room, and which key fills it.
+func (c *Client) Shortage(ctx context.Context, m placement.Member) (s past.Shortage, err error) {
+	err = c.decode(ctx, m, past.ShortagePath, nil, maxStatus, &s)
+	return s, err
+}
+
 // Usage asks node m how many keys and bytes a range of keys has.
 func (c *Client) Usage(
 	ctx context.Context, m placement.Member, q usage.Query,

@@ -126,6 +126,7 @@ var readEntries = []routeEntry{
 
 	{request: "GET /locks?prefix={query}", only: "gateway", proof: "app/", shows: markerLock},
 	{request: "GET /locks?prefix={query}", only: "node", proof: "app/", shows: markerLock, forPeers: true},
+	{request: "GET /history-shortage", shows: `"short"`, forPeers: true},
 	{request: "GET /usage?generation=0&prefix={query}", proof: "app/", forPeers: true},
 	{request: "GET /readers?key={query}", proof: deniedKey, shows: `"client"`},
 	{request: "GET /readers?here=true&key={query}", proof: deniedKey, shows: `"client"`},

@@ -80,6 +80,8 @@ type Node struct {
 	Local func(key string) (Local, bool, error)
 	// Past answers a history query from this node's own store.
 	Past func(context.Context, past.Query) (*past.Answer, error)
+	// Shortage reports whether history lacks room; without it, the node has no such route.
+	Shortage func() past.Shortage
 	// Usage adds up the sizes of keys; without it, the node has no such route.
 	Usage func(usage.Query) (*usage.Answer, error)
 	// EachLock calls f with each locked key of this node, and its session in lower case. Without it, the node has no
@@ -116,6 +118,9 @@ func New(n Node) *httpapi.Router {
 		})
 	}
 	ofCluster.Get(pastPath, newHistoryHandler(&n, r).serve)
+	if n.Shortage != nil {
+		ofCluster.With(n.fromPeer(r, "a gateway's /cluster")).Get(past.ShortagePath, n.showShortage)
+	}
 	if n.Usage != nil {
 		ofCluster.With(n.fromPeer(r, "/du")).Get(usage.Path, n.showUsage())
 	}

@@ -99,3 +99,8 @@ func (a *historyHandler) read(r *http.Request, q past.Query) (answer *past.Answe
 	}
 	return answer, nil
 }
+
+// showShortage serves nodeclient.Client.Shortage.
+func (n *Node) showShortage(w http.ResponseWriter, _ *http.Request) error {
+	return httpapi.JSON(w, http.StatusOK, n.Shortage())
+}

@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"ringkv/gateway/moment"
+	"ringkv/gateway/past"
 	"ringkv/gateway/settings"
 	"ringkv/node/store/disk"
 )
 
 // This file turns -history and -history-size into the store's retention limits. The store enforces
-// them: see package jsonstore.
+// them: see package jsonstore. It also reports when history has too little room.
 
 // age is a time that may be given in days, such as 7d.
 type age time.Duration
@@ -79,4 +80,27 @@ const maxErasureSkew = time.Hour
 func (s *storage) clockInDoubt() bool {
 	c := s.clock.Load()
 	return c == nil || c.Offset().Abs() > maxErasureSkew
+}
+
+// publicHistoryShortage returns what /status says of a history that lacks room, and nil if it has enough. The status
+// needs no token, so it names no key.
+func (n *node) publicHistoryShortage() *past.Shortage {
+	shortage := n.storage.historyShortage()
+	if shortage == (past.Shortage{}) {
+		return nil
+	}
+	shortage.Key = ""
+	return &shortage
+}
+
+// registerHistoryMetrics adds the metrics on history's lack of room.
+func (n *node) registerHistoryMetrics(gauge func(name, help string, value func() float64)) {
+	gauge("store_history_short",
+		"1 while history reaches back less far than -history, for lack of room. ringkv status names the cause.",
+		func() float64 {
+			if n.storage.historyShortage().Short {
+				return 1
+			}
+			return 0
+		})
 }

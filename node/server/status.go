@@ -51,6 +51,7 @@ func (n *node) routes(requests httpapi.Coordinator, links http.Handler) api.Node
 				(disk == n.storage.diskID || disk == n.storage.placementDisk(n.cfg))
 		},
 		Past:       n.replica.Past,
+		Shortage:   n.storage.historyShortage,
 		Usage:      n.replica.Usage,
 		EachLock:   n.replica.Locked().Each,
 		Placement:  n.Source.Documents.Snapshot,
@@ -134,6 +135,7 @@ func (n *node) registerMetrics() {
 		func() float64 { return since(n.replica.PastSince()).Seconds() })
 	gauge("store_history_bytes", "Size of the history files, which are deleted when space runs out.",
 		func() float64 { return float64(n.storage.Stats().PastBytes) })
+	n.registerHistoryMetrics(gauge)
 	gauge("store_damaged", "Corrupt records found since the node started.",
 		func() float64 { return float64(n.storage.Stats().Damaged) })
 	gauge("store_unrepaired", "Corrupt records that haven't been repaired from other replicas yet.",
@@ -229,6 +231,9 @@ func (n *node) status() any {
 	if since := n.replica.PastSince(); !since.IsZero() {
 		out["history_since"] = since
 		out["history_copying"] = n.backfill.Busy() // other nodes know more, and this one copies it
+	}
+	if shortage := n.publicHistoryShortage(); shortage != nil {
+		out["history_shortage"] = shortage
 	}
 	if at := n.Source.Members.LastContact(); !at.IsZero() {
 		out["last_contact"] = at

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ringkv/gateway/clusterclock"
+	"ringkv/gateway/past"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/node/store"
@@ -28,6 +29,8 @@ type storage struct {
 	servesLists func() bool
 	// limitMemory sets how many bytes of memory the keys may take.
 	limitMemory func(bytes int64)
+	// historyShortage reports whether history lacks room.
+	historyShortage func() past.Shortage
 	// clock is nil until it has been compared with those of the other nodes.
 	clock atomic.Pointer[clusterclock.Clock]
 }
@@ -38,7 +41,7 @@ func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
 		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks(), KeyMemory: keyMemory(cfg.memory)})
 		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists,
-			limitMemory: st.LimitMemory}, nil
+			limitMemory: st.LimitMemory, historyShortage: st.HistoryShortage}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
 	if err != nil {
@@ -74,6 +77,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	case err == nil:
 		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
 		s.limitMemory = opened.LimitMemory
+		s.historyShortage = opened.HistoryShortage
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)

@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/internal/cached"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/past"
 	"ringkv/gateway/program"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -47,7 +48,9 @@ type findings struct {
 
 	unserved unserved // status doesn't include that either
 
-	stopped []cluster.StoppedFolder // nor these
+	// status includes neither of these, since they name folders and keys.
+	stopped   []cluster.StoppedFolder
+	shortages shortages
 
 	remembered *placement.Document // without a view: the newest placement that a node remembers
 }
@@ -71,6 +74,7 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	status = o.splitLocks.report(r, *status, found.split)
 	status.Backup = last
 	status.Todo = append(slices.Clip(status.Todo), o.stoppedFoldersTodo(r, found.stopped)...)
+	status.Todo = append(slices.Clip(status.Todo), o.historyTodos(r, found.shortages)...)
 	if len(found.endless) > 0 {
 		status.Todo = append(slices.Clip(status.Todo), endlessLocksTodo(o.router, r, found.endless))
 	}
@@ -107,7 +111,11 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	queries.Go(func() { facts.Move = o.Rebalance.Get(ctx, view) })
 	all := toMembers(append(view.Nodes(), view.Down()...))
 	all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
+	short := shortages{}
 	for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
+		if answer.Shortage != nil && !answer.DiskFull { // a full disk has a line of its own
+			short[id] = *answer.Shortage
+		}
 		facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 		facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
 		if answer.Access.OpenToProxies {
@@ -118,6 +126,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 			facts.Waiting = max(facts.Waiting, answer.Waiting) // max makes the choice independent of map order
 		}
 	}
+	short.addKeys(ctx, o.Nodes, all)
 	queries.Wait()
 	failing.addPinsOfOthers(o.Migration, facts.Dissenters)
 	facts.NeedsConsul = failing.needsConsul()
@@ -125,7 +134,8 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	if signals.view == view {
 		o.metrics.store(signals, failing.addTo(status, noNames).WithSplitLocks(len(split.found)))
 	}
-	return findings{status: &status, endless: endless, split: split, unserved: failing, stopped: facts.StoppedFolders()}
+	return findings{status: &status, endless: endless, split: split, unserved: failing,
+		stopped: facts.StoppedFolders(), shortages: short}
 }
 
 // surveyCopies asks the nodes which copies they can serve. If some slots have no quorum, the ownership table may be in
@@ -156,6 +166,8 @@ type nodeStatus struct {
 	Limits      []limits.Report       `json:"limits"`
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
 	Waiting     string                `json:"waiting"`
+	Shortage    *past.Shortage        `json:"history_shortage"`
+	DiskFull    bool                  `json:"disk_full"`
 }
 
 func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatus, err error) {

@@ -32,11 +32,7 @@ func (b *background) start(s *Store) {
 	b.parts.Go(func() { s.eraseWhenDue(ctx) })
 	b.parts.Go(func() { s.writeVersionIndexes(ctx) })
 	b.parts.Go(func() { s.scrub(ctx) })
-	b.parts.Go(func() {
-		for sleep(ctx, retention.TrimInterval) == nil {
-			s.archive.Trim()
-		}
-	})
+	b.parts.Go(func() { s.trimHistoryRegularly(ctx, retention.TrimInterval) })
 	b.parts.Go(func() {
 		for sleep(ctx, memIndexIdle) == nil {
 			for _, seg := range s.segments.list() {

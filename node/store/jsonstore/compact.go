@@ -37,7 +37,7 @@ func (s *Store) compact(ctx context.Context) error {
 			return err
 		}
 		s.index.Prune()
-		s.archive.Trim()
+		s.trimHistory(ctx)
 		s.archive.SweepIndexes(s.segments.idents())
 		run := s.pickForRoom(ctx)
 		if run == nil {

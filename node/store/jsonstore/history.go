@@ -21,6 +21,7 @@ import (
 // newArchive sets up retention. From then on, the store evicts history when the disk is full.
 func (s *Store) newArchive() {
 	o := &s.options
+	s.census = census{}
 	s.archive = retention.New(retention.Options{Disk: s.disk, Clock: s.clock, Log: s.log, Fail: s.fail,
 		Period: o.History, MaxBytes: o.HistoryBytes, Room: o.HistoryRoom, Began: o.HistoryBegan})
 	if o.History > 0 && !o.ReadOnly {

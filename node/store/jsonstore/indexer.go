@@ -90,7 +90,7 @@ func (s *Store) writeVersionIndexLocked(ctx context.Context, speed rate.Limit) (
 		if more && src.seg != nil {
 			src.seg.journal.drop()
 		}
-		s.archive.Trim()
+		s.trimHistory(ctx)
 		return more, err
 	}
 	return false, nil

@@ -53,6 +53,9 @@ type Store struct {
 
 	maintenance *semaphore.Weighted // held while segments are compacted or get hints
 	background  background
+
+	census   census
+	heaviest atomic.Pointer[heavyKey] // nil before the first census
 }
 
 var _ store.Store = (*Store)(nil)

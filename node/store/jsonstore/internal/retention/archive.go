@@ -54,6 +54,8 @@ type Archive struct {
 type extent struct {
 	since time.Time // history is complete since this time; zero if it hasn't begun
 	bytes int64     // total size of the files and the version indexes
+
+	evicted Eviction
 }
 
 // New returns an empty archive. Call Load, and then Start once the store's segments are open.

@@ -2,9 +2,20 @@ package retention
 
 import (
 	"errors"
+	"time"
 
 	"ringkv/node/store/disk"
 )
+
+// An Eviction is the deletion of files that hadn't expired, for lack of room.
+type Eviction struct {
+	Until time.Time `json:"until"`       // the time of the last of those files
+	Limit int64     `json:"limit_bytes"` // the room that history had
+}
+
+// LastEviction returns the last Eviction, also from before a restart. It is zero if there was none. It never waits for
+// the disk.
+func (a *Archive) LastEviction() Eviction { return a.published.Load().evicted }
 
 // An evictingDisk reacts to a full disk by evicting history, one file at a time, and retrying. So
 // history never causes a write to fail.
@@ -41,6 +52,7 @@ func (a *Archive) evictOldest(cause error) bool {
 		return a.bytes < before
 	}
 	oldest := a.files[0]
+	a.evicted = Eviction{Until: oldest.Time, Limit: a.bytes}
 	err := a.removeOldestLocked(1)
 	a.log.Warn("the disk is full: old values are removed to make room", "file", oldest.Name,
 		"cause", cause, "error", err)

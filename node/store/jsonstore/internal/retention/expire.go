@@ -28,6 +28,9 @@ func (a *Archive) Trim() {
 	for ; n < len(a.files) && (left > most || expired(a.files[n])); n++ {
 		left -= a.files[n].Size + a.indexes[a.files[n].ID()]
 	}
+	if n > 0 && !expired(a.files[n-1]) {
+		a.evicted = Eviction{Until: a.files[n-1].Time, Limit: max(most, 0)}
+	}
 	if err := a.removeOldestLocked(n); err != nil {
 		a.log.Warn("can't remove old values", "error", err)
 	} else if left > most {

@@ -24,6 +24,8 @@ type manifest struct {
 	Files map[string]int64 `json:"files,omitempty"`
 	// Expiry is missing if an earlier release wrote the manifest. Those releases ignore it.
 	Expiry expiryClock `json:"expiry_clock,omitzero"`
+	// Evicted only explains Since to operators. Earlier releases ignore it, and leave it out.
+	Evicted Eviction `json:"evicted,omitzero"`
 }
 
 const (
@@ -38,7 +40,7 @@ func (a *Archive) loadManifestLocked(unreadable time.Time) {
 	if text, err := disk.ReadFile(a.disk, manifestName, manifestLimit); err == nil &&
 		json.Unmarshal(text, &m) == nil &&
 		(m.Began.Equal(a.options.Began) || !m.Since.Before(a.options.Began)) {
-		a.since, a.savedSince = m.Since, m.Since
+		a.since, a.savedSince, a.evicted = m.Since, m.Since, m.Evicted
 		a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
 		// The clock isn't saved while there are no files. It is stale if a crash came just after the first.
 		if n := len(a.files); len(m.Files) == 0 && n > 0 && a.files[n-1].Time.After(m.Since) {
@@ -144,7 +146,7 @@ func (a *Archive) saveManifestLocked() error {
 
 func (a *Archive) writeManifestLocked() error {
 	a.advanceExpiryLocked()
-	m := manifest{a.since, a.options.Began, map[string]int64{}, a.expiry}
+	m := manifest{a.since, a.options.Began, map[string]int64{}, a.expiry, a.evicted}
 	for _, f := range a.files {
 		if f.Time.After(a.since) && !f.isTemporary() {
 			m.Files[f.Name] = f.Size

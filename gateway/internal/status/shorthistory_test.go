@@ -1,0 +1,38 @@
+package status
+
+import (
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/access"
+	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/past"
+)
+
+func TestAShortHistoryNamesOnlyAKeyThatTheClientMayRead(t *testing.T) {
+	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"app": {"app/": access.Read}, "db": {"db/": access.Read}}))
+	shortage := func(reach int64) past.Shortage {
+		return past.Shortage{Short: true, ReachSeconds: reach, RetentionSeconds: 7 * 24 * 3600, LimitBytes: 10 << 30,
+			Key: "app/\x1b[2Jbeat", KeyPercent: 93}
+	}
+	found := shortages{"n1": shortage(2400), "n2": shortage(1999)}
+	const begin = "the history on n1, n2 reaches back only 33 minutes instead of 7 days, since it fills the 10GiB " +
+		"that it may take. 93 % of it belongs to "
+	for token, want := range map[string]string{
+		"app":     `the key "app/\x1b[2Jbeat"`,
+		"db":      "a key that this token may not read",
+		"unknown": "a key that this token may not read",
+	} {
+		todos := (&overview{router: router}).historyTodos(httptest.NewRequest("GET", "/cluster?token="+token, nil), found)
+		if len(todos) != 1 || todos[0].Trouble != begin+want || strings.Contains(todos[0].Do, "beat") {
+			t.Errorf("with the token %q: %q, want %q", token, todos, begin+want)
+		}
+	}
+}
