@@ -26,6 +26,8 @@ type event struct {
 	Shadowed    bool // -consul-keys leaves the name to Consul
 	WasShadowed bool `json:"was_shadowed"` // it may have done so at the start of the log, and has ceased to since
 
+	Dropped bool // the nodes no longer have the value
+
 	// The gateway sends these only with small values.
 	Value       *string
 	ValueBase64 []byte `json:"value_base64"`

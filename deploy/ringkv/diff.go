@@ -25,7 +25,9 @@ var diffCommand = command{
 A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one hour
 ago, or to the start of the retained history if that is later. Each line has the time of the
 last change, the key, and the old and the current value. Long values are shown from where
-they begin to differ. A terminal shows the changed lines of a text value instead.`,
+they begin to differ. A terminal shows the changed lines of a text value instead. An old
+value that the nodes have dropped from history shows as (dropped). -json leaves out such a
+key, and ends with an error that names it.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
@@ -50,10 +52,17 @@ func diff(ctx context.Context, c call, since record.Version) error {
 	if c.json { // whole values may be large, so each is printed at once, and is no row
 		head, concurrency = "", 1
 	}
+	var dropped droppedKeys
 	rows, err := output.PrintRows(ctx, c.out, head, concurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, asSnapshot, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		was, is, same, err := compare(ctx, c.gateway, ch.Was, ch.Is)
+		if dropped.note(ch.Is.Key, err) {
+			if c.json { // null would say that the key had no value
+				return "", nil
+			}
+			return dropped.diffRow(ctx, c.gateway, ch)
+		}
 		if err != nil || same {
 			return "", err
 		} else if c.json {
@@ -68,6 +77,10 @@ func diff(ctx context.Context, c call, since record.Version) error {
 		}
 		return fmt.Sprintf("%s\t%s\t%s\t%s\n%s", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is, lines), nil
 	})
+	if why := dropped.err(); why != nil && err == nil && c.json {
+		return fmt.Errorf("only the other keys are listed: %w", why)
+	}
+	dropped.remark()
 	return c.explainEmptyHistory(ctx, since, rows+objects, err)
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"iter"
 	"net/url"
 	"sync/atomic"
 
@@ -29,7 +30,7 @@ of change, the size, the key, who made the change, and the beginning of the valu
 author is shown as the description of the client's token, if any, and the client's address,
 or as - if unknown. Lines are grouped by key, oldest first: pipe them through sort for
 chronological order. The kind of change is lock if a session acquired the key, and unlock if
-the key was freed.`,
+the key was freed. A value that the nodes have dropped from history shows as (dropped).`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
 		patch := flags.Bool("p", false, "show the changed lines below each change. A terminal gets long diffs "+
@@ -96,19 +97,27 @@ func logPatches(ctx context.Context, c call, since record.Version) error {
 	if !isTerminal { // a whole diff may be large, so it is printed at once, and is no row
 		concurrency = 1
 	}
+	var dropped droppedKeys
+	defer dropped.remark()
 	rows, err := output.PrintRows(ctx, c.out, logHeader+"\n", concurrency, func(add func(change) error) error {
 		return c.eachWrite(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		before, after, err := readChange(ctx, c, ch)
+		diff := func(format func(a, b string) iter.Seq[linediff.Line]) iter.Seq[linediff.Line] {
+			return diffRecords(before, after, format)
+		}
+		if dropped.note(ch.Is.Key, err) {
+			diff, err = droppedDiff, nil
+		}
 		if err != nil {
 			return "", err
 		} else if isTerminal {
-			return logRow(ch.Is) + "\n" + c.formatDiff(diffRecords(before, after, linediff.Abridged)), nil
+			return logRow(ch.Is) + "\n" + c.formatDiff(diff(linediff.Abridged)), nil
 		}
 		streamed++
 		out := bufio.NewWriter(c.out)
 		_, _ = out.WriteString(logRow(ch.Is) + "\n") // Flush reports a failure
-		for line := range diffRecords(before, after, linediff.Unified) {
+		for line := range diff(linediff.Unified) {
 			_, _ = out.WriteString(output.Screen{}.DiffLine(line))
 		}
 		return "", out.Flush()
@@ -119,11 +128,13 @@ func logPatches(ctx context.Context, c call, since record.Version) error {
 func logText(ctx context.Context, c call, since record.Version) error {
 	const head = logHeader + "\tVALUE\n"
 	var partial atomic.Bool
+	var dropped droppedKeys
+	defer dropped.remark()
 	printed, err := output.PrintRows(ctx, c.out, head, requestConcurrency, func(add func(change) error) error {
 		return c.eachWrite(ctx, since, add)
 	}, func(ctx context.Context, ch change) (string, error) {
 		e := ch.Is
-		_, v, _, err := compare(ctx, c.gateway, event{}, e)
+		v, err := dropped.previewOrDropped(ctx, c.gateway, e)
 		if err != nil {
 			return "", err
 		}
@@ -131,7 +142,7 @@ func logText(ctx context.Context, c call, since record.Version) error {
 			partial.Store(true)
 		}
 		if e.put() && ch.Was.put() && e.Size == ch.Was.Size { // the lines may look the same
-			_, was, _, err := compare(ctx, c.gateway, event{}, ch.Was)
+			was, err := dropped.previewOrDropped(ctx, c.gateway, ch.Was)
 			if err != nil {
 				return "", err
 			}

@@ -46,7 +46,8 @@ deleted there, whether or not they are back at the source.
 
 undo skips locked keys, and doesn't recreate keys whose session had the behavior "delete".
 -include-locked overrides both rules. The plan names the skipped keys. With -to and a
-folder, they don't affect the exit status.`,
+folder, they don't affect the exit status. undo also skips and names a busy key whose old
+value the nodes have dropped from history. The exit status is then 1.`,
 	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
@@ -97,6 +98,7 @@ type undoRun struct {
 	only            versionRange // the writes to take back; not set for all since to
 	includeShadowed bool
 	diffs           planDiffs
+	dropped         droppedKeys
 	matched         atomic.Bool // some key has a write of only
 	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
@@ -155,6 +157,9 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 		func(add func(change) error) error { return u.list(ctx, add) },
 		func(ctx context.Context, ch change) (string, error) {
 			s, err := u.revert(ctx, ch)
+			if u.dropped.note(ch.Is.Key, err) {
+				s, err = skipDropped(ch), nil
+			}
 			if s == nil || err != nil {
 				return "", err
 			}
@@ -162,6 +167,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 			return u.row(s)
 		})
 	u.diffs.remark()
+	u.dropped.remark()
 	if u.remark(); u.sawShadowed.Load() {
 		hint("leaving keys alone that have left -consul-keys since that time: see -include-shadowed")
 	}
@@ -360,6 +366,8 @@ func (u *undoRun) restoreKey(ctx context.Context, s *step[change]) (whyNot strin
 		return u.explainConflict(ctx, s.Item.Was, f.Present), nil
 	} else if ok && f.Answer.Error == "conflict" {
 		return "its ttl is over", nil
+	} else if isDropped(err) && !uncertain {
+		return droppedReason, nil
 	} else if err != nil && uncertain {
 		return "", fmt.Errorf("%w. The cause: %w", client.ErrUnknown, err)
 	}

@@ -92,6 +92,8 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 	switch {
 	case !e.put():
 		return v, nil
+	case e.Dropped:
+		return nil, errDropped
 	case e.Value != nil:
 		v.body = io.NopCloser(strings.NewReader(*e.Value))
 	case e.ValueBase64 != nil:

@@ -63,7 +63,7 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 	return page, nil
 }
 
-// Get implements backup.Reader. It is only called for a value that List has found damaged.
+// Get implements backup.Reader. It is only called for a value that List has found damaged or dropped.
 func (r exportReader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
 	record.Record, error,
 ) {
@@ -114,8 +114,11 @@ func ReadCut(ctx context.Context, source Source, q past.Query, future record.Ver
 			if err != nil {
 				return nil, nil, err
 			}
-			if len(whole) == 0 || whole[0].Damaged {
+			if len(whole) == 0 {
 				return nil, nil, errDamagedValue
+			}
+			if whole[0].Damaged {
+				return nil, nil, missingValue(whole[0])
 			}
 			newest[i] = whole[0]
 		}

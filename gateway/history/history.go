@@ -41,6 +41,7 @@ package history
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"ringkv/gateway/consulkv"
@@ -131,6 +132,16 @@ func sizeOf(lines []past.Line) (bytes int) {
 
 var errDamagedValue = httpapi.Internal.WithDetail("the value at that time is damaged on all nodes that have it")
 
+// missingValue returns the error for a line that is past.Line.Damaged. It names the key, which may be one of a list.
+func missingValue(l past.Line) error {
+	if !l.Dropped {
+		return errDamagedValue
+	}
+	return httpapi.ValueDropped.WithDetail(fmt.Sprintf("the value of %.100q at that time was dropped from history: it "+
+		"was large, lasted under a minute, and the key took the room of other keys' history. Name a time of a value "+
+		"that ringkv log still shows, or leave this key out", l.Key))
+}
+
 // queryAt returns the query for the record that a key had at a point in time.
 func queryAt(key string, at record.Version) past.Query {
 	return past.Query{Key: key, From: at, To: at, Values: true, Most: 1}
@@ -144,7 +155,7 @@ func recordIn(answer guard.Lines) (rec record.Record, err error) {
 		}
 		for _, l := range lines {
 			if l.Damaged {
-				return rec, errDamagedValue
+				return rec, missingValue(l)
 			}
 			rec = recordOf(l)
 		}

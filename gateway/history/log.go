@@ -309,6 +309,9 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 	if recordOf(l).EndsWithSession() {
 		b = append(b, `,"ends_with_session":true`...)
 	}
+	if l.Dropped {
+		b = append(b, `,"dropped":true`...)
+	}
 	if c.pinned.IsPinned(l.Key) {
 		b = append(b, `,"shadowed":true`...)
 	}

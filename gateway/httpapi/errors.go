@@ -36,6 +36,7 @@ var (
 	BodyTimeout         = &Outcome{408, "body_timeout", "The body came too slowly", true}
 	Conflict            = &Outcome{409, "conflict", "Not possible as things are", false}
 	Gone                = &Outcome{410, "gone", "Too long ago", false}
+	ValueDropped        = &Outcome{410, "value_dropped", "The old value was dropped from history", false}
 	LengthRequired      = &Outcome{411, "length_required", "The length of the value is missing", false}
 	PreconditionFailed  = &Outcome{412, "precondition_failed", "The condition does not hold", false}
 	ValueTooLarge       = &Outcome{413, "value_too_large", "The value is too large", false}

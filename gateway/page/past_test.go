@@ -42,6 +42,7 @@ func TestPast(t *testing.T) {
 		"values are never HTML":     seesText,
 		"there are many changes":    seesMany,
 		"messages name the cause":   readsMessages,
+		"a value was dropped":       seesDroppedValue,
 	} {
 		t.Run(name, func(t *testing.T) { test(newUser(t, b)) })
 	}
@@ -252,6 +253,20 @@ func (u *user) changeOften(times int) {
 	for i := range times {
 		u.put("app/x", strconv.Itoa(i))
 	}
+}
+
+func seesDroppedValue(u *user) {
+	u.put("app/x", old)
+	u.put("app/x", faulty)
+	u.mu.Lock()
+	first := &u.lines["app/x"][0]
+	first.Value, first.Damaged, first.Dropped = nil, true, true
+	u.mu.Unlock()
+	u.open("app/x")
+	u.await(`all('summary').join().match(/18 B/g).length === 2`)
+	u.run(`document.querySelectorAll('details').forEach((row) => { row.open = true; })`)
+	u.await(`all('details [role=alert]').filter((text) => text.includes('was dropped from history')).length === 2`)
+	u.await(`all('ins').length === 0`)
 }
 
 func readsMessages(u *user) {

@@ -19,9 +19,9 @@ import (
 //
 // v is a uvarint, and s is a uvarint with as many bytes behind it. A version is its HLC and its Writer, little-endian.
 // Origin and lock are present only if the flags say so. The rare and small parts are JSON: the lock, and the head,
-// which is the Answer without its lines.
+// which is a binaryHead.
 //
-// A new field of Line needs a new binaryVersion once this one is released. Nodes answer in JSON to a version that
+// A new field in a line needs a new binaryVersion once this one is released. Nodes answer in JSON to a version that
 // they don't know.
 const (
 	binaryVersion = "1"
@@ -38,13 +38,25 @@ const (
 	flagsEnd
 )
 
+// A binaryHead is an Answer without its lines.
+type binaryHead struct {
+	Answer
+	// Dropped has the indexes of the lines with Line.Dropped. Earlier releases ignore it, and would refuse a new flag.
+	Dropped []int `json:"dropped,omitempty"`
+}
+
 // EncodeAnswer encodes the answer to q: in binary if q asks for that, and else as JSON.
 func (q *Query) EncodeAnswer(a *Answer) ([]byte, error) {
 	if !q.Binary {
 		return json.Marshal(a)
 	}
-	withoutLines := *a
+	withoutLines := binaryHead{Answer: *a}
 	withoutLines.Lines = nil
+	for i := range a.Lines {
+		if a.Lines[i].Dropped {
+			withoutLines.Dropped = append(withoutLines.Dropped, i)
+		}
+	}
 	head, err := json.Marshal(&withoutLines)
 	if err != nil {
 		return nil, err
@@ -98,13 +110,14 @@ func appendVersion(b []byte, v record.Version) []byte {
 // ParseAnswer decodes what EncodeAnswer encodes, in either encoding. The answer shares no memory with body, so a
 // caller that keeps a few lines keeps no more than these.
 func ParseAnswer(body []byte) (*Answer, error) {
-	a := new(Answer)
+	head := new(binaryHead)
+	a := &head.Answer
 	rest, isBinary := bytes.CutPrefix(body, []byte(binaryMagic))
 	if !isBinary {
 		return a, json.Unmarshal(body, a)
 	}
 	p := parser{rest: rest}
-	p.fail(json.Unmarshal(p.sized(), a))
+	p.fail(json.Unmarshal(p.sized(), head))
 	a.Lines = nil
 	if n := p.uvarint(); n > uint64(len(p.rest)/minLineBytes) {
 		p.fail(errShort)
@@ -113,6 +126,13 @@ func ParseAnswer(body []byte) (*Answer, error) {
 	}
 	for i := 0; i < len(a.Lines) && p.err == nil; i++ {
 		p.line(&a.Lines[i])
+	}
+	for _, i := range head.Dropped {
+		if i < 0 || i >= len(a.Lines) || !a.Lines[i].Damaged {
+			p.fail(errors.New("it calls a line dropped that isn't marked as lacking its value"))
+			break
+		}
+		a.Lines[i].Dropped = true
 	}
 	if len(p.rest) > 0 {
 		p.fail(errors.New("it goes on after its last line"))

@@ -12,7 +12,7 @@ import (
 )
 
 var fullLine = Line{Key: "app/ü \"x\"", Version: record.Version{HLC: 1<<64 - 1, Writer: 2},
-	Origin: record.Version{HLC: 3, Writer: 4}, Deleted: true, Expires: -5, Size: 300, Damaged: true,
+	Origin: record.Version{HLC: 3, Writer: 4}, Deleted: true, Expires: -5, Size: 300, Damaged: true, Dropped: true,
 	Lock: &record.Lock{Session: "s", Index: 6, Delete: true, Delay: time.Second, Until: 7,
 		Pending: record.Version{HLC: 8, Writer: 9}},
 	Type: []byte("text/\xff"), Flags: 1<<64 - 1, Value: bytes.Repeat([]byte{0, 0xff, '\n'}, 100)}
@@ -69,6 +69,16 @@ func TestBinaryAnswerKeepsItsFormat(t *testing.T) {
 	}
 }
 
+// Earlier releases ignore the head's member, and must find the bytes of a damaged line.
+func TestADroppedLineIsSentAsADamagedOne(t *testing.T) {
+	damaged := encode(t, &Answer{Lines: []Line{{Key: "k", Size: 6, Damaged: true}}}, true)
+	dropped := encode(t, &Answer{Lines: []Line{{Key: "k", Size: 6, Damaged: true, Dropped: true}}}, true)
+	_, want, _ := bytes.Cut(damaged, []byte("}"))
+	if _, got, _ := bytes.Cut(dropped, []byte(`,"dropped":[0]}`)); !bytes.Equal(got, want) {
+		t.Errorf("the answer is %q, and with a damaged line %q", dropped, damaged)
+	}
+}
+
 func TestMalformedAnswersAreRefused(t *testing.T) {
 	body := encode(t, answers["full"], true)
 	for n := range body {
@@ -85,6 +95,8 @@ func TestMalformedAnswersAreRefused(t *testing.T) {
 		"a byte too many":       append(body, 0),
 		"an unknown flag":       slices.Concat([]byte(start+"\x01\x10"), line[1:]),
 		"more lines than bytes": slices.Concat([]byte(start+"\xff\xff\xff\xff\xff\xff\xff\x7f"), line),
+		"dropped, but no line":  []byte(binaryMagic + "\x0f" + `{"dropped":[0]}` + "\x00"),
+		"dropped, but whole":    slices.Concat([]byte(binaryMagic+"\x0f"+`{"dropped":[0]}`+"\x01"), line),
 		"a head that is junk":   []byte(binaryMagic + "\x01{\x00"),
 		"another version":       []byte("ringkv past 2\n\x02{}\x00"),
 	} {

@@ -227,8 +227,10 @@ func (q *Query) mergeRuns(a, b []*Line) []*Line {
 // has missed a transaction's decision, it has a tombstone in that one's place.
 func flaw(l *Line) int {
 	switch {
-	case l.Damaged:
+	case l.Dropped:
 		return 2
+	case l.Damaged:
+		return 3
 	case l.Deleted:
 		return 1
 	}

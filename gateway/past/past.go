@@ -110,7 +110,11 @@ type Line struct {
 	Deleted bool           `json:"deleted,omitempty"`
 	Expires int64          `json:"expires,omitempty"`
 	Size    int            `json:"size,omitempty"`    // length of the value in bytes
-	Damaged bool           `json:"damaged,omitempty"` // the value is corrupt on this node
+	Damaged bool           `json:"damaged,omitempty"` // this node can't send the value: it is corrupt, or Dropped
+
+	// Dropped says that the node has dropped the value, to keep room for the history of other keys. Damaged is set,
+	// too, so programs of earlier releases, which ignore this field, also answer a read with an error.
+	Dropped bool `json:"dropped,omitempty"`
 
 	// Lock is nil for most lines. Programs without capability.Locks neither send nor read it.
 	Lock *record.Lock `json:"lock,omitempty"`

@@ -10,11 +10,13 @@ type Shortage struct {
 	Short            bool  `json:"short"`
 	ReachSeconds     int64 `json:"reach_seconds"`
 	RetentionSeconds int64 `json:"retention_seconds"` // -history
+	// Thinning says that the node drops old values of a key that is still being rewritten.
+	Thinning bool `json:"thinning"`
 	// LimitBytes is the room that history has. ByDisk says that the disk's free space sets it, and not -history-size.
 	LimitBytes int64 `json:"limit_bytes"`
 	ByDisk     bool  `json:"by_disk"`
-	// Key is the key with the most history, and KeyPercent its share. Both are zero if no key stands out. A node's
-	// /status needs no token, and so leaves out Key.
+	// Key is the key with the most history if Short is set, and else the one that is thinned. KeyPercent is its share.
+	// Both are zero if no key stands out. A node's /status needs no token, and so leaves out Key.
 	Key        string `json:"key,omitempty"`
 	KeyPercent int    `json:"key_percent"`
 }

@@ -35,6 +35,7 @@
 //	template_test.go  consul-template renders a file while a node dies and another joins
 //	rollout_test.go   a change reaches consul-template and nginx in waves, or is taken back
 //	past_test.go      old values are the same in every mix of releases
+//	busykey_test.go   a key that is rewritten without end costs no other key its history, also back on 0.8
 //	migration_test.go folders move between Consul and ringkv, as the manual says
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge

@@ -405,7 +405,7 @@ func (b *Backfill) fetchLargeValue(ctx context.Context, l *past.Line, q *past.Qu
 	if err != nil {
 		return err
 	}
-	*l = lines[0]
-	poll.Pause(ctx, time.Duration(l.Size)*time.Second/backfillRate)
+	*l = lines[0] // the others may have dropped the value meanwhile
+	poll.Pause(ctx, time.Duration(len(l.Value))*time.Second/backfillRate)
 	return nil
 }

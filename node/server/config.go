@@ -132,7 +132,8 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"values are erased within one more retention period, or within a day if the retention is shorter than "+
 			"a day. 0 disables history and deletes the files that were retained for it")
 	fs.Var(&c.historySize, "history-size",
-		"limit on the `size` of history on disk; the oldest values are deleted first. Unless this "+
+		"limit on the `size` of history on disk. The large, short-lived values of keys that fill it are dropped "+
+			"first, and then the oldest values of all keys. Unless this "+
 			"flag is set, history also takes at most 10% of the disk, and leaves 5% of it free")
 	if err := settings.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
 		return c, err

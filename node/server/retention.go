@@ -6,6 +6,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"ringkv/gateway/moment"
 	"ringkv/gateway/past"
 	"ringkv/gateway/settings"
@@ -103,4 +105,8 @@ func (n *node) registerHistoryMetrics(gauge func(name, help string, value func()
 			}
 			return 0
 		})
+	n.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "ringkv_store_history_dropped_bytes_total",
+		Help: "Size of the short-lived values of busy keys that were dropped from history, to keep that of other keys.",
+	}, func() float64 { return float64(n.storage.Stats().PastDropped) }))
 }

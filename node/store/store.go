@@ -138,6 +138,8 @@ type Stats struct {
 	Unrepaired int       // damaged records that haven't been replaced yet
 	PastBytes  int64     // size of the retained history
 	PastSince  time.Time // history is complete since this time; zero if it hasn't begun
+	// PastDropped is the size of the values that were dropped from history since the store was opened.
+	PastDropped int64
 	// WriteError is why the disk has refused the last write, unless it is full. Check tries again.
 	WriteError string
 }

@@ -925,7 +925,7 @@ components:
           enum: [bad_key, bad_request, forbidden, not_found, method_not_allowed, body_timeout, conflict, gone,
                  length_required, precondition_failed, value_too_large, key_too_long, expectation_failed,
                  headers_too_large, internal, not_supported, no_ring, quorum_unavailable, overloaded, not_ready,
-                 outcome_unknown, folder_stopped]
+                 outcome_unknown, folder_stopped, value_dropped]
         title: *string
         status: {type: integer}
         detail: {type: string, description: The cause and the next step. It is for people.}
@@ -1114,6 +1114,7 @@ components:
         value_base64: *base64
         <<: *metadata
         ends_with_session: *endsWithSession
+        dropped: {type: boolean, description: The nodes have dropped the value. A read fails with `value_dropped`.}
         shadowed: {type: boolean, description: The value is ringkv's but -consul-keys leaves the key to Consul.}
         was_shadowed: {type: boolean, description: The value is an old copy from before its prefix left -consul-keys.}
         by:

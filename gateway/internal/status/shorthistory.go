@@ -77,6 +77,12 @@ func (g sharedShortage) todo(key string) cluster.Todo {
 	if more := len(g.nodes) - maxNamedNodes; more > 0 {
 		nodes += fmt.Sprint(" and ", more, " more")
 	}
+	if !g.Short {
+		return cluster.Todo{
+			Trouble: fmt.Sprintf("%s is rewritten so often that it takes %d %% of the history on %s. Its short-lived "+
+				"values are dropped early, so that other keys keep their history", key, g.KeyPercent, nodes),
+			Do: "stop the client that rewrites it, or have it write less than once a minute: ringkv top shows which"}
+	}
 	cause := "it fills the " + units.BytesSize(float64(g.LimitBytes)) + " that it may take"
 	moreRoom := "restart the nodes one by one with a larger -history-size, or with a shorter -history"
 	if g.ByDisk {

@@ -30,7 +30,8 @@ func TestAShortHistoryNamesOnlyAKeyThatTheClientMayRead(t *testing.T) {
 		"db":      "a key that this token may not read",
 		"unknown": "a key that this token may not read",
 	} {
-		todos := (&overview{router: router}).historyTodos(httptest.NewRequest("GET", "/cluster?token="+token, nil), found)
+		r := httptest.NewRequest("GET", "/cluster?token="+token, nil)
+		todos := (&overview{router: router}).historyTodos(r, found)
 		if len(todos) != 1 || todos[0].Trouble != begin+want || strings.Contains(todos[0].Do, "beat") {
 			t.Errorf("with the token %q: %q, want %q", token, todos, begin+want)
 		}

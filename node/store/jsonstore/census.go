@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"ringkv/gateway/record"
 	"ringkv/node/store/jsonstore/internal/retention"
 	"ringkv/node/store/jsonstore/internal/versionindex"
 )
@@ -24,22 +25,41 @@ import (
 const countedShare = 128
 
 // A census has the keys that take much of each retained file, by the file's ID. Store.maintenance guards it.
-type census map[string]map[string]keyUsage
+type census map[string]*fileCensus
+
+// A fileCensus has the keys that take much of one file.
+type fileCensus struct {
+	size int64 // of the whole file
+	keys map[string]keyUsage
+	// examinedBytes is the size of the heavy keys' large values when thinning last looked at the file.
+	examinedBytes int64
+}
 
 // A keyUsage describes the lines of one key in one file.
 type keyUsage struct {
-	bytes int64
+	bytes        int64
+	largeBytes   int64          // of those lines that are indexedLine.isLarge
+	firstWritten record.Version // the earliest indexedLine.written
 }
 
-// bytesByKey returns how much each key takes in all files together.
-func (c census) bytesByKey() map[string]int64 {
-	total := map[string]int64{}
-	for _, keys := range c {
-		for key, usage := range keys {
-			total[key] += usage.bytes
+// heavyKeys returns the keys that take one part in heavyShare of the retained files, and of room if that is more. Each
+// has its percentage of the files. ringkv's own keys are left out.
+func (s *Store) heavyKeys(room int64) map[string]int {
+	var total int64
+	byKey := map[string]int64{}
+	for _, counted := range s.census {
+		total += counted.size
+		for key, usage := range counted.keys {
+			byKey[key] += usage.bytes
 		}
 	}
-	return total
+	heavy := map[string]int{}
+	for key, bytes := range byKey {
+		if bytes*heavyShare >= max(total, room) && !record.Reserved(key) {
+			heavy[key] = int(100 * bytes / total)
+		}
+	}
+	return heavy
 }
 
 // retainedSources returns the retained files, the oldest first.
@@ -66,18 +86,27 @@ func (s *Store) updateCensus(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err != nil && !errors.Is(err, errMoved) {
+		if errors.Is(err, errMoved) {
+			continue
+		}
+		if err != nil {
 			s.log.Warn("can't tell which keys fill a file of history", "file", src.name(), "error", err)
 		}
-		s.census[src.ident] = keys
+		s.census[src.ident] = &fileCensus{size: src.size, keys: keys}
 	}
-	maps.DeleteFunc(s.census, func(id string, _ map[string]keyUsage) bool { return !isRetained[id] })
+	maps.DeleteFunc(s.census, func(id string, _ *fileCensus) bool { return !isRetained[id] })
 	return nil
 }
 
 func usageOf(lines []indexedLine) (usage keyUsage) {
 	for _, l := range lines {
 		usage.bytes += int64(l.length)
+		if l.isLarge {
+			usage.largeBytes += int64(l.length)
+		}
+		if usage.firstWritten.IsZero() || usage.firstWritten.After(l.written) {
+			usage.firstWritten = l.written
+		}
 	}
 	return usage
 }
@@ -85,6 +114,14 @@ func usageOf(lines []indexedLine) (usage keyUsage) {
 // An indexedLine is what a version index says of one line.
 type indexedLine struct {
 	off, length uint32
+	version     record.Version
+	written     record.Version // when a client wrote the value; before version if it was stored again
+	isLarge     bool           // it still has a value for which mayDrop is true
+}
+
+func indexedLineOf(e *versionindex.Entry) indexedLine {
+	return indexedLine{off: e.Off, length: e.Length, version: e.Version, written: cmp.Or(e.Origin, e.Version),
+		isLarge: mayDrop(e.Size, e.Lock) && !e.LacksValue()}
 }
 
 // eachKey calls fn with the lines of each key in a retained file, in the order of the file. They are valid during the
@@ -96,8 +133,10 @@ func (s *Store) eachKey(ctx context.Context, src *source, fn func(key string, li
 		if len(lines) == 0 {
 			return
 		}
-		// A line with an Origin has two entries. The stable sort keeps that of the Origin first.
-		slices.SortStableFunc(lines, func(a, b indexedLine) int { return cmp.Compare(a.off, b.off) })
+		// A line with an Origin has two entries, of which the later one stays.
+		slices.SortFunc(lines, func(a, b indexedLine) int {
+			return cmp.Or(cmp.Compare(a.off, b.off), b.version.Compare(a.version))
+		})
 		fn(key, slices.CompactFunc(lines, func(a, b indexedLine) bool { return a.off == b.off }))
 		lines = lines[:0]
 	}
@@ -106,7 +145,9 @@ func (s *Store) eachKey(ctx context.Context, src *source, fn func(key string, li
 			endKey()
 			key = strings.Clone(e.Key)
 		}
-		lines = append(lines, indexedLine{off: e.Off, length: e.Length})
+		if !e.NoValue {
+			lines = append(lines, indexedLineOf(e))
+		}
 	})
 	if err == nil {
 		endKey()
@@ -115,7 +156,7 @@ func (s *Store) eachKey(ctx context.Context, src *source, fn func(key string, li
 }
 
 // eachEntry calls fn with the entries of a retained file, sorted by key and version. If the file has no version index
-// yet, it builds one in memory.
+// yet, it builds one.
 func (s *Store) eachEntry(ctx context.Context, src *source, fn func(*versionindex.Entry)) (err error) {
 	pace := s.historyPace()
 	each := func(in io.ReaderAt, size int64) error {
@@ -125,14 +166,25 @@ func (s *Store) eachEntry(ctx context.Context, src *source, fn func(*versioninde
 		}
 		return index.Each(fn)
 	}
-	f, err := s.archive.Open(retention.IndexName(src.ident))
-	if err != nil {
+	if !s.archive.HasIndex(src.ident) {
 		builder := new(versionindex.Builder)
 		if err := s.scan(ctx, src, 0, paced(ctx, pace, builder.Add)); err != nil {
 			return err
 		}
 		text := builder.Finish()
+		if err := s.keepIndex(ctx, src.ident, text, pace); err != nil {
+			return err
+		}
 		return each(bytes.NewReader(text), int64(len(text)))
+	}
+	defer func() {
+		if err != nil && ctx.Err() == nil {
+			err = s.discardIndex(src, err)
+		}
+	}()
+	f, err := s.archive.Open(retention.IndexName(src.ident))
+	if err != nil {
+		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	size, err := f.Size()
@@ -140,6 +192,25 @@ func (s *Store) eachEntry(ctx context.Context, src *source, fn func(*versioninde
 		return err
 	}
 	return each(pacedReader{ctx, f, pace}, size)
+}
+
+// keepIndex stores the version index of a retained file if it fits, which spares the indexer and queries a scan.
+func (s *Store) keepIndex(ctx context.Context, id string, text []byte, pace *rate.Limiter) error {
+	if s.Failed() != nil || !s.archive.IndexFits(int64(len(text))) {
+		return nil
+	}
+	_, err := s.archive.WriteIndex(ctx, id, text, pace)
+	return err
+}
+
+// discardIndex deletes a version index that can't be read. It returns errMoved if the next attempt can do without it.
+func (s *Store) discardIndex(src *source, cause error) error {
+	s.log.Warn("a version index can't be used and is rebuilt", "file", retention.IndexName(src.ident), "error", cause)
+	s.archive.RemoveIndex(src.ident)
+	if s.archive.HasIndex(src.ident) {
+		return cause
+	}
+	return errMoved
 }
 
 // historyPace returns the rate limit for reading one retained file. Compaction waits meanwhile, so there is no limit

@@ -31,6 +31,7 @@ func (s *Store) newArchive() {
 
 // startHistory resumes history as the last process left it.
 func (s *Store) startHistory() {
+	s.lastSlotDrop.Store(new(s.active.made)) // each drop begins a segment
 	s.archive.Start(madeFile, s.segments.idents())
 	s.beginHistory()
 }
@@ -109,7 +110,8 @@ func (s *Store) extract(l *leftOut) (*retention.Extract, error) {
 func (s *Store) KeepPast(
 	ctx context.Context, since time.Time, lines iter.Seq2[store.OldLine, error],
 ) (made time.Time, err error) {
-	b := s.archive.NewBackfill(since, s.options.SegmentBytes, s.newHeader)
+	b := s.archive.NewBackfill(since, s.options.SegmentBytes, s.newHeader, func() { s.trimHistoryIfIdle(ctx) })
+	thinner := backfillThinner{s: s}
 	for l, problem := range lines {
 		if s.options.NoLocks {
 			if l.Lock = nil; record.IsDecisionKey(l.Key) { // see withoutLocks
@@ -120,6 +122,7 @@ func (s *Store) KeepPast(
 			err = s.Apply(store.Batch{Upgrade: true})
 		}
 		if err == nil {
+			thinner.thin(&l)
 			err = b.Add(l)
 		}
 		if err != nil {

@@ -67,7 +67,7 @@ const (
 	keepBufferBytes     = 4 << 20 // a larger write buffer isn't kept
 )
 
-// The points at which Options.At is called, in order: a write, the next segment, compaction, Open.
+// The points at which Options.At is called, in order: a write, the next segment, compaction, thinning, Open.
 const (
 	PointAppend        = "append"         // before the write of a batch
 	PointWritten       = "written"        // before its sync
@@ -81,6 +81,8 @@ const (
 	PointCompactNamed  = "compact-named"  // the new file has its own name
 	PointCompactSwung  = "compact-swung"  // readers use it
 	PointCompactDone   = "compact-done"   // the old files are gone
+	PointThinWritten   = "thin-written"   // a thinned file is durable under its temporary name
+	PointThinReplaced  = "thin-replaced"  // it has replaced the old files, and has no version index yet
 	PointRecoverCut    = "recover-cut"    // a torn end was cut
 	PointRecoverSwept  = "recover-swept"  // leftovers are gone
 )

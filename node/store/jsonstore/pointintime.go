@@ -170,7 +170,11 @@ func (s *Store) readValues(ctx context.Context, c *versionindex.Collector, sourc
 	page []versionindex.Entry) error {
 	var all []*versionindex.Entry
 	for i := range page {
-		if e := &page[i]; !e.Deleted && !e.Damaged && c.WantsValue(e) {
+		e := &page[i]
+		if e.LacksValue() {
+			e.Damaged, e.Dropped = true, true
+		} else if !e.Deleted && c.WantsValue(e) {
+			// A damaged line is read, too: an index that an earlier release has built calls a dropped value damaged.
 			all = append(all, e)
 		}
 	}
@@ -223,7 +227,10 @@ func endOf(e *versionindex.Entry) int64 { return int64(e.Off) + int64(e.Length) 
 // setValue fills in the value of an entry from its line, or marks the entry as damaged. The value may be a part of raw.
 func setValue(e *versionindex.Entry, raw []byte) {
 	l := jsonl.Decode(raw[:len(raw)-1])
-	if !l.OK || l.Key != e.Key {
+	if l.Dropped && l.Key == e.Key {
+		e.Dropped, e.Size = true, int(l.ValueSize())
+	}
+	if !l.OK || l.Key != e.Key || e.Damaged {
 		e.Damaged = true
 		return
 	}

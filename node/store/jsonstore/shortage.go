@@ -1,11 +1,11 @@
 package jsonstore
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 )
 
 // This file keeps history within its limit, and reports when that shortens it.
@@ -19,12 +19,21 @@ const (
 	spareSegments = 3
 	// An eviction no longer counts once the limit has grown by one part in raisedShare. Free space varies by less.
 	raisedShare = 16
+	// thinnedLately is how long a key is reported after its values were dropped. A slow heartbeat takes hours to fill
+	// the next segment.
+	thinnedLately = 6 * time.Hour
 )
 
 // A heavyKey is the key with the most history. It is zero if no key is heavy.
 type heavyKey struct {
 	name    string
 	percent int
+}
+
+// A thinnedKey is the key that has lost the most when a file was last thinned.
+type thinnedKey struct {
+	heavyKey
+	at time.Time
 }
 
 // historyLimit returns the size beyond which history is evicted, be it for HistoryBytes, for HistoryRoom, or because
@@ -51,15 +60,32 @@ func (s *Store) historyIsShort() bool {
 	return s.options.Now().Sub(last.Until) < s.options.History && s.historyLimit() <= last.Limit+last.Limit/raisedShare
 }
 
-// trimHistory deletes the retained files that have expired or don't fit. The caller holds maintenance.
+// trimHistory thins history if it is near its limit, and then deletes the retained files that have expired or still
+// don't fit. The caller holds maintenance.
 func (s *Store) trimHistory(ctx context.Context) {
 	if s.historyIsNearLimit() || s.historyIsShort() {
-		if s.updateCensus(ctx) != nil {
+		err := s.updateCensus(ctx)
+		if err == nil {
+			err = s.thin(ctx)
+		}
+		if ctx.Err() != nil { // the next start thins what Trim would evict
 			return
+		}
+		if err != nil {
+			s.log.Warn("can't drop the values of busy keys from history, so it may get shorter for all keys",
+				"error", err)
 		}
 		s.noteHeaviestKey()
 	}
 	s.archive.Trim()
+}
+
+// trimHistoryIfIdle is for a backfill, which must not wait for compaction. That trims history after each run.
+func (s *Store) trimHistoryIfIdle(ctx context.Context) {
+	if s.maintenance.TryAcquire(1) {
+		defer s.maintenance.Release(1)
+		s.trimHistory(ctx)
+	}
 }
 
 // trimHistoryRegularly is for files that expire while nothing is compacted.
@@ -73,34 +99,47 @@ func (s *Store) trimHistoryRegularly(ctx context.Context, every time.Duration) {
 // noteHeaviestKey publishes the result of the census to HistoryShortage. If all files have been evicted, the last
 // result stays.
 func (s *Store) noteHeaviestKey() {
-	var total, most int64
-	for _, src := range s.retainedSources() {
-		total += src.size
-	}
-	if total == 0 {
+	if len(s.census) == 0 {
 		return
 	}
 	var heaviest heavyKey
-	for key, bytes := range s.census.bytesByKey() {
-		if bytes > most && bytes >= total/heavyShare && !record.Protected(key) {
-			most, heaviest = bytes, heavyKey{key, int(min(100, 100*bytes/total))}
+	for key, percent := range s.heavyKeys(0) {
+		if cmp.Or(cmp.Compare(percent, heaviest.percent), cmp.Compare(heaviest.name, key)) > 0 {
+			heaviest = heavyKey{key, percent}
 		}
 	}
 	s.heaviest.Store(&heaviest)
 }
 
+// keyBeingThinned returns the key whose values were last dropped, if it is still being rewritten. Otherwise it is nil.
+func (s *Store) keyBeingThinned() *heavyKey {
+	last, now := s.thinned.Load(), s.options.Now()
+	if last == nil || now.Sub(last.at) > thinnedLately {
+		return nil
+	}
+	if h, ok := s.Head(last.name); !ok || now.Sub(h.Version.Time()) > minLifetime {
+		return nil
+	}
+	return &last.heavyKey
+}
+
 // HistoryShortage reports whether history lacks room, and why. It reads no file.
 func (s *Store) HistoryShortage() past.Shortage {
 	since, _ := s.archive.Extent()
-	if since.IsZero() || !s.historyIsShort() {
+	key, isShort := s.keyBeingThinned(), s.historyIsShort()
+	if since.IsZero() || !isShort && key == nil {
 		return past.Shortage{}
 	}
 	limit := s.historyLimit()
-	shortage := past.Shortage{Short: true, LimitBytes: limit, ByDisk: limit < s.options.HistoryBytes,
+	shortage := past.Shortage{Short: isShort, Thinning: key != nil,
+		LimitBytes: limit, ByDisk: limit < s.options.HistoryBytes,
 		ReachSeconds:     int64(max(0, s.options.Now().Sub(since)).Seconds()),
 		RetentionSeconds: int64(s.options.History.Seconds())}
-	if heaviest := s.heaviest.Load(); heaviest != nil {
-		shortage.Key, shortage.KeyPercent = heaviest.name, heaviest.percent
+	if isShort {
+		key = s.heaviest.Load()
+	}
+	if key != nil {
+		shortage.Key, shortage.KeyPercent = key.name, key.percent
 	}
 	return shortage
 }

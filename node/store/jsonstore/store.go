@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
@@ -54,8 +55,11 @@ type Store struct {
 	maintenance *semaphore.Weighted // held while segments are compacted or get hints
 	background  background
 
-	census   census
-	heaviest atomic.Pointer[heavyKey] // nil before the first census
+	census       census
+	heaviest     atomic.Pointer[heavyKey]   // nil before the first census
+	thinned      atomic.Pointer[thinnedKey] // nil until a value is dropped
+	droppedBytes atomic.Int64               // see store.Stats
+	lastSlotDrop atomic.Pointer[time.Time]  // no slot has been dropped after this time
 }
 
 var _ store.Store = (*Store)(nil)
@@ -151,6 +155,7 @@ func (s *Store) Stats() store.Stats {
 	}
 	st.Unrepaired = int(s.index.Damaged())
 	st.PastSince, st.PastBytes = s.archive.Extent()
+	st.PastDropped = s.droppedBytes.Load()
 	for _, seg := range s.segments.list() {
 		st.Segments++
 		st.LiveBytes += seg.live.Load()

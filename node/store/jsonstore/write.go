@@ -36,6 +36,9 @@ func (s *Store) Apply(b store.Batch) error {
 			return err
 		}
 	}
+	if len(b.Drop) > 0 {
+		s.lastSlotDrop.Store(new(s.active.made))
+	}
 	if b.Date != nil && len(b.Drop) > 0 {
 		b.Date(s.active.made)
 	}

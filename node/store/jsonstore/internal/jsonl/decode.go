@@ -25,6 +25,7 @@ func Decode(raw []byte) Line {
 	l.HeadOK = true
 	end := len(raw) - sumBytes
 	if end < s.at || !hasSum(raw, crc32.Update(sum, castagnoli, raw[head:end])) {
+		l.OmittedSize, l.Dropped = s.dropped()
 		return l
 	}
 	if l.Value, l.OK = l.readValue(raw[s.at:end]); !l.OK {

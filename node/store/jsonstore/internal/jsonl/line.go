@@ -37,6 +37,8 @@ type Line struct {
 	OmittedSize int32
 	HeadOK      bool // everything but the value passed its checksum
 	OK          bool // the whole line passed its checksum
+	// Dropped says that the value was left out on purpose, so the line isn't OK: see AppendDropped.
+	Dropped bool
 }
 
 // ValueSize returns the length of the value, even if it was left out.

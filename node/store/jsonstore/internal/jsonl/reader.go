@@ -10,7 +10,7 @@ import (
 const readChunk = 1 << 20
 
 // A Piece is a byte range of a segment, normally one line, together with its decoded form. A piece
-// that isn't OK is damaged. If it is HeadOK, the key or slot of the damaged line is known.
+// that is neither OK nor Dropped is damaged. If it is HeadOK, the key or slot of the damaged line is known.
 type Piece struct {
 	Line
 	Raw  []byte // valid until the next piece is read
@@ -81,7 +81,7 @@ func (l *Reader) read() ([]byte, error) {
 // secondLine returns where the second of two lines begins that have become one, because the line
 // end between them is damaged. It returns 0 if that isn't so.
 func secondLine(p *Piece) int {
-	if p.OK || p.Kind == KindForeign {
+	if p.OK || p.Dropped || p.Kind == KindForeign {
 		return 0
 	}
 	for n := 2; n < len(p.Raw); n++ {
@@ -91,7 +91,10 @@ func secondLine(p *Piece) int {
 		}
 		n += i
 		body, whole := bytes.CutSuffix(p.Raw[n:], []byte{'\n'})
-		if whole && p.Raw[n-2] == '}' && Decode(body).OK {
+		if !whole || p.Raw[n-2] != '}' {
+			continue
+		}
+		if l := Decode(body); l.OK || l.Dropped {
 			return n
 		}
 	}

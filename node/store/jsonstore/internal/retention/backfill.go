@@ -31,6 +31,7 @@ type Backfill struct {
 	since, made time.Time
 	fileBytes   int64
 	newHeader   func(made time.Time) jsonl.Header
+	trim        func()
 	files       [ageBuckets]backfillFile
 }
 
@@ -44,11 +45,12 @@ type backfillFile struct {
 
 // NewBackfill begins a backfill of the history since a time, in files of about fileBytes at most.
 // newHeader returns a header with a new ID for each, and of jsonl.LocksFormat from the first line with
-// a lock on. End it with Commit or Abort before the next.
+// a lock on. trim is called after each write, to keep history within its limit. End the backfill with
+// Commit or Abort before the next.
 func (a *Archive) NewBackfill(since time.Time, fileBytes int64,
-	newHeader func(made time.Time) jsonl.Header) *Backfill {
+	newHeader func(made time.Time) jsonl.Header, trim func()) *Backfill {
 	return &Backfill{archive: a, since: since, made: a.clock.Next(), fileBytes: fileBytes,
-		newHeader: newHeader}
+		newHeader: newHeader, trim: trim}
 }
 
 // Made returns the time that identifies the backfill. It is in the header of each of its files.
@@ -89,6 +91,9 @@ func appendLine(b []byte, o store.OldLine) []byte {
 		Deleted: o.Deleted, Expires: o.Expires, Type: string(o.Type), Flags: o.Flags, Value: o.Value,
 		Lock: o.Lock})
 	l.Pos = jsonl.Unbatched
+	if o.Dropped {
+		return l.AppendDropped(b, o.Size)
+	}
 	if b = l.AppendTo(b); o.Damaged {
 		jsonl.MarkDamaged(b)
 	}
@@ -101,7 +106,7 @@ func (b *Backfill) flush(f *backfillFile) error {
 		return nil
 	}
 	a := b.archive
-	defer a.Trim()
+	defer b.trim()
 	a.mu.Lock()
 	defer a.unlock()
 	if f.size == 0 && f.at.After(a.since) {
@@ -174,4 +179,16 @@ func (b *Backfill) Abort() {
 		a.bytes -= f.Size
 		return true
 	})
+}
+
+// UnfinishedBytes returns the size of the files of a backfill that is under way.
+func (a *Archive) UnfinishedBytes() (bytes int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, f := range a.files {
+		if f.isTemporary() {
+			bytes += f.Size
+		}
+	}
+	return bytes
 }

@@ -12,5 +12,5 @@
 // The package owns the files past-*, keys-* and history.json. It reads no records, and treats
 // version indexes as opaque bytes. Start reading at Archive.Retain, then Archive.Trim in expire.go.
 // manifest.go tracks since when history is complete, evict.go handles a full disk, and backfill.go
-// stores history that was copied from other replicas.
+// stores history that was copied from other replicas. replace.go swaps files for thinned ones.
 package retention

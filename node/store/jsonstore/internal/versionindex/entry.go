@@ -30,7 +30,20 @@ func (e *Entry) compare(o *Entry) int {
 	if e.NoValue != o.NoValue {
 		v, w = record.Later(v, e.newest), record.Later(w, o.newest)
 	}
-	return cmp.Or(strings.Compare(e.Key, o.Key), v.Compare(w), cmp.Compare(e.rank(), o.rank()))
+	return cmp.Or(strings.Compare(e.Key, o.Key), v.Compare(w), cmp.Compare(e.merit(), o.merit()))
+}
+
+// LacksValue reports whether the line is too short for its value, which was dropped. An index has no flag for that, so
+// that earlier releases can read it. They find out when they read the line.
+func (e *Entry) LacksValue() bool { return e.Size > int(e.Length) }
+
+// merit is the rank, except that a line without its value comes between damaged and whole ones.
+func (e *Entry) merit() byte {
+	const aboveDamaged = 2*1 + 1
+	if e.LacksValue() {
+		return aboveDamaged
+	}
+	return 2 * e.rank()
 }
 
 // rankLocked is the rank of an undamaged line with a lock. Only such an entry stores its lock.
@@ -54,7 +67,8 @@ func EntriesOf(p *jsonl.Piece, fn func(*Entry)) {
 	e := Entry{Off: uint32(p.Off), Length: uint32(p.Size), NoValue: p.Version.IsZero(),
 		newest: p.Newest(),
 		Line: past.Line{Key: p.Key, Version: p.Version, Origin: p.Origin, Deleted: p.Deleted,
-			Expires: p.Expires, Size: len(p.Value), Damaged: !p.OK && !p.Deleted, Lock: p.Lock}}
+			Expires: p.Expires, Size: int(p.ValueSize()), Damaged: !p.OK && !p.Deleted && !p.Dropped,
+			Lock: p.Lock}}
 	if e.NoValue {
 		e.Version = p.Ballot
 	} else if p.Ballot.IsReservation() { // later lines may have lower ballots, and compare needs an order
