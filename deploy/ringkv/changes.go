@@ -107,8 +107,9 @@ const (
 // events calls do with each event. Those of a key come together, the oldest first. That one may be
 // from before since: then it says what the key was at since. Keys that haven't changed after
 // since are left out, except by gateways of earlier versions, which ignore ?changed.
-func (c call) events(ctx context.Context, since record.Version, mode logMode, do func(event) error) error {
-	query := url.Values{"values": {"1000"}}
+// query has further parameters of /log/.
+func (c call) events(ctx context.Context, since record.Version, mode logMode, query url.Values, do func(event) error) error {
+	query.Set("values", "1000")
 	if mode != asItComes && c.folderAdvice() == "" {
 		query.Set("snapshot", "")
 	}
@@ -177,7 +178,7 @@ func (c call) changes(ctx context.Context, since record.Version, mode logMode, a
 		}
 		return add(ch)
 	}
-	if err := c.events(ctx, since, mode, func(e event) (err error) {
+	if err := c.events(ctx, since, mode, url.Values{"first-and-last": {""}}, func(e event) (err error) {
 		if e.Key != ch.Is.Key {
 			err, ch = end(), change{Was: event{Key: e.Key}}
 		}

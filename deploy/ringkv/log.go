@@ -71,7 +71,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 // eachWrite calls add with each event after since, and the key's event before it.
 func (c call) eachWrite(ctx context.Context, since record.Version, add func(change) error) error {
 	var last event
-	return c.events(ctx, since, asItComes, func(e event) error {
+	return c.events(ctx, since, asItComes, url.Values{}, func(e event) error {
 		ch := change{Is: e}
 		if last.Key == e.Key {
 			ch.Was = last

@@ -104,8 +104,10 @@ type Options struct {
 type server struct {
 	Options // without Source and Store, which are behind history and store
 	history guard.History
-	store   *guard.Store
-	router  *httpapi.Router
+	// firstAndLast is history for the logs that may skip the versions of busy keys.
+	firstAndLast guard.History
+	store        *guard.Store
+	router       *httpapi.Router
 }
 
 // Mount adds the history routes to r. The routes of /kv/ must be mounted first, since all share
@@ -114,6 +116,7 @@ func Mount(r *httpapi.Router, o Options) {
 	source := newQueuedSource(o.Source, r.Limits)
 	s := &server{Options: o, router: r, history: guard.NewHistory(pagerOf(source)),
 		store: guard.NewStore(guard.Backend{PutIf: o.Store, DeleteIf: o.Store})}
+	s.firstAndLast = guard.NewHistory(firstAndLastPager(source, func() time.Time { return r.Now() }))
 	s.Source, s.Store = nil, nil
 	s.mountAt(source)
 	s.mountLog()

@@ -62,7 +62,8 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	var changed, snapshot, orFounding bool
 	if query := r.URL.Query(); err == nil {
 		err = cmp.Or(addValues(r, &q), httpapi.ParseFlag(query, "changed", &changed),
-			httpapi.ParseFlag(query, "snapshot", &snapshot), httpapi.ParseFlag(query, "or-founding", &orFounding))
+			httpapi.ParseFlag(query, "snapshot", &snapshot), httpapi.ParseFlag(query, "or-founding", &orFounding),
+			httpapi.ParseFlag(query, "first-and-last", &of.firstAndLast))
 	}
 	if err == nil {
 		q.From, err = s.logStart(r, of, q)
@@ -108,6 +109,8 @@ type logSubject struct {
 	key        guard.Key
 	folder     guard.Prefix
 	restricted bool // ACLs apply to the client
+	// firstAndLast lets the log skip what lies between the first and the last change of a key.
+	firstAndLast bool
 }
 
 func (s *server) authorizeLog(r *http.Request, q past.Query) (of logSubject, _ error) {
@@ -124,10 +127,14 @@ func (s *server) authorizeLog(r *http.Request, q past.Query) (of logSubject, _ e
 
 // logPages yields what narrow leaves of each page of a log.
 func (s *server) logPages(ctx context.Context, of logSubject, q past.Query, narrow guard.Narrow) guard.Lines {
-	if q.Key != "" {
-		return s.history.OfKey(ctx, of.key, q, narrow)
+	history := s.history
+	if of.firstAndLast {
+		history = s.firstAndLast
 	}
-	return s.history.Whole(ctx, of.folder.FailingWith(errHidden), q, narrow)
+	if q.Key != "" {
+		return history.OfKey(ctx, of.key, q, narrow)
+	}
+	return history.Whole(ctx, of.folder.FailingWith(errHidden), q, narrow)
 }
 
 // forEachLogPage calls do with each page of a log. A page counts against -max-inflight until do

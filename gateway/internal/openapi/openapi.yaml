@@ -280,6 +280,13 @@ paths:
           description: >-
             Only keys that changed after `since`, at a cost in proportion to the changes. Empty lines keep a slow
             response alive.
+        - name: first-and-last
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            Skip most changes of a key that has many. What the key was at `since`, its first change and its last are as
+            in the whole log. Ignore the lines in between.
         - name: snapshot
           in: query
           allowEmptyValue: true
