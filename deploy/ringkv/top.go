@@ -29,15 +29,17 @@ var topCommand = command{
 
 On a terminal, top refreshes until q or Ctrl-C. In a pipe it prints once, and exits with 1 if a
 gateway doesn't answer. Rates are averages over the last 10 seconds, and are estimated for a
-gateway with more than 1,024 requests a second. Rows are ranked by requests, not by bytes.
+gateway with more than 1,024 requests a second. For the order, 10 kB count as one request.
 
 A request for keys counts when it ends, whether it has succeeded or not. A folder counts its
-lists and all keys below it. Clients that are still waiting don't show: ringkv readers lists
-those. Nor do requests that go directly to nodes. To see a gateway that doesn't answer the
-others, or one that runs with -nodes, ask it with -gateway.
+lists and all keys below it. Requests that go directly to nodes don't show. To see a gateway
+that doesn't answer the others, or one that runs with -nodes, ask it with -gateway.
+
+The last table has the clients that hold 100 connections or 1 MiB of -max-inflight at a gateway
+now. WAITING counts their blocking queries and streams. ringkv readers lists who waits for a key.
 
 A client is an address, a user agent and the description of an ACL token. With a token, top
-shows only the keys and folders that the token may read. The table of clients needs key:read
+shows only the keys and folders that the token may read. The tables of clients need key:read
 on all keys.`,
 }
 
@@ -54,6 +56,13 @@ type topReport struct {
 		Address, Token string
 		UserAgent      string  `json:"user_agent"`
 		Requests       float64 `json:"requests_per_second"`
+		Bytes          float64 `json:"bytes_per_second"`
+	}
+	Holders []struct {
+		Address, Token       string
+		UserAgent            string `json:"user_agent"`
+		Connections, Waiting int64
+		Bytes                uint64 `json:"inflight_bytes"`
 	}
 }
 
@@ -153,10 +162,17 @@ func (r topReport) text(s output.Screen, rows int) string {
 	loads("FOLDER", r.Folders)
 	clients := ""
 	for _, c := range r.Clients[:min(len(r.Clients), rows)] {
-		clients += fmt.Sprintf("%10s\t%s\t%s\t%s\n", formatRate(c.Requests), printable(c.Address),
-			printable(cmp.Or(c.UserAgent, "-")), printable(cmp.Or(c.Token, "-")))
+		clients += fmt.Sprintf("%10s\t%s\t%s\t%s\t%8s\n", formatRate(c.Requests), printable(c.Address),
+			printable(cmp.Or(c.UserAgent, "-")), printable(cmp.Or(c.Token, "-")), humanize.IBytes(uint64(c.Bytes)))
 	}
-	table("REQUESTS/S\tCLIENT\tUSER AGENT\tTOKEN", clients)
+	table("REQUESTS/S\tCLIENT\tUSER AGENT\tTOKEN\t BYTES/S", clients)
+	holders := ""
+	for _, h := range r.Holders[:min(len(r.Holders), rows)] {
+		holders += fmt.Sprintf("%11s\t%7s\t%8s\t%s\t%s\t%s\n", humanize.Comma(h.Connections), humanize.Comma(h.Waiting),
+			humanize.IBytes(h.Bytes), printable(h.Address), printable(cmp.Or(h.UserAgent, "-")),
+			printable(cmp.Or(h.Token, "-")))
+	}
+	table("CONNECTIONS\tWAITING\t  MEMORY\tCLIENT\tUSER AGENT\tTOKEN", holders)
 	if r.Restricted {
 		line("\nThis is only what your token may read. The table of clients needs key:read on all keys.")
 	}

@@ -30,15 +30,17 @@ func (c Client) persist(ctx context.Context, attempt func() error) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if !ac.isVerified(c.id) {
-		if ac.unverifiedWaiting.Acquire(ctx, 1) != nil {
+		release, refusal := ac.unverifiedWaiting.Hold(ctx)
+		if refusal != nil {
 			return err
 		}
-		defer ac.unverifiedWaiting.Release(1)
+		defer release()
 	}
-	if ac.waiting.Acquire(ctx, 1) != nil {
+	release, refusal := ac.waiting.Hold(ctx)
+	if refusal != nil {
 		return err
 	}
-	defer ac.waiting.Release(1)
+	defer release()
 	for err != nil {
 		if err != errSlow && err != errBusy { // those errors have taken their time, and no probe need follow them
 			select {

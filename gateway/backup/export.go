@@ -29,10 +29,11 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	if r.URL.Query().Has("key") {
 		return s.exportKey(w, r)
 	}
-	if err := s.exporting.Acquire(r.Context(), 1); err != nil {
+	release, err := s.exporting.Hold(r.Context())
+	if err != nil {
 		return err
 	}
-	defer s.exporting.Release(1)
+	defer release()
 	e, err := s.newExporter(w, r)
 	if err != nil {
 		return err
@@ -65,7 +66,7 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 	if err != nil {
 		return nil, err
 	}
-	e := &exporter{after: q.Get("after"), mem: s.values.Open()}
+	e := &exporter{after: q.Get("after"), mem: s.values.OpenFor(r.Context())}
 	if e.prefix, err = client.Prefix(r.Context(), guard.Read, q.Get("prefix")); err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	mem := s.values.Open()
+	mem := s.values.OpenFor(r.Context())
 	defer mem.Close()
 	if err := mem.Grow(mem.Cap(copies * len(rec.Value))); err != nil {
 		return err

@@ -58,9 +58,9 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	}
 	// In base64, or with all bytes escaped, a value takes up to twice its size.
 	limit := min(2*s.values.MaxValue+64<<10, s.values.MaxInflight)
-	mem := s.values.Open()
+	mem := s.values.OpenFor(r.Context())
 	defer mem.Close()
-	body, err := s.values.ReadInto(mem, w, r, limit)
+	body, err := s.values.ReadBatch(mem, w, r, limit)
 	if p, ok := err.(*httpapi.Problem); ok && p.Outcome == httpapi.ValueTooLarge {
 		return tooLarge(limit)
 	}
@@ -70,10 +70,11 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if b.pinned, err = pins.Of(r.Context(), s.router, s.inConsul); err != nil {
 		return err
 	}
-	if err := s.importing.Acquire(r.Context(), 1); err != nil {
+	release, err := s.importing.Hold(r.Context())
+	if err != nil {
 		return err
 	}
-	defer s.importing.Release(1)
+	defer release()
 	text := body
 	if !keyfile.IsPlain(body) {
 		if text, err = unpack(mem, body, int64(mem.Cap(int(limit)))); err != nil {

@@ -33,10 +33,11 @@ const (
 // sizes serves /du: a line for each folder below a prefix. The keys directly in the prefix come
 // last, under the name of the prefix.
 func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
-	if err := s.exporting.Acquire(r.Context(), 1); err != nil { // it may cost as much as an export
+	release, err := s.exporting.Hold(r.Context()) // it may cost as much as an export
+	if err != nil {
 		return err
 	}
-	defer s.exporting.Release(1)
+	defer release()
 	e, err := s.newExporter(w, r)
 	if err != nil {
 		return err

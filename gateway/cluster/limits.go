@@ -31,10 +31,14 @@ func (f *Facts) addLimits(s *Status) {
 		if what, isMemory := strings.CutPrefix(l.What, "bytes "); isMemory {
 			amount = bytes(l.Value) + " " + what
 		}
+		do := cmp.Or(l.Do, `see "Capacity limits" in the manual`)
+		if l.Node == "" {
+			do += ". `ringkv top` shows which client causes the load"
+		}
 		s.Todo = append(s.Todo, Todo{
 			Trouble: fmt.Sprintf("%s reached the limit %s (%s) at %s", cmp.Or(l.Node, "this gateway"),
 				l.Name, amount, l.Last.UTC().Format(time.TimeOnly+" UTC")),
-			Do: cmp.Or(l.Do, `see "Capacity limits" in the manual`),
+			Do: do,
 		})
 	}
 }

@@ -20,8 +20,7 @@ func TestLimitsThatWereReachedAreShown(t *testing.T) {
   b reached the limit gateways (8192 gateways) at 14:05:00 UTC:
     run fewer.
   this gateway reached the limit inflight_bytes (64.0 MiB of requests) at 14:05:00 UTC:
-    raise -max-inflight.
-`
+    raise -max-inflight. ` + "`ringkv top` shows which client causes the load.\n"
 	if !strings.HasSuffix(s.Text(), want) || s.State != Well {
 		t.Errorf("%s:\n%s\nwant it to end in\n%s", s.State, s.Text(), want)
 	}

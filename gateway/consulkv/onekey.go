@@ -45,7 +45,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		w.WriteHeader(http.StatusNotFound)
 		return httpapi.NotFound
 	}
-	mem := s.values.Open()
+	mem := s.values.OpenFor(r.Context())
 	defer mem.Close()
 	if err := mem.Grow(mem.Cap(2 * len(rec.Value))); err != nil { // the value, and the JSON made of it
 		return err
@@ -129,7 +129,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err != nil {
 		return err
 	}
-	mem := s.values.Open()
+	mem := s.values.OpenFor(r.Context())
 	defer mem.Close()
 	if rec.Value, err = s.readBody(mem, w, r, s.values.MaxValue); err != nil {
 		return err

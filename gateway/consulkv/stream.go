@@ -6,10 +6,12 @@ import (
 	"errors"
 	"math"
 	"net/http"
+	"time"
 
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/watch"
 )
 
@@ -51,6 +53,17 @@ type lister struct {
 
 const maxReads = 64 // values that a list reads at a time
 
+// clientLists is how many lists of one prefix a client may have in their first pass. Hundreds at once would each hold a
+// page and wait for the next, until none has room to end.
+const clientLists = 4
+
+func newListQueues(set *limits.Set) *limits.ClientQueues {
+	return set.Declare("client_lists", clientLists, "lists of one uncached folder by one client",
+		"have that client list less often, or raise -folder-cache").
+		ClientQueues(clientLists, 10*time.Second, "this client lists this folder too many times at once: send fewer "+
+			"lists at a time")
+}
+
 // errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
 var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
 
@@ -66,7 +79,7 @@ func markUnordered(w http.ResponseWriter) { w.Header().Set(UnorderedHeader, "tru
 func (s *server) newLister(r *http.Request, q *query, firstOnly bool, from guard.Folder) *lister {
 	return &lister{server: s, ctx: r.Context(), q: q, listed: q.names(), firstOnly: firstOnly,
 		paged: q.Has("per_page") || q.Has("next_token"), most: math.MaxInt, folder: from,
-		buffer: buffer{mem: s.values.Open(), headQuota: s.heads.Open(), tailQuota: s.spare.Open()}}
+		buffer: buffer{mem: s.values.OpenFor(r.Context()), headQuota: s.heads.Open(), tailQuota: s.spare.Open()}}
 }
 
 // stream answers with the list.
@@ -125,6 +138,13 @@ func (l *lister) scan(after string) (scan *guard.Scanner) {
 
 // count is the first pass. It reads the names behind after.
 func (l *lister) count(after string) error {
+	if !l.paged && !l.folder.HasKeys() {
+		grant, err := l.listing.Acquire(l.ctx, l.q.key, 1)
+		if err != nil {
+			return err
+		}
+		defer grant.Release() // before the response, which the client may read slowly
+	}
 	scan := l.scan(after)
 	scan.SkipShown = l.paged || l.firstOnly // otherwise the index needs all keys
 	l.planPage(scan)

@@ -22,7 +22,7 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	most := s.values.MaxValue*4/3 + 64<<10 // the largest value in base64, and the JSON around it
-	mem := s.values.Open()
+	mem := s.values.OpenFor(r.Context())
 	defer mem.Close()
 	body, err := s.readBody(mem, w, r, most)
 	if err != nil {
@@ -66,7 +66,7 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		r.TransferEncoding = nil
 		return s.toConsul(w, r)
 	}
-	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.Open()}
+	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.OpenFor(r.Context())}
 	t.pins, _ = s.pinsBelow("")
 	defer t.mem.Close()
 	for _, op := range ops {

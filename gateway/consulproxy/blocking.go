@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/limits"
 	"ringkv/hashring/poll"
@@ -88,14 +89,15 @@ func (p *Proxy) sendBlocking(r *http.Request, q blockingQuery, of share) (*http.
 // waitAtAgent sends a blocking query as it is, or returns errNoRoom.
 func (p *Proxy) waitAtAgent(r *http.Request, of share) (*http.Response, error) {
 	if of.waits != nil {
-		if of.waits.Acquire(r.Context(), 1) != nil {
+		release, err := of.waits.Hold(r.Context())
+		if err != nil {
 			return nil, errNoRoom
 		}
-		defer of.waits.Release(1)
+		defer release()
 	}
 	p.connections.learnLimit(r.Context(), p.own)
 	ctx, cancel := context.WithCancel(r.Context())
-	w := &wait{shed: cancel}
+	w := &wait{shed: cancel, client: clients.Of(ctx)}
 	if !p.connections.beginWait(w) {
 		cancel()
 		return nil, errNoRoom

@@ -8,6 +8,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/limits"
 )
 
@@ -51,14 +52,18 @@ type connections struct {
 	refusedAt time.Time  // when reduced was set
 	short     int
 	waits     map[*wait]struct{}
+	waitsOf   map[*clients.Client]int // how many of waits each client has
 }
 
 // A wait is a blocking query that has a connection.
-type wait struct{ shed context.CancelFunc }
+type wait struct {
+	shed   context.CancelFunc
+	client *clients.Client // nil for the gateway's own
+}
 
 func newConnections() *connections {
 	return &connections{asking: make(chan struct{}, 1), accepted: defaultConnections, waits: map[*wait]struct{}{},
-		isMultiplexed: func() bool { return false }}
+		waitsOf: map[*clients.Client]int{}, isMultiplexed: func() bool { return false }}
 }
 
 // learnLimit asks the agent for its limit, unless that was done recently. If it doesn't say, as to a token
@@ -110,9 +115,43 @@ func (c *connections) beginWait(w *wait) bool {
 	defer c.mu.Unlock()
 	if len(c.waits) >= c.maxWaitsLocked() {
 		c.limit.Reached()
-		return false
+		if !c.shedForLocked(w.client) {
+			return false
+		}
 	}
 	c.waits[w] = struct{}{}
+	c.waitsOf[w.client]++
+	return true
+}
+
+// shedForLocked ends a blocking query of a client that has more than its share against the given one, and reports
+// whether there was one. That query polls from then on. So no connection has to be kept free for other clients.
+func (c *connections) shedForLocked(client *clients.Client) bool {
+	own := int64(c.waitsOf[client]) + 1
+	for other, held := range c.waitsOf {
+		if !clients.ExceedsShare(int64(held), own) {
+			continue
+		}
+		for w := range c.waits {
+			if w.client == other {
+				w.shed()
+				return c.removeLocked(w)
+			}
+		}
+	}
+	return false
+}
+
+// removeLocked forgets a blocking query, and reports whether it had a connection.
+func (c *connections) removeLocked(w *wait) bool {
+	if _, has := c.waits[w]; !has {
+		return false
+	}
+	delete(c.waits, w)
+	c.waitsOf[w.client]--
+	if c.waitsOf[w.client] == 0 {
+		delete(c.waitsOf, w.client)
+	}
 	return true
 }
 
@@ -120,9 +159,7 @@ func (c *connections) beginWait(w *wait) bool {
 func (c *connections) endWait(w *wait) (kept bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, kept = c.waits[w]
-	delete(c.waits, w)
-	return kept
+	return c.removeLocked(w)
 }
 
 // refused makes room after the agent has refused a connection. Each refusal frees more.
@@ -163,6 +200,6 @@ func (c *connections) shedLocked() {
 		}
 		c.limit.Reached()
 		w.shed()
-		delete(c.waits, w)
+		c.removeLocked(w)
 	}
 }

@@ -193,13 +193,17 @@ func bufferBody(w http.ResponseWriter, r *http.Request, maxBody int64) error {
 
 // forwardShort sends out, which stands for the client's request in, once it has a permit.
 func (p *Proxy) forwardShort(in, out *http.Request) (*http.Response, error) {
+	if isAdmittedRemote(in) && !isSessionCall(in) { // a remote client that reads slowly must not get more connections
+		release, err := p.lists.Hold(in.Context())
+		if err != nil {
+			return nil, err
+		}
+		resp, err := p.sendShort(out)
+		return finally(out.Context(), release, resp, err)
+	}
 	queue, err := p.admit(in)
 	if err != nil {
 		return nil, err
-	}
-	if queue == p.lists { // a remote client that reads slowly must not get more connections
-		resp, err := p.sendShort(out)
-		return finally(out.Context(), func() { queue.Release(1) }, resp, err)
 	}
 	defer queue.Release(1) // before the body is read: that of /v1/agent/monitor never ends
 	if isAdmittedRemote(in) && in.Method == http.MethodPut && in.URL.Path == createPath {
@@ -208,19 +212,20 @@ func (p *Proxy) forwardShort(in, out *http.Request) (*http.Response, error) {
 	return p.sendShort(out)
 }
 
-// admit takes a permit for a short request, and returns the queue that it is of.
+// admit takes a permit for a local request or a session call, and returns the queue that it is of.
 func (p *Proxy) admit(r *http.Request) (*limits.Queue, error) {
 	queue, remote := p.local, isAdmittedRemote(r)
 	if !remote && queue.TryAcquire(1) {
 		return queue, nil
 	}
-	if isForLocks(r) && !isSessionList(r) { // also of a local client: a late renewal costs a lock
+	if isSessionCall(r) { // also of a local client: a late renewal costs a lock
 		queue = p.calls
-	} else if remote {
-		queue = p.lists
 	}
 	return queue, queue.Acquire(r.Context(), 1)
 }
+
+// isSessionCall reports whether a request is one of those that locks need, and no list of sessions.
+func isSessionCall(r *http.Request) bool { return isForLocks(r) && !isSessionList(r) }
 
 // handleError responds when Consul didn't. It uses status 500, the only one on which Consul's
 // clients retry.

@@ -141,7 +141,7 @@ func (s *server) logPages(ctx context.Context, of logSubject, q past.Query, narr
 // returns, which takes as long as a slow client does.
 func (s *server) forEachLogPage(ctx context.Context, of logSubject, q past.Query, end logEnd,
 	do func([]past.Line) error) error {
-	mem, f := s.router.Values().Open(), changeFilter{changeLog: changeLog{Query: q}}
+	mem, f := s.router.Values().OpenFor(ctx), changeFilter{changeLog: changeLog{Query: q}}
 	defer mem.Close()
 	narrow := func(lines []past.Line) []past.Line {
 		if lines = slices.DeleteFunc(lines, end.omits); q.Filter == past.Changed {

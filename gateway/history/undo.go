@@ -158,7 +158,7 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, name string) error
 		}
 		return httpapi.Deleted(w, name, deleted)
 	}
-	mem := s.router.Values().Open()
+	mem := s.router.Values().OpenFor(r.Context())
 	defer mem.Close()
 	if err := mem.Grow(len(old.Value)); err != nil {
 		return err

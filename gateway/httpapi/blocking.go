@@ -4,15 +4,16 @@ import (
 	"context"
 	"net/http"
 
+	"ringkv/gateway/internal/clients"
 	"ringkv/hashring/poll"
 )
 
 // maxWaiting limits concurrent blocking queries. Each holds a connection, and 23 to 45 KB. The
-// limit is lower if the process may open few files.
+// limit is lower if the process may open few files, or has little memory.
 const maxWaiting = 32768
 
 // Wait runs a blocking query (long poll). It calls wait, which may block for minutes, or returns
-// false if too many queries are blocking already:
+// false if too many queries are blocking already, in all or of this client:
 //
 //	if !httpapi.Wait(c.Request, func(ctx context.Context) { record = changed(ctx, key) }) {
 //		// Too many wait already: answer at once, as if the time were up.
@@ -31,6 +32,7 @@ func Wait(r *http.Request, wait func(context.Context)) bool {
 		return false
 	}
 	defer c.of.unpark(c)
+	c.of.shedForMemory()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.of.open, cancel)()
@@ -42,12 +44,18 @@ func Wait(r *http.Request, wait func(context.Context)) bool {
 func (l *listener) park(c *conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.waiting) >= l.maxWaiting {
+	client := c.sender.Client()
+	if clients.ExceedsShare(client.Waiting.Load()+1, int64(l.maxWaiting-len(l.waiting))) {
 		l.waitLimit.Reached()
 		return false
 	}
+	c.endRequest() // under the mutex, since a request may wait in several goroutines
 	delete(l.conns, c)
-	l.waiting[c] = struct{}{}
+	if l.waiting[c] == nil {
+		l.waiting[c] = client
+		client.Waiting.Add(1)
+	}
+	l.updateShareLocked()
 	poll.Wake(l.room)
 	return true
 }
@@ -56,8 +64,18 @@ func (l *listener) park(c *conn) bool {
 func (l *listener) unpark(c *conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, waits := l.waiting[c]; waits {
-		delete(l.waiting, c)
+	if l.endWaitLocked(c) {
 		l.conns[c] = struct{}{}
 	}
+}
+
+// endWaitLocked takes c out of the connections in blocking queries, and reports whether it was one.
+func (l *listener) endWaitLocked(c *conn) bool {
+	client, waits := l.waiting[c]
+	if waits {
+		delete(l.waiting, c)
+		client.Waiting.Add(-1)
+		l.updateShareLocked()
+	}
+	return waits
 }

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -20,8 +21,8 @@ import (
 // Each piece of a body, 24 KiB, must arrive within pieceTime. So a client may be slow, but one that
 // stalls or trickles bytes (slowloris) can't keep holding memory that others need.
 //
-// Under memory pressure the whole body has a deadline as well, the same as a response with a large
-// value: bodyGrace, plus the time that its length takes at bodyRate.
+// Under memory pressure, or while other bodies of its client wait, the whole body has a deadline as well, the same as
+// a response with a large value: bodyGrace, plus the time that its length takes at bodyRate.
 const (
 	pieceTime = 15 * time.Second
 	bodyGrace = 5 * time.Second
@@ -52,8 +53,8 @@ func tooLarge(most int64) error {
 }
 
 // readBody reads the whole body, of at most size bytes as returned by bodySize. The caller owns the
-// result.
-func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([]byte, error) {
+// result. grant is nil for a small body.
+func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64, grant *limits.Grant) ([]byte, error) {
 	if size == 0 {
 		return nil, nil
 	}
@@ -63,7 +64,7 @@ func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64) ([
 		if left <= 0 {
 			left = piece
 			until := time.Since(began) + v.pieceTime
-			if v.Budget().Used() > v.MaxInflight/4*3 {
+			if v.Budget().Used() > v.MaxInflight/4*3 || grant != nil && grant.IsAwaited() {
 				until = min(until, bodyGrace+transferTime(size))
 			}
 			// If the connection doesn't support this, the server's own timeouts apply.
@@ -110,30 +111,62 @@ type Values struct {
 	made      sync.Once     // makes budget
 	budget    *limits.Budget
 	heads     *limits.Budget // its share for large headers: see headerlimits.go
+	large     largeBodies
 }
+
+const inflightRefusal = "in-flight requests have reached their memory limit: try again in a moment"
 
 // Budget returns the budget of MaxInflight bytes.
 func (v *Values) Budget() *limits.Budget {
 	v.made.Do(func() {
-		v.budget = v.limit.Budget(v.MaxInflight,
-			"in-flight requests have reached their memory limit: try again in a moment")
+		v.budget = v.limit.Budget(v.MaxInflight, inflightRefusal)
 	})
 	return v.budget
 }
 
-// Open returns an account for one request, which the caller closes.
+// Open returns an account for the program's own work, which the caller closes. Requests use OpenFor.
 func (v *Values) Open() *limits.Account { return v.Budget().Open() }
 
-// ReadInto returns the body of a request, if it has at most `most` bytes, and charges mem with it.
+// OpenFor returns an account for the request of ctx, within its client's share. The caller closes it.
+func (v *Values) OpenFor(ctx context.Context) *limits.Account { return v.Budget().OpenFor(ctx) }
+
+// ReadInto returns the body of a request, if it has at most `most` bytes, and charges mem with it. A large body
+// may wait behind others of its client: see largebodies.go.
 func (v *Values) ReadInto(mem *limits.Account, w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
+	body, err := v.ReadBatch(mem, w, r, most)
+	if err != nil {
+		return nil, err
+	}
+	return v.admitWrite(mem, r, body)
+}
+
+// admitWrite returns a body once it may be worked on. If it is refused, its memory is given back.
+func (v *Values) admitWrite(mem *limits.Account, r *http.Request, body []byte) ([]byte, error) {
+	if err := v.large.awaitWrite(r, len(body)); err != nil {
+		mem.Shrink(len(body))
+		return nil, ProblemOf(err)
+	}
+	return body, nil
+}
+
+// ReadBatch is ReadInto for a body of many writes, which take seconds, and which the caller paces itself. It doesn't
+// wait for the client's other large writes.
+func (v *Values) ReadBatch(mem *limits.Account, w http.ResponseWriter, r *http.Request, most int64) ([]byte, error) {
 	size, err := bodySize(r, most)
 	if err != nil {
 		return nil, err
 	}
-	if err := mem.Grow(int(size)); err != nil {
+	grant, err := v.large.awaitRead(r, size)
+	if err == nil {
+		err = mem.Grow(int(size))
+	}
+	if err != nil {
 		return nil, ProblemOf(err)
 	}
-	body, err := v.readBody(w, r, size)
+	body, err := v.readBody(w, r, size, grant)
+	if grant != nil {
+		defer grant.Keep(len(body))
+	}
 	mem.Shrink(int(size) - len(body)) // a chunked body may be shorter than its reservation
 	return body, err
 }
@@ -160,7 +193,11 @@ func (v *Values) readDecoded(mem *limits.Account, w http.ResponseWriter, r *http
 		return body, err
 	}
 	defer mem.Shrink(len(body))
-	return v.unzip(mem, body)
+	value, err := v.unzip(mem, body)
+	if err != nil {
+		return nil, err
+	}
+	return v.admitWrite(mem, r, value)
 }
 
 // unzip decompresses a gzip file. It reserves the size in the trailer (RFC 1952, 2.3.1) and reads

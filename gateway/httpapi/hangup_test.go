@@ -65,6 +65,7 @@ func TestAHijackedConnectionIsReadWithoutDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		c := &conn{Conn: server, of: newListener(nil, Capacity{Conns: 1, Files: 1})}
+		c.sender = c.of.clients.Connect("")
 		trackState(c, http.StateHijacked)
 		go func() { _, _ = client.Write([]byte{1}) }()
 		began := time.Now()

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+
+	"ringkv/gateway/limits"
 )
 
 // This file bounds the memory for the head of a request: its path, query and headers. A head has at
@@ -68,27 +70,21 @@ func (m *headMeter) measure(b []byte, err error) (int, error) {
 
 var errTooManyParameters = BadRequest.WithDetail("a query has at most 128 parameters")
 
-// admitHead refuses a request whose head is too costly. Otherwise it returns the bytes that it
-// reserved, which releaseHead releases.
-func (r *Router) admitHead(req *http.Request) (room int, err error) {
+// admitHead refuses a request whose head is too costly, or whose client has too many. Otherwise it returns the memory
+// of a large head, which the caller closes, and nil for a small one.
+func (r *Router) admitHead(req *http.Request) (*limits.Account, error) {
 	// The routes of /kv/ search their query in place. Others decode it into a map.
 	if strings.Count(req.URL.RawQuery, "&") >= maxParameters &&
 		!strings.HasPrefix(req.URL.Path, kvPrefix) {
-		return 0, errTooManyParameters
+		return nil, errTooManyParameters
 	}
 	c := connOf(req)
-	if c == nil || c.head.size <= smallHead || r.values == nil {
-		return 0, nil
+	if c == nil {
+		return nil, nil
 	}
-	room = headCost * c.head.size
-	if err := r.values.heads.Take(room); err != nil {
-		return 0, err
+	if err := c.checkShare(); err != nil || c.head.size <= smallHead || r.values == nil {
+		return nil, err
 	}
-	return room, nil
-}
-
-func (r *Router) releaseHead(room int) {
-	if room > 0 {
-		r.values.heads.Give(room)
-	}
+	mem := r.values.heads.OpenFor(req.Context())
+	return mem, mem.Grow(headCost * c.head.size)
 }

@@ -41,7 +41,7 @@ const kvPrefix = "/kv/"
 
 // MountKV adds the routes of /kv/ to r. It is called once for a router.
 func MountKV(r *Router, c Coordinator, limits Limits) {
-	r.values = &Values{Limits: limits, pieceTime: pieceTime}
+	r.values = &Values{Limits: limits, pieceTime: pieceTime, large: newLargeBodies(r.Limits, limits.MaxInflight)}
 	r.values.limit = r.Limits.Declare("inflight_bytes", int(limits.MaxInflight),
 		"bytes of requests in flight", "add a gateway, or raise its -max-inflight")
 	// Blocking queries keep their heads for minutes, and must not leave other requests without room.
@@ -130,7 +130,7 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key guard.Key) error {
 	if rec.Expires, err = k.router.ExpiryTime(r); err != nil {
 		return err
 	}
-	mem := k.values.Open()
+	mem := k.values.OpenFor(r.Context())
 	defer mem.Close()
 	if rec.Value, err = k.values.readDecoded(mem, w, r); err != nil {
 		return err

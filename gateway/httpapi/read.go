@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
 
@@ -27,12 +29,15 @@ type getter struct {
 	now     func(*http.Request) time.Time // the time against which the remaining TTL is computed
 	values  *Values
 	typical atomic.Int64 // moving average of the size of the values read
+	// unreserved admits the reads that found no room for the typical size: see get.
+	unreserved *limits.Queue
 }
 
 // MountReads adds the read-only routes of /kv/. It is for a subrouter, which shares the limits of
 // its parent. now returns the time as of which a request reads.
 func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
-	g := &getter{router: r, from: guard.NewStore(guard.Backend{Get: from}), now: now, values: r.values}
+	g := &getter{router: r, from: guard.NewStore(guard.Backend{Get: from}), now: now, values: r.values,
+		unreserved: r.values.limit.Queue(maxUnreserved, time.Second, inflightRefusal)}
 	r.Get(kvPrefix, r.withKVKey(g.read))
 }
 
@@ -40,22 +45,45 @@ func MountReads(r *Router, from Reader, now func(*http.Request) time.Time) {
 // isn't known in advance, so it reserves the typical size until the value arrives.
 const minRead = 4 << 10
 
+// maxUnreserved bounds the reads that have reserved only minRead, although the typical size is larger.
+const maxUnreserved = 4
+
+// get reads a key once mem has room for its value, as far as that can be known.
+//
+// A client that reads large values raises the typical size for all, and may leave less than that free. So the reads
+// of clients that hold little go on, a few at a time, and are refused only if their value turns out not to fit.
+func (g *getter) get(ctx context.Context, mem *limits.Account, key guard.Key, opt guard.ReadOptions) (
+	record.Record, error,
+) {
+	typical := g.typical.Load()
+	if err := mem.Grow(max(int(typical), minRead)); err != nil {
+		if client := clients.Of(ctx); client == nil || client.Memory.Load() >= typical {
+			return record.Record{}, err
+		}
+		if err := mem.Grow(minRead); err != nil {
+			return record.Record{}, err
+		}
+		if err := g.unreserved.Acquire(ctx, 1); err != nil {
+			return record.Record{}, err
+		}
+		defer g.unreserved.Release(1)
+	}
+	return g.from.Get(ctx, key, opt)
+}
+
 func (g *getter) read(w http.ResponseWriter, r *http.Request, key guard.Key) error {
 	var raw, stale, consistent bool
 	if err := cmp.Or(parseRequestFlag(r, "raw", &raw), parseRequestFlag(r, "stale", &stale),
 		parseRequestFlag(r, "consistent", &consistent)); err != nil {
 		return err
 	}
-	mem := g.values.Open()
+	mem := g.values.OpenFor(r.Context())
 	defer mem.Close()
-	if err := mem.Grow(max(int(g.typical.Load()), minRead)); err != nil {
-		return err
-	}
 	opt := guard.ReadOptions{Stale: stale && !consistent}
 	if opt.Stale {
 		w.Header()["Ringkv-Stale"] = staleAnswer
 	}
-	rec, err := g.from.Get(r.Context(), key, opt)
+	rec, err := g.get(r.Context(), mem, key, opt)
 	if err != nil {
 		return err
 	}

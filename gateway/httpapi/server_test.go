@@ -146,7 +146,7 @@ func TestIdleConnectionsLockNobodyOut(t *testing.T) {
 func TestOldestIdleConnectionMakesRoom(t *testing.T) {
 	l := NewListener(&pipeListener{closed: make(chan struct{})}, 3).(*listener)
 	add := func(idleSince int64) *conn {
-		c := &conn{Conn: newPipe(nil), of: l}
+		c := &conn{Conn: newPipe(nil), of: l, sender: l.clients.Connect("")}
 		c.idleSince.Store(idleSince)
 		if l.full() {
 			t.Fatalf("no room for connection %d", len(l.conns))
@@ -239,7 +239,7 @@ func TestOutOfDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The answer comes a moment before the connection is idle.
-	for deadline := time.Now().Add(testTimeout); l.oldestIdle() == nil; {
+	for deadline := time.Now().Add(testTimeout); l.nextToEvict() == nil; {
 		if time.Now().After(deadline) {
 			t.Fatal("the connection does not become idle")
 		}

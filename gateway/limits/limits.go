@@ -4,6 +4,8 @@
 //
 //  2. Enforce it with a Queue for work (queue.go), or a Budget for memory (budget.go). Return their errors as
 //     they are: clients get them as `overloaded`. A limit that evicts or drops calls Reached itself.
+//     No client may hold all of it. Queue.Acquire sees to that for short work, Queue.Hold for long work, and
+//     Budget.OpenFor for memory.
 //
 //     // Once, at the start:
 //     limit := set.Declare("imports", maxImports, "imports at a time", "run fewer")
@@ -28,6 +30,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"ringkv/gateway/internal/clients"
 )
 
 // shownFor is how long a limit is reported after it was last reached.
@@ -36,6 +40,7 @@ const shownFor = 10 * time.Minute
 // A Set holds the limits of one program. It is safe for concurrent use. A nil Set records nothing.
 type Set struct {
 	metrics promauto.Factory
+	clients clients.Table
 
 	mu     sync.Mutex // guards limits
 	limits map[string]*Limit
@@ -44,6 +49,14 @@ type Set struct {
 // New returns an empty Set that adds its metrics to reg, which may be nil.
 func New(reg prometheus.Registerer) *Set {
 	return &Set{metrics: promauto.With(reg), limits: map[string]*Limit{}}
+}
+
+// Clients returns the clients among which the limits are shared. For a nil Set, it returns a new Table each time.
+func (s *Set) Clients() *clients.Table {
+	if s == nil {
+		return new(clients.Table)
+	}
+	return &s.clients
 }
 
 // A Limit counts how often one limit is reached. A nil Limit records nothing.

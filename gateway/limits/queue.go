@@ -6,6 +6,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"ringkv/gateway/internal/clients"
 )
 
 // Exceeded is the error of a request that a limit has refused. The request has had no effect, and HTTP
@@ -25,9 +27,11 @@ func (l *Limit) exceeded(detail string) *Exceeded {
 	return &Exceeded{l.declared.Name, detail}
 }
 
-// A Queue is admission control: it hands out a fixed number of permits in the order of arrival, and refuses
-// those who have waited too long. So under overload, requests wait before they have cost anything, instead of
-// timing out halfway. It is safe for concurrent use.
+// A Queue is admission control: it hands out a fixed number of permits, and refuses those who have waited too
+// long. So under overload, requests wait before they have cost anything, instead of timing out halfway. It is safe
+// for concurrent use.
+//
+// The requests of one client get permits in the order of arrival. For the order among clients, see turns.
 //
 // Its limit counts as reached by a refusal, or by a quarter of the longest wait. Shorter waits are normal in
 // a burst.
@@ -35,13 +39,19 @@ func (l *Limit) exceeded(detail string) *Exceeded {
 // Thousands may wait at once. Their deadlines are in the order of the queue, so one timer serves them all.
 type Queue struct {
 	limit   *Limit
+	permits int
 	maxWait time.Duration
 	refusal *Exceeded
+
+	makeShares sync.Once
+	shares     *ClientQueues // see Hold
 
 	mu      sync.Mutex // guards the fields below
 	free    int
 	waiters list.List   // of *waiter, in order of arrival
 	timer   *time.Timer // fires at the first deadline or earlier; nil while no waiter has one
+	turns   turns       // has the same waiters
+	isTurn  bool        // the next grant goes by turns, and not by arrival
 }
 
 type waiter struct {
@@ -49,12 +59,16 @@ type waiter struct {
 	deadline time.Time     // zero for Continue
 	done     chan struct{} // closed when the waiter is taken out of the queue
 	granted  bool          // set before done is closed
+
+	inQueue *list.Element // in Queue.waiters; nil once the waiter is taken out
+	line    *line
+	inLine  *list.Element
 }
 
 // Queue returns a Queue that enforces l with so many permits. Several may share a limit. With a maxWait of
 // 0, Acquire never waits. refusal is the Detail of its errors.
 func (l *Limit) Queue(permits int, maxWait time.Duration, refusal string) *Queue {
-	return &Queue{limit: l, maxWait: maxWait, refusal: l.exceeded(refusal), free: permits}
+	return &Queue{limit: l, permits: permits, maxWait: maxWait, refusal: l.exceeded(refusal), free: permits}
 }
 
 // TryAcquire takes n permits if they are free and nobody waits, and reports whether it has.
@@ -99,19 +113,21 @@ func (q *Queue) Release(n int) {
 
 func (q *Queue) wait(ctx context.Context, n int, timed bool) error {
 	w := &waiter{permits: n, done: make(chan struct{})}
+	client := clients.Of(ctx)
 	q.mu.Lock()
 	began := time.Now()
 	if timed {
 		w.deadline = began.Add(q.maxWait)
 	}
-	element := q.waiters.PushBack(w)
+	w.inQueue = q.waiters.PushBack(w)
+	q.turns.add(w, client)
 	q.grantLocked()
 	q.mu.Unlock()
 
 	select {
 	case <-w.done:
 	case <-ctx.Done():
-		q.withdraw(element)
+		q.withdraw(w)
 	}
 	timedOut := !w.granted && !errors.Is(ctx.Err(), context.Canceled)
 	if timedOut || timed && time.Since(began) > q.maxWait/4 {
@@ -124,25 +140,39 @@ func (q *Queue) wait(ctx context.Context, n int, timed bool) error {
 }
 
 // withdraw takes a waiter out of the queue, with the permits that it may have got meanwhile.
-func (q *Queue) withdraw(element *list.Element) {
+func (q *Queue) withdraw(w *waiter) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waiters.Remove(element)
-	if w := element.Value.(*waiter); w.granted {
+	q.removeLocked(w)
+	if w.granted {
 		w.granted, q.free = false, q.free+w.permits
 	}
 	q.grantLocked()
 }
 
-// grantLocked gives the free permits to the first waiters, and keeps the timer running while any are left.
+// removeLocked takes a waiter out of the queue, if it is still there.
+func (q *Queue) removeLocked(w *waiter) {
+	if w.inQueue != nil {
+		q.waiters.Remove(w.inQueue)
+		q.turns.remove(w)
+		w.inQueue = nil
+	}
+}
+
+// grantLocked gives the free permits to the next waiters, and keeps the timer running while any are left.
 func (q *Queue) grantLocked() {
 	for first := q.waiters.Front(); first != nil; first = q.waiters.Front() {
 		w := first.Value.(*waiter)
+		if q.isTurn {
+			w = q.turns.next()
+		}
 		if w.permits > q.free {
 			break
 		}
+		q.isTurn = !q.isTurn
+		q.turns.pass(w)
 		w.granted, q.free = true, q.free-w.permits
-		q.waiters.Remove(first)
+		q.removeLocked(w)
 		close(w.done)
 	}
 	if q.waiters.Len() == 0 {
@@ -166,7 +196,7 @@ func (q *Queue) expire() {
 			break
 		}
 		if !w.deadline.IsZero() {
-			q.waiters.Remove(e)
+			q.removeLocked(w)
 			close(w.done)
 		}
 		e = next

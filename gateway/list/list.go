@@ -51,7 +51,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	mem := s.router.Values().Open()
+	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
 	p := &page{withValues: req.values, mem: mem, fetcher: s.store.NewFetcher(mem, guard.FetchOptions{})}
 	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}

@@ -79,6 +79,9 @@ type Program struct {
 	Identity   *identity.Identity // the key for mutual TLS; nil if the program has none
 	Callers    *callers.Callers   // the allowlist of peers; nil without Identity
 
+	// ClientMemory is the bytes that the connections of HTTP clients may take, 0 for no limit. Set it before Serve.
+	ClientMemory int64
+
 	// Node describes the local node, for Follow. It is zero in a gateway.
 	Node LocalNode
 	// FolderCache is watch.Options.CacheBytes for Coordinate.
@@ -284,7 +287,7 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left <-chan struct{}) {
 	server := httpapi.NewServer(httpapi.TrustLoopback(h, p.TrustLoopback), p.Log)
 	server.TLSConfig = identity.Server(p.Identity, p.certificate)
-	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits}
+	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits, Memory: p.ClientMemory}
 	p.Go(func(context.Context) error { return httpapi.ServeWithin(server, p.Listener, capacity) })
 	p.AtEnd(func(ctx context.Context) {
 		if p.Aborted() { // requests in flight must not be answered from this copy

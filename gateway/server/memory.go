@@ -16,21 +16,22 @@ import (
 // (https://go.dev/doc/gc-guide).
 //
 // Live memory must fit below the limit, or the collector takes most of a core indefinitely. Tens of thousands of
-// clients need more than minLimit, so the limit is adjusted to live memory every second. tuneGC returns nil when ctx
-// is done.
-func tuneGC(ctx context.Context, minLimit int64) error {
+// clients need more than minLimit, so the limit is adjusted to live memory every second. It never exceeds target,
+// beyond which the process would be killed. tuneGC returns nil when ctx is done.
+func tuneGC(ctx context.Context, minLimit, target int64) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
 	}
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return nil
 	}
-	debug.SetMemoryLimit(minLimit)
+	debug.SetMemoryLimit(min(minLimit, target))
 	used := []metrics.Sample{{Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/heap/stacks:bytes"}}
 	poll.Every(ctx, time.Second, nil, func(context.Context) {
 		metrics.Read(used)
-		debug.SetMemoryLimit(memoryLimit(minLimit, int64(used[0].Value.Uint64()+used[1].Value.Uint64())))
+		live := int64(used[0].Value.Uint64() + used[1].Value.Uint64())
+		debug.SetMemoryLimit(min(memoryLimit(minLimit, live), target))
 	})
 	return nil
 }

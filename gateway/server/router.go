@@ -47,7 +47,7 @@ func (g *gateway) mountMonitoring(router *httpapi.Router, b backends) error {
 	g.mountStatus(router)
 	httpapi.MountProfiles(router)
 
-	g.load = top.New(top.Options{Gateway: g.id, Describe: g.Access.Describe})
+	g.load = top.New(top.Options{Gateway: g.id, Describe: g.Access.Describe, Clients: g.Limits.Clients()})
 	g.Go(g.load.Run)
 	g.mountTop(router)
 

@@ -63,6 +63,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	}
 	defer p.End(&err)
 	g := &gateway{Program: p, cfg: cfg}
+	g.ClientMemory = memoryTarget(machine.Of(ctx))
 	if machine.Of(ctx).IsOS() {
 		g.tuneRuntime()
 	}
@@ -87,7 +88,9 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 // tuneRuntime starts the loops that adapt GOMAXPROCS and the soft memory limit to the load.
 func (g *gateway) tuneRuntime() {
 	g.Go(adaptThreads)
-	g.Go(func(ctx context.Context) error { return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight)) })
+	g.Go(func(ctx context.Context) error {
+		return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight), g.ClientMemory)
+	})
 }
 
 // joinCluster sets up the discovery of nodes, mutual TLS, the gateway's id, its registration in Consul, and the

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"math"
 	"runtime"
 	"runtime/debug"
 	"testing"
@@ -16,7 +17,7 @@ func TestTheMemoryLimitFollowsWhatIsInUse(t *testing.T) {
 	inUse := make([]byte, used)
 	runtime.GC()
 	synctest.Test(t, func(t *testing.T) {
-		go func() { _ = tuneGC(t.Context(), usual) }() // it never fails
+		go func() { _ = tuneGC(t.Context(), usual, math.MaxInt64) }() // it never fails
 		synctest.Wait()
 		if limit := debug.SetMemoryLimit(-1); limit < used*3/2 || limit > 4*used {
 			t.Errorf("the limit is %d with %d bytes in use", limit, used)

@@ -151,7 +151,7 @@ func TestTopNamesWhatARequestIsAbout(t *testing.T) {
 
 func TestTopOfAnIdleGateway(t *testing.T) {
 	g := newLoadedGateway(t, "gw", config{})
-	const want = `{"seconds":10,"gateways":1,"silent":[],"requests_per_second":0,"keys":[],"folders":[],"clients":[]}`
+	const want = `{"seconds":10,"gateways":1,"silent":[],"requests_per_second":0,"keys":[],"folders":[],"clients":[],"holders":[]}`
 	for _, target := range []string{"/top", "/top?here"} {
 		if _, text := g.top(t, target, 200); strings.Join(strings.Fields(text), "") != want {
 			t.Errorf("%s = %s, want %s", target, text, want)

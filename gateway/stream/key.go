@@ -51,7 +51,7 @@ func (s *stream) sendKey(ctx context.Context, rec record.Record, began time.Time
 	if err := s.checkSource(ctx); err != nil {
 		return err
 	}
-	mem := s.router.Values().Open()
+	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
 	b := batches.Get().(*batch)
 	*b = batch{stream: s, Step: guard.Step{Began: began, Quiet: true}}

@@ -57,7 +57,7 @@ func (b *batch) first(ctx context.Context) (err error) {
 	} else if why != "" {
 		return b.reset(ctx, why)
 	}
-	mem := b.resuming.Open()
+	mem := b.resuming.OpenFor(ctx)
 	defer mem.Close()
 	for _, key := range outdated {
 		if mem.Grow(24+len(key.Name())) != nil {

@@ -36,6 +36,7 @@ func (w *Watcher) awaitFolder(ctx context.Context, spec folders.Spec, done func(
 ) {
 	f := w.cache.Open(spec)
 	defer f.Close()
+	f.NoteClient(ctx)
 	called := f.Now()
 	defer w.Keep(spec)()
 	for ctx.Err() == nil && w.ctx.Err() == nil {

@@ -123,7 +123,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 	if err != nil {
 		return err
 	}
-	memory := s.values.Open()
+	memory := s.values.OpenFor(r.Context())
 	defer memory.Close()
 	changes, err := s.readChanges(w, r, memory)
 	if err != nil {
@@ -306,7 +306,7 @@ func (s *Server) withChecked(ctx context.Context, client guard.Client, keys guar
 	if len(checked) == 0 {
 		return held, nil
 	}
-	memory := s.values.Open()
+	memory := s.values.OpenFor(ctx)
 	defer memory.Close()
 	all, err := s.store.Snapshot(ctx, client, keys, kv.ReadSet{Keys: checked},
 		guard.ReadOptions{UnderIntent: len(held) > 0}, memory)

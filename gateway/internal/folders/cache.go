@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -83,12 +84,15 @@ type Cache struct {
 	listed  map[Spec]time.Time // lists that were asked for once, and when
 
 	followers list.List // all *Follower; first the one that has not advanced for longest
+
+	heldMu sync.Mutex                // guards held; it may be taken under mu
+	held   map[*clients.Client]int64 // the part of used that each client is charged with: see share.go
 }
 
 // New returns an empty Cache, which must be closed. reg and set may be nil.
 func New(store Store, maxBytes int64, reg prometheus.Registerer, set *limits.Set) *Cache {
 	c := &Cache{Now: time.Now, store: store, maxBytes: maxBytes, folders: map[Spec]*Folder{},
-		listed: map[Spec]time.Time{}, reading: semaphore.NewWeighted(maxAllReads)}
+		listed: map[Spec]time.Time{}, held: map[*clients.Client]int64{}, reading: semaphore.NewWeighted(maxAllReads)}
 	c.full = set.Declare("folder_cache", int(maxBytes), "bytes of cached folders",
 		"raise -folder-cache on gateways, or watch smaller folders: one may take half of it")
 	metrics := promauto.With(reg)
@@ -208,15 +212,16 @@ func (c *Cache) dropLocked(f *Folder) {
 	f.last.Release() // nobody else can reach f any more
 }
 
-// reserve takes n bytes, if need be from idle folders. It reports whether there was room.
-func (c *Cache) reserve(n int64) bool {
+// reserve takes n bytes for a client, which may be nil, if need be from idle folders. It reports whether there was
+// room.
+func (c *Cache) reserve(n int64, client *clients.Client) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.used.Load()+n > c.maxBytes {
+	for !c.fitsLocked(n, client) {
 		if !c.evictLocked() {
 			return false
 		}
 	}
-	c.used.Add(n)
+	c.charge(n, client)
 	return true
 }

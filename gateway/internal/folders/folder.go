@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/patience"
 )
 
@@ -42,6 +43,9 @@ type Folder struct {
 	err      error         // the error of the read in failed
 	uncached time.Time     // until then only the Summary is read
 	noRoom   error         // why: ErrNoRoom or ErrTooLarge
+
+	firstClient *clients.Client // see share.go
+	isShared    bool            // another client has used the folder, too
 }
 
 // A Mark is a moment in the sequence of a folder's reads.
@@ -73,6 +77,7 @@ func (f *Folder) Peek() (s Summary, known bool, changed <-chan struct{}) {
 // acknowledged before. All who call while the nodes are being read share the next read, and its
 // error. The caller releases the snapshot.
 func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
+	f.NoteClient(ctx)
 	if s, _ := f.result(after); s != nil {
 		return s, nil
 	}

@@ -56,7 +56,7 @@ func (u *update) runInOrder(ctx context.Context) error {
 		return err
 	}
 	if u.next.Unordered != unstable { // clients may share u.next, so a copy gets the mark
-		marked := u.next.with(nil, u.format)
+		marked := u.next.with(nil, u.format, u.client)
 		u.next.Release()
 		u.next, marked.Unordered = marked, unstable
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/record"
 )
 
@@ -42,9 +43,10 @@ type Snapshot struct {
 	Unordered bool
 
 	cache   *Cache
-	id      uint64 // unique within the cache
-	bytes   int64  // total size of Chunks
-	ordered uint64 // sum of the hashes of the ordered records: see update.runInOrder
+	client  *clients.Client // is charged with the chunks that are made for this snapshot; may be nil
+	id      uint64          // unique within the cache
+	bytes   int64           // total size of Chunks
+	ordered uint64          // sum of the hashes of the ordered records: see update.runInOrder
 	refs    atomic.Int32
 	diffs   diffs
 	variant lastVariant
@@ -60,7 +62,8 @@ type Chunk struct {
 	digest  uint64
 	ordered uint64
 	bytes   int64
-	refs    atomic.Int32 // number of snapshots that share the chunk
+	client  *clients.Client // is charged with bytes; may be nil
+	refs    atomic.Int32    // number of snapshots that share the chunk
 }
 
 type entry struct {
@@ -108,7 +111,7 @@ func (s *Snapshot) Release() {
 	}
 	for _, c := range s.Chunks {
 		if c.refs.Add(-1) == 0 {
-			s.cache.used.Add(-c.bytes)
+			s.cache.charge(-c.bytes, c.client)
 		}
 	}
 }
@@ -196,13 +199,14 @@ func (s *Snapshot) bytesWith(changes []item) int64 {
 }
 
 // with returns a snapshot that has these changes, which are sorted, and shares all chunks that they
-// don't touch. It returns nil if the cache has no room.
-func (s *Snapshot) with(changes []item, format Format) *Snapshot {
+// don't touch. It returns nil if the cache has no room. client is charged with the new chunks, and may be nil.
+func (s *Snapshot) with(changes []item, format Format, client *clients.Client) *Snapshot {
 	most := int64(chunkBytes)
 	if format.Stream {
 		most = min(max(streamChunkBytes, s.bytes/streamChunks), chunkBytes)
 	}
 	next := s.cache.newSnapshot()
+	next.client = client
 	next.Chunks = make([]*Chunk, 0, len(s.Chunks)+1)
 	fits := len(s.Chunks) > 0 || next.pack(new(Chunk).itemsWith(changes), most)
 	for i, c := range s.Chunks {
@@ -256,11 +260,11 @@ func (s *Snapshot) pack(items []item, most int64) bool {
 		for ; n < len(items) && size < share; n++ {
 			size, encoded = size+items[n].bytes(), encoded+len(items[n].encoded)
 		}
-		if !s.cache.reserve(size) {
+		if !s.cache.reserve(size, s.client) {
 			return false
 		}
 		c := &Chunk{Keys: make([]string, n), entries: make([]entry, n),
-			Encoded: make([]byte, 0, encoded), bytes: size}
+			Encoded: make([]byte, 0, encoded), bytes: size, client: s.client}
 		for i, it := range items[:n] {
 			c.Encoded = append(c.Encoded, it.encoded...)
 			it.end = uint32(len(c.Encoded))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/record"
@@ -25,7 +26,8 @@ var (
 type update struct {
 	cache  *Cache
 	spec   Spec
-	format Format // zero if spec has none
+	client *clients.Client // see Folder.onlyClient
+	format Format          // zero if spec has none
 	opt    coordinator.FollowOptions
 	next   *Snapshot // the result so far, which the caller takes over or releases
 	cursor *coordinator.Cursor
@@ -38,7 +40,7 @@ type update struct {
 }
 
 func newUpdate(f *Folder, last *Snapshot, from func(node string) bool) *update {
-	u := &update{cache: f.cache, spec: f.spec}
+	u := &update{cache: f.cache, spec: f.spec, client: f.onlyClient()}
 	if f.spec.Format != nil {
 		u.format = *f.spec.Format
 	}
@@ -186,8 +188,8 @@ func (u *update) store(changes []coordinator.Entry) error {
 	if u.next.bytesWith(items) > u.cache.maxBytes/2 {
 		return ErrTooLarge
 	}
-	next := u.next.with(items, u.format)
-	for ; next == nil; next = u.next.with(items, u.format) {
+	next := u.next.with(items, u.format, u.client)
+	for ; next == nil; next = u.next.with(items, u.format, u.client) {
 		if !u.cache.evictFollowers(u.spec) {
 			return ErrNoRoom
 		}

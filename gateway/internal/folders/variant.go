@@ -43,7 +43,7 @@ func (s *Snapshot) Variant(name string, records iter.Seq2[record.Version, record
 		}
 		items = append(items, it)
 	}
-	next := s.with(items, *cmp.Or(format, &Format{}))
+	next := s.with(items, *cmp.Or(format, &Format{}), s.client)
 	if next != nil {
 		next.Unordered = s.Unordered
 		s.variant.name, s.variant.snapshot = name, weak.Make(next)

@@ -102,7 +102,7 @@ func (m *Migration) forwardKV(w http.ResponseWriter, r *http.Request, s ownershi
 	var body []byte
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
 		values := m.router.Values()
-		mem := values.Open()
+		mem := values.OpenFor(r.Context())
 		defer mem.Close()
 		if body, err = values.ReadInto(mem, w, r, values.MaxValue); err != nil {
 			return err

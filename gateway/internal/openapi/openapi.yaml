@@ -719,7 +719,20 @@ paths:
                         user_agent: *string
                         token: {type: string, description: The token's description.}
                         requests_per_second: *number
-                  restricted: {type: boolean, description: The token may not read all keys and gets no clients.}
+                        bytes_per_second: *number
+                  holders:
+                    type: array
+                    description: The clients that hold 100 connections or 1 MiB of `-max-inflight` at a gateway now.
+                    items:
+                      type: object
+                      properties:
+                        address: *string
+                        user_agent: *string
+                        token: {type: string, description: The token's description.}
+                        connections: {type: integer, format: int64}
+                        waiting: {type: integer, format: int64, description: Blocking queries and streams.}
+                        inflight_bytes: {type: integer, format: int64}
+                  restricted: {type: boolean, description: The token may not read all keys and gets no clients or holders.}
         default: *error
 
   /traffic:

@@ -104,7 +104,7 @@ func (h handlers) readPlan(w http.ResponseWriter, r *http.Request, folder string
 	if err != nil {
 		return p, err
 	}
-	memory := h.router.Values().Open()
+	memory := h.router.Values().OpenFor(r.Context())
 	defer memory.Close()
 	body, err := h.router.Values().ReadInto(memory, w, r, maxPlan)
 	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.ValueTooLarge {

@@ -12,7 +12,7 @@ import (
 const (
 	lookupsAtOnce = 4
 	// describedFor is after how many seconds the cache of descriptions is emptied. That also bounds its size, since
-	// a Report adds no more than maxShown.
+	// a Report adds no more than twice maxShown.
 	describedFor = 60
 )
 

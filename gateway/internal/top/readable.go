@@ -8,12 +8,12 @@ import (
 )
 
 // Readable returns the part of a report that a caller may see: the keys and folders that it may read, each with its
-// busiest client, as /readers names the clients of a key. The list of clients tells who uses the other keys, and with
-// which tokens, so it takes key:read on the empty prefix. The total rate is no secret: /metrics has it.
+// busiest client, as /readers names the clients of a key. The lists of clients tell who uses the other keys, and with
+// which tokens, so they take key:read on the empty prefix. The total rate is no secret: /metrics has it.
 func (r Report) Readable(ctx context.Context, caller guard.Client) (Report, error) {
 	_, err := caller.Prefix(ctx, guard.Read, "")
 	if r.Restricted = guard.IsDenied(err); r.Restricted {
-		r.Clients = []Client{}
+		r.Clients, r.Holders = []Client{}, []Holder{}
 	} else if err != nil {
 		return Report{}, err
 	}

@@ -23,6 +23,8 @@ const (
 	// enoughEvidence is how many samples of busy seconds a row needs. With fewer, any key or client that happened
 	// to be drawn would pass for a busy one.
 	enoughEvidence = 5
+	// bytesOfRequest is how many bytes cost about as much as one request, for the order of the rows.
+	bytesOfRequest = 10_000
 )
 
 // A Report is the response of /top. Its lists are sorted, busiest first, and never nil.
@@ -34,7 +36,8 @@ type Report struct {
 	Keys     []Key    `json:"keys"`
 	Folders  []Folder `json:"folders"`
 	Clients  []Client `json:"clients"`
-	// Restricted is true if the caller may not read all keys. The report then has no Clients.
+	Holders  []Holder `json:"holders"`
+	// Restricted is true if the caller may not read all keys. The report then has no Clients and no Holders.
 	Restricted bool `json:"restricted,omitempty"`
 }
 
@@ -68,12 +71,29 @@ type Client struct {
 	UserAgent string  `json:"user_agent"`
 	Token     string  `json:"token"` // the token's description
 	Requests  float64 `json:"requests_per_second"`
+	Bytes     float64 `json:"bytes_per_second"`
+}
+
+// A flow is the rates of a client.
+type flow struct{ requests, bytes float64 }
+
+func (f flow) plus(other flow) flow { return flow{f.requests + other.requests, f.bytes + other.bytes} }
+
+func (f flow) weight() float64 { return f.requests + f.bytes/bytesOfRequest }
+
+// busiestClients returns the keys of the maxShown heaviest flows. tie orders equal ones.
+func busiestClients[K comparable](flows map[K]flow, tie func(a, b K) int) []K {
+	weights := make(map[K]float64, len(flows))
+	for c, f := range flows {
+		weights[c] = f.weight()
+	}
+	return busiest(weights, maxShown, tie)
 }
 
 // Report returns the load of this gateway. It may ask Consul for the descriptions of tokens, and leaves out those
 // that it doesn't have when ctx is done.
 func (s *Sketch) Report(ctx context.Context) Report {
-	keys, folders, clients := tallies{}, tallies{}, map[client]float64{}
+	keys, folders, clients := tallies{}, tallies{}, map[client]flow{}
 	labels, evidenceOf, requests := map[client]string{}, map[client]int{}, 0.0
 	s.each(func(one *sample, weight float64) {
 		from, rate, evidence := one.client.Value(), weight/window, 1
@@ -82,7 +102,7 @@ func (s *Sketch) Report(ctx context.Context) Report {
 		}
 		if !one.isPart {
 			requests += rate
-			clients[from] += rate
+			clients[from] = clients[from].plus(flow{rate, rate * float64(one.bytes)})
 			evidenceOf[from] += evidence
 		}
 		name := string(one.name)
@@ -106,14 +126,17 @@ func (s *Sketch) Report(ctx context.Context) Report {
 			folders.add(name[:end], load, evidence)
 		}
 	})
-	maps.DeleteFunc(clients, func(c client, _ float64) bool { return evidenceOf[c] < enoughEvidence })
-	busy := busiest(clients, maxShown, func(a, b client) int { return cmp.Compare(labels[a], labels[b]) })
-	described := map[Client]float64{} // several tokens may have one description
+	maps.DeleteFunc(clients, func(c client, _ flow) bool { return evidenceOf[c] < enoughEvidence })
+	busy := busiestClients(clients, func(a, b client) int { return cmp.Compare(labels[a], labels[b]) })
+	described := map[Client]flow{} // several tokens may have one description
 	for i, description := range s.describe(ctx, busy) {
 		c := busy[i]
-		described[Client{Address: s.addressOf(c), UserAgent: printable(c.userAgent), Token: description}] += clients[c]
+		name := Client{Address: s.addressOf(c), UserAgent: printable(c.userAgent), Token: description}
+		described[name] = described[name].plus(clients[c])
 	}
-	return newReport(1, requests, keys, folders, described)
+	report := newReport(1, requests, keys, folders, described)
+	report.Holders = s.holders(ctx)
+	return report
 }
 
 // addressOf returns a client's address in a form that tells the local clients of different machines apart.
@@ -126,8 +149,10 @@ func (s *Sketch) addressOf(c client) string {
 
 // Merge adds up the reports of several gateways.
 func Merge(reports []Report) Report {
-	keys, folders, clients, requests := tallies{}, tallies{}, map[Client]float64{}, 0.0
+	keys, folders, clients, requests := tallies{}, tallies{}, map[Client]flow{}, 0.0
+	var holders []Holder
 	for _, r := range reports {
+		holders = append(holders, r.Holders...)
 		requests += r.Requests
 		for _, k := range r.Keys {
 			keys.add(k.Name, k.Load, enoughEvidence)
@@ -136,10 +161,13 @@ func Merge(reports []Report) Report {
 			folders.add(f.Name, f.Load, enoughEvidence)
 		}
 		for _, c := range r.Clients {
-			clients[Client{Address: c.Address, UserAgent: c.UserAgent, Token: c.Token}] += c.Requests
+			name := Client{Address: c.Address, UserAgent: c.UserAgent, Token: c.Token}
+			clients[name] = clients[name].plus(flow{c.Requests, c.Bytes})
 		}
 	}
-	return newReport(len(reports), requests, keys, folders, clients)
+	merged := newReport(len(reports), requests, keys, folders, clients)
+	merged.Holders = mergeHolders(holders)
+	return merged
 }
 
 // Brief cuts a report down for people. It also leaves out each folder whose whole load is that of one subfolder.
@@ -154,7 +182,7 @@ func (r Report) Brief() Report {
 	return r
 }
 
-func newReport(gateways int, requests float64, keys, folders tallies, clients map[Client]float64) Report {
+func newReport(gateways int, requests float64, keys, folders tallies, clients map[Client]flow) Report {
 	r := Report{Seconds: window, Gateways: gateways, Requests: round(requests),
 		Silent: []string{}, Keys: []Key{}, Folders: []Folder{}, Clients: []Client{}}
 	for _, name := range keys.busiest() {
@@ -163,13 +191,15 @@ func newReport(gateways int, requests float64, keys, folders tallies, clients ma
 	for _, name := range folders.busiest() {
 		r.Folders = append(r.Folders, Folder{name, folders[name].load()})
 	}
-	for _, c := range busiest(clients, maxShown, func(a, b Client) int {
-		return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.UserAgent, b.UserAgent), cmp.Compare(a.Token, b.Token))
-	}) {
-		c.Requests = round(clients[c])
+	for _, c := range busiestClients(clients, compareClients) {
+		c.Requests, c.Bytes = round(clients[c].requests), math.Round(clients[c].bytes)
 		r.Clients = append(r.Clients, c)
 	}
 	return r
+}
+
+func compareClients(a, b Client) int {
+	return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.UserAgent, b.UserAgent), cmp.Compare(a.Token, b.Token))
 }
 
 // tallies add up loads by name.
@@ -196,7 +226,7 @@ func (ts tallies) busiest() []string {
 	rates := map[string]float64{}
 	for name, t := range ts {
 		if t.evidence >= enoughEvidence {
-			rates[name] = t.reads + t.writes
+			rates[name] = flow{t.reads + t.writes, t.bytes}.weight()
 		}
 	}
 	return busiest(rates, maxNames, cmp.Compare)

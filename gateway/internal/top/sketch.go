@@ -25,6 +25,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/keyname"
 )
 
@@ -43,6 +44,7 @@ type Options struct {
 	Gateway string // the gateway's ID
 	// Describe is access.Control.Describe.
 	Describe func(ctx context.Context, token string) (accessor, description string, err error)
+	Clients  *clients.Table // for the holders of a Report; may be nil
 }
 
 // A Sketch samples the requests of one gateway. It is safe for concurrent use.

@@ -86,7 +86,7 @@ func MountRestore(r *httpapi.Router, f *follower.Follower) {
 			return err
 		}
 		values := f.Router.Values()
-		mem := values.Open()
+		mem := values.OpenFor(r.Context())
 		defer mem.Close()
 		body, err := values.ReadInto(mem, w, r, values.MaxValue)
 		if err != nil {
