@@ -19,8 +19,9 @@ const busyReport = `{"seconds":10,"gateways":12,"silent":[],"requests_per_second
 	`"client":"10.0.4.8 b\u202e","client_requests_per_second":0.3}],"folders":[` +
 	`{"folder":"","reads_per_second":2,"writes_per_second":0,"bytes_per_second":0,` +
 	`"client":"10.0.4.8","client_requests_per_second":1}],"clients":[` +
-	`{"address":"10.0.4.7","user_agent":"consul-template/0.41","token":"web\n","requests_per_second":1190},` +
-	`{"address":"10.0.4.8","user_agent":"","token":"","requests_per_second":1}]}`
+	`{"address":"10.0.4.7","user_agent":"consul-template/0.41","token":"web\n","requests_per_second":1190,` +
+	`"bytes_per_second":2048},{"address":"10.0.4.8","user_agent":"","token":"","requests_per_second":1}],"holders":[` +
+	`{"address":"10.0.4.9","user_agent":"leak\n","token":"","connections":4210,"waiting":4200,"inflight_bytes":1048576}]}`
 
 func TestTop(t *testing.T) {
 	code, body := http.StatusOK, busyReport
@@ -40,9 +41,12 @@ func TestTop(t *testing.T) {
  READS/S  WRITES/S   BYTES/S  FOLDER  BUSIEST CLIENT
        2         0       0 B  .        50 %  10.0.4.8
 
-REQUESTS/S  CLIENT    USER AGENT            TOKEN
-     1,190  10.0.4.7  consul-template/0.41  "web\n"
-         1  10.0.4.8  -                     -
+REQUESTS/S  CLIENT    USER AGENT            TOKEN     BYTES/S
+     1,190  10.0.4.7  consul-template/0.41  "web\n"   2.0 KiB
+         1  10.0.4.8  -                     -             0 B
+
+CONNECTIONS  WAITING    MEMORY  CLIENT    USER AGENT  TOKEN
+      4,210    4,200   1.0 MiB  10.0.4.9  "leak\n"    -
 `
 	if status, out, errs := ringkv("top"); status != 0 || out != want || errs != "" {
 		t.Errorf("exit status %d\n%s%s\nwant\n%s", status, out, errs, want)

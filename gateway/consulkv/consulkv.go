@@ -116,8 +116,7 @@ type server struct {
 	spare, heads *limits.Budget      // quotas for what streamed lists hold beyond their first page: see buffer
 	deleting     *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
 
-	listing   *limits.ClientQueues // admits the first pass of a streamed list, by client and prefix
-	snapshots *limits.Queue        // admits transactions that read several keys
+	snapshots *limits.Queue // admits transactions that read several keys
 	streaks   streaks
 	outage    outage
 	freed     freedLock
@@ -149,7 +148,6 @@ func newServer(r *httpapi.Router, o Options) *server {
 	// status reports.
 	s.spare = (*limits.Limit)(nil).Budget(s.values.MaxInflight/2, "")
 	s.heads = s.spare.Share(s.values.MaxInflight/4, "")
-	s.listing = newListQueues(r.Limits)
 	return s
 }
 

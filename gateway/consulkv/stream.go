@@ -6,12 +6,10 @@ import (
 	"errors"
 	"math"
 	"net/http"
-	"time"
 
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
-	"ringkv/gateway/limits"
 	"ringkv/gateway/watch"
 )
 
@@ -52,17 +50,6 @@ type lister struct {
 }
 
 const maxReads = 64 // values that a list reads at a time
-
-// clientLists is how many lists of one prefix a client may have in their first pass. Hundreds at once would each hold a
-// page and wait for the next, until none has room to end.
-const clientLists = 4
-
-func newListQueues(set *limits.Set) *limits.ClientQueues {
-	return set.Declare("client_lists", clientLists, "lists of one uncached folder by one client",
-		"have that client list less often, or raise -folder-cache").
-		ClientQueues(clientLists, 10*time.Second, "this client lists this folder too many times at once: send fewer "+
-			"lists at a time")
-}
 
 // errHiddenSubfolder says that the first key of a subfolder doesn't tell whether it shows.
 var errHiddenSubfolder = errors.New("the client may not read the first key of a subfolder")
@@ -138,13 +125,16 @@ func (l *lister) scan(after string) (scan *guard.Scanner) {
 
 // count is the first pass. It reads the names behind after.
 func (l *lister) count(after string) error {
-	if !l.paged && !l.folder.HasKeys() {
-		grant, err := l.listing.Acquire(l.ctx, l.q.key, 1)
-		if err != nil {
-			return err
-		}
-		defer grant.Release() // before the response, which the client may read slowly
+	if l.folder.HasKeys() {
+		return l.countPages(after)
 	}
+	return l.values.ReadList(l.ctx, l.q.key, func() (names, bytes int, err error) {
+		err = l.countPages(after)
+		return l.summary.Keys, l.headBytes, err
+	})
+}
+
+func (l *lister) countPages(after string) error {
 	scan := l.scan(after)
 	scan.SkipShown = l.paged || l.firstOnly // otherwise the index needs all keys
 	l.planPage(scan)

@@ -45,7 +45,7 @@ func (l *listener) park(c *conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	client := c.sender.Client()
-	if clients.ExceedsShare(client.Waiting.Load()+1, int64(l.maxWaiting-len(l.waiting))) {
+	if clients.ExceedsShare(client.Waiting.Load()+1, l.freeWaitsLocked()) {
 		l.waitLimit.Reached()
 		return false
 	}

@@ -112,6 +112,7 @@ type Values struct {
 	budget    *limits.Budget
 	heads     *limits.Budget // its share for large headers: see headerlimits.go
 	large     largeBodies
+	lists     *limits.ClientQueues // see lists.go
 }
 
 const inflightRefusal = "in-flight requests have reached their memory limit: try again in a moment"

@@ -41,7 +41,8 @@ const kvPrefix = "/kv/"
 
 // MountKV adds the routes of /kv/ to r. It is called once for a router.
 func MountKV(r *Router, c Coordinator, limits Limits) {
-	r.values = &Values{Limits: limits, pieceTime: pieceTime, large: newLargeBodies(r.Limits, limits.MaxInflight)}
+	r.values = &Values{Limits: limits, pieceTime: pieceTime, large: newLargeBodies(r.Limits, limits.MaxInflight),
+		lists: newListQueues(r.Limits)}
 	r.values.limit = r.Limits.Declare("inflight_bytes", int(limits.MaxInflight),
 		"bytes of requests in flight", "add a gateway, or raise its -max-inflight")
 	// Blocking queries keep their heads for minutes, and must not leave other requests without room.

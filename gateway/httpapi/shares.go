@@ -12,12 +12,16 @@ import (
 // This file keeps one client from taking all connections of a listener, and all connections from taking more memory
 // than there is. blocking.go has the share of blocking queries.
 
+// These are the bytes of Capacity.Memory that each thing counts. They are its heap and stacks, and a quarter more for
+// the garbage collector, which would otherwise run without a pause.
 const (
-	// waitingBytes is the memory that a blocking query is counted with. Any other connection counts half.
-	waitingBytes = 60_000
-	// spareConns is the number of connections that are allowed whatever memory the blocking queries take.
-	spareConns = 512
+	connBytes    = 36_000
+	waitingBytes = 45_000 // a connection in a blocking query
+	watchedBytes = 27_000 // a key or folder that any number of those wait for
 )
+
+// spareConns is the number of connections that are allowed whatever memory the blocking queries take.
+const spareConns = 512
 
 var errManyRequests = Overloaded.WithDetail("this client has too many requests under way here: send fewer at a time")
 
@@ -60,12 +64,20 @@ func (c *conn) checkShare() error {
 
 // maxConnsLocked returns how many connections may be open besides the blocking queries that there are now.
 func (l *listener) maxConnsLocked() int {
-	most := min(l.max, l.maxFiles-len(l.waiting))
-	if l.memoryPlaces > 0 {
-		most = min(most, spareConns+2*(l.memoryPlaces-len(l.waiting)))
-	}
-	return most
+	return int(min(int64(l.max), int64(l.maxFiles-len(l.waiting)), l.connsInMemoryLocked()))
 }
+
+// freeWaitsLocked returns how many more blocking queries there may be.
+func (l *listener) freeWaitsLocked() int64 {
+	return min(int64(l.maxWaiting-len(l.waiting)), l.memoryLeftLocked()/waitingBytes)
+}
+
+// memoryLeftLocked returns the bytes that the blocking queries leave.
+func (l *listener) memoryLeftLocked() int64 {
+	return max(l.memory-int64(len(l.waiting))*waitingBytes-l.clients.Watched.Load()*watchedBytes, 0)
+}
+
+func (l *listener) connsInMemoryLocked() int64 { return spareConns + l.memoryLeftLocked()/connBytes }
 
 // updateShareLocked is called when the number of blocking queries has changed.
 func (l *listener) updateShareLocked() {
@@ -76,11 +88,11 @@ func (l *listener) updateShareLocked() {
 // minRequestShare is the number of requests that a client may always have, as far as there are connections for them.
 const minRequestShare = 16
 
-// shedForMemory closes an idle connection if the connections take too much memory. One that begins to wait takes as
-// much more as that frees.
+// shedForMemory closes an idle connection if the connections take too much memory. One that begins to wait takes no
+// more than that frees.
 func (l *listener) shedForMemory() {
 	l.mu.Lock()
-	isOver := l.memoryPlaces > 0 && len(l.conns) > spareConns+2*(l.memoryPlaces-len(l.waiting))
+	isOver := int64(len(l.conns)) > l.connsInMemoryLocked()
 	l.mu.Unlock()
 	if isOver {
 		l.connLimit.Reached()

@@ -97,6 +97,13 @@ func (g *Grant) Release() {
 	}
 }
 
+// ResizeQueue gives the Grant's queue another number of permits, for as long as it is in use.
+func (g *Grant) ResizeQueue(permits int) {
+	if g.queue != nil {
+		g.queue.resize(permits)
+	}
+}
+
 // IsAwaited reports whether other requests wait in the Grant's queue.
 func (g *Grant) IsAwaited() bool { return g.queue != nil && !g.queue.TryAcquire(0) }
 
@@ -105,6 +112,8 @@ func (g *Grant) IsAwaited() bool { return g.queue != nil && !g.queue.TryAcquire(
 // release once.
 func (q *Queue) Hold(ctx context.Context) (release func(), err error) {
 	q.makeShares.Do(func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
 		q.shares = q.limit.ClientQueues(clients.ShareOf(q.permits), q.maxWait, q.refusal.Detail)
 	})
 	share, err := q.shares.Acquire(ctx, "", 1)

@@ -39,7 +39,6 @@ func (l *Limit) exceeded(detail string) *Exceeded {
 // Thousands may wait at once. Their deadlines are in the order of the queue, so one timer serves them all.
 type Queue struct {
 	limit   *Limit
-	permits int
 	maxWait time.Duration
 	refusal *Exceeded
 
@@ -47,6 +46,7 @@ type Queue struct {
 	shares     *ClientQueues // see Hold
 
 	mu      sync.Mutex // guards the fields below
+	permits int
 	free    int
 	waiters list.List   // of *waiter, in order of arrival
 	timer   *time.Timer // fires at the first deadline or earlier; nil while no waiter has one
@@ -108,6 +108,15 @@ func (q *Queue) Release(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.free += n
+	q.grantLocked()
+}
+
+// resize changes the number of permits. If more are taken, the next waiter gets one when enough have come back.
+func (q *Queue) resize(permits int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.free += permits - q.permits
+	q.permits = permits
 	q.grantLocked()
 }
 

@@ -55,7 +55,10 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	defer mem.Close()
 	p := &page{withValues: req.values, mem: mem, fetcher: s.store.NewFetcher(mem, guard.FetchOptions{})}
 	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}
-	if err := l.fill(ctx, s.store); err != nil {
+	if err := s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
+		err = l.fill(ctx, s.store)
+		return p.names, p.size(), err
+	}); err != nil {
 		return err
 	}
 	// Like Consul, ringkv doesn't tell a client without a token that keys were filtered out. But an empty list would

@@ -24,6 +24,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/top"
 	"ringkv/gateway/program"
@@ -43,7 +44,11 @@ func newLoadedGateway(t *testing.T, id string, cfg config, requests ...string) *
 	t.Helper()
 	g := &loadedGateway{gateway: &gateway{id: id, cfg: cfg, Program: &program.Program{}}}
 	g.Service, g.Log = "ringkv-node", slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelError}))
-	g.load = top.New(top.Options{Gateway: id, Describe: func(context.Context, string) (_, _ string, _ error) {
+	holders := new(clients.Table)
+	if len(requests) > 0 {
+		holders.Connect("192.0.2.9").Identify("hidden-holder", "").Memory.Add(1 << 20)
+	}
+	g.load = top.New(top.Options{Gateway: id, Clients: holders, Describe: func(context.Context, string) (_, _ string, _ error) {
 		return "", "the bot of " + id, nil
 	}})
 	g.router = httpapi.NewRouter(prometheus.NewRegistry(), g.Log)
@@ -178,7 +183,7 @@ func TestTopOfAllGatewaysByToken(t *testing.T) {
 	all, text := here.top(t, "/top?token=all", 200)
 	const everything = "app/a 2/1, app/hidden/1 1/0, hidden/2 1/0, [app/] 3/1, [] 1/0, [app/hidden/] 1/0, [hidden/] 1/0"
 	if namesIn(all) != everything || all.Gateways != 2 || all.Requests != 0.6 || all.Restricted ||
-		all.Keys[0].Client != "192.0.2.1 client-of-gw-2" || len(all.Clients) != 2 ||
+		all.Keys[0].Client != "192.0.2.1 client-of-gw-2" || len(all.Clients) != 2 || len(all.Holders) != 2 ||
 		all.Clients[1].Token != "the bot of gw-2" || strings.Contains(text, "secret") {
 		t.Errorf("with key:read on all keys: %s in %s", namesIn(all), text)
 	}

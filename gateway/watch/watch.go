@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -101,6 +102,7 @@ type Watcher struct {
 
 	readingKeys, readingFolders *semaphore.Weighted
 	manyTopics                  *limits.Limit
+	clients                     *clients.Table // is told the number of topics that run
 
 	mu     sync.Mutex // guards what follows, and the topics' clients and idle
 	topics map[target]*topic
@@ -130,6 +132,7 @@ func New(opt Options) *Watcher {
 	}
 	w.manyTopics = opt.Limits.Declare("watched_names", maxTopics, "watched keys and folders",
 		"spread the watching clients over more gateways")
+	w.clients = opt.Limits.Clients()
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -232,7 +235,9 @@ func (w *Watcher) join(what target) *topic {
 			w.topics[what] = t
 			ctx, end := context.WithCancel(w.ctx)
 			t.end = end
+			w.clients.Watched.Add(1)
 			w.parts.Go(func() {
+				defer w.clients.Watched.Add(-1)
 				defer end()
 				t.run(ctx)
 			})

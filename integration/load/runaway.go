@@ -45,6 +45,9 @@ const (
 // stallTime is how long a Runaway that stalls keeps each connection.
 const stallTime = 20 * time.Second
 
+// connectInterval is the time between two new connections of a Runaway.
+const connectInterval = time.Millisecond
+
 // A Scale says how large the runaways are.
 type Scale struct {
 	Busy   int // connections of one that repeats small requests
@@ -135,16 +138,14 @@ func (r Runaway) Start(t testing.TB, c *Client, addr string, pause time.Duration
 	ctx, stop := context.WithCancel(t.Context())
 	ra := &Rampage{stop: stop, of: r}
 	t.Cleanup(ra.Stop)
-	dialing := make(chan struct{}, 64) // more at once would overflow the listener's backlog
 	for i := range r.connections {
 		line, headers, _ := strings.Cut(r.request(i)+"\r\n", "\r\n")
 		head := line + index + " HTTP/1.1\r\nHost: localhost\r\nUser-Agent: " + RunawayAgent + "\r\n" + headers + "\r\n"
 		started := sync.OnceFunc(func() { ra.started.Add(1) })
 		ra.running.Go(func() {
+			pauseFor(ctx, time.Duration(i)*connectInterval)
 			for ctx.Err() == nil {
-				dialing <- struct{}{}
 				conn, err := c.dial(ctx, addr)
-				<-dialing
 				if err == nil {
 					ra.use(ctx, conn, head, started, pause)
 				}

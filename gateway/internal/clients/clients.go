@@ -62,6 +62,10 @@ func (c *Client) Connections() int64 { return c.connections.Load() }
 
 // A Table has the clients that have a connection. The zero Table is empty. It is safe for concurrent use.
 type Table struct {
+	// Watched is the number of keys and folders that are watched for these clients. Each takes about as much memory as
+	// a connection.
+	Watched atomic.Int64
+
 	mu      sync.Mutex // guards clients, and changes of Client.connections and of the Senders
 	clients map[identity]*Client
 }

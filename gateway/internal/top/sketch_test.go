@@ -159,8 +159,8 @@ func TestClients(t *testing.T) {
 			t.Errorf("without Consul: %+v, want three clients", r.Clients)
 		}
 		consulErr = nil
-		want := []Client{{"10.0.0.1", "curl/8", "web", 0.2}, {"127.0.0.1@gw", strings.Repeat("x", maxText), "", 0.1},
-			{"fd00::1", "a\ufffd\ufffdb", "job\ufffd[2J", 0.1}}
+		want := []Client{{"10.0.0.1", "curl/8", "web", 0.2, 20}, {"127.0.0.1@gw", strings.Repeat("x", maxText), "", 0.1, 10},
+			{"fd00::1", "a\ufffd\ufffdb", "job\ufffd[2J", 0.1, 10}}
 		for range 3 {
 			if r := s.Report(t.Context()); !slices.Equal(r.Clients, want) {
 				t.Fatalf("%+v, want %+v", r.Clients, want)

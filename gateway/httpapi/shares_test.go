@@ -1,0 +1,153 @@
+package httpapi
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/internal/clients"
+	"ringkv/gateway/internal/clustertest"
+)
+
+// A sharedServer serves several clients over pipes, in fake time.
+type sharedServer struct {
+	listener *listener
+	conns    chan net.Conn
+}
+
+func newSharedServer(t *testing.T, c Capacity, h http.Handler) *sharedServer {
+	s := &sharedServer{conns: make(chan net.Conn)}
+	s.listener = newListener(&pipeListener{conns: s.conns, closed: make(chan struct{})}, c)
+	server := NewServer(h, quiet())
+	go func() { _ = server.Serve(s.listener) }() // it ends with ErrServerClosed
+	t.Cleanup(func() {
+		_ = server.Close() // pipes close without an error
+		time.Sleep(time.Minute)
+	})
+	return s
+}
+
+// send sends a request over a new connection, and discards what comes back. The result is closed with the connection.
+func (s *sharedServer) send(userAgent, line, body string) (closed <-chan struct{}) {
+	client, server := net.Pipe()
+	s.conns <- server
+	request := line + " HTTP/1.1\r\nHost: x\r\nUser-Agent: " + userAgent + "\r\nContent-Length: " +
+		strconv.Itoa(len(body)) + "\r\n\r\n" + body
+	ended := make(chan struct{})
+	go func() { _, _ = io.WriteString(client, request) }()
+	go func() {
+		defer close(ended)
+		_, _ = io.Copy(io.Discard, client)
+	}()
+	time.Sleep(time.Millisecond)
+	synctest.Wait()
+	return ended
+}
+
+func TestALeakOfConnectionsEvictsItsOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSharedServer(t, Capacity{Conns: 10, Files: 100}, http.NotFoundHandler())
+		oldest := s.send("calm", "GET /", "")
+		for range 30 {
+			s.send("runaway", "GET /", "")
+		}
+		select {
+		case <-oldest:
+			t.Error("the other client's connection was closed")
+		default:
+		}
+	})
+}
+
+// Idle connections fill the memory first, so blocking queries have to displace them.
+func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const places = 68 // or 85 other connections
+		s := newSharedServer(t, Capacity{Conns: 10_000, Files: 100_000, Memory: places * waitingBytes},
+			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _ = waits{}.serve(w, r) })) // it never fails
+		expect := func(conns, waiting int) {
+			t.Helper()
+			s.listener.mu.Lock()
+			defer s.listener.mu.Unlock()
+			if len(s.listener.conns) != conns || len(s.listener.waiting) != waiting {
+				t.Errorf("%d connections and %d blocking queries, want %d and %d",
+					len(s.listener.conns), len(s.listener.waiting), conns, waiting)
+			}
+		}
+		for range 2 * spareConns {
+			s.send("runaway", "GET /now", "")
+		}
+		expect(spareConns+85, 0)
+		for range 2 * places {
+			s.send("runaway", "GET /wait", "")
+		}
+		expect(spareConns+5, places-4)
+		s.send("calm", "GET /wait", "")
+		expect(spareConns+3, places-3)
+		s.listener.clients.Watched.Add(5) // as much as three blocking queries
+		s.send("calm", "GET /wait", "")
+		expect(spareConns+3, places-3)
+	})
+}
+
+func TestTheLargeWritesOfOneClientTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writing atomic.Int64
+		store := clustertest.NewStore(t)
+		store.Before(func(clustertest.Op, string) error {
+			writing.Add(1)
+			time.Sleep(time.Second)
+			return nil
+		})
+		s := newSharedServer(t, Capacity{Conns: 100, Files: 100},
+			newTestRouter(t, store, Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20}))
+		expect := func(what string, want int64) {
+			t.Helper()
+			if got := writing.Load(); got != want {
+				t.Errorf("%s: %d writes have begun, want %d", what, got, want)
+			}
+		}
+		value := strings.Repeat("v", 1<<20)
+		for i := range 6 {
+			s.send("runaway", "PUT /kv/"+strconv.Itoa(i), value)
+		}
+		expect("6 MiB of one client", 4)
+		s.send("runaway", "PUT /kv/small", "value")
+		expect("its small value", 5)
+		s.send("calm", "PUT /kv/other", value)
+		expect("another client's large value", 6)
+		time.Sleep(time.Second)
+		expect("when the first ones have ended", 8)
+	})
+}
+
+func TestOnlyListsOfALargeFolderTakeTurns(t *testing.T) {
+	for names, want := range map[int]time.Duration{largeListNames - 1: 2 * time.Second, largeListNames: 10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			v, began := &Values{lists: newListQueues(nil)}, time.Now()
+			ctx := clients.With(t.Context(), new(clients.Table).Connect("10.0.0.1"))
+			var lists sync.WaitGroup
+			for range 40 {
+				lists.Go(func() {
+					if err := v.ReadList(ctx, "a/", func() (int, int, error) {
+						time.Sleep(time.Second)
+						return names, 0, nil
+					}); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			lists.Wait()
+			if took := time.Since(began); took != want {
+				t.Errorf("40 lists of %d names, of a second each, take %v, want %v", names, took, want)
+			}
+		})
+	}
+}
