@@ -29,7 +29,7 @@ type getter struct {
 	now     func(*http.Request) time.Time // the time against which the remaining TTL is computed
 	values  *Values
 	typical atomic.Int64 // moving average of the size of the values read
-	// unreserved admits the reads that found no room for the typical size: see get.
+	// unreserved admits the reads that don't reserve the typical size: see get.
 	unreserved *limits.Queue
 }
 
@@ -50,25 +50,33 @@ const maxUnreserved = 4
 
 // get reads a key once mem has room for its value, as far as that can be known.
 //
-// A client that reads large values raises the typical size for all, and may leave less than that free. So the reads
-// of clients that hold little go on, a few at a time, and are refused only if their value turns out not to fit.
+// A client that reads large values raises the typical size for all, and leaves little free. A few small reads of other
+// clients would then reserve all the rest. So they reserve only minRead, and go a few at a time.
 func (g *getter) get(ctx context.Context, mem *limits.Account, key guard.Key, opt guard.ReadOptions) (
 	record.Record, error,
 ) {
-	typical := g.typical.Load()
-	if err := mem.Grow(max(int(typical), minRead)); err != nil {
-		if client := clients.Of(ctx); client == nil || client.Memory.Load() >= typical {
-			return record.Record{}, err
-		}
-		if err := mem.Grow(minRead); err != nil {
-			return record.Record{}, err
-		}
+	reserved := max(g.typical.Load(), minRead)
+	if reserved > minRead && g.isCrowdedOut(ctx, reserved) {
 		if err := g.unreserved.Acquire(ctx, 1); err != nil {
 			return record.Record{}, err
 		}
 		defer g.unreserved.Release(1)
+		reserved = minRead
+	}
+	if err := mem.Grow(int(reserved)); err != nil {
+		return record.Record{}, err
 	}
 	return g.from.Get(ctx, key, opt)
+}
+
+// isCrowdedOut reports whether only a few values of the typical size fit, and other clients are the reason.
+func (g *getter) isCrowdedOut(ctx context.Context, typical int64) bool {
+	free := g.values.MaxInflight - g.values.Budget().Used()
+	if free >= maxUnreserved*typical {
+		return false
+	}
+	client := clients.Of(ctx)
+	return client != nil && client.Memory.Load() < free
 }
 
 func (g *getter) read(w http.ResponseWriter, r *http.Request, key guard.Key) error {
