@@ -15,9 +15,8 @@ import (
 // These are the bytes of Capacity.Memory that each thing counts. They are its heap and stacks, and a quarter more for
 // the garbage collector, which would otherwise run without a pause.
 const (
-	connBytes    = 36_000
-	waitingBytes = 45_000 // a connection in a blocking query
-	watchedBytes = 27_000 // a key or folder that any number of those wait for
+	connBytes    = 45_000 // a connection, as if it were in a blocking query
+	watchedBytes = 27_000 // a key or folder that any number of connections wait for
 )
 
 // spareConns is the number of connections that are allowed whatever memory the blocking queries take.
@@ -69,12 +68,12 @@ func (l *listener) maxConnsLocked() int {
 
 // freeWaitsLocked returns how many more blocking queries there may be.
 func (l *listener) freeWaitsLocked() int64 {
-	return min(int64(l.maxWaiting-len(l.waiting)), l.memoryLeftLocked()/waitingBytes)
+	return min(int64(l.maxWaiting-len(l.waiting)), l.memoryLeftLocked()/connBytes)
 }
 
 // memoryLeftLocked returns the bytes that the blocking queries leave.
 func (l *listener) memoryLeftLocked() int64 {
-	return max(l.memory-int64(len(l.waiting))*waitingBytes-l.clients.Watched.Load()*watchedBytes, 0)
+	return max(l.memory-int64(len(l.waiting))*connBytes-l.clients.Watched.Load()*watchedBytes, 0)
 }
 
 func (l *listener) connsInMemoryLocked() int64 { return spareConns + l.memoryLeftLocked()/connBytes }
@@ -88,8 +87,8 @@ func (l *listener) updateShareLocked() {
 // minRequestShare is the number of requests that a client may always have, as far as there are connections for them.
 const minRequestShare = 16
 
-// shedForMemory closes an idle connection if the connections take too much memory. One that begins to wait takes no
-// more than that frees.
+// shedForMemory closes an idle connection if the connections take too much memory. One that begins to wait may add a
+// watched key, which takes less than that frees.
 func (l *listener) shedForMemory() {
 	l.mu.Lock()
 	isOver := int64(len(l.conns)) > l.connsInMemoryLocked()

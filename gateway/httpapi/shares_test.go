@@ -69,8 +69,8 @@ func TestALeakOfConnectionsEvictsItsOwn(t *testing.T) {
 // Idle connections fill the memory first, so blocking queries have to displace them.
 func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const places = 68 // or 85 other connections
-		s := newSharedServer(t, Capacity{Conns: 10_000, Files: 100_000, Memory: places * waitingBytes},
+		const places = 68
+		s := newSharedServer(t, Capacity{Conns: 10_000, Files: 100_000, Memory: places * connBytes},
 			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _ = waits{}.serve(w, r) })) // it never fails
 		expect := func(conns, waiting int) {
 			t.Helper()
@@ -84,16 +84,22 @@ func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
 		for range 2 * spareConns {
 			s.send("runaway", "GET /now", "")
 		}
-		expect(spareConns+85, 0)
+		expect(spareConns+places, 0)
 		for range 2 * places {
 			s.send("runaway", "GET /wait", "")
 		}
-		expect(spareConns+5, places-4)
+		expect(spareConns+4, places-4)
 		s.send("calm", "GET /wait", "")
 		expect(spareConns+3, places-3)
 		s.listener.clients.Watched.Add(5) // as much as three blocking queries
 		s.send("calm", "GET /wait", "")
 		expect(spareConns+3, places-3)
+		s.listener.clients.Watched.Add(-1)
+		s.send("calm", "GET /wait", "")
+		expect(spareConns+3, places-3)
+		s.listener.clients.Watched.Add(-1)
+		s.send("calm", "GET /wait", "")
+		expect(spareConns+1, places-2)
 	})
 }
 

@@ -43,10 +43,11 @@ const (
 )
 
 // stallTime is how long a Runaway that stalls keeps each connection.
-const stallTime = 20 * time.Second
+const stallTime = time.Minute
 
-// connectInterval is the time between two new connections of a Runaway.
-const connectInterval = time.Millisecond
+// connectBatch is how many connections a Runaway opens before it waits for the gateway to accept one. So a busy machine
+// slows it down, and doesn't fill the kernel's backlog.
+const connectBatch = 50
 
 // A Scale says how large the runaways are.
 type Scale struct {
@@ -138,22 +139,28 @@ func (r Runaway) Start(t testing.TB, c *Client, addr string, pause time.Duration
 	ctx, stop := context.WithCancel(t.Context())
 	ra := &Rampage{stop: stop, of: r}
 	t.Cleanup(ra.Stop)
-	for i := range r.connections {
-		line, headers, _ := strings.Cut(r.request(i)+"\r\n", "\r\n")
-		head := line + index + " HTTP/1.1\r\nHost: localhost\r\nUser-Agent: " + RunawayAgent + "\r\n" + headers + "\r\n"
-		started := sync.OnceFunc(func() { ra.started.Add(1) })
-		ra.running.Go(func() {
-			pauseFor(ctx, time.Duration(i)*connectInterval)
-			for ctx.Err() == nil {
-				conn, err := c.dial(ctx, addr)
-				if err == nil {
-					ra.use(ctx, conn, head, started, pause)
-				}
-				pauseFor(ctx, max(pause, 10*time.Millisecond))
+	ra.running.Go(func() {
+		for i := 0; i < r.connections && ctx.Err() == nil; i++ {
+			line, headers, _ := strings.Cut(r.request(i)+"\r\n", "\r\n")
+			head := line + index + " HTTP/1.1\r\nHost: localhost\r\nUser-Agent: " + RunawayAgent + "\r\n" + headers + "\r\n"
+			ra.running.Go(func() { ra.keepConnected(ctx, c, addr, head, pause) })
+			if i%connectBatch == connectBatch-1 { // any result will do
+				c.Do(ctx, "GET", addr, "/livez", nil, "Connection: close")
 			}
-		})
-	}
+		}
+	})
 	return ra
+}
+
+// keepConnected uses one connection after the other.
+func (ra *Rampage) keepConnected(ctx context.Context, c *Client, addr, head string, pause time.Duration) {
+	started := sync.OnceFunc(func() { ra.started.Add(1) })
+	for ctx.Err() == nil {
+		if conn, err := c.dial(ctx, addr); err == nil {
+			ra.use(ctx, conn, head, started, pause)
+		}
+		pauseFor(ctx, max(pause, 10*time.Millisecond))
+	}
 }
 
 // use sends requests on one connection, and closes it.

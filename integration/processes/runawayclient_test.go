@@ -29,7 +29,8 @@ func TestOthersGoOnBesideARunaway(t *testing.T) {
 			})
 			c.Stop(t, "g1")
 			peak := int(<-peakMiB * (1 << 20))
-			t.Logf("the gateway's peak memory: %d MB", peak/1_000_000)
+			ended := c.process(t, "g1").State()
+			t.Logf("the gateway's peak memory: %d MB. Its CPU: %v", peak/1_000_000, ended.UserTime()+ended.SystemTime())
 			if peak == 0 || peak > container {
 				t.Errorf("the gateway has taken %d MB, want %d at most", peak/1_000_000, container/1_000_000)
 			}
