@@ -12,8 +12,8 @@ import (
 
 // tuneGC tunes the garbage collector to trade memory for CPU: a gateway's heap is small, so at
 // the default GOGC, collection would take a tenth of its CPU. Near the soft memory limit, the
-// collector still runs as often as it must. GOGC and GOMEMLIMIT in the environment take precedence
-// (https://go.dev/doc/gc-guide).
+// collector still runs as often as it must. GOGC in the environment takes precedence, and
+// GOMEMLIMIT replaces minLimit and target (https://go.dev/doc/gc-guide).
 //
 // Live memory must fit below the limit, or the collector takes most of a core indefinitely. Tens of thousands of
 // clients need more than minLimit, so the limit is adjusted to live memory every second. It never exceeds target,
@@ -23,15 +23,16 @@ func tuneGC(ctx context.Context, minLimit, target int64) error {
 		debug.SetGCPercent(400)
 	}
 	if os.Getenv("GOMEMLIMIT") != "" {
-		return nil
+		target = debug.SetMemoryLimit(-1)
+		minLimit = target
 	}
 	debug.SetMemoryLimit(min(minLimit, target))
 	used := []metrics.Sample{{Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/heap/stacks:bytes"}}
 	poll.Every(ctx, time.Second, nil, func(context.Context) {
 		metrics.Read(used)
-		live := int64(used[0].Value.Uint64() + used[1].Value.Uint64())
-		debug.SetMemoryLimit(min(memoryLimit(minLimit, live), target))
+		heap, stacks := int64(used[0].Value.Uint64()), int64(used[1].Value.Uint64())
+		debug.SetMemoryLimit(min(memoryLimit(minLimit, heap+stacks), ceiling(target, heap, stacks)))
 	})
 	return nil
 }
@@ -39,3 +40,10 @@ func tuneGC(ctx context.Context, minLimit, target int64) error {
 // memoryLimit returns the soft memory limit for used live bytes. It adds 50% for garbage and 32 MiB
 // for the runtime, and is never below minLimit.
 func memoryLimit(minLimit, used int64) int64 { return max(minLimit, used+used/2+32<<20) }
+
+// ceiling returns the highest soft memory limit that keeps the process within target. A collection halves the stacks of
+// idle connections by copying them, which takes half of their size on top of the limit. That room is given up before
+// the collector would have to run without a pause.
+func ceiling(target, heap, stacks int64) int64 {
+	return min(target, max(target-stacks/2, heap+stacks+48<<20))
+}
