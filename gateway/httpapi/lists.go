@@ -7,11 +7,11 @@ import (
 	"ringkv/gateway/limits"
 )
 
-// This file lets one client's lists of a large folder wait behind each other. Hundreds at once would keep the nodes from
-// other work, and would each hold a page until none has room to end.
+// This file lets one client's lists of a large folder wait behind each other. Hundreds at once would keep the nodes
+// from other work, and would each hold a page until none has room to end.
 //
-// A folder counts as large until a list has shown that it isn't. So a proxy whose machines all list a small folder loses
-// one round trip, and then has its full rate.
+// A folder counts as large until a list has shown that it isn't. So a proxy whose machines all list a small folder
+// loses one round trip, and then has its full rate.
 
 const (
 	largeLists = 4  // lists of one large folder that a client may have at a time
@@ -28,8 +28,8 @@ func newListQueues(set *limits.Set) *limits.ClientQueues {
 			"this client lists this folder too many times at once: send fewer lists at a time")
 }
 
-// ReadList calls read when it is the turn of the client of ctx to read a prefix from the nodes. read returns the size of
-// the list. It must not write the response, which the client may take slowly.
+// ReadList calls read when it is the turn of the client of ctx to read a prefix from the nodes. read returns the
+// size of the list. It must not write the response, which the client may take slowly.
 func (v *Values) ReadList(ctx context.Context, prefix string, read func() (names, bytes int, _ error)) error {
 	grant, err := v.lists.Acquire(ctx, prefix, 1)
 	if err != nil {

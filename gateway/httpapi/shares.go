@@ -52,7 +52,7 @@ func (c *conn) endRequest() {
 // checkShare refuses a request whose client has nearly all connections busy. Otherwise none would be idle, and a new
 // client would have to wait for one.
 func (c *conn) checkShare() error {
-	if !c.isOverShare {
+	if !c.isOverShare || c.sender.Client().Requests.Load() <= c.of.currentShare() {
 		return nil
 	}
 	c.of.connLimit.Reached()
@@ -82,6 +82,14 @@ func (l *listener) connsInMemoryLocked() int64 { return spareConns + l.memoryLef
 func (l *listener) updateShareLocked() {
 	most := l.maxConnsLocked()
 	l.requestShare.Store(int64(max(clients.ShareOf(most), min(most, minRequestShare))))
+}
+
+// currentShare returns requestShare anew, since watched keys end without the listener's knowledge.
+func (l *listener) currentShare() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.updateShareLocked()
+	return l.requestShare.Load()
 }
 
 // minRequestShare is the number of requests that a client may always have, as far as there are connections for them.

@@ -48,9 +48,8 @@ func newLoadedGateway(t *testing.T, id string, cfg config, requests ...string) *
 	if len(requests) > 0 {
 		holders.Connect("192.0.2.9").Identify("hidden-holder", "").Memory.Add(1 << 20)
 	}
-	g.load = top.New(top.Options{Gateway: id, Clients: holders, Describe: func(context.Context, string) (_, _ string, _ error) {
-		return "", "the bot of " + id, nil
-	}})
+	describe := func(context.Context, string) (_, _ string, _ error) { return "", "the bot of " + id, nil }
+	g.load = top.New(top.Options{Gateway: id, Clients: holders, Describe: describe})
 	g.router = httpapi.NewRouter(prometheus.NewRegistry(), g.Log)
 	store, empty := clustertest.NewStore(t), func(http.ResponseWriter, *http.Request) error { return nil }
 	httpapi.MountKV(g.router, store, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
@@ -156,7 +155,8 @@ func TestTopNamesWhatARequestIsAbout(t *testing.T) {
 
 func TestTopOfAnIdleGateway(t *testing.T) {
 	g := newLoadedGateway(t, "gw", config{})
-	const want = `{"seconds":10,"gateways":1,"silent":[],"requests_per_second":0,"keys":[],"folders":[],"clients":[],"holders":[]}`
+	const want = `{"seconds":10,"gateways":1,"silent":[],"requests_per_second":0,"keys":[],"folders":[],"clients":[],` +
+		`"holders":[]}`
 	for _, target := range []string{"/top", "/top?here"} {
 		if _, text := g.top(t, target, 200); strings.Join(strings.Fields(text), "") != want {
 			t.Errorf("%s = %s, want %s", target, text, want)

@@ -53,7 +53,8 @@ func StartBystanders(t testing.TB, target Target, addr string) *Bystanders {
 	b.every(ctx, "a list", func() error { return b.send(ctx, "GET", "/list/calm/", "") })
 	b.every(ctx, "an export", func() error { return b.send(ctx, "GET", "/export?prefix="+watchedKey, "") })
 	b.every(ctx, "a write", func() error { return b.send(ctx, "PUT", "/kv/"+watchedKey, time.Now().String()) })
-	b.every(ctx, "a large write", func() error { return b.send(ctx, "PUT", "/kv/calm/large", strings.Repeat("v", 100_000)) })
+	large := strings.Repeat("v", 100_000)
+	b.every(ctx, "a large write", func() error { return b.send(ctx, "PUT", "/kv/calm/large", large) })
 	b.watch(ctx)
 	return b
 }

@@ -79,11 +79,13 @@ func Runaways(s Scale) []Runaway {
 			request: numbered("GET /v1/kv/wild/none/%d?wait=10m")},
 		{Name: "leaks streams", connections: s.Leaked, habit: leaks, request: fixed("GET /watch/wild/none/")},
 		{Name: "stalls in small bodies", connections: s.Leaked, habit: stalls, request: fixed("PUT /kv/wild/x" + length(9))},
-		{Name: "stalls in bodies of 60 kB", connections: 1200, habit: stalls, request: fixed("PUT /kv/wild/x" + length(60_000))},
+		{Name: "stalls in bodies of 60 kB", connections: 1200, habit: stalls,
+			request: fixed("PUT /kv/wild/x" + length(60_000))},
 		{Name: "stalls in chunked bodies", connections: 200, habit: stalls,
 			request: fixed("PUT /v1/kv/wild/x\r\nTransfer-Encoding: chunked")},
 		{Name: "stalls in POST bodies", connections: 200, habit: stalls, request: fixed("POST /import" + length(1<<20))},
-		{Name: "doesn't read large values", connections: 20, habit: stalls, store: large, request: fixed("GET /kv/wild/large")},
+		{Name: "doesn't read large values", connections: 20, habit: stalls, store: large,
+			request: fixed("GET /kv/wild/large")},
 		{Name: "doesn't read exports", connections: 20, habit: stalls, store: uncached,
 			request: fixed("GET /export?prefix=wild/uncached/")},
 	}
@@ -124,8 +126,8 @@ func (r Runaway) Prepare(t testing.TB, c *Client, addr string) {
 	}
 }
 
-// Start lets r run against the gateway at addr until Stop is called, or the test ends. Each connection pauses between two
-// requests, which fake time needs in order to pass.
+// Start lets r run against the gateway at addr until Stop is called, or the test ends. Each connection pauses between
+// two requests, which fake time needs in order to pass.
 func (r Runaway) Start(t testing.TB, c *Client, addr string, pause time.Duration) *Rampage {
 	t.Helper()
 	index := ""

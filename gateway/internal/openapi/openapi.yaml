@@ -732,7 +732,7 @@ paths:
                         connections: {type: integer, format: int64}
                         waiting: {type: integer, format: int64, description: Blocking queries and streams.}
                         inflight_bytes: {type: integer, format: int64}
-                  restricted: {type: boolean, description: The token may not read all keys and gets no clients or holders.}
+                  restricted: {type: boolean, description: The token may not read all keys and gets no clients.}
         default: *error
 
   /traffic:
