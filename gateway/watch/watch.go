@@ -183,7 +183,7 @@ func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Rec
 				return s, nil
 			}
 			// That was read before the call, and the client may know something newer.
-			fresh, err := w.readKey(ctx, key, nil)
+			fresh, err := w.readKey(hiddenDeadline{ctx}, key, nil)
 			if err != nil && ctx.Err() == nil || err == nil && done(fresh.rec) {
 				return fresh, err
 			}
@@ -200,6 +200,13 @@ func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Rec
 	}
 	return w.readKey(context.WithoutCancel(ctx), key, nil)
 }
+
+// A hiddenDeadline ends with its Context, but doesn't tell when. A read that knew the deadline of a wait would set a
+// timer of its own, and could fail just before the wait has ended.
+type hiddenDeadline struct{ context.Context }
+
+// Deadline implements context.Context.
+func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // readKey reads a key from the nodes for which from returns true, or from any if from is nil.
 func (w *Watcher) readKey(ctx context.Context, key string, from func(node string) bool) (s *state, err error) {
