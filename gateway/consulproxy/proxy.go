@@ -6,8 +6,8 @@
 //	/v1/health/…, /ui/, …      Consul
 //
 // An agent's API can register services and run checks, so the proxy serves only local requests (see
-// httpapi.FromLoopback), except for the sessions that remote clients need for locks (see remote.go).
-// It forwards the client's ACL token, never the gateway's.
+// httpapi.FromLoopback), except for the sessions and the few reads that remote clients of the KV store need
+// (see remote.go). It forwards the client's ACL token, never the gateway's.
 //
 // Start reading at Proxy.ServeHTTP. routes.go decides which paths are forwarded, connections.go divides the agent's
 // connections between short requests and blocking queries, and bind.go chooses the node of a remote client's session.
@@ -85,7 +85,7 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 	p.DeclareLimits(nil)
 	p.reverse = httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { rewrite(r, agent) },
-		ModifyResponse: keepNodeName,
+		ModifyResponse: trimSelf,
 		ErrorHandler:   p.handleError,
 		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
@@ -106,7 +106,7 @@ func (p *Proxy) DeclareLimits(set *limits.Set) {
 		"connections to the Consul agent, or what that agent allows",
 		"raise limits.http_max_conns_per_client of that agent: until then, some clients that wait for changes poll")
 	queries := set.Declare("session_queries", maxRemoteQueries,
-		"lists of sessions, or blocking queries on them, from remote clients",
+		"lists of sessions or services, or blocking queries on them, from remote clients",
 		"have clients ask a Consul agent for them, or add a gateway")
 	p.lists = queries.Queue(maxRemoteQueries, stallTime, refusal)
 	p.calls = set.Declare("session_calls", maxSessionCalls, "other requests about sessions from remote clients",
@@ -124,7 +124,7 @@ func rewrite(r *httputil.ProxyRequest, agent *url.URL) {
 	r.Out.Header.Set("X-Consul-Token", cmp.Or(httpapi.HeaderToken(r.Out.Header), "anonymous"))
 	r.Out.Header.Del("Expect") // the gateway itself sends 100 Continue
 	if isAdmittedRemote(r.In) && r.In.URL.Path == selfPath {
-		r.Out.Header.Del("Accept-Encoding") // keepNodeName has to read the response
+		r.Out.Header.Del("Accept-Encoding") // trimSelf has to read the response
 	}
 }
 
@@ -141,8 +141,8 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if isAdmittedRemote(r) {
 		maxBody = min(maxBody, maxRemoteBody)
 	} else if !httpapi.FromLoopback(r) {
-		refuse(w, r, http.StatusForbidden, "except for sessions, only programs on the gateway's own "+
-			"machine may use Consul through it, and not through a proxy: ask a Consul agent instead")
+		refuse(w, r, http.StatusForbidden, "except for sessions and health checks, only programs on the gateway's "+
+			"own machine may use Consul through it, and not through a proxy: ask a Consul agent instead")
 		return
 	}
 	if err := bufferBody(w, r, maxBody); errors.As(err, new(*http.MaxBytesError)) {

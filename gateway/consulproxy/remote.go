@@ -8,13 +8,15 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
 	"ringkv/gateway/httpapi"
 )
 
-// This file has what remote clients may ask of Consul: what locks need, and nothing else.
+// This file has what remote clients may ask of Consul: what locks need, and what clients of the KV store read at their
+// start or in a health check. Consul decides by the client's own token what the response shows: see rewrite.
 
 const (
 	sessionPath = "/v1/session/"
@@ -31,12 +33,25 @@ const (
 	maxSelf = 4 << 20
 )
 
+// startupReads are the paths that clients of the KV store read besides selfPath, although they use only keys.
+// The gateway itself answers /v1/status/leader.
+var startupReads = []string{
+	"/v1/catalog/services",    // the health check of Spring Cloud Consul
+	"/v1/catalog/datacenters", // orchestrator, before it writes its keys to each datacenter
+	"/v1/status/peers",        // Ligato's cn-infra, when it connects
+}
+
+// isOpenToRemote reports whether remote clients may send a request.
+func isOpenToRemote(r *http.Request) bool {
+	return isForLocks(r) || r.Method == http.MethodGet && slices.Contains(startupReads, r.URL.EscapedPath())
+}
+
 // remoteKey marks the context of a remote request that admitRemote has let in.
 type remoteKey struct{}
 
 func isAdmittedRemote(r *http.Request) bool { return r.Context().Value(remoteKey{}) != nil }
 
-// isForLocks reports whether a request is one that remote clients may send. Its path must be clean
+// isForLocks reports whether a request is one of those that locks need. Its path must be clean
 // and free of escapes, so that no agent can take it for another one.
 func isForLocks(r *http.Request) bool {
 	path := r.URL.EscapedPath()
@@ -50,7 +65,7 @@ func isSessionList(r *http.Request) bool {
 }
 
 // admitRemote authenticates a remote client as for keys, and then has consul serve it. What the
-// client's token may do with sessions is for Consul to say.
+// client's token may do there is for Consul to say.
 func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWriter,
 	r *http.Request) error {
 	if _, err := router.ValidClient(r); err != nil {
@@ -63,14 +78,16 @@ func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWri
 	return nil
 }
 
-// keepNodeName cuts the agent's description of itself down to Config.NodeName for remote clients.
-// The rest is the agent's configuration.
-func keepNodeName(resp *http.Response) error {
+// trimSelf cuts the agent's description of itself down for remote clients. consul lock reads the node's name, and
+// Terraform's provider and consul-replicate the datacenter. The rest is the agent's configuration.
+func trimSelf(resp *http.Response) error {
 	if !isAdmittedRemote(resp.Request) || !strings.HasSuffix(resp.Request.URL.Path, selfPath) ||
 		resp.StatusCode != http.StatusOK {
 		return nil
 	}
-	var self struct{ Config struct{ NodeName string } }
+	var self struct {
+		Config struct{ NodeName, Datacenter string }
+	}
 	err := json.NewDecoder(io.LimitReader(resp.Body, maxSelf)).Decode(&self)
 	if err = errors.Join(err, resp.Body.Close()); err != nil {
 		return fmt.Errorf("read its response to %s: %w", selfPath, err)

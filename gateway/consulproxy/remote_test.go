@@ -17,7 +17,7 @@ func sendRemote(h http.Handler, line, body string, header ...string) *httptest.R
 	return send(h, line, body, append(header, "X-Forwarded-For", "10.0.0.7")...)
 }
 
-func TestRemoteClientsGetOnlyWhatLocksNeed(t *testing.T) {
+func TestRemoteClientsGetOnlyWhatClientsOfKeysNeed(t *testing.T) {
 	const self = `{"Config":{"NodeName":"n1","Datacenter":"dc1"},"DebugConfig":{}}`
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -43,7 +43,17 @@ func TestRemoteClientsGetOnlyWhatLocksNeed(t *testing.T) {
 		{"PUT /v1/session/renew/a", "", "", 200, "forwarded anonymous"},
 		{"GET /v1/session/list?index=1", "app", "", 200, "forwarded app"},
 		{"PUT /v1/session/create", "app", strings.Repeat("x", maxRemoteBody+1), 413, "too large"},
-		{"GET /v1/agent/self", "app", "", 200, `{"Config":{"NodeName":"n1"}}`},
+		{"GET /v1/agent/self", "app", "", 200, `{"Config":{"NodeName":"n1","Datacenter":"dc1"}}`},
+		{"GET /v1/catalog/services", "app", "", 200, "forwarded app"},
+		{"GET /v1/catalog/services?index=1", "", "", 200, "forwarded anonymous"},
+		{"GET /v1/catalog/datacenters", "", "", 200, "forwarded anonymous"},
+		{"GET /v1/status/peers", "", "", 200, "forwarded anonymous"},
+		{"PUT /v1/catalog/services", "app", "", 403, "own machine"},
+		{"GET /v1/catalog/services/", "app", "", 403, "own machine"},
+		{"GET /v1/catalog/%73ervices", "app", "", 403, "own machine"},
+		{"GET /v1/catalog/service/web", "app", "", 403, "own machine"},
+		{"GET /v1/catalog/nodes", "app", "", 403, "own machine"},
+		{"PUT /v1/catalog/register", "app", "", 403, "own machine"},
 		{"GET /v1/agent/self", "", "", 403, "Permission denied"},
 		{"PUT /v1/agent/self", "app", "", 403, "own machine"},
 		{"GET /v1/agent/self/", "app", "", 403, "own machine"},
@@ -71,8 +81,11 @@ func TestRemoteClientsGetOnlyWhatLocksNeed(t *testing.T) {
 		}
 	}
 	h.Access = accesstest.Start(t, "loopback", nil)
-	if w := sendRemote(h, "PUT /v1/session/create", ""); w.Code != 403 {
-		t.Errorf("a client that may not use keys gets %d %q, want 403", w.Code, w.Body)
+	for _, line := range []string{"PUT /v1/session/create", "GET /v1/catalog/services", "GET /v1/catalog/datacenters",
+		"GET /v1/status/peers"} {
+		if w := sendRemote(h, line, ""); w.Code != 403 {
+			t.Errorf("%s of a client that may not use keys = %d %q, want 403", line, w.Code, w.Body)
+		}
 	}
 }
 

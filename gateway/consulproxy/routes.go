@@ -26,7 +26,7 @@ func Mount(r *httpapi.Router, consul http.Handler) {
 			refuse(w, req, http.StatusNotImplemented,
 				"this gateway runs without Consul (-nodes), and has only keys: see /v1/kv/")
 			return httpapi.NotSupported
-		case !httpapi.FromLoopback(req) && isForLocks(req):
+		case !httpapi.FromLoopback(req) && isOpenToRemote(req):
 			return admitRemote(r, consul, w, req)
 		default:
 			consul.ServeHTTP(w, req)

@@ -144,6 +144,9 @@ var readEntries = []routeEntry{
 		forOperators: true},
 
 	{request: "GET /v1/session/list", route: "any consul"},
+	{request: "GET /v1/catalog/services", route: "any consul"},
+	{request: "GET /v1/catalog/datacenters", route: "any consul"},
+	{request: "GET /v1/status/peers", route: "any consul"},
 	{request: "GET //v1/kv/{path}?recurse", route: "any consul", proof: "app/", status: 307},
 	{request: "GET /v1/%6Bv/{path}?recurse", route: "any consul", proof: "old/", status: 400},
 	{request: "GET / | Accept: text/html", route: "any page"},

@@ -144,7 +144,7 @@ func TestBehindProxies(t *testing.T) {
 		}
 		if p.ofManual {
 			for _, request := range []string{"GET /kv/k", "PUT /kv/k", "GET /v1/kv/k", "GET /export", "GET /log/k",
-				"GET /watch/a/?once", "GET /v1/agent/members", "GET /v1/status/peers", "GET /debug/pprof/"} {
+				"GET /watch/a/?once", "GET /v1/agent/members", "GET /v1/catalog/nodes", "GET /debug/pprof/"} {
 				c.expect(t, addr, question{"", request, 403})
 			}
 		}
