@@ -17,11 +17,15 @@ var (
 	namesFormat = &folders.Format{Append: func(b []byte, name string, _ *record.Record) []byte {
 		return appendString(append(b, ','), name)
 	}}
-	entriesFormat = &folders.Format{Values: true,
-		Append: func(b []byte, _ string, rec *record.Record) []byte {
-			return appendEntry(append(b, ','), *rec, rec.Known().Index())
-		}}
+	entriesFormat      = newEntriesFormat(false)
+	shortEntriesFormat = newEntriesFormat(true)
 )
+
+func newEntriesFormat(shortIndexes bool) *folders.Format {
+	return &folders.Format{Values: true, Append: func(b []byte, _ string, rec *record.Record) []byte {
+		return appendEntry(append(b, ','), *rec, entryIndex(rec.Known().Index(), shortIndexes))
+	}}
+}
 
 // listCached answers with the keys of a folder that the client may read.
 func (s *server) listCached(w http.ResponseWriter, r *http.Request, q *query, folder guard.Folder) error {

@@ -56,6 +56,9 @@ func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 						got := do(r, "GET", path+token+again, "")
 						got.Header().Del("Content-Length")
 						want.Header().Del("Content-Length")
+						if again != "" && path == "none?keys" { // the first index of an empty list is given out only once
+							want.Header().Set("X-Consul-Index", fmt.Sprint(uint64(stillEmpty)))
+						}
 						if got.Code != want.Code || got.Body.String() != want.Body.String() ||
 							fmt.Sprint(got.Header()) != fmt.Sprint(want.Header()) {
 							t.Errorf("GET %s = %d %v %.99s\nwant %d %v %.99s", path+token+again, got.Code,

@@ -103,6 +103,8 @@ type Options struct {
 	// ReadOnly, if it isn't empty, leaves out everything that writes, and /v1/txn. It tells clients
 	// why. Of a Store, Get and List are enough.
 	ReadOnly string
+	// ShortIndexes makes CreateIndex and ModifyIndex fit into 31 bits. Conditions then need X-Consul-Index.
+	ShortIndexes bool
 }
 
 type server struct {
@@ -118,6 +120,7 @@ type server struct {
 
 	snapshots *limits.Queue // admits transactions that read several keys
 	streaks   streaks
+	pollers   pollers
 	outage    outage
 	freed     freedLock
 
@@ -232,6 +235,8 @@ func (s *server) serveHere(w http.ResponseWriter, r *http.Request, q *query) (er
 	if q.client, err = s.router.Guard(r); err != nil {
 		return err
 	}
+	s.pauseForShortIndex(r, q)
+	defer s.planEmptyList(w, r, q)()
 	if q.stale && r.Method == http.MethodGet && s.ReadOnly == "" { // the past has no last replica
 		return s.serveStale(w, r, q)
 	}

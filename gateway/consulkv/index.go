@@ -17,7 +17,7 @@ import (
 //
 //	a key      its ModifyIndex: even, and above 1<<48
 //	a list     from 1<<32 to 1<<48: even. The low 32 bits are the list's hash
-//	no value   the client's own index with the last bit set: odd
+//	no value   the client's own index with the last bit set: odd. For the first index of an empty list, see emptylist.go
 //
 // Clients start again if an index falls. So that of a list also depends on the client's last one,
 // and grows. Lists stay below keys, since some clients skip entries that aren't above the list's

@@ -34,6 +34,8 @@ func (s *server) list(w http.ResponseWriter, r *http.Request, q *query) error {
 	spec := folders.Spec{Prefix: q.key, Separator: q.separator(), Format: entriesFormat}
 	if q.Has("keys") {
 		spec.Format = namesFormat
+	} else if s.ShortIndexes {
+		spec.Format = shortEntriesFormat
 	}
 	if spec.Separator != "" && q.seesRollout() { // the plan may change which key is a subfolder's first
 		return s.listFromAllKeys(w, r, q)
@@ -171,7 +173,11 @@ func setListMeta(w http.ResponseWriter, q *query, list watch.Summary, hidden, om
 	if omits {
 		list = q.withPins(list)
 	}
-	setMeta(w, ListIndex(q.index, list))
+	if list.Keys == 0 {
+		setMeta(w, q.indexOfEmptyList())
+	} else {
+		setMeta(w, ListIndex(q.index, list))
+	}
 	q.markStale(w)
 	if hidden && !q.client.Anonymous() { // Consul hides this from anonymous clients, too
 		w.Header()["X-Consul-Results-Filtered-By-Acls"] = []string{"true"}

@@ -56,7 +56,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		return nil
 	}
 	body := make([]byte, 0, 256+len(rec.Key)+len(rec.Value)*4/3) // the value is sent as base64
-	body = appendEntry(append(body, '['), rec, rec.Known().Index())
+	body = appendEntry(append(body, '['), rec, entryIndex(rec.Known().Index(), s.ShortIndexes))
 	return answerJSON(w, q, http.StatusOK, append(body, ']'))
 }
 
@@ -121,7 +121,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	if err != nil {
 		return err
 	}
-	cas, conditional, err := q.number("cas")
+	cas, conditional, err := s.condition(q)
 	if err != nil {
 		return err
 	}
@@ -238,7 +238,7 @@ func (s *server) delete(w http.ResponseWriter, r *http.Request, q *query) error 
 	if q.key == "" && !q.Has("recurse") {
 		return errNoKey
 	}
-	cas, conditional, err := q.number("cas")
+	cas, conditional, err := s.condition(q)
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,9 @@ type query struct {
 
 	index uint64        // the index of a blocking query; 0 if the request doesn't block
 	wait  time.Duration // how long a blocking query waits at most
+
+	sentIndex  uint64 // index as the client has sent it: see ownIndex
+	emptyIndex uint64 // the index of the response if the list is empty, or 0: see planEmptyList
 }
 
 // seesRollout reports whether the request is answered with planned values.
@@ -50,7 +53,7 @@ func (q *query) number(name string) (n uint64, given bool, err error) {
 	}
 	n, err = strconv.ParseUint(q.Get(name), 10, 64)
 	if err != nil {
-		err = status500(httpapi.BadRequest, err.Error())
+		err = status500(httpapi.BadRequest, err.Error()+adviceIfRounded(q.Get(name)))
 	}
 	return n, true, err
 }
@@ -108,9 +111,9 @@ func (q *query) parseWait() (err error) {
 	if given := q.Get("index"); given != "" {
 		index, err := strconv.ParseUint(given, 10, 64)
 		if err != nil {
-			return badRequest("Invalid index")
+			return badRequest("Invalid index" + adviceIfRounded(given))
 		}
-		q.index = ownIndex(index)
+		q.index, q.sentIndex = ownIndex(index), index
 	}
 	return nil
 }

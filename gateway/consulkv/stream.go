@@ -105,7 +105,7 @@ func (l *lister) stream(w http.ResponseWriter) error {
 		return err
 	}
 	if a.NotFound() && l.names > 0 { // the keys were deleted after the first pass
-		setMeta(w, q.index|1)
+		setMeta(w, q.indexOfEmptyList())
 		q.markStale(w)
 	}
 	return a.End()
@@ -243,7 +243,7 @@ func (l *lister) sendEntries(a *consulapi.List) error {
 			if !k.Record.Exists() {
 				continue
 			}
-			l.encoded = appendEntry(l.encoded[:0], *k.Record, k.Record.Known().Index())
+			l.encoded = appendEntry(l.encoded[:0], *k.Record, entryIndex(k.Record.Known().Index(), l.ShortIndexes))
 			if err := a.Add(l.encoded); err != nil {
 				return err
 			}

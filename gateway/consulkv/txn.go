@@ -45,6 +45,8 @@ type transaction struct {
 	pins        ownership.Patterns       // this gateway's -consul-keys, which get-tree leaves out
 	filtered    bool                     // get-tree has left out a key that the client may not read
 
+	shortIndexes bool // see Options.ShortIndexes
+
 	expires int64 // expiry time of a written value, from ?ttl of a lock request
 
 	// sessions has the locks that the sessions would take, by ID. It lacks those that are known to have ended.
@@ -343,7 +345,7 @@ func (t *transaction) answer() []byte {
 				b = append(b, ',')
 			}
 			b, r.Value = append(b, `{"KV":`...), nil
-			b = append(appendEntry(b, r.Record, r.index), '}')
+			b = append(appendEntry(b, r.Record, entryIndex(r.index, t.shortIndexes)), '}')
 		}
 		b = append(b, `],"Errors":null`...)
 	}

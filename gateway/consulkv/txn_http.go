@@ -79,9 +79,10 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 			return err
 		}
 	}
-	if err := cmp.Or(s.checkScope(q, ops...), s.checkDatacenter(q)); err != nil {
+	if err := cmp.Or(s.checkScope(q, ops...), s.checkDatacenter(q), s.checkConditions(ops)); err != nil {
 		return err
 	}
+	t.shortIndexes = s.ShortIndexes
 	t.check()
 	if q.client, err = s.router.Guard(r); err == nil {
 		err = t.authorize(r.Context(), q.client)
@@ -119,7 +120,7 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 func (s *server) decodeTxn(body []byte) (consul.TxnOps, error) {
 	ops, n, err := operations(body)
 	if err != nil {
-		return nil, badRequest("Failed to parse body: " + err.Error())
+		return nil, badRequest("Failed to parse body: " + err.Error() + adviceIfRounded(err.Error()))
 	}
 	if n > maxOperations {
 		return nil, tooLarge("Transaction contains too many operations (%d > %d)", n, maxOperations)

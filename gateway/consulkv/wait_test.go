@@ -107,6 +107,9 @@ func TestAWaitEndsWithItsTime(t *testing.T) {
 		c.do("PUT", "a", "1")
 		for _, path := range []string{"a?", "a?recurse&", "a?keys&", "none?", "none?recurse&"} {
 			before := c.do("GET", path, "")
+			if path == "none?recurse&" { // its first index is tested in emptylist_test.go
+				before.index = strconv.FormatUint(stillEmpty, 10)
+			}
 			for wait, least := range map[string]time.Duration{"&wait=1s": time.Second,
 				"": 5 * time.Minute, "&wait=-1s": 5 * time.Minute, "&wait=1h": 10 * time.Minute} {
 				got := c.do("GET", path+"index="+before.index+wait, "")

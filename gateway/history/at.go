@@ -31,8 +31,8 @@ func (s *server) mountAt(source *queuedSource) {
 		return at.Time()
 	})
 	consulkv.Mount(r, consulkv.Options{Store: asOf, Watcher: idleWatcher{asOf}, Datacenter: s.Datacenter,
-		Datacenters: s.Datacenters,
-		ReadOnly:    "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
+		Datacenters: s.Datacenters, ShortIndexes: s.ShortIndexes,
+		ReadOnly: "point-in-time reads are read-only. To write, take /at/TIME out of CONSUL_HTTP_ADDR"})
 	backup.MountExport(r, exportReader{asOf})
 	r.Open.Rest("/v1", isConsulAPI, refuseConsulAPI)
 }

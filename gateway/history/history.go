@@ -90,7 +90,8 @@ type Options struct {
 	Notes      writers.Reader // reads the notes of who wrote a version; if nil, logs name nobody
 	Folders    *apply.Server  // changes several keys in one step; if nil, only single keys are undone
 
-	Datacenters consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
+	Datacenters  consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
+	ShortIndexes bool                 // see consulkv.Options
 
 	// EmptyUntil is Nodes.EmptyUntil. If it is nil, every time before the history's start is refused.
 	EmptyUntil func(ctx context.Context, since time.Time) bool

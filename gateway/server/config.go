@@ -32,6 +32,7 @@ type config struct {
 	folderCache   settings.Bytes
 	label         string
 	accessLog     bool
+	shortIndexes  bool
 
 	// consulAPITimeout is how long requests under /v1/ wait for stalled nodes. It is 0 if -timeout is given, which
 	// then applies to them too.
@@ -92,6 +93,10 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	fs.BoolVar(&c.accessLog, "access-log", false,
 		"log each request with its route, key, status, duration and client, at any -log-level. Tokens, values and "+
 			"queries are never logged. Requests wait for the log, so a slow log adds latency")
+	fs.BoolVar(&c.shortIndexes, "short-indexes", false,
+		"make CreateIndex and ModifyIndex under /v1/ fit into 31 bits, for clients such as Micronaut that only read. "+
+			"X-Consul-Index stays whole. Clients that use ModifyIndex for check-and-set, such as consul lock, then fail "+
+			"at this gateway")
 	fs.StringVar(&c.label, "label", "",
 		"display `name` of this cluster on the gateway's web page, such as Staging. It also sets "+
 			"the page's colour, so that nobody edits the wrong cluster")

@@ -69,7 +69,7 @@ func (g *gateway) keyRouteOptions(b backends) routes.Options {
 		Store: b.coordinator, Watcher: b.watcher, View: g.Source.View, Past: b.nodes.Past,
 		Usage:      usage.NewNodes(g.Source.View, b.nodes.Usage),
 		Migration:  g.migration,
-		Datacenter: g.Datacenter, Datacenters: g.cfg.datacenters,
+		Datacenter: g.Datacenter, Datacenters: g.cfg.datacenters, ShortIndexes: g.cfg.shortIndexes,
 		Limits:  httpapi.Limits{MaxValue: int64(g.cfg.MaxValue), MaxInflight: int64(g.cfg.maxInflight)},
 		MaxSkew: g.cfg.MaxSkew, Outdated: g.Outdated(), ObserveTxn: g.observeTxn, ClusterID: g.ClusterID,
 		Readers: &g.watchers, Metrics: g.Metrics, Rollouts: g.rollouts,

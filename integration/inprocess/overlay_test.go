@@ -93,7 +93,10 @@ type repeatedQuery struct {
 // ask checks that the index rises if the answer changes, never falls, and lets the next query wait.
 func (q *repeatedQuery) ask(d rolloutDriver) string {
 	path := "/as/m1/v1/kv/" + q.path
-	answer, _ := d.read(path)
+	answer, first := d.read(path)
+	if q.index == 0 { // the first index of an empty list changes once, which the first try allows
+		q.answer, q.index = answer, first
+	}
 	for try := 0; try < 2 && !strings.Contains(path, "per_page"); try++ {
 		began := time.Now()
 		got, index := d.read(fmt.Sprint(path, "&wait=10ms&index=", q.index))

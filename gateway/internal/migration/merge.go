@@ -134,7 +134,11 @@ func (l *mergedList) open() (ours, theirs *consulapi.Listing, err error) {
 }
 
 func (l *mergedList) index(ours, theirs *consulapi.Listing) uint64 {
-	hash := xxhash.Sum64String(fmt.Sprint(ours.Index(), theirs.Index(), l.Turn))
+	ourIndex := ours.Index()
+	if isEmpty := ourIndex%2 == 1; isEmpty { // the index of an empty list tells the time, which is no change
+		ourIndex = 1
+	}
+	hash := xxhash.Sum64String(fmt.Sprint(ourIndex, theirs.Index(), l.Turn))
 	return consulkv.ListIndex(indexOf(l.query), watch.Summary{Keys: 1, Hash: uint32(hash)})
 }
 

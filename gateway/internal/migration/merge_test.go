@@ -173,3 +173,16 @@ func TestAListOfBothStoresDoesNotSpinOnAnIndexOfConsul(t *testing.T) {
 		}
 	})
 }
+
+// The index of ringkv's empty list tells the time, and that of a merged list must not.
+func TestAMergedListWaitsWhileRingkvsPartIsEmpty(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "app/a")
+		g := w.gateway("app/")
+		index := g.ok("GET /v1/kv/ap?keys").index()
+		time.Sleep(time.Minute)
+		waiting := g.start("GET /v1/kv/ap?keys&index=" + index).wantWaiting()
+		g.ok("PUT /v1/kv/apple 2")
+		waiting.want(200, "apple")
+	})
+}

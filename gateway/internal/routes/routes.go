@@ -64,6 +64,8 @@ type Options struct {
 	Limits  httpapi.Limits
 	MaxSkew time.Duration // -max-clock-skew, or zero for the default
 
+	ShortIndexes bool // -short-indexes
+
 	// The remaining options may be nil.
 	Outdated   func(context.Context) (string, error) // names a node or gateway that can't store locks, or returns ""
 	ObserveTxn func(*http.Request, consul.TxnOps)    // is called with the operations of each transaction
@@ -85,7 +87,8 @@ func Mount(router *httpapi.Router, o Options) {
 	folders := apply.Mount(router, apply.Options{Store: owned.store, Reader: owned.store, Outdated: o.Outdated,
 		CheckOwned: owned.checkKeys})
 	history.Mount(router, history.Options{Source: owned.history, Store: owned.store, Notes: o.Store, Folders: folders,
-		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, EmptyUntil: o.historyNodes().EmptyUntil})
+		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, EmptyUntil: o.historyNodes().EmptyUntil,
+		ShortIndexes: o.ShortIndexes})
 	if o.Rollouts != nil {
 		o.Rollouts.Mount(router, folders, owned.checkFolder)
 	}
@@ -122,7 +125,7 @@ func (o *Options) ownedKeys() ownedKeys {
 // forwards the rest of Consul's API to the agent.
 func (o *Options) mountConsulAPI(router *httpapi.Router) {
 	api := consulkv.Options{Store: o.Store, Watcher: o.Watcher, Datacenter: o.Datacenter, Datacenters: o.Datacenters,
-		Readers: o.Readers, Outdated: o.Outdated, ObserveTxn: o.ObserveTxn, View: o.View}
+		Readers: o.Readers, Outdated: o.Outdated, ObserveTxn: o.ObserveTxn, View: o.View, ShortIndexes: o.ShortIndexes}
 	if o.Consul != nil {
 		api.Consul, api.Sessions = o.Consul, o.Sessions
 	}
