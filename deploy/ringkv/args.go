@@ -15,9 +15,11 @@ var negativeNumber = regexp.MustCompile(`^-\d`)
 // parse parses flags, which may stand before, between and after the positional arguments, and
 // returns those. After "--", as many arguments as the command still takes are positional, whatever
 // they begin with. A VALUE may be a negative number without that.
-func (c command) parse(flags *flag.FlagSet, args []string) (positional []string, err error) {
+func (c command) parse(flags *flag.FlagSet, given settings.FlagValues, args []string) (
+	positional []string, err error,
+) {
 	for {
-		err := flags.Parse(args)
+		err := given.Parse(flags, args)
 		rest, last := flags.Args(), ""
 		if consumed := len(args) - len(rest); consumed > 0 {
 			last = args[consumed-1]
@@ -52,6 +54,15 @@ func (c command) parse(flags *flag.FlagSet, args []string) (positional []string,
 		}
 		positional, args = append(positional, rest[:n]...), rest[n:]
 	}
+}
+
+// checkRepeats refuses, or warns of, a flag whose repetition has dropped a value.
+func checkRepeats(given settings.FlagValues) error {
+	warnings, err := given.CheckRepeats("encrypt-to", "identity", "data")
+	for _, warning := range warnings {
+		hint("%s", warning)
+	}
+	return err
 }
 
 // splitLetters returns -i and -l for -il, or nil unless each letter of the argument is a flag. In a short

@@ -87,7 +87,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 	}
 	c, args := commands[i], words[2:]
 	flags, address, _ := c.newFlags()
-	positional, err := c.parse(flags, args)
+	positional, err := c.parse(flags, settings.FlagValues{}, args)
 	isFlag := strings.HasPrefix(current, "-") && !slices.Contains(args, "--")
 	switch name, _, hasValue := strings.Cut(current, "="); {
 	case err != nil: // the last word may be a flag that lacks its value

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/settings"
 	"ringkv/integration/inprocess"
 )
 
@@ -18,7 +19,8 @@ func TestAdviceNamesOnlyFlagsOfItsCommand(t *testing.T) {
 			c := commands[slices.IndexFunc(commands, func(c command) bool { return c.name == name })]
 			flags, _, _ := c.newFlags()
 			for other := range strings.FieldsSeq(h.flags) {
-				if _, err := c.parse(flags, []string{"-" + other}); err == nil || !strings.HasSuffix(err.Error(), h.advice) {
+				_, err := c.parse(flags, settings.FlagValues{}, []string{"-" + other})
+				if err == nil || !strings.HasSuffix(err.Error(), h.advice) {
 					t.Errorf("%s -%s: %v, want %q", name, other, err, h.advice)
 				}
 			}

@@ -219,7 +219,11 @@ func (c command) start(args []string, out io.Writer) (func(context.Context) erro
 	}
 	flags, address, run := c.newFlags()
 	most := len(strings.Fields(c.args))
-	named, err := c.parse(flags, args)
+	given := settings.FlagValues{}
+	named, err := c.parse(flags, given, args)
+	if err == nil {
+		err = checkRepeats(given)
+	}
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return nil, cmp.Or(c.printHelp(flags, out), err)

@@ -100,7 +100,7 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	fs.StringVar(&c.label, "label", "",
 		"display `name` of this cluster on the gateway's web page, such as Staging. It also sets "+
 			"the page's colour, so that nobody edits the wrong cluster")
-	if err := settings.ParseOn(m, fs, args, out, helpIntro); err != nil {
+	if err := c.ParseOn(m, fs, args, out, helpIntro); err != nil {
 		return c, err
 	}
 	var err error
@@ -110,7 +110,6 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	if c.datacenters, err = consulkv.ParseDatacenters(datacenters); err != nil {
 		return c, fmt.Errorf("-datacenters: %w", err)
 	}
-	c.Warnings = settings.EnvironmentWarnings(m, fs)
 	given := settings.Given(fs)
 	c.TrustLoopbackGiven = given["trust-loopback"]
 	if given["read-quorum"] {

@@ -75,8 +75,14 @@ func Parse(fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 
 // ParseOn is Parse with the environment of m.
 func ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out io.Writer, about string) error {
+	return new(Flags).ParseOn(m, fs, args, out, about)
+}
+
+// ParseOn is the function ParseOn, and adds to Warnings what is wrong with the arguments and the environment.
+func (f *Flags) ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out io.Writer, about string) error {
 	fs.SetOutput(io.Discard)
-	err := fs.Parse(args)
+	given := FlagValues{}
+	err := given.Parse(fs, args)
 	if err == nil {
 		err = setFromEnvironment(m, fs)
 	}
@@ -91,7 +97,9 @@ func ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out io.Writer, 
 	case fs.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
 	}
-	return nil
+	repeats, err := given.CheckRepeats()
+	f.Warnings = slices.Concat(f.Warnings, repeats, EnvironmentWarnings(m, fs))
+	return err
 }
 
 // PrintFlags is fs.PrintDefaults with lines that fit 80 columns.

@@ -135,10 +135,9 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 		"limit on the `size` of history on disk. The large, short-lived values of keys that fill it are dropped "+
 			"first, and then the oldest values of all keys. Unless this "+
 			"flag is set, history also takes at most 10% of the disk, and leaves 5% of it free")
-	if err := settings.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
+	if err := c.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
 		return c, err
 	}
-	c.Warnings = settings.EnvironmentWarnings(m, fs)
 	given := settings.Given(fs)
 	c.historySizeGiven, c.TrustLoopbackGiven = given["history-size"], given["trust-loopback"]
 	if text := m.Getenv("RINGKV_FAULT_SEGMENT_BYTES"); text != "" && (withFaults || !m.IsOS()) {
