@@ -91,7 +91,9 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 	if s.stored != nil && c.o.Load != nil {
 		s.loads = nodeclient.AskAll(ctx, c.stillAnswering(nodes), c.o.Load)
 		s.rooms, s.memories = roomsOf(s.loads), memoriesOf(s.loads)
+		s.unrepaired = map[string]int{}
 		for _, m := range nodes {
+			s.unrepaired[m.ID] = s.loads[m.ID].Unrepaired
 			if _, answered := s.loads[m.ID]; !answered {
 				s.roomUnknown = append(s.roomUnknown, m.ID)
 			}

@@ -25,6 +25,8 @@ type Load struct {
 
 	MemoryFree int64 `json:"memory_free_bytes"` // memory that is left for keys
 	MemorySize int64 `json:"memory_size_bytes"` // memory for keys; 0 if it doesn't say
+
+	Unrepaired int `json:"unrepaired"` // damaged records that haven't been replaced yet
 }
 
 // A Plan says what it would take for a node to leave.

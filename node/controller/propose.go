@@ -57,6 +57,7 @@ type state struct {
 	loads      map[string]Load                // what a node stores, if it names no cluster and was never placed
 	rooms      map[string]placement.Room      // the room on its disk
 	memories   map[string]placement.Room      // the memory that a move may fill
+	unrepaired map[string]int                 // how many damaged records it has yet to repair
 
 	self    string                       // identity of this node
 	rosters map[string]membership.Roster // whom each node reaches, by id; nil unless a node wants to join

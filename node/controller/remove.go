@@ -21,6 +21,9 @@ type Loss struct {
 	Written    bool             `json:"written"`
 	// NoRoom says which nodes lack how much room for the copies; empty if they fit.
 	NoRoom string `json:"no_room,omitempty"`
+	// Unrepaired has the ids of the remaining nodes with damaged records that aren't repaired yet. Slots counts such a
+	// record as a copy, so its key may lose its latest write even if no slot loses anything.
+	Unrepaired []string `json:"unrepaired,omitempty"`
 }
 
 // Remove takes nodes out of the placement whose data is gone for good. They are named by id or
@@ -55,7 +58,7 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 		return nil, nil, err
 	}
 	nodes, missing, settled := map[string]placement.Node{}, s.missing(base), true
-	var unheard, joined, removed []string
+	var unheard, unrepaired, joined, removed []string
 	for _, n := range base.Nodes {
 		if slices.Contains(lost, placement.Identity(n.ID, n.Disk)) {
 			continue
@@ -63,6 +66,9 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 		nodes[n.ID] = n
 		if slices.Contains(missing, n.ID) {
 			unheard = append(unheard, n.ID)
+		}
+		if s.unrepaired[n.ID] > 0 {
+			unrepaired = append(unrepaired, n.ID)
 		}
 		settled = settled && s.caughtUp(base, n.ID)
 	}
@@ -97,14 +103,14 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 		return nil, nil, err
 	}
 	slots := base.Losses(lost, settled)
-	detail := cost(slots, settled)
+	detail := cost(slots, settled, unrepaired)
 	lacking := s.noRoom(next.Nodes)
 	if lacking != "" { // no refusal: this may be the only way to a quorum
 		detail += ". The other nodes have no room for the copies (" + lacking + "): add a node first"
 	}
 	return &Loss{
 		Lost: lost, Generation: next.Generation, Nodes: len(next.Nodes),
-		Settled: settled, Slots: slots, Detail: detail, NoRoom: lacking,
+		Settled: settled, Slots: slots, Detail: detail, NoRoom: lacking, Unrepaired: unrepaired,
 	}, next, nil
 }
 
@@ -141,7 +147,21 @@ func (s *state) identify(d *placement.Document, named []string) (lost []string, 
 }
 
 // cost says what the loss means.
-func cost(slots placement.Losses, settled bool) string {
+func cost(slots placement.Losses, settled bool, unrepaired []string) string {
+	if len(unrepaired) == 0 {
+		return costOfSlots(slots, settled)
+	}
+	damage := "damaged records on " + names(unrepaired) + " aren't repaired yet, and their keys take the value of an " +
+		"intact copy, which may lack the latest write"
+	if slots.Short+slots.Empty > 0 {
+		return costOfSlots(slots, settled) + ". Also, " + damage
+	}
+	return "acknowledged writes may be lost: " + damage + ". If a disk can be saved, start its node instead. " +
+		`Otherwise check the keys that the log names in "can't repair key" afterwards`
+}
+
+// costOfSlots says what the loss means if all remaining records are intact.
+func costOfSlots(slots placement.Losses, settled bool) string {
 	if slots.Short+slots.Empty == 0 {
 		return fmt.Sprintf("no slot loses anything: enough copies are left of all %d", slots.Whole)
 	}

@@ -72,7 +72,8 @@ func parseOperatorCall(m machine.Machine, args []string, out io.Writer) (*operat
 	}
 	fs.SetOutput(io.Discard)
 	var err error
-	if c.nodes, err = parseAnywhere(fs, args[1:]); err == flag.ErrHelp {
+	given := settings.FlagValues{}
+	if c.nodes, err = parseAnywhere(fs, given, args[1:]); err == flag.ErrHelp {
 		if _, err := fmt.Fprintf(out, "%s\n\nFlags:\n", commandUsage); err != nil {
 			return nil, err
 		}
@@ -90,14 +91,18 @@ func parseOperatorCall(m machine.Machine, args []string, out io.Writer) (*operat
 	case c.plan && c.wait:
 		return nil, errors.New("leave: -plan is a dry run, so there is nothing to -wait for: give only one")
 	}
-	return c, settings.CheckListen(c.addr)
+	warnings, err := given.CheckRepeats()
+	for _, warning := range warnings {
+		_, _ = fmt.Fprintln(m.Stderr(), "kvnode:", warning) // the command can do without it
+	}
+	return c, cmp.Or(err, settings.CheckListen(c.addr))
 }
 
 // parseAnywhere parses flags that stand before, between or after the positional arguments, and returns
 // those. All arguments after "--" are positional.
-func parseAnywhere(fs *flag.FlagSet, args []string) (positional []string, err error) {
+func parseAnywhere(fs *flag.FlagSet, given settings.FlagValues, args []string) (positional []string, err error) {
 	for {
-		if err := fs.Parse(args); err != nil {
+		if err := given.Parse(fs, args); err != nil {
 			return nil, err
 		}
 		rest := fs.Args()
@@ -178,11 +183,16 @@ func (c *operatorCall) describe(r operatorResponse) string {
 
 // describeLoss returns what a removal that was carried out has cost.
 func describeLoss(loss *controller.Loss) string {
-	text := "No acknowledged write is lost.\n"
+	text := ""
 	if slots := loss.Slots; slots.Short+slots.Empty > 0 {
 		text = fmt.Sprintf("Acknowledged writes may be lost: up to %d slots may lack the latest writes, and up to %d "+
 			"begin empty.\n", slots.Short, slots.Empty)
 	}
+	if len(loss.Unrepaired) > 0 {
+		text += "Keys with a damaged record on " + strings.Join(loss.Unrepaired, ", ") + " may have lost their latest " +
+			"write: check those that the log there names in \"can't repair key\".\n"
+	}
+	text = cmp.Or(text, "No acknowledged write is lost.\n")
 	if loss.NoRoom != "" {
 		text += "The other nodes have no room for the copies (" + loss.NoRoom + "): add a node now.\n"
 	}

@@ -116,6 +116,9 @@ func TestCommandsPrintSentencesOrTheNodesJSON(t *testing.T) {
 				"To remove a, b for good, run the same command with -yes.\n"},
 		{"remove a -yes", `{"loss":{"written":true,"detail":"no slot loses anything"}}`,
 			"Removed a for good. No acknowledged write is lost.\n"},
+		{"remove a -yes", `{"loss":{"written":true,"unrepaired":["b"]}}`, "Removed a for good. Keys with a " +
+			"damaged record on b may have lost their latest write: check those that the log there names in " +
+			"\"can't repair key\".\n"},
 		{"remove a -yes", `{"loss":{"written":true,"no_room":"b lacks 2GiB"}}`, "Removed a for good. No acknowledged " +
 			"write is lost.\nThe other nodes have no room for the copies (b lacks 2GiB): add a node now.\n"},
 		{"remove a -yes", `{"loss":{"written":true,"slots":{"whole":4091,"short":3,"empty":2}}}`,
