@@ -17,7 +17,7 @@ var ErrNotFound = errors.New("no such key")
 type Error struct {
 	Name      string // the gateway's name of the error, such as "forbidden"; empty if the error isn't the gateway's
 	Detail    string // the cause, for people
-	Unknown   bool   // the write may have been committed, or may still be. If false, nothing was written
+	Unknown   bool   // the write may have been committed, or may still be. If false, the key is unchanged
 	Retryable bool   // the cause may pass
 
 	// Response is the response that refused the request, or nil. Its body is in memory, and needs no Close.
@@ -42,6 +42,24 @@ func truncated(err error) *Error {
 
 func unreadable(err error) *Error {
 	return &Error{Detail: "the gateway's answer can't be read: " + err.Error(), cause: err}
+}
+
+// isShadowed reports whether a response is about ringkv's own key under a name that -consul-keys leaves to Consul.
+func isShadowed(h http.Header) bool {
+	return strings.HasPrefix(h.Get("Ringkv-Warning"), "-consul-keys")
+}
+
+// shadowedKey returns the error for a request that has succeeded, but only for a shadowed key.
+func shadowedKey(r Request) *Error {
+	key := r.Key
+	if r.Query.Has("key") {
+		key = r.Query.Get("key")
+	}
+	detail := fmt.Sprintf("%q: -consul-keys keeps this key in Consul: use Consul's client", key)
+	if r.isWrite() {
+		detail += ". The write has reached only ringkv's shadowed key of that name, which Consul's clients don't see"
+	}
+	return &Error{Detail: detail}
 }
 
 // A problem is an error as a gateway sends it.
@@ -69,7 +87,7 @@ func (c *Client) refusal(r Request, resp *http.Response) *Error {
 	if p.Key != "" {
 		e.Detail = fmt.Sprintf("%q: %s", p.Key, p.Detail)
 	}
-	if p.Error == "not_found" && strings.Contains(resp.Header.Get("Ringkv-Warning"), "-consul-keys") {
+	if p.Error == "not_found" && isShadowed(resp.Header) {
 		e.Name, e.Detail = "", fmt.Sprintf("%q: -consul-keys keeps this key in Consul: use Consul's client", p.Key)
 	} else if p.Error == "not_found" && p.Key != "" {
 		e.cause = ErrNotFound

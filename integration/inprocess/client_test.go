@@ -344,7 +344,11 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 		for _, key := range []string{"team/old/k", "app/.lock", "locks/a"} {
 			_, _, get := kv.Get(ctx, key)
 			_, update := kv.Update(ctx, key, appendX)
-			for i, err := range []error{get, update} {
+			deletion := kv.Delete(ctx, key)
+			_, put := kv.Put(ctx, key, []byte("1"))
+			_, _, getAfterPut := kv.Get(ctx, key)
+			_, updateAfterPut := kv.Update(ctx, key, appendX)
+			for i, err := range []error{get, update, deletion, put, getAfterPut, updateAfterPut, kv.Delete(ctx, key)} {
 				if !strings.Contains(fmt.Sprint(err), "Consul") || errors.Is(err, client.ErrNotFound) {
 					t.Errorf("call %d for %s returns %v", i, key, err)
 				}
