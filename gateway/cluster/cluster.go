@@ -180,6 +180,7 @@ func Unknown(why string) *Status {
 // Judge says how the cluster is.
 func Judge(f Facts) Status {
 	doc := f.View.Document()
+	f.dropReportsOfSuccessors()
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
 		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{},
 		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}, AwaitedRoom: []string{}}

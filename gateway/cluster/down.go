@@ -17,7 +17,10 @@ func (f *Facts) adviseOnDown(s *Status) {
 	if f.View.Document().Nodes[0].Disk == "" { // a fixed list has no Consul
 		checks = "see its log, and its /health-check"
 	}
-	var todo []Todo
+	// From afar, a node whose machine has another address looks like one that has ended.
+	const start = "start it. If it runs, check that its machine still has the address that it advertises"
+	const restore = "start it with that disk"
+	var todo, succeeded []Todo
 	var gone []string // ids for kvnode remove
 	var outdated []placement.Node
 	down := func(n placement.Node, trouble, do string) {
@@ -34,10 +37,17 @@ func (f *Facts) adviseOnDown(s *Status) {
 				Todo{n.ID + " answers, and fails a check", checks})
 			return
 		}
+		if successor := f.successorOf(n.ID); successor != "" {
+			trouble = fmt.Sprintf("%s is down, and %s runs at its address without its disk", n.ID, successor)
+			if !noQuorum {
+				succeeded = append(succeeded, Todo{trouble, "if that disk is lost, " + removalSteps(n.ID)})
+				return
+			}
+			do = restore
+		}
 		todo, gone = append(todo, Todo{trouble, do}), append(gone, n.ID)
 	}
 	const replaced = "%s runs without the data of its earlier disk"
-	const restore = "start it with that disk"
 	for _, n := range f.View.Down() {
 		if f.isOwnFault(n.ID) {
 			continue
@@ -51,15 +61,15 @@ func (f *Facts) adviseOnDown(s *Status) {
 			down(n.Node, fmt.Sprintf(replaced, n.ID), do)
 			continue
 		}
-		do := "start it. If its disk is lost, start it without its data"
-		if noQuorum { // an empty node would bring no key back
-			do = "start it"
+		do := start
+		if !noQuorum { // otherwise an empty node would bring no key back
+			do += ". If its disk is lost, start it without its data"
 		}
 		down(n.Node, n.ID+" has been down since "+n.Since.UTC().Format(time.DateTime+" UTC"), do)
 	}
 	for _, n := range f.View.Evicted() {
 		if id, _ := f.leftOut(); id != n.ID { // that one runs
-			down(n, n.ID+" is down, and was taken out of the placement", "start it")
+			down(n, n.ID+" is down, and was taken out of the placement", start)
 		}
 	}
 	for _, identity := range f.Copies.Awaited {
@@ -79,7 +89,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 		}
 	}
 	stopped := slices.DeleteFunc(gone, func(id string) bool { return f.Reports[id] != nil })
-	s.Todo = slices.Insert(s.Todo, 0, append(todo, f.adviseOnOutdated(outdated, stopped)...)...)
+	s.Todo = slices.Insert(s.Todo, 0, slices.Concat(todo, succeeded, f.adviseOnOutdated(outdated, stopped))...)
 }
 
 // removalAdvice says how to remove lost nodes from the cluster.
@@ -94,8 +104,12 @@ func (f *Facts) removalAdvice(ids []string, noQuorum, noRoom bool) string {
 	if !noQuorum && (len(f.View.Nodes()) < doc.Replicas || noRoom && len(f.View.Down()) > 0) {
 		first = "start a new node, and then "
 	}
-	return fmt.Sprintf(". If it won't return, %sremove the lost node. Preview that with `kvnode remove %s` on "+
-		"another node. Confirm it with `kvnode remove -yes %[2]s`%[3]s", first, names, warning)
+	return ". If it won't return, " + first + removalSteps(names) + warning
+}
+
+func removalSteps(ids string) string {
+	return fmt.Sprintf("remove the lost node. Preview that with `kvnode remove %s` on another node. Confirm it with "+
+		"`kvnode remove -yes %[1]s`", ids)
 }
 
 // isReplaced reports whether the node of this identity runs with another disk now.

@@ -19,14 +19,33 @@ const (
 )
 
 // watchAddress ends the program if the machine has replaced the address that it has registered. Its supervisor then
-// starts it at the new one. An address that -advertise or -addr names is left to the operator.
+// starts it at the new one. If -advertise or -addr names the address, only a node ends, and only if the machine has had
+// that address: a gateway may stand by for a floating address, and one behind NAT is never the machine's.
 func (p *Program) watchAddress(ctx context.Context) error {
 	registered, err := netip.ParseAddrPort(p.advertised)
 	listening, isTCP := p.Listener.Addr().(*net.TCPAddr)
-	if p.Advertise != "" || err != nil || !isTCP || !listening.IP.IsUnspecified() {
+	switch {
+	case err != nil || !isTCP:
+		return nil
+	case p.Advertise == "" && listening.IP.IsUnspecified():
+		return awaitNewAddress(ctx, registered.Addr(), interfaces.Up)
+	case !p.isNode || registered.Addr().IsLoopback():
 		return nil
 	}
-	return awaitNewAddress(ctx, registered.Addr(), interfaces.Up)
+	return awaitLossOfNamedAddress(ctx, registered.Addr(), interfaces.Up)
+}
+
+// awaitLossOfNamedAddress is awaitNewAddress for an address that a flag names. It returns nil at once unless the host
+// has that address.
+func awaitLossOfNamedAddress(ctx context.Context, named netip.Addr, list func() ([]interfaces.Address, error)) error {
+	addrs, _ := list() // after an error, the address isn't known to be the host's
+	if !slices.ContainsFunc(addrs, func(a interfaces.Address) bool { return a.IP == named }) {
+		return nil
+	}
+	if err := awaitNewAddress(ctx, named, list); err != nil {
+		return fmt.Errorf("%w. First correct -advertise or -addr, which names the old address", err)
+	}
+	return nil
 }
 
 // awaitNewAddress returns an error once the host has lacked the registered address for addressGrace, and has a

@@ -46,3 +46,23 @@ func TestAProgramEndsOnlyIfItsAddressWasReplaced(t *testing.T) {
 		})
 	}
 }
+
+func TestANodeEndsIfTheMachineHasReplacedItsNamedAddress(t *testing.T) {
+	for named, ends := range map[string]bool{"10.0.0.1": true, "203.0.113.1": false} { // the second is behind NAT
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			defer cancel()
+			began := time.Now()
+			err := awaitLossOfNamedAddress(ctx, netip.MustParseAddr(named), func() ([]interfaces.Address, error) {
+				ip := "10.0.0.1"
+				if time.Since(began) > time.Minute {
+					ip = "10.0.0.2"
+				}
+				return []interfaces.Address{{IP: netip.MustParseAddr(ip), Interface: "eth0"}}, nil
+			})
+			if (err != nil) != ends || ends && !strings.Contains(err.Error(), "correct -advertise or -addr") {
+				t.Errorf("with the address %s: %v, want an error that names the flags: %v", named, err, ends)
+			}
+		})
+	}
+}

@@ -37,3 +37,17 @@ func (v *View) Evicted() (evicted []Node) {
 	slices.SortFunc(evicted, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	return evicted
 }
+
+// EvictedAddr returns the last address of an evicted node. It is empty unless this process has seen the node there.
+func (v *View) EvictedAddr(id string) string { return v.evictedAddrs[id] }
+
+func (v *View) keepEvictedAddrs(prev *View) {
+	if v.tables == prev.tables {
+		v.evictedAddrs = prev.evictedAddrs
+		return
+	}
+	v.evictedAddrs = map[string]string{}
+	for n := range v.tables.doc.Evicted() {
+		v.evictedAddrs[n.ID] = cmp.Or(prev.peers[n.ID].Addr, prev.evictedAddrs[n.ID])
+	}
+}

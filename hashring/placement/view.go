@@ -25,6 +25,7 @@ type View struct {
 	peers    map[string]peer // the nodes of the placement, by id
 
 	passing, down []RingNode
+	evictedAddrs  map[string]string // see EvictedAddr
 
 	silences       map[string]silence // the nodes that have stopped answering, by identity
 	lastQuorumLost func() time.Time
@@ -58,6 +59,7 @@ func (v *View) Next(doc *Document, snap *Snapshot) *View {
 	}
 	next := &View{tables: t, snap: snap}
 	next.meet(v)
+	next.keepEvictedAddrs(v)
 	next.noteSilences(v)
 	next.lastQuorumLost = sync.OnceValue(next.findLastQuorumLost)
 	next.fill()
