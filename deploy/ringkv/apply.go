@@ -22,11 +22,11 @@ var applyCommand = command{
   ringkv apply -rollout web config app/
 
 The file config/db/host is the key app/db/host. The plan is printed first, and needs
-confirmation. All keys of the plan change atomically. If someone else has changed one of
-those keys since the plan, nothing changes. An atomic change takes up to 1024 keys, whose
-new values together must fit the gateway's -max-value. Larger plans need -key-by-key. Dot
-files and dot folders, such as .git, are ignored. The exit status is 0 if the keys are equal
-to the files afterwards, and otherwise 1.
+confirmation. All keys of the plan change atomically. If someone else has changed a key that
+has a file since the plan, or with -delete any key of the folder, nothing changes. An atomic
+change takes up to 1024 keys, whose new values together must fit the gateway's -max-value.
+Larger plans need -key-by-key. Dot files and dot folders, such as .git, are ignored. The
+exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.
 
 Keys keep their type and flags, and lose their TTL. .gitignore isn't read. A symbolic link
 must lead to a file in DIR that is published too.
@@ -134,7 +134,11 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 	a.findRivals(ctx, a.folder, func(key string) bool {
 		return files.Has(key) || a.scope.Delete && strings.HasPrefix(key, a.folder)
 	})
-	if err := a.eachRecord(ctx, a.folder, func(now record.Record) error { return files.Compare(now, a.scope) }); err != nil {
+	a.rest = newRestOfFolder(a.folder, a.scope.Delete, a.maxBytes)
+	if err := a.eachRecord(ctx, a.folder, func(now record.Record) error {
+		a.rest.see(now, files.Has(now.Key))
+		return files.Compare(now, a.scope)
+	}); err != nil {
 		return err
 	}
 	steps, err := files.Plan(a.maxBytes, a.scope)
@@ -145,6 +149,7 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 		a.remarks = append(a.remarks, fmt.Sprintf("keeping %s without a file: see -delete", count(files.Spared, "key")))
 	}
 	for _, s := range append(steps, files.Locked...) {
+		a.rest.leaveToPlan(s.Key)
 		next := proposal{Change: s.Change, now: s.Now, optional: s.Delete}
 		if s.Delete {
 			next.reason = "has no file"

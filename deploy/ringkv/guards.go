@@ -37,6 +37,7 @@ import (
 //	protected and shadowed keys, odd new names     try
 //	old gateways and nodes                         try, and checkOldGateway
 //	a key that changes after the plan              the version in each change, and Client.Commit
+//	another key of apply's folder that does        restOfFolder (applyrest.go)
 //
 // undo restores records that only the gateway reads, so it shares the plan and whyLocked, and not prepare.
 
@@ -130,6 +131,9 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 		return err
 	}
 	defer d.steps.Close()
+	if len(d.late) > 0 && p.rest != nil { // the plan has said that it keeps new keys
+		p.rest.noOthers = false
+	}
 	if err := p.chooseMode(ctx, d); err != nil {
 		return err
 	}

@@ -48,6 +48,8 @@ type plan[K any] struct {
 
 	rivals    []rollout.Status // see findRivals
 	rivalsErr error            // why they are unknown
+
+	rest *restOfFolder // what else has to stay as the plan has seen it; nil except for apply
 }
 
 // A verb says what a plan does, in the question and in the outcome.
@@ -186,6 +188,9 @@ func (p *plan[K]) commit(ctx context.Context) (err error) {
 	default:
 		err = p.commitKeyByKey(ctx)
 	}
+	if err == nil && !p.dryRun && p.todo > 0 {
+		err = p.rest.verify(ctx, p.call)
+	}
 	if err == nil && !p.dryRun {
 		err = p.checkRivals()
 	}
@@ -196,7 +201,7 @@ func (p *plan[K]) commit(ctx context.Context) (err error) {
 }
 
 func (p *plan[K]) commitAtomically(ctx context.Context) error {
-	outcome, err := p.gateway.Commit(ctx, p.request)
+	outcome, err := p.rest.commit(ctx, p.gateway, p.request)
 	switch {
 	case errors.Is(err, client.ErrUnknown):
 		return fmt.Errorf("%w. Either all keys were changed, or none: look at ringkv log, or %s", err, p.replan)

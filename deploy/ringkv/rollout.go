@@ -51,6 +51,8 @@ type rolloutRun struct {
 	keys      []string        // the planned ones, sorted
 	unwatched map[string]bool // the keys in which checkUntested has found no fault, and whether after the last wave
 
+	unchanged []changeset.Change // some checks of the final transaction, which each poll makes, too
+
 	warnOfGateways sync.Once
 }
 
@@ -148,7 +150,10 @@ func (r *rolloutRun) poll(ctx context.Context) (verdict, err error) {
 	if err := r.renew(ctx, r.status.Progress); err != nil || r.status.Passed {
 		return nil, err
 	}
-	if err := r.checkVersions(ctx); err != nil {
+	if err := r.checkVersions(ctx, r.step.Changes); err != nil {
+		return nil, err
+	}
+	if err := r.checkRest(ctx); err != nil {
 		return nil, err
 	}
 	now := time.Now()
@@ -212,10 +217,23 @@ func (r *rolloutRun) renew(ctx context.Context, to rollout.Progress) error {
 	return nil
 }
 
-// checkVersions fails if somebody has written a planned key.
-func (r *rolloutRun) checkVersions(ctx context.Context) error {
-	checks := make([]changeset.Change, len(r.step.Changes))
-	for i, c := range r.step.Changes {
+// checkRest fails if somebody has written an unchanged key, so that the final transaction would fail. It leaves all
+// other errors to that transaction, which has a way around them.
+func (r *rolloutRun) checkRest(ctx context.Context) error {
+	if len(r.unchanged) == 0 {
+		return nil
+	}
+	err := r.checkVersions(ctx, r.unchanged)
+	if hasStatus(err, http.StatusPreconditionFailed) {
+		return err
+	}
+	return nil
+}
+
+// checkVersions fails if somebody has written a key of some changes.
+func (r *rolloutRun) checkVersions(ctx context.Context, changes []changeset.Change) error {
+	checks := make([]changeset.Change, len(changes))
+	for i, c := range changes {
 		checks[i] = changeset.Change{Key: c.Key, Version: c.Version, Check: true}
 	}
 	_, err := r.gateway.FetchJSON(ctx,

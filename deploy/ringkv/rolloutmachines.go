@@ -18,6 +18,8 @@ import (
 // prepare chooses and announces the machines for a plan, unless the rollout would be refused.
 func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string) (err error) {
 	r.gateway, r.folder, r.step, r.plan.Change = p.gateway, folder, p.request, changeset.Encode(p.request.Changes)
+	unchanged := p.rest.checks()
+	r.unchanged = unchanged[:min(len(unchanged), fewChecks)]
 	if r.checks, err = newServiceChecks(r.consulAddress, r.plan.Service); err != nil {
 		return err
 	}
@@ -45,12 +47,37 @@ func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string)
 		return fmt.Errorf("too little of the service is left for another attempt, since these machines still fail "+
 			"after earlier ones: %s. %s", firstFew(broken), repair)
 	}
+	if err := r.checkSpared(nodes, failing); err != nil {
+		return err
+	}
 	if len(failing) > 0 {
 		hint("failing already, and so left out until the keys change: %s", firstFew(failing))
 	}
 	inform("%s of %s will get the change first, in %s of %s, each held for %v", count(len(r.plan.Machines), "machine"),
 		printable(r.plan.Service), count(len(r.plan.Waves), "wave"), firstFew(r.plan.Waves), r.longestHold(nodes))
 	return nil
+}
+
+// checkSpared refuses a rollout whose first wave has all working machines only because the others fail. Machines in
+// maintenance mode don't count: their operator has made the service that small.
+func (r *rolloutRun) checkSpared(nodes checkedNodes, failing []string) error {
+	failing = slices.DeleteFunc(slices.Clone(failing), func(name string) bool {
+		return nodes.checksOf(name).InMaintenance()
+	})
+	working := len(r.plan.Machines)
+	all := working + len(failing)
+	takesAllWorking := r.plan.Waves[0] >= working
+	isMeantToSpare := r.Sizes.For(all)[0] < all
+	if !takesAllWorking || !isMeantToSpare {
+		return nil
+	}
+	next := "Make the first of -waves smaller"
+	if working == 1 {
+		next = "Try the change on a failing machine by hand, and roll it out once that passes its checks"
+	}
+	return fmt.Errorf("the first wave would have all that still works of %s (%s), so a bad value would end the "+
+		"service. These machines fail: %s. %s. To change all machines at once, leave out -rollout",
+		printable(r.plan.Service), firstFew(r.plan.Machines), firstFew(failing), next)
 }
 
 // choose puts the nodes that pass and aren't broken into the plan, and returns the others.

@@ -1,6 +1,10 @@
 package changeset
 
-import "ringkv/gateway/record"
+import (
+	"strings"
+
+	"ringkv/gateway/record"
+)
 
 // Spared says why commands that change many keys leave a key alone unless they are told otherwise, and returns
 // "" if they don't. now is what the key holds, and next what the command would store.
@@ -18,4 +22,15 @@ func Spared(now, next record.Record) string {
 		return "it had to end with its session"
 	}
 	return ""
+}
+
+// NoOtherKeys is the parameter with which a request to /apply/ fails if its folder has a key that it doesn't name, and
+// that is no bystander.
+const NoOtherKeys = "no-other-keys"
+
+// IsBystander reports whether a key of a folder doesn't count when the folder is compared with a directory: it is
+// Spared, or is named like a dot file.
+func IsBystander(folder string, now record.Record) bool {
+	isDotted := strings.Contains("/"+strings.TrimPrefix(now.Key, folder), "/.")
+	return isDotted || Spared(now, record.Record{}) != ""
 }

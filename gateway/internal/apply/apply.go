@@ -68,7 +68,8 @@ type Route struct {
 func Mount(r *httpapi.Router, o Options) *Server {
 	s := &Server{guard.NewStore(guard.Backend{Transactions: o.Store, Snapshots: o.Reader}), o.Outdated, o.CheckOwned,
 		r, r.Values()}
-	route := Route{Path: "/apply/", Records: recordsInRequest, KeepsMetadata: true}
+	route := Route{Path: "/apply/", Parameters: []string{changeset.NoOtherKeys}, Records: recordsInRequest,
+		KeepsMetadata: true}
 	r.Handle(http.MethodPost, route.Path, func(w http.ResponseWriter, r *http.Request) error {
 		return s.Serve(w, r, route)
 	})
@@ -116,6 +117,10 @@ func About(key string, err error) error {
 // Serve serves one request. It authorizes each key, and not the folder.
 func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) error {
 	folder, dryRun, err := ParseURL(r, route)
+	if err != nil {
+		return err
+	}
+	trees, err := wholeFolder(r, folder)
 	if err != nil {
 		return err
 	}
@@ -167,10 +172,16 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route Route) erro
 		// ringkv rm -r sends one such request for each key of a large folder, which must not take more memory.
 		NoDecision: len(changes) == 1 && changes[0].Delete,
 		Decide: func(held map[string]record.Record) (writes []record.Record, err error) {
-			if held, err = s.withChecked(r.Context(), client, keys, held, checked); err == nil {
-				writes, conflict = decide(changes, records, held, route.KeepsMetadata, s.router.Now())
+			held, err = s.withChecked(r.Context(), client, keys, held, kv.ReadSet{Keys: checked, Trees: trees})
+			if err != nil {
+				return nil, err
 			}
-			return writes, err
+			others, err := s.otherKeys(r.Context(), client, folder, keys, held, len(written) > 0)
+			if err != nil {
+				return nil, err
+			}
+			writes, conflict = decide(changes, records, held, others, route.KeepsMetadata, s.router.Now())
+			return writes, nil
 		},
 	}); err != nil || conflict != nil {
 		return cmp.Or(err, conflict)
@@ -302,29 +313,41 @@ func (s *Server) checkUpgraded(ctx context.Context) error {
 // withChecked returns held together with what the checked keys held at one moment. The intents on the keys of held
 // stand meanwhile, so the transaction takes effect at that moment.
 func (s *Server) withChecked(ctx context.Context, client guard.Client, keys guard.Set,
-	held map[string]record.Record, checked []string) (map[string]record.Record, error) {
-	if len(checked) == 0 {
+	held map[string]record.Record, checked kv.ReadSet) (map[string]record.Record, error) {
+	if checked.Reads() == 0 {
 		return held, nil
 	}
 	memory := s.values.OpenFor(ctx)
 	defer memory.Close()
-	all, err := s.store.Snapshot(ctx, client, keys, kv.ReadSet{Keys: checked},
-		guard.ReadOptions{UnderIntent: len(held) > 0}, memory)
-	if errors.Is(err, kv.ErrUnstable) {
-		err = httpapi.Overloaded.WithDetail("the keys to check change all the time: try again, or check fewer")
+	isLeftOutOfTree := func(key string) bool {
+		_, isOwn := held[key]
+		return isOwn || changeset.IsBystander(checked.Trees[0].Prefix, record.Record{Key: key})
 	}
+	all, err := s.store.Snapshot(ctx, client, keys, checked,
+		guard.ReadOptions{UnderIntent: len(held) > 0, Skip: isLeftOutOfTree}, memory)
 	if err != nil {
-		return nil, About("", err)
+		return nil, snapshotProblem(err)
 	}
 	maps.Copy(all.Held, held)
 	return all.Held, nil
 }
 
-// decide returns the records to write, or a 412 that lists the keys without their expected version. The
-// records name no lock, so each key keeps its own.
+// snapshotProblem returns the response to an error of Store.Snapshot.
+func snapshotProblem(err error) error {
+	switch {
+	case errors.Is(err, kv.ErrUnstable):
+		err = httpapi.Overloaded.WithDetail("the keys to check change all the time: try again, or check fewer")
+	case errors.Is(err, kv.ErrTooLarge):
+		err = errTooManyOthers
+	}
+	return About("", err)
+}
+
+// decide returns the records to write, or a 412 that lists the given conflicts, and the keys without their expected
+// version. The records name no lock, so each key keeps its own.
 func decide(changes []changeset.Change, records []record.Record, held map[string]record.Record,
-	keepsMetadata bool, at time.Time) (writes []record.Record, _ error) {
-	var conflicts []changeset.Conflict
+	conflicts []changeset.Conflict, keepsMetadata bool, at time.Time) (writes []record.Record, _ error) {
+	keys := len(records) + len(conflicts)
 	for i, next := range records {
 		c, now, version := changes[i], held[next.Key], record.Version{}
 		if now.Exists() {
@@ -354,7 +377,7 @@ func decide(changes []changeset.Change, records []record.Record, held map[string
 	list, _ := json.Marshal(conflicts) // never fails for this type
 	return nil, &httpapi.Problem{Outcome: httpapi.PreconditionFailed, Members: `,"changed":` + string(list),
 		Detail: fmt.Sprintf(`nothing was changed, since %d of the %d keys lack the expected version, `+
-			`or have expired: see "changed", read them again, and decide`, len(conflicts), len(records))}
+			`or have expired: see "changed", read them again, and decide`, len(conflicts), keys)}
 }
 
 // holds reports whether writing next would leave a key as it is.

@@ -6,6 +6,7 @@ import (
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/kv"
 )
 
 // Preview returns the flags that each key would have if a client applied some changes without metadata. It refuses the
@@ -25,7 +26,7 @@ func (s *Server) Preview(ctx context.Context, client guard.Client, folder string
 	if err != nil {
 		return nil, err
 	}
-	held, err := s.withChecked(ctx, client, keys, nil, written)
+	held, err := s.withChecked(ctx, client, keys, nil, kv.ReadSet{Keys: written})
 	for _, next := range records {
 		if why := changeset.Spared(held[next.Key], next); why != "" {
 			return nil, About(next.Key, httpapi.Conflict.WithDetail("this key belongs to a lock: "+why))

@@ -134,7 +134,16 @@ paths:
 
         A new value keeps the key's lock, and its type and flags unless the request gives them. The key expires only if
         the request gives `expires`.
-      parameters: [$ref: '#/components/parameters/folder', $ref: '#/components/parameters/dryRun']
+      parameters:
+        - $ref: '#/components/parameters/folder'
+        - $ref: '#/components/parameters/dryRun'
+        - name: no-other-keys
+          in: query
+          allowEmptyValue: true
+          description: >-
+            Fail with 412 if the folder has a readable key that the request doesn't name. Keys of locks and semaphores,
+            and keys that are named like dot files, don't count.
+          schema: {type: boolean}
       requestBody:
         required: true
         content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}

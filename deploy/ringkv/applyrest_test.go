@@ -1,0 +1,222 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/changeset"
+	"ringkv/integration/inprocess"
+)
+
+// filesOf parses words such as "a=0 b=1".
+func filesOf(words string) map[string]string {
+	files := map[string]string{}
+	for word := range strings.FieldsSeq(words) {
+		name, value, _ := strings.Cut(word, "=")
+		files[name] = value
+	}
+	return files
+}
+
+func directoryOf(t *testing.T, words string) string {
+	dir := t.TempDir()
+	for name, value := range filesOf(words) {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+func (c testCluster) folder(name string) map[string]string {
+	pairs, _, err := c.ConsulClient(c.t, c.addr).KV().List(name, nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	keys := map[string]string{}
+	for _, pair := range pairs {
+		keys[strings.TrimPrefix(pair.Key, name)] = string(pair.Value)
+	}
+	return keys
+}
+
+// beforeCommits returns the URL of a proxy to a gateway. It calls allow before each transaction of apply, and leaves
+// the response to allow if that returns false.
+func (c testCluster) beforeCommits(port int, gateway string,
+	allow func(http.ResponseWriter, *http.Request) bool) string {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Address(c.t, gateway)})
+	proxy.Transport = c.http.Transport
+	return c.listen(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isCommit := strings.HasPrefix(r.URL.Path, "/apply/") && !r.URL.Query().Has("dry-run")
+		if !isCommit || allow(w, r) {
+			proxy.ServeHTTP(w, r)
+		}
+	}))
+}
+
+func TestPairsOfApplyNeverMixTheirDirectories(t *testing.T) {
+	withCluster(t, inprocess.Options{Static: true, Gateways: 2}, applyInPairs)
+}
+
+func applyInPairs(t *testing.T, c testCluster) {
+	// Fake time passes only once both commands have made their plans. With equal delays, their transactions race.
+	var delays [2]atomic.Int64
+	var gateways [2]string
+	for i := range gateways {
+		gateways[i] = c.beforeCommits(9000+i, c.Gateways()[i], func(http.ResponseWriter, *http.Request) bool {
+			time.Sleep(time.Duration(delays[i].Load()))
+			return true
+		})
+	}
+	pairs := []struct{ flag, first, second string }{
+		{"-delete=false", "a=1 b=0", "a=0 b=1"},
+		{"-delete", "a=1 b=0", "a=0 b=1"},
+		{"-delete", "a=0 b=0 x=1", "a=0 b=0 y=1"},
+		{"-delete", "a=0 b=0 x=1", "a=1 b=0"},
+		{"-delete", "a=0", "b=0"},
+		{"-delete", "a=0", "a=1 b=0"},
+		{"-delete", "a=0", "a=0 b=0 x=1"},
+	}
+	base := directoryOf(t, "a=0 b=0")
+	for round := range 100 {
+		pair, folder := pairs[round%len(pairs)], fmt.Sprint("app", round, "/")
+		c.expect(0, "", "apply", "-yes", base, folder)
+		var statuses [2]int
+		var commands sync.WaitGroup
+		for i, words := range []string{pair.first, pair.second} {
+			delays[i].Store(int64(time.Second))
+			if round%4 == i {
+				delays[i].Store(int64(2 * time.Second))
+			}
+			dir := directoryOf(t, words)
+			commands.Go(func() {
+				statuses[i], _, _ = c.ringkv("apply", "-yes", "-gateway", gateways[i], pair.flag, dir, folder)
+			})
+		}
+		commands.Wait()
+		winner, oneWins := map[[2]int]string{{0, 1}: pair.first, {1, 0}: pair.second}[statuses]
+		if got := c.folder(folder); !oneWins || !maps.Equal(got, filesOf(winner)) {
+			t.Fatalf("round %d, %+v: the exit statuses are %v, and the folder is %v", round, pair, statuses, got)
+		}
+	}
+}
+
+func TestApplyIgnoresKeysThatItWouldLeaveAlone(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		kv := c.gatewayKeys()
+		kv.put("app/a", "0")
+		var meanwhile atomic.Pointer[func()]
+		gateway := c.beforeCommits(9000, "g1", func(http.ResponseWriter, *http.Request) bool {
+			(*meanwhile.Load())()
+			return true
+		})
+		meanwhile.Store(new(func() { kv.put("app/.state", "1"); kv.acquire("app/leader", "host-a", "release") }))
+		c.expect(0, "1 of 1", "apply", "-yes", "-gateway", gateway, "-delete", directoryOf(t, "a=0 b=1"), "app/")
+		meanwhile.Store(new(func() { kv.put("app/own", "1") }))
+		c.expect(0, "1 of 1", "apply", "-yes", "-gateway", gateway, directoryOf(t, "a=0 b=2"), "app/")
+	})
+}
+
+func TestApplyComparesAfterwardsWhatItCannotCheck(t *testing.T) {
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		var words strings.Builder
+		for i := range changeset.MaxKeys + 10 {
+			fmt.Fprintf(&words, "%04d=0 ", i)
+		}
+		large := directoryOf(t, words.String())
+		write := func(name, value string) {
+			if err := os.WriteFile(filepath.Join(large, name), []byte(value), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.put("/kv/app/0000", "", []byte("0")) // the oldest key, and so not checked
+		time.Sleep(time.Second)
+		c.expect(0, "", "apply", "-yes", "-key-by-key", large, "app/")
+		write("0001", "1")
+		c.expect(0, "1 of 1 key changed", "apply", "-yes", "-delete", large, "app/")
+		racing := c.beforeCommits(9000, "g1", func(http.ResponseWriter, *http.Request) bool {
+			c.put("/kv/app/0000", "", []byte("theirs"))
+			return true
+		})
+		write("0001", "2")
+		c.expect(1, "carried out, but somebody has changed app/0000",
+			"apply", "-yes", "-gateway", racing, large, "app/")
+
+		old := c.beforeCommits(9001, "g1", func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.RawQuery == "" {
+				return true
+			}
+			c.put("/kv/web/new", "", []byte("theirs"))
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprint(w, `{"error":"bad_request","detail":"there is no parameter","outcome":"none"}`)
+			return false
+		})
+		c.expect(1, "carried out, but somebody has changed web/new",
+			"apply", "-yes", "-gateway", old, "-delete", directoryOf(t, "a=1"), "web/")
+	})
+}
+
+func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
+	for _, tt := range []struct {
+		theirs, says string
+		status       int
+	}{
+		{"same=1", "same: somebody changed it", takenBackStatus},
+		{"added=1", "app/added stays", 1},
+	} {
+		withFleet(t, func(f *fleet) {
+			f.dir = directoryOf(f.t, "same=0")
+			f.expect(0, "", "put", "app/same", "0")
+			theirs := directoryOf(f.t, tt.theirs)
+			var other sync.WaitGroup
+			defer other.Wait()
+			other.Go(func() {
+				time.Sleep(5500 * time.Millisecond)
+				if status, _, errs := f.ringkv("apply", "-yes", theirs, "app/"); status != 0 {
+					f.t.Errorf("the other apply exits with %d: %s", status, errs)
+				}
+			})
+			f.expectRollout(tt.status, tt.says, "new", "-delete", "-hold=10s")
+			if got := f.folder("app/"); got["pool"] != "old" {
+				f.t.Errorf("the folder is %v", got)
+			}
+		})
+	}
+}
+
+func TestARolloutSparesTheLastWorkingMachine(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		fail := func(machines int, checkID string) {
+			f.reset()
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.edit = func(_ http.Header, entries []*api.ServiceEntry) []*api.ServiceEntry {
+				for _, e := range entries[:machines] {
+					e.Checks = append(e.Checks, &api.HealthCheck{CheckID: checkID, Status: api.HealthCritical})
+				}
+				return entries
+			}
+		}
+		fail(2, "disk")
+		f.expectRollout(1, "These machines fail: web-2, web-3. Try the change on a failing machine", "bad")
+		fail(1, "disk")
+		f.expectRollout(1, "Make the first of -waves smaller", "bad", "-waves=2")
+		f.expectHad(nobodyReached)
+		f.expectRollout(0, "2 of 2 keys changed", "new", "-waves=100%")
+		fail(2, api.NodeMaint)
+		f.expectRollout(1, "1 machine of web will get the change first", "new", "-dry-run")
+	})
+}
