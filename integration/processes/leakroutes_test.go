@@ -91,6 +91,7 @@ var readEntries = []routeEntry{
 	{request: "GET /watch/{name}?once&cursor={cursor}", proof: "app/", shows: markerValue},
 	{request: "GET /log/{name}?values=9999", proof: deniedKey, shows: markerValue},
 	{request: "GET /log/{name}?values=9999&changed&since={start}", proof: "app/", shows: markerDeleted},
+	{request: "GET /log/{name}?values=9999&changed&first-and-last&since={start}", proof: "app/", shows: markerDeleted},
 	{request: "GET /past/?most=99&key={query}" + pastQuery, proof: deniedKey, shows: markerValue},
 	{request: "GET /past/?most=99&prefix=pub/&key={query}" + pastQuery, proof: deniedKey, shows: markerValue},
 	{request: "GET /past/?most=99&binary=1&prefix={query}" + pastQuery, proof: "app/secret/", shows: markerValue},

@@ -2,13 +2,8 @@ package server
 
 import (
 	"context"
-	"fmt"
-	"io/fs"
 	"os"
-	"path"
 	"runtime/debug"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,7 +13,7 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file finds out how much memory the node has, and how much of it is for keys.
+// This file says how much of the node's memory is for keys, and follows changes of its limit.
 
 const (
 	// baseMemory is what a node needs besides its keys: see Sizing in limits.md.
@@ -29,58 +24,6 @@ const (
 
 // keyMemory returns the part of a memory limit that is for keys: all but baseMemory, and at least a quarter.
 func keyMemory(limit int64) int64 { return max(limit-baseMemory, limit/4) }
-
-// memoryLimit returns the bytes of memory that a program on m may use, or 0 if that is unknown.
-func memoryLimit(m machine.Machine) int64 {
-	if !m.IsOS() {
-		return m.Memory
-	}
-	return readMemoryLimit(os.DirFS("/"))
-}
-
-// readMemoryLimit returns the lowest of the machine's memory and the limits of this process's control group and its
-// ancestors. root is the root of the file system. The result is 0 where Linux's files are missing.
-func readMemoryLimit(root fs.FS) (limit int64) {
-	lower := func(file, format string, unit int64) {
-		var n int64
-		text, _ := fs.ReadFile(root, file) // a missing file is no limit, and neither is "max"
-		if _, err := fmt.Sscanf(string(text), format, &n); err == nil && n > 0 && (limit == 0 || n*unit < limit) {
-			limit = n * unit
-		}
-	}
-	lower("proc/meminfo", "MemTotal: %d", 1<<10)
-	groups, _ := fs.ReadFile(root, "proc/self/cgroup")
-	for line := range strings.Lines(string(groups)) {
-		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // an ID, the controllers, and the group
-		var mount string
-		var files []string
-		switch {
-		case len(fields) < 3:
-			continue
-		case fields[1] == "": // version 2. Beyond memory.high, the kernel all but halts a process
-			mount, files = "sys/fs/cgroup", []string{"memory.max", "memory.high"}
-		case slices.Contains(strings.Split(fields[1], ","), "memory"):
-			mount, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
-		}
-		// A container may have its own group mounted as the root, and still see the host's path. So each tail of the
-		// path is tried, with its ancestors.
-		names := strings.Split(path.Clean("/"+fields[2]), "/")[1:]
-		for len(names) > 0 && !exists(root, path.Join(mount, path.Join(names...))) {
-			names = names[1:]
-		}
-		for depth := range len(names) + 1 {
-			for _, file := range files {
-				lower(path.Join(mount, path.Join(names[:depth]...), file), "%d", 1)
-			}
-		}
-	}
-	return limit
-}
-
-func exists(root fs.FS, name string) bool {
-	_, err := fs.Stat(root, name)
-	return err == nil
-}
 
 // limitRuntime has the garbage collector keep the process below a limit, unless GOMEMLIMIT does. The last tenth is for
 // the program's code and the kernel.
@@ -94,7 +37,7 @@ func limitRuntime(limit int64) {
 func (n *node) followMemoryLimit(ctx context.Context) error {
 	current := n.cfg.memory
 	poll.Every(ctx, memoryLimitInterval, nil, func(context.Context) {
-		limit := readMemoryLimit(os.DirFS("/"))
+		limit := machine.Of(ctx).MemoryLimit()
 		if limit == current || limit == 0 {
 			return
 		}

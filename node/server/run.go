@@ -74,7 +74,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	defer p.StandByIfDouble(ctx, &err)
-	cfg.memory = memoryLimit(m)
+	cfg.memory = m.MemoryLimit()
 	n := &node{Program: p, cfg: cfg, kill: m.Kill}
 	defer func() {
 		if double, is := errors.AsType[*membership.DoubleError](err); is {

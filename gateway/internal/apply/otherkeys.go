@@ -45,7 +45,7 @@ func (s *Server) otherKeys(ctx context.Context, client guard.Client, folder stri
 	if err := authorize(ctx, client, keys, nil, others); err != nil {
 		return nil, err
 	}
-	memory := s.values.Open()
+	memory := s.values.OpenFor(ctx)
 	defer memory.Close()
 	// A list doesn't show locks, so the keys are read.
 	read, err := s.store.Snapshot(ctx, client, keys, kv.ReadSet{Keys: others},
