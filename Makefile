@@ -131,10 +131,8 @@ CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMac
 	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestOnlyPeersSpeakToNodes TestPackage TestPowerCutsLoseNothing \
 	TestReadsAndWritesSurviveWhileTheRingChanges TestRequestsGoOnWithoutConsul TestRolloutToTemplates \
 	TestTheTutorialIsRight TestTokensInDetail TestUpgrade/$(LAST_RELEASE) TestWrongClocks
-CI_CLUSTER_PATTERN := '$(subst $() ,|,$(CI_CLUSTER_TESTS:%=^%$$))'
 ci-clusters: consul
-	$(CLUSTERS) $(CLUSTER_DIRS)
-	$(CLUSTERS) $(CLUSTER_DIRS) -run $(CI_CLUSTER_PATTERN)
+	TEST_LONG='$(CI_CLUSTER_TESTS)' $(CLUSTERS) $(CLUSTER_DIRS)
 
 # These look for new bugs: on the real ring, on Go's stock runtime, and with a new seed. That seed also decides which
 # twentieth of the known bugs is planted.
@@ -146,7 +144,8 @@ verify-packages: consul
 	$(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 -offset $(FROM)
 
 verify-clusters: consul
-	TEST_SEED=$(FROM) $(CLUSTERS) $(call CALLERS,tier.Long $(TAGS) $(CLUSTER_DIRS)) -skip $(CI_CLUSTER_PATTERN)
+	TEST_SEED=$(FROM) $(CLUSTERS) $(call CALLERS,tier.Long $(TAGS) $(CLUSTER_DIRS)) \
+		-skip '$(subst $() ,|,$(CI_CLUSTER_TESTS:%=^%$$))'
 
 integration: consul ## run all tests with real containers and processes: about 20 minutes
 	TEST_LONG=1 $(CLUSTERS) $(CLUSTER_DIRS)

@@ -18,6 +18,7 @@ import (
 // else.
 func TestPackage(t *testing.T) {
 	tier.Long(t)
+	t.Parallel()
 	testdata, err := filepath.Abs("testdata")
 	if err != nil {
 		t.Fatal(err)

@@ -49,6 +49,7 @@ func TestUpgrade(t *testing.T) {
 		{beforeLocks, upgradeToLocks},
 	} {
 		t.Run(variant.name, func(t *testing.T) {
+			tier.Long(t) // CI chooses one variant
 			t.Parallel()
 			variant.run(t)
 		})

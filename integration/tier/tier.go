@@ -13,7 +13,9 @@ import (
 	"cmp"
 	"flag"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -24,12 +26,22 @@ var long = flag.Bool("long", os.Getenv("TEST_LONG") != "", "also run the long te
 // Flags must have been parsed.
 func IncludesLong() bool { return *long || flag.Lookup("test.run").Value.String() != "" }
 
-// Long skips a test unless long tests run.
+// Long skips a test unless long tests run. TEST_LONG may name the ones that do, as in "TestA TestB/subtest".
 func Long(t *testing.T) {
 	t.Helper()
-	if !IncludesLong() {
+	if !IncludesLong() || !isChosen(t.Name(), os.Getenv("TEST_LONG")) {
 		t.Skip("a long test: name it with -run, or set TEST_LONG=1")
 	}
+}
+
+// isChosen reports whether a value of TEST_LONG names a test, one of its ancestors or subtests, or no tests at all.
+func isChosen(test, chosen string) bool {
+	if !strings.HasPrefix(chosen, "Test") {
+		return true
+	}
+	return slices.ContainsFunc(strings.Fields(chosen), func(name string) bool {
+		return strings.HasPrefix(test+"/", name+"/") || strings.HasPrefix(name, test+"/")
+	})
 }
 
 // RealRing skips a test that is built with the tag smallring. It is for tests of released data, of the ring's balance,
