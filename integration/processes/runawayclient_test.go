@@ -13,7 +13,7 @@ import (
 )
 
 // Each runaway meets a new gateway, which aims for the memory that it would in a container of 400 MB.
-func TestOthersGoOnBesideARunaway(t *testing.T) {
+func TestARealGatewayWithstandsRunaways(t *testing.T) {
 	tier.Long(t)
 	const container = 400_000_000
 	c := NewCluster(t, Options{GatewayEnv: []string{load.RunawayCache, fmt.Sprint("GOMEMLIMIT=", container/10*9)}})
