@@ -50,7 +50,7 @@ type Queue struct {
 	free    int
 	waiters list.List   // of *waiter, in order of arrival
 	timer   *time.Timer // fires at the first deadline or earlier; nil while no waiter has one
-	turns   turns       // has the same waiters
+	turns   *turns      // has the same waiters
 	isTurn  bool        // the next grant goes by turns, and not by arrival
 }
 
@@ -68,7 +68,8 @@ type waiter struct {
 // Queue returns a Queue that enforces l with so many permits. Several may share a limit. With a maxWait of
 // 0, Acquire never waits. refusal is the Detail of its errors.
 func (l *Limit) Queue(permits int, maxWait time.Duration, refusal string) *Queue {
-	return &Queue{limit: l, permits: permits, maxWait: maxWait, refusal: l.exceeded(refusal), free: permits}
+	return &Queue{limit: l, permits: permits, maxWait: maxWait, refusal: l.exceeded(refusal), free: permits,
+		turns: new(turns)}
 }
 
 // TryAcquire takes n permits if they are free and nobody waits, and reports whether it has.

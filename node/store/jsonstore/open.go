@@ -40,7 +40,7 @@ func Open(d disk.Disk, options Options) (*Store, error) {
 	s.index = keydir.New(s.segments.addLive)
 	s.index.LinesInMemory = options.inMemory
 	err := s.open()
-	s.LimitMemory(options.KeyMemory) // only now, or loading would count as growth, and stop the wrong folders
+	s.LimitMemory(options.KeyMemory)   // only now, or loading would count as growth, and stop the wrong folders
 	if errors.Is(err, store.ErrLost) { // whoever reads this error may set the files aside
 		if other := s.findForeign(); errors.Is(other, store.ErrFormat) {
 			err = other
