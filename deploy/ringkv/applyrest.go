@@ -41,6 +41,7 @@ type restOfFolder struct {
 	unchanged map[string]seenKey
 	planned   map[string]bool
 	isChecked bool // the transaction has checked everything
+	kept      int  // keys without a file that were created while the plan was made
 }
 
 // A seenKey is a key as the plan has seen it.
@@ -114,6 +115,27 @@ func (r *restOfFolder) commit(ctx context.Context, gateway *client.Client, step 
 	return gateway.Commit(ctx, step)
 }
 
+// conditions returns a transaction that writes nothing, and fails if commit would fail for a change of the folder.
+func (r *restOfFolder) conditions(step client.OneStep) client.OneStep {
+	checks := r.checks()
+	all := client.OneStep{Path: step.Path, Changes: checks}
+	namesAllKeys := len(checks) == len(r.unchanged) && len(checks)+len(step.Changes) <= changeset.MaxKeys
+	if r.noOthers && namesAllKeys {
+		all.Changes = slices.Concat(asChecks(step.Changes), checks)
+		all.Query = url.Values{changeset.NoOtherKeys: {"true"}}
+	}
+	return all
+}
+
+// asChecks returns the conditions of some changes.
+func asChecks(changes []changeset.Change) []changeset.Change {
+	checks := make([]changeset.Change, len(changes))
+	for i, c := range changes {
+		checks[i] = changeset.Change{Key: c.Key, Version: c.Version, Check: true}
+	}
+	return checks
+}
+
 // mayBeRefusedCondition reports whether a transaction has changed nothing, and may succeed with fewer conditions. The
 // gateway may be too old for them, a part of the folder may be in Consul, or they may take too much room or time.
 func mayBeRefusedCondition(err error, checks int) bool {
@@ -132,6 +154,10 @@ func mayBeRefusedCondition(err error, checks int) bool {
 
 // verify returns an error if the rest of the folder has changed, unless the transaction has ruled that out.
 func (r *restOfFolder) verify(ctx context.Context, c call) error {
+	if r != nil && r.kept > 0 {
+		return fmt.Errorf("the plan was carried out, but the folder has %s without a file, since somebody keeps "+
+			"creating keys there. ringkv log shows who", count(r.kept, "key"))
+	}
 	if r == nil || r.isChecked || len(r.unchanged) == 0 && !r.noOthers {
 		return nil
 	}

@@ -175,7 +175,7 @@ func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
 		status       int
 	}{
 		{"same=1", "same: somebody changed it", takenBackStatus},
-		{"added=1", "app/added stays", 1},
+		{"added=1", "app/added: somebody", takenBackStatus},
 	} {
 		withFleet(t, func(f *fleet) {
 			f.dir = directoryOf(f.t, "same=0")

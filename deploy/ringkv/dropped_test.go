@@ -155,6 +155,17 @@ func TestCommandsGoOnBesideADroppedValue(t *testing.T) {
 			t.Errorf("undo -all doesn't name what it skips:\n%s", out)
 		}
 		c.ExpectKeys(t, "g1", "app/", otherKeys)
+
+		// undo would spare a locked key anyway.
+		consul := c.ConsulClient(t, c.addr)
+		session, _, err := consul.Session().CreateNoChecks(&api.SessionEntry{}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if held, _, err := consul.KV().Acquire(&api.KVPair{Key: heartbeatKey, Session: session}, nil); !held {
+			t.Fatalf("the lock isn't held: %v", err)
+		}
+		c.expect(0, "leave alone", "undo", "-yes", "-all", "-to", r.then)
 	})
 }
 

@@ -132,7 +132,7 @@ func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error)
 	}
 	defer d.steps.Close()
 	if len(d.late) > 0 && p.rest != nil { // the plan has said that it keeps new keys
-		p.rest.noOthers = false
+		p.rest.noOthers, p.rest.kept = false, len(d.late)
 	}
 	if err := p.chooseMode(ctx, d); err != nil {
 		return err

@@ -51,7 +51,7 @@ type rolloutRun struct {
 	keys      []string        // the planned ones, sorted
 	unwatched map[string]bool // the keys in which checkUntested has found no fault, and whether after the last wave
 
-	unchanged []changeset.Change // some checks of the final transaction, which each poll makes, too
+	rest client.OneStep // the final transaction's conditions on other keys, which are checked before each step forward
 
 	warnOfGateways sync.Once
 }
@@ -150,10 +150,7 @@ func (r *rolloutRun) poll(ctx context.Context) (verdict, err error) {
 	if err := r.renew(ctx, r.status.Progress); err != nil || r.status.Passed {
 		return nil, err
 	}
-	if err := r.checkVersions(ctx, r.step.Changes); err != nil {
-		return nil, err
-	}
-	if err := r.checkRest(ctx); err != nil {
+	if err := r.check(ctx, client.OneStep{Path: r.step.Path, Changes: asChecks(r.step.Changes)}); err != nil {
 		return nil, err
 	}
 	now := time.Now()
@@ -176,6 +173,9 @@ func (r *rolloutRun) poll(ctx context.Context) (verdict, err error) {
 		if done, verdict, err := r.checkUntested(ctx, next.Passed); !done {
 			return verdict, err
 		}
+	}
+	if err := r.checkRest(ctx); err != nil {
+		return nil, err
 	}
 	err = r.renew(ctx, next)
 	if f, failed := errors.AsType[*client.Failure](err); !failed || f.Transient {
@@ -217,27 +217,23 @@ func (r *rolloutRun) renew(ctx context.Context, to rollout.Progress) error {
 	return nil
 }
 
-// checkRest fails if somebody has written an unchanged key, so that the final transaction would fail. It leaves all
-// other errors to that transaction, which has a way around them.
+// checkRest fails if somebody has written or created another key of the folder, so that the final transaction would
+// fail. It leaves all other errors to that transaction, which has a way around them.
 func (r *rolloutRun) checkRest(ctx context.Context) error {
-	if len(r.unchanged) == 0 {
+	if len(r.rest.Changes) == 0 {
 		return nil
 	}
-	err := r.checkVersions(ctx, r.unchanged)
+	err := r.check(ctx, r.rest)
 	if hasStatus(err, http.StatusPreconditionFailed) {
 		return err
 	}
 	return nil
 }
 
-// checkVersions fails if somebody has written a key of some changes.
-func (r *rolloutRun) checkVersions(ctx context.Context, changes []changeset.Change) error {
-	checks := make([]changeset.Change, len(changes))
-	for i, c := range changes {
-		checks[i] = changeset.Change{Key: c.Key, Version: c.Version, Check: true}
-	}
-	_, err := r.gateway.FetchJSON(ctx,
-		client.Request{Method: http.MethodPost, Path: r.step.Path, Body: changeset.Encode(checks)}, new(changeset.Result))
+// check sends a transaction that has only checks.
+func (r *rolloutRun) check(ctx context.Context, step client.OneStep) error {
+	_, err := r.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: step.Path, Query: step.Query,
+		Body: changeset.Encode(step.Changes)}, new(changeset.Result))
 	return err
 }
 

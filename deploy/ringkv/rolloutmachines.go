@@ -18,8 +18,7 @@ import (
 // prepare chooses and announces the machines for a plan, unless the rollout would be refused.
 func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string) (err error) {
 	r.gateway, r.folder, r.step, r.plan.Change = p.gateway, folder, p.request, changeset.Encode(p.request.Changes)
-	unchanged := p.rest.checks()
-	r.unchanged = unchanged[:min(len(unchanged), fewChecks)]
+	r.rest = p.rest.conditions(r.step)
 	if r.checks, err = newServiceChecks(r.consulAddress, r.plan.Service); err != nil {
 		return err
 	}

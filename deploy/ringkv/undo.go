@@ -303,7 +303,16 @@ func (u *undoRun) mentionFolder(ctx context.Context) {
 
 // revert returns the step that reverts a change, nil if none is needed.
 func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) {
+	whyLocked := u.whyLocked(ch.Is.lockState(), ch.Was.lockState())
+	spare := func(values string) *step[change] {
+		// A leader that has changed is no reason for the undo of its folder to fail.
+		return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
+			Skip: u.folderAdvice() != "" || u.only.isSet(), Action: "leave alone", Reason: whyLocked, Values: values}
+	}
 	was, is, same, err := compare(ctx, u.gateway, ch.Was, ch.Is)
+	if isDropped(err) && whyLocked != "" {
+		return spare(droppedPreview), nil
+	}
 	if err != nil || same {
 		return nil, err
 	}
@@ -312,15 +321,16 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	do, why, text, diff := "put back", "changed "+at, previews(), ""
 	asWritten := true // the key holds what the change has stored
 	if u.only.isSet() && ch.Is.Version != ch.First.Version {
-		if _, _, asWritten, err = compare(ctx, u.gateway, ch.First, ch.Is); err != nil {
+		_, _, asWritten, err = compare(ctx, u.gateway, ch.First, ch.Is)
+		if isDropped(err) { // only a value that was replaced is dropped
+			asWritten = false
+		} else if err != nil {
 			return nil, err
 		}
 	}
-	switch spared := u.whyLocked(ch.Is.lockState(), ch.Was.lockState()); {
-	case spared != "":
-		// A leader that has changed is no reason for the undo of its folder to fail.
-		return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
-			Skip: u.folderAdvice() != "" || u.only.isSet(), Action: "leave alone", Reason: spared, Values: text}, nil
+	switch {
+	case whyLocked != "":
+		return spare(text), nil
 	case !asWritten:
 		do, why = "leave alone", "changed again "+at
 	case record.Protected(ch.Is.Key):

@@ -92,7 +92,7 @@ func (f *Facts) StoppedFolders() (folders []StoppedFolder) {
 		switch {
 		case !stop.Disk:
 			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "memory", names(ids)), f.memoryAdvice()})
-		case len(ids)+len(f.Copies.FullDisks)+len(f.View.Down()) > spare:
+		case len(ids)+len(f.Copies.FullDisks) > spare:
 			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "disk", names(ids)),
 				"enlarge the disks, or add a node"})
 		}

@@ -141,8 +141,8 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if isAdmittedRemote(r) {
 		maxBody = min(maxBody, maxRemoteBody)
 	} else if !httpapi.FromLoopback(r) {
-		refuse(w, r, http.StatusForbidden, "except for sessions and health checks, only programs on the gateway's "+
-			"own machine may use Consul through it, and not through a proxy: ask a Consul agent instead")
+		refuse(w, r, http.StatusForbidden, "except for sessions and a few reads at a client's start, only programs on "+
+			"the gateway's own machine may use Consul through it, and not through a proxy: ask a Consul agent instead")
 		return
 	}
 	if err := bufferBody(w, r, maxBody); errors.As(err, new(*http.MaxBytesError)) {

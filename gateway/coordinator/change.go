@@ -268,7 +268,7 @@ func (c *Coordinator) ChangeWithIntent(ctx context.Context, key string, intent I
 // transactOneKey implements Transaction.NoDecision.
 func (c *Coordinator) transactOneKey(ctx context.Context, t Transaction) (record.Version, error) {
 	key, changed := t.Keys[0], false
-	_, after, err := c.ChangeWithIntent(ctx, key, Intent{Checks: true, Locking: t.Locking},
+	_, after, err := c.ChangeWithIntent(ctx, key, Intent{Locking: t.Locking},
 		func(held record.Record) (*record.Record, error) {
 			held.Key = key
 			next, err := t.Decide(map[string]record.Record{key: held})

@@ -21,7 +21,7 @@ import (
 //
 // Nodes store what they get, so the writes in flight succeed, and no refusal has an unknown outcome. One replica that
 // lacks memory is reason enough, since repair would bring it all that the others take. Disks stop a folder only if too
-// few replicas are left for a write, as full disks do.
+// few replicas have room for a write.
 
 // ErrFolderStopped means that a write would create a key in a folder that has grown by as much as the nodes' memory or
 // disks allow. Nothing was changed.
@@ -95,7 +95,8 @@ func (s knownStop) surelyCovers(key string) bool {
 	return s.Folder != "" || s.All || !strings.Contains(key, "/")
 }
 
-// knownStops returns the stops of the key's replicas that may apply to it.
+// knownStops returns the stops of the key's replicas that may apply to it. It returns none if they wouldn't refuse a new
+// key, so that no write waits for a single node with a small disk.
 func (o *register) knownStops() (stops []knownStop) {
 	if !o.c.stops.any.Load() || record.Reserved(o.key) {
 		return nil
@@ -104,6 +105,9 @@ func (o *register) knownStops() (stops []knownStop) {
 		if stop, has := o.c.stops.find(replica.ID, o.key); has {
 			stops = append(stops, stop)
 		}
+	}
+	if o.checkStops(stops, record.Record{}, &record.Record{}) == nil {
+		return nil
 	}
 	return stops
 }
@@ -179,7 +183,7 @@ func (o *register) checkStops(stops []knownStop, held record.Record, next *recor
 			return stops[i].refusal()
 		case i >= 0:
 			ofDisk = &stops[i]
-		case !o.c.fullDisks.has(replica.ID) && (replica.Passing || o.isResponsive(replica)):
+		case !o.c.fullDisks.has(replica.ID):
 			withRoom++
 		}
 	}

@@ -26,6 +26,9 @@ func TestWhichStopsRefuseANewKey(t *testing.T) {
 				c := newCluster(t, 1, 3, "a", "b", "c")
 				co := c.intercepted(1, coordinator.Options{}, func(m message) {
 					stop := tc.stops[m.node]
+					if m.Op == wire.OpRead && !tc.refused {
+						t.Errorf("a write waits for a read of %s, whose stop can't refuse it", m.node)
+					}
 					if m.Op == wire.OpWrite && stop == nil {
 						c.deliverAfter(10*time.Millisecond, m) // so that the coordinator sees the stop
 						return

@@ -79,7 +79,8 @@ type Transaction struct {
 	// Locking says that the transaction may acquire locks on its keys, as Intent.Locking does for one key.
 	Locking bool
 	// NoDecision runs a transaction of one key as ChangeWithIntent does, which leaves no tombstone of a decision in the
-	// nodes' memory. MaxBytes and Memory don't apply then. It has no effect on a transaction of several keys.
+	// nodes' memory. Decide must then read no other key, and MaxBytes and Memory don't apply. It has no effect on a
+	// transaction of several keys.
 	NoDecision bool
 	// MaxBytes bounds the size of the decision record, which holds all new keys and values. The flag -max-value
 	// sets it.

@@ -86,13 +86,19 @@ func (r *Replica) mergeFor(ctx context.Context, purpose store.Purpose, slot int,
 	}
 	r.fetched.Add(int64(stores.bytes))
 	return r.within(ctx, slot, set, stores, func(b *batch, s *State) error {
+		var refusal error
 		for _, rec := range recs {
-			if err := b.merge(slot, rec); err != nil && !errors.Is(err, store.ErrCorrupt) {
+			err := b.merge(slot, rec)
+			if errors.Is(err, errNoMemory) { // the other records may be of keys that need none
+				refusal = err
+			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return err
 			}
 		}
-		b.setState(slot, s.fenced(fence))
-		return nil
+		if refusal == nil {
+			b.setState(slot, s.fenced(fence))
+		}
+		return refusal
 	})
 }
 

@@ -1,6 +1,7 @@
 package jsonstore
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"testing"
@@ -95,5 +96,34 @@ func TestCollectedTombstonesGiveTheirMemoryBack(t *testing.T) {
 	f.tend()
 	if used, size := f.Memory(); f.ShortOfMemory() || len(f.Stops()) > 0 {
 		t.Errorf("the keys take %d of %d bytes, and %+v are stopped", used, size, f.Stops())
+	}
+}
+
+func TestFoldersThatComeAndGoDoNotStopTheTopLevel(t *testing.T) {
+	f := newFilling(t)
+	for i := 0; !f.index.Disk.Short(); i++ {
+		if err := f.write(store.ForValues, fmt.Sprint("honest/", i), 4<<10); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, size := f.index.Disk.Usage()
+	const artifact = 16 << 10
+	for i := range size / 3 / artifact {
+		key := fmt.Sprintf("build-%d/artifact", i)
+		if stop := f.StopOf(key); stop != nil {
+			t.Fatalf("StopOf(%s) = %+v, though all earlier builds are gone", key, stop)
+		}
+		if err := cmp.Or(f.write(store.ForValues, key, artifact), f.write(store.ForMetadata, key, -1)); err != nil {
+			t.Fatal(err)
+		}
+		f.tend()
+	}
+}
+
+func TestAStoreBeyondItsMemoryStillTakesDecisions(t *testing.T) {
+	f := newFillingMemory(t, 1)
+	const staged = 1 << 20 // records before these in their batch
+	if f.HasMemoryFor("new", staged, true) || !f.HasMemoryFor(record.DecisionKey(record.Version{HLC: 1}), staged, false) {
+		t.Error("want room for the decision of a transaction, and none for a client's new key")
 	}
 }

@@ -39,7 +39,7 @@ type fileCensus struct {
 type keyUsage struct {
 	bytes        int64
 	largeBytes   int64          // of those lines that are indexedLine.isLarge
-	firstWritten record.Version // the earliest indexedLine.written
+	firstWritten record.Version // the earliest indexedLine.written of a value
 }
 
 // heavyKeys returns the keys that take one part in heavyShare of the retained files, and of room if that is more. Each
@@ -104,7 +104,8 @@ func usageOf(lines []indexedLine) (usage keyUsage) {
 		if l.isLarge {
 			usage.largeBytes += int64(l.length)
 		}
-		if usage.firstWritten.IsZero() || usage.firstWritten.After(l.written) {
+		isFirst := usage.firstWritten.IsZero() || usage.firstWritten.After(l.written)
+		if isFirst && !l.isDeleted {
 			usage.firstWritten = l.written
 		}
 	}
@@ -117,11 +118,12 @@ type indexedLine struct {
 	version     record.Version
 	written     record.Version // when a client wrote the value; before version if it was stored again
 	isLarge     bool           // it still has a value for which mayDrop is true
+	isDeleted   bool
 }
 
 func indexedLineOf(e *versionindex.Entry) indexedLine {
 	return indexedLine{off: e.Off, length: e.Length, version: e.Version, written: cmp.Or(e.Origin, e.Version),
-		isLarge: mayDrop(e.Size, e.Lock) && !e.LacksValue()}
+		isLarge: mayDrop(e.Size, e.Lock) && !e.LacksValue(), isDeleted: e.Deleted}
 }
 
 // eachKey calls fn with the lines of each key in a retained file, in the order of the file. They are valid during the

@@ -117,16 +117,19 @@ func (s *Store) thinFile(ctx context.Context, src *source, heavy map[string]int)
 }
 
 // shortLived returns those lines of a key whose values may be dropped. The proof that a value didn't last is a later
-// value or deletion: among the lines, at the start of another file, or in the current record.
+// value: among the lines, at the start of another file, or in the current record. A deletion is none, so that undo can
+// bring the key back.
 func (s *Store) shortLived(key string, lines []indexedLine) (found []indexedLine) {
 	var writes []record.Version
 	for _, l := range lines {
-		writes = append(writes, l.written)
+		if !l.isDeleted {
+			writes = append(writes, l.written)
+		}
 	}
 	for _, counted := range s.census {
 		writes = append(writes, counted.keys[key].firstWritten)
 	}
-	if h, ok := s.Head(key); ok && !h.Marked { // a marked record may hold an earlier value again
+	if h, ok := s.Head(key); ok && !h.Deleted && !h.Marked { // a marked record may hold an earlier value again
 		writes = append(writes, h.Version)
 	}
 	slices.SortFunc(writes, record.Version.Compare)

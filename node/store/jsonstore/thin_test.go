@@ -141,6 +141,20 @@ func TestThinningKeepsValuesThatAreSmallOrHaveLasted(t *testing.T) {
 	}
 }
 
+func TestThinningKeepsTheLastValueOfADeletedKey(t *testing.T) {
+	b := newBusyStore(t, nil)
+	b.beat(beatSize, busyHistory/4)
+	last := b.write(busyKey, beatSize, time.Second)
+	b.writeRecord(record.Record{Key: busyKey, Deleted: true}, 0, time.Second)
+	b.clock.Time = b.clock.Add(minLifetime)
+	b.beat(beatSize, 2*busyHistory)
+	dropped := checkHistory(t, b.Store, b.written, "after twice the limit")
+	isOlder := func(v record.Version) bool { return last.Version.After(v) }
+	if !slices.ContainsFunc(dropped, isOlder) || slices.Contains(dropped, last.Version) {
+		t.Errorf("the dropped values are %v, want those before the last one, %v", dropped, last.Version)
+	}
+}
+
 func TestNothingIsDroppedWhileHistoryHasRoom(t *testing.T) {
 	b := newBusyStore(t, nil)
 	b.beatBesideOthers(busyHistory * 3 / 4)

@@ -38,7 +38,8 @@ type Budget struct {
 	// grown has the bytes that each folder has added since the Budget became short, or since the start. It is a
 	// count-min sketch, so a client that creates folders without end can't make it larger.
 	grown    [2][counters]atomic.Int64
-	counting bool // grown may have counts; Index.lock guards it
+	counting bool         // grown may have counts; Index.lock guards it
+	start    atomic.Int64 // what was used when counting began
 
 	mu    sync.Mutex      // guards named
 	named map[string]bool // folders that have been stopped, and may still be
@@ -83,7 +84,11 @@ func (b *Budget) countersOf(folder string) [2]*atomic.Int64 {
 func (b *Budget) needs(folder string) int64 {
 	pair := b.countersOf(folder)
 	level := max(strings.Count(folder, "/"), 1)
-	return min(pair[0].Load(), pair[1].Load()) << (level - 1)
+	grown := min(pair[0].Load(), pair[1].Load())
+	if folder == "" { // the top level is charged with new folders, and isn't credited when they go
+		grown = min(grown, b.used.Load()-b.start.Load())
+	}
+	return grown << (level - 1)
 }
 
 func (b *Budget) stops(folder string) bool {
@@ -108,7 +113,10 @@ func (b *Budget) chargeLocked(key string, bytes int64, opensFolder bool) {
 	if record.Reserved(key) {
 		return
 	}
-	b.counting = true
+	if !b.counting {
+		b.counting = true
+		b.start.Store(b.used.Load() - bytes)
+	}
 	folders, n := foldersOf(key)
 	for _, folder := range folders[:n] {
 		b.grow(folder, bytes)
@@ -202,7 +210,8 @@ func (x *Index) StopOf(b *Budget, key string) *store.Stop {
 
 // HasMemoryFor implements store.Budgeted. It is the last defence, against what gateways haven't refused: writes through
 // older gateways, and the repair of a small node that was down while a folder grew. The last sixteenth of the memory is
-// closed to folders that have added twice their allowance. Beyond maxMargin, the index takes no new key.
+// closed to folders that have added twice their allowance. Beyond maxMargin, the index takes no new key of a
+// client. It still takes decisions, without which no transaction could change or delete the keys that exist.
 func (x *Index) HasMemoryFor(key string, staged int, urgent bool) bool {
 	b := &x.Memory
 	used, size := b.Usage()
@@ -214,7 +223,7 @@ func (x *Index) HasMemoryFor(key string, staged int, urgent bool) bool {
 		return true
 	}
 	if used > size+maxMargin {
-		return record.Record{Key: key}.IsOwnState()
+		return record.Record{Key: key}.IsOwnState() || record.IsDecisionKey(key)
 	}
 	isFarBeyond := func(folder string) bool { return b.needs(folder) >= max(2*(size-used), size/32) }
 	folders, n := foldersOf(key)
