@@ -21,6 +21,7 @@ var behindTheGuard = map[string]string{
 	"gateway/backup/compat.go":            isAStore,
 	"gateway/backup/dryrun.go":            isAStore,
 	"gateway/history/export.go":           isAStore,
+	"gateway/history/firstandlast.go":     isAStore,
 	"gateway/history/nodes.go":            isAStore,
 	"gateway/history/source.go":           isAStore,
 	"gateway/history/transactions.go":     isAStore,
