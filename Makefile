@@ -105,8 +105,8 @@ test-long: ci-packages ci-race ci-clusters verify-packages verify-race verify-cl
 # fails does so again. make test has the first 24.
 ON_REAL_RING := ./integration ./integration/released ./integration/fakeconsul
 ci-packages: consul
-	$(TEST) -timeout 30m $(SMALL_RING) -p 3 \
-		$(call CALLERS,tier.Long+tier.Need $$(go list $(SMALL_RING) ./... | grep -vx $(ON_REAL_RING:./%=-e ringkv/%)))
+	$(TEST) -timeout 30m $(SMALL_RING) -p 3 $(call CALLERS,tier.Long+tier.Need \
+		$$(go list $(SMALL_RING) $(SLOWEST) ./... | grep -vx $(ON_REAL_RING:./%=-e ringkv/%)))
 	$(TEST) -timeout 30m -p 3 $(call CALLERS,tier.RealRing ./...)
 	$(TEST) -timeout 30m -p 3 $(ON_REAL_RING)
 	$(TEST) -timeout 30m ./integration/simulation -run '^TestSimulation$$' -runtime repeating -from 25 -seeds 126 -stuck 30m

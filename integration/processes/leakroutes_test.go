@@ -57,6 +57,9 @@ var readEntries = []routeEntry{
 	{request: "GET /list/?limit=1&after={query}", proof: "app/"},
 	{request: "GET /list/.ringkv/?recursive&limit=1&after={query}", proof: record.ReservedPrefix},
 
+	{request: `POST /apply/{path}?no-other-keys | | {"keys":[{"key":"app/absent","check":true}]}`, proof: "app/",
+		status: 412, shows: markerKey},
+
 	{request: "GET /export?key={query}", proof: deniedKey, shows: markerValue},
 	{request: "GET /export?locks&prefix={query}", proof: "app/", shows: markerValue},
 	{request: "GET /export?prefix=app/&after={query}", proof: "app/open", shows: markerValue, pages: true},
@@ -188,8 +191,6 @@ var writeEntries = []routeEntry{
 	{request: `POST /import/dry-run?compare | | {"key":{json},"value":"changed"}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","value":"changed"}]}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","check":true}]}`, proof: scratchKey},
-	{request: `POST /apply/{path}?no-other-keys | | {"keys":[{"key":"app/absent","check":true}]}`, proof: "app/",
-		status: 412, shows: markerKey},
 	{request: `POST /apply/{path}?dry-run | | {"keys":[{"key":"` + deniedKey + `","delete":true}]}`, proof: "app/"},
 	{request: "POST /undo/{name}?to={start} | If-Match: *", proof: scratchKey},
 	{request: `POST /undo/?to={start} | | {"keys":[{"key":{json},"version":"{version}"}]}`, proof: scratchKey},

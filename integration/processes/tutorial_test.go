@@ -104,7 +104,7 @@ func withFreePorts(t *testing.T, page string) (replaced, consulAddr string) {
 
 var varyingInTutorial = regexp.MustCompile(strings.Join([]string{
 	`\d+ +[\d.]+ \w*B +[\d.]+ \w*B +\S+`, // a node's keys, size, free disk and version
-	`[\d.]+ \w*B\n`,                      // its free memory
+	`(?m:[\d.]+ \w*B$)`,                  // its free memory
 	`[0-9a-f]{16}-[0-9a-f]{16}`,          // a key's version
 	`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+:`,
 	`\d\d:\d\d:\d\d`,
