@@ -169,6 +169,24 @@ func TestApplyComparesAfterwardsWhatItCannotCheck(t *testing.T) {
 	})
 }
 
+func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		c.put("/kv/app/obsolete", "", []byte("0"))
+		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Address(t, "g1")})
+		proxy.Transport = c.http.Transport
+		var created atomic.Int64
+		busy := c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c.put(fmt.Sprint("/kv/app/job-", created.Add(1)), "", []byte("theirs"))
+			proxy.ServeHTTP(w, r)
+		}))
+		c.expect(1, "without a file, since somebody keeps creating keys",
+			"apply", "-yes", "-gateway", busy, "-delete", directoryOf(t, "a=1"), "app/")
+		if got := c.folder("app/"); got["a"] != "1" || got["obsolete"] != "" {
+			t.Errorf("the plan wasn't carried out: the folder is %v", got)
+		}
+	})
+}
+
 func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
 	for _, tt := range []struct {
 		theirs, says string

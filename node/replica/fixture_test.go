@@ -31,9 +31,20 @@ type troubledStore struct {
 	listed   func()        // if set, called when List has passed all keys
 	listing  chan struct{} // if set, each List takes one token first
 	full     atomic.Bool
+	noMemory atomic.Bool // for new keys
 }
 
 func (s *troubledStore) Full() bool { return s.full.Load() || s.Store.Full() }
+
+func (s *troubledStore) ShortOfMemory() bool { return s.noMemory.Load() || s.Store.ShortOfMemory() }
+
+func (s *troubledStore) HasMemoryFor(key string, staged int, urgent bool) bool {
+	if s.noMemory.Load() {
+		_, exists := s.Head(key)
+		return exists
+	}
+	return s.Store.HasMemoryFor(key, staged, urgent)
+}
 
 func newStore() *troubledStore {
 	return &troubledStore{Store: jsonstore.InMemory(jsonstore.Options{Manual: true,
