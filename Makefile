@@ -97,7 +97,7 @@ test: ## while you work: test each guarantee with Go alone; 3 minutes
 # What CI runs has fixed seeds, so that the same source gets the same answer.
 ci: static test ci-packages ci-race ci-clusters ## before you push: what CI runs, with Consul and Docker; 25 minutes
 
-verify: ci verify-packages verify-race verify-clusters vulnerabilities ## after a change of protocol or store: all tests; an hour
+verify: ci verify-packages verify-race verify-clusters vulnerabilities ## after a change of protocol or store: all tests; over an hour
 
 test-long: ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters
 
