@@ -66,6 +66,13 @@ func (c testCluster) beforeCommits(port int, gateway string,
 	}))
 }
 
+// refuseParameter answers as a gateway that is too old for a parameter.
+func refuseParameter(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusBadRequest)
+	fmt.Fprint(w, `{"error":"bad_request","detail":"there is no parameter","outcome":"none"}`)
+}
+
 func TestPairsOfApplyNeverMixTheirDirectories(t *testing.T) {
 	withCluster(t, inprocess.Options{Static: true, Gateways: 2}, applyInPairs)
 }
@@ -159,9 +166,7 @@ func TestApplyComparesAfterwardsWhatItCannotCheck(t *testing.T) {
 				return true
 			}
 			c.put("/kv/web/new", "", []byte("theirs"))
-			w.Header().Set("Content-Type", "application/json")
-			w.WriteHeader(http.StatusBadRequest)
-			fmt.Fprint(w, `{"error":"bad_request","detail":"there is no parameter","outcome":"none"}`)
+			refuseParameter(w)
 			return false
 		})
 		c.expect(1, "carried out, but somebody has changed web/new",
@@ -191,9 +196,11 @@ func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
 	for _, tt := range []struct {
 		theirs, says string
 		status       int
+		oldGateway   bool
 	}{
-		{"same=1", "same: somebody changed it", takenBackStatus},
-		{"added=1", "app/added: somebody", takenBackStatus},
+		{"same=1", "same: somebody changed it", takenBackStatus, false},
+		{"same=1", "same: somebody changed it", takenBackStatus, true},
+		{"added=1", "app/added: somebody", takenBackStatus, false},
 	} {
 		withFleet(t, func(f *fleet) {
 			f.dir = directoryOf(f.t, "same=0")
@@ -207,7 +214,14 @@ func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
 					f.t.Errorf("the other apply exits with %d: %s", status, errs)
 				}
 			})
-			f.expectRollout(tt.status, tt.says, "new", "-delete", "-hold=10s")
+			gateway := f.beforeCommits(9100, "g1", func(w http.ResponseWriter, r *http.Request) bool {
+				isRefused := tt.oldGateway && r.URL.Query().Has(changeset.NoOtherKeys)
+				if isRefused {
+					refuseParameter(w)
+				}
+				return !isRefused
+			})
+			f.expectRollout(tt.status, tt.says, "new", "-delete", "-hold=10s", "-gateway", gateway)
 			if got := f.folder("app/"); got["pool"] != "old" {
 				f.t.Errorf("the folder is %v", got)
 			}

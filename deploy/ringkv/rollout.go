@@ -223,7 +223,15 @@ func (r *rolloutRun) checkRest(ctx context.Context) error {
 	if len(r.rest.Changes) == 0 {
 		return nil
 	}
+	if deadline, ok := ctx.Deadline(); ok { // the poll needs the other half to renew the rollout
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
 	err := r.check(ctx, r.rest)
+	if r.rest.Query != nil && mayBeRefusedCondition(err, len(r.rest.Changes)) {
+		err = r.check(ctx, client.OneStep{Path: r.rest.Path, Changes: r.rest.Changes})
+	}
 	if hasStatus(err, http.StatusPreconditionFailed) {
 		return err
 	}

@@ -365,6 +365,7 @@ func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[st
 				}
 				if l.Key == last.Key {
 					last.Until = l.Version.Time()
+					last.PrecedesDeletion = l.Deleted
 				}
 				if !pass() {
 					return

@@ -118,6 +118,8 @@ type Counts struct {
 type OldLine struct {
 	past.Line
 	Until time.Time
+	// PrecedesDeletion says that a deletion superseded the line, so that undo needs its value to bring the key back.
+	PrecedesDeletion bool
 }
 
 // A SlotState is what the replica wants remembered about one slot. It is opaque to the store: one

@@ -172,7 +172,7 @@ type backfillThinner struct {
 func (b *backfillThinner) thin(l *store.OldLine) {
 	written := cmp.Or(l.Origin, l.Version)
 	isShortLived := !l.Until.IsZero() && l.Until.Sub(written.Time()) < minLifetime
-	if !isShortLived || !mayDrop(len(l.Value), l.Lock) || record.Reserved(l.Key) {
+	if !isShortLived || l.PrecedesDeletion || !mayDrop(len(l.Value), l.Lock) || record.Reserved(l.Key) {
 		return
 	}
 	if l.Key != b.key {

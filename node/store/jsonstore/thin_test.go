@@ -295,6 +295,8 @@ func TestABackfillOfABusyKeyLeavesRoomForOtherKeys(t *testing.T) {
 		}
 	}
 	add(busyKey, 3*busyHistory/beatSize, beatSize)
+	lines[len(lines)-1].PrecedesDeletion = true
+	lastOfBusyKey := written[len(written)-1]
 	add("other/document", 2, 5<<10)
 	add("other/small", busyHistory/4>>10, 1<<10)
 	made, err := b.KeepPast(t.Context(), since, sequence(lines, nil))
@@ -308,6 +310,9 @@ func TestABackfillOfABusyKeyLeavesRoomForOtherKeys(t *testing.T) {
 		if l.Size != len(r.Value) || !bytes.Equal(l.Value, r.Value) && (!l.Dropped || r.Key != busyKey) {
 			t.Fatalf("%s at %v has the size %d, and is dropped: %t", r.Key, r.Version, l.Size, l.Dropped)
 		}
+	}
+	if log[past.Place{Key: busyKey, Version: lastOfBusyKey.Version}].Dropped {
+		t.Error("the last value before a deletion is dropped")
 	}
 }
 
