@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -35,7 +36,7 @@ func Advertise(given, listen, port, agent string) (string, error) {
 		own = append(own, a.IP.String())
 	}
 	if host = agent; !slices.Contains(own, host) {
-		host = hostIP(own)
+		host = hostIP(defaultRouteSource(), own)
 	}
 	return net.JoinHostPort(host, port), nil
 }
@@ -55,21 +56,31 @@ func ownAddresses() ([]string, error) {
 	return own, nil
 }
 
-// hostIP returns the source address of the default route. Without one, it returns the first global
-// unicast address in own, and loopback as a last resort.
-func hostIP(own []string) string {
-	// Connecting a UDP socket sends nothing; it only makes the kernel choose a source address.
-	// 192.0.2.1 is reserved for documentation (RFC 5737).
-	if conn, err := net.Dial("udp4", "192.0.2.1:9"); err == nil {
-		defer conn.Close()
-		return conn.LocalAddr().(*net.UDPAddr).IP.String()
+// hostIP returns routed, the source address of the default route, which may be empty. If that is missing or link-local,
+// it prefers the first global unicast address in own: an IPv6 pod on EKS has an IPv4 default route from a link-local
+// address, at which no other pod reaches it. Loopback is the last resort.
+func hostIP(routed string, own []string) string {
+	if routed != "" && !net.ParseIP(routed).IsLinkLocalUnicast() {
+		return routed
 	}
 	for _, host := range own {
 		if net.ParseIP(host).IsGlobalUnicast() {
 			return host
 		}
 	}
-	return "127.0.0.1"
+	return cmp.Or(routed, "127.0.0.1")
+}
+
+// defaultRouteSource returns the source address of the IPv4 default route, or "" if there is no such route.
+func defaultRouteSource() string {
+	// Connecting a UDP socket sends nothing; it only makes the kernel choose a source address.
+	// 192.0.2.1 is reserved for documentation (RFC 5737).
+	conn, err := net.Dial("udp4", "192.0.2.1:9")
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).IP.String()
 }
 
 // Names returns the host names under which clients may address a program: this machine's name, and
