@@ -46,6 +46,9 @@ func (f *Facts) advise(s *Status) {
 			s.add("leave it running. It stops once the cluster can spare it, or after -stop-wait",
 				"%s waits to stop, because %s", n.ID, printable(n.WaitsToStop))
 		}
+		if cause, do, found := strings.Cut(printable(n.Unusable), ": "); found {
+			s.add(do, "%s is not ready, because %s", n.ID, cause)
+		}
 		if n.Copying && f.Copies.Silent == 0 { // otherwise a removal may be the only way on
 			s.add("wipe or remove no other node until it is done, or history may be lost",
 				"%s is backfilling history", n.ID)

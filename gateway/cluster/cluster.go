@@ -103,6 +103,8 @@ type Report struct {
 	Leaving    *Leaving `json:"leaving,omitempty"` // nil unless the node was asked to leave
 	// WriteError is why its last write has failed, unless a full disk explains that.
 	WriteError string `json:"write_error,omitempty"`
+	// Unusable is why other nodes or gateways can't use the node since its start, as "cause: what to do".
+	Unusable string `json:"unusable,omitempty"`
 	// WaitsToStop is why a node that was told to stop still serves: see -stop-wait.
 	WaitsToStop string `json:"waits_to_stop,omitempty"`
 }

@@ -65,6 +65,13 @@ func (s *Server) quotaFor(r *http.Request, caller Caller) *quota {
 	return &both.first
 }
 
+// Gateways returns how many gateways are connected.
+func (s *Server) Gateways() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.gateways.first.used
+}
+
 // fullPhrase is in every version's refusal for lack of room. Askers recognize that refusal by it.
 const fullPhrase = "connections already"
 

@@ -26,6 +26,8 @@ type Roster struct {
 	Cluster    string       `json:"cluster"`    // ID of the node's cluster; empty while that has none
 	Generation uint64       `json:"generation"` // generation of the node's placement
 	Nodes      []RosterNode `json:"nodes"`      // sorted by ID
+	// Gateways is how many gateways are connected to the node. Source.Roster leaves it to the node to fill in.
+	Gateways int `json:"gateways,omitempty"`
 }
 
 // A RosterNode is one node in another node's Roster. The first fields are those of placement.Member.

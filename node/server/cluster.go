@@ -49,6 +49,7 @@ func (n *node) join(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+	n.addr = self.Addr
 	standsBy := ""
 	if program.UnderSystemd() { // which would start a copy again and again, until the original restarts
 		standsBy = n.storage.diskID

@@ -27,6 +27,7 @@ func (n *node) outOfSync() string {
 		return "this node has not seen a placement yet"
 	}
 	return cmp.Or(syncProblem(view, n.storage.id, n.storage.placementDisk(n.cfg), progress, time.Since(n.Started)),
+		n.whyUnusable(),
 		conditionProblem(n.replica.Condition(), n.replica.Vouched(), n.Clock.Now()))
 }
 

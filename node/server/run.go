@@ -54,6 +54,10 @@ type node struct {
 	stopping   atomic.Int64           // see placement.Progress.Stopping
 	stopsAfter atomic.Pointer[string] // what keeps this node from stopping; nil unless it waits
 	reported   string                 // why its check in Consul fails; only watchDisk uses it
+
+	addr     string                   // the address that this node registers; empty with -nodes
+	links    *wire.Server             // serves the connections of gateways and other nodes
+	unusable atomic.Pointer[unusable] // nil once the others can use this node
 }
 
 // backends are the parts through which a node, like a gateway, carries out requests for all keys.
@@ -111,7 +115,9 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	n.followCluster(moves, b)
-	router, err := n.newRouter(b, n.newWireServer())
+	n.links = n.newWireServer()
+	n.checkUsable()
+	router, err := n.newRouter(b, n.links)
 	if err != nil {
 		return err
 	}
@@ -215,7 +221,7 @@ func (n *node) newRouter(b backends, links *wire.Server) (*httpapi.Router, error
 		return nil, err
 	}
 	routes := n.routes(owners.Keys, links)
-	routes.Roster = n.Source.Roster
+	routes.Roster = n.roster
 	if n.Consul != nil {
 		routes.Rank = n.Source.Rank
 	}

@@ -221,6 +221,9 @@ func (n *node) status() any {
 	if why := n.stopsAfter.Load(); why != nil {
 		out["waits_to_stop"] = *why
 	}
+	if u := n.unusable.Load(); u != nil && u.lasting {
+		out["unusable"] = u.why
+	}
 	out["conflict"] = n.displaced()
 	out["wrong_clocks"] = n.Clock.Reports()
 	if stats.WriteError != "" {

@@ -1347,6 +1347,7 @@ components:
         slots_unsettled: *integer
         tombstones: *integer
         failure: *string
+        unusable: {type: string, description: "Why other nodes or gateways can't use a node since its start, and what to do."}
         waits_to_stop: {type: string, description: Why a node that was told to stop still serves.}
         leaving:
           type: object
