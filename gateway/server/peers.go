@@ -19,6 +19,7 @@ import (
 
 	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/program"
+	"ringkv/hashring/registry"
 )
 
 // This file queries the other gateways for state that only each of them has: its readers, its load, and the sessions
@@ -33,8 +34,9 @@ const (
 // token, because that gateway authorizes its own client.
 func (g *gateway) isPeer(r *http.Request) bool { return g.Callers != nil && g.Callers.Knows(r) }
 
-// askPeers calls ask for each other gateway that is registered in Consul, or only for those that pass their check.
-// It returns the answers, and a sorted list of the gateways that gave none, each with the reason. That list is never nil.
+// askPeers calls ask for each other gateway that is registered in Consul and hasn't ended, or only for those that pass
+// their check. It returns the answers, and a sorted list of the gateways that gave none, each with the reason. That list
+// is never nil.
 func askPeers[T any](ctx context.Context, g *gateway, passingOnly bool,
 	ask func(context.Context, *api.AgentService) (T, error),
 ) (answers []T, silent []string) {
@@ -49,6 +51,7 @@ func askPeers[T any](ctx context.Context, g *gateway, passingOnly bool,
 	if err != nil {
 		return nil, []string{fmt.Sprintf("all others: Consul doesn't name them: %v", err)}
 	}
+	all = slices.DeleteFunc(all, registry.HasEnded)
 	// Gateways that fail their health check are asked last, so that they can't use up the timeout of the others.
 	slices.SortStableFunc(all, func(a, b *api.ServiceEntry) int { return cmp.Compare(healthRank(a), healthRank(b)) })
 	var queries errgroup.Group
