@@ -44,7 +44,8 @@ func (d *download) Read(p []byte) (int, error) {
 func (d *download) resume() error {
 	var options minio.GetObjectOptions
 	options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
-	body, object, header, err := minio.Core{Client: d.from.client}.GetObject(d.ctx, d.from.name,
+	client, _ := d.from.client.current()
+	body, object, header, err := minio.Core{Client: client}.GetObject(d.ctx, d.from.name,
 		d.from.prefix+d.name, options)
 	if err != nil {
 		return d.from.explain(err, mayGet)

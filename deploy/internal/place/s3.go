@@ -27,7 +27,7 @@ const idleTimeout = 2 * time.Minute
 
 // A bucket is a folder in an S3 bucket.
 type bucket struct {
-	client *minio.Client
+	client *regionalClient
 	name   string
 	prefix string // empty, or ending in a slash
 
@@ -69,12 +69,18 @@ func openBucket(location string, useRole bool, dial dialFunc) (Place, error) {
 	if err != nil {
 		return nil, err
 	}
-	client, err := minio.New(aws.endpoint.Host, &minio.Options{Creds: keys, Secure: secure, Region: aws.region,
-		BucketLookup: aws.addressing, Transport: conditionalCompletion{transport}})
+	client, err := newRegionalClient(aws.region, func(region string) (*minio.Client, error) {
+		client, err := minio.New(aws.endpoint.Host, &minio.Options{Creds: keys, Secure: secure, Region: region,
+			BucketLookup: aws.addressing, Transport: conditionalCompletion{transport}})
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", aws.endpointVariable, err)
+		}
+		client.SetS3EnableDualstack(aws.dualStack) // it is on by default, even if the endpoint names another host
+		return client, nil
+	})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", aws.endpointVariable, err)
+		return nil, err
 	}
-	client.SetS3EnableDualstack(aws.dualStack) // it is on by default, even if the endpoint names another host
 	return bucket{client, name, prefix, aws.endpointVariable}, nil
 }
 
@@ -95,7 +101,7 @@ func (b bucket) String() string { return "s3://" + strings.TrimSuffix(b.name+"/"
 
 func (b bucket) Put(ctx context.Context, name string, content *io.SectionReader) error {
 	// Some services ignore If-None-Match. Other errors show again below.
-	if _, err := b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{}); err == nil {
+	if b.exists(ctx, name) {
 		return fs.ErrExist
 	}
 	put := func(conditional bool) error {
@@ -104,15 +110,26 @@ func (b bucket) Put(ctx context.Context, name string, content *io.SectionReader)
 		if conditional {
 			options.SetMatchETagExcept("*")
 		}
-		_, err := b.client.PutObject(context.WithValue(ctx, isConditional{}, conditional), b.name, b.prefix+name,
-			io.NewSectionReader(content, 0, content.Size()), content.Size(), options)
-		return err
+		return b.client.do(func(client *minio.Client) error {
+			_, err := client.PutObject(context.WithValue(ctx, isConditional{}, conditional), b.name, b.prefix+name,
+				io.NewSectionReader(content, 0, content.Size()), content.Size(), options)
+			return err
+		})
 	}
 	err := put(true)
 	if r := minio.ToErrorResponse(err); r.StatusCode == http.StatusNotImplemented || r.Code == "NotImplemented" {
 		err = put(false)
 	}
 	return b.explain(err, mayPut)
+}
+
+// exists reports whether the service confirms that it has an object.
+func (b bucket) exists(ctx context.Context, name string) bool {
+	err := b.client.do(func(client *minio.Client) error {
+		_, err := client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{})
+		return err
+	})
+	return err == nil
 }
 
 // isConditional is the key of a context's value, which is true for an upload that must not replace an object.
@@ -131,8 +148,12 @@ func (t conditionalCompletion) RoundTrip(r *http.Request) (*http.Response, error
 }
 
 func (b bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
-	body, object, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name,
-		minio.GetObjectOptions{})
+	var body io.ReadCloser
+	var object minio.ObjectInfo
+	err := b.client.do(func(client *minio.Client) (err error) {
+		body, object, _, err = minio.Core{Client: client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+		return err
+	})
 	if err != nil {
 		return nil, 0, b.explain(err, mayGet)
 	}
@@ -153,18 +174,16 @@ func AsObject(ctx context.Context, p Place) (in Place, name string, ok bool) {
 		return nil, "", false
 	}
 	b.prefix, name = path.Split(strings.TrimSuffix(b.prefix, "/"))
-	_, err := b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{})
-	return b, name, err == nil
+	return b, name, b.exists(ctx, name)
 }
 
 // List resumes behind the last name if a response breaks off. The client retries all other failures.
 func (b bucket) List(ctx context.Context, found func(File)) (err error) {
 	options := minio.ListObjectsOptions{Prefix: b.prefix}
-	for range 1 + maxResumes {
-		err = nil
-		for object := range b.client.ListObjectsIter(ctx, b.name, options) {
-			if err = object.Err; err != nil {
-				break
+	listRest := func(client *minio.Client) error {
+		for object := range client.ListObjectsIter(ctx, b.name, options) {
+			if object.Err != nil {
+				return object.Err
 			}
 			name, ok := strings.CutPrefix(object.Key, b.prefix)
 			if ok && name != "" && !strings.Contains(name, "/") {
@@ -172,6 +191,10 @@ func (b bucket) List(ctx context.Context, found func(File)) (err error) {
 				found(File{name, object.Size, object.LastModified})
 			}
 		}
+		return nil
+	}
+	for range 1 + maxResumes {
+		err = b.client.do(listRest)
 		if !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, syscall.ECONNRESET) {
 			break
 		}
@@ -180,7 +203,10 @@ func (b bucket) List(ctx context.Context, found func(File)) (err error) {
 }
 
 func (b bucket) Remove(ctx context.Context, name string) error {
-	err := b.explain(b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}), mayRemove)
+	err := b.client.do(func(client *minio.Client) error {
+		return client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+	})
+	err = b.explain(err, mayRemove)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -203,8 +229,9 @@ func (forbiddenError) Is(target error) bool { return target == fs.ErrPermission 
 // explain translates an error response of S3. It quotes the service's text, which may be anything.
 func (b bucket) explain(err error, needs string) error {
 	response := minio.ToErrorResponse(err)
+	client, _ := b.client.current()
 	with := func(advice string) error {
-		return fmt.Errorf("%s answers %d, %.300q%s", b.client.EndpointURL().Host, response.StatusCode,
+		return fmt.Errorf("%s answers %d, %.300q%s", client.EndpointURL().Host, response.StatusCode,
 			response.Code+": "+response.Message, advice)
 	}
 	switch _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); {
