@@ -38,6 +38,7 @@ func (f *Facts) advise(s *Status) {
 	f.adviseOnOutdatedGateway(s)
 	f.adviseOnOutsiders(s)
 	f.adviseOnRaise(s)
+	f.adviseOnZones(s)
 	for _, n := range s.Nodes {
 		if n.Report == nil {
 			continue

@@ -34,12 +34,12 @@ func (f *Facts) memories() map[string]placement.Room {
 	return rooms
 }
 
-// memoryAdvice says how nodes get more memory for keys.
-func (f *Facts) memoryAdvice() string {
+// memoryAdvice says how nodes get more memory for the keys of these nodes.
+func (f *Facts) memoryAdvice(ids ...string) string {
 	if doc := f.View.Document(); len(doc.Nodes) < doc.Replicas { // a new node would get all keys, too
 		return "raise the nodes' memory limit"
 	}
-	return "raise the nodes' memory limit, or add a node"
+	return "raise the nodes' memory limit, or " + f.addNodeFor(ids...)
 }
 
 // adviseOnGrowth warns of the nodes that are about to stop folders, or have stopped all.
@@ -54,9 +54,9 @@ func (f *Facts) adviseOnGrowth(s *Status) {
 		if c == nil || c.Growth == nil {
 			continue
 		}
-		do := f.memoryAdvice() + orClean
+		do := f.memoryAdvice(n.ID) + orClean
 		if n.Report != nil && n.Tombstones > n.Keys {
-			do = "wait until deleted keys give their memory back, which takes some minutes. Otherwise " + f.memoryAdvice()
+			do = "wait until deleted keys give their memory back, which takes some minutes. Otherwise " + f.memoryAdvice(n.ID)
 		}
 		switch memory, known := memories[n.ID]; {
 		case known && memory.Free <= 0:
@@ -65,7 +65,7 @@ func (f *Facts) adviseOnGrowth(s *Status) {
 			s.add(do, trouble, n.ID, percentUsed(memory), "memory")
 		}
 		if c.DiskSize > 0 && isShort(c.Room) && !slices.Contains(f.Copies.FullDisks, n.ID) {
-			s.add(f.roomAdvice(n.ID), trouble, n.ID, percentUsed(c.Room), "room on the disk")
+			s.add(f.roomAdvice(n.ID, n.ID), trouble, n.ID, percentUsed(c.Room), "room on the disk")
 		}
 	}
 }
@@ -91,10 +91,10 @@ func (f *Facts) StoppedFolders() (folders []StoppedFolder) {
 		const cause = "its growth would fill the %s of %s"
 		switch {
 		case !stop.Disk:
-			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "memory", names(ids)), f.memoryAdvice()})
+			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "memory", names(ids)), f.memoryAdvice(ids...)})
 		case len(ids)+len(f.Copies.FullDisks) > spare:
 			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "disk", names(ids)),
-				"enlarge the disks, or add a node"})
+				"enlarge the disks, or " + f.addNodeFor(ids...)})
 		}
 	}
 	slices.SortFunc(folders, func(a, b StoppedFolder) int {

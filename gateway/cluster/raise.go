@@ -45,7 +45,7 @@ func (f *Facts) adviseOnRaise(s *Status) {
 		waits("start or replace each node that is down", "%s to pass the health checks", names(down))
 	}
 	if lacking := doc.RaiseShortfalls(asked, f.rooms()); len(lacking) > 0 {
-		waits(f.roomAdvice(lacking[0].ID)+giveUp, "room: %s", lacks(lacking))
+		waits(f.roomAdvice(lacking[0].ID, lacking[0].ID)+giveUp, "room: %s", lacks(lacking))
 	}
 	if lacking := doc.RaiseShortfalls(asked, placement.MemoryForMoves(f.memories())); len(lacking) > 0 {
 		waits(f.memoryAdvice()+giveUp, "memory: %s", lacks(lacking))

@@ -13,7 +13,6 @@ const (
 	// ownShare is the part of the used space below which a node's records aren't what fills its disk.
 	ownShare = 3
 
-	moreRoom = "delete keys, add a node, or enlarge the disk"
 	// othersRoom is the advice for a disk that other files fill, where fewer keys would help little.
 	othersRoom = "free some space on the disk, which other files fill, or enlarge it"
 )
@@ -27,13 +26,13 @@ func (f *Facts) adviseOnRoom(s *Status) {
 			s.add("check the free inodes (df -i), the quota and the permissions of its data directory, and the node's limits "+
 				"on files. It needs no restart", "%s fails to write: %s", n.ID, printable(f.Reports[n.ID].WriteError))
 		case slices.Contains(f.Copies.FullDisks, n.ID):
-			s.add(f.roomAdvice(n.ID), "%s rejects writes of new values, since its disk is full", n.ID)
+			s.add(f.roomAdvice(n.ID, n.ID), "%s rejects writes of new values, since its disk is full", n.ID)
 			if s.Move != nil && slices.Contains(s.Move.Waiting, n.ID) {
 				s.AwaitedRoom = append(s.AwaitedRoom, n.ID)
 			}
 		case c != nil && c.Room.Free >= c.DiskSize/100*scarce: // compaction is about to free it
 		case n.Report != nil && n.Free != nil && *n.Free < n.Size/100*scarce:
-			s.add(f.roomAdvice(n.ID), "%s has only %s of its disk free", n.ID, bytes(*n.Free))
+			s.add(f.roomAdvice(n.ID, n.ID), "%s has only %s of its disk free", n.ID, bytes(*n.Free))
 		}
 	}
 	for _, m := range f.View.Joining() {
@@ -62,10 +61,10 @@ func (f *Facts) adviseOnRoom(s *Status) {
 	}
 	for _, n := range nodes {
 		if len(onDisk) > 0 {
-			s.add(f.roomAdvice(onDisk[0].ID), trouble, n.ID, lacks(onDisk))
+			s.add(f.roomAdvice(onDisk[0].ID, n.ID), trouble, n.ID, lacks(onDisk))
 		}
 		if len(inMemory) > 0 {
-			s.add(f.memoryAdvice(), trouble, n.ID, lacks(inMemory)+" of memory")
+			s.add(f.memoryAdvice(n.ID), trouble, n.ID, lacks(inMemory)+" of memory")
 		}
 	}
 }
@@ -76,14 +75,15 @@ func (f *Facts) failsToWrite(id string) bool {
 	return r != nil && r.WriteError != "" && r.Failure == ""
 }
 
-// roomAdvice says how a node gets more room.
-func (f *Facts) roomAdvice(id string) string {
+// roomAdvice says how a node gets more room for the keys of owner, which is that node or one that it would replace.
+func (f *Facts) roomAdvice(id, owner string) string {
 	if c := f.Copies.Conditions[id]; c != nil && c.Room.Used < (c.DiskSize-c.Room.Free)/ownShare {
 		return othersRoom
 	}
 	if doc := f.View.Document(); len(doc.Nodes) < doc.Replicas { // a new node would get all keys, too
 		return "delete keys, or enlarge the disk"
 	}
+	moreRoom := "delete keys, " + f.addNodeFor(owner) + ", or enlarge the disk"
 	if r := f.Reports[id]; r != nil && r.Tombstones > r.Keys {
 		return "wait until deleted keys give their room back, which takes some minutes. Otherwise " + moreRoom
 	}
