@@ -26,7 +26,7 @@ func helpTexts(t *testing.T) map[string]string {
 
 func TestHelpFits100Columns(t *testing.T) {
 	texts := helpTexts(t)
-	for _, command := range []string{"kvnode leave", "kvnode remove"} {
+	for _, command := range []string{"kvnode leave", "kvnode remove", "kvnode stop-now"} {
 		texts[command], _ = runProgram(t, command+" -h")
 	}
 	beforeTab := regexp.MustCompile(`^.{0,7}\t`)

@@ -110,7 +110,7 @@ func (r *reference) program(name string) {
 	r.usage(program.usage)
 	r.serverFlags(name, program.flags)
 
-	listed := regexp.MustCompile(`(?m)^(?: +` + name + ` ([a-z]+)|` + name + ` ([a-z]+).*  )`)
+	listed := regexp.MustCompile(`(?m)^(?: +` + name + ` ([a-z]+)|` + name + ` ([a-z][a-z-]*).*  )`)
 	var commands []helpPage
 	done := map[string]bool{}
 	for _, m := range listed.FindAllStringSubmatch(program.usage, -1) {

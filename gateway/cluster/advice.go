@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"ringkv/gateway/wire"
+	"ringkv/hashring/capability"
 )
 
 // slowSync is the time for an fsync from which the status names a disk, although requests may still succeed.
@@ -44,7 +45,12 @@ func (f *Facts) advise(s *Status) {
 			continue
 		}
 		if n.WaitsToStop != "" {
-			s.add("leave it running. It stops once the cluster can spare it, or after -stop-wait",
+			endWait := "run `kvnode stop-now` on its machine"
+			if capability.Lacks(n.Version, capability.StopNow) {
+				endWait = "send it a second SIGTERM"
+			}
+			s.add("leave it running. It stops once the cluster can spare it, or after -stop-wait. To stop it at once, "+
+				"even if keys become unavailable, "+endWait,
 				"%s waits to stop, because %s", n.ID, printable(n.WaitsToStop))
 		}
 		if cause, do, found := strings.Cut(printable(n.Unusable), ": "); found {

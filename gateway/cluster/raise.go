@@ -48,7 +48,7 @@ func (f *Facts) adviseOnRaise(s *Status) {
 		waits(f.roomAdvice(lacking[0].ID, lacking[0].ID)+giveUp, "room: %s", lacks(lacking))
 	}
 	if lacking := doc.RaiseShortfalls(asked, placement.MemoryForMoves(f.memories())); len(lacking) > 0 {
-		waits(f.memoryAdvice()+giveUp, "memory: %s", lacks(lacking))
+		waits(f.memoryAdvice(lacking[0].ID)+giveUp, "memory: %s", lacks(lacking))
 	}
 	if len(s.Todo) == before {
 		waits("wait. If that lasts, see \"waiting\" in the nodes' /status", "%s", s.unfinishedMove())

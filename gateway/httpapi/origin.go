@@ -123,7 +123,7 @@ func isRemote(r *http.Request) bool {
 	return err == nil && !from.Addr().Unmap().IsLoopback()
 }
 
-// CommandIP is the source address of `kvnode leave` and `kvnode remove`. A reverse proxy connects
+// CommandIP is the source address of kvnode's commands, such as `kvnode leave`. A reverse proxy connects
 // from 127.0.0.1, and its clients can't choose another address. On Linux, all of 127.0.0.0/8 is
 // loopback.
 var CommandIP = net.IPv4(127, 82, 75, 86)

@@ -95,6 +95,9 @@ const (
 	// StoppedFolders is a node's reporting its memory and the folders that grow too much, and a coordinator's refusing
 	// new keys there: see wire.Stop. Detected by the wire version.
 	StoppedFolders = 8
+
+	// StopNow is the route /stop-now, which ends -stop-wait. Detected by the version in /status, or by a 404 of that route.
+	StopNow = 8
 )
 
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as

@@ -128,7 +128,7 @@ func (c *Cluster) ConsulClient(t testing.TB, addr string) *api.Client {
 	return client
 }
 
-// Operate runs `kvnode leave` or `kvnode remove` for a node, and returns what it prints before its error.
+// Operate runs a command such as `kvnode leave` for a node, and returns what it prints before its error.
 func (c *Cluster) Operate(t testing.TB, id, verb string, args ...string) (string, error) {
 	t.Helper()
 	var out strings.Builder

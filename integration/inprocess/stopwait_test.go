@@ -102,6 +102,28 @@ func TestStopWaitHoldsUpAnUpdateWhileANodeIsDown(t *testing.T) {
 	})
 }
 
+func TestStopNowEndsStopWait(t *testing.T) {
+	withStopWait(t, 3, func(t *testing.T, c *inprocess.Cluster) {
+		c.Stop(t, "n1")
+		if text, err := c.Operate(t, "n3", "stop-now"); err == nil || !strings.Contains(err.Error(), "isn't waiting to stop") {
+			t.Errorf("kvnode stop-now before a signal = %s (%v), want a refusal", text, err)
+		}
+		c.Signal(t, "n3")
+		awaitText(t, c, "g1", "/", "run `kvnode stop-now` on its machine")
+		if r := c.Client.Do(t.Context(), "POST", c.Address(t, "n3"), "/stop-now?dry-run", nil); r.Status != 400 {
+			t.Errorf("POST /stop-now?dry-run = %v, want 400", r)
+		}
+		useKeys(t, c, after(5*time.Second)) // neither refusal has ended the wait
+		if !strings.Contains(c.Log(t, "n3"), "kvnode stop-now") {
+			t.Error("the log doesn't name kvnode stop-now")
+		}
+		if text, err := c.Operate(t, "n3", "stop-now"); err != nil || !strings.Contains(text, `"despite": "n1 is down"`) {
+			t.Errorf("kvnode stop-now = %s (%v), want what the node has waited for", text, err)
+		}
+		expectExits(t, c, 4*time.Second, "n3")
+	})
+}
+
 func TestStopWaitHoldsUpNoneIfAllStop(t *testing.T) {
 	for _, apart := range []time.Duration{0, 300 * time.Millisecond, 5 * time.Second} {
 		t.Run(apart.String(), func(t *testing.T) {

@@ -449,6 +449,7 @@ func (c *Cluster) leaveWithToken(t *testing.T, app string) {
 	node := "X-Consul-Token: " + c.environment(t, "n4", "CONSUL_HTTP_TOKEN")
 	c.expect(t, c.Address(t, "n4"), []question{
 		{"", "POST /leave", 403}, {app, "POST /leave", 403}, {app, "GET /lost?node=n1", 403},
+		{"", "POST /stop-now", 403}, {app, "POST /stop-now", 403}, {node, "POST /stop-now", 409},
 		{node, "POST /leave", 202},
 	}...)
 	if status := c.AwaitExit(t, "n4"); status != 0 {

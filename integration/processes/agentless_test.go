@@ -129,6 +129,18 @@ func (c *Cluster) awaitLocks(t *testing.T, token string) []time.Duration {
 	return took
 }
 
+func TestStopNowEndsStopWait(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := NewCluster(t, Options{NodeArgs: []string{"-stop-wait", "1h"}})
+	c.Kill(t, "n1")
+	c.signal(t, "n2", syscall.SIGTERM)
+	c.awaitState(t, cluster.Short, "n2 waits to stop, because n1 is down")
+	if text, err := c.Operate(t, "n2", "stop-now"); err != nil || c.AwaitExit(t, "n2") != 0 {
+		t.Errorf("kvnode stop-now = %s (%v), want it and the node to exit with 0", text, err)
+	}
+}
+
 func TestASecondSignalEndsStopWait(t *testing.T) {
 	t.Parallel()
 	c := NewCluster(t, Options{Static: true, NodeArgs: []string{"-stop-wait", "1h"}})

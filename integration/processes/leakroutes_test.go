@@ -200,6 +200,7 @@ var writeEntries = []routeEntry{
 // lastEntries take the cluster apart in this order, each at the node that its field only names. An operator's token
 // proves them, after the other tokens have been refused.
 var lastEntries = []routeEntry{
+	{request: "POST /stop-now", only: "n4", status: 409}, // the node wasn't told to stop
 	{request: "GET /leave", only: "n4"},
 	{request: "POST /leave", only: "n4", status: 202},
 	{request: "POST /destroy", only: "n3", status: 202},

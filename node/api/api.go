@@ -9,6 +9,7 @@
 //	GET  /past/                              history queries of gateways and nodes: see package past
 //	GET  /usage                              how large folders are here: see package usage
 //	POST /leave  /lost  /destroy             for operators on this machine: see operate.go
+//	POST /stop-now                           for the same operators: ends -stop-wait
 //	GET  /debug/pprof/                       Go's profiles, for operators on this machine
 //
 // With -trust, /usage and /locks serve only authenticated peers and trusted clients. Other clients need key:read
@@ -57,6 +58,8 @@ type Node struct {
 	Destroy    func()                            // kills the process at once
 	MayDestroy Access
 
+	// StopNow ends the wait of a node that was told to stop, and reports whether it was. It may be nil.
+	StopNow func() (Stopping, bool)
 	// WireVersion is named in a header of /health-check, for programs that have no Consul to ask.
 	WireVersion int
 	// Identity returns the IDs of the node's cluster and disk for further headers there. It may be nil.
@@ -137,6 +140,9 @@ func New(n Node) *httpapi.Router {
 	here.With(httpapi.RefuseForeignParameters(howToDryRun, "wait")).Handle(http.MethodPost, "/leave", n.leave)
 	here.Handle(http.MethodGet, "/lost", n.lost)
 	here.With(httpapi.RefuseForeignParameters(howToDryRun, "node")).Handle(http.MethodPost, "/lost", n.lost)
+	if n.StopNow != nil {
+		here.With(httpapi.RefuseForeignParameters("/stop-now has no dry run")).Handle(http.MethodPost, "/stop-now", n.stopNow)
+	}
 	httpapi.MountProfiles(r)
 	r.Mount(http.MethodGet, "/wire", n.Wire)
 	return r

@@ -25,7 +25,7 @@ type Operator interface {
 func fromHere(_ http.ResponseWriter, r *http.Request) error {
 	if !httpapi.FromLoopback(r) {
 		return httpapi.Forbidden.WithDetail("only the node's own machine may ask this, at a loopback " +
-			"address and not through a proxy: use kvnode leave and kvnode remove there, or in its " +
+			"address and not through a proxy: use kvnode leave, remove or stop-now there, or in its " +
 			"container")
 	}
 	return nil
@@ -103,6 +103,25 @@ func (n *Node) lost(w http.ResponseWriter, r *http.Request) error {
 		status = http.StatusAccepted
 	}
 	return httpapi.JSON(w, status, map[string]any{"success": true, "loss": loss})
+}
+
+// Stopping describes a node whose -stop-wait an operator has ended.
+type Stopping struct {
+	Despite string `json:"despite"` // what it was waiting for, such as "n1 is down"; may be empty
+}
+
+// stopNow ends -stop-wait. It stops no node that wasn't told to stop, since a supervisor would only start that again.
+func (n *Node) stopNow(w http.ResponseWriter, r *http.Request) error {
+	stopping, waited := n.StopNow()
+	if !waited {
+		return httpapi.Conflict.WithDetail("this node isn't waiting to stop: stop it first, as by SIGTERM or by " +
+			"deleting its pod")
+	}
+	n.Log.Warn("asked to stop now", "from", r.RemoteAddr)
+	return httpapi.JSON(w, http.StatusAccepted, struct {
+		Stopping Stopping `json:"stopping"`
+		Success  bool     `json:"success"`
+	}{stopping, true})
 }
 
 var errFixed = &controller.Refusal{Reason: "-nodes gives a fixed list, which never changes"}

@@ -43,6 +43,10 @@ func operated(access Access) (Node, *[]string) {
 	progress := placement.Progress{Unsettled: 7}
 	n.Progress = func() (placement.Progress, bool) { return progress, true }
 	n.Operator = &operator{did: did}
+	n.StopNow = func() (Stopping, bool) {
+		*did = append(*did, "stop now")
+		return Stopping{}, true
+	}
 	return n, did
 }
 
@@ -101,7 +105,7 @@ func TestWhoMayOperate(t *testing.T) {
 		{Loopback, here, "evil.example:5000", "", http.StatusForbidden},
 		{Loopback, here, "localhost:5000", "http://evil.example", http.StatusForbidden},
 	} {
-		for _, line := range []string{"POST /leave", "GET /lost?node=x", "POST /lost?node=x"} {
+		for _, line := range []string{"POST /leave", "GET /lost?node=x", "POST /lost?node=x", "POST /stop-now"} {
 			method, path, _ := strings.Cut(line, " ")
 			if method == "GET" && tt.origin != "" {
 				continue // it changes nothing, and the page can't read the answer

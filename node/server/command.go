@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
+	"ringkv/node/api"
 	"ringkv/node/controller"
 )
 
@@ -27,45 +28,50 @@ kvnode leave -wait      does the same, and returns when the machine may be switc
 kvnode leave -plan      only estimates the data to move, the time it takes, and whether it fits
 kvnode remove NODE...   reports what data would be lost if these nodes never came back
 kvnode remove -yes ...  removes these nodes from the cluster permanently, accepting that loss
+kvnode stop-now         ends the -stop-wait of this node, even if keys become unavailable
 
-Both commands talk to the running node on this machine. They print sentences on a terminal, and
+These commands talk to the running node on this machine. They print sentences on a terminal, and
 JSON otherwise. Without -wait, leave returns at once: "leaving" in the node's /status shows its
 progress. NODE is a node's ID in Consul. An ACL token is taken from CONSUL_HTTP_TOKEN_FILE or
 CONSUL_HTTP_TOKEN.
 
 In a container: docker exec -t CONTAINER kvnode leave`
 
-// An operatorCall is one invocation of `kvnode leave` or `kvnode remove`.
+// An operatorCall is one invocation of `kvnode leave`, `kvnode remove` or `kvnode stop-now`.
 type operatorCall struct {
 	addr            string   // where the local node listens
 	nodes           []string // the nodes to remove; empty for leave
 	yes, plan, wait bool
+	stopNow         bool
 	out             io.Writer
 	sentences       bool // print sentences instead of the node's JSON
 }
 
 // An operatorResponse is the node's response to an operatorCall. One of its pointers is set.
 type operatorResponse struct {
-	Leaving *controller.Leaving `json:"leaving,omitempty"`
-	Loss    *controller.Loss    `json:"loss,omitempty"`
-	Plan    *controller.Plan    `json:"plan,omitempty"`
-	Success bool                `json:"success"`
+	Leaving  *controller.Leaving `json:"leaving,omitempty"`
+	Loss     *controller.Loss    `json:"loss,omitempty"`
+	Plan     *controller.Plan    `json:"plan,omitempty"`
+	Stopping *api.Stopping       `json:"stopping,omitempty"`
+	Success  bool                `json:"success"`
 }
 
-// parseOperatorCall parses the arguments of `kvnode leave` and `kvnode remove`, which are clients of a running node.
+// parseOperatorCall parses the arguments of the commands of kvnode, which are clients of a running node.
 func parseOperatorCall(m machine.Machine, args []string, out io.Writer) (*operatorCall, error) {
-	if args[0] != "leave" && args[0] != "remove" {
-		return nil, fmt.Errorf("unexpected argument %q: want flags (see -h), leave, or remove NODE",
+	if args[0] != "leave" && args[0] != "remove" && args[0] != "stop-now" {
+		return nil, fmt.Errorf("unexpected argument %q: want flags (see -h), leave, remove NODE, or stop-now",
 			args[0])
 	}
 	file, isFile := out.(*os.File)
-	c := &operatorCall{out: out, sentences: isFile && term.IsTerminal(int(file.Fd()))}
+	c := &operatorCall{stopNow: args[0] == "stop-now", out: out, sentences: isFile && term.IsTerminal(int(file.Fd()))}
 	fs := flag.NewFlagSet("kvnode "+args[0], flag.ContinueOnError)
 	fs.StringVar(&c.addr, "addr", cmp.Or(m.Getenv("RINGKV_ADDR"), ":5000"),
 		"`address` that the local node listens on; RINGKV_ADDR sets the default")
-	fs.BoolVar(&c.yes, "yes", false, "for kvnode remove: carry out the removal, instead of a dry run")
-	fs.BoolVar(&c.plan, "plan", false, "dry run: leave only estimates the handoff, and remove only reports what "+
-		"would be lost")
+	if !c.stopNow {
+		fs.BoolVar(&c.yes, "yes", false, "for kvnode remove: carry out the removal, instead of a dry run")
+		fs.BoolVar(&c.plan, "plan", false, "dry run: leave only estimates the handoff, and remove only reports what "+
+			"would be lost")
+	}
 	if args[0] == "leave" {
 		fs.BoolVar(&c.wait, "wait", false, "wait until the node has handed off its data and stops. The exit "+
 			"status is 0 only if the machine may then be switched off")
@@ -86,8 +92,8 @@ func parseOperatorCall(m machine.Machine, args []string, out io.Writer) (*operat
 		return nil, errors.New("remove: name the nodes to remove, by their ids in Consul")
 	case args[0] == "remove" && c.plan && c.yes:
 		return nil, errors.New("remove: -plan is a dry run, and -yes carries out the removal: give only one")
-	case args[0] == "leave" && len(c.nodes) > 0:
-		return nil, fmt.Errorf("unexpected argument %q: leave applies only to the node on this machine", c.nodes[0])
+	case args[0] != "remove" && len(c.nodes) > 0:
+		return nil, fmt.Errorf("unexpected argument %q: %s applies only to the node on this machine", c.nodes[0], args[0])
 	case c.plan && c.wait:
 		return nil, errors.New("leave: -plan is a dry run, so there is nothing to -wait for: give only one")
 	}
@@ -116,6 +122,8 @@ func parseAnywhere(fs *flag.FlagSet, given settings.FlagValues, args []string) (
 // request returns the method and path of the call. A dry run is a GET.
 func (c *operatorCall) request() (method, path string) {
 	switch lost := "/lost?" + (url.Values{"node": c.nodes}).Encode(); {
+	case c.stopNow:
+		return http.MethodPost, "/stop-now"
 	case len(c.nodes) > 0 && c.yes:
 		return http.MethodPost, lost
 	case len(c.nodes) > 0:
@@ -143,6 +151,10 @@ func (c *operatorCall) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the node's answer: %w", err)
 	}
+	if c.stopNow && resp.StatusCode == http.StatusNotFound {
+		return fmt.Errorf("the program at %s has no stop-now: if it is a node of 0.8 or earlier, send it a second "+
+			"SIGTERM. Otherwise check -addr", c.addr)
+	}
 	if resp.StatusCode >= 300 {
 		problem := struct{ Detail string }{string(body)}
 		_ = json.Unmarshal(body, &problem) // a body that isn't JSON is the message itself
@@ -150,7 +162,7 @@ func (c *operatorCall) run(ctx context.Context) error {
 	}
 	if c.sentences {
 		var r operatorResponse
-		if json.Unmarshal(body, &r) != nil || r.Leaving == nil && r.Loss == nil && r.Plan == nil {
+		if json.Unmarshal(body, &r) != nil || r.Leaving == nil && r.Loss == nil && r.Plan == nil && r.Stopping == nil {
 			return fmt.Errorf("the program at %s doesn't answer like a node: is -addr right?", c.addr)
 		}
 		body = []byte(c.describe(r))
@@ -164,6 +176,10 @@ func (c *operatorCall) describe(r operatorResponse) string {
 	const dryRun = "This was a dry run: nothing has changed."
 	nodes := strings.Join(c.nodes, ", ")
 	switch {
+	case r.Stopping != nil && r.Stopping.Despite != "":
+		return fmt.Sprintf("This node stops now, although %s. Some keys may be unavailable.\n", r.Stopping.Despite)
+	case r.Stopping != nil:
+		return "This node stops now.\n"
 	case r.Plan != nil && !r.Plan.Room:
 		return fmt.Sprintf("If this node leaves, %s.\n%s\n", r.Plan.Detail, dryRun)
 	case r.Plan != nil:

@@ -32,6 +32,8 @@ func TestCommandsAreChecked(t *testing.T) {
 		"stop":                   `unexpected argument "stop"`,
 		"start -data x":          `unexpected argument "start"`,
 		"leave now":              `unexpected argument "now"`,
+		"stop-now n1":            "stop-now applies only to the node on this machine",
+		"stop-now -plan":         "not defined",
 		"remove":                 "name the nodes",
 		"remove -addr 5000 n1":   "want host:port or :port",
 		"leave -rebalance-after": "not defined",
@@ -66,6 +68,7 @@ func TestCommandsAskTheNodeHere(t *testing.T) {
 	t.Setenv("CONSUL_HTTP_TOKEN", "secret")
 	for args, want := range map[string]string{
 		"leave":               "POST /leave secret",
+		"stop-now":            "POST /stop-now secret",
 		"remove a b":          "GET /lost?node=a&node=b secret",
 		"remove -yes a":       "POST /lost?node=a secret",
 		"remove a -yes b":     "POST /lost?node=a&node=b secret",
@@ -101,8 +104,17 @@ func callFakeNode(t *testing.T, line string, sentences bool, handler http.Handle
 	return out.String(), err
 }
 
+func TestStopNowSaysHowToStopAnOlderNode(t *testing.T) {
+	if _, err := callFakeNode(t, "stop-now", true, http.NotFound); !says(err, "second SIGTERM") {
+		t.Errorf("kvnode stop-now = %v, want the way for an older node", err)
+	}
+}
+
 func TestCommandsPrintSentencesOrTheNodesJSON(t *testing.T) {
 	for _, tt := range []struct{ line, body, want string }{
+		{"stop-now", `{"stopping":{"despite":"n1 is down"}}`,
+			"This node stops now, although n1 is down. Some keys may be unavailable.\n"},
+		{"stop-now", `{"stopping":{"despite":""}}`, "This node stops now.\n"},
 		{"leave -plan", `{"plan":{"room":true,"detail":"3 other nodes copy 1MiB"}}`,
 			"If this node leaves, 3 other nodes copy 1MiB.\nThis was a dry run: nothing has changed. " +
 				"To begin, run the same command with -wait in place of -plan.\n"},

@@ -118,8 +118,8 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"data, but keys stay under-replicated for longer")
 	fs.DurationVar(&c.stopWait, "stop-wait", 0,
 		"how long this node serves on after SIGTERM while another node is down, is not in sync, or stops first. It "+
-			"doesn't wait if no other node stays, or after a second signal. To remove several nodes, allow "+
-			"-rebalance-after and a rebalance for each. Have the supervisor wait 20s longer")
+			"doesn't wait if no other node stays, and kvnode stop-now or a second signal ends the wait. To remove "+
+			"several nodes, allow -rebalance-after and a rebalance for each. Have the supervisor wait 20s longer")
 	fs.IntVar(&c.bootstrapExpect, "bootstrap-expect", 1,
 		"`number` of empty nodes that it takes to found a cluster. With 3, one or two empty nodes can't found a "+
 			"second cluster after Consul has lost its data. It has no effect on a cluster that exists, so leave it set")

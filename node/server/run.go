@@ -48,12 +48,13 @@ type node struct {
 	storage    *storage
 	replica    *replica.Replica
 	backfill   *repair.Backfill
-	controller *controller.Controller // nil with -nodes
-	marks      *highwater.Keeper      // nil with -nodes
-	failure    atomic.Pointer[string] // why this node can't serve; nil if it can
-	stopping   atomic.Int64           // see placement.Progress.Stopping
-	stopsAfter atomic.Pointer[string] // what keeps this node from stopping; nil unless it waits
-	reported   string                 // why its check in Consul fails; only watchDisk uses it
+	controller *controller.Controller             // nil with -nodes
+	marks      *highwater.Keeper                  // nil with -nodes
+	failure    atomic.Pointer[string]             // why this node can't serve; nil if it can
+	stopping   atomic.Int64                       // see placement.Progress.Stopping
+	stopsAfter atomic.Pointer[string]             // what keeps this node from stopping; nil unless it waits
+	endWait    atomic.Pointer[context.CancelFunc] // ends -stop-wait; nil until that begins
+	reported   string                             // why its check in Consul fails; only watchDisk uses it
 
 	addr     string                   // the address that this node registers; empty with -nodes
 	links    *wire.Server             // serves the connections of gateways and other nodes

@@ -56,6 +56,7 @@ func (n *node) routes(requests httpapi.Coordinator, links http.Handler) api.Node
 		EachLock:   n.replica.Locked().Each,
 		Placement:  n.Source.Documents.Snapshot,
 		Progress:   n.progressForPeers,
+		StopNow:    n.stopNow,
 		Destroy:    n.kill,
 		MayDestroy: api.Access(n.cfg.destroy),
 	}

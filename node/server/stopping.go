@@ -12,6 +12,7 @@ import (
 	"ringkv/hashring/machine"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
+	"ringkv/node/api"
 )
 
 // This file implements -stop-wait: nodes that are told to stop do so one at a time, and only if the cluster can spare them.
@@ -46,13 +47,15 @@ func (n *node) untilSpared(ctx context.Context) context.Context {
 	return serving
 }
 
-// awaitTurn returns when the cluster can spare this node, after -stop-wait, or at the next signal.
+// awaitTurn returns when the cluster can spare this node, after -stop-wait, at the next signal, or at stopNow.
 func (n *node) awaitTurn(running context.Context, m machine.Machine) {
 	ctx, cancel := context.WithTimeout(running, n.cfg.stopWait)
 	defer cancel()
+	n.endWait.Store(&cancel)
 	if m.IsOS() {
-		ctx, cancel = signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
-		defer cancel()
+		var release context.CancelFunc
+		ctx, release = signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
+		defer release()
 	}
 	defer n.stopping.Store(stoppingNow)
 	nodes, ticket := n.NodeClient(), time.Now().UnixMilli()
@@ -70,7 +73,7 @@ func (n *node) awaitTurn(running context.Context, m machine.Machine) {
 		case why != "" && someStay:
 			turn.place, blocked = ticket, time.Now()
 			if last := n.stopsAfter.Swap(&why); last == nil || *last != why {
-				n.Log.Warn("waiting to stop: a second signal stops this node at once", "reason", why)
+				n.Log.Warn("waiting to stop: `kvnode stop-now` or a second signal stops this node at once", "reason", why)
 			}
 		case turn.place == stoppingNow:
 			return
@@ -82,6 +85,19 @@ func (n *node) awaitTurn(running context.Context, m machine.Machine) {
 	if why := n.stopsAfter.Load(); why != nil && running.Err() == nil {
 		n.Log.Warn("stopping without waiting any longer, so some keys may be unavailable", "reason", *why)
 	}
+}
+
+// stopNow implements api.Node.StopNow.
+func (n *node) stopNow() (stopping api.Stopping, waited bool) {
+	endWait := n.endWait.Load()
+	if endWait == nil {
+		return stopping, false
+	}
+	if why := n.stopsAfter.Load(); why != nil {
+		stopping.Despite = *why
+	}
+	(*endWait)()
+	return stopping, true
 }
 
 // progressForPeers is the response of /move.
