@@ -22,19 +22,28 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: ringkv}
+metadata:
+  name: ringkv
+  labels:
+    app.kubernetes.io/component: gateway
+    app.kubernetes.io/name: ringkv
 spec:
   selector: {app: ringkv-gateway}
   ports: [{name: http, port: 8001}]
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: ringkv-node}
+metadata:
+  name: ringkv-node
+  labels:
+    app.kubernetes.io/component: node
+    app.kubernetes.io/name: ringkv
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # during a rebalance, nodes serve without being ready
   selector: {app: ringkv-node}
-  ports: [{name: http, port: 5000}]
+  # The port carries TLS beside plain HTTP. Monitors select it by its name, and meshes prefer appProtocol to that name.
+  ports: [{name: http, port: 5000, appProtocol: tcp}]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -44,58 +53,110 @@ spec:
   selector: {matchLabels: {app: ringkv-gateway}}
   template:
     metadata:
-      labels: {app: ringkv-gateway}
-      annotations: {}
+      annotations:
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: tmp
+        linkerd.io/inject: disabled
+      labels:
+        app: ringkv-gateway
+        istio.io/dataplane-mode: none
+        sidecar.istio.io/inject: "false"
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: ringkv-gateway
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       automountServiceAccountToken: false
+      containers:
+      - env:
+        - name: NAMESPACE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
+        - name: RINGKV_SERVICE
+          value: ringkv-$(NAMESPACE)-node
+        - name: RINGKV_TRUST
+          value: auto,10.0.0.0/8
+        - name: HOST
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
+        - name: CONSUL_HTTP_ADDR
+          value: $(HOST):8500
+        - name: CONSUL_CACERT
+          value: ""
+        - name: CONSUL_HTTP_TOKEN
+          valueFrom:
+            secretKeyRef:
+              key: gateway-token
+              name: ringkv-consul
+              optional: true
+        - name: RINGKV_HOST_NAMES
+          value: ringkv.$(NAMESPACE).svc,ringkv.$(NAMESPACE).svc.cluster.local
+        image: registry.example/ringkv/gateway:VERSION
+        lifecycle:
+          preStop:
+            sleep:
+              seconds: 5
+        livenessProbe:
+          httpGet:
+            path: /livez
+            port: http
+          periodSeconds: 10
+        name: gateway
+        ports:
+        - containerPort: 8001
+          name: http
+        readinessProbe:
+          httpGet:
+            path: /readyz
+            port: http
+          periodSeconds: 5
+        resources:
+          requests:
+            cpu: 500m
+            memory: 512Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        volumeMounts:
+        - mountPath: /consul
+          name: consul
+        - mountPath: /tmp
+          name: tmp
       securityContext:
+        fsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       terminationGracePeriodSeconds: 25
       topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: {matchLabels: {app: ringkv-gateway}}
-      containers:
-        - name: gateway
-          image: registry.example/ringkv/gateway:VERSION
-          env:
-            - name: NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: RINGKV_SERVICE
-              value: "ringkv-$(NAMESPACE)-node"
-            - name: RINGKV_TRUST
-              value: "auto,10.0.0.0/8"
-            - name: HOST
-              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
-            - name: CONSUL_HTTP_ADDR
-              value: $(HOST):8500
-            - name: CONSUL_CACERT
-              value: ""
-            - name: CONSUL_HTTP_TOKEN
-              valueFrom: {secretKeyRef: {name: "ringkv-consul", key: gateway-token, optional: true}}
-            - name: RINGKV_HOST_NAMES
-              value: "ringkv.$(NAMESPACE).svc,ringkv.$(NAMESPACE).svc.cluster.local"
-          ports: [{name: http, containerPort: 8001}]
-          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
-          lifecycle: {preStop: {sleep: {seconds: 5}}} # load balancers need time to notice that a pod ends
-          resources: {"requests":{"cpu":"500m","memory":"512Mi"}}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts: [{name: consul, mountPath: /consul}]
+      - labelSelector:
+          matchLabels:
+            app: ringkv-gateway
+        matchLabelKeys:
+        - pod-template-hash
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - name: consul
-          secret:
-            secretName: "ringkv-consul"
-            optional: true
-            items:
-              - {key: ca.pem, path: ca.pem}
+      - name: consul
+        secret:
+          items:
+          - key: ca.pem
+            path: ca.pem
+          optional: true
+          secretName: ringkv-consul
+      - emptyDir: {}
+        name: tmp
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -108,65 +169,100 @@ spec:
   selector: {matchLabels: {app: ringkv-node}}
   template:
     metadata:
-      labels: {app: ringkv-node}
-      annotations: {}
+      annotations:
+        linkerd.io/inject: disabled
+      labels:
+        app: ringkv-node
+        istio.io/dataplane-mode: none
+        sidecar.istio.io/inject: "false"
     spec:
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app: ringkv-node
+            topologyKey: kubernetes.io/hostname
       automountServiceAccountToken: false
+      containers:
+      - env:
+        - name: NAMESPACE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
+        - name: RINGKV_SERVICE
+          value: ringkv-$(NAMESPACE)-node
+        - name: RINGKV_TRUST
+          value: auto,10.0.0.0/8
+        - name: HOST
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
+        - name: CONSUL_HTTP_ADDR
+          value: $(HOST):8500
+        - name: CONSUL_CACERT
+          value: ""
+        - name: CONSUL_HTTP_TOKEN
+          valueFrom:
+            secretKeyRef:
+              key: node-token
+              name: ringkv-consul
+              optional: true
+        - name: RINGKV_ID
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+        - name: RINGKV_BOOTSTRAP_EXPECT
+          value: "3"
+        - name: RINGKV_STOP_WAIT
+          value: 1800s
+        image: registry.example/ringkv/node:VERSION
+        name: node
+        ports:
+        - containerPort: 5000
+          name: http
+        readinessProbe:
+          httpGet:
+            path: /in-sync
+            port: http
+          periodSeconds: 5
+        resources:
+          requests:
+            cpu: 500m
+            memory: 512Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        volumeMounts:
+        - mountPath: /data
+          name: data
+        - mountPath: /consul
+          name: consul
       securityContext:
+        fsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
-      terminationGracePeriodSeconds: 1820 # RINGKV_STOP_WAIT, and time to finish requests
-      affinity:
-        podAntiAffinity: # a machine that fails takes one replica of a key along, never two
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector: {matchLabels: {app: ringkv-node}}
+        seccompProfile:
+          type: RuntimeDefault
+      terminationGracePeriodSeconds: 1820
       topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway # DoNotSchedule would rule out machines without a zone
-          labelSelector: {matchLabels: {app: ringkv-node}}
-      containers:
-        - name: node
-          image: registry.example/ringkv/node:VERSION
-          env:
-            - name: NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: RINGKV_SERVICE
-              value: "ringkv-$(NAMESPACE)-node"
-            - name: RINGKV_TRUST
-              value: "auto,10.0.0.0/8"
-            - name: HOST
-              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
-            - name: CONSUL_HTTP_ADDR
-              value: $(HOST):8500
-            - name: CONSUL_CACERT
-              value: ""
-            - name: CONSUL_HTTP_TOKEN
-              valueFrom: {secretKeyRef: {name: "ringkv-consul", key: node-token, optional: true}}
-            - name: RINGKV_ID
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: RINGKV_BOOTSTRAP_EXPECT
-              value: "3"
-            - name: RINGKV_STOP_WAIT
-              value: 1800s
-          ports: [{name: http, containerPort: 5000}]
-          readinessProbe: {httpGet: {path: /in-sync, port: http}, periodSeconds: 5}
-          resources: {"requests":{"cpu":"500m","memory":"512Mi"}}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts: [{name: data, mountPath: /data}, {name: consul, mountPath: /consul}]
+      - labelSelector:
+          matchLabels:
+            app: ringkv-node
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - name: consul
-          secret:
-            secretName: "ringkv-consul"
-            optional: true
-            items:
-              - {key: ca.pem, path: ca.pem}
+      - name: consul
+        secret:
+          items:
+          - key: ca.pem
+            path: ca.pem
+          optional: true
+          secretName: ringkv-consul
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
@@ -186,31 +282,52 @@ spec:
       activeDeadlineSeconds: 43200 # no backup starts while one hangs
       template:
         metadata:
-          labels: {app: ringkv-backup}
-          annotations: {}
+          annotations:
+            linkerd.io/inject: disabled
+          labels:
+            app: ringkv-backup
+            istio.io/dataplane-mode: none
+            sidecar.istio.io/inject: "false"
         spec:
           automountServiceAccountToken: false
+          containers:
+          - args:
+            - backup
+            - -keep-days
+            - "30"
+            - s3://BUCKET/FOLDER
+            env:
+            - name: RINGKV_GATEWAY
+              value: ringkv:8001
+            - name: RINGKV_TEMPORARY_DIRS
+              value: /tmp
+            envFrom:
+            - secretRef:
+                name: ringkv-backup
+                optional: true
+            image: registry.example/ringkv/cli:VERSION
+            name: cli
+            resources:
+              requests:
+                cpu: 500m
+                memory: 128Mi
+            securityContext:
+              allowPrivilegeEscalation: false
+              capabilities:
+                drop:
+                - ALL
+              readOnlyRootFilesystem: true
+            volumeMounts:
+            - mountPath: /tmp
+              name: tmp
+          restartPolicy: Never
           securityContext:
+            fsGroup: 65532
             runAsNonRoot: true
             runAsUser: 65532
-            fsGroup: 65532
-            seccompProfile: {type: RuntimeDefault}
-          restartPolicy: Never
-          containers:
-            - name: cli
-              image: registry.example/ringkv/cli:VERSION
-              args: ["backup","-keep-days","30","s3://BUCKET/FOLDER"]
-              env:
-                - {name: RINGKV_GATEWAY, value: "ringkv:8001"}
-                - {name: RINGKV_TEMPORARY_DIRS, value: /tmp} # /tmp ends with the pod, so it is no place for backups
-              envFrom: [{secretRef: {name: "ringkv-backup", optional: true}}]
-              resources: {"requests":{"cpu":"500m","memory":"128Mi"}}
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities: {drop: [ALL]}
-              volumeMounts:
-                - {name: tmp, mountPath: /tmp} # the backup is first written here
+            seccompProfile:
+              type: RuntimeDefault
           volumes:
-            - {name: tmp, emptyDir: {}}
-# Rendered from deploy/chart by `make chart`. Hash: 60a505e12a25be40
+          - emptyDir: {}
+            name: tmp
+# Rendered from deploy/chart by `make chart`. Hash: 22f8ca9c3b7ff7c3

@@ -31,4 +31,17 @@ gateway.pod.toleration=x         toleration
 backup.place=/tmp                /backup/place
 backup.place=/backups            /backup/claim
 backup.schedule=hourly           /backup/schedule
+enabled=false                    enabled
+global.imagePullSecrets=name     /global/imagePullSecrets
+global.openshift=yes             /global/openshift
+image.digests.node=latest        /image/digests/node
+image.digests.backup=            backup
+consul.port=65536                /consul/port
+podLabels.app=mine               /podLabels/app
+podSecurityContext.runAsUser=me  /podSecurityContext/runAsUser
+node.env[0].name=NAMESPACE       /node/env/0/name
+node.env[0].value=2              /node/env/0/value
+node.pod.affinity.nodes=x        nodes
+gateway.tls.secret=x             secret
+node.strictZones=true,node.pod.topologySpreadConstraints[0].maxSkew=2 node.strictZones
 END

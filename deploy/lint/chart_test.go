@@ -22,12 +22,25 @@ const (
 	hostAgentsFile = "../kubernetes.yaml"
 	defaultsFile   = "../helm/rendered/defaults.yaml"
 	securedFile    = "../helm/rendered/secured.yaml"
+	httpsFile      = "../helm/rendered/https.yaml"
+	reusedFile     = "../helm/rendered/reused.yaml"     // secured.yaml with the values of 0.8 as its defaults
+	dependencyFile = "../helm/rendered/dependency.yaml" // the chart in ../helm/parent
+)
+
+var renderings = []string{hostAgentsFile, defaultsFile, securedFile, httpsFile, reusedFile, dependencyFile}
+
+// The default of `trust` has gained IPv6's private networks since 0.8.
+const (
+	releasedTrust = "auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10"
+	privateIPv6   = "fc00::/7"
 )
 
 // The last line of a rendering has a hash of its sources and of its other lines: see ../helm/render.sh.
 func TestRenderingsAreUpToDate(t *testing.T) {
 	var paths []string
-	for _, source := range []string{"../chart", "../helm/values", "../helm/header.txt", "../helm/render.sh"} {
+	for _, source := range []string{
+		"../chart", "../helm/values", "../helm/parent", "../helm/header.txt", "../helm/render.sh",
+	} {
 		err := filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && !entry.IsDir() && !strings.HasPrefix(entry.Name(), ".") {
 				paths = append(paths, path)
@@ -43,7 +56,7 @@ func TestRenderingsAreUpToDate(t *testing.T) {
 	for _, path := range paths {
 		sources = append(sources, readFile(t, path)...)
 	}
-	for _, file := range []string{hostAgentsFile, defaultsFile, securedFile} {
+	for _, file := range renderings {
 		text, hash, _ := bytes.Cut(readFile(t, file), []byte("# Rendered from deploy/chart by `make chart`. Hash: "))
 		if string(hash) != fmt.Sprintf("%.8x\n", sha256.Sum256(slices.Concat(sources, text))) {
 			t.Errorf("%s was edited, or the chart has changed: edit only the chart, and run `make chart`", file)
@@ -56,9 +69,11 @@ func TestRenderings(t *testing.T) {
 		hostAgentsFile: "<status.hostIP>:8500",
 		defaultsFile:   "consul-server.consul.svc:8500",
 		securedFile:    "https://consul-server.consul.svc:8501",
+		httpsFile:      "https://consul-server.consul.svc:443",
 	} {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			m := decodeManifest(t, readFile(t, file))
+			m := readManifest(t, file)
+			secured := file == securedFile || file == httpsFile
 			for _, pod := range m.pods() {
 				checkImage(t, pod.Containers[0].Name, pod.Containers[0].Image)
 			}
@@ -67,9 +82,9 @@ func TestRenderings(t *testing.T) {
 				env := environmentOf(pod)
 				wantEqual(t, "Consul of "+app, env["CONSUL_HTTP_ADDR"], consul)
 				wantEqual(t, "service of "+app, env["RINGKV_SERVICE"], "ringkv-<metadata.namespace>-node")
-				wantEqual(t, app+" starts without a Secret", *pod.Volumes[0].Secret.Optional, file != securedFile)
+				wantEqual(t, app+" starts without a Secret", *pod.Volumes[0].Secret.Optional, !secured)
 			}
-			wantEqual(t, "backups are suspended", *m.backup.Spec.Suspend, file != securedFile)
+			wantEqual(t, "backups are suspended", *m.backup.Spec.Suspend, !secured)
 			checkNodePod(t, m.nodes.Spec.Template.Spec)
 		})
 	}
@@ -100,16 +115,46 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 		"testdata/3e82f80d/secured.yaml":    securedFile,
 	} {
 		t.Run(released, func(t *testing.T) {
-			checkUpgrade(t, decodeManifest(t, readFile(t, released)), decodeManifest(t, readFile(t, today)))
+			old := readManifest(t, released)
+			if today != hostAgentsFile {
+				trustPrivateIPv6(old)
+			}
+			checkUpgrade(t, old, readManifest(t, today))
 		})
+	}
+}
+
+// After an upgrade with --reuse-values, the new values are absent. They then act like their defaults, and no further
+// network is trusted.
+func TestUpgradeWithReusedValues(t *testing.T) {
+	checkUpgrade(t, readManifest(t, "testdata/3e82f80d/secured.yaml"), readManifest(t, reusedFile))
+
+	reused := readManifest(t, reusedFile)
+	trustPrivateIPv6(reused)
+	wantEqual(t, "objects", reused, readManifest(t, securedFile))
+}
+
+// trustPrivateIPv6 gives the pods that have the released default of `trust` today's default.
+func trustPrivateIPv6(m manifest) {
+	for _, pod := range m.pods() {
+		for i, variable := range pod.Containers[0].Env {
+			if variable.Name == "RINGKV_TRUST" && variable.Value == releasedTrust {
+				pod.Containers[0].Env[i].Value += "," + privateIPv6
+			}
+		}
 	}
 }
 
 // An upgrade with --reset-then-reuse-values takes today's defaults for all values that the user hasn't set.
 func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 	today := flatValues(t, "../chart/values.yaml")
-	for name, want := range flatValues(t, "testdata/3e82f80d/values.yaml") {
+	released := flatValues(t, "testdata/3e82f80d/values.yaml")
+	released[".trust"] = strings.Replace(released[".trust"], releasedTrust, releasedTrust+","+privateIPv6, 1)
+	for name, want := range released {
 		wantEqual(t, "default of "+name, today[name], want)
+	}
+	if !bytes.Contains(readFile(t, "../docs/versions.md"), []byte(privateIPv6)) {
+		t.Errorf("versions.md doesn't say that an upgrade trusts %s", privateIPv6)
 	}
 }
 
@@ -134,7 +179,35 @@ func flatValues(t *testing.T, file string) map[string]string {
 	return flat
 }
 
+// addIntendedChanges adds to a released manifest what an upgrade is meant to change, of all that checkUpgrade compares.
+// Kubernetes lets each of these fields change.
+func addIntendedChanges(released *manifest) {
+	gateway := &released.gateways.Spec.Template.Spec
+	gateway.Volumes = append(gateway.Volumes,
+		core.Volume{Name: "tmp", VolumeSource: core.VolumeSource{EmptyDir: &core.EmptyDirVolumeSource{}}})
+	gateway.Containers[0].VolumeMounts = append(gateway.Containers[0].VolumeMounts,
+		core.VolumeMount{Name: "tmp", MountPath: "/tmp"})
+	gateway.Affinity = &core.Affinity{PodAntiAffinity: &core.PodAntiAffinity{
+		PreferredDuringSchedulingIgnoredDuringExecution: []core.WeightedPodAffinityTerm{{
+			Weight: 100,
+			PodAffinityTerm: core.PodAffinityTerm{
+				TopologyKey:   core.LabelHostname,
+				LabelSelector: released.gateways.Spec.Selector,
+			},
+		}},
+	}}
+
+	tcp := "tcp"
+	released.services["ringkv-node"].Spec.Ports[0].AppProtocol = &tcp
+	for name, component := range map[string]string{"ringkv-node": "node", "ringkv": "gateway"} {
+		service := released.services[name]
+		service.Labels = map[string]string{"app.kubernetes.io/name": "ringkv", "app.kubernetes.io/component": component}
+		released.services[name] = service
+	}
+}
+
 func checkUpgrade(t *testing.T, released, m manifest) {
+	addIntendedChanges(&released)
 	for app, old := range released.pods() {
 		pod, ok := m.pods()[app]
 		if !ok {
@@ -148,6 +221,8 @@ func checkUpgrade(t *testing.T, released, m manifest) {
 		wantEqual(t, "volumes of "+app, pod.Volumes, old.Volumes)
 		wantEqual(t, "affinity of "+app, pod.Affinity, old.Affinity)
 		wantEqual(t, "user of "+app, *pod.SecurityContext.RunAsUser, *old.SecurityContext.RunAsUser)
+		wantEqual(t, "group of the volumes of "+app, *pod.SecurityContext.FSGroup, 65532)
+		wantEqual(t, app+" gets a token of Kubernetes", *pod.AutomountServiceAccountToken, false)
 		pod.Containers[0].Env, old.Containers[0].Env = nil, nil
 		wantEqual(t, "container of "+app, pod.Containers[0].String(), old.Containers[0].String())
 	}

@@ -19,14 +19,19 @@ type manifest struct {
 	nodes    apps.StatefulSet
 	gateways apps.Deployment
 	backup   batch.CronJob
-	services map[string]core.ServiceSpec               // by name
+	services map[string]core.Service                   // by name
+	accounts map[string]core.ServiceAccount            // by name
 	budgets  map[string]policy.PodDisruptionBudgetSpec // by name
 }
 
 // decodeManifest fails the test on unknown kinds, and on unknown or repeated fields.
 func decodeManifest(t *testing.T, text []byte) manifest {
 	t.Helper()
-	m := manifest{services: map[string]core.ServiceSpec{}, budgets: map[string]policy.PodDisruptionBudgetSpec{}}
+	m := manifest{
+		services: map[string]core.Service{},
+		accounts: map[string]core.ServiceAccount{},
+		budgets:  map[string]policy.PodDisruptionBudgetSpec{},
+	}
 	for object := range bytes.SplitSeq(text, []byte("\n---\n")) {
 		var head struct{ APIVersion, Kind string }
 		err := yaml.Unmarshal(object, &head)
@@ -40,7 +45,11 @@ func decodeManifest(t *testing.T, text []byte) manifest {
 		case "v1 Service":
 			var service core.Service
 			err = yaml.UnmarshalStrict(object, &service)
-			m.services[service.Name] = service.Spec
+			m.services[service.Name] = service
+		case "v1 ServiceAccount":
+			var account core.ServiceAccount
+			err = yaml.UnmarshalStrict(object, &account)
+			m.accounts[account.Name] = account
 		case "policy/v1 PodDisruptionBudget":
 			var budget policy.PodDisruptionBudget
 			err = yaml.UnmarshalStrict(object, &budget)
@@ -55,12 +64,20 @@ func decodeManifest(t *testing.T, text []byte) manifest {
 	return m
 }
 
+func readManifest(t *testing.T, path string) manifest {
+	t.Helper()
+	return decodeManifest(t, readFile(t, path))
+}
+
+// templates returns the pod templates of all workloads.
+func (m manifest) templates() []core.PodTemplateSpec {
+	return []core.PodTemplateSpec{m.nodes.Spec.Template, m.gateways.Spec.Template, m.backup.Spec.JobTemplate.Spec.Template}
+}
+
 // pods returns the pods of nodes, gateways and backups by their label app.
 func (m manifest) pods() map[string]core.PodSpec {
 	pods := map[string]core.PodSpec{}
-	for _, pod := range []core.PodTemplateSpec{
-		m.nodes.Spec.Template, m.gateways.Spec.Template, m.backup.Spec.JobTemplate.Spec.Template,
-	} {
+	for _, pod := range m.templates() {
 		pods[pod.Labels["app"]] = pod.Spec
 	}
 	return pods

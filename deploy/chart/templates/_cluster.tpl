@@ -17,7 +17,7 @@ Kubernetes expands $(NAMESPACE), so one rendering fits every namespace.
   valueFrom: {fieldRef: {fieldPath: status.hostIP}}
 {{- end }}
 - name: CONSUL_HTTP_ADDR
-  value: {{ if $consul.tls }}https://{{ $host }}:8501{{ else }}{{ $host }}:8500{{ end }}
+  value: {{ if $consul.tls }}https://{{ end }}{{ $host }}:{{ $consul.port | default (empty $consul.tls | ternary 8500 8501) }}
 - name: CONSUL_CACERT
   value: {{ if $consul.tls }}/consul/ca.pem{{ else }}""{{ end }}
 {{- if and $consul.tls (not $consul.hostAgents) }}

@@ -1,5 +1,4 @@
 {{- $backup := .Values.backup -}}
-{{- $command := list "backup" "-keep-days" (toString $backup.keepDays) -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata: {name: ringkv-backup}
@@ -12,32 +11,47 @@ spec:
       backoffLimit: 2
       activeDeadlineSeconds: 43200 # no backup starts while one hangs
       template:
-        metadata:
-          labels: {app: ringkv-backup}
-          annotations: {{ toJson .Values.podAnnotations }}
-        spec:
-          {{- include "ringkv.pod" $backup | nindent 10 }}
-          restartPolicy: Never
-          containers:
-            - name: cli
-              image: {{ .Values.image.registry }}/ringkv/cli:{{ .Values.image.tag }}
-              args: {{ $backup.place | default "s3://BUCKET/FOLDER" | append (concat $command $backup.args) | toJson }}
-              env:
-                - {name: RINGKV_GATEWAY, value: "ringkv:8001"}
-                - {name: RINGKV_TEMPORARY_DIRS, value: /tmp} # /tmp ends with the pod, so it is no place for backups
-                {{- if .Values.consul.acls }}
-                - name: CONSUL_HTTP_TOKEN
-                  valueFrom: {secretKeyRef: {name: {{ quote .Values.consul.secret }}, key: backup-token, optional: true}}
-                {{- end }}
-              envFrom: [{secretRef: {name: {{ quote $backup.secret }}, optional: true}}]
-              {{- include "ringkv.container" $backup | nindent 14 }}
-              volumeMounts:
-                - {name: tmp, mountPath: /tmp} # the backup is first written here
-                {{- if $backup.claim }}
-                - {name: backups, mountPath: /backups}
-                {{- end }}
-          volumes:
-            - {name: tmp, emptyDir: {}}
-            {{- with $backup.claim }}
-            - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}
-            {{- end }}
+        {{- include "ringkv.pod" (dict "Values" .Values "name" "backup" "own" (include "ringkv.backupPod" .)) | nindent 8 }}
+
+{{- define "ringkv.backupPod" -}}
+{{- $backup := .Values.backup -}}
+{{- $command := list "backup" "-keep-days" (toString $backup.keepDays) -}}
+{{- $tls := .Values.gateway.tls | default dict -}}
+{{- $mountsCA := and $tls.secretName (not $tls.publicCA) -}}
+spec:
+  restartPolicy: Never
+  containers:
+    - name: cli
+      args: {{ $backup.place | default "s3://BUCKET/FOLDER" | append (concat $command $backup.args) | toJson }}
+      env:
+        - {name: RINGKV_GATEWAY, value: "{{ if $tls.secretName }}https://{{ end }}ringkv:8001"}
+        {{- if $mountsCA }}
+        - {name: CONSUL_CACERT, value: /tls/ca.crt}
+        {{- end }}
+        {{- if and $tls.secretName $tls.serverName }}
+        - {name: CONSUL_TLS_SERVER_NAME, value: {{ quote $tls.serverName }}}
+        {{- end }}
+        - {name: RINGKV_TEMPORARY_DIRS, value: /tmp} # /tmp ends with the pod, so it is no place for backups
+        {{- if .Values.consul.acls }}
+        - name: CONSUL_HTTP_TOKEN
+          valueFrom: {secretKeyRef: {name: {{ quote .Values.consul.secret }}, key: backup-token, optional: true}}
+        {{- end }}
+      envFrom: [{secretRef: {name: {{ quote $backup.secret }}, optional: true}}]
+      volumeMounts:
+        - {name: tmp, mountPath: /tmp} # the backup is first written here
+        {{- if $backup.claim }}
+        - {name: backups, mountPath: /backups}
+        {{- end }}
+        {{- if $mountsCA }}
+        - {name: tls, mountPath: /tls}
+        {{- end }}
+  volumes:
+    - {name: tmp, emptyDir: {}}
+    {{- with $backup.claim }}
+    - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}
+    {{- end }}
+    {{- if $mountsCA }}
+    - name: tls # the job must not get the gateways' private key
+      secret: {secretName: {{ quote $tls.secretName }}, items: [{key: ca.crt, path: ca.crt}]}
+    {{- end }}
+{{- end }}

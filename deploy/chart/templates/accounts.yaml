@@ -1,0 +1,11 @@
+{{- range $name := list "node" "gateway" "backup" }}
+{{- $workload := get $.Values $name }}
+{{- if ($workload.serviceAccount).create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ ($workload.pod).serviceAccountName | default (print "ringkv-" $name) | quote }}
+  annotations: {{ $workload.serviceAccount.annotations | default dict | toJson }}
+{{- end }}
+{{- end }}

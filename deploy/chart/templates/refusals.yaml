@@ -1,0 +1,7 @@
+{{- /* These combinations would be ignored without a word. The schema could refuse them, but not say why. */ -}}
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail "'enabled' is false, but only a parent chart can leave out ringkv: give the dependency `condition: ringkv.enabled`" }}
+{{- end }}
+{{- if and .Values.node.strictZones (hasKey (.Values.node.pod | default dict) "topologySpreadConstraints") }}
+{{- fail "'node.strictZones' has no effect, since node.pod.topologySpreadConstraints replaces the chart's: set only one" }}
+{{- end }}
