@@ -119,6 +119,8 @@ func (f *Facts) adviseOnOutsiders(s *Status) {
 				"number of replicas\" in the manual", s.Wanted), "%s is left out, as it was started with -replicas %d", m.ID, m.Replicas)
 		case row.Report != nil && row.Failure != "":
 			s.addFailure(m.ID, row.Failure)
+		case m.CheckUnanswered && !m.Silent:
+			s.addUnansweredCheck(m)
 		case row.Reason == reasonSilent:
 			s.add("check its firewall and its -advertise", "%s wants to join, and this gateway can't reach it", m.ID)
 		}

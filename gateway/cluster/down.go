@@ -33,6 +33,12 @@ func (f *Facts) adviseOnDown(s *Status) {
 			return
 		}
 		if f.Copies.Answered[n.ID] {
+			if i := slices.IndexFunc(f.View.Members(), func(m placement.Member) bool {
+				return m.ID == n.ID && m.CheckUnanswered
+			}); i >= 0 {
+				s.addUnansweredCheck(f.View.Members()[i])
+				return
+			}
 			s.Todo = append(s.Todo,
 				Todo{n.ID + " answers, and fails a check", checks})
 			return
@@ -83,13 +89,31 @@ func (f *Facts) adviseOnDown(s *Status) {
 		}
 	}
 	// A fixed list of nodes can't be changed. And outdated data may bring a quorum back without a removal.
-	if f.View.Document().Nodes[0].Disk != "" && (!noQuorum || len(outdated) == 0) {
+	if f.View.Document().Nodes[0].Disk != "" && (!noQuorum || len(outdated) == 0) && !f.isCutOff() {
 		for i := range todo {
 			todo[i].Do += f.removalAdvice(gone, noQuorum, s.RoomLacking > 0)
 		}
 	}
 	stopped := slices.DeleteFunc(gone, func(id string) bool { return f.Reports[id] != nil })
 	s.Todo = slices.Insert(s.Todo, 0, slices.Concat(todo, succeeded, f.adviseOnOutdated(outdated, stopped))...)
+}
+
+// isCutOff reports whether no node answers this gateway although some pass their checks. It then can't tell whether any
+// disk is lost.
+func (f *Facts) isCutOff() bool {
+	doc, passes := f.View.Document(), false
+	for _, m := range f.View.Members() {
+		if f.Copies.Answered[m.ID] {
+			return false
+		}
+		passes = passes || !m.Failing && doc.Has(m.ID, m.Disk)
+	}
+	return passes
+}
+
+// addUnansweredCheck adds that Consul can't reach a node that runs.
+func (s *Status) addUnansweredCheck(m placement.Member) {
+	s.add(placement.CheckAdvice, "Consul's health check can't reach %s at %s", m.ID, printable(m.Addr))
 }
 
 // removalAdvice says how to remove lost nodes from the cluster.

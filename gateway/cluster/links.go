@@ -45,9 +45,12 @@ func (f *Facts) adviseOnLinks(s *Status) {
 			s.add("correct what the node names, or use another gateway", "%s refuses this gateway (%s)", id, words)
 		}
 	}
+	open := "open the firewall and the routes from this gateway to the node, or use another gateway"
+	if f.isCutOff() {
+		open += ". If this gateway belongs to a second installation, give that its own -service"
+	}
 	for _, id := range slices.Sorted(maps.Keys(f.Unreached)) {
-		s.add("open the firewall and the routes from this gateway to the node, or use another gateway",
-			"%s runs, but this gateway can't reach it (%s)", id, printable(f.Unreached[id]))
+		s.add(open, "%s runs, but this gateway can't reach it (%s)", id, printable(f.Unreached[id]))
 	}
 }
 

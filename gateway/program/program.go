@@ -108,6 +108,7 @@ type Program struct {
 type LocalNode struct {
 	ID, Disk string
 	HasData  bool
+	Holder   membership.HolderMemory
 }
 
 // New returns the Program of a gateway on the machine of ctx. It binds the port first, since that is the likeliest
@@ -206,7 +207,7 @@ func (p *Program) End(err *error) {
 // of clients. memory may be nil. For single, see settings.NewConsul.
 func (p *Program) Follow(ctx context.Context, memory membership.Memory, single bool) (err error) {
 	opt := membership.Options{Service: p.Service, Replicas: p.Replicas, Memory: memory,
-		ID: p.Node.ID, Disk: p.Node.Disk, HasData: p.Node.HasData,
+		ID: p.Node.ID, Disk: p.Node.Disk, HasData: p.Node.HasData, Holder: p.Node.Holder,
 		Log: p.Log, Metrics: p.Metrics, Broken: p.Pool.Silent, Lag: p.Pool.Lag}
 	if !p.isNode {
 		opt.RoutineEvery = membership.GatewayRoutine

@@ -14,7 +14,7 @@
 //   - An agent whose token is gone calls a dead node passing for ever.
 //
 // If Consul is silent, what is known stays, and a node learns the rest from the other nodes: see roster.go. A node
-// that runs twice serves once: see double.go.
+// that runs twice serves once: see double.go. An ID stays with the disk that has it: see namesake.go.
 //
 // The price: if too few nodes of a key pass, its requests try nodes that may be dead.
 //

@@ -32,6 +32,11 @@ type Documents struct {
 	problem atomic.Pointer[error]
 	rivals  atomic.Pointer[[]placement.Member] // the nodes that have last contested this program's cluster
 
+	answered     chan struct{} // closed once Consul's first answer is taken in
+	noteAnswered func()        // closes answered, once
+	// postpones reports whether a document must not be saved yet; may be nil.
+	postpones func(*placement.Document) bool
+
 	refused, unsavable prometheus.Counter
 
 	mu      sync.Mutex          // guards the rest, and orders the documents from Consul and from other nodes
@@ -42,7 +47,8 @@ type Documents struct {
 
 // newDocuments loads what Memory holds and returns Documents that knows it from the start.
 func newDocuments(o Options) (*Documents, error) {
-	w := &Documents{o: o, follower: o.follower("the placement")}
+	w := &Documents{o: o, follower: o.follower("the placement"), answered: make(chan struct{})}
+	w.noteAnswered = sync.OnceFunc(func() { close(w.answered) })
 	w.kind = "placement"
 	counter := func(name, help string) prometheus.Counter {
 		return promauto.With(o.Metrics).NewCounter(prometheus.CounterOpts{
@@ -79,9 +85,14 @@ func (w *Documents) Err() error {
 // confirmed notes that Consul has answered.
 func (w *Documents) confirmed() {
 	w.Touch()
+	w.saveAgain()
+}
+
+// saveAgain makes up for a save that has failed or was postponed.
+func (w *Documents) saveAgain() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.save() // retries a save that failed
+	w.save()
 }
 
 // take publishes what follows from the value of the key, nil if it doesn't exist.
@@ -182,7 +193,7 @@ func (w *Documents) report(err error) {
 // save writes the latest document to disk. After an error, each answer from Consul tries again. The
 // document is used meanwhile, because the disk may still serve reads.
 func (w *Documents) save() {
-	if w.unsaved == nil || w.o.Memory == nil {
+	if w.unsaved == nil || w.o.Memory == nil || w.postpones != nil && w.postpones(w.unsaved) {
 		return
 	}
 	if err := w.o.Memory.Save(w.unsaved); err != nil {

@@ -59,6 +59,7 @@ type guard struct {
 	doubt   atomic.Pointer[error] // why the node isn't cleared although Consul has answered
 	cleared chan struct{}         // see Source.Cleared
 	clear   func()                // closes cleared, once
+	claim   claim
 
 	mu    sync.Mutex         // guards heard
 	heard []placement.Member // other addresses at which peers have reached this node since the last search
@@ -67,6 +68,9 @@ type guard struct {
 func newGuard(s *Source) *guard {
 	g := &guard{source: s, cleared: make(chan struct{})}
 	g.clear = sync.OnceFunc(func() { close(g.cleared) })
+	if s.o.Holder != nil {
+		g.claim.heldAt = s.o.Holder.Holder()
+	}
 	g.rank.Store(unclearedRank + uint64(time.Now().UnixNano()))
 	return g
 }
@@ -101,12 +105,12 @@ func (g *guard) waits() error {
 	return nil
 }
 
-// run searches until ctx is done, or until it finds an earlier process.
+// run searches until ctx is done, or until it finds an earlier process or the holder of the ID.
 func (g *guard) run(ctx context.Context) error {
 	s := g.source
 	for changed := s.Members.Subscribe(); ctx.Err() == nil; {
 		pause := probeEvery
-		if s.Rank() >= unclearedRank {
+		if s.Rank() >= unclearedRank && !g.claim.refused {
 			pause = clearEvery
 		}
 		if s.Members.Snapshot() != nil {
@@ -153,15 +157,25 @@ func (g *guard) search(ctx context.Context) error {
 				"there too, stop this one", m.ID, m.Addr)
 		}
 	}
+	cleared := own < unclearedRank
+	if !cleared && !g.hearsOfPlacement(ctx) {
+		return nil
+	}
+	conflict := g.checkID(ctx, cleared)
+	g.claim.refused = conflict != nil
+	doubt = cmp.Or(conflict, doubt)
 	switch {
-	case own < unclearedRank || ctx.Err() != nil:
+	case ctx.Err() != nil:
+	case cleared:
+		return conflict
 	case doubt != nil: // after a move, this ends with the peers' next probe
-		if g.doubt.Swap(&doubt) == nil {
+		if before := g.doubt.Swap(&doubt); before == nil || (*before).Error() != doubt.Error() {
 			s.log.Warn("not registering in Consul yet", "reason", doubt)
 		}
 	default:
 		g.doubt.Store(nil)
 		g.rank.Store(uint64(time.Now().UnixNano()))
+		s.consul.saveAgain()
 		g.clear()
 		poll.Wake(s.rebuild)
 	}

@@ -59,6 +59,7 @@ type Nodes struct {
 	known   map[string]*node
 	last    *Registrations     // what Consul said last
 	foreign []placement.Member // running nodes of other clusters
+	holders map[string]*holder // by ID, the nodes of the placement that have a registered namesake
 	turn    int                // counts the calls of probeSuspects
 	ignored string             // the last log message about invalid registrations
 
@@ -168,10 +169,11 @@ func (n *Nodes) separateLocked() (own []Entry) {
 
 func (n *Nodes) takeLocked() {
 	entries, doubles := splitDoubles(n.separateLocked())
+	entries, namesakes := n.dropNamesakesLocked(entries)
 	members, ignored := newest(entries)
-	n.reportLocked(append(ignored, n.last.Skipped...))
+	n.reportLocked(slices.Concat(namesakes, ignored, n.last.Skipped))
 	for _, k := range n.known {
-		k.Unlisted, k.Failing = true, true
+		k.Unlisted, k.Failing, k.CheckUnanswered = true, true, false
 	}
 	for _, m := range members {
 		k, moved := n.known[m.ID], ""
@@ -216,6 +218,9 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 		}
 		k.lastSigns = now
 	}
+	for _, id := range slices.Sorted(maps.Keys(n.holders)) {
+		asked = append(asked, n.holders[id].places...)
+	}
 	n.mu.Unlock()
 	if len(asked) == 0 {
 		return
@@ -234,6 +239,7 @@ func (n *Nodes) probeSuspects(ctx context.Context) {
 			n.heardLocked(k, errs[i])
 		}
 	}
+	n.heardOfHoldersLocked(asked, errs)
 	n.publishLocked()
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -30,8 +31,10 @@ type Options struct {
 	HasData  bool
 	// Peers lets a node in Consul learn from the others, and find a double of itself; nil in a gateway. Addr is the
 	// address that the node registers.
-	Peers   *Peers
-	Addr    string
+	Peers *Peers
+	Addr  string
+	// Holder remembers that another node has the local node's ID; may be nil.
+	Holder  HolderMemory
 	Log     *slog.Logger
 	Metrics prometheus.Registerer // where metrics are registered; may be nil
 	Random  func() float64        // source of jitter in [0,1); default: math/rand/v2
@@ -115,6 +118,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 	s.consul, s.nodes, nodes.cluster = documents, nodes, documents.Snapshot
 	if o.Peers != nil {
 		s.guard, nodes.probeNew = newGuard(s), true
+		documents.postpones = s.guard.mayBeNamesake
 		s.parts = append(s.parts, s.guard.run, s.followPeers)
 	}
 	s.Trouble = func() error { return cmp.Or(asked.Trouble(), documents.Trouble()) }
@@ -130,6 +134,7 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 				conflict, _ := errors.AsType[*Conflict](documents.Err())
 				s.setConflict(&s.displaced, conflict)
 				nodes.takeAgain()
+				documents.noteAnswered()
 			}
 			return follow(ctx, documents.follower, document, taken, documents.confirmed)
 		},
@@ -172,7 +177,8 @@ func (s *Source) Age() time.Duration {
 	return time.Since(oldest)
 }
 
-// Run follows the nodes until ctx is done, and returns nil then. In a node it may end earlier, with a *DoubleError.
+// Run follows the nodes until ctx is done, and returns nil then. In a node it may end earlier: with a *DoubleError, or
+// because the placement's disk has come back for the node's ID.
 func (s *Source) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, part := range s.parts {
@@ -288,6 +294,10 @@ func (s *Source) Waits() string {
 	case view == nil:
 		return s.waitsForPlacement()
 	case !slices.ContainsFunc(view.Members(), func(m placement.Member) bool { return !m.Silent }):
+		if i := slices.IndexFunc(view.Members(), func(m placement.Member) bool { return !m.Failing }); i >= 0 {
+			return fmt.Sprintf("no node answers, although Consul lists running ones in the service %s, as at %s: check the "+
+				"firewalls. If this is a second installation, give it its own -service", s.o.Service, view.Members()[i].Addr)
+		}
 		return "no node answers: look at the nodes, and at their checks in Consul"
 	}
 	return ""

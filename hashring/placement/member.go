@@ -27,9 +27,15 @@ type Member struct {
 	// Failing says that Consul doesn't recommend the node: one of its checks fails, whoever made
 	// that check, or the node isn't registered any more.
 	Failing bool
+	// CheckUnanswered says that Consul gets the node's heartbeats, and no response to its own HTTP check. That is also so
+	// for a moment after the node has registered, and for some seconds after it has died.
+	CheckUnanswered bool
 	// Silent says that the node itself gives no answer, or one that it isn't well.
 	Silent bool
 }
+
+// CheckAdvice says what to do about a Member with CheckUnanswered.
+const CheckAdvice = "if that lasts, let Consul connect to the node's port (firewall, NetworkPolicy), or correct -advertise"
 
 // Passing reports whether requests should go to the node first.
 func (m *Member) Passing() bool { return !m.Failing && !m.Silent }

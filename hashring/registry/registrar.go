@@ -172,6 +172,9 @@ func (r *Registrar) takeOut(ctx context.Context, forGood bool) error {
 	if err != nil || have == nil {
 		return err
 	}
+	if have.Meta["disk"] != r.desired.Meta["disk"] { // another node with this ID has overwritten the registration
+		return nil
+	}
 	r.takenOut.Store(true)
 	err = r.agent.UpdateTTL(ctx, r.desired.ttlCheckID(), api.HealthCritical, endedText)
 	if shared(id, checks) && !forGood {

@@ -18,7 +18,8 @@ import (
 // join sets up cluster membership: it follows Consul, registers this node, and creates the
 // placement controller. With a fixed list of -nodes, it only follows that list.
 func (n *node) join(ctx context.Context) error {
-	n.Node = program.LocalNode{ID: n.storage.id, Disk: n.storage.diskID, HasData: store.HasSlots(n.storage)}
+	n.Node = program.LocalNode{ID: n.storage.id, Disk: n.storage.diskID, HasData: store.HasSlots(n.storage),
+		Holder: n.holderFile()}
 	if err := n.Follow(ctx, n.storage.memory(), true); err != nil || n.Consul == nil {
 		return err
 	}
@@ -55,8 +56,13 @@ func (n *node) join(ctx context.Context) error {
 		standsBy = n.storage.diskID
 	}
 	if other := findDouble(ctx, id, self.Addr, standsBy, membership.NewNodesQuery(client, n.Service),
-		membership.NewHTTPProbe(), n.Log); other != nil {
+		membership.NewHTTPProbe(), n.Log); other != nil && !n.startsBeside(ctx, *other) {
 		n.noteOriginal(*other)
+		if other.Disk != n.storage.diskID && !n.Node.HasData {
+			return fmt.Errorf("another process serves as node %s at %s, in the service %s. If this is a second installation, "+
+				"give it its own -service. Otherwise give this node its own -id and -data, or stop that one, and start this "+
+				"one with an empty -data", id, other.Addr, n.Service)
+		}
 		return fmt.Errorf("another process serves as node %s at %s: stop that one first, "+
 			"or give this one its own -id and -data (a copied -data has this id)", id, other.Addr)
 	}

@@ -26,6 +26,9 @@ func (n *node) outOfSync() string {
 	if view == nil || !ok {
 		return "this node has not seen a placement yet"
 	}
+	if why := n.unansweredCheck(view); why != "" && !view.Document().Has(n.storage.id, n.storage.placementDisk(n.cfg)) {
+		return why
+	}
 	return cmp.Or(syncProblem(view, n.storage.id, n.storage.placementDisk(n.cfg), progress, time.Since(n.Started)),
 		n.whyUnusable(),
 		conditionProblem(n.replica.Condition(), n.replica.Vouched(), n.Clock.Now()))

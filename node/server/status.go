@@ -170,6 +170,9 @@ func (n *node) health() httpapi.HealthPage {
 		page.Lines = append(page.Lines, "leaving for good: /status says how far it is")
 	}
 	page.OwnLines = append(page.Lines[:1:1], page.Lines[2:]...) // without the ring
+	if why := n.unansweredCheck(view); why != "" {
+		page.Lines = append(page.Lines, why)
+	}
 	switch failure := n.failure.Load(); {
 	case n.Draining.Load():
 		page.State, page.Reason = httpapi.Draining, "this node is shutting down"
@@ -181,6 +184,19 @@ func (n *node) health() httpapi.HealthPage {
 		page.Waits = cmp.Or(n.displaced(), n.Source.Waits())
 	}
 	return page
+}
+
+// unansweredCheck says that Consul can't reach this node; empty if it can. view may be nil.
+func (n *node) unansweredCheck(view *placement.View) string {
+	if view == nil {
+		return ""
+	}
+	for _, m := range view.Members() {
+		if m.CheckUnanswered && m.ID == n.storage.id && m.Disk == n.storage.diskID {
+			return "Consul's health check can't reach this node at " + m.Addr + ": " + placement.CheckAdvice
+		}
+	}
+	return ""
 }
 
 // status is what /status shows.

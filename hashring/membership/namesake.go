@@ -1,0 +1,188 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
+)
+
+// This file keeps a node from taking an ID that is in use. The holder of an ID is the disk that the placement has for
+// it. A namesake is a node with that ID and another disk: it replaces a lost disk, or belongs to a second installation.
+// Only the holder's signs of life tell the two apart.
+//
+// A namesake doesn't register while the holder may run, since one agent keeps only one registration of an ID. Once it
+// has seen the holder run, it remembers that, or it would take the ID during the holder's next restart. holder.go has
+// what other programs do if a namesake registers all the same.
+
+const (
+	// provenAfter is how long a holder that gives no answer must pass its checks to count as running. Consul takes up to
+	// a minute to notice a dead agent.
+	provenAfter = 2 * time.Minute
+	// maxWitnesses is how many nodes a namesake probes to learn whether it reaches the cluster.
+	maxWitnesses = 8
+)
+
+const adviceForSecondInstallation = "If this is a second installation, give it its own -service and an empty -data"
+
+// A HolderMemory keeps, over restarts, that the node has seen another one run under its ID.
+type HolderMemory interface {
+	// Holder returns the address of that other node, or "" if there was none.
+	Holder() string
+	// NoteHolder sets that address. An empty one says that the ID is free again.
+	NoteHolder(addr string)
+}
+
+// A claim is what a guard has seen of the holder of its node's ID. Only guard.run uses it.
+type claim struct {
+	heldAt       string    // the address at which the holder was seen to run
+	refused      bool      // the last look has found a conflict
+	wasAbsent    bool      // an earlier look found no heartbeat of the holder
+	passingSince time.Time // since when the holder passes its checks; zero while it doesn't
+}
+
+// holderOf returns the disk that has an ID in doc, even if it was evicted. doc may be nil.
+func holderOf(doc *placement.Document, id string) (disk string, found bool) {
+	if doc == nil {
+		return "", false
+	}
+	identities := doc.Identities(id)
+	if len(identities) == 0 || doc.Departed(identities[0]) {
+		return "", false
+	}
+	disk = identities[0][min(len(id)+1, len(identities[0])):]
+	return disk, disk != ""
+}
+
+// hearsOfPlacement reports whether the query for the placement has had a result. It waits a moment for that.
+func (g *guard) hearsOfPlacement(ctx context.Context) bool {
+	documents := g.source.consul
+	poll.Await(ctx, clearEvery, documents.answered)
+	select {
+	case <-documents.answered:
+		return true
+	default:
+		return documents.Trouble() != nil
+	}
+}
+
+// checkID returns why the node must not register under its ID, or nil. A node that is cleared yields only to proof.
+func (g *guard) checkID(ctx context.Context, cleared bool) error {
+	s := g.source
+	doc, entries := s.Documents.Snapshot(), s.nodes.entries()
+	disk, isHeld := holderOf(doc, s.o.ID)
+	switch {
+	case doc != nil && s.Displaced() == nil && (!isHeld || disk == s.o.Disk):
+		g.noteHolder("")
+		return nil
+	case g.claim.heldAt != "":
+		return g.idInUse(g.claim.heldAt)
+	case doc == nil || s.Displaced() != nil: // no placement decides, so the earlier registration does
+		i := slices.IndexFunc(entries, func(e Entry) bool { return g.isNamesake(e) && e.beats && !e.Failing })
+		if cleared || i < 0 {
+			return nil
+		}
+		return g.idInUse(entries[i].Addr)
+	}
+	if addr := g.findHolder(ctx, disk, entries); addr != "" {
+		if !g.hasOwnData() { // a replaced disk may be needed again, if its successor is lost
+			g.noteHolder(addr)
+		}
+		return g.idInUse(addr)
+	}
+	if cleared {
+		return nil
+	}
+	return g.checkReach(ctx, doc, entries)
+}
+
+// isNamesake reports whether e is the registration of another process with the local node's ID and another disk.
+func (g *guard) isNamesake(e Entry) bool {
+	o := &g.source.o
+	return e.ID == o.ID && e.Disk != o.Disk && e.Addr != o.Addr
+}
+
+// findHolder returns the address at which the holder runs for certain, or "": it answers, has begun to send heartbeats,
+// or has passed its checks for long. A heartbeat alone proves nothing, since it outlasts its process.
+func (g *guard) findHolder(ctx context.Context, disk string, entries []Entry) string {
+	s, c := g.source, &g.claim
+	i := slices.IndexFunc(entries, func(e Entry) bool { return g.isNamesake(e) && e.Disk == disk && e.beats })
+	if i < 0 || entries[i].Failing {
+		c.passingSince = time.Time{}
+	} else if c.passingSince.IsZero() {
+		c.passingSince = time.Now()
+	}
+	hasPassedLong := !c.passingSince.IsZero() && time.Since(c.passingSince) >= provenAfter && s.Trouble() == nil
+	if i >= 0 && (c.wasAbsent || hasPassedLong) {
+		return entries[i].Addr
+	}
+	c.wasAbsent = i < 0
+	asked := slices.DeleteFunc(s.nodes.registrations(s.o.ID, disk), func(m placement.Member) bool { return m.Addr == s.o.Addr })
+	if i := slices.Index(probeAll(ctx, asked, s.nodes.probe, s.nodes.allowForLag(probeTimeout)), nil); i >= 0 {
+		return asked[i].Addr
+	}
+	return ""
+}
+
+// checkReach returns an error if nodes of the placement send heartbeats, and none of them answers. The holder's silence
+// then says nothing, and the local node couldn't join anyway.
+func (g *guard) checkReach(ctx context.Context, doc *placement.Document, entries []Entry) error {
+	s := g.source
+	var running []placement.Member
+	for _, e := range entries {
+		if e.beats && e.Addr != s.o.Addr && doc.Has(e.ID, e.Disk) && len(running) < maxWitnesses {
+			running = append(running, e.Member)
+		}
+	}
+	if len(running) == 0 || slices.Contains(probeAll(ctx, running, s.nodes.probe, s.nodes.allowForLag(probeTimeout)), nil) {
+		return nil
+	}
+	return fmt.Errorf("another node has the ID %s in the service %s, and its cluster is out of reach, as at %s. %s. "+
+		"If it replaces a lost disk, check the firewalls", s.o.ID, s.o.Service, running[0].Addr, adviceForSecondInstallation)
+}
+
+// hasOwnData reports whether the node's disk is or was part of a cluster, so that no advice may empty it.
+func (g *guard) hasOwnData() bool {
+	s := g.source
+	if doc := s.Documents.Snapshot(); doc != nil {
+		return doc.Knows(placement.Identity(s.o.ID, s.o.Disk))
+	}
+	return s.o.HasData
+}
+
+func (g *guard) idInUse(addr string) error {
+	o := &g.source.o
+	if g.hasOwnData() {
+		return fmt.Errorf("another node has the ID %s in the service %s, at %s, with another disk: check -service and -id. "+
+			"To go back to this node's data, stop that node first", o.ID, o.Service, addr)
+	}
+	return fmt.Errorf("another node has the ID %s in the service %s, at %s. %s. To replace that node, stop it, and "+
+		"restart this one with an empty -data", o.ID, o.Service, addr, adviceForSecondInstallation)
+}
+
+func (g *guard) noteHolder(addr string) {
+	if memory := g.source.o.Holder; memory != nil && addr != g.claim.heldAt {
+		memory.NoteHolder(addr)
+	}
+	g.claim.heldAt = addr
+}
+
+// mayBeNamesake reports whether a node that isn't cleared yet may turn out to be a stranger to doc. It must not
+// remember doc then, which would tie its data directory to that cluster.
+func (g *guard) mayBeNamesake(doc *placement.Document) bool {
+	o := &g.source.o
+	return g.rank.Load() >= unclearedRank && !doc.Knows(placement.Identity(o.ID, o.Disk))
+}
+
+// entries returns the registrations that Consul has listed last. They are shared: read only.
+func (n *Nodes) entries() []Entry {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.last == nil {
+		return nil
+	}
+	return n.last.Entries
+}

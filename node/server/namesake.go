@@ -1,0 +1,100 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"strings"
+	"time"
+
+	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
+	"ringkv/node/store/disk"
+)
+
+// This file is a node's part in leaving an ID with the disk that has it: see namesake.go in package membership.
+
+// namesakeName is the file that says that another node was seen to run under this node's ID.
+const namesakeName = "namesake.txt"
+
+// A holderFile is a membership.HolderMemory in the data directory. It holds for one service only.
+type holderFile struct {
+	disk    disk.Disk // nil for the memory engine, which remembers nothing
+	service string
+	log     *slog.Logger
+}
+
+func (n *node) holderFile() holderFile { return holderFile{n.storage.disk, n.Service, n.Log} }
+
+func (f holderFile) prefix() string {
+	return "In the service " + f.service + ", another node has this ID at "
+}
+
+// Holder implements membership.HolderMemory.
+func (f holderFile) Holder() string {
+	if f.disk == nil {
+		return ""
+	}
+	text, err := disk.ReadFile(f.disk, namesakeName, 4<<10)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		f.log.Error("can't read whether another node has this ID", "file", namesakeName, "error", err)
+	}
+	if addr, found := strings.CutPrefix(string(text), f.prefix()); found {
+		return strings.TrimSpace(addr)
+	}
+	return ""
+}
+
+// NoteHolder implements membership.HolderMemory.
+func (f holderFile) NoteHolder(addr string) {
+	var err error
+	switch {
+	case f.disk == nil:
+	case addr == "":
+		err = f.disk.Remove(namesakeName)
+	default:
+		err = disk.WriteFile(f.disk, namesakeName, []byte(f.prefix()+addr+"\n"))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		f.log.Error("can't note whether another node has this ID", "file", namesakeName, "error", err)
+	}
+}
+
+// startsBeside reports whether this node goes on although a process with another disk serves under its ID. It does if
+// the placement has this node's disk. It also does, unregistered, if an earlier run was refused: a supervisor would
+// start it again and again, and its probes can't name the conflict unless it runs.
+func (n *node) startsBeside(ctx context.Context, other placement.Member) bool {
+	if other.Disk == n.storage.diskID {
+		return false
+	}
+	if n.holderFile().Holder() != "" {
+		return true
+	}
+	doc := n.currentPlacement(ctx)
+	if doc == nil {
+		return false
+	}
+	latest := doc.Identities(n.storage.id)
+	if len(latest) == 0 || doc.Departed(latest[0]) {
+		return false
+	}
+	self := placement.Identity(n.storage.id, n.storage.diskID)
+	if latest[0] == placement.Identity(other.ID, other.Disk) && !doc.Knows(self) {
+		n.holderFile().NoteHolder(other.Addr)
+	}
+	return latest[0] == self
+}
+
+// currentPlacement returns the placement in Consul, or else the one that this node remembers. It may be nil.
+func (n *node) currentPlacement(ctx context.Context) *placement.Document {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	value, _, err := membership.NewKeyQuery(n.Consul.Client, membership.Key(n.Service))(ctx, membership.Question{})
+	if err == nil {
+		if doc, err := placement.Parse(value); err == nil {
+			return doc
+		}
+	}
+	return n.Source.Documents.Snapshot()
+}
