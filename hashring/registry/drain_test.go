@@ -38,6 +38,15 @@ func TestDrainDeregistersForGood(t *testing.T) {
 	})
 }
 
+func TestDrainLeavesTheRegistrationOfAnotherDisk(t *testing.T) {
+	registered(t, func(t *testing.T, a *fakeAgent, r *registry.Registrar) {
+		a.set(func() { a.services[self].Meta = map[string]string{"disk": "another"} })
+		if _, err := drain(t, r); err != nil || !a.has(self) {
+			t.Errorf("Drain = %v, and the other node is registered: %v", err, a.has(self))
+		}
+	})
+}
+
 func TestDrainOfWhatTheAgentHasForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newFakeAgent()
