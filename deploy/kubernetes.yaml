@@ -330,4 +330,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 22f8ca9c3b7ff7c3
+# Rendered from deploy/chart by `make chart`. Hash: 330fec9b4b726406

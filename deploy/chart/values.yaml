@@ -24,7 +24,7 @@ consul:
   port: 0
   # Use the agent on each pod's machine in place of `host`. In Consul's chart, that needs client.enabled.
   # Drain a machine before its agent stops for five minutes: the nodes then refuse that machine's gateway.
-  # On IPv6 machines, also set CONSUL_HTTP_ADDR to "[$(HOST)]:8500" in the `env` of nodes and gateways.
+  # On IPv6 machines, also set CONSUL_HTTP_ADDR in the `env` of nodes and gateways, with brackets: "[$(HOST)]:8500".
   hostAgents: false
   # Use HTTPS, with ca.pem from the Secret. For host agents with auto-encrypt, that is the Connect CA.
   tls: false
@@ -50,6 +50,7 @@ podAnnotations:
 podLabels: {}
 
 # These fields override the pods' defaults: runAsUser and fsGroup 65532, runAsNonRoot, and the runtime's seccomp profile.
+# null removes a field, except in a parent chart's values.yaml, where Helm drops it.
 podSecurityContext: {}
 # These fields override the defaults of ringkv's containers: a read-only root, no capabilities, no privilege escalation.
 securityContext: {}

@@ -13,7 +13,9 @@ while read -r value name; do
 	fi
 done <<END
 replicas=5                       replicas
-image.registry=                  /image/registry
+image.registry=                  image.registry
+image.registry=https://example   /image/registry
+image.tag=                       image.tag
 image.tag=1.0+abc                /image/tag
 consul.acl=true                  acl
 consul.tls=yes                   /consul/tls

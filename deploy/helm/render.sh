@@ -9,13 +9,15 @@ trap 'rm -rf "$temporary"' EXIT
 render() {
 	file=$1 header=$2 chart=$3
 	shift 3
-	"$helm" lint --strict --quiet "$chart" "$@"
+	"$helm" lint --strict --quiet --with-subcharts "$chart" "$@"
 	objects=$("$helm" template ringkv "$chart" "$@")
 	printf '%s\n' "$objects" | sed '1d; /^# Source: /d; /^$/d' | cat "$header" - >"$file"
 	sources=$(find chart helm/values helm/parent helm/header.txt helm/render.sh -type f ! -name '.*' | LC_ALL=C sort)
 	hash=$(cat $sources "$file" | sha256sum | cut -c 1-16)
 	echo "# Rendered from deploy/chart by \`make chart\`. Hash: $hash" >>"$file"
 }
+
+"$helm" lint --strict --quiet chart
 
 images=helm/values/images.yaml
 render kubernetes.yaml helm/header.txt chart -f $images -f helm/values/host-agents.yaml

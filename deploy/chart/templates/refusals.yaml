@@ -1,3 +1,9 @@
+{{- /* The schema allows empty values here, so that `helm lint` passes without values. */ -}}
+{{- range $name := list "registry" "tag" }}
+{{- $message := printf "'image.%s' is empty: set it to what `make images REGISTRY=...` prints" $name }}
+{{- $_ := required $message (get $.Values.image $name) }}
+{{- end }}
+
 {{- /* These combinations would be ignored without a word. The schema could refuse them, but not say why. */ -}}
 {{- if eq (toString .Values.enabled) "false" }}
 {{- fail "'enabled' is false, but only a parent chart can leave out ringkv: give the dependency `condition: ringkv.enabled`" }}

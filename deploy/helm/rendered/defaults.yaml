@@ -321,4 +321,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 999a4643f1f2d66a
+# Rendered from deploy/chart by `make chart`. Hash: f5b589ef62a03180

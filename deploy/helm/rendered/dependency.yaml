@@ -439,4 +439,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 2dee945d26600cc1
+# Rendered from deploy/chart by `make chart`. Hash: 8375c35a3110bb53

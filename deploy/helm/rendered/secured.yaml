@@ -332,4 +332,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 48b4c3e7ee73bd43
+# Rendered from deploy/chart by `make chart`. Hash: da4f63deca8ac2cb
