@@ -307,7 +307,8 @@ var variables = []struct{ name, readBy, help string }{
 	{"CONSUL_HTTP_AUTH", "all", "`user:password` for HTTP basic authentication"},
 	{"CONSUL_HTTP_SSL", "all", "`true` connects by HTTPS. ringkv ignores it for its default gateway"},
 	{"CONSUL_HTTP_SSL_VERIFY", "all", "`false` skips the verification of the server's certificate"},
-	{"CONSUL_CACERT", "all", "PEM file with the CA certificate that verifies the server"},
+	{"CONSUL_CACERT", "all", "PEM file with the CA certificate that verifies the server. Nodes and gateways reload " +
+		"it when it changes"},
 	{"CONSUL_CAPATH", "all", "directory of CA certificates that verify the server"},
 	{"CONSUL_TLS_SERVER_NAME", "all", "server name for SNI and for verifying the certificate"},
 	{"CONSUL_CLIENT_CERT", "all", "PEM file with a TLS client certificate. Nodes and gateways reload " +
@@ -342,7 +343,7 @@ var variables = []struct{ name, readBy, help string }{
 		"in the path. The default `auto` is `virtual` at Amazon, Google and Alibaba, and `path` elsewhere"},
 	{"AWS_CA_BUNDLE", "ringkv", "file of CA certificates that are trusted for S3, besides the system's"},
 	{"AWS_DEFAULT_REGION", "ringkv", "default of `AWS_REGION`, if an endpoint is set"},
-	{"AWS_REGION", "ringkv", "region of the S3 bucket. If unset, the service is asked for it"},
+	{"AWS_REGION", "ringkv", "region of the S3 bucket, unless the service names another. If unset, the service is asked for it"},
 	{"AWS_ACCESS_KEY_ID", "ringkv", "access key for S3, unless `-s3-role` is given"},
 	{"AWS_SECRET_ACCESS_KEY", "ringkv", "secret key for `AWS_ACCESS_KEY_ID`"},
 	{"AWS_SESSION_TOKEN", "ringkv", "session token, if `AWS_ACCESS_KEY_ID` is temporary"},

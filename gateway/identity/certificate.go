@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"ringkv/gateway/internal/pemtext"
 )
 
 // reloadInterval is the minimum time between two reads of a Certificate's files for handshakes.
@@ -105,6 +107,9 @@ func (c *Certificate) read() error {
 	text := bytes.Join([][]byte{cert, key}, nil)
 	if bytes.Equal(text, c.text) {
 		return nil
+	}
+	if c.text != nil && pemtext.IsTruncated(cert) {
+		return fmt.Errorf("%s ends within a certificate", c.certFile)
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {

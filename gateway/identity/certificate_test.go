@@ -93,6 +93,15 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		check("without a key", third, 4)
+		f.write(first, first)
+		leaf, err := os.ReadFile(f.cert)
+		if err == nil {
+			err = os.WriteFile(f.cert, append(leaf, leaf[:100]...), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		check("with half a chain", third, 5)
 		if got := shown(t, config, serverName); got != own.Hash {
 			t.Errorf("programs see %s, want the program's own key %s", got, own.Hash)
 		}

@@ -221,6 +221,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		if p.Consul, err = settings.NewConsul(ctx, p.Log, p.Metrics, single); err != nil {
 			return err
 		}
+		p.Go(p.Consul.AvoidLeaderless)
 		if accessOpt.Consul, err = access.NewConsul(p.Consul.Config()); err != nil {
 			return err
 		}

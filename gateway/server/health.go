@@ -44,8 +44,8 @@ func (g *gateway) whyNotServing() string {
 	}
 	why := g.Source.Waits()
 	if why == "" && g.IsUnknown() {
-		return "waiting until Consul lists this gateway, since nodes refuse it until then: its token needs " +
-			"service:write on " + program.GatewayService(g.Service)
+		return "waiting until Consul lists this gateway, since nodes refuse it until then: that takes a " +
+			"leader in Consul, and a token with service:write on " + program.GatewayService(g.Service)
 	}
 	return why
 }

@@ -17,8 +17,11 @@ const (
 
 // detectDeadConnections sets the probes of TCP, and those of HTTP/2, which also pass a load balancer.
 func detectDeadConnections(t *http.Transport) {
-	dialer := net.Dialer{Timeout: dialTimeout, Control: limitRetransmissions,
-		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: quietTime, Interval: quietTime / 4, Count: 4}}
-	t.DialContext = dialer.DialContext
+	t.DialContext = newDialer().DialContext
 	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: quietTime, PingTimeout: quietTime}
+}
+
+func newDialer() *net.Dialer {
+	return &net.Dialer{Timeout: dialTimeout, Control: limitRetransmissions,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: quietTime, Interval: quietTime / 4, Count: 4}}
 }

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -28,8 +29,8 @@ import (
 )
 
 // A Consul is a program's client of its Consul agent, configured by CONSUL_HTTP_ADDR and Consul's
-// other variables. Unlike Consul's own client, it reloads the token and the client certificate, and
-// records ACL denials. Keep Run going while the program runs. It is safe for concurrent use.
+// other variables. Unlike Consul's own client, it reloads the token, the CA and the client certificate, and
+// records ACL denials. Keep Run and AvoidLeaderless going while the program runs. It is safe for concurrent use.
 type Consul struct {
 	*api.Client
 	// Host is the agent's advertised address; empty if the agent didn't answer at start-up.
@@ -37,7 +38,11 @@ type Consul struct {
 	// Certificate is the client certificate in CONSUL_CLIENT_CERT; nil without one.
 	Certificate *identity.Certificate
 
-	tls *tls.Config // TLS settings that present Certificate; nil without one
+	tls     *tls.Config // TLS settings that follow the files of Certificate and of the CA
+	tlsName string      // the name or IP address that the agent's certificate must have
+
+	name    *serverName // nil unless the address is a name that may have several servers
+	servers *serverSet  // nil if name is
 
 	machine   machine.Machine
 	log       *slog.Logger
@@ -60,13 +65,17 @@ type Consul struct {
 func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registerer,
 	single bool) (*Consul, error) {
 	c := &Consul{machine: machine.Of(ctx), log: log, single: single, refused: map[string]string{}}
-	err := cmp.Or(checkAddress(), checkTokenFile(), CheckTLSVariables(), c.loadCertificate())
+	err := cmp.Or(checkAddress(), checkTokenFile(), CheckTLSVariables(), c.loadTLS())
 	config := c.Config()
 	if err == nil {
 		c.Client, err = api.NewClient(config)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
+	}
+	c.tlsName = cmp.Or(c.tls.ServerName, (&url.URL{Host: config.Address}).Hostname())
+	if c.machine.IsOS() {
+		c.chooseServers(ctx, config)
 	}
 	c.transport, c.oneAgent = config.HttpClient.Transport, config.HttpClient.Transport.(*http.Transport).Clone()
 	c.oneAgent.MaxConnsPerHost = 1
@@ -80,22 +89,61 @@ func NewConsul(ctx context.Context, log *slog.Logger, metrics prometheus.Registe
 	return c, c.Run(ctx)
 }
 
-// loadCertificate sets up TLS with a client certificate that is reloaded when its files change.
+// loadTLS sets up TLS with a client certificate and CAs that are reloaded when their files change.
 // Consul's own client reads them only once.
-func (c *Consul) loadCertificate() (err error) {
+func (c *Consul) loadTLS() (err error) {
 	files := api.DefaultConfig().TLSConfig
-	if files.CertFile == "" || files.KeyFile == "" {
-		return nil
+	if files.CertFile != "" && files.KeyFile != "" {
+		if c.Certificate, err = identity.LoadCertificate(files.CertFile, files.KeyFile, c.log); err != nil {
+			return err
+		}
+		files.CertFile, files.KeyFile = "", ""
 	}
-	if c.Certificate, err = identity.LoadCertificate(files.CertFile, files.KeyFile, c.log); err != nil {
-		return err
-	}
-	files.CertFile, files.KeyFile = "", ""
 	if c.tls, err = api.SetupTLSConfig(&files); err != nil {
 		return err
 	}
-	c.tls.GetClientCertificate = c.Certificate.ForClient
+	if c.Certificate != nil {
+		c.tls.GetClientCertificate = c.Certificate.ForClient
+	}
+	if c.tls.RootCAs != nil && !c.tls.InsecureSkipVerify {
+		cas := &authorities{path: cmp.Or(files.CAFile, files.CAPath), log: c.log, pool: c.tls.RootCAs}
+		// RootCAs can't be replaced, so VerifyConnection takes the place of the built-in verification.
+		c.tls.InsecureSkipVerify = true
+		c.tls.VerifyConnection = func(state tls.ConnectionState) error {
+			return cas.verify(state.PeerCertificates, cmp.Or(state.ServerName, c.tlsName)) // an IP address is no ServerName
+		}
+	}
 	return nil
+}
+
+// chooseServers has all connections go through a serverSet, if the address in config may have several servers.
+func (c *Consul) chooseServers(ctx context.Context, config *api.Config) {
+	c.name = newServerName(config)
+	if c.name == nil {
+		return
+	}
+	c.servers = newServerSet(c.name, c.log, c.forgetRefusals)
+	config.Transport.DialContext = c.servers.dial
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	c.servers.checkAtStart(ctx)
+}
+
+// AvoidLeaderless moves the connections of c, and of all clients from Config, away from a server that has no leader,
+// if the address names another one that has. It returns nil, at the latest when ctx is done.
+func (c *Consul) AvoidLeaderless(ctx context.Context) error {
+	if c.servers != nil {
+		defer c.name.transport.CloseIdleConnections()
+		c.servers.run(ctx)
+	}
+	return nil
+}
+
+// forgetRefusals drops the denials of a server that was left. Without a leader, it may have denied a valid token.
+func (c *Consul) forgetRefusals() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.refused)
 }
 
 // Config returns the configuration for another client of the same agent, with connections of its own.
@@ -103,6 +151,9 @@ func (c *Consul) Config() *api.Config {
 	config := api.DefaultConfig()
 	config.Transport.TLSClientConfig = c.tls.Clone()
 	detectDeadConnections(config.Transport)
+	if c.servers != nil {
+		config.Transport.DialContext = c.servers.dial
+	}
 	if m := c.machine; !m.IsOS() { // Consul's client only knows the environment of the process
 		config.Address, config.Token = cmp.Or(m.Getenv(api.HTTPAddrEnvName), "127.0.0.1:8500"), m.Getenv(api.HTTPTokenEnvName)
 		config.Transport.DialContext = m.Network.DialContext
@@ -226,17 +277,24 @@ func CheckTLSVariables() error {
 }
 
 // Token returns the current ACL token. A token file is read on every call, so that tokens can be
-// rotated before they expire. While the file is missing or empty, the last token stays in use.
+// rotated before they expire. While the file is missing, empty or half-written, the last token stays in use.
 func (c *Consul) Token() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.tokenFile != "" {
 		text, err := os.ReadFile(c.tokenFile)
-		if token := strings.TrimSpace(string(text)); err == nil && token != "" {
+		if token := strings.TrimSpace(string(text)); err == nil && token != "" && !isPartOfUUID(token, c.token) {
 			c.token = token
 		}
 	}
 	return c.token
+}
+
+var isUUID = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`).MatchString
+
+// isPartOfUUID reports whether token is only the start of a UUID, though the last token was a whole one.
+func isPartOfUUID(token, last string) bool {
+	return len(token) < len(last) && isUUID(last) && isUUID(token+last[len(token):])
 }
 
 // RoundTrip implements http.RoundTripper. It adds the current token to the request, and records ACL

@@ -128,7 +128,9 @@ func TestATokenFileIsReadAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, tt := range []struct{ text, want string }{{"old", "old"}, {"new\n", "new"}, {"", "new"}} {
+	const first, second = "11111111-aaaa-4aaa-8aaa-111111111111", "22222222-bbbb-4bbb-8bbb-222222222222"
+	for _, tt := range []struct{ text, want string }{{"old", "old"}, {"new\n", "new"}, {"", "new"},
+		{first, first}, {second[:20], first}, {second, second}, {"no-uuid", "no-uuid"}} {
 		write(tt.text)
 		_, _ = c.Agent().Checks() // what it returns doesn't matter
 		if got != tt.want || c.Token() != tt.want {

@@ -71,16 +71,20 @@ func (c *Cluster) moveAFolderBesideStaleRegistrations(t *testing.T) {
 
 // awaitRegistrations waits until all programs pass their checks at other servers than a dead one.
 func (s *consulServers) awaitRegistrations(dead int) {
-	for _, service := range []string{"ringkv-node", "ringkv-gateway"} {
-		load.Eventually(s.t, patience, service+" passes its checks", func() error {
-			entries, _, err := s.client((dead+1)%3).Health().Service(service, "", true, nil)
-			entries = slices.DeleteFunc(entries, func(e *api.ServiceEntry) bool { return e.Node.Address == serverIP(dead) })
-			if err == nil && len(entries) != 3 {
-				err = fmt.Errorf("%d instances pass, want 3", len(entries))
-			}
-			return err
-		})
-	}
+	s.awaitPassing(dead, "ringkv-node", 3)
+	s.awaitPassing(dead, "ringkv-gateway", 3)
+}
+
+// awaitPassing waits until a number of instances of a service pass their checks at other servers than a lost one.
+func (s *consulServers) awaitPassing(lost int, service string, want int) {
+	load.Eventually(s.t, patience, service+" passes its checks", func() error {
+		entries, _, err := s.client((lost+1)%3).Health().Service(service, "", true, nil)
+		entries = slices.DeleteFunc(entries, func(e *api.ServiceEntry) bool { return e.Node.Address == serverIP(lost) })
+		if err == nil && len(entries) != want {
+			err = fmt.Errorf("%d instances pass, want %d", len(entries), want)
+		}
+		return err
+	})
 }
 
 // useKnownToken writes and reads a key at each gateway until stop is called. No request may fail.

@@ -43,6 +43,7 @@
 //	leak*_test.go     no route shows or changes a key that the token may not read or write
 //	oddnames_test.go  names that a newer Consul refuses stop no list, backup or move
 //	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul
+//	leaderless_test.go nodes and gateways leave a Consul server that has no leader
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //
 // `go test` leaves out the tests that call tier.Long, unless -long is set or -run names them.
