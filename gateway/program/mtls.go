@@ -96,6 +96,9 @@ func (p *Program) DialKey(ctx context.Context, addr, key string) (net.Conn, erro
 		return wire.Dial(ctx, addr)
 	}
 	if err := p.Callers.AwaitOwn(ctx); err != nil {
+		if !p.isNode && !p.isCleared() {
+			return nil, errors.New("no node has answered a health check of this gateway yet")
+		}
 		return nil, err
 	}
 	conn, err := wire.Dial(ctx, addr)

@@ -85,8 +85,12 @@ func (s *Source) Rank() uint64 {
 }
 
 // Cleared returns a channel that is closed once the program may register in Consul. A node has to look for a double
-// first, since its registration would lead others to it, and might replace the original's.
+// first, since its registration would lead others to it, and might replace the original's. For a gateway, see
+// reach.go.
 func (s *Source) Cleared() <-chan struct{} {
+	if s.gatewayCleared != nil {
+		return s.gatewayCleared
+	}
 	if s.guard == nil {
 		closed := make(chan struct{})
 		close(closed)
@@ -158,7 +162,7 @@ func (g *guard) search(ctx context.Context) error {
 		}
 	}
 	cleared := own < unclearedRank
-	if !cleared && !g.hearsOfPlacement(ctx) {
+	if !cleared && !s.hearsOfPlacement(ctx) {
 		return nil
 	}
 	conflict := g.checkID(ctx, cleared)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // This file keeps a node from taking an ID that is in use. The holder of an ID is the disk that the placement has for
@@ -18,13 +17,9 @@ import (
 // has seen the holder run, it remembers that, or it would take the ID during the holder's next restart. holder.go has
 // what other programs do if a namesake registers all the same.
 
-const (
-	// provenAfter is how long a holder that gives no answer must pass its checks to count as running. Consul takes up to
-	// a minute to notice a dead agent.
-	provenAfter = 2 * time.Minute
-	// maxWitnesses is how many nodes a namesake probes to learn whether it reaches the cluster.
-	maxWitnesses = 8
-)
+// provenAfter is how long a holder that gives no answer must pass its checks to count as running. Consul takes up to a
+// minute to notice a dead agent.
+const provenAfter = 2 * time.Minute
 
 const adviceForSecondInstallation = "If this is a second installation, give it its own -service and an empty -data"
 
@@ -57,18 +52,6 @@ func holderOf(doc *placement.Document, id string) (disk string, found bool) {
 	return disk, disk != ""
 }
 
-// hearsOfPlacement reports whether the query for the placement has had a result. It waits a moment for that.
-func (g *guard) hearsOfPlacement(ctx context.Context) bool {
-	documents := g.source.consul
-	poll.Await(ctx, clearEvery, documents.answered)
-	select {
-	case <-documents.answered:
-		return true
-	default:
-		return documents.Trouble() != nil
-	}
-}
-
 // checkID returns why the node must not register under its ID, or nil. A node that is cleared yields only to proof.
 func (g *guard) checkID(ctx context.Context, cleared bool) error {
 	s := g.source
@@ -96,7 +79,7 @@ func (g *guard) checkID(ctx context.Context, cleared bool) error {
 	if cleared {
 		return nil
 	}
-	return g.checkReach(ctx, doc, entries)
+	return g.checkReach(ctx)
 }
 
 // isNamesake reports whether e is the registration of another process with the local node's ID and another disk.
@@ -127,21 +110,16 @@ func (g *guard) findHolder(ctx context.Context, disk string, entries []Entry) st
 	return ""
 }
 
-// checkReach returns an error if nodes of the placement send heartbeats, and none of them answers. The holder's silence
-// then says nothing, and the local node couldn't join anyway.
-func (g *guard) checkReach(ctx context.Context, doc *placement.Document, entries []Entry) error {
+// checkReach returns an error if the cluster runs out of reach. The holder's silence then says nothing, and the local
+// node couldn't join anyway.
+func (g *guard) checkReach(ctx context.Context) error {
 	s := g.source
-	var running []placement.Member
-	for _, e := range entries {
-		if e.beats && e.Addr != s.o.Addr && doc.Has(e.ID, e.Disk) && len(running) < maxWitnesses {
-			running = append(running, e.Member)
-		}
-	}
-	if len(running) == 0 || slices.Contains(probeAll(ctx, running, s.nodes.probe, s.nodes.allowForLag(probeTimeout)), nil) {
+	addr := s.runsOutOfReach(ctx)
+	if addr == "" {
 		return nil
 	}
 	return fmt.Errorf("another node has the ID %s in the service %s, and its cluster is out of reach, as at %s. %s. "+
-		"If it replaces a lost disk, check the firewalls", s.o.ID, s.o.Service, running[0].Addr, adviceForSecondInstallation)
+		"If it replaces a lost disk, check the firewalls", s.o.ID, s.o.Service, addr, adviceForSecondInstallation)
 }
 
 // hasOwnData reports whether the node's disk is or was part of a cluster, so that no advice may empty it.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -80,6 +79,8 @@ type Source struct {
 	nodes  *Nodes     // nil for a fixed list
 	guard  *guard     // nil without Options.Peers
 
+	gatewayCleared chan struct{} // see Cleared; nil in a node, and for a fixed list
+
 	rebuild chan struct{} // wakes follow once the guard has cleared the node
 }
 
@@ -120,6 +121,9 @@ func FromQueries(registered Query[Registrations], probe Probe, document Query[[]
 		s.guard, nodes.probeNew = newGuard(s), true
 		documents.postpones = s.guard.mayBeNamesake
 		s.parts = append(s.parts, s.guard.run, s.followPeers)
+	} else {
+		s.gatewayCleared = make(chan struct{})
+		s.parts = append(s.parts, s.clearGateway)
 	}
 	s.Trouble = func() error { return cmp.Or(asked.Trouble(), documents.Trouble()) }
 	s.registerConsul(promauto.With(o.Metrics), nodes)
@@ -295,8 +299,7 @@ func (s *Source) Waits() string {
 		return s.waitsForPlacement()
 	case !slices.ContainsFunc(view.Members(), func(m placement.Member) bool { return !m.Silent }):
 		if i := slices.IndexFunc(view.Members(), func(m placement.Member) bool { return !m.Failing }); i >= 0 {
-			return fmt.Sprintf("no node answers, although Consul lists running ones in the service %s, as at %s: check the "+
-				"firewalls. If this is a second installation, give it its own -service", s.o.Service, view.Members()[i].Addr)
+			return s.outOfReach(view.Members()[i].Addr)
 		}
 		return "no node answers: look at the nodes, and at their checks in Consul"
 	}

@@ -140,6 +140,9 @@ func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
 		s.expectNoRemoval("g2")
 		if !reaches {
 			expectPage(t, s.Cluster, "g2", "/readyz", 503, "give it its own -service", "127.0.1.")
+			if r := s.Client.Do(t.Context(), "GET", s.Address(t, "g1"), "/top", nil); r.Status != 200 || strings.Contains(r.Text, "g2") {
+				t.Errorf("the first installation waits for the second one's gateway: %v", r)
+			}
 		}
 
 		// A restart of the first one's node frees its ID for a while, and the namesake restarts just then.
