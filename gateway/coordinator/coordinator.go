@@ -56,7 +56,7 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// Peers carries requests to nodes.
+// Peers carries requests to nodes. abilities.go has the optional methods that the coordinator also uses.
 type Peers interface {
 	// Send starts sending req to the node and returns at once. Exactly one Reply is sent to the channel `to`, which
 	// must have buffer space for it. The reply may arrive after the deadline.
@@ -92,6 +92,7 @@ type Coordinator struct {
 	finishing finishing
 	view      func() *placement.View
 	peers     Peers
+	abilities abilities
 	clock     *record.Clock
 	opt       Options
 	timing    timing
@@ -135,12 +136,10 @@ func New(view func() *placement.View, peers Peers, clock *record.Clock, opt Opti
 	if err := CheckQuorums(opt.Replicas, opt.WriteQuorum); err != nil {
 		return nil, err
 	}
-	c := &Coordinator{view: view, peers: peers, clock: clock, opt: opt, timing: newTiming(opt),
-		latches: latches{byKey: map[string]*latch{}}, queues: newQueues(opt.Limits, opt.Timeout)}
-	c.distances.Source, _ = peers.(distance.Source)
-	if source, ok := peers.(stopSource); ok {
-		source.OnStop(c.stops.note)
-	}
+	c := &Coordinator{view: view, peers: peers, abilities: abilitiesOf(peers), clock: clock, opt: opt,
+		timing: newTiming(opt), latches: latches{byKey: map[string]*latch{}}, queues: newQueues(opt.Limits, opt.Timeout)}
+	c.distances.Source = c.abilities.Source
+	c.abilities.OnStop(c.stops.note)
 	c.latchWait = opt.Limits.Declare("hot_key_wait", int(c.timing.latchWait.Milliseconds()),
 		"milliseconds that a write waits for earlier ones of its key", "spread conditional writes over more keys")
 	return c, nil

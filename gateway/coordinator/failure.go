@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"time"
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -84,24 +83,15 @@ func (es *replicaErrors) index(node string) int {
 	return slices.IndexFunc(*es, func(e replicaError) bool { return e.node == node })
 }
 
-// A Hearer is an implementation of Peers that also knows whether nodes are alive, as *wire.Pool does. Unheard
-// returns how long a node has sent nothing although an answer is awaited. If the coordinator's Peers doesn't
-// implement Hearer, every node that doesn't answer in time counts as down.
-type Hearer interface {
-	Unheard(node string) time.Duration
-}
-
 // isUnheard reports whether a node has owed an answer and sent nothing for at least a quarter of the operation's
 // timeout.
 func (o *call) isUnheard(node string) bool {
-	hearer, ok := o.c.peers.(Hearer)
-	return ok && hearer.Unheard(node) >= min(o.c.timing.timeout, o.deadline.Sub(o.began))/4
+	return o.c.abilities.hears() && o.c.abilities.Unheard(node) >= min(o.c.timing.timeout, o.deadline.Sub(o.began))/4
 }
 
 // hangs reports whether a node is silent, and not just slow under load.
 func (o *call) hangs(node string) bool {
-	_, known := o.c.peers.(Hearer)
-	return o.c.peers.Silent(node) && (!known || o.isUnheard(node))
+	return o.c.peers.Silent(node) && (!o.c.abilities.hears() || o.isUnheard(node))
 }
 
 // isAlive reports whether a node is known to pass its Consul health check and to answer other requests.
@@ -111,8 +101,7 @@ func (o *call) isAlive(node string, replicas []placement.Replica) bool {
 			return false
 		}
 	}
-	_, known := o.c.peers.(Hearer)
-	return known && !o.isUnheard(node)
+	return o.c.abilities.hears() && !o.isUnheard(node)
 }
 
 // failure returns the error for a missed quorum. For example, failure(1, 2, "answered") gives "no quorum: 1 of 3

@@ -33,12 +33,6 @@ const (
 	stopTTL = 10 * time.Minute
 )
 
-// A stopSource is an implementation of Peers that also reports the stops in late replies, as *wire.Pool does. The
-// replica with the least room may always be the last to reply.
-type stopSource interface {
-	OnStop(note func(node string, stop wire.Stop))
-}
-
 type nodeFolder struct{ node, folder string }
 
 // A knownStop is what a node has last said about a folder.

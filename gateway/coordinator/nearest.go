@@ -28,9 +28,8 @@ func (o *call) listTrip() time.Duration {
 // awaitsNearValue reports whether a large value is arriving from a node that is nearer than the one that a hedge would
 // ask for it, and there is time to wait.
 func (r *round) awaitsNearValue() bool {
-	peers, tells := r.o.c.peers.(interface{ AwaitsLarge(node string) bool })
-	return tells && r.valueFrom != "" && len(r.unasked) > 0 && r.o.distances.Compare(r.valueFrom, r.unasked[0].ID) < 0 &&
-		time.Since(r.began) < r.o.c.timing.maxHedgeGrace && peers.AwaitsLarge(r.valueFrom)
+	return r.valueFrom != "" && len(r.unasked) > 0 && r.o.distances.Compare(r.valueFrom, r.unasked[0].ID) < 0 &&
+		time.Since(r.began) < r.o.c.timing.maxHedgeGrace && r.o.c.abilities.AwaitsLarge(r.valueFrom)
 }
 
 // nearestFirst sorts the nodes of a list by distance, with those last that are unlikely to answer.
@@ -49,8 +48,7 @@ func (l *listing) nearestFirst(nodes []placement.RingNode) []placement.RingNode 
 
 // isMute reports whether a node is silent, and sends nothing at all. One that is only slow still sends its values.
 func (l *listing) isMute(node string) bool {
-	hearer, tells := l.c.peers.(Hearer)
-	return tells && l.c.peers.Silent(node) && hearer.Unheard(node) >= 2*listTick+l.distances.To(node)
+	return l.c.peers.Silent(node) && l.c.abilities.Unheard(node) >= 2*listTick+l.distances.To(node)
 }
 
 // hasMuteNearNode reports whether a zone that would send a list's values has a mute node.

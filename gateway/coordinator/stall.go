@@ -87,10 +87,9 @@ func (c *Coordinator) stalled() bool {
 	if view == nil {
 		return false
 	}
-	hearer, hears := c.peers.(Hearer)
 	missing, replicas := 0, len(view.Replicas(0))
 	for _, n := range slices.Concat(view.Nodes(), view.Down()) {
-		if n.Addr == "" || hears && hearer.Unheard(n.ID) >= c.timing.stallAfter {
+		if n.Addr == "" || c.abilities.Unheard(n.ID) >= c.timing.stallAfter {
 			missing++
 		}
 	}
