@@ -23,6 +23,7 @@ import (
 	"strings"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
 )
@@ -158,6 +159,9 @@ func CheckWritable(name string) error {
 		return nil
 	case record.IsDecisionKey(name):
 		return access.Client{}.Lacks(Write, name)
+	case strings.HasPrefix(name, checkpoint.Prefix):
+		detail = "the keys below " + checkpoint.Prefix + " are the checkpoints of mirrors, and only ringkv mirror and " +
+			"ringkv promote write them, each for its own folder: leave them out"
 	case name != record.FoldersKey:
 		detail = "the keys below " + record.WritersPrefix + " say who changed a key, and only gateways write them: " +
 			"leave them out. They expire by themselves"

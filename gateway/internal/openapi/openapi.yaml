@@ -220,6 +220,48 @@ paths:
       parameters: [{name: id, in: query, schema: {type: string}, description: The driver sends this. An abort doesn't.}]
       responses: *rollout
 
+  /mirrors:
+    get:
+      operationId: listMirrors
+      tags: [keys]
+      summary: List the checkpoints of the mirrored folders that the token may read
+      responses:
+        '200':
+          description: The checkpoints, in the order of their folders.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [cluster, max_bytes, mirrors]
+                properties:
+                  cluster: {type: string, description: The ID of this cluster. It is empty while that isn't known.}
+                  max_bytes: {type: integer, description: The limit on the new keys and values of one step.}
+                  mirrors: {type: array, items: {$ref: '#/components/schemas/Checkpoint'}}
+        default: *error
+
+  /mirrors/{folder}:
+    post:
+      operationId: storeMirrorStep
+      tags: [keys]
+      summary: Change up to 1,023 keys of a mirrored folder atomically, together with its checkpoint
+      description: |
+        `ringkv mirror` and `ringkv promote` drive this route. It needs `key:write` on the folder and on each key. The
+        empty folder stands for all keys.
+
+        The request is as for /apply/, but keys may have any name, can't be only checked, and don't keep their type or
+        flags. One key must be `.ringkv/writers/mirrors/HASH`, where HASH is the first 16 bytes of the SHA-256 of the
+        folder, in hexadecimal. Its value is the new Checkpoint, of at most 8 KiB.
+      parameters: [$ref: '#/components/parameters/folder', $ref: '#/components/parameters/dryRun']
+      requestBody:
+        required: true
+        content: *changes
+      responses:
+        '200':
+          description: The keys and the checkpoint are committed.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Applied'}}}
+        '412': *error
+        default: *error
+
   /watch/{name}:
     get:
       operationId: watch
@@ -1389,6 +1431,26 @@ components:
               reached: *warnings
               repeated: {type: boolean, description: One of the two plans has all changes of the other.}
               time: *time
+    Checkpoint:
+      type: object
+      required: [format, folder, source_cluster, source_folder, partial, promoted, keys, digest]
+      properties:
+        format: {type: integer, description: This release writes 1.}
+        folder: {type: string, description: It is empty in a mirror of all keys.}
+        source_cluster: {type: string}
+        source_folder: {type: string}
+        exclude: {type: array, items: {type: string}, description: Prefixes that are relative to the folder.}
+        time:
+          type: string
+          format: date-time
+          description: The copy has all writes that the source acknowledged before. It is missing during the first copy.
+        partial: {type: boolean, description: Only a part of a large change has arrived.}
+        undo: {$ref: '#/components/schemas/Version'}
+        promoted: {type: boolean}
+        cursor: {type: string, description: The position in the source's stream.}
+        keys: {type: integer, description: How many copied keys have no expiry time.}
+        digest: {type: string, description: The decimal sum of the hashes of those keys.}
+        version: {$ref: '#/components/schemas/Version'}
     Rebalance:
       type: object
       nullable: true

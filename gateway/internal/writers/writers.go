@@ -44,7 +44,7 @@ func changesKeys(r *http.Request) bool {
 	return r.Method != http.MethodGet && r.Method != http.MethodHead &&
 		(strings.HasPrefix(path, "/kv/") || strings.HasPrefix(path, "/v1/kv/") ||
 			path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/") ||
-			strings.HasPrefix(path, "/apply/"))
+			strings.HasPrefix(path, "/apply/") || strings.HasPrefix(path, "/mirrors/"))
 }
 
 type client struct{ address, token string }
