@@ -173,7 +173,8 @@ func (n *Nodes) takeLocked() {
 	members, ignored := newest(entries)
 	n.reportLocked(slices.Concat(namesakes, ignored, n.last.Skipped))
 	for _, k := range n.known {
-		k.Unlisted, k.Failing, k.CheckUnanswered = true, true, false
+		k.Unlisted, k.Failing = true, true
+		k.CheckUnanswered = false
 	}
 	for _, m := range members {
 		k, moved := n.known[m.ID], ""
