@@ -45,6 +45,7 @@
 //	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul
 //	leaderless_test.go nodes and gateways leave a Consul server that has no leader
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
+//	usable_test.go    each node of a rolling upgrade becomes ready
 //
 // `go test` leaves out the tests that call tier.Long, unless -long is set or -run names them.
 // tools_test.go and patroni_test.go are for `make tools`. `make soak` runs mix_test.go and the drill

@@ -1,0 +1,20 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"testing"
+
+	"ringkv/integration/tier"
+)
+
+// A node asks the others whether they can use it before it is ready. Those of the last release answer well enough.
+func TestEachNodeOfARollingUpgradeBecomesReady(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, lastRelease)})
+	for _, id := range c.Nodes() {
+		c.replace(t, id, program(""))
+		c.awaitOK(t, "GET", id, "/in-sync", "")
+	}
+}
