@@ -58,7 +58,7 @@ func (c command) parse(flags *flag.FlagSet, given settings.FlagValues, args []st
 
 // checkRepeats refuses, or warns of, a flag whose repetition has dropped a value.
 func checkRepeats(given settings.FlagValues) error {
-	warnings, err := given.CheckRepeats("encrypt-to", "identity", "data")
+	warnings, err := given.CheckRepeats("encrypt-to", "identity", "data", "exclude")
 	for _, warning := range warnings {
 		hint("%s", warning)
 	}

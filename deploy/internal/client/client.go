@@ -44,6 +44,9 @@ type Client struct {
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
 
+	// readToken returns the token that the environment has now, for ReloadToken.
+	readToken func() (string, error)
+
 	leftOut  atomic.Pointer[string] // see LeftOut
 	warnings warnings
 }

@@ -21,6 +21,7 @@ type Failure struct {
 	Transient bool           // a retry may succeed
 	NoEffect  bool           // the request is certain to have changed nothing
 	FromProxy bool           // the response is a reverse proxy's own
+	NoGateway bool           // nothing answers at the address, which may be wrong unless Transient is set
 	Missing   bool           // a request to /kv/ or /v1/kv/ has found no key
 	Date      time.Time      // when the gateway responded, by its clock; zero if a proxy has removed the header
 	Present   record.Version // the key's current version after a failed precondition, or zero

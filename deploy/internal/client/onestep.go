@@ -42,6 +42,13 @@ func (c *Client) DryRun(ctx context.Context, s OneStep) (maxBytes int64, err err
 	return result.MaxBytes, explainRefusal(err)
 }
 
+// Send sends a step once, and returns the version of its writes. The *Failure of a 412 lists the conflicts.
+func (c *Client) Send(ctx context.Context, s OneStep) (record.Version, error) {
+	var result changeset.Result
+	_, err := c.FetchJSON(ctx, s.request(), &result)
+	return result.Version, explainRefusal(err)
+}
+
 // An Outcome is how a OneStep has ended.
 type Outcome struct {
 	// Conflicts are the keys that lack their expected version. If there are any, nothing was changed.

@@ -36,7 +36,7 @@ func (c *Client) unreachable(err error, mayHaveWritten bool) error {
 		f.Transient = c.reached.Load()
 	default:
 		format = "no gateway answers at %s: start it, or name another one with -gateway or RINGKV_GATEWAY"
-		f.Transient = c.reached.Load()
+		f.Transient, f.NoGateway = c.reached.Load(), true
 	}
 	f.Detail = fmt.Sprintf(format+" (%v)", c.url.Host+c.origin, errors.Unwrap(err))
 	return f

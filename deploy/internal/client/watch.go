@@ -11,7 +11,6 @@ import (
 
 	"ringkv/deploy/internal/output"
 	library "ringkv/gateway/client"
-	"ringkv/gateway/settings"
 )
 
 // A WatchLine is a line of /watch/: a reset, a value, a deletion, or the end of a batch.
@@ -34,7 +33,7 @@ type WatchLine struct {
 func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLine) error) error {
 	reported := ""
 	shouldRetry := func(f *Failure) bool {
-		if f.Answer.Error == "forbidden" && c.reloadToken() {
+		if f.Answer.Error == "forbidden" && c.ReloadToken() {
 			f.Transient, f.Detail = true, api.HTTPTokenFileEnvName+" has a new token"
 		} else if f.Status == http.StatusBadRequest && strings.Contains(f.Detail, refusalOfKeys) {
 			f.Detail = "the gateway is too old to watch one key: upgrade it, or name a folder with its slash, " +
@@ -69,9 +68,9 @@ func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLi
 // refusalOfKeys is in the error with which a gateway without capability.StreamOptions answers /watch/KEY?single.
 const refusalOfKeys = "the name of a folder ends in a slash"
 
-// reloadToken reads the token's file again, and reports whether it has another token. No request may be under way.
-func (c *Client) reloadToken() bool {
-	token, err := settings.ClientToken()
+// ReloadToken reads the token's file again, and reports whether it has another token. No request may be under way.
+func (c *Client) ReloadToken() bool {
+	token, err := c.readToken()
 	if err != nil || token == "" || token == c.token {
 		return false
 	}

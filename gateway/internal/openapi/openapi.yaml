@@ -237,6 +237,7 @@ paths:
                   cluster: {type: string, description: The ID of this cluster. It is empty while that isn't known.}
                   max_bytes: {type: integer, description: The limit on the new keys and values of one step.}
                   mirrors: {type: array, items: {$ref: '#/components/schemas/Checkpoint'}}
+                  filtered: {type: boolean, description: The token may not read the folder of some active mirror.}
         default: *error
 
   /mirrors/{folder}:
@@ -1450,6 +1451,7 @@ components:
         cursor: {type: string, description: The position in the source's stream.}
         keys: {type: integer, description: How many copied keys have no expiry time.}
         digest: {type: string, description: The decimal sum of the hashes of those keys.}
+        recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
         version: {$ref: '#/components/schemas/Version'}
     Rebalance:
       type: object

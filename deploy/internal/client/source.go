@@ -1,0 +1,90 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	library "ringkv/gateway/client"
+)
+
+// This file has the client of a mirror's source, which is another cluster than that of -gateway.
+
+// sourcePrefix replaces CONSUL_HTTP_ or CONSUL_ in the names of the variables that apply to the source.
+const sourcePrefix = "RINGKV_FROM_"
+
+var sourceNames = strings.NewReplacer("-gateway or "+gatewayVariable, "-from", gatewayVariable, "-from",
+	"CONSUL_HTTP_", sourcePrefix, "CONSUL_", sourcePrefix)
+
+// ForSource rewrites a message of the client, so that it names the source's flag and variables.
+func ForSource(message string) string { return sourceNames.Replace(message) }
+
+// NewSource returns a client of the gateway at address, the value of -from. It reads only variables such as
+// RINGKV_FROM_TOKEN, so it never has the token, the password or the client certificate of the other cluster.
+func NewSource(address string) (*Client, error) {
+	l, err := library.FromEnv(func(name string) string {
+		if name == gatewayVariable {
+			return address
+		}
+		return os.Getenv(ForSource(name))
+	})
+	if err != nil {
+		return nil, errors.New(ForSource(err.Error()))
+	}
+	return wrap(l, l.Token, sourceToken)
+}
+
+func sourceToken() (string, error) {
+	l, err := library.FromEnv(func(name string) string {
+		if name != api.HTTPTokenEnvName && name != api.HTTPTokenFileEnvName {
+			return ""
+		}
+		return os.Getenv(ForSource(name))
+	})
+	if err != nil {
+		return "", err
+	}
+	return l.Token, nil
+}
+
+// FollowLines is FetchLines for a stream with heartbeats, and always returns an error. It gives up if the gateway sends
+// nothing for maxSilence. The time that do takes doesn't count.
+func (c *Client) FollowLines(ctx context.Context, r Request, maxSilence time.Duration, do func(line []byte) error) error {
+	defer c.HTTP.CloseIdleConnections() // they have probably died with the stream
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	resp, err := c.Fetch(ctx, r)
+	if err != nil {
+		return err
+	}
+	silence := time.AfterFunc(maxSilence, func() { cancel(Truncated(fmt.Errorf("nothing has arrived for %v", maxSilence))) })
+	defer silence.Stop()
+	resp.Body = timedBody{resp.Body, silence, maxSilence}
+	err = EachLine(resp, do)
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case err == nil: // a proxy has ended the stream
+		return Truncated(io.ErrUnexpectedEOF)
+	}
+	return err
+}
+
+// A timedBody runs a timer during each read.
+type timedBody struct {
+	io.ReadCloser
+	timer   *time.Timer
+	timeout time.Duration
+}
+
+func (b timedBody) Read(p []byte) (int, error) {
+	b.timer.Reset(b.timeout)
+	defer b.timer.Stop()
+	return b.ReadCloser.Read(p)
+}

@@ -1,0 +1,80 @@
+package mirror
+
+import (
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+
+	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/record"
+)
+
+// This file has the hashes by which a mirror compares keys without keeping their values.
+
+// An entry is what a mirror remembers of a key in the target. It is zero if the key has no value.
+type entry struct {
+	version  record.Version
+	hash     uint64
+	hasTTL   bool
+	isLocked bool
+}
+
+func (e entry) exists() bool { return e.hash != 0 }
+
+// A change is the new state of a key. It takes less memory than a record.Record, and a first copy has one for each key.
+type change struct {
+	key, contentType string
+	value            []byte
+	flags            uint64
+	expires          int64
+	hash             uint64 // 0 for a deletion
+}
+
+func changeOf(rec record.Record) *change {
+	if rec.Deleted {
+		return &change{key: rec.Key}
+	}
+	return &change{key: rec.Key, contentType: rec.Type, value: rec.Value, flags: rec.Flags, expires: rec.Expires,
+		hash: hashOf(rec)}
+}
+
+func (c *change) isDeletion() bool { return c.hash == 0 }
+
+// entry returns what the target has once the change is stored with a version.
+func (c *change) entry(version record.Version) entry {
+	return entry{version: version, hash: c.hash, hasTTL: c.expires != 0}
+}
+
+// hashOf returns the hash of all that a mirror copies of a record, which is never 0. Stored checkpoints have sums of
+// these hashes, so another function needs another checkpoint.Format.
+func hashOf(rec record.Record) uint64 {
+	header := make([]byte, 0, 256)
+	for _, number := range []uint64{uint64(len(rec.Key)), uint64(len(rec.Type)), rec.Flags, uint64(rec.Expires)} {
+		header = binary.BigEndian.AppendUint64(header, number)
+	}
+	header = append(append(header, rec.Key...), rec.Type...)
+	hash := xxhash.New()
+	_, _ = hash.Write(header) // never fails
+	_, _ = hash.Write(rec.Value)
+	return hash.Sum64() | 1
+}
+
+// account notes the change of one key in a checkpoint. Keys with a TTL don't count, since the target deletes them by itself.
+func account(c *checkpoint.Checkpoint, before, after entry) {
+	if before.exists() && !before.hasTTL {
+		c.Keys--
+		c.Digest -= before.hash
+	}
+	if after.exists() && !after.hasTTL {
+		c.Keys++
+		c.Digest += after.hash
+	}
+}
+
+// after returns the checkpoint with the count and the digest that the copy has after some changes.
+func (r *run) after(c checkpoint.Checkpoint, changes []*change) checkpoint.Checkpoint {
+	for _, next := range changes {
+		account(&c, r.keys[next.key], next.entry(record.Version{}))
+	}
+	return c
+}

@@ -1,0 +1,200 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/record"
+)
+
+// This file has the reasons for which a mirror stops before it destroys keys. Two more are elsewhere:
+//
+//	a token that can't read all keys of the source    addLine
+//	another client's writes to the copy               load, and the versions in each step
+
+const replaceAdvice = "To make it equal to this source, run the command once with -replace, which first names the keys " +
+	"that would be lost"
+
+// checkCheckpoints returns an error if the target's checkpoints forbid this mirror. own is that of its folder.
+func (r *run) checkCheckpoints(own checkpoint.Checkpoint) error {
+	if err := checkFormat(own); err != nil {
+		return err
+	}
+	// -replace overrides only the promotion that it has found at its start.
+	isPromotedSinceStart := r.keys != nil && own.Version != r.at.Version
+	switch {
+	case own.Promoted && (!r.startsOver(own) || isPromotedSinceStart):
+		return fmt.Errorf("%s is promoted, and no mirror any more. %s", Name(r.Folder), replaceAdvice)
+	case r.startsOver(own):
+	case own.From != r.From || !slices.Equal(own.Exclude, r.Exclude):
+		return fmt.Errorf("%s is a mirror of %s, and not of %s: give the same arguments as before. %s", Name(r.Folder),
+			describe(own.From, own.Exclude), describe(r.From, r.Exclude), replaceAdvice)
+	}
+	wanted := checkpoint.Checkpoint{Folder: r.Folder, Exclude: r.Exclude}
+	for _, other := range r.cluster.Mirrors {
+		sharesKeys := other.Folder != r.Folder && (covers(other, r.Folder) || covers(wanted, other.Folder))
+		switch {
+		case sharesKeys && !other.Promoted:
+			return fmt.Errorf("%s overlaps the mirror in %s: leave the inner folder out of the outer one with -exclude, or "+
+				"end the other mirror with ringkv promote", Name(r.Folder), Name(other.Folder))
+		case sharesKeys && own.Version.IsZero() && r.Replace == nil:
+			return fmt.Errorf("%s overlaps %s, which is promoted. %s", Name(r.Folder), Name(other.Folder), replaceAdvice)
+		}
+	}
+	return nil
+}
+
+func checkFormat(c checkpoint.Checkpoint) error {
+	if c.Format > checkpoint.Format {
+		return fmt.Errorf("a later release of ringkv has written the checkpoint of %s: upgrade this program", Name(c.Folder))
+	}
+	return nil
+}
+
+func describe(folder string, exclude []string) string {
+	text := Name(folder)
+	for _, prefix := range exclude {
+		text += " -exclude " + output.Printable(prefix)
+	}
+	return text
+}
+
+// covers reports whether a key or a folder belongs to a mirror's copy.
+func covers(c checkpoint.Checkpoint, name string) bool {
+	rest, isInFolder := strings.CutPrefix(name, c.Folder)
+	return isInFolder && !hasAnyPrefix(rest, c.Exclude)
+}
+
+func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
+
+// checkBatch returns an error if the changes for a batch would destroy keys by mistake.
+func (r *run) checkBatch(ctx context.Context, b *batch, changes []*change) error {
+	switch {
+	case r.at.Cluster == "":
+		return r.checkStart(ctx, b, changes)
+	case b.cluster != r.at.Cluster:
+		return fmt.Errorf("%s mirrors the cluster %s, but the source is %s: it was rebuilt, or -from is wrong. The target "+
+			"may have the last copy of the keys, and ringkv promote keeps it. %s", Name(r.Folder),
+			output.Printable(r.at.Cluster), output.Printable(b.cluster), replaceAdvice)
+	}
+	return r.checkDeletions(b, changes)
+}
+
+// A Loss is a key of the target that a new mirror would overwrite or delete.
+type Loss struct {
+	Key        string
+	Version    record.Version // the version that the key has now
+	IsDeletion bool
+	IsLocked   bool
+}
+
+// checkStart is checkBatch for a folder that has no checkpoint, or is to get a new one.
+func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error {
+	if b.cluster == r.cluster.Cluster && overlap(r.From, r.Folder) {
+		return errors.New("the source and the target are the same cluster: check -from and -gateway")
+	}
+	if err := r.checkDirection(ctx); err != nil {
+		return err
+	}
+	if len(b.changes) == 0 {
+		return fmt.Errorf("the source has no key to copy in %s: check that name, and -from", Name(r.From))
+	}
+	var losses []Loss
+	for _, c := range changes {
+		if now := r.keys[c.key]; now.exists() {
+			losses = append(losses, Loss{Key: c.key, Version: now.version, IsDeletion: c.isDeletion(), IsLocked: now.isLocked})
+		}
+	}
+	slices.SortFunc(losses, func(a, b Loss) int { return strings.Compare(a.Key, b.Key) })
+	switch {
+	case r.Replace != nil:
+		return r.Replace(ctx, losses)
+	case len(losses) > 0:
+		return fmt.Errorf("%s has keys in the target that differ from the source's, such as %s. %s", Name(r.Folder),
+			output.Printable(losses[0].Key), replaceAdvice)
+	}
+	return nil
+}
+
+// checkDirection returns an error if the source's folder is a copy of the target's.
+func (r *run) checkDirection(ctx context.Context) error {
+	source, err := List(ctx, r.Source)
+	if client.LacksRoute(err) { // a release without mirrors
+		return nil
+	} else if err != nil {
+		return sourceError{err}
+	}
+	wanted := checkpoint.Checkpoint{Folder: r.From, Exclude: r.Exclude}
+	for _, c := range source.Mirrors {
+		isRead := covers(c, r.From) || covers(wanted, c.Folder)
+		if isRead && !c.Promoted && c.Cluster == r.cluster.Cluster && overlap(c.From, r.Folder) {
+			return fmt.Errorf("%s in the source is a mirror of the target: swap -from and -gateway, or first run ringkv "+
+				"promote in the source", Name(c.Folder))
+		}
+	}
+	return nil
+}
+
+const (
+	// MaxDelete applies to a loss of at least minGuardedLoss keys within lossWindow.
+	minGuardedLoss = 10
+	lossWindow     = time.Minute
+
+	deleteAdvice = "If that is a mistake, bring the keys back in the source, as with ringkv undo. To delete them here " +
+		"too, run the command once with -once -max-delete 100"
+)
+
+// checkDeletions returns an error if the copy would lose too many keys.
+func (r *run) checkDeletions(b *batch, changes []*change) error {
+	// However small the copy is, an empty answer doesn't erase it. Deletions that the source names one by one do.
+	isEmptyAnswer := b.isReset && len(b.changes) == 0
+	if isEmptyAnswer && r.at.Keys > 0 && r.MaxDelete < 100 {
+		return fmt.Errorf("the source has no key in %s any more, so the mirror stops. %s", Name(r.From), deleteAdvice)
+	}
+	if r.Replace != nil { // the user has agreed to the losses
+		return nil
+	}
+	r.sizes.add(r.at.Keys, time.Now())
+	most, left := r.sizes.most(), r.after(r.at, changes).Keys
+	lost := most - left
+	if left < r.at.Keys && lost >= minGuardedLoss && 100*lost > r.MaxDelete*most {
+		return fmt.Errorf("the source has lost %d of the %d keys in %s, so the mirror stops. %s", lost, most, Name(r.From),
+			deleteAdvice)
+	}
+	return nil
+}
+
+// recentSizes has the sizes that the copy has had within lossWindow, except those that a later one has reached. So they
+// are in descending order.
+type recentSizes []size
+
+// A size is a number of keys that the copy had until some time.
+type size struct {
+	keys  int
+	until time.Time
+}
+
+func (s *recentSizes) add(keys int, now time.Time) {
+	sizes := *s
+	for len(sizes) > 0 && now.Sub(sizes[0].until) > lossWindow {
+		sizes = sizes[1:]
+	}
+	for len(sizes) > 0 && sizes[len(sizes)-1].keys <= keys {
+		sizes = sizes[:len(sizes)-1]
+	}
+	*s = append(sizes, size{keys, now})
+}
+
+func (s recentSizes) most() int {
+	if len(s) == 0 {
+		return 0
+	}
+	return s[0].keys
+}

@@ -1,0 +1,62 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/gateway/checkpoint"
+)
+
+// maxPromoteAttempts bounds how often a busy mirror may take a step between Promote's read and its write.
+const maxPromoteAttempts = 1000
+
+// Promote ends the mirror of a checkpoint, and returns the last checkpoint that the mirror has stored. It needs no source.
+func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {
+	for range maxPromoteAttempts {
+		if err := checkFormat(c); err != nil || c.Promoted {
+			return c, err
+		}
+		promoted := c
+		promoted.Promoted = true
+		// If a response is lost, the retry ends in a conflict, and the next read shows the outcome.
+		err := target.Retry(ctx, func() (bool, error) {
+			_, err := store(ctx, target, promoted, nil)
+			return false, err
+		})
+		if len(conflictsOf(err)) == 0 {
+			return promoted, err
+		}
+		list, err := ListWithRetry(ctx, target)
+		if err != nil {
+			return c, err
+		}
+		i := slices.IndexFunc(list.Mirrors, func(now checkpoint.Checkpoint) bool { return now.Folder == c.Folder })
+		if i < 0 {
+			return c, errors.New("its checkpoint is gone, or the token may no longer read it")
+		}
+		c = list.Mirrors[i]
+	}
+	return c, fmt.Errorf("its mirror has been quicker %d times: stop that process, and try again", maxPromoteAttempts)
+}
+
+// ListWithRetry is List with retries after transient failures.
+func ListWithRetry(ctx context.Context, gateway *client.Client) (list checkpoint.List, err error) {
+	err = gateway.Retry(ctx, func() (bool, error) {
+		list, err = List(ctx, gateway)
+		return false, err
+	})
+	return list, err
+}
+
+// Enclosing returns a mirror of an outer folder that still writes to a folder.
+func Enclosing(list checkpoint.List, folder string) (outer checkpoint.Checkpoint, found bool) {
+	for _, c := range list.Mirrors {
+		if !c.Promoted && c.Folder != folder && covers(c, folder) {
+			return c, true
+		}
+	}
+	return outer, false
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/mirror"
+)
+
+// This file has what ringkv status says about mirrors.
+
+// A mirrorLag describes a mirror that isn't promoted. It is an element of "mirrors" in the output of -json.
+type mirrorLag struct {
+	Folder  string `json:"folder"`
+	Cluster string `json:"source_cluster"`
+	From    string `json:"source_folder"`
+	// Time and Lag are null during the first copy.
+	Time    *time.Time `json:"time"`
+	Lag     *float64   `json:"lag_seconds"`
+	Partial bool       `json:"partial"`
+	Keys    int        `json:"keys"`
+}
+
+// readLags returns nil if the gateway doesn't tell. The status needs neither a token, nor a gateway that knows mirrors.
+func readLags(ctx context.Context, c call) []mirrorLag {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	list, err := mirror.List(ctx, c.gateway)
+	f, failed := errors.AsType[*client.Failure](err)
+	if failed && f.Transient || errors.Is(err, context.DeadlineExceeded) {
+		hint("any mirrors are left out, since their checkpoints can't be read: %v", err)
+	}
+	if err != nil || list.Mirrors == nil {
+		return nil
+	}
+	lags := []mirrorLag{}
+	for _, m := range list.Mirrors {
+		if m.Promoted {
+			continue
+		}
+		lag := mirrorLag{Folder: m.Folder, Cluster: m.Cluster, From: m.From, Partial: m.Partial, Keys: m.Keys}
+		if !m.Time.IsZero() {
+			lag.Time, lag.Lag = &m.Time, new(max(time.Since(m.Time), 0).Round(time.Millisecond).Seconds())
+		}
+		lags = append(lags, lag)
+	}
+	return lags
+}
+
+// ageOf returns how long ago a time of the source was. The source's clock may be ahead of this machine's.
+func ageOf(t time.Time) time.Duration { return max(time.Since(t), 0).Round(time.Second) }
+
+func printLags(c call, lags []mirrorLag) error {
+	for _, m := range lags {
+		state := "the first copy has " + count(m.Keys, "key") + " so far"
+		if m.Time != nil {
+			state = fmt.Sprintf("complete as of %v ago", ageOf(*m.Time))
+		}
+		if m.Time != nil && m.Partial {
+			state += ", and in the middle of a large change"
+		}
+		if _, err := fmt.Fprintf(c.out, "%s mirrors %s: %s.\n", mirror.Name(m.Folder), printable(m.Cluster), state); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// withMirrors adds "mirrors" to the JSON object of a status. It leaves the other members as the gateway has sent them.
+func withMirrors(status []byte, lags []mirrorLag) []byte {
+	end := bytes.LastIndexByte(status, '}')
+	list, err := json.Marshal(lags)
+	hasMembers := bytes.ContainsRune(status, ':')
+	if lags == nil || err != nil || end < 0 || !hasMembers {
+		return status
+	}
+	return slices.Concat(status[:end], []byte(`,"mirrors":`), list, status[end:])
+}

@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/mirror"
+	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/settings"
+)
+
+var promoteCommand = command{
+	name: "promote", args: "[FOLDER]", about: "ends the mirrors in FOLDER, so that clients may write there", writes: true,
+	json: "print each promoted folder as a JSON object on one line",
+	more: `
+  ringkv promote app/
+  ringkv promote -all
+
+promote doesn't need the source, and doesn't stop the source's clients. It prints the time up
+to which the copy has all writes, by the source's clock. From then on, no mirror changes the
+folder, unless it is started with -replace.
+
+If a mirror was in the middle of a large change, the folder is promoted all the same. The exit
+status is then 1, and the output has the ringkv undo command that leads back to a complete
+copy. It is also 1 if there is no mirror, or if one may remain that the token can't see.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		all := flags.Bool("all", false, "end all mirrors; takes no FOLDER")
+		return func(ctx context.Context, c call) error {
+			if err := checkMirrorFolders(c.args, *all); err != nil {
+				return &settings.UsageError{Problem: err.Error()}
+			}
+			return promote(ctx, c, flags)
+		}
+	},
+}
+
+func promote(ctx context.Context, c call, flags *flag.FlagSet) error {
+	list, err := mirror.ListWithRetry(ctx, c.gateway)
+	if client.LacksRoute(err) {
+		return fmt.Errorf("%s keeps no mirrors: name a gateway of the copy's cluster with -gateway", c.gateway)
+	} else if err != nil {
+		return withTokenAdvice(err, c.arg())
+	}
+	chosen := mirrorsIn(list, c.arg())
+	outer, hasOuter := mirror.Enclosing(list, c.arg())
+	switch {
+	case hasOuter && !slices.ContainsFunc(chosen, isActive):
+		return errPartOf(c.arg(), outer)
+	case len(chosen) == 0 && list.Filtered:
+		return fmt.Errorf("there is no mirror in %s that the token may read. %s", mirror.Name(c.arg()), tokenAdvice(c.arg()))
+	case len(chosen) == 0:
+		return fmt.Errorf("there is no mirror in %s at %s: ringkv status lists the mirrors of a cluster",
+			mirror.Name(c.arg()), c.gateway)
+	}
+	var errs []error // in a failover, one folder's failure must not hold up the others
+	for _, before := range chosen {
+		last, err := mirror.Promote(ctx, c.gateway, before)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("promote %s: %w", mirror.Name(before.Folder), withTokenAdvice(err, before.Folder)))
+			continue
+		}
+		errs = append(errs, reportPromotion(c, flags, last, before.Promoted))
+	}
+	if hasOuter {
+		errs = append(errs, errPartOf(c.arg(), outer))
+	}
+	if list.Filtered {
+		errs = append(errs, checkHiddenMirrors(c.arg(), chosen))
+	}
+	return errors.Join(errs...)
+}
+
+func isActive(c checkpoint.Checkpoint) bool { return !c.Promoted }
+
+// mirrorsIn returns the active mirrors in a folder. If there are none, it returns the promoted ones, so that a repeated
+// command tells the outcome again.
+func mirrorsIn(list checkpoint.List, folder string) []checkpoint.Checkpoint {
+	var active, promoted []checkpoint.Checkpoint
+	for _, c := range list.Mirrors {
+		switch {
+		case !strings.HasPrefix(c.Folder, folder):
+		case c.Promoted:
+			promoted = append(promoted, c)
+		default:
+			active = append(active, c)
+		}
+	}
+	if len(active) > 0 {
+		return active
+	}
+	return promoted
+}
+
+func errPartOf(folder string, outer checkpoint.Checkpoint) error {
+	return fmt.Errorf("%s is a part of the mirror in %s, which can only be promoted as a whole: run ringkv promote %s",
+		mirror.Name(folder), mirror.Name(outer.Folder), folderOperand(outer.Folder))
+}
+
+// checkHiddenMirrors is for a token that can't see some mirrors. It returns an error if the user may have meant those too.
+func checkHiddenMirrors(folder string, chosen []checkpoint.Checkpoint) error {
+	// Mirrors don't overlap, so the mirror of the folder itself leaves room for others only in what it excludes.
+	isOwn := chosen[0].Folder == folder
+	switch {
+	case isOwn && len(chosen[0].Exclude) == 0:
+		return nil
+	case isOwn && folder != "":
+		hint("the token can't see all mirrors. Any that are in the excluded parts of %s go on", mirror.Name(folder))
+		return nil
+	}
+	return fmt.Errorf("the token can't see all mirrors, so some in %s may go on. Name each folder, or set "+
+		"CONSUL_HTTP_TOKEN to a token that may write all keys", mirror.Name(folder))
+}
+
+// A promotion is a line of -json.
+type promotion struct {
+	Folder  string    `json:"folder"`
+	Time    time.Time `json:"time,omitzero"`
+	Partial bool      `json:"partial"`
+	Undo    string    `json:"undo,omitempty"`
+}
+
+// reportPromotion prints the time up to which a promoted copy is complete. It returns an error if the copy is partial.
+func reportPromotion(c call, flags *flag.FlagSet, last checkpoint.Checkpoint, wasPromoted bool) error {
+	result := promotion{Folder: last.Folder, Time: last.Time, Partial: last.Partial}
+	promoted := mirror.Name(last.Folder) + " is promoted"
+	if wasPromoted {
+		promoted = mirror.Name(last.Folder) + " was already promoted"
+	}
+	var incomplete, printErr error
+	switch {
+	case last.Time.IsZero():
+		incomplete = fmt.Errorf("%s, but lacks keys: its first copy never ended. Restore a backup, or copy the folder "+
+			"again with ringkv mirror -replace", promoted)
+	case last.Partial:
+		result.Undo = undoOfPartialCopy(flags, last)
+		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
+			"state of %s, run this before clients write: %s", promoted, shortTime(last.Time), result.Undo)
+	}
+	if c.json {
+		printErr = c.printJSON(result)
+	} else if incomplete == nil {
+		printErr = c.printSummary("%s, and has all writes until %s (%v ago).", promoted, shortTime(last.Time), ageOf(last.Time))
+	}
+	return errors.Join(incomplete, explainLostOutcome(printErr))
+}
+
+func undoOfPartialCopy(flags *flag.FlagSet, last checkpoint.Checkpoint) string {
+	command := "ringkv undo "
+	if settings.Given(flags)["gateway"] {
+		command += "-gateway " + shellWord(password.ReplaceAllString(flags.Lookup("gateway").Value.String(), "$1")) + " "
+	}
+	return command + "-to " + last.Undo.String() + " " + folderOperand(last.Folder)
+}
+
+// folderOperand returns a mirror's folder as the last argument of a suggested command.
+func folderOperand(folder string) string {
+	if folder == "" {
+		return "-all"
+	}
+	return shellOperand(folder)
+}
+
+func tokenAdvice(folder string) string {
+	return "Set CONSUL_HTTP_TOKEN to a valid token that may write " + mirror.Name(folder)
+}
+
+func withTokenAdvice(err error, folder string) error {
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Answer.Error == "forbidden" {
+		return fmt.Errorf("%w. %s", err, tokenAdvice(folder))
+	}
+	return err
+}
