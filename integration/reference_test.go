@@ -296,6 +296,7 @@ func (r *reference) commandFlags(program string, c helpPage, shared map[flagRow]
 // help in the programs, so checkAgainstSource holds this table against what the programs read.
 var variables = []struct{ name, readBy, help string }{
 	{"RINGKV_GATEWAY", "ringkv", "default of `-gateway`"},
+	{"RINGKV_FROM_*", "ringkv", "token and TLS settings for the source of [`ringkv mirror`](#ringkv-mirror)"},
 	{"RINGKV_ADDR", "kvnode, kvgateway", "default of `-addr`, also for kvnode's commands"},
 	{"CONSUL_HTTP_ADDR", "all", "address of the Consul agent; `127.0.0.1:8500` if unset. For ringkv, " +
 		"the gateway's address, unless a Consul agent answers there. `-gateway` and " +
