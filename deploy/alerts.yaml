@@ -254,6 +254,26 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: '"reached the limit"'
 
+      # Gateways that don't store the mirror's steps are up to two scrapes behind. ringkv promote ends the series.
+      - alert: RingkvMirrorBehind
+        expr: time() - (max by (job, folder) (ringkv_mirror_timestamp_seconds) > 0) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The mirror of {{ or $labels.folder "all keys" }} is {{ $value | humanizeDuration }} behind its source'
+          page: deploy/docs/troubleshooting.md
+          line: A mirror is behind
+
+      # The metric is 0 until the first copy is complete.
+      - alert: RingkvMirrorIncomplete
+        expr: max by (job, folder) (ringkv_mirror_timestamp_seconds) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The mirror of {{ or $labels.folder "all keys" }} has not finished its first copy in 30 minutes'
+          page: deploy/docs/troubleshooting.md
+          line: A mirror is behind
+
       # The metric is 0 if there never was a backup.
       - alert: RingkvBackupOld
         expr: time() - max by (job) (ringkv_backup_timestamp_seconds) > 26 * 3600

@@ -169,6 +169,47 @@ tests:
       - {eval_time: 53h50m, alertname: RingkvBackupOld, exp_alerts: []}
       - {eval_time: 54h30m, alertname: RingkvBackupOld, exp_alerts: *old}
 
+  # The mirror of app/ dies after 10 minutes, and is promoted after 40. The gateway h has an old time of web/.
+  - name: a mirror dies, and is promoted
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_mirror_timestamp_seconds{job="dc2",instance="g",folder="app/"}', values: '0+60x10 600x28 stale'}
+      - {series: 'ringkv_mirror_timestamp_seconds{job="dc2",instance="h",folder="app/"}', values: '0+60x10 600x30 stale'}
+      - {series: 'ringkv_mirror_timestamp_seconds{job="dc3",instance="g",folder="app/"}', values: '0+60x60'}
+      - {series: 'ringkv_mirror_timestamp_seconds{job="dc2",instance="g",folder="web/"}', values: '0+60x60'}
+      - {series: 'ringkv_mirror_timestamp_seconds{job="dc2",instance="h",folder="web/"}', values: '60x60'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: RingkvMirrorBehind, exp_alerts: []}
+      - eval_time: 22m
+        alertname: RingkvMirrorBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dc2, folder: app/}
+            exp_annotations:
+              summary: 'The mirror of app/ is 12m 0s behind its source'
+              page: deploy/docs/troubleshooting.md
+              line: A mirror is behind
+      - {eval_time: 42m, alertname: RingkvMirrorBehind, exp_alerts: []}
+
+  # The first copy of big/ takes 25 minutes. That of all keys never ends, and is promoted after 50.
+  - name: a first copy never ends
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_mirror_timestamp_seconds{instance="g"}', values: '0x49 stale'}
+      - {series: 'ringkv_mirror_timestamp_seconds{instance="g",folder="big/"}', values: '0x24 1500+60x35'}
+      - {series: 'ringkv_mirror_timestamp_seconds{instance="h",folder="big/"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 24m, alertname: RingkvMirrorIncomplete, exp_alerts: []}
+      - {eval_time: 24m, alertname: RingkvMirrorBehind, exp_alerts: []}
+      - eval_time: 31m
+        alertname: RingkvMirrorIncomplete
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: 'The mirror of all keys has not finished its first copy in 30 minutes'
+              page: deploy/docs/troubleshooting.md
+              line: A mirror is behind
+      - {eval_time: 51m, alertname: RingkvMirrorIncomplete, exp_alerts: []}
+
   # prod has every trouble that is counted over a cluster, and staging has none. The two share addresses.
   - name: a healthy cluster hides nothing of another job
     interval: 5m

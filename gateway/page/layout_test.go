@@ -19,6 +19,7 @@ func TestViews(t *testing.T) {
 		"the cluster":                  seesCluster,
 		"a tab in the background":      returnsToCluster,
 		"a rollout shows its waves":    seesARollout,
+		"a mirror shows its lag":       seesMirrors,
 	})
 }
 
@@ -80,6 +81,26 @@ func seesCluster(o *operator) {
 	o.await(`$('textarea').checkVisibility() && $('textarea').value === 'unsaved app/x'`)
 	o.run(`requests = []; pauses = []`)
 	o.await(noLoadIsRead)
+}
+
+func seesMirrors(o *operator) {
+	o.onLoad(`const before = (seconds) => new Date(Date.now() - seconds * 1000).toISOString();
+		window.canned = { mirrors: { mirrors: [
+			{ folder: '', source_cluster: 'one', time: before(0) },
+			{ folder: '<img>/', source_cluster: '<b>', time: before(630) },
+			{ folder: 'new/', source_cluster: 'one', keys: 3 },
+			{ folder: 'promoted/', source_cluster: 'one', time: before(630), promoted: true }] } }`)
+	o.visit("")
+	o.await(`$('#mirrors').children.length === 3`)
+	for i, line := range []string{
+		`^;This cluster mirrors the cluster one\. It has all writes until \d+ seconds? ago\.$`,
+		`^incomplete;<img>/ mirrors the cluster <b>\. It has all writes until 1\d minutes ago\.$`,
+		`^incomplete;new/ mirrors the cluster one\. Its first copy has 3 keys so far\.$`,
+	} {
+		o.await(fmt.Sprintf(`((p) => RegExp(%q).test(p.className + ';' + p.textContent))($('#mirrors').children[%d])`, line, i))
+	}
+	o.run(`canned.mirrors.mirrors = []; document.dispatchEvent(new Event('visibilitychange'))`)
+	o.await(`$('#mirrors').children.length === 0`)
 }
 
 func seesARollout(o *operator) {

@@ -7,6 +7,7 @@
 //	files/follow.js        polling for the open folder and key
 //	files/cluster.js       status summary, problems, nodes             /cluster
 //	files/rollouts.js      running rollouts and their waves            /rollouts
+//	files/mirrors.js       mirrored folders and their lag              /mirrors
 //	files/ring.js          the drawing of the ring
 //	files/traffic.js       request rate, p50 and p99 latency           /traffic
 //	files/top.js           the busiest keys, folders and clients       /top

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/migration"
+	"ringkv/gateway/internal/mirrors"
 	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/internal/status"
 	"ringkv/gateway/internal/top"
@@ -44,6 +45,7 @@ type gateway struct {
 	seenSessions seenSessions         // sessions that clients have used through this gateway; empty without -from-consul
 	migration    *migration.Migration // nil without Consul
 	rollouts     *staging.Server
+	mirrors      *mirrors.Checkpoints
 }
 
 // backends are the clients through which a gateway reaches the nodes and Consul.
@@ -77,6 +79,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	router := g.newRouter()
 	g.migration = g.newMigration(b.coordinator, b.watcher, b.consulProxy)
 	g.rollouts = staging.New(b.coordinator, b.watcher, g.Clock.Now)
+	g.mirrors = mirrors.New(b.coordinator)
 	if err := g.mountRoutes(router, b); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/cluster"
@@ -29,10 +30,19 @@ func TestAlarms(t *testing.T) {
 	c := NewCluster(t, Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "3s"}})
 	p := startPrometheus(t, c)
 	c.put(t, "k", "v")
+	mirrors := map[string]string{"new/": "", "copy/": `,"time":"` + time.Now().Format(time.RFC3339) + `"`}
+	versions := map[string]string{}
+	for folder, fields := range mirrors {
+		versions[folder] = c.awaitOK(t, "POST", "g1", "/mirrors/"+folder, firstStep(folder, fields)).Version
+	}
 	load.Eventually(t, patience, "all panels of the dashboard have data", func() error {
 		c.holds(t, "k", "v")
 		return p.fillsDashboard(t)
 	})
+	for folder, version := range versions {
+		promotion := strings.Replace(firstStep(folder, `,"promoted":true`), `"value"`, `"version":"`+version+`","value"`, 1)
+		c.awaitOK(t, "POST", "g1", "/mirrors/"+folder, promotion)
+	}
 	p.await(t)
 
 	c.Kill(t, "n4", "n5")

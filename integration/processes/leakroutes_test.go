@@ -128,6 +128,9 @@ var readEntries = []routeEntry{
 	{request: "DELETE /rollouts/{path}", proof: deniedFolder, status: 409, shows: "all waves have passed"},
 	{request: "POST /rollouts/{path}?dry-run | | " + rolloutPlan("app/secret/new"), proof: "app/secret/"},
 
+	{request: "GET /mirrors", shows: "app/secret/"},
+	{request: "POST /mirrors/{path}?dry-run | | " + firstStep(deniedFolder, ""), proof: deniedFolder},
+
 	{request: "GET /locks?prefix={query}", only: "gateway", proof: "app/", shows: markerLock},
 	{request: "GET /locks?prefix={query}", only: "node", proof: "app/", shows: markerLock, forPeers: true},
 	{request: "GET /history-shortage", shows: `"short"`, forPeers: true},

@@ -221,6 +221,8 @@ func (lt *leakTest) writeState() {
 		}
 		return nil
 	})
+	// The name of a mirrored folder is public, so it has no marker. If this request is repeated, its checkpoint exists.
+	lt.ask(lt.gateway, lt.management, "POST /mirrors/app/secret/ | | "+firstStep("app/secret/", ""))
 	lt.keepRollout()
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 
+	"ringkv/gateway/checkpoint"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
@@ -51,6 +52,10 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	for _, line := range []string{
 		"200 PUT /rollouts/app/?id=" + rollout + ` | | {"reached":1}`, "200 GET /rollouts", "200 DELETE /rollouts/app/",
 		"409 DELETE /rollouts/app/", "200 POST /rollouts/app/?dry-run | | " + rolloutPlan("app/b"),
+		"200 POST /mirrors/copy/ | | " + firstStep("copy/", `,"exclude":["a"],"time":"2027-01-01T12:00:00Z",`+
+			`"undo":"VERSION","cursor":"c"`),
+		"412 POST /mirrors/copy/ | | " + firstStep("copy/", ""), "200 POST /mirrors/?dry-run | | " + firstStep("", ""),
+		"200 GET /mirrors",
 
 		"200 PUT /kv/app/db/ttl?ttl=1h | Content-Type: text/csv | a,b",
 		"200 PUT /kv/app/bytes | If-None-Match: * | \xff",
@@ -127,6 +132,12 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	for _, line := range []string{"503 GET /kv/app/a", "503 GET /list/app/", "200 GET /cluster", "200 GET /ring"} {
 		d.check(t, line)
 	}
+}
+
+// firstStep returns the body of a request that creates a folder's checkpoint, which has some further fields.
+func firstStep(folder, fields string) string {
+	value := fmt.Sprintf(`{"format":1,"folder":%q%s}`, folder, fields)
+	return fmt.Sprintf(`{"keys":[{"key":%q,"value":%q}]}`, checkpoint.Key(folder), value)
 }
 
 // A describedGateway is a gateway with the document that it serves.

@@ -34,8 +34,8 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 			body = `[{"KV":{"Verb":"set","Key":"a"}}]`
 		}
 		path := route
-		if route == "/apply" {
-			path, body = "/apply/", `{"keys":[{"key":"a","value":""}]}`
+		if route == "/apply" || route == "/mirrors" && method == http.MethodPost {
+			path, body = route+"/", `{"keys":[{"key":"a","value":""}]}`
 		}
 		status, text := send(t, addr, method, path, body)
 		// The route may need a key in its path.
@@ -54,7 +54,7 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 
 func send(t *testing.T, addr, method, path, body string) (int, string) {
 	t.Helper()
-	if path != "/apply/" { // it refuses unknown parameters
+	if path != "/apply/" && path != "/mirrors/" { // these refuse unknown parameters
 		path += "?key=a" // some routes take the key from the query
 	}
 	req, err := http.NewRequestWithContext(context.Background(), method, "http://"+addr+path,

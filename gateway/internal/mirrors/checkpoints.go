@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/coordinator"
@@ -13,13 +14,20 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Checkpoints reads the checkpoints of a cluster. It is safe for concurrent use.
+// Checkpoints reads the checkpoints of a cluster, and is their prometheus.Collector. It is safe for concurrent use.
 type Checkpoints struct {
-	keys kv.Reader
+	keys    kv.Reader
+	scraped chan struct{} // wakes Run
+
+	mu      sync.Mutex // guards the fields below
+	known   byFolder   // is what scrapes get
+	stepped byFolder   // has the steps since Run began its last read, which may miss them
 }
 
-// New returns the Checkpoints that are stored in keys.
-func New(keys kv.Reader) *Checkpoints { return &Checkpoints{keys: keys} }
+// New returns the Checkpoints that are stored in keys. The metric needs Run.
+func New(keys kv.Reader) *Checkpoints {
+	return &Checkpoints{keys: keys, scraped: make(chan struct{}, 1), known: byFolder{}, stepped: byFolder{}}
+}
 
 // read returns all checkpoints, sorted by folder. Each is at least as new as the last step that was acknowledged before.
 func (s *Checkpoints) read(ctx context.Context) (all []checkpoint.Checkpoint, _ error) {

@@ -17,50 +17,82 @@ import (
 const (
 	stepPath           = "/mirrors/"
 	maxCheckpointBytes = 8 << 10
+	// maxMirrors bounds the mirrors that aren't promoted, since each is a series in the metrics of every gateway.
+	maxMirrors = 1000
 )
 
 // step stores some keys of a folder and the folder's checkpoint in one transaction.
 func (h handlers) step(w http.ResponseWriter, r *http.Request) error {
-	folder := r.URL.Path[len(stepPath):]
-	if folder != "" {
-		if err := httpapi.CheckStorable(folder); err != nil {
-			return err
-		}
+	route := apply.Route{Path: stepPath, HasCheckpoint: true}
+	folder, dryRun, err := apply.ParseURL(r, route)
+	if err == nil && folder != "" {
+		err = httpapi.CheckStorable(folder)
 	}
-	records := func(_ guard.Set, changes []changeset.Change, _ func(int) error) ([]record.Record, error) {
-		if err := h.checkCheckpoint(r.Context(), folder, changes); err != nil {
+	if err != nil {
+		return err
+	}
+	var next checkpoint.Checkpoint
+	route.Records = func(_ guard.Set, changes []changeset.Change, _ func(int) error) (_ []record.Record, err error) {
+		next, err = checkpointIn(changes, folder)
+		if err == nil && !next.Promoted { // a mirror can always be ended
+			err = h.checkMayRun(r.Context(), next)
+		}
+		if err != nil {
 			return nil, err
 		}
 		return recordsOf(changes)
 	}
-	return h.Changes.Serve(w, r, apply.Route{Path: stepPath, Records: records, HasCheckpoint: true})
+	err = h.Changes.Serve(w, r, route)
+	if err == nil && !dryRun {
+		h.Checkpoints.noteStep(next)
+	}
+	return err
 }
 
-// checkCheckpoint returns an error unless one of the changes stores a valid checkpoint of the folder.
-func (h handlers) checkCheckpoint(ctx context.Context, folder string, changes []changeset.Change) error {
+// checkpointIn returns the folder's new checkpoint, with the version that the step expects its key to have.
+func checkpointIn(changes []changeset.Change, folder string) (next checkpoint.Checkpoint, _ error) {
 	key := checkpoint.Key(folder)
 	i := slices.IndexFunc(changes, func(c changeset.Change) bool { return c.Key == key })
 	if i < 0 {
-		return httpapi.BadRequest.WithDetail("a mirror's step must store the checkpoint " + key +
+		return next, httpapi.BadRequest.WithDetail("a mirror's step must store the checkpoint " + key +
 			": to change only keys, use /apply/")
 	}
 	change := changes[i]
 	switch {
 	case change.Value == nil || change.HasMetadata():
-		return httpapi.BadRequest.WithDetail("a checkpoint has a value, and no type, flags or expiry time")
+		return next, httpapi.BadRequest.WithDetail("a checkpoint has a value, and no type, flags or expiry time")
 	case len(change.Value) > maxCheckpointBytes:
-		return httpapi.BadRequest.WithDetail(fmt.Sprintf("a checkpoint has at most %d bytes, and this one has %d: "+
-			"exclude fewer prefixes", maxCheckpointBytes, len(change.Value)))
+		return next, httpapi.BadRequest.WithDetail(fmt.Sprintf("a checkpoint has at most %d bytes, and this one has "+
+			"%d: exclude fewer prefixes", maxCheckpointBytes, len(change.Value)))
 	}
 	next, err := parse(key, change.Value)
 	if err != nil {
-		return httpapi.BadRequest.WithDetail("the checkpoint is not valid: " + err.Error())
+		return next, httpapi.BadRequest.WithDetail("the checkpoint is not valid: " + err.Error())
 	}
-	// A step without keys must not vouch for a folder that has gone to Consul. Its mirror can still be ended.
-	if h.CheckOwned == nil || next.Promoted || folder == "" {
+	next.Version = change.Version
+	return next, nil
+}
+
+// checkMayRun returns an error if Consul owns the mirror's folder, or if the mirror is new and one too many.
+func (h handlers) checkMayRun(ctx context.Context, c checkpoint.Checkpoint) error {
+	if h.CheckOwned != nil && c.Folder != "" { // a step without keys would otherwise vouch for such a folder
+		if err := h.CheckOwned(ctx, []string{c.Folder}); err != nil {
+			return err
+		}
+	}
+	if !c.Version.IsZero() {
 		return nil
 	}
-	return h.CheckOwned(ctx, []string{folder})
+	all, err := h.Checkpoints.read(ctx)
+	if err != nil {
+		return apply.About("", err)
+	}
+	others := slices.DeleteFunc(all, func(o checkpoint.Checkpoint) bool { return o.Promoted || o.Folder == c.Folder })
+	if len(others) >= maxMirrors {
+		return httpapi.Conflict.WithDetail(fmt.Sprintf("this cluster has %d mirrors, and takes no more: end some with "+
+			"ringkv promote, or mirror their common folder", len(others)))
+	}
+	return nil
 }
 
 func recordsOf(changes []changeset.Change) ([]record.Record, error) {

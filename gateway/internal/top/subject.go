@@ -37,6 +37,8 @@ func subjectFinder(route string) func(httpapi.Exchange) subject {
 		return consulSubject
 	case "/list", "/apply":
 		return folderSubject
+	case "/mirrors":
+		return mirrorSubject
 	case "/watch", "/log", "/undo":
 		return keyOrFolder
 	case "/export", "/du":
@@ -78,6 +80,14 @@ func folderSubject(e httpapi.Exchange) subject {
 		name += "/"
 	}
 	return subject{prefix, name}
+}
+
+// mirrorSubject returns the folder of a mirror's step. The list of the checkpoints is about no folder.
+func mirrorSubject(e httpapi.Exchange) subject {
+	if e.Request.Method != http.MethodPost {
+		return subject{}
+	}
+	return folderSubject(e)
 }
 
 func keyOrFolder(e httpapi.Exchange) subject {

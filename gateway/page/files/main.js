@@ -8,6 +8,7 @@ import { mayLeave, unsaved } from './edit.js';
 import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
 import { showCreateForm, showKey } from './key.js';
 import './keyboard.js';
+import { refreshMirrors } from './mirrors.js';
 import { showRecent } from './recent.js';
 import { refreshRollouts } from './rollouts.js';
 import { bestMatch, endSearch, searchedFolder } from './search.js';
@@ -127,9 +128,11 @@ onToken(() => {
 open();
 refreshCluster().then(() => repeat(2, refreshCluster));
 refreshRollouts().then(() => repeat(2, refreshRollouts));
+refreshMirrors().then(() => repeat(5, refreshMirrors));
 repeat(5, refreshLoad);
 repeat(20, refreshAges);
 document.addEventListener('visibilitychange', refreshLoad);
+document.addEventListener('visibilitychange', refreshMirrors);
 
 // Without Consul, and for other machines, the gateway doesn't show Consul's UI.
 fetch('ui/', { method: 'HEAD' }).then((answer) => { find('#consul').hidden = !answer.ok; });
