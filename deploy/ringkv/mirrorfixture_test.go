@@ -148,7 +148,7 @@ func refuse(w http.ResponseWriter, status int, name string) {
 // store puts keys in transactions of up to 1,000. The empty value deletes a key.
 func (r region) store(keys inprocess.Keys) {
 	r.t.Helper()
-	now := r.records("")
+	now := r.records(commonFolder(keys))
 	var changes []changeset.Change
 	for key, value := range keys {
 		c := changeset.Change{Key: key, Version: now[key].Version, Delete: value == ""}
@@ -162,6 +162,18 @@ func (r region) store(keys inprocess.Keys) {
 		r.send(http.MethodPost, "/apply/", "application/json", changeset.Encode(changes[:n]))
 		changes = changes[n:]
 	}
+}
+
+// commonFolder returns the top-level folder that has all of the keys, or else "".
+func commonFolder(keys inprocess.Keys) (folder string) {
+	for key := range keys {
+		top := key[:strings.Index(key, "/")+1]
+		if top == "" || folder != "" && top != folder {
+			return ""
+		}
+		folder = top
+	}
+	return folder
 }
 
 func (r region) fetch(path string) []byte {
@@ -183,7 +195,7 @@ func (r region) records(folder string) map[string]record.Record {
 	r.t.Helper()
 	all := map[string]record.Record{}
 	for line := range strings.Lines(string(r.fetch("/watch/" + folder + "?once"))) {
-		if !strings.HasPrefix(line, `{"key"`) {
+		if !strings.HasPrefix(line, `{"key`) {
 			continue
 		}
 		rec, err := keyfile.ParseLine([]byte(line))
