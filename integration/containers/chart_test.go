@@ -4,21 +4,13 @@ package containers
 
 import (
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/hashicorp/consul/api"
-	"github.com/moby/moby/api/types/container"
-	"github.com/testcontainers/testcontainers-go"
-	"github.com/testcontainers/testcontainers-go/exec"
-	networks "github.com/testcontainers/testcontainers-go/network"
 
-	"ringkv/deploy/process"
-	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
 
@@ -27,11 +19,10 @@ import (
 func TestPodsOfTheChart(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	n := namespace{Cluster: connect(t), name: "staging"}
+	n := newNamespace(t)
 	n.createNetwork()
-	n.secrets = map[string]map[string]string{"ringkv-consul": n.consulSecret(n.startConsulServers())}
-	chart := readWorkloads(t, root+"/deploy/helm/rendered/secured.yaml")
-	nodes, gateways, backup := podsOf(chart["StatefulSet"]), podsOf(chart["Deployment"]), podsOf(chart["CronJob"])[0]
+	n.secrets["ringkv-consul"] = n.startConsul(consulSetup{servers: 3, httpsPort: 8501, acls: true}).secret()
+	nodes, gateways, backup := readPods(t, "secured.yaml")
 	all := slices.Concat(gateways, nodes)
 
 	t.Log("install")
@@ -53,10 +44,7 @@ func TestPodsOfTheChart(t *testing.T) {
 	}
 
 	t.Log("back up")
-	n.create(backup)
-	if log, want := n.awaitSuccess(backup), fmt.Sprint(len(all), " keys"); !strings.Contains(log, want) {
-		t.Errorf("the backup job doesn't report %s: %s", want, log)
-	}
+	n.wantBackup(backup, len(all))
 
 	t.Log("uninstall")
 	n.terminate(all...)
@@ -74,91 +62,69 @@ func TestPodsOfTheChart(t *testing.T) {
 	}
 }
 
-// awaitStatus runs the manual's `ringkv status` in a gateway's pod until it prints all phrases.
-func (n namespace) awaitStatus(gateway pod, phrases ...string) {
-	n.t.Helper()
-	load.Eventually(n.t, podTimeout, "ringkv status", func() error {
-		_, out, err := n.containers[gateway.name].Exec(n.t.Context(),
-			strings.Fields("ringkv status -gateway localhost"), exec.Multiplexed())
-		n.must("run ringkv status", err)
-		text, err := io.ReadAll(out)
-		for _, phrase := range phrases {
-			if !strings.Contains(string(text), phrase) {
-				return fmt.Errorf("%q is missing in:\n%s", phrase, text)
-			}
+// The pods get all that a cluster may impose at once: a user ID as on OpenShift, addresses as on EKS with IPv6,
+// Consul on port 443, and a certificate for the gateways.
+func TestPodsInARestrictedCluster(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	n := newNamespace(t)
+	n.createIPv6Network()
+	consul := n.startConsul(consulSetup{servers: 1, httpsPort: 443, acls: true})
+	n.secrets["ringkv-consul"], n.secrets["ringkv-tls"] = consul.secret(), consul.issueCertificate("ringkv")
+	nodes, gateways, backup := readPods(t, "https.yaml")
+	all := slices.Concat(gateways, nodes)
+	n.create(all...)
+	n.awaitReady(all...)
+	n.awaitStatus(gateways[0], "All keys have three copies")
+
+	// Docker also routes the link-local addresses between containers, so a ready cluster doesn't prove IPv6.
+	for service, pods := range map[string][]pod{"ringkv-staging-node": nodes, "ringkv-staging-gateway": gateways} {
+		var got, want []netip.Addr
+		entries, _, err := consul.client().Catalog().Service(service, "", nil)
+		n.must("list "+service, err)
+		for _, entry := range entries {
+			got = append(got, netip.MustParseAddr(entry.ServiceAddress))
 		}
-		return err
+		for _, p := range pods {
+			want = append(want, n.podIP(p.name))
+		}
+		slices.SortFunc(got, netip.Addr.Compare)
+		slices.SortFunc(want, netip.Addr.Compare)
+		if !slices.Equal(got, want) {
+			t.Errorf("the addresses of %s are %v, want %v", service, got, want)
+		}
+	}
+
+	gateway, err := api.NewClient(&api.Config{
+		Address: "https://" + n.Address(t, gateways[0].name), Token: "root",
+		TLSConfig: api.TLSConfig{Address: "ringkv", CAPem: []byte(consul.read(caFile))},
 	})
+	n.must("set up a client", err)
+	for _, key := range []string{"a", "b"} {
+		_, err = gateway.KV().Put(&api.KVPair{Key: key}, nil)
+		n.must("write a key over HTTPS", err)
+	}
+	n.ipv6Names["ringkv"] = n.podIP(gateways[1].name)
+	n.wantBackup(backup, 2)
+
+	t.Log("restore, as the manual does it: the backup job with other arguments and another token")
+	_, err = gateway.KV().Delete("a", nil)
+	n.must("delete a key", err)
+	backup.Containers[0].Args, n.secrets["ringkv-consul"]["backup-token"] = []string{"restore", "/backups"}, "root"
+	n.create(backup)
+	n.awaitSuccess(backup)
+	pair, _, err := gateway.KV().Get("a", nil)
+	if pair == nil {
+		t.Errorf("the deleted key is still missing after the restore (%v)", err)
+	}
 }
 
-const asRoot = "X-Consul-Token: root"
-
-const consulServerConfig = `
-server = true
-bootstrap_expect = 3
-client_addr = "0.0.0.0"
-disable_update_check = true
-log_level = "warn"
-retry_join = ["consul-server.consul.svc"]
-retry_interval = "1s"
-ports { http = -1, https = 8501, dns = -1, grpc_tls = -1, serf_wan = -1 }
-performance { raft_multiplier = 2 }
-acl { enabled = true, default_policy = "deny", tokens { initial_management = "root", agent = "root" } }
-tls {
-  defaults {
-    ca_file = "/mnt/consul-agent-ca.pem"
-    cert_file = "/mnt/dc1-server-consul-0.pem"
-    key_file = "/mnt/dc1-server-consul-0-key.pem"
-    verify_outgoing = true
-  }
-}`
-
-// startConsulServers starts three servers under one name, as a headless Service has them, and returns their CA.
-func (n namespace) startConsulServers() (ca []byte) {
-	consul, err := process.FindConsul()
-	tier.Need(n.t, err)
-	dir := n.t.TempDir()
-	for _, args := range []string{"tls ca create", "tls cert create -server"} {
-		_, err := output(dir, consul, strings.Fields(args)...)
-		n.must("create Consul's certificates", err)
+// wantBackup runs the backup job, which must save so many keys.
+func (n namespace) wantBackup(job pod, keys int) {
+	n.t.Helper()
+	n.create(job)
+	log, want := n.awaitSuccess(job), fmt.Sprint(keys, " keys")
+	if !strings.Contains(log, want) {
+		n.t.Errorf("the backup job doesn't report %s: %s", want, log)
 	}
-	writeFile(n.t, filepath.Join(dir, "server.hcl"), consulServerConfig)
-	n.shareWithContainers(dir)
-	for i := range 3 {
-		n.run(fmt.Sprint("consul-", i), "consul",
-			testcontainers.WithCmd("agent", "-data-dir=/consul/data", "-config-file=/mnt/server.hcl"),
-			testcontainers.WithExposedPorts("8501/tcp"),
-			networks.WithNetwork([]string{"consul-server.consul.svc"}, n.network),
-			testcontainers.WithHostConfigModifier(func(host *container.HostConfig) {
-				host.PortBindings, host.Binds = onLoopback("8501/tcp"), []string{dir + ":/mnt:ro"}
-			}))
-	}
-	ca, err = os.ReadFile(filepath.Join(dir, "consul-agent-ca.pem"))
-	n.must("read Consul's CA", err)
-	return ca
-}
-
-// consulSecret returns the manual's Secret: the CA, and a token for each of the package's policies.
-func (n namespace) consulSecret(ca []byte) map[string]string {
-	addr, err := n.containers["consul-0"].PortEndpoint(n.t.Context(), "8501/tcp", "https")
-	n.must("find Consul's port", err)
-	consul, err := api.NewClient(&api.Config{Address: addr, Token: "root", TLSConfig: api.TLSConfig{CAPem: ca}})
-	n.must("connect to Consul", err)
-	load.Eventually(n.t, podTimeout, "Consul has ACLs", func() error {
-		_, _, err := consul.ACL().TokenReadSelf(nil)
-		return err
-	})
-	secret := map[string]string{"ca.pem": string(ca)}
-	for _, role := range []string{"node", "gateway", "backup"} {
-		rules, err := os.ReadFile(root + "/deploy/package/policies/ringkv-" + role + ".hcl")
-		n.must("read a policy", err)
-		_, _, err = consul.ACL().PolicyCreate(&api.ACLPolicy{
-			Name: role, Rules: strings.ReplaceAll(string(rules), "ringkv-", "ringkv-"+n.name+"-"),
-		}, nil)
-		n.must("create a policy", err)
-		token, _, err := consul.ACL().TokenCreate(&api.ACLToken{Policies: []*api.ACLLink{{Name: role}}}, nil)
-		n.must("create a token", err)
-		secret[role+"-token"] = token.SecretID
-	}
-	return secret
 }

@@ -63,10 +63,10 @@ func connect(t *testing.T) *Cluster {
 	return c
 }
 
-func (c *Cluster) createNetwork() {
+func (c *Cluster) createNetwork(options ...networks.NetworkCustomizer) {
 	c.t.Helper()
 	var err error
-	c.network, err = networks.New(c.t.Context())
+	c.network, err = networks.New(c.t.Context(), options...)
 	testcontainers.CleanupNetwork(c.t, c.network)
 	c.must("create a network", err)
 }

@@ -71,11 +71,22 @@ type probeSpec struct {
 }
 
 type volumeSpec struct {
-	Name   string
+	Name  string
+	Claim struct {
+		Name string `yaml:"claimName"`
+	} `yaml:"persistentVolumeClaim"`
 	Secret struct {
-		Name  string `yaml:"secretName"`
-		Items []struct{ Key, Path string }
+		Name     string `yaml:"secretName"`
+		Items    []struct{ Key, Path string }
+		Optional bool
 	}
+}
+
+// readPods returns the pods of a file in deploy/helm/rendered.
+func readPods(t *testing.T, rendering string) (nodes, gateways []pod, backup pod) {
+	t.Helper()
+	chart := readWorkloads(t, root+"/deploy/helm/rendered/"+rendering)
+	return podsOf(chart["StatefulSet"]), podsOf(chart["Deployment"]), podsOf(chart["CronJob"])[0]
 }
 
 // readWorkloads returns the objects of a manifest by their kind.

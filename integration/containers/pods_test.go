@@ -4,19 +4,22 @@ package containers
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
+	"net/netip"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
+	"github.com/testcontainers/testcontainers-go/exec"
 	networks "github.com/testcontainers/testcontainers-go/network"
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/hashring/poll"
 	"ringkv/integration/load"
 )
 
@@ -28,6 +31,19 @@ type namespace struct {
 	*Cluster
 	name    string
 	secrets map[string]map[string]string // by the Secret's name, then by key
+
+	// claimPrefix keeps the volumes of namespaces apart, even if the namespaces have the same name.
+	claimPrefix string
+	// ipv6Names are the DNS names that have only an IPv6 address. It is nil in an IPv4 network.
+	ipv6Names map[string]netip.Addr
+}
+
+// newNamespace returns the namespace "staging" of a new Kubernetes cluster, which has no network yet.
+func newNamespace(t *testing.T) namespace {
+	t.Helper()
+	return namespace{
+		Cluster: connect(t), name: "staging", secrets: map[string]map[string]string{}, claimPrefix: rand.Text(),
+	}
 }
 
 type pod struct {
@@ -58,27 +74,34 @@ func (n namespace) create(pods ...pod) {
 		if spec.Name == "gateway" {
 			dnsNames = []string{"ringkv"}
 		}
+		hostname := p.name
+		if p.owner.Kind != "StatefulSet" { // only a StatefulSet's pods return under their names
+			hostname += "-" + strings.ToLower(rand.Text()[:5])
+		}
 		claims, binds := n.mounts(p)
 		n.run(p.name, spec.Name,
 			testcontainers.WithCmd(spec.Args...),
-			testcontainers.WithEnv(n.environment(p)),
+			testcontainers.WithEnv(n.environment(p, hostname)),
 			testcontainers.WithExposedPorts(ports...),
 			testcontainers.WithMounts(claims...),
 			networks.WithNetwork(dnsNames, n.network),
 			testcontainers.WithConfigModifier(func(config *container.Config) {
-				config.Hostname, config.User, config.StopTimeout = p.name, p.Security.User, p.GraceSeconds
+				config.Hostname, config.User, config.StopTimeout = hostname, p.Security.User, p.GraceSeconds
 			}),
 			testcontainers.WithHostConfigModifier(func(host *container.HostConfig) {
 				host.PortBindings, host.Binds, host.GroupAdd = onLoopback(ports...), binds, []string{p.Security.Group}
 				host.ReadonlyRootfs, host.CapDrop = spec.Security.ReadOnlyRoot, spec.Security.Capabilities.Drop
 				host.SecurityOpt = []string{fmt.Sprint("no-new-privileges=", !spec.Security.MayEscalate)}
+				for name, addr := range n.ipv6Names {
+					host.ExtraHosts = append(host.ExtraHosts, name+":"+addr.String())
+				}
 			}))
 	}
 }
 
-func (n namespace) environment(p pod) map[string]string {
+func (n namespace) environment(p pod, podName string) map[string]string {
 	fields := map[string]string{
-		"metadata.name": p.name, "metadata.namespace": n.name, "metadata.labels['topology.kubernetes.io/zone']": p.zone,
+		"metadata.name": podName, "metadata.namespace": n.name, "metadata.labels['topology.kubernetes.io/zone']": p.zone,
 	}
 	env := map[string]string{}
 	for _, v := range p.Containers[0].Env {
@@ -95,58 +118,64 @@ func (n namespace) environment(p pod) map[string]string {
 	return env
 }
 
-// mounts returns a Docker volume for each claim of a StatefulSet's pod, which outlasts the pod's containers, and a
-// new directory for each other volume.
-func (n namespace) mounts(p pod) (claims []testcontainers.ContainerMount, binds []string) {
-	paths := map[string]string{}
-	for _, mount := range p.Containers[0].Mounts {
-		paths[mount.Name] = mount.Path
-	}
-	for _, claim := range p.owner.Spec.Claims {
-		name := claim.Metadata.Name
-		claims = append(claims, testcontainers.VolumeMount(n.network.Name+"-"+name+"-"+p.name,
-			testcontainers.ContainerMountTarget(paths[name])))
-	}
-	for _, volume := range p.Volumes {
-		dir := n.t.TempDir()
-		for _, item := range volume.Secret.Items {
-			writeFile(n.t, filepath.Join(dir, item.Path), n.secrets[volume.Secret.Name][item.Key])
+// await calls try until it returns nil. It pauses between calls, since most of them keep Docker busy.
+func (n namespace) await(what string, try func() error) {
+	n.t.Helper()
+	load.Eventually(n.t, podTimeout, what, func() error {
+		err := try()
+		if err != nil {
+			poll.Pause(n.t.Context(), 250*time.Millisecond)
 		}
-		n.shareWithContainers(dir)
-		binds = append(binds, dir+":"+paths[volume.Name])
-	}
-	return claims, binds
-}
-
-// shareWithContainers lets any user of a container read the files of a directory, and add files to it.
-func (n namespace) shareWithContainers(dir string) {
-	n.must("share a directory", os.Chmod(dir, 0o777))
-	files, err := os.ReadDir(dir)
-	n.must("list a directory", err)
-	for _, file := range files {
-		n.must("share a file", os.Chmod(filepath.Join(dir, file.Name()), 0o644))
-	}
+		return err
+	})
 }
 
 // awaitReady waits until the probes of the pods pass.
 func (n namespace) awaitReady(pods ...pod) {
 	n.t.Helper()
 	for _, p := range pods {
-		spec, addr := p.Containers[0], n.Address(n.t, p.name)
-		for _, probe := range []*probeSpec{spec.Liveness, spec.Readiness} {
-			if probe == nil {
-				continue
-			} else if probe.Get.Port != spec.Ports[0].Name {
-				n.t.Fatalf("%s has no port %s for its probe", p.name, probe.Get.Port)
-			}
-			load.Eventually(n.t, podTimeout, p.name+" passes "+probe.Get.Path, func() error {
-				if r := n.client.Do(n.t.Context(), "GET", addr, probe.Get.Path, nil); r.Status != 200 {
-					return fmt.Errorf("got %v", r)
-				}
-				return nil
-			})
+		n.await(p.name+" is ready", func() error { return n.probe(p) })
+	}
+}
+
+// probe returns nil if the pod's liveness and readiness probes pass.
+func (n namespace) probe(p pod) error {
+	n.t.Helper()
+	spec := p.Containers[0]
+	addr, err := n.containers[p.name].Endpoint(n.t.Context(), "")
+	if err != nil { // the container has exited
+		return err
+	}
+	for _, probe := range []*probeSpec{spec.Liveness, spec.Readiness} {
+		if probe == nil {
+			continue
+		} else if probe.Get.Port != spec.Ports[0].Name {
+			n.t.Fatalf("%s has no port %s for its probe", p.name, probe.Get.Port)
+		}
+		if r := n.client.Do(n.t.Context(), "GET", addr, probe.Get.Path, nil); r.Status != 200 {
+			return fmt.Errorf("%s answers %v", probe.Get.Path, r)
 		}
 	}
+	return nil
+}
+
+// awaitStatus runs the manual's `ringkv status` in a gateway's pod until it prints all phrases, and returns that text.
+func (n namespace) awaitStatus(gateway pod, phrases ...string) (status string) {
+	n.t.Helper()
+	n.await("ringkv status", func() error {
+		_, out, err := n.containers[gateway.name].Exec(n.t.Context(),
+			strings.Fields("ringkv status -gateway localhost"), exec.Multiplexed())
+		n.must("run ringkv status", err)
+		text, err := io.ReadAll(out)
+		status = string(text)
+		for _, phrase := range phrases {
+			if !strings.Contains(status, phrase) {
+				return fmt.Errorf("%q is missing in:\n%s", phrase, status)
+			}
+		}
+		return err
+	})
+	return status
 }
 
 // terminate sends SIGTERM to all pods at once. Each pod must exit with 0 within its grace period.
@@ -172,7 +201,7 @@ func (n namespace) terminate(pods ...pod) {
 func (n namespace) awaitSuccess(p pod) string {
 	n.t.Helper()
 	ctr := n.containers[p.name]
-	load.Eventually(n.t, podTimeout, p.name+" exits", func() error {
+	n.await(p.name+" exits", func() error {
 		state, err := ctr.State(n.t.Context())
 		n.must("inspect "+p.name, err)
 		if state.Running {
@@ -182,13 +211,20 @@ func (n namespace) awaitSuccess(p pod) string {
 		}
 		return nil
 	})
-	logs, err := ctr.Logs(n.t.Context())
+	text := n.log(p)
+	if strings.Contains(text, "has no effect") {
+		n.t.Errorf("%s has an unknown variable:\n%s", p.name, text)
+	}
+	return text
+}
+
+// log returns what `kubectl logs` would print.
+func (n namespace) log(p pod) string {
+	n.t.Helper()
+	logs, err := n.containers[p.name].Logs(n.t.Context())
 	n.must("open the log of "+p.name, err)
 	defer logs.Close()
 	text, err := io.ReadAll(logs)
 	n.must("read the log of "+p.name, err)
-	if strings.Contains(string(text), "has no effect") {
-		n.t.Errorf("%s has an unknown variable:\n%s", p.name, text)
-	}
 	return string(text)
 }
