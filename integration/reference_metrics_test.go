@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
+	"ringkv/gateway/checkpoint"
 )
 
 // An exportedMetric is what the scrapes have shown of one metric.
@@ -85,6 +86,9 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		if err != nil {
 			t.Fatalf("%v\n%s", err, started[i].Tail(2000))
 		}
+		if run.program == "kvgateway" && run.env == nodes {
+			text += scrapeMirror(t)
+		}
 		for _, family := range metricFamily.FindAllStringSubmatch(text, -1) {
 			m := all[family[1]]
 			if m == nil {
@@ -101,6 +105,46 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		}
 	}
 	return all
+}
+
+// scrapeMirror returns the metric that a gateway has only while its cluster has a mirror.
+func scrapeMirror(t *testing.T) (family string) {
+	t.Helper()
+	ports, err := process.FreePorts(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var started []*process.Process
+	for i, program := range []string{"kvnode", "kvgateway"} {
+		addr, dir := process.Loopback(ports[i]), t.TempDir()
+		p, err := process.Start(process.Command{Name: program, Path: programPath(t, program),
+			Args: []string{"-addr", addr, "-advertise", addr, "-nodes", process.Loopback(ports[0]), "-replicas", "1"},
+			Log:  filepath.Join(dir, "log"), Env: []string{"RINGKV_DATA=" + filepath.Join(dir, "data")}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = p.Kill() }) // it may have ended
+		started = append(started, p)
+	}
+	gateway := process.Loopback(ports[1])
+	step := fmt.Sprintf(`{"keys":[{"key":%q,"value":%q}]}`, checkpoint.Key("app/"), `{"format":1,"folder":"app/"}`)
+	if err := process.Await(t.Context(), "the gateway has a mirror", func(context.Context) error {
+		resp, err := http.Post("http://"+gateway+"/mirrors/app/", "application/json", strings.NewReader(step))
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		for _, found := range metricFamily.FindAllStringSubmatch(scrape(gateway), -1) {
+			if found[1] == "ringkv_mirror_timestamp_seconds" {
+				family = found[0]
+				return nil
+			}
+		}
+		return fmt.Errorf("it has no metric of mirrors, and a step gets %s", resp.Status)
+	}, started...); err != nil {
+		t.Fatal(err)
+	}
+	return family
 }
 
 // scrape returns a program's metrics, or nothing if it doesn't serve yet.
