@@ -21,7 +21,9 @@ import (
 // minute to notice a dead agent.
 const provenAfter = 2 * time.Minute
 
-const adviceForSecondInstallation = "If this is a second installation, give it its own -service and an empty -data"
+// The further nodes of a larger second installation have IDs that are free, so they may have joined, and hold keys.
+const adviceForSecondInstallation = "If this is a second installation, run `kvnode leave -wait` on those of its nodes " +
+	"that have joined the first. Then give it its own -service and an empty -data"
 
 // A HolderMemory keeps, over restarts, that the node has seen another one run under its ID.
 type HolderMemory interface {

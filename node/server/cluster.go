@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 
 	"ringkv/gateway/nodeclient"
@@ -58,13 +57,7 @@ func (n *node) join(ctx context.Context) error {
 	if other := findDouble(ctx, id, self.Addr, standsBy, membership.NewNodesQuery(client, n.Service),
 		membership.NewHTTPProbe(), n.Log); other != nil && !n.startsBeside(ctx, *other) {
 		n.noteOriginal(*other)
-		if other.Disk != n.storage.diskID && !n.Node.HasData {
-			return fmt.Errorf("another process serves as node %s at %s, in the service %s. If this is a second installation, "+
-				"give it its own -service. Otherwise give this node its own -id and -data, or stop that one, and start this "+
-				"one with an empty -data", id, other.Addr, n.Service)
-		}
-		return fmt.Errorf("another process serves as node %s at %s: stop that one first, "+
-			"or give this one its own -id and -data (a copied -data has this id)", id, other.Addr)
+		return n.refuseBeside(*other)
 	}
 	leaving, err := n.storage.leaving()
 	if err != nil {

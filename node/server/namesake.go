@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"strings"
@@ -84,6 +85,21 @@ func (n *node) startsBeside(ctx context.Context, other placement.Member) bool {
 		n.holderFile().NoteHolder(other.Addr)
 	}
 	return latest[0] == self
+}
+
+// refuseBeside says why this node doesn't start while another process serves under its ID.
+func (n *node) refuseBeside(other placement.Member) error {
+	serves := fmt.Sprintf("another process serves as node %s at %s", n.storage.id, other.Addr)
+	if other.Disk != n.storage.diskID && !n.Node.HasData {
+		return fmt.Errorf("%s, in the service %s. If this is a second installation, run `kvnode leave -wait` on those of "+
+			"its nodes that have joined the first. Then give it its own -service. Otherwise give this node its own -id and "+
+			"-data, or stop that one, and start this one with an empty -data", serves, n.Service)
+	}
+	advice := "stop that one first, or give this one its own -id and -data (a copied -data has this id)"
+	if other.Disk != n.storage.diskID {
+		advice += ". That process has another disk: it has replaced this node, or belongs to a second installation"
+	}
+	return fmt.Errorf("%s: %s", serves, advice)
 }
 
 // currentPlacement returns the placement in Consul, or else the one that this node remembers. It may be nil.
