@@ -25,3 +25,34 @@ func TestAdoptSaysHowToFinish(t *testing.T) {
 		}
 	}
 }
+
+func TestAdoptAdvisesNoDeletionBeforeTheStepForReplication(t *testing.T) {
+	const (
+		found   = `200 {"keys":1,"consul_replicate":["dc2","dc3"]}`
+		warning = "consul-replicate has copied keys of this folder in dc2, dc3"
+		step    = "erase the copy in dc2, dc3. First stop consul-replicate"
+	)
+	said := hints(t)
+	for _, tt := range []struct {
+		args, plan string
+		inOrder    []string
+	}{
+		{"adopt -dry-run", found, []string{warning}},
+		{"adopt -yes", found, []string{warning, step, "kv delete"}},
+		{"adopt -yes -json", found, []string{warning, step, "kv delete"}},
+		{"adopt -yes -q", found, []string{warning, step, "kv delete"}},
+		{"adopt -yes", `200 {"keys":1}`, []string{"if consul-replicate or another tool", "kv delete"}},
+	} {
+		scriptedFolders(t, tt.plan, `200 {"keys":1,"old_keys":{"consul_address":"agent:8500","folders":["app/"]}}`)
+		status, _, _ := ringkv(strings.Fields(tt.args + " app/")...)
+		text := said()
+		rest := text
+		for _, want := range tt.inOrder {
+			before, after, found := strings.Cut(rest, want)
+			if status != 0 || !found || strings.Contains(before, "kv delete") {
+				t.Fatalf("%s ends with %d, and says %q, want %q in this order", tt.args, status, text, tt.inOrder)
+			}
+			rest = after
+		}
+	}
+}

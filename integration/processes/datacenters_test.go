@@ -85,6 +85,14 @@ func TestOwnersInAnotherDatacenter(t *testing.T) {
 	acquire := "?dc=dc2&acquire=" + newSession(t, far.Consul.Client, api.SessionBehaviorRelease)
 	near.expect(t, addr, []question{{"", "PUT /v1/kv/app/a?dc=dc2", 200}, {"", "PUT /v1/kv/near/a" + acquire, 501},
 		{"", "GET /v1/kv/both/a?dc=dc3", 500}}...)
+	status := &api.KVPair{Key: "service/consul-replicate/statuses/1", Value: []byte(`{"Source":"app","Destination":"app"}`)}
+	if _, err := near.Consul.Client.KV().Put(status, nil); err != nil {
+		t.Fatal(err)
+	}
+	consultest.Await(t, "the plan in dc2 names consul-replicate in dc1", func() bool {
+		plan := far.ask(t, far.Address(t, "g1"), "", "POST /folders?folder=app/&to=ringkv&plan")
+		return strings.Contains(strings.Join(strings.Fields(plan.Text), ""), `"consul_replicate":["dc1"]`)
+	})
 	far.move(t, "adopt", "app/", "g1")
 	consultest.Await(t, "dc1 refuses the old copy", func() bool {
 		r := near.ask(t, addr, "", "GET /v1/kv/app/a?dc=dc2")

@@ -101,7 +101,7 @@ var migrationBugs = []testedBug{
 		"f.IsNode && len(view.Table.Folders) > 0", "false"},
 		migrationTests + "TestANodeWithALateWatch"},
 	{bug{"write in another datacenter not checked afterwards", migration + "datacenters.go",
-		"} else if !writes {", "} else if !writes || err == nil {"},
+		"if !writes {", "if !writes || err == nil {"},
 		migrationTests + "TestAnAdoptionInAnotherDatacenter"},
 	{bug{"adopted folder served by an expired lease", migration + "follower/lease.go",
 		"f.readLease.validAt(time.Now()) && ", ""},

@@ -179,6 +179,8 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 		respond(result)
 	case strings.HasPrefix(r.URL.Path, "/v1/session/info/"):
 		respond([]consul.SessionEntry{{Name: c.sessionName, Node: c.sessionName}})
+	case r.URL.Path == "/v1/catalog/datacenters" && c.far != nil:
+		respond([]string{"dc1", "dc2"})
 	case !isKV && c.acls:
 		w.WriteHeader(http.StatusForbidden)
 	case !isKV:

@@ -1276,6 +1276,12 @@ components:
             In the plan of an adoption. Locks whose holders may still talk to Consul directly, since no gateway has seen
             their sessions.
         silent_gateways: {type: array, items: *string, description: The gateways that didn't report their sessions.}
+        consul_replicate:
+          type: array
+          items: *string
+          description: >-
+            In the plan of an adoption. The datacenters in which consul-replicate has a status for keys of the folder.
+            Deleting the old keys in Consul can erase its copy.
         old_keys:
           type: object
           description: After an adoption. The folders that you may now delete in Consul, and the gateway's agent.
