@@ -330,4 +330,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 330fec9b4b726406
+# Rendered from deploy/chart by `make chart`. Hash: b5bed50b955ec9bf

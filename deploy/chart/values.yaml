@@ -76,7 +76,7 @@ node:
   # Both Services have the label app.kubernetes.io/name: ringkv and the port `http`, so one ServiceMonitor selects them.
   service: {labels: {}, annotations: {}}
 
-  # The remaining values of `node` also exist for `gateway` and `backup`.
+  # The remaining values of `node` also exist for `gateway`, `backup` and `mirror`.
   # Further flags, such as [-history=30d].
   args: []
   # These lists are as in Kubernetes: [{name: GOMAXPROCS, value: "2"}]. An item replaces the chart's of that name or path.
@@ -100,11 +100,11 @@ gateway:
   hostNames: ringkv.$(NAMESPACE).svc,ringkv.$(NAMESPACE).svc.cluster.local
   tls:
     # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. Clients that need a token must then use HTTPS,
-    # and the backup job does. A renewed certificate needs no restart.
+    # as backups and mirrors do. A renewed certificate needs no restart.
     secretName: ""
-    # The name that the backup job expects in the certificate, if that lacks the name ringkv.
+    # The name that backups and mirrors expect in the certificate, if that lacks the name ringkv.
     serverName: ""
-    # The backup job trusts the public CAs, so the Secret needs no ca.crt.
+    # Backups and mirrors trust the public CAs, so the Secret needs no ca.crt.
     publicCA: false
   resources: {requests: {cpu: 500m, memory: 512Mi}}
   podDisruptionBudget: {enabled: true}
@@ -122,5 +122,19 @@ backup:
   schedule: "0 * * * *"
   keepDays: 30
   resources: {requests: {cpu: 500m, memory: 128Mi}}
+  args: []
+  pod: {}
+
+# Copies of another cluster's folders: see deploy/docs/mirror.md. With consul.acls, consul.secret needs mirror-token.
+mirror:
+  # A gateway of the source cluster, such as https://gw.dc1:8001.
+  from: ""
+  # Each entry is a Deployment ringkv-mirror-NAME, with its last arguments: {app: [app/]}, or {all: [-all]}.
+  instances: {}
+  # Mount the source's token, or the CA of its gateways, from the keys `token` and `ca.crt` of this Secret.
+  sourceToken: false
+  sourceCA: false
+  secret: ringkv-mirror
+  resources: {requests: {cpu: 100m, memory: 256Mi}}
   args: []
   pod: {}

@@ -45,5 +45,9 @@ node.env[0].name=NAMESPACE       /node/env/0/name
 node.env[0].value=2              /node/env/0/value
 node.pod.affinity.nodes=x        nodes
 gateway.tls.secret=x             secret
+mirror.instances.app=app/        /mirror/instances/app
+mirror.instances.app={app/}      mirror.from
+mirror.from=gw:8001,mirror.instances.app={-replace,-yes,app/} mirror.instances.app
+mirror.from=gw:8001,mirror.instances.app={app/},mirror.args={--once=true} mirror.instances.app
 node.strictZones=true,node.pod.topologySpreadConstraints[0].maxSkew=2 node.strictZones
 END

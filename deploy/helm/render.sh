@@ -24,11 +24,14 @@ render kubernetes.yaml helm/header.txt chart -f $images -f helm/values/host-agen
 render helm/rendered/defaults.yaml /dev/null chart -f $images
 render helm/rendered/secured.yaml /dev/null chart -f $images -f helm/values/secured.yaml
 render helm/rendered/https.yaml /dev/null chart -f $images -f helm/values/secured.yaml -f helm/values/https.yaml
+mirrors="-f helm/values/secured.yaml -f helm/values/https.yaml -f helm/values/mirrors.yaml"
+render helm/rendered/mirrors.yaml /dev/null chart -f $images $mirrors
 
 # `helm upgrade --reuse-values` puts the installed release's values in the place of the chart's defaults.
 cp -R chart "$temporary/reused"
 cp lint/testdata/3e82f80d/values.yaml "$temporary/reused"
 render helm/rendered/reused.yaml /dev/null "$temporary/reused" -f $images -f helm/values/secured.yaml
+render helm/rendered/reused-mirrors.yaml /dev/null "$temporary/reused" -f $images $mirrors
 
 cp -R helm/parent "$temporary/parent"
 mkdir "$temporary/parent/charts"

@@ -25,9 +25,14 @@ const (
 	httpsFile      = "../helm/rendered/https.yaml"
 	reusedFile     = "../helm/rendered/reused.yaml"     // secured.yaml with the values of 0.8 as its defaults
 	dependencyFile = "../helm/rendered/dependency.yaml" // the chart in ../helm/parent
+
+	mirrorsFile       = "../helm/rendered/mirrors.yaml"
+	reusedMirrorsFile = "../helm/rendered/reused-mirrors.yaml" // mirrors.yaml with the values of 0.8 as its defaults
 )
 
-var renderings = []string{hostAgentsFile, defaultsFile, securedFile, httpsFile, reusedFile, dependencyFile}
+var renderings = []string{
+	hostAgentsFile, defaultsFile, securedFile, httpsFile, reusedFile, dependencyFile, mirrorsFile, reusedMirrorsFile,
+}
 
 // The default of `trust` has gained IPv6's private networks since 0.8.
 const (

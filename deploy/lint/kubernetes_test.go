@@ -19,6 +19,7 @@ type manifest struct {
 	nodes    apps.StatefulSet
 	gateways apps.Deployment
 	backup   batch.CronJob
+	mirrors  map[string]apps.Deployment                // by name
 	services map[string]core.Service                   // by name
 	accounts map[string]core.ServiceAccount            // by name
 	budgets  map[string]policy.PodDisruptionBudgetSpec // by name
@@ -28,6 +29,7 @@ type manifest struct {
 func decodeManifest(t *testing.T, text []byte) manifest {
 	t.Helper()
 	m := manifest{
+		mirrors:  map[string]apps.Deployment{},
 		services: map[string]core.Service{},
 		accounts: map[string]core.ServiceAccount{},
 		budgets:  map[string]policy.PodDisruptionBudgetSpec{},
@@ -39,7 +41,13 @@ func decodeManifest(t *testing.T, text []byte) manifest {
 		case "apps/v1 StatefulSet":
 			err = yaml.UnmarshalStrict(object, &m.nodes)
 		case "apps/v1 Deployment":
-			err = yaml.UnmarshalStrict(object, &m.gateways)
+			var deployment apps.Deployment
+			err = yaml.UnmarshalStrict(object, &deployment)
+			if strings.HasPrefix(deployment.Name, "ringkv-mirror-") {
+				m.mirrors[deployment.Name] = deployment
+			} else {
+				m.gateways = deployment
+			}
 		case "batch/v1 CronJob":
 			err = yaml.UnmarshalStrict(object, &m.backup)
 		case "v1 Service":
@@ -71,10 +79,14 @@ func readManifest(t *testing.T, path string) manifest {
 
 // templates returns the pod templates of all workloads.
 func (m manifest) templates() []core.PodTemplateSpec {
-	return []core.PodTemplateSpec{m.nodes.Spec.Template, m.gateways.Spec.Template, m.backup.Spec.JobTemplate.Spec.Template}
+	all := []core.PodTemplateSpec{m.nodes.Spec.Template, m.gateways.Spec.Template, m.backup.Spec.JobTemplate.Spec.Template}
+	for _, mirror := range m.mirrors {
+		all = append(all, mirror.Spec.Template)
+	}
+	return all
 }
 
-// pods returns the pods of nodes, gateways and backups by their label app.
+// pods returns the pods of nodes, gateways, backups and any one mirror by their label app.
 func (m manifest) pods() map[string]core.PodSpec {
 	pods := map[string]core.PodSpec{}
 	for _, pod := range m.templates() {

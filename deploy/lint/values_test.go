@@ -159,7 +159,7 @@ func TestVariablesAddToTheChartsOrReplaceThem(t *testing.T) {
 		env := environmentOf(pod)
 		wantEqual(t, "GOMAXPROCS of "+app, env["GOMAXPROCS"], "2")
 		wantEqual(t, "number of distinct variables of "+app, len(env), len(pod.Containers[0].Env))
-		if app != "ringkv-backup" {
+		if app == "ringkv-node" || app == "ringkv-gateway" {
 			wantEqual(t, "Consul of "+app, env["CONSUL_HTTP_ADDR"], "[<status.hostIP>]:8500")
 			wantEqual(t, "service of "+app, env["RINGKV_SERVICE"], "ringkv-<metadata.namespace>-node")
 		}
@@ -204,12 +204,12 @@ func TestAllWorkloadsTakeTheCommonValues(t *testing.T) {
 			Capabilities: &core.Capabilities{Drop: []core.Capability{"ALL"}},
 		})
 
-		account := map[string]string{"ringkv-gateway": "named", "ringkv-backup": "ringkv-backup"}[app]
+		account := map[string]string{"ringkv-gateway": "named", "ringkv-backup": app, "ringkv-mirror": app}[app]
 		wantEqual(t, "account of "+app, pod.Spec.ServiceAccountName, account)
 		wantEqual(t, "account that is created for "+app, m.accounts[account].Name, account)
 		_, hasBudget := m.budgets[app]
 		wantEqual(t, app+" has a PodDisruptionBudget", hasBudget, app == "ringkv-node")
 	}
 	wantEqual(t, "annotations of an account", m.accounts["ringkv-backup"].Annotations, map[string]string{"role": "backup"})
-	wantEqual(t, "number of accounts", len(m.accounts), 2)
+	wantEqual(t, "number of accounts", len(m.accounts), 3)
 }

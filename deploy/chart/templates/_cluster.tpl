@@ -51,3 +51,15 @@ A required Secret must have all listed keys, so ACLs without TLS leave out ca.pe
       - {key: {{ .token }}, path: token}
       {{- end }}
 {{- end }}
+
+{{/* The variables by which the ringkv command finds this cluster's gateways. The pod mounts their CA at /tls. */}}
+{{- define "ringkv.gatewayEnv" -}}
+{{- $tls := .Values.gateway.tls | default dict -}}
+- {name: RINGKV_GATEWAY, value: "{{ if $tls.secretName }}https://{{ end }}ringkv:8001"}
+{{- if and $tls.secretName (not $tls.publicCA) }}
+- {name: CONSUL_CACERT, value: /tls/ca.crt}
+{{- end }}
+{{- if and $tls.secretName $tls.serverName }}
+- {name: CONSUL_TLS_SERVER_NAME, value: {{ quote $tls.serverName }}}
+{{- end }}
+{{- end }}

@@ -1,5 +1,5 @@
-{{- range $name := list "node" "gateway" "backup" }}
-{{- $workload := get $.Values $name }}
+{{- range $name := list "node" "gateway" "backup" "mirror" }}
+{{- $workload := get $.Values $name | default dict }}
 {{- if ($workload.serviceAccount).create }}
 ---
 apiVersion: v1

@@ -24,13 +24,7 @@ spec:
     - name: cli
       args: {{ $backup.place | default "s3://BUCKET/FOLDER" | append (concat $command $backup.args) | toJson }}
       env:
-        - {name: RINGKV_GATEWAY, value: "{{ if $tls.secretName }}https://{{ end }}ringkv:8001"}
-        {{- if $mountsCA }}
-        - {name: CONSUL_CACERT, value: /tls/ca.crt}
-        {{- end }}
-        {{- if and $tls.secretName $tls.serverName }}
-        - {name: CONSUL_TLS_SERVER_NAME, value: {{ quote $tls.serverName }}}
-        {{- end }}
+        {{- include "ringkv.gatewayEnv" . | nindent 8 }}
         - {name: RINGKV_TEMPORARY_DIRS, value: /tmp} # /tmp ends with the pod, so it is no place for backups
         {{- if .Values.consul.acls }}
         - name: CONSUL_HTTP_TOKEN

@@ -58,3 +58,14 @@ ringkv:
     podAnnotations: {role: backup, sidecar.istio.io/inject: "true", linkerd.io/inject: enabled}
     serviceAccount: {create: true, annotations: {role: backup}}
     pod: {affinity: *affinity}
+  mirror:
+    from: gw.dc1:8001
+    instances: {all: [-all]}
+    env: *env
+    volumes: *volumes
+    volumeMounts: *mounts
+    extraContainers: *containers
+    podLabels: {role: mirror}
+    podAnnotations: {role: mirror}
+    serviceAccount: {create: true}
+    pod: {affinity: *affinity}

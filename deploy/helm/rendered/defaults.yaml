@@ -321,4 +321,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: f5b589ef62a03180
+# Rendered from deploy/chart by `make chart`. Hash: 32f258510aa60883

@@ -18,6 +18,12 @@ metadata:
   annotations: {"role":"backup"}
 ---
 apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "ringkv-mirror"
+  annotations: {}
+---
+apiVersion: v1
 kind: Service
 metadata:
   name: ringkv
@@ -195,6 +201,95 @@ spec:
           - key: tls.key
             path: tls.key
           secretName: public
+      - configMap:
+          name: extra
+        name: extra
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: ringkv-mirror-all}
+spec:
+  replicas: 1 # during an update, the second pod stands by
+  selector: {matchLabels: {"app":"ringkv-mirror","ringkv-mirror":"all"}}
+  template:
+    metadata:
+      annotations:
+        consul.hashicorp.com/connect-inject: "false"
+        linkerd.io/inject: disabled
+        role: mirror
+        team: storage
+      labels:
+        app: ringkv-mirror
+        istio.io/dataplane-mode: none
+        ringkv-mirror: all
+        role: mirror
+        sidecar.istio.io/inject: "false"
+        team: storage
+    spec:
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+            - matchExpressions:
+              - key: storage
+                operator: Exists
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app: consul
+            topologyKey: rack
+      automountServiceAccountToken: false
+      containers:
+      - args:
+        - mirror
+        - -from
+        - gw.dc1:8001
+        - -all
+        env:
+        - name: RINGKV_GATEWAY
+          value: https://ringkv:8001
+        - name: CONSUL_TLS_SERVER_NAME
+          value: kv.example.com
+        - name: CONSUL_HTTP_TOKEN
+          valueFrom:
+            secretKeyRef:
+              key: mirror-token
+              name: ringkv-consul
+              optional: true
+        - name: GOMAXPROCS
+          value: "2"
+        - name: CONSUL_HTTP_ADDR
+          value: '[$(HOST)]:8500'
+        image: registry.example/ringkv/cli:VERSION@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
+        imagePullPolicy: Always
+        name: cli
+        resources:
+          requests:
+            cpu: 100m
+            memory: 256Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: false
+        terminationMessagePolicy: FallbackToLogsOnError
+        volumeMounts:
+        - mountPath: /extra
+          name: extra
+      - image: registry.example/extra
+        name: extra
+      imagePullSecrets:
+      - name: by-name
+      - name: as-object
+      securityContext:
+        fsGroupChangePolicy: OnRootMismatch
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: ringkv-mirror
+      volumes:
       - configMap:
           name: extra
         name: extra
@@ -439,4 +534,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 8375c35a3110bb53
+# Rendered from deploy/chart by `make chart`. Hash: da589b45d9796ab9

@@ -356,4 +356,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 5a0199dedb3f8813
+# Rendered from deploy/chart by `make chart`. Hash: 50968e8e07be4378

@@ -332,4 +332,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: da4f63deca8ac2cb
+# Rendered from deploy/chart by `make chart`. Hash: f7bf6fc7634129c3
