@@ -27,11 +27,14 @@ contents:
   - src: deploy/package/ringkv-backup.service.d/
     dst: /usr/lib/systemd/system/ringkv-backup.service.d/
     type: tree
+  - {src: deploy/package/ringkv-mirror@.service, dst: /usr/lib/systemd/system/}
   # postinst copies these to /etc/default. As conffiles, they would stop an upgrade at a question of dpkg whenever
   # both the user and a release have changed one.
   - {src: deploy/package/ringkv-node, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
   - {src: deploy/package/ringkv-gateway, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
   - {src: deploy/package/ringkv-backup, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
+  # The user copies this one, once for each mirror.
+  - {src: deploy/package/ringkv-mirror, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/ringkv/copyright, type: symlink}
 
 scripts:

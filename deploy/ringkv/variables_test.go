@@ -21,3 +21,13 @@ func TestEachCommandWarnsOfMistakesInVariables(t *testing.T) {
 		})
 	}
 }
+
+func TestACommentInTheSettingsOfAMirrorIsNamed(t *testing.T) {
+	t.Setenv("RINGKV_MIRROR", "-from gw:8001 app/ # to dc2")
+	t.Setenv("RINGKV_FROM_TOKEN", "secret # of dc1")
+	said := hints(t)
+	mirrorCommand.start([]string{"-no-such-flag"}, io.Discard)
+	if text := said(); strings.Count(text, "seems to end in a comment") != 2 || strings.Contains(text, "secret") {
+		t.Errorf("the command says %q, want a warning for each variable, without its value", text)
+	}
+}

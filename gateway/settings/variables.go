@@ -71,7 +71,8 @@ func EnvironmentWarnings(m machine.Machine, fs *flag.FlagSet) (warnings []string
 	for _, name := range variableNames(m) {
 		value := m.Getenv(name)
 		isForBackups := fs == nil && (name == "RINGKV_BACKUP" || strings.HasPrefix(name, "AWS_"))
-		if slices.Contains(known, name) || isForBackups {
+		isForMirrors := fs == nil && (name == "RINGKV_MIRROR" || strings.HasPrefix(name, "RINGKV_FROM_"))
+		if slices.Contains(known, name) || isForBackups || isForMirrors {
 			if comment.MatchString(value) {
 				warnings = append(warnings, fmt.Sprintf(hasComment, name))
 			}

@@ -31,6 +31,7 @@ func TestPackage(t *testing.T) {
 		run  func(machine)
 	}{
 		{"from installation to purge", machine.installAndPurge},
+		{"a mirror", machine.mirrorUnit},
 		{"upgrade from 0.5", func(m machine) { m.upgradeAndGoBack("0.5.deb") }},
 		{"upgrade from 0.6", func(m machine) { m.upgradeAndGoBack("0.6.deb") }},
 		{"upgrade from 0.7", func(m machine) { m.upgradeAndGoBack("0.7.deb") }},
@@ -181,7 +182,7 @@ func (m machine) installAndPurge() {
 		t.Errorf("systemd kills a node that loads its data for %s", got)
 	}
 	if got := run("systemd-analyze verify ringkv-node.service ringkv-gateway.service " +
-		"ringkv-backup.service ringkv-backup.timer"); got != "" {
+		"ringkv-backup.service ringkv-backup.timer ringkv-mirror@app.service"); got != "" {
 		t.Errorf("the units are wrong: %s", got)
 	}
 	for _, program := range []string{"kvnode", "kvgateway", "ringkv"} {
