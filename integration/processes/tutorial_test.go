@@ -37,7 +37,7 @@ func TestTheTutorialIsRight(t *testing.T) {
 		t.Fatal(err)
 	}
 	page, consulAddr := withFreePorts(t, string(read(t, "../../deploy/docs/tutorial.md")))
-	steps := regexp.MustCompile("```sh\n([^`]+)```\n(?:\n```text\n([^`]+)```\n)?").FindAllStringSubmatch(page, -1)
+	steps := blockAndOutput.FindAllStringSubmatch(page, -1)
 	if len(steps) == 0 || len(steps) != strings.Count(page, "```sh") {
 		t.Fatalf("found %d blocks of commands, want all that the tutorial has", len(steps))
 	}
@@ -74,6 +74,9 @@ func TestTheTutorialIsRight(t *testing.T) {
 		t.Errorf("the tutorial leaves these processes and files behind:\n%s", left)
 	}
 }
+
+// blockAndOutput matches a block of commands, and the block of their output if one follows.
+var blockAndOutput = regexp.MustCompile("```sh\n([^`]+)```\n(?:\n```text\n([^`]+)```\n)?")
 
 // wantedFailures returns the commands of a block that must exit with a non-zero status, in the format of paste.
 func wantedFailures(commands, shown string) []string {
