@@ -1,4 +1,4 @@
-# ringkv for kubectl, with a Consul agent on each machine: see deploy/docs/installation.md#kubernetes.
+# ringkv for kubectl, with a Consul agent on each machine: see deploy/docs/kubernetes.md.
 # `make images REGISTRY=...` writes this file to bin/ with the names of your images. Edit and apply a copy of that.
 # UPGRADING: carry over your edits, above all `replicas`, RINGKV_SERVICE and RINGKV_TRUST. If your manifest has no
 # RINGKV_SERVICE, set both of its values to ringkv-node. See deploy/docs/versions.md#rolling-upgrade.
@@ -330,4 +330,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: b5bed50b955ec9bf
+# Rendered from deploy/chart by `make chart`. Hash: e25be02291925b37

@@ -1,4 +1,4 @@
-# A namespace holds one cluster. See deploy/docs/installation.md#kubernetes.
+# A namespace holds one cluster. See deploy/docs/kubernetes.md.
 
 # As a dependency, the chart also takes `enabled`, for the parent's `condition: ringkv.enabled`.
 

@@ -321,4 +321,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 32f258510aa60883
+# Rendered from deploy/chart by `make chart`. Hash: a038613f7135c11b

@@ -534,4 +534,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: da589b45d9796ab9
+# Rendered from deploy/chart by `make chart`. Hash: f59a5b69b9629a5b

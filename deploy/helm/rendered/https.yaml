@@ -356,4 +356,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 50968e8e07be4378
+# Rendered from deploy/chart by `make chart`. Hash: 82e237f81cf74694

@@ -527,4 +527,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: b35a446ad4a8b025
+# Rendered from deploy/chart by `make chart`. Hash: 9e7acb738a709714

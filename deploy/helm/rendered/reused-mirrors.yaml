@@ -527,4 +527,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 9d566d8bc1e405fe
+# Rendered from deploy/chart by `make chart`. Hash: f7268b9eb1841896

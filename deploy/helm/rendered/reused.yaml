@@ -332,4 +332,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 1c2febede5041b9c
+# Rendered from deploy/chart by `make chart`. Hash: 301550c95ec97fb2

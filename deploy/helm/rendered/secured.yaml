@@ -332,4 +332,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: f7bf6fc7634129c3
+# Rendered from deploy/chart by `make chart`. Hash: 26c90ac77c4dac49
