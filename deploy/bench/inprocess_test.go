@@ -125,5 +125,9 @@ func (all localNodes) Send(node, _ string, req *wire.Request, _ time.Time, to ch
 	all[node].replica.Handle(req, func(resp wire.Response) { to <- wire.Reply{Node: node, Response: resp} })
 }
 
-func (localNodes) Silent(string) bool           { return false }
-func (localNodes) Unheard(string) time.Duration { return 0 }
+func (localNodes) Silent(string) bool { return false }
+
+func (localNodes) RoundTrip(string) time.Duration { return 0 }
+func (localNodes) AwaitsLarge(string) bool        { return false }
+func (localNodes) OnStop(func(string, wire.Stop)) {}
+func (localNodes) Unheard(string) time.Duration   { return 0 }

@@ -45,6 +45,11 @@ func identities(words string) (all []string) {
 
 func (sc *scene) Silent(string) bool { return false }
 
+func (*scene) Unheard(string) time.Duration   { return 0 }
+func (*scene) RoundTrip(string) time.Duration { return 0 }
+func (*scene) AwaitsLarge(string) bool        { return false }
+func (*scene) OnStop(func(string, wire.Stop)) {}
+
 // Send answers as a node does that has promised the latest placement.
 func (sc *scene) Send(id, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	words := strings.Fields(sc.running)

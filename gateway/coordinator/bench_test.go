@@ -16,6 +16,11 @@ type instant struct{ held record.Record }
 
 func (instant) Silent(string) bool { return false }
 
+func (instant) Unheard(string) time.Duration   { return 0 }
+func (instant) RoundTrip(string) time.Duration { return 0 }
+func (instant) AwaitsLarge(string) bool        { return false }
+func (instant) OnStop(func(string, wire.Stop)) {}
+
 func (p *instant) Send(id, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	resp := wire.Response{Status: wire.OK}
 	if req.Op == wire.OpRead || req.Op == wire.OpPrepare {

@@ -41,9 +41,6 @@ type cluster struct {
 	messages sync.WaitGroup
 }
 
-// The Peers of both programs are Hearers, and the coordinator takes other branches without one.
-var _ coordinator.Hearer = (*cluster)(nil)
-
 // A testNode is one node and how the network treats it.
 type testNode struct {
 	id    string
@@ -284,6 +281,10 @@ func (c *cluster) Silent(id string) bool {
 	defer n.mu.Unlock()
 	return n.silent
 }
+
+func (*cluster) RoundTrip(string) time.Duration { return 0 }
+func (*cluster) AwaitsLarge(string) bool        { return false }
+func (*cluster) OnStop(func(string, wire.Stop)) {}
 
 // Unheard implements coordinator.Hearer, as wire.Pool does. A node that is merely slow answers pings.
 func (c *cluster) Unheard(id string) time.Duration {

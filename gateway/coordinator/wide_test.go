@@ -66,6 +66,11 @@ func newWideCluster(t testing.TB, nodes int, down string, joining int) *wideClus
 
 func (*wideCluster) Silent(string) bool { return false }
 
+func (*wideCluster) Unheard(string) time.Duration   { return 0 }
+func (*wideCluster) RoundTrip(string) time.Duration { return 0 }
+func (*wideCluster) AwaitsLarge(string) bool        { return false }
+func (*wideCluster) OnStop(func(string, wire.Stop)) {}
+
 func (c *wideCluster) Send(id, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	report, up := c.reports[id]
 	if !up {

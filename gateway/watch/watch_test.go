@@ -30,16 +30,21 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{Store: clustertest.NewStore(t)}
 	f.Before(func(clustertest.Op, string) error { f.reads.Add(1); return nil })
-	f.w = New(Options{Store: f.Store, Peers: f, View: f.Cluster.View, Limits: limits.New(nil)})
+	f.w = New(Options{Store: f.Store, Peers: countingPeers{f.Cluster, &f.watches}, View: f.Cluster.View,
+		Limits: limits.New(nil)})
 	t.Cleanup(func() { f.clients.Wait(); f.w.Close() })
 	return f
 }
 
-func (f *fixture) Silent(node string) bool { return f.Cluster.Silent(node) }
+// countingPeers counts the requests that it carries.
+type countingPeers struct {
+	*clustertest.Cluster
+	sent *atomic.Int64
+}
 
-func (f *fixture) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
-	f.watches.Add(1)
-	f.Cluster.Send(node, addr, req, deadline, to)
+func (p countingPeers) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	p.sent.Add(1)
+	p.Cluster.Send(node, addr, req, deadline, to)
 }
 
 // put changes a key, and returns its version.

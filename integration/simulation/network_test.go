@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"ringkv/gateway/wire"
@@ -14,6 +15,9 @@ import (
 // A network carries messages between machines: each at most once, late, out of order, or never.
 type network struct {
 	w *world
+
+	awaited  atomic.Int64 // hedges that were put off for a large answer
+	collided atomic.Int64 // writes that asked first, and were rejected for a later version with their index
 
 	mu      sync.Mutex // guards the rest
 	noisy   bool       // all messages but those of Consul suffer what the plan says
@@ -192,11 +196,13 @@ type peers struct {
 	silent   map[string]bool
 	watched  map[string]time.Time // when the last watch arrives at each node
 	contacts map[string]contact   // see Unheard
+	arriving map[string]int       // large answers that are arriving from each node
+	onStop   func(node string, stop wire.Stop)
 }
 
 func newPeers(by *process) *peers {
 	return &peers{by: by, silent: map[string]bool{}, watched: map[string]time.Time{},
-		contacts: map[string]contact{}}
+		contacts: map[string]contact{}, arriving: map[string]int{}}
 }
 
 // Silent implements coordinator.Peers.
@@ -204,6 +210,22 @@ func (p *peers) Silent(node string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.silent[node]
+}
+
+// OnStop has note called with the stop in each answer, however late that is, as wire.Pool does.
+func (p *peers) OnStop(note func(node string, stop wire.Stop)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.onStop = note
+}
+
+func (p *peers) noteStop(node string, stop *wire.Stop) {
+	p.mu.Lock()
+	note := p.onStop
+	p.mu.Unlock()
+	if stop != nil && note != nil {
+		note(node, *stop)
+	}
 }
 
 func (p *peers) hear(node string, silent bool) {
@@ -376,6 +398,9 @@ func (c *call) answer(h *host, resp wire.Response) {
 	}
 	if c.req.Op == wire.OpWrite && resp.Status == wire.Rejected {
 		c.net.countRefused(resp.EverHeld)
+		if v := c.req.Record.Version; c.req.AskedFirst && resp.Version.HLC == v.HLC && resp.Version.After(v) {
+			c.net.collided.Add(1)
+		}
 	}
 	if resp.Report != nil && len(resp.Report.Sums) > 0 {
 		c.net.countSummed()
@@ -386,7 +411,6 @@ func (c *call) answer(h *host, resp wire.Response) {
 		c.lose(c.node, c.p.by.m.name, &resp)
 		return
 	}
-	time.AfterFunc(d, func() {
-		c.p.by.m.whenAwake(func() { c.settle(wire.Reply{Response: resp}) })
-	})
+	transfer := c.transferTime(&resp)
+	time.AfterFunc(d, func() { c.receive(resp, transfer) })
 }

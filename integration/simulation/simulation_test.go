@@ -123,6 +123,9 @@ func (e *effort) wantEnough(t *testing.T) {
 	if plain > 7 && e.summed == 0 {
 		t.Fatal("no node sent sums in place of tombstones, so the runs say nothing about them")
 	}
+	if e.distant > 1 && e.awaited == 0 {
+		t.Fatal("no read between zones waited for a large value, so the runs say nothing about that")
+	}
 	if e.growth.runs > 7 && e.growth.joins+e.growth.raises < e.growth.runs/4 {
 		t.Fatal("the cluster grew so rarely during the faults that it shows nothing")
 	}
@@ -144,7 +147,8 @@ type effort struct {
 	fast, twoPhase, retried                  int // writes, as package coordinator counts them
 	never, accepted                          int // rejections that say so
 	lists, told, compacted                   int // see world
-	summed                                   int // see network
+	summed, awaited, collided                int // see network
+	distant                                  int // runs whose zones are apart
 	past, refused                            int // questions about the past
 	served, unserved                         int // statuses that reads confirmed
 	locks                                    lockEffort
@@ -190,6 +194,11 @@ func (e *effort) add(w *world) {
 	e.accepted += w.net.had[wire.HeldAccepted]
 	e.lists += w.lists
 	e.summed += w.net.summed
+	e.awaited += int(w.net.awaited.Load())
+	e.collided += int(w.net.collided.Load())
+	if w.plan.distances[0] > 0 {
+		e.distant++
+	}
 	e.told += w.told
 	e.streams.batches += w.streams.batches
 	e.streams.snapshots += w.streams.snapshots
@@ -218,11 +227,13 @@ func (e *effort) String() string {
 	return fmt.Sprintf("%d runs, %d placements; "+
 		"operations: %d acknowledged, %d unknown, %d failed; "+
 		"writes: %d fast, %d in two phases, %d retried; "+
-		"rejections: %d say never held, %d accepted; "+
+		"rejections: %d say never held, %d accepted, %d for a collision; "+
+		"%d runs between zones, where %d hedges waited for a large value; "+
 		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
 		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v; "+
 		"streams: %+v; growth: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
-		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.lists, e.summed, e.told, e.compacted,
+		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.collided, e.distant, e.awaited,
+		e.lists, e.summed, e.told, e.compacted,
 		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.streams, e.growth)
 }

@@ -21,6 +21,11 @@ type caller struct{ replica.Peers }
 
 func (caller) Silent(string) bool { return false }
 
+func (caller) Unheard(string) time.Duration   { return 0 }
+func (caller) RoundTrip(string) time.Duration { return 0 }
+func (caller) AwaitsLarge(string) bool        { return false }
+func (caller) OnStop(func(string, wire.Stop)) {}
+
 // expire lets all nodes of a cluster delete expired keys until the test ends, and returns the
 // coordinator of one of them.
 func expire(s *replicatest.Cluster, ids ...string) *coordinator.Coordinator {

@@ -46,6 +46,11 @@ type link struct {
 
 func (l *link) Silent(string) bool { return false }
 
+func (*link) Unheard(string) time.Duration   { return 0 }
+func (*link) RoundTrip(string) time.Duration { return 0 }
+func (*link) AwaitsLarge(string) bool        { return false }
+func (*link) OnStop(func(string, wire.Stop)) {}
+
 func (l *link) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
 	switch {
 	case l.left.Add(-1) >= 0:

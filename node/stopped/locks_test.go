@@ -96,6 +96,11 @@ func (c *runningCluster) Send(node, _ string, req *wire.Request, _ time.Time, to
 // Silent implements coordinator.Peers.
 func (c *runningCluster) Silent(string) bool { return false }
 
+func (*runningCluster) Unheard(string) time.Duration   { return 0 }
+func (*runningCluster) RoundTrip(string) time.Duration { return 0 }
+func (*runningCluster) AwaitsLarge(string) bool        { return false }
+func (*runningCluster) OnStop(func(string, wire.Stop)) {}
+
 // checkValues reads all keys from a quorum.
 func (c *runningCluster) checkValues(t *testing.T) {
 	t.Helper()

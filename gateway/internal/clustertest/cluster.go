@@ -170,6 +170,15 @@ func (c *Cluster) Past(ctx context.Context, m placement.Member, q past.Query) (*
 // Silent implements coordinator.Peers.
 func (c *Cluster) Silent(node string) bool { return c.nodes[node] == nil }
 
+// RoundTrip implements distance.Source. No distance is known.
+func (*Cluster) RoundTrip(string) time.Duration { return 0 }
+
+// AwaitsLarge reports false, since each answer arrives at once.
+func (*Cluster) AwaitsLarge(string) bool { return false }
+
+// OnStop does nothing, since no reply is late.
+func (*Cluster) OnStop(func(string, wire.Stop)) {}
+
 // Unheard implements coordinator.Hearer.
 func (c *Cluster) Unheard(node string) time.Duration {
 	if c.Silent(node) {
