@@ -30,12 +30,12 @@ func (a *attempt) resolveOutcome() result {
 	defer func(outer role) { o.role = outer }(o.role)
 	p := o.propose(inDoubt, nil)
 	p.tag = a.author
-	_, held, err := p.changeUnderLatch(nil, a.rec.Version)
+	held, err := p.chooseAbove(a.rec.Version)
 	for try := 1; try < resolveTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
 		o.releaseBarrier()
 		poll.Pause(o.ctx, o.c.timing.resolvePause)
 		o.allowToFinish()
-		_, held, err = p.changeUnderLatch(nil, a.rec.Version)
+		held, err = p.chooseAbove(a.rec.Version)
 	}
 	outcome := lineage.Unknown
 	switch {
@@ -70,6 +70,17 @@ func (a *attempt) resolveOutcome() result {
 		return committed
 	}
 	return unknown
+}
+
+// chooseAbove returns a record that a quorum has accepted at or above the version of a write. If a read finds a value
+// that has collided with the write, a ballot stores that value again. Otherwise a replica could keep the write. Its
+// report wouldn't count in a trace, and the value would get a new index once another replica is away.
+func (p *proposal) chooseAbove(write record.Version) (record.Record, error) {
+	_, held, err := p.changeUnderLatch(nil, write)
+	if err == nil && held.Collides(write) {
+		_, held, err = p.changeUnderLatch(nil, held.Version.Reindexed())
+	}
+	return held, err
 }
 
 // trace finds out whether the attempt's write took effect before it was replaced by chosen, the newer record that

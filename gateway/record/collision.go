@@ -9,6 +9,8 @@ import "math/bits"
 //  2. Anti-entropy and handoff do replace 5a by 5b, but mark the copy.
 //  3. A ballot that finds 5b beside 5a or a mark can't rule out that a client has read x. Unless a
 //     majority holds 5b unmarked, it gives y the next index.
+//  4. A replica that holds 5b rejects a write of 5a. So x's gateway writes x again above both, or takes
+//     a ballot. Once both writes are acknowledged, no ballot finds 5b beside 5a.
 //
 // A ballot needs none of this for its own value, since it has seen what it replaces.
 

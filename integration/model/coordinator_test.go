@@ -83,7 +83,10 @@ func (o *operation) replicas() set { return o.w.sets[o.epoch] }
 
 // version returns a new version above another.
 func (o *operation) version(above record.Version) record.Version {
-	o.clock = max(o.clock, above.HLC) + 1 + uint64(o.w.rng.IntN(3))
+	o.clock = max(o.clock, above.HLC) + 1
+	if !o.w.collisions {
+		o.clock += uint64(o.w.rng.IntN(3))
+	}
 	return record.Version{HLC: o.clock, Writer: uint64(o.id)}
 }
 
@@ -132,6 +135,7 @@ type found struct {
 	copied    bool  // others hold it as a copy
 	collected bool
 	above     record.Version
+	values    []value // of all that have answered
 }
 
 // ask asks a majority what they hold, or to promise a ballot too. preempted: ask again.
@@ -154,9 +158,10 @@ func (o *operation) ask(q request) (f found, r result) {
 			}
 			continue
 		case r.value.version.After(f.value.version):
-			f = found{value: r.value, above: f.above}
+			f = found{value: r.value, above: f.above, values: f.values}
 		}
 		answers++
+		f.values = append(f.values, r.value)
 		if r.value.version == f.value.version {
 			f.collected = f.collected || r.collected
 			f.copied = f.copied || !r.accepted
@@ -223,12 +228,19 @@ func (o *operation) change(f func(found value) value) (value, result) {
 		} else if r == preempted {
 			continue
 		}
+		if o.w.collisions && inCollision(before.values, o.replicas().majority()) {
+			before.value.origin = before.value.version.Reindexed()
+		}
 		next := f(before.value)
 		again := next.text == before.value.text
+		if o.w.collisions && ballot.HLC <= before.value.known().HLC {
+			above = later(above, before.value.known())
+			continue
+		}
 		if again && o.w.without == acceptMismatch {
 			return before.value, committed
 		}
-		next.version, next.origin, next.derived = ballot, record.Version{}, true
+		next.version, next.origin, next.derived, next.marked = ballot, record.Version{}, true, false
 		if again {
 			next.origin = before.value.known()
 		}

@@ -44,11 +44,16 @@ func (n *node) report(q *request, w *world) *lineage.Report {
 // resolve finds out what became of a value that some replicas may hold and others have refused.
 func (o *operation) resolve(q request) result {
 	chosen, r := o.chooseAbove(q.value.version)
+	if o.w.collisions && r == committed && chosen.collides(q.value.version) {
+		chosen, r = o.chooseAbove(chosen.version.Reindexed())
+	}
 	sameKind := (chosen.text == "") == (q.value.text == "") || o.w.without == markIsNoWrite
 	switch {
 	case r != committed:
 		return unknown
 	case chosen.known() == q.value.version && sameKind:
+		return committed
+	case q.kind == write && chosen.known() == q.value.version.Reindexed():
 		return committed
 	case q.value.version.After(chosen.known()):
 		return unseen

@@ -37,6 +37,8 @@ const (
 	fenceFirst     rule = "all replicas refuse old writes before any forgets a tombstone"
 	allHoldTheSame rule = "all replicas hold the same before any forgets a tombstone"
 
+	sameIndexRefused rule = "a write doesn't count as just before a value that has its index"
+
 	chosenFirst   rule = "the lineage of a write is traced from a record that a majority has accepted"
 	logRestarts   rule = "a report is incomplete after a restart"
 	logFence      rule = "a report is incomplete at or below the write fence"

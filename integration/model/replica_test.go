@@ -21,6 +21,7 @@ type value struct {
 	origin  record.Version // by which clients know it, if it was stored again
 	text    string         // empty for a tombstone
 	derived bool           // its writer had looked at the one before
+	marked  bool           // a copy that has replaced another value with its index
 }
 
 // known is the version by which clients know the value.
@@ -130,8 +131,12 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 		}
 		return r, true
 	}
+	if (w.without == sameIndexRefused || w.older.has(n.id)) && key.Version.After(q.value.version) {
+		key.Version.HLC++ // so Decide sees a later value that has another index
+	}
 	verdict := replica.Decide(key, replica.Write{
 		Version: q.value.version, Deleted: q.value.text == "", AskedFirst: q.askedFirst,
+		Collides: w.collisions && q.kind != accept && (q.value.collides(held.version) || q.value.marked),
 	})
 	switch verdict {
 	case replica.Accept:
@@ -178,8 +183,16 @@ func (n *node) store(v value, acceptedIn int, w *world) {
 
 // merge copies another node's value if it is newer.
 func (n *node) merge(other value, w *world) {
-	if own, _ := n.seen(); other.version.After(own.version) {
+	own, _ := n.seen()
+	newer := other.version.After(own.version)
+	collided := newer && (other.marked || other.collides(own.version)) ||
+		n.inSync != n.epoch && (other.marked && other.version == own.version || own.collides(other.version))
+	if newer {
 		n.store(other, none, w)
+	}
+	if collided && w.collisions {
+		n.value.marked, n.acceptedIn = true, none
+		n.ballot = later(n.ballot, n.value.version.Reindexed())
 	}
 }
 

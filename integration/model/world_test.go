@@ -29,6 +29,7 @@ type world struct {
 
 	newest int // percentage of messages that overtake older ones
 	faults bool
+	older  set // nodes without the rule sameIndexRefused
 	scene
 	lost    bool       // a disk was lost; no more than one is
 	collect *coroutine // of tombstones; nil if none was
@@ -39,12 +40,13 @@ type world struct {
 
 // A scene makes some things frequent. Rare mistakes need much of what they are about.
 type scene struct {
-	races    bool // writers begin close together, and think early that replicas are slow
-	restarts bool // nodes restart at once
-	moves    bool // there are several epochs
-	deletes  bool // writers delete, and tombstones are collected early
-	stalls   bool // some messages wait for long, and replicas copy from each other early
-	calm     bool // no message is lost, and there is no restart, second epoch or collection
+	races      bool // writers begin close together, and think early that replicas are slow
+	restarts   bool // nodes restart at once
+	moves      bool // there are several epochs
+	deletes    bool // writers delete, and tombstones are collected early
+	stalls     bool // some messages wait for long, and replicas copy from each other early
+	collisions bool // gateways often pick the same time, and the rules for that apply
+	calm       bool // no message is lost, and there is no restart, second epoch or collection
 }
 
 // scenes are played in turn: a seed's remainder chooses one.
@@ -76,6 +78,7 @@ func start(f func(wait func() bool)) (coroutine, func()) {
 type client struct {
 	operation
 	noted    oracle.Op
+	read     value // what a read has returned
 	askFirst bool
 	deletes  bool // a compare-and-set that deletes k
 	resume   coroutine
@@ -206,7 +209,7 @@ func (c *client) run() {
 	case oracle.Get:
 		var v value
 		if v, r = c.get(); r == committed {
-			op.Value, op.Found = v.text, v.text != ""
+			op.Value, op.Found, c.read = v.text, v.text != "", v
 		}
 	case oracle.Cas:
 		var before value

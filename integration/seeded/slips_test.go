@@ -51,6 +51,14 @@ var slipBugs = []testedBug{
 	{bug{"collision hidden by a handoff", "node/replica/copy.go",
 		"if d.Newest.Collided() {", "if false {"},
 		"./gateway/coordinator -run TestAValueThatHasCollided"},
+
+	// A value gets a new index long after its collision.
+	{bug{"write covered by a value with its index", "node/replica/decide.go",
+		"key.Version.HLC == w.Version.HLC && !key.Deleted", "false"},
+		"./gateway/coordinator -tags=smallring,nomsgpack -run TestAnIndexOutlastsARestart"},
+	{bug{"collision left by a write in doubt", "gateway/coordinator/outcome.go",
+		"if err == nil && held.Collides(write) {", "if false {"},
+		"./gateway/coordinator -tags=smallring,nomsgpack -run TestAnIndexOutlastsARestart"},
 }
 
 func TestEachBugOfSlipsIsNoticed(t *testing.T) {

@@ -43,9 +43,11 @@ type Write struct {
 //	write 4:  Overlapped     if its gateway asked a quorum first: 5 came while 4 was under way
 //
 // A compare-and-set may rest on what was there before write 4. So nothing counts as just before
-// one, nor below a ballot.
+// one, nor below a ballot. Nor does a write count as just before a value with the same index: another
+// replica may hold the write, and a later ballot that finds both would give the value a new index.
 func Decide(key KeyState, w Write) Verdict {
 	allowed := w.Version.After(key.Fence) && !key.Ballot.After(w.Version)
+	sharesIndex := key.Version.HLC == w.Version.HLC && !key.Deleted
 	switch {
 	case w.Version == key.Version && w.Deleted == key.Deleted && key.Accepted:
 		return AlreadyStored // also up to the fence: the answer changes nothing
@@ -53,7 +55,7 @@ func Decide(key KeyState, w Write) Verdict {
 		return Reject
 	case allowed && w.Version.After(key.Version):
 		return Accept
-	case allowed && w.AskedFirst && key.Version.After(w.Version) && key.Accepted && !key.Derived:
+	case allowed && w.AskedFirst && key.Version.After(w.Version) && key.Accepted && !key.Derived && !sharesIndex:
 		return Overlapped
 	}
 	return Reject

@@ -15,6 +15,9 @@ func TestDecide(t *testing.T) {
 	derived := KeyState{Version: v(5), Accepted: true, Derived: true}
 	deleted := KeyState{Version: v(5), Accepted: true, Deleted: true}
 	copied, again := KeyState{Version: v(5)}, Write{Version: v(5)}
+	sameIndex, laterWriter := Write{Version: v(5), AskedFirst: true}, record.Version{HLC: 5, Writer: 1}
+	collided := KeyState{Version: laterWriter, Accepted: true}
+	deletedAtOnce := KeyState{Version: laterWriter, Accepted: true, Deleted: true}
 	earlier := Write{Version: v(4), AskedFirst: true}
 	for name, row := range map[string]struct {
 		key   KeyState
@@ -37,6 +40,8 @@ func TestDecide(t *testing.T) {
 		"here only as a copy":           {KeyState{Version: v(5), Ballot: v(7)}, again, Reject},
 		"watermark at the same version": {deleted, again, Reject},
 		"overlapped":                    {held, earlier, Overlapped},
+		"overlapped at its own index":   {collided, sameIndex, Reject},
+		"and by a tombstone":            {deletedAtOnce, sameIndex, Overlapped},
 		"overlapped, didn't ask":        {held, Write{Version: v(4)}, Reject},
 		"overlapped by a derived one":   {derived, earlier, Reject},
 		"overlapped by a copy":          {copied, earlier, Reject},
