@@ -102,12 +102,16 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		flags.VisitAll(func(f *flag.Flag) { found = append(found, dashes+f.Name) })
 		return found, nil
 	}
+	connect := func() (*client.Client, error) { return client.Connect(*address) }
 	switch name := c.argName(len(positional)); {
+	case c.name == "mirror" && name == "FOLDER":
+		return folderNames(ctx, func() (*client.Client, error) { return connectToSource(flags) }, current)
+	case c.name == "mirror" && name == "DEST":
+		return folderNames(ctx, connect, current)
 	case (name == "KEY" || name == "SOURCE" || name == "DEST" || name == "PREFIX" && c.name != "apply") && !settings.Given(flags)["data"]:
-		return keyNames(ctx, *address, current)
+		return keyNames(ctx, connect, current)
 	case name == "FOLDER" || name == "PREFIX" && c.name == "apply":
-		found, err = keyNames(ctx, *address, current)
-		return slices.DeleteFunc(found, func(key string) bool { return !strings.HasSuffix(key, "/") }), err
+		return folderNames(ctx, connect, current)
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
 		return markedFiles(current), nil
 	case name == "FILE" || name == "PLACE" || name == "DIR":
@@ -128,12 +132,18 @@ func flagValue(flags *flag.FlagSet, word string) error {
 	return nil
 }
 
+// folderNames is keyNames without the keys.
+func folderNames(ctx context.Context, connect func() (*client.Client, error), prefix string) ([]string, error) {
+	names, err := keyNames(ctx, connect, prefix)
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, "/") }), err
+}
+
 // keyNames returns the keys and folders that begin with prefix: all or none, since a shell inserts
 // the beginning that its candidates share.
-func keyNames(ctx context.Context, address, prefix string) (names []string, err error) {
+func keyNames(ctx context.Context, connect func() (*client.Client, error), prefix string) (names []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	gateway, err := client.Connect(address)
+	gateway, err := connect()
 	if err != nil {
 		return nil, err
 	}

@@ -44,7 +44,9 @@ func TestCandidates(t *testing.T) {
 		"put k <": files, "put k ": "", "put k @d": "@dir/", "import @dir/": "@dir/sub/",
 		"get -gateway GW a": "a b app/", `rm -gateway=GW a\ `: "a b", "ls -gateway GW -r 'ap": "app/",
 		"put <file -gateway GW ap": "app/", "get -gateway GW ": "", "get -gateway GW a ": "",
-		"adopt -gateway GW a": "app/", "release -gateway GW app/ ": "",
+		"mirror -from GW a": "app/", "mirror -gateway GW a": "", "mirror -gateway GW app/ a": "app/",
+		"promote -gateway GW a": "app/",
+		"adopt -gateway GW a":   "app/", "release -gateway GW app/ ": "",
 		"export -gateway GW -data d a": "", "backup ": files, "backup -k": "-keep-days",
 		"restore -check ": files, "restore -identity ": files, "restore -only ": "",
 	} {

@@ -342,7 +342,7 @@ func TestAMirrorOfKeysThatExpire(t *testing.T) {
 			gateway.ServeHTTP(w, req)
 		})
 		r.source.put("/kv/app/renewed?ttl=1h", "", []byte("2")) // the old value expires during the step
-		r.source.put("/kv/app/brief?ttl=10s", "", []byte("1"))   // this one does, too
+		r.source.put("/kv/app/brief?ttl=10s", "", []byte("1"))  // this one does, too
 		r.source.store(inprocess.Keys{"app/a": "2"})
 		want := inprocess.Keys{"app/a": "2", "app/renewed": "2"}
 		r.await("the writes", func() bool { return maps.Equal(r.target.keys("app/"), want) })

@@ -389,3 +389,20 @@ func TestPromoteAfterALostResponseAndALateStep(t *testing.T) {
 		service.expectEnd("app/ is promoted")
 	})
 }
+
+func TestPromoteOfAMirrorThatIsAlwaysQuicker(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/a": "1"})
+		service := r.startMirror("app/")
+		r.awaitEqual("app/")
+		far := newLink(r.target.testCluster, 9002, r.target.testCluster)
+		far.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			r.source.put("/kv/app/a", "", fmt.Append(nil, time.Now()))
+			time.Sleep(time.Second)
+			gateway.ServeHTTP(w, req)
+		})
+		r.target.expect(1, "Stop the source's writers or the ringkv mirror process", "promote", "-gateway", far.url, "app/")
+		service.stop()
+		r.target.expect(0, "app/ is promoted", "promote", "-gateway", far.url, "app/")
+	})
+}

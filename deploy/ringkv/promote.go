@@ -104,13 +104,13 @@ func errPartOf(folder string, outer checkpoint.Checkpoint) error {
 
 // checkHiddenMirrors is for a token that can't see some mirrors. It returns an error if the user may have meant those too.
 func checkHiddenMirrors(folder string, chosen []checkpoint.Checkpoint) error {
-	// Mirrors don't overlap, so the mirror of the folder itself leaves room for others only in what it excludes.
+	// Mirrors don't overlap, so an active mirror of the folder itself leaves room for others only in what it excludes.
 	isOwn := chosen[0].Folder == folder
 	switch {
-	case isOwn && len(chosen[0].Exclude) == 0:
+	case isOwn && !chosen[0].Promoted && len(chosen[0].Exclude) == 0:
 		return nil
 	case isOwn && folder != "":
-		hint("the token can't see all mirrors. Any that are in the excluded parts of %s go on", mirror.Name(folder))
+		hint("the token can't see all mirrors. Any that are in subfolders of %s go on", mirror.Name(folder))
 		return nil
 	}
 	return fmt.Errorf("the token can't see all mirrors, so some in %s may go on. Name each folder, or set "+

@@ -3,21 +3,30 @@ package mirror
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/checkpoint"
 )
 
-// maxPromoteAttempts bounds how often a busy mirror may take a step between Promote's read and its write.
-const maxPromoteAttempts = 1000
+// A busy mirror may take a step between Promote's read and its write, and always does if it is much nearer to the gateway.
+// Promote gives up when it has tried both that often and that long.
+const (
+	minPromoteAttempts = 10
+	promoteTimeout     = 15 * time.Second
+)
 
 // Promote ends the mirror of a checkpoint, and returns the last checkpoint that the mirror has stored. It needs no source.
 func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {
-	for range maxPromoteAttempts {
+	began := time.Now()
+	for attempts := 0; ; attempts++ {
 		if err := checkFormat(c); err != nil || c.Promoted {
 			return c, err
+		}
+		if attempts >= minPromoteAttempts && time.Since(began) > promoteTimeout {
+			return c, errors.New("its mirror copies new writes without a pause, so it is not promoted. Stop the source's " +
+				"writers or the ringkv mirror process, and try again")
 		}
 		promoted := c
 		promoted.Promoted = true
@@ -39,7 +48,6 @@ func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint
 		}
 		c = list.Mirrors[i]
 	}
-	return c, fmt.Errorf("its mirror has been quicker %d times: stop that process, and try again", maxPromoteAttempts)
 }
 
 // ListWithRetry is List with retries after transient failures.
