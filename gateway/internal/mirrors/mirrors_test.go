@@ -286,3 +286,20 @@ func TestMirrorsAreBounded(t *testing.T) {
 		g.save(&further)
 	})
 }
+
+func TestTheListSaysThatItHidesActiveMirrors(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		web := first("web/")
+		for _, web.Promoted = range []bool{false, true} {
+			g.token = "root"
+			g.save(&web)
+			if g.list().Filtered {
+				t.Error("the list is filtered for a token that may read all")
+			}
+			g.token = "app"
+			if got := g.list().Filtered; got == web.Promoted {
+				t.Errorf("filtered is %v while the hidden mirror has promoted = %v", got, web.Promoted)
+			}
+		}
+	})
+}
