@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 	"ringkv/integration/inprocess"
 )
@@ -238,10 +239,22 @@ func (r region) checkpoint(folder string) checkpoint.Checkpoint {
 	return checkpoint.Checkpoint{}
 }
 
-// mirror runs ringkv mirror from the source to its end, as testCluster.expect does.
+// mirror is testCluster.expect for ringkv mirror from the source. It stops a mirror that doesn't end by itself.
 func (r *regions) mirror(status int, text string, args ...string) string {
 	r.t.Helper()
-	return r.target.expect(status, text, append([]string{"mirror", "-from", r.source.url}, args...)...)
+	ctx, cancel := context.WithTimeout(machine.With(r.t.Context(), r.target.Machine()), inprocess.Patience)
+	defer cancel()
+	var out, errs strings.Builder
+	got := settings.Main("ringkv", "test", append([]string{"mirror", "-from", r.source.url}, args...), &out, &errs,
+		func(args []string, out io.Writer) (func(context.Context) error, error) {
+			run, err := start(args, out)
+			return func(context.Context) error { return run(ctx) }, err
+		})
+	said := out.String() + r.target.hints() + errs.String()
+	if got != status || !strings.Contains(said, text) || ctx.Err() != nil {
+		r.t.Fatalf("ringkv mirror %q: status %d (%v), want %d and %q:\n%s", args, got, ctx.Err(), status, text, said)
+	}
+	return out.String()
 }
 
 // await polls until a condition holds.
