@@ -90,6 +90,16 @@ func (o *operation) version(above record.Version) record.Version {
 	return record.Version{HLC: o.clock, Writer: uint64(o.id)}
 }
 
+// redate moves a new version ahead by any amount, if the world has arbitrary dates. The gateway's clock stays where it
+// is, so its next version may be lower. Each such version has a Writer of its own, as if from another clock.
+func (o *operation) redate(v record.Version) record.Version {
+	if !o.w.anyDates || o.w.rng.IntN(2) == 0 {
+		return v
+	}
+	o.w.redated++
+	return record.Version{HLC: v.HLC + o.w.rng.Uint64N(1<<o.w.rng.IntN(12)), Writer: v.Writer + o.w.redated<<8}
+}
+
 // send sends a request to all replicas.
 func (o *operation) send(q request) { o.sendIn(o.epoch, q) }
 
@@ -134,6 +144,7 @@ type found struct {
 	accepted  int   // so many have accepted it
 	copied    bool  // others hold it as a copy
 	collected bool
+	blocked   bool // some replica's value, of whatever version, is a copy below a ballot
 	above     record.Version
 	values    []value // of all that have answered
 }
@@ -158,10 +169,11 @@ func (o *operation) ask(q request) (f found, r result) {
 			}
 			continue
 		case r.value.version.After(f.value.version):
-			f = found{value: r.value, above: f.above, values: f.values}
+			f = found{value: r.value, above: f.above, values: f.values, blocked: f.blocked}
 		}
 		answers++
 		f.values = append(f.values, r.value)
+		f.blocked = f.blocked || !r.accepted
 		if r.value.version == f.value.version {
 			f.collected = f.collected || r.collected
 			f.copied = f.copied || !r.accepted
@@ -182,9 +194,9 @@ func (o *operation) get() (value, result) {
 			return value{}, unknown
 		case r == preempted:
 			continue
-		case f.collected || f.accepted >= o.replicas().majority():
+		case f.accepted >= o.replicas().majority(), f.collected && (!f.blocked || o.w.without == ballotOutlasts):
 			return f.value, committed
-		case f.copied || try > 1:
+		case f.copied || f.collected || try > 1:
 			return o.change(same)
 		}
 		r = o.store(request{kind: writeBack, value: f.value, again: true})
@@ -206,7 +218,7 @@ func (o *operation) put(text string, askFirst bool) result {
 				continue
 			}
 		}
-		v := value{version: o.version(f.above), text: text}
+		v := value{version: o.redate(o.version(f.above)), text: text}
 		q := request{kind: write, value: v, askedFirst: askFirst || o.w.without == askedFirst}
 		if r := o.store(q); r != unseen || o.givesUp() {
 			return r
@@ -220,7 +232,7 @@ func (o *operation) put(text string, askFirst bool) result {
 func (o *operation) change(f func(found value) value) (value, result) {
 	var above record.Version
 	for {
-		ballot := o.version(above)
+		ballot := o.redate(o.version(above))
 		before, r := o.ask(request{kind: prepare, value: value{version: ballot}})
 		above = later(above, before.above)
 		if r == unknown {

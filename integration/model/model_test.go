@@ -16,6 +16,30 @@ func TestHistories(t *testing.T) {
 	})
 }
 
+// A gateway in a far zone dates ballots and writes ahead. No date makes a history wrong, although nobody here waits
+// for one, and gateways give up at any step.
+func TestHistoriesWithArbitraryDates(t *testing.T) {
+	t.Parallel()
+	seeds.Histories(t, func() runner.Play {
+		return func(seed int, log runner.Log) error { return playWithAnyDates(seed, "", log) }
+	})
+}
+
+// A ballot that is dated ahead lies above the fence of a collection, and may bring back what its prepare has found.
+func TestABallotOutlastsACollection(t *testing.T) {
+	t.Parallel()
+	seeds.Needed(t, 14807,
+		func(seed int) error { return playWithAnyDates(seed, ballotOutlasts, nil) },
+		func(seed int) error { return playWithAnyDates(seed, "", nil) })
+}
+
+func playWithAnyDates(seed int, without rule, log runner.Log) error {
+	w := newWorld(seed, scenes[seed%len(scenes)])
+	w.anyDates, w.without, w.log = true, without, log
+	w.run()
+	return w.check()
+}
+
 // A rule of the protocol can be left out.
 type rule string
 
@@ -36,6 +60,7 @@ const (
 	acceptMismatch rule = "a compare-and-set that fails stores again what it found"
 	fenceFirst     rule = "all replicas refuse old writes before any forgets a tombstone"
 	allHoldTheSame rule = "all replicas hold the same before any forgets a tombstone"
+	ballotOutlasts rule = "below a ballot, a forgotten tombstone doesn't settle a read"
 
 	sameIndexRefused rule = "a write doesn't count as just before a value that has its index"
 

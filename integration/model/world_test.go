@@ -35,6 +35,9 @@ type world struct {
 	collect *coroutine // of tombstones; nil if none was
 	stop    func()     // ends it
 
+	anyDates bool   // gateways date ballots and writes ahead at will
+	redated  uint64 // how many they have dated so
+
 	traced [3]int // by lineage.Outcome: the writes of which only the replicas' reports could tell
 }
 

@@ -155,7 +155,7 @@ func (o *operation) change(f func(held record.Record) *record.Record, floor reco
 				return now.record, false
 			}
 		}
-		began, ballot := o.w.tick(), o.clock.Next(o.above)
+		began, ballot := o.w.tick(), o.redate(o.clock.Next(o.above))
 		now, ok := o.query(request{op: opPrepare, version: ballot, intent: o.intent})
 		if !ok {
 			continue
@@ -214,7 +214,7 @@ func (o *operation) replace(rec record.Record) {
 func (o *operation) write(rec record.Record, askedFirst bool) bool {
 	for rec.Key = o.w.names[o.key]; ; askedFirst = true {
 		if rec.Version, o.reserved = o.reserved, (record.Version{}); rec.Version.HLC <= o.above.HLC {
-			rec.Version = o.clock.Next(o.above)
+			rec.Version = o.redate(o.clock.Next(o.above))
 		}
 		if o.w.without == ceilingStays {
 			o.limit = o.ceiling

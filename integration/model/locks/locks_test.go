@@ -16,6 +16,18 @@ func TestHistories(t *testing.T) {
 	})
 }
 
+// A gateway in a far zone dates ballots and writes ahead. No date lets a write pass a lock.
+func TestHistoriesWithArbitraryDates(t *testing.T) {
+	t.Parallel()
+	seeds.Histories(t, func() runner.Play {
+		return func(seed int, log runner.Log) error {
+			w := newWorld(seed)
+			w.anyDates, w.log = true, log
+			return w.play()
+		}
+	})
+}
+
 // A rule of the protocol can be left out.
 type rule string
 

@@ -63,6 +63,8 @@ type world struct {
 
 	lossy, damages, endsSessions bool
 
+	anyDates bool // gateways date ballots and writes ahead at will
+
 	newest, stalls int // percentages of messages that overtake others, and that wait for long
 
 	events []*event
@@ -92,10 +94,23 @@ func (m *machine) boot(w *world, writer int) {
 	m.clock = record.NewClock(m.wall, uint64(writer), maxSkew)
 }
 
+// redate moves a new version ahead by any amount, if the world has arbitrary dates. The clock stays where it is.
+func (m *machine) redate(v record.Version) record.Version {
+	if !m.w.anyDates || m.w.rng.IntN(2) == 0 {
+		return v
+	}
+	lead := time.Duration(m.w.rng.IntN(1<<m.w.rng.IntN(12))) * stepTime
+	return m.clock.Stamp(record.At(v.Moment().Add(lead)))
+}
+
 // play plays one history, and returns an error if clients can tell that they don't talk to Consul.
 func play(seed int, without rule, log func(string, ...any)) error {
 	w := newWorld(seed)
 	w.without, w.log = without, log
+	return w.play()
+}
+
+func (w *world) play() error {
 	rng, most := w.rng, 4+w.rng.IntN(5)
 	if w.limit > 0 {
 		most = len(sessionIDs)

@@ -30,6 +30,16 @@ func TestHistories(t *testing.T) {
 	}
 }
 
+// A gateway in a far zone dates ballots, writes and transactions ahead. No date tears a transaction.
+func TestHistoriesWithArbitraryDates(t *testing.T) {
+	seeds.Histories(t, func() runner.Play {
+		w := newWorld()
+		w.anyDates = true
+		t.Cleanup(w.close)
+		return func(seed int, log runner.Log) error { return w.play(seed, allRules, log) }
+	})
+}
+
 // A rule of the protocol can be left out.
 type rule int
 

@@ -31,6 +31,8 @@ func (s keySet) has(key int) bool { return s>>key&1 != 0 }
 
 // A world plays one history after the other, and reuses its memory and its coroutines for all of them.
 type world struct {
+	anyDates bool // gateways date ballots, writes and transactions ahead at will
+
 	history
 	clients [clients]client
 	stops   [clients]func()
@@ -249,7 +251,13 @@ func (c *client) waits() bool {
 // nextVersion is record.Clock.Next. Writers are even, which leaves room for the ballots of transactions.
 func (c *client) nextVersion(after record.Version) record.Version {
 	c.clock = max(c.clock+1, after.HLC+1, uint64(2+c.w.now/4+c.skew))
-	return record.Version{HLC: c.clock, Writer: uint64(2 + 2*c.id)}
+	v := record.Version{HLC: c.clock, Writer: uint64(2 + 2*c.id)}
+	if c.w.anyDates && c.w.oneIn(2) {
+		// The clock stays where it is, and may reach this date later. So the version gets a Writer of its own.
+		v.Writer += c.clock << 8
+		v.HLC += uint64(c.w.intN(1 << c.w.intN(12)))
+	}
+	return v
 }
 
 // A state is something that histories have to reach, or the model would prove little.
