@@ -96,7 +96,7 @@ func (r *feedRead) collect() result {
 // request returns the request for a node's changes after a position in its feed.
 func (r *feedRead) request(since wire.Cursor) *wire.Request {
 	return &wire.Request{Op: wire.OpList, Key: r.prefix, Limit: wire.MaxList, Generation: r.s.View.Generation(),
-		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Pause: r.opt.Pause}}
+		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Pause: r.farPause(r.opt.Pause)}}
 }
 
 // candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their

@@ -206,7 +206,7 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 		Even:     l.splitValues && place == 0 || sendsAll,
 		Odd:      l.splitValues && place == 1 || sendsAll,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
-			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.opt.Pause,
+			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.farPause(l.opt.Pause),
 			Sizes: l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil},
 	})
 }

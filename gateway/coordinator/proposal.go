@@ -33,7 +33,7 @@ type proposal struct {
 
 	blockingCeiling  record.Version // the ceiling for which replicas refused the last prepare; zero if none
 	waitedForCeiling bool           // nextBallot has already waited once for the clock to reach a ceiling
-	leadingBallot    record.Version // the last ballot whose time was set in the future to exceed a ceiling
+	leadingBallot    record.Version // the last ballot whose time was set in the future: see nextBallot
 	forgottenTxn     record.Version // ID of the last transaction whose decision key turned out to have been deleted
 }
 
@@ -88,6 +88,9 @@ func (p *proposal) prepare() (held record.Record, err error) {
 // answered once at least need replicas have promised the ballot.
 func (p *proposal) collectPromises(need int, replicas, reserve []placement.Replica) (f quorumRead, _ result) {
 	p.c.opt.Metrics.ballots.Inc()
+	if !p.inTxn {
+		p.awaitFarBallot()
+	}
 	p.acquireBarrier()
 	base := p.highestSeen
 	if !p.inTxn {
@@ -198,10 +201,16 @@ func unchangedCopy(held record.Record) record.Record {
 // If a ceiling blocked the last prepare, the ballot exceeds that ceiling by three times the duration of that try,
 // up to maxBallotLead, because the ceiling of a busy slot keeps rising. A node that has just restarted has a
 // ceiling in the future. If the ceiling is at most record.MaxCeilingLead ahead, the operation first waits for
-// that time, once, so that its write isn't dated in the future.
+// that time, once, so that its write isn't dated in the future. A far gateway also dates its ballot ahead once
+// it has been outbid: see far.go.
 func (p *proposal) nextBallot() (ballot, base record.Version) {
 	if p.blockingCeiling.IsZero() {
-		return p.c.clock.Stamp(p.highestSeen).By(p.tag), p.highestSeen
+		date := p.farDate(ballotTrips)
+		ballot = p.c.clock.Stamp(record.Later(p.highestSeen, date)).By(p.tag)
+		if date.After(p.highestSeen) {
+			p.leadingBallot = ballot
+		}
+		return ballot, p.highestSeen
 	}
 	ceiling, ahead := p.blockingCeiling.Moment(), min(3*time.Since(p.preparedAt), p.c.timing.maxBallotLead)
 	if wait := ceiling.Sub(p.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead && !p.waitedForCeiling {
@@ -209,11 +218,11 @@ func (p *proposal) nextBallot() (ballot, base record.Version) {
 		poll.Pause(p.ctx, min(wait, time.Until(p.deadline)/2))
 	}
 	base, p.blockingCeiling = record.Later(p.highestSeen, record.At(ceiling.Add(ahead))), record.Version{}
-	p.leadingBallot = p.c.clock.Stamp(base).By(p.tag)
+	p.leadingBallot = p.c.clock.Stamp(record.Later(base, p.farDate(ballotTrips))).By(p.tag)
 	return p.leadingBallot, base
 }
 
-// commitWait delays the response to the client if the ballot's time was set in the future to exceed a ceiling. It
+// commitWait delays the response to the client if nextBallot has set the ballot's time in the future. It
 // waits until the local clock has reached that time, so that the acknowledged version doesn't lie in the future.
 // It doesn't wait if that time is more than record.MaxCeilingLead plus maxBallotLead away, which a ceiling can't
 // cause while clocks agree.

@@ -40,7 +40,7 @@ type ReadOptions struct {
 	Digest bool
 	// Pause makes a list ask the nodes to delay new lock acquisitions, transactions and semaphore updates under its
 	// prefix for this long, at most wire.MaxPause, so that a repeated list is likely to find the keys unchanged.
-	// Nodes may ignore the request.
+	// Between zones, the longest pause grows with the distance. Nodes may ignore the request.
 	Pause time.Duration
 }
 

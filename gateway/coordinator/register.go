@@ -37,6 +37,8 @@ type register struct {
 	preparedAt  time.Time     // when the operation sent its latest prepare
 	ballotTime  time.Duration // how long the last preempted ballot had run; 0 if none was
 	lastTxnSeen *firstSeen    // the last transaction that blocked this operation
+	outbid      bool          // a replica has refused a version of this operation for a later one
+	tooFarAhead bool          // a replica has refused a version of this operation for its date
 	// ownIntent is the latest ballot of this operation's lock acquisition. Replicas report such a ballot as they do
 	// a transaction's intent. ownIntent lets the operation's own reads recognize it, and not wait for it as for a
 	// transaction.

@@ -218,6 +218,7 @@ func (r *round) handleReply(reply *wire.Reply) result {
 	if resp.Status == wire.BelowCeiling && o.c.clock.TooFarAhead(resp.Version, r.req.Ballot) {
 		resp.Status, resp.Detail = wire.TooFarAhead, "has had a clock that was too far ahead: see ringkv status"
 	}
+	o.tooFarAhead = o.tooFarAhead || resp.Status == wire.TooFarAhead
 	switch resp.Status {
 	case wire.OK:
 		o.errs.clear(reply.Node)
@@ -230,7 +231,7 @@ func (r *round) handleReply(reply *wire.Reply) result {
 		}
 	case wire.BelowCeiling: // only a prepare gets this status, and collectPromises handles it
 	case wire.Rejected:
-		o.contended = true
+		o.contended, o.outbid = true, true
 		if !o.preparedAt.IsZero() {
 			o.ballotTime = max(time.Since(o.preparedAt), time.Millisecond)
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -344,7 +345,9 @@ func (r *transactionRun) try() (record.Version, error) {
 // its decision key.
 func (r *transactionRun) chooseVersion() (id record.Version, decision *register, err error) {
 	lead := r.members[0]
+	slices.MaxFunc(r.members, func(a, b *member) int { return a.highestSeen.Compare(b.highestSeen) }).awaitFarBallot()
 	for _, m := range r.members {
+		lead.outbid, lead.tooFarAhead = lead.outbid || m.outbid, lead.tooFarAhead || m.tooFarAhead
 		lead.highestSeen = record.Later(lead.highestSeen, m.highestSeen)
 		lead.blockingCeiling = record.Later(lead.blockingCeiling, m.blockingCeiling)
 		m.promisedIn, m.old = nil, record.Record{}

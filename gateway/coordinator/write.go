@@ -71,10 +71,13 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 			return record.Version{}, err
 		}
 	}
-	for {
+	for lostToBallot := false; ; {
+		o.awaitFarBallot()
 		o.acquireBarrier()
 		rec.Version = opt.presetVersion
-		if rec.Version.HLC <= o.highestSeen.HLC {
+		if lostToBallot {
+			rec.Version = o.c.clock.Stamp(record.Later(o.highestSeen, o.farDate(1))).By(o.author)
+		} else if rec.Version.HLC <= o.highestSeen.HLC {
 			rec.Version = o.c.clock.Stamp(o.highestSeen).By(o.author)
 		}
 		if !opt.maxVersion.IsZero() && rec.Version.After(opt.maxVersion) {
@@ -104,6 +107,8 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 				return record.Version{}, err
 			}
 		}
+		// Other plain writes reject only a write that hasn't asked first, and rarely leave its outcome to a ballot.
+		lostToBallot = opt.askedFirst || !o.preparedAt.IsZero()
 		opt.askedFirst, opt.presetVersion = true, record.Version{}
 		o.c.opt.Metrics.retried.Inc()
 	}

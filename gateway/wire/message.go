@@ -140,7 +140,7 @@ type ListOptions struct {
 	// DiskState asks for SlotReport.DiskFull and SlotReport.Condition.
 	DiskState bool
 	// Pause asks the node to put off new lock acquisitions and semaphore updates below the prefix for
-	// so long, at most MaxPause, so that a repeated list finds them at rest. Nothing relies on it.
+	// so long, at most a second, so that a repeated list finds them at rest. Nothing relies on it.
 	Pause time.Duration
 	// SumBefore lets the node leave out tombstones below this version, and send SlotReport.Sums. See Summable.
 	SumBefore record.Version
@@ -160,7 +160,7 @@ type ListOptions struct {
 	Sizes bool
 }
 
-// MaxPause is the longest ListOptions.Pause. Below it, the pause follows the time of a pass, and so the distance.
+// MaxPause is the longest ListOptions.Pause before a far gateway adds its round trips. Nodes up to 0.8 pause no longer.
 const MaxPause = 250 * time.Millisecond
 
 // A Cursor is a position in a node's change feed for one prefix. The zero Cursor is no position.

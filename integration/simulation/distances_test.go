@@ -21,6 +21,10 @@ func (w *world) planDistances() {
 		const ms = time.Millisecond
 		w.plan.distances = pick(w.random("distances"), [3]time.Duration{10 * ms, 10 * ms, 10 * ms},
 			[3]time.Duration{40 * ms, 40 * ms, 40 * ms}, [3]time.Duration{2 * ms, 40 * ms, 40 * ms})
+		const farthest = 150 * ms // a timeout has to be ten round trips or more
+		if w.plan.timeout >= 10*farthest && w.random("one far zone").IntN(2) == 0 {
+			w.plan.distances = [3]time.Duration{2 * ms, farthest, farthest}
+		}
 	}
 }
 

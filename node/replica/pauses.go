@@ -19,6 +19,8 @@ import (
 const (
 	maxPauses = 64   // prefixes with a pause at a time; lists of further ones get none
 	maxPutOff = 4096 // requests that wait for the end of a pause; further ones don't wait
+
+	maxFarPause = 4 * wire.MaxPause // the longest pause, with the round trips that a far gateway adds
 )
 
 // pauses holds the pauses of a node. The zero value has none, and is safe for concurrent use.
@@ -52,16 +54,19 @@ func (r *Replica) enqueueAfterPause(req *wire.Request, respond func(wire.Respons
 	}
 }
 
-// begin starts a pause of the keys with a prefix, unless it is the writers' turn.
+// begin starts a pause of the keys with a prefix, unless it is the writers' turn. The pause of a far list
+// replaces that of a near one, since near lists ask far more often, and their pauses are too short for it.
 func (ps *pauses) begin(prefix string, length time.Duration) {
 	if length <= 0 {
 		return
 	}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	now, length := time.Now(), min(length, wire.MaxPause)
+	now, length := time.Now(), min(length, maxFarPause)
 	maps.DeleteFunc(ps.byPrefix, func(_ string, p pause) bool { return !p.next.After(now) })
-	if _, has := ps.byPrefix[prefix]; has || len(ps.byPrefix) == maxPauses {
+	last, has := ps.byPrefix[prefix]
+	replaces := has && length > wire.MaxPause && last.next.Sub(last.ends) <= wire.MaxPause
+	if !replaces && (has || len(ps.byPrefix) == maxPauses) {
 		return
 	}
 	if ps.byPrefix == nil {

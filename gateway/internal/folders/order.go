@@ -8,11 +8,16 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 )
 
 // MaxOrdered is the number of keys up to which a list with values fails if it can't keep ordered records in
 // order. A longer one is answered all the same, and says so: see Snapshot.Unordered.
 const MaxOrdered = 10_000
+
+// slowPassesTimeout is how long a list begins again if its passes need the longest pause, as in a far zone. Such a pause
+// and the writers' turn after it take up to two seconds, so one call of kv.UntilStable may get no whole pause.
+const slowPassesTimeout = 6 * time.Second
 
 // A read of a Quiet folder gives up after both quietTimeout and minQuietPasses, or after maxQuietPasses.
 const (
@@ -40,14 +45,22 @@ func (u *update) runUntilQuiet(ctx context.Context) (quiet bool, err error) {
 // yet miss the key that this holder locked before, so that the client would evict the holder. If .lock
 // is the same in the next pass, that pass began after it was written, and has all earlier writes.
 func (u *update) runInOrder(ctx context.Context) error {
-	err := kv.UntilStable(func(pause time.Duration) (bool, error) {
+	pass := func(pause time.Duration) (bool, error) {
 		before := u.next.ordered
 		u.unlocked, u.opt.Pause = false, pause
 		err := u.run(ctx)
 		return !u.format.Values || u.next.ordered == before && !u.unlocked, err
-	})
+	}
+	fails := func(err error) bool {
+		return errors.Is(err, kv.ErrUnstable) && (u.next.Keys <= MaxOrdered || u.format.Stream)
+	}
+	began := time.Now()
+	err := kv.UntilStable(pass)
+	for fails(err) && u.opt.Pause == wire.MaxPause && time.Since(began) < slowPassesTimeout {
+		err = kv.UntilStable(func(time.Duration) (bool, error) { return pass(wire.MaxPause) })
+	}
 	unstable := errors.Is(err, kv.ErrUnstable)
-	if unstable && (u.next.Keys <= MaxOrdered || u.format.Stream) {
+	if fails(err) {
 		return &coordinator.Error{Err: coordinator.ErrOverloaded, NoEffect: true,
 			Detail: "locks or transactions change this folder faster than it can be listed: try " +
 				"again, or list a smaller folder"}
