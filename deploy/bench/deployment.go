@@ -20,6 +20,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/cluster"
+	"ringkv/internal/relay"
 )
 
 // A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.
@@ -223,7 +224,7 @@ func (d *deployment) addNode(flags ...string) error {
 	}
 	c.Args = slices.Concat(c.Args, flags, []string{"-data=" + d.dataDir(len(d.nodes))})
 	if d.roundTrip > 0 {
-		near, stop, err := startRelay(addr, d.roundTrip)
+		near, stop, err := relay.Start(addr, d.roundTrip)
 		if err != nil {
 			return err
 		}

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"ringkv/internal/relay"
 )
 
 // A zoneNetwork delays and counts the TCP data between processes in different zones. Each server listens on 127.0.0.1
@@ -36,12 +38,12 @@ func (n *zoneNetwork) expose(addr string, zone int, crossed *atomic.Int64) (stop
 	if err != nil {
 		return nil, err
 	}
-	return serveRelay(listener, addr, func(caller net.Conn) (link, bool) {
+	return relay.Serve(listener, addr, func(caller net.Conn) (relay.Link, bool) {
 		from, known := n.callerZone(caller)
 		if from == zone {
-			return link{}, known
+			return relay.Link{}, known
 		}
-		return link{roundTrip: n.roundTrip, bytes: crossed}, known
+		return relay.Link{RoundTrip: n.roundTrip, Bytes: crossed}, known
 	}), nil
 }
 

@@ -1,6 +1,4 @@
-//go:build linux
-
-package main
+package relay
 
 import (
 	"io"
@@ -16,7 +14,7 @@ func TestRelayDelaysAndKeepsAllBytes(t *testing.T) {
 		w.Write(make([]byte, bytes))
 	}))
 	defer far.Close()
-	addr, stop, err := startRelay(far.Listener.Addr().String(), roundTrip)
+	addr, stop, err := Start(far.Listener.Addr().String(), roundTrip)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,5 @@
-//go:build linux
-
-package main
+// Package relay puts a long network link between programs on loopback, for tests and benchmarks.
+package relay
 
 import (
 	"context"
@@ -10,25 +9,25 @@ import (
 	"time"
 )
 
-// startRelay adds the latency of a network on loopback: it forwards connections to addr, and delays data by
+// Start adds the latency of a network on loopback: it forwards connections to addr, and delays data by
 // half a round trip each way. It returns its own address. stop closes all connections.
-func startRelay(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
+func Start(addr string, roundTrip time.Duration) (own string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err
 	}
-	stop = serveRelay(listener, addr, func(net.Conn) (link, bool) { return link{roundTrip: roundTrip}, true })
+	stop = Serve(listener, addr, func(net.Conn) (Link, bool) { return Link{RoundTrip: roundTrip}, true })
 	return listener.Addr().String(), stop, nil
 }
 
-// A link is the simulated network of one relayed connection.
-type link struct {
-	roundTrip time.Duration
-	bytes     *atomic.Int64 // counts both directions; may be nil
+// A Link is the simulated network of one relayed connection.
+type Link struct {
+	RoundTrip time.Duration
+	Bytes     *atomic.Int64 // counts both directions; may be nil
 }
 
-// serveRelay forwards each connection to addr over the link that route returns, or closes it if there is none.
-func serveRelay(listener net.Listener, addr string, route func(caller net.Conn) (link, bool)) (stop func()) {
+// Serve forwards each connection to addr over the link that route returns, or closes it if there is none.
+func Serve(listener net.Listener, addr string, route func(caller net.Conn) (Link, bool)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	all.Go(func() {
@@ -59,7 +58,7 @@ func serveRelay(listener net.Listener, addr string, route func(caller net.Conn) 
 
 // forward copies one direction. It goes on reading while earlier data waits, so the delay doesn't
 // limit the bandwidth.
-func forward(to, from net.Conn, over link, hangUp func()) {
+func forward(to, from net.Conn, over Link, hangUp func()) {
 	type chunk struct {
 		data []byte
 		due  time.Time
@@ -72,10 +71,10 @@ func forward(to, from net.Conn, over link, hangUp func()) {
 			if err != nil {
 				return
 			}
-			if over.bytes != nil {
-				over.bytes.Add(int64(n))
+			if over.Bytes != nil {
+				over.Bytes.Add(int64(n))
 			}
-			queue <- chunk{append([]byte(nil), buffer[:n]...), time.Now().Add(over.roundTrip / 2)}
+			queue <- chunk{append([]byte(nil), buffer[:n]...), time.Now().Add(over.RoundTrip / 2)}
 		}
 	}()
 	defer hangUp()
