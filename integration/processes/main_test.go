@@ -23,6 +23,7 @@
 //	waiting_test.go   clients that wait for changes hear of them soon, and cost little
 //	watchclients_test.go  ringkv watch and the manual's client outlast their gateway
 //	datacenters_test.go   Consul's clients follow ?dc to another cluster
+//	mirror*_test.go   a copy in a far cluster outlasts kills, and the loss of its source
 //	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   a released version gives way to today's under load, and comes back
 //	heldlocks_test.go clients hold locks and commit transactions meanwhile
