@@ -108,6 +108,7 @@ func agentRequests(tr *transcript) {
 		`POST /v1/internal/acl/authorize [{"Resource":"key","Segment":"a/","Access":"write-prefix"},
 			{"Resource":"key","Segment":"","Access":"write-prefix"}]`,
 		"GET /v1/catalog/nodes?stale",
+		"GET /v1/catalog/datacenters?consistent",
 		"GET /v1/health/node/consul",
 		"GET /v1/health/node/other",
 	)

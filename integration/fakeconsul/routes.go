@@ -49,6 +49,7 @@ func (c *Consul) routes() []route {
 		{"GET /v1/health/node/{name...}", blocking + "filter", c.healthOfNode},
 		{"GET /v1/catalog/service/{name...}", blocking + "filter tag", c.catalogService},
 		{"GET /v1/catalog/nodes", blocking + "filter", c.catalogNodes},
+		{"GET /v1/catalog/datacenters", "", func(*request) response { return response{value: []string{datacenter}} }},
 
 		{"GET /v1/kv/{name...}", blocking + "recurse keys separator raw per_page", withKey(c.getKeys)}, // Consul ignores per_page
 		{"PUT /v1/kv/{name...}", "flags cas acquire release", withKey(c.putKey)},
