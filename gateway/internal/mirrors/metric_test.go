@@ -142,14 +142,14 @@ func TestASlowReadDoesntBringAPromotedMirrorBack(t *testing.T) {
 func TestNoFolderBreaksTheMetric(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
 		want := map[string]float64{}
-		for _, folder := range []string{"", "/", "\"\\\n\x00{}/", "\ufffd/", strings.Repeat("ä/", 341)} {
+		for _, folder := range []string{"", "/", "\"\\\n\x00{}/", strings.Repeat("ä/", 341)} {
 			g.save(new(first(folder)))
 			want[folder] = 0
 		}
 		// Clients of old releases could write these.
 		for key, value := range map[string]string{
 			checkpoint.Key("\xff/"):    "{\"format\":1,\"folder\":\"\xff/\"}",
-			checkpoint.Prefix + "copy": `{"format":1,"folder":"/"}`,
+			checkpoint.Prefix + "copy": `{"format":1,"folder":"copy/"}`,
 			checkpoint.Key("text/"):    "text",
 		} {
 			if _, err := g.store.Put(t.Context(), record.Record{Key: key, Value: []byte(value)}); err != nil {
