@@ -189,6 +189,80 @@ func TestAMirrorErasesNothingForAWrongSource(t *testing.T) {
 	})
 }
 
+func TestAnEmptyAnswerErasesNoKeysWithATTL(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.put("/kv/app/lasting?ttl=24h", "", []byte("1"))
+		r.source.put("/kv/brief/a?ttl=30s", "", []byte("1"))
+		r.mirror(0, "up to date", "-once", "app/")
+		r.mirror(0, "up to date", "-once", "brief/")
+		r.source.store(inprocess.Keys{"app/lasting": "", "brief/a": ""})
+		r.source.setInterceptor(withoutHistory)
+		r.mirror(1, "the source has no key in app/ any more", "-once", "app/")
+		r.mirror(0, "Keys: 0", "-once", "brief/")
+		r.target.expectKeys("", inprocess.Keys{"app/lasting": "1"})
+	})
+}
+
+func TestAFailbackSparesWhatWasNeverMirrored(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		unmirrored := inprocess.Keys{"app/a": "1", "app/private/key": "1", "other/key": "1"}
+		r.source.store(unmirrored)
+		r.mirror(0, "up to date", "-once", "-exclude", "private/", "app/")
+		r.target.expect(0, "is promoted", "promote", "app/")
+		r.source.store(inprocess.Keys{"app/late": "1"})
+		back := []string{"mirror", "-gateway", r.source.url, "-from", r.target.url, "-replace", "-yes"}
+		r.target.expect(1, "the only copy of app/private/key", append(back, "app/")...)
+		r.target.expect(1, "the only copy of other/key", append(back, "-exclude", "app/private/", "-all")...)
+		r.target.expect(0, "app/late", append(back, "-exclude", "private/", "app/")...)
+		r.source.expectKeys("", unmirrored)
+	})
+}
+
+func TestPromoteSaysThatSomebodyHasChangedTheCopy(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/a": "1", "app/b": "1", "web/a": "1"})
+		r.mirror(0, "up to date", "-once", "app/")
+		r.mirror(0, "up to date", "-once", "-exclude", "own", "web/")
+		r.target.store(inprocess.Keys{"app/a": "", "web/own": "1"})
+		status, out, said := r.target.ringkv("promote", "-all")
+		said += out
+		if status != 0 || strings.Count(said, "somebody else has changed") != 1 ||
+			!strings.Contains(said, "app/ is promoted, and had all") || !strings.Contains(said, "web/ is promoted, and has all") {
+			t.Errorf("promote ends with %d: %s", status, said)
+		}
+	})
+}
+
+func TestPromoteAdvisesNoUndoOfExcludedKeys(t *testing.T) {
+	small := oneNode
+	small.GatewayArgs = []string{"-max-value", "64KiB"}
+	withRegionsOf(t, oneNode, small, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/a": "1"})
+		r.mirror(0, "up to date", "-once", "-exclude", "own/", "app/")
+		r.source.store(inprocess.NumberedKeys("app/extra/", 10, strings.Repeat("2", 15_000)))
+		r.target.setInterceptor(afterOneStep(t))
+		r.mirror(1, "bad_request", "-exclude", "own/", "app/")
+		r.target.setInterceptor(nil)
+		r.target.expect(1, "Spare those that the mirror has excluded: own/", "promote", "app/")
+	})
+}
+
+func TestAMirrorOutlastsTheErrorsOfAProxy(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/a": "0"})
+		r.mirror(0, "up to date", "-once", "app/")
+		for _, status := range []int{404, 408, 429, 500, 522} {
+			r.source.store(inprocess.Keys{"app/a": fmt.Sprint(status)})
+			r.source.setInterceptor(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(status) })
+			service := r.startMirror("app/")
+			r.awaitHint("trying again")
+			r.source.setInterceptor(nil)
+			r.awaitEqual("app/")
+			service.stop()
+		}
+	})
+}
+
 func TestAMirrorStopsAtAMassDeletion(t *testing.T) {
 	withRegions(t, func(t *testing.T, r *regions) {
 		for i := range 10 {

@@ -24,7 +24,7 @@ var promoteCommand = command{
 
 promote doesn't need the source, and doesn't stop the source's clients. It prints the time up
 to which the copy has all writes, by the source's clock. From then on, no mirror changes the
-folder, unless it is started with -replace.
+folder, unless it is started with -replace. promote warns if somebody else has changed the copy.
 
 If a mirror was in the middle of a large change, the folder is promoted all the same. The exit
 status is then 1, and the output has the ringkv undo command that leads back to a complete
@@ -59,13 +59,17 @@ func promote(ctx context.Context, c call, flags *flag.FlagSet) error {
 			mirror.Name(c.arg()), c.gateway)
 	}
 	var errs []error // in a failover, one folder's failure must not hold up the others
+	var promoted []checkpoint.Checkpoint
 	for _, before := range chosen {
 		last, err := mirror.Promote(ctx, c.gateway, before)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("promote %s: %w", mirror.Name(before.Folder), withTokenAdvice(err, before.Folder)))
 			continue
 		}
-		errs = append(errs, reportPromotion(c, flags, last, before.Promoted))
+		promoted = append(promoted, last)
+	}
+	for _, last := range promoted { // a report reads the whole folder, so all are promoted first
+		errs = append(errs, reportPromotion(ctx, c, flags, last, chosen[0].Promoted))
 	}
 	if hasOuter {
 		errs = append(errs, errPartOf(c.arg(), outer))
@@ -123,10 +127,12 @@ type promotion struct {
 	Time    time.Time `json:"time,omitzero"`
 	Partial bool      `json:"partial"`
 	Undo    string    `json:"undo,omitempty"`
+	// Changed says that somebody else has written to the copy since the mirror's last step.
+	Changed bool `json:"changed,omitempty"`
 }
 
 // reportPromotion prints the time up to which a promoted copy is complete. It returns an error if the copy is partial.
-func reportPromotion(c call, flags *flag.FlagSet, last checkpoint.Checkpoint, wasPromoted bool) error {
+func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last checkpoint.Checkpoint, wasPromoted bool) error {
 	result := promotion{Folder: last.Folder, Time: last.Time, Partial: last.Partial}
 	promoted := mirror.Name(last.Folder) + " is promoted"
 	if wasPromoted {
@@ -137,17 +143,49 @@ func reportPromotion(c call, flags *flag.FlagSet, last checkpoint.Checkpoint, wa
 	case last.Time.IsZero():
 		incomplete = fmt.Errorf("%s, but lacks keys: its first copy never ended. Restore a backup, or copy the folder "+
 			"again with ringkv mirror -replace", promoted)
+	case last.Partial && len(last.Exclude) > 0: // an undo of the whole folder would take back this cluster's own writes
+		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
+			"state of %s, run ringkv undo -to %s on each of its keys and subfolders before clients write. Spare those that "+
+			"the mirror has excluded: %s", promoted, shortTime(last.Time), last.Undo, printable(strings.Join(last.Exclude, " ")))
 	case last.Partial:
 		result.Undo = undoOfPartialCopy(flags, last)
 		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
 			"state of %s, run this before clients write: %s", promoted, shortTime(last.Time), result.Undo)
+	case !wasPromoted: // afterwards, changes are to be expected
+		result.Changed = warnOfOtherWriters(ctx, c, last)
+	}
+	has := "has"
+	if result.Changed {
+		has = "had"
 	}
 	if c.json {
 		printErr = c.printJSON(result)
 	} else if incomplete == nil {
-		printErr = c.printSummary("%s, and has all writes until %s (%v ago).", promoted, shortTime(last.Time), ageOf(last.Time))
+		printErr = c.printSummary("%s, and %s all writes until %s (%v ago).", promoted, has, shortTime(last.Time),
+			ageOf(last.Time))
 	}
 	return errors.Join(incomplete, explainLostOutcome(printErr))
+}
+
+// comparisonTimeout bounds how long a large folder delays the end of a failover.
+const comparisonTimeout = 10 * time.Second
+
+// warnOfOtherWriters reports whether the copy differs from what the mirror has left. That is no failure: in a real
+// failover, clients may turn to the copy before it is promoted.
+func warnOfOtherWriters(ctx context.Context, c call, last checkpoint.Checkpoint) bool {
+	ctx, cancel := context.WithTimeout(ctx, comparisonTimeout)
+	defer cancel()
+	isIntact, err := mirror.IsIntact(ctx, c.eachRecord, last)
+	advice := "ringkv log shows who has written there"
+	if err != nil {
+		hint("%s wasn't checked for the writes of others (%v): %s", mirror.Name(last.Folder), err, advice)
+		return false
+	}
+	if !isIntact {
+		hint("somebody else has changed or deleted keys in %s since the mirror has stored them: %s", mirror.Name(last.Folder),
+			advice)
+	}
+	return !isIntact
 }
 
 func undoOfPartialCopy(flags *flag.FlagSet, last checkpoint.Checkpoint) string {

@@ -15,11 +15,17 @@ import (
 type entry struct {
 	version  record.Version
 	hash     uint64
-	hasTTL   bool
+	expires  int64 // in Unix seconds; 0 for never
 	isLocked bool
 }
 
 func (e entry) exists() bool { return e.hash != 0 }
+
+func (e entry) hasTTL() bool { return e.expires != 0 }
+
+func entryOf(rec record.Record) entry {
+	return entry{version: rec.Known(), hash: hashOf(rec), expires: rec.Expires, isLocked: rec.Holder() != ""}
+}
 
 // A change is the new state of a key. It takes less memory than a record.Record, and a first copy has one for each key.
 type change struct {
@@ -42,7 +48,7 @@ func (c *change) isDeletion() bool { return c.hash == 0 }
 
 // entry returns what the target has once the change is stored with a version.
 func (c *change) entry(version record.Version) entry {
-	return entry{version: version, hash: c.hash, hasTTL: c.expires != 0}
+	return entry{version: version, hash: c.hash, expires: c.expires}
 }
 
 // hashOf returns the hash of all that a mirror copies of a record, which is never 0. Stored checkpoints have sums of
@@ -61,11 +67,11 @@ func hashOf(rec record.Record) uint64 {
 
 // account notes the change of one key in a checkpoint. Keys with a TTL don't count, since the target deletes them by itself.
 func account(c *checkpoint.Checkpoint, before, after entry) {
-	if before.exists() && !before.hasTTL {
+	if before.exists() && !before.hasTTL() {
 		c.Keys--
 		c.Digest -= before.hash
 	}
-	if after.exists() && !after.hasTTL {
+	if after.exists() && !after.hasTTL() {
 		c.Keys++
 		c.Digest += after.hash
 	}

@@ -100,8 +100,14 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 	if b.cluster == r.cluster.Cluster && overlap(r.From, r.Folder) {
 		return errors.New("the source and the target are the same cluster: check -from and -gateway")
 	}
-	if err := r.checkDirection(ctx); err != nil {
-		return err
+	source, err := List(ctx, r.Source)
+	if err != nil && !client.LacksRoute(err) { // a release without mirrors lacks the route
+		return sourceError{err}
+	}
+	copies := slices.DeleteFunc(source.Mirrors, func(c checkpoint.Checkpoint) bool { return !r.isCopyOfTarget(c) })
+	if i := slices.IndexFunc(copies, func(c checkpoint.Checkpoint) bool { return !c.Promoted }); i >= 0 {
+		return fmt.Errorf("%s in the source is a mirror of the target: swap -from and -gateway, or first run ringkv "+
+			"promote in the source", Name(copies[i].Folder))
 	}
 	if len(b.changes) == 0 {
 		return fmt.Errorf("the source has no key to copy in %s: check that name, and -from", Name(r.From))
@@ -115,6 +121,9 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 	slices.SortFunc(losses, func(a, b Loss) int { return strings.Compare(a.Key, b.Key) })
 	switch {
 	case r.Replace != nil:
+		if err := checkFailback(copies, losses); err != nil {
+			return err
+		}
 		return r.Replace(ctx, losses)
 	case len(losses) > 0:
 		return fmt.Errorf("%s has keys in the target that differ from the source's, such as %s. %s", Name(r.Folder),
@@ -123,20 +132,26 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 	return nil
 }
 
-// checkDirection returns an error if the source's folder is a copy of the target's.
-func (r *run) checkDirection(ctx context.Context) error {
-	source, err := List(ctx, r.Source)
-	if client.LacksRoute(err) { // a release without mirrors
+// isCopyOfTarget reports whether a checkpoint of the source has copied keys in the other direction, between these folders.
+func (r *run) isCopyOfTarget(c checkpoint.Checkpoint) bool {
+	isRead := covers(c, r.From) || covers(checkpoint.Checkpoint{Folder: r.From, Exclude: r.Exclude}, c.Folder)
+	return isRead && c.Cluster == r.cluster.Cluster && overlap(c.From, r.Folder)
+}
+
+// checkFailback returns an error if the source is a promoted copy of the target, and the target would lose a key that the
+// copy never had a chance to get. The plan would show such a key like any late write.
+func checkFailback(copies []checkpoint.Checkpoint, losses []Loss) error {
+	if len(copies) == 0 {
 		return nil
-	} else if err != nil {
-		return sourceError{err}
 	}
-	wanted := checkpoint.Checkpoint{Folder: r.From, Exclude: r.Exclude}
-	for _, c := range source.Mirrors {
-		isRead := covers(c, r.From) || covers(wanted, c.Folder)
-		if isRead && !c.Promoted && c.Cluster == r.cluster.Cluster && overlap(c.From, r.Folder) {
-			return fmt.Errorf("%s in the source is a mirror of the target: swap -from and -gateway, or first run ringkv "+
-				"promote in the source", Name(c.Folder))
+	for _, loss := range losses {
+		wasMirrored := slices.ContainsFunc(copies, func(c checkpoint.Checkpoint) bool {
+			return covers(checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}, loss.Key)
+		})
+		if loss.IsDeletion && !wasMirrored {
+			return fmt.Errorf("-replace would delete the only copy of %s, which was never mirrored to the source. Fail back "+
+				"with the folder and the excludes of that mirror, %s, or first delete such keys with ringkv rm",
+				output.Printable(loss.Key), describe(copies[0].From, copies[0].Exclude))
 		}
 	}
 	return nil
@@ -155,7 +170,7 @@ const (
 func (r *run) checkDeletions(b *batch, changes []*change) error {
 	// However small the copy is, an empty answer doesn't erase it. Deletions that the source names one by one do.
 	isEmptyAnswer := b.isReset && len(b.changes) == 0
-	if isEmptyAnswer && r.at.Keys > 0 && r.MaxDelete < 100 {
+	if isEmptyAnswer && r.hasLastingKeys() && r.MaxDelete < 100 {
 		return fmt.Errorf("the source has no key in %s any more, so the mirror stops. %s", Name(r.From), deleteAdvice)
 	}
 	if r.Replace != nil { // the user has agreed to the losses
@@ -169,6 +184,17 @@ func (r *run) checkDeletions(b *batch, changes []*change) error {
 			deleteAdvice)
 	}
 	return nil
+}
+
+// hasLastingKeys reports whether the copy has a key that isn't about to expire anyway.
+func (r *run) hasLastingKeys() bool {
+	soon := time.Now().Add(lossWindow).Unix()
+	for _, e := range r.keys {
+		if !e.hasTTL() || e.expires > soon {
+			return true
+		}
+	}
+	return false
 }
 
 // recentSizes has the sizes that the copy has had within lossWindow, except those that a later one has reached. So they

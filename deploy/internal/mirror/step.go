@@ -201,7 +201,7 @@ func (r *run) resolve(conflicts []changeset.Conflict, changes []*change) error {
 		switch {
 		case conflict.Expired && i >= 0 && !changes[i].isDeletion(): // the new value has expired on its way
 			changes[i] = &change{key: conflict.Key}
-		case conflict.Version.IsZero() && r.keys[conflict.Key].hasTTL: // the old value has expired in the target
+		case conflict.Version.IsZero() && r.keys[conflict.Key].hasTTL(): // the old value has expired in the target
 			delete(r.keys, conflict.Key)
 		default:
 			r.nextComparison = time.Time{}
