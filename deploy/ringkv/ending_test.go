@@ -19,7 +19,7 @@ import (
 )
 
 // A sample has the arguments with which the tests of all commands run one of them. Beforehand, the folder app/ has just
-// the keys a and b, with the value secret, and BEFORE is a time at which it was empty.
+// the keys a and b, with the value secret, and BEFORE is a time at which it was empty. GATEWAY is the gateway's address.
 type sample struct {
 	succeeds string
 	no       []string // each gets the answer no
@@ -51,20 +51,24 @@ var samples = map[string]sample{
 		no: []string{"none", "-r -yes none/"}},
 	"apply": {succeeds: "-yes files app/", proof: "get app/c", undoable: true,
 		no: []string{"-dry-run files app/"}},
-	"log":        {succeeds: "-since BEFORE app/", no: []string{"none"}},
-	"diff":       {succeeds: "-since BEFORE app/", no: []string{"-since BEFORE none"}},
-	"undo":       {succeeds: "-yes -to BEFORE app/", proof: "! ls app/", no: []string{"-yes -to BEFORE none"}},
-	"status":     {},
-	"rollouts":   {},
-	"top":        {},
-	"where":      {succeeds: "app/a"},
-	"readers":    {succeeds: "app/a", no: []string{"none"}},
-	"backup":     {succeeds: "backups", proof: "restore -check backups"},
-	"restore":    {first: "backup backups; rm app/a", succeeds: "backups", proof: "get app/a"},
-	"export":     {succeeds: "app/", no: []string{"none/"}},
-	"import":     {succeeds: "keys.jsonl", proof: "get app/c"},
-	"adopt":      {first: "release -yes m/", succeeds: "-yes m/", proof: "export m/"},
-	"release":    {first: "adopt -yes m/", succeeds: "-yes m/", proof: "! export m/"},
+	"log":      {succeeds: "-since BEFORE app/", no: []string{"none"}},
+	"diff":     {succeeds: "-since BEFORE app/", no: []string{"-since BEFORE none"}},
+	"undo":     {succeeds: "-yes -to BEFORE app/", proof: "! ls app/", no: []string{"-yes -to BEFORE none"}},
+	"status":   {},
+	"rollouts": {},
+	"top":      {},
+	"where":    {succeeds: "app/a"},
+	"readers":  {succeeds: "app/a", no: []string{"none"}},
+	"backup":   {succeeds: "backups", proof: "restore -check backups"},
+	"restore":  {first: "backup backups; rm app/a", succeeds: "backups", proof: "get app/a"},
+	"export":   {succeeds: "app/", no: []string{"none/"}},
+	"import":   {succeeds: "keys.jsonl", proof: "get app/c"},
+	"adopt":    {first: "release -yes m/", succeeds: "-yes m/", proof: "export m/"},
+	"release":  {first: "adopt -yes m/", succeeds: "-yes m/", proof: "! export m/"},
+	"mirror": {first: "rm -rf -yes copy/; put copy/own v", succeeds: "-from GATEWAY -replace -yes app/ copy/",
+		proof: "get copy/a"},
+	"promote": {first: "mirror -from GATEWAY -replace -yes app/ standby/", succeeds: "standby/",
+		proof: "! mirror -from GATEWAY -once app/ standby/"},
 	"folders":    {},
 	"completion": {succeeds: "bash"},
 	"version":    {},
@@ -103,6 +107,9 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 			if !known || command.writes != (s.proof != "") || (command.noMeans != "") != (s.no != nil) {
 				t.Errorf("%s needs a sample that agrees with its fields writes and noMeans", command.name)
 			} else if !command.offline {
+				for _, line := range []*string{&s.first, &s.succeeds, &s.proof} {
+					*line = strings.ReplaceAll(*line, "GATEWAY", c.addr)
+				}
 				c.expect(0, "", "rm", "-rf", "-yes", "app/")
 				c.put("/kv/app/a", "", []byte(secret))
 				c.put("/kv/app/b", "", []byte(secret))

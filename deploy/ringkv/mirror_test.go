@@ -50,7 +50,8 @@ func TestAMirrorFailsOverAndBack(t *testing.T) {
 			t.Errorf("status -json: %v\n%s", err, out)
 		}
 
-		r.target.expect(0, "app/ is promoted, and has all writes until "+shortTime(complete.Time), "promote", "app/")
+		r.target.expect(0, "app/ is promoted, and has all writes until 2027-01-01 "+
+			complete.Time.UTC().Format(time.TimeOnly)+" UTC", "promote", "app/")
 		r.target.expect(0, "app/ was already promoted, and has all writes until", "promote", "-all")
 		r.target.expect(0, `"mirrors":[]`, "status", "-json")
 		r.source.heal()

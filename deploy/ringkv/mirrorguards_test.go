@@ -457,7 +457,7 @@ func TestPromoteAfterALostResponseAndALateStep(t *testing.T) {
 		began := time.Now()
 		out := r.target.expect(0, "app/ is promoted", "promote", "app/")
 		last := r.target.checkpoint("app/")
-		if !last.Promoted || !last.Time.After(began) || !strings.Contains(out, shortTime(last.Time)) {
+		if !last.Promoted || !last.Time.After(began) || !strings.Contains(out, utcTime(last.Time)) {
 			t.Errorf("promote prints %q, and leaves %+v", out, last)
 		}
 		service.expectEnd("app/ is promoted")

@@ -146,11 +146,11 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 	case last.Partial && len(last.Exclude) > 0: // an undo of the whole folder would take back this cluster's own writes
 		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
 			"state of %s, run ringkv undo -to %s on each of its keys and subfolders before clients write. Spare those that "+
-			"the mirror has excluded: %s", promoted, shortTime(last.Time), last.Undo, printable(strings.Join(last.Exclude, " ")))
+			"the mirror has excluded: %s", promoted, utcTime(last.Time), last.Undo, printable(strings.Join(last.Exclude, " ")))
 	case last.Partial:
 		result.Undo = undoOfPartialCopy(flags, last)
 		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
-			"state of %s, run this before clients write: %s", promoted, shortTime(last.Time), result.Undo)
+			"state of %s, run this before clients write: %s", promoted, utcTime(last.Time), result.Undo)
 	case !wasPromoted: // afterwards, changes are to be expected
 		result.Changed = warnOfOtherWriters(ctx, c, last)
 	}
@@ -161,7 +161,7 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 	if c.json {
 		printErr = c.printJSON(result)
 	} else if incomplete == nil {
-		printErr = c.printSummary("%s, and %s all writes until %s (%v ago).", promoted, has, shortTime(last.Time),
+		printErr = c.printSummary("%s, and %s all writes until %s (%v ago).", promoted, has, utcTime(last.Time),
 			ageOf(last.Time))
 	}
 	return errors.Join(incomplete, explainLostOutcome(printErr))
@@ -214,3 +214,6 @@ func withTokenAdvice(err error, folder string) error {
 	}
 	return err
 }
+
+// utcTime prints a time with its date and zone, since it is compared with the logs of another datacenter.
+func utcTime(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" }

@@ -115,8 +115,9 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 		"ls": {"-l -r $F"}, "du": {"$F"}, "edit": {"$K"}, "cp": {"-r -dry-run $F to/$F"}, "mv": {"-r -dry-run $F to/"},
 		"rm": {"-r -dry-run $F"}, "apply": {"-yes $D $F"}, "log": {"$F", "-p $F"}, "diff": {"-since $T $F"},
 		"undo": {"-yes -to $T $F"}, "status": {""}, "top": {""}, "where": {"$K"}, "readers": {"$K"}, "folders": {""},
+		"mirror": {"-from $G -replace -dry-run other/ $F"},
 	}
-	without := strings.Fields("get grep watch put rollouts backup restore export import adopt release completion version")
+	without := strings.Fields("get grep watch put rollouts backup restore export import adopt release promote completion version")
 	colour, sentence := regexp.MustCompile("\x1b\\[(1|3[1236])?m"), regexp.MustCompile(`copy\.|requests a second`)
 	s := newTestScreen(t)
 	fromConsul := []string{"-from-consul", strings.Repeat("legacy/", 10)}
@@ -124,6 +125,7 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 		const folder = "config/payments-service/本番環境のデータベース設定🙂/production/eu-central-1/primary/"
 		const value = "a: \x1b[2J\tb\u202e\n"
 		c.expect(0, "", "put", folder+"sub/pool-size", value+strings.Repeat("東京", 50))
+		c.expect(0, "", "put", "other/key", "v")
 		c.WatchFolder(t, "g1", "config/")
 		t.Setenv("EDITOR", "echo more >>")
 		for width, noColour := range map[int]string{80: "", 57: "1", 30: ""} {
@@ -131,7 +133,7 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 			s.resize(width)
 			t.Setenv("NO_COLOR", noColour)
 			words := strings.NewReplacer("$F", folder, "$K", folder+"sub/pool-size", "$T", timeArgument(),
-				"$D", dirWithFile(t, "new", value))
+				"$D", dirWithFile(t, "new", value), "$G", c.addr)
 			time.Sleep(time.Second)
 			for _, cmd := range commands {
 				if tables[cmd.name] == nil && !slices.Contains(without, cmd.name) {

@@ -246,7 +246,7 @@ func TestPromoteAfterALostDatacenter(t *testing.T) {
 	if err != nil || json.Unmarshal([]byte(again), &exact) != nil {
 		t.Fatalf("promote -json prints %q: %v", again, err)
 	}
-	if !strings.Contains(said, exact.Time.Local().Format(time.TimeOnly)) || exact.Time.Before(covered) {
+	if !strings.Contains(said, exact.Time.UTC().Format(time.DateTime)) || exact.Time.Before(covered) {
 		t.Errorf("promote prints %q and then %v, want one time after %v", said, exact.Time, covered)
 	}
 	if err := counts.reach(writers.ackedBefore(exact.Time)); err != nil {
