@@ -14,8 +14,8 @@ import (
 //
 //	  0 ms   the far gateway prepares a ballot that is dated 315 ms
 //	 75 ms   the near replicas promise it, and refuse versions of the present time. Near gateways wait
-//	225 ms   the accept arrives, and near gateways go on
-//	315 ms   the far gateway answers. Had it died, near gateways would go on now
+//	225 ms   the accept arrives, and near gateways go on, with versions just above that date
+//	315 ms   all of them answer. Had the far gateway died, near gateways would go on now
 //
 // To the replicas, this is a gateway whose clock is a little ahead. Safety rests on no date and on no wait: see
 // TestHistoriesWithArbitraryDates in the models. The date comes from the gateway's own clock, and never from another
@@ -48,12 +48,25 @@ func (o *register) outrunsFarZone() bool {
 	return farthest >= farTrip && ballotTrips*o.quorumTrip() < farthest
 }
 
+// followsFarDate reports whether a version lies ahead, by no more than a far gateway may have dated one. Its write is
+// answered only at that date. Otherwise history would show the client's next write, of another key, before this one.
+func (o *register) followsFarDate(v record.Version) bool {
+	farthest := o.distances.Farthest()
+	if farthest < farTrip {
+		return false
+	}
+	ahead := v.Moment().Sub(o.c.clock.Now())
+	return ahead > 0 && ahead <= o.lead(ballotTrips, farthest)
+}
+
 // awaitFarBallot waits while the highest known ballot is dated ahead and unfinished, if a far gateway may have dated
 // it. Whatever the date is, it waits no longer than such a ballot takes, and leaves most of the operation's time.
 func (o *register) awaitFarBallot() {
 	if o.highestSeen.IsZero() || !o.outrunsFarZone() {
 		return
 	}
+	began := time.Now()
+	defer func() { o.waitedForFar += time.Since(began) }()
 	ahead := o.highestSeen.Moment().Sub(o.c.clock.Now())
 	until := time.Now().Add(min(ahead, o.lead(ballotTrips, o.distances.Farthest()), time.Until(o.deadline)/4))
 	for time.Now().Before(until) && o.ctx.Err() == nil {

@@ -84,6 +84,10 @@ func TestHowLongAWriterWaitsForADateAhead(t *testing.T) {
 					if took < row.least || took > row.most {
 						t.Errorf("the write is sent after %v, want %v to %v", took, row.least, row.most)
 					}
+					isFarDate := row.trips != nil && row.ahead <= 2*farAway
+					if ahead := time.Until(v.Moment()); isFarDate && ahead > 0 {
+						t.Errorf("the acknowledged version lies %v ahead, so a later write would seem earlier", ahead)
+					}
 					if v.Index() <= ballot.Index() {
 						t.Errorf("the version %v has no higher index than the ballot %v", v, ballot)
 					}

@@ -207,7 +207,7 @@ func (p *proposal) nextBallot() (ballot, base record.Version) {
 	if p.blockingCeiling.IsZero() {
 		date := p.farDate(ballotTrips)
 		ballot = p.c.clock.Stamp(record.Later(p.highestSeen, date)).By(p.tag)
-		if date.After(p.highestSeen) {
+		if date.After(p.highestSeen) || p.followsFarDate(ballot) {
 			p.leadingBallot = ballot
 		}
 		return ballot, p.highestSeen

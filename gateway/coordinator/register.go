@@ -39,6 +39,8 @@ type register struct {
 	lastTxnSeen *firstSeen    // the last transaction that blocked this operation
 	outbid      bool          // a replica has refused a version of this operation for a later one
 	tooFarAhead bool          // a replica has refused a version of this operation for its date
+	// waitedForFar is the time that the operation has spent in awaitFarBallot.
+	waitedForFar time.Duration
 	// ownIntent is the latest ballot of this operation's lock acquisition. Replicas report such a ballot as they do
 	// a transaction's intent. ownIntent lets the operation's own reads recognize it, and not wait for it as for a
 	// transaction.

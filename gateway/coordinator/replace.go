@@ -61,11 +61,15 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 			return v, err
 		}
 		opt.presetVersion = record.Version{}
-		ahead := min(2*time.Since(o.began)+time.Millisecond, c.timing.maxCeiling)
+		ahead := min(2*(time.Since(o.began)-o.waitedForFar)+time.Millisecond, c.timing.maxCeiling)
 		o.ceiling = record.At(c.clock.Stamp(o.highestSeen).Moment().Add(ahead))
 	}
 	defer c.opt.Metrics.observeWrite(time.Now())
-	_, after, err := o.propose(writer, nil).changeUnderLatch(func(held record.Record) *record.Record {
+	p := o.propose(writer, nil)
+	if o.distances.Farthest() >= farTrip {
+		defer p.commitWait()
+	}
+	_, after, err := p.changeUnderLatch(func(held record.Record) *record.Record {
 		if keep(held) {
 			return nil
 		}

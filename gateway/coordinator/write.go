@@ -87,6 +87,10 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 		a.askedFirst = opt.askedFirst
 		res := a.run()
 		if res == committed {
+			if o.followsFarDate(a.rec.Version) {
+				o.releasePermit()
+				poll.Pause(o.ctx, a.rec.Version.Moment().Sub(o.c.clock.Now()))
+			}
 			return a.rec.Version, nil
 		}
 		// A retry needs a version above the versions that a quorum of replicas holds. Each rejection reports its

@@ -15,9 +15,12 @@ import (
 // order. A longer one is answered all the same, and says so: see Snapshot.Unordered.
 const MaxOrdered = 10_000
 
-// slowPassesTimeout is how long a list begins again if its passes need the longest pause, as in a far zone. Such a pause
-// and the writers' turn after it take up to two seconds, so one call of kv.UntilStable may get no whole pause.
-const slowPassesTimeout = 6 * time.Second
+// If each pass of a list takes slowPass or more, as in a far zone, the list begins again for up to slowPassesTimeout. Its
+// pause and the writers' turn after it take up to two seconds, so one call of kv.UntilStable may get no whole pause.
+const (
+	slowPass          = 20 * time.Millisecond
+	slowPassesTimeout = 6 * time.Second
+)
 
 // A read of a Quiet folder gives up after both quietTimeout and minQuietPasses, or after maxQuietPasses.
 const (
@@ -45,10 +48,12 @@ func (u *update) runUntilQuiet(ctx context.Context) (quiet bool, err error) {
 // yet miss the key that this holder locked before, so that the client would evict the holder. If .lock
 // is the same in the next pass, that pass began after it was written, and has all earlier writes.
 func (u *update) runInOrder(ctx context.Context) error {
+	allAreSlow := true
 	pass := func(pause time.Duration) (bool, error) {
-		before := u.next.ordered
+		before, passBegan := u.next.ordered, time.Now()
 		u.unlocked, u.opt.Pause = false, pause
 		err := u.run(ctx)
+		allAreSlow = allAreSlow && time.Since(passBegan) >= slowPass
 		return !u.format.Values || u.next.ordered == before && !u.unlocked, err
 	}
 	fails := func(err error) bool {
@@ -56,7 +61,7 @@ func (u *update) runInOrder(ctx context.Context) error {
 	}
 	began := time.Now()
 	err := kv.UntilStable(pass)
-	for fails(err) && u.opt.Pause == wire.MaxPause && time.Since(began) < slowPassesTimeout {
+	for fails(err) && allAreSlow && time.Since(began) < slowPassesTimeout {
 		err = kv.UntilStable(func(time.Duration) (bool, error) { return pass(wire.MaxPause) })
 	}
 	unstable := errors.Is(err, kv.ErrUnstable)
