@@ -63,6 +63,31 @@ func TestAListOfBusyLocksAsksForAPause(t *testing.T) {
 	}
 }
 
+func TestOnlyAListWithSlowPassesBeginsAgain(t *testing.T) {
+	for passTime, beginsAgain := range map[time.Duration]bool{time.Millisecond: false, 150 * time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			store := newFake()
+			c := New(store, 1<<20, nil, nil)
+			defer c.Close()
+			f := c.Open(Spec{Prefix: "sem/", Format: pairs})
+			defer f.Close()
+			read(t, store, f).Release()
+			store.during = func(coordinator.FollowOptions) {
+				time.Sleep(passTime)
+				store.put("sem/.lock", fmt.Sprint(store.calls))
+			}
+			store.during(coordinator.FollowOptions{})
+			began := time.Now()
+			s, err := f.Read(t.Context(), f.Now())
+			s.Release()
+			took := time.Since(began)
+			if !errors.Is(err, coordinator.ErrOverloaded) || took >= slowPassesTimeout != beginsAgain {
+				t.Errorf("with passes of %v, the list ends with %v after %v", passTime, err, took)
+			}
+		})
+	}
+}
+
 func TestALongListOfBusyLocksIsMarked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newFake()
