@@ -213,8 +213,18 @@ func TestAFailbackSparesWhatWasNeverMirrored(t *testing.T) {
 		back := []string{"mirror", "-gateway", r.source.url, "-from", r.target.url, "-replace", "-yes"}
 		r.target.expect(1, "the only copy of app/private/key", append(back, "app/")...)
 		r.target.expect(1, "the only copy of other/key", append(back, "-exclude", "app/private/", "-all")...)
+		r.target.store(inprocess.Keys{"app/private/key": "the target's own"})
+		r.target.expect(1, "the only copy of app/private/key", append(back, "app/")...)
 		r.target.expect(0, "app/late", append(back, "-exclude", "private/", "app/")...)
 		r.source.expectKeys("", unmirrored)
+
+		// The source's promoted checkpoint of app/ doesn't hold up the rehearsals of a later mirror of all keys.
+		r.target.expect(0, "is promoted", "promote", "-gateway", r.source.url, "app/")
+		r.target.store(inprocess.Keys{"app/private/key": ""})
+		r.mirror(0, "up to date", "-replace", "-all")
+		r.target.expect(0, "is promoted", "promote", "-all")
+		r.source.store(inprocess.Keys{"other/key": ""})
+		r.mirror(0, "other/key", "-replace", "-yes", "-all")
 	})
 }
 

@@ -121,7 +121,7 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 	slices.SortFunc(losses, func(a, b Loss) int { return strings.Compare(a.Key, b.Key) })
 	switch {
 	case r.Replace != nil:
-		if err := checkFailback(copies, losses); err != nil {
+		if err := r.checkFailback(b.cluster, copies, losses); err != nil {
 			return err
 		}
 		return r.Replace(ctx, losses)
@@ -140,7 +140,7 @@ func (r *run) isCopyOfTarget(c checkpoint.Checkpoint) bool {
 
 // checkFailback returns an error if the source is a promoted copy of the target, and the target would lose a key that the
 // copy never had a chance to get. The plan would show such a key like any late write.
-func checkFailback(copies []checkpoint.Checkpoint, losses []Loss) error {
+func (r *run) checkFailback(source string, copies []checkpoint.Checkpoint, losses []Loss) error {
 	if len(copies) == 0 {
 		return nil
 	}
@@ -148,8 +148,11 @@ func checkFailback(copies []checkpoint.Checkpoint, losses []Loss) error {
 		wasMirrored := slices.ContainsFunc(copies, func(c checkpoint.Checkpoint) bool {
 			return covers(checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}, loss.Key)
 		})
-		if loss.IsDeletion && !wasMirrored {
-			return fmt.Errorf("-replace would delete the only copy of %s, which was never mirrored to the source. Fail back "+
+		cameFromSource := slices.ContainsFunc(r.cluster.Mirrors, func(c checkpoint.Checkpoint) bool {
+			return c.Cluster == source && covers(c, loss.Key)
+		})
+		if !wasMirrored && !cameFromSource {
+			return fmt.Errorf("-replace would destroy the only copy of %s, which was never mirrored to the source. Fail back "+
 				"with the folder and the excludes of that mirror, %s, or first delete such keys with ringkv rm",
 				output.Printable(loss.Key), describe(copies[0].From, copies[0].Exclude))
 		}
