@@ -130,13 +130,12 @@ type listing struct {
 
 	// The remaining fields describe the list round that is being read.
 	*call
-	wanted      int                  // approximate number of keys to fetch
-	nodes       []placement.RingNode // the nodes that pass their checks
-	asked       map[string]bool      // nodes that were sent the request, by id
-	splitValues bool                 // two nodes each send half of the values, unless allValues is set
-	near        int                  // unless 0 or with allValues, so many nodes send all values, and later ones none
-	fan         fanOut
-	awaited     bool // the list has already waited for a newer placement, and won't wait again
+	wanted  int                  // approximate number of keys to fetch
+	nodes   []placement.RingNode // the nodes that pass their checks
+	asked   map[string]bool      // nodes that were sent the request, by id
+	lineup  lineup               // decides which values each node sends
+	fan     fanOut
+	awaited bool // the list has already waited for a newer placement, and won't wait again
 }
 
 // next asks the nodes for the keys after l.after, and advances l.after. It returns only keys that have a value, and no

@@ -37,13 +37,18 @@ func (l *listing) collect(s *merge.Round) result {
 		}}
 	enough, turn := len(nodes), int(l.c.listRotation.Add(1))%max(len(nodes), 1)
 	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.has(n.ID) })
-	if nodes, l.near = slices.Concat(nodes[turn:], nodes[:turn]), 0; l.distances.Differ() && !s.Moving && l.opt.From == nil {
+	nodes = slices.Concat(nodes[turn:], nodes[:turn])
+	l.lineup = lineup{nodes: len(nodes), eachHoldsAll: all == len(s.View.Replicas(0))}
+	if l.distances.Differ() && !s.Moving && l.opt.From == nil {
 		nodes = l.nearestFirst(nodes)
-		l.near = l.nearCopy(nodes)
+		l.lineup.nearZone = l.nearCopy(nodes)
 	}
-	alike := all == len(s.View.Replicas(0)) // every node holds every slot
-	if l.follow == nil && !l.opt.Digest && l.opt.From == nil && len(nodes) == all && (alike || !l.opt.Values || l.near > 0) {
-		if enough -= s.Spare(); l.near > 0 {
+	hasNearZone := l.lineup.nearZone > 0
+	needsEachNode := l.follow != nil || l.opt.Digest || l.opt.From != nil
+	needsEachShare := l.opt.Values && !l.lineup.eachHoldsAll && !hasNearZone
+	if len(nodes) == all && !needsEachNode && !needsEachShare {
+		enough -= s.Spare()
+		if hasNearZone {
 			var identities []string
 			for _, n := range nodes {
 				identities = append(identities, placement.Identity(n.ID, n.Disk))
@@ -51,13 +56,19 @@ func (l *listing) collect(s *merge.Round) result {
 			enough = min(enough, l.withoutFarthest(s, s.View.Generation(), identities))
 		}
 	}
-	l.splitValues = alike && l.opt.Values && len(nodes) > 1 && l.near == 0
-	l.allValues = l.allValues || l.near == 0 && l.wanted/all > listReads && (s.Moving || !alike && len(nodes) < all ||
-		slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }) || !alike && l.hasMuteNearNode())
+	l.allValues = l.allValues || !hasNearZone && l.wanted/all > listReads && l.mayLackAShare(s, all)
 	for _, n := range nodes[:enough] {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
 	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil, 0)
+}
+
+// mayLackAShare reports whether some node is unlikely to send its share of the values. all counts the placement's nodes.
+func (l *listing) mayLackAShare(s *merge.Round, all int) bool {
+	if s.Moving || slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }) {
+		return true
+	}
+	return !l.lineup.eachHoldsAll && (len(l.nodes) < all || l.hasMuteNearNode())
 }
 
 // knownNodes returns the most nodes that a round can ask: those of the placement, and the members outside it.
@@ -107,7 +118,7 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 			}
 			return keepWaiting
 		}
-		if s.HasQuorum() || !pending && l.near > 0 && s.IsCovered() {
+		if s.HasQuorum() || !pending && l.lineup.nearZone > 0 && s.IsCovered() {
 			return answered
 		}
 		if l.askRemaining(s) {
@@ -197,14 +208,13 @@ func (l *listing) send(s *merge.Round, id, addr string, slots int) {
 	if l.asked[id] || l.opt.From != nil && !l.opt.From(id) {
 		return
 	}
-	place := len(l.asked)
+	sends := shareOf(len(l.asked), l.lineup, l.opt.Values, l.allValues)
 	l.asked[id] = true
-	sendsAll := l.opt.Values && (l.allValues || place < l.near)
 	l.fan.send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
 		Limit: s.Limit(l.wanted, slots), Generation: s.View.Generation(),
-		HeadOnly: !l.opt.Values || !sendsAll && (l.splitValues && place > 1 || l.near > 0),
-		Even:     l.splitValues && place == 0 || sendsAll,
-		Odd:      l.splitValues && place == 1 || sendsAll,
+		HeadOnly: sends == noValues,
+		Even:     sends == evenValues || sends == heldValues,
+		Odd:      sends == oddValues || sends == heldValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
 			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.farPause(l.opt.Pause),
 			Sizes: l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil},
