@@ -160,7 +160,8 @@ type ListOptions struct {
 	Sizes bool
 }
 
-// MaxPause is the longest ListOptions.Pause before a far gateway adds its round trips. Nodes up to 0.8 pause no longer.
+// MaxPause is the longest ListOptions.Pause before a far gateway adds its round trips. Nodes without
+// capability.FarPauses pause no longer.
 const MaxPause = 250 * time.Millisecond
 
 // A Cursor is a position in a node's change feed for one prefix. The zero Cursor is no position.

@@ -98,6 +98,10 @@ const (
 
 	// StopNow is the route /stop-now, which ends -stop-wait. Detected by the version in /status, or by a 404 of that route.
 	StopNow = 8
+
+	// FarPauses is a node's pausing the writers of locks for longer than wire.MaxPause. Nothing detects it: a node without
+	// it cuts the pause short.
+	FarPauses = 8
 )
 
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as

@@ -146,7 +146,7 @@ func TestTheProbeSaysHowToGoOnWithAllNewDisks(t *testing.T) {
 			c.Wipe(t, name)
 			c.Start(t, name)
 		}
-		command := strings.Fields(strings.Split(awaitText(t, c, "n1", "/in-sync", "`kvnode "), "`")[1])
+		command := strings.Fields(strings.Split(awaitText(t, c, "n1", "/in-sync", "all nodes have new disks"), "`")[1])
 		if text, err := c.Operate(t, "n1", command[1], command[2:]...); err != nil {
 			t.Fatalf("%v: %s: %v", command, text, err)
 		}
