@@ -178,6 +178,7 @@ func TestRolloutsOfTheGuide(t *testing.T) {
 	if len(snippets) != 4 {
 		t.Fatalf("the guide has %d snippets, and this test runs 4", len(snippets))
 	}
+	address, agent, template, apply := snippets[0], snippets[1], snippets[2], snippets[3]
 	write := func(name, text string) {
 		if err := errors.Join(os.MkdirAll(dir+"/config", 0o700), os.WriteFile(dir+"/"+name, []byte(text), 0o700)); err != nil {
 			t.Fatal(err)
@@ -188,10 +189,10 @@ func TestRolloutsOfTheGuide(t *testing.T) {
 	write("nginx.conf", "daemon off; pid pid; events {} include app.conf;")
 	write("app.conf", good)
 	write("app.conf.tpl", `{{key "app/pool"}}`)
-	write("template.hcl", snippets[1])
+	write("template.hcl", template)
 	write("size.tpl", `{{key "app/size" | parseInt}}`)
 	write("address", "127.0.0.1:1") // until the gateway has one
-	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Gateways: 2, Consul: consultest.StartWith(t, snippets[0])})
+	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Gateways: 2, Consul: consultest.StartWith(t, agent)})
 	c.store(t, "g1", load.KeySet{"app/pool": good, "app/size": "20"})
 	node, err := c.Consul.Client.Agent().NodeName()
 	if err != nil {
@@ -201,7 +202,7 @@ func TestRolloutsOfTheGuide(t *testing.T) {
 	runUntilCleanup(t, process.Command{Path: dir + "/nginx"}, syscall.SIGTERM)
 	for _, flags := range []string{"-config template.hcl", "-template size.tpl:size"} { // no check looks at the second
 		runUntilCleanup(t, process.Command{Path: "/bin/sh", Args: []string{"-c", fmt.Sprintf(`cd %s; trap 'kill -KILL $!; exit' TERM
-			for i in $(seq 600); do %s %s %s & wait; sleep 0.5 & wait; done`, dir, snippets[2], program("consul-template"), flags)}},
+			for i in $(seq 600); do %s %s %s & wait; sleep 0.5 & wait; done`, dir, address, program("consul-template"), flags)}},
 			syscall.SIGTERM)
 	}
 	second := c.startMachine(t, node+"-2", `{{key "app/pool"}}`)
@@ -220,7 +221,7 @@ func TestRolloutsOfTheGuide(t *testing.T) {
 		if write("config/pool", change.pool); change.pool == "" {
 			command(t, "rm", dir+"/config/pool")
 		}
-		shell := exec.CommandContext(t.Context(), "sh", "-c", snippets[3]+" -yes -delete "+change.flags)
+		shell := exec.CommandContext(t.Context(), "sh", "-c", apply+" -yes -delete "+change.flags)
 		shell.Dir, shell.Env = dir, append(os.Environ(), "RINGKV_GATEWAY="+c.Address(t, "g1"), "CONSUL_HTTP_ADDR="+c.Consul.Addr)
 		if out, _ := shell.CombinedOutput(); !regexp.MustCompile("(?s)" + change.says).Match(out) {
 			t.Fatalf("%+v ends with %v:\n%s", change, shell.ProcessState, out)
