@@ -114,8 +114,8 @@ func (b *bench) headlineTable(results []result) string {
 		text += " " + b.systems[i].name + " |"
 	}
 	text += "\n| --- |" + strings.Repeat(" ---: |", len(columns)) + "\n"
-	row := func(name string, r result, of func(figures) float64) string {
-		line := "| " + name + " |"
+	row := func(r result) string {
+		line := "| " + r.workload.name + " |"
 		for _, i := range columns {
 			switch {
 			case r.failed[i]:
@@ -123,18 +123,14 @@ func (b *bench) headlineTable(results []result) string {
 			case len(r.rounds[i]) == 0:
 				line += " – |"
 			default:
-				line += " " + count(median(r.rounds[i], of)) + " |"
+				line += " " + count(median(r.rounds[i], rate)) + " |"
 			}
 		}
 		return line + "\n"
 	}
 	for _, r := range results {
-		if !r.workload.headline {
-			continue
-		}
-		text += row(r.workload.name, r, rate)
-		if r.workload.what == "watch-stream" {
-			text += row("the same: µs of the servers' CPU for each, lower is better", r, cpuMicros)
+		if r.workload.headline {
+			text += row(r)
 		}
 	}
 	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v.\n\n", machine(), b.rounds, b.each)

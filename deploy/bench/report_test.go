@@ -64,8 +64,8 @@ func TestHeadlineHasOneSetupOfEtcd(t *testing.T) {
 		{grpc: true, apart: true, variant: true}}}
 	text := b.headlineTable([]result{{workload{name: "stream", what: "watch-stream", headline: true}, [][]figures{
 		{{rate: 1, cpu: 10 * time.Microsecond}}, nil, {{rate: 2, cpu: 20 * time.Microsecond}}, {{rate: 3}}}, nil}})
-	if !strings.Contains(text, "| stream | 1 | – | 2 |") || !strings.Contains(text, "| 10 | – | 20 |") {
-		t.Errorf("headlineTable():\n%s\nwant the rate and the CPU time of the systems that are not variants", text)
+	if !strings.Contains(text, "| stream | 1 | – | 2 |") || strings.Contains(text, "| 10 |") {
+		t.Errorf("headlineTable():\n%s\nwant only the rates of the systems that are not variants", text)
 	}
 }
 
