@@ -194,9 +194,7 @@ func (t *topic) take(ctx context.Context, long time.Duration, early bool) {
 				return
 			}
 		case <-timer.C:
-			for len(t.replies) > 0 { // the read may have taken longer
-				t.note(<-t.replies)
-			}
+			t.takeArrived() // the read may have taken longer
 			return
 		case <-ctx.Done():
 			return
@@ -214,6 +212,14 @@ func (t *topic) awaitReplicas(ctx context.Context, most time.Duration) {
 	replicas, end := len(view.ReplicaSet(0).Nodes), time.Now().Add(most)
 	for t.reports < replicas && len(t.armed) > 0 && time.Now().Before(end) && ctx.Err() == nil {
 		t.take(ctx, time.Until(end), true)
+	}
+	t.takeArrived() // a transaction makes more nodes report
+}
+
+// takeArrived collects the reports that are there already.
+func (t *topic) takeArrived() {
+	for len(t.replies) > 0 {
+		t.note(<-t.replies)
 	}
 }
 

@@ -417,6 +417,20 @@ func TestManyClientsWaitLessForTheNextRead(t *testing.T) {
 	}
 }
 
+func TestOneReadCoversAllReportsThatHaveArrived(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		topic := newTopic(newFixture(t).w, keyTarget("k"))
+		topic.arm()
+		for _, node := range []string{"a", "b", "c", "d", "e"} {
+			topic.replies <- wire.Reply{Node: node}
+		}
+		topic.awaitReplicas(t.Context(), straggle)
+		if left := len(topic.replies); left > 0 {
+			t.Errorf("%d reports are left, and would cause another read", left)
+		}
+	})
+}
+
 func TestAReadWaitsBrieflyForTheLastReplica(t *testing.T) {
 	for late, want := range map[time.Duration]time.Duration{straggle / 2: straggle / 2, time.Hour: straggle} {
 		synctest.Test(t, func(t *testing.T) {
