@@ -225,6 +225,14 @@ func TestAFailbackSparesWhatWasNeverMirrored(t *testing.T) {
 		r.target.expect(0, "is promoted", "promote", "-all")
 		r.source.store(inprocess.Keys{"other/key": ""})
 		r.mirror(0, "other/key", "-replace", "-yes", "-all")
+
+		// The target's checkpoint of all keys doesn't vouch for a key that it has got since, and has never sent back.
+		r.target.expect(0, "is promoted", "promote", "-all")
+		r.target.store(inprocess.Keys{"app/private/new": "1"})
+		time.Sleep(time.Minute)
+		r.target.expect(0, "up to date", append(back, "-exclude", "private/", "app/")...)
+		r.target.expect(0, "is promoted", "promote", "-gateway", r.source.url, "app/")
+		r.mirror(1, "the only copy of app/private/new", "-replace", "-yes", "app/")
 	})
 }
 

@@ -149,7 +149,9 @@ func (r *run) checkFailback(source string, copies []checkpoint.Checkpoint, losse
 			return covers(checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}, loss.Key)
 		})
 		cameFromSource := slices.ContainsFunc(r.cluster.Mirrors, func(c checkpoint.Checkpoint) bool {
-			return c.Cluster == source && covers(c, loss.Key)
+			// After a later mirror in the other direction, the key may be this cluster's own.
+			isLatest := !slices.ContainsFunc(copies, func(other checkpoint.Checkpoint) bool { return other.Time.After(c.Time) })
+			return c.Cluster == source && isLatest && covers(c, loss.Key)
 		})
 		if !wasMirrored && !cameFromSource {
 			return fmt.Errorf("-replace would destroy the only copy of %s, which was never mirrored to the source. Fail back "+
