@@ -34,12 +34,16 @@ type process struct {
 type cluster struct {
 	t      *testing.T
 	client *api.Client
-	mu     sync.Mutex // guards nodes
+	mu     sync.Mutex // guards nodes and disks
 	nodes  map[string]*process
+	disks  map[string]string // the disk that each ID has registered last
 }
 
 func (c *cluster) register(id, disk string) {
 	c.t.Helper()
+	c.mu.Lock()
+	c.disks[id] = disk
+	c.mu.Unlock()
 	err := c.client.Agent().ServiceRegister(&api.AgentServiceRegistration{
 		ID: service + "-" + id, Name: service, Address: "127.0.0.1", Port: 5000 + int(id[0]),
 		Meta: map[string]string{"node_id": id, "disk": disk, "replicas": "3"},
@@ -52,12 +56,21 @@ func (c *cluster) register(id, disk string) {
 	}
 }
 
+// probe finds all nodes well. Like the real probe, it fails if another disk answers at the node's address.
+func (c *cluster) probe(_ context.Context, m placement.Member) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.disks[m.ID] != m.Disk {
+		return fmt.Errorf("%s has another data directory", m.ID)
+	}
+	return nil
+}
+
 // start runs a process called id.
 func (c *cluster) start(id string) *process {
 	c.t.Helper()
 	log := slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("process", id)
-	source, err := membership.FromQueries(membership.NewNodesQuery(c.client, service),
-		func(context.Context, placement.Member) error { return nil }, // all are well
+	source, err := membership.FromQueries(membership.NewNodesQuery(c.client, service), c.probe,
 		membership.NewKeyQuery(c.client, membership.Key(service)),
 		membership.Options{Replicas: 3, Log: log})
 	if err != nil {
@@ -124,7 +137,7 @@ func (c *cluster) await(p *process, generation uint64, nodes string) {
 // TestPlacementOnConsul goes through a placement's life on a real Consul, with two controllers at
 // once.
 func TestPlacementOnConsul(t *testing.T) {
-	c := &cluster{t: t, client: consultest.Start(t).Client, nodes: map[string]*process{}}
+	c := &cluster{t: t, client: consultest.Start(t).Client, nodes: map[string]*process{}, disks: map[string]string{}}
 	c.register("a", "1")
 	c.register("b", "1")
 	a, b := c.start("a"), c.start("b")
