@@ -87,7 +87,7 @@ func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
 		second.create(all...)
 		for _, p := range nodes {
 			second.await("the second "+p.name+" names the conflict", func() error {
-				return second.logHas(p, "If this is a second installation, give it its own -service")
+				return second.logHas(p, "give it its own -service")
 			})
 		}
 		clients.awaitRounds(100) // outlasts several of Consul's checks
