@@ -28,7 +28,9 @@ func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Versio
 	if err := o.refusePutIfStopped(&rec); err != nil {
 		return record.Version{}, err
 	}
-	if o.allReplicasHealthy() {
+	// A far gateway's ballot may reach the replicas between the copies of a write. While the write waits for that ballot,
+	// other writes replace it, and its outcome can then be found only if it has asked first.
+	if o.allReplicasHealthy() && !o.outrunsFarZone() {
 		c.opt.Metrics.fast.Inc()
 		return o.write(rec, writeOptions{})
 	}

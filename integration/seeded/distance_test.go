@@ -24,6 +24,8 @@ var distanceBugs = []testedBug{
 	{bug{"near writer waits for any date", "gateway/coordinator/far.go",
 		"min(ahead, o.lead(ballotTrips, o.distances.Farthest()), time.Until(o.deadline)/4)", "ahead"},
 		"./gateway/coordinator -run TestHowLongAWriterWaits"},
+	{bug{"near write doesn't ask first", "gateway/coordinator/write.go", " && !o.outrunsFarZone() {", " {"},
+		inProcessTests + "TestAFarClientIsServed/transaction_beside_PUTs"},
 	{bug{"pause ends before a far list", "node/replica/pauses.go", "min(length, maxFarPause)", "min(length, wire.MaxPause)"},
 		inProcessTests + "TestAFarClientIsServed/busy_semaphore"},
 	{bug{"waiter loses to a session that has ended", "gateway/consulkv/sessions.go",
