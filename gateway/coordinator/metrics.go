@@ -42,7 +42,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 
 		fast: counter("fast_writes", "Unconditional PUTs to /kv/ on the fast path, which takes one round trip."),
 		twoPhase: counter("two_phase_writes",
-			"Unconditional PUTs to /kv/ that read the current version first, because a replica was unhealthy."),
+			"Unconditional PUTs to /kv/ that read the current version first, because a replica was unhealthy or far away."),
 		retried: counter("retried_writes", "Writes retried with a higher version."),
 	}
 }
