@@ -117,7 +117,10 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 	}
 	c.await(t, "kvgateway", "GET /cluster", ".jsonl.gz") // the last backup
 	c.rollout(t)
+	// The metric of mirrors exists only while a mirror isn't promoted.
+	c.ringkv(t, work, "mirror -once", "mirror -once -from "+c.addrs["kvgateway"]+" config/ mirrored/")
 	for name := range c.addrs {
 		c.askAll(t, name, []string{"GET /metrics"})
 	}
+	c.ringkv(t, work, "promote -json", "promote -json mirrored/")
 }
