@@ -87,7 +87,12 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 		}
 		a := o.newAttempt(wire.OpWrite, rec)
 		a.askedFirst = opt.askedFirst
+		restoreDeadline := func() {}
+		if lostToBallot && o.isFarFromQuorum() { // earlier tries may have left less than a round trip
+			restoreDeadline = o.allowToFinish()
+		}
 		res := a.run()
+		restoreDeadline()
 		if res == committed {
 			if o.followsFarDate(a.rec.Version) {
 				o.releasePermit()
