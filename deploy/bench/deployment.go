@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/process"
+	"ringkv/deploy/relay"
 	"ringkv/gateway/cluster"
-	"ringkv/internal/relay"
 )
 
 // A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.

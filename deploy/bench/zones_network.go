@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/internal/relay"
+	"ringkv/deploy/relay"
 )
 
 // A zoneNetwork delays and counts the TCP data between processes in different zones. Each server listens on 127.0.0.1
