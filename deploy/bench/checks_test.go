@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -179,6 +180,24 @@ func TestUnlistedPrefixesAreDistinctAndSelectOneFolder(t *testing.T) {
 			t.Fatalf("%q selects %d keys, want %d; seen before: %v", prefix, selected, l.each, seen[prefix])
 		}
 		seen[prefix] = true
+	}
+}
+
+func TestFirstListsFailRatherThanRepeatAPrefix(t *testing.T) {
+	var seen sync.Map
+	body := strings.Repeat("{}", 100_000)
+	to := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if _, again := seen.LoadOrStore(r.URL.Path, true); again {
+			t.Errorf("%s was listed twice", r.URL.Path)
+		}
+		io.WriteString(w, body)
+	})
+	b, s := &bench{rounds: 2, each: time.Minute}, system{listed: map[workload]int{}}
+	for round := range b.rounds + 1 {
+		_, err := b.lists(t.Context(), s, to, workload{what: "recurse", bytes: inLargeFolder, unlisted: true})
+		if (err != nil) != (round == b.rounds) {
+			t.Errorf("round %d of %d: lists() = %v, want only the extra round to fail", round+1, b.rounds, err)
+		}
 	}
 }
 

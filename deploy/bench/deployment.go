@@ -129,9 +129,12 @@ func (s *scale) deployConsul(ctx context.Context, l layout) (*deployment, error)
 	return d, fillConsul(ctx, d.consul, l)
 }
 
+// isConsul reports whether d is a reference that consists of Consul alone.
+func (d *deployment) isConsul() bool { return len(d.nodes) == 0 }
+
 // servers are the programs whose CPU time counts: nodes and gateways, or the reference's Consul.
 func (d *deployment) servers() meter {
-	if len(d.nodes) == 0 {
+	if d.isConsul() {
 		return d.agent
 	}
 	return slices.Concat(d.nodes, d.gateways)

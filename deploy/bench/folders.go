@@ -17,15 +17,21 @@ import (
 // This file has the workloads of `make bench` that wrk can't send, since a request depends on
 // earlier ones: lists, watches and ?cas. They use the keys of bench.folders.
 
-// folders has enough prefixes that 2,000 lists a second repeat none within a measurement.
-func (b *bench) folders() layout { return folders(32*int(max(1, b.each.Seconds())), 1000) }
+// folders returns the keys of inFolders or inLargeFolder. The small folders have prefixes for 1,300 first-time lists a
+// second in all rounds.
+func (b *bench) folders(size int) layout {
+	if size == inLargeFolder {
+		return layout{root: "l", suffix: padding, folders: 1, each: 100_000}
+	}
+	return folders(21*int(max(1, float64(b.rounds)*b.each.Seconds())), 1000)
+}
 
 // subjects returns what etcdload reads from its standard input for a workload.
 func (b *bench) subjects(w workload) []string {
-	l := b.folders()
+	l := b.folders(w.bytes)
 	switch {
-	case w.what == "watch-key":
-		return []string{l.key(1, 0), l.key(1, 0)}
+	case w.what == "watch-stream-key":
+		return []string{l.key(5, 0), l.key(5, 0)}
 	case w.what == "watch-stream":
 		return []string{l.folder(4), l.key(4, 0)}
 	case w.what == "cas":
@@ -33,11 +39,7 @@ func (b *bench) subjects(w workload) []string {
 	case !w.unlisted:
 		return []string{l.folder(0)}
 	}
-	prefixes, next := make([]string, l.folders*len(l.suffix)), l.unlisted()
-	for i := range prefixes {
-		prefixes[i] = next()
-	}
-	return prefixes
+	return l.prefixes()
 }
 
 // inFolders sends such a workload to ringkv or Consul.
@@ -46,7 +48,7 @@ func (b *bench) inFolders(ctx context.Context, s system, at string, w workload) 
 	if err != nil {
 		return figures{}, err
 	}
-	to, l := endpoint{addr: parsed.Host}, b.folders()
+	to, l := endpoint{addr: parsed.Host}, b.folders(w.bytes)
 	var f figures
 	began, used := time.Now(), ownCPU()
 	switch w.what {
@@ -56,21 +58,47 @@ func (b *bench) inFolders(ctx context.Context, s system, at string, w workload) 
 		f, err = deliveries(ctx, l.watched(2, slices.Repeat([]endpoint{to}, w.clients)), b.each, s.programs.CPU)
 	case "watch-stream":
 		f, err = deliveries(ctx, l.streamed(4, slices.Repeat([]endpoint{to}, w.clients)), b.each, s.programs.CPU)
+	case "watch-stream-key":
+		f, err = deliveries(ctx, streamedKey(l.key(5, 0), to, w.clients), b.each, s.programs.CPU)
 	case "cas":
 		f, err = increments(ctx, []endpoint{to}, l.key(3, 0), w.clients, b.each)
 	default:
-		var t *tally
-		f, t = traffic{to: to, clients: w.clients, request: func(c *client) error {
-			if w.unlisted {
-				return c.list(s.unlisted(), w.what, l.each)
-			}
-			return c.list(l.folder(0), w.what, l.each)
-		}}.run(ctx, b.each)
-		err = t.err()
+		f, err = b.lists(ctx, s, to, w)
 	}
 	f.load = 100 * (ownCPU() - used).Seconds() / time.Since(began).Seconds() /
 		float64(runtime.NumCPU())
 	return f, err
+}
+
+// lists sends lists from one client. It waits for the last one, so that the rate is exact even for a few long lists.
+//
+// A gateway caches a prefix when it is listed a second time with the same query, so a row of first-time lists never
+// repeats one. Its round ends early once it has used its share of the prefixes.
+func (b *bench) lists(ctx context.Context, s system, to endpoint, w workload) (figures, error) {
+	c, l := to.client(ctx), b.folders(w.bytes)
+	c.timeout = 10 * time.Second
+	defer c.close()
+	prefix, prefixes := l.folder(0), l.prefixes()
+	var t tally
+	began := time.Now()
+	for time.Since(began) < b.each {
+		if w.unlisted {
+			if t.answers() == max(1, len(prefixes)/b.rounds) {
+				break
+			}
+			if s.listed[w] == len(prefixes) {
+				return figures{}, fmt.Errorf("all %d prefixes were listed, and a repeated one may be cached", len(prefixes))
+			}
+			prefix = prefixes[s.listed[w]]
+			s.listed[w]++
+		}
+		sent := time.Now()
+		if err := c.list(prefix, w.what, l.each); err != nil {
+			return figures{}, err
+		}
+		t.answered(time.Since(sent))
+	}
+	return t.figures(time.Since(began)), t.err()
 }
 
 func ownCPU() time.Duration {

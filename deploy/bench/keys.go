@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -52,6 +53,16 @@ func (l layout) keys(yield func(string) bool) {
 	}
 }
 
+// shuffled yields all keys in a random order, which is the same for each call. Keys that are written in this order lie
+// scattered over a node's log, as after real use.
+func (l layout) shuffled(yield func(string) bool) {
+	for _, n := range rand.New(rand.NewPCG(1, 1)).Perm(l.total()) {
+		if !yield(l.nth(n)) {
+			return
+		}
+	}
+}
+
 // watched returns a folder for clients to watch.
 func (l layout) watched(f int, clients []endpoint) *watched {
 	return &watched{path: "/v1/kv/" + l.folder(f) + "?recurse", key: l.key(f, 0), entries: l.each,
@@ -67,6 +78,15 @@ func (l layout) unlisted() func() string {
 		folder := l.folder(n % l.folders)
 		return folder[:len(folder)-1-n/l.folders%len(l.suffix)]
 	}
+}
+
+// prefixes returns each prefix of unlisted once.
+func (l layout) prefixes() []string {
+	all, next := make([]string, l.folders*len(l.suffix)), l.unlisted()
+	for i := range all {
+		all[i] = next()
+	}
+	return all
 }
 
 // preload writes keys into the data directory of a node that has yet to start, which is far faster

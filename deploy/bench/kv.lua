@@ -2,6 +2,7 @@
 --   CONNECTIONS=64 wrk -c 64 -s kv.lua http://host:port/v1/kv/ -- 0 10000 100
 -- The arguments: how many of a hundred requests write; how many keys there are; and the bytes of a
 -- value, which begin the names of the keys, as in 100-000000001. CONNECTIONS repeats -c, which a script can't read.
+-- An optional fourth argument is appended to the query of each GET, as in "&consistent".
 local threads = 0
 function setup(thread)
   threads = threads + 1
@@ -16,7 +17,7 @@ function init(args)
   writes, keys, bytes = tonumber(args[1]), tonumber(args[2]), args[3]
   math.randomseed(os.time() + 7919 * number) -- each thread asks for other keys
   local key, value = wrk.path .. bytes .. "-@@@@@@@@@", "############" .. ("v"):rep(bytes - 12)
-  get = {wrk.format("GET", key .. "?raw"):match("^(.-)@+(.*)$")} -- not as JSON
+  get = {wrk.format("GET", key .. "?raw" .. (args[4] or "")):match("^(.-)@+(.*)$")} -- not as JSON
   put = {wrk.format("PUT", key, nil, value):match("^(.-)@+(.-)#+(.*)$")}
 end
 

@@ -55,7 +55,8 @@ func main() {
 	flag.IntVar(&b.rounds, "rounds", standardCapacity.rounds, "how often each measurement is made; the median counts")
 	flag.DurationVar(&b.each, "each", standardCapacity.each, "how long one measurement takes")
 	flag.IntVar(&b.nodes, "nodes", 3, "how many nodes ringkv has")
-	flag.IntVar(&b.keys, "keys", 10_000, "how many keys there are")
+	flag.IntVar(&b.keys, "keys", 10_000,
+		"how many keys there are. With -scale: the keys in backup, which has "+number(backupKeys)+" without this flag")
 	flag.StringVar(&b.wanted, "systems", standardCapacity.systems, "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
@@ -70,6 +71,11 @@ func main() {
 	s.addFlags()
 	flag.Parse()
 	s.systems, s.rounds, s.each, s.headline = b.wanted, b.rounds, b.each, b.headline
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "keys" {
+			s.keys = b.keys
+		}
+	})
 	run := b.run
 	if s.try = b.try; *atScale {
 		run = s.run
@@ -164,15 +170,20 @@ func tempDir() (string, error) {
 // A workload is one row of the tables.
 type workload struct {
 	name string
-	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key, watch-folder or watch-stream.
-	what     string
-	bytes    int // size of a value, or inFolders for bench.folders
-	clients  int
-	headline bool // the project's README shows it
-	unlisted bool // each list has a prefix that wasn't listed before
+	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key, watch-folder, watch-stream
+	// or watch-stream-key.
+	what       string
+	bytes      int // size of a value, or inFolders or inLargeFolder
+	clients    int
+	headline   bool // the project's README shows it
+	unlisted   bool // each list has a prefix that wasn't listed before
+	consistent bool // GETs have ?consistent
 }
 
-const inFolders = 0
+// These stand for the keys of bench.folders, in place of the size of a value.
+const inFolders, inLargeFolder = 0, -1
+
+func (w workload) usesFolders() bool { return w.bytes == inFolders || w.bytes == inLargeFolder }
 
 var workloads = []workload{
 	{name: "PUT 100 B, 64 clients", what: "100", bytes: 100, clients: 64, headline: true},
@@ -180,6 +191,7 @@ var workloads = []workload{
 	{name: "95 % GET 100 B, 64 clients", what: "5", bytes: 100, clients: 64},
 	{name: "PUT 100 B, 1 client", what: "100", bytes: 100, clients: 1, headline: true},
 	{name: "GET 100 B, 1 client", what: "0", bytes: 100, clients: 1, headline: true},
+	{name: "GET 100 B, 1 client, `?consistent`", what: "0", bytes: 100, clients: 1, consistent: true, headline: true},
 	{name: "PUT 100 B, 512 clients", what: "100", bytes: 100, clients: 512},
 	{name: "GET 100 B, 512 clients", what: "0", bytes: 100, clients: 512},
 	{name: "PUT 10 KiB, 64 clients", what: "100", bytes: 10 << 10, clients: 64},
@@ -189,9 +201,12 @@ var workloads = []workload{
 	{name: "list 1,000 keys and values, repeated", what: "recurse", clients: 1, headline: true},
 	{name: "list 1,000 keys and values, first time", what: "recurse", clients: 1, unlisted: true,
 		headline: true},
+	{name: "list 100,000 keys and values, first time", what: "recurse", bytes: inLargeFolder, clients: 1,
+		unlisted: true},
 	{name: "watch a key, 1,000 clients", what: "watch-key", clients: 1000},
 	{name: "watch a folder of 1,000 keys, 100 clients", what: "watch-folder", clients: 100,
 		headline: true},
+	{name: "stream a key, 1,000 clients", what: "watch-stream-key", clients: 1000},
 	{name: "stream a folder of 1,000 keys, 100 clients", what: "watch-stream", clients: 100,
 		headline: true},
 	{name: "`?cas` on one key, 16 clients", what: "cas", clients: 16, headline: true},
@@ -225,7 +240,7 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 			results = append(results, result{w, make([][]figures, len(b.systems)), map[int]bool{}})
 		}
 	}
-	for _, size := range []int{100, inFolders, 10 << 10} {
+	for _, size := range []int{100, inFolders, 10 << 10, inLargeFolder} {
 		if !slices.ContainsFunc(results, func(r result) bool { return r.workload.bytes == size }) {
 			continue
 		}
@@ -237,8 +252,7 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 				for i := range b.systems {
 					at := (i + round) % len(b.systems)
 					s := b.systems[at]
-					if r.workload.bytes != size || !s.does(r.workload) || r.failed[at] ||
-						b.headline && s.variant && r.workload.what != "watch-stream" {
+					if r.workload.bytes != size || !s.does(r.workload) || r.failed[at] {
 						continue
 					}
 					f, err := b.measure(ctx, s, r.workload)
@@ -251,8 +265,8 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 						continue
 					}
 					r.rounds[at] = append(r.rounds[at], f)
-					fmt.Printf("round %d of %d  %-42s %-23s %8.0f/s  p99 %v\n", round+1, b.rounds,
-						r.workload.name, s.name, f.rate, f.p99.Round(10*time.Microsecond))
+					fmt.Printf("round %d of %d  %-42s %-23s %8s/s  p99 %v\n", round+1, b.rounds,
+						r.workload.name, s.name, short(f.rate), f.p99.Round(10*time.Microsecond))
 				}
 			}
 		}
@@ -274,7 +288,7 @@ func (b *bench) measure(ctx context.Context, s system, w workload) (f figures, e
 		}
 		all.settle(ctx)
 		load := b.generate
-		if w.bytes == inFolders && !s.grpc {
+		if w.usesFolders() && !s.grpc {
 			load = b.inFolders
 		}
 		if f, err = load(ctx, s, before, w); err == nil {

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -53,7 +54,7 @@ type table struct {
 }
 
 var readmeTables = []table{
-	{title: "Requests a second", of: rate, cell: func(r []figures) string { return count(median(r, rate)) }},
+	{title: "Requests a second", of: rate, cell: func(r []figures) string { return short(median(r, rate)) }},
 	{title: "p50 / p99, ms", of: p99, cell: func(r []figures) string {
 		return short(median(r, p50)) + " / " + short(median(r, p99))
 	}},
@@ -109,9 +110,13 @@ func (b *bench) table(t table, results []result) string {
 
 // headlineTable is the table in the project's README.
 func (b *bench) headlineTable(results []result) string {
-	columns, text := b.mainSystems(), "\n| Responses per second |"
-	for _, i := range columns {
-		text += " " + b.systems[i].name + " |"
+	var columns []int
+	text := "\n| Responses per second |"
+	for i, s := range b.systems {
+		if !s.variant || s.apart {
+			columns = append(columns, i)
+			text += " " + cmp.Or(s.label, s.name) + " |"
+		}
 	}
 	text += "\n| --- |" + strings.Repeat(" ---: |", len(columns)) + "\n"
 	row := func(r result) string {
@@ -123,7 +128,7 @@ func (b *bench) headlineTable(results []result) string {
 			case len(r.rounds[i]) == 0:
 				line += " – |"
 			default:
-				line += " " + count(median(r.rounds[i], rate)) + " |"
+				line += " " + short(median(r.rounds[i], rate)) + " |"
 			}
 		}
 		return line + "\n"
@@ -138,8 +143,12 @@ func (b *bench) headlineTable(results []result) string {
 
 // machine says when and on what the figures were measured.
 func machine() string {
-	return fmt.Sprintf("%s, %d CPUs, %s/%s, %s.", time.Now().Format("January 2006"), runtime.NumCPU(),
+	text := fmt.Sprintf("%s, %d CPUs, %s/%s, %s.", time.Now().Format("January 2006"), runtime.NumCPU(),
 		runtime.GOOS, runtime.GOARCH, strings.Join(versions(), ", "))
+	if strings.Contains(text, "Consul v1.14.") {
+		text += "\nConsul 1.14 writes more slowly than 1.22 did in earlier runs, which favors ringkv."
+	}
+	return text
 }
 
 func rate(f figures) float64 { return f.rate }

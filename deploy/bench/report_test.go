@@ -59,13 +59,13 @@ func TestHeadlineHasOnlyItsRowsAndColumns(t *testing.T) {
 	}
 }
 
-func TestHeadlineHasOneSetupOfEtcd(t *testing.T) {
-	b := &bench{systems: []system{{name: "ringkv"}, {name: "Consul KV"}, {name: "etcd", grpc: true},
+func TestHeadlineHasBothSetupsOfEtcd(t *testing.T) {
+	b := &bench{systems: []system{{name: "ringkv"}, {name: "Consul KV", label: "leader"}, {name: "etcd", grpc: true},
 		{grpc: true, apart: true, variant: true}}}
 	text := b.headlineTable([]result{{workload{name: "stream", what: "watch-stream", headline: true}, [][]figures{
-		{{rate: 1, cpu: 10 * time.Microsecond}}, nil, {{rate: 2, cpu: 20 * time.Microsecond}}, {{rate: 3}}}, nil}})
-	if !strings.Contains(text, "| stream | 1 | – | 2 |") || strings.Contains(text, "| 10 |") {
-		t.Errorf("headlineTable():\n%s\nwant only the rates of the systems that are not variants", text)
+		{{rate: 1, cpu: 10 * time.Microsecond}}, nil, {{rate: 2.25, cpu: 20 * time.Microsecond}}, {{rate: 3}}}, nil}})
+	if !strings.Contains(text, "| stream | 1 | – | 2.25 | 3 |") || !strings.Contains(text, "| leader |") {
+		t.Errorf("headlineTable():\n%s\nwant labels, and the rates of both setups", text)
 	}
 }
 
@@ -127,6 +127,7 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 		"-programs": func(s *scale) { s.programs = "other" },
 		"-sizes":    func(s *scale) { s.sizes = "3" },
 		"-large":    func(s *scale) { s.large = 1000 },
+		"-keys":     func(s *scale) { s.keys = 1000 },
 		"-huge":     func(s *scale) { s.huge = 1000 },
 	} {
 		if publish(option) != string(before) {

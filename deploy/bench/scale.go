@@ -85,9 +85,10 @@ var scenarios = []scenario{
 			"work, and varies widely. Reference: a tenth of the keys."},
 	{"du", (*scale).du, 2 * time.Minute,
 		"ringkv du of 200,000 keys. Reference: ringkv export."},
-	{"backup", (*scale).backup, 3 * time.Minute,
-		"ringkv backup of 200,000 keys; three rounds in turns. The command's own CPU time doesn't count. Reference: " +
-			"ringkv export."},
+	{"backup", (*scale).backup, 20 * time.Minute,
+		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
+			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
+			"servers' CPU time: ringkv export."},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute,
 		"DELETE ?recurse of 10,000 keys, at 4 ms a round trip. Reference: ringkv import of them."},
 	{"connections", (*scale).connections, 2 * time.Minute,
@@ -128,7 +129,7 @@ var scenarios = []scenario{
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
 // rows of the others are only printed, apart from a summary. capacity and zones have tables of their own.
-var published = []string{"fleet", "waiting", "whole", "connections", "fenced", "transactions"}
+var published = []string{"fleet", "waiting", "whole", "backup", "connections", "fenced", "transactions"}
 
 // onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
 const onRequest = "tombstones"
@@ -142,6 +143,7 @@ type scale struct {
 	programs, against string
 	during            string
 	large, huge       int
+	keys              int // 0 unless -keys is given
 	try, write, list  bool
 	capacityOptions
 
@@ -167,7 +169,7 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of capacity, lists, fill and single. "+
+		"with -scale: `directory` with another build, the reference of capacity, lists, backup, fill and single. "+
 			"It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
@@ -228,6 +230,9 @@ func (s *scale) run(ctx context.Context) error {
 	}
 	if min(s.large, s.huge) < 1000 {
 		return errors.New("-large and -huge must be 1000 or more")
+	}
+	if s.keys != 0 && s.keys < 1000 {
+		return errors.New("with -scale, -keys must be 1000 or more")
 	}
 	if s.write && !s.isStandard() {
 		return errors.New("-write publishes only standard runs: leave out all options but -only")

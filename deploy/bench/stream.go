@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 )
@@ -27,7 +28,16 @@ type stream struct {
 
 // streamed returns a folder whose clients read a stream, and keep no copy.
 func (l layout) streamed(f int, clients []endpoint) *watched {
-	target := &watched{path: "/watch/" + l.folder(f) + "?", key: l.key(f, 0), clients: clients}
+	return streamedPath("/watch/"+l.folder(f)+"?", l.key(f, 0), clients)
+}
+
+// streamedKey returns a single key whose clients read a stream.
+func streamedKey(key string, to endpoint, clients int) *watched {
+	return streamedPath("/watch/"+key+"?single", key, slices.Repeat([]endpoint{to}, clients))
+}
+
+func streamedPath(path, key string, clients []endpoint) *watched {
+	target := &watched{path: path, key: key, clients: clients}
 	target.reader = func(c *client) func() (uint64, error) { return (&stream{client: c, path: target.path}).next }
 	return target
 }

@@ -18,27 +18,30 @@ const manyConnections = "-hcl=limits { http_max_conns_per_client = 8192 }"
 
 // A system is one column of the tables.
 type system struct {
-	name     string
-	grpc     bool          // it is asked by etcdload, not by wrk
-	apart    bool          // each client of etcdload has a connection of its own
-	variant  bool          // it is the system before, asked in another way
-	noLists  bool          // the system serves single keys only
-	streams  bool          // it can send the changes of a folder without the other keys
-	programs pids          // all that it consists of
-	unlisted func() string // gives the prefixes for first-time lists
+	name      string
+	label     string           // replaces name in the project's README, which has no table of the setups
+	grpc      bool             // it is asked by etcdload, not by wrk
+	apart     bool             // each client of etcdload has a connection of its own
+	variant   bool             // it is the system before, asked in another way
+	nativeAPI bool             // it is asked at /kv/, which serves single keys only
+	streams   bool             // it can send the changes of a folder without the other keys
+	programs  pids             // all that it consists of
+	listed    map[workload]int // how many prefixes each row of first-time lists has used
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
 	url func(context.Context) (string, error)
 }
 
 // does says whether a workload makes sense for a system.
 func (s system) does(w workload) bool {
-	if w.what == "watch-stream" && !s.streams || w.what == "watch-folder" && s.grpc {
-		return false
+	switch {
+	case s.nativeAPI:
+		return !w.usesFolders() && !w.consistent
+	case w.what == "watch-stream", w.what == "watch-stream-key":
+		return s.streams
+	case w.what == "watch-key", w.what == "watch-folder":
+		return !s.grpc // etcd has no blocking queries
 	}
-	if s.apart {
-		return w.clients > 1
-	}
-	return !s.noLists || w.bytes != inFolders
+	return !s.apart || w.clients > 1
 }
 
 // await waits until a system is whole.
@@ -78,7 +81,7 @@ func (b *bench) startSystems(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		started.unlisted = b.folders().unlisted()
+		started.listed = map[workload]int{}
 		b.systems = append(b.systems, started)
 		switch {
 		case b.alone || b.headline && s.name != "etcd":
@@ -91,6 +94,7 @@ func (b *bench) startSystems(ctx context.Context) error {
 			b.systems = append(b.systems, started)
 		case s.name == "etcd":
 			started.name, started.apart, started.variant = "etcd, a connection each", true, true
+			started.label = started.name
 			b.systems = append(b.systems, started)
 		}
 	}
@@ -125,7 +129,7 @@ func (b *bench) startRingkv() (system, error) {
 // native is ringkv, asked by its own API.
 func (s system) native() system {
 	compatible := s.url
-	s.name, s.variant, s.noLists = "ringkv /kv/", true, true
+	s.name, s.variant, s.nativeAPI = "ringkv /kv/", true, true
 	s.url = func(ctx context.Context) (string, error) {
 		url, err := compatible(ctx)
 		return strings.TrimSuffix(url, "/v1/kv/") + "/kv/", err
@@ -133,7 +137,7 @@ func (s system) native() system {
 	return s
 }
 
-// mainSystems returns the columns that the project's README shows.
+// mainSystems returns the columns that aren't variants.
 func (b *bench) mainSystems() (columns []int) {
 	for i, s := range b.systems {
 		if !s.variant {
@@ -147,7 +151,7 @@ func (b *bench) mainSystems() (columns []int) {
 func (b *bench) startConsul() (system, error) {
 	servers, err := startConsulServers(b.dir, &b.processes)
 	b.consuls = servers
-	return system{name: "Consul KV",
+	return system{name: "Consul KV", label: "Consul's leader",
 		url: func(ctx context.Context) (string, error) {
 			addr, err := leader(ctx, servers)
 			return "http://" + addr + "/v1/kv/", err
@@ -247,10 +251,11 @@ func (b *bench) startEtcd() (system, error) {
 	if err != nil {
 		return system{}, err
 	}
-	return system{name: "etcd", grpc: true, streams: true, url: func(ctx context.Context) (string, error) {
-		addr, err := etcdLeader(ctx, addrs)
-		return "http://" + addr, err
-	}}, b.processes.startAll(commands)
+	return system{name: "etcd", label: "etcd, one connection", grpc: true, streams: true,
+		url: func(ctx context.Context) (string, error) {
+			addr, err := etcdLeader(ctx, addrs)
+			return "http://" + addr, err
+		}}, b.processes.startAll(commands)
 }
 
 // etcdMembers returns where clients reach the n members of a cluster, and what starts them.

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,8 +26,14 @@ func (b *bench) generate(ctx context.Context, s system, url string, w workload) 
 	cmd := exec.CommandContext(ctx, "wrk", "-t", strconv.Itoa(min(2, w.clients)), "-c", clients,
 		"-d", fmt.Sprintf("%.0fs", max(1, b.each.Seconds())), "--timeout", "10s",
 		"-s", "deploy/bench/kv.lua", url, "--", w.what, keys, bytes)
+	if w.consistent {
+		cmd.Args = append(cmd.Args, "&consistent")
+	}
 	cmd.Env = append(cmd.Environ(), "CONNECTIONS="+clients)
 	if s.grpc {
+		if w.usesFolders() {
+			keys = strconv.Itoa(b.folders(w.bytes).each)
+		}
 		connections := "1"
 		if s.apart {
 			connections = clients
@@ -88,8 +95,12 @@ func wrkKey(size, i int) string { return fmt.Sprintf("%d-%09d", size, i) }
 
 // fill writes all keys of one size, or those in folders, for the reads to find.
 func (b *bench) fill(ctx context.Context, size int) error {
-	keys, name, value := b.folders().total(), b.folders().nth, value
-	if size != inFolders {
+	l := b.folders(size)
+	keys, name, value := l.total(), l.nth, value
+	if size == inLargeFolder { // nth scatters keys only among several folders
+		shuffled := slices.Collect(l.shuffled)
+		name = func(i int) string { return shuffled[i] }
+	} else if size != inFolders {
 		keys, value = b.keys, strings.Repeat("v", size)
 		name = func(i int) string { return wrkKey(size, i+1) }
 	}

@@ -11,15 +11,15 @@ import (
 	"go.etcd.io/etcd/client/v3"
 )
 
-// list reads the 1,000 keys with a prefix.
+// list reads the keys with a prefix, which must be as many as -keys says.
 func list(ctx context.Context, c *clientv3.Client, prefix string) error {
 	options := []clientv3.OpOption{clientv3.WithPrefix()}
 	if *what == "keys" {
 		options = append(options, clientv3.WithKeysOnly())
 	}
 	found, err := c.Get(ctx, prefix, options...)
-	if err == nil && len(found.Kvs) != 1000 {
-		err = fmt.Errorf("%s has %d keys, want 1000", prefix, len(found.Kvs))
+	if err == nil && len(found.Kvs) != *keys {
+		err = fmt.Errorf("%s has %d keys, want %d", prefix, len(found.Kvs), *keys)
 	}
 	return err
 }

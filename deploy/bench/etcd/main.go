@@ -26,10 +26,10 @@ import (
 
 var (
 	what = flag.String("what", "0", "how many of a hundred requests write; "+
-		"or keys, recurse, cas, watch-key or watch-stream")
+		"or keys, recurse, cas, watch-stream or watch-stream-key")
 	connections = flag.Int("connections", 1, "how many connections the clients share")
 	clients     = flag.Int("clients", 64, "how many ask at the same time")
-	keys        = flag.Int("keys", 10_000, "how many keys there are")
+	keys        = flag.Int("keys", 10_000, "how many keys there are, or how many a list has")
 	size        = flag.Int("bytes", 100, "the size of a value, which begins the names of the keys")
 	last        = flag.Duration("for", 2*time.Second, "how long the clients ask")
 	steady      = flag.Bool("steady", false, "ask until standard input ends. -what is get, put or list, "+
@@ -94,10 +94,11 @@ func run(url string) error {
 }
 
 // requests returns how long each request took, and all of them together. As with wrk and the benchmark's own
-// client, a request that is under way at the end doesn't count.
+// client, a request that is under way at the end doesn't count, unless it is a list.
 func requests(
 	ctx context.Context, connected []*clientv3.Client, subjects []string,
 ) ([]time.Duration, time.Duration, error) {
+	lists := *what == "keys" || *what == "recurse"
 	times := make([][]time.Duration, *clients)
 	start := time.Now()
 	all, ctx := errgroup.WithContext(ctx)
@@ -113,7 +114,7 @@ func requests(
 				default:
 					err = request(ctx, c, i, len(times[i]))
 				}
-				if now := time.Now(); now.Sub(start) <= *last {
+				if now := time.Now(); lists || now.Sub(start) <= *last {
 					times[i] = append(times[i], now.Sub(sent))
 				}
 			}
@@ -121,6 +122,9 @@ func requests(
 		})
 	}
 	err := all.Wait()
+	if lists {
+		return slices.Concat(times...), time.Since(start), err
+	}
 	return slices.Concat(times...), *last, err
 }
 
