@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 
 	"golang.org/x/time/rate"
 
@@ -165,64 +164,47 @@ func (s *Store) searchIndexFile(ctx context.Context, src *source,
 	return err
 }
 
-// readValues fills in the values that the query wants, reading them in the order on disk.
+// readValues fills in the values that the query wants.
 func (s *Store) readValues(ctx context.Context, c *versionindex.Collector, sources []*source,
-	page []versionindex.Entry) error {
-	var all []*versionindex.Entry
-	for i := range page {
-		e := &page[i]
+	page []*versionindex.Entry) error {
+	var all []sought
+	for i, e := range page {
 		if e.LacksValue() {
 			e.Damaged, e.Dropped = true, true
 		} else if !e.Deleted && c.WantsValue(e) {
 			// A damaged line is read, too: an index that an earlier release has built calls a dropped value damaged.
-			all = append(all, e)
+			all = append(all, sought{place: i, file: uint32(e.File), off: e.Off, size: e.Length})
 		}
 	}
-	slices.SortFunc(all, func(a, b *versionindex.Entry) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Off, b.Off))
-	})
-	for n := 0; len(all) > 0; all = all[n:] {
-		for n = 1; n < len(all) && all[n].File == all[0].File; n++ {
-		}
-		src := sources[all[0].File]
-		if err := s.withFile(src, func(f disk.File) error { return readValuesOf(ctx, src, f, all[:n]) }); err != nil {
+	for lines := range byFile(all) {
+		src := sources[lines[0].file]
+		if err := s.withFile(src, func(f disk.File) error { return readValuesOf(ctx, src, f, lines, page) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readValuesOf fills in the values of entries of one file, which are sorted by offset. Like Read, it reads
-// neighboring lines together.
-func readValuesOf(ctx context.Context, src *source, f disk.File, entries []*versionindex.Entry) error {
-	buffer := buffers.Get().(*[]byte)
-	defer buffers.Put(buffer)
-	for len(entries) > 0 && ctx.Err() == nil {
-		start, end, n := int64(entries[0].Off), endOf(entries[0]), 1
-		for n < len(entries) && int64(entries[n].Off) <= end+readGap && endOf(entries[n]) <= start+readMost {
-			end = max(end, endOf(entries[n]))
-			n++
-		}
-		// If this read fails, the fault may lie between the lines, so each one gets a read of its own.
-		together := n > 1 && end-start <= readMost && disk.ReadFull(f, (*buffer)[:end-start], start) == nil
-		for _, e := range entries[:n] {
-			if together {
-				setValue(e, (*buffer)[int64(e.Off)-start:][:e.Length])
-				e.Value = bytes.Clone(e.Value)
-				continue
-			}
-			raw := make([]byte, e.Length)
-			if err := disk.ReadFull(f, raw, int64(e.Off)); err != nil {
-				return fmt.Errorf("read a line of %s at byte %d: %w", src.name(), e.Off, err)
-			}
-			setValue(e, raw)
-		}
-		entries = entries[n:]
+// readValuesOf fills in the values that a page has in some lines of one file.
+func readValuesOf(ctx context.Context, src *source, f disk.File, lines []sought, page []*versionindex.Entry) (err error) {
+	read := readLines
+	if src.seg != nil {
+		read = readSegmentLines
 	}
-	return ctx.Err()
+	read(f, lines, func(place int, text []byte, readErr error) bool {
+		e := page[place]
+		if readErr != nil {
+			err = fmt.Errorf("read a line of %s at byte %d: %w", src.name(), e.Off, readErr)
+			return false
+		}
+		setValue(e, text)
+		if len(text) <= readMost { // a longer line has memory of its own
+			e.Value = bytes.Clone(e.Value)
+		}
+		return ctx.Err() == nil
+	})
+	return cmp.Or(err, ctx.Err())
 }
-
-func endOf(e *versionindex.Entry) int64 { return int64(e.Off) + int64(e.Length) }
 
 // setValue fills in the value of an entry from its line, or marks the entry as damaged. The value may be a part of raw.
 func setValue(e *versionindex.Entry, raw []byte) {

@@ -17,7 +17,7 @@ type Collector struct {
 	past.Query
 	file         int                 // the number of the file that is being searched
 	valid        func(slot int) bool // whether that file is part of a slot's history
-	entries      []Entry
+	entries      []*Entry
 	pendingBytes int         // approximate size of the entries added since the last prune
 	kept         int         // how many entries the last prune left
 	next         *past.Place // where the page ends, if there is more
@@ -118,18 +118,16 @@ func (c *Collector) Add(e *Entry) {
 	}
 	e.File = c.file
 	if n := len(c.entries); n > 0 && c.Place(c.entries[n-1].Line) == at {
-		if last := &c.entries[n-1]; last.compare(e) < 0 {
+		if last := c.entries[n-1]; last.compare(e) < 0 {
 			key := last.Key
 			*last = *e
 			last.Key = key
 		}
 		return
 	}
-	if len(c.entries) == cap(c.entries) { // append alone grows by a quarter, and so copies a page five times
-		c.entries = slices.Grow(c.entries, len(c.entries))
-	}
-	c.entries = append(c.entries, *e)
-	c.entries[len(c.entries)-1].Key = strings.Clone(e.Key)
+	own := *e
+	own.Key = strings.Clone(e.Key)
+	c.entries = append(c.entries, &own)
 	c.pendingBytes += c.bytes(e) + pageLimit/max(c.Most, 1)
 	// Wait until the entries have doubled: thousands of them may be ballots, which prune keeps.
 	if c.pendingBytes > 2*pageLimit && len(c.entries) > 2*c.kept {
@@ -140,22 +138,23 @@ func (c *Collector) Add(e *Entry) {
 // prune sorts the entries, and drops those that are superseded or don't fit into the page. Of all
 // entries at one place, the last wins.
 func (c *Collector) prune() {
-	slices.SortFunc(c.entries, func(x, y Entry) int { return x.compare(&y) })
+	// The entries are mostly a few sorted runs, which the stable sort merges with few comparisons.
+	slices.SortStableFunc(c.entries, (*Entry).compare)
 	kept, lines, bytes := c.entries[:0], 0, 0
 	for i, e := range c.entries {
-		if c.beyondEnd(&e) { // limitScan has ended the page earlier
+		if c.beyondEnd(e) { // limitScan has ended the page earlier
 			break
 		}
 		if i+1 < len(c.entries) && c.Place(c.entries[i+1].Line) == c.Place(e.Line) {
 			continue
 		}
 		if !e.NoValue {
-			if lines > 0 && (lines >= c.Most || bytes+c.bytes(&e) > pageLimit) {
+			if lines > 0 && (lines >= c.Most || bytes+c.bytes(e) > pageLimit) {
 				end := c.Place(kept[len(kept)-1].Line)
 				c.next = &end
 				break
 			}
-			lines, bytes = lines+1, bytes+c.bytes(&e)
+			lines, bytes = lines+1, bytes+c.bytes(e)
 		}
 		kept = append(kept, e)
 	}
@@ -164,7 +163,7 @@ func (c *Collector) prune() {
 }
 
 // Page returns the results in order, once all files have been searched.
-func (c *Collector) Page() []Entry {
+func (c *Collector) Page() []*Entry {
 	c.prune()
-	return slices.DeleteFunc(c.entries, func(e Entry) bool { return e.NoValue })
+	return slices.DeleteFunc(c.entries, func(e *Entry) bool { return e.NoValue })
 }

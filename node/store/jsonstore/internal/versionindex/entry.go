@@ -26,11 +26,14 @@ type Entry struct {
 // A replica without the key may promise ballot 7, and then get version 6 by a repair. That line has
 // ballot 7, too. So a value comes after a ballot alone if its line mentions one as high.
 func (e *Entry) compare(o *Entry) int {
+	if byKey := strings.Compare(e.Key, o.Key); byKey != 0 {
+		return byKey
+	}
 	v, w := e.Version, o.Version
 	if e.NoValue != o.NoValue {
 		v, w = record.Later(v, e.newest), record.Later(w, o.newest)
 	}
-	return cmp.Or(strings.Compare(e.Key, o.Key), v.Compare(w), cmp.Compare(e.merit(), o.merit()))
+	return cmp.Or(v.Compare(w), cmp.Compare(e.merit(), o.merit()))
 }
 
 // LacksValue reports whether the line is too short for its value, which was dropped. An index has no flag for that, so

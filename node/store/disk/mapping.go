@@ -1,0 +1,164 @@
+package disk
+
+import (
+	"math"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// This file copies scattered ranges of a file from a memory mapping, which saves a system call for each.
+//
+// A page fault that waits for the disk holds up other goroutines and the garbage collector, while a system call
+// doesn't. So only those pages are touched that ReadAt has lately brought into the page cache. Mapped pages stay a
+// part of that cache: the kernel can reclaim them, and neither Go's heap nor the budget of keys counts them.
+
+const (
+	// pageBytes is the smallest page size of any platform.
+	pageBytes = 4 << 10
+	// mappingLifetime is how long a page that was read is assumed to stay in memory. The file is then unmapped,
+	// which also frees its page tables.
+	mappingLifetime = time.Minute
+	// prefetchStep is how many ranges are prefetched at a time.
+	prefetchStep = 32
+)
+
+// A mapper maps a file on demand.
+type mapper struct {
+	mmap        func(f *os.File, size int) ([]byte, error)
+	majorFaults func() int64 // how many page faults of this process have waited for a disk
+
+	mu      sync.RWMutex // held for reading during a copy, and for writing while current changes
+	current atomic.Pointer[mapping]
+}
+
+// A mapping has the bytes that a file had when it was mapped.
+type mapping struct {
+	bytes       []byte          // nil if the file can't be mapped
+	readPages   []atomic.Uint64 // a bit for each page that ReadAt has read since
+	majorFaults int64           // the count of the process when the file was mapped
+	expiry      *time.Timer
+}
+
+func newMapper() *mapper { return &mapper{mmap: mmap, majorFaults: majorFaults} }
+
+func mmap(f *os.File, size int) ([]byte, error) {
+	return syscall.Mmap(int(f.Fd()), 0, size, syscall.PROT_READ, syscall.MAP_SHARED)
+}
+
+func majorFaults() int64 {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // if a sandbox refuses, the count stays 0
+	return int64(usage.Majflt)
+}
+
+// ReadAt implements File.
+func (f osFile) ReadAt(p []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(p, off)
+	if m := f.mapper.current.Load(); m != nil && n > 0 {
+		end := min(off+int64(n), int64(len(m.bytes)))
+		for page := off / pageBytes; page*pageBytes < end; page++ {
+			m.readPages[page/64].Or(1 << (page % 64))
+		}
+	}
+	return n, err
+}
+
+// ReadCached implements CacheReader.
+func (f osFile) ReadCached(ranges []Range) {
+	if f.mapper.current.Load() == nil {
+		f.startMapping()
+		return
+	}
+	f.mapper.mu.RLock()
+	defer f.mapper.mu.RUnlock()
+	// After a major fault, memory may be so short that the kernel evicts even pages that were just read.
+	if m := f.mapper.current.Load(); m != nil && m.majorFaults == f.mapper.majorFaults() {
+		m.copy(ranges)
+	}
+}
+
+func (f osFile) startMapping() {
+	f.mapper.mu.Lock()
+	defer f.mapper.mu.Unlock()
+	size, err := f.Size() // it fails after Close
+	if err != nil || f.mapper.current.Load() != nil {
+		return
+	}
+	m := &mapping{majorFaults: f.mapper.majorFaults()}
+	m.bytes, _ = f.mapper.mmap(f.File, int(min(size, math.MaxInt32))) // without a mapping, no range is cached
+	m.readPages = make([]atomic.Uint64, len(m.bytes)/pageBytes/64+1)
+	m.expiry = time.AfterFunc(mappingLifetime, func() {
+		f.mapper.mu.Lock()
+		defer f.mapper.mu.Unlock()
+		f.mapper.unmapLocked()
+	})
+	f.mapper.current.Store(m)
+}
+
+// Close implements File. It unmaps the file at once, since a mapping keeps the blocks of a removed file in use.
+func (f osFile) Close() error {
+	f.mapper.mu.Lock()
+	defer f.mapper.mu.Unlock()
+	f.mapper.unmapLocked()
+	return f.File.Close()
+}
+
+func (p *mapper) unmapLocked() {
+	if m := p.current.Swap(nil); m != nil {
+		m.expiry.Stop()
+		_ = syscall.Munmap(m.bytes) // it fails only if nothing was mapped
+	}
+}
+
+// cached returns the mapped bytes of a range, or nil unless all of its pages were read.
+func (m *mapping) cached(r *Range) []byte {
+	end := r.Off + int64(len(r.Into))
+	if end > int64(len(m.bytes)) {
+		return nil
+	}
+	for page := r.Off / pageBytes; page*pageBytes < end; page++ {
+		if m.readPages[page/64].Load()&(1<<(page%64)) == 0 {
+			return nil
+		}
+	}
+	return m.bytes[r.Off:end]
+}
+
+// copy fills the ranges that are cached. It stops at a page that faults, because the disk has failed or the file
+// was truncated. ReadAt then reports the cause.
+func (m *mapping) copy(ranges []Range) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		failure := recover()
+		if _, isFault := failure.(interface{ Addr() uintptr }); failure != nil && !isFault {
+			panic(failure)
+		}
+	}()
+	for some := range slices.Chunk(ranges, prefetchStep) {
+		var sources [prefetchStep][]byte
+		for i := range some {
+			sources[i] = m.cached(&some[i])
+		}
+		prefetch(sources[:len(some)])
+		for i := range some {
+			some[i].Filled = copy(some[i].Into, sources[i]) > 0
+		}
+	}
+}
+
+// prefetch makes the CPU fetch scattered bytes. In so short a loop, it waits for many of them at once.
+func prefetch(all [][]byte) {
+	var sum byte
+	for _, b := range all {
+		if len(b) > 0 {
+			sum += b[0] + b[len(b)/2] + b[len(b)-1]
+		}
+	}
+	runtime.KeepAlive(sum)
+}
