@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/rollout"
@@ -236,7 +238,17 @@ func TestRolloutRoutes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// The lock changes the ownership table, whose copy in Consul counts for the index of the merged list below.
+			const tableCopy = "ringkv/ringkv-node/folders"
+			inConsul := c.ConsulClient(t, inprocess.ConsulAddress).KV()
+			_, copied, err := inConsul.Get(tableCopy, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
 			d.expect(200, "PUT", "/as/m1/v1/kv/app/leader?acquire="+session, "m1")
+			if _, _, err := inConsul.Get(tableCopy, &api.QueryOptions{WaitIndex: copied.LastIndex}); err != nil {
+				t.Fatal(err)
+			}
 			d.expect(409, "POST", "/rollouts/app/", planOf(d.change("app/leader", "new")))
 			merged := repeatedQuery{path: "?recurse"} // this list has keys of both stores
 			before := merged.ask(d)
