@@ -241,7 +241,8 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
 	defer func() { _ = e.bar.Finish() }()
 	b.gateway.SetHeaderTimeout(authorizeTimeout)
 	defer b.gateway.SetHeaderTimeout(client.IdleTimeout)
-	cut, err := b.cut(ctx, nil)
+	// The note has the time of the last backup, or of the last attempt. This one needs another name.
+	cut, err := b.cut(ctx, url.Values{"previous": {b.note.Time.UTC().Format(time.RFC3339)}})
 	b.note.Time, b.notOneMoment = cut.Time, ""
 	if err == nil && !cut.NoHistory {
 		err = b.exportCut(ctx, &e, cut)

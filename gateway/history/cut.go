@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/fnv"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -38,6 +39,18 @@ func findCut(ctx context.Context, pages pager, now time.Time, maxSkew time.Durat
 		cut.Digest, err = digestAfter(ctx, pages, cut.Future, anyLine)
 	}
 	return cut, err
+}
+
+// findCutAfter is findCut for a backup that may be of any second later than previous. If no key has changed since the
+// present second began, the cut is that second, and the backup needn't wait for the next one.
+func findCutAfter(ctx context.Context, pages pager, previous, now time.Time, maxSkew time.Duration) (past.Cut, error) {
+	if second := now.UTC().Truncate(time.Second); second.After(previous) {
+		changed, err := hasLineAfter(ctx, pages, record.At(second))
+		if _, uncovered := errors.AsType[*past.TooOld](err); !changed && !uncovered {
+			return past.Cut{Time: second}, err
+		}
+	}
+	return findCut(ctx, pages, now, maxSkew)
 }
 
 // findVersions returns the newest version that is worth waiting for, or else the present. future
@@ -76,9 +89,24 @@ func digestAfter(ctx context.Context, pages pager, future record.Version, counts
 	return strconv.FormatUint(digest.Sum64(), 16), err
 }
 
+func queryChangesAfter(from record.Version) past.Query {
+	return past.Query{From: from, To: past.Never, Filter: past.Changed, Most: pageSize}
+}
+
+func hasLineAfter(ctx context.Context, pages pager, from record.Version) (bool, error) {
+	for lines, err := range pages(ctx, queryChangesAfter(from)) {
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(lines, func(l past.Line) bool { return l.Version.After(from) }) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
 func eachLineAfter(ctx context.Context, pages pager, from record.Version, do func(past.Line)) error {
-	q := past.Query{From: from, To: past.Never, Filter: past.Changed, Most: pageSize}
-	for lines, err := range pages(ctx, q) {
+	for lines, err := range pages(ctx, queryChangesAfter(from)) {
 		if err != nil {
 			return err
 		}
@@ -91,7 +119,8 @@ func eachLineAfter(ctx context.Context, pages pager, from record.Version, do fun
 	return nil
 }
 
-// serveCut serves GET /cut. With ?future=VERSION, it only computes the digest once more.
+// serveCut serves GET /cut. With ?future=VERSION, it only computes the digest once more. For ?previous=TIME, see
+// findCutAfter.
 func (s *server) serveCut(w http.ResponseWriter, r *http.Request) error {
 	client, err := s.router.Guard(r)
 	if err != nil {
@@ -105,8 +134,15 @@ func (s *server) serveCut(w http.ResponseWriter, r *http.Request) error {
 	if cut.Future, err = futureOf(r); err != nil {
 		return err
 	}
+	now := s.router.Now()
+	previous := now
+	if text := r.URL.Query().Get("previous"); text != "" {
+		if previous, err = parseTime(text); err != nil {
+			return httpapi.BadRequest.WithDetail("previous is a time with its zone, such as 2026-12-24T14:05:00Z")
+		}
+	}
 	if cut.Future.IsZero() {
-		cut, err = findCut(r.Context(), s.readable(all), s.router.Now(), s.MaxSkew)
+		cut, err = findCutAfter(r.Context(), s.readable(all), previous, now, s.MaxSkew)
 	} else {
 		cut.Digest, err = digestAfter(r.Context(), s.readable(all), cut.Future, anyLine)
 	}

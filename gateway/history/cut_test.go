@@ -103,3 +103,29 @@ func TestTheDigestAndTheLogShowChangesInTheFuture(t *testing.T) {
 		t.Errorf("a malformed future is answered with %d", w.Code)
 	}
 }
+
+func TestACutWaitsForTheNextSecondOnlyIfItHasTo(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		previous                 string
+		written, historyOf, want time.Duration // relative to the start of the present second
+	}{
+		"no change":                  {"1999-12-31T23:59:59Z", -ms, -time.Hour, 0},
+		"the first backup":           {"0001-01-01T00:00:00Z", -ms, -time.Hour, 0},
+		"a change in this second":    {"1999-12-31T23:59:59Z", ms, -time.Hour, time.Second},
+		"a clock that is ahead":      {"1999-12-31T23:59:59Z", 1500 * ms, -time.Hour, 2 * time.Second},
+		"a backup of this second":    {"2000-01-01T00:00:00Z", -ms, -time.Hour, time.Second},
+		"history has only begun":     {"1999-12-31T23:59:59Z", -ms, 100 * ms, time.Second},
+		"a client of an old release": {"", -ms, -time.Hour, time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			second := time.Now()
+			r := serve(t, &fake{since: second.Add(c.historyOf),
+				lines: []past.Line{{Key: "k", Version: record.At(second.Add(c.written)), Value: []byte("v")}}})
+			time.Sleep(600 * ms)
+			if cut := askCut(t, r, "?previous="+c.previous); cut.NoHistory || cut.Time.Sub(second) != c.want {
+				t.Errorf("%s: the cut is %+v, want %v after %v", name, cut, c.want, second)
+			}
+		})
+	}
+}

@@ -150,6 +150,9 @@ func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err 
 			return r.end(advance, object[:r.at])
 		case c == '"':
 			r.quoted, r.previous = !r.quoted, c
+			if r.quoted {
+				r.at += plainString(object[r.at+1:])
+			}
 		case r.quoted:
 			if c == '\\' {
 				r.at++ // skip the escaped byte
@@ -169,6 +172,14 @@ func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err 
 		return r.end(advance, object)
 	}
 	return advance, nil, nil
+}
+
+// plainString returns the number of bytes before the next quote, or 0 if split has to look at each of them.
+func plainString(text []byte) int {
+	if end := bytes.IndexByte(text, '"'); end > 0 && record.Plain(text[:end]) {
+		return end
+	}
+	return 0
 }
 
 // isBetween reports whether c stands between objects.

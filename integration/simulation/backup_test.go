@@ -22,7 +22,7 @@ type backup struct {
 // readBackup asks for a cut and reads its keys, as ringkv backup does.
 func (w *world) readBackup(t *target) (map[string]string, error) {
 	var cut past.Cut
-	answer := w.request(context.Background(), t, http.MethodGet, "/cut", nil)
+	answer := w.request(context.Background(), t, http.MethodGet, "/cut?previous=0", nil)
 	if answer == nil || answer.Code != http.StatusOK || json.Unmarshal(answer.Body.Bytes(), &cut) != nil {
 		return nil, fmt.Errorf("/cut is answered with %+v", answer)
 	}

@@ -2,13 +2,14 @@ package backups
 
 import (
 	"bufio"
-	"compress/gzip"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"io"
 	"slices"
 	"time"
+
+	"github.com/klauspost/compress/gzip"
 )
 
 // A Manifest is what a backup knows about itself. Backups from before capability.BackupManifest have none.

@@ -8,7 +8,6 @@ package backups
 
 import (
 	"bufio"
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -16,6 +15,8 @@ import (
 	"hash"
 	"io"
 	"time"
+
+	"github.com/klauspost/compress/gzip"
 
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"

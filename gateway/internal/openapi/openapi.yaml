@@ -437,7 +437,14 @@ paths:
       operationId: getCut
       tags: [backup]
       summary: Find a time at which an export has every acknowledged write
-      parameters: [*future]
+      parameters:
+        - *future
+        - name: previous
+          in: query
+          schema: *time
+          description: >-
+            The time of the previous backup. If the present second began later, and no key has changed since, `time` is
+            that second, which an export hardly has to wait for. Otherwise `time` lies ahead.
       responses:
         '200':
           description: The parameters for /at/{time}/export.
