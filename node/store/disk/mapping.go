@@ -2,6 +2,7 @@ package disk
 
 import (
 	"math"
+	"math/bits"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -10,27 +11,29 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+	"unsafe"
 )
 
 // This file copies scattered ranges of a file from a memory mapping, which saves a system call for each.
 //
 // A page fault that waits for the disk holds up other goroutines and the garbage collector, while a system call
-// doesn't. So only those pages are touched that ReadAt has lately brought into the page cache. Mapped pages stay a
+// doesn't. So only those pages are touched that were in the page cache when the file was mapped. Mapped pages stay a
 // part of that cache: the kernel can reclaim them, and neither Go's heap nor the budget of keys counts them.
 
 const (
-	// pageBytes is the smallest page size of any platform.
-	pageBytes = 4 << 10
-	// mappingLifetime is how long a page that was read is assumed to stay in memory. The file is then unmapped,
+	// mappingLifetime is how long a cached page is assumed to stay in memory. The file is then unmapped,
 	// which also frees its page tables.
 	mappingLifetime = time.Minute
 	// prefetchStep is how many ranges are prefetched at a time.
 	prefetchStep = 32
 )
 
+var pageShift = bits.TrailingZeros(uint(os.Getpagesize()))
+
 // A mapper maps a file on demand.
 type mapper struct {
 	mmap        func(f *os.File, size int) ([]byte, error)
+	mincore     func(mapped, resident []byte) error
 	majorFaults func() int64 // how many page faults of this process have waited for a disk
 
 	mu      sync.RWMutex // held for reading during a copy, and for writing while current changes
@@ -39,16 +42,25 @@ type mapper struct {
 
 // A mapping has the bytes that a file had when it was mapped.
 type mapping struct {
-	bytes       []byte          // nil if the file can't be mapped
-	readPages   []atomic.Uint64 // a bit for each page that ReadAt has read since
-	majorFaults int64           // the count of the process when the file was mapped
+	bytes       []byte // nil if the file can't be mapped
+	resident    []byte // a byte for each page, whose lowest bit says that it was in the page cache
+	majorFaults int64  // the count of the process when the file was mapped
 	expiry      *time.Timer
 }
 
-func newMapper() *mapper { return &mapper{mmap: mmap, majorFaults: majorFaults} }
+func newMapper() *mapper { return &mapper{mmap: mmap, mincore: mincore, majorFaults: majorFaults} }
 
 func mmap(f *os.File, size int) ([]byte, error) {
 	return syscall.Mmap(int(f.Fd()), 0, size, syscall.PROT_READ, syscall.MAP_SHARED)
+}
+
+func mincore(mapped, resident []byte) error {
+	_, _, errno := syscall.Syscall(syscall.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])), uintptr(len(mapped)),
+		uintptr(unsafe.Pointer(&resident[0])))
+	if errno != 0 {
+		return errno
+	}
+	return nil
 }
 
 func majorFaults() int64 {
@@ -57,27 +69,14 @@ func majorFaults() int64 {
 	return int64(usage.Majflt)
 }
 
-// ReadAt implements File.
-func (f osFile) ReadAt(p []byte, off int64) (int, error) {
-	n, err := f.File.ReadAt(p, off)
-	if m := f.mapper.current.Load(); m != nil && n > 0 {
-		end := min(off+int64(n), int64(len(m.bytes)))
-		for page := off / pageBytes; page*pageBytes < end; page++ {
-			m.readPages[page/64].Or(1 << (page % 64))
-		}
-	}
-	return n, err
-}
-
 // ReadCached implements CacheReader.
 func (f osFile) ReadCached(ranges []Range) {
 	if f.mapper.current.Load() == nil {
 		f.startMapping()
-		return
 	}
 	f.mapper.mu.RLock()
 	defer f.mapper.mu.RUnlock()
-	// After a major fault, memory may be so short that the kernel evicts even pages that were just read.
+	// After a major fault, the kernel may have evicted more pages, so the mapping rests until it expires.
 	if m := f.mapper.current.Load(); m != nil && m.majorFaults == f.mapper.majorFaults() {
 		m.copy(ranges)
 	}
@@ -91,8 +90,11 @@ func (f osFile) startMapping() {
 		return
 	}
 	m := &mapping{majorFaults: f.mapper.majorFaults()}
-	m.bytes, _ = f.mapper.mmap(f.File, int(min(size, math.MaxInt32))) // without a mapping, no range is cached
-	m.readPages = make([]atomic.Uint64, len(m.bytes)/pageBytes/64+1)
+	m.bytes, err = f.mapper.mmap(f.File, int(min(size, math.MaxInt32)))
+	m.resident = make([]byte, len(m.bytes)>>pageShift+1)
+	if err != nil || f.mapper.mincore(m.bytes, m.resident) != nil { // a sandbox may refuse either call
+		clear(m.resident)
+	}
 	m.expiry = time.AfterFunc(mappingLifetime, func() {
 		f.mapper.mu.Lock()
 		defer f.mapper.mu.Unlock()
@@ -116,14 +118,14 @@ func (p *mapper) unmapLocked() {
 	}
 }
 
-// cached returns the mapped bytes of a range, or nil unless all of its pages were read.
+// cached returns the mapped bytes of a range, or nil unless all of its pages were in the page cache.
 func (m *mapping) cached(r *Range) []byte {
 	end := r.Off + int64(len(r.Into))
 	if end > int64(len(m.bytes)) {
 		return nil
 	}
-	for page := r.Off / pageBytes; page*pageBytes < end; page++ {
-		if m.readPages[page/64].Load()&(1<<(page%64)) == 0 {
+	for page := r.Off >> pageShift; page<<pageShift < end; page++ {
+		if m.resident[page]&1 == 0 {
 			return nil
 		}
 	}

@@ -59,16 +59,20 @@ func (f *testFile) expectCached(off int64, want bool) {
 	}
 }
 
-func TestOnlyPagesThatWereReadAreCached(t *testing.T) {
+func TestOnlyResidentPagesAreCached(t *testing.T) {
 	f := newTestFile(t)
+	f.mapper.mincore = func(mapped, resident []byte) error {
+		err := mincore(mapped, resident)
+		resident[farOffset>>pageShift+1] = 0
+		return err
+	}
+	f.expectCached(farOffset-50, true)
 	f.expectCached(farOffset, false)
-	f.read(farOffset, 50)
-	f.expectCached(farOffset-1000, true)
-	f.expectCached(farOffset, false)
-	f.read(farOffset+50, 1)
-	f.expectCached(farOffset, true)
-	f.expectCached(0, false)
+}
 
+func TestAMappedFileMayBeWritten(t *testing.T) {
+	f := newTestFile(t)
+	f.expectCached(farOffset, true)
 	f.content = append(f.content, f.content...)
 	f.content[farOffset]++
 	if _, err := f.WriteAt(f.content, 0); err != nil {
@@ -93,9 +97,8 @@ func TestWhatEndsCachedReads(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newTestFile(t)
-				f.expectCached(farOffset, false)
-				f.read(0, testBytes)
 				f.expectCached(farOffset, true)
+				f.mapper.mincore = func(_, _ []byte) error { return nil } // a later mapping finds no page
 				c.event(f)
 				synctest.Wait()
 				if unmapped := f.mapper.current.Load() == nil; unmapped != c.unmaps {
@@ -120,4 +123,14 @@ func TestAFileThatCannotBeMappedIsRead(t *testing.T) {
 	if tries != 1 {
 		t.Errorf("mmap was tried %d times, want 1", tries)
 	}
+}
+
+func TestNothingIsCachedIfMincoreFails(t *testing.T) {
+	f := newTestFile(t)
+	f.mapper.mincore = func(_, resident []byte) error {
+		resident[0] = 1
+		return syscall.EPERM
+	}
+	f.expectCached(0, false)
+	f.read(0, testBytes)
 }

@@ -58,7 +58,7 @@ type lineBuffer struct {
 
 var lineBuffers = sync.Pool{New: func() any { return new(lineBuffer) }}
 
-// readSegmentLines is readLines for a file that stays open, and so knows which of its pages are cached.
+// readSegmentLines is readLines for a file that stays open, so that it is worth mapping.
 func readSegmentLines(f disk.File, lines []sought, fn lineFunc) bool {
 	cache, ok := f.(disk.CacheReader)
 	if !ok || len(lines) < minCachedLines {
