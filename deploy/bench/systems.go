@@ -165,7 +165,7 @@ const agentColumn = "Consul through a client agent"
 func (b *bench) throughAgent(s system) (system, error) {
 	agent, err := startClientAgent(b.consuls[0], &b.processes)
 	direct := s.url
-	s.name, s.variant = agentColumn, true
+	s.name, s.variant, s.listed = agentColumn, true, map[workload]int{}
 	s.programs = slices.Concat(s.programs, b.processes[len(b.processes)-1:].pids())
 	s.url = func(ctx context.Context) (string, error) {
 		_, err := direct(ctx)
