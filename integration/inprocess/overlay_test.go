@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/consul/api"
-
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/rollout"
@@ -88,6 +86,7 @@ func (d rolloutDriver) read(path string) (elements string, index uint64) {
 
 // A repeatedQuery is a client of m1 that always sends its last index.
 type repeatedQuery struct {
+	merged       bool // the list covers all keys of Consul, too
 	path, answer string
 	index        uint64
 }
@@ -95,6 +94,7 @@ type repeatedQuery struct {
 // ask checks that the index rises if the answer changes, never falls, and lets the next query wait.
 func (q *repeatedQuery) ask(d rolloutDriver) string {
 	path := "/as/m1/v1/kv/" + q.path
+	consulBefore := q.consulIndex(d)
 	answer, first := d.read(path)
 	if q.index == 0 { // the first index of an empty list changes once, which the first try allows
 		q.answer, q.index = answer, first
@@ -102,14 +102,28 @@ func (q *repeatedQuery) ask(d rolloutDriver) string {
 	for try := 0; try < 2 && !strings.Contains(path, "per_page"); try++ {
 		began := time.Now()
 		got, index := d.read(fmt.Sprint(path, "&wait=10ms&index=", q.index))
-		if got != answer || index < q.index || index == q.index && got != q.answer ||
-			try == 1 && (index != q.index || time.Since(began) < 10*time.Millisecond) {
+		hasWaited := index == q.index && time.Since(began) >= 10*time.Millisecond
+		mustWait := try == 1 && q.consulIndex(d) == consulBefore
+		if got != answer || index < q.index || index == q.index && got != q.answer || mustWait && !hasWaited {
 			d.t.Fatalf("%s, try %d: after %.300s at index %d comes %.300s at index %d, within %v. Want %.300s", path, try,
 				q.answer, q.index, got, index, time.Since(began), answer)
 		}
 		q.answer, q.index = got, index
 	}
 	return answer
+}
+
+// consulIndex returns the index of Consul's part of the list, or 0 if it has none. Nodes write their high-water marks
+// and the ownership table there at times of their own, which rightly ends a wait.
+func (q *repeatedQuery) consulIndex(d rolloutDriver) uint64 {
+	if !q.merged {
+		return 0
+	}
+	_, meta, err := d.ConsulClient(d.t, inprocess.ConsulAddress).KV().Keys("", "", nil)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return meta.LastIndex
 }
 
 func TestAReachedMachineSeesWhatTheCommitStores(t *testing.T) {
@@ -238,19 +252,9 @@ func TestRolloutRoutes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The lock changes the ownership table, whose copy in Consul counts for the index of the merged list below.
-			const tableCopy = "ringkv/ringkv-node/folders"
-			inConsul := c.ConsulClient(t, inprocess.ConsulAddress).KV()
-			_, copied, err := inConsul.Get(tableCopy, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
 			d.expect(200, "PUT", "/as/m1/v1/kv/app/leader?acquire="+session, "m1")
-			if _, _, err := inConsul.Get(tableCopy, &api.QueryOptions{WaitIndex: copied.LastIndex}); err != nil {
-				t.Fatal(err)
-			}
 			d.expect(409, "POST", "/rollouts/app/", planOf(d.change("app/leader", "new")))
-			merged := repeatedQuery{path: "?recurse"} // this list has keys of both stores
+			merged := repeatedQuery{path: "?recurse", merged: true}
 			before := merged.ask(d)
 			path := d.reach("app/", d.change("app/a", "new"))
 			d.expect(200, "PUT", "/as/m1/v1/txn", `[{"KV":{"Verb":"check-not-exists","Key":"app/a"}}]`)
