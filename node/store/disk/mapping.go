@@ -17,8 +17,9 @@ import (
 // This file copies scattered ranges of a file from a memory mapping, which saves a system call for each.
 //
 // A page fault that waits for the disk holds up other goroutines and the garbage collector, while a system call
-// doesn't. So only those pages are touched that were in the page cache when the file was mapped. Mapped pages stay a
-// part of that cache: the kernel can reclaim them, and neither Go's heap nor the budget of keys counts them.
+// doesn't. So only those pages are touched that mincore(2) has found in the page cache, or that ReadAt has read since.
+// Mapped pages stay a part of that cache: the kernel can reclaim them, and neither Go's heap nor the budget of keys
+// counts them.
 
 const (
 	// mappingLifetime is how long a cached page is assumed to stay in memory. The file is then unmapped,
@@ -42,10 +43,9 @@ type mapper struct {
 
 // A mapping has the bytes that a file had when it was mapped.
 type mapping struct {
-	bytes       []byte // nil if the file can't be mapped
-	resident    []byte // a byte for each page, whose lowest bit says that it was in the page cache
-	majorFaults int64  // the count of the process when the file was mapped
-	expiry      *time.Timer
+	bytes    []byte          // nil if the file can't be mapped
+	resident []atomic.Uint64 // a bit for each page that is likely to be in the page cache
+	expiry   *time.Timer
 }
 
 func newMapper() *mapper { return &mapper{mmap: mmap, mincore: mincore, majorFaults: majorFaults} }
@@ -69,6 +69,18 @@ func majorFaults() int64 {
 	return int64(usage.Majflt)
 }
 
+// ReadAt implements File.
+func (f osFile) ReadAt(p []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(p, off)
+	if m := f.mapper.current.Load(); m != nil && n > 0 {
+		end := min(off+int64(n), int64(len(m.bytes)))
+		for page := off >> pageShift; page<<pageShift < end; page++ {
+			m.resident[page/64].Or(1 << (page % 64))
+		}
+	}
+	return n, err
+}
+
 // ReadCached implements CacheReader.
 func (f osFile) ReadCached(ranges []Range) {
 	if f.mapper.current.Load() == nil {
@@ -76,9 +88,29 @@ func (f osFile) ReadCached(ranges []Range) {
 	}
 	f.mapper.mu.RLock()
 	defer f.mapper.mu.RUnlock()
-	// After a major fault, the kernel may have evicted more pages, so the mapping rests until it expires.
-	if m := f.mapper.current.Load(); m != nil && m.majorFaults == f.mapper.majorFaults() {
-		m.copy(ranges)
+	m := f.mapper.current.Load()
+	if m == nil || m.bytes == nil {
+		return
+	}
+	faults := f.mapper.majorFaults()
+	m.copy(ranges)
+	if f.mapper.majorFaults() != faults { // the kernel has evicted a page, and probably others too
+		f.mapper.findResident(m)
+	}
+}
+
+// findResident asks the kernel which pages are cached. If a sandbox refuses that, no page counts until it is read.
+func (p *mapper) findResident(m *mapping) {
+	pages := make([]byte, 64*len(m.resident))
+	if p.mincore(m.bytes, pages) != nil {
+		clear(pages)
+	}
+	for i := range m.resident {
+		var word uint64
+		for bit, state := range pages[64*i:][:64] {
+			word |= uint64(state&1) << bit
+		}
+		m.resident[i].Store(word)
 	}
 }
 
@@ -89,11 +121,10 @@ func (f osFile) startMapping() {
 	if err != nil || f.mapper.current.Load() != nil {
 		return
 	}
-	m := &mapping{majorFaults: f.mapper.majorFaults()}
-	m.bytes, err = f.mapper.mmap(f.File, int(min(size, math.MaxInt32)))
-	m.resident = make([]byte, len(m.bytes)>>pageShift+1)
-	if err != nil || f.mapper.mincore(m.bytes, m.resident) != nil { // a sandbox may refuse either call
-		clear(m.resident)
+	m := new(mapping)
+	if mapped, err := f.mapper.mmap(f.File, int(min(size, math.MaxInt32))); err == nil {
+		m.bytes, m.resident = mapped, make([]atomic.Uint64, (len(mapped)>>pageShift)/64+1)
+		f.mapper.findResident(m)
 	}
 	m.expiry = time.AfterFunc(mappingLifetime, func() {
 		f.mapper.mu.Lock()
@@ -118,14 +149,14 @@ func (p *mapper) unmapLocked() {
 	}
 }
 
-// cached returns the mapped bytes of a range, or nil unless all of its pages were in the page cache.
+// cached returns the mapped bytes of a range, or nil unless all of its pages count as resident.
 func (m *mapping) cached(r *Range) []byte {
 	end := r.Off + int64(len(r.Into))
 	if end > int64(len(m.bytes)) {
 		return nil
 	}
 	for page := r.Off >> pageShift; page<<pageShift < end; page++ {
-		if m.resident[page]&1 == 0 {
+		if m.resident[page/64].Load()&(1<<(page%64)) == 0 {
 			return nil
 		}
 	}

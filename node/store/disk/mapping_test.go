@@ -22,6 +22,13 @@ type testFile struct {
 	faults  int64
 }
 
+// allResident overrides the answer of mincore, since the kernel may evict a page at any time.
+func allResident(mapped, resident []byte) error {
+	err := mincore(mapped, resident)
+	copy(resident, bytes.Repeat([]byte{1}, len(resident)))
+	return err
+}
+
 func newTestFile(t *testing.T) *testFile {
 	d, err := OpenOS(t.TempDir())
 	if err != nil {
@@ -34,6 +41,7 @@ func newTestFile(t *testing.T) *testFile {
 	t.Cleanup(func() { file.Close() })
 	f := &testFile{osFile: file.(osFile), t: t, content: make([]byte, testBytes)}
 	f.mapper.majorFaults = func() int64 { return f.faults }
+	f.mapper.mincore = allResident
 	rand.NewChaCha8([32]byte{}).Read(f.content)
 	if _, err := f.WriteAt(f.content, 0); err != nil {
 		t.Fatal(err)
@@ -62,12 +70,14 @@ func (f *testFile) expectCached(off int64, want bool) {
 func TestOnlyResidentPagesAreCached(t *testing.T) {
 	f := newTestFile(t)
 	f.mapper.mincore = func(mapped, resident []byte) error {
-		err := mincore(mapped, resident)
+		err := allResident(mapped, resident)
 		resident[farOffset>>pageShift+1] = 0
 		return err
 	}
 	f.expectCached(farOffset-50, true)
 	f.expectCached(farOffset, false)
+	f.read(farOffset+50, 1)
+	f.expectCached(farOffset, true)
 }
 
 func TestAMappedFileMayBeWritten(t *testing.T) {
@@ -90,7 +100,13 @@ func TestWhatEndsCachedReads(t *testing.T) {
 	}{
 		"a minute passes":    {func(*testFile) { time.Sleep(mappingLifetime) }, true},
 		"the file is closed": {func(f *testFile) { f.Close() }, true},
-		"memory is short":    {func(f *testFile) { f.faults++ }, false},
+		"a copy meets an evicted page": {func(f *testFile) {
+			f.mapper.majorFaults = func() int64 {
+				f.faults++
+				return f.faults
+			}
+			f.expectCached(0, true)
+		}, false},
 		// The kernel sends SIGBUS, as it does if the disk fails.
 		"the file is truncated": {func(f *testFile) { f.Truncate(100) }, false},
 	} {
@@ -98,7 +114,7 @@ func TestWhatEndsCachedReads(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newTestFile(t)
 				f.expectCached(farOffset, true)
-				f.mapper.mincore = func(_, _ []byte) error { return nil } // a later mapping finds no page
+				f.mapper.mincore = func(_, _ []byte) error { return nil } // from now on, no page is resident
 				c.event(f)
 				synctest.Wait()
 				if unmapped := f.mapper.current.Load() == nil; unmapped != c.unmaps {
@@ -125,7 +141,7 @@ func TestAFileThatCannotBeMappedIsRead(t *testing.T) {
 	}
 }
 
-func TestNothingIsCachedIfMincoreFails(t *testing.T) {
+func TestWithoutMincorePagesAreCachedOnceRead(t *testing.T) {
 	f := newTestFile(t)
 	f.mapper.mincore = func(_, resident []byte) error {
 		resident[0] = 1
@@ -133,4 +149,5 @@ func TestNothingIsCachedIfMincoreFails(t *testing.T) {
 	}
 	f.expectCached(0, false)
 	f.read(0, testBytes)
+	f.expectCached(0, true)
 }
