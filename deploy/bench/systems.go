@@ -20,11 +20,11 @@ const manyConnections = "-hcl=limits { http_max_conns_per_client = 8192 }"
 type system struct {
 	name      string
 	label     string           // replaces name in the project's README, which has no table of the setups
-	grpc      bool             // it is asked by etcdload, not by wrk
+	grpc      bool             // the system is asked by etcdload, not by wrk
 	apart     bool             // each client of etcdload has a connection of its own
-	variant   bool             // it is the system before, asked in another way
-	nativeAPI bool             // it is asked at /kv/, which serves single keys only
-	streams   bool             // it can send the changes of a folder without the other keys
+	variant   bool             // this column is the previous system, asked in another way
+	nativeAPI bool             // the system is asked at /kv/, which serves single keys only
+	streams   bool             // the system can send the changes of a folder without the other keys
 	programs  pids             // all that it consists of
 	listed    map[workload]int // how many prefixes each row of first-time lists has used
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
