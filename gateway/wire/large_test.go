@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -122,4 +123,26 @@ func TestFrameWithoutRoom(t *testing.T) {
 	if _, _, err := frames.next(true); !errors.Is(err, errFrameSum) {
 		t.Errorf("a damaged frame: %v, want errFrameSum", err)
 	}
+}
+
+// Long frames are read into pooled memory, which the next frame overwrites.
+func TestAValueOutlivesItsFrame(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetwork()
+		w.startNode(t, "n1", "a:1", ServerOptions{}, newMemory())
+		p := w.startPool(t, PoolOptions{})
+		for _, size := range []int{readBuffer / 2, readBuffer, pageFrame / 2, pageFrame} {
+			values := map[byte][]byte{}
+			for _, letter := range []byte("abc") {
+				key := fmt.Sprint(size, letter)
+				ask(t, p, "n1", "a:1", writeOf(key, strings.Repeat(string(letter), size)), time.Second)
+				values[letter] = ask(t, p, "n1", "a:1", readOf(key), time.Second).Response.Record.Value
+			}
+			for letter, value := range values {
+				if intact := bytes.Count(value, []byte{letter}); intact != size {
+					t.Errorf("%d of the %d bytes of the value %q are intact", intact, size, letter)
+				}
+			}
+		}
+	})
 }
