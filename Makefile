@@ -141,7 +141,7 @@ verify-packages: consul
 		$$(go list ./... | grep -vx -e ringkv/integration/simulation -e ringkv/integration/released)
 	TEST_LONG=1 $(TEST) -timeout 60m ./integration/simulation -runtime stock -seeds 0 -regressions -stuck 30m
 	$(TEST) -timeout 60m $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 7
-	$(TEST) -count=1 -timeout 60m ./integration/seeded -planted 20 -offset $(FROM)
+	$(TEST) -count=1 -timeout 60m -parallel 2 ./integration/seeded -planted 20 -offset $(FROM)
 
 verify-clusters: consul
 	TEST_SEED=$(FROM) $(CLUSTERS) $(call CALLERS,tier.Long $(TAGS) $(CLUSTER_DIRS)) \
@@ -178,7 +178,7 @@ soak: consul ## run new seeds of the simulation and the models, then real faults
 	$(TEST) -count=1 -timeout 0 -v $(TAGS) ./integration/processes -run '^TestDrill$$' -args -minutes $(MINUTES)
 
 seeded: ## put each known bug into a copy of the source: a test must fail; about an hour
-	go test -count=1 -timeout 0 -v ./integration/seeded -planted 1
+	go test -count=1 -timeout 0 -parallel 2 -v ./integration/seeded -planted 1
 
 # If etcd can't be built, it is left out. The program that asks it shall not slow it down: hence SHIP.
 etcd:

@@ -357,7 +357,6 @@ var protocolBugs = []testedBug{
 		"./node/replica -run TestWatchesAreToldOfALaterEpoch"},
 }
 
-// TestEachBugOfTheProtocolIsNoticed takes 7 minutes with -planted 1.
 func TestEachBugOfTheProtocolIsNoticed(t *testing.T) {
 	skipUnlessPlanted(t)
 	mustNotice(t, protocolBugs)

@@ -2,12 +2,14 @@ package seeded
 
 import (
 	"flag"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -20,6 +22,17 @@ var (
 
 // seen counts the bugs so far.
 var seen uint
+
+// These count the planted bugs by the run that has noticed them.
+var noticedAsInCI, noticedOtherwise atomic.Int64
+
+func TestMain(m *testing.M) {
+	m.Run()
+	if *planted > 0 {
+		fmt.Printf("%d bugs were noticed by tests as CI runs them, and %d by other seeds, more runs or the real ring\n",
+			noticedAsInCI.Load(), noticedOtherwise.Load())
+	}
+}
 
 // A bug is a piece of the source and what stands there in its place.
 type bug struct {
@@ -48,33 +61,51 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 		b.changed(t, root)
 		return
 	}
+	t.Parallel()
 	dir := t.TempDir()
 	copySource(t, root, dir)
 	b.plant(t, dir)
-	if out, err := command(dir, "build", "./"+path.Dir(b.file)).CombinedOutput(); err != nil {
-		t.Fatalf("the source no longer builds, so this shows nothing: %v\n%s", err, out)
+	// As a rule, a test on the small ring notices it long before those on the real ring have ended.
+	hasOwnSeeds := slices.Contains(tests, "-seeds")
+	if !hasOwnSeeds && fails(t, dir, "TEST_LONG=", slices.Concat([]string{"-short", "-tags=smallring,nomsgpack"}, tests)) {
+		noticedAsInCI.Add(1)
+		return
 	}
-	for try := range tries {
-		args := append([]string{"test", "-vet=off", "-failfast", "-count=1"}, tests...)
-		cmd := command(dir, args...)
-		if try == 0 { // as a rule, a short test notices it minutes before the long ones have ended
-			cmd.Env = append(cmd.Env, "TEST_LONG=")
-		}
-		out, err := cmd.CombinedOutput()
-		if err != nil && strings.Contains(string(out), "--- FAIL") {
+	for range tries {
+		if fails(t, dir, "TEST_LONG=1", tests) {
+			noticedOtherwise.Add(1)
 			return
 		}
-		t.Logf("run %d has missed it", try+1)
 	}
 	t.Errorf("%d runs of go test %s did not notice it", tries, strings.Join(tests, " "))
+}
+
+// fails reports whether a test fails in dir. It logs the start of the failure, which shows whether the bug is its cause.
+func fails(t *testing.T, dir, variable string, tests []string) bool {
+	t.Helper()
+	cmd := command(dir, slices.Concat([]string{"test", "-vet=off", "-failfast", "-count=1"}, tests)...)
+	cmd.Env = append(cmd.Env, variable)
+	out, err := cmd.CombinedOutput()
+	_, failure, hasFailure := strings.Cut(string(out), "--- FAIL: ")
+	switch {
+	case err == nil:
+		t.Logf("go test %s has missed it", strings.Join(tests, " "))
+		return false
+	case strings.Contains(string(out), "[build failed]"):
+		t.Fatalf("the source no longer builds, so this shows nothing:\n%s", out)
+	case !hasFailure:
+		t.Logf("go test has ended without a failed test: %v\n%.2000s", err, out)
+		return false
+	}
+	t.Logf("noticed by %.500q", failure)
+	return true
 }
 
 // command is go in a copy of the source. Without the paths of the copy, what was built for one
 // serves the next. With cgo off and the same tag, it also shares the build cache with `make build`.
 func command(dir string, args ...string) *exec.Cmd {
 	cmd := exec.Command("go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath -tags=nomsgpack", "CGO_ENABLED=0",
-		"TEST_LONG=1")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-trimpath -tags=nomsgpack", "CGO_ENABLED=0")
 	return cmd
 }
 
