@@ -157,6 +157,7 @@ func TestASecondSignalEndsStopWait(t *testing.T) {
 		}
 		c.Start(t, "n1")
 		c.Start(t, "n2")
+		// The gateway caches the status. With the old one, the next two signals would be sent at once, and count as one.
 		c.awaitState(t, cluster.Well)
 		c.WaitWhole(t)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -54,10 +55,9 @@ func (c *Cluster) awaitState(t *testing.T, level cluster.Level, says ...string) 
 			return err
 		}
 		text := strings.Join(strings.Fields(s.Text()), " ")
-		for _, part := range says {
-			if s.State != level || !strings.Contains(text, part) {
-				return fmt.Errorf("it is %s:\n%s", s.State, s.Text())
-			}
+		isMissing := func(part string) bool { return !strings.Contains(text, part) }
+		if s.State != level || slices.ContainsFunc(says, isMissing) {
+			return fmt.Errorf("it is %s:\n%s", s.State, s.Text())
 		}
 		return nil
 	})
