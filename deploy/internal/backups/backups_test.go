@@ -7,11 +7,13 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -344,4 +346,23 @@ func FuzzFetch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		_, _ = restore(t, sourceOf(zip(text)), func() {})
 	})
+}
+
+// Such text has no repeats, and yet only six bits of each byte count.
+func TestLargeBinaryValuesAreCompressed(t *testing.T) {
+	value := make([]byte, 300<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // it never fails
+	draft, err := NewDraft(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer draft.Close()
+	if err := draft.Add(fmt.Appendf(nil, `{"key":"k","value":"-%s"}`+"\n", base64.StdEncoding.EncodeToString(value))); err != nil {
+		t.Fatal(err)
+	}
+	in := newMemory()
+	name, err := draft.Publish(t.Context(), in, Manifest{Time: noon})
+	if size := len(in.files[name]); err != nil || size > len(value)*105/100 {
+		t.Errorf("the backup has %d bytes (%v), want about the value's %d", size, err, len(value))
+	}
 }

@@ -27,6 +27,8 @@ import (
 
 const (
 	bufferSize = 256 << 10
+	// gzipLevel is the lowest level that also compresses text without repeats, such as a large value in base64.
+	gzipLevel = 7
 	// removeTimeout limits the removal of a bad backup, which goes on after an interrupt.
 	removeTimeout = 30 * time.Second
 )
@@ -56,7 +58,7 @@ func NewDraft(to Recipients) (*Draft, error) {
 		}
 		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close}
 	}
-	zipped := gzip.NewWriter(out)
+	zipped, _ := gzip.NewWriterLevel(out, gzipLevel) // it only fails for an invalid level
 	if zipped.Comment = hasManifest; len(to) == 0 {
 		zipped.Extra = label{}.gzipExtra()
 	}
