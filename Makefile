@@ -128,9 +128,10 @@ verify-race: consul
 # CI runs these long tests of real clusters. TestCIHasATestOfEachPromise compares them with integration/README.md.
 CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMachines TestAnEvictionFillsNoDisk \
 	TestARunawayWriterIsNoOutage TestAScriptOfTheLastRelease TestChangesWakeWaitingClients TestConsulsOwnTests \
-	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestOnlyPeersSpeakToNodes TestPackage TestPowerCutsLoseNothing \
-	TestReadsAndWritesSurviveWhileTheRingChanges TestRequestsGoOnWithoutConsul TestRolloutToTemplates \
-	TestTheTutorialIsRight TestTokensInDetail TestUpgrade/$(LAST_RELEASE) TestWrongClocks
+	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestGeneratedClient TestOnlyPeersSpeakToNodes TestPackage \
+	TestPowerCutsLoseNothing TestReadsAndWritesSurviveWhileTheRingChanges TestRequestsGoOnWithoutConsul \
+	TestResponsesMatchOpenAPI TestRolloutToTemplates TestTheTutorialIsRight TestTokensInDetail \
+	TestUpgrade/$(LAST_RELEASE) TestWrongClocks
 ci-clusters: consul
 	TEST_LONG='$(CI_CLUSTER_TESTS)' $(CLUSTERS) $(CLUSTER_DIRS)
 

@@ -5,7 +5,9 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"log"
 	"net/http"
 	"os"
@@ -59,6 +61,11 @@ func main() {
 	ok(c.RenewRolloutWithResponse(ctx, "app/", renewal, RenewRolloutJSONRequestBody{Reached: new(1)}))
 	expect(len(*ok(c.ListRolloutsWithResponse(ctx)).JSON200) == 1)
 	expect(ok(c.EndRolloutWithResponse(ctx, "app/", nil)).JSON200.Reached == 1)
+
+	changes.Keys[0].Key = fmt.Sprintf(".ringkv/writers/mirrors/%.16x", sha256.Sum256([]byte("copy/")))
+	changes.Keys[0].Value = new(`{"format":1,"folder":"copy/"}`)
+	ok(c.StoreMirrorStepWithResponse(ctx, "copy/", nil, changes))
+	expect(len(ok(c.ListMirrorsWithResponse(ctx)).JSON200.Mirrors) == 1)
 
 	ok(c.GetFoldersWithResponse(ctx))
 	ok(c.MoveFolderWithResponse(ctx, &MoveFolderParams{Folder: "old/", To: "ringkv", Plan: yes, Obstacles: yes}))
