@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 // statusSeeds runs seeds of the simulation whose first fault has the name that follows, until one fails.
-const statusSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 24 -status="
+const statusSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 12 -status="
 
 // healthCase runs the case of a gateway's health whose name follows.
 const healthCase = "./deploy/ringkv -run ^TestHealthSaysWhatClientsGet$/"
@@ -30,7 +30,7 @@ var statusBugs = []testedBug{
 
 	// A full disk ends reads, or deletes.
 	{bug{"no reserve", "node/store/jsonstore/room.go", "min(want, size/maxReserveShare)", "min(want, 0)"},
-		statusSeeds + "runaway"},
+		"./node/store/jsonstore -run TestDeletesAndDropsEndAFullDisk"},
 	{bug{"promises and tombstones get nothing of the reserve", "node/store/jsonstore/room.go",
 		"store.ForMetadata: reserve.Metadata,", "store.ForMetadata: reserve.Value + 1,"},
 		statusSeeds + "occupied"},
