@@ -152,6 +152,10 @@ func TestKeysWithoutEndKillNoNode(t *testing.T) {
 			c.store(t, "g1", load.NumberedKeys("missed/", 100, "v"))
 			c.Start(t, "n3")
 			c.WaitWhole(t)
+			if onlyN3HadStopped := factors[2] < factors[0]; onlyN3HadStopped {
+				// n3 has forgotten its stop. The gateway upholds that until n3 answers, which would end the runaway at once.
+				c.awaitOK(t, "PUT", "g1", "/kv/jobs/resumed", "v")
+			}
 			c.runAway(t, 2, 64, "v")
 			c.removeStoppedFolder(t, "memory")
 			stop()
