@@ -157,7 +157,7 @@ func TestASecondSignalEndsStopWait(t *testing.T) {
 		}
 		c.Start(t, "n1")
 		c.Start(t, "n2")
-		// The gateway caches the status. With the old one, the next two signals would be sent at once, and count as one.
+		// With this round's cached status, the next round would send both signals at once, and they could coalesce.
 		c.awaitState(t, cluster.Well)
 		c.WaitWhole(t)
 	}

@@ -153,7 +153,7 @@ func TestKeysWithoutEndKillNoNode(t *testing.T) {
 			c.Start(t, "n3")
 			c.WaitWhole(t)
 			if onlyN3HadStopped := factors[2] < factors[0]; onlyN3HadStopped {
-				// n3 has forgotten its stop. The gateway upholds that until n3 answers, which would end the runaway at once.
+				// The restart has cleared the stop on n3, but the gateway refuses new keys until n3 has answered.
 				c.awaitOK(t, "PUT", "g1", "/kv/jobs/resumed", "v")
 			}
 			c.runAway(t, 2, 64, "v")

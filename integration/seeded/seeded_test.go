@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -65,6 +66,10 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 	dir := t.TempDir()
 	copySource(t, root, dir)
 	b.plant(t, dir)
+	// A test that builds a program would report a compile error as its own failure.
+	if out, err := command(dir, "build", "./"+path.Dir(b.file)).CombinedOutput(); err != nil {
+		t.Fatalf("the source no longer builds, so this shows nothing: %v\n%s", err, out)
+	}
 	// As a rule, a test on the small ring notices it long before those on the real ring have ended.
 	hasOwnSeeds := slices.Contains(tests, "-seeds")
 	if !hasOwnSeeds && fails(t, dir, "TEST_LONG=", slices.Concat([]string{"-short", "-tags=smallring,nomsgpack"}, tests)) {
@@ -91,8 +96,6 @@ func fails(t *testing.T, dir, variable string, tests []string) bool {
 	case err == nil:
 		t.Logf("go test %s has missed it", strings.Join(tests, " "))
 		return false
-	case strings.Contains(string(out), "[build failed]"):
-		t.Fatalf("the source no longer builds, so this shows nothing:\n%s", out)
 	case !hasFailure:
 		t.Logf("go test has ended without a failed test: %v\n%.2000s", err, out)
 		return false

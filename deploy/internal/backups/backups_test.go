@@ -348,7 +348,7 @@ func FuzzFetch(f *testing.F) {
 	})
 }
 
-// Such text has no repeats, and yet only six bits of each byte count.
+// Base64 of random bytes has no repeats, but Huffman coding still shrinks it by a quarter.
 func TestLargeBinaryValuesAreCompressed(t *testing.T) {
 	value := make([]byte, 300<<10)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // it never fails
