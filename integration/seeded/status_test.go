@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 // statusSeeds runs seeds of the simulation whose first fault has the name that follows, until one fails.
-const statusSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 12 -status="
+const statusSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 24 -status="
 
 // healthCase runs the case of a gateway's health whose name follows.
 const healthCase = "./deploy/ringkv -run ^TestHealthSaysWhatClientsGet$/"

@@ -41,10 +41,28 @@ var scenarios = []scenario{
 	{name: "last-replica", play: (*statusRun).lastReplica, nodes: []int{3, 4, 5, 5}, onlyFirst: true},
 }
 
-// runaway has a client write until no write succeeds any more.
+// runaway has a client write new keys until their folder is stopped. Mostly it goes on to fill the disks.
 func (s *statusRun) runaway() {
 	s.writeJunk(func() bool { return false })
+	if s.w.random("whether values grow").IntN(3) > 0 {
+		s.growJunk()
+	}
 	s.onFullDisks()
+}
+
+// growJunk lengthens existing values, which a stopped folder allows, until a whole round of writes is refused.
+func (s *statusRun) growJunk() {
+	const steps = 512 // that would fill a disk
+	keys := s.client.existing(junkFolder)
+	grow := func(k *writtenKey) error { return s.client.overwrite(s.gateway, k, int(s.diskSize/steps)) }
+	for range steps {
+		s.rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+		if acked, _ := atOnce(keys[:min(len(keys), len(s.client.slots))], grow); acked == 0 {
+			return
+		}
+		linger(s.rng, 10*time.Millisecond, 500*time.Millisecond)
+	}
+	s.fail("values have grown by more than a disk holds")
 }
 
 // writeJunk writes large values until there are enough, or all slots refuse them.

@@ -47,12 +47,17 @@ func (w *world) checkStatus() {
 	}
 }
 
-// status returns the gateway's status. The slots that the run lacks count as having all their copies.
+// status returns the gateway's status.
 func (g *gateway) status() cluster.Status {
-	view := g.source.View()
-	if view == nil {
+	if g.source.View() == nil {
 		return *cluster.Unknown("the gateway knows no placement")
 	}
+	return cluster.Judge(g.facts())
+}
+
+// facts returns what the status is made of. The slots that the run lacks count as having all their copies.
+func (g *gateway) facts() cluster.Facts {
+	view := g.source.View()
 	copies := g.co.Copies(view, time.Second)
 	for slot := range hashring.Slots {
 		if !g.w.plan.has(slot) {
@@ -61,7 +66,7 @@ func (g *gateway) status() cluster.Status {
 	}
 	ctx, cancel := g.w.boundedContext()
 	defer cancel()
-	return cluster.Judge(cluster.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)})
+	return cluster.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)}
 }
 
 // placeOnRunning writes the placement that a controller would write some time later.

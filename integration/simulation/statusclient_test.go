@@ -20,8 +20,8 @@ const (
 	smallValue = 16      // bytes
 )
 
-// A statusClient writes each key once, so it knows without a search what a read may return. It fails the
-// run if a read returns anything else. Its methods may not be called concurrently.
+// A statusClient changes a value only by lengthening it, so it knows without a search what a read may return. It fails
+// the run if a read returns anything else. Its methods may not be called concurrently.
 type statusClient struct {
 	w     *world
 	slots []int
@@ -35,6 +35,12 @@ type writtenKey struct {
 	name, value string
 	acked       time.Time // zero unless the value must be there
 	absent      bool      // the write was refused as not committed, or the key was deleted
+	longest     string    // the last value of an overwrite, whatever its outcome
+}
+
+// mayHold reports whether value is the key's acknowledged value, or that of a later write.
+func (k *writtenKey) mayHold(value string) bool {
+	return strings.HasPrefix(value, k.value) && strings.HasPrefix(cmp.Or(k.longest, k.value), value)
 }
 
 func newStatusClient(w *world, slots []int) *statusClient {
@@ -81,10 +87,27 @@ func (c *statusClient) write(g *gateway, k *writtenKey) error {
 	return err
 }
 
+// overwrite writes an existing key again, with a value that is longer by extra bytes.
+func (c *statusClient) overwrite(g *gateway, k *writtenKey, extra int) error {
+	k.longest = cmp.Or(k.longest, k.value) + strings.Repeat(" ", extra)
+	_, _, err := c.send(g, http.MethodPut, "/kv/"+k.name, k.longest)
+	if err == nil {
+		k.value, k.acked = k.longest, time.Now()
+	}
+	return err
+}
+
+// existing returns the keys of a folder that must have a value.
+func (c *statusClient) existing(folder string) []*writtenKey {
+	return slices.DeleteFunc(slices.Clone(c.keys), func(k *writtenKey) bool {
+		return k.acked.IsZero() || !strings.HasPrefix(k.name, folder)
+	})
+}
+
 func (c *statusClient) read(g *gateway, k *writtenKey) error {
 	code, value, err := c.send(g, http.MethodGet, "/v1/kv/"+k.name+"?raw", "")
-	if code == http.StatusOK && value != k.value {
-		c.w.fail("%s reads %.40q from %s, which was never written there", g.name, value, k.name)
+	if code == http.StatusOK && !k.mayHold(value) {
+		c.w.fail("%s reads %.40q from %s, which is outdated or was never written there", g.name, value, k.name)
 	} else if err == nil {
 		c.check(g, k, code == http.StatusOK)
 	}
@@ -124,10 +147,20 @@ func (c *statusClient) writeRound(g *gateway, folder string, size int) int {
 // probe reads and writes a new key in each slot, and reads the first ones that were written. New keys
 // matter, since a replica whose handoff is blocked still serves those that it has fetched.
 func (c *statusClient) probe(g *gateway) error {
+	return c.probeWith(g, func(k *writtenKey) error { return c.write(g, k) })
+}
+
+// probeWith is probe with another way to write the new keys.
+func (c *statusClient) probeWith(g *gateway, write func(*writtenKey) error) error {
 	_, fresh := atOnce(c.newKeys(keptFolder, smallValue), func(k *writtenKey) error {
-		return cmp.Or(c.read(g, k), c.write(g, k))
+		return cmp.Or(c.read(g, k), write(k))
 	})
 	return cmp.Or(fresh, c.readEach(g, c.keys[:len(c.slots)]))
+}
+
+// firstInSlotOf returns the first key that was written in the slot of k.
+func (c *statusClient) firstInSlotOf(k *writtenKey) *writtenKey {
+	return c.keys[slices.Index(c.slots, slotOf(k.name))]
 }
 
 func (c *statusClient) readEach(g *gateway, keys []*writtenKey) error {

@@ -7,9 +7,11 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"ringkv/gateway/cluster"
+	"ringkv/gateway/coordinator"
 )
 
 // This file holds the status to its word:
@@ -19,6 +21,7 @@ import (
 //	well or short           reads and writes keys of every slot
 //	down                    finds a key that fails
 //	N nodes may fail        stops any N, and reads and writes keys of every slot
+//	a folder is stopped     writes existing keys in place of new ones
 //	what to do              does it. The cluster must then get well
 
 // delay is the documented time that the status may take to notice a fault.
@@ -35,6 +38,9 @@ func (s *statusRun) judge() {
 		err := s.checkCopies(status) // first, since reads repair
 		if err == nil {
 			err = s.checkService(status)
+		}
+		if refused := s.refused.Swap(nil); refused != nil && err == nil {
+			err = s.checkStopIsReported(refused)
 		}
 		if err == nil {
 			return
@@ -65,7 +71,7 @@ func (s *statusRun) checkCopies(status cluster.Status) error {
 		var holders []string
 		for _, n := range s.w.nodes {
 			if parts := n.look(); parts != nil {
-				if rec, _, _, err := parts.data.Local(k.name); err == nil && string(rec.Value) == k.value {
+				if rec, _, _, err := parts.data.Local(k.name); err == nil && k.mayHold(string(rec.Value)) {
 					holders = append(holders, n.name)
 				}
 			}
@@ -79,7 +85,7 @@ func (s *statusRun) checkCopies(status cluster.Status) error {
 
 // checkService compares the state, and the number of nodes that may fail, with what clients get.
 func (s *statusRun) checkService(status cluster.Status) error {
-	err := s.client.probe(s.gateway)
+	err := s.probe()
 	if err == nil && status.State == cluster.Down {
 		err = s.spendReserves()
 	}
@@ -96,6 +102,36 @@ func (s *statusRun) checkService(status cluster.Status) error {
 		return err
 	}
 	return s.probeWithout(status.MayFail, s.running())
+}
+
+// probe reads and writes keys of every slot. On a small disk, the probes alone may grow their folder until it is
+// stopped. An existing key of the same slot must then take the write.
+func (s *statusRun) probe() error {
+	return s.client.probeWith(s.gateway, func(k *writtenKey) error {
+		if err := s.client.write(s.gateway, k); !isFolderStopped(err) || !k.absent {
+			return err
+		}
+		s.refused.Store(k)
+		return s.client.overwrite(s.gateway, s.client.firstInSlotOf(k), 1)
+	})
+}
+
+func isFolderStopped(err error) bool {
+	return err != nil && strings.Contains(err.Error(), coordinator.ErrFolderStopped.Error())
+}
+
+// checkStopIsReported returns an error if a new key is still refused, and the status doesn't explain why.
+// The stop may have ended, since compaction frees room.
+func (s *statusRun) checkStopIsReported(refused *writtenKey) error {
+	if !isFolderStopped(s.client.write(s.gateway, refused)) {
+		return nil
+	}
+	facts := s.gateway.facts()
+	isNamed := slices.ContainsFunc(facts.StoppedFolders(), func(f cluster.StoppedFolder) bool { return f.Folder == keptFolder })
+	if !isNamed && len(facts.Copies.FullDisks) == 0 {
+		return fmt.Errorf("%s takes no new keys, and the status names neither that folder nor a full disk", keptFolder)
+	}
+	return nil
 }
 
 // spendReserves writes until a key fails, and returns its error. A full disk still takes values from a quarter of
@@ -132,7 +168,7 @@ func (s *statusRun) checkRefusals() error {
 // of the faults that are being judged.
 func (s *statusRun) probeWithout(count int, nodes []*node) error {
 	if count == 0 {
-		return s.client.probe(s.gateway)
+		return s.probe()
 	}
 	for i, n := range nodes {
 		s.w.trace.note(n.name, "is paused by the judge")

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"ringkv/hashring"
@@ -37,6 +38,8 @@ type statusRun struct {
 	occupied map[*node]bool // another program has filled its disk
 	greedy   bool           // that program goes on taking what becomes free
 	junk     bool           // a client has written keys that nobody needs
+
+	refused atomic.Pointer[writtenKey] // a key that the judge couldn't create, since its folder was stopped
 }
 
 var withStatus = choiceFlag{value: "some"}
