@@ -1,10 +1,13 @@
 package jsonstore
 
 import (
+	"bytes"
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 
+	"ringkv/gateway/record"
 	"ringkv/integration/tier"
 	"ringkv/node/store"
 )
@@ -43,4 +46,43 @@ func testMemory(t *testing.T, length int) {
 		}
 	}
 	runtime.KeepAlive(s)
+}
+
+func TestMappedValuesTakeNoMemoryOfKeys(t *testing.T) {
+	const count, valueBytes = 1000, 16 << 10
+	const keyMemory = count * valueBytes / 4
+	s, _ := benchStore(t, Options{Manual: true, KeyMemory: keyMemory})
+	value := bytes.Repeat([]byte("v"), valueBytes)
+	for records := range slices.Chunk(benchRecords(0, count), 100) {
+		for i := range records {
+			records[i].Value = value
+		}
+		if err := s.Apply(store.Batch{Records: records}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var keys []store.Listed
+	if err := s.List("", "", func(k store.Listed) bool {
+		keys = append(keys, k)
+		return true
+	}); err != nil {
+		t.Fatal(err)
+	}
+	usedBefore, _ := s.Memory()
+	heapBefore := heap()
+
+	readBytes := 0
+	s.Read(keys, func(_ int, r record.Record, err error) bool {
+		readBytes += len(r.Value)
+		return err == nil
+	})
+	if readBytes != count*valueBytes {
+		t.Fatalf("read %d bytes, want %d", readBytes, count*valueBytes)
+	}
+	if used, _ := s.Memory(); used != usedBefore || s.ShortOfMemory() {
+		t.Errorf("the keys take %d of %d bytes after the read, and took %d before", used, keyMemory, usedBefore)
+	}
+	if after := heap(); after > heapBefore+keyMemory {
+		t.Errorf("the read has left %d bytes on the heap", after-heapBefore)
+	}
 }
