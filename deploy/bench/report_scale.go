@@ -4,6 +4,7 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -67,8 +68,25 @@ func mergeResults(old string, fresh map[string]string, measuredOn string) string
 	footer = strings.TrimSpace(footer)
 	if !kept {
 		footer = measuredOn
-	} else if footer != measuredOn {
-		footer += "\nLater, " + strings.Join(updated, ", ") + ": " + measuredOn
+	} else if footer = withoutScenarios(footer, updated); footer != measuredOn {
+		footer += laterRun + strings.Join(updated, ", ") + ": " + measuredOn
 	}
 	return rows.String() + "\n" + footer + "\n"
+}
+
+// laterRun begins a line of the footer that names scenarios, and says where they were measured.
+const laterRun = "\nLater, "
+
+// withoutScenarios removes names from the later runs of a footer, and the runs that have no name left.
+func withoutScenarios(footer string, names []string) string {
+	runs := strings.Split(footer, laterRun)
+	footer = runs[0]
+	for _, run := range runs[1:] {
+		list, measuredOn, _ := strings.Cut(run, ": ")
+		left := slices.DeleteFunc(strings.Split(list, ", "), func(name string) bool { return slices.Contains(names, name) })
+		if len(left) > 0 {
+			footer += laterRun + strings.Join(left, ", ") + ": " + measuredOn
+		}
+	}
+	return footer
 }

@@ -150,3 +150,13 @@ func TestScenariosThatDidNotRunKeepTheirRows(t *testing.T) {
 		}
 	}
 }
+
+func TestTheFooterNamesAScenarioOnce(t *testing.T) {
+	const du = "| `du` | old |\n"
+	fresh := map[string]string{"change": "| `change` | new |\n", "diff": "| `diff` | new |\n"}
+	old := du + "\nMay.\nLater, `change`: June.\nA remark.\nLater, `diff`, `du`: July.\n"
+	want := fresh["change"] + fresh["diff"] + du + "\nMay.\nLater, `du`: July.\nLater, `change`, `diff`: August.\n"
+	if got := mergeResults(old, fresh, "August."); got != want {
+		t.Errorf("mergeResults() =\n%s\nwant\n%s", got, want)
+	}
+}
