@@ -50,15 +50,23 @@ func (s *statusRun) runaway() {
 	s.onFullDisks()
 }
 
-// growJunk lengthens existing values, which a stopped folder allows, until a whole round of writes is refused.
+// growJunk lengthens existing values, which a stopped folder allows, until even compaction makes no room for a write.
 func (s *statusRun) growJunk() {
 	const steps = 512 // that would fill a disk
 	keys := s.client.existing(junkFolder)
-	grow := func(k *writtenKey) error { return s.client.overwrite(s.gateway, k, int(s.diskSize/steps)) }
-	for range steps {
+	isRoundRefused := func() bool {
 		s.rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
-		if acked, _ := atOnce(keys[:min(len(keys), len(s.client.slots))], grow); acked == 0 {
-			return
+		acked, _ := atOnce(keys[:min(len(keys), len(s.client.slots))], func(k *writtenKey) error {
+			return s.client.overwrite(s.gateway, k, int(s.diskSize/steps))
+		})
+		return acked == 0
+	}
+	for range 2 * steps {
+		if isRoundRefused() {
+			s.wait(s.delay())
+			if isRoundRefused() {
+				return
+			}
 		}
 		linger(s.rng, 10*time.Millisecond, 500*time.Millisecond)
 	}
