@@ -46,11 +46,18 @@ func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
 	counts func(slot int) store.Counts) ([]past.Line, error) {
 	sources := s.sources()
 	searchAll := func(c *versionindex.Collector) error {
-		var src *source
-		valid := func(slot int) bool { return src.validFor(counts(slot)) }
-		for i := range sources {
-			src = sources[i]
+		var current *source
+		valid := func(slot int) bool { return current.validFor(counts(slot)) }
+		startFile := func(i int) {
+			current = sources[i]
 			c.StartFile(i, valid)
+		}
+		searched := s.searchTogether(ctx, c, sources, startFile)
+		for i, src := range sources {
+			if searched[i] {
+				continue
+			}
+			startFile(i)
 			if err := s.search(ctx, src, c); err != nil {
 				return err
 			}
@@ -98,6 +105,39 @@ func (s *Store) selector(q *past.Query) func(*versionindex.Entry) bool {
 	return nil
 }
 
+// maxOpenIndexes is how many version indexes one query keeps open at a time.
+const maxOpenIndexes = 16
+
+// searchTogether searches the version indexes on disk for a range of keys, several at a time, and reports which sources
+// it has searched completely. An index with an error is left for Store.search, which handles it.
+func (s *Store) searchTogether(ctx context.Context, c *versionindex.Collector, sources []*source,
+	startFile func(i int)) (searched []bool) {
+	searched = make([]bool, len(sources))
+	if !c.WantsRange() {
+		return searched
+	}
+	for next := 0; next < len(sources) && ctx.Err() == nil; {
+		var files []disk.File
+		var indexes []versionindex.Numbered
+		for ; next < len(sources) && len(files) < maxOpenIndexes; next++ {
+			if !s.archive.HasIndex(sources[next].ident) {
+				continue
+			}
+			if f, index, err := s.openIndex(sources[next]); err == nil {
+				files = append(files, f)
+				indexes = append(indexes, versionindex.Numbered{Reader: index, File: next})
+			}
+		}
+		for _, i := range versionindex.SearchTogether(ctx, c, indexes, startFile) {
+			searched[i] = true
+		}
+		for _, f := range files {
+			_ = f.Close() // it was only read
+		}
+	}
+	return searched
+}
+
 // search gives the collector the entries of one file, by the cheapest means that the file has: its
 // version index on disk, its journal, an index in memory, or else a full scan.
 func (s *Store) search(ctx context.Context, src *source, c *versionindex.Collector) error {
@@ -142,26 +182,34 @@ func (s *Store) searchIndexFile(ctx context.Context, src *source,
 			s.archive.RemoveIndex(src.ident)
 		}
 	}()
-	f, err := s.archive.Open(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: %w", versionindex.ErrUnusable, err)
-	}
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	size, err := f.Size()
-	if err != nil {
-		return err
-	}
-	index, err := versionindex.NewReader(f, size)
+	f, index, err := s.openIndex(src)
 	if err != nil {
 		return err
 	}
 	if err = index.Search(ctx, c); index.Outdated() {
 		s.archive.MarkIndexOutdated(src.ident)
 	}
-	return err
+	return errors.Join(err, f.Close())
+}
+
+// openIndex opens the version index of a source. The caller closes the file.
+func (s *Store) openIndex(src *source) (disk.File, *versionindex.Reader, error) {
+	f, err := s.archive.Open(retention.IndexName(src.ident))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, fmt.Errorf("%w: %w", versionindex.ErrUnusable, err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	size, err := f.Size()
+	if err != nil {
+		return nil, nil, errors.Join(err, f.Close())
+	}
+	index, err := versionindex.NewReader(f, size)
+	if err != nil {
+		return nil, nil, errors.Join(err, f.Close())
+	}
+	return f, index, nil
 }
 
 // readValues fills in the values that the query wants.

@@ -90,6 +90,13 @@ func (d *Disk) Before(f func(Op) error) {
 	d.before = f
 }
 
+// OpenFiles returns how many different files are open.
+func (d *Disk) OpenFiles() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.handles)
+}
+
 func (d *Disk) op(o Op) error {
 	d.mu.Lock()
 	d.count++

@@ -10,9 +10,8 @@ import (
 	"ringkv/hashring"
 )
 
-// A Collector merges the entries that several files have for a query, one file after the other, and
-// keeps those of one page. Each file can only make the page end earlier, so little is read of most
-// files.
+// A Collector merges the entries that several files have for a query, and keeps those of one page. The files may be
+// searched one after the other, or together. Each file can only make the page end earlier.
 type Collector struct {
 	past.Query
 	file         int                 // the number of the file that is being searched
@@ -28,7 +27,7 @@ type Collector struct {
 	keys     []string          // second pass: the selected keys, sorted; nil for all
 }
 
-// StartFile must be called before each file is searched. The file's entries get the number in
+// StartFile must be called whenever the search turns to another file. The file's entries get the number in
 // Entry.File, and are ignored in slots for which valid returns false.
 func (c *Collector) StartFile(file int, valid func(slot int) bool) {
 	c.file, c.valid, c.examined = file, valid, 0
@@ -139,7 +138,7 @@ func (c *Collector) Add(e *Entry) {
 // entries at one place, the last wins.
 func (c *Collector) prune() {
 	// The entries are mostly a few sorted runs, which the stable sort merges with few comparisons.
-	slices.SortStableFunc(c.entries, (*Entry).compare)
+	slices.SortStableFunc(c.entries, func(a, b *Entry) int { return cmp.Or(a.compare(b), a.File-b.File) })
 	kept, lines, bytes := c.entries[:0], 0, 0
 	for i, e := range c.entries {
 		if c.beyondEnd(e) { // limitScan has ended the page earlier

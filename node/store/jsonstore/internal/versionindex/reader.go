@@ -63,21 +63,31 @@ func (r *Reader) Search(ctx context.Context, c *Collector) error {
 		return err
 	}
 	at, err := r.find(c.start())
-	for more := true; more && err == nil && at < r.dataEnd; {
-		var last *Entry
-		at, err = r.readBlock(at, func(e *Entry) bool {
-			more, last = c.take(e), e
-			return more
-		})
-		// Thousands of versions of this key, or of keys after it, may be irrelevant.
-		if more && err == nil && (r.keys == 1 || last != nil && c.omits(last.Key)) {
-			var next int64
-			next, err = r.find(c.skip(last))
-			at = max(at, next)
-		}
-		err = errors.Join(err, ctx.Err())
+	for err == nil && at < r.dataEnd {
+		at, err = r.searchBlock(ctx, c, at)
 	}
 	return err
+}
+
+// searchBlock gives the collector the entries of the data block at an offset. It returns the offset of the next block
+// that may be relevant, or dataEnd if there is none.
+func (r *Reader) searchBlock(ctx context.Context, c *Collector, at int64) (next int64, err error) {
+	more := true
+	var last *Entry
+	next, err = r.readBlock(at, func(e *Entry) bool {
+		more, last = c.take(e), e
+		return more
+	})
+	// Thousands of versions of this key, or of keys after it, may be irrelevant.
+	if more && err == nil && (r.keys == 1 || last != nil && c.omits(last.Key)) {
+		var relevant int64
+		relevant, err = r.find(c.skip(last))
+		next = max(next, relevant)
+	}
+	if !more {
+		next = r.dataEnd
+	}
+	return next, errors.Join(err, ctx.Err())
 }
 
 // searchChanged is Search for past.Changed, in the block at an offset and those below it. It skips
