@@ -186,7 +186,8 @@ func (s *Store) searchIndexFile(ctx context.Context, src *source,
 	if err != nil {
 		return err
 	}
-	if err = index.Search(ctx, c); index.Outdated() {
+	err = index.Search(ctx, c)
+	if index.Outdated() {
 		s.archive.MarkIndexOutdated(src.ident)
 	}
 	return errors.Join(err, f.Close())

@@ -138,6 +138,7 @@ func (c *Collector) Add(e *Entry) {
 // entries at one place, the last wins.
 func (c *Collector) prune() {
 	// The entries are mostly a few sorted runs, which the stable sort merges with few comparisons.
+	// Of equal entries, the later file's wins: a segment is cheaper to read than a retained file.
 	slices.SortStableFunc(c.entries, func(a, b *Entry) int { return cmp.Or(a.compare(b), a.File-b.File) })
 	kept, lines, bytes := c.entries[:0], 0, 0
 	for i, e := range c.entries {

@@ -260,3 +260,20 @@ func TestSmallPagesArePrunedSeldom(t *testing.T) {
 		t.Errorf("3000 entries were sorted %d times", pruned)
 	}
 }
+
+func TestPruningKeepsTheCopyInTheLaterFile(t *testing.T) {
+	c := &Collector{Query: past.Query{From: at(9), To: at(9), Most: 10}}
+	for _, file := range []int{1, 0} {
+		c.StartFile(file, func(int) bool { return true })
+		for _, key := range []string{"a", "b"} {
+			c.Add(&Entry{Line: past.Line{Key: key, Version: at(1)}})
+		}
+	}
+	var files []int
+	for _, e := range c.Page() {
+		files = append(files, e.File)
+	}
+	if want := []int{1, 1}; !slices.Equal(files, want) {
+		t.Errorf("the lines are from the files %v, want %v", files, want)
+	}
+}

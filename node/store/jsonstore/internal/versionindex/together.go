@@ -36,7 +36,7 @@ func SearchTogether(ctx context.Context, c *Collector, indexes []Numbered, start
 		}
 	}
 	for len(cursors) > 0 {
-		// After a seek, a Reader's key is only near its position. The order affects the cost, but not the results.
+		// After a seek, a Reader's key is only near its position. That will do, since c takes entries in any order.
 		behind := slices.MinFunc(cursors, func(a, b *cursor) int { return bytes.Compare(a.key, b.key) })
 		var err error
 		done := behind.at >= behind.dataEnd
