@@ -71,6 +71,9 @@ func TestVersionsOfBuildsGrow(t *testing.T) {
 		{"git tag v0.5.0-rc1", "", "v0.5.0-rc1"},
 		{commit("0.5.0-dev", "2027-01-05T00:00:00Z"), "", "v0.5.0-rc1-1-gCOMMIT"},
 		{"git tag v0.5.0", "", "v0.5.0"},
+		{"git tag -d v0.5.0-rc1 v0.5.0; " + commit("0.9.0-dev", "2027-01-06T00:00:00Z"), "", "0.9.0-dev+COMMIT"},
+		{commit("0.10.0-dev", "2027-01-07T00:00:00Z"), "", "0.10.0-dev+COMMIT"}, // as text, it sorts before 0.9
+		{"git tag v0.10.0", "", "v0.10.0"},
 		{"true", "VERSION=v1.2.3", "v1.2.3"},
 	} {
 		shell(step.do)

@@ -124,6 +124,14 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 			if today != hostAgentsFile {
 				trustPrivateIPv6(old)
 			}
+			addChangesOf09(&old)
+			checkUpgrade(t, old, readManifest(t, today))
+		})
+	}
+	for _, today := range []string{hostAgentsFile, defaultsFile, securedFile, httpsFile, mirrorsFile} {
+		released := "testdata/1d4ffb03/" + filepath.Base(today)
+		t.Run(released, func(t *testing.T) {
+			old := readManifest(t, released)
 			checkUpgrade(t, old, readManifest(t, today))
 		})
 	}
@@ -132,7 +140,9 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 // After an upgrade with --reuse-values, the new values are absent. They then act like their defaults, and no further
 // network is trusted.
 func TestUpgradeWithReusedValues(t *testing.T) {
-	checkUpgrade(t, readManifest(t, "testdata/3e82f80d/secured.yaml"), readManifest(t, reusedFile))
+	old := readManifest(t, "testdata/3e82f80d/secured.yaml")
+	addChangesOf09(&old)
+	checkUpgrade(t, old, readManifest(t, reusedFile))
 
 	reused := readManifest(t, reusedFile)
 	trustPrivateIPv6(reused)
@@ -156,6 +166,9 @@ func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 	released := flatValues(t, "testdata/3e82f80d/values.yaml")
 	released[".trust"] = strings.Replace(released[".trust"], releasedTrust, releasedTrust+","+privateIPv6, 1)
 	for name, want := range released {
+		wantEqual(t, "default of "+name, today[name], want)
+	}
+	for name, want := range flatValues(t, "testdata/1d4ffb03/values.yaml") {
 		wantEqual(t, "default of "+name, today[name], want)
 	}
 	if !bytes.Contains(readFile(t, "../docs/versions.md"), []byte(privateIPv6)) {
@@ -184,9 +197,9 @@ func flatValues(t *testing.T, file string) map[string]string {
 	return flat
 }
 
-// addIntendedChanges adds to a released manifest what an upgrade is meant to change, of all that checkUpgrade compares.
+// addChangesOf09 adds to an earlier manifest what release 0.9 has changed on purpose, of all that checkUpgrade compares.
 // Kubernetes lets each of these fields change.
-func addIntendedChanges(released *manifest) {
+func addChangesOf09(released *manifest) {
 	gateway := &released.gateways.Spec.Template.Spec
 	gateway.Volumes = append(gateway.Volumes,
 		core.Volume{Name: "tmp", VolumeSource: core.VolumeSource{EmptyDir: &core.EmptyDirVolumeSource{}}})
@@ -211,10 +224,19 @@ func addIntendedChanges(released *manifest) {
 	}
 }
 
+// distinctPods is pods with each mirror under its Deployment's name, since all mirrors have the same label app.
+func (m manifest) distinctPods() map[string]core.PodSpec {
+	pods := m.pods()
+	delete(pods, "ringkv-mirror")
+	for name, mirror := range m.mirrors {
+		pods[name] = mirror.Spec.Template.Spec
+	}
+	return pods
+}
+
 func checkUpgrade(t *testing.T, released, m manifest) {
-	addIntendedChanges(&released)
-	for app, old := range released.pods() {
-		pod, ok := m.pods()[app]
+	for app, old := range released.distinctPods() {
+		pod, ok := m.distinctPods()[app]
 		if !ok {
 			t.Fatalf("no pod has the label app: %s", app)
 		}
@@ -226,7 +248,7 @@ func checkUpgrade(t *testing.T, released, m manifest) {
 		wantEqual(t, "volumes of "+app, pod.Volumes, old.Volumes)
 		wantEqual(t, "affinity of "+app, pod.Affinity, old.Affinity)
 		wantEqual(t, "user of "+app, *pod.SecurityContext.RunAsUser, *old.SecurityContext.RunAsUser)
-		wantEqual(t, "group of the volumes of "+app, *pod.SecurityContext.FSGroup, 65532)
+		wantEqual(t, "group of the volumes of "+app, *pod.SecurityContext.FSGroup, *old.SecurityContext.RunAsUser)
 		wantEqual(t, app+" gets a token of Kubernetes", *pod.AutomountServiceAccountToken, false)
 		pod.Containers[0].Env, old.Containers[0].Env = nil, nil
 		wantEqual(t, "container of "+app, pod.Containers[0].String(), old.Containers[0].String())
@@ -237,9 +259,14 @@ func checkUpgrade(t *testing.T, released, m manifest) {
 		each.nodes.Spec.Template = core.PodTemplateSpec{}
 		each.gateways.Spec.Template = core.PodTemplateSpec{}
 		each.backup.Spec.JobTemplate.Spec.Template = core.PodTemplateSpec{}
+		for name, mirror := range each.mirrors {
+			mirror.Spec.Template = core.PodTemplateSpec{}
+			each.mirrors[name] = mirror
+		}
 	}
 	wantEqual(t, "StatefulSet", &m.nodes, &released.nodes)
 	wantEqual(t, "Deployment", &m.gateways, &released.gateways)
+	wantEqual(t, "Deployments of mirrors", m.mirrors, released.mirrors)
 	wantEqual(t, "CronJob", &m.backup, &released.backup)
 	wantEqual(t, "Services", m.services, released.services)
 	wantEqual(t, "PodDisruptionBudgets", m.budgets, released.budgets)

@@ -111,5 +111,6 @@ func Lacks(version string, capability int) bool {
 		strings.HasPrefix(version, "0.5.") && capability > ClusterID ||
 		strings.HasPrefix(version, "0.6.") && capability > DiskCondition ||
 		strings.HasPrefix(version, "0.7.") && capability > FeedPolls ||
-		strings.HasPrefix(version, "0.8.") && capability > FeedPolls
+		strings.HasPrefix(version, "0.8.") && capability > FeedPolls ||
+		strings.HasPrefix(version, "0.9.") && capability > FarPauses
 }

@@ -15,6 +15,11 @@ func TestLacks(t *testing.T) {
 		{"0.6.0-dev+33f96a0", Roster, false},
 		{"0.6.0-dev+33f96a0", Roster + 1, true},
 		{"0.7.0-dev", Roster + 1, false},
+		{"0.8.0", StopNow, true},
+		{"0.9.0-dev+1d4ffb0", StopNow, false},
+		{"0.9.0-dev+1d4ffb0", StopNow + 1, true},
+		{"0.10.0-dev", StopNow, false}, // as text, it sorts before all of these
+		{"0.10.0-dev", StopNow + 1, false},
 		{"0.40.0", Roster, false},
 		{"", Roster, false}, // the status couldn't be had
 	} {

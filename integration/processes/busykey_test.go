@@ -58,7 +58,7 @@ func (h *heartbeat) expectNoWrongAnswer(t *testing.T, gateway string, errors ...
 	}
 }
 
-// TestABusyKeyAndTheWayBack lets one key write ten times -history-size. Then programs of the last release take over,
+// TestABusyKeyAndTheWayBack lets one key write ten times -history-size. Then programs of release 0.8 take over,
 // which find values missing that they know nothing about.
 func TestABusyKeyAndTheWayBack(t *testing.T) {
 	tier.Long(t)

@@ -33,10 +33,10 @@ func (c *Cluster) expectCheckpoint(t *testing.T, version string) {
 
 // Only one gateway is of today. The others keep the checkpoint from their clients all the same, and so do the commands
 // that work on all keys.
-func TestACheckpointOnNodesOfTheLastRelease(t *testing.T) {
+func TestACheckpointOnNodesWithoutMirrors(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, lastRelease)})
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeStops)})
 	c.replace(t, "g1", program(""))
 	c.WaitWhole(t)
 	var before string

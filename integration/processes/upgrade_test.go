@@ -23,7 +23,8 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "3e82f80d"
+	lastRelease   = "1d4ffb03"
+	beforeStops   = "3e82f80d" // the last one without stopped folders and mirrors
 	beforeTerms   = "acfa3fe3" // the last one without earlier terms in the states of slots
 	beforeMarks   = "33f96a0e" // the last one without high-water marks and polls of change feeds
 	beforeReserve = "262088aa" // the last one without the reserve of disk space, and with history only in JSON
@@ -41,7 +42,8 @@ func TestUpgrade(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{
-		{lastRelease, upgradeWithLocksHeld},
+		{lastRelease, func(t *testing.T) { upgradeWithLocksHeld(t, lastRelease) }},
+		{beforeStops, func(t *testing.T) { upgradeWithLocksHeld(t, beforeStops) }},
 		{"during a join", upgradeDuringAJoin},
 		{"static", upgradeWithoutConsul},
 		{beforeReserve, upgradeOnNearlyFullDisks},
@@ -93,11 +95,11 @@ func (c *Cluster) historyCheck(t *testing.T) func(*testing.T) {
 	return check
 }
 
-// upgradeWithLocksHeld acquires locks on the last release. They stay with their sessions, and the history
+// upgradeWithLocksHeld acquires locks on a release. They stay with their sessions, and the history
 // stays whole, through each upgrade and each way back, which are plain restarts.
 // Nodes go first one time, and gateways the other.
-func upgradeWithLocksHeld(t *testing.T) {
-	old, today := buildReleased(t, lastRelease), program("")
+func upgradeWithLocksHeld(t *testing.T, release string) {
+	old, today := buildReleased(t, release), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old})
 	locks := c.holdLocks(t)
 	c.lasting = locks

@@ -8,11 +8,11 @@ import (
 	"ringkv/integration/tier"
 )
 
-// A node asks the others whether they can use it before it is ready. Those of the last release answer well enough.
+// A node asks the others whether they can use it before it is ready. Those of release 0.8 answer well enough.
 func TestEachNodeOfARollingUpgradeBecomesReady(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, lastRelease)})
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeStops)})
 	for _, id := range c.Nodes() {
 		c.replace(t, id, program(""))
 		c.awaitOK(t, "GET", id, "/in-sync", "")

@@ -61,6 +61,7 @@ var requests = []string{
 	"GET /members", "GET /sessions/seen?session=a", "GET /debug/pprof/heap",
 	"GET /du?prefix=listed/ Ringkv-End-Marker: true",
 	"GET /log/listed/a?since=2001-01-01T00:00:00Z&or-founding",
+	"GET /log/listed/a?first-and-last", "POST /stop-now?node=other",
 }
 
 // cluster adds what a cluster of the programs in dir answers, while all is well and while not.

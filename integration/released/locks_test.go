@@ -46,6 +46,7 @@ var gatewayRequests = []string{
 	"GET /folders", "POST /folders?folder=app/&to=consul&hold=1m", "POST /folders?folder=app/&to=nowhere",
 	"POST /folders?folder=app/&to=ringkv&plan&obstacles&no-copy", "PUT /folders/restored nonsense",
 	`POST /import?skip-consul {"key":"app/a","value":"v"}`, "GET /watch/app/?once",
+	`POST /apply/config/?no-other-keys {"keys":[{"key":"config/only","value":"v"}]}`,
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
@@ -122,5 +123,8 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 	for name := range c.addrs {
 		c.askAll(t, name, []string{"GET /metrics"})
 	}
+	c.askAll(t, "kvgateway", []string{"GET /mirrors", "POST /mirrors/mirrored/ nonsense"})
+	c.ringkv(t, work, "mirror -replace -json",
+		"mirror -replace -yes -json -exclude private/ -from "+c.addrs["kvgateway"]+" config/ tree/")
 	c.ringkv(t, work, "promote -json", "promote -json mirrored/")
 }

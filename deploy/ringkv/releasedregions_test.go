@@ -1,0 +1,146 @@
+package main
+
+import (
+	"archive/zip"
+	"encoding/json"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
+)
+
+// Two clusters of release 0.9 ran in withRegionsOf, each with one node. The source had -history-size 1MiB:
+//
+//	jobs/heartbeat gets 80 values of 20 kB, and jobs/config 8 small ones ─► history is thinned
+//	─► app/ is mirrored, and promoted ─► global/ is mirrored into default/, without private/ ─► SIGTERM
+//
+// The archive has expected.json, and for each cluster its keys in Consul and its data directory without the hints and
+// the reserve. Never replace it.
+const regionsOf09 = "testdata/regions-1d4ffb03.zip"
+
+// releasedAnswers is what the released clusters answered before they stopped.
+type releasedAnswers struct {
+	Stopped time.Time
+	History map[string]string // the source's responses to point-in-time reads, by path
+	Dropped []string          // the paths of those reads that failed with value_dropped
+	Mirrors []map[string]any  // the target's checkpoints
+}
+
+// withReleasedRegions starts today's programs on the archive's data, at the fake time at which the release stopped.
+func withReleasedRegions(t *testing.T, body func(t *testing.T, r *regions, want releasedAnswers)) {
+	tier.RealRing(t)
+	archive, err := zip.OpenReader(regionsOf09)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer archive.Close()
+	var want releasedAnswers
+	decodeArchived(t, archive, "expected.json", &want)
+	withRegions(t, func(t *testing.T, r *regions) {
+		both := map[string]region{"source": r.source, "target": r.target}
+		for name, c := range both {
+			c.Stop(t, "g1")
+			c.Stop(t, "n1")
+			c.replaceState(archive, name)
+		}
+		time.Sleep(time.Until(want.Stopped))
+		for _, c := range both {
+			c.Start(t, "n1")
+			c.Start(t, "g1")
+			c.WaitWhole(t)
+		}
+		body(t, r, want)
+	})
+}
+
+// replaceState gives a stopped cluster the data and the keys in Consul that a folder of the archive has.
+func (r region) replaceState(archive fs.FS, folder string) {
+	r.Wipe(r.t, "n1")
+	data, err := fs.Sub(archive, folder+"/n1")
+	if err == nil {
+		err = os.CopyFS(r.NodeData("n1"), data)
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	consul := r.ConsulClient(r.t, inprocess.ConsulAddress).KV()
+	if _, err := consul.DeleteTree("ringkv/", nil); err != nil {
+		r.t.Fatal(err)
+	}
+	var pairs api.KVPairs
+	decodeArchived(r.t, archive, folder+"/consul.json", &pairs)
+	for _, pair := range pairs {
+		if _, err := consul.Put(pair, nil); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+func decodeArchived(t *testing.T, archive fs.FS, name string, into any) {
+	t.Helper()
+	text, err := fs.ReadFile(archive, name)
+	if err == nil {
+		err = json.Unmarshal(text, into)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestThinnedHistoryOfARelease(t *testing.T) {
+	withReleasedRegions(t, func(t *testing.T, r *regions, want releasedAnswers) {
+		if len(want.History) == 0 || len(want.Dropped) == 0 {
+			t.Fatal("the archive lacks kept or dropped values")
+		}
+		for path, value := range want.History {
+			if got := string(r.source.fetch(path)); got != value {
+				t.Errorf("GET %s = %.40q, want %.40q", path, got, value)
+			}
+		}
+		for _, path := range want.Dropped {
+			resp, err := r.source.http.Get("http://" + r.source.addr + path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, err := io.ReadAll(resp.Body)
+			_ = resp.Body.Close() // it has been read
+			if resp.StatusCode != http.StatusGone || !strings.Contains(string(body), "value_dropped") {
+				t.Errorf("GET %s: %s: %.200s (%v), want 410 value_dropped", path, resp.Status, body, err)
+			}
+		}
+	})
+}
+
+func TestMirrorsOfARelease(t *testing.T) {
+	withReleasedRegions(t, func(t *testing.T, r *regions, want releasedAnswers) {
+		var got releasedAnswers
+		err := json.Unmarshal(r.target.fetch("/mirrors"), &got)
+		if err != nil || len(got.Mirrors) != len(want.Mirrors) {
+			t.Fatalf("the checkpoints are %v (%v), want %v", got.Mirrors, err, want.Mirrors)
+		}
+		for i, members := range want.Mirrors {
+			for name, value := range members {
+				if !reflect.DeepEqual(got.Mirrors[i][name], value) {
+					t.Errorf("%q of %s is %v, want %v", name, members["folder"], got.Mirrors[i][name], value)
+				}
+			}
+		}
+
+		// Only a mirror that accepts the checkpoint and its digest may change or delete keys of the copy.
+		r.source.store(inprocess.Keys{"global/a": "3", "global/b": "", "app/a": "late"})
+		r.mirror(0, "up to date", "-once", "-exclude", "private/", "global/", "default/")
+		r.mirror(1, "app/ is promoted", "app/")
+		r.target.expectKeys("", inprocess.Keys{
+			"app/a": "1", "default/a": "3", "default/flags": "1", "default/typed": "\x00\xff",
+		})
+	})
+}
