@@ -321,7 +321,7 @@ var variables = []struct{ name, readBy, help string }{
 	{"GOGC", "kvnode, kvgateway", "Go's garbage collection target. If unset, a gateway uses 400. A node keeps a " +
 		"small heap ballast to collect less often, and lowers the target, down to 10, as its number of keys grows"},
 	{"GOMEMLIMIT", "kvnode, kvgateway", "Go's soft memory limit. If unset, a gateway derives a limit from " +
-		"`-max-inflight` and its live memory. It also bounds a gateway's connections"},
+		"`-max-inflight` and its live memory. It only tunes garbage collection: `-memory` bounds keys and connections"},
 	{"GOMAXPROCS", "kvnode, kvgateway", "threads that run Go code at once. If unset, a gateway with two CPUs uses " +
 		"one thread, and two under heavy load"},
 	{"NOTIFY_SOCKET", "kvnode, kvgateway", "systemd sets it for `Type=notify`, and the node or gateway reports its " +

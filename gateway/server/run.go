@@ -65,9 +65,9 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	}
 	defer p.End(&err)
 	g := &gateway{Program: p, cfg: cfg}
-	g.ClientMemory = memoryTarget(machine.Of(ctx))
+	g.ClientMemory = memoryTarget(machine.Of(ctx).MemoryLimit())
 	if machine.Of(ctx).IsOS() {
-		g.tuneRuntime()
+		g.tuneRuntime(machine.Of(ctx))
 	}
 	if err := g.joinCluster(ctx); err != nil {
 		return err
@@ -89,10 +89,10 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 }
 
 // tuneRuntime starts the loops that adapt GOMAXPROCS and the soft memory limit to the load.
-func (g *gateway) tuneRuntime() {
+func (g *gateway) tuneRuntime(m machine.Machine) {
 	g.Go(adaptThreads)
 	g.Go(func(ctx context.Context) error {
-		return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight), g.ClientMemory)
+		return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight), memoryTarget(m.RuntimeMemoryLimit()))
 	})
 }
 

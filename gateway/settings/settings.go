@@ -98,7 +98,7 @@ func (f *Flags) ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out 
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
 	}
 	repeats, err := given.CheckRepeats()
-	f.Warnings = slices.Concat(f.Warnings, repeats, EnvironmentWarnings(m, fs))
+	f.Warnings = slices.Concat(f.Warnings, repeats, EnvironmentWarnings(m, fs), f.memoryWarnings(m))
 	return err
 }
 
@@ -225,6 +225,7 @@ type Flags struct {
 	Replicas                 int
 	Nodes                    List // static membership; empty if Consul is used
 	MaxValue                 Bytes
+	Memory                   Bytes // overrules the detected memory limit; 0 if it isn't given
 	MaxSkew                  time.Duration
 	Trust                    Trust
 	TrustLoopback            bool
@@ -263,6 +264,10 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 		"maximum `size` of a value. It must be the same on all nodes and gateways. Larger values "+
 			"take more memory. Never lower it below the size of a stored value, which would "+
 			"become unreadable")
+	fs.Var(&f.Memory, "memory",
+		"`size` of the memory that this node or gateway may use, which bounds a node's keys and a gateway's "+
+			"connections. It overrules the detected limit: that of the control group, or else the machine's memory. "+
+			"With more than there really is, the kernel may kill the process before it refuses any load")
 	fs.Var(&f.Trust, "trust",
 		"`clients` that are exempt from authentication: any, none, auto, loopback, or a list with networks such as "+
 			"loopback,10.0.0.0/8. With \"any\", everyone who can reach this node or gateway can read and write all "+
@@ -326,7 +331,7 @@ func (f *Flags) Check() error {
 	if f.Advertise != "" {
 		errs = append(errs, checkDial("advertise", f.Advertise))
 	}
-	return errors.Join(append(errs, CheckListen(f.Addr), checkDial("nodes", f.Nodes...))...)
+	return errors.Join(append(errs, f.checkMemory(), CheckListen(f.Addr), checkDial("nodes", f.Nodes...))...)
 }
 
 // Logger returns the logger that the flags describe, writing to out.

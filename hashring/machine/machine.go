@@ -21,6 +21,8 @@ type Machine struct {
 	Log     io.Writer
 	Kill    func() // ends the program as a crash would
 	Memory  int64  // bytes of memory that a program may use; may be 0 for no limit
+
+	statedMemory int64 // see WithMemoryLimit
 }
 
 // A Network carries the TCP connections of one Machine.

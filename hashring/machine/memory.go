@@ -9,8 +9,31 @@ import (
 	"strings"
 )
 
+// WithMemoryLimit returns m with a limit that the operator has stated. It overrules the detected one, unless it is 0.
+func (m Machine) WithMemoryLimit(bytes int64) Machine {
+	m.statedMemory = bytes
+	return m
+}
+
 // MemoryLimit returns the bytes of memory that a program on m may use, or 0 if that is unknown.
 func (m Machine) MemoryLimit() int64 {
+	if m.statedMemory > 0 {
+		return m.statedMemory
+	}
+	return m.detectMemoryLimit()
+}
+
+// RuntimeMemoryLimit is MemoryLimit for the garbage collector. It is never above the detected limit, which the kernel
+// enforces whatever the operator has stated.
+func (m Machine) RuntimeMemoryLimit() int64 {
+	detected := m.detectMemoryLimit()
+	if detected == 0 || m.statedMemory == 0 {
+		return max(detected, m.statedMemory)
+	}
+	return min(detected, m.statedMemory)
+}
+
+func (m Machine) detectMemoryLimit() int64 {
 	if !m.IsOS() {
 		return m.Memory
 	}
@@ -23,8 +46,10 @@ func readMemoryLimit(root fs.FS) (limit int64) {
 	lower := func(file, format string, unit int64) {
 		var n int64
 		text, _ := fs.ReadFile(root, file) // a missing file is no limit, and neither is "max"
-		if _, err := fmt.Sscanf(string(text), format, &n); err == nil && n > 0 && (limit == 0 || n*unit < limit) {
-			limit = n * unit
+		for line := range strings.Lines(string(text)) {
+			if _, err := fmt.Sscanf(line, format, &n); err == nil && n > 0 && (limit == 0 || n*unit < limit) {
+				limit = n * unit
+			}
 		}
 	}
 	lower("proc/meminfo", "MemTotal: %d", 1<<10)
@@ -40,6 +65,8 @@ func readMemoryLimit(root fs.FS) (limit int64) {
 			mount, files = "sys/fs/cgroup", []string{"memory.max", "memory.high"}
 		case slices.Contains(strings.Split(fields[1], ","), "memory"):
 			mount, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
+		default:
+			continue
 		}
 		// A container may have its own group mounted as the root, and still see the host's path. So each tail of the
 		// path is tried, with its ancestors.
@@ -52,6 +79,8 @@ func readMemoryLimit(root fs.FS) (limit int64) {
 				lower(path.Join(mount, path.Join(names[:depth]...), file), "%d", 1)
 			}
 		}
+		// Version 1 also reports the limits of ancestors that a container can't see. Version 2 hides them.
+		lower(path.Join(mount, path.Join(names...), "memory.stat"), "hierarchical_memory_limit %d", 1)
 	}
 	return limit
 }

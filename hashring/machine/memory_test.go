@@ -26,6 +26,9 @@ func TestReadMemoryLimit(t *testing.T) {
 			map[string]string{"memory/memory.limit_in_bytes": "700\n"}, 700},
 		"version 1, nested in such a container": {"4:cpu,memory:/docker/1f/a\n", map[string]string{
 			"memory/memory.limit_in_bytes": "700\n", "memory/a/memory.limit_in_bytes": "200\n"}, 200},
+		"version 1, with a parent outside the container": {"4:memory:/ecs/task/1f\n", map[string]string{
+			"memory/memory.limit_in_bytes": unlimited,
+			"memory/memory.stat":           "cache 1\nhierarchical_memory_limit 800\nhierarchical_memsw_limit 900\n"}, 800},
 	} {
 		root := fstest.MapFS{
 			"proc/meminfo":     {Data: []byte("MemTotal:        8388608 kB\nMemFree:  1 kB\n")},
@@ -40,5 +43,16 @@ func TestReadMemoryLimit(t *testing.T) {
 	}
 	if got := readMemoryLimit(fstest.MapFS{}); got != 0 {
 		t.Errorf("without Linux's files, the limit is %d, want 0", got)
+	}
+}
+
+func TestStatedMemoryOverrulesTheDetectedLimit(t *testing.T) {
+	for _, c := range []struct{ detected, stated, limit, runtime int64 }{
+		{0, 0, 0, 0}, {400, 0, 400, 400}, {0, 300, 300, 300}, {400, 300, 300, 300}, {400, 500, 500, 400},
+	} {
+		m := Machine{Network: struct{ Network }{}, Memory: c.detected}.WithMemoryLimit(c.stated)
+		if m.MemoryLimit() != c.limit || m.RuntimeMemoryLimit() != c.runtime {
+			t.Errorf("the limit is %d, and %d for the runtime, want %+v", m.MemoryLimit(), m.RuntimeMemoryLimit(), c)
+		}
 	}
 }

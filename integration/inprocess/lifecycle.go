@@ -59,7 +59,7 @@ func (c *Cluster) Start(t testing.TB, name string, extra ...string) {
 }
 
 func isVariable(name string) bool {
-	return strings.HasPrefix(name, "RINGKV_") || strings.HasPrefix(name, "CONSUL_") || name == "GOMEMLIMIT"
+	return strings.HasPrefix(name, "RINGKV_") || strings.HasPrefix(name, "CONSUL_")
 }
 
 // discard ends all programs, and shows their logs if the test has failed.

@@ -17,7 +17,7 @@ import (
 func TestOthersGoOnBesideARunaway(t *testing.T) {
 	t.Parallel()
 	// The memory is that of 533 blocking queries at most, or of 1,045 other connections.
-	o := inprocess.Options{GatewayArgs: []string{load.RunawayCache, "GOMEMLIMIT=24000000"}}
+	o := inprocess.Options{GatewayArgs: []string{load.RunawayCache, "RINGKV_MEMORY=26666670"}}
 	for _, r := range load.Runaways(load.Scale{Busy: 60, Leaked: 1500, Keys: 1200}) {
 		t.Run(r.Name, func(t *testing.T) {
 			t.Parallel()

@@ -16,7 +16,7 @@ import (
 func TestARealGatewayWithstandsRunaways(t *testing.T) {
 	tier.Long(t)
 	const container = 400_000_000
-	c := NewCluster(t, Options{GatewayEnv: []string{load.RunawayCache, fmt.Sprint("GOMEMLIMIT=", container/10*9)}})
+	c := NewCluster(t, Options{GatewayEnv: []string{load.RunawayCache, fmt.Sprint("RINGKV_MEMORY=", container)}})
 	for _, r := range load.Runaways(load.Scale{Busy: 500, Leaked: 17_000, Keys: 10_000}) {
 		t.Run(r.Name, func(t *testing.T) {
 			pid, peakMiB := c.process(t, "g1").PID(), make(chan float64, 1)

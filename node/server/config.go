@@ -20,7 +20,7 @@ import (
 
 // config holds the settings from the flags and their RINGKV_ environment variables.
 type config struct {
-	memory int64 // the node's memory limit at its start, which is no flag; 0 if it is unknown
+	memory int64 // the node's memory limit at its start, stated or detected; 0 if it is unknown
 
 	settings.Flags
 	version         string // the release of this program

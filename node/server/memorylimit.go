@@ -37,12 +37,12 @@ func limitRuntime(limit int64) {
 func (n *node) followMemoryLimit(ctx context.Context) error {
 	current := n.cfg.memory
 	poll.Every(ctx, memoryLimitInterval, nil, func(context.Context) {
+		limitRuntime(machine.Of(ctx).RuntimeMemoryLimit())
 		limit := machine.Of(ctx).MemoryLimit()
 		if limit == current || limit == 0 {
 			return
 		}
 		current = limit
-		limitRuntime(limit)
 		n.storage.limitMemory(keyMemory(limit))
 		n.Log.Info("the memory limit has changed", "bytes", limit, "for_keys", keyMemory(limit))
 	})

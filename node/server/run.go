@@ -90,7 +90,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	if m.IsOS() {
 		n.kill = kill
 		p.Go(limitGarbage) // before the store loads its keys
-		limitRuntime(cfg.memory)
+		limitRuntime(m.RuntimeMemoryLimit())
 	}
 	if err := n.openData(); err != nil {
 		return err

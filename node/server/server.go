@@ -22,5 +22,6 @@ func Start(m machine.Machine, version string, args []string, out io.Writer) (fun
 	}
 	cfg, err := parseConfig(m, args, out)
 	cfg.version, cfg.consulAddress = version, settings.ConsulAddress(m)
+	m = m.WithMemoryLimit(int64(cfg.Memory))
 	return func(ctx context.Context) error { return run(machine.With(ctx, m), cfg, cfg.Logger(m.Stderr())) }, err
 }
