@@ -85,7 +85,7 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 	p.DeclareLimits(nil)
 	p.reverse = httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { rewrite(r, agent) },
-		ModifyResponse: trimSelf,
+		ModifyResponse: trimForRemote,
 		ErrorHandler:   p.handleError,
 		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 )
 
 // This file has what remote clients may ask of Consul: what locks need, and what clients of the KV store read at their
@@ -68,21 +70,64 @@ func isSessionList(r *http.Request) bool {
 // client's token may do there is for Consul to say.
 func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWriter,
 	r *http.Request) error {
-	if _, err := router.ValidClient(r); err != nil {
+	_, err := router.ValidClient(r)
+	var query url.Values
+	if err == nil {
+		query, err = safeQuery(r)
+	}
+	if err != nil {
 		problem := httpapi.ProblemOf(err)
 		// Consul's clients retry on 500, and not on 503.
 		refuse(w, r, min(problem.Outcome.Status, http.StatusInternalServerError), problem.Detail)
 		return problem.Outcome
 	}
-	consul.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), remoteKey{}, true)))
+	admitted := r.Clone(context.WithValue(r.Context(), remoteKey{}, true))
+	admitted.URL.RawQuery = query.Encode()
+	consul.ServeHTTP(w, admitted)
 	return nil
+}
+
+// safeQuery returns the parameters with which a remote request may reach Consul. A list with any other parameter is
+// refused, since it might have other entries without it. In a session call, Consul ignores all others. So they are left
+// out there, and no lock is lost over a parameter that a library adds to each request.
+func safeQuery(r *http.Request) (url.Values, error) {
+	isList := !isSessionCall(r)
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil && isList {
+		return nil, httpapi.BadRequest.WithDetail(fmt.Sprintf("the query can't be parsed: %v. Percent-encode its values", err))
+	}
+	for name, values := range query {
+		if consulapi.IsSafeParameter(name) {
+			continue
+		}
+		isEmptyFilter := name == "filter" && slices.Equal(values, []string{""})
+		if isList && !isEmptyFilter {
+			return nil, httpapi.Forbidden.WithDetail(fmt.Sprintf("a gateway doesn't pass the parameter %.64q of a remote "+
+				"client on to Consul, since it could reveal what ACLs hide: leave it out, or ask a Consul agent", name))
+		}
+		query.Del(name)
+	}
+	return query, nil
+}
+
+// trimForRemote takes out of Consul's response what a remote client must not learn.
+func trimForRemote(resp *http.Response) error {
+	r := resp.Request
+	if !isAdmittedRemote(r) {
+		return nil
+	}
+	consulapi.MaskFiltered(r, resp.Header)
+	// A name in the path works like a filter: the header would say that this hidden node or session exists.
+	if strings.Contains(r.URL.Path, sessionPath+"node/") || strings.Contains(r.URL.Path, sessionPath+"info/") {
+		resp.Header.Del(consulapi.FilteredHeader)
+	}
+	return trimSelf(resp)
 }
 
 // trimSelf cuts the agent's description of itself down for remote clients. consul lock reads the node's name, and
 // Terraform's provider and consul-replicate the datacenter. The rest is the agent's configuration.
 func trimSelf(resp *http.Response) error {
-	if !isAdmittedRemote(resp.Request) || !strings.HasSuffix(resp.Request.URL.Path, selfPath) ||
-		resp.StatusCode != http.StatusOK {
+	if !strings.HasSuffix(resp.Request.URL.Path, selfPath) || resp.StatusCode != http.StatusOK {
 		return nil
 	}
 	var self struct {

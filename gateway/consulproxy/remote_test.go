@@ -101,3 +101,43 @@ func TestSessionCallsAreBounded(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlySafeParametersOfRemoteClientsReachConsul(t *testing.T) {
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, "<"+r.URL.RawQuery+">")
+	}))
+	defer agent.Close()
+	h := through(t, agent.URL)
+	for _, tt := range []struct {
+		line string
+		code int
+		text string
+	}{
+		{"GET /v1/catalog/services?filter=ServiceName==payroll", 403, `"filter"`},
+		{"GET /v1/catalog/services?index=1&%66ilter=a", 403, `"filter"`},
+		{"GET /v1/catalog/services?filter=&filter=a", 403, `"filter"`},
+		{"GET /v1/catalog/services?node-meta=rack:1", 403, `"node-meta"`},
+		{"GET /v1/catalog/services?stale;filter=a", 400, "semicolon"},
+		{"GET /v1/catalog/datacenters?new", 403, `"new"`},
+		{"GET /v1/status/peers?new", 403, `"new"`},
+		{"GET /v1/session/list?filter=a", 403, `"filter"`},
+		{"GET /v1/session/node/a?filter=a", 403, `"filter"`},
+
+		{"GET /v1/catalog/services?dc=a&index=7&stale=&wait=60000ms", 200, "<dc=a&index=7&stale=&wait=60000ms>"},
+		{"GET /v1/catalog/services?wait=2s&token=a%2Bb", 200, "<token=a%2Bb&wait=2s>"},
+		{"GET /v1/catalog/services?filter=&cached", 200, "<cached=>"},
+		{"GET /v1/session/list?consistent&pretty", 200, "<consistent=&pretty=>"},
+		{"PUT /v1/session/create?dc=a&ns=b&partition=c", 200, "<dc=a&ns=b&partition=c>"},
+		{"PUT /v1/session/renew/a?dc=a&relay-factor=1&filter=a&b;c", 200, "<dc=a>"},
+		{"GET /v1/session/info/a?index=1&_=123", 200, "<index=1>"},
+	} {
+		w := sendRemote(h, tt.line, "")
+		if w.Code != tt.code || !strings.Contains(w.Body.String(), tt.text) {
+			t.Errorf("%s = %d %q, want %d %q", tt.line, w.Code, w.Body, tt.code, tt.text)
+		}
+		_, query, _ := strings.Cut(tt.line, "?")
+		if w := send(h, tt.line, ""); w.Body.String() != "<"+query+">" {
+			t.Errorf("%s of a local client = %d %q, want it to be forwarded as it is", tt.line, w.Code, w.Body)
+		}
+	}
+}

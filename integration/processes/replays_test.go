@@ -359,10 +359,12 @@ func TestRemoteClientsSeeWhatConsulShowsTheirToken(t *testing.T) {
 		} {
 			got := gateway.send(t, "GET "+path+tt.query, "", tt.header)
 			want := kvServer{c.Consul.Addr, tt.as}.send(t, "GET "+path, "")
-			const filtered = "X-Consul-Results-Filtered-By-Acls"
+			if tt.as == anonymous { // Consul sends this header only because the test has to name the token
+				want.header.Del(filteredHeader)
+			}
 			isTrimmed := path == "/v1/agent/self" && want.status == http.StatusOK && len(got.body) < 100
 			sameBody := got.body == want.body || isTrimmed
-			if got.status != want.status || !sameBody || got.header.Get(filtered) != want.header.Get(filtered) {
+			if got.status != want.status || !sameBody || got.header.Get(filteredHeader) != want.header.Get(filteredHeader) {
 				t.Errorf("%s%s with %q = %.300v, want %.300v", path, tt.query, tt.header, got, want)
 			}
 		}

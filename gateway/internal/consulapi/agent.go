@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -80,7 +79,11 @@ func (a Agent) Send(ctx context.Context, method string, to url.URL, query url.Va
 	*http.Response, error,
 ) {
 	sent := url.Values{}
-	maps.Copy(sent, query)
+	for name, values := range query {
+		if IsSafeParameter(name) { // Consul ignores all others for keys and transactions
+			sent[name] = values
+		}
+	}
 	sent.Del("token")
 	sent.Set("via", "ringkv")
 	target := url.URL{Path: to.Path, RawPath: to.RawPath, RawQuery: sent.Encode()}

@@ -137,6 +137,10 @@ func (m *Migration) forward(ctx context.Context, w http.ResponseWriter, r *http.
 		return err
 	}
 	defer resp.Body.Close()
+	consulapi.MaskFiltered(r, resp.Header)
+	if to == consulapi.TxnURL {
+		consulapi.MaskFilteredTxn(r, resp)
+	}
 	start, err := io.ReadAll(io.LimitReader(resp.Body, readAhead))
 	if err != nil {
 		p := *httpapi.ProblemOf(consulapi.Unreadable(err))

@@ -80,6 +80,7 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 			if ours.IsFiltered() || theirs.IsFiltered() {
 				h.Set(consulapi.FilteredHeader, "true")
 			}
+			consulapi.MaskFiltered(l.r, h)
 			if unordered := ours.Header.Get(consulkv.UnorderedHeader); unordered != "" {
 				h.Set(consulkv.UnorderedHeader, unordered)
 			}

@@ -158,7 +158,10 @@ func TestMergedListWaitsOnBothStores(t *testing.T) {
 		a.want(list+index, http.StatusInternalServerError, "too many connections")
 
 		w.consul.filters = true
-		if a.ok(list+"0").Header().Get(consulapi.FilteredHeader) != "true" {
+		if a.ok(list+"0").Header().Get(consulapi.FilteredHeader) != "" {
+			t.Error("a client without a token learns that Consul has hidden keys")
+		}
+		if a.ok(list+"0&token=app").Header().Get(consulapi.FilteredHeader) != "true" {
 			t.Error("the list doesn't say that Consul has hidden keys")
 		}
 	})
