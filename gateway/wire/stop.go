@@ -15,6 +15,8 @@ type Stop struct {
 type Growth struct {
 	Memory placement.Room // what the keys take of their memory; zero if the node knows no limit
 	Stops  []Stop         // some of the stopped folders
+	// Deleted is the part of Memory.Used that deleted keys take. It needs capability.BulkWrites.
+	Deleted int64
 }
 
 const maxStops = 128 // bounds Growth.Stops

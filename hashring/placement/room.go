@@ -12,6 +12,13 @@ type Room struct {
 	Free int64 // bytes that the node can still take; 0 if its disk is full
 }
 
+// KeyMemory returns how much of a node's memory for keys these keys take, whose names have nameBytes together. A TTL
+// adds ExpiryMemory. The store's README has the measurement.
+func KeyMemory(keys, nameBytes int64) int64 { return 120*keys + nameBytes*3/2 }
+
+// ExpiryMemory returns what keys take besides KeyMemory if they have a TTL.
+func ExpiryMemory(keys, nameBytes int64) int64 { return 64*keys + nameBytes }
+
 // A Shortfall says that the slots which a node would take over don't fit on its disk.
 type Shortfall struct {
 	ID    string
