@@ -86,16 +86,14 @@ func (c testCluster) memoryOf(id string) (m nodeMemory) {
 	return m
 }
 
-// removeAsAdvised runs the rm -r of the status, and waits until the folder takes keys again.
-func (c testCluster) removeAsAdvised(want string, within time.Duration, flags ...string) {
+// removeStopped deletes a folder that the status names as stopped, and waits until it takes keys again.
+func (c testCluster) removeStopped(want string, within time.Duration, flags ...string) {
 	c.t.Helper()
 	time.Sleep(2 * time.Second) // the gateway reuses a status for a second
-	_, status, _ := c.ringkv("status")
-	step := regexp.MustCompile(`ringkv rm -r '([^']+)'`).FindStringSubmatch(status)
-	if step == nil || step[1] != want {
-		c.t.Fatalf("the status doesn't say to delete %s:\n%s", want, status)
+	if _, status, _ := c.ringkv("status"); !strings.Contains(status, fmt.Sprintf("the folder %q takes no new keys", want)) {
+		c.t.Fatalf("the status doesn't name %s:\n%s", want, status)
 	}
-	c.expect(0, "", append(append([]string{"rm", "-r", "-yes", "-q"}, flags...), step[1])...)
+	c.expect(0, "", append(append([]string{"rm", "-r", "-yes", "-q"}, flags...), want)...)
 	for removed := time.Now(); c.tryPut(want+"again").Status != 200; {
 		if time.Since(removed) > within {
 			c.t.Fatalf("%v after rm -r, PUT = %v", within, c.tryPut(want+"again"))
@@ -149,7 +147,7 @@ func TestAFolderThatGrowsIsStopped(t *testing.T) {
 					t.Errorf("n3 hasn't taken the repair: %v", r)
 				}
 				c.runAway(inFolder("app/jobs/more"))
-				c.removeAsAdvised("app/jobs/", 5*time.Minute, "-include-locked")
+				c.removeStopped("app/jobs/", 5*time.Minute, "-include-locked")
 			})
 		})
 	}
@@ -269,18 +267,30 @@ func TestOtherWaysToGrowAreStopped(t *testing.T) {
 func TestASmallNodeThatWasDownTakesNoMoreThanFits(t *testing.T) {
 	tier.Long(t)
 	withCluster(t, withMemory(largeMemory, largeMemory, smallMemory), func(t *testing.T, c testCluster) {
+		c.Store(t, "g1", inprocess.NumberedKeys("other/", 50, "old"))
 		c.Kill(t, "n3")
 		for i := range 1100 {
 			c.expectTaken(longName("jobs/", i))
+			if i%3 == 0 { // n3 has no memory for tombstones either
+				c.Client.Do(t.Context(), "DELETE", c.addr, "/kv/"+longName("jobs/", i), nil)
+			}
 		}
+		others := inprocess.NumberedKeys("other/", 50, "new")
+		c.Store(t, "g1", others)
 		c.Start(t, "n3")
 		time.Sleep(2 * time.Minute)
-		if m := c.memoryOf("n3"); m.Free == 0 || m.Keys < 400 {
+		if m := c.memoryOf("n3"); m.Free == 0 || m.Keys+m.Tombstones < 400 {
 			t.Fatalf("n3 has %+v, want most of its memory used, and some free", m)
 		}
+		for key, want := range others {
+			if r := c.Client.Local(t.Context(), c.Address(t, "n3"), key); r.Value != want {
+				t.Errorf("n3 has %s = %v, want %q", key, r, want)
+			}
+		}
+		c.expectOutOfSync("n3", "no memory for the keys that it has missed")
 		c.expectTaken("other/a")
 		const usualCollection = 20 * time.Minute // the tombstones that n3 lacks take the memory that it frees early
-		c.removeAsAdvised("jobs/", usualCollection)
+		c.removeStopped("jobs/", usualCollection)
 		time.Sleep(usualCollection)
 		c.expect(0, "All keys have three copies", "status")
 		if m := c.memoryOf("n3"); m.Keys != c.memoryOf("n1").Keys {

@@ -125,7 +125,7 @@ Rebalancing because d joined: 75 % done, about 51 seconds left.
 
 To do:
   b has only 9.0 GiB of its disk free:
-    delete keys, add a node, or enlarge the disk.
+    enlarge the disk, add a node, or delete keys.
   a has yet to repair one damaged record:
     give the other nodes a minute, and keep their disks.
     Then see "Damaged records" in the manual.

@@ -42,22 +42,50 @@ func (f *Facts) memoryAdvice(ids ...string) string {
 	return "raise the nodes' memory limit, or " + f.addNodeFor(ids...)
 }
 
+// shortMemoryAdvice is memoryAdvice for nodes that are short of memory now, of which deleted keys may hold a part.
+func (f *Facts) shortMemoryAdvice(ids ...string) string {
+	moreRoom := f.memoryAdvice(ids...)
+	if !slices.ContainsFunc(ids, f.hasManyDeletedKeys) {
+		return moreRoom
+	}
+	return f.deletedKeysAdvice("memory", moreRoom)
+}
+
+// hasManyDeletedKeys reports whether tombstones take a noticeable part of a node's memory for keys.
+func (f *Facts) hasManyDeletedKeys(id string) bool {
+	const noticeableShare = 32
+	growth, report := f.Copies.Conditions[id].Growth, f.Reports[id]
+	return growth.Deleted > growth.Memory.Used/noticeableShare || report != nil && report.Tombstones > report.Keys
+}
+
+// deletedKeysAdvice says when deleted keys give their room back. They are collected only while all replicas answer.
+func (f *Facts) deletedKeysAdvice(room, moreRoom string) string {
+	var down []string
+	for _, n := range f.View.Document().Nodes {
+		if !f.Copies.Answered[n.ID] {
+			down = append(down, n.ID)
+		}
+	}
+	if len(down) == 0 {
+		return fmt.Sprintf("%s. Deleted keys give their %s back within some minutes, which may be enough", moreRoom, room)
+	}
+	verb := "is"
+	if len(down) > 1 {
+		verb = "are"
+	}
+	return fmt.Sprintf("deleted keys keep their %s until %s %s back or removed. Until then, %s", room, names(down), verb, moreRoom)
+}
+
 // adviseOnGrowth warns of the nodes that are about to stop folders, or have stopped all.
 func (f *Facts) adviseOnGrowth(s *Status) {
-	const (
-		trouble = "the keys of %s take %d %% of their %s, and folders that grow are stopped from 80 %% on"
-		orClean = ", or delete keys: ringkv du shows the largest folders"
-	)
+	const trouble = "the keys of %s take %d %% of their %s, and folders that grow are stopped from 80 %% on"
 	memories := f.memories()
 	for _, n := range s.Nodes {
 		c := f.Copies.Conditions[n.ID]
 		if c == nil || c.Growth == nil {
 			continue
 		}
-		do := f.memoryAdvice(n.ID) + orClean
-		if n.Report != nil && n.Tombstones > n.Keys {
-			do = "wait until deleted keys give their memory back, which takes some minutes. Otherwise " + f.memoryAdvice(n.ID)
-		}
+		do := f.shortMemoryAdvice(n.ID)
 		switch memory, known := memories[n.ID]; {
 		case known && memory.Free <= 0:
 			s.add(do, "no folder takes new keys, since the keys of %s fill their memory", n.ID)
@@ -91,7 +119,7 @@ func (f *Facts) StoppedFolders() (folders []StoppedFolder) {
 		const cause = "its growth would fill the %s of %s"
 		switch {
 		case !stop.Disk:
-			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "memory", names(ids)), f.memoryAdvice(ids...)})
+			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "memory", names(ids)), f.shortMemoryAdvice(ids...)})
 		case len(ids)+len(f.Copies.FullDisks) > spare:
 			folders = append(folders, StoppedFolder{stop.Folder, fmt.Sprintf(cause, "disk", names(ids)),
 				"enlarge the disks, or " + f.addNodeFor(ids...)})

@@ -81,11 +81,11 @@ func (f *Facts) roomAdvice(id, owner string) string {
 		return othersRoom
 	}
 	if doc := f.View.Document(); len(doc.Nodes) < doc.Replicas { // a new node would get all keys, too
-		return "delete keys, or enlarge the disk"
+		return "enlarge the disk, or delete keys"
 	}
-	moreRoom := "delete keys, " + f.addNodeFor(owner) + ", or enlarge the disk"
+	moreRoom := "enlarge the disk, " + f.addNodeFor(owner) + ", or delete keys"
 	if r := f.Reports[id]; r != nil && r.Tombstones > r.Keys {
-		return "wait until deleted keys give their room back, which takes some minutes. Otherwise " + moreRoom
+		return f.deletedKeysAdvice("room", "enlarge the disk, or "+f.addNodeFor(owner))
 	}
 	return moreRoom
 }

@@ -148,8 +148,8 @@ func (o *call) explainFailure(detail string, replicas []placement.Replica) *Erro
 	case !explained && count[nodeOutOfConnections] > 0:
 		detail = "nodes have no room for this gateway's connection: see ringkv status; " + detail
 	case (o.overloaded || !explained) && o.c.fullDisks.holdUp(replicas, o.c.quorum(len(replicas)), o.began):
-		err, detail = ErrQuorumUnavailable, "full disks hold up requests, so delete keys, add a node, or free some "+
-			"space; "+detail
+		err, detail = ErrQuorumUnavailable, "full disks hold up requests, so free some space, add a node, or delete "+
+			"keys; "+detail
 	case o.overloaded, !explained && (len(slow) > 0 || o.timedOut):
 		detail = "the gateway or the nodes are overloaded, so send less at a time; " + detail
 	case !explained && o.contended:

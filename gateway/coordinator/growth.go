@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
@@ -17,77 +15,15 @@ import (
 // This file refuses new keys in a folder that grows without end, before anything is sent.
 //
 //	a node's answer names a stopped folder ──► the coordinator remembers the folder and the node
-//	a later write in that folder           ──► asks that node again ──► reads the key ──► refuses it if it is new
+//	a later write in that folder           ──► asks the replicas    ──► reads the key ──► refuses it if it is new
 //
 // Nodes store what they get, so the writes in flight succeed, and no refusal has an unknown outcome. One replica that
 // lacks memory is reason enough, since repair would bring it all that the others take. Disks stop a folder only if too
-// few replicas have room for a write.
+// few replicas have room for a write. The writes of a bulk job are refused only when all the room is used.
 
 // ErrFolderStopped means that a write would create a key in a folder that has grown by as much as the nodes' memory or
 // disks allow. Nothing was changed.
 var ErrFolderStopped = errors.New("folder_stopped")
-
-const (
-	maxKnownStops = 1024 // bounds stoppedFolders; beyond it, all writes ask the node
-	// stopTTL is how long a stop lasts that its node doesn't confirm, as while that node restarts.
-	stopTTL = 10 * time.Minute
-)
-
-type nodeFolder struct{ node, folder string }
-
-// A knownStop is what a node has last said about a folder.
-type knownStop struct {
-	wire.Stop
-	node string
-	at   time.Time
-}
-
-// stoppedFolders has the stops that nodes have reported. It is safe for concurrent use.
-type stoppedFolders struct {
-	any atomic.Bool // known isn't empty
-
-	mu    sync.RWMutex // guards known
-	known map[nodeFolder]knownStop
-}
-
-func (s *stoppedFolders) note(node string, stop wire.Stop) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.known == nil {
-		s.known = map[nodeFolder]knownStop{}
-	}
-	if _, has := s.known[nodeFolder{node, stop.Folder}]; !has && len(s.known) >= maxKnownStops {
-		stop = wire.Stop{Disk: stop.Disk}
-	}
-	s.known[nodeFolder{node, stop.Folder}] = knownStop{stop, node, time.Now()}
-	s.any.Store(true)
-}
-
-func (s *stoppedFolders) forget(stop knownStop) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.known, nodeFolder{stop.node, stop.Folder})
-	s.any.Store(len(s.known) > 0)
-}
-
-// find returns a stop of the node that may apply to key: that of the innermost folder, or else one without a folder.
-func (s *stoppedFolders) find(node, key string) (knownStop, bool) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for {
-		folder := key[:strings.LastIndexByte(key, '/')+1]
-		if stop, has := s.known[nodeFolder{node, folder}]; has || folder == "" {
-			return stop, has
-		}
-		key = folder[:len(folder)-1]
-	}
-}
-
-// surelyCovers reports whether the stop applies to a key for which find has returned it. Only the node knows which
-// top-level folders are new.
-func (s knownStop) surelyCovers(key string) bool {
-	return s.Folder != "" || s.All || !strings.Contains(key, "/")
-}
 
 // knownStops returns the stops of the key's replicas that may apply to it. It returns none if they wouldn't refuse a new
 // key, so that no write waits for a single node with a small disk.
@@ -95,8 +31,12 @@ func (o *register) knownStops() (stops []knownStop) {
 	if !o.c.stops.any.Load() || record.Reserved(o.key) {
 		return nil
 	}
+	key := o.key
+	if bulk.Is(o.ctx) { // the stop of a folder would hide that of all folders
+		key = ""
+	}
 	for _, replica := range o.replicas {
-		if stop, has := o.c.stops.find(replica.ID, o.key); has {
+		if stop, has := o.c.stops.find(replica.ID, key); has {
 			stops = append(stops, stop)
 		}
 	}
@@ -106,30 +46,53 @@ func (o *register) knownStops() (stops []knownStop) {
 	return stops
 }
 
-// askAboutStops returns the answers of the nodes that have reported these stops, by node. It doesn't wait long.
-func (o *register) askAboutStops(stops []knownStop) map[string]wire.Response {
+// stopAnswers are the replicas' answers about a key in a stopped folder.
+type stopAnswers struct {
+	stops  map[string]*wire.Stop // by node, for each that has answered; nil if it has no stop for the key
+	late   []string              // nodes whose answer is still to come
+	exists bool                  // a replica has a value of the key
+	spared []string              // stopped folders of which a replica spares the key
+}
+
+// lift reports whether the answers show that a stop doesn't apply to the key. One replica's word is enough, since each
+// holds only a part of the folder, and may take an old subfolder for a new one.
+func (a *stopAnswers) lift(stop wire.Stop) bool {
+	return a.exists || !stop.All && slices.Contains(a.spared, stop.Folder)
+}
+
+// askAboutStops asks the key's replicas, until each of these stops is lifted or its node has answered. So a write that
+// no stop refuses waits only for the nearest replica. No write waits long.
+func (o *register) askAboutStops(stops []knownStop) *stopAnswers {
 	req := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true}
 	r := o.newRound(req, nil, nil)
 	defer r.end()
 	r.skipSlowReplicas, r.slowReplicaWait = true, o.c.timing.maxHedgeGrace
+	a := &stopAnswers{stops: map[string]*wire.Stop{}}
 	for _, replica := range o.replicas {
-		hasStop := slices.ContainsFunc(stops, func(s knownStop) bool { return s.node == replica.ID })
-		if hasStop && o.isResponsive(replica) {
+		if o.isResponsive(replica) {
+			a.late = append(a.late, replica.ID)
 			r.send(replica, req)
 		}
 	}
-	answers := map[string]wire.Response{}
-	for r.pending > 0 {
+	isOpen := func(s knownStop) bool { return slices.Contains(a.late, s.node) && !a.lift(s.Stop) }
+	for slices.ContainsFunc(stops, isOpen) {
 		reply, res := r.nextReply()
 		if res != answered {
 			break
 		}
 		r.failed = nil // a hedge shall not ask again
-		if reply.Response.Status == wire.OK {
-			answers[reply.Node] = reply.Response
+		a.late = slices.DeleteFunc(a.late, func(node string) bool { return node == reply.Node })
+		if reply.Response.Status != wire.OK {
+			continue
+		}
+		stop := reply.Response.Stop
+		a.stops[reply.Node] = stop
+		a.exists = a.exists || reply.Response.Record.Exists()
+		if stop != nil && stop.Spared {
+			a.spared = append(a.spared, stop.Folder)
 		}
 	}
-	return answers
+	return a
 }
 
 func (o *register) isResponsive(r placement.Replica) bool {
@@ -137,29 +100,45 @@ func (o *register) isResponsive(r placement.Replica) bool {
 }
 
 // currentStops asks the replicas that are known to have stopped the key's folder whether they still do, so that new
-// keys resume as soon as there is room. It returns no stops if one of them has a value of the key.
+// keys resume as soon as there is room. It returns the stops that would refuse the key if it is new.
 func (o *register) currentStops() (stops []knownStop) {
 	known := o.knownStops()
 	if len(known) == 0 {
 		return nil
 	}
-	answers, exists := o.askAboutStops(known), false
+	a := o.askAboutStops(known)
 	for _, last := range known {
-		answer, answered := answers[last.node]
-		exists = exists || answer.Record.Exists()
-		switch {
-		case answer.Stop != nil:
-			stops = append(stops, knownStop{Stop: *answer.Stop, node: last.node})
-		case time.Since(last.at) > stopTTL, answered && last.surelyCovers(o.key):
-			o.c.stops.forget(last)
-		case last.surelyCovers(o.key):
-			stops = append(stops, last)
+		if last.isOfTopLevel() && a.lift(last.Stop) {
+			o.c.stops.noteOldFolder(o.key)
+		}
+		if stop := o.updateStop(last, a); stop != nil && !a.lift(*stop) {
+			stops = append(stops, knownStop{Stop: *stop, node: last.node})
 		}
 	}
-	if exists {
-		return nil
-	}
 	return stops
+}
+
+// updateStop forgets a known stop if it has ended. It returns the stop that its node has for the key, or is taken to have.
+func (o *register) updateStop(last knownStop, a *stopAnswers) *wire.Stop {
+	current, hasAnswered := a.stops[last.node]
+	isLate := slices.Contains(a.late, last.node)
+	switch {
+	case hasAnswered:
+		if current == nil || len(current.Folder) < len(last.Folder) {
+			o.c.stops.forget(last)
+		}
+		return current
+	case time.Since(last.at) > stopTTL:
+		o.c.stops.forget(last)
+	case isLate && a.lift(last.Stop): // nobody waits for the answer, but it confirms a stop that lasts
+		o.c.stops.noteAsked(last)
+		if !last.askedAt.IsZero() && time.Since(last.askedAt) > o.c.timing.timeout {
+			o.c.stops.forget(last)
+		}
+	case last.cannotSpare(o.key), isLate && !last.isOfTopLevel():
+		return &last.Stop
+	}
+	return nil
 }
 
 // checkStops returns an *Error if the stops forbid replacing held with next.
@@ -168,10 +147,12 @@ func (o *register) checkStops(stops []knownStop, held record.Record, next *recor
 		return nil
 	}
 	isLock := next.Holder() != "" || record.IsSemaphoreKey(o.key)
+	isBulk := bulk.Is(o.ctx)
+	applies := func(s knownStop) bool { return (s.Locks || !isLock) && (s.All || !isBulk) }
 	var ofDisk *knownStop
 	withRoom := 0
 	for _, replica := range o.replicas {
-		i := slices.IndexFunc(stops, func(s knownStop) bool { return s.node == replica.ID && (s.Locks || !isLock) })
+		i := slices.IndexFunc(stops, func(s knownStop) bool { return s.node == replica.ID && applies(s) })
 		switch {
 		case i >= 0 && !stops[i].Disk:
 			return stops[i].refusal()
@@ -202,7 +183,7 @@ func (s knownStop) refusal() error {
 		cause = fmt.Sprintf("the folder %.100q takes no new keys, since its growth would fill", s.Folder)
 	}
 	return &Error{Err: ErrFolderStopped, NoEffect: true, Detail: fmt.Sprintf(
-		"%s the %s of %s. Existing keys can be written. Delete keys, or add room: see ringkv status", cause, room, s.node)}
+		"%s the %s of %s. Existing keys can be written. To add room, see ringkv status", cause, room, s.node)}
 }
 
 // readForStops reads the key without changing the operation's role.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -102,6 +103,7 @@ func (p *proposal) collectPromises(need int, replicas, reserve []placement.Repli
 	// The request's field Transaction makes reads wait longer for the intent. A lock acquisition sets that field too,
 	// because it needs the time to look up its session in Consul.
 	req := &wire.Request{Op: wire.OpPrepare, ReplicaSet: p.set, Key: p.key, Ballot: p.ballot, Base: base,
+		Bulk:   bulk.Is(p.ctx),
 		Intent: p.intent != nil, Locking: p.locks(), Transaction: p.inTxn || p.locks()}
 	p.preparedAt, f.accepted = time.Now(), make([]string, 0, need)
 	r := p.newRound(req, nil, reserve)

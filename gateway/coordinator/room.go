@@ -137,7 +137,7 @@ func (o *register) checkDiskSpace() error {
 	if !o.lacksDiskSpace() {
 		return nil
 	}
-	return o.newError("no room for new values: delete keys, add a node, or free some space on the disks")
+	return o.newError("no room for new values: free some space on the disks, add a node, or delete keys")
 }
 
 // refuseIfFull refuses a change that adds a value while too many disks are full. It finds out what the change does

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -227,7 +228,7 @@ func (a *attempt) send() result {
 		}
 		return gaveUp
 	}
-	req := &wire.Request{Op: a.op, ReplicaSet: o.set, Key: o.key, Record: a.rec, Base: a.base,
+	req := &wire.Request{Op: a.op, ReplicaSet: o.set, Key: o.key, Record: a.rec, Base: a.base, Bulk: bulk.Is(o.ctx),
 		Parent: a.parent, AskedFirst: a.askedFirst}
 	r := o.newRound(req, nil, reserve)
 	for _, replica := range replicas {

@@ -168,11 +168,12 @@ func TestResponseRoundTrip(t *testing.T) {
 				Behind: r.Perm(1 + r.IntN(9)), Unreachable: []string{"a"}, Known: []string{"a/1", "b/1"}}
 		}
 		if r.IntN(2) == 0 {
-			want.Stop = &Stop{Folder: "a/", All: r.IntN(2) == 0, Disk: r.IntN(2) == 0, Locks: r.IntN(2) == 0}
+			want.Stop = &Stop{Folder: "a/", All: r.IntN(2) == 0, Disk: r.IntN(2) == 0, Locks: r.IntN(2) == 0,
+				Spared: r.IntN(2) == 0}
 		}
 		if want.Stop != nil && want.Report != nil && want.Report.Condition != nil {
 			want.Report.Condition.Growth = &Growth{Memory: placement.Room{Used: r.Int64(), Free: -r.Int64()},
-				Stops: []Stop{*want.Stop}}
+				Stops: []Stop{*want.Stop}, Deleted: r.Int64N(3)}
 		}
 		if want.Report != nil && r.IntN(2) == 0 {
 			traced := &lineage.Report{Complete: r.IntN(2) == 0, Floor: randomVersion(r)}

@@ -116,6 +116,9 @@ type Request struct {
 	// Transaction, with Intent, says that the ballot is of a transaction that writes several keys, or of an
 	// acquisition. Reads wait longer for it: see Response.InTransaction.
 	Transaction bool
+	// Bulk says that a write or prepare belongs to a job that has an end, such as a restore, and is no growth of its
+	// folder. Nodes without capability.BulkWrites don't get it.
+	Bulk bool
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it
 	// would have a value above record.LargeValue, the node says Large instead.

@@ -122,6 +122,11 @@ func (o *ListOptions) needsVersion7() bool { return o.Proofs || o.OneKey || o.Si
 // inVersion returns req without the optional fields that this version of the protocol lacks. Intents
 // and locks are not optional: they are sent as they are, and an older node refuses them.
 func (req *Request) inVersion(version int) *Request {
+	if version < capability.BulkWrites && req.Bulk {
+		old := *req
+		old.Bulk = false
+		req = &old
+	}
 	if version < capability.LastReplica && req.List.needsVersion7() {
 		old := *req
 		old.List.Proofs, old.List.OneKey, old.List.Sizes = false, false, false
@@ -159,7 +164,7 @@ func (c *codec) request(req *Request) {
 		return
 	}
 	digest, extended := req.Digest != 0, req.needsVersion4()
-	c.flags(&req.HeadOnly, &digest, &req.AskedFirst, &req.Prefix, &req.Even, &req.Odd, &extended)
+	c.flags(&req.HeadOnly, &digest, &req.AskedFirst, &req.Prefix, &req.Even, &req.Odd, &extended, &req.Bulk)
 	c.replicaSet(&req.ReplicaSet)
 	c.string(&req.Key)
 	if req.Op.ofSlot() {

@@ -29,13 +29,19 @@ func (resp *Response) check(maxValue int) error {
 
 // inVersion leaves out the members that an older caller doesn't know, and that are sent without being asked for.
 func (resp *Response) inVersion(version int) {
-	if version >= capability.StoppedFolders {
+	if version >= capability.BulkWrites {
 		return
 	}
-	resp.Stop = nil
-	if p := resp.Report; p != nil && p.Condition != nil {
+	knowsStops := version >= capability.StoppedFolders
+	if resp.Stop != nil && (resp.Stop.Spared || !knowsStops) {
+		resp.Stop = nil
+	}
+	if p := resp.Report; p != nil && p.Condition != nil && p.Condition.Growth != nil {
 		old, condition := *p, *p.Condition
 		condition.Growth, old.Condition = nil, &condition
+		if knowsStops {
+			condition.Growth = &Growth{Memory: p.Condition.Growth.Memory, Stops: p.Condition.Growth.Stops}
+		}
 		resp.Report = &old
 	}
 	if version >= capability.DiskCondition {
@@ -187,7 +193,8 @@ func (c *codec) report(p *SlotReport) {
 	// Version 3 has none of these.
 	extended := cursor || p.DiskFull || ceiling || traced || sums || condition || proofs || moved
 	growth := condition && p.Condition.Growth != nil
-	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth)
+	deleted := growth && p.Condition.Growth.Deleted != 0
+	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth, &deleted)
 	if extended {
 		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition, &proofs, &moved)
 	}
@@ -203,10 +210,13 @@ func (c *codec) report(p *SlotReport) {
 	if condition {
 		c.condition(optional(c, &p.Condition))
 	}
-	if growth && !condition {
+	if growth && !condition || deleted && !growth {
 		c.fail(errMalformed)
 	} else if growth {
 		c.growth(optional(c, &p.Condition.Growth))
+		if deleted {
+			c.int64(&p.Condition.Growth.Deleted)
+		}
 	}
 	if cursor {
 		c.cursor(&p.Cursor)

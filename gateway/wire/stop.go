@@ -9,6 +9,9 @@ type Stop struct {
 	All    bool   // the room is used up, so all folders are stopped; Folder is empty
 	Disk   bool   // the folder lacks room on the disk, and not in memory
 	Locks  bool   // the folder has also used up its allowance for new keys that are locks
+	// Spared says that the key in question may be created all the same: its subfolder has hardly grown, or its top-level
+	// folder isn't new. A caller without capability.BulkWrites gets no such Stop.
+	Spared bool
 }
 
 // Growth is the part of a Condition that needs capability.StoppedFolders.
@@ -22,7 +25,7 @@ type Growth struct {
 const maxStops = 128 // bounds Growth.Stops
 
 func (c *codec) stop(s *Stop) {
-	c.flags(&s.All, &s.Disk, &s.Locks)
+	c.flags(&s.All, &s.Disk, &s.Locks, &s.Spared)
 	c.string(&s.Folder)
 }
 

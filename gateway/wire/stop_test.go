@@ -21,3 +21,18 @@ func TestOlderCallersGetNoStops(t *testing.T) {
 		}
 	}
 }
+
+func TestVersion8GetsNothingOfBulkWrites(t *testing.T) {
+	report := func(deleted int64) *SlotReport {
+		return &SlotReport{Condition: &Condition{Growth: &Growth{Stops: []Stop{{Folder: "a/"}}, Deleted: deleted}}}
+	}
+	resp := Response{Status: OK, Stop: &Stop{Folder: "a/", Spared: true}, Report: report(7)}
+	resp.inVersion(capability.StoppedFolders)
+	if !bytes.Equal(responseFrame(nil, 1, &resp), responseFrame(nil, 1, &Response{Status: OK, Report: report(0)})) {
+		t.Errorf("the response is %+v with %+v", resp, resp.Report.Condition.Growth)
+	}
+	req := &Request{Op: OpWrite, Bulk: true}
+	if req.inVersion(capability.StoppedFolders).Bulk || !req.inVersion(capability.BulkWrites).Bulk {
+		t.Error("want Bulk only from version 9 on")
+	}
+}

@@ -104,6 +104,13 @@ const (
 	FarPauses = 8
 )
 
+// Introduced by release 0.10.
+const (
+	// BulkWrites are the writes of a job that has an end, which nodes don't count as growth: see wire.Request.Bulk. With
+	// them came wire.Stop.Spared and wire.Growth.Deleted. Detected by the wire version.
+	BulkWrites = 9
+)
+
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as
 // 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
 func Lacks(version string, capability int) bool {

@@ -23,7 +23,10 @@ import (
 	"ringkv/integration/tier"
 )
 
-var nodeMemory = flag.Int64("node-memory", 200e6, "the memory limit of the small nodes in TestKeysWithoutEndKillNoNode")
+var (
+	nodeMemory = flag.Int64("node-memory", 128<<20, "the memory limit of the small nodes that clients fill with keys")
+	nameLength = flag.Int("name-length", 1000, "the length of the names in TestNoWayToGrowKillsANode")
+)
 
 // limitedGroup makes a memory control group of version 1 below the test's own, and returns its directory.
 func limitedGroup(t *testing.T, limit int64) string {
@@ -118,10 +121,9 @@ func (c *Cluster) runAway(t *testing.T, run, clients int, value string) {
 	t.Logf("the folder was stopped after %d writes", next.Load())
 }
 
-// removeStoppedFolder takes the step that the status names, and waits until the folder takes keys again.
+// removeStoppedFolder deletes the folder that the status names, and waits until the folder takes keys again.
 func (c *Cluster) removeStoppedFolder(t *testing.T, room string) {
-	c.awaitState(t, cluster.Well, `the folder "jobs/" takes no new keys, since its growth would fill the `+room,
-		"ringkv rm -r 'jobs/'")
+	c.awaitState(t, cluster.Well, `the folder "jobs/" takes no new keys, since its growth would fill the `+room)
 	began := time.Now()
 	if _, err := c.ringkv(t, "g1", "rm", "-r", "-yes", "-q", "jobs/"); err != nil {
 		t.Fatal(err)

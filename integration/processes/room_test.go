@@ -153,7 +153,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			c.store(t, "g1", kept)
 			stop := c.keepReading(t)
 			acked, refused := c.writeJunk(t, func() bool { return false })
-			c.awaitState(t, cluster.Down, "No keys can be written now: too many disks are full", "delete keys, add a node")
+			c.awaitState(t, cluster.Down, "No keys can be written now: too many disks are full", "enlarge the disk, add a node")
 			for _, key := range refused {
 				if r := c.client.Get(t.Context(), c.Address(t, "g1"), key); r.Status != 200 || r.Value != "" {
 					t.Errorf("GET %s, which was refused: %.200s", key, r)

@@ -188,7 +188,7 @@ func (s *statusRun) probeWithout(count int, nodes []*node) error {
 type wayOut string
 
 const (
-	freeRoom    wayOut = "free some space|delete keys"
+	freeRoom    wayOut = "free some space|enlarge the disk"
 	enlargeDisk wayOut = "larger disk|enlarge"
 	addNode     wayOut = "add a node"
 )

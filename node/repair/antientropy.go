@@ -262,7 +262,7 @@ var errPush = errors.New("another replica has yet to get records")
 func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 	req wire.Request) error {
 	req.ReplicaSet, req.Slot = s.set, s.number
-	var pushErr error
+	var pushErr, refusal error
 	for range maxPages {
 		pages, err := pagesOf(ctx, r, append([]string{r.Self()}, others...), req)
 		if err != nil {
@@ -280,11 +280,15 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 				}
 			}
 		}
-		if err := r.Take(ctx, s.number, s.set, record.Version{}, differ); err != nil {
+		switch err := r.Take(ctx, s.number, s.set, record.Version{}, differ); {
+		case errors.Is(err, replica.ErrNoMemory): // later pages may have keys that need none
+			refusal = err
+		case err != nil:
 			return err
+		default:
+			r.Options().Metrics.Repaired("fetched", lacked)
 		}
-		r.Options().Metrics.Repaired("fetched", lacked)
-		if pushErr == nil {
+		if pushErr == nil && refusal == nil {
 			pushErr = push(ctx, r, s, differ)
 		}
 		if req.Op == wire.OpFence {
@@ -296,6 +300,8 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 		switch {
 		case req.Op == wire.OpFence && len(damaged) > 0:
 			return fmt.Errorf("slot %d: key %q is damaged on a replica", s.number, damaged[0])
+		case !more && refusal != nil:
+			return refusal
 		case !more && pushErr != nil:
 			return fmt.Errorf("%w: %w", errPush, pushErr)
 		case !more:

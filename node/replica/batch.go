@@ -22,6 +22,7 @@ type batch struct {
 	records map[string]int // index in out.Records, by key
 	dropped map[int]*State // slots in out.Drop, with their state right after the drop
 	out     store.Batch
+	source  store.Source // the source of the item that is being judged
 
 	links    []lineage.Event // for the lineage log, once the batch is durable
 	promised map[string]bool // keys of which only the ballot changes, so that no watch has to end
@@ -79,6 +80,7 @@ func (b *batch) stage(rec record.Record) {
 		b.out.Records[place] = rec
 		return
 	}
+	b.noteSource(rec.Key)
 	b.records[rec.Key] = len(b.out.Records)
 	b.out.Records = append(b.out.Records, rec)
 }

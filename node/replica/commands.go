@@ -38,6 +38,9 @@ func (r *Replica) do(ctx context.Context, stores cost, command func(b *batch) wi
 		case wire.OldEpoch:
 			return ErrOldEpoch
 		}
+		if resp.Detail == ErrNoMemory.Error() {
+			return fmt.Errorf("this node %w", ErrNoMemory)
+		}
 		return fmt.Errorf("this node %s", resp.Detail)
 	case <-ctx.Done():
 		return ctx.Err()
@@ -89,7 +92,7 @@ func (r *Replica) mergeFor(ctx context.Context, purpose store.Purpose, slot int,
 		var refusal error
 		for _, rec := range recs {
 			err := b.merge(slot, rec)
-			if errors.Is(err, errNoMemory) { // the other records may be of keys that need none
+			if errors.Is(err, ErrNoMemory) { // the other records may be of keys that need none
 				refusal = err
 			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return err

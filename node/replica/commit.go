@@ -245,6 +245,7 @@ func (r *Replica) judge(items ...*item) *batch {
 		out:     store.Batch{Records: make([]record.Record, 0, len(items))}}
 	for _, it := range items {
 		b.out.Purpose = max(b.out.Purpose, it.purpose)
+		b.source = it.source()
 		if it.command != nil {
 			it.answer = it.command(b)
 		} else {
@@ -305,7 +306,7 @@ func (r *Replica) await(req *wire.Request, respond func(wire.Response)) {
 func failure(err error) wire.Response {
 	switch {
 	case err == store.ErrFull, errors.Is(err, store.ErrFull) && disk.IsFull(err):
-		return wire.Response{Status: wire.Full, Detail: "has a full disk: delete keys, add a node, or free some space"}
+		return wire.Response{Status: wire.Full, Detail: "has a full disk: free some space, add a node, or delete keys"}
 	case errors.Is(err, store.ErrFull):
 		return wire.Response{Status: wire.Full, Detail: "takes no writes: " + err.Error()}
 	}

@@ -87,6 +87,7 @@ func (r *Replica) VouchForAll() {
 	defer r.measured.mu.Unlock()
 	clear(r.measured.doubts)
 	r.measured.vouched = true
+	r.refusedCopies.Store(false)
 }
 
 // Vouched reports whether the node has got the writes that it may have missed before its start.

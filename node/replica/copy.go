@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,18 +43,34 @@ func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 			told[i] = record.Record{Key: d.Newest.Key, Ballot: d.Newest.Ballot}
 		}
 	}
-	if err := r.Merge(ctx, slot, set, fence, told); err != nil {
-		return err
+	refusal := r.Merge(ctx, slot, set, fence, told)
+	if endsCopy(refusal) {
+		return refusal
 	}
 	lacking := slices.DeleteFunc(slices.Clone(differ), func(d Difference) bool { return !r.Lacks(d) })
+	wanted := len(lacking)
+	lacking = slices.DeleteFunc(lacking, func(d Difference) bool { // or each round would fetch their values in vain
+		return !r.budget.HasMemoryFor(d.Newest.Key, 0, d.Newest.Holder() != "" || record.IsSemaphoreKey(d.Newest.Key))
+	})
+	if len(lacking) < wanted {
+		refusal = fmt.Errorf("this node %w", ErrNoMemory)
+	}
 	for i, d := range lacking {
 		lacking[i].Holder = r.nearestHolder(d)
 	}
-	if err := r.copy(ctx, slot, set, lacking); err != nil {
+	err := r.copy(ctx, slot, set, lacking)
+	if endsCopy(err) {
 		return err
 	}
-	return r.Merge(ctx, slot, set, record.Version{}, collided)
+	if err != nil || refusal != nil {
+		r.refusedCopies.Store(true)
+	}
+	return cmp.Or(r.Merge(ctx, slot, set, record.Version{}, collided), err, refusal)
 }
+
+// endsCopy reports whether err is an error after which a copy can't go on. It can after a lack of memory, since the
+// remaining keys may exist here, or be in other folders.
+func endsCopy(err error) bool { return err != nil && !errors.Is(err, ErrNoMemory) }
 
 // nearestHolder returns the replica to copy a value from. It uses no distance.Table, in which a node that is leaving
 // counts as the farthest: that is often the only holder in this zone.
@@ -95,9 +112,11 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 			continue
 		}
 		recs, network := resp.Report.Records, r.pace.answered(holder, time.Since(began))
-		if err := r.storeCopies(ctx, slot, set, recs); err != nil {
+		err = r.storeCopies(ctx, slot, set, recs)
+		if endsCopy(err) {
 			return err
 		}
+		problem = cmp.Or(problem, err)
 		came := make(map[string]bool, len(recs))
 		free := 0
 		for i := range recs {
@@ -119,19 +138,22 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 // storeCopies merges records that were fetched in the background, in batches that suit the store.
 func (r *Replica) storeCopies(ctx context.Context, slot int, set *placement.ReplicaSet, recs []record.Record) error {
 	const lineOverhead = 128 // about what a record takes on disk besides its key and value
+	var refusal error
 	for len(recs) > 0 {
 		n := 0
 		for size := 0; n < len(recs) && size <= r.room.BatchBytes(); n++ {
 			size += bytesOf(recs[n:n+1]) + lineOverhead
 		}
-		if err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs[:n:n]); err != nil {
+		err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs[:n:n])
+		if endsCopy(err) {
 			r.noRoomFor[slot].Store(int64(bytesOf(recs[:n]))) // or each retry would fetch them again
 			return err
 		}
+		refusal = cmp.Or(refusal, err)
 		recs = recs[n:]
 	}
 	r.noRoomFor[slot].Store(0)
-	return nil
+	return refusal
 }
 
 // Throttle keeps the copying of records within MoveRate.

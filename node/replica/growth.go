@@ -13,7 +13,8 @@ import (
 // This file tells coordinators which folders should get no new keys: see gateway/coordinator/growth.go. The replica
 // itself refuses a key only when its memory is all but used up.
 
-var errNoMemory = errors.New("has no memory for more keys: delete keys, or give it more memory")
+// ErrNoMemory means that the node has refused new keys. Merge and Take have stored the other records.
+var ErrNoMemory = errors.New("has no memory for more keys: give it more memory")
 
 // ShortOfMemory reports whether the keys take more than three quarters of their memory.
 func (r *Replica) ShortOfMemory() bool { return r.budget.ShortOfMemory() }
@@ -23,12 +24,16 @@ func (r *Replica) Growth() *wire.Growth {
 	g := &wire.Growth{}
 	if used, size := r.budget.Memory(); size > 0 {
 		g.Memory = placement.Room{Used: used, Free: size - used}
+		g.Deleted = r.store.Stats().DeletedMemory
 	}
 	for _, stop := range r.budget.Stops() {
 		g.Stops = append(g.Stops, wire.Stop(stop))
 	}
 	return g
 }
+
+// RefusesCopies reports whether a lack of memory has kept the node from copying keys since it last had all of them.
+func (r *Replica) RefusesCopies() bool { return r.refusedCopies.Load() && r.ShortOfMemory() }
 
 // stopOf returns Response.Stop for a request about key.
 func (r *Replica) stopOf(key string) *wire.Stop {
@@ -38,18 +43,40 @@ func (r *Replica) stopOf(key string) *wire.Stop {
 	return (*wire.Stop)(r.budget.StopOf(key))
 }
 
-// checkMemory returns errNoMemory if rec is of a new key for which the node has no memory. Locks go further, and so
-// does a tombstone up to the write fence: a slot's tombstones are collected only when all replicas have them, and that
-// frees memory.
+// source returns where the records of an item come from.
+func (it *item) source() store.Source {
+	switch {
+	case it.req == nil, it.req.Op == wire.OpRepair, it.req.Op == wire.OpWriteBack:
+		return store.FromNode
+	case it.req.Bulk:
+		return store.FromBulkJob
+	}
+	return store.FromClient
+}
+
+// noteSource tells the store where the staged record of key comes from.
+func (b *batch) noteSource(key string) {
+	if b.source == store.FromClient {
+		return
+	}
+	if b.out.Sources == nil {
+		b.out.Sources = map[string]store.Source{}
+	}
+	b.out.Sources[key] = b.source
+}
+
+// checkMemory returns ErrNoMemory if rec is of a new key for which the node has no memory. Locks and bulk jobs go
+// further, and so does a tombstone up to the write fence: a slot's tombstones are collected only when all replicas have
+// them, and that frees memory.
 func (b *batch) checkMemory(rec *record.Record, isLock bool) error {
 	if !b.r.ShortOfMemory() {
 		return nil
 	}
 	s := b.state(hashring.SlotOf(rec.Key))
 	soonFreed := rec.Deleted && s != nil && !rec.Version.After(s.Fence)
-	urgent := soonFreed || isLock || record.IsSemaphoreKey(rec.Key)
+	urgent := soonFreed || isLock || record.IsSemaphoreKey(rec.Key) || b.source == store.FromBulkJob
 	if !b.r.budget.HasMemoryFor(rec.Key, len(b.out.Records), urgent) {
-		return errNoMemory
+		return ErrNoMemory
 	}
 	return nil
 }

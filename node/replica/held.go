@@ -18,6 +18,10 @@ import (
 // maxAccepted bounds accepted.keys. Beyond it all of them are forgotten.
 const maxAccepted = 1 << 16
 
+// nameWeight says for how many ordinary keys one key counts in a cache, whose memory would otherwise grow with the
+// length of names.
+func nameWeight(key string) int { return 1 + len(key)/128 }
+
 // accepted remembers in which epoch a record counted as accepted when a ballot above it was
 // promised. The zero accepted is empty; it is safe for concurrent use.
 type accepted struct {
@@ -43,7 +47,7 @@ func (a *accepted) swap(key string, next acceptance) acceptance {
 		delete(a.keys, key)
 		return was
 	}
-	if a.keys == nil || len(a.keys) >= maxAccepted {
+	if a.keys == nil || len(a.keys)*nameWeight(key) >= maxAccepted {
 		a.keys = map[string]acceptance{}
 	}
 	a.keys[key] = next

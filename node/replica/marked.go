@@ -16,7 +16,7 @@ func (h *marked) stored(records []record.Record) {
 		if rec.Origin.IsZero() && rec.Lock == nil && !rec.Ballot.After(rec.Version) {
 			continue // the store doesn't mark it, so an earlier entry doesn't count
 		}
-		if *h == nil || len(*h) >= maxMarked {
+		if *h == nil || len(*h)*nameWeight(rec.Key) >= maxMarked {
 			*h = marked{}
 		}
 		rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0

@@ -82,7 +82,7 @@ func (b *batch) prepare(slot int, req *wire.Request) wire.Response {
 	case req.Intent && !b.r.hasRoomForIntent(own):
 		return noRoomForIntent
 	case b.checkMemory(&record.Record{Key: req.Key}, req.Locking) != nil:
-		return unreadable(errNoMemory)
+		return unreadable(ErrNoMemory)
 	}
 	if refusal, refused := b.r.historyRefusal(req); refused {
 		return refusal

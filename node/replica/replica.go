@@ -117,6 +117,8 @@ type Replica struct {
 	lists    listQueue
 	measured measured
 	proofs   proofs
+
+	refusedCopies atomic.Bool // see RefusesCopies
 	// noRoomFor has the size of the copies that the store has last refused in each slot, and 0 once it has taken some.
 	noRoomFor [hashring.Slots]atomic.Int64
 	fetched   atomic.Int64    // bytes copied from other nodes, for Progress

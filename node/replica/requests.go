@@ -184,7 +184,7 @@ func unreadable(err error) wire.Response {
 	if errors.Is(err, errNoTransactions) {
 		return wire.Response{Status: wire.BadRequest, Detail: err.Error()}
 	}
-	if errors.Is(err, errNoMemory) { // after wire.Full, a coordinator would refuse new values of all keys
+	if errors.Is(err, ErrNoMemory) { // after wire.Full, a coordinator would refuse new values of all keys
 		return notReady(err.Error())
 	}
 	return notReady("could not read its disk: " + err.Error())

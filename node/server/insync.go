@@ -21,6 +21,9 @@ func (n *node) outOfSync() string {
 	if !n.storage.servesLists() { // with another node stopped, lists would lack a quorum
 		return "this node is still sorting its keys after the start, and serves no lists yet"
 	}
+	if problem := n.memoryProblem(); problem != "" {
+		return problem
+	}
 	view := n.Source.View()
 	progress, ok := n.progress()
 	if view == nil || !ok {

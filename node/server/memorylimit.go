@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"runtime/debug"
 	"time"
@@ -16,14 +17,56 @@ import (
 // This file says how much of the node's memory is for keys, and follows changes of its limit.
 
 const (
-	// baseMemory is what a node needs besides its keys: see Sizing in limits.md.
-	baseMemory = 300e6
+	// A node needs fixedMemory and a part of its limit besides its keys, but at most maxBaseMemory. The part is for
+	// buffers and segments, which are smaller under a low limit. See Sizing in limits.md.
+	fixedMemory, baseShare, maxBaseMemory = 80e6, 4, 300e6
 	// memoryLimitInterval is how soon a running node notices a new limit.
 	memoryLimitInterval = 10 * time.Second
 )
 
-// keyMemory returns the part of a memory limit that is for keys: all but baseMemory, and at least a quarter.
-func keyMemory(limit int64) int64 { return max(limit-baseMemory, limit/4) }
+// keyMemory returns the part of a memory limit that is for keys. It is a quarter at least.
+func keyMemory(limit int64) int64 {
+	base := min(fixedMemory+limit/baseShare, maxBaseMemory)
+	return max(limit-base, limit/4)
+}
+
+// segmentBytesFor returns the size of segments under a memory limit, or 0 for the store's default. Building the version
+// index of a segment with long names takes twice its size.
+func segmentBytesFor(limit int64) int64 {
+	const smallest, enoughForDefault = 4 << 20, 1 << 30
+	if limit == 0 || limit >= enoughForDefault {
+		return 0
+	}
+	return max(limit/16, smallest)
+}
+
+// memoryProblem says why the node lacks the memory to count as a copy of its keys; empty if it doesn't.
+func (n *node) memoryProblem() string {
+	const advice = "Raise its memory limit, or state the memory that it has with -memory"
+	memory := n.replica.Growth().Memory
+	used, size := memory.Used>>20, (memory.Used+memory.Free)>>20
+	switch {
+	case n.storage.Stats().MemoryExceeded:
+		return fmt.Sprintf("this node takes no new keys: its keys need %d MiB of memory, and it has %d MiB for them. %s",
+			used, size, advice)
+	case n.replica.RefusesCopies():
+		return fmt.Sprintf("this node has no memory for the keys that it has missed: its keys take %d of %d MiB. %s",
+			used, size, advice)
+	}
+	return ""
+}
+
+// warnOfMemory logs each time that a memoryProblem begins, until ctx is done.
+func (n *node) warnOfMemory(ctx context.Context) error {
+	for warned := false; ctx.Err() == nil; poll.Pause(ctx, memoryLimitInterval) {
+		problem := n.memoryProblem()
+		if problem != "" && !warned {
+			n.Log.Warn(problem)
+		}
+		warned = problem != ""
+	}
+	return nil
+}
 
 // limitRuntime has the garbage collector keep the process below a limit, unless GOMEMLIMIT does. The last tenth is for
 // the program's code and the kernel.
@@ -58,7 +101,7 @@ func (n *node) registerGrowthMetrics() {
 	memory := func() placement.Room { return n.replica.Growth().Memory }
 	gauge("store_memory_free_bytes", "Memory that is left for keys, by the node's estimate.",
 		func() int64 { return max(memory().Free, 0) })
-	gauge("store_memory_size_bytes", "Memory for keys: the node's limit less 300 MB. It is 0 if the limit is unknown.",
+	gauge("store_memory_size_bytes", "Memory for keys: the node's limit less up to 300 MB. It is 0 if the limit is unknown.",
 		func() int64 { room := memory(); return room.Used + room.Free })
 	gauge("store_disk_room_bytes", "Live data that the disk can still take, besides the reserve and uncompacted records.",
 		func() int64 { room, _ := n.replica.Room(); return room.Free })

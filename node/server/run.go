@@ -160,6 +160,7 @@ func (n *node) startReplica(clock *record.Clock) (moves *handoff.Handoff, err er
 	n.registerGrowthMetrics()
 	moves = handoff.New(n.replica) // before the replica runs, since it registers itself there
 	n.Go(n.replica.Run)
+	n.Go(n.warnOfMemory)
 	n.Clock.WhenBehind(n.replica.AssumeCeilings)
 	return moves, nil
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -65,7 +66,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		return err
 	}
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log, KeyMemory: keyMemory(cfg.memory),
-		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cfg.segmentBytes,
+		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cmp.Or(cfg.segmentBytes, segmentBytesFor(cfg.memory)),
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
 		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
 		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})

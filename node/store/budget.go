@@ -6,7 +6,20 @@ type Stop struct {
 	All    bool   // the room is used up, so all folders are stopped; Folder is empty
 	Disk   bool   // the folder lacks room on the disk, and not in memory
 	Locks  bool   // the folder has also used up its allowance for new keys that are locks
+	// Spared says that the key in question may be created all the same: its subfolder has hardly grown, or its top-level
+	// folder isn't new.
+	Spared bool
 }
+
+// A Source says where a record comes from. Only what clients add counts as the growth of a folder.
+type Source uint8
+
+// The sources of records.
+const (
+	FromClient  Source = iota
+	FromNode           // a copy of what another replica holds
+	FromBulkJob        // a restore, an adoption, an undo, or a mirror's first copy
+)
 
 // A Budgeted Store counts how much of its memory and disk the keys take, and which folders grow. It refuses nothing
 // itself. While the keys take less than three quarters of their room, all methods cost next to nothing.
@@ -15,7 +28,7 @@ type Budgeted interface {
 	Memory() (used, size int64)
 	// ShortOfMemory reports whether the keys take more than three quarters of their memory.
 	ShortOfMemory() bool
-	// StopOf returns why clients should create no key of this name, or nil if they may.
+	// StopOf returns why clients should create no key of this name. They may if the result is nil or Spared.
 	StopOf(key string) *Stop
 	// Stops returns some of the stopped folders. It leaves out those that have a stopped subfolder.
 	Stops() []Stop

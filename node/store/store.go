@@ -93,6 +93,8 @@ type Batch struct {
 	Upgrade bool
 	// Purpose says how much of the reserve the batch may use on a full disk.
 	Purpose Purpose
+	// Sources has the Source of each of Records that isn't FromClient, by key.
+	Sources map[string]Source
 }
 
 // An Upgradable Store stays in the format of earlier releases until a Batch has Upgrade.
@@ -144,6 +146,10 @@ type Stats struct {
 	PastDropped int64
 	// WriteError is why the disk has refused the last write, unless it is full. Check tries again.
 	WriteError string
+	// DeletedMemory is the part of Budgeted.Memory that tombstones take.
+	DeletedMemory int64
+	// MemoryExceeded says that the keys haven't fitted into their memory since the start, or since its limit changed.
+	MemoryExceeded bool
 }
 
 // Store keeps the newest record of each key. All methods may be called concurrently. Apply, Compact

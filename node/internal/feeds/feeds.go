@@ -26,20 +26,22 @@ import (
 const Max = 1 << 16
 
 const (
-	maxChanges = 1 << 16 // changes in all feeds together; one more evicts the oldest
-	maxUnread  = 1 << 14 // changes after which a feed that nobody reads ends
+	maxChanges   = 1 << 16 // changes in all feeds together; one more evicts the oldest
+	maxNameBytes = 8 << 20 // the same bound, for the names of their keys
+	maxUnread    = 1 << 14 // changes after which a feed that nobody reads ends
 )
 
 // A Set is the change feeds of a node. The zero value has none, and is safe for concurrent use.
 type Set struct {
 	Full *limits.Limit // reports that Max was reached
 
-	mu       sync.Mutex // guards the rest, and each feed
-	byPrefix map[string]*feed
-	byID     map[uint64]*feed
-	lengths  map[int]int // how many prefixes there are of each length
-	byUse    list.List   // all *feed values, the most recently used first
-	changes  []*feed     // the feed of each remembered change, oldest first
+	mu        sync.Mutex // guards the rest, and each feed
+	byPrefix  map[string]*feed
+	byID      map[uint64]*feed
+	lengths   map[int]int // how many prefixes there are of each length
+	byUse     list.List   // all *feed values, the most recently used first
+	changes   []*feed     // the feed of each remembered change, oldest first
+	nameBytes int         // the length of the keys in all feeds
 
 	// storing is the batch on its way to disk. Readers may see its records before Commit has added
 	// them to the feeds, so answers name them as well.
@@ -78,6 +80,9 @@ func (fs *Set) Open(prefix string) wire.Cursor {
 }
 
 func (fs *Set) closeLocked(f *feed) {
+	for _, key := range f.keys {
+		fs.nameBytes -= len(key)
+	}
 	f.keys = nil
 	fs.byUse.Remove(f.use)
 	delete(fs.byPrefix, f.prefix)
@@ -167,11 +172,19 @@ func (fs *Set) addLocked(f *feed, key string) {
 	}
 	f.keys, fs.changes = append(f.keys, key), append(fs.changes, f)
 	f.next.Seq++
-	if len(fs.changes) <= maxChanges {
-		return
+	fs.nameBytes += len(key)
+	for len(fs.changes) > maxChanges || fs.nameBytes > maxNameBytes {
+		fs.evictLocked()
 	}
+}
+
+// evictLocked forgets the oldest change.
+func (fs *Set) evictLocked() {
 	oldest := fs.changes[0]
 	fs.changes = fs.changes[1:]
+	if len(oldest.keys) > 0 { // a feed that has ended has none
+		fs.nameBytes -= len(oldest.keys[0])
+	}
 	if len(oldest.keys) <= 1 {
 		oldest.keys = nil // frees the array of a feed that was busy once
 		return

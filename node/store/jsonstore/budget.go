@@ -6,7 +6,7 @@ import (
 	"ringkv/node/store"
 )
 
-// This file limits the growth of keys by the memory and the disk. The rule is in internal/keydir/budget.go.
+// This file limits the growth of keys by the memory and the disk. The rule is in internal/keydir/growth.go.
 
 var _ store.Budgeted = (*Store)(nil)
 
@@ -29,23 +29,25 @@ func (s *Store) HasMemoryFor(key string, staged int, urgent bool) bool {
 
 // StopOf implements store.Budgeted. A full disk stops no folder, since it refuses all new values anyway.
 func (s *Store) StopOf(key string) *store.Stop {
-	if stop := s.index.StopOf(&s.index.Memory, key); stop != nil || s.Full() {
-		return stop
+	ofMemory := s.index.StopOf(&s.index.Memory, key)
+	if ofMemory != nil && !ofMemory.Spared || s.Full() {
+		return ofMemory
 	}
-	stop := s.index.StopOf(&s.index.Disk, key)
-	if stop != nil {
-		stop.Disk = true
+	ofDisk := s.index.StopOf(&s.index.Disk, key)
+	if ofDisk == nil {
+		return ofMemory
 	}
-	return stop
+	ofDisk.Disk = true
+	return ofDisk
 }
 
 // Stops implements store.Budgeted.
 func (s *Store) Stops() []store.Stop {
-	stops := s.index.Memory.Stops()
+	stops := s.index.Stops(&s.index.Memory)
 	if s.Full() {
 		return stops
 	}
-	for _, stop := range s.index.Disk.Stops() {
+	for _, stop := range s.index.Stops(&s.index.Disk) {
 		stop.Disk = true
 		stops = append(stops, stop)
 	}

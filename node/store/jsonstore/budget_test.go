@@ -127,3 +127,65 @@ func TestAStoreBeyondItsMemoryStillTakesDecisions(t *testing.T) {
 		t.Error("want room for the decision of a transaction, and none for a client's new key")
 	}
 }
+
+func (f *filling) takes(key string) bool {
+	stop := f.StopOf(key)
+	return stop == nil || stop.Spared
+}
+
+func (f *filling) create(source store.Source, key string) {
+	f.t.Helper()
+	f.version++
+	err := f.Apply(store.Batch{Records: []record.Record{{Key: key, Version: record.Version{HLC: f.version}}},
+		Sources: map[string]store.Source{key: source}})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *filling) percentUsed() int64 {
+	used, size := f.Memory()
+	return (100*used + size/2) / size
+}
+
+// However a client names its keys, it is stopped in time, and the quiet subfolder beside them still takes keys.
+func TestAQuietSubfolderIsSpared(t *testing.T) {
+	const vault = "prod/eu/vault/"
+	for name, nameOf := range map[string]func(i int) string{
+		"in the top-level folder":  func(i int) string { return fmt.Sprint("prod/", i) },
+		"in a sibling":             func(i int) string { return fmt.Sprint(vault, "sys/token/", i) },
+		"a subfolder for each key": func(i int) string { return fmt.Sprint(vault, i, "/k") },
+		"in many old subfolders":   func(i int) string { return fmt.Sprint(vault, "logical/", i%500, "/", i) },
+		"in a tree of subfolders":  func(i int) string { return fmt.Sprint(vault, "logical/", i%23, "/", i%29, "/", i) },
+	} {
+		f := newFillingMemory(t, 1<<20)
+		f.create(store.FromClient, vault+"core/keyring")
+		if err := f.List("", "", func(store.Listed) bool { return false }); err != nil { // it waits for the order of keys
+			t.Fatal(err)
+		}
+		for i := range 10_000 {
+			if f.takes(nameOf(i)) {
+				f.create(store.FromClient, nameOf(i))
+			}
+		}
+		taken := 0
+		for ; taken < 100 && f.takes(fmt.Sprint(vault, "core/leader/", taken)); taken++ {
+			f.create(store.FromClient, fmt.Sprint(vault, "core/leader/", taken))
+		}
+		if f.percentUsed() > 89 || taken < 3 || taken > 20 {
+			t.Errorf("%s: %d %% are used, and the quiet subfolder has taken %d keys, want a few", name, f.percentUsed(), taken)
+		}
+	}
+}
+
+func TestOnlyClientsMakeAFolderGrow(t *testing.T) {
+	for source, want := range map[store.Source]int64{store.FromClient: 80, store.FromNode: 94, store.FromBulkJob: 100} {
+		f := newFillingMemory(t, 200<<10)
+		for i := 0; f.takes("a/b/c/new"); i++ {
+			f.create(source, fmt.Sprint("a/b/c/", i))
+		}
+		if got := f.percentUsed(); got != want {
+			t.Errorf("the keys of source %d stop their folder at %d %%, want %d", source, got, want)
+		}
+	}
+}

@@ -101,8 +101,8 @@ func (s *Store) refill() {
 	switch full := s.Full(); {
 	case s.loggedFull.Swap(full) == full:
 	case full:
-		s.log.Error("the disk is full, so this node takes no new values: delete keys, add a node, or free " +
-			"some space. Reads and deletes go on")
+		s.log.Error("the disk is full, so this node takes no new values: free some space, add a node, or " +
+			"delete keys. Reads and deletes go on")
 	default:
 		s.log.Info("the disk has room again, and this node takes new values")
 	}

@@ -155,6 +155,7 @@ func (s *Store) Stats() store.Stats {
 	}
 	st.Unrepaired = int(s.index.Damaged())
 	st.PastSince, st.PastBytes = s.archive.Extent()
+	st.DeletedMemory, st.MemoryExceeded = s.index.DeletedMemory(), s.index.Memory.Exceeded()
 	st.PastDropped = s.droppedBytes.Load()
 	for _, seg := range s.segments.list() {
 		st.Segments++

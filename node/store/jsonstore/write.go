@@ -54,8 +54,8 @@ func (s *Store) Apply(b store.Batch) error {
 	}
 	s.options.At(PointSynced)
 	// Drops come last here: a record that was stored again is never missing meanwhile.
-	s.publishLocked(all[len(b.Drop):])
-	s.publishLocked(all[:len(b.Drop)])
+	s.publishLocked(all[len(b.Drop):], b.Sources)
+	s.publishLocked(all[:len(b.Drop)], nil)
 	if len(b.Drop) > 0 || s.Full() {
 		s.background.wake() // there is something to compact
 	}
@@ -131,11 +131,11 @@ func (s *Store) encodeLocked(b store.Batch) []placed {
 }
 
 // publishLocked lets readers see what has become durable.
-func (s *Store) publishLocked(all []placed) {
+func (s *Store) publishLocked(all []placed, sources map[string]store.Source) {
 	newest := record.Version{}
 	for i := range all {
 		l := &all[i]
-		s.index.Put(&l.Line, l.Location, s.active.number)
+		s.index.PutFrom(sources[l.Key], &l.Line, l.Location, s.active.number)
 		newest = record.Later(newest, l.Newest())
 	}
 	s.observe(newest)

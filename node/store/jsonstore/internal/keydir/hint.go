@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -210,7 +211,8 @@ func (x *Index) LoadHint(seg uint32, h *Hint, damaged func(*jsonl.Line, Location
 	h.each(func(it *item) {
 		n++
 		it.at.Seg = seg
-		if x.put(&it.Line, it.at, it.oldest, it.flags); !it.OK {
+		x.put(store.FromNode, &it.Line, it.at, it.oldest, it.flags)
+		if !it.OK {
 			damaged(&it.Line, it.at)
 		}
 	})

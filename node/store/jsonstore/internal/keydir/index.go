@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"ringkv/hashring"
+	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -22,6 +23,8 @@ type Index struct {
 	deleted   atomic.Int64 // tombstones
 	forgotten atomic.Int64 // tombstones of which only the line is left
 	damaged   atomic.Int64 // records whose newest line is known to be unreadable
+
+	deletedMemory atomic.Int64 // see DeletedMemory
 }
 
 // New returns an empty index. It calls addLive with the size of each line that it begins to point to,
@@ -64,10 +67,17 @@ func (x *Index) all() iter.Seq2[int, *table] {
 
 // Put makes l, which lies at loc, the newest line of its key or its slot. oldest is the number of
 // the first segment that may have a line of the key which the index hasn't seen, l included.
-func (x *Index) Put(l *jsonl.Line, loc Location, oldest int) { x.put(l, loc, uint32(oldest), 0) }
+func (x *Index) Put(l *jsonl.Line, loc Location, oldest int) {
+	x.PutFrom(store.FromClient, l, loc, oldest)
+}
+
+// PutFrom is Put for a record that need not be a client's.
+func (x *Index) PutFrom(source store.Source, l *jsonl.Line, loc Location, oldest int) {
+	x.put(source, l, loc, uint32(oldest), 0)
+}
 
 // put is Put with further flags for the entry, which only a hint knows.
-func (x *Index) put(l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
+func (x *Index) put(source store.Source, l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
 	switch l.Kind {
 	case jsonl.KindRecord:
 		e := Entry{Version: l.Version, Location: loc, oldest: oldest, flags: flags | flagsOf(l)}
@@ -76,9 +86,9 @@ func (x *Index) put(l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
 		x.lock(t)
 		old, replaced := t.replaceLocked(l.Key, e, l.ValueSize(), l.Expires)
 		if replaced {
-			x.chargeLocked(l.Key, &old, &e)
+			x.chargeLocked(l.Key, &old, &e, source)
 		} else {
-			x.chargeLocked(l.Key, nil, &e)
+			x.chargeLocked(l.Key, nil, &e, source)
 			t.addLocked(l.Key, &e, l.ValueSize(), l.Expires)
 			x.order.addLocked(slot, &e)
 		}
@@ -106,7 +116,7 @@ func flagsOf(l *jsonl.Line) uint8 {
 	above := l.Ballot.After(l.Version)
 	marked := above || !l.Origin.IsZero() || l.Lock != nil
 	return flagIf(l.Deleted, flagDeleted) | flagIf(l.Derived, flagDerived) |
-		flagIf(marked, flagMarked) | flagIf(!l.OK, flagDamaged) |
+		flagIf(marked, flagMarked) | flagIf(!l.OK, flagDamaged) | flagIf(l.Holder() != "", flagHeld) |
 		flagIf(!above && !l.Ballot.IsZero(), flagPromised) | flagIf(l.Expires != 0, flagExpires)
 }
 
@@ -140,7 +150,7 @@ func (x *Index) keepLocked(slot int, t *table, keep func(e *Entry) bool) {
 		}
 		x.account(&e, -1)
 		key := jsonl.StringOf(t.keys[e.key : e.key+uint32(e.keyLen)])
-		x.chargeLocked(key, &e, nil)
+		x.chargeLocked(key, &e, nil, store.FromNode)
 		t.gone = append(t.gone, refOf(slot, &e))
 		if e.has(flagExpires) {
 			t.expiry.set(key, 0)
