@@ -204,6 +204,13 @@ func TestEachRouteRefusesANewKeyInAStoppedFolder(t *testing.T) {
 		if !strings.HasPrefix(got.Text, "false") {
 			t.Errorf("a condition that fails = %v, want false", got)
 		}
+		var failing api.TxnOps
+		for i := range 64 {
+			failing = append(failing, &api.TxnOp{KV: &api.KVTxnOp{Verb: api.KVCAS, Key: fmt.Sprint("jobs/absent", i), Index: 7}})
+		}
+		if ok, _, _, err := c.ConsulClient(t, c.addr).Txn().Txn(failing, nil); ok || err != nil {
+			t.Errorf("a transaction whose conditions fail = %v, %v, want false", ok, err)
+		}
 		file := filepath.Join(t.TempDir(), "keys.jsonl")
 		if err := os.WriteFile(file, []byte(`{"key":"jobs/new","value":"a value"}`+"\n"), 0o600); err != nil {
 			t.Fatal(err)

@@ -50,7 +50,7 @@ func TestStatusNamesTheZoneThatNeedsANode(t *testing.T) {
 		f := inZones(t, zones, 3)
 		f.Copies.Conditions["n2"].Room, f.Copies.Conditions["n2"].Growth.Memory = short, short
 		todo := fmt.Sprint(Judge(f).Todo)
-		for _, advice := range []string{"enlarge the disk, " + want + ", or delete keys", "limit, or " + want + "."} {
+		for _, advice := range []string{"enlarge the disk, " + want + ", or delete keys", "limit, or " + want + "}"} {
 			if !strings.Contains(todo, advice) {
 				t.Errorf("in the zones %s, the advice is %s, want %q", zones, todo, advice)
 			}

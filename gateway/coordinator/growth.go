@@ -223,31 +223,21 @@ func (p *proposal) refuseIfStopped(f changeFunc) (held record.Record, done bool,
 	return held, next == nil && !p.checksOthers(), nil
 }
 
-// refuseIfStopped refuses a transaction that would create a key in a stopped folder. It finds that out by reads, since
-// even a prepare would store a record for a new key. If the reads fail, decide checks the transaction's next try.
-func (r *transactionRun) refuseIfStopped() error {
+// refuseIfStopped refuses a transaction that would create a key in a stopped folder, and answers one that changes
+// nothing there. It goes by reads, since even a prepare would store a record for a new key. If the reads fail, decide
+// checks the transaction's next try.
+func (r *transactionRun) refuseIfStopped() (done bool, err error) {
 	if !slices.ContainsFunc(r.members, func(m *member) bool { return len(m.knownStops()) > 0 }) {
-		return nil
+		return false, nil
 	}
 	_ = r.forEachMember(everyMember, func(m *member) error { // the function never fails
 		m.stops = m.currentStops()
 		return nil
 	})
 	if !slices.ContainsFunc(r.members, func(m *member) bool { return len(m.stops) > 0 }) {
-		return nil
+		return false, nil
 	}
-	defer r.releaseOldValues()
-	if r.forEachMember(firstBatchAhead, func(m *member) error {
-		err := m.readOld()
-		return errors.Join(r.chargeOldValue(m.old), err)
-	}) != nil {
-		return nil
-	}
-	changes, _ := r.Decide(r.oldRecords())
-	if len(changes) == 0 {
-		r.markContended() // so that reads answer a small transaction, and no ballot stores tombstones
-	}
-	return r.checkStops(changes)
+	return r.decideByReads(firstBatchAhead)
 }
 
 // checkStops returns an *Error if one of the changes creates a key in a stopped folder.

@@ -114,7 +114,7 @@ func (c *Coordinator) Transact(ctx context.Context, t Transaction) (record.Versi
 	if err := r.refuseIfFull(); err != nil {
 		return record.Version{}, err
 	}
-	if err := r.refuseIfStopped(); err != nil {
+	if done, err := r.refuseIfStopped(); done {
 		return record.Version{}, err
 	}
 	defer c.opt.Metrics.observeWrite(time.Now())

@@ -43,7 +43,7 @@ func (r *transactionRun) handleConflict(seen conflict) action {
 func (r *transactionRun) readBeforePrepare() (done bool, err error) {
 	isHot := func(m *member) bool { return r.c.hotKeys.has(m.key) }
 	for len(r.members) <= maxReadFirst && slices.ContainsFunc(r.members, isHot) {
-		if done, err := r.decideByReads(); done {
+		if done, err := r.decideByReads(everyMember); done {
 			return true, err
 		}
 		seen := conflict{kind: beforePrepare}
@@ -67,17 +67,18 @@ func (r *transactionRun) readBeforePrepare() (done bool, err error) {
 	return false, nil
 }
 
-// decideByReads reads the keys without a ballot and calls Decide. It sets done if Decide fails, or if Decide
-// changes nothing and a second read finds the same records.
-func (r *transactionRun) decideByReads() (done bool, err error) {
+// decideByReads reads the keys without a ballot and calls Decide. It sets done if Decide fails, if a stop
+// refuses its changes, or if Decide changes nothing and a second read finds the same records.
+func (r *transactionRun) decideByReads(how eachMode) (done bool, err error) {
 	defer r.releaseOldValues()
-	if r.forEachMember(everyMember, func(m *member) error {
+	if r.forEachMember(how, func(m *member) error {
 		err := m.readOld()
 		return cmp.Or(r.chargeOldValue(m.old), err)
 	}) != nil {
 		return false, nil
 	}
 	if changes, err := r.Decide(r.oldRecords()); err != nil || len(changes) > 0 {
+		err = cmp.Or(err, r.checkStops(changes))
 		return err != nil, err
 	}
 	r.markContended()

@@ -77,7 +77,7 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		want          string
 	}{
 		"good":        {"", "", 101, "3"},
-		"later range": {headerVersions, "1-9", 101, "8"},
+		"later range": {headerVersions, "1-10", 101, "9"},
 		"next range":  {headerVersions, "3-4", 101, "4"},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},

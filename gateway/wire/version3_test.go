@@ -380,8 +380,10 @@ func TestVersion3OfALargeValue(t *testing.T) {
 
 // A flag of a later version announces something that this program can't read.
 func TestVersion3HasNoOtherFlags(t *testing.T) {
-	request := requestFrame(nil, 1, readOf("key"))[headerSize+1+idSize:]
-	request[1] |= 1 << 7 // behind the operation
+	prepare := readOf("key")
+	prepare.Op, prepare.Intent = OpPrepare, true
+	request := requestFrame(nil, 1, prepare)[headerSize+1+idSize:]
+	request[len(request)-1] |= 1 << 7 // among the flags of the intent
 	err := decodeRequest(request, false, testMax, replicaSets{}, new(Request))
 	if err == nil || !strings.Contains(err.Error(), "of the protocol lacks") {
 		t.Errorf("a request with an unknown flag = %v, want what to do", err)
