@@ -32,15 +32,20 @@ func (o *register) lead(trips int, trip time.Duration) time.Duration {
 }
 
 // farDate returns the version that the next try has to exceed, if that takes so many round trips. It returns zero if
-// the operation hasn't been outbid, if a quorum is near, or if a replica has found a version too far ahead.
+// the operation hasn't been outbid, if a quorum is near, if no node is, or if a replica has found a version too far ahead.
 func (o *register) farDate(trips int) record.Version {
-	if !o.outbid || o.tooFarAhead || !o.isFarFromQuorum() {
+	if !o.outbid || o.tooFarAhead || !o.isFarFromQuorum() || !o.hasNearNode() {
 		return record.Version{}
 	}
 	return record.At(o.c.clock.Now().Add(o.lead(trips, o.quorumTrip())))
 }
 
 func (o *register) isFarFromQuorum() bool { return o.quorumTrip() >= farTrip && !o.outrunsFarZone() }
+
+// hasNearNode reports whether other gateways can tell how far away this one is. They measure only their distances to
+// nodes, and followsFarDate goes by those. A date has lost half a round trip of its lead when it arrives, which allows
+// for a node that is a quarter of a round trip nearer to them.
+func (o *register) hasNearNode() bool { return o.distances.Nearest() <= o.quorumTrip()/4 }
 
 // outrunsFarZone reports whether this gateway finishes a whole ballot within one round trip to the farthest zone.
 func (o *register) outrunsFarZone() bool {

@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,6 +19,9 @@ var (
 	fromNear = map[string]time.Duration{"a": time.Microsecond, "b": 2 * time.Millisecond, "c": farAway}
 	fromFar  = map[string]time.Duration{"a": farAway, "b": farAway, "c": time.Microsecond}
 	fromEven = map[string]time.Duration{"a": time.Microsecond, "b": farAway, "c": farAway}
+
+	// fromOutside is for a gateway in a far zone that has no node.
+	fromOutside = map[string]time.Duration{"a": farAway, "b": farAway, "c": farAway}
 )
 
 // A measuredNetwork reports distances, and leaves it to the test to delay messages.
@@ -105,6 +109,7 @@ func TestAFarGatewayDatesABallotAheadOnlyAfterARefusal(t *testing.T) {
 	}{
 		"far and outbid":           {fromFar, true, true, record.DefaultMaxSkew},
 		"far and alone":            {fromFar, false, false, record.DefaultMaxSkew},
+		"far from all nodes":       {fromOutside, true, false, record.DefaultMaxSkew},
 		"near and outbid":          {fromNear, true, false, record.DefaultMaxSkew},
 		"no distance":              {nil, true, false, record.DefaultMaxSkew},
 		"nodes allow no such lead": {fromFar, true, false, farAway},
@@ -133,5 +138,53 @@ func TestAFarGatewayDatesABallotAheadOnlyAfterARefusal(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A far gateway has just written k, which is locked, so that Replace needs a ballot.
+func TestAWriteAfterAFarDateIsOlderThanItsClientsNextWrite(t *testing.T) {
+	next := valued("k", "new")
+	writes := map[string]func(context.Context, *coordinator.Coordinator) (record.Version, error){
+		"Put": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			return co.Put(ctx, next)
+		},
+		"PutIf": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			return co.PutIf(ctx, next, func(record.Record) bool { return true })
+		},
+		"Replace": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			return co.Replace(ctx, next, func(record.Record) bool { return false })
+		},
+		"Transact": func(ctx context.Context, co *coordinator.Coordinator) (record.Version, error) {
+			return co.Transact(ctx, coordinator.Transaction{Keys: []string{"a", "k"}, MaxBytes: 1 << 20,
+				Decide: func(map[string]record.Record) ([]record.Record, error) {
+					return []record.Record{valued("a", "new"), next}, nil
+				}})
+		},
+	}
+	for zone, trips := range map[string]map[string]time.Duration{"near": fromNear, "far": fromFar} {
+		for kind, write := range writes {
+			t.Run(zone+" "+kind, func(t *testing.T) {
+				inCluster(t, func(t *testing.T, c *cluster) {
+					held := valued("k", "far")
+					held.Version, held.Derived = versionIn(2*farAway, 9), true
+					held.Lock = &record.Lock{Session: "s", Index: 1}
+					c.promiseAll(t, held.Version)
+					for _, id := range c.ids {
+						c.tell(t, id, &wire.Request{Op: wire.OpAccept, Key: "k", Record: held,
+							ReplicaSet: c.view.Load().ReplicaSet(hashring.SlotOf("k"))})
+					}
+					co := c.measuring(trips, func(m message) { c.deliver(m) })
+					defer co.Close()
+					first, err := write(t.Context(), co)
+					if err != nil || !first.After(held.Version) {
+						t.Fatalf("the write after %v has the version %v: %v", held.Version, first, err)
+					}
+					time.Sleep(time.Millisecond) // the way to the client and back
+					if second := mustPut(t, co, "j", "v"); !second.After(first) {
+						t.Errorf("the second write is dated %v before the first", first.Moment().Sub(second.Moment()))
+					}
+				})
+			})
+		}
 	}
 }

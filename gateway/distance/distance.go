@@ -76,6 +76,14 @@ func (t *Table) Farthest() time.Duration {
 	return t.most
 }
 
+// Nearest returns the shortest distance.
+func (t *Table) Nearest() time.Duration {
+	if !t.Differ() {
+		return t.Farthest()
+	}
+	return slices.Min(slices.Collect(maps.Values(t.trips)))
+}
+
 // Differ reports whether some nodes are clearly nearer than others.
 func (t *Table) Differ() bool { return t != nil && t.differ }
 

@@ -28,13 +28,17 @@ type region struct {
 func withRegion(t *testing.T, nodes int, zones *inprocess.Zones, body func(r region)) {
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: nodes, Gateways: 3, Zones: zones}, func(t *testing.T, c *inprocess.Cluster) {
-		r := region{Cluster: c, t: t}
-		for i, name := range c.Gateways() {
-			r.kv[i] = c.ConsulClient(t, c.Address(t, name)).KV()
-		}
-		time.Sleep(10 * time.Second) // until all have connected, and checked their clocks
-		body(r)
+		body(newRegion(t, c))
 	})
+}
+
+func newRegion(t *testing.T, c *inprocess.Cluster) region {
+	r := region{Cluster: c, t: t}
+	for i, name := range c.Gateways() {
+		r.kv[i] = c.ConsulClient(t, c.Address(t, name)).KV()
+	}
+	time.Sleep(10 * time.Second) // until all have connected, and checked their clocks
+	return r
 }
 
 // do sends a request to the gateway of zone a, and returns how long it takes.

@@ -14,7 +14,10 @@ import (
 	"ringkv/integration/tier"
 )
 
-const farTrip = 150 * time.Millisecond
+const (
+	farTrip = 150 * time.Millisecond
+	often   = 80 * time.Millisecond // two clients with this pause change a key about 20 times a second
+)
 
 // oneFarZone has the zones a and b close together, and c far from both.
 var oneFarZone = &inprocess.Zones{AB: 2 * time.Millisecond, AC: farTrip, BC: farTrip}
@@ -27,7 +30,7 @@ func sendUnique(method, path, body string) zoneStep {
 	return func(_ context.Context, r region, zone int) error {
 		text := body
 		if text == "" && method == "PUT" {
-			text = fmt.Sprint(rand.Int64())
+			text = fmt.Sprint(zone, time.Now().UnixNano())
 		}
 		got := r.Client.Do(r.t.Context(), method, r.Address(r.t, r.Gateways()[zone]), path, &text)
 		if got.Status != 200 {
@@ -45,7 +48,7 @@ func swapValue(_ context.Context, r region, zone int) error {
 	if pair == nil {
 		pair = &api.KVPair{Key: "k"}
 	}
-	pair.Value = fmt.Append(nil, rand.Int64())
+	pair.Value = fmt.Append(nil, zone, time.Now().UnixNano())
 	_, _, err = r.kv[zone].CAS(pair, nil)
 	return err
 }
@@ -70,29 +73,65 @@ func holdSemaphore(long time.Duration) zoneStep {
 	}
 }
 
-// Two near zones keep a key or a folder busy. No request fails, in any zone.
+// listSemaphore is the request with which a contender begins each try. A far one may never win a busy semaphore.
+func listSemaphore(_ context.Context, r region, zone int) error {
+	_, _, err := r.kv[zone].List("s", nil)
+	return err
+}
+
+// A zoneResult is what the client of one zone has achieved.
+type zoneResult struct {
+	finished int // how many of its steps have ended while the other clients still ran
+	slowest  time.Duration
+}
+
+// runClients repeats a step in each zone, with random pauses of the given mean. A step's error fails the test.
+func (r region) runClients(length, pause time.Duration, near, far zoneStep) (results [3]zoneResult) {
+	ctx, cancel := context.WithTimeout(r.t.Context(), length)
+	defer cancel()
+	seed := tier.Seed(r.t)
+	var clients sync.WaitGroup
+	for zone, step := range []zoneStep{near, near, far} {
+		clients.Go(func() {
+			random, result := rand.New(rand.NewPCG(seed, uint64(zone))), &results[zone]
+			for ctx.Err() == nil {
+				began := time.Now()
+				if err := step(ctx, r, zone); err != nil {
+					r.t.Errorf("zone %d, after %v: %v", zone, time.Since(began), err)
+				}
+				if ctx.Err() == nil {
+					result.finished++
+				}
+				result.slowest = max(result.slowest, time.Since(began))
+				time.Sleep(time.Duration(random.ExpFloat64() * float64(pause)))
+			}
+		})
+	}
+	clients.Wait()
+	return results
+}
+
+// Two near zones keep a key or a folder busy. No request fails, or takes longer than limits.md says, in any zone.
 func TestAFarClientIsServed(t *testing.T) {
 	const (
-		often  = 80 * time.Millisecond // two clients with this pause change a key about 20 times a second
 		setOne = `[{"KV":{"Verb":"set","Key":"k","Value":"dg=="}}]`
 		setTwo = `[{"KV":{"Verb":"set","Key":"k","Value":"dg=="}},{"KV":{"Verb":"set","Key":"k2"}}]`
 	)
+	const slowestAllowed = 4 * time.Second
 	const brief, whole = 5 * time.Second, 30 * time.Second
 	for name, row := range map[string]struct {
 		short     time.Duration // how long the clients run among the short tests; 0 for not at all
-		pause     time.Duration
 		near, far zoneStep
 	}{
-		"PUT":                     {brief, often, swapValue, sendUnique("PUT", "/v1/kv/k", "")},
-		"native PUT":              {0, often, swapValue, sendUnique("PUT", "/kv/k", "")},
-		"DELETE":                  {0, often, swapValue, sendUnique("DELETE", "/v1/kv/k", "")},
-		"native DELETE":           {0, often, swapValue, sendUnique("DELETE", "/kv/k", "")},
-		"transaction":             {brief, often, swapValue, sendUnique("PUT", "/v1/txn", setTwo)},
-		"transaction of one key":  {0, often, swapValue, sendUnique("PUT", "/v1/txn", setOne)},
-		"transaction beside PUTs": {0, often, sendUnique("PUT", "/kv/k", ""), sendUnique("PUT", "/v1/txn", setTwo)},
-		"PUT beside transactions": {0, often, sendUnique("PUT", "/v1/txn", setTwo), sendUnique("PUT", "/v1/kv/k", "")},
-		"semaphore":               {0, 200 * time.Millisecond, holdSemaphore(200 * time.Millisecond), holdSemaphore(0)},
-		"busy semaphore":          {2 * brief, often, holdSemaphore(20 * time.Millisecond), holdSemaphore(0)},
+		"PUT":                     {brief, swapValue, sendUnique("PUT", "/v1/kv/k", "")},
+		"native PUT":              {0, swapValue, sendUnique("PUT", "/kv/k", "")},
+		"DELETE":                  {0, swapValue, sendUnique("DELETE", "/v1/kv/k", "")},
+		"native DELETE":           {0, swapValue, sendUnique("DELETE", "/kv/k", "")},
+		"transaction":             {brief, swapValue, sendUnique("PUT", "/v1/txn", setTwo)},
+		"transaction of one key":  {0, swapValue, sendUnique("PUT", "/v1/txn", setOne)},
+		"transaction beside PUTs": {0, sendUnique("PUT", "/kv/k", ""), sendUnique("PUT", "/v1/txn", setTwo)},
+		"PUT beside transactions": {0, sendUnique("PUT", "/v1/txn", setTwo), sendUnique("PUT", "/v1/kv/k", "")},
+		"busy semaphore":          {2 * brief, holdSemaphore(20 * time.Millisecond), listSemaphore},
 	} {
 		t.Run(name, func(t *testing.T) {
 			length := row.short
@@ -102,26 +141,28 @@ func TestAFarClientIsServed(t *testing.T) {
 			}
 			withRegion(t, 3, oneFarZone, func(r region) {
 				r.do("PUT", "/kv/k", "")
-				ctx, cancel := context.WithTimeout(r.t.Context(), length)
-				defer cancel()
-				var clients sync.WaitGroup
-				for zone, step := range []zoneStep{row.near, row.near, row.far} {
-					clients.Go(func() {
-						calls, slowest := 0, time.Duration(0)
-						for ; ctx.Err() == nil; calls++ {
-							began := time.Now()
-							if err := step(ctx, r, zone); err != nil {
-								r.t.Errorf("zone %d, after %v: %v", zone, time.Since(began), err)
-							}
-							slowest = max(slowest, time.Since(began))
-							time.Sleep(time.Duration(rand.ExpFloat64() * float64(row.pause)))
-						}
-						r.t.Logf("zone %d: %d calls, the slowest takes %v", zone, calls, slowest)
-					})
+				for zone, got := range r.runClients(length, often, row.near, row.far) {
+					r.t.Logf("zone %d: %d calls, the slowest takes %v", zone, got.finished, got.slowest)
+					if got.slowest > slowestAllowed {
+						r.t.Errorf("zone %d: a call takes %v, want %v at most", zone, got.slowest, slowestAllowed)
+					}
 				}
-				clients.Wait()
 				time.Sleep(time.Second) // for the clients to end their sessions
 			})
 		})
 	}
+}
+
+// Near clients take a slot every few seconds, which leaves a far contender time for its ?cas.
+func TestAFarClientGetsASlotOfASemaphore(t *testing.T) {
+	tier.Long(t)
+	withRegion(t, 3, oneFarZone, func(r region) {
+		hold := holdSemaphore(200 * time.Millisecond)
+		for zone, got := range r.runClients(time.Minute, 3*time.Second, hold, hold) {
+			if got.finished < 2 {
+				r.t.Errorf("zone %d has held a slot %d times while the others ran, want at least 2", zone, got.finished)
+			}
+		}
+		time.Sleep(time.Second) // for the clients to end their sessions
+	})
 }
