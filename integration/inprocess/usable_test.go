@@ -95,3 +95,35 @@ func TestANodeIsReadyOnceOthersCanUseIt(t *testing.T) {
 		})
 	}
 }
+
+func TestAHungGatewayHoldsUpNoUpdate(t *testing.T) {
+	t.Parallel()
+	inprocess.Test(t, inprocess.Options{Gateways: 2}, func(t *testing.T, c *inprocess.Cluster) {
+		awaitInSync(t, c, "n3")
+		defer c.Isolate(t, "g2")()
+		moveN3(t, c)
+		began := time.Now()
+		awaitInSync(t, c, newAddress)
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("n3 is in sync after %v, want 10 s at most", took)
+		}
+	})
+}
+
+// To Consul, both g2 and g3 seem to hang. But g2 serves clients, and the machine of g3 is gone.
+func TestAGatewayThatIsCutOffFromConsulIsNamed(t *testing.T) {
+	t.Parallel()
+	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {
+		awaitInSync(t, c, "n3")
+		c.Kill(t, "g3")
+		time.Sleep(time.Second) // for its connections to end
+		defer c.Isolate(t, "g3")()
+		c.Hold(t, "g2", "consul")
+		c.Hold(t, "consul", "g2")
+		moveN3(t, c)
+		time.Sleep(25 * time.Second)
+		named := "These gateways fail a check in Consul: " + c.Address(t, "g2")
+		expectPage(t, c, newAddress, "/in-sync", 503, named+"\n")
+		awaitText(t, c, "g1", "/cluster", named)
+	})
+}

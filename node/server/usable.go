@@ -67,7 +67,8 @@ func (n *node) awaitUsable(ctx context.Context) {
 	self := placement.Member{Addr: n.addr, Disk: n.storage.diskID}
 	self.ID = n.storage.id
 	backoff := poll.Backoff{First: 20 * time.Millisecond, Last: time.Second, Random: rand.Float64}
-	began := time.Now()
+	began, surveyed := time.Now(), time.Now()
+	var survey gatewaySurvey
 	for ; ctx.Err() == nil; poll.Pause(ctx, backoff.Next()) {
 		view := n.Source.View()
 		if view == nil || !view.Document().Has(self.ID, self.Disk) || !mostAnswer(view) { // syncProblem says so
@@ -75,7 +76,15 @@ func (n *node) awaitUsable(ctx context.Context) {
 			began = time.Now()
 			continue
 		}
-		why := askWitnesses(ctx, view, self, nodes.Roster, probe).problem(self.Addr, n.links.Gateways())
+		witnesses := askWitnesses(ctx, view, self, nodes.Roster, probe)
+		why := witnesses.nodeProblem(self.Addr)
+		if why == "" {
+			why = witnesses.gatewayProblem(self.Addr, n.links.Gateways(), survey)
+			if why != "" && time.Since(surveyed) >= surveyEvery {
+				survey = n.surveyGateways(ctx, probe)
+				surveyed = time.Now()
+			}
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -144,10 +153,9 @@ func askWitnesses(ctx context.Context, view *placement.View, self placement.Memb
 	return all
 }
 
-// problem says why the others can't use the node that has this address, and this many connected gateways.
-func (all testimonies) problem(addr string, gateways int) string {
+// nodeProblem says why the other nodes can't use the node that has this address.
+func (all testimonies) nodeProblem(addr string) string {
 	var unaware, cutOff, mute []string
-	busiest, most := "", 0
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		switch t := all[id]; {
 		case t == nil:
@@ -156,8 +164,6 @@ func (all testimonies) problem(addr string, gateways int) string {
 			unaware = append(unaware, id)
 		case !t.reaches:
 			cutOff = append(cutOff, id)
-		case t.gateways > most:
-			busiest, most = id, t.gateways
 		}
 	}
 	switch {
@@ -170,13 +176,29 @@ func (all testimonies) problem(addr string, gateways int) string {
 			"node's -advertise", addr, someOf(cutOff))
 	case len(mute) > 0:
 		return fmt.Sprintf("it can't ask %s whether they reach it: see their logs", someOf(mute))
-	// A gateway connects to all nodes at each of its health checks. A minority that doesn't holds up no update: such a
-	// gateway fails its own readiness check when it lacks a quorum, and the other gateways take its clients.
-	case most > 0 && 2*gateways <= most:
-		return fmt.Sprintf("too few gateways are connected to it (%d, and %d to %s): restart the gateways that have "+
-			"lost Consul, or let them reach %s", gateways, most, busiest, addr)
 	}
 	return ""
+}
+
+// gatewayProblem says why the gateways can't use the node that has this address, and this many connected gateways.
+//
+// A gateway connects to all nodes at each of its health checks. A minority that doesn't holds up no update: such a
+// gateway fails its own readiness check when it lacks a quorum, and the other gateways take its clients.
+func (all testimonies) gatewayProblem(addr string, connected int, survey gatewaySurvey) string {
+	busiest, most := "", 0
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if t := all[id]; t != nil && t.gateways > most {
+			busiest, most = id, t.gateways
+		}
+	}
+	if expected := survey.expected(most); expected == 0 || 2*connected > expected {
+		return ""
+	}
+	advice := "restart the gateways that have lost Consul, or let them reach " + addr
+	if len(survey.failing) > 0 {
+		advice += ". These gateways fail a check in Consul: " + someOf(survey.failing)
+	}
+	return fmt.Sprintf("too few gateways are connected to it (%d, and %d to %s): %s", connected, most, busiest, advice)
 }
 
 // someOf lists the first few IDs.
