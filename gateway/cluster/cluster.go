@@ -150,6 +150,8 @@ type Facts struct {
 	Refusals, Unreached map[string]string
 	// OutdatedDisks has the key of the high-water mark of each node that has refused its data directory, by identity.
 	OutdatedDisks map[string]string
+	// Namesakes has, by ID, the address of each empty node that waits for the ID of a node of the cluster.
+	Namesakes map[string]string
 	// GatewayOutdated says that keys fail, and that the nodes have a later placement than View.
 	GatewayOutdated bool
 	// NeedsConsul says that some requests fail while Consul does.

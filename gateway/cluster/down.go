@@ -43,6 +43,15 @@ func (f *Facts) adviseOnDown(s *Status) {
 				Todo{n.ID + " answers, and fails a check", checks})
 			return
 		}
+		if addr := f.Namesakes[n.ID]; addr != "" {
+			trouble = fmt.Sprintf("%s is down, and an empty node at %s waits for its ID", n.ID, printable(addr))
+			if !noQuorum {
+				succeeded = append(succeeded, Todo{trouble, fmt.Sprintf("if that is its replacement, run `kvnode remove -yes "+
+					"%s` on another node (without -yes, that is a preview). Otherwise start %[1]s", n.ID)})
+				return
+			}
+			do = "start the node that has the data"
+		}
 		if successor := f.successorOf(n.ID); successor != "" {
 			trouble = fmt.Sprintf("%s is down, and %s runs at its address without its disk", n.ID, successor)
 			if !noQuorum {

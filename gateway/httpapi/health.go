@@ -22,6 +22,12 @@ const (
 // of what is longer.
 const maxHealth = 1000
 
+// The sizes of a page's lines in bytes. The reason may take nearly the whole page, since it says what to do.
+const (
+	maxReason     = 960
+	maxHealthLine = 300
+)
+
 // A HealthPage is the body of /health-check, as Consul's UI shows it. It must stay the same while
 // the state does: every difference wakes all blocking queries on the service.
 type HealthPage struct {
@@ -64,11 +70,11 @@ func Health(page func() HealthPage) Handler {
 func (p HealthPage) text() string {
 	var b strings.Builder
 	if p.State != Ready {
-		b.WriteString(line(cmp.Or(p.Reason, "not ready")))
+		b.WriteString(line(fitReason(cmp.Or(p.Reason, "not ready"))))
 	}
 	b.WriteString(line("status: " + string(p.State)))
 	for _, l := range p.Lines {
-		l = line(l)
+		l = line(clip(l, maxHealthLine))
 		if b.Len()+len(l) > maxHealth {
 			break
 		}
@@ -77,12 +83,23 @@ func (p HealthPage) text() string {
 	return b.String()
 }
 
-// line returns s, clipped to 300 bytes, as one line.
+// fitReason returns a reason whole if the page has room for it. Otherwise it drops the middle, since a reason begins
+// with the cause and ends with the advice.
+func fitReason(s string) string {
+	const causeBytes, adviceBytes = 150, 300
+	s = strings.ToValidUTF8(s, "?")
+	if len(s) <= maxReason {
+		return s
+	}
+	return strings.ToValidUTF8(s[:causeBytes]+"…"+s[len(s)-adviceBytes:], "")
+}
+
+// line returns s as one line.
 func line(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
-	}, clip(s, 300)) + "\n"
+	}, s) + "\n"
 }

@@ -104,3 +104,15 @@ func FuzzProblem(f *testing.F) {
 		}
 	})
 }
+
+func TestAHealthPageKeepsTheAdviceOfALongReason(t *testing.T) {
+	for _, runes := range []int{200, 450, 5000} {
+		reason := "cause " + strings.Repeat("é", runes) + ": what to do"
+		text := HealthPage{State: Starting, Reason: reason, Lines: []string{reason}}.text()
+		first, _, _ := strings.Cut(text, "\n")
+		hasBothEnds := strings.HasPrefix(first, "cause é") && strings.HasSuffix(first, "é: what to do")
+		if !hasBothEnds || len(text) > maxHealth || len(reason) <= maxReason && first != reason {
+			t.Errorf("a reason of %d bytes makes a page of %d: %s", len(reason), len(text), text)
+		}
+	}
+}

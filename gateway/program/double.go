@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strconv"
 
+	"ringkv/hashring/machine"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
@@ -23,6 +24,12 @@ func (p *Program) peers() *membership.Peers {
 			}
 			return nodes.Roster(ctx, m)
 		}}
+}
+
+// CheckRuns returns nil if a node runs with the address and the disk of m, even if it fails its health check.
+func (p *Program) CheckRuns(ctx context.Context, m placement.Member) error {
+	_, err := membership.NewHTTPRank()(machine.With(ctx, p.machine), m) // the contexts of requests lack the machine
+	return err
 }
 
 // keepRegistered runs the Registrar once the program is cleared to register, until ctx is done.

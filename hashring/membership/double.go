@@ -61,6 +61,8 @@ type guard struct {
 	clear   func()                // closes cleared, once
 	claim   claim
 
+	waitsForID atomic.Bool // see Source.WaitsForID
+
 	mu    sync.Mutex         // guards heard
 	heard []placement.Member // other addresses at which peers have reached this node since the last search
 }
@@ -167,6 +169,7 @@ func (g *guard) search(ctx context.Context) error {
 	}
 	conflict := g.checkID(ctx, cleared)
 	g.claim.refused = conflict != nil
+	g.waitsForID.Store(g.claim.heldAt != "")
 	doubt = cmp.Or(conflict, doubt)
 	switch {
 	case ctx.Err() != nil:

@@ -25,6 +25,13 @@ const provenAfter = 2 * time.Minute
 const adviceForSecondInstallation = "If this is a second installation, run `kvnode leave -wait` on those of its nodes " +
 	"that have joined the first. Then give it its own -service and an empty -data"
 
+// NamesakeKey returns the key in Consul at which a namesake says that it waits for an ID, since it can't register. The
+// value is a RosterNode in JSON. It outlasts a namesake that is killed, so a reader has to probe the address.
+func NamesakeKey(service, id string) string { return "ringkv/" + service + "/namesakes/" + id }
+
+// WaitsForID reports whether the node stays unregistered because it has seen another node run under its ID.
+func (s *Source) WaitsForID() bool { return s.guard != nil && s.guard.waitsForID.Load() }
+
 // A HolderMemory keeps, over restarts, that the node has seen another one run under its ID.
 type HolderMemory interface {
 	// Holder returns the address of that other node, or "" if there was none.
@@ -139,8 +146,13 @@ func (g *guard) idInUse(addr string) error {
 		return fmt.Errorf("another node has the ID %s in the service %s, at %s, with another disk: check -service and -id. "+
 			"To go back to this node's data, stop that node first", o.ID, o.Service, addr)
 	}
-	return fmt.Errorf("another node has the ID %s in the service %s, at %s. %s. To replace that node, stop it, and "+
-		"restart this one with an empty -data", o.ID, o.Service, addr, adviceForSecondInstallation)
+	replace := "stop it"
+	if g.claim.heldAt != "" { // the holder's end alone doesn't free the ID
+		replace = fmt.Sprintf("stop it if it still runs, and run `kvnode remove -yes %s` on another node "+
+			"(without -yes, that is a preview)", o.ID)
+	}
+	return fmt.Errorf("another node has the ID %s in the service %s, and was seen at %s. To replace that node, %s. %s",
+		o.ID, o.Service, addr, replace, adviceForSecondInstallation)
 }
 
 func (g *guard) noteHolder(addr string) {

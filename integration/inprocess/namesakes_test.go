@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/hashring/membership"
 	"ringkv/integration/inprocess"
 	"ringkv/integration/load"
 )
@@ -202,6 +203,51 @@ func TestALostDiskIsReplacedAtAnotherAddressAndAgent(t *testing.T) {
 		expectPage(t, c, "x1", "/in-sync", 200, "ready")
 		if log := c.Log(t, "x1"); strings.Contains(log, "another node has the ID") {
 			t.Errorf("the replacement was held back:\n%s", log)
+		}
+	})
+}
+
+func TestAReplacementThatStartedTooEarlyIsNamed(t *testing.T) {
+	t.Parallel()
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		const command = "run `kvnode remove -yes n3` on another node"
+		named := "n3 is down, and an empty node at " + c.Address(t, "x3") + " waits for its ID"
+		expectAdvice := func(when string, wantsName, wantsCommand bool) {
+			t.Helper()
+			time.Sleep(5 * time.Second)
+			todo := fmt.Sprint(statusOf(t, c).Todo)
+			if strings.Contains(todo, named) != wantsName || strings.Contains(todo, command) != wantsCommand {
+				t.Errorf("%s, the status says %s", when, todo)
+			}
+		}
+		c.Store(t, "g1", inprocess.Keys{"k": "v"})
+		c.Start(t, "x3", "-id", "n3")
+		if err := c.AwaitExit(t, "x3"); err == nil {
+			t.Fatal("the first start beside n3 has ended without an error")
+		}
+		c.Start(t, "x3", "-id", "n3") // as a supervisor does
+		expectAdvice("while n3 runs", false, false)
+		c.Stop(t, "n3")
+		expectAdvice("after the stop of n3", true, true)
+		expectPage(t, c, "x3", "/in-sync", 503, command, "its own -service and an empty -data\n")
+
+		c.Kill(t, "n2")
+		expectAdvice("while a removal could lose writes", true, false)
+		c.Start(t, "n2")
+		c.Kill(t, "x3")
+		expectAdvice("after the replacement's death", false, false)
+		c.Start(t, "x3", "-id", "n3")
+		expectAdvice("after its restart", true, true)
+
+		if out, err := c.Operate(t, "n1", "remove", "-yes", "n3"); err != nil {
+			t.Fatalf("%s%v", out, err)
+		}
+		awaitInSync(t, c, "x3")
+		c.Kill(t, "n1")
+		c.ExpectKeys(t, "g1", "k", inprocess.Keys{"k": "v"})
+		note, _, err := c.ConsulClient(t, inprocess.ConsulAddress).KV().Get(membership.NamesakeKey("ringkv-node", "n3"), nil)
+		if note != nil || err != nil {
+			t.Errorf("Consul still has the note %v: %v", note, err)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,8 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/consul/api"
+
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
 	"ringkv/node/store/disk"
 )
 
@@ -91,9 +95,9 @@ func (n *node) startsBeside(ctx context.Context, other placement.Member) bool {
 func (n *node) refuseBeside(other placement.Member) error {
 	serves := fmt.Sprintf("another process serves as node %s at %s", n.storage.id, other.Addr)
 	if other.Disk != n.storage.diskID && !n.Node.HasData {
-		return fmt.Errorf("%s, in the service %s. If this is a second installation, run `kvnode leave -wait` on those of "+
-			"its nodes that have joined the first. Then give it its own -service. Otherwise give this node its own -id and "+
-			"-data, or stop that one, and start this one with an empty -data", serves, n.Service)
+		return fmt.Errorf("%s, in the service %s. To replace that node, stop it, and start this one with an empty -data. To "+
+			"add a node, give this one its own -id and -data. If this is a second installation, run `kvnode leave -wait` on "+
+			"those of its nodes that have joined the first. Then give it its own -service", serves, n.Service)
 	}
 	advice := "stop that one first, or give this one its own -id and -data (a copied -data has this id)"
 	if other.Disk != n.storage.diskID {
@@ -113,4 +117,41 @@ func (n *node) currentPlacement(ctx context.Context) *placement.Document {
 		}
 	}
 	return n.Source.Documents.Snapshot()
+}
+
+// announceTimeout is the timeout of the requests of announceWait, and the pause between its tries.
+const announceTimeout = 2 * time.Second
+
+// announceWait keeps a note in Consul while this node waits for its ID, so that the cluster's status can name it.
+func (n *node) announceWait(ctx context.Context) error {
+	kv, key := n.Consul.Client.KV(), membership.NamesakeKey(n.Service, n.storage.id)
+	note, err := json.Marshal(membership.RosterNode{ID: n.storage.id, Disk: n.storage.diskID, Addr: n.addr})
+	if err != nil {
+		return err
+	}
+	announced := false
+	for ; ctx.Err() == nil && !n.mayRegister(); poll.Await(ctx, announceTimeout, n.Source.Cleared()) {
+		if announced || !n.Source.WaitsForID() {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, announceTimeout)
+		_, err := kv.Put(&api.KVPair{Key: key, Value: note}, new(api.WriteOptions).WithContext(limited))
+		cancel()
+		announced = err == nil
+	}
+	if announced {
+		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), announceTimeout)
+		defer cancel()
+		_, _ = kv.Delete(key, new(api.WriteOptions).WithContext(limited)) // the status ignores a note that is left over
+	}
+	return nil
+}
+
+func (n *node) mayRegister() bool {
+	select {
+	case <-n.Source.Cleared():
+		return true
+	default:
+		return false
+	}
 }

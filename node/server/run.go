@@ -118,6 +118,9 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	n.followCluster(moves, b)
 	n.links = n.newWireServer()
 	n.checkUsable()
+	if n.Consul != nil {
+		n.Go(n.announceWait)
+	}
 	router, err := n.newRouter(b, n.links)
 	if err != nil {
 		return err

@@ -100,6 +100,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	queries.Go(func() { facts.Trouble = cmp.Or(o.Source.Trouble(), CheckConsul(ctx, o.Program)) })
 	queries.Go(func() { facts.Dissenters = o.DisagreeingGateways(ctx) })
 	queries.Go(func() { facts.OutdatedDisks = o.findOutdatedDisks(ctx, view) })
+	queries.Go(func() { facts.Namesakes = o.findNamesakes(ctx, view) })
 	queries.Go(func() { failing = o.findUnserved(ctx) })
 	queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
 	queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })

@@ -10,6 +10,7 @@ import (
 
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/nodeclient"
+	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
 
@@ -33,6 +34,28 @@ func (o *overview) findOutdatedDisks(ctx context.Context, view *placement.View) 
 		}
 	}
 	return outdated
+}
+
+// findNamesakes returns cluster.Facts.Namesakes.
+func (o *overview) findNamesakes(ctx context.Context, view *placement.View) map[string]string {
+	if o.Consul == nil || len(view.Down())+len(view.Evicted()) == 0 {
+		return nil
+	}
+	// After an error, no namesake is named. CheckConsul reports an outage.
+	pairs, _, _ := o.Consul.Client.KV().List(membership.NamesakeKey(o.Service, ""),
+		(&api.QueryOptions{AllowStale: true}).WithContext(ctx))
+	var noted []placement.Member
+	for _, pair := range pairs {
+		var note membership.RosterNode
+		if json.Unmarshal(pair.Value, &note) == nil && !view.Document().Knows(placement.Identity(note.ID, note.Disk)) {
+			m := placement.Member{Addr: note.Addr, Disk: note.Disk}
+			m.ID = note.ID
+			noted = append(noted, m)
+		}
+	}
+	return nodeclient.AskAll(ctx, noted, func(ctx context.Context, m placement.Member) (string, error) {
+		return m.Addr, o.CheckRuns(ctx, m)
+	})
 }
 
 // statusWithoutPlacement returns the status of a gateway that knows no placement. Nodes with data may remember one.
