@@ -31,13 +31,13 @@ func keyMemory(limit int64) int64 {
 }
 
 // segmentBytesFor returns the size of segments under a memory limit, or 0 for the store's default. Building the version
-// index of a segment with long names takes twice its size.
+// index of a segment with long names takes over twice its size, and a query may do that beside the background.
 func segmentBytesFor(limit int64) int64 {
-	const smallest, enoughForDefault = 4 << 20, 1 << 30
+	const smallest, enoughForDefault = 2 << 20, 1 << 30
 	if limit == 0 || limit >= enoughForDefault {
 		return 0
 	}
-	return max(limit/16, smallest)
+	return max((limit-fixedMemory)/16, smallest)
 }
 
 // memoryProblem says why the node lacks the memory to count as a copy of its keys; empty if it doesn't.

@@ -37,6 +37,8 @@ const (
 type Builder struct {
 	text []byte
 	all  []span
+	// fileBytes is the size of what is being indexed, if known, and addedBytes that of the lines so far.
+	fileBytes, addedBytes int64
 	// Legacy has Finish write index blocks without newest versions, as releases before segment format 5 did. It is
 	// for tests.
 	Legacy bool
@@ -44,7 +46,7 @@ type Builder struct {
 
 // NewBuilder returns a builder with the capacity that most segments of the given size need.
 func NewBuilder(bytes int64) *Builder {
-	return &Builder{text: make([]byte, 0, bytes/6), all: make([]span, 0, bytes/200)}
+	return &Builder{text: make([]byte, 0, bytes/6), all: make([]span, 0, bytes/200), fileBytes: bytes}
 }
 
 // A span locates an entry in Builder.text: its key, and the rest.
@@ -52,11 +54,23 @@ type span struct{ key, rest, end uint32 }
 
 // Add adds a copy of an entry.
 func (s *Builder) Add(e *Entry) {
+	s.makeRoom(e)
 	key := len(s.text)
 	s.text = append(s.text, e.Key...)
 	rest := len(s.text)
 	s.text = e.appendRest(s.text)
 	s.all = append(s.all, span{uint32(key), uint32(rest), uint32(len(s.text))})
+}
+
+// makeRoom grows the text in one step to what the whole file will need, judging by its lines so far. With long names,
+// the small steps of append would leave several times the file's size as garbage.
+func (s *Builder) makeRoom(e *Entry) {
+	const usualRest = 128
+	isFull := cap(s.text)-len(s.text) < len(e.Key)+usualRest
+	if left := s.fileBytes - s.addedBytes; isFull && left > 0 && s.addedBytes > 0 {
+		s.text = slices.Grow(s.text, int(min(left, int64(len(s.text))*left/s.addedBytes*9/8)))
+	}
+	s.addedBytes += int64(e.Length)
 }
 
 // Size returns the encoded size of the entries added so far, before prefix compression.
@@ -119,7 +133,10 @@ func (s *Builder) Finish() []byte {
 		return bytes.Compare(s.text[a.rest:a.rest+orderedBytes], s.text[b.rest:b.rest+orderedBytes])
 	})
 	s.dropHidden()
-	out, root, above := s.appendBlocks(make([]byte, 0, len(s.text)))
+	// Each block has an entry on the level above, which adds much if the names are long.
+	entryBytes := len(s.text) / max(len(s.all), 1)
+	size := len(s.text) + len(s.text)/blockBytes*min(2*entryBytes, blockBytes)
+	out, root, above := s.appendBlocks(make([]byte, 0, size))
 	dataEnd := len(out)
 	for len(above.all) > 1 {
 		out, root, above = above.appendBlocks(out)
