@@ -330,4 +330,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: e25be02291925b37
+# Rendered from deploy/chart by `make chart`. Hash: 35eeb2ad2bb5a5f7

@@ -1,5 +1,5 @@
 apiVersion: v2
 name: ringkv
 description: A replicated key-value store beside Consul
-version: 0.2.0
+version: 0.3.0
 kubeVersion: ">=1.30.0-0" # for the gateways' preStop hook

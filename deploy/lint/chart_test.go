@@ -132,6 +132,9 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 		released := "testdata/1d4ffb03/" + filepath.Base(today)
 		t.Run(released, func(t *testing.T) {
 			old := readManifest(t, released)
+			if protocol := old.services["ringkv"].Spec.Ports[0].AppProtocol; protocol != nil {
+				*protocol = "https" // Kubernetes lets this field change
+			}
 			checkUpgrade(t, old, readManifest(t, today))
 		})
 	}

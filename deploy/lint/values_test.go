@@ -31,11 +31,12 @@ func TestPodsStayOutOfMeshes(t *testing.T) {
 	}
 }
 
-// The sidecar of a client would take a port named http for plain HTTP.
-func TestPortsWithTLSAreDeclaredAsTCP(t *testing.T) {
+// The sidecar of a client would take a port named http for plain HTTP. Traefik's HTTPRoute refuses a backend with tcp.
+func TestPortsWithTLSDeclareTheirProtocol(t *testing.T) {
+	want := map[string]string{"ringkv": "https", "ringkv-node": "tcp"}
 	for name, service := range readManifest(t, httpsFile).services {
-		if protocol := service.Spec.Ports[0].AppProtocol; protocol == nil || *protocol != "tcp" {
-			t.Errorf("the port of the Service %s lacks appProtocol: tcp", name)
+		if protocol := service.Spec.Ports[0].AppProtocol; protocol == nil || *protocol != want[name] {
+			t.Errorf("the port of the Service %s lacks appProtocol: %s", name, want[name])
 		}
 	}
 }

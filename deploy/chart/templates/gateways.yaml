@@ -24,7 +24,7 @@ metadata:
   {{- include "ringkv.serviceMetadata" (dict "Values" .Values "name" "gateway") | nindent 2 }}
 spec:
   selector: {app: ringkv-gateway}
-  ports: [{name: http, port: 8001{{ if ($gateway.tls).secretName }}, appProtocol: tcp{{ end }}}]
+  ports: [{name: http, port: 8001{{ if ($gateway.tls).secretName }}, appProtocol: https{{ end }}}]
 
 {{- define "ringkv.gatewayPod" -}}
 {{- $gateway := .Values.gateway -}}

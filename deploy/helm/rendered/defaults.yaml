@@ -321,4 +321,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: a038613f7135c11b
+# Rendered from deploy/chart by `make chart`. Hash: c5ba1f0efe408b10

@@ -35,7 +35,7 @@ metadata:
     team: storage
 spec:
   selector: {app: ringkv-gateway}
-  ports: [{name: http, port: 8001, appProtocol: tcp}]
+  ports: [{name: http, port: 8001, appProtocol: https}]
 ---
 apiVersion: v1
 kind: Service
@@ -534,4 +534,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: f59a5b69b9629a5b
+# Rendered from deploy/chart by `make chart`. Hash: 918dbedd9a030849

@@ -21,7 +21,7 @@ metadata:
     app.kubernetes.io/name: ringkv
 spec:
   selector: {app: ringkv-gateway}
-  ports: [{name: http, port: 8001, appProtocol: tcp}]
+  ports: [{name: http, port: 8001, appProtocol: https}]
 ---
 apiVersion: v1
 kind: Service
@@ -356,4 +356,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 82e237f81cf74694
+# Rendered from deploy/chart by `make chart`. Hash: 52d1d50e6e8a80a9

@@ -21,7 +21,7 @@ metadata:
     app.kubernetes.io/name: ringkv
 spec:
   selector: {app: ringkv-gateway}
-  ports: [{name: http, port: 8001, appProtocol: tcp}]
+  ports: [{name: http, port: 8001, appProtocol: https}]
 ---
 apiVersion: v1
 kind: Service
@@ -527,4 +527,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: f7268b9eb1841896
+# Rendered from deploy/chart by `make chart`. Hash: 453b764933a2b805

@@ -332,4 +332,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 301550c95ec97fb2
+# Rendered from deploy/chart by `make chart`. Hash: d9a10351d62f1d66

@@ -332,4 +332,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 26c90ac77c4dac49
+# Rendered from deploy/chart by `make chart`. Hash: ddbf625c8d514e2c
