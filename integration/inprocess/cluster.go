@@ -28,6 +28,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/integration/aged"
 	"ringkv/integration/fakeconsul"
 	"ringkv/integration/load"
 )
@@ -53,6 +54,8 @@ type Options struct {
 	Zones  *Zones // nil for no zones
 	// Memory has the memory limits that nodes find when they start, by name. Nothing enforces them.
 	Memory map[string]int64
+	// Aged lets n1 to n3 start on the files of a cluster that has had this workload until Epoch.
+	Aged *aged.Workload
 }
 
 // None is a number of Options that really is zero.
@@ -123,6 +126,9 @@ func newCluster(t testing.TB, o Options, n *network, consul *fakeconsul.Consul) 
 		serve(t, h, ConsulAddress, fakeconsul.ValidatingTxns(c.Consul))
 	}
 	t.Cleanup(func() { c.discard(t) })
+	if o.Aged != nil {
+		c.age(t, *o.Aged)
+	}
 	for i := range o.Nodes {
 		c.Start(t, fmt.Sprint("n", i+1))
 	}
@@ -131,6 +137,20 @@ func newCluster(t testing.TB, o Options, n *network, consul *fakeconsul.Consul) 
 	}
 	c.WaitWhole(t)
 	return c
+}
+
+// age creates the data directories of the first three nodes.
+func (c *Cluster) age(t testing.TB, w aged.Workload) {
+	t.Helper()
+	template := c.NodeData("aged")
+	if _, err := w.Build(t.Context(), template, Epoch); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range aged.Nodes() {
+		if err := aged.Copy(template, c.NodeData(id), id); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // dataDir returns a temporary directory, in memory if the machine has room there. No test can tell whether an fsync

@@ -50,8 +50,13 @@ func VaultRules(path string) string {
 
 // OpenVault takes the lock of the Vault whose keys are below path, such as vault/. token may be empty.
 // The caller closes the Vault.
-func OpenVault(ctx context.Context, addr, token, path string) (_ *Vault, err error) {
-	v := &Vault{transport: &http.Transport{MaxIdleConnsPerHost: leaseReaders}, path: path}
+func OpenVault(ctx context.Context, addr, token, path string) (*Vault, error) {
+	return OpenVaultWith(ctx, &http.Transport{MaxIdleConnsPerHost: leaseReaders}, addr, token, path)
+}
+
+// OpenVaultWith is OpenVault with a transport of the caller's, such as one that dials a network in memory.
+func OpenVaultWith(ctx context.Context, transport *http.Transport, addr, token, path string) (_ *Vault, err error) {
+	v := &Vault{transport: transport, path: path}
 	if v.client, err = api.NewClient(&api.Config{Address: addr, Token: token, Transport: v.transport}); err != nil {
 		return nil, err
 	}
@@ -79,8 +84,8 @@ func (v *Vault) Close(ctx context.Context) error {
 
 // NewSecret stores secret n, which must be new.
 func (v *Vault) NewSecret(ctx context.Context, n int) error {
-	metadata, version := secretKeys(n)
-	return errors.Join(v.get(ctx, metadata, 0), v.set(ctx, version, secretBytes), v.set(ctx, metadata, secretBytes))
+	metadata, _ := secretKeys(n)
+	return errors.Join(v.get(ctx, metadata, 0), v.writeAll(ctx, SecretWrites(n)))
 }
 
 // FirstRead reads secret n. Vault has later reads in its own cache.
@@ -97,9 +102,8 @@ func (v *Vault) ListSecrets(ctx context.Context) error {
 
 // Login creates token n, which must be new, with its lease.
 func (v *Vault) Login(ctx context.Context, n int) error {
-	id, accessor, lease := tokenKeys(n)
-	return errors.Join(v.get(ctx, id, 0), v.set(ctx, accessor, tokenBytes), v.set(ctx, id, tokenBytes),
-		v.set(ctx, lease, leaseBytes))
+	id, _, _ := tokenKeys(n)
+	return errors.Join(v.get(ctx, id, 0), v.writeAll(ctx, LoginWrites(n)))
 }
 
 // Renew renews the lease of token n.
@@ -111,17 +115,15 @@ func (v *Vault) Renew(ctx context.Context, n int) error {
 // Revoke deletes token n, which has no children.
 func (v *Vault) Revoke(ctx context.Context, n int) error {
 	id, accessor, lease := tokenKeys(n)
+	writes := RevokeWrites(n)
 	err := errors.Join(v.get(ctx, accessor, tokenBytes), v.get(ctx, id, tokenBytes), v.get(ctx, lease, leaseBytes),
-		v.set(ctx, id, tokenBytes))
+		v.writeAll(ctx, writes[:1]))
 	name := digest("token", n)
 	for _, folder := range []string{"sys/token/parent/", "sys/expire/token/", "logical/cubbyhole/"} {
 		_, failed := v.list(ctx, folder+name+"/")
 		err = errors.Join(err, failed)
 	}
-	for _, key := range []string{"sys/token/parent/root/" + name, lease, accessor, id} {
-		err = errors.Join(err, v.write(ctx, api.KVDelete, key, nil))
-	}
-	return err
+	return errors.Join(err, v.writeAll(ctx, writes[1:]))
 }
 
 // Unseal reads all leases, as Vault does when it becomes active, and returns how many it has found.
@@ -153,6 +155,33 @@ func (v *Vault) Unseal(ctx context.Context) (leases int, err error) {
 	}
 	return leases, errors.Join(err, reads.Wait())
 }
+
+// A VaultWrite is one write of a Vault, with the key relative to its path. A nil Value deletes the key.
+type VaultWrite struct {
+	Key   string
+	Value []byte
+}
+
+// SecretWrites returns the writes of Vault.NewSecret.
+func SecretWrites(n int) []VaultWrite {
+	metadata, version := secretKeys(n)
+	return []VaultWrite{sized(version, secretBytes), sized(metadata, secretBytes)}
+}
+
+// LoginWrites returns the writes of Vault.Login.
+func LoginWrites(n int) []VaultWrite {
+	id, accessor, lease := tokenKeys(n)
+	return []VaultWrite{sized(accessor, tokenBytes), sized(id, tokenBytes), sized(lease, leaseBytes)}
+}
+
+// RevokeWrites returns the writes of Vault.Revoke.
+func RevokeWrites(n int) []VaultWrite {
+	id, accessor, lease := tokenKeys(n)
+	return []VaultWrite{sized(id, tokenBytes), {Key: "sys/token/parent/root/" + digest("token", n)},
+		{Key: lease}, {Key: accessor}, {Key: id}}
+}
+
+func sized(key string, size int) VaultWrite { return VaultWrite{key, valueOf(key, size)} }
 
 const (
 	secretsFolder = "logical/5f1c2a9e-7b34-4d08-9c61-e2a07d3b8f45/c83d61f0-29ab-4e75-b1d4-60f9a5c7e212/"
@@ -215,6 +244,17 @@ func (v *Vault) list(ctx context.Context, folder string) ([]string, error) {
 
 func (v *Vault) set(ctx context.Context, key string, size int) error {
 	return v.write(ctx, api.KVSet, key, valueOf(key, size))
+}
+
+func (v *Vault) writeAll(ctx context.Context, writes []VaultWrite) (err error) {
+	for _, w := range writes {
+		verb := api.KVSet
+		if w.Value == nil {
+			verb = api.KVDelete
+		}
+		err = errors.Join(err, v.write(ctx, verb, w.Key, w.Value))
+	}
+	return err
 }
 
 func (v *Vault) write(ctx context.Context, verb api.KVOp, key string, value []byte) error {

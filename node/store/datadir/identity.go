@@ -106,6 +106,10 @@ func newOnEmpty(d disk.Disk, id string) (Identity, error) {
 	return NewIdentity(id), nil
 }
 
+// Assign makes d the data directory of an identity. It is for tests that prepare a node's files: Open chooses the
+// identity of a real node.
+func Assign(d disk.Disk, i Identity) error { return i.save(d) }
+
 func (i Identity) save(d disk.Disk) error {
 	s := stored{Format: format, Identity: i, ShortCeilings: true}
 	s.CRC, s.HistoryCRC = s.sum(), s.historySum()
