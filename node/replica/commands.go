@@ -119,6 +119,7 @@ func bytesOf(recs []record.Record) (size int) {
 func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.ReplicaSet,
 	watermark record.Version, missed bool) error {
 	return r.within(ctx, slot, set, cost{}, func(b *batch, s *State) error {
+		r.caughtUpDamaged[slot].Store(r.store.Stats().Unrepaired > 0)
 		next := s.caughtUp(watermark, missed)
 		next.Ceiling = record.Version{}
 		if ceiling := r.lockCeilings.of(slot); ceiling.After(r.highestCeiling()) {
@@ -130,6 +131,13 @@ func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.Replica
 		}
 		return nil
 	})
+}
+
+// mayUnmark reports whether a damaged record of a slot may count again if it turns out to be intact. It may not if a
+// handoff has skipped it, since it may then lack a write of the earlier epoch.
+func (r *Replica) mayUnmark(slot int) bool {
+	s := r.State(slot)
+	return s != nil && s.Ready() && !r.caughtUpDamaged[slot].Load()
 }
 
 // Replace stores a record in place of a damaged one, unless somebody has done so.

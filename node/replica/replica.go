@@ -118,7 +118,9 @@ type Replica struct {
 	measured measured
 	proofs   proofs
 
-	refusedCopies atomic.Bool // see RefusesCopies
+	// caughtUpDamaged is set for the slots whose last handoff may have skipped a damaged record.
+	caughtUpDamaged [hashring.Slots]atomic.Bool
+	refusedCopies   atomic.Bool // see RefusesCopies
 	// noRoomFor has the size of the copies that the store has last refused in each slot, and 0 once it has taken some.
 	noRoomFor [hashring.Slots]atomic.Int64
 	fetched   atomic.Int64    // bytes copied from other nodes, for Progress
@@ -149,6 +151,9 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	r.measured.doubts = map[int]doubt{}
 	if r.room, _ = st.(store.Bounded); r.room == nil {
 		r.room = unbounded{}
+	}
+	if rereading, ok := st.(store.Rereading); ok {
+		rereading.UnmarkOnlyIf(r.mayUnmark)
 	}
 	r.budget = unbudgeted{}
 	if budgeted, ok := st.(store.Budgeted); ok {

@@ -103,6 +103,12 @@ type Upgradable interface {
 	Upgraded() bool
 }
 
+// A Rereading Store takes the mark off a damaged record that can be read after all.
+type Rereading interface {
+	// UnmarkOnlyIf restricts that to the slots for which allowed returns true at the time.
+	UnmarkOnlyIf(allowed func(slot int) bool)
+}
+
 // Counts selects the files that make up the history of a slot.
 type Counts struct {
 	// Dropped is when the slot was last dropped here: see Batch.Date. The node's own files are valid

@@ -38,6 +38,7 @@ func (b *background) start(s *Store) {
 			for _, seg := range s.segments.list() {
 				seg.memIndex.releaseIfIdle()
 			}
+			s.rereadDamaged(ctx)
 		}
 	})
 }

@@ -31,6 +31,7 @@ func (s *Store) compact(ctx context.Context) error {
 		seg.blocked.Store(false) // the damaged record may have been replaced, or the disk may read again
 	}
 	s.rotateIfPreHistory()
+	s.sealIfDamaged(ctx)
 	var eraseErr error
 	for {
 		if err := s.mayWork(ctx); err != nil {

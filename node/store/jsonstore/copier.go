@@ -36,6 +36,9 @@ type copier struct {
 	pace       *rate.Limiter
 	// copies has the new location of each line, without the id of out.
 	copies map[keydir.Position]keydir.Location
+
+	blocked error           // names a current record that is damaged
+	rebuilt map[string]bool // keys whose damaged tombstones were written from memory
 }
 
 // A copied line is about what the index keeps at that position.
@@ -48,6 +51,9 @@ func (c *copier) copyAll(ctx context.Context, run []*segment) error {
 	for _, seg := range run {
 		if err := c.copyRecords(ctx, seg); err != nil {
 			return err
+		}
+		if c.blocked != nil {
+			return c.blocked
 		}
 	}
 	c.s.index.CopySlotLines(c.inRun, c.out.from, func(at keydir.Position, l jsonl.Line) {
@@ -62,7 +68,7 @@ func (c *copier) copyAll(ctx context.Context, run []*segment) error {
 }
 
 func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
-	in, left := jsonl.NewReader(seg.file, 0, seg.size.Load()), &leftOut{seg: seg}
+	in, left := jsonl.NewReader(salvagingReader{seg.file}, 0, seg.size.Load()), &leftOut{seg: seg}
 	for {
 		p, err := in.Next()
 		switch {
@@ -74,15 +80,11 @@ func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
 		case err != nil:
 			seg.blocked.Store(true)
 			return fmt.Errorf("%w: read %s: %w: check the disk", errBlocked, seg.name(), err)
-		case p.Off == 0: // the header
+		case p.Off == 0 && jsonl.ChecksumHolds(p.Raw[:p.Size-1]): // the header; damage there may cover records, too
 		case p.Kind == jsonl.KindForeign:
 			return jsonl.ForeignError(seg.name(), p.End())
 		case !p.OK: // damaged garbage doesn't matter, nor do lines about slots
-			if keys := c.s.reportDamage(seg.locate(&p)); len(keys) > 0 {
-				seg.blocked.Store(true)
-				return fmt.Errorf("%w: a damaged record has to be repaired first: %q in %s",
-					errBlocked, keys, seg.name())
-			}
+			c.skipDamage(seg, seg.locate(&p))
 			left.whole = true
 		case p.Kind == jsonl.KindRecord:
 			if !c.copyRecord(p.Key, p.Raw, seg.locate(&p)) {

@@ -58,7 +58,7 @@ func (s *Store) loadHint(seg *segment) (*keydir.Hint, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	if err != nil {
+	if err != nil && !isDamage(err) {
 		return nil, err
 	}
 	h := keydir.DecodeHint(b)

@@ -3,12 +3,12 @@ package jsonstore
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"math/rand/v2"
 	"time"
 
 	"ringkv/hashring"
 	"ringkv/node/store"
+	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -26,6 +26,7 @@ func (s *Store) scrub(ctx context.Context) {
 	// Begin at a random slot, or a node that is often restarted never scrubs the last ones.
 	first := rand.IntN(hashring.Slots)
 	for pause := scrubDelay; sleep(ctx, pause) == nil; pause = scrubInterval {
+		s.scrubEnds()
 		read := 0
 		for i := range hashring.Slots {
 			slot := (first + i) % hashring.Slots
@@ -46,6 +47,20 @@ func (s *Store) scrub(ctx context.Context) {
 	}
 }
 
+// scrubEnds has compaction replace the segments whose first or last byte can't be read. A start needs both, even if no
+// current record lies there.
+func (s *Store) scrubEnds() {
+	one := make([]byte, 1)
+	for _, seg := range s.segments.list() {
+		err := errors.Join(disk.ReadFull(seg.file, one, 0), disk.ReadFull(seg.file, one, seg.size.Load()-1))
+		if isDamage(err) {
+			s.log.Warn("a segment is damaged on disk and is written again", "file", seg.name(), "error", err)
+			seg.damaged.Store(true)
+			s.background.wake()
+		}
+	}
+}
+
 // scrubSlotLines reads the lines about a slot itself. If one is damaged, it lets compaction write
 // it again from memory.
 func (s *Store) scrubSlotLines(slot int) {
@@ -55,20 +70,12 @@ func (s *Store) scrubSlotLines(slot int) {
 		}
 		l, err := s.readLine(at)
 		seg := s.segments.get(at.Seg)
-		if l.OK || l.Kind == jsonl.KindForeign || seg == nil || errors.Is(err, fs.ErrClosed) {
+		if l.OK || l.Kind == jsonl.KindForeign || seg == nil || err != nil && !isDamage(err) {
 			continue
 		}
 		s.log.Warn("the state of a slot is damaged on disk and is written again",
 			"slot", slot, "file", seg.name(), "offset", at.Off)
 		seg.damaged.Store(true)
-		s.commit.Lock()
-		if seg == s.active && s.mayWork(context.Background()) == nil {
-			err = s.rotateLocked(s.format())
-		}
-		s.commit.Unlock()
-		if err != nil {
-			s.log.Warn("can't write the state of a slot again", "slot", slot, "error", err)
-		}
 		s.background.wake()
 	}
 }

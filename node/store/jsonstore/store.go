@@ -60,23 +60,11 @@ type Store struct {
 	thinned      atomic.Pointer[thinnedKey] // nil until a value is dropped
 	droppedBytes atomic.Int64               // see store.Stats
 	lastSlotDrop atomic.Pointer[time.Time]  // no slot has been dropped after this time
+
+	unmarkIf atomic.Pointer[func(slot int) bool] // see UnmarkOnlyIf
 }
 
 var _ store.Store = (*Store)(nil)
-
-// reportDamage marks the records that lie there as damaged, says so, and returns their keys.
-func (s *Store) reportDamage(at keydir.Location) []string {
-	keys, fresh := s.index.MarkDamaged(at)
-	if seg := s.segments.get(at.Seg); seg != nil {
-		seg.damaged.Store(true)
-	}
-	if fresh > 0 {
-		s.damaged.Add(int64(fresh))
-		s.log.Error("a value is damaged on disk: this node refuses its key until another replica "+
-			"has repaired it", "keys", keys)
-	}
-	return keys
-}
 
 // Head implements store.Store.
 func (s *Store) Head(key string) (store.Head, bool) {

@@ -53,10 +53,12 @@ func (s *Store) Apply(b store.Batch) error {
 		s.active.journal.add(all)
 	}
 	s.options.At(PointSynced)
+	hadDamage := s.index.Damaged() > 0
 	// Drops come last here: a record that was stored again is never missing meanwhile.
 	s.publishLocked(all[len(b.Drop):], b.Sources)
 	s.publishLocked(all[:len(b.Drop)], nil)
-	if len(b.Drop) > 0 || s.Full() {
+	isRepaired := hadDamage && s.index.Damaged() == 0
+	if len(b.Drop) > 0 || s.Full() || isRepaired {
 		s.background.wake() // there is something to compact
 	}
 	if cap(s.buf) > keepBufferBytes {

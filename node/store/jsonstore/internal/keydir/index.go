@@ -243,13 +243,13 @@ func (x *Index) find(key string) (e Entry, at Position) {
 }
 
 // MarkDamaged marks the records that lie there, in part at least, as damaged. It returns their
-// keys, and how many of them weren't known to be damaged.
+// keys, and how many of them weren't known to be damaged. For forgotten tombstones, see ForgottenAt.
 func (x *Index) MarkDamaged(at Location) (keys []string, fresh int) {
 	for _, t := range x.all() {
 		x.lock(t)
 		for i := range t.entries {
 			e := &t.entries[i]
-			if e.Seg != at.Seg || e.Off >= at.Off+at.Size || e.Off+e.Size <= at.Off {
+			if !e.overlaps(at) || e.has(flagForgotten) {
 				continue
 			}
 			keys = append(keys, t.keyOf(i))
@@ -263,4 +263,36 @@ func (x *Index) MarkDamaged(at Location) (keys []string, fresh int) {
 		x.unlock(t)
 	}
 	return keys, fresh
+}
+
+// SetDamaged sets or clears the mark of one record if it still lies there, and reports whether that was a change.
+func (x *Index) SetDamaged(key string, at Location, damaged bool) bool {
+	t := x.table(hashring.SlotOf(key))
+	x.lock(t)
+	defer x.unlock(t)
+	i := t.findLocked(key)
+	if i < 0 || t.entries[i].Location != at || t.entries[i].Damaged() == damaged {
+		return false
+	}
+	e := &t.entries[i]
+	x.account(e, -1)
+	t.digest -= e.digest(key)
+	e.flags ^= flagDamaged
+	t.digest += e.digest(key)
+	x.account(e, 1)
+	return true
+}
+
+// DamagedIn returns the damaged records of a slot, by key.
+func (x *Index) DamagedIn(slot int) map[string]Entry {
+	t := x.table(slot)
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	found := map[string]Entry{}
+	for i, e := range t.entries {
+		if e.Damaged() {
+			found[t.keyOf(i)] = e
+		}
+	}
+	return found
 }

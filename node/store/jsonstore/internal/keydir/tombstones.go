@@ -79,3 +79,19 @@ func (x *Index) ForgottenByOldest() map[int]int {
 	}
 	return counts
 }
+
+// ForgottenAt returns the forgotten tombstones that lie there, in part at least, by key. No replica repairs their lines,
+// so compaction writes them again from memory.
+func (x *Index) ForgottenAt(at Location) map[string]Entry {
+	found := map[string]Entry{}
+	for _, t := range x.all() {
+		t.mu.RLock()
+		for i := range t.entries {
+			if e := &t.entries[i]; e.has(flagForgotten) && e.overlaps(at) {
+				found[t.keyOf(i)] = *e
+			}
+		}
+		t.mu.RUnlock()
+	}
+	return found
+}
