@@ -52,6 +52,9 @@ func applyAndUndoReleases(t *testing.T, c testCluster) {
 		c.expect(1, "21 keys would change", "apply", "-delete", "-dry-run", next, "app/")
 		c.expect(0, "21 of 21 keys changed", "apply", "-delete", "-yes", next, "app/")
 		c.expect(0, "up to date", "apply", "-delete", "-dry-run", next, "app/")
+		if n == 1 {
+			time.Sleep(time.Second) // watchers may miss a release that lasts only milliseconds
+		}
 		c.expect(0, "the keys will change atomically", "undo", "-yes", "-to", then, "app/")
 		c.expect(0, "up to date", "apply", "-delete", "-dry-run", first, "app/")
 	}

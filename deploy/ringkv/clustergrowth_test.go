@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -167,12 +166,7 @@ func TestAFarSmallNodeStopsAFolder(t *testing.T) {
 func TestEachRouteRefusesANewKeyInAStoppedFolder(t *testing.T) {
 	withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
 		c.expectTaken("jobs/old", "jobs/gone", "other/source")
-		time.Sleep(time.Second)
-		_, _, errs := c.ringkv("rm", "jobs/gone")
-		undo := regexp.MustCompile(`ringkv (undo .*)`).FindStringSubmatch(errs)
-		if undo == nil {
-			t.Fatalf("rm prints no undo: %s", errs)
-		}
+		c.expect(0, "", "rm", "jobs/gone")
 		c.runAway(inFolder("jobs/"))
 		before := c.memoryOf("n1")
 
@@ -218,7 +212,6 @@ func TestEachRouteRefusesANewKeyInAStoppedFolder(t *testing.T) {
 		began := time.Now()
 		for _, args := range [][]string{
 			{"put", "jobs/new", "v"}, {"import", file}, {"cp", "other/source", "jobs/new"},
-			append(strings.Fields(undo[1]), "-yes"),
 		} {
 			c.expect(1, `the folder "jobs/" takes no new keys`, args...)
 		}

@@ -23,6 +23,7 @@ import (
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 var importCommand = command{
@@ -155,6 +156,7 @@ type importer struct {
 
 	mu        sync.Mutex    // guards what follows
 	counts    client.Answer // the counts of all batches
+	need      room.Need     // the room that the keys would take, in a dry run that asks for it
 	locked    someKeys      // were kept in spite of -replace
 	consul    someKeys      // were skipped, since they aren't ringkv's
 	oldCopies someKeys      // were skipped, since their values may have been shadowed
@@ -164,7 +166,7 @@ type importer struct {
 }
 
 func newImporter(gateway *client.Client, replace replaceMode, again string) *importer {
-	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again,
+	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again, need: room.Need{},
 		selects: func(string) bool { return true }, query: url.Values{"skip-consul": {""}}}
 	if replace.existing {
 		i.query.Set("replace", "")
@@ -311,7 +313,7 @@ func (i *importer) post(ctx context.Context, b batch) {
 	err := i.gateway.Retry(ctx, func() (progressed bool, err error) {
 		var counts client.Answer
 		_, err = i.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: path, Query: i.query,
-			Body: b.text}, &counts)
+			Header: i.gateway.BulkHeader(), Body: b.text}, &counts)
 		f, failed := errors.AsType[*client.Failure](err)
 		if failed {
 			counts = f.Answer
@@ -344,6 +346,9 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.counts.Stored += counts.Stored
 	i.counts.Kept += counts.Kept
 	i.counts.Expired += counts.Expired
+	for slot, bytes := range counts.Need {
+		i.need[slot] = i.need[slot].Plus(bytes)
+	}
 	i.different.add(counts)
 	i.locked.add(counts.Locked, counts.LockedKey)
 	i.consul.add(counts.InConsul, counts.InConsulKey)

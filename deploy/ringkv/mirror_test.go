@@ -279,7 +279,7 @@ func TestAMirrorWaitsForAFullTarget(t *testing.T) {
 func changesOf(t *testing.T, r *http.Request) []changeset.Change {
 	body, err := io.ReadAll(r.Body)
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	if err != nil || r.Method != http.MethodPost {
+	if err != nil || !strings.HasPrefix(r.URL.Path, "/mirrors/") {
 		return nil
 	}
 	changes, err := changeset.Decode(body)
@@ -408,7 +408,7 @@ func TestAMirrorSparesASlowTarget(t *testing.T) {
 			if req.URL.Path == "/export" {
 				exports.Add(1)
 				time.Sleep(time.Second)
-			} else if req.Method == http.MethodPost {
+			} else if strings.HasPrefix(req.URL.Path, "/mirrors/") {
 				steps.Add(1)
 			}
 			gateway.ServeHTTP(w, req)

@@ -40,7 +40,7 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.URL.Path == "/rollouts":
 		fmt.Fprint(w, `[]`)
 		return w.Result(), nil
-	case r.ContentLength == 0:
+	case r.ContentLength == 0, r.URL.Path == "/room":
 		return s.history.RoundTrip(r)
 	case r.ContentLength == int64(len(`{"keys":[]}`)):
 		reply = "200"

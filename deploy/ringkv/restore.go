@@ -19,6 +19,7 @@ import (
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 	"ringkv/gateway/settings"
 )
 
@@ -43,7 +44,7 @@ copies of keys that were stored in Consul. If it skips such a key, the exit stat
 Keys that have expired are skipped, too. To rehearse a restore on kvnode -dev, add
 -include-shadowed if backup has warned of ringkv's copies of Consul's keys.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		var r restoreRun
+		r := restoreRun{most: room.Need{}}
 		flags.Func("only", "restore only this `key`, or this folder if it ends in a slash",
 			func(name string) error {
 				if name == "" || r.only != "" {
@@ -97,8 +98,9 @@ type restoreRun struct {
 	dryRun  bool
 	newest  bool // the backup was chosen as the newest
 
-	selected int  // keys of the backup that -only selects
-	isFolder bool // -only lacks the slash of a folder in the backup
+	selected int       // keys of the backup that -only selects
+	most     room.Need // the room that they take if all of them are new
+	isFolder bool      // -only lacks the slash of a folder in the backup
 }
 
 func (r *restoreRun) selects(key string) bool {
@@ -112,10 +114,11 @@ func (r *restoreRun) mayOverlap(name string) bool {
 }
 
 // tally takes each key of the backup.
-func (r *restoreRun) tally(key string) {
-	if r.selects(key) {
+func (r *restoreRun) tally(rec record.Record) {
+	if r.selects(rec.Key) {
 		r.selected++
-	} else if rest, ok := strings.CutPrefix(key, r.only); ok && strings.HasPrefix(rest, "/") {
+		r.most.Add(rec.Key, room.Bytes{}, room.Of(rec))
+	} else if rest, ok := strings.CutPrefix(rec.Key, r.only); ok && strings.HasPrefix(rest, "/") {
 		r.isFolder = true
 	}
 }
@@ -189,6 +192,9 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		defer backup.Close()
 		err = r.checkSelection()
 	}
+	if err == nil {
+		err = r.checkRoom(ctx, &backup)
+	}
 	if err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
@@ -202,9 +208,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
-	i.describe(backup.About)
-	i.selects, i.dryRun, i.json = r.selects, r.dryRun, r.json
+	i := r.newImporter(backup.About)
 	if !r.replace.existing {
 		i.query.Set("compare", "")
 	}
@@ -224,6 +228,35 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return &settings.Exit{Status: 1}
 	}
 	return err
+}
+
+func (r *restoreRun) newImporter(about backups.Manifest) *importer {
+	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
+	i.describe(about)
+	i.selects, i.dryRun, i.json = r.selects, r.dryRun, r.json
+	return i
+}
+
+// checkRoom returns an error if the restore doesn't fit into the nodes. Only if the keys wouldn't fit as new ones, it
+// has a dry run find out what they really add.
+func (r *restoreRun) checkRoom(ctx context.Context, backup *backups.Copy) error {
+	if err := r.gateway.CheckRoom(ctx, r.most); !client.IsFull(err) {
+		return err
+	}
+	inform("room is short: counting the keys that are new")
+	records, done, err := backup.Records(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	i := r.newImporter(backup.About)
+	i.dryRun = true
+	i.query.Set("need", "")
+	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
+	if i.err != nil {
+		return fmt.Errorf("the restore would stop at line %d: %w", i.line, i.err)
+	}
+	return r.gateway.CheckRoom(ctx, i.need)
 }
 
 // checkDryRun returns an error unless the gateway has dry runs of imports.

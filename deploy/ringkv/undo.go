@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 	"ringkv/gateway/settings"
 )
 
@@ -99,6 +100,7 @@ type undoRun struct {
 	includeShadowed bool
 	diffs           planDiffs
 	dropped         droppedKeys
+	need            room.Need   // plan.mu guards it while the plan is made
 	matched         atomic.Bool // some key has a write of only
 	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
@@ -153,6 +155,7 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 
 // prepare prints the plan, with what the user should know before confirming it.
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
+	u.need = room.Need{}
 	printed, err := output.PrintRows(ctx, u.rowsOut(), "", requestConcurrency,
 		func(add func(change) error) error { return u.list(ctx, add) },
 		func(ctx context.Context, ch change) (string, error) {
@@ -170,6 +173,9 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	u.dropped.remark()
 	if u.remark(); u.sawShadowed.Load() {
 		hint("leaving keys alone that have left -consul-keys since that time: see -include-shadowed")
+	}
+	if err == nil && len(u.need) > 0 {
+		err = u.gateway.CheckRoom(ctx, u.need)
 	}
 	if err == nil && u.only.isSet() {
 		return u.prepareChange(ctx, printed, keyByKey)
@@ -350,6 +356,11 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 			return nil, err
 		}
 		text = previews()
+	}
+	if do == "put back" || do == "bring back" { // the room of a deleted key may be free only after the last write
+		u.mu.Lock()
+		u.need.Add(ch.Is.Key, is.room(), was.room())
+		u.mu.Unlock()
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},

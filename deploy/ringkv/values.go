@@ -18,6 +18,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 const (
@@ -48,6 +49,14 @@ func (v *value) String() string {
 		return units.CustomSize("%.3g %s ", float64(v.size), 1024, []string{"B", "KiB", "MiB"}) + v.text
 	}
 	return v.text
+}
+
+// room returns what the value takes on a node, if it is stored as text.
+func (v *value) room() room.Bytes {
+	if v.tag == "" {
+		return room.Bytes{}
+	}
+	return room.Of(v.record).Plus(room.Bytes{Disk: v.size})
 }
 
 // compare returns what a key held at two events, and whether that is the same. The previews of long

@@ -50,6 +50,8 @@ type server struct {
 	inConsul func(key string) bool
 
 	exporting, importing *limits.Queue
+
+	need *needCounter // is nil except in a dry run with ?need, which has a server of its own
 }
 
 // Limits on concurrent requests. They are low, since a few such requests saturate the nodes.
@@ -74,7 +76,7 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)
-	r.Handle(http.MethodPost, "/import/dry-run", s.rehearsing(store).serveImport)
+	r.Handle(http.MethodPost, "/import/dry-run", s.dryRunOf(store))
 	r.Handle(http.MethodGet, "/du", s.sizes)
 }
 

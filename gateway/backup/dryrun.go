@@ -2,27 +2,73 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
+	"net/http"
+	"sync"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
-// rehearsing returns a server whose imports decide and count as those of s do, and store nothing. It has a route of
+// dryRunOf returns the handler of imports that decide and count as those of s do, and store nothing. It has a route of
 // its own, since an older gateway would ignore a parameter, and write.
-func (s *server) rehearsing(store Store) *server {
-	dry, keys := *s, rehearsal{store}
-	dry.keys = guard.NewStore(guard.Backend{Get: keys, PutIf: keys, Replace: replaceByPutIf{keys}})
-	return &dry
+func (s *server) dryRunOf(store Store) httpapi.Handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		dry, countsNeed := *s, false
+		if err := httpapi.ParseFlag(r.URL.Query(), "need", &countsNeed); err != nil {
+			return err
+		}
+		if countsNeed {
+			dry.need = &needCounter{sum: room.Need{}}
+		}
+		keys := rehearsal{store, dry.need}
+		dry.keys = guard.NewStore(guard.Backend{Get: keys, PutIf: keys, Replace: replaceByPutIf{keys}})
+		return dry.serveImport(w, r)
+	}
 }
 
-// A rehearsal is a Store whose PutIf only checks its condition.
-type rehearsal struct{ Store }
+// A rehearsal is a Store whose PutIf only checks its condition, and counts the room that it would take.
+type rehearsal struct {
+	Store
+	need *needCounter
+}
 
 func (r rehearsal) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (record.Version, error) {
 	present, err := r.Get(ctx, rec.Key, coordinator.ReadOptions{})
 	if err == nil && !holds(present) {
 		err = coordinator.ErrPreconditionFailed
 	}
+	if err == nil {
+		r.need.add(present, rec)
+	}
 	return record.Version{}, err
+}
+
+// A needCounter adds up the room that an import would take. A nil needCounter counts nothing.
+type needCounter struct {
+	mu  sync.Mutex // guards sum while writes are under way
+	sum room.Need
+}
+
+func (c *needCounter) add(present, next record.Record) {
+	if c == nil {
+		return
+	}
+	present.Key, present.Deleted = next.Key, !present.Exists()
+	before, after := room.Of(present), room.Of(next)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sum.Add(next.Key, before, after)
+}
+
+// member returns the sum as a JSON member of the response.
+func (c *needCounter) member() string {
+	if c == nil {
+		return ""
+	}
+	sum, _ := json.Marshal(c.sum) // never fails for this type
+	return `,"need":` + string(sum)
 }

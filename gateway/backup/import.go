@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/keyfile"
@@ -85,7 +86,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if err := mem.Grow(mem.Cap(len(text))); err != nil { // the decoded copy
 		return err
 	}
-	b.store(r.Context(), text)
+	b.store(fit.Marked(r).Context(), text)
 	if b.doubtful != "" {
 		httpapi.Warn(w, fmt.Sprintf(doubtfulWarning, b.doubtful))
 	}
@@ -96,7 +97,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	if b.err != nil {
 		return b.problem()
 	}
-	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+b.counts()+b.warning+"}\n"))
+	return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true`+b.counts()+s.need.member()+b.warning+"}\n"))
 }
 
 // base64Warning is a warning, and no refusal, because a request may be one batch of a larger file:
@@ -208,7 +209,7 @@ func (b *batch) counts() string {
 // problem returns the answer to a batch that has failed.
 func (b *batch) problem() error {
 	p := *httpapi.ProblemOf(b.err)
-	p.Key, p.Members = b.first.Key, httpapi.JSONMember("line", b.first.line)+b.counts()
+	p.Key, p.Members = b.first.Key, httpapi.JSONMember("line", b.first.line)+b.counts()+b.need.member()
 	return &p
 }
 
@@ -297,6 +298,9 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 				b.note(l, oldCopy)
 			case b.skipConsul && httpapi.ProblemOf(err).Outcome == httpapi.NotSupported:
 				b.note(l, inConsul)
+				if !b.isPinned(l.Key) { // a restore may first give the key's folder back to ringkv
+					b.need.add(record.Record{}, l.Record)
+				}
 			default:
 				b.fail(l, err)
 			}

@@ -48,6 +48,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/internal/writers"
@@ -89,6 +90,7 @@ type Options struct {
 	MaxSkew    time.Duration  // -max-clock-skew, or zero for the default: see past.Margin
 	Notes      writers.Reader // reads the notes of who wrote a version; if nil, logs name nobody
 	Folders    *apply.Server  // changes several keys in one step; if nil, only single keys are undone
+	Room       *fit.Nodes     // checks that the undo of a folder fits; may be nil
 
 	Datacenters  consulkv.Datacenters // where point-in-time reads with ?dc are redirected; may be nil
 	ShortIndexes bool                 // see consulkv.Options

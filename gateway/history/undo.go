@@ -10,9 +10,11 @@ import (
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 const (
@@ -44,6 +46,7 @@ func (s *server) parseUndoTarget(r *http.Request) (to undoTarget, err error) {
 func (s *server) mountUndo() {
 	undoKey := httpapi.Keyed(undoPath, s.undo)
 	s.router.Handle(http.MethodPost, undoPath, func(w http.ResponseWriter, r *http.Request) error {
+		r = r.WithContext(bulk.With(r.Context())) // an undo creates only keys that the cluster has held
 		// A key may end in a slash, too. Its undo has a condition in the header.
 		conditional := r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil
 		isFolder := strings.HasSuffix(r.URL.Path, "/") && !httpapi.HasKeyInQuery(r, undoPath)
@@ -62,8 +65,23 @@ func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
 	}
 	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to", includeShadowed}, TakesShadowed: true,
 		Records: func(keys guard.Set, changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
-			return s.readAllAt(r.Context(), keys, changes, to, reserve)
+			records, err := s.readAllAt(r.Context(), keys, changes, to, reserve)
+			if err != nil {
+				return nil, err
+			}
+			return records, s.Room.Check(r.Context(), needOfNewKeys(changes, records))
 		}})
+}
+
+// needOfNewKeys returns the room for the records whose changes expect no value.
+func needOfNewKeys(changes []changeset.Change, records []record.Record) room.Need {
+	need := room.Need{}
+	for i, c := range changes {
+		if c.Version.IsZero() {
+			need.Add(c.Key, room.Bytes{}, room.Of(records[i]))
+		}
+	}
+	return need
 }
 
 // readAllAt returns the records that restore some keys to a point in time.

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/internal/migration"
 	"ringkv/gateway/program"
@@ -61,6 +62,7 @@ func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch
 	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
 	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, g.cfg.consulAddress, g.Outdated()
 	opt.MoversOutlastLeases = g.watchForOldMovers()
+	opt.Room = fit.New(g.Source.View, requests)
 	m := migration.New(opt)
 	changes.OnLockChange(m.ExpectAcquire)
 	return m

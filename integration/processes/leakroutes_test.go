@@ -67,6 +67,7 @@ var readEntries = []routeEntry{
 	{request: "GET /du?prefix={query}", proof: "app/", shows: markerFolder},
 	{request: "GET /du?prefix=app/&after={query}", proof: "app/", shows: markerFolder, pages: true},
 	{request: "GET /cut"},
+	{request: `POST /room | | {"17":{"memory":240,"disk":300}}`},
 
 	{request: "GET /v1/kv/{path}", proof: deniedKey, shows: markerValue},
 	{request: "GET /v1/kv/{path}?raw&index=1&wait=1ms", proof: deniedKey, shows: markerValue},
@@ -191,7 +192,7 @@ var writeEntries = []routeEntry{
 	{request: `POST /import?replace&include-locked&include-shadowed | | {"key":{json},"value":"changed"}`,
 		proof: scratchKey},
 	{request: `POST /import?compare | | [{"key":{json},"value":"YQ=="}]`, proof: scratchKey},
-	{request: `POST /import/dry-run?compare | | {"key":{json},"value":"changed"}`, proof: scratchKey},
+	{request: `POST /import/dry-run?compare&need | | {"key":{json},"value":"changed"}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","value":"changed"}]}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","check":true}]}`, proof: scratchKey},
 	{request: `POST /apply/{path}?dry-run | | {"keys":[{"key":"` + deniedKey + `","delete":true}]}`, proof: "app/"},

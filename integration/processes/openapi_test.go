@@ -88,6 +88,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		"200 GET /export?prefix=app/&locks", "200 GET /export?key=app/leader", "200 GET /du?prefix=app/", "200 GET /cut",
 		`200 POST /import?replace&skip-consul | | {"key":"app/leader","value":"a b"}` + "\n" + `{"key":"old/b","value":""}`,
 		`200 POST /import/dry-run | | {"key":"app/imported","value":"a b"}`, "400 POST /import | | nonsense",
+		`200 POST /import/dry-run?need | | {"key":"app/imported","value":"a b"}`,
+		`200 POST /room | | {"17":{"memory":240,"disk":300}}`, `400 POST /room | | {"-1":{}}`,
 		"200 GET /locks?prefix=app/", "200 GET /sessions/seen?session=a,b",
 
 		"200 POST /folders?folder=old/&to=ringkv&plan&obstacles", "409 POST /folders?folder=app/&to=consul",

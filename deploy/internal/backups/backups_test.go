@@ -27,6 +27,7 @@ import (
 
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 )
 
 // A memory is a place with faults.
@@ -330,7 +331,7 @@ func TestMemoryDoesNotGrowWithTheKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen := 0
-	if _, err := Check(t.Context(), Source{Place: in, Name: name}, func(string) {
+	if _, err := Check(t.Context(), Source{Place: in, Name: name}, func(record.Record) {
 		if seen++; seen == keys {
 			check("reading")
 		}

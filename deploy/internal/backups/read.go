@@ -13,6 +13,7 @@ import (
 	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/place"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 )
 
 // A Source is a backup to be read.
@@ -58,14 +59,14 @@ func (e *damageError) cause() string {
 	return strings.TrimSpace(string(output.ForTerminal(fmt.Appendf(nil, "%.200s", e.err))))
 }
 
-// Check reads a backup to its end, and returns an error unless it is whole. It passes each key to seen,
+// Check reads a backup to its end, and returns an error unless it is whole. It passes each record to seen,
 // unless that is nil.
-func Check(ctx context.Context, from Source, seen func(key string)) (Contents, error) {
+func Check(ctx context.Context, from Source, seen func(record.Record)) (Contents, error) {
 	return check(ctx, from, seen, io.Discard)
 }
 
 // check is Check, and copies the file's bytes to keep.
-func check(ctx context.Context, from Source, seen func(string), keep io.Writer) (Contents, error) {
+func check(ctx context.Context, from Source, seen func(record.Record), keep io.Writer) (Contents, error) {
 	stored, size, err := from.Place.Get(ctx, from.Name)
 	if err != nil {
 		return Contents{}, &readError{from, err}
@@ -110,7 +111,7 @@ func checkEncrypted(ctx context.Context, from Source) error {
 }
 
 // parse reads all keys of a file. The checksum of gzip and the last tag of age come at its very end.
-func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err error) {
+func parse(file io.Reader, keys Identities, seen func(record.Record)) (c Contents, err error) {
 	text, err := unpack(file, keys)
 	if err != nil {
 		return c, err
@@ -132,7 +133,7 @@ func parse(file io.Reader, keys Identities, seen func(string)) (c Contents, err 
 				"ringkv import", lines.Line())
 		}
 		if previous = rec.Key; seen != nil {
-			seen(rec.Key)
+			seen(rec)
 		}
 	}
 }
@@ -187,7 +188,7 @@ type Copy struct {
 }
 
 // Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy, unless there is an error.
-func Fetch(ctx context.Context, from Source, seen func(key string)) (c Copy, err error) {
+func Fetch(ctx context.Context, from Source, seen func(record.Record)) (c Copy, err error) {
 	c.file, c.keys = new(output.TempBuffer), from.Identities
 	if c.Contents, err = check(ctx, from, seen, c.file); err != nil {
 		c.Close()

@@ -49,6 +49,9 @@ type Client struct {
 
 	leftOut  atomic.Pointer[string] // see LeftOut
 	warnings warnings
+
+	fits      atomic.Bool // the last CheckRoom has found room
+	hasWaited atomic.Bool // awaitRoom has said that it waits
 }
 
 // A Request is an HTTP request to a gateway, without the address and credentials.
@@ -161,8 +164,12 @@ func (c *Client) FetchWithRetry(ctx context.Context, r Request) (resp *http.Resp
 
 // Retry calls try, with exponential backoff and jitter, until it succeeds, fails permanently, or
 // has failed too often in a row without making progress. The first retry is announced on standard
-// error.
+// error. After CheckRoom, it also waits for full nodes.
 func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err error)) error {
+	return c.awaitRoom(ctx, func() error { return c.retryTransient(ctx, try) })
+}
+
+func (c *Client) retryTransient(ctx context.Context, try func() (progressed bool, err error)) error {
 	for wait := minBackoff; ; wait *= 2 {
 		progressed, err := try()
 		f, failed := errors.AsType[*Failure](err)

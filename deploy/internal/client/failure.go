@@ -12,6 +12,7 @@ import (
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 // A Failure is an error response of a gateway, or the lack of a response.
@@ -53,6 +54,8 @@ type Answer struct {
 	// Different counts the kept keys that have another value than their line. It is nil unless the gateway has compared.
 	Different     *int
 	DifferentKeys []string `json:"different_keys"` // the first of them
+
+	Need room.Need // the room that an import would take, if its dry run was asked for that
 }
 
 // maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.

@@ -20,6 +20,7 @@ import (
 type OneStep struct {
 	Path    string
 	Query   url.Values
+	Header  http.Header
 	Changes []changeset.Change
 }
 
@@ -29,8 +30,9 @@ var ErrUnknown = errors.New("the outcome is unknown")
 func (s OneStep) request() Request {
 	query := url.Values{}
 	maps.Copy(query, s.Query)
-	return Request{Method: http.MethodPost, Path: s.Path, Query: query, Body: changeset.Encode(s.Changes),
-		Header: http.Header{"Content-Type": {"application/json"}}}
+	header := http.Header{"Content-Type": {"application/json"}}
+	maps.Copy(header, s.Header)
+	return Request{Method: http.MethodPost, Path: s.Path, Query: query, Body: changeset.Encode(s.Changes), Header: header}
 }
 
 // DryRun returns the error with which the gateway would refuse a step, whatever the keys hold. maxBytes is

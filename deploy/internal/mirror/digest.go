@@ -13,10 +13,11 @@ import (
 
 // An entry is what a mirror remembers of a key in the target. It is zero if the key has no value.
 type entry struct {
-	version  record.Version
-	hash     uint64
-	expires  int64 // in Unix seconds; 0 for never
-	isLocked bool
+	version    record.Version
+	hash       uint64
+	expires    int64 // in Unix seconds; 0 for never
+	valueBytes int32
+	isLocked   bool
 }
 
 func (e entry) exists() bool { return e.hash != 0 }
@@ -24,7 +25,8 @@ func (e entry) exists() bool { return e.hash != 0 }
 func (e entry) hasTTL() bool { return e.expires != 0 }
 
 func entryOf(rec record.Record) entry {
-	return entry{version: rec.Known(), hash: hashOf(rec), expires: rec.Expires, isLocked: rec.Holder() != ""}
+	return entry{version: rec.Known(), hash: hashOf(rec), expires: rec.Expires, isLocked: rec.Holder() != "",
+		valueBytes: int32(len(rec.Value))}
 }
 
 // A change is the new state of a key. It takes less memory than a record.Record, and a first copy has one for each key.
@@ -48,7 +50,7 @@ func (c *change) isDeletion() bool { return c.hash == 0 }
 
 // entry returns what the target has once the change is stored with a version.
 func (c *change) entry(version record.Version) entry {
-	return entry{version: version, hash: c.hash, expires: c.expires}
+	return entry{version: version, hash: c.hash, expires: c.expires, valueBytes: int32(len(c.value))}
 }
 
 // hashOf returns the hash of all that a mirror copies of a record, which is never 0. Stored checkpoints have sums of

@@ -74,7 +74,8 @@ func covers(c checkpoint.Checkpoint, name string) bool {
 
 func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
-// checkBatch returns an error if the changes for a batch would destroy keys by mistake.
+// checkBatch returns an error if the changes for a batch would destroy keys by mistake, or are a first copy that
+// doesn't fit.
 func (r *run) checkBatch(ctx context.Context, b *batch, changes []*change) error {
 	switch {
 	case r.at.Cluster == "":
@@ -84,7 +85,10 @@ func (r *run) checkBatch(ctx context.Context, b *batch, changes []*change) error
 			"may have the last copy of the keys, and ringkv promote keeps it. %s", Name(r.Folder),
 			output.Printable(r.at.Cluster), output.Printable(b.cluster), replaceAdvice)
 	}
-	return r.checkDeletions(b, changes)
+	if err := r.checkDeletions(b, changes); err != nil {
+		return err
+	}
+	return r.checkRoom(ctx, changes)
 }
 
 // A Loss is a key of the target that a new mirror would overwrite or delete.
@@ -124,12 +128,15 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 		if err := r.checkFailback(b.cluster, copies, losses); err != nil {
 			return err
 		}
+		if err := r.checkRoom(ctx, changes); err != nil {
+			return err
+		}
 		return r.Replace(ctx, losses)
 	case len(losses) > 0:
 		return fmt.Errorf("%s has keys in the target that differ from the source's, such as %s. %s", Name(r.Folder),
 			output.Printable(losses[0].Key), replaceAdvice)
 	}
-	return nil
+	return r.checkRoom(ctx, changes)
 }
 
 // isCopyOfTarget reports whether a checkpoint of the source has copied keys in the other direction, between these folders.

@@ -33,7 +33,7 @@ func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint
 		promoted.Promoted = true
 		// If a response is lost, the retry ends in a conflict, and the next read shows the outcome.
 		err := target.Retry(ctx, func() (bool, error) {
-			_, err := store(ctx, target, promoted, nil)
+			_, err := store(ctx, target, promoted, nil, nil)
 			return false, err
 		})
 		if len(conflictsOf(err)) == 0 {

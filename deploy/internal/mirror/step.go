@@ -40,7 +40,7 @@ func (r *run) applyAll(ctx context.Context, batches []*batch) error {
 			continue
 		}
 		if err != nil {
-			r.wasFull = r.wasFull || isFull(err)
+			r.wasFull = r.wasFull || client.IsFull(err)
 			return err
 		}
 		r.wasFull = false
@@ -147,9 +147,13 @@ func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 
 // step stores some changes and a checkpoint in one transaction, provided that nobody else has changed any of them.
 func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Checkpoint) error {
+	var header http.Header
+	if r.isFirstCopy() {
+		header = r.Target.BulkHeader()
+	}
 	for {
 		stored := r.after(next, changes)
-		version, err := store(ctx, r.Target, stored, r.request(changes))
+		version, err := store(ctx, r.Target, stored, r.request(changes), header)
 		if conflicts := conflictsOf(err); len(conflicts) > 0 {
 			if err := r.resolve(conflicts, changes); err != nil {
 				return err
@@ -212,15 +216,14 @@ func (r *run) resolve(conflicts []changeset.Conflict, changes []*change) error {
 }
 
 // store replaces the checkpoint whose version is next.Version, together with some keys. It returns the new version.
-func store(ctx context.Context, target *client.Client, next checkpoint.Checkpoint, changes []changeset.Change) (
-	record.Version, error,
-) {
+func store(ctx context.Context, target *client.Client, next checkpoint.Checkpoint, changes []changeset.Change,
+	header http.Header) (record.Version, error) {
 	value, err := json.Marshal(next)
 	if err != nil {
 		return record.Version{}, err
 	}
 	changes = append(changes, changeset.Change{Key: checkpoint.Key(next.Folder), Version: next.Version, Value: value})
-	return target.Send(ctx, client.OneStep{Path: "/mirrors/" + next.Folder, Changes: changes})
+	return target.Send(ctx, client.OneStep{Path: "/mirrors/" + next.Folder, Header: header, Changes: changes})
 }
 
 // conflictsOf returns the keys for whose versions the target has refused a step.

@@ -29,6 +29,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/internal/migration/mover"
 	"ringkv/gateway/internal/ownership"
@@ -68,6 +69,7 @@ type Options struct {
 	UnseenSessions func(ctx context.Context, sessions []string) (unseen, silent []string)
 	Trusted        func(context.Context) (string, error)
 	Outdated       func(context.Context) (string, error)
+	Room           *fit.Nodes
 }
 
 // A Migration routes requests to the store that owns their keys. Call Mount, and keep Run going while it serves. It is
@@ -110,7 +112,8 @@ func Mount(r *httpapi.Router, m *Migration) {
 		mover.MountRestore(r, m.follower)
 	} else {
 		mover.Mount(r, &mover.Options{Follower: m.follower, Consul: o.Consul, ConsulAddress: o.ConsulAddress,
-			OtherGateways: o.OtherGateways, UnseenSessions: o.UnseenSessions, Trusted: o.Trusted, Outdated: o.Outdated})
+			OtherGateways: o.OtherGateways, UnseenSessions: o.UnseenSessions, Trusted: o.Trusted, Outdated: o.Outdated,
+			Room: o.Room})
 	}
 }
 

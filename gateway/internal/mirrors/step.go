@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
 )
@@ -42,7 +43,7 @@ func (h handlers) step(w http.ResponseWriter, r *http.Request) error {
 		}
 		return recordsOf(changes)
 	}
-	err = h.Changes.Serve(w, r, route)
+	err = h.Changes.Serve(w, fit.Marked(r), route)
 	if err == nil && !dryRun {
 		h.Checkpoints.noteStep(next)
 	}

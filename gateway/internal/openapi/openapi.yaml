@@ -252,7 +252,10 @@ paths:
         The request is as for /apply/, but keys may have any name, can't be only checked, and don't keep their type or
         flags. One key must be `.ringkv/writers/mirrors/HASH`, where HASH is the first 16 bytes of the SHA-256 of the
         folder, in hexadecimal. Its value is the new Checkpoint, of at most 8 KiB.
-      parameters: [$ref: '#/components/parameters/folder', $ref: '#/components/parameters/dryRun']
+      parameters:
+        - $ref: '#/components/parameters/folder'
+        - $ref: '#/components/parameters/dryRun'
+        - $ref: '#/components/parameters/bulk'
       requestBody:
         required: true
         content: *changes
@@ -500,6 +503,9 @@ paths:
         - {name: skip-consul, in: query, allowEmptyValue: true, schema: *boolean,
            description: Count the keys that are in Consul and the old copies instead of failing.}
         - $ref: '#/components/parameters/includeShadowed'
+        - $ref: '#/components/parameters/bulk'
+        - {name: need, in: query, allowEmptyValue: true, schema: *boolean,
+           description: Only in a dry run. Count the room that the import would take.}
         - name: was-shadowed
           in: query
           schema: &strings {type: array, items: *string}
@@ -531,6 +537,25 @@ paths:
       parameters: *importParameters
       requestBody: *importBody
       responses: *importResponses
+
+  /room:
+    post:
+      operationId: checkRoom
+      tags: [backup]
+      summary: Check whether some keys fit into the memory and the disks of the nodes
+      description: >-
+        `ringkv restore`, `undo` and `mirror` ask this before their first key. It needs a valid token, and reserves
+        nothing. A 507 says how much each node lacks.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/Need'}}}
+      responses:
+        '200':
+          description: The keys fit.
+          content:
+            application/json:
+              schema: {type: object, required: [success], properties: {success: {type: boolean, enum: [true]}}}
+        default: *error
 
   /du:
     get:
@@ -590,6 +615,7 @@ paths:
         - {name: hold, in: query, schema: {type: string, default: 5s},
            description: How long requests for the folder may wait. From 1s to 5m.}
         - {name: plan, in: query, allowEmptyValue: true, schema: *boolean, description: Only count. Move nothing.}
+        - $ref: '#/components/parameters/bulk'
         - name: obstacles
           in: query
           allowEmptyValue: true
@@ -911,6 +937,13 @@ components:
     bearer: {type: http, scheme: bearer, description: A Consul ACL token.}
 
   parameters:
+    bulk:
+      name: Ringkv-Bulk
+      in: header
+      schema: {type: string, enum: ['true']}
+      description: >-
+        The request belongs to a job that has an end, and whose room has been checked by /room, or by the plan of an
+        adoption. Its new keys don't count as growth, and are refused only when all room is used.
     key: {name: key, in: path, required: true, schema: {type: string, example: app/limit},
           description: 1 to 1024 bytes of UTF-8.}
     folder: {name: folder, in: path, required: true, schema: {type: string, example: app/},
@@ -1049,6 +1082,14 @@ components:
           in_consul_key: {type: string, description: One of the keys that are in Consul.}
           was_shadowed: {type: integer, format: int64, description: With `skip-consul`. The old copies.}
           was_shadowed_key: {type: string, description: One of the old copies.}
+          need: {$ref: '#/components/schemas/Need'}
+
+    Need:
+      type: object
+      description: The bytes that some writes add to each replica of a slot, by the slot's number. They may be negative.
+      additionalProperties:
+        type: object
+        properties: {memory: *integer, disk: *integer}
 
     Value:
       type: object

@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 // This file compares a folder in both stores. It holds only one batch of keys and values in memory at a time.
@@ -32,12 +33,13 @@ const (
 )
 
 // pass compares the folder in both stores once, and calls write with batches of the changes that make the new store
-// equal to the old one. If write is nil, it only counts the changes. It returns an error if some key can't move.
+// equal to the old one. If write is nil, it only counts the changes, and checks that those of an adoption fit. It returns
+// an error if some key can't move.
 func (m *mover) pass(ctx context.Context, write func(context.Context, []record.Record) error) (
 	res result, err error,
 ) {
 	var batch []record.Record
-	keyBytes, valueBytes := 0, 0
+	keyBytes, valueBytes, need := 0, 0, room.Need{}
 	flush := func() (err error) {
 		if len(batch) > 0 && write != nil {
 			err = write(ctx, batch)
@@ -69,6 +71,9 @@ func (m *mover) pass(ctx context.Context, write func(context.Context, []record.R
 			} else {
 				res.Copies++
 			}
+			if m.isAdoption() && write == nil {
+				addNeed(need, inRingkv, change)
+			}
 			batch = append(batch, *change)
 			keyBytes, valueBytes = keyBytes+len(change.Key), valueBytes+len(change.Value)
 			if len(batch) == BatchKeys || keyBytes >= batchKeyBytes || valueBytes >= batchValueBytes {
@@ -81,6 +86,9 @@ func (m *mover) pass(ctx context.Context, write func(context.Context, []record.R
 		}
 	}
 	m.hasCompared = true
+	if err := m.checkRoom(ctx, need); err != nil {
+		return result{}, err
+	}
 	if err = cmp.Or(flush(), m.checkPinsElsewhere(ctx)); err == nil && (write == nil || m.finalPass) {
 		err = cmp.Or(m.checkLocksLeftInRingkv(ctx), m.checkDelays(ctx, slices.Sorted(maps.Keys(m.locks.mayBeDelayed))))
 	}

@@ -23,6 +23,7 @@ import (
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 const foldersPath = "/folders"
@@ -135,6 +136,7 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 			m.fromConsul(r.Context()))
 	}
 	m.agent.Retries = consulRetries
+	m.isPlanned = r.Header.Get(room.BulkHeader) != ""
 	run := m.run
 	if planOnly {
 		run = m.plan

@@ -59,7 +59,7 @@ func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 	for i, rec := range batch {
 		writes.Go(func() error {
 			var refused error
-			_, after, err := m.Store.Change(record.AsCopy(running), rec.Key, func(held record.Record) *record.Record {
+			after, err := m.copyKey(running, rec.Key, func(held record.Record) *record.Record {
 				if refused = cmp.Or(refused, m.checkReplaced(held, rec), m.confirm(running)); refused != nil {
 					return nil
 				}
