@@ -57,6 +57,8 @@ type Query struct {
 	// Binary asks for the answer in the binary encoding. Nodes without capability.BinaryHistory send JSON
 	// nonetheless, and ParseAnswer reads both.
 	Binary bool
+
+	keys keyList // see SetKeys
 }
 
 // A Filter selects the keys that a query is about. A selected key comes with all of its lines. Each

@@ -25,6 +25,9 @@ func (q Query) Parameters() url.Values {
 	if q.Returned {
 		values.Set("returned", "true")
 	}
+	if q.HasKeys() {
+		values.Set("keys", string(q.keys))
+	}
 	if q.Binary {
 		values.Set("binary", binaryVersion)
 	}
@@ -53,6 +56,10 @@ func ParseQuery(text string) (q Query, err error) {
 	}
 	if err := q.Slots.parse(given.Get("slots")); err != nil {
 		return q, fmt.Errorf("slots: %w", err)
+	}
+	q.keys = keyList(given.Get("keys"))
+	if _, err := q.keys.decode(); err != nil {
+		return q, fmt.Errorf("keys: %w", err)
 	}
 	var bad [4]error
 	q.Values, bad[0] = strconv.ParseBool(given.Get("values"))

@@ -108,6 +108,7 @@ func (c Client) Past(ctx context.Context, q past.Query, read func(past.Query) (*
 		}
 		return read(q)
 	}
+	q.SetKeys(nil) // or the status would tell whether a denied key exists
 	p, err := c.Prefix(ctx, Read, q.Prefix)
 	if err != nil {
 		return nil, err

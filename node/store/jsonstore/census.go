@@ -180,7 +180,7 @@ func (s *Store) eachEntry(ctx context.Context, src *source, fn func(*versioninde
 		return each(bytes.NewReader(text), int64(len(text)))
 	}
 	defer func() {
-		if err != nil && ctx.Err() == nil {
+		if isDamage(err) && ctx.Err() == nil {
 			err = s.discardIndex(src, err)
 		}
 	}()

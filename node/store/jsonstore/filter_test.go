@@ -150,6 +150,7 @@ func TestOneChangeCostsTheSameAmongMoreKeys(t *testing.T) {
 func TestOutdatedVersionIndexesAreRewritten(t *testing.T) {
 	d := faulty.New()
 	s := storeOfKeys(t, d, 5000)
+	readsForChange(t, d, s) // the first query also reads the bounds of the index
 	current, src := readsForChange(t, d, s), s.sources()[0]
 	legacy := &versionindex.Builder{Legacy: true}
 	if err := s.scan(t.Context(), src, 0, legacy.Add); err != nil {

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -92,8 +94,13 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 		}
 		return nil
 	})
+	if lines, err := read(past.Query{}); err != nil || len(lines) == 0 ||
+		slices.ContainsFunc(lines, func(l past.Line) bool { return !l.Damaged && !l.Deleted }) {
+		t.Errorf("if nothing can be read, not all of %d lines are damaged: %v", len(lines), err)
+	}
+	fault = syscall.ENOMEM
 	if _, err := read(past.Query{}); !errors.Is(err, fault) {
-		t.Errorf("if nothing can be read: %v", err)
+		t.Errorf("after a passing error: %v", err)
 	}
 	d.Before(nil)
 }

@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"slices"
 
 	"golang.org/x/time/rate"
 
@@ -19,12 +19,13 @@ import (
 )
 
 // Past implements store.Store: it is the point-in-time read. It searches a few blocks of each file's
-// version index, merges the entries into one page, and then reads the values of that page.
+// version index, merges the entries into one page, and then reads the values of that page. See skip.go for the files that
+// it leaves out.
 func (s *Store) Past(ctx context.Context, q past.Query, counts func(slot int) store.Counts) (
 	[]past.Line, *past.Place, error,
 ) {
 	for {
-		c := &versionindex.Collector{Query: q}
+		c := versionindex.NewCollector(q)
 		lines, err := s.readPage(ctx, c, counts)
 		switch {
 		case s.closed.Load():
@@ -42,27 +43,22 @@ func (s *Store) Past(ctx context.Context, q past.Query, counts func(slot int) st
 	}
 }
 
+// A pageSearch is the search for one page of a query.
+type pageSearch struct {
+	s       *Store
+	counts  func(slot int) store.Counts
+	sources []*source // Entry.File is an index in these
+	ended   int       // how many of the first sources have ended before the query's start
+}
+
 func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
 	counts func(slot int) store.Counts) ([]past.Line, error) {
 	sources := s.sources()
+	s.bounds.prune(sources)
+	s.headerVersions.prune(sources)
+	p := pageSearch{s, counts, sources, s.countEnded(sources, c.From)}
 	searchAll := func(c *versionindex.Collector) error {
-		var current *source
-		valid := func(slot int) bool { return current.validFor(counts(slot)) }
-		startFile := func(i int) {
-			current = sources[i]
-			c.StartFile(i, valid)
-		}
-		searched := s.searchTogether(ctx, c, sources, startFile)
-		for i, src := range sources {
-			if searched[i] {
-				continue
-			}
-			startFile(i)
-			if err := s.search(ctx, src, c); err != nil {
-				return err
-			}
-		}
-		return nil
+		return p.searchFiles(ctx, c, func(i int) bool { return i >= p.ended })
 	}
 	if selects := s.selector(&c.Query); selects != nil {
 		if found, err := c.SelectKeys(selects, searchAll); !found {
@@ -76,11 +72,70 @@ func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
 	if err := s.readValues(ctx, c, sources, page); err != nil {
 		return nil, err
 	}
-	lines := make([]past.Line, len(page))
-	for i := range page {
-		lines[i] = page[i].Line
+	if err := p.revise(ctx, c, page); err != nil {
+		return nil, err
+	}
+	lines := make([]past.Line, 0, len(page))
+	for _, e := range page {
+		if !e.NoValue {
+			lines = append(lines, e.Line)
+		}
 	}
 	return lines, nil
+}
+
+// searchFiles searches the sources that include accepts, unless their versions are of no use to the collector.
+func (p *pageSearch) searchFiles(ctx context.Context, c *versionindex.Collector, include func(i int) bool) error {
+	var current *source
+	valid := func(slot int) bool { return current.validFor(p.counts(slot)) }
+	startFile := func(i int) {
+		current = p.sources[i]
+		c.StartFile(i, valid)
+	}
+	needs := func(i int) bool { return include(i) && c.Needs(p.s.boundsOf(p.sources[i])) }
+	searched := p.s.searchTogether(ctx, c, p.sources, needs, startFile)
+	inOrder := slices.All(p.sources)
+	if c.WantsOneRecord() {
+		inOrder = slices.Backward(p.sources)
+	}
+	for i, src := range inOrder {
+		if searched[i] || !needs(i) {
+			continue
+		}
+		startFile(i)
+		if err := p.s.search(ctx, src, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// revise consults the ended files for two kinds of records at From. They may have a whole copy of a damaged one. And
+// they may have the deletion of a backfilled one, since a backfill can date a line later than this node has retained it.
+func (p *pageSearch) revise(ctx context.Context, c *versionindex.Collector, page []*versionindex.Entry) error {
+	if p.ended == 0 {
+		return nil
+	}
+	var doubtful []*versionindex.Entry
+	oldest := c.From
+	for _, e := range page {
+		isValueAtFrom := !e.Deleted && !e.Version.After(c.From)
+		if isValueAtFrom && (e.Damaged || p.sources[e.File].retained.IsBackfill()) {
+			doubtful = append(doubtful, e)
+			if oldest.After(e.Version) {
+				oldest = e.Version
+			}
+		}
+	}
+	if len(doubtful) == 0 {
+		return nil
+	}
+	maySupersede := func(i int) bool { return i < p.ended && !oldest.After(p.s.boundsOf(p.sources[i]).Newest) }
+	revised, err := c.Revise(doubtful, func(c *versionindex.Collector) error { return p.searchFiles(ctx, c, maySupersede) })
+	if err != nil {
+		return err
+	}
+	return p.s.readValues(ctx, c, p.sources, revised)
 }
 
 // selector returns the test of whether an entry selects its key, or nil if all keys are wanted.
@@ -111,7 +166,7 @@ const maxOpenIndexes = 16
 // searchTogether searches the version indexes on disk for a range of keys, several at a time, and reports which sources
 // it has searched completely. An index with an error is left for Store.search, which handles it.
 func (s *Store) searchTogether(ctx context.Context, c *versionindex.Collector, sources []*source,
-	startFile func(i int)) (searched []bool) {
+	needs func(i int) bool, startFile func(i int)) (searched []bool) {
 	searched = make([]bool, len(sources))
 	if !c.WantsRange() {
 		return searched
@@ -120,7 +175,7 @@ func (s *Store) searchTogether(ctx context.Context, c *versionindex.Collector, s
 		var files []disk.File
 		var indexes []versionindex.Numbered
 		for ; next < len(sources) && len(files) < maxOpenIndexes; next++ {
-			if !s.archive.HasIndex(sources[next].ident) {
+			if !needs(next) || !s.archive.HasIndex(sources[next].ident) {
 				continue
 			}
 			if f, index, err := s.openIndex(sources[next]); err == nil {
@@ -142,7 +197,7 @@ func (s *Store) searchTogether(ctx context.Context, c *versionindex.Collector, s
 // version index on disk, its journal, an index in memory, or else a full scan.
 func (s *Store) search(ctx context.Context, src *source, c *versionindex.Collector) error {
 	err := s.searchIndexFile(ctx, src, c)
-	if !errors.Is(err, versionindex.ErrUnusable) {
+	if !isUnusableIndex(err) {
 		return err
 	}
 	if seg := src.seg; seg != nil {
@@ -159,10 +214,11 @@ func (s *Store) search(ctx context.Context, src *source, c *versionindex.Collect
 }
 
 // scanSpeed returns how fast a file without a version index is scanned and indexed for a query. Only a
-// backfill names slots. No client waits for it, and it asks all nodes at the same time, so it is paced.
+// backfill names slots without keys. No client waits for it, and it asks all nodes at the same time, so it is paced.
 // That would take too long with many such files, or if each page had to scan them for want of room.
 func (s *Store) scanSpeed(q *past.Query, src *source) rate.Limit {
-	if q.Slots != (past.Slots{}) && len(s.unindexed()) <= maxUnindexed/2 && s.hasRoomForIndex(src) {
+	isBackfill := q.Slots != (past.Slots{}) && !q.HasKeys()
+	if isBackfill && len(s.unindexed()) <= maxUnindexed/2 && s.hasRoomForIndex(src) {
 		return fastBackgroundRate
 	}
 	return rate.Inf
@@ -177,7 +233,7 @@ func (s *Store) searchIndexFile(ctx context.Context, src *source,
 	}
 	name := retention.IndexName(src.ident)
 	defer func() {
-		if errors.Is(err, versionindex.ErrUnusable) {
+		if isUnusableIndex(err) {
 			s.log.Warn("a version index can't be used and is rebuilt", "file", name, "error", err)
 			s.archive.RemoveIndex(src.ident)
 		}
@@ -193,10 +249,15 @@ func (s *Store) searchIndexFile(ctx context.Context, src *source,
 	return errors.Join(err, f.Close())
 }
 
+// isUnusableIndex reports whether an error says that a version index is missing or damaged, and not only unreadable for now.
+func isUnusableIndex(err error) bool {
+	return errors.Is(err, versionindex.ErrUnusable) && isDamage(err)
+}
+
 // openIndex opens the version index of a source. The caller closes the file.
 func (s *Store) openIndex(src *source) (disk.File, *versionindex.Reader, error) {
 	f, err := s.archive.Open(retention.IndexName(src.ident))
-	if errors.Is(err, fs.ErrNotExist) {
+	if isDamage(err) {
 		return nil, nil, fmt.Errorf("%w: %w", versionindex.ErrUnusable, err)
 	}
 	if err != nil {
@@ -204,7 +265,7 @@ func (s *Store) openIndex(src *source) (disk.File, *versionindex.Reader, error) 
 	}
 	size, err := f.Size()
 	if err != nil {
-		return nil, nil, errors.Join(err, f.Close())
+		return nil, nil, errors.Join(versionindex.ErrUnusable, err, f.Close())
 	}
 	index, err := versionindex.NewReader(f, size)
 	if err != nil {
@@ -242,6 +303,10 @@ func readValuesOf(ctx context.Context, src *source, f disk.File, lines []sought,
 	}
 	read(f, lines, func(place int, text []byte, readErr error) bool {
 		e := page[place]
+		if isDamage(readErr) {
+			e.Damaged = true
+			return ctx.Err() == nil
+		}
 		if readErr != nil {
 			err = fmt.Errorf("read a line of %s at byte %d: %w", src.name(), e.Off, readErr)
 			return false

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"syscall"
 	"time"
 
 	"ringkv/node/store"
@@ -76,7 +77,7 @@ func (s *Store) withFile(src *source, read func(disk.File) error) (err error) {
 		return errMoved
 	}
 	f, err := s.archive.Open(src.retained.Name)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) { // an operator can mend the causes of other errors
 		return cmp.Or(s.archive.MarkLost(src.retained), errMoved)
 	}
 	if err != nil {
@@ -95,6 +96,8 @@ func (s *Store) scan(ctx context.Context, src *source, from int64,
 			switch {
 			case errors.Is(err, io.EOF):
 				return nil
+			case src.seg == nil && isDamage(err):
+				return s.reportLostLine(src, &p)
 			case err != nil:
 				return fmt.Errorf("read %s: %w", src.name(), err)
 			case p.Off == 0: // the header

@@ -19,6 +19,7 @@ import (
 	"ringkv/node/store/internal/reserve"
 	"ringkv/node/store/jsonstore/internal/keydir"
 	"ringkv/node/store/jsonstore/internal/retention"
+	"ringkv/node/store/jsonstore/internal/versionindex"
 )
 
 // Store implements store.Store with JSON Lines on a disk.
@@ -54,6 +55,9 @@ type Store struct {
 
 	maintenance *semaphore.Weighted // held while segments are compacted or get hints
 	background  background
+
+	bounds         fileCache[versionindex.Bounds] // see boundsOf
+	headerVersions fileCache[record.Version]      // see maxVersionBefore
 
 	census       census
 	heaviest     atomic.Pointer[heavyKey]   // nil before the first census

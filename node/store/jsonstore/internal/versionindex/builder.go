@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
+	"math"
 	"slices"
 
 	"ringkv/gateway/record"
@@ -42,6 +43,8 @@ type Builder struct {
 	// Legacy has Finish write index blocks without newest versions, as releases before segment format 5 did. It is
 	// for tests.
 	Legacy bool
+	// pointsToBlocks says that the entries are those of index blocks.
+	pointsToBlocks bool
 }
 
 // NewBuilder returns a builder with the capacity that most segments of the given size need.
@@ -176,11 +179,12 @@ func sealBlock(b []byte) {
 // appendBlocks appends the entries as one level of blocks. It returns the offset of the last block,
 // and the entries for the index blocks of the level above.
 func (s *Builder) appendBlocks(out []byte) (_ []byte, last int, above *Builder) {
-	above = &Builder{Legacy: s.Legacy}
+	above = &Builder{Legacy: s.Legacy, pointsToBlocks: true}
 	for i := 0; i < len(s.all); {
 		last = len(out)
 		out = append(out, make([]byte, blockHeaderBytes)...)
 		entry := Entry{Off: uint32(last)}
+		oldest := uint64(math.MaxInt64)
 		for first, before := i, []byte(nil); i < len(s.all); i++ {
 			key, rest := s.text[s.all[i].key:s.all[i].rest], s.text[s.all[i].rest:s.all[i].end]
 			same := commonPrefix(before, key)
@@ -195,9 +199,14 @@ func (s *Builder) appendBlocks(out []byte) (_ []byte, last int, above *Builder) 
 			before = key
 			e := (&parser{rest: rest}).entry()
 			entry.Origin = record.Later(entry.Origin, record.Later(e.Version, e.Origin))
+			oldest = min(oldest, e.Version.HLC)
+			if s.pointsToBlocks {
+				oldest = min(oldest, e.oldestBelow().HLC)
+			}
 		}
+		entry.Expires = int64(oldest)
 		if s.Legacy {
-			entry.Origin = record.Version{}
+			entry.Origin, entry.Expires = record.Version{}, 0
 		}
 		above.Add(&entry)
 		sealBlock(out[last:])

@@ -24,7 +24,16 @@ type Collector struct {
 	// A filtered query takes two passes: see filter.go.
 	selects  func(*Entry) bool // first pass: whether an entry selects its key
 	examined int               // first pass: entries of this file so far
-	keys     []string          // second pass: the selected keys, sorted; nil for all
+	keys     []string          // the keys that the first pass or the query has selected, sorted; nil for all
+}
+
+// NewCollector returns the collector for one page of a query.
+func NewCollector(q past.Query) *Collector {
+	c := &Collector{Query: q}
+	if q.Key == "" && q.Filter == "" {
+		c.keys = q.Keys()
+	}
+	return c
 }
 
 // StartFile must be called whenever the search turns to another file. The file's entries get the number in

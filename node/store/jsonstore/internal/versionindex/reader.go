@@ -31,6 +31,8 @@ type Reader struct {
 	keys    int    // distinct keys read from the last block
 	// outdated is set once a search finds that the index blocks lack the newest versions.
 	outdated bool
+	// lacksOldest is the same for the oldest versions, which aren't worth a new index.
+	lacksOldest bool
 }
 
 // NewReader reads and checks the footer of an index of the given size.
@@ -72,12 +74,17 @@ func (r *Reader) Search(ctx context.Context, c *Collector) error {
 // searchBlock gives the collector the entries of the data block at an offset. It returns the offset of the next block
 // that may be relevant, or dataEnd if there is none.
 func (r *Reader) searchBlock(ctx context.Context, c *Collector, at int64) (next int64, err error) {
-	more := true
+	more, allTooNew := true, true
 	var last *Entry
 	next, err = r.readBlock(at, func(e *Entry) bool {
 		more, last = c.take(e), e
+		allTooNew = allTooNew && e.Version.After(c.To)
 		return more
 	})
+	if more && err == nil && last != nil && allTooNew && !r.lacksOldest {
+		next, err = r.findOldEnough(c, r.root, next, c.skip(last))
+		return next, errors.Join(err, ctx.Err())
+	}
 	// Thousands of versions of this key, or of keys after it, may be irrelevant.
 	if more && err == nil && (r.keys == 1 || last != nil && c.omits(last.Key)) {
 		var relevant int64
