@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -24,6 +25,10 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "ringkv" {
 		main()
 	}
+	// The first Notify starts a goroutine of the runtime, which must not belong to a test in fake time.
+	interrupts := make(chan os.Signal, 1)
+	signal.Notify(interrupts, os.Interrupt)
+	signal.Stop(interrupts)
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
 		if strings.HasPrefix(name, "CONSUL_") || strings.HasPrefix(name, "AWS_") ||

@@ -110,6 +110,11 @@ const (
 // query has further parameters of /log/.
 func (c call) events(ctx context.Context, since record.Version, mode logMode, query url.Values, do func(event) error) error {
 	query.Set("values", "1000")
+	if mode != asItComes {
+		// A comparison needs each value, and one that the log omits costs a query. With still larger values, a page would
+		// have too few lines for the gateway to recognize a busy key.
+		query.Set("values", "8000")
+	}
 	if mode != asItComes && c.folderAdvice() == "" {
 		query.Set("snapshot", "")
 	}

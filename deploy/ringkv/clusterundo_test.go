@@ -57,7 +57,7 @@ func undoAHeldLock(t *testing.T, c testCluster) {
 }
 
 func undoOddNames(c testCluster) {
-	value := strings.Repeat("v", 2000)
+	value := strings.Repeat("v", 9000)
 	keys := []string{"o/./b", "o/a\tb", "o/../c", "o//d", "o/e "}
 	c.gatewayKeys().setAll(value, keys...)
 	then := timeArgument()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/errgroup"
@@ -34,14 +35,24 @@ func (s *step[K]) weight() int64 {
 	return min(max(size, keyByKeyBytes/keyByKeyConcurrency), keyByKeyBytes)
 }
 
-// eachStep calls do concurrently with the steps that are deferred, or with the others, until one call fails.
-func (p *plan[K]) eachStep(ctx context.Context, deferred bool, do func(context.Context, *step[K]) error) error {
+// stepsOfPhase yields the steps that are deferred, or the others.
+func (p *plan[K]) stepsOfPhase(deferred bool) iter.Seq2[*step[K], error] {
+	return func(yield func(*step[K], error) bool) {
+		for s, err := range p.steps.All() {
+			isWanted := err != nil || s.Deferred == deferred
+			if isWanted && !yield(s, err) {
+				return
+			}
+		}
+	}
+}
+
+// eachStep calls do concurrently with the steps of a phase that the batcher leaves, until one call fails.
+func (p *plan[K]) eachStep(ctx context.Context, deferred bool, b *batcher[K], do func(context.Context, *step[K]) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	inFlight := semaphore.NewWeighted(keyByKeyBytes)
-	for s, err := range p.steps.All() {
-		if err == nil && s.Deferred != deferred {
-			continue
-		} else if err == nil && inFlight.Acquire(ctx, s.weight()) != nil {
+	for s, err := range b.remaining(ctx, p.stepsOfPhase(deferred)) {
+		if err == nil && inFlight.Acquire(ctx, s.weight()) != nil {
 			err = context.Cause(ctx)
 		}
 		if err != nil {
@@ -83,14 +94,20 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 		}
 		return p.printStays(s.Key, whyNot)
 	}
-	err := p.eachStep(ctx, false, write)
+	batches := &batcher[K]{gateway: p.gateway, request: p.request, enabled: p.inBatches, done: func(keys int) {
+		p.mu.Lock()
+		p.done += keys
+		p.mu.Unlock()
+		_ = bar.Add(keys) // fails only if the terminal is gone
+	}}
+	err := p.eachStep(ctx, false, batches, write)
 	switch {
 	case err != nil || p.deferred == 0:
 	case p.skipped > 0:
 		err = errors.New("not all keys could go back to the source of the move, so its destination stays as it is")
 		p.resume = "If keys are in the way, delete or move them, and undo again"
 	default:
-		err = p.eachStep(ctx, true, write)
+		err = p.eachStep(ctx, true, batches, write)
 	}
 	if _ = bar.Finish(); err == nil {
 		return p.printOutcome(ctx)
@@ -104,6 +121,7 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 		_ = p.printJSON(p.outcome(undo)) // err is the error to report
 	}
 	more := ""
+	unknown = min(unknown+batches.unknown, p.todo-p.done)
 	if unknown > 0 {
 		more = fmt.Sprintf(", and perhaps up to %d more", unknown)
 	}

@@ -405,7 +405,7 @@ func TestAnOddNameAtAnOldGateway(t *testing.T) {
 }
 
 func TestAValueCannotBeRead(t *testing.T) {
-	withPast(t, append(aDayOf("app/db/"), write{key: "app/db/port", minutes: 3, value: strings.Repeat("5", 1001)}), func(t *testing.T, c testCluster) {
+	withPast(t, append(aDayOf("app/db/"), write{key: "app/db/port", minutes: 3, value: strings.Repeat("5", 8001)}), func(t *testing.T, c testCluster) {
 		link := badLink{RoundTripper: c.http.Transport, before: func(r *http.Request) error {
 			if strings.Contains(r.URL.Path, "/kv/app/db/port") {
 				return io.ErrUnexpectedEOF

@@ -30,6 +30,7 @@ type plan[K any] struct {
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
 	// After an error, the key is unchanged, unless that is client.ErrUnknown.
 	writeKey       func(context.Context, *step[K]) (whyNot string, err error)
+	inBatches      bool   // if the plan isn't atomic, request may take several steps at a time: see batcher
 	includeLocked  bool   // see whyLocked
 	dryRun         bool   // the plan is only printed
 	verb           verb   // zero for "change"

@@ -150,6 +150,7 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	if u.dryRun && u.todo > 0 {
 		inform("%s would change", count(u.todo, "key"))
 	}
+	u.inBatches = !keyByKey && u.todo > batchKeys
 	return u.commit(ctx)
 }
 

@@ -109,8 +109,10 @@ type server struct {
 	history guard.History
 	// firstAndLast is history for the logs that may skip the versions of busy keys.
 	firstAndLast guard.History
-	store        *guard.Store
-	router       *httpapi.Router
+	// manyKeys is history for guard.History.OfKeys.
+	manyKeys guard.History
+	store    *guard.Store
+	router   *httpapi.Router
 }
 
 // Mount adds the history routes to r. The routes of /kv/ must be mounted first, since all share
@@ -120,6 +122,7 @@ func Mount(r *httpapi.Router, o Options) {
 	s := &server{Options: o, router: r, history: guard.NewHistory(pagerOf(source)),
 		store: guard.NewStore(guard.Backend{PutIf: o.Store, DeleteIf: o.Store})}
 	s.firstAndLast = guard.NewHistory(firstAndLastPager(source, func() time.Time { return r.Now() }))
+	s.manyKeys = guard.NewHistory(manyKeysPager(source))
 	s.Source, s.Store = nil, nil
 	s.mountAt(source)
 	s.mountLog()

@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
+	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/gateway/room"
 )
@@ -94,30 +95,53 @@ func (s *server) readAllAt(ctx context.Context, keys guard.Set, changes []change
 		}
 	}
 	records := make([]record.Record, len(changes))
+	restore := func(i int, answer guard.Lines) (err error) {
+		c := changes[i]
+		records[i], err = s.restoring(c.Key, answer, to, !c.Version.IsZero())
+		if err != nil {
+			return apply.About(c.Key, err)
+		}
+		return reserve(len(records[i].Value))
+	}
+	index := make(map[string]int, len(changes))
+	for i, c := range changes {
+		index[c.Key] = i
+	}
+	for lines, err := range s.manyKeys.OfKeys(ctx, keys, queryAt("", to.at)) {
+		if err != nil { // the queries of single keys have a queue of their own, and their errors name the key
+			break
+		}
+		for _, l := range lines {
+			answer := func(yield func([]past.Line, error) bool) { yield([]past.Line{l}, nil) }
+			if err := restore(index[l.Key], answer); err != nil {
+				return nil, err
+			}
+		}
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(keysAtOnce / 2) // leaves turns for other requests
 	for i, c := range changes {
-		group.Go(func() (err error) {
+		if records[i].Key != "" {
+			continue
+		}
+		group.Go(func() error {
 			if ctx.Err() != nil {
 				return apply.About(c.Key, ctx.Err())
 			}
-			if records[i], err = s.restoring(ctx, keys[c.Key], to, !c.Version.IsZero()); err != nil {
-				return apply.About(c.Key, err)
-			}
-			return reserve(len(records[i].Value))
+			return restore(i, s.history.OfKey(ctx, keys[c.Key], queryAt(c.Key, to.at), nil))
 		})
 	}
 	return records, group.Wait()
 }
 
 // restoring returns the record that restores a key to a point in time: a value, or a deletion. It names no
-// lock, so the Store treats the present one as for any other write, and no old one returns.
+// lock, so the Store treats the present one as for any other write, and no old one returns. answer is that of
+// the key's queryAt.
 //
 // Under -consul-keys, it restores the shadowed key that /kv/ has stored. If that had no value, and the client expects none
 // now, it must mean Consul's key.
-func (s *server) restoring(ctx context.Context, k guard.Key, to undoTarget, expectsValue bool) (record.Record, error) {
-	key := k.Name()
-	old, err := recordIn(s.history.OfKey(ctx, k, queryAt(key, to.at), nil))
+func (s *server) restoring(key string, answer guard.Lines, to undoTarget, expectsValue bool) (record.Record, error) {
+	old, err := recordIn(answer)
 	switch {
 	case err == nil && !to.includeShadowed && to.pinned.WasPinned(key, to.at.Time()):
 		return record.Record{}, httpapi.NotSupported.WithDetail(wasShadowed + ". To go back to what ringkv had under its " +
@@ -161,7 +185,8 @@ func (s *server) undo(w http.ResponseWriter, r *http.Request, name string) error
 	if err != nil {
 		return err
 	}
-	old, err := s.restoring(r.Context(), key, to, !holds(record.Record{}))
+	answer := s.history.OfKey(r.Context(), key, queryAt(name, to.at), nil)
+	old, err := s.restoring(name, answer, to, !holds(record.Record{}))
 	if err != nil {
 		return err
 	}

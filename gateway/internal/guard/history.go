@@ -3,6 +3,7 @@ package guard
 import (
 	"context"
 	"iter"
+	"maps"
 	"slices"
 
 	"ringkv/gateway/past"
@@ -37,6 +38,15 @@ func (h History) OfKey(ctx context.Context, k Key, q past.Query, narrow Narrow) 
 	}
 	q.Key, q.Prefix = k.name, ""
 	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) { return narrow.apply(lines), nil })
+}
+
+// OfKeys returns the history of several keys, without those that a list would hide.
+func (h History) OfKeys(ctx context.Context, keys Set, q past.Query) Lines {
+	q.Key, q.Prefix = "", ""
+	q.SetKeys(slices.DeleteFunc(slices.Sorted(maps.Keys(keys)), record.Reserved))
+	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) {
+		return lines, keys.check(keysOf(lines), Key.checkRead)
+	})
 }
 
 // Whole returns the history of all keys with a prefix. It fails at a page in which narrow leaves a denied key.
