@@ -52,26 +52,74 @@ func tooLarge(most int64) error {
 		fmt.Sprintf("the value has more than the %d bytes that this server takes: see -max-value", most))
 }
 
+// smallChunkedBody is the buffer beyond which a chunked body counts as large, since its length is unknown. It is far
+// below largeBody because each body that waits behind others of its client holds this much.
+const smallChunkedBody = 4 << 10
+
+// A bodyRoom is what a body holds while it is read. A chunked body takes memory only as it arrives, so it fits where a
+// body with a Content-Length does.
+type bodyRoom struct {
+	mem      *limits.Account
+	large    largeBodies
+	reserved int           // bytes that mem is charged with
+	grant    *limits.Grant // nil for a small body
+}
+
+// reserve makes room for a buffer of capacity bytes, for a body of at most size bytes. The grant is for all of size at
+// once, since bodies that each held a part could wait for each other.
+func (b *bodyRoom) reserve(r *http.Request, capacity, size int64) (err error) {
+	if capacity > smallChunkedBody && b.grant == nil {
+		if b.grant, err = b.large.awaitRead(r, size); err != nil {
+			return ProblemOf(err)
+		}
+	}
+	more := int(min(capacity, size)) - b.reserved
+	if err := b.mem.Grow(more); err != nil {
+		return ProblemOf(err)
+	}
+	b.reserved += more
+	return nil
+}
+
+// settle gives back all but the room for a body of n bytes.
+func (b *bodyRoom) settle(n int) {
+	b.mem.Shrink(b.reserved - n)
+	if b.grant != nil {
+		b.grant.Keep(n)
+	}
+}
+
 // readBody reads the whole body, of at most size bytes as returned by bodySize. The caller owns the
-// result. grant is nil for a small body.
-func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64, grant *limits.Grant) ([]byte, error) {
-	if size == 0 {
-		return nil, nil
+// result, and settles room.
+func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64, room *bodyRoom) ([]byte, error) {
+	capacity := r.ContentLength
+	if capacity < 0 {
+		capacity = bytes.MinRead
+	}
+	if err := room.reserve(r, capacity, size); err != nil || size == 0 {
+		return nil, err
 	}
 	began, control := time.Now(), http.NewResponseController(w)
-	value := make([]byte, 0, max(r.ContentLength, 0))
+	value := make([]byte, 0, capacity)
 	for left := 0; ; { // left counts the bytes still due of the current piece
+		if len(value) == cap(value) { // only a chunked body outgrows its buffer
+			wasSmall := room.grant == nil
+			value = slices.Grow(value, bytes.MinRead)
+			if err := room.reserve(r, int64(cap(value)), size); err != nil {
+				return nil, err
+			}
+			if wasSmall && room.grant != nil { // the wait for the grant isn't the client's delay
+				began, left = time.Now(), 0
+			}
+		}
 		if left <= 0 {
 			left = piece
 			until := time.Since(began) + v.pieceTime
-			if v.Budget().Used() > v.MaxInflight/4*3 || grant != nil && grant.IsAwaited() {
+			if v.Budget().Used() > v.MaxInflight/4*3 || room.grant != nil && room.grant.IsAwaited() {
 				until = min(until, bodyGrace+transferTime(size))
 			}
 			// If the connection doesn't support this, the server's own timeouts apply.
 			_ = control.SetReadDeadline(began.Add(until))
-		}
-		if len(value) == cap(value) { // only a chunked body outgrows its buffer
-			value = slices.Grow(value, bytes.MinRead)
 		}
 		n, err := r.Body.Read(value[len(value):cap(value)])
 		value, left = value[:len(value)+n], left-n
@@ -157,18 +205,9 @@ func (v *Values) ReadBatch(mem *limits.Account, w http.ResponseWriter, r *http.R
 	if err != nil {
 		return nil, err
 	}
-	grant, err := v.large.awaitRead(r, size)
-	if err == nil {
-		err = mem.Grow(int(size))
-	}
-	if err != nil {
-		return nil, ProblemOf(err)
-	}
-	body, err := v.readBody(w, r, size, grant)
-	if grant != nil {
-		defer grant.Keep(len(body))
-	}
-	mem.Shrink(int(size) - len(body)) // a chunked body may be shorter than its reservation
+	room := bodyRoom{mem: mem, large: v.large}
+	body, err := v.readBody(w, r, size, &room)
+	room.settle(len(body))
 	return body, err
 }
 
