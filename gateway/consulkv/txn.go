@@ -37,6 +37,7 @@ type transaction struct {
 	hidden          map[int]bool    // operations that read what the client may not see
 	reportsFiltered bool            // the response says that ACLs filtered some results
 	mem             *limits.Account // charged with the values that are read; nil for a lock request, which reads none
+	bodyMem         *limits.Account // charged with the body and the replaced values; nil for a lock request
 
 	client      guard.Client
 	keys        guard.Set // the keys that the operations may read or write

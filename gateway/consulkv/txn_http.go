@@ -11,6 +11,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 )
 
 const maxOperations = 128 // limit of operations in a transaction, as in Consul
@@ -48,14 +49,14 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	if s.Migration == nil {
-		return s.serveTxn(w, r, q, body, ops)
+		return s.serveTxn(w, r, q, mem, body, ops)
 	}
 	return s.Migration.ServeTxn(w, r, body, ops,
-		func(w http.ResponseWriter, r *http.Request) error { return s.serveTxn(w, r, q, body, ops) })
+		func(w http.ResponseWriter, r *http.Request) error { return s.serveTxn(w, r, q, mem, body, ops) })
 }
 
-// serveTxn runs the operations that txn has decoded from body.
-func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body []byte,
+// serveTxn runs the operations that txn has decoded from body, which mem is charged with.
+func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, mem *limits.Account, body []byte,
 	ops consul.TxnOps) (err error) {
 	switch here, err := s.isHere(ops); {
 	case err != nil:
@@ -66,7 +67,8 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, body
 		r.TransferEncoding = nil
 		return s.toConsul(w, r)
 	}
-	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.OpenFor(r.Context())}
+	t := &transaction{ops: ops, hidden: map[int]bool{}, now: s.router.Now, mem: s.values.OpenFor(r.Context()),
+		bodyMem: mem}
 	t.pins, _ = s.pinsBelow("")
 	defer t.mem.Close()
 	for _, op := range ops {

@@ -171,7 +171,7 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 			return record.Version{}, err
 		}
 		several := guard.Transaction{Keys: keys,
-			Locking: t.has(consul.KVLock), MaxBytes: int(s.values.MaxValue), Memory: s.values,
+			Locking: t.has(consul.KVLock), MaxBytes: int(s.values.MaxValue), Memory: guard.OldValues{Account: t.bodyMem},
 			Decide: func(held map[string]record.Record) ([]record.Record, error) {
 				return s.readAndApply(ctx, t, reads.Without(keys), held)
 			}}

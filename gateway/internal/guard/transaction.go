@@ -25,6 +25,16 @@ type (
 	Intent      = coordinator.Intent
 )
 
+// OldValues is a Transaction's Memory that charges a request's account, and so its client's share. Use the account of
+// the request's body: a client with a single account may take all memory that is free.
+type OldValues struct{ Account *limits.Account }
+
+// Take takes n bytes, or returns *limits.Exceeded.
+func (o OldValues) Take(n int) error { return o.Account.Grow(n) }
+
+// Give gives back n bytes.
+func (o OldValues) Give(n int) { o.Account.Shrink(n) }
+
 // MaxTransactionKeys is how many keys one transaction may write.
 const MaxTransactionKeys = coordinator.MaxTransactionKeys
 
