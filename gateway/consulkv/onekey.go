@@ -85,7 +85,7 @@ func (s *server) read(r *http.Request, q *query, key guard.Key) (rec record.Reco
 	return rec, err
 }
 
-// waitFor calls wait, which waits for a change. It does nothing and returns false if the client
+// waitFor calls wait, which waits for a change. It returns false instead if the client
 // doesn't want to wait, if too many clients wait already, or if last replicas are to answer.
 func (q *query) waitFor(r *http.Request, wait func(context.Context)) bool {
 	return q.index != 0 && q.bound == nil && httpapi.Wait(r, func(ctx context.Context) {

@@ -12,11 +12,11 @@ import (
 // limit is lower if the process may open few files, or has little memory.
 const maxWaiting = 32768
 
-// Wait runs a blocking query (long poll). It calls wait, which may block for minutes, or returns
-// false if too many queries are blocking already, in all or of this client:
+// Wait runs a blocking query (long poll). It calls wait, which may block for minutes. If too many queries are
+// blocking already, in all or of this client, it delays the response as turnaway.go describes, and returns false:
 //
 //	if !httpapi.Wait(c.Request, func(ctx context.Context) { record = changed(ctx, key) }) {
-//		// Too many wait already: answer at once, as if the time were up.
+//		// Too many wait already: answer as if the time were up.
 //	}
 //
 // Meanwhile the connection doesn't count against NewListener's limit. The context is done when the
@@ -28,14 +28,15 @@ func Wait(r *http.Request, wait func(context.Context)) bool {
 		wait(r.Context())
 		return true
 	}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(c.of.open, cancel)()
 	if !c.of.park(c) {
+		c.turnAway(ctx, r)
 		return false
 	}
 	defer c.of.unpark(c)
 	c.of.shedForMemory()
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	defer context.AfterFunc(c.of.open, cancel)()
 	wait(ctx)
 	return true
 }
@@ -46,7 +47,7 @@ func (l *listener) park(c *conn) bool {
 	defer l.mu.Unlock()
 	client := c.sender.Client()
 	if clients.ExceedsShare(client.Waiting.Load()+1, l.freeWaitsLocked()) {
-		l.waitLimit.Reached()
+		l.noteTurnedAwayLocked()
 		return false
 	}
 	c.endRequest() // under the mutex, since a request may wait in several goroutines
@@ -56,6 +57,7 @@ func (l *listener) park(c *conn) bool {
 		client.Waiting.Add(1)
 	}
 	l.updateShareLocked()
+	l.trimWatchesLocked()
 	poll.Wake(l.room)
 	return true
 }

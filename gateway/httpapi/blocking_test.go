@@ -118,6 +118,8 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 			w.want("a client that doesn't wait", now, "time up")
 		}
 		_, tooMany := w.request("/wait")
+		w.want("one more than may wait, before its pause ends", tooMany, "")
+		time.Sleep(turnAwayPause)
 		w.want("one more than may wait", tooMany, "time up")
 		close(w.change)
 		for _, answer := range waiting {
@@ -132,6 +134,30 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 				after, before, room)
 		}
 	}, "http_connections", "waiting_clients")
+}
+
+func TestQueriesBeyondHalfOfTheConnectionsKeepOnlyTheirSockets(t *testing.T) {
+	inFakeTime(t, 2, 0, func(w *waitingTest) {
+		_, paused := w.request("/wait")
+		var dismissed []<-chan string
+		for range spareConns {
+			_, answer := w.request("/wait")
+			dismissed = append(dismissed, answer)
+		}
+		refusal := string(errManyWaiting.body())
+		_, last := w.request("/wait")
+		w.want("a query beyond the limit of sockets", last, refusal)
+		time.Sleep(turnAwayPause - 1)
+		w.want("a dismissed query, before its pause ends", dismissed[0], "")
+		time.Sleep(1)
+		w.want("the paused query", paused, "time up")
+		for _, answer := range dismissed {
+			w.want("a dismissed query", answer, refusal)
+		}
+		if n := w.listener.paused.Load() + w.listener.dismissed.Load(); n != 0 {
+			t.Errorf("%d queries still count", n)
+		}
+	}, "waiting_clients")
 }
 
 // The server's deadlines are for those that are slow, and not for those that wait.

@@ -16,10 +16,11 @@ import (
 // the garbage collector, which would otherwise run without a pause.
 const (
 	connBytes    = 45_000 // a connection, as if it were in a blocking query
-	watchedBytes = 27_000 // a key or folder that any number of connections wait for
+	watchedBytes = 24_000 // a key or folder that any number of connections wait for
 )
 
-// spareConns is the number of connections that are allowed whatever memory the blocking queries take.
+// spareConns is the number of connections that are allowed beyond Capacity.Memory. Blocking queries never take more than
+// half of them, so that other requests get through.
 const spareConns = 512
 
 var errManyRequests = Overloaded.WithDetail("this client has too many requests under way here: send fewer at a time")
@@ -38,6 +39,7 @@ func (c *conn) beginRequest(r *http.Request) {
 	}
 	c.requester = c.sender.Identify(userAgent, TokenOf(r))
 	c.isOverShare = c.requester.Requests.Add(1) > c.of.requestShare.Load()
+	c.isTurnedAway.Store(false)
 }
 
 // endRequest ends the count of beginRequest, and the grants of a large body. It may be called twice.
@@ -55,7 +57,7 @@ func (c *conn) checkShare() error {
 	if !c.isOverShare || c.sender.Client().Requests.Load() <= c.of.currentShare() {
 		return nil
 	}
-	c.of.connLimit.Reached()
+	c.of.noteFull()
 	c.idleSince.Store(time.Now().UnixNano()) // it may be evicted while its body is drained
 	poll.Wake(c.of.room)
 	return errManyRequests
@@ -68,15 +70,36 @@ func (l *listener) maxConnsLocked() int {
 
 // freeWaitsLocked returns how many more blocking queries there may be.
 func (l *listener) freeWaitsLocked() int64 {
-	return min(int64(l.maxWaiting-len(l.waiting)), l.memoryLeftLocked()/connBytes)
+	return min(int64(l.maxWaiting-len(l.waiting)), l.waitsInMemoryLocked())
 }
 
-// memoryLeftLocked returns the bytes that the blocking queries leave.
+func (l *listener) waitsInMemoryLocked() int64 {
+	spare := min(spareConns/2, l.memory/connBytes/12) // a small gateway has little beyond Capacity.Memory
+	return max(spare+l.memoryLeftLocked()/connBytes, 0)
+}
+
+// memoryLeftLocked returns the bytes that the blocking queries leave. It is negative if they take spare connections.
 func (l *listener) memoryLeftLocked() int64 {
-	return max(l.memory-int64(len(l.waiting))*connBytes-l.clients.Watched.Load()*watchedBytes, 0)
+	return l.memory - int64(len(l.waiting))*connBytes - l.clients.Watched.Load()*watchedBytes
 }
 
-func (l *listener) connsInMemoryLocked() int64 { return spareConns + l.memoryLeftLocked()/connBytes }
+func (l *listener) connsInMemoryLocked() int64 {
+	left := l.memoryLeftLocked()
+	if left < 0 {
+		return spareConns / 2
+	}
+	return spareConns + left/connBytes
+}
+
+// minUnusedWatches is how many watches may outlive their clients at a full gateway, since most clients come right back.
+const minUnusedWatches = 64
+
+// trimWatchesLocked ends the watches without a client for which the connections leave no memory. So these never take a
+// client's place.
+func (l *listener) trimWatchesLocked() {
+	freeConns := min(l.waitsInMemoryLocked()-int64(len(l.conns)), maxWaiting)
+	l.clients.TrimUnusedWatches(max(int(freeConns*connBytes/watchedBytes), minUnusedWatches))
+}
 
 // updateShareLocked is called when the number of blocking queries has changed.
 func (l *listener) updateShareLocked() {
@@ -102,7 +125,7 @@ func (l *listener) shedForMemory() {
 	isOver := int64(len(l.conns)) > l.connsInMemoryLocked()
 	l.mu.Unlock()
 	if isOver {
-		l.connLimit.Reached()
+		l.noteFull()
 		l.evict()
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/clustertest"
 )
@@ -69,8 +71,8 @@ func TestALeakOfConnectionsEvictsItsOwn(t *testing.T) {
 // Idle connections fill the memory first, so blocking queries have to displace them.
 func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const places = 68
-		s := newSharedServer(t, Capacity{Conns: 10_000, Files: 100_000, Memory: places * connBytes},
+		const places, spare = 68, 5 // so many of the places are spare connections
+		s := newSharedServer(t, Capacity{Conns: 10_000, Files: 100_000, Memory: (places - spare) * connBytes},
 			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _ = waits{}.serve(w, r) })) // it never fails
 		expect := func(conns, waiting int) {
 			t.Helper()
@@ -84,22 +86,55 @@ func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
 		for range 2 * spareConns {
 			s.send("runaway", "GET /now", "")
 		}
-		expect(spareConns+places, 0)
-		for range 2 * places {
+		expect(spareConns+places-spare, 0)
+		for range places + minPaused/2 {
 			s.send("runaway", "GET /wait", "")
 		}
-		expect(spareConns+4, places-4)
+		// Each query in a spare place also closes an idle connection.
+		expect(spareConns-2, places-4)
 		s.send("calm", "GET /wait", "")
-		expect(spareConns+3, places-3)
-		s.listener.clients.Watched.Add(5) // as much as three blocking queries
+		expect(spareConns-4, places-3)
+		s.listener.clients.Watched.Add(6) // as much as three blocking queries
 		s.send("calm", "GET /wait", "")
-		expect(spareConns+3, places-3)
+		expect(spareConns-4, places-3)
 		s.listener.clients.Watched.Add(-1)
 		s.send("calm", "GET /wait", "")
-		expect(spareConns+3, places-3)
-		s.listener.clients.Watched.Add(-1)
-		s.send("calm", "GET /wait", "")
-		expect(spareConns+1, places-2)
+		expect(spareConns-6, places-2)
+	})
+}
+
+func TestPausedQueriesKeepNoRequestOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var served atomic.Bool
+		router := NewRouter(prometheus.NewRegistry(), quiet())
+		router.Get("/wait", waits{}.serve)
+		router.Get("/now", func(http.ResponseWriter, *http.Request) error {
+			served.Store(true)
+			return nil
+		})
+		s, began := newSharedServer(t, Capacity{Conns: 20, Files: 100, Memory: 1}, router), time.Now()
+		for range 40 {
+			s.send("fleet", "GET /wait", "")
+		}
+		s.send("fleet", "GET /now", "")
+		if took := time.Since(began); !served.Load() || took >= turnAwayPause {
+			t.Errorf("after %v, the client's other request is served: %v", took, served.Load())
+		}
+	})
+}
+
+func TestUnusedWatchesGetTheMemoryThatIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const places, spare = 120, 10
+		s := newSharedServer(t, Capacity{Conns: 10_000, Files: 100_000, Memory: places * connBytes}, http.NotFoundHandler())
+		var kept atomic.Int64
+		s.listener.clients.OnTrimUnusedWatches(func(keep int) { kept.Store(int64(keep)) })
+		for free := int64(spare + places - 1); free >= 0; free-- {
+			s.send("fleet", "GET /", "")
+			if want := max(free*connBytes/watchedBytes, minUnusedWatches); kept.Load() != want {
+				t.Fatalf("with room for %d connections, %d watches are kept, want %d", free, kept.Load(), want)
+			}
+		}
 	})
 }
 

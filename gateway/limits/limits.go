@@ -63,7 +63,14 @@ func (s *Set) Clients() *clients.Table {
 type Limit struct {
 	declared Report
 	count    atomic.Int64
-	last     atomic.Int64 // Unix nanoseconds
+	last     atomic.Int64            // Unix nanoseconds
+	binding  atomic.Pointer[binding] // nil unless ReachedAt was called
+}
+
+// A binding is the value at which a limit was last reached, and the advice for that.
+type binding struct {
+	value int64
+	do    string
 }
 
 // A Report describes a limit that was reached recently.
@@ -110,6 +117,15 @@ func (l *Limit) Reached() {
 	}
 }
 
+// ReachedAt is Reached for a limit that varies with what else is in use. value and do replace the declared ones in its
+// Report.
+func (l *Limit) ReachedAt(value int, do string) {
+	if l != nil {
+		l.binding.Store(&binding{int64(value), do})
+		l.Reached()
+	}
+}
+
 // Recent returns the limits that were reached within the last ten minutes, sorted by name. The
 // result is never nil, so that it is an array in JSON.
 func (s *Set) Recent() []Report {
@@ -122,6 +138,9 @@ func (s *Set) Recent() []Report {
 	for _, name := range slices.Sorted(maps.Keys(s.limits)) {
 		l := s.limits[name]
 		r := l.declared
+		if b := l.binding.Load(); b != nil {
+			r.Value, r.Do = b.value, b.do
+		}
 		r.Count, r.Last = l.count.Load(), time.Unix(0, l.last.Load()).UTC()
 		if r.Count > 0 && time.Since(r.Last) < shownFor {
 			recent = append(recent, r)

@@ -35,6 +35,7 @@ import (
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
 
@@ -102,11 +103,13 @@ type Watcher struct {
 
 	readingKeys, readingFolders *semaphore.Weighted
 	manyTopics                  *limits.Limit
-	clients                     *clients.Table // is told the number of topics that run
+	clients                     *clients.Table // is told the number of topics that have clients
 
 	mu     sync.Mutex // guards what follows, and the topics' clients and idle
 	topics map[target]*topic
 	unused map[target]*topic // the topics without clients
+
+	abandoned map[chan<- wire.Reply]bool // the channels of ended topics: see forget.go
 }
 
 // reserveBytes is room for the lists of some hundred semaphores at a time, besides Options.CacheBytes.
@@ -124,6 +127,7 @@ func New(opt Options) *Watcher {
 		opt.Admit = func(context.Context) error { return nil }
 	}
 	w := &Watcher{opt: opt, topics: map[target]*topic{}, unused: map[target]*topic{}, feeds: feeds,
+		abandoned:   map[chan<- wire.Reply]bool{},
 		cache:       folders.New(store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
 		reserve:     folders.New(store, reserveBytes, nil, nil),
 		readingKeys: semaphore.NewWeighted(maxReading), readingFolders: semaphore.NewWeighted(maxReading)}
@@ -133,6 +137,7 @@ func New(opt Options) *Watcher {
 	w.manyTopics = opt.Limits.Declare("watched_names", maxTopics, "watched keys and folders",
 		"spread the watching clients over more gateways")
 	w.clients = opt.Limits.Clients()
+	w.clients.OnTrimUnusedWatches(w.trimUnused)
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	return w
 }
@@ -242,26 +247,40 @@ func (w *Watcher) join(what target) *topic {
 			w.topics[what] = t
 			ctx, end := context.WithCancel(w.ctx)
 			t.end = end
-			w.clients.Watched.Add(1)
 			w.parts.Go(func() {
-				defer w.clients.Watched.Add(-1)
 				defer end()
 				t.run(ctx)
+				w.forgetWatches(t)
 			})
 		}
 	}
 	t.clients++
+	if t.clients == 1 {
+		w.clients.Watched.Add(1)
+	}
 	delete(w.unused, what)
 	return t
 }
 
 // makeRoomLocked ends a topic that has no clients if there are too many topics.
 func (w *Watcher) makeRoomLocked() {
-	if len(w.topics) < maxTopics {
-		return
-	}
-	for what, t := range w.unused {
+	if len(w.topics) >= maxTopics && len(w.unused) > 0 {
 		w.manyTopics.Reached()
+		w.endOneUnusedLocked()
+	}
+}
+
+// trimUnused ends all but keep of the topics that have no clients.
+func (w *Watcher) trimUnused(keep int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for range len(w.unused) - keep {
+		w.endOneUnusedLocked()
+	}
+}
+
+func (w *Watcher) endOneUnusedLocked() {
+	for what, t := range w.unused {
 		t.end()
 		delete(w.topics, what)
 		delete(w.unused, what)
@@ -272,7 +291,12 @@ func (w *Watcher) makeRoomLocked() {
 func (w *Watcher) leave(t *topic) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if t.clients--; t.clients == 0 && w.topics[t.target] == t {
+	t.clients--
+	if t.clients > 0 {
+		return
+	}
+	w.clients.Watched.Add(-1)
+	if w.topics[t.target] == t {
 		t.idle, w.unused[t.target] = time.Now(), t
 	}
 }

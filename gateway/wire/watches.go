@@ -126,3 +126,18 @@ func (c *serverConn) watch(id uint64, req *Request) {
 	}
 	c.watches.Add(req, func() { c.answer(id, 0, Response{Status: OK}) })
 }
+
+// ForgetWatches frees the memory of the watches whose Replies would go to one of the given channels. They get no Reply.
+// The nodes keep them until watchTime. It looks at all watches, so call it for many at once.
+func (p *Pool) ForgetWatches(to map[chan<- Reply]bool) {
+	for _, n := range *p.peers.Load() {
+		n.mu.Lock()
+		maps.DeleteFunc(n.watches, func(_ uint64, c *call) bool { return c.to == nil || to[c.to] })
+		for _, c := range n.queue {
+			if to[c.to] {
+				c.to = nil // a later call removes it, once it has been sent
+			}
+		}
+		n.mu.Unlock()
+	}
+}

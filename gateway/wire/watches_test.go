@@ -170,3 +170,21 @@ func TestOldWatchesMakeRoom(t *testing.T) {
 		}
 	})
 }
+
+func TestAForgottenWatchGetsNoReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, b := newNetwork(), newBoard()
+		w.startNode(t, "n1", "a:1", ServerOptions{Watcher: b}, b)
+		p := w.startPool(t, PoolOptions{})
+		kept, forgotten := make(chan Reply, 1), make(chan Reply, 1)
+		p.Send("n1", "a:1", watchOf("k"), time.Now().Add(time.Second), kept)
+		p.Send("n1", "a:1", watchOf("k"), time.Now().Add(time.Second), forgotten)
+		time.Sleep(time.Second)
+		p.ForgetWatches(map[chan<- Reply]bool{forgotten: true})
+		b.changed()
+		time.Sleep(time.Second)
+		if got := receive(t, kept); got.Err != nil || len(forgotten) != 0 {
+			t.Errorf("the kept watch gets %+v, and the forgotten one %d replies", got, len(forgotten))
+		}
+	})
+}

@@ -62,12 +62,23 @@ func (c *Client) Connections() int64 { return c.connections.Load() }
 
 // A Table has the clients that have a connection. The zero Table is empty. It is safe for concurrent use.
 type Table struct {
-	// Watched is the number of keys and folders that are watched for these clients. Each takes about as much memory as
-	// a connection.
+	// Watched is the number of keys and folders that these clients are waiting for.
 	Watched atomic.Int64
+
+	trimWatches atomic.Pointer[func(keep int)]
 
 	mu      sync.Mutex // guards clients, and changes of Client.connections and of the Senders
 	clients map[identity]*Client
+}
+
+// OnTrimUnusedWatches sets the function that carries out TrimUnusedWatches. It must not block.
+func (t *Table) OnTrimUnusedWatches(trim func(keep int)) { t.trimWatches.Store(&trim) }
+
+// TrimUnusedWatches ends all but keep of the watches that have outlived their clients.
+func (t *Table) TrimUnusedWatches(keep int) {
+	if trim := t.trimWatches.Load(); trim != nil {
+		(*trim)(keep)
+	}
 }
 
 // All returns the clients in no order.
