@@ -16,17 +16,43 @@ import (
 // Computing takes no fake time, so this tests what a runaway holds. Package processes tests what it costs.
 func TestOthersGoOnBesideARunaway(t *testing.T) {
 	t.Parallel()
-	// The memory is that of 533 blocking queries at most, or of 1,045 other connections.
-	o := inprocess.Options{GatewayArgs: []string{load.RunawayCache, "RINGKV_MEMORY=26666670"}}
+	// These runaways are held by a share of a limit. One that didn't reach it would prove nothing.
+	heldBy := map[string]string{
+		"leaks idle connections":    "http_connections",
+		"leaks blocking queries":    "waiting_clients",
+		"leaks streams":             "waiting_clients",
+		"stalls in small bodies":    "http_connections",
+		"stalls in bodies of 60 kB": "inflight_bytes",
+		"stalls in chunked bodies":  "client_bodies",
+		"stalls in POST bodies":     "client_bodies",
+		"doesn't read large values": "inflight_bytes",
+		"doesn't read exports":      "exports",
+	}
 	for _, r := range load.Runaways(load.Scale{Busy: 60, Leaked: 1500, Keys: 1200}) {
 		t.Run(r.Name, func(t *testing.T) {
 			t.Parallel()
+			// The memory is that of about 600 blocking queries, or of twice as many other connections.
+			o := inprocess.Options{GatewayArgs: []string{load.RunawayCache, "-memory", "26MiB"}}
+			changes, pause := 16, 5*time.Second
+			switch r.Name {
+			case "forgets its index", "small writes": // these are cheap
+				pause = 50 * time.Millisecond
+			case "large writes": // they must be more than the memory holds
+				o.GatewayArgs = append(o.GatewayArgs, "-max-inflight", "8MiB")
+			case "stalls in bodies of 60 kB": // the bodies must run out of memory before the connections do
+				o.GatewayArgs = append(o.GatewayArgs, "-max-inflight", "32MiB")
+			case "doesn't read exports": // a bystander's export would wait for five seconds before it fails
+				changes = 28
+			}
 			inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
-				pause := 5 * time.Second
-				if r.Name == "forgets its index" || r.Name == "small writes" { // these are cheap
-					pause = 100 * time.Millisecond
+				load.Withstand(t, c, r, changes, pause, nil)
+				s := statusOf(t, c)
+				if limit := heldBy[r.Name]; limit != "" && !strings.Contains(s.Text(), "the limit "+limit) {
+					t.Errorf("the runaway hasn't reached the limit %s, but %+v", limit, s.Limits)
 				}
-				load.Withstand(t, c, r, 16, pause, nil)
+				if r.Name == "large writes" && strings.Contains(s.Text(), "the limit inflight_bytes") {
+					t.Error("the writes have used up the memory, and not waited behind each other")
+				}
 			})
 		})
 	}

@@ -55,6 +55,10 @@ func StartBystanders(t testing.TB, target Target, addr string) *Bystanders {
 	b.every(ctx, "a write", func() error { return b.send(ctx, "PUT", "/kv/"+watchedKey, time.Now().String()) })
 	large := strings.Repeat("v", 100_000)
 	b.every(ctx, "a large write", func() error { return b.send(ctx, "PUT", "/kv/calm/large", large) })
+	b.every(ctx, "a chunked write", func() error {
+		return b.send(ctx, "PUT", "/v1/kv/calm/chunked", "hello", "Transfer-Encoding: chunked")
+	})
+	b.every(ctx, "a new stream", func() error { return b.send(ctx, "GET", "/watch/calm/none/?once", "") })
 	b.watch(ctx)
 	return b
 }

@@ -98,6 +98,9 @@ func (c *Client) Do(
 		name, value, _ := strings.Cut(header, ": ")
 		req.Header.Set(name, value)
 	}
+	if req.Header.Get("Transfer-Encoding") == "chunked" { // net/http ignores the header itself
+		req.ContentLength = -1
+	}
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return Reply{Err: err}

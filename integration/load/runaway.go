@@ -63,7 +63,8 @@ func Runaways(s Scale) []Runaway {
 	numbered := func(format string) func(int) string { return func(i int) string { return fmt.Sprintf(format, i) } }
 	length := func(n int) string { return fmt.Sprintf("\r\nContent-Length: %d", n) }
 	one := map[string]string{"wild/key": "value"}
-	large := map[string]string{"wild/large": strings.Repeat("v", 7*megabyte)}
+	// Ten of these leave too little of the default -max-inflight for a bystander's large write.
+	large := map[string]string{"wild/large": strings.Repeat("v", 6_705_000)}
 	cached := NumberedKeys("wild/cached/", s.Keys, "value")
 	uncached := NumberedKeys("wild/uncached/", s.Keys, strings.Repeat("v", 6*megabyte/s.Keys))
 	return []Runaway{
@@ -82,13 +83,20 @@ func Runaways(s Scale) []Runaway {
 		{Name: "stalls in bodies of 60 kB", connections: 1200, habit: stalls,
 			request: fixed("PUT /kv/wild/x" + length(60_000))},
 		{Name: "stalls in chunked bodies", connections: 200, habit: stalls,
-			request: fixed("PUT /v1/kv/wild/x\r\nTransfer-Encoding: chunked")},
+			request: fixed("PUT /v1/kv/wild/x\r\nTransfer-Encoding: chunked"),
+			body:    "100000\r\n" + strings.Repeat("v", 400_000)},
 		{Name: "stalls in POST bodies", connections: 200, habit: stalls, request: fixed("POST /import" + length(1<<20))},
 		{Name: "doesn't read large values", connections: 20, habit: stalls, store: large,
 			request: fixed("GET /kv/wild/large")},
 		{Name: "doesn't read exports", connections: 20, habit: stalls, store: uncached,
 			request: fixed("GET /export?prefix=wild/uncached/")},
 	}
+}
+
+// Watchers returns a fleet behind one address, whose n machines each wait for their own key again and again.
+func Watchers(n int, wait time.Duration) Runaway {
+	return Runaway{Name: "watchers", connections: n,
+		request: func(i int) string { return fmt.Sprintf("GET /v1/kv/fleet/%d?index=1&wait=%v", i, wait) }}
 }
 
 // A Rampage is a Runaway at work.
@@ -177,6 +185,7 @@ func (ra *Rampage) use(ctx context.Context, conn net.Conn, head string, started 
 		<-ctx.Done()
 		return
 	case stalls:
+		_, _ = io.WriteString(conn, ra.of.body) // the gateway may give up before it has read this
 		pauseFor(ctx, stallTime)
 		return
 	case repeats:

@@ -37,7 +37,7 @@ type Options struct {
 	NodeEnv     []string // what each node has in its environment
 	GatewayEnv  []string // what each gateway has there
 	NodeFiles   int      // how many descriptors a node may have; 0 is what the test may
-	// ControlGroups has the directories of the control groups in which nodes run, by id.
+	// ControlGroups has the directories of the control groups in which nodes and gateways run, by name.
 	ControlGroups map[string]string
 	// Away has all programs listen on all addresses, and ask each other through the one that isn't
 	// loopback.
@@ -164,8 +164,15 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 		const first = 70000 // above the groups that systems have
 		command.Group = first + uint32(len(c.programs))
 	}
+	enterGroup := func() {
+		if group := c.options.ControlGroups[name]; group != "" {
+			command.Args = append([]string{"-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, group, command.Path}, command.Args...)
+			command.Path = "/bin/sh"
+		}
+	}
 	if !strings.HasPrefix(name, "n") {
 		command.Env = append(command.Env, c.options.GatewayEnv...)
+		enterGroup()
 		return command
 	}
 	command.Path = filepath.Join(c.options.Programs, c.options.NodeProgram)
@@ -175,10 +182,7 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 	command.Args = append(command.Args, "-data", c.NodeData(name), "-destroy", "any")
 	command.Args = append(command.Args, c.options.NodeArgs...)
 	command.Env = append(command.Env, c.options.NodeEnv...)
-	if group := c.options.ControlGroups[name]; group != "" {
-		command.Args = append([]string{"-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, group, command.Path}, command.Args...)
-		command.Path = "/bin/sh"
-	}
+	enterGroup()
 	if n := c.options.NodeFiles; n > 0 {
 		limited := fmt.Sprintf(`ulimit -n %d; exec "$0" "$@"`, n)
 		command.Args = append([]string{"-c", limited, command.Path}, command.Args...)

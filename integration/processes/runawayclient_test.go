@@ -4,15 +4,19 @@ package processes
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
 
-// Each runaway meets a new gateway, which aims for the memory that it would in a container of 400 MB.
+// Each runaway meets a new gateway, which is told that it has 400 MB.
 func TestARealGatewayWithstandsRunaways(t *testing.T) {
 	tier.Long(t)
 	const container = 400_000_000
@@ -36,6 +40,43 @@ func TestARealGatewayWithstandsRunaways(t *testing.T) {
 			}
 			c.Start(t, "g1")
 			c.WaitWhole(t) // which also shows that no node has died
+		})
+	}
+}
+
+// Each client waits for its own key, and asks again as soon as it has an answer or an error.
+func TestWatchersInAGatewayWithLittleMemory(t *testing.T) {
+	tier.Long(t)
+	for _, row := range []struct {
+		mebibytes int64
+		watchers  int
+		fit       bool
+	}{{256, 3500, true}, {256, 3800, false}, {128, 1800, true}} {
+		t.Run(fmt.Sprintf("%d in %d MiB", row.watchers, row.mebibytes), func(t *testing.T) {
+			group := limitedGroup(t, row.mebibytes<<20)
+			c := NewCluster(t, Options{ControlGroups: map[string]string{"g1": group}})
+			g1, began := c.Address(t, "g1"), time.Now()
+			others := load.StartBystanders(t, c, g1)
+			fleet := load.Watchers(row.watchers, 8*time.Second).Start(t, c.client, g1, 0)
+			fleet.AwaitFull(t)
+			others.AwaitChanges(50)
+			others.Stop()
+			var s cluster.Status
+			if err := c.client.Ask(t, g1, "/cluster", &s); err != nil {
+				t.Fatal(err)
+			}
+			var limit cluster.Limit
+			for _, l := range s.Limits {
+				if l.Name == "waiting_clients" {
+					limit = l
+				}
+			}
+			if (limit.Count == 0) != row.fit {
+				t.Errorf("all watchers should fit: %v. The status has %+v", row.fit, s.Limits)
+			}
+			peak, _ := os.ReadFile(filepath.Join(group, "memory.max_usage_in_bytes")) // only for the log
+			t.Logf("in %v, %d queries were turned away beyond %d. Peak memory in bytes: %s",
+				time.Since(began).Round(time.Second), limit.Count, limit.Value, peak)
 		})
 	}
 }
