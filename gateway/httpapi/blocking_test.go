@@ -136,7 +136,7 @@ func TestWaitingClientsLeaveRoomForOthers(t *testing.T) {
 	}, "http_connections", "waiting_clients")
 }
 
-func TestQueriesBeyondHalfOfTheConnectionsKeepOnlyTheirSockets(t *testing.T) {
+func TestQueriesWithoutRoomToPauseKeepOnlyTheirSockets(t *testing.T) {
 	inFakeTime(t, 2, 0, func(w *waitingTest) {
 		_, paused := w.request("/wait")
 		var dismissed []<-chan string

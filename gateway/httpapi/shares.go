@@ -85,8 +85,8 @@ func (l *listener) memoryLeftLocked() int64 {
 
 func (l *listener) connsInMemoryLocked() int64 {
 	left := l.memoryLeftLocked()
-	if left < 0 {
-		return spareConns / 2
+	if left < 0 { // spare connections that are taken for good count double, since their memory isn't set aside
+		return max(spareConns+2*left/connBytes, spareConns/2)
 	}
 	return spareConns + left/connBytes
 }

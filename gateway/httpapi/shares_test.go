@@ -87,7 +87,7 @@ func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
 			s.send("runaway", "GET /now", "")
 		}
 		expect(spareConns+places-spare, 0)
-		for range places + minPaused/2 {
+		for range 2 * places {
 			s.send("runaway", "GET /wait", "")
 		}
 		// Each query in a spare place also closes an idle connection.

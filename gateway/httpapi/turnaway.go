@@ -13,14 +13,11 @@ import (
 // answer.
 //
 // Such a query pauses, and is then answered as if its time were up. But it takes nearly as much memory as one that
-// waits, so paused queries get at most half of the connections. A further one is dismissed: the server lets go of all
-// but its socket, which gets an error after the same pause.
+// waits, so paused queries get three quarters of the connections. A further one is dismissed: the server lets go of
+// all but its socket, which gets an error after the same pause.
 
 // turnAwayPause is the interval at which a client without a place polls.
 const turnAwayPause = time.Second
-
-// minPaused is how many queries may pause although blocking queries have taken all of Capacity.Memory.
-const minPaused = 64
 
 var errManyWaiting = Overloaded.WithDetail("too many clients wait for changes here: try again, or ask another gateway")
 
@@ -35,7 +32,7 @@ func (c *conn) turnAway(ctx context.Context, r *http.Request) {
 	}
 	l := c.of
 	l.mu.Lock()
-	mayPause := l.paused.Load() < min(int64(l.maxConnsLocked()/2), minPaused+max(l.memoryLeftLocked(), 0)/connBytes/2)
+	mayPause := l.paused.Load() < int64(l.maxConnsLocked()*3/4)
 	if mayPause {
 		l.paused.Add(1)
 	}

@@ -50,14 +50,15 @@ func TestWatchersInAGatewayWithLittleMemory(t *testing.T) {
 	for _, row := range []struct {
 		mebibytes int64
 		watchers  int
+		wait      time.Duration
 		fit       bool
-	}{{256, 3500, true}, {256, 3800, false}, {128, 1800, true}} {
+	}{{256, 3500, 8 * time.Second, true}, {256, 3800, 5 * time.Minute, false}, {128, 1800, 8 * time.Second, true}} {
 		t.Run(fmt.Sprintf("%d in %d MiB", row.watchers, row.mebibytes), func(t *testing.T) {
 			group := limitedGroup(t, row.mebibytes<<20)
 			c := NewCluster(t, Options{ControlGroups: map[string]string{"g1": group}})
 			g1, began := c.Address(t, "g1"), time.Now()
 			others := load.StartBystanders(t, c, g1)
-			fleet := load.Watchers(row.watchers, 8*time.Second).Start(t, c.client, g1, 0)
+			fleet := load.Watchers(row.watchers, row.wait).Start(t, c.client, g1, 0)
 			fleet.AwaitFull(t)
 			others.AwaitChanges(50)
 			others.Stop()
