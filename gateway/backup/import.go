@@ -34,7 +34,7 @@ const (
 
 var checkImportParameters = httpapi.RefuseForeignParameters(
 	"for a dry run, send the request to /import/dry-run without it",
-	"replace", "include-locked", "compare", "skip-consul", "include-shadowed", "was-shadowed", "made")
+	"replace", "include-locked", "compare", "skip-consul", "include-shadowed", "was-shadowed", "made", "need")
 
 // serveImport stores the keys in the request's body. Existing keys are skipped unless the request
 // has the parameter replace, so it is safe to repeat. Even then it spares locks, unless it has include-locked.
