@@ -178,10 +178,10 @@ func TestAnEvictionStopsNoRealFolder(t *testing.T) {
 func TestAnUpgradeKeepsTheRoomForKeys(t *testing.T) {
 	tier.Long(t)
 	o := limitedNodes(t, 3, 400e6)
-	o.Programs = buildReleased(t, beforeThinning)
+	o.Programs = buildReleased(t, beforeStops)
 	c := NewCluster(t, o)
 	c.grow(t, waysToGrow["transactions"], hashedNames("app/", 80), 280_000)
-	for step, programs := range []string{program(""), buildReleased(t, "1d4ffb03"), program("")} {
+	for step, programs := range []string{program(""), buildReleased(t, lastRelease), program("")} {
 		for _, name := range append(c.Nodes(), c.Gateways()...) {
 			c.replace(t, name, programs)
 			c.WaitWhole(t)

@@ -386,7 +386,11 @@ func (c *Cluster) replace(t *testing.T, name, programs string) {
 	c.AwaitExit(t, name)
 	c.mu.Lock()
 	command := c.programs[name]
-	command.Path = filepath.Join(programs, filepath.Base(command.Path))
+	path := &command.Path
+	if c.options.ControlGroups[name] != "" { // a shell enters the group, and then runs the program
+		path = &command.Args[3]
+	}
+	*path = filepath.Join(programs, filepath.Base(*path))
 	c.programs[name] = command
 	c.mu.Unlock()
 	c.Start(t, name)
