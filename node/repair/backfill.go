@@ -35,7 +35,7 @@ import (
 //      since the start of their coverage (copy). Where its digest matches theirs, it skips keys
 //      that never changed, since it has their only version already (identicalSlots).
 //   3. The store writes the versions to history files (Store.KeepPast), which retention deletes
-//      like its own.
+//      like its own. What no read needs is left out (sieve).
 //   4. It durably moves the slots' coverage back (Replica.Recall). Only then do the files count, so
 //      an interrupted backfill is harmless, and starts over.
 //
@@ -264,10 +264,7 @@ func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time
 			if q.Slots == (past.Slots{}) { // an empty set would select all slots
 				continue
 			}
-			for l, err := range b.missingLines(ctx, q) {
-				if !l.Version.After(q.From) {
-					delete(outdated, l.Key)
-				}
+			for l, err := range b.missingLines(ctx, q, outdated) {
 				if !yield(l, err) || err != nil {
 					return
 				}
@@ -339,17 +336,32 @@ func (b *Backfill) queryQuorum(ctx context.Context, q *past.Query) ([]past.Line,
 }
 
 // missingLines iterates over the versions that the others have, up to this node's current records.
-// Each comes with the time at which the next version replaced it.
-func (b *Backfill) missingLines(ctx context.Context, q *past.Query) iter.Seq2[store.OldLine, error] {
+// Each comes with the time at which the next version replaced it. The keys that the others have at
+// q.From are removed from outdated.
+func (b *Backfill) missingLines(ctx context.Context, q *past.Query, outdated outdatedKeys) iter.Seq2[store.OldLine, error] {
 	return func(yield func(store.OldLine, error) bool) {
 		var last store.OldLine
+		sieve := b.newSieve(q)
 		pass := func() bool {
 			if last.Key == "" || b.isCurrent(last.Line) {
 				return true
 			}
 			deletion, isOpen := b.missingDeletion(last)
-			err := b.fetchLargeValue(ctx, &last.Line, q)
-			return yield(last, err) && err == nil && (!isOpen || yield(deletion, nil))
+			isNeeded, err := sieve.needs(ctx, &last)
+			if isNeeded && err == nil {
+				err = b.fetchLargeValue(ctx, &last.Line, q)
+			}
+			if err != nil {
+				yield(last, err)
+				return false
+			}
+			if !last.Version.After(q.From) {
+				delete(outdated, last.Key)
+			}
+			if isNeeded && !yield(last, nil) {
+				return false
+			}
+			return !isOpen || yield(deletion, nil)
 		}
 		for { // unlike in history.Pages, hidden keys count, and q.From may advance
 			began := time.Now()

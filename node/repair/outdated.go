@@ -53,15 +53,9 @@ func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from recor
 			q.Slots.Add(slot)
 		}
 	}
-	ownFiles := func(slot int) store.Counts {
-		if s := b.Replica.State(slot); s != nil {
-			return store.Counts{Dropped: s.Dropped, CopiedEarlier: s.Earlier.Made}
-		}
-		return store.Counts{}
-	}
 	keys := outdatedKeys{}
 	for more := q.Slots != (past.Slots{}); more; {
-		lines, next, err := b.Replica.Store().Past(ctx, q, ownFiles)
+		lines, next, err := b.Replica.Store().Past(ctx, q, b.filesBesideBackfill)
 		if err != nil {
 			return nil, err
 		}

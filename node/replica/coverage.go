@@ -37,6 +37,7 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		}
 		a.Since = r.store.Stats().PastSince // the oldest file may have been deleted meanwhile
 	}
+	recalling := r.recalling.Load()
 	now := r.standing()
 	if !now.knows(q.Placement) {
 		return &past.Answer{Since: a.Since}, nil
@@ -55,6 +56,10 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		}
 		settled := r.asPlaced(s, set) || isFormer && r.hasEndedTerm(now.view, slot, s)
 		if !settled || hold(slot, s) != hold(slot, before.states[slot]) {
+			a.Others = append(a.Others, slot)
+			continue
+		}
+		if mayHaveLostBackfill(slot, before.states[slot], s, recalling) {
 			a.Others = append(a.Others, slot)
 			continue
 		}
@@ -81,6 +86,16 @@ func (r *Replica) Past(ctx context.Context, q past.Query) (*past.Answer, error) 
 		return !hasEnded && !isReplica || before.states[slot].term().mayBeOutdated(l, q.From)
 	})
 	return a, nil
+}
+
+// mayHaveLostBackfill reports whether a slot's backfill was replaced during a read. The store may delete its files as
+// soon as the new state is durable, which is before that state is published.
+func mayHaveLostBackfill(slot int, before, now *State, recalling *map[int]time.Time) bool {
+	if before.Copied.Made.IsZero() {
+		return false
+	}
+	isBeingReplaced := recalling != nil && (*recalling)[slot].Equal(before.KnownSince())
+	return isBeingReplaced || !now.Copied.Made.Equal(before.Copied.Made)
 }
 
 // addEndedTerm reports this node's earlier coverage of a slot, if that has moved away and come back.
@@ -125,6 +140,8 @@ func (r *Replica) PastSince() time.Time {
 func (r *Replica) Recall(
 	ctx context.Context, slots map[int]time.Time, since, made time.Time,
 ) error {
+	r.recalling.Store(&slots)
+	defer r.recalling.Store(nil)
 	return r.do(ctx, cost{}, func(b *batch) wire.Response {
 		for slot, was := range slots {
 			if s := b.state(slot); s != nil && s.KnownSince().Equal(was) {

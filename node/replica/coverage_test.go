@@ -79,6 +79,7 @@ func TestPastSaysWhatIsKnownOfASlot(t *testing.T) {
 		"promised meanwhile":   {began: 99, since: 70, is: "promised", want: "1 line, moving"},
 		"placed meanwhile":     {began: 99, since: 70, is: "placed", want: "0 line, unlike"},
 		"copied meanwhile":     {began: 99, since: 50, is: "copied", want: "1 line, late since 50"},
+		"backfill replaced":    {began: 99, since: 50, is: "copied again", want: "1 line, moving"},
 		"not a replica":        {began: 99, since: 70, is: "elsewhere", want: "0 line"},
 		"without a past":       {since: 70, want: "0 line"},
 	} {
@@ -92,6 +93,9 @@ func TestPastSaysWhatIsKnownOfASlot(t *testing.T) {
 			Since: ago(tt.since), Dropped: ago(tt.dropped)}
 		if tt.is == "behind" || tt.is == "caught up" {
 			state.InSync = nil
+		}
+		if tt.is == "copied again" {
+			state.Copied = replica.Copied{Since: ago(70), Made: ago(1)}
 		}
 		slot := hashring.SlotOf(st.key)
 		text, err := json.Marshal(state)
@@ -123,8 +127,8 @@ func TestPastSaysWhatIsKnownOfASlot(t *testing.T) {
 				view.Store(views[1])
 			case "promised":
 				err = r.Promise(ctx, slot, views[1].ReplicaSet(slot))
-			case "copied":
-				err = r.Recall(ctx, map[int]time.Time{slot: state.Since}, ago(98), now)
+			case "copied", "copied again":
+				err = r.Recall(ctx, map[int]time.Time{slot: state.KnownSince()}, ago(98), now)
 			case "caught up":
 				err = r.CaughtUp(ctx, slot, set, record.Version{}, false)
 			}

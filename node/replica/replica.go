@@ -128,6 +128,8 @@ type Replica struct {
 	ctx       context.Context // context of the goroutines that Go starts; ends with Run
 	cancel    context.CancelFunc
 	work      sync.WaitGroup // tracks the goroutines that Go starts
+
+	recalling atomic.Pointer[map[int]time.Time] // the slots of the Recall that is under way, if any
 }
 
 // New returns a replica over st, with the promises that st remembers.

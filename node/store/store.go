@@ -122,7 +122,7 @@ type Counts struct {
 }
 
 // An OldLine is a line of history from another node. Until is when it was superseded, zero if it
-// wasn't.
+// wasn't. For a tombstone, it may be the time from which on it has no value left to hide.
 type OldLine struct {
 	past.Line
 	Until time.Time
@@ -130,8 +130,9 @@ type OldLine struct {
 	PrecedesDeletion bool
 }
 
-// A SlotState is what the replica wants remembered about one slot. It is opaque to the store: one
-// JSON value in one line, as json.Marshal makes it.
+// A SlotState is what the replica wants remembered about one slot. It is one JSON value in one
+// line, as json.Marshal makes it. The store reads only the slot's Counts from it, in the members dropped,
+// copied.made and earlier_term.made, and may delete the history that they don't select.
 type SlotState struct {
 	Slot  int
 	State []byte

@@ -39,6 +39,7 @@ type Cluster struct {
 	Nodes map[string]*Node    // by id
 
 	options  repair.Options
+	added    uint64 // how many nodes there have been
 	messages sync.WaitGroup
 
 	// mu guards says, and each node's Replica and Up.
@@ -78,13 +79,8 @@ func NewWithSlots(t *testing.T, opt repair.Options, only func(slot int) bool,
 		t.Fatal(err)
 	}
 	c.Doc = doc
-	for i, id := range ids {
-		h := &Node{id: id, Data: jsonstore.InMemory(jsonstore.Options{Manual: true,
-			History: 7 * 24 * time.Hour, HistoryBytes: 1 << 30}),
-			Clock: record.NewClock(time.Now, uint64(i+1), 5*time.Second)}
-		if c.Nodes[id] = h; id == OnDisk {
-			h.Disk = faulty.New()
-		}
+	for _, id := range ids {
+		c.add(id)
 	}
 	for _, id := range ids {
 		c.Start(id)
@@ -98,6 +94,24 @@ func NewWithSlots(t *testing.T, opt repair.Options, only func(slot int) bool,
 		c.messages.Wait()
 	})
 	return c
+}
+
+func (c *Cluster) add(id string) {
+	c.added++
+	h := &Node{id: id, Data: jsonstore.InMemory(jsonstore.Options{Manual: true,
+		History: 7 * 24 * time.Hour, HistoryBytes: 1 << 30}),
+		Clock: record.NewClock(time.Now, c.added, 5*time.Second)}
+	if id == OnDisk {
+		h.Disk = faulty.New()
+	}
+	c.Nodes[id] = h
+}
+
+// Replace discards the data of a node for good, and adds an empty node. All nodes must be down.
+func (c *Cluster) Replace(old, fresh string) {
+	c.messages.Wait()
+	c.Nodes[old] = &Node{id: old}
+	c.add(fresh)
 }
 
 // PublishView gives all nodes a view of Doc, in which the running nodes pass their checks.

@@ -38,8 +38,8 @@ func (s *Store) compact(ctx context.Context) error {
 			return err
 		}
 		s.index.Prune()
-		s.trimHistory(ctx)
 		s.archive.SweepIndexes(s.segments.idents())
+		s.trimHistory(ctx)
 		run := s.pickForRoom(ctx)
 		if run == nil {
 			run = s.pickRun()
@@ -164,7 +164,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 	out.sealed = true
 	c := &copier{
 		s: s, out: out, inRun: map[uint32]bool{}, copies: map[keydir.Position]keydir.Location{},
-		pace: rate.NewLimiter(compactRate, copyStep),
+		pace: rate.NewLimiter(compactRate, copyStep), sifter: s.newSifter(),
 	}
 	for _, seg := range run {
 		c.inRun[seg.id] = true
@@ -178,7 +178,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 		return err
 	}
 	s.options.At(PointCompactCopied)
-	if err := s.retain(c.superseded); err != nil {
+	if err := s.retain(ctx, c.superseded); err != nil {
 		return errors.Join(err, s.discard(out, temp))
 	}
 	s.options.At(PointCompactLinked)

@@ -29,6 +29,7 @@ type copier struct {
 	s          *Store
 	inRun      map[uint32]bool // ids of the segments of the run
 	superseded []*leftOut      // the records that weren't copied, by segment: history retains them
+	sifter     *sifter
 	out        *segment
 	lines      []copied // lines that wait for the next flush
 	size       int      // bytes in lines
@@ -88,8 +89,11 @@ func (c *copier) copyRecords(ctx context.Context, seg *segment) error {
 			left.whole = true
 		case p.Kind == jsonl.KindRecord:
 			if !c.copyRecord(p.Key, p.Raw, seg.locate(&p)) {
-				left.add(seg.locate(&p))
+				c.sifter.sift(left, &p)
 			}
+		}
+		if p.Off > 0 && p.Kind != jsonl.KindSealed {
+			left.allBytes += int64(p.Size)
 		}
 		if c.size >= copySync {
 			if err := c.flush(ctx); err != nil {

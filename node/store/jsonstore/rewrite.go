@@ -14,8 +14,8 @@ import (
 	"ringkv/node/store/jsonstore/internal/versionindex"
 )
 
-// A rewriter copies the records of retained files to their replacement, for thin.go. It holds about 1 MiB of lines,
-// and the version index of the new file.
+// A rewriter copies the records of retained files to their replacement, for thin.go and purge.go. It holds about
+// 1 MiB of lines, and the version index of the new file.
 type rewriter struct {
 	s       *Store
 	out     *retention.Replacement
@@ -24,10 +24,11 @@ type rewriter struct {
 	pending []byte // lines that wait for the next flush
 	flushed int64  // bytes before them
 	dropped int64  // bytes of the values that were left out
+	purged  bool   // void lines were left out
 }
 
-// rewrite replaces adjacent files by one. It leaves out the values of the lines at some offsets of the last file, and
-// returns their size.
+// rewrite replaces adjacent files by one. It leaves out void lines, and the values of the lines at some offsets of the
+// last file. It returns the size of those values.
 func (s *Store) rewrite(ctx context.Context, old []retention.File, drop map[uint32]bool) (dropped int64, err error) {
 	last := old[len(old)-1]
 	h := s.newHeader(last.Made) // the time says for which slots the file is valid
@@ -37,6 +38,9 @@ func (s *Store) rewrite(ctx context.Context, old []retention.File, drop map[uint
 		return 0, err
 	}
 	w := &rewriter{s: s, out: out, pace: s.historyPace(), pending: jsonl.EncodeMeta(h)}
+	if len(drop) == 0 { // the lines may be small and many
+		w.index = *versionindex.NewBuilder(last.Size)
+	}
 	for i := 0; i < len(old)-1 && err == nil; i++ {
 		err = w.copyFile(ctx, old[i], nil)
 	}
@@ -46,7 +50,8 @@ func (s *Store) rewrite(ctx context.Context, old []retention.File, drop map[uint
 	if err == nil {
 		err = w.flush(ctx)
 	}
-	if err != nil || w.dropped == 0 { // all of those lines may be damaged
+	isUnchanged := w.dropped == 0 && !w.purged // all of those lines may be damaged
+	if err != nil || isUnchanged {
 		out.Abort()
 		return 0, err
 	}
@@ -59,7 +64,7 @@ func (s *Store) rewrite(ctx context.Context, old []retention.File, drop map[uint
 }
 
 func (w *rewriter) copyFile(ctx context.Context, file retention.File, drop map[uint32]bool) error {
-	src := &source{size: file.Size, retained: file}
+	src := &source{made: file.Made, size: file.Size, retained: file}
 	return w.s.withFile(src, func(f disk.File) error {
 		for in := jsonl.NewReader(pacedReader{ctx, f, w.pace}, 0, src.size); ; {
 			p, err := in.Next()
@@ -73,6 +78,8 @@ func (w *rewriter) copyFile(ctx context.Context, file retention.File, drop map[u
 				return jsonl.ForeignError(src.name(), p.End())
 			case !p.HeadOK:
 				return w.s.reportLostLine(src, &p)
+			case p.Kind == jsonl.KindRecord && w.s.isVoidKey(src, p.Key):
+				w.purged = true
 			case p.Kind == jsonl.KindRecord:
 				w.add(&p, p.OK && drop[uint32(p.Off)])
 			}

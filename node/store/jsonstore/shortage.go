@@ -60,9 +60,12 @@ func (s *Store) historyIsShort() bool {
 	return s.options.Now().Sub(last.Until) < s.options.History && s.historyLimit() <= last.Limit+last.Limit/raisedShare
 }
 
-// trimHistory thins history if it is near its limit, and then deletes the retained files that have expired or still
-// don't fit. The caller holds maintenance.
+// trimHistory purges and thins history if it is near its limit, and then deletes the retained files that have expired
+// or still don't fit. The caller holds maintenance.
 func (s *Store) trimHistory(ctx context.Context) {
+	if err := s.purge(ctx); err != nil && ctx.Err() == nil {
+		s.log.Warn("can't remove the history of slots that have moved away, so history may get shorter", "error", err)
+	}
 	if s.historyIsNearLimit() || s.historyIsShort() {
 		err := s.updateCensus(ctx)
 		if err == nil {

@@ -66,6 +66,10 @@ type Store struct {
 	lastSlotDrop atomic.Pointer[time.Time]  // no slot has been dropped after this time
 
 	unmarkIf atomic.Pointer[func(slot int) bool] // see UnmarkOnlyIf
+
+	validity     validityCache
+	purged       map[string]purgeMark      // by the ID of a retained file; maintenance guards it
+	lastBackfill atomic.Pointer[time.Time] // identifies the last backfill that this process has begun
 }
 
 var _ store.Store = (*Store)(nil)

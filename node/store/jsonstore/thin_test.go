@@ -432,10 +432,10 @@ func TestThinningIsPacedAndWritesInSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segment, value = 8 << 20, 200 << 10
 		b := newBusyStore(t, func(o *Options, _ *faulty.Disk) { o.SegmentBytes, o.HistoryBytes = segment, 1<<30 })
-		for i := range segment / value / 2 { // half of the file stays, so its copy takes several steps
-			b.write(busyKey, value, time.Second)
-			b.write(fmt.Sprint("app/key-", i), value, time.Second)
+		for range segment / value / 2 { // half of the file stays, so its copy takes several steps
+			b.write("app/document", value, minLifetime)
 		}
+		b.beat(value, segment/2)
 		b.beat(value, 3*value)
 		b.restart(nil)
 		b.options.HistoryBytes = b.Stats().PastBytes

@@ -2,6 +2,7 @@ package retention
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"slices"
@@ -145,8 +146,9 @@ type Segment struct {
 
 // An Extract is a file with only the old values of a segment.
 type Extract struct {
-	ID   string // the extract's own Header.ID
-	Text []byte
+	ID string // the extract's own Header.ID
+	// WriteTo passes the text to write, in parts that are synced one by one.
+	WriteTo func(write func([]byte) error) error
 }
 
 // Retain adds segments to the archive. When it returns nil, the retained files are durable and the
@@ -185,14 +187,41 @@ func (a *Archive) Retain(segments []Segment) error {
 // keep makes the retained file of a segment: its extract, or else a link, which needs no room.
 func (a *Archive) keep(seg Segment, at time.Time) (File, error) {
 	if x := seg.Extract; x != nil {
-		f := File{Name: fileName(at, seg.Number, x.ID), Time: at, Made: seg.Made, Size: int64(len(x.Text))}
-		err := disk.WriteChunks(a.disk, f.Name, slices.Chunk(x.Text, syncBytes))
+		f := File{Name: fileName(at, seg.Number, x.ID), Time: at, Made: seg.Made}
+		err := a.writeExtract(&f, x)
 		if err == nil || errors.Is(err, disk.ErrSync) {
 			return f, err
 		}
 	}
 	f := File{Name: fileName(at, seg.Number, seg.ID), Time: at, Made: seg.Made, Size: seg.Size}
 	return f, a.EvictingDisk().Link(seg.Name, f.Name)
+}
+
+// writeExtract writes the file f, and sets its size. It evicts nothing, and leaves nothing after an error.
+func (a *Archive) writeExtract(f *File, x *Extract) error {
+	name := f.Name + disk.TempSuffix
+	temp, err := a.disk.Create(name)
+	if err != nil {
+		return err
+	}
+	err = x.WriteTo(func(text []byte) error {
+		if _, err := temp.WriteAt(text, f.Size); err != nil {
+			return err
+		}
+		f.Size += int64(len(text))
+		if err := temp.Sync(); err != nil {
+			return fmt.Errorf("%w: %w", disk.ErrSync, err)
+		}
+		return nil
+	})
+	err = errors.Join(err, temp.Close())
+	if err == nil {
+		err = a.disk.Rename(name, f.Name)
+	}
+	if err != nil {
+		_ = a.disk.Remove(name) // if this fails, the next start does it
+	}
+	return err
 }
 
 // add registers a file that has just been made. If a crash interrupted an earlier compaction, the

@@ -12,9 +12,14 @@ import (
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
-// ageBuckets is into how many ranges of age a backfill sorts its lines. Each range has one file, or
-// several if it outgrows a segment.
-const ageBuckets = 8
+const (
+	// A backfill sorts its lines into ranges of age. Each range has one file, or several if it outgrows a segment. A
+	// range expires or is evicted as a whole, so the retention period has maxAgeBuckets of them.
+	minAgeBuckets = 8
+	maxAgeBuckets = 32
+	// backfillBuffer is how many bytes of lines may wait for a flush, in all ranges together.
+	backfillBuffer = minAgeBuckets * syncBytes
+)
 
 // A Backfill stores history that was copied from other replicas, in files with segment number 0:
 //
@@ -32,7 +37,7 @@ type Backfill struct {
 	fileBytes   int64
 	newHeader   func(made time.Time) jsonl.Header
 	trim        func()
-	files       [ageBuckets]backfillFile
+	files       []backfillFile // by range of age
 }
 
 type backfillFile struct {
@@ -49,8 +54,10 @@ type backfillFile struct {
 // Commit or Abort before the next.
 func (a *Archive) NewBackfill(since time.Time, fileBytes int64,
 	newHeader func(made time.Time) jsonl.Header, trim func()) *Backfill {
-	return &Backfill{archive: a, since: since, made: a.clock.Next(), fileBytes: fileBytes,
-		newHeader: newHeader, trim: trim}
+	made := a.clock.Next()
+	buckets := min(max(made.Sub(since)/(a.options.Period/maxAgeBuckets+1)+1, minAgeBuckets), maxAgeBuckets)
+	return &Backfill{archive: a, since: since, made: made, fileBytes: fileBytes,
+		newHeader: newHeader, trim: trim, files: make([]backfillFile, buckets)}
 }
 
 // Made returns the time that identifies the backfill. It is in the header of each of its files.
@@ -58,7 +65,8 @@ func (b *Backfill) Made() time.Time { return b.made }
 
 // Add appends a line to the file of those that were superseded at about the same time.
 func (b *Backfill) Add(l store.OldLine) error {
-	age, span := ageBuckets-1, b.made.Sub(b.since)/ageBuckets+1
+	ageBuckets := time.Duration(len(b.files))
+	age, span := len(b.files)-1, b.made.Sub(b.since)/ageBuckets+1
 	if !l.Until.IsZero() {
 		age = int(max(0, min(l.Until.Sub(b.since)/span, ageBuckets-1)))
 	}
@@ -74,10 +82,15 @@ func (b *Backfill) Add(l store.OldLine) error {
 		f.format, f.at = h.Format, b.since.Add(time.Duration(age+1)*span)
 		f.name, f.buf = fileName(f.at, 0, h.ID)+disk.TempSuffix, append(f.buf, jsonl.EncodeMeta(h)...)
 	}
-	if f.buf = appendLine(f.buf, l); int64(len(f.buf)) < min(b.fileBytes, syncBytes) {
+	f.buf = appendLine(f.buf, l)
+	share := backfillBuffer / len(b.files)
+	if int64(len(f.buf)) < min(b.fileBytes, int64(share)) {
 		return nil
 	}
 	err := b.flush(f)
+	if cap(f.buf) > 2*share { // a large value has grown it
+		f.buf = nil
+	}
 	if f.size >= b.fileBytes {
 		*f = backfillFile{buf: f.buf}
 	}

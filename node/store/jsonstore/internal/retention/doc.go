@@ -7,10 +7,10 @@
 //
 // The time is that of the compaction. Each line in the file was either superseded before then, or
 // copied to the new segment. So a value can be found for the retention period after it was
-// superseded. Of a segment that is mostly live, an Extract is retained under such a name instead.
+// superseded. Unless history needs nearly all of the segment, an Extract gets such a name instead.
 //
 // The package owns the files past-*, keys-* and history.json. It reads no records, and treats
 // version indexes as opaque bytes. Start reading at Archive.Retain, then Archive.Trim in expire.go.
 // manifest.go tracks since when history is complete, evict.go handles a full disk, and backfill.go
-// stores history that was copied from other replicas. replace.go swaps files for thinned ones.
+// stores history that was copied from other replicas. replace.go swaps files for smaller ones.
 package retention

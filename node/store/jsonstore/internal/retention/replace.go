@@ -18,7 +18,7 @@ const mergeWindow = time.Hour
 var ErrEvicted = errors.New("the file was evicted meanwhile")
 
 // A Replacement is a new file that takes the place of one retained file, or of adjacent ones. It has a line for
-// each of their records.
+// each of their records that a read can use.
 //
 // It is durable before the manifest lists it, and the manifest lists it before the old files are deleted. So after a
 // crash, there are the old files, the new one, or both. Reads merge repeated lines.
@@ -108,19 +108,39 @@ func (r *Replacement) Commit() error {
 	if err := a.disk.SyncDir(); err != nil {
 		return a.options.Fail("sync the directory", err)
 	}
+	return a.swapLocked(first, last, r.next)
+}
+
+// Discard deletes a file of which no read can use a line. History stays as complete as it was.
+func (a *Archive) Discard(f File) error {
+	a.mu.Lock()
+	defer a.unlock()
+	i := a.indexOfLocked(f)
+	if i < 0 {
+		return ErrEvicted
+	}
+	return a.swapLocked(i, i)
+}
+
+// swapLocked lists durable files in the place of those from first to last, and then deletes the old ones.
+func (a *Archive) swapLocked(first, last int, next ...File) error {
 	before := a.files
-	a.files = slices.Concat(before[:first], []File{r.next}, before[last+1:])
+	a.files = slices.Concat(before[:first], next, before[last+1:])
 	// Unlike saveManifestLocked, this keeps the previous manifest if the disk has no room for the new one.
 	if err := a.writeManifestLocked(); err != nil {
 		a.files = before
 		if errors.Is(err, disk.ErrSync) { // either manifest may be on disk, so all files stay
 			return a.options.Fail("write "+manifestName, err)
 		}
-		_ = a.disk.Remove(r.next.Name) // if this fails, the next start finds the file, which only repeats lines
+		for _, f := range next {
+			_ = a.disk.Remove(f.Name) // if this fails, the next start finds the file, which only repeats lines
+		}
 		return err
 	}
-	a.bytes += r.next.Size
-	for _, f := range r.old {
+	for _, f := range next {
+		a.bytes += f.Size
+	}
+	for _, f := range before[first : last+1] {
 		a.bytes -= f.Size
 		a.removeIndexLocked(f.ID())
 		if err := a.disk.Remove(f.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
