@@ -5,6 +5,8 @@ package processes
 import (
 	"crypto/sha256"
 	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -129,11 +131,23 @@ func (c *Cluster) electLeaders(t *testing.T, folder string) {
 	}
 }
 
+// peakLiveHeap returns the most MiB that a collection has left in a node with gctrace. Resident memory says less, since
+// the collector lets garbage fill the limit.
+func (c *Cluster) peakLiveHeap(t *testing.T, id string) (peak int) {
+	for _, match := range regexp.MustCompile(`->(\d+) MB`).FindAllStringSubmatch(c.process(t, id).Tail(8<<20), -1) {
+		live, _ := strconv.Atoi(match[1])
+		peak = max(peak, live)
+	}
+	return peak
+}
+
 func TestNoWayToGrowKillsANode(t *testing.T) {
 	tier.Long(t)
 	for name, way := range waysToGrow {
 		t.Run(name, func(t *testing.T) {
-			c := NewCluster(t, limitedNodes(t, 3, *nodeMemory))
+			o := limitedNodes(t, 3, *nodeMemory)
+			o.NodeEnv = []string{"GODEBUG=gctrace=1"}
+			c := NewCluster(t, o)
 			c.electLeaders(t, "jobs/")
 			stop := c.startBystanders(t)
 			empty, _ := c.reportOf(t, "n1")
@@ -148,6 +162,8 @@ func TestNoWayToGrowKillsANode(t *testing.T) {
 				t.Error(err)
 			}
 			stop()
+			t.Logf("n1 had %d MiB of live heap at most, with its keys at %d %% of %d MiB", c.peakLiveHeap(t, "n1"), percent,
+				empty.MemorySize>>20)
 			c.logPeakMemory(t)
 		})
 	}

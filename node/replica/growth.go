@@ -21,10 +21,9 @@ func (r *Replica) ShortOfMemory() bool { return r.budget.ShortOfMemory() }
 
 // Growth returns the node's memory for keys, and the folders that it has stopped.
 func (r *Replica) Growth() *wire.Growth {
-	g := &wire.Growth{}
+	g := &wire.Growth{Deleted: r.store.Stats().DeletedMemory}
 	if used, size := r.budget.Memory(); size > 0 {
 		g.Memory = placement.Room{Used: used, Free: size - used}
-		g.Deleted = r.store.Stats().DeletedMemory
 	}
 	for _, stop := range r.budget.Stops() {
 		g.Stops = append(g.Stops, wire.Stop(stop))
