@@ -338,3 +338,19 @@ func TestUnreadableHistory(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEndedFileStillDeletesABackfilledValue(t *testing.T) {
+	d := newDatedStore(t)
+	began := d.now
+	d.churn(10)
+	first := d.written["token/1"][0]
+	made, err := d.KeepPast(t.Context(), began, func(yield func(store.OldLine, error) bool) {
+		yield(store.OldLine{Line: past.Line{Key: first.Key, Version: first.Version, Value: first.Value}}, nil)
+	})
+	d.check(err)
+	d.counts.Copied = made
+	lines := d.read(past.Query{Key: first.Key, From: record.At(d.now), To: record.At(d.now), Most: 1})
+	if len(lines) != 1 || !lines[0].Deleted {
+		t.Errorf("got %+v, want the tombstone", lines)
+	}
+}
