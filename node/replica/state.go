@@ -21,6 +21,8 @@ import (
 //
 // An older program ignores members that it doesn't know. So a new kind of promise needs a new format
 // of segments, which such a program doesn't open.
+//
+// The store reads Dropped, Copied.Made and Earlier.Made, and may delete the history that they rule out.
 type State struct {
 	Promised *placement.ReplicaSet `json:"promised"`          // latest set; earlier ones are refused
 	InSync   *placement.ReplicaSet `json:"in_sync,omitempty"` // latest set that the node caught up with
