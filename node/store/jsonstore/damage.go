@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"syscall"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/ioerror"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
@@ -24,13 +24,7 @@ import (
 
 // isDamage reports whether the error of a read says something about the file, and not about this process.
 func isDamage(err error) bool {
-	for _, passing := range []error{fs.ErrClosed, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS,
-		syscall.EAGAIN, syscall.EINTR} {
-		if errors.Is(err, passing) {
-			return false
-		}
-	}
-	return err != nil
+	return err != nil && !errors.Is(err, fs.ErrClosed) && !ioerror.IsTransient(err)
 }
 
 const damageMessage = "a value is damaged on disk: this node refuses its key until another replica has repaired it"

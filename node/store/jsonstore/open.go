@@ -83,7 +83,9 @@ func (s *Store) open() error {
 		return err
 	}
 	if !s.options.ReadOnly {
-		s.archive.Load(names)
+		if err := s.archive.Load(names); err != nil {
+			return err
+		}
 	}
 	made := slices.Contains(names, madeFile)
 	files, leftover, err := s.findSegments(names, made)

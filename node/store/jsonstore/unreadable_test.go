@@ -83,3 +83,38 @@ func TestACutSegmentIsReplaced(t *testing.T) {
 		}
 	}
 }
+
+// Each call of a start and of a compaction fails in turn.
+func TestATransientErrorShortensNoHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newQuietStore(t, func(o *Options) { o.Manual, o.History = true, day })
+		overwrite := func() {
+			for i := range 40 {
+				q.put(fmt.Sprint("key", i), fmt.Sprintf("%200d", i))
+			}
+		}
+		overwrite()
+		if err := q.Compact(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		overwrite()
+		want := q.Stats().PastSince
+		for n := 1; ; n++ {
+			files, fault := q.files.Clone(), &nth{n: n, times: 1, kinds: "open create read link", err: syscall.EMFILE}
+			files.Before(fault.before)
+			if s, err := Open(files, q.options); err == nil {
+				_ = s.Compact(t.Context()) // it may fail
+			}
+			s, err := Open(files.Clone(), q.options)
+			if err != nil {
+				t.Fatalf("after call %d has failed: %v", n, err)
+			}
+			if st := s.Stats(); !st.PastSince.Equal(want) || st.Unrepaired > 0 {
+				t.Fatalf("after call %d has failed, Stats = %+v, want history since %v", n, st, want)
+			}
+			if fault.seen < n {
+				return
+			}
+		}
+	})
+}

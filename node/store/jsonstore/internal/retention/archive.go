@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/ioerror"
 )
 
 // Options configure an Archive. All are required, except that Period and Began may be zero.
@@ -83,8 +84,8 @@ func (a *Archive) unlock() {
 }
 
 // Load finds the archive's files among the names in the directory. It changes nothing on disk. A
-// file that can't be read shortens history, but is no reason not to start.
-func (a *Archive) Load(names []string) {
+// file that can't be read shortens history, but is no reason not to start. A transient error is one.
+func (a *Archive) Load(names []string) error {
 	a.mu.Lock()
 	defer a.unlock()
 	var unreadable time.Time // of the last file without a header, whose valid slots are unknown
@@ -96,14 +97,17 @@ func (a *Archive) Load(names []string) {
 		if !ok {
 			continue
 		}
-		if f.inspect(a.disk); f.Made.IsZero() {
+		if err := f.inspect(a.disk); ioerror.IsTransient(err) {
+			return fmt.Errorf("read %s: %w", name, err)
+		}
+		if f.Made.IsZero() {
 			unreadable = f.Time
 		}
 		f.seen = a.clock.uptime()
 		a.clock.Observe(f.Time)
 		a.files, a.bytes = append(a.files, f), a.bytes+f.Size
 	}
-	a.loadManifestLocked(unreadable)
+	return a.loadManifestLocked(unreadable)
 }
 
 // Start resumes where the last process stopped. If history is disabled, it deletes all of it.
@@ -164,6 +168,9 @@ func (a *Archive) Retain(segments []Segment) error {
 		f, err := a.keep(seg, at)
 		if errors.Is(err, disk.ErrSync) {
 			return a.options.Fail("write "+f.Name, err)
+		}
+		if ioerror.IsTransient(err) { // compaction tries again
+			return err
 		}
 		if err != nil {
 			a.log.Warn("can't retain old values for history", "file", seg.Name, "error", err)

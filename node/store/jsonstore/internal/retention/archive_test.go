@@ -44,7 +44,9 @@ func (n *node) restart(after time.Duration) {
 	n.Archive = New(Options{Disk: n.disk, Clock: clock, Log: slog.New(slog.DiscardHandler),
 		Fail: func(_ string, err error) error { return err }, Period: period, MaxBytes: 1 << 30,
 		Room: func() int64 { return 1 << 30 }})
-	n.Load(n.disk.Names())
+	if err := n.Load(n.disk.Names()); err != nil {
+		panic(err) // the disk has no transient errors
+	}
 	n.Start("store.json", nil)
 	n.Begin(n.segments == 0)
 	n.Trim()

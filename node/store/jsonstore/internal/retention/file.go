@@ -61,18 +61,21 @@ func (f File) IsBackfill() bool { return strings.Contains(f.Name, "-00000000-") 
 func (f File) isTemporary() bool { return strings.HasSuffix(f.Name, disk.TempSuffix) }
 
 // inspect sets Size, Made and format from the disk. What can't be read stays zero.
-func (f *File) inspect(d disk.Disk) {
+func (f *File) inspect(d disk.Disk) error {
 	opened, err := d.Open(f.Name)
 	if err != nil {
-		return
+		return err
 	}
 	defer func() { _ = opened.Close() }()
-	f.Size, _ = opened.Size()
-	first, _ := jsonl.NewReader(opened, 0, min(f.Size, jsonl.MaxHeaderBytes)).Next()
+	if f.Size, err = opened.Size(); err != nil {
+		return err
+	}
+	first, err := jsonl.NewReader(opened, 0, min(f.Size, jsonl.MaxHeaderBytes)).Next()
 	raw := bytes.TrimSuffix(first.Raw, []byte{'\n'})
 	var h jsonl.Header
 	if jsonl.ChecksumHolds(raw) && json.Unmarshal(raw, &h) == nil {
 		f.Made, _ = time.Parse(jsonl.MadeLayout, h.Made)
 		f.format = h.Format
 	}
+	return err
 }

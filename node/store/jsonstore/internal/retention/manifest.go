@@ -3,11 +3,13 @@ package retention
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"time"
 
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/ioerror"
 )
 
 // The manifest, history.json, says since when history is complete. Files up to that time aren't
@@ -35,10 +37,13 @@ const (
 
 // loadManifestLocked determines since when history is complete. That is no earlier than the time of
 // the last unreadable file.
-func (a *Archive) loadManifestLocked(unreadable time.Time) {
+func (a *Archive) loadManifestLocked(unreadable time.Time) error {
 	var m manifest
-	if text, err := disk.ReadFile(a.disk, manifestName, manifestLimit); err == nil &&
-		json.Unmarshal(text, &m) == nil &&
+	text, err := disk.ReadFile(a.disk, manifestName, manifestLimit)
+	if ioerror.IsTransient(err) {
+		return fmt.Errorf("read %s: %w", manifestName, err)
+	}
+	if err == nil && json.Unmarshal(text, &m) == nil &&
 		(m.Began.Equal(a.options.Began) || !m.Since.Before(a.options.Began)) {
 		a.since, a.savedSince, a.evicted = m.Since, m.Since, m.Evicted
 		a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
@@ -52,6 +57,7 @@ func (a *Archive) loadManifestLocked(unreadable time.Time) {
 		a.checkListedLocked(m.Files)
 		a.clock.Observe(a.since) // new files must be later, or reads would ignore them
 	}
+	return nil
 }
 
 // checkListedLocked lets history begin after the listed files that are missing or truncated. A file
@@ -136,8 +142,8 @@ func (a *Archive) commitLocked() error {
 // needs no room. An error means that the previous manifest may still be there.
 func (a *Archive) saveManifestLocked() error {
 	switch err := a.writeManifestLocked(); {
-	case err == nil:
-		return nil
+	case err == nil, ioerror.IsTransient(err):
+		return err
 	case errors.Is(err, disk.ErrSync):
 		return a.options.Fail("write "+manifestName, err)
 	}
