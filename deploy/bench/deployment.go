@@ -21,6 +21,7 @@ import (
 	"ringkv/deploy/process"
 	"ringkv/deploy/relay"
 	"ringkv/gateway/cluster"
+	"ringkv/integration/aged"
 )
 
 // A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.
@@ -28,6 +29,7 @@ type setup struct {
 	build      string           // directory with the programs; that of -programs if empty
 	keys       iter.Seq[string] // are stored before the nodes start
 	tombstones int              // are stored with the keys, and are five minutes old
+	aged       *agedStore       // the files that the nodes start on, if any
 	sorted     bool             // deploy also waits until the nodes answer lists
 	roundTrip  time.Duration    // added to all requests to nodes
 	tokens     bool             // clients need a token of Consul
@@ -68,6 +70,9 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 	preparing.Go(func() error { return d.startConsul(ctx, true) })
 	for i := 0; i < 3 && set.keys != nil; i++ {
 		preparing.Go(func() error { return preload(ctx, d.dataDir(i), set, at) })
+	}
+	for i := 0; i < 3 && set.aged != nil; i++ {
+		preparing.Go(func() error { return aged.Link(set.aged.dir, d.dataDir(i), aged.Nodes()[i]) })
 	}
 	if err := preparing.Wait(); err != nil {
 		return nil, err
@@ -226,6 +231,9 @@ func (d *deployment) addNode(flags ...string) error {
 		return err
 	}
 	c.Args = slices.Concat(c.Args, flags, []string{"-data=" + d.dataDir(len(d.nodes))})
+	if d.aged != nil {
+		c.Args = append(c.Args, "-id="+aged.Nodes()[len(d.nodes)], fmt.Sprint("-history-size=", d.aged.Workload.HistoryBytes))
+	}
 	if d.roundTrip > 0 {
 		near, stop, err := relay.Start(addr, d.roundTrip)
 		if err != nil {

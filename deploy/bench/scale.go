@@ -89,6 +89,10 @@ var scenarios = []scenario{
 		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
 			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
 			"servers' CPU time: ringkv export."},
+	{"week", (*scale).week, 90 * time.Minute,
+		"a store gets a week of 50 Patroni clusters in fake time, and another a week of a Vault. Three nodes start on " +
+			"the Vault's files, serve reads of history, and one gets an empty disk. Reference: the same keys after 70 " +
+			"minutes."},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute,
 		"DELETE ?recurse of 10,000 keys, at 4 ms a round trip. Reference: ringkv import of them."},
 	{"connections", (*scale).connections, 2 * time.Minute,
@@ -129,7 +133,7 @@ var scenarios = []scenario{
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
 // rows of the others are only printed, apart from a summary. capacity and zones have tables of their own.
-var published = []string{"fleet", "waiting", "whole", "backup", "connections", "fenced", "transactions"}
+var published = []string{"fleet", "waiting", "whole", "backup", "week", "connections", "fenced", "transactions"}
 
 // onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
 const onRequest = "tombstones"
@@ -143,7 +147,9 @@ type scale struct {
 	programs, against string
 	during            string
 	large, huge       int
-	keys              int // 0 unless -keys is given
+	keys              int           // 0 unless -keys is given
+	age               time.Duration // 0 unless -age is given
+	agedDir           string
 	try, write, list  bool
 	capacityOptions
 
@@ -178,6 +184,9 @@ func (s *scale) addFlags() {
 		"with -scale: `directory` in which capacity saves each node's CPU profile, for each kind and size")
 	flag.StringVar(&s.during, "during", "",
 		"with -scale: `event` during each overload, join or restart")
+	flag.DurationVar(&s.age, "age", 0, "with -scale: `age` of the cluster in week, if not 168h")
+	flag.StringVar(&s.agedDir, "aged", "",
+		"with -scale: `directory` in which week keeps its aged files for the next run, on the file system of data/")
 	flag.IntVar(&s.large, "large", defaultLarge, "with -scale: `keys` in separator and diff")
 	flag.IntVar(&s.huge, "huge", defaultHuge,
 		"with -scale: `keys` in whole. Each million takes about 1 GB of memory in the nodes")
@@ -233,6 +242,9 @@ func (s *scale) run(ctx context.Context) error {
 	}
 	if s.keys != 0 && s.keys < 1000 {
 		return errors.New("with -scale, -keys must be 1000 or more")
+	}
+	if s.age != 0 && (s.age < 2*time.Hour || s.age%time.Second != 0) {
+		return errors.New("-age must be 2h or more, in whole seconds")
 	}
 	if s.write && !s.isStandard() {
 		return errors.New("-write publishes only standard runs: leave out all options but -only")

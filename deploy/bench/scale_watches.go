@@ -195,22 +195,40 @@ func (s *scale) waiting(ctx context.Context) error {
 			targets = append(targets, watchedKey(l.key(0, i), endpoint{addr: addr}, l.each/keys))
 		}
 		gateway := d.gateways[len(d.gateways)-1:]
-		empty, nodes := gateway.Memory(), d.nodes.Memory()
+		empty := gateway.Memory()
+		before, err := d.liveMemoryOfNode(ctx)
+		if err != nil {
+			return err
+		}
 		w, err := startWatchers(ctx, targets...)
 		d.servers().Settle(ctx)
-		peak, grown := gateway.Peak(), max(0, d.nodes.Memory()-nodes)/3
+		peak := gateway.Peak()
+		after, memoryErr := d.liveMemoryOfNode(ctx)
 		w.stop()
-		if err = cmp.Or(err, w.first); err != nil {
+		if err = cmp.Or(err, w.first, memoryErr); err != nil {
 			return err
 		}
 		s.compare(fmt.Sprintf("peak memory of a gateway with %s clients; keys watched: %s",
 			number(l.each), number(keys)), size(peak), "without clients", size(empty))
 		s.note("for each client", size((peak-empty)/float64(l.each)).text)
 		if keys > 1 {
-			s.note("a node's memory for each watched key", size(grown/float64(keys)).text)
+			s.note("a node's heap and stacks for each watched key, after a garbage collection", size((after-before)/float64(keys)).text)
 		}
 	}
 	return nil
+}
+
+// liveMemoryOfNode returns the mean size of the nodes' heap and stacks after a garbage collection. Resident memory
+// varies by more than thousands of watches take.
+func (d *deployment) liveMemoryOfNode(ctx context.Context) (float64, error) {
+	for _, addr := range slices.Repeat(d.addrs, 2) { // a sync.Pool is empty only after the second collection
+		if _, err := (endpoint{addr: addr}).get(ctx, "/debug/pprof/heap?gc=1"); err != nil {
+			return 0, err
+		}
+	}
+	heap, heapErr := d.sumMetric(ctx, "go_memstats_heap_alloc_bytes")
+	stacks, stacksErr := d.sumMetric(ctx, "go_memstats_stack_inuse_bytes")
+	return (heap + stacks) / float64(len(d.addrs)), errors.Join(heapErr, stacksErr)
 }
 
 // watchedKey returns a single key for clients to watch.
