@@ -216,6 +216,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         image: registry.example/ringkv/node:VERSION
         name: node
         ports:
@@ -330,4 +332,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 35eeb2ad2bb5a5f7
+# Rendered from deploy/chart by `make chart`. Hash: bb37a12575f17119

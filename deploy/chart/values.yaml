@@ -57,6 +57,7 @@ securityContext: {}
 
 node:
   replicas: 3
+  # History takes up to half of `storage`, and 10GiB at most, unless `args` has -history-size.
   # Kubernetes refuses to change these two after the installation.
   storage: 20Gi
   storageClass: ""

@@ -245,7 +245,10 @@ func checkUpgrade(t *testing.T, released, m manifest) {
 		}
 		env, oldEnv := environmentOf(pod), environmentOf(old)
 		if oldEnv["RINGKV_STOP_WAIT"] == "" {
-			delete(env, "RINGKV_STOP_WAIT") // the only variable that 0.7 lacks
+			delete(env, "RINGKV_STOP_WAIT") // new since 0.7
+		}
+		if app == "ringkv-node" {
+			oldEnv["RINGKV_HISTORY_DISK_PERCENT"] = "50" // new since 0.9
 		}
 		wantEqual(t, "variables of "+app, env, oldEnv)
 		wantEqual(t, "volumes of "+app, pod.Volumes, old.Volumes)

@@ -61,7 +61,8 @@ func TestStatusSaysWhenSizeCutsHistoryShort(t *testing.T) {
 		c.beat(4000, 3*tightHistory/2)
 		out := c.expect(0, "the history on n1, n2, n3 reaches back only ", "status")
 		for _, want := range []string{" seconds instead of 7 days, since it fills the 1MiB",
-			`% of it belongs to the key "jobs/heartbeat"`, "restart the nodes one by one with a larger -history-size"} {
+			`% of it belongs to the key "jobs/heartbeat"`, "restart the nodes one by one with a larger -history-size",
+			"At the present rate, 7 days need -history-size "} {
 			if !strings.Contains(out, want) {
 				t.Errorf("the status lacks %q:\n%s", want, out)
 			}

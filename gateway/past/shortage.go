@@ -15,6 +15,10 @@ type Shortage struct {
 	// LimitBytes is the room that history has. ByDisk says that the disk's free space sets it, and not -history-size.
 	LimitBytes int64 `json:"limit_bytes"`
 	ByDisk     bool  `json:"by_disk"`
+	// NeededBytes is the -history-size that -history needs at the present rate of writes, and MissingDiskBytes how much
+	// of that the disk lacks. Both are zero unless Short is set, and if the node can't tell.
+	NeededBytes      int64 `json:"needed_bytes,omitempty"`
+	MissingDiskBytes int64 `json:"missing_disk_bytes,omitempty"`
 	// Key is the key with the most history if Short is set, and else the one that is thinned. KeyPercent is its share.
 	// Both are zero if no key stands out. A node's /status needs no token, and so leaves out Key.
 	Key        string `json:"key,omitempty"`

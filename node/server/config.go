@@ -45,6 +45,7 @@ type config struct {
 	history          age
 	historySize      settings.Bytes
 	historySizeGiven bool
+	historyPercent   int
 
 	segmentBytes int64 // 0, the store's default, except in tests: see faults.go
 
@@ -134,7 +135,10 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	fs.Var(&c.historySize, "history-size",
 		"limit on the `size` of history on disk. The large, short-lived values of keys that fill it are dropped "+
 			"first, and then the oldest values of all keys. Unless this "+
-			"flag is set, history also takes at most 10% of the disk, and leaves 5% of it free")
+			"flag is set, history also takes at most -history-disk-percent of the disk, and leaves 5% of it free")
+	fs.IntVar(&c.historyPercent, "history-disk-percent", defaultHistoryPercent,
+		"limit on history as a `percentage` of the disk, unless -history-size is set. Raise it if the node has the disk "+
+			"to itself. History still gives way to current values")
 	if err := c.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
 		return c, err
 	}
@@ -203,6 +207,8 @@ func (c *config) validate() error {
 	case c.weight < 1 || c.weight > hashring.MaxWeight:
 		return fmt.Errorf("-weight %d: want 1 to %d. A node of weight 2 stores twice as much",
 			c.weight, hashring.MaxWeight)
+	case c.historyPercent < 1 || c.historyPercent > 100:
+		return fmt.Errorf("-history-disk-percent %d: want 1 to 100. To disable history, set -history 0", c.historyPercent)
 	case c.checkInterval < time.Second:
 		return fmt.Errorf("-check-interval %v: want at least 1s, as Consul does", c.checkInterval)
 	case c.checkTimeout <= 0:

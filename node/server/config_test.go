@@ -56,6 +56,8 @@ func TestContradictionsAreRefused(t *testing.T) {
 		"-store memory -nodes h:1,g:2":      "-store memory",
 		"-bootstrap-expect 0":               "want 1 or more",
 		"-replicas 0":                       "-replicas 0",
+		"-history-disk-percent 0":           "want 1 to 100",
+		"-history-disk-percent 101":         "want 1 to 100",
 		"-history week":                     "want a time such as 7d",
 		"-history -1h":                      "want a time such as 7d",
 		"-max-value 0":                      "-max-value",

@@ -42,21 +42,21 @@ func (a *age) Set(text string) error {
 	return nil
 }
 
-// Unless -history-size is given, history takes at most a tenth of the disk, and leaves a twentieth
-// of it free for other programs.
+// Unless -history-size is given, history takes at most -history-disk-percent of the disk, and leaves a
+// twentieth of it free for current values and other programs.
 const (
-	historyShare = 10
-	freeShare    = 20
+	defaultHistoryPercent = 10
+	freeShare             = 20
 )
 
 // historyLimit returns the size limit of the history. The limit is lowered to a share of the disk,
 // unless the operator has given it, or the disk's size is unknown.
-func historyLimit(wanted settings.Bytes, given bool, data string) int64 {
+func historyLimit(wanted settings.Bytes, given bool, percent int, data string) int64 {
 	_, size := disk.Space(data)
 	if given || size == 0 {
 		return int64(wanted)
 	}
-	return min(int64(wanted), size/historyShare)
+	return min(int64(wanted), size*int64(percent)/100)
 }
 
 // historyRoom returns a function that reports how many more bytes the history may take, negative if

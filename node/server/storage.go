@@ -68,7 +68,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log, KeyMemory: keyMemory(cfg.memory),
 		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cmp.Or(cfg.segmentBytes, segmentBytesFor(cfg.memory)),
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
-		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.data),
+		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.historyPercent, cfg.data),
 		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})
 	if err != nil {
 		return err

@@ -34,12 +34,15 @@ func TestANodeWithoutADiskIsNoGateway(t *testing.T) {
 // free.
 func TestOldValuesLeaveRoomOnSmallDisks(t *testing.T) {
 	const huge = 1 << 60
-	part := historyLimit(huge, false, t.TempDir())
-	if given := historyLimit(huge, true, t.TempDir()); part >= huge/historyShare || given != huge {
+	part := historyLimit(huge, false, defaultHistoryPercent, t.TempDir())
+	if given := historyLimit(huge, true, 50, t.TempDir()); part >= huge/10 || given != huge {
 		t.Errorf("the limit is %d, and %d if it was given, want a part of the disk, and %d", part,
 			given, int64(huge))
 	}
-	if small := historyLimit(1, false, t.TempDir()); small != 1 {
+	if half := historyLimit(huge, false, 50, t.TempDir()); half/5 != part {
+		t.Errorf("half of the disk is %d bytes, and a tenth %d", half, part)
+	}
+	if small := historyLimit(1, false, 50, t.TempDir()); small != 1 {
 		t.Errorf("a limit of a byte is %d", small)
 	}
 	room := historyRoom(false, t.TempDir())

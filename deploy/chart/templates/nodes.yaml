@@ -79,6 +79,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: {{ int $node.stopWaitSeconds }}s
+        - name: RINGKV_HISTORY_DISK_PERCENT # the node has its claim to itself
+          value: "50"
       ports: [{name: http, containerPort: 5000}]
       readinessProbe: {httpGet: {path: /in-sync, port: http}, periodSeconds: 5}
       volumeMounts: [{name: data, mountPath: /data}, {name: consul, mountPath: /consul}]

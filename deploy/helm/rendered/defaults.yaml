@@ -206,6 +206,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         image: registry.example/ringkv/node:VERSION
         name: node
         ports:
@@ -321,4 +323,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: c5ba1f0efe408b10
+# Rendered from deploy/chart by `make chart`. Hash: 6c5f56556f38ca70

@@ -369,6 +369,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         - name: GOMAXPROCS
           value: "2"
         - name: CONSUL_HTTP_ADDR
@@ -534,4 +536,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 918dbedd9a030849
+# Rendered from deploy/chart by `make chart`. Hash: 57095caa1af29fa9

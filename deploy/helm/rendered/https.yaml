@@ -218,6 +218,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         image: registry.example/ringkv/node:VERSION
         name: node
         ports:
@@ -356,4 +358,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 52d1d50e6e8a80a9
+# Rendered from deploy/chart by `make chart`. Hash: d279ac739ca961a3

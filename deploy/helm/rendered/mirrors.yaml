@@ -389,6 +389,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         image: registry.example/ringkv/node:VERSION
         name: node
         ports:
@@ -527,4 +529,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: a1bce6083fee6842
+# Rendered from deploy/chart by `make chart`. Hash: d76902ff0508d0a7

@@ -204,6 +204,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         image: registry.example/ringkv/node:VERSION
         name: node
         ports:
@@ -332,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: d9a10351d62f1d66
+# Rendered from deploy/chart by `make chart`. Hash: 9fdba9d5c3a1544c

@@ -204,6 +204,8 @@ spec:
           value: "3"
         - name: RINGKV_STOP_WAIT
           value: 1800s
+        - name: RINGKV_HISTORY_DISK_PERCENT
+          value: "50"
         image: registry.example/ringkv/node:VERSION
         name: node
         ports:
@@ -332,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: ddbf625c8d514e2c
+# Rendered from deploy/chart by `make chart`. Hash: 7cd79b01f73d3964

@@ -51,9 +51,12 @@ func (s shortages) byCause() (groups []sharedShortage) {
 			continue
 		}
 		groups[i].nodes = append(groups[i].nodes, id)
+		needed := max(groups[i].NeededBytes, own.NeededBytes)
+		missing := max(groups[i].MissingDiskBytes, own.MissingDiskBytes)
 		if own.ReachSeconds < groups[i].ReachSeconds {
 			groups[i].Shortage = own
 		}
+		groups[i].NeededBytes, groups[i].MissingDiskBytes = needed, missing
 	}
 	return groups
 }
@@ -88,6 +91,7 @@ func (g sharedShortage) todo(key string) cluster.Todo {
 	if g.ByDisk {
 		cause, moreRoom = "the disk has no room for more", "free some space on the disk, or enlarge it"
 	}
+	moreRoom += g.need()
 	trouble := fmt.Sprintf("the history on %s reaches back only %s instead of %s, since %s",
 		nodes, roughly(g.ReachSeconds), roughly(g.RetentionSeconds), cause)
 	if g.KeyPercent == 0 {
@@ -96,6 +100,26 @@ func (g sharedShortage) todo(key string) cluster.Todo {
 	return cluster.Todo{Trouble: fmt.Sprintf("%s. %d %% of it belongs to %s", trouble, g.KeyPercent, key),
 		Do: "have that key written less often: ringkv top shows by whom. History then grows back with time. " +
 			"Otherwise " + moreRoom}
+}
+
+// need returns a further sentence with the room that the whole retention period takes, if the nodes have told it.
+func (g sharedShortage) need() string {
+	if g.NeededBytes == 0 {
+		return ""
+	}
+	text := fmt.Sprintf(". At the present rate, %s need -history-size %s", roughly(g.RetentionSeconds), sizeFlag(g.NeededBytes))
+	if g.MissingDiskBytes > 0 {
+		text += fmt.Sprintf(", and %s more room on the disk", sizeFlag(g.MissingDiskBytes))
+	}
+	return text
+}
+
+// sizeFlag writes a size as a flag takes it, rounded up.
+func sizeFlag(bytes int64) string {
+	if bytes > units.GiB {
+		return fmt.Sprint((bytes-1)/units.GiB+1, "GiB")
+	}
+	return fmt.Sprint((bytes-1)/units.MiB+1, "MiB")
 }
 
 // roughly writes a duration in its largest unit of which it has at least two, rounded down.

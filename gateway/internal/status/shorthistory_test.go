@@ -37,3 +37,17 @@ func TestAShortHistoryNamesOnlyAKeyThatTheClientMayRead(t *testing.T) {
 		}
 	}
 }
+
+func TestAShortHistoryNamesTheLargestNeed(t *testing.T) {
+	const week = 7 * 24 * 3600
+	groups := shortages{
+		"n1": {Short: true, RetentionSeconds: week, ReachSeconds: 200, NeededBytes: 12<<30 + 1},
+		"n2": {Short: true, RetentionSeconds: week, ReachSeconds: 300, NeededBytes: 11 << 30, MissingDiskBytes: 300 << 20},
+		"n3": {Short: true, RetentionSeconds: week, ReachSeconds: 100}, // an older release
+	}.byCause()
+	want := "restart the nodes one by one with a larger -history-size, or with a shorter -history. " +
+		"At the present rate, 7 days need -history-size 13GiB, and 300MiB more room on the disk"
+	if got := groups[0].todo("").Do; got != want {
+		t.Errorf("the advice is %q", got)
+	}
+}

@@ -38,13 +38,16 @@ type thinnedKey struct {
 
 // historyLimit returns the size beyond which history is evicted, be it for HistoryBytes, for HistoryRoom, or because
 // the disk would run full.
-func (s *Store) historyLimit() int64 {
+func (s *Store) historyLimit() int64 { return max(0, min(s.options.HistoryBytes, s.diskForHistory())) }
+
+// diskForHistory returns the size that the disk allows history. It is negative if the disk is too full even without any.
+func (s *Store) diskForHistory() int64 {
 	room := s.options.HistoryRoom()
 	if free, size := s.space(); size > 0 {
 		room = min(room, free-spareSegments*s.options.SegmentBytes)
 	}
 	_, used := s.archive.Extent()
-	return max(0, min(s.options.HistoryBytes, used+room))
+	return used + room
 }
 
 func (s *Store) historyIsNearLimit() bool {
@@ -81,6 +84,7 @@ func (s *Store) trimHistory(ctx context.Context) {
 		s.noteHeaviestKey()
 	}
 	s.archive.Trim()
+	s.noteRecentGrowth()
 }
 
 // trimHistoryIfIdle is for a backfill, which must not wait for compaction. That trims history after each run.
@@ -140,6 +144,10 @@ func (s *Store) HistoryShortage() past.Shortage {
 		RetentionSeconds: int64(s.options.History.Seconds())}
 	if isShort {
 		key = s.heaviest.Load()
+		shortage.NeededBytes = s.neededHistoryBytes()
+	}
+	if shortage.NeededBytes > 0 {
+		shortage.MissingDiskBytes = max(0, shortage.NeededBytes-s.diskForHistory())
 	}
 	if key != nil {
 		shortage.Key, shortage.KeyPercent = key.name, key.percent

@@ -59,6 +59,8 @@ type Store struct {
 	bounds         fileCache[versionindex.Bounds] // see boundsOf
 	headerVersions fileCache[record.Version]      // see maxVersionBefore
 
+	recentGrowth atomic.Pointer[historyGrowth] // nil until history has been trimmed
+
 	census       census
 	heaviest     atomic.Pointer[heavyKey]   // nil before the first census
 	thinned      atomic.Pointer[thinnedKey] // nil until a value is dropped
