@@ -40,7 +40,7 @@ func (w Workload) Build(ctx context.Context, template string, end time.Time) (_ 
 	}
 	r := &fakeReplica{now: first.Founded, values: map[string]record.Record{}}
 	r.store, err = jsonstore.Open(unsyncedDisk{dir}, jsonstore.Options{Node: Nodes()[0], Disk: DiskID, Manual: true,
-		SegmentBytes: w.SegmentBytes, HistoryBegan: first.Founded,
+		Unpaced: true, SegmentBytes: w.SegmentBytes, HistoryBegan: first.Founded,
 		History: cmp.Or(w.History, 7*24*time.Hour), HistoryBytes: cmp.Or(w.HistoryBytes, 10<<30),
 		Now: func() time.Time { return r.now },
 		At:  func(point string) { r.rotated = r.rotated || point == jsonstore.PointRotateSealed }})

@@ -76,6 +76,14 @@ func (s *Store) compactWhenDue(ctx context.Context) {
 	}
 }
 
+// newPace returns a rate limit for background work, in bytes a second.
+func (s *Store) newPace(speed rate.Limit, burst int) *rate.Limiter {
+	if s.options.Unpaced {
+		speed = rate.Inf
+	}
+	return rate.NewLimiter(speed, burst)
+}
+
 // sleep waits for some time, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
 	poll.Pause(ctx, d)

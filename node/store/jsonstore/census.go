@@ -221,7 +221,7 @@ func (s *Store) historyPace() *rate.Limiter {
 	if s.behind() {
 		return rate.NewLimiter(rate.Inf, 0)
 	}
-	return rate.NewLimiter(fastBackgroundRate, copySync)
+	return s.newPace(fastBackgroundRate, copySync)
 }
 
 // A pacedReader keeps to a rate limit, and fails once ctx is done.

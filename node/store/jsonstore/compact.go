@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"golang.org/x/time/rate"
-
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
@@ -164,7 +162,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 	out.sealed = true
 	c := &copier{
 		s: s, out: out, inRun: map[uint32]bool{}, copies: map[keydir.Position]keydir.Location{},
-		pace: rate.NewLimiter(compactRate, copyStep), sifter: s.newSifter(),
+		pace: s.newPace(compactRate, copyStep), sifter: s.newSifter(),
 	}
 	for _, seg := range run {
 		c.inRun[seg.id] = true

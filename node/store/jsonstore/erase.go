@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
@@ -100,7 +98,7 @@ func (s *Store) hasOldValue(ctx context.Context, seg *segment) (bool, error) {
 	s.commit.Lock() // or the lines of a batch that the index hasn't got yet would seem obsolete
 	size := seg.size.Load()
 	s.commit.Unlock()
-	in, pace := jsonl.NewReader(seg.file, 0, size), rate.NewLimiter(fastBackgroundRate, copySync)
+	in, pace := jsonl.NewReader(seg.file, 0, size), s.newPace(fastBackgroundRate, copySync)
 	for read := 0; ; {
 		p, err := in.Next()
 		switch {

@@ -16,7 +16,7 @@ const hintLimit = 1 << 30
 // writeHints writes the hints that are missing, at speed bytes a second. The caller holds maintenance, and
 // commit if the active segment is among them. Without a hint the next Open is slower, and nothing else.
 func (s *Store) writeHints(ctx context.Context, segs []*segment, speed rate.Limit) error {
-	pace := rate.NewLimiter(speed, copySync)
+	pace := s.newPace(speed, copySync)
 	for _, seg := range segs {
 		if s.Failed() != nil || s.nearlyFull() || ctx.Err() != nil {
 			return ctx.Err()

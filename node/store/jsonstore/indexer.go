@@ -70,7 +70,7 @@ func (s *Store) writeVersionIndexLocked(ctx context.Context, speed rate.Limit) (
 		if !s.hasRoomForIndex(src) {
 			return false, nil
 		}
-		pace := rate.NewLimiter(speed, copySync)
+		pace := s.newPace(speed, copySync)
 		builder := versionindex.NewBuilder(src.size)
 		err := s.scan(ctx, src, 0, paced(ctx, pace, builder.Add))
 		switch {

@@ -30,6 +30,8 @@ type Options struct {
 	// Manual leaves compaction, erasure and hint files to calls of Compact, and disables scrubbing.
 	// Without it, goroutines do all of that.
 	Manual bool
+	// Unpaced lifts the rate limits of compaction and indexing, for a store that serves no requests meanwhile.
+	Unpaced bool
 	// ReadOnly has Open change nothing, and take what can be read of a damaged store: see Incomplete.
 	// Then only what reads may be called, and Close.
 	ReadOnly bool
