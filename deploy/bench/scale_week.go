@@ -11,9 +11,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/process"
 	"ringkv/hashring/poll"
@@ -43,54 +44,50 @@ type agedStore struct {
 
 func (a *agedStore) ago(d time.Duration) string { return a.End.Add(-d).UTC().Format(time.RFC3339) }
 
-// ageStore builds a template, unless -aged has it from an earlier run.
-func (s *scale) ageStore(ctx context.Context, name string, w *aged.Workload) (*agedStore, error) {
+func (s *scale) newAgedStore(name string, w *aged.Workload) *agedStore {
 	w.HistoryBytes = chartHistoryBytes
-	a := &agedStore{Workload: *w, End: time.Now().Truncate(time.Second),
-		dir: filepath.Join(cmp.Or(s.agedDir, s.dir), fmt.Sprint(name, "-", w.Age))}
+	dir := filepath.Join(cmp.Or(s.agedDir, s.dir), fmt.Sprint(name, "-", w.Age))
+	if s.agedDir == "" { // a scenario that fails leaves its directory
+		s.cleanups = append(s.cleanups, func() error { return os.RemoveAll(dir) })
+	}
+	return &agedStore{Workload: *w, End: time.Now().Truncate(time.Second), dir: dir}
+}
+
+// build creates the template, unless -aged has it from an earlier run.
+func (a *agedStore) build(ctx context.Context) error {
 	text, err := os.ReadFile(a.dir + ".json")
 	if !errors.Is(err, fs.ErrNotExist) {
-		return a, cmp.Or(err, json.Unmarshal(text, a))
-	}
-	if s.agedDir == "" { // a scenario that fails leaves its directory
-		s.cleanups = append(s.cleanups, func() error { return os.RemoveAll(a.dir) })
+		return cmp.Or(err, json.Unmarshal(text, a))
 	}
 	if err := os.RemoveAll(a.dir); err != nil { // an interrupted run may have left a part
-		return nil, err
+		return err
 	}
-	stats, err := w.Build(ctx, a.dir, a.End)
+	stats, err := a.Workload.Build(ctx, a.dir, a.End)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	debug.FreeOSMemory()
 	a.HistoryBytes = stats.PastBytes
-	a.Reach = min(w.Age, a.End.Sub(stats.PastSince))
+	a.Reach = min(a.Workload.Age, a.End.Sub(stats.PastSince))
 	text, err = json.Marshal(a)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return a, os.WriteFile(a.dir+".json", text, 0o600)
+	return os.WriteFile(a.dir+".json", text, 0o600)
 }
 
 // week measures a cluster that has a whole retention period of history.
 func (s *scale) week(ctx context.Context) error {
 	age := sized(s, cmp.Or(s.age, defaultAge), 2*time.Hour)
-	patroni, err := s.ageStore(ctx, "patroni", aged.Patroni(age))
-	if err != nil {
+	patroni := s.newAgedStore("patroni", aged.Patroni(age))
+	old, fresh := s.newAgedStore("vault", aged.Vault(age)), s.newAgedStore("vault", aged.Vault(freshAge))
+	group, building := errgroup.WithContext(ctx)
+	for _, a := range []*agedStore{patroni, old, fresh} {
+		group.Go(func() error { return a.build(building) })
+	}
+	if err := errors.Join(group.Wait(), os.RemoveAll(patroni.dir)); err != nil { // only its figures are needed
 		return err
 	}
 	s.noteReach("50 Patroni clusters", patroni)
-	if err := os.RemoveAll(patroni.dir); err != nil { // only its figures are needed
-		return err
-	}
-	fresh, err := s.ageStore(ctx, "vault", aged.Vault(freshAge))
-	if err != nil {
-		return err
-	}
-	old, err := s.ageStore(ctx, "vault", aged.Vault(age))
-	if err != nil {
-		return err
-	}
 	s.noteReach("a Vault with one login a second", old)
 	reference, err := s.deploy(ctx, setup{aged: fresh, sorted: true})
 	if err != nil {
