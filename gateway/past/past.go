@@ -39,6 +39,10 @@ type Query struct {
 	Most      int    // approximate page size, in lines
 	Placement uint64 // generation of the caller's placement: see Answer.Same
 
+	// PageBytes raises the size of a page from DefaultPageBytes, up to MaxPageBytes. Each page costs a search of all
+	// files in the query's span, so a backfill asks for large ones. Nodes of earlier releases ignore it.
+	PageBytes int
+
 	// Ceiling, if it is after From, is the version up to which no transaction may commit that the answer
 	// lacks. Nodes of earlier releases ignore it.
 	Ceiling record.Version
@@ -60,6 +64,12 @@ type Query struct {
 
 	keys keyList // see SetKeys
 }
+
+// Limits on the bytes of keys and values in a page, unless a single line has more.
+const (
+	DefaultPageBytes = 1 << 20
+	MaxPageBytes     = 8 << 20
+)
 
 // A Filter selects the keys that a query is about. A selected key comes with all of its lines. Each
 // node selects by its own lines, so replicas may disagree: see Union.Confirms.

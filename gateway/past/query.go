@@ -19,6 +19,9 @@ func (q Query) Parameters() url.Values {
 		"most": {strconv.Itoa(q.Most)}, "filter": {string(q.Filter)},
 		"placement": {strconv.FormatUint(q.Placement, 10)}, "ceiling": {q.Ceiling.String()},
 	}
+	if q.PageBytes > 0 {
+		values.Set("page_bytes", strconv.Itoa(q.PageBytes))
+	}
 	if q.Former {
 		values.Set("former", "true")
 	}
@@ -60,6 +63,12 @@ func ParseQuery(text string) (q Query, err error) {
 	q.keys = keyList(given.Get("keys"))
 	if _, err := q.keys.decode(); err != nil {
 		return q, fmt.Errorf("keys: %w", err)
+	}
+	if given.Has("page_bytes") {
+		q.PageBytes, err = strconv.Atoi(given.Get("page_bytes"))
+		if err != nil || q.PageBytes < 0 {
+			return q, errors.New("want a number of bytes for page_bytes")
+		}
 	}
 	var bad [4]error
 	q.Values, bad[0] = strconv.ParseBool(given.Get("values"))

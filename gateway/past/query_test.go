@@ -11,7 +11,7 @@ import (
 var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, hashring.Slots/8 - 1: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
-	Filter: Changed, Ceiling: record.Version{HLC: 4}, Binary: true}
+	Filter: Changed, Ceiling: record.Version{HLC: 4}, Binary: true, PageBytes: 8}
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()
@@ -20,7 +20,7 @@ func TestParseQuery(t *testing.T) {
 	}
 	for name, value := range map[string]string{
 		"from": "", "to": "0000000000000000-0000000000000001", "after_version": "1", "values": "",
-		"largest": "", "most": "0", "placement": "-1", "slots": "AQ", "ceiling": "1",
+		"largest": "", "most": "0", "placement": "-1", "slots": "AQ", "ceiling": "1", "page_bytes": "-1",
 	} {
 		bad := whole.Parameters()
 		bad.Set(name, value)
@@ -31,6 +31,7 @@ func TestParseQuery(t *testing.T) {
 	earlier := whole.Parameters()
 	earlier.Del("ceiling")
 	earlier.Del("binary")
+	earlier.Del("page_bytes")
 	if q, err := ParseQuery(earlier.Encode()); err != nil || q.Binary {
 		t.Errorf("the query of an earlier release: %+v, %v", q, err)
 	}

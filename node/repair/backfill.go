@@ -49,7 +49,7 @@ const (
 	copyRetry      = time.Minute      // retry delay after a failed backfill
 	leaverWait     = 10 * time.Minute // how long after a handoff a leaving node that is away may still return
 	backfillRate   = 8 << 20          // bandwidth limit in bytes a second, the same as compaction's
-	pageLines      = 1000             // lines requested per query
+	pageLines      = 1000             // lines requested per query, until resizePage raises that
 	maxInlineValue = 4 << 10          // larger values are fetched singly, and only if missing here
 	// digestRounds is how often digests are compared, since writes under way make some differ.
 	digestRounds = 4
@@ -389,6 +389,7 @@ func (b *Backfill) missingLines(ctx context.Context, q *past.Query, outdated out
 				return
 			}
 			q.After = *next
+			resizePage(q, page, time.Since(began), len(b.Replica.View().Nodes()))
 			poll.Pause(ctx, time.Duration(size)*time.Second/backfillRate-time.Since(began))
 		}
 	}

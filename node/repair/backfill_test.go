@@ -291,6 +291,35 @@ func (e *era) replaceC() map[string]bool {
 	return sent
 }
 
+// Each page costs the other nodes a search of all their files.
+func TestALongBackfillTakesFewPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEra(t, 0, false)
+		time.Sleep(time.Minute) // fake time
+		const versions = 2000   // of 8 MB in all
+		for range versions {
+			time.Sleep(time.Millisecond)
+			e.Write("key7", e.At(0), fmt.Sprintf("%4000s", "v"), "a", "b", "c")
+		}
+		time.Sleep(time.Minute)
+		others, pages, sent := e.nodes("d"), 0, 0
+		e.stops["d"]()
+		e.run("d", &repair.Backfill{Replica: e.Nodes["d"].Replica, History: time.Hour, Ask: others.Ask,
+			Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+				lines, next, err := others.Changes(ctx, q)
+				pages++
+				sent += len(lines)
+				return lines, next, err
+			}})
+		e.Move("a", "b", "d")
+		time.Sleep(10 * time.Second)
+		e.stops["d"]()
+		if pages > 4 || sent != versions {
+			t.Errorf("%d of %d versions came in %d pages", sent, versions, pages)
+		}
+	})
+}
+
 // A new replica has the current values already, so it is sent only keys that had others.
 func TestUnchangedKeysAreNotCopiedTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

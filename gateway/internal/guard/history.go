@@ -118,7 +118,8 @@ func (c Client) Past(ctx context.Context, q past.Query, read func(past.Query) (*
 		}
 		return read(q)
 	}
-	q.SetKeys(nil) // or the status would tell whether a denied key exists
+	q.SetKeys(nil)  // or the status would tell whether a denied key exists
+	q.PageBytes = 0 // large pages are for backfills
 	p, err := c.Prefix(ctx, Read, q.Prefix)
 	if err != nil {
 		return nil, err

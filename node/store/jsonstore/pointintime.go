@@ -57,9 +57,7 @@ func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
 	s.bounds.prune(sources)
 	s.headerVersions.prune(sources)
 	p := pageSearch{s, counts, sources, s.countEnded(sources, c.From)}
-	searchAll := func(c *versionindex.Collector) error {
-		return p.searchFiles(ctx, c, func(i int) bool { return i >= p.ended })
-	}
+	searchAll := func(c *versionindex.Collector) error { return p.searchSpan(ctx, c) }
 	if selects := s.selector(&c.Query); selects != nil {
 		if found, err := c.SelectKeys(selects, searchAll); !found {
 			return nil, err
@@ -82,6 +80,23 @@ func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
 		}
 	}
 	return lines, nil
+}
+
+// minSampledFiles is the least number of files of which a sample says enough.
+const minSampledFiles = 4 * versionindex.SampleShare
+
+// searchSpan searches all sources that haven't ended.
+func (p *pageSearch) searchSpan(ctx context.Context, c *versionindex.Collector) error {
+	inSpan := func(i int) bool { return i >= p.ended }
+	if !c.WantsSample() || len(p.sources)-p.ended < minSampledFiles {
+		return p.searchFiles(ctx, c, inSpan)
+	}
+	// A segment is no sample of history: it may have all keys of a range that never changes.
+	inSample := func(i int) bool { return inSpan(i) && i%versionindex.SampleShare == 0 && p.sources[i].seg == nil }
+	if err := c.Sample(func() error { return p.searchFiles(ctx, c, inSample) }); err != nil {
+		return err
+	}
+	return p.searchFiles(ctx, c, func(i int) bool { return inSpan(i) && !inSample(i) })
 }
 
 // searchFiles searches the sources that include accepts, unless their versions are of no use to the collector.

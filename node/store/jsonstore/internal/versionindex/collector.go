@@ -20,6 +20,7 @@ type Collector struct {
 	pendingBytes int         // approximate size of the entries added since the last prune
 	kept         int         // how many entries the last prune left
 	next         *past.Place // where the page ends, if there is more
+	sampling     bool        // see Sample
 
 	// A filtered query takes two passes: see filter.go.
 	selects  func(*Entry) bool // first pass: whether an entry selects its key
@@ -45,10 +46,33 @@ func (c *Collector) StartFile(file int, valid func(slot int) bool) {
 // Next returns where the next page begins, nil if there is none. Call it after Page.
 func (c *Collector) Next() *past.Place { return c.next }
 
-const (
-	pageLimit     = 1 << 20 // bytes of keys and values in a page
-	entryOverhead = 100     // bytes that each result takes besides
-)
+// entryOverhead is the bytes that each result takes besides its key and value.
+const entryOverhead = 100
+
+// limits returns how many lines and bytes the page may have.
+func (c *Collector) limits() (lines, bytes int) {
+	lines, bytes = c.Most, min(max(c.PageBytes, past.DefaultPageBytes), past.MaxPageBytes)
+	if c.sampling {
+		lines, bytes = lines/SampleShare, bytes/SampleShare
+	}
+	return max(lines, 1), bytes
+}
+
+// SampleShare is the number of files for which one file of a sample stands.
+const SampleShare = 8
+
+// WantsSample reports whether the page is large, and nothing says yet where it ends.
+func (c *Collector) WantsSample() bool { return c.PageBytes > past.DefaultPageBytes && c.keys == nil }
+
+// Sample calls search, which must search one file in SampleShare, and ends the page where these files have filled their
+// share of it. Otherwise the first files would fill the whole page, and later ones replace its entries many times over.
+func (c *Collector) Sample(search func() error) error {
+	c.sampling = true
+	err := search()
+	c.prune()
+	c.sampling = false
+	return err
+}
 
 // WantsValue reports whether the query asks for the value of an entry.
 func (c *Collector) WantsValue(e *Entry) bool {
@@ -136,9 +160,10 @@ func (c *Collector) Add(e *Entry) {
 	own := *e
 	own.Key = strings.Clone(e.Key)
 	c.entries = append(c.entries, &own)
-	c.pendingBytes += c.bytes(e) + pageLimit/max(c.Most, 1)
+	maxLines, maxBytes := c.limits()
+	c.pendingBytes += c.bytes(e) + maxBytes/maxLines
 	// Wait until the entries have doubled: thousands of them may be ballots, which prune keeps.
-	if c.pendingBytes > 2*pageLimit && len(c.entries) > 2*c.kept {
+	if c.pendingBytes > 2*maxBytes && len(c.entries) > 2*c.kept {
 		c.prune()
 	}
 }
@@ -149,6 +174,7 @@ func (c *Collector) prune() {
 	// The entries are mostly a few sorted runs, which the stable sort merges with few comparisons.
 	// Of equal entries, the later file's wins: a segment is cheaper to read than a retained file.
 	slices.SortStableFunc(c.entries, func(a, b *Entry) int { return cmp.Or(a.compare(b), a.File-b.File) })
+	maxLines, maxBytes := c.limits()
 	kept, lines, bytes := c.entries[:0], 0, 0
 	for i, e := range c.entries {
 		if c.beyondEnd(e) { // limitScan has ended the page earlier
@@ -158,7 +184,7 @@ func (c *Collector) prune() {
 			continue
 		}
 		if !e.NoValue {
-			if lines > 0 && (lines >= c.Most || bytes+c.bytes(e) > pageLimit) {
+			if lines > 0 && (lines >= maxLines || bytes+c.bytes(e) > maxBytes) {
 				end := c.Place(kept[len(kept)-1].Line)
 				c.next = &end
 				break

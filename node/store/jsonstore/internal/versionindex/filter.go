@@ -24,7 +24,7 @@ func (c *Collector) SelectKeys(selects func(*Entry) bool, searchAll func(*Collec
 	found bool, err error,
 ) {
 	first := &Collector{Query: c.Query, selects: selects}
-	first.Values = false
+	first.Values = c.Values && c.WantsSample() // a large page selects no more keys than its values leave room for
 	if err := searchAll(first); err != nil {
 		return false, err
 	}
