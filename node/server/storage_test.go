@@ -46,7 +46,7 @@ func TestOldValuesLeaveRoomOnSmallDisks(t *testing.T) {
 		t.Errorf("a limit of a byte is %d", small)
 	}
 	room := historyRoom(false, t.TempDir())
-	if most := part * historyShare / freeShare * (freeShare - 1); room() > most {
+	if most := part * 10 / freeShare * (freeShare - 1); room() > most {
 		t.Errorf("there are %d bytes of room, want at most %d", room(), most)
 	}
 	if historyRoom(true, t.TempDir()) != nil {
