@@ -83,7 +83,7 @@ func (s *Store) readPage(ctx context.Context, c *versionindex.Collector,
 }
 
 // minSampledFiles is the least number of files of which a sample says enough.
-const minSampledFiles = 4 * versionindex.SampleShare
+const minSampledFiles = 2 * versionindex.SampleShare
 
 // searchSpan searches all sources that haven't ended.
 func (p *pageSearch) searchSpan(ctx context.Context, c *versionindex.Collector) error {

@@ -53,13 +53,18 @@ const entryOverhead = 100
 func (c *Collector) limits() (lines, bytes int) {
 	lines, bytes = c.Most, min(max(c.PageBytes, past.DefaultPageBytes), past.MaxPageBytes)
 	if c.sampling {
-		lines, bytes = lines/SampleShare, bytes/SampleShare
+		lines, bytes = lines/samplePageShare, bytes/samplePageShare
 	}
 	return max(lines, 1), bytes
 }
 
-// SampleShare is the number of files for which one file of a sample stands.
-const SampleShare = 8
+const (
+	// SampleShare is the number of files for which one file of a sample stands. It is a prime, because compaction
+	// retains large and small files in a short cycle.
+	SampleShare = 17
+	// A sample may fill twice its share of a page, since other files repeat some of its lines.
+	samplePageShare = SampleShare / 2
+)
 
 // WantsSample reports whether the page is large, and nothing says yet where it ends.
 func (c *Collector) WantsSample() bool { return c.PageBytes > past.DefaultPageBytes && c.keys == nil }
