@@ -1,6 +1,7 @@
 package jsonstore
 
 import (
+	"fmt"
 	"reflect"
 	"testing"
 
@@ -34,5 +35,30 @@ func TestASampleEndsPagesElsewhereAndChangesNoAnswer(t *testing.T) {
 		if !endsElsewhere {
 			t.Errorf("filter %q: no sample has ended a page", filter)
 		}
+	}
+}
+
+// A backfill asks for less after a short page, so a sample of only the largest files would keep its pages small.
+func TestASampleFillsThePageIfFileSizesHaveACycle(t *testing.T) {
+	d := newDatedStore(t)
+	version := record.At(d.now)
+	for file := range 72 {
+		lines := 50
+		if file%4 == 0 {
+			lines *= 8
+		}
+		var batch []record.Record
+		for i := range lines {
+			version.HLC++
+			batch = append(batch, record.Record{Key: fmt.Sprint("k", i%50), Version: version, Value: []byte("v")})
+		}
+		mustApply(t, d.Store, batch...)
+		mustCompact(t, d.Store)
+	}
+	q := past.Query{From: record.At(d.now), To: version, Filter: past.Replaced, Most: 4000, PageBytes: past.MaxPageBytes}
+	lines, _, err := d.Past(t.Context(), q, d.countsOf)
+	d.check(err)
+	if len(lines) < q.Most*3/4 {
+		t.Errorf("a page for %d lines has only %d", q.Most, len(lines))
 	}
 }
