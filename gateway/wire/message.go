@@ -116,6 +116,9 @@ type Request struct {
 	// Transaction, with Intent, says that the ballot is of a transaction that writes several keys, or of an
 	// acquisition. Reads wait longer for it: see Response.InTransaction.
 	Transaction bool
+	// Since, of OpHandoff for a slot, lets the node leave out the records up to this version, and all records if it
+	// answers Same. So a key that doesn't come may exist. Nodes without capability.NewestFirst don't get it.
+	Since record.Version
 	// Bulk says that a write or prepare belongs to a job that has an end, such as a restore, and is no growth of its
 	// folder. Nodes without capability.BulkWrites don't get it.
 	Bulk bool

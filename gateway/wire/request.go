@@ -107,6 +107,8 @@ func (req *Request) needsVersion4() bool {
 		return req.Generation != 0
 	case OpRead:
 		return !req.Ballot.IsZero()
+	case OpHandoff:
+		return !req.Since.IsZero()
 	case OpPrepare:
 		return req.Intent
 	}
@@ -125,6 +127,11 @@ func (req *Request) inVersion(version int) *Request {
 	if version < capability.BulkWrites && req.Bulk {
 		old := *req
 		old.Bulk = false
+		req = &old
+	}
+	if version < capability.NewestFirst && !req.Since.IsZero() {
+		old := *req
+		old.Since = record.Version{}
 		req = &old
 	}
 	if version < capability.LastReplica && req.List.needsVersion7() {
@@ -193,6 +200,10 @@ func (c *codec) request(req *Request) {
 	case OpRead:
 		if extended {
 			c.version(&req.Ballot)
+		}
+	case OpHandoff:
+		if extended {
+			c.version(&req.Since)
 		}
 	case OpFence, OpCollect, OpTrace:
 		c.version(&req.Ballot)

@@ -36,3 +36,15 @@ func TestVersion8GetsNothingOfBulkWrites(t *testing.T) {
 		t.Error("want Bulk only from version 9 on")
 	}
 }
+
+func TestSinceNeedsVersion9(t *testing.T) {
+	req := &Request{Op: OpHandoff, ReplicaSet: someSet, Slot: 7}
+	req.Since.HLC = 5
+	for version, want := range map[int]uint64{capability.StoppedFolders: 0, capability.NewestFirst: 5} {
+		var got Request
+		body := requestFrame(nil, 1, req.inVersion(version))[headerSize+1+idSize:]
+		if err := decodeRequest(body, false, testMax, replicaSets{}, &got); err != nil || got.Since.HLC != want {
+			t.Errorf("in version %d, Since = %v, %v, want the HLC %d", version, got.Since, err, want)
+		}
+	}
+}

@@ -109,6 +109,10 @@ const (
 	// BulkWrites are the writes of a job that has an end, which nodes don't count as growth: see wire.Request.Bulk. With
 	// them came wire.Stop.Spared and wire.Growth.Deleted. Detected by the wire version.
 	BulkWrites = 9
+
+	// NewestFirst lets anti-entropy compare only the newest records of a slot: see wire.Request.Since. Detected by an
+	// answer with older records.
+	NewestFirst = 9
 )
 
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/membership"
 )
@@ -245,6 +246,11 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 	}
 	if w := p.by.m.w; slices.Contains(w.nodes[:w.plan.oldNodes], w.node(node)) {
 		req = inVersion3(req)
+	}
+	if w := p.by.m.w; w.seed%3 == 0 && w.node(node) == w.nodes[0] && !req.Since.IsZero() { // it lacks capability.NewestFirst
+		old := *req
+		old.Since = record.Version{}
+		req = &old
 	}
 	if p.by.m.w.seed%2 == 0 {
 		req = summingAll(req)

@@ -129,7 +129,7 @@ func (c *comparison) round(ctx context.Context) error {
 func (c *comparison) repair(ctx context.Context, s slot, others []string) (levelled []string, vouched bool, problem error) {
 	doubts := s.uncompared()
 	for _, other := range others { // a replica that fails doesn't stop the others
-		err := level(ctx, c.r, s, []string{other}, wire.Request{Op: wire.OpHandoff, HeadOnly: true})
+		err := levelNewestFirst(ctx, c.r, s, other)
 		if err == nil {
 			levelled = append(levelled, other)
 			continue
@@ -269,17 +269,7 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 			return err
 		}
 		keys, damaged := pages.Keys()
-		var differ []replica.Difference
-		lacked := 0
-		for _, key := range keys {
-			if d := pages.Of(key); len(d.Behind) > 0 {
-				d.Newest.Ballot = record.Version{} // a promise binds only the replica that made it
-				differ = append(differ, d)
-				if slices.Contains(d.Behind, r.Self()) {
-					lacked++
-				}
-			}
-		}
+		differ, lacked := differences(r, pages, keys)
 		switch err := r.Take(ctx, s.number, s.set, record.Version{}, differ); {
 		case errors.Is(err, replica.ErrNoMemory): // later pages may have keys that need none
 			refusal = err
@@ -310,6 +300,20 @@ func level(ctx context.Context, r *replica.Replica, s slot, others []string,
 		req.After = end
 	}
 	return fmt.Errorf("slot %d has no end", s.number)
+}
+
+// differences returns those of the keys that some replica lacks, and how many of them this node lacks.
+func differences(r *replica.Replica, pages replica.Pages, keys []string) (differ []replica.Difference, lacked int) {
+	for _, key := range keys {
+		if d := pages.Of(key); len(d.Behind) > 0 {
+			d.Newest.Ballot = record.Version{} // a promise binds only the replica that made it
+			differ = append(differ, d)
+			if slices.Contains(d.Behind, r.Self()) {
+				lacked++
+			}
+		}
+	}
+	return differ, lacked
 }
 
 // pagesOf gets one page of each node. All of them must be in sync in the slot's replica set.

@@ -87,6 +87,7 @@ type Replica struct {
 	self    string // this node's identity, as replica sets name it
 	store   store.Store
 	room    store.Bounded
+	dated   store.Dated // nil if the store is none
 	budget  store.Budgeted
 	handoff Handoff
 	limit   *rate.Limiter                         // enforces Options.MoveRate; nil if unlimited
@@ -157,6 +158,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	if rereading, ok := st.(store.Rereading); ok {
 		rereading.UnmarkOnlyIf(r.mayUnmark)
 	}
+	r.dated, _ = st.(store.Dated)
 	r.budget = unbudgeted{}
 	if budgeted, ok := st.(store.Budgeted); ok {
 		r.budget = budgeted

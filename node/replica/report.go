@@ -71,6 +71,11 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 		// Records above the fence come too. The asker would take a key that is left out for one that
 		// was deleted at the watermark, and would store that over an older value.
 		err = r.heads(p, slot, req.After, nil)
+	case !req.Since.IsZero() && r.dated != nil:
+		p.Same = req.Digest != 0 && req.Digest == r.Digest(slot)
+		if !p.Same {
+			err = r.fillHeads(p, nil, func(fn headFunc) error { return r.dated.HeadsSince(slot, req.After, req.Since, fn) })
+		}
 	case req.After == "" && req.Digest != 0 && req.Digest == r.Digest(slot):
 		// The asker holds the same records, but for what no digest tells of: ballots and damage.
 		if !r.store.Plain(slot) {
@@ -129,9 +134,16 @@ func (r *Replica) values(p *wire.SlotReport, keys []string) error {
 // the disk.
 func (r *Replica) heads(p *wire.SlotReport, slot int, after string,
 	wanted func(store.Head) bool) error {
+	return r.fillHeads(p, wanted, func(fn headFunc) error { return r.store.Heads(slot, after, fn) })
+}
+
+type headFunc = func(key string, h store.Head) bool
+
+// fillHeads is heads for the records that walk passes on.
+func (r *Replica) fillHeads(p *wire.SlotReport, wanted func(store.Head) bool, walk func(headFunc) error) error {
 	var unclear []int
 	size := 0
-	err := r.store.Heads(slot, after, func(key string, h store.Head) bool {
+	err := walk(func(key string, h store.Head) bool {
 		switch {
 		case h.Damaged:
 			p.Damaged = append(p.Damaged, key)
@@ -177,6 +189,14 @@ func (r *Replica) Digest(slot int) uint64 {
 		return r.store.Digest(slot)
 	}
 	return r.store.Digest(slot) + store.Fingerprint("", s.Watermark, true)
+}
+
+// BeforeNewest is that of store.Dated, or returns zero if the store is none.
+func (r *Replica) BeforeNewest(slot, n int) record.Version {
+	if r.dated == nil {
+		return record.Version{}
+	}
+	return r.dated.BeforeNewest(slot, n)
 }
 
 // Stored returns what the store has of key, with its value if whole is set, or a record of the zero

@@ -103,6 +103,14 @@ type Upgradable interface {
 	Upgraded() bool
 }
 
+// A Dated Store finds the newest records of a slot without sorting all of its keys.
+type Dated interface {
+	// BeforeNewest returns a version that at least the n newest records of a slot are after, and few others. It is never zero.
+	BeforeNewest(slot, n int) record.Version
+	// HeadsSince is Heads for the records after a version.
+	HeadsSince(slot int, after string, since record.Version, fn func(key string, h Head) bool) error
+}
+
 // A Rereading Store takes the mark off a damaged record that can be read after all.
 type Rereading interface {
 	// UnmarkOnlyIf restricts that to the slots for which allowed returns true at the time.

@@ -84,10 +84,24 @@ func (s *Store) Head(key string) (store.Head, bool) {
 
 // Heads implements store.Store. It sorts the keys of the whole slot each time it is called.
 func (s *Store) Heads(slot int, after string, fn func(key string, h store.Head) bool) error {
+	return s.headsOf(s.index.Keys(slot, after), fn)
+}
+
+var _ store.Dated = (*Store)(nil)
+
+// BeforeNewest implements store.Dated.
+func (s *Store) BeforeNewest(slot, n int) record.Version { return s.index.BeforeNewest(slot, n) }
+
+// HeadsSince implements store.Dated.
+func (s *Store) HeadsSince(slot int, after string, since record.Version, fn func(key string, h store.Head) bool) error {
+	return s.headsOf(s.index.KeysSince(slot, after, since), fn)
+}
+
+func (s *Store) headsOf(keys []string, fn func(key string, h store.Head) bool) error {
 	if s.closed.Load() {
 		return store.ErrClosed
 	}
-	for _, key := range s.index.Keys(slot, after) {
+	for _, key := range keys {
 		if h, ok := s.Head(key); ok && !fn(strings.Clone(key), h) {
 			return nil
 		}
