@@ -97,6 +97,26 @@ type Batch struct {
 	Sources map[string]Source
 }
 
+// A Reader reads records: see the methods of Store.
+type Reader interface {
+	Get(key string) (r record.Record, ok bool, err error)
+	Read(keys []Listed, fn func(i int, r record.Record, err error) bool)
+}
+
+// A Cache is a Reader that fails with disk.ErrWouldWait rather than wait for the disk. It may do so for any record,
+// even one that the Store has just read.
+type Cache interface {
+	Reader
+	// Size returns how many bytes a Get of key reads.
+	Size(key string) int
+}
+
+// A Caching Store can be read without waiting for its disk.
+type Caching interface {
+	// Cache returns nil if no read of the store waits, as in memory.
+	Cache() Cache
+}
+
 // An Upgradable Store stays in the format of earlier releases until a Batch has Upgrade.
 type Upgradable interface {
 	// Upgraded reports whether that has happened, also before a restart.

@@ -139,6 +139,7 @@ func (f osFile) Close() error {
 	f.mapper.mu.Lock()
 	defer f.mapper.mu.Unlock()
 	f.mapper.unmapLocked()
+	f.noWait.close()
 	return f.File.Close()
 }
 

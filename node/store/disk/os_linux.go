@@ -1,6 +1,10 @@
 package disk
 
-import "syscall"
+import (
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
 
 // blockSize returns the unit of a file system's block counts. Bsize is only its preferred size of a
 // transfer, which is 256 times as much on virtiofs.
@@ -13,4 +17,9 @@ func (f osFile) Allocate(off, n int64) error {
 			return err
 		}
 	}
+}
+
+// preadNoWait reads as much as the page cache has. The kernel may begin to read the rest in the background.
+func preadNoWait(fd int, p []byte, off int64) (int, error) {
+	return unix.Preadv2(fd, [][]byte{p}, off, unix.RWF_NOWAIT)
 }

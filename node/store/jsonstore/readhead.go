@@ -15,12 +15,12 @@ const headBytes = 2 << 10
 
 // readHead reads a record without its value, if the caller allows that and the line is long enough to gain by it. The
 // head of a line has a checksum of its own. If ok is false, the caller reads the whole line, which also reports damage.
-func (s *Store) readHead(k store.Listed, at keydir.Location) (rec record.Record, ok bool) {
+func (s *Store) readHead(mode readMode, k store.Listed, at keydir.Location) (rec record.Record, ok bool) {
 	if !k.SkipValue || k.ValueSize <= 2*headBytes {
 		return rec, false
 	}
 	seg, raw := s.segments.get(at.Seg), make([]byte, headBytes)
-	if seg == nil || disk.ReadFull(seg.file, raw, int64(at.Off)) != nil {
+	if seg == nil || disk.ReadFull(mode.reader(seg), raw, int64(at.Off)) != nil {
 		return rec, false
 	}
 	l := jsonl.Decode(raw)

@@ -2,6 +2,7 @@ package jsonstore
 
 import (
 	"cmp"
+	"io"
 	"iter"
 	"slices"
 	"sync"
@@ -59,7 +60,7 @@ type lineBuffer struct {
 var lineBuffers = sync.Pool{New: func() any { return new(lineBuffer) }}
 
 // readSegmentLines is readLines for a file that stays open, so that it is worth mapping.
-func readSegmentLines(f disk.File, lines []sought, fn lineFunc) bool {
+func readSegmentLines(f io.ReaderAt, lines []sought, fn lineFunc) bool {
 	cache, ok := f.(disk.CacheReader)
 	if !ok || len(lines) < minCachedLines {
 		return readLines(f, lines, fn)
@@ -101,7 +102,7 @@ func readCachedLines(cache disk.CacheReader, lines []sought, fn lineFunc) (uncac
 
 // readLines calls fn for the lines in any order, and reports whether fn has wanted them all. It reads neighboring
 // lines together, and overwrites lines.
-func readLines(f disk.File, lines []sought, fn lineFunc) bool {
+func readLines(f io.ReaderAt, lines []sought, fn lineFunc) bool {
 	buffer := lineBuffers.Get().(*lineBuffer)
 	defer lineBuffers.Put(buffer)
 	slices.SortFunc(lines, func(a, b sought) int { return cmp.Compare(a.off, b.off) })
