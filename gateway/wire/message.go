@@ -343,7 +343,8 @@ var (
 // A Handler serves requests on a node.
 type Handler interface {
 	// Handle answers req by calling respond exactly once, at once or later from any goroutine. It
-	// may block for as long as a read of the disk takes, never for a write. respond doesn't block.
+	// holds up the connection's other requests, so it may wait for a read of the disk only as
+	// backpressure, and never for a write. respond doesn't block.
 	Handle(req *Request, respond func(Response))
 }
 

@@ -55,6 +55,9 @@ func (b *batch) held(key string, whole bool) (record.Record, error) {
 	if !whole {
 		return b.r.storedHead(key)
 	}
+	if place, known := b.r.probed.places[key]; known {
+		return b.r.probed.records[place], nil
+	}
 	return b.r.Stored(key, true)
 }
 

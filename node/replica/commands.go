@@ -88,6 +88,7 @@ func (r *Replica) mergeFor(ctx context.Context, purpose store.Purpose, slot int,
 		stores.purpose = purpose
 	}
 	r.fetched.Add(int64(stores.bytes))
+	r.prefetchForMerge(ctx, recs)
 	return r.within(ctx, slot, set, stores, func(b *batch, s *State) error {
 		var refusal error
 		for _, rec := range recs {
@@ -118,6 +119,7 @@ func bytesOf(recs []record.Record) (size int) {
 // records which it never had.
 func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.ReplicaSet,
 	watermark record.Version, missed bool) error {
+	r.prefetchTombstones(ctx, slot, watermark)
 	return r.within(ctx, slot, set, cost{}, func(b *batch, s *State) error {
 		r.caughtUpDamaged[slot].Store(r.store.Stats().Unrepaired > 0)
 		next := s.caughtUp(watermark, missed)

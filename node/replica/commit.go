@@ -33,7 +33,8 @@ type item struct {
 	purpose store.Purpose
 	respond func(wire.Response)
 
-	answer wire.Response
+	prefetched bool // the item has been parked, and isn't parked again
+	answer     wire.Response
 }
 
 var stopping = wire.Response{Status: wire.NotReady, Detail: "is stopping"}
@@ -50,10 +51,13 @@ func (r *Replica) enqueue(it *item) {
 	select {
 	case r.queue <- it:
 	default:
-		r.full.Reached()
-		it.respond(wire.Response{Status: wire.Overloaded,
-			Detail: "has too many writes waiting for its disk"})
+		r.refuseOverloaded(it)
 	}
+}
+
+func (r *Replica) refuseOverloaded(it *item) {
+	r.full.Reached()
+	it.respond(wire.Response{Status: wire.Overloaded, Detail: "has too many writes waiting for its disk"})
 }
 
 func (r *Replica) enqueueRequest(req *wire.Request, respond func(wire.Response)) {
@@ -92,6 +96,8 @@ func (r *Replica) Run(ctx context.Context) error {
 		select {
 		case it := <-r.queue:
 			r.commit(r.gather(it))
+		case key := <-r.parked.fetched:
+			r.resume(key)
 		case <-release:
 			if release = nil; !r.releaseIdle(false) {
 				release = time.After(releaseRetry)
@@ -126,6 +132,7 @@ func (r *Replica) stop() {
 	for len(r.queue) > 0 {
 		r.commit(r.gather(<-r.queue))
 	}
+	r.refuseParked()
 	r.releaseIdle(true)
 }
 
@@ -161,19 +168,32 @@ func (r *Replica) Go(work func(ctx context.Context)) bool {
 	return !r.stopped
 }
 
-// gather takes what has queued up behind first, within the bounds of a batch.
+// gather takes what has queued up behind first, within the bounds of a batch. It leaves out what it parks.
 func (r *Replica) gather(first *item) []*item {
 	r.yieldToWriters()
 	items, size := []*item{first}, first.size
 	for most := min(batchBytes, r.room.BatchBytes()); len(items) < batchItems && size < most; {
-		select {
-		case it := <-r.queue:
-			items, size = append(items, it), size+it.size
-		default:
-			return items
+		it := r.nextItem()
+		if it == nil {
+			break
 		}
+		items, size = append(items, it), size+it.size
 	}
-	return items
+	return r.parkUncached(items)
+}
+
+// nextItem takes the next item that waits for the committer, or returns nil.
+func (r *Replica) nextItem() *item {
+	if resumed := r.parked.resumed; len(resumed) > 0 {
+		r.parked.resumed = resumed[1:]
+		return resumed[0]
+	}
+	select {
+	case it := <-r.queue:
+		return it
+	default:
+		return nil
+	}
 }
 
 // yieldToWriters lets the goroutines that are ready to run add to the next batch. The first connection with a write
@@ -198,6 +218,7 @@ func (r *Replica) yieldToWriters() {
 func (r *Replica) commit(items []*item) {
 	b := r.judge(items...)
 	err := b.apply()
+	r.probed.reset() // the batch has outdated them
 	for i := 0; i < len(b.links) && err == nil; i++ {
 		r.lineage.Add(b.links[i])
 	}

@@ -18,10 +18,10 @@ func (r *Replica) Watch(req *wire.Request, tell func()) (forget func()) {
 
 // changes answers an OpList that has a cursor, with the present records of the keys that were
 // stored since.
-func (r *Replica) changes(req *wire.Request) wire.Response {
+func (r *Replica) changes(from store.Reader, req *wire.Request) wire.Response {
 	before := r.standing()
 	keys, next := r.feeds.Since(req.Key, req.List.Since)
-	return r.changed(req, before, keys, next)
+	return r.changed(from, req, before, keys, next)
 }
 
 // movedFeeds answers an OpFeeds.
@@ -68,7 +68,7 @@ func (r *Replica) compare(req *wire.Request) wire.Response {
 	} else {
 		keys, next = r.feeds.Since(req.Key, req.List.Since)
 	}
-	answer := r.changed(req, before, keys, next)
+	answer := r.changed(r.store, req, before, keys, next)
 	if answer.Report == nil || walked > maxCompared {
 		return answer
 	}
@@ -98,7 +98,8 @@ func (r *Replica) isAtRest(key string) bool {
 
 // changed returns an answer with the present records of keys, and the cursor next. If they don't fit into one answer,
 // it has neither. before is the node's standing from before the keys were chosen.
-func (r *Replica) changed(req *wire.Request, before *standing, keys []string, next wire.Cursor) wire.Response {
+func (r *Replica) changed(from store.Reader, req *wire.Request, before *standing, keys []string,
+	next wire.Cursor) wire.Response {
 	p := &wire.SlotReport{Node: r.self}
 	keys = slices.DeleteFunc(keys, record.IsDecisionKey) // no list shows them
 	slices.Sort(keys)
@@ -114,7 +115,7 @@ func (r *Replica) changed(req *wire.Request, before *standing, keys []string, ne
 		h, _ := r.store.Head(key)
 		whole := size < listBytes &&
 			r.sendsValue(req, before.view, &store.Listed{Key: key, Slot: hashring.SlotOf(key), Head: h})
-		rec, err := r.Stored(key, whole)
+		rec, err := r.storedIn(from, key, whole)
 		if size += len(rec.Type) + len(rec.Value); size > listBytes {
 			rec.Value = nil
 		}

@@ -37,8 +37,10 @@ func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
 	onlyChanges := req.List.Since != (wire.Cursor{}) && req.List.Compare == ""
 	// Only a connection sets Brief here. The node's own coordinator must stay free to hedge if the disk is slow.
 	if req.Brief && onlyChanges && r.feeds.Behind(req.Key, req.List.Since) <= fewChanges {
-		respond(r.changes(req))
-		return
+		if answer := r.changes(r.noWait, req); answer.Status == wire.OK {
+			respond(answer)
+			return
+		}
 	}
 	isFirstPage := !onlyChanges && req.After == "" && req.List.Compare == "" && !req.List.OneKey
 	if req.Brief && isFirstPage && !req.List.Proofs && !req.List.DiskState && r.lists.sorted.Load() {
@@ -48,7 +50,7 @@ func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
 			return
 		}
 	}
-	work := func(context.Context) { respond(r.changes(req)) }
+	work := func(context.Context) { respond(r.changes(r.store, req)) }
 	if !onlyChanges {
 		most := int64(maxNewLists)
 		if req.After != "" {

@@ -26,10 +26,25 @@ func (h *marked) stored(records []record.Record) {
 
 // storedHead is Stored without the value, for the committer.
 func (r *Replica) storedHead(key string) (record.Record, error) {
-	if rec, known := r.marked[key]; known {
-		if h, found := r.store.Head(key); found && h.Marked && !h.Damaged && h.Version == rec.Version {
-			return r.reserved.Actual(rec), nil
+	if rec, known := r.markedHead(key); known {
+		return r.reserved.Actual(rec), nil
+	}
+	if place, known := r.probed.places[key]; known {
+		if h, _ := r.store.Head(key); !h.Plain() {
+			rec := r.probed.records[place]
+			rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
+			return rec, nil
 		}
 	}
 	return r.Stored(key, false)
+}
+
+// markedHead returns the entry of key in r.marked, if that is still what the store has.
+func (r *Replica) markedHead(key string) (record.Record, bool) {
+	rec, known := r.marked[key]
+	if !known {
+		return rec, false
+	}
+	h, found := r.store.Head(key)
+	return rec, found && h.Marked && !h.Damaged && h.Version == rec.Version
 }

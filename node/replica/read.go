@@ -3,6 +3,7 @@ package replica
 import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/node/store"
 )
 
 // large reports whether the answer will have a large value.
@@ -24,6 +25,11 @@ func (r *Replica) read(req *wire.Request, respond func(wire.Response)) {
 		}
 		r.RaiseCeiling(slot, ceiling)
 	}
+	r.readFrom(r.noWait, slot, req, respond)
+}
+
+// readFrom is read once the ceiling is raised.
+func (r *Replica) readFrom(from store.Reader, slot int, req *wire.Request, respond func(wire.Response)) {
 	for {
 		s := r.State(slot)
 		switch answer := r.admit(slot, s, req.ReplicaSet, req.Key); answer.Status {
@@ -38,7 +44,14 @@ func (r *Replica) read(req *wire.Request, respond func(wire.Response)) {
 			respond(answer)
 			return
 		}
-		answer := r.lookup(s, req)
+		answer, err := r.lookup(from, s, req)
+		if wouldWait(err) {
+			r.offloadKey(req.Key, respond, func() { r.readFrom(r.store, slot, req, respond) })
+			return
+		}
+		if err != nil {
+			answer = unreadable(err)
+		}
 		if r.State(slot) == s { // otherwise the record may be of a later epoch
 			respond(answer)
 			return
@@ -47,10 +60,10 @@ func (r *Replica) read(req *wire.Request, respond func(wire.Response)) {
 }
 
 // lookup answers a read in state s. The ballot stays behind as such: it is this replica's own.
-func (r *Replica) lookup(s *State, req *wire.Request) wire.Response {
-	rec, err := r.Stored(req.Key, !req.HeadOnly)
+func (r *Replica) lookup(from store.Reader, s *State, req *wire.Request) (wire.Response, error) {
+	rec, err := r.storedIn(from, req.Key, !req.HeadOnly)
 	if err != nil {
-		return unreadable(err)
+		return wire.Response{}, err
 	}
 	answer := wire.Response{Status: wire.OK, Version: record.Later(rec.Ballot, s.Fence), DiskFull: r.DiskFull()}
 	if req.HeadOnly {
@@ -61,7 +74,7 @@ func (r *Replica) lookup(s *State, req *wire.Request) wire.Response {
 		req.ReplicaSet.Epoch)
 	answer.InTransaction = !answer.Accepted && r.accepted.inTransaction(req.Key, answer.Version)
 	answer.Record.Ballot = record.Version{}
-	return answer
+	return answer, nil
 }
 
 // prepare promises a ballot, and answers with what is held: what is accepted under the ballot is

@@ -4,7 +4,7 @@
 // records.
 //
 //	write ---> queue ---> Decide, one request after another ---> one sync for all ---> answers
-//	read  ---> answered at once, from what is durable
+//	read  ---> answered from what is durable, at once if that is cached
 //
 // Each request names the replica set of its slot, with an epoch. A replica acts in the latest set
 // that it has promised, and refuses earlier ones. So slots move while clients write; see State.
@@ -23,6 +23,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"ringkv/gateway/limits"
@@ -100,6 +101,14 @@ type Replica struct {
 	queue   chan *item
 	full    *limits.Limit // reports that queue was full
 
+	cache       store.Cache  // nil if no read of the store waits
+	noWait      store.Reader // cache, or else the store
+	smallReads  *readPool
+	bulkReads   *readPool           // for large values and pages of slots, which would crowd out small reads
+	prefetching *semaphore.Weighted // bounds the bytes, and so the number, of prefetches under way
+	parked      parking
+	probed      probed
+
 	lockCeilings    ceilings
 	historyCeilings ceilings
 	allowed         atomic.Uint64 // HLC of the last result of highestCeiling in a read
@@ -170,6 +179,7 @@ func New(st store.Store, opt Options) (*Replica, error) {
 	r.lists.turns = make(chan struct{}, listsAtOnce)
 	r.lists.full = opt.Limits.Declare("list_queue", maxNewLists, "lists waiting to be read",
 		"have clients list less often or watch instead; more nodes add no capacity for lists")
+	r.initDiskReads()
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	if opt.MoveRate > 0 {
 		r.limit = rate.NewLimiter(rate.Limit(opt.MoveRate), max(opt.MoveRate, 1<<20))
@@ -253,7 +263,7 @@ func slotOf(req *wire.Request) int {
 	return hashring.SlotOf(req.Key)
 }
 
-// Handle implements wire.Handler. Reads are answered at once, the rest by the committer.
+// Handle implements wire.Handler. Cached reads are answered at once, and changes by the committer.
 func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	if problem := wrong(req); problem != "" {
 		respond(wire.Response{Status: wire.BadRequest, Detail: problem})
@@ -274,7 +284,9 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 	case wire.OpRead:
 		r.read(req, respond)
 	case wire.OpHandoff, wire.OpCopy:
-		r.report(req, respond)
+		r.startReport(req, respond)
+	case wire.OpCollect:
+		r.startCollect(req, respond)
 	case wire.OpPrepare:
 		r.enqueueAfterPause(req, respond)
 	default:

@@ -202,6 +202,11 @@ func (r *Replica) BeforeNewest(slot, n int) record.Version {
 // Stored returns what the store has of key, with its value if whole is set, or a record of the zero
 // Version. Without the value, the disk is read only for the few records that aren't plain.
 func (r *Replica) Stored(key string, whole bool) (record.Record, error) {
+	return r.storedIn(r.store, key, whole)
+}
+
+// storedIn is Stored with the store or its cache.
+func (r *Replica) storedIn(from store.Reader, key string, whole bool) (record.Record, error) {
 	if !whole {
 		switch h, found := r.store.Head(key); {
 		case h.Damaged:
@@ -210,7 +215,7 @@ func (r *Replica) Stored(key string, whole bool) (record.Record, error) {
 			return bare(key, h), nil
 		}
 	}
-	rec, _, err := r.store.Get(key)
+	rec, _, err := from.Get(key)
 	if err != nil {
 		return record.Record{}, err
 	}

@@ -21,7 +21,7 @@ func (r *Replica) trace(req *wire.Request) wire.Response {
 	report := new(lineage.Report)
 	report.Links, report.Complete = r.lineage.Since(req.Key, req.Ballot, req.ReplicaSet.Epoch)
 	s := r.State(slotOf(req))
-	own, err := r.Stored(req.Key, false)
+	own, err := r.storedHead(req.Key)
 	report.Floor = record.Later(own.Version, own.Ballot)
 	// Up to the write fence, the watermark may have taken the place of a tombstone as a parent.
 	report.Complete = report.Complete && err == nil && s != nil && s.Promised.Equal(req.ReplicaSet) &&

@@ -105,10 +105,11 @@ func (b *batch) keepBallots(slot int, watermark record.Version) {
 	var marked []string
 	collected := 0
 	err := b.r.store.Heads(slot, "", func(key string, h store.Head) bool {
-		if h.Deleted && !h.Version.After(watermark) {
-			collected++
+		if !h.Deleted || h.Version.After(watermark) {
+			return true
 		}
-		if _, staged := b.records[key]; !staged && h.Marked && h.Deleted && !h.Damaged {
+		collected++
+		if _, staged := b.records[key]; !staged && h.Marked && !h.Damaged {
 			marked = append(marked, key)
 		}
 		return true

@@ -25,7 +25,7 @@ type peers struct {
 
 	reads   *limits.Queue // has a permit for each local read in flight
 	reading sync.WaitGroup
-	large   chan struct{} // serializes reads of large values, to bound their memory
+	large   chan struct{} // serializes reads of large cached values, to bound their memory; the replica bounds others
 }
 
 func newPeers(self string, replica wire.Handler, watcher wire.Watcher, pool *wire.Pool, set *limits.Set) *peers {
