@@ -98,6 +98,7 @@ type Coordinator struct {
 	timing    timing
 
 	refusingNodes recentNodes // nodes that recently couldn't store a record, for example on a full disk
+	lateValues    recentNodes // nodes whose value a read was recently still awaiting when its hedge was due
 	catchingUp    recentNodes // nodes that were recently still copying a requested slot in a handoff
 	fullDisks     fullDisks
 	stops         stoppedFolders

@@ -189,3 +189,9 @@ func (r *recentNodes) has(node string) bool {
 	until, ok := r.until.Load(node)
 	return ok && time.Now().Before(until.(time.Time))
 }
+
+// hasAt reports whether the entry of node lasts beyond a time.
+func (r *recentNodes) hasAt(node string, at time.Time) bool {
+	until, ok := r.until.Load(node)
+	return ok && at.Before(until.(time.Time))
+}

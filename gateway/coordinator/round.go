@@ -162,6 +162,10 @@ func (r *round) nextReply() (wire.Reply, result) {
 			r.timer.Reset(min(max(grace, time.Millisecond), left))
 			continue
 		}
+		if r.sparesBusyDisks() {
+			r.timer.Reset(min(r.o.c.timing.hedgeAfter, left))
+			continue
+		}
 		r.hedgeInterval = min(2*r.hedgeInterval, maxHedgeInterval)
 		r.timer.Reset(min(r.hedgeInterval, left))
 		r.hedge()
@@ -186,6 +190,26 @@ func (r *round) noteFirstReply() {
 	if r.timerFiredFirst && r.timer.Stop() { // if Stop fails, the timer has fired, and nextReply will reset it
 		r.timer.Reset(min(more, time.Until(r.o.deadline)))
 	}
+}
+
+// sparesBusyDisks is called when a hedge is due. It notes that the round's value is late, and reports whether to put off
+// the hedge because the replicas that it would ask are late with values too. Versions come from memory, so the first
+// reply says nothing about busy disks, and hedges would double their load. A node that sends nothing isn't waited for.
+func (r *round) sparesBusyDisks() bool {
+	if r.valueFrom == "" || len(r.unasked) == 0 {
+		return false
+	}
+	c := r.o.c
+	ttl := c.timing.maxHedgeGrace
+	c.lateValues.add(r.valueFrom, ttl)
+	for _, replica := range r.unasked {
+		lateDuringRound := c.lateValues.hasAt(replica.ID, r.began.Add(ttl))
+		if !lateDuringRound || !c.lateValues.has(replica.ID) {
+			return false
+		}
+	}
+	hasTime := time.Since(r.began) < min(time.Until(r.o.deadline), c.timing.timeout/2)
+	return hasTime && c.abilities.Unheard(r.valueFrom) < c.timing.maxHedgeGrace
 }
 
 // noteTimeouts marks the operation as timed out, and records an error for each replica that hasn't replied.
