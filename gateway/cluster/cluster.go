@@ -124,6 +124,9 @@ type Move struct {
 	Settled  int      `json:"settled"`  // moving copies that are in sync
 	Progress float64  `json:"progress"` // Settled as a fraction of Slots
 	Waiting  []string `json:"waiting"`  // passing nodes that lack something, or didn't say
+
+	// Left is the time left at the observed rate, 0 if that isn't known. Clients get it as Status.MoveLeft.
+	Left time.Duration `json:"-"`
 }
 
 // A Todo is a trouble, and what to do about it.
@@ -222,7 +225,9 @@ func Judge(f Facts) Status {
 	}
 	f.addNodes(&s)
 	f.advise(&s)
-	s.MoveLeft = s.Left().Seconds()
+	if s.Move != nil && s.State != Down && len(s.AwaitedRoom) == 0 {
+		s.MoveLeft = s.Move.Left.Seconds()
+	}
 	f.addLimits(&s)
 	f.addClocks(&s)
 	f.addDissenters(&s)
@@ -346,22 +351,5 @@ func nodes(n int) string {
 
 // Left returns about how long a move still takes, 0 if that isn't known.
 func (s *Status) Left() time.Duration {
-	if s.Move == nil || s.State == Down || len(s.AwaitedRoom) > 0 {
-		return 0
-	}
-	var bytes, slots, rate float64
-	for _, n := range s.Nodes {
-		if n.Report == nil {
-			continue
-		}
-		bytes, slots = bytes+float64(n.Bytes), slots+float64(n.Slots)
-		if slices.Contains(s.Move.Waiting, n.ID) {
-			rate += float64(n.MoveRate)
-		}
-	}
-	if slots == 0 || rate == 0 {
-		return 0
-	}
-	left := float64(s.Move.Slots-s.Move.Settled) * bytes / slots / rate
-	return time.Duration(left * float64(time.Second))
+	return time.Duration(s.MoveLeft * float64(time.Second))
 }

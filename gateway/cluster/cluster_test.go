@@ -9,7 +9,6 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
 )
 
 // factsOf returns what is known of a cluster that is well. Its nodes have 4 GiB each.
@@ -105,12 +104,12 @@ func TestEmptyListsAreNotNull(t *testing.T) {
 }
 
 func TestText(t *testing.T) {
-	tier.RealRing(t) // the time left depends on the nodes' exact shares
 	f := factsOf(t, 3)
 	f.Reports["b"].Damaged, *f.Reports["b"].Free = 2, 9<<30
 	f.Reports["a"].Damaged, f.Reports["a"].Unrepaired = 3, 1
 	f.Reports["c"], f.Reports["d"].Copying = nil, true
-	f.Move = &Move{Why: "d joined", Slots: 3000, Settled: 2250, Progress: 0.75, Waiting: []string{"d"}}
+	f.Move = &Move{Why: "d joined", Slots: 3000, Settled: 2250, Progress: 0.75, Waiting: []string{"d"},
+		Left: 51 * time.Second}
 	f.Trouble = errors.New("No cluster leader")
 	s := Judge(f)
 	const want = `Some keys have a damaged copy. No node may fail.
@@ -143,17 +142,17 @@ To do:
 }
 
 func TestTimeLeft(t *testing.T) {
-	for rate, want := range map[int64]string{
-		8 << 30:   "about 1 second left.",
-		20 << 20:  "about 51 seconds left.",
-		12 << 20:  "about a minute left.",
-		256 << 10: "about an hour left.",
+	for left, want := range map[time.Duration]string{
+		0:                "% done.",
+		time.Millisecond: ", about 1 second left.",
+		51 * time.Second: ", about 51 seconds left.",
+		85 * time.Second: ", about a minute left.",
+		68 * time.Minute: ", about an hour left.",
 	} {
 		f := factsOf(t, 3)
-		f.Reports["d"].MoveRate = rate
-		f.Move = &Move{Why: "d joined", Slots: hashring.Slots * 3 / 4, Settled: hashring.Slots * 9 / 16, Waiting: []string{"d"}}
-		if s := Judge(f); !strings.Contains(s.Text(), ", "+want) {
-			t.Errorf("%d bytes a second: %s\nwant %s", rate, s.Text(), want)
+		f.Move = &Move{Why: "d joined", Slots: 100, Settled: 75, Waiting: []string{"d"}, Left: left}
+		if s := Judge(f); !strings.Contains(s.Text(), want) {
+			t.Errorf("%v left: %s\nwant %s", left, s.Text(), want)
 		}
 	}
 }

@@ -98,13 +98,13 @@ func (sc *scene) judge(t *testing.T) Status {
 	}
 	doc.Lost, doc.Left = identities(sc.lost), identities(sc.left)
 	f := Facts{Reports: map[string]*Report{},
-		Move: &Move{Why: "test", Slots: 100, Settled: 50, Progress: 0.5, Waiting: []string{"a"}}}
+		Move: &Move{Why: "test", Slots: 100, Settled: 50, Progress: 0.5, Waiting: []string{"a"}, Left: time.Minute}}
 	snap := new(placement.Snapshot)
 	for word := range strings.FieldsSeq(sc.running) {
 		n := nodeOf(word)
 		snap.Members = append(snap.Members, placement.Member{Addr: n.ID + ":5000", Disk: n.Disk,
 			Member: hashring.Member{ID: n.ID, Weight: 1}, Silent: n.ID == sc.unwell})
-		f.Reports[n.ID] = &Report{Bytes: 1 << 30, MoveRate: 1 << 20}
+		f.Reports[n.ID] = &Report{Bytes: 1 << 30}
 	}
 	if sc.facts != nil {
 		sc.facts(&f, snap)

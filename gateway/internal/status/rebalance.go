@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"time"
 
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/internal/cached"
@@ -16,11 +17,12 @@ import (
 type Rebalance struct {
 	askNode func(context.Context, placement.Member) (placement.Progress, error)
 	last    *cached.Value[*placement.View, *cluster.Move]
+	paces   map[string]pace // by node id; only the caller that computes last uses it
 }
 
 // NewRebalance returns a Rebalance that asks each node with askNode.
 func NewRebalance(askNode func(context.Context, placement.Member) (placement.Progress, error)) *Rebalance {
-	return &Rebalance{askNode, cached.New[*placement.View, *cluster.Move](resultTTL)}
+	return &Rebalance{askNode: askNode, last: cached.New[*placement.View, *cluster.Move](resultTTL)}
 }
 
 // Get returns the progress of the rebalance towards the placement of view, or nil if none is under way. It asks no
@@ -29,11 +31,43 @@ func (p *Rebalance) Get(ctx context.Context, view *placement.View) *cluster.Move
 	if len(view.Document().Log) == 0 {
 		return nil
 	}
-	return p.last.Get(ctx, view, func(ctx context.Context, _ *cluster.Move) *cluster.Move {
+	return p.last.Get(ctx, view, func(ctx context.Context, previous *cluster.Move) *cluster.Move {
 		ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 		defer cancel()
-		return sumProgress(view, nodeclient.AskAll(ctx, toMembers(view.Nodes()), p.askNode))
+		move, shares := sumProgress(view, nodeclient.AskAll(ctx, toMembers(view.Nodes()), p.askNode))
+		if move == nil {
+			return nil
+		}
+		if previous == nil || previous.To != move.To {
+			p.paces = map[string]pace{}
+		}
+		move.Left = p.timeLeft(shares)
+		return move
 	})
+}
+
+// A moveShare is the part of a rebalance that a waiting node has, in slots.
+type moveShare struct {
+	answered        bool // the node has said how far it is with the present generation
+	gained, lacking int
+}
+
+// timeLeft returns the time that the slowest node still needs, or 0 unless the rates of all are known.
+func (p *Rebalance) timeLeft(shares map[string]moveShare) time.Duration {
+	var times []time.Duration
+	for id, share := range shares {
+		pace, left := p.paces[id], time.Duration(0)
+		// A node first compares the slots that it keeps, which says nothing about its rate of copying.
+		if share.answered && share.lacking <= share.gained {
+			left = pace.observe(paceSample{time.Now(), share.lacking})
+		}
+		p.paces[id] = pace
+		times = append(times, left)
+	}
+	if slices.Contains(times, 0) {
+		return 0
+	}
+	return slices.Max(times)
 }
 
 // toMembers converts nodes of the ring to the type that package nodeclient takes.
@@ -45,9 +79,9 @@ func toMembers(nodes []placement.RingNode) []placement.Member {
 	return all
 }
 
-// sumProgress sums up the nodes' progress towards the placement of view. It returns nil if all passing
-// nodes are in sync.
-func sumProgress(view *placement.View, progress map[string]placement.Progress) *cluster.Move {
+// sumProgress sums up the nodes' progress towards the placement of view. It also returns the share of each
+// waiting node. It returns nil if all passing nodes are in sync.
+func sumProgress(view *placement.View, progress map[string]placement.Progress) (*cluster.Move, map[string]moveShare) {
 	doc := view.Document()
 	move := &cluster.Move{To: doc.Generation, Why: doc.Why, Waiting: []string{}}
 	oldest := doc.Generation
@@ -65,32 +99,60 @@ func sumProgress(view *placement.View, progress map[string]placement.Progress) *
 		}
 	}
 	if len(move.Waiting) == 0 {
-		return nil
+		return nil, nil
 	}
 	move.From = max(oldest, 1) - 1
-	copies := map[string]int{} // per node, its replicas of slots that changed since oldest
-	for slot := range doc.Slots {
-		if view.ReplicaSet(slot).Epoch < oldest {
-			continue
+	changed, gained := countReplicas(view, oldest)
+	shares := map[string]moveShare{}
+	for _, n := range view.Nodes() {
+		s, answered := progress[n.ID]
+		share := moveShare{answered: answered && s.Generation >= doc.Generation, gained: gained[n.ID], lacking: gained[n.ID]}
+		if share.answered {
+			share.lacking = min(s.Unsettled, changed[n.ID])
 		}
-		for _, o := range view.Replicas(slot) {
-			if o.Passing {
-				copies[o.ID]++
-				move.Slots++
-			}
+		if slices.Contains(move.Waiting, n.ID) {
+			shares[n.ID] = share
 		}
-	}
-	move.Settled = move.Slots
-	for _, id := range move.Waiting {
-		if s, answered := progress[id]; answered && s.Generation >= doc.Generation {
-			move.Settled -= min(s.Unsettled, copies[id])
-		} else {
-			move.Settled -= copies[id]
-		}
+		// A replica that stays on its node counts only while it isn't in sync, and never as progress.
+		move.Slots += max(share.gained, share.lacking)
+		move.Settled += max(share.gained-share.lacking, 0)
 	}
 	if move.Slots > 0 {
 		move.Progress = math.Floor(1000*float64(move.Settled)/float64(move.Slots)) / 1000
 	}
 	slices.Sort(move.Waiting)
-	return move
+	return move, shares
+}
+
+// countReplicas returns, by node id, the replicas of the slots that have changed in generation oldest or later, and
+// how many of them the node has to copy.
+func countReplicas(view *placement.View, oldest uint64) (changed, gained map[string]int) {
+	changed, gained = map[string]int{}, map[string]int{}
+	for slot := range view.Document().Slots {
+		set := view.ReplicaSet(slot)
+		if set.Epoch < oldest {
+			continue
+		}
+		for _, identity := range set.Nodes {
+			id := placement.NodeID(identity)
+			changed[id]++
+			if !hasKept(view.History(slot), identity, oldest) {
+				gained[id]++
+			}
+		}
+	}
+	return changed, gained
+}
+
+// hasKept reports whether a node has been in each replica set of a slot's history since before generation oldest.
+func hasKept(history []*placement.ReplicaSet, identity string, oldest uint64) bool {
+	for _, set := range slices.Backward(history) {
+		if !set.Has(identity) {
+			return false
+		}
+		if set.Epoch < oldest {
+			return true
+		}
+	}
+	return false
 }

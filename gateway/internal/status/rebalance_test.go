@@ -51,6 +51,7 @@ func TestMoveOf(t *testing.T) {
 	changed := moving(t, "d e f", "a b c", "d e f")
 	twice := moving(t, "g h i", "a b c", "d e f", "g h i")
 	away := moving(t, "d e", "a b c", "d e f")
+	replaced := moving(t, "a b d", "a b c", "a b d")
 	type progress = map[string]placement.Progress
 	settled := placement.Progress{Generation: 1, Oldest: 1}
 	unsettled := func(n int) placement.Progress {
@@ -83,12 +84,16 @@ func TestMoveOf(t *testing.T) {
 		{"none has taken it yet, and all hold what was before", twice,
 			progress{"g": settled, "h": settled, "i": settled},
 			fmt.Sprintf("1 to 2: %d of %d, 0.000, [g h i]", 0, 3*all)},
+		{"copies that stay are no progress", replaced, progress{"a": settled, "b": settled, "d": unsettled(all * 3 / 4)},
+			fmt.Sprintf("0 to 1: %d of %d, 0.250, [d]", all/4, all)},
+		{"copies that stay are behind", replaced, progress{"a": unsettled(all / 4), "b": settled, "d": settled},
+			fmt.Sprintf("0 to 1: %d of %d, 0.800, [a]", all, all+all/4)},
 		{"more than there is", changed,
 			progress{"d": settled, "e": settled, "f": unsettled(9999)},
 			fmt.Sprintf("0 to 1: %d of %d, 0.666, [f]", 2*all, 3*all)},
 	} {
 		got := "nothing"
-		if m := sumProgress(tt.view, tt.nodes); m != nil {
+		if m, _ := sumProgress(tt.view, tt.nodes); m != nil {
 			got = fmt.Sprintf("%d to %d: %d of %d, %.3f, %v",
 				m.From, m.To, m.Settled, m.Slots, m.Progress, m.Waiting)
 			if !strings.HasPrefix(m.Why, "nodes are now") {
@@ -99,6 +104,27 @@ func TestMoveOf(t *testing.T) {
 			t.Errorf("%s: sumProgress = %s, want %s", tt.name, got, tt.want)
 		}
 	}
+}
+
+func TestTheSlowestNodeDecidesTheTimeLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const all = hashring.Slots
+		view := moving(t, "a d e", "a b c", "a d e")
+		var lacking map[string]int
+		m := NewRebalance(func(_ context.Context, n placement.Member) (placement.Progress, error) {
+			return placement.Progress{Generation: 1, Oldest: 1, Unsettled: lacking[n.ID]}, nil
+		})
+		for _, tt := range []struct {
+			d, e int
+			want time.Duration
+		}{{all, all, 0}, {all / 2, all, 0}, {all / 8, all / 2, time.Minute}} {
+			lacking = map[string]int{"d": tt.d, "e": tt.e}
+			if got := m.Get(t.Context(), view).Left; got.Round(time.Second) != tt.want {
+				t.Errorf("the nodes lack %v: %v left, want %v", lacking, got, tt.want)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
 }
 
 // While the nodes are asked for another view, who waits for its turn gives up with its client.
