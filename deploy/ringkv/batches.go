@@ -7,13 +7,15 @@ import (
 	"net/http"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
 )
 
 // This file speeds up a plan that is too large to be atomic: it sends runs of small steps as one request each.
 
 const (
-	batchKeys  = 512
-	batchBytes = 512 << 10 // of names, and of old and new values
+	batchKeys  = changeset.MaxKeys / 2 // a step of a move changes two keys
+	batchBytes = 512 << 10             // of names, and of old and new values
 	// A transaction stores each value twice, which doesn't pay for a larger step.
 	maxBatchedStep = 16 << 10
 )
@@ -23,9 +25,10 @@ const (
 type batcher[K any] struct {
 	gateway *client.Client
 	request client.OneStep // without changes
-	enabled bool
-	done    func(keys int) // is called after each batch that has succeeded
-	unknown int            // the keys of a batch whose outcome is unknown
+	// maxBytes limits the size of a batch's steps together. It is zero while all steps go key by key.
+	maxBytes int64
+	done     func(batch []*step[K], version record.Version) // is called after each batch that has succeeded
+	inDoubt  int                                            // the steps of batches whose outcome is unknown
 }
 
 // remaining carries out what it can of the steps, and yields the others.
@@ -44,24 +47,24 @@ func (b *batcher[K]) remaining(ctx context.Context, steps iter.Seq2[*step[K], er
 			return true
 		}
 		for s, err := range steps {
-			if err != nil || !b.enabled || s.Replaces+s.Restores > maxBatchedStep {
+			if err != nil || s.size() > min(maxBatchedStep, b.maxBytes) {
 				if !yield(s, err) {
 					return
 				}
 				continue
 			}
-			batch = append(batch, s)
-			bytes += int64(len(s.Key)) + s.Replaces + s.Restores
-			isFull := len(batch) == batchKeys || bytes >= batchBytes
+			isFull := len(batch) == batchKeys || bytes+s.size() > b.maxBytes
 			if isFull && !flush() {
 				return
 			}
+			batch = append(batch, s)
+			bytes += s.size()
 		}
 		flush()
 	}
 }
 
-// send tries a batch once, and returns the steps that are left to do.
+// send tries a batch, and returns the steps that are left to do.
 func (b *batcher[K]) send(ctx context.Context, batch []*step[K]) []*step[K] {
 	if len(batch) < 2 || ctx.Err() != nil {
 		return batch
@@ -71,15 +74,33 @@ func (b *batcher[K]) send(ctx context.Context, batch []*step[K]) []*step[K] {
 	for _, s := range batch {
 		request.Changes = append(request.Changes, s.changes()...)
 	}
-	_, err := b.gateway.Send(context.WithoutCancel(ctx), request)
-	if err == nil {
-		b.done(len(batch))
+	outcome, err := b.commit(ctx, request)
+	if err == nil && len(outcome.Conflicts) == 0 {
+		b.done(batch, outcome.Version)
 		return nil
 	}
-	f, isRefusal := errors.AsType[*client.Failure](err)
-	if !isRefusal || !f.NoEffect {
-		b.unknown += len(batch)
+	if errors.Is(err, client.ErrUnknown) {
+		b.inDoubt += len(batch)
+		for _, s := range batch {
+			s.inDoubt = true
+		}
 	}
-	b.enabled = isRefusal && f.Status == http.StatusPreconditionFailed // any other failure is likely to repeat
+	f, failed := errors.AsType[*client.Failure](err)
+	isConflict := err == nil || failed && f.Status == http.StatusPreconditionFailed
+	if !isConflict { // any other failure is likely to repeat
+		b.maxBytes = 0
+	}
 	return batch
+}
+
+// commit sends a request again only to learn its outcome. After a refusal, as for lack of room, single keys have the
+// better chance.
+func (b *batcher[K]) commit(ctx context.Context, request client.OneStep) (client.Outcome, error) {
+	version, err := b.gateway.Send(context.WithoutCancel(ctx), request)
+	f, failed := errors.AsType[*client.Failure](err)
+	if err == nil || failed && f.NoEffect {
+		return client.Outcome{Version: version}, err
+	}
+	request.InDoubt = true
+	return b.gateway.Commit(ctx, request)
 }

@@ -104,7 +104,21 @@ func (p *guardedPlan) carryOut(ctx context.Context, ask askFunc, propose propose
 	if p.dryRun && p.todo > 0 {
 		inform("%s would change", count(p.todo, "key"))
 	}
+	if p.goesInBatches(ctx) {
+		// The gateway also reads the sources of copies, which may have half of its limit.
+		p.maxBatch = min(batchBytes, p.maxBytes/2)
+	}
 	return p.commit(ctx)
+}
+
+// goesInBatches reports whether a large plan may send several steps at a time. On full disks it may not, however small
+// its values are, since a transaction needs more room than single deletes do.
+func (p *guardedPlan) goesInBatches(ctx context.Context) bool {
+	wantsSingleKeys := p.keyByKey && p.mayGoKeyByKey // the other commands need the flag for any large plan
+	if p.atomic || p.dryRun || p.todo <= batchKeys || wantsSingleKeys {
+		return false
+	}
+	return !p.disksFull && !lacksRoomForCopies(ctx, p.gateway, batchBytes)
 }
 
 func (p *guardedPlan) announce() {
@@ -355,7 +369,6 @@ func checkNewName(key string) error {
 // try returns the error with which the gateway would refuse any of the steps. Unless the plan is atomic, it
 // tries as many at a time as fit into a request.
 func (p *guardedPlan) try(ctx context.Context, d *draft) error {
-	const overhead = 128 // more than a gateway counts for a key, besides its name, value and type
 	// JSON takes up to six times as many bytes, and nginx by default no more than 1 MiB.
 	maxTrial := min(p.maxBytes, 160<<10)
 	bar := output.NewProgress(int64(d.count), nil, progressbar.OptionSetDescription("checking"))
@@ -376,10 +389,7 @@ func (p *guardedPlan) try(ctx context.Context, d *draft) error {
 		if err != nil {
 			return err
 		}
-		changes, more := s.changes(), int64(0)
-		for _, c := range changes {
-			more += int64(len(c.Key) + len(c.Value) + 2*len(*cmp.Or(c.Type, new(string))) + overhead)
-		}
+		changes, more := s.changes(), s.requestSize()
 		if !p.atomic && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > maxTrial) {
 			if err := send(); err != nil {
 				return err
@@ -403,7 +413,7 @@ func (p *guardedPlan) commitStep(ctx context.Context, s *guardedStep) (whyNot st
 	if p.disksFull && s.Delete && s.Target == nil {
 		return p.deleteWithoutCopy(ctx, s)
 	}
-	outcome, err := p.gateway.Commit(ctx, client.OneStep{Path: p.request.Path, Changes: s.changes()})
+	outcome, err := p.gateway.Commit(ctx, client.OneStep{Path: p.request.Path, Changes: s.changes(), InDoubt: s.inDoubt})
 	if len(outcome.Conflicts) > 0 {
 		c := outcome.Conflicts[0]
 		if whyNot = explainConflict(c); c.Key != s.Key {

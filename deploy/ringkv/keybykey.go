@@ -13,6 +13,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/record"
 )
 
 // This file carries out a plan that isn't atomic.
@@ -71,12 +72,15 @@ func (p *plan[K]) eachStep(ctx context.Context, deferred bool, b *batcher[K], do
 
 func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionShowCount())
-	unknown := 0
+	unknown := 0 // with batcher.inDoubt, the steps whose outcome is unknown
 	write := func(ctx context.Context, s *step[K]) error {
 		whyNot, err := p.writeKey(ctx, s)
 		p.mu.Lock()
+		if s.inDoubt && err == nil {
+			unknown--
+		}
 		switch {
-		case errors.Is(err, client.ErrUnknown):
+		case errors.Is(err, client.ErrUnknown) && !s.inDoubt:
 			unknown++
 		case err != nil:
 		case whyNot == "":
@@ -94,12 +98,16 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 		}
 		return p.printStays(s.Key, whyNot)
 	}
-	batches := &batcher[K]{gateway: p.gateway, request: p.request, enabled: p.inBatches, done: func(keys int) {
+	batches := &batcher[K]{gateway: p.gateway, request: p.request, maxBytes: p.maxBatch}
+	batches.done = func(batch []*step[K], version record.Version) {
 		p.mu.Lock()
-		p.done += keys
+		p.done += len(batch)
+		for _, s := range batch {
+			p.undo.add(version, s.changes())
+		}
 		p.mu.Unlock()
-		_ = bar.Add(keys) // fails only if the terminal is gone
-	}}
+		_ = bar.Add(len(batch)) // fails only if the terminal is gone
+	}
 	err := p.eachStep(ctx, false, batches, write)
 	switch {
 	case err != nil || p.deferred == 0:
@@ -121,7 +129,7 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 		_ = p.printJSON(p.outcome(undo)) // err is the error to report
 	}
 	more := ""
-	unknown = min(unknown+batches.unknown, p.todo-p.done)
+	unknown += batches.inDoubt
 	if unknown > 0 {
 		more = fmt.Sprintf(", and perhaps up to %d more", unknown)
 	}

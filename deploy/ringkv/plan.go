@@ -30,7 +30,7 @@ type plan[K any] struct {
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
 	// After an error, the key is unchanged, unless that is client.ErrUnknown.
 	writeKey       func(context.Context, *step[K]) (whyNot string, err error)
-	inBatches      bool   // if the plan isn't atomic, request may take several steps at a time: see batcher
+	maxBatch       int64  // if the plan isn't atomic, request may take steps of this size together: see batcher
 	includeLocked  bool   // see whyLocked
 	dryRun         bool   // the plan is only printed
 	verb           verb   // zero for "change"
@@ -77,6 +77,8 @@ type step[K any] struct {
 	Action, Reason, Values string // the columns of its row
 	// Diff has the changed lines of the value, safe to print and each with its newline. See plan.showsDiffs.
 	Diff string `json:",omitzero"`
+
+	inDoubt bool // a batch may have carried out the step
 }
 
 // changes returns what the gateway is asked to do, which is nothing if the key is left alone.
@@ -89,6 +91,18 @@ func (s *step[K]) changes() []changeset.Change {
 	}
 	return []changeset.Change{s.Change, *s.Target}
 }
+
+// requestSize returns at least what the step takes of the gateway's limit on new keys and values.
+func (s *step[K]) requestSize() (bytes int64) {
+	const overhead = 128 // more than a gateway counts for a key, besides its name, value and type
+	for _, c := range s.changes() {
+		bytes += int64(len(c.Key) + len(c.Value) + 2*len(*cmp.Or(c.Type, new(string))) + overhead)
+	}
+	return bytes
+}
+
+// size is requestSize with the values that the gateway reads for the step.
+func (s *step[K]) size() int64 { return s.requestSize() + s.Replaces + s.Restores }
 
 // showsDiffs reports whether each row is followed by its step's Diff.
 func (p *plan[K]) showsDiffs() bool { return !p.json && !p.quiet && output.IsTerminal(p.out) }
@@ -164,7 +178,9 @@ func (p *plan[K]) add(s *step[K]) error {
 		p.request.Changes = append(p.request.Changes, s.changes()...)
 		return nil
 	}
-	return p.steps.Add(s)
+	withoutRow := *s // the row is printed only once, and would be most of what is stored
+	withoutRow.Action, withoutRow.Reason, withoutRow.Values, withoutRow.Diff = "", "", "", ""
+	return p.steps.Add(&withoutRow)
 }
 
 // confirm returns an error unless the user agrees to the plan, or it changes nothing, as in a dry run.

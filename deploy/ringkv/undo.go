@@ -150,7 +150,9 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	if u.dryRun && u.todo > 0 {
 		inform("%s would change", count(u.todo, "key"))
 	}
-	u.inBatches = !keyByKey && u.todo > batchKeys
+	if !keyByKey && u.todo > batchKeys {
+		u.maxBatch = batchBytes
+	}
 	return u.commit(ctx)
 }
 

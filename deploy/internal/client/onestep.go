@@ -22,6 +22,8 @@ type OneStep struct {
 	Query   url.Values
 	Header  http.Header
 	Changes []changeset.Change
+	// InDoubt tells Commit that an earlier request with these changes may have taken effect.
+	InDoubt bool
 }
 
 // ErrUnknown says that a OneStep may have taken effect, or may yet.
@@ -64,7 +66,7 @@ type Outcome struct {
 // After a lost response it sends the request again, which its conditions make harmless. The gateway's
 // list of conflicts then tells whether the first one has taken effect.
 func (c *Client) Commit(ctx context.Context, s OneStep) (Outcome, error) {
-	r, uncertain, result := s.request(), false, changeset.Result{}
+	r, uncertain, result := s.request(), s.InDoubt, changeset.Result{}
 	err := c.Retry(ctx, func() (bool, error) {
 		if ctx.Err() != nil {
 			return false, context.Cause(ctx)
