@@ -22,6 +22,7 @@ var behindTheGuard = map[string]string{
 	"gateway/backup/dryrun.go":            isAStore,
 	"gateway/history/export.go":           isAStore,
 	"gateway/history/firstandlast.go":     isAStore,
+	"gateway/history/manykeys.go":         isAStore,
 	"gateway/history/nodes.go":            isAStore,
 	"gateway/history/source.go":           isAStore,
 	"gateway/history/transactions.go":     isAStore,

@@ -22,7 +22,7 @@ func TestShadowedKeys(t *testing.T) {
 func undoAndRestoreShadowed(t *testing.T, c testCluster) {
 	c.outwaitSkew()
 	kv := c.gatewayKeys()
-	place, gateway, large := t.TempDir(), c.Address(t, "g1"), strings.Repeat("ringkv's ", 200) // no line of /log/ has it
+	place, gateway, large := t.TempDir(), c.Address(t, "g1"), strings.Repeat("ringkv's ", 900) // no line of /log/ has it
 	const shadowed = "another key of that name, in ringkv"
 	expectSaved := func() {
 		t.Helper()

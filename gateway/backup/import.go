@@ -52,6 +52,7 @@ func (s *server) serveImport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	b := batch{server: s, client: client}
 	err = cmp.Or(checkImportParameters(w, r), b.origin.parse(query), httpapi.ParseFlag(query, "compare", &b.compare),
+		httpapi.ParseFlag(query, "need", new(bool)), // only a dry run uses it
 		httpapi.ParseFlag(query, "replace", &b.overwrite), httpapi.ParseFlag(query, "include-locked", &b.includeLocked),
 		httpapi.ParseFlag(query, "skip-consul", &b.skipConsul), httpapi.ParseFlag(query, "include-shadowed", &b.includeShadowed))
 	if err != nil {

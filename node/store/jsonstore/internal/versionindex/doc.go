@@ -30,7 +30,7 @@
 // In an index block, the origin field holds the newest version in the block that the entry points
 // to, so that a search for recent changes can skip that block. Releases before segment format 5
 // ignore this field, and leave it out of the indexes that they write. Likewise, the expires field holds
-// the HLC of the oldest version, for searches of an earlier time. Releases up to 0.9 ignore and omit that.
+// the HLC of the oldest version, for searches of an earlier time. Earlier releases ignore and omit that.
 //
 // The package opens no files and reads no values. Start reading at Builder.Finish and
 // Reader.Search. A Collector merges the entries of several files into one page of results.
