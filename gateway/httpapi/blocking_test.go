@@ -149,7 +149,7 @@ func TestQueriesWithoutRoomToPauseKeepOnlyTheirSockets(t *testing.T) {
 		w.want("a query beyond the limit of sockets", last, refusal)
 		time.Sleep(turnAwayPause - 1)
 		w.want("a dismissed query, before its pause ends", dismissed[0], "")
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		w.want("the paused query", paused, "time up")
 		for _, answer := range dismissed {
 			w.want("a dismissed query", answer, refusal)
