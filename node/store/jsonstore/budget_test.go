@@ -189,3 +189,30 @@ func TestOnlyClientsMakeAFolderGrow(t *testing.T) {
 		}
 	}
 }
+
+// A worker takes a lock for each job, and leaves a new subfolder behind.
+func TestReleasedLocksLetNoRunawayPass(t *testing.T) {
+	const lock = "jobs/lock"
+	f := newFillingMemory(t, 200<<10)
+	setHolder := func(session string) {
+		f.version++
+		rec := record.Record{Key: lock, Version: record.Version{HLC: f.version}, Lock: &record.Lock{Session: session}}
+		if err := f.Apply(store.Batch{Records: []record.Record{rec}, Upgrade: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := f.List("", "", func(store.Listed) bool { return false }); err != nil { // it waits for the order of keys
+		t.Fatal(err)
+	}
+	for i := range 2000 {
+		setHolder("worker")
+		result := fmt.Sprint("jobs/", i, "/result")
+		if f.takes(result) {
+			f.create(store.FromClient, result)
+		}
+		setHolder("")
+	}
+	if got := f.percentUsed(); got > 89 {
+		t.Errorf("beside %s, the runaway has filled %d %% of the memory, want 88", lock, got)
+	}
+}

@@ -77,6 +77,7 @@ func (x *Index) memoryOf(key string, e *Entry) int64 {
 type charge struct {
 	key    string
 	isNew  bool // the index had no entry of the key
+	isGone bool // the index has none afterwards
 	source store.Source
 }
 
@@ -96,7 +97,7 @@ func (x *Index) chargeLocked(key string, old, e *Entry, source store.Source) {
 	}
 	count(e, 1)
 	count(old, -1)
-	c := charge{key: key, isNew: old == nil, source: source}
+	c := charge{key: key, isNew: old == nil, isGone: e == nil, source: source}
 	x.chargeBudgetLocked(&x.Memory, c, memory)
 	if c.source == store.FromNode { // only a lack of memory closes a folder to copies
 		c.source = store.FromBulkJob

@@ -126,6 +126,12 @@ func (r rule) sparesLocked(key string) bool {
 	return false
 }
 
+// passesStopLocked reports whether key lies in a stopped folder, and is spared.
+func (r rule) passesStopLocked(key string) bool {
+	_, stopped := r.outermostStop(key)
+	return stopped && r.sparesLocked(key)
+}
+
 // opensFolderLocked reports whether key lies in a top-level folder of which the index has no other key. Such keys
 // count together, or a client that makes up a folder for each key would never be stopped.
 func (r rule) opensFolderLocked(key string) bool {
@@ -156,8 +162,11 @@ func (r rule) countLocked(c charge, bytes int64) {
 		return
 	}
 	g.total.Store(max(0, g.total.Load()+bytes))
-	if bytes < 0 {
+	// A key that only shrinks, as a released lock does, gives back to the allowance only if its gains are taken from it.
+	if c.isGone || r.passesStopLocked(c.key) {
 		g.spared.add(topFolder(c.key), bytes)
+	}
+	if bytes < 0 {
 		for _, folder := range foldersOf(c.key, sparedLevels) {
 			g.byClients.add(folder, bytes)
 			g.byCopies.add(folder, bytes)
@@ -167,9 +176,6 @@ func (r rule) countLocked(c charge, bytes int64) {
 	counts := &g.byClients
 	if c.source == store.FromNode {
 		counts = &g.byCopies
-	}
-	if _, stopped := r.outermostStop(c.key); stopped && r.sparesLocked(c.key) {
-		g.spared.add(topFolder(c.key), bytes)
 	}
 	grow := func(level int, folder string) {
 		counts.add(folder, bytes)
