@@ -92,7 +92,9 @@ func (s *Store) refill() {
 		return
 	}
 	st := s.Stats()
-	want := minReserve + 4*min(st.LiveBytes, s.options.SegmentBytes) + st.LiveBytes/tombstoneShare
+	// An earlier start may have written larger segments than this one does.
+	largestSegment := max(s.options.SegmentBytes, min(defaultSegmentBytes, size/segmentsPerDisk))
+	want := minReserve + 4*min(st.LiveBytes, largestSegment) + st.LiveBytes/tombstoneShare
 	if err := s.reserve.Refill(min(want, size/maxReserveShare), free+st.PastBytes); err != nil {
 		s.log.Warn("can't reserve the spare space that this node needs when its disk is "+
 			"full", "file", reserve.Name, "error", err)

@@ -231,3 +231,36 @@ func TestRefusedWritesShowUntilTheirCauseEnds(t *testing.T) {
 		}
 	}
 }
+
+// A low memory limit makes new segments smaller, but those of the last release or of a higher limit stay.
+func TestAFullDiskCompactsTheLargerSegmentsOfAnEarlierStart(t *testing.T) {
+	const value = 256 << 10
+	f := &filling{t: t, disk: faulty.New()}
+	f.disk.Resize(1 << 30)
+	f.open()
+	keys := int(f.options.SegmentBytes / value)
+	for i := range keys {
+		if err := f.write(store.ForValues, fmt.Sprint("old", i), value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := f.Close()
+	if err == nil {
+		f.Store, err = Open(f.disk, Options{Manual: true, SegmentBytes: 1 << 20})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.disk.Occupy(math.MaxInt64)
+	f.tend()
+	before := f.Stats().DiskBytes
+	for i := range keys / 5 {
+		if err := f.write(store.ForMetadata, fmt.Sprint("old", i), -1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.tend()
+	if after := f.Stats().DiskBytes; after >= before {
+		t.Errorf("the segments took %d bytes, and take %d after a fifth of the keys have gone", before, after)
+	}
+}
