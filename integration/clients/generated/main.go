@@ -53,6 +53,7 @@ func main() {
 	export := string(ok(c.ExportWithResponse(ctx, nil)).Body)
 	const ndjson = "application/x-ndjson"
 	expect(ok(c.ImportDryRunWithBodyWithResponse(ctx, nil, ndjson, body(export))).JSON200.Kept == 3)
+	ok(c.CheckRoomWithBodyWithResponse(ctx, "application/json", body(`{"17":{"memory":240,"disk":300}}`)))
 	expect(ok(c.ImportWithBodyWithResponse(ctx, &ImportParams{Replace: yes}, ndjson, body(export))).JSON200.Stored == 3)
 
 	changes.Keys[0].Value = new("planned")
