@@ -13,13 +13,15 @@ import (
 // Versions come at once, and each disk reads one value after another.
 func TestHedgesSpareBusyDisks(t *testing.T) {
 	const readers, rounds, busy, stuck = 48, 20, 10 * time.Millisecond, time.Minute
+	// A hedge leaves after 15 ms, and then travels for a random time. One that is put off leaves after 30 ms or later.
+	const putOff = 30 * time.Millisecond
 	for name, row := range map[string]struct {
 		perRead     map[string]time.Duration
 		mostPercent int // of disk reads, over reads
 		longest     time.Duration
 	}{
 		"all are busy":                   {map[string]time.Duration{"a": busy, "b": busy, "c": busy}, 110, time.Second},
-		"one is stuck":                   {map[string]time.Duration{"a": stuck}, 150, 20 * time.Millisecond},
+		"one is stuck":                   {map[string]time.Duration{"a": stuck}, 150, putOff},
 		"one is stuck, and two are busy": {map[string]time.Duration{"a": stuck, "b": busy, "c": busy}, 170, 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
