@@ -160,6 +160,17 @@ func TestQueriesWithoutRoomToPauseKeepOnlyTheirSockets(t *testing.T) {
 	}, "waiting_clients")
 }
 
+func TestAPausedQueryCanBeEvicted(t *testing.T) {
+	inFakeTime(t, 2, 0, func(w *waitingTest) {
+		w.request("/wait")
+		evicted := w.listener.evict()
+		synctest.Wait()
+		if paused := w.listener.paused.Load(); !evicted || paused != 0 {
+			t.Errorf("evict = %v, and %d queries still pause", evicted, paused)
+		}
+	}, "waiting_clients")
+}
+
 // The server's deadlines are for those that are slow, and not for those that wait.
 func TestWaitingOutlastsDeadlines(t *testing.T) {
 	inFakeTime(t, 1, 1, func(w *waitingTest) {

@@ -42,7 +42,20 @@ func (c *conn) turnAway(ctx context.Context, r *http.Request) {
 		return
 	}
 	defer l.paused.Add(-1)
+	c.pauseEvictably(ctx, pause)
+}
+
+// pauseEvictably lets the connection count as idle during a pause. Otherwise a client that leaks queries would have no
+// idle connection, and each of its new ones would evict another client's.
+func (c *conn) pauseEvictably(ctx context.Context, pause time.Duration) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c.endPause.Store(&cancel)
+	c.idleSince.Store(time.Now().UnixNano())
+	poll.Wake(c.of.room)
 	poll.Pause(ctx, pause)
+	c.idleSince.Store(0)
+	c.endPause.Store(nil)
 }
 
 // dismiss takes the socket from net/http, whose writes fail from now on. After the pause, it sends errManyWaiting and
