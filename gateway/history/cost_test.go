@@ -92,7 +92,7 @@ func (tr trouble) query(t *testing.T, size int) func() (looks int) {
 			}
 			return &a, nil
 		}
-		r := newRound(view, q, "", func() float64 { return 0 })
+		r := newRound(view, q, "", view.Nodes())
 		r.Replicas = func(slot int) []string { looks++; return view.ReplicaSet(slot).Nodes }
 		p, err := n.queryQuorum(t.Context(), r)
 		if _, tooOld := errors.AsType[*TooOld](err); tooOld != tr.tooOld || !tooOld && len(p.lines) != changedKeys {

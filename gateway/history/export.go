@@ -42,7 +42,7 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 			"until the answer has come")
 	}
 	lines, next, err := ReadCut(ctx, r.source, past.Query{Prefix: prefix, After: afterKey(after), From: at,
-		To: at, Most: exportPage, Values: opt.Values}, ctx.Value(timeKey{}).(pastRequest).future)
+		To: at, Most: exportPage, Values: opt.Values, Scan: after != ""}, ctx.Value(timeKey{}).(pastRequest).future)
 	if err != nil {
 		return page, clientError(err)
 	}

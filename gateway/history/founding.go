@@ -43,7 +43,7 @@ func (n *Nodes) foundersWereEmpty(ctx context.Context, view *placement.View, unt
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
 	defer cancel()
 	q := past.Query{Most: 1, Placement: view.Generation()} // without To, nodes only report their coverage
-	r := newRound(view, q, n.Self, n.Random)
+	r := newRound(view, q, n.Self, shuffled(view.Nodes(), n.Random))
 	for _, m := range r.nodes {
 		identity := placement.Identity(m.ID, m.Disk)
 		a, err := n.Ask(ctx, m, q)

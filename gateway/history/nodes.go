@@ -24,10 +24,12 @@ import (
 type Nodes struct {
 	View    func() *placement.View // returns nil until a placement is known
 	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
-	Timeout time.Duration  // limit for one call of Changes
+	Timeout time.Duration  // limit for one attempt at a page; a scan may take two
 	Random  func() float64 // in [0,1), for jitter and the order of nodes
 	Self    string         // id of the local node, which is asked last; empty in a gateway
 	MaxSkew time.Duration  // -max-clock-skew, or zero for the default: see past.Margin
+
+	misses missLog
 }
 
 const (
@@ -52,6 +54,12 @@ var errCatchingUp = &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, No
 
 // Changes implements Source.
 func (n *Nodes) Changes(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+	if q.Scan && q.Values && q.Largest == 0 && q.Filter == "" {
+		p, err := n.scanPage(ctx, q)
+		if !errors.Is(err, errValuesMissing) && !errors.Is(err, errPlacementChanged) {
+			return p.lines, p.next, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
 	defer cancel()
 	p, err := n.queryPage(ctx, q)
@@ -69,8 +77,7 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 			return page{}, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
-		q.Placement, q.Former, q.Returned = view.Generation(), true, true
-		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, n.Random))
+		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, shuffled(view.Nodes(), n.Random)))
 		if !errors.Is(err, errPlacementChanged) {
 			return p, err
 		}
@@ -97,12 +104,15 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 				case <-ctx.Done():
 				}
 			}
-			n.pollNode(ctx, m, q, replies)
+			n.pollNode(ctx, m, r.queryFor(m), replies)
 		})
 	}
 	hedgeTimer := time.AfterFunc(hedgeAfter, hedge)
 	defer hedgeTimer.Stop()
-	var slow <-chan time.Time
+	var slow, senderOverdue <-chan time.Time
+	if len(r.silentSenders) > 0 {
+		senderOverdue = time.After(senderWait)
+	}
 	stopWaiting := false // set once a bare quorum has to do
 	for n.View().Generation() == q.Placement {
 		quorum, covered := r.check()
@@ -111,6 +121,7 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		case !quorum && (len(r.pending) == 0 || ctx.Err() != nil):
 			return page{}, r.failure()
 		case !quorum:
+		case senderOverdue != nil && len(r.silentSenders) > 0 && ctx.Err() == nil:
 		case covered && (last || !r.doubts.worthWaiting()):
 			p := merge(&r.Union)
 			if r.doubts = doubtsOf(p); last || !r.doubts.worthWaiting() {
@@ -131,6 +142,8 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		select {
 		case reply := <-replies:
 			r.take(reply)
+		case <-senderOverdue:
+			senderOverdue = nil
 		case <-slow:
 			stopWaiting = true
 		case <-ctx.Done():
@@ -197,16 +210,27 @@ type round struct {
 
 	overloaded map[string]bool // whether a node last replied ErrOverloaded, by identity
 	down       bool            // some node fails its checks, or has failed in another way
+
+	// In a scan, valueSlots has the slots whose values each node sends, and silentSenders has the nodes among these that
+	// have yet to reply. Both are by node id.
+	valueSlots    map[string]*past.Slots
+	silentSenders map[string]bool
 }
 
-func newRound(view *placement.View, q past.Query, self string, random func() float64) *round {
+// shuffled puts nodes in a random order, to spread the load.
+func shuffled(nodes []placement.RingNode, random func() float64) []placement.RingNode {
+	for i := range nodes {
+		j := i + int(random()*float64(len(nodes)-i))
+		nodes[i], nodes[j] = nodes[j], nodes[i]
+	}
+	return nodes
+}
+
+// newRound prepares a query. up has the nodes that pass their checks, in the order in which they are asked.
+func newRound(view *placement.View, q past.Query, self string, up []placement.RingNode) *round {
+	q.Placement, q.Former, q.Returned = view.Generation(), true, true
 	r := &round{pending: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
 	r.Union = past.NewUnion(view, q)
-	up := view.Nodes()
-	for i := range up { // shuffle, to spread the load
-		j := i + int(random()*float64(len(up)-i))
-		up[i], up[j] = up[j], up[i]
-	}
 	spare := len(view.Replicas(0)) - len(view.Replicas(0))/2 - 1
 	var reserve []placement.Member // nodes that help only while replicas have yet to backfill
 	isReplica, isKeeper := func(string) bool { return true }, func(string) bool { return true }
@@ -260,6 +284,7 @@ func (r *round) take(reply reply) {
 	id, a := reply.node.ID, reply.answer
 	identity := placement.Identity(id, reply.node.Disk)
 	r.replyCount++
+	delete(r.silentSenders, id)
 	r.overloaded[identity] = errors.Is(reply.err, coordinator.ErrOverloaded)
 	if reply.last {
 		delete(r.pending, id)

@@ -228,10 +228,12 @@ func (q *Query) mergeRuns(a, b []*Line) []*Line {
 func flaw(l *Line) int {
 	switch {
 	case l.Dropped:
-		return 2
-	case l.Damaged:
 		return 3
+	case l.Damaged:
+		return 4
 	case l.Deleted:
+		return 2
+	case l.OmitsValue():
 		return 1
 	}
 	return 0

@@ -62,7 +62,15 @@ type Query struct {
 	// nonetheless, and ParseAnswer reads both.
 	Binary bool
 
+	// Scan tells the gateway that the page continues a long read, for which the load on the disks matters more than
+	// latency. It isn't sent to the nodes.
+	Scan bool
+
 	keys keyList // see SetKeys
+
+	// If sharesValues is set, the node sends only the values of valueSlots, which may be empty: see ShareValues.
+	sharesValues bool
+	valueSlots   Slots
 }
 
 // Limits on the bytes of keys and values in a page, unless a single line has more.

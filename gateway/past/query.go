@@ -31,6 +31,9 @@ func (q Query) Parameters() url.Values {
 	if q.HasKeys() {
 		values.Set("keys", string(q.keys))
 	}
+	if q.sharesValues {
+		values.Set("value_slots", q.valueSlots.text())
+	}
 	if q.Binary {
 		values.Set("binary", binaryVersion)
 	}
@@ -59,6 +62,10 @@ func ParseQuery(text string) (q Query, err error) {
 	}
 	if err := q.Slots.parse(given.Get("slots")); err != nil {
 		return q, fmt.Errorf("slots: %w", err)
+	}
+	q.sharesValues = given.Has("value_slots")
+	if err := q.valueSlots.parse(given.Get("value_slots")); err != nil {
+		return q, fmt.Errorf("value_slots: %w", err)
 	}
 	q.keys = keyList(given.Get("keys"))
 	if _, err := q.keys.decode(); err != nil {

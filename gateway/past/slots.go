@@ -14,7 +14,9 @@ type Slots [hashring.Slots / 8]byte
 func (s *Slots) Add(slot int) { s[slot/8] |= 1 << (slot % 8) }
 
 // Has reports whether the set contains a slot.
-func (s *Slots) Has(slot int) bool { return s[slot/8]>>(slot%8)&1 == 1 || *s == Slots{} }
+func (s *Slots) Has(slot int) bool { return s.hasBit(slot) || *s == Slots{} }
+
+func (s *Slots) hasBit(slot int) bool { return s[slot/8]>>(slot%8)&1 == 1 }
 
 // text returns s as a parameter of a URL, empty for all slots.
 func (s *Slots) text() string {
