@@ -12,7 +12,7 @@ import (
 	"ringkv/node/store/jsonstore/internal/retention"
 )
 
-// background owns the store's goroutines: compaction, erasure, scrubbing, retention, writing
+// background owns the store's goroutines: compaction, erasure, sorting segments, scrubbing, retention, writing
 // version indexes, and sorting the keys after a start. Its channels have capacity 1.
 type background struct {
 	cancel context.CancelFunc
@@ -30,6 +30,7 @@ func (b *background) start(s *Store) {
 	b.parts.Go(func() { s.index.BuildOrder(ctx) })
 	b.parts.Go(func() { s.compactWhenDue(ctx) })
 	b.parts.Go(func() { s.eraseWhenDue(ctx) })
+	b.parts.Go(func() { s.sortSegments(ctx) })
 	b.parts.Go(func() { s.writeVersionIndexes(ctx) })
 	b.parts.Go(func() { s.scrub(ctx) })
 	b.parts.Go(func() { s.trimHistoryRegularly(ctx, retention.TrimInterval) })

@@ -115,7 +115,9 @@ func (c *copier) skipDamage(seg *segment, at keydir.Location) {
 		c.rebuilt[key] = true
 		l := jsonl.RecordLine(record.Record{Key: key, Version: e.Version, Deleted: true})
 		l.Pos = jsonl.Unbatched
-		c.copyRecord(key, l.AppendTo(nil), e.Location)
+		if at, _, needed := c.s.index.Needed(key, e.Location, c.out.from); needed {
+			c.fromMemory = append(c.fromMemory, encodedLine{at, l.AppendTo(nil)})
+		}
 	}
 }
 

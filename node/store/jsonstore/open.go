@@ -237,6 +237,7 @@ func (s *Store) readHeader(f *file, start []byte) error {
 	}
 	f.body = int64(len(raw) + 1)
 	f.format, f.from, f.ident, f.compacted = h.Format, h.From, h.ID, h.Compacted
+	f.sorted = h.Sorted
 	f.made, _ = time.Parse(jsonl.MadeLayout, h.Made) // a program without history leaves it out
 	s.clock.Observe(f.made)
 	s.observe(h.MaxVersion)

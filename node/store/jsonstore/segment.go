@@ -28,6 +28,7 @@ type segment struct {
 	format    int    // Header.Format
 	made      time.Time
 	compacted bool
+	sorted    bool // Header.Sorted
 	file      disk.File
 	size      atomic.Int64 // where the good lines end
 	live      atomic.Int64 // bytes that the index points to
@@ -79,12 +80,13 @@ func (s *Store) createSegment(
 ) (*segment, error) {
 	h := s.newHeader(made)
 	h.Format, h.From, h.Segment, h.Compacted = format, from, number, compacted
+	h.Sorted = compacted
 	f, err := s.reserve.Create(name)
 	if err != nil {
 		return nil, fmt.Errorf("make %s: %w", name, err)
 	}
 	seg := &segment{number: number, from: from, ident: h.ID, format: format, made: made,
-		compacted: compacted, file: f}
+		compacted: compacted, sorted: h.Sorted, file: f}
 	seg.clean.Store(new(s.clock.Stamp(made)))
 	text := jsonl.EncodeMeta(h)
 	if err = s.reserve.Write(reserve.Compaction, f, text, 0); err == nil {

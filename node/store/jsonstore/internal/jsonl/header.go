@@ -29,6 +29,8 @@ type Header struct {
 	Segment int    `json:"segment"`
 	// Compacted means that the lines are copies, so their batch positions say nothing here.
 	Compacted bool `json:"compacted"`
+	// Sorted means that the segment needn't be sorted by key again. No read relies on the order.
+	Sorted bool `json:"sorted,omitempty"`
 	// ID is random, and new each time a segment of this number is written.
 	ID         string         `json:"id"`
 	MaxVersion record.Version `json:"max_version"`

@@ -2,6 +2,7 @@ package keydir
 
 import (
 	"ringkv/gateway/record"
+	"ringkv/hashring"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -13,10 +14,18 @@ type Position struct {
 
 // Needed reports whether compaction has to copy the line of key at from, if its output replaces the
 // segments from number first on. A forgotten tombstone only hides older lines, so it isn't needed
-// if no earlier segment has any.
-func (x *Index) Needed(key string, from Location, first int) (at Position, needed bool) {
-	e, at := x.find(key)
-	return at, e.Location == from && !(e.has(flagForgotten) && e.oldest >= uint32(first))
+// if no earlier segment has any. ownKey is the index's copy of a needed key, which the caller may keep for a while.
+func (x *Index) Needed(key string, from Location, first int) (at Position, ownKey string, needed bool) {
+	slot := hashring.SlotOf(key)
+	t := x.table(slot)
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	i := t.findLocked(key)
+	if i < 0 {
+		return Position{}, "", false
+	}
+	e := &t.entries[i]
+	return Position{slot, i}, t.keyOf(i), e.Location == from && !(e.has(flagForgotten) && e.oldest >= uint32(first))
 }
 
 // CopySlotLines calls add with the state and drop lines that lie in the segments of a run, rebuilt

@@ -67,11 +67,11 @@ func TestAForgottenTombstoneOutlivesItsValue(t *testing.T) {
 	if _, ok := x.Get("k"); ok {
 		t.Error("Get finds a forgotten tombstone")
 	}
-	if _, needed := x.Needed("k", at, 2); !needed {
+	if _, _, needed := x.Needed("k", at, 2); !needed {
 		t.Error("the tombstone isn't needed, though segment 1 has a value")
 	}
 	x.Relocate(map[uint32]bool{1: true}, 3, 1, 1, nil)
-	if _, needed := x.Needed("k", at, 2); needed {
+	if _, _, needed := x.Needed("k", at, 2); needed {
 		t.Error("the tombstone is needed, though the value is gone")
 	}
 	x.Relocate(map[uint32]bool{2: true}, 4, 2, 2, nil)
