@@ -23,6 +23,11 @@ func keptOrDiffers(held, line record.Record) lineResult {
 	return differs
 }
 
+// isEqual reports whether a key has the value, flags, type and expiry of a line.
+func isEqual(held, line record.Record) bool {
+	return held.Exists() && keptOrDiffers(held, line) == kept && held.Type == line.Type && held.Expires == line.Expires
+}
+
 // noteDifferent adds a line to b.different. Lines end in any order.
 func (b *batch) noteDifferent(l parsed) {
 	b.mu.Lock()

@@ -390,13 +390,14 @@ func (b *batch) create(ctx context.Context, key guard.Key, rec record.Record) (l
 	return stored, err
 }
 
-// writeOver stores a record in place of the key's value. A lock stays with its holder in any case.
+// writeOver stores a record in place of the key's value. A lock stays with its holder in any case. A key that equals the
+// record counts as stored, but keeps its version, so that its watchers don't wake and its history gains no change.
 func (b *batch) writeOver(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
 	spared := false
 	err := b.keys.Replace(ctx, key, rec, func(present record.Record) bool {
 		present.Key = rec.Key
 		spared = !b.includeLocked && changeset.Spared(present, rec) != ""
-		return spared
+		return spared || isEqual(present, rec)
 	})
 	if !spared {
 		return stored, err

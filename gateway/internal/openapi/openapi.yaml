@@ -495,7 +495,8 @@ paths:
         in a file whose encoding is ambiguous, stores nothing. Keys that are in Consul, and old copies of keys that
         -consul-keys has shadowed, get 501.
       parameters: &importParameters
-        - {name: replace, in: query, allowEmptyValue: true, schema: *boolean, description: Replace existing values.}
+        - {name: replace, in: query, allowEmptyValue: true, schema: *boolean,
+           description: Replace existing values. An equal key counts as stored and keeps its version.}
         - {name: include-locked, in: query, allowEmptyValue: true, schema: *boolean,
            description: Replace the keys of locks too.}
         - {name: compare, in: query, allowEmptyValue: true, schema: *boolean,
