@@ -18,7 +18,7 @@ var applyCommand = command{
 	more: `
   ringkv apply config app/
   ringkv apply -delete -yes config app/
-  ringkv apply -delete -dry-run config app/
+  ringkv apply -delete -dry-run -check -p config app/
   ringkv apply -rollout web config app/
 
 The file config/db/host is the key app/db/host. The plan is printed first, and needs
@@ -29,7 +29,7 @@ Larger plans need -key-by-key. Dot files and dot folders, such as .git, are igno
 exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.
 
 Keys keep their type and flags, and lose their TTL. .gitignore isn't read. A symbolic link
-must lead to a file in DIR that is published too.
+must lead to a file in DIR that is published too. ringkv export -dir makes DIR from a folder.
 
 apply refuses to delete the keys of files that Git has left out, as in a submodule that
 isn't checked out, and it refuses to store a placeholder file, such as a Git LFS pointer.
@@ -47,6 +47,8 @@ the exit status is 3.`,
 		flags.BoolVar(&a.scope.Delete, "delete", false,
 			"also delete the keys that have no file, except keys that are named like dot files")
 		a.keyByKeyFlag(flags)
+		a.checkFlag(flags)
+		trimFlag(flags, &a.scope.Trim, "each file")
 		flags.BoolVar(&a.scope.AsIs, "as-is", false, "take DIR as it is, even if Git has left out files or written "+
 			"placeholders such as LFS pointers, or a file's name differs from a key's only in its Unicode form")
 		flags.BoolVar(&a.dryRun, "dry-run", false,
@@ -66,7 +68,7 @@ the exit status is 3.`,
 			return a.run(ctx, ask)
 		}
 	},
-	writes: true, noMeans: "-dry-run finds a difference",
+	writes: true, hasDiffs: true, noMeans: "-dry-run finds a difference",
 }
 
 // An applyRun is one invocation of apply.
@@ -148,6 +150,13 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 	if a.remarks = files.Remarks; files.Spared > 0 && !a.quiet {
 		a.remarks = append(a.remarks, fmt.Sprintf("keeping %s without a file: see -delete", count(files.Spared, "key")))
 	}
+	var newlines gainedNewlines
+	for _, s := range steps {
+		if s.Now.Exists() && !s.Delete {
+			newlines.note(s.Key, s.Now.Value, s.Value)
+		}
+	}
+	a.remarks = append(a.remarks, newlines.warnings()...)
 	for _, s := range append(steps, files.Locked...) {
 		a.rest.leaveToPlan(s.Key)
 		next := proposal{Change: s.Change, now: s.Now, optional: s.Delete}

@@ -41,10 +41,10 @@ func (d *planDiffs) of(ctx context.Context, c call, shown bool, ch comparison) (
 	return "", nil
 }
 
-// remark says so if the plan lacks diffs that its reader would need.
+// remark says so if the output lacks diffs that its reader would need.
 func (d *planDiffs) remark() {
 	if d.hidden.Load() {
-		inform("a row shows only the first difference of its key. On a terminal, the plan shows the others, too")
+		inform("a row shows only the first difference of its key. To see all of them, add -p")
 	}
 }
 
@@ -66,20 +66,32 @@ func diffRecords(before, after record.Record, diff func(a, b string) iter.Seq[li
 	}
 }
 
-// changedLines returns what a terminal shows below a row with both previews. That is nothing if those say it all. If
-// the lines take the previews' place, it reduces the previews to the sizes.
+// rowConcurrency returns how many rows to make at a time. A whole diff may be large, so only one is held in memory.
+func (c call) rowConcurrency() int {
+	if c.patch && !output.IsTerminal(c.out) {
+		return 1
+	}
+	return requestConcurrency
+}
+
+// changedLines returns the lines below a row with both previews. Without -p, there are none if the previews say it all,
+// or if one side has no value. If the lines take the previews' place on a terminal, it reduces the previews to the sizes.
 func (c call) changedLines(ctx context.Context, ch comparison) (string, error) {
-	if !ch.replacesBytes() {
+	if !c.patch && !ch.replacesBytes() {
 		return "", nil
 	}
 	before, after, err := readChange(ctx, c, ch.change)
 	if err != nil {
 		return "", err
 	}
-	switch {
-	case !ch.was.part && !ch.is.part && isOneLine(before.Value) && isOneLine(after.Value):
+	previewsSayAll := !ch.was.part && !ch.is.part && isOneLine(before.Value) && isOneLine(after.Value)
+	if previewsSayAll && !c.patch {
 		before.Value, after.Value = nil, nil
-	case isText(before.Value) && isText(after.Value):
+	}
+	if !output.IsTerminal(c.out) {
+		return c.formatDiff(diffRecords(before, after, linediff.Unified)), nil
+	}
+	if !previewsSayAll && ch.replacesBytes() && isText(before.Value) && isText(after.Value) {
 		ch.was.text, ch.is.text = "", ""
 	}
 	return c.formatDiff(diffRecords(before, after, linediff.Abridged)), nil

@@ -39,6 +39,15 @@ type event struct {
 	Expired bool // the value's TTL has run out
 }
 
+// eventOf returns an event that has a whole record, so that compare needs no request for it.
+func eventOf(rec record.Record) event {
+	if !rec.Exists() {
+		return event{Key: rec.Key}
+	}
+	return event{Key: rec.Key, Change: "put", Size: int64(len(rec.Value)), Value: new(string(rec.Value)),
+		Type: rec.Type, Flags: rec.Flags, Expires: rec.Expires}
+}
+
 // put reports whether the event stored a value, as a change of the key's lock does, too.
 func (e event) put() bool { return e.Change == "put" || e.Change == "lock" || e.Change == "unlock" }
 

@@ -408,7 +408,7 @@ func (s clusterShell) edits() {
 		}
 	}
 	edit(s, "echo '[2]' >", 0, "1 of 1", "")
-	edit(s, "echo '[3,' >", 1, "(?s)your edit is in .*no longer JSON", "[3,\n")
+	edit(s, "echo '[3,' >", 1, "(?s)your edit is in .*not valid JSON", "[3,\n")
 	huge := s.t.TempDir() // for a sparse file
 	s.with("EDITOR=truncate -s 100M", "TMPDIR="+huge).run(1, "(?s)your edit is in .*the file has more than .*-max-value",
 		"ringkv edit e/a.json")

@@ -37,8 +37,8 @@ func TestCandidates(t *testing.T) {
 		"l": "ls log", "help gr": "grep", "grep -gateway GW x ap": "app/", "grep ": "",
 		"nothing ": "", "completion z": "zsh", "status ": "",
 		"undo -": "-all -change -dry-run -exit-if-no -gateway -include-locked -include-shadowed -json " +
-			"-key-by-key -q -to -yes",
-		"put k --t": "--ttl", "undo -to ": "",
+			"-key-by-key -p -q -to -yes",
+		"put k --t": "--trim --ttl", "undo -to ": "",
 		"apply ": files, "apply -gateway GW dir a": "app/",
 		"import ": files, "export -data ": files, "export -data=d": files, "export > k": files,
 		"put k <": files, "put k ": "", "put k @d": "@dir/", "import @dir/": "@dir/sub/",

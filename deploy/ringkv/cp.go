@@ -37,7 +37,7 @@ Keys that a session holds are neither copied nor overwritten.
 At the end, cp prints the ringkv undo command that takes the change back. The exit status is 0
 if DEST has all keys of the plan, and otherwise 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, false) },
-	writes:  true, noMeans: "SOURCE doesn't exist",
+	writes:  true, hasDiffs: true, noMeans: "SOURCE doesn't exist",
 }
 
 // A copyRun is one invocation of cp or mv.
@@ -60,6 +60,7 @@ func prepareCopy(flags *flag.FlagSet, moves bool) func(context.Context, call) er
 	flags.BoolVar(&r.replace, "replace", false, "overwrite keys at DEST that have another value")
 	flags.BoolVar(&r.dryRun, "dry-run", false, "only print the plan")
 	r.keyByKeyFlag(flags)
+	r.checkFlag(flags)
 	return func(ctx context.Context, c call) error {
 		r.call, r.single = c, !*recursive
 		r.mayAsk = r.mayAsk && !r.single

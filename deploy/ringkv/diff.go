@@ -11,26 +11,39 @@ import (
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
 )
 
 var diffCommand = command{
-	name: "diff", args: "[KEY]",
-	about: "compares KEY, or all keys in a folder, with a point in time",
+	name: "diff", args: "[KEY] [KEY]",
+	about: "compares a key or a folder with a point in time, or with another one",
 	json: "print each changed key as a JSON object on one line. The fields \"was\" and \"is\" are lines of ringkv " +
-		"export, or null",
+		"export, or null. With two KEYs, they are the first and the second side",
 	more: `
   ringkv diff -since 1h app/
   ringkv diff -since 14:05
+  ringkv diff config/staging/ config/production/
 
 A folder ends in a slash. Without KEY, all keys are compared. -since defaults to one hour
 ago, or to the start of the retained history if that is later. Each line has the time of the
 last change, the key, and the old and the current value. Long values are shown from where
 they begin to differ. A terminal shows the changed lines of a text value instead. An old
 value that the nodes have dropped from history shows as (dropped). -json leaves out such a
-key, and ends with an error that names it.`,
+key, and ends with an error that names it.
+
+With two keys or two folders, diff compares their present values, types, flags and expiry times.
+It lists the keys that only one side has, and the changed lines of the others, also in a pipe.
+Equal keys are left out. The exit status is 1 if there is a difference. The token must be able
+to read both sides completely. They aren't read as a snapshot.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "compare with the state at")
 		return func(ctx context.Context, c call) error {
+			if len(c.args) == 2 && !since.IsZero() {
+				return &settings.UsageError{Problem: "two keys or folders are compared as they are now: leave out " +
+					"-since, or the second KEY"}
+			} else if len(c.args) == 2 {
+				return diffSides(ctx, c)
+			}
 			if !since.IsZero() {
 				inform("comparing with %s", timeWithZone(*since))
 				return diff(ctx, c, *since)
@@ -44,15 +57,17 @@ key, and ends with an error that names it.`,
 			return err
 		}
 	},
-	noMeans: "neither the cluster nor its history has KEY",
+	hasDiffs: true, noMeans: "two keys or folders differ, or with one KEY if neither the cluster nor its history has it",
 }
 
 func diff(ctx context.Context, c call, since record.Version) error {
-	head, concurrency, objects := "CHANGED\tKEY\tWAS\tIS\n", requestConcurrency, 0
+	head, concurrency, objects := "CHANGED\tKEY\tWAS\tIS\n", c.rowConcurrency(), 0
 	if c.json { // whole values may be large, so each is printed at once, and is no row
 		head, concurrency = "", 1
 	}
 	var dropped droppedKeys
+	var diffs planDiffs
+	showsDiffs := c.patch || output.IsTerminal(c.out)
 	rows, err := output.PrintRows(ctx, c.out, head, concurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, asSnapshot, add)
 	}, func(ctx context.Context, ch change) (string, error) {
@@ -69,17 +84,16 @@ func diff(ctx context.Context, c call, since record.Version) error {
 			objects++
 			return "", printChange(ctx, c, ch)
 		}
-		lines := ""
-		if output.IsTerminal(c.out) {
-			if lines, err = c.changedLines(ctx, comparison{ch, was, is}); err != nil {
-				return "", err
-			}
+		lines, err := diffs.of(ctx, c, showsDiffs, comparison{ch, was, is})
+		if err != nil {
+			return "", err
 		}
 		return fmt.Sprintf("%s\t%s\t%s\t%s\n%s", exactTime(ch.Is.Version), printable(ch.Is.Key), was, is, lines), nil
 	})
 	if why := dropped.err(); why != nil && err == nil && c.json {
 		return fmt.Errorf("only the other keys are listed: %w", why)
 	}
+	diffs.remark()
 	dropped.remark()
 	return c.explainEmptyHistory(ctx, since, rows+objects, err)
 }
@@ -100,16 +114,21 @@ func printChange(ctx context.Context, c call, ch change) error {
 	if err != nil {
 		return err
 	}
-	line := func(rec record.Record) json.RawMessage {
-		if rec.Key == "" {
-			return nil
-		}
-		return keyfile.AppendLine(nil, rec)
+	return c.printJSON(diffObject{Key: ch.Is.Key, Time: exactTime(ch.Is.Version), Was: exportLine(was), Is: exportLine(is)})
+}
+
+// A diffObject is a line of diff -json.
+type diffObject struct {
+	Key  string          `json:"key"`
+	Time string          `json:"time,omitempty"`
+	Was  json.RawMessage `json:"was"`
+	Is   json.RawMessage `json:"is"`
+}
+
+// exportLine returns a record as ringkv export prints it, and nil for the zero record.
+func exportLine(rec record.Record) json.RawMessage {
+	if rec.Key == "" {
+		return nil
 	}
-	return c.printJSON(struct {
-		Key  string          `json:"key"`
-		Time string          `json:"time"`
-		Was  json.RawMessage `json:"was"`
-		Is   json.RawMessage `json:"is"`
-	}{ch.Is.Key, exactTime(ch.Is.Version), line(was), line(is)})
+	return keyfile.AppendLine(nil, rec)
 }

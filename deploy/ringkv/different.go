@@ -6,10 +6,10 @@ import (
 	"ringkv/deploy/internal/client"
 )
 
-// maxDifferent bounds the keys that a restore names.
+// maxDifferent bounds the keys that an import or a restore names.
 const maxDifferent = 20
 
-// differences are the keys that a restore leaves with another value than the backup's.
+// differences are the keys that an import or a restore leaves with another value than its file's.
 type differences struct {
 	n          int
 	names      []string // the least maxDifferent
@@ -28,7 +28,7 @@ func (d *differences) add(counts client.Answer) {
 	d.names = d.names[:min(len(d.names), maxDifferent)]
 }
 
-func (d *differences) warn(dryRun bool) {
+func (d *differences) warn(source importSource, dryRun bool) {
 	if d.n > 0 {
 		has, was := "has", "was"
 		if d.n > 1 {
@@ -37,14 +37,14 @@ func (d *differences) warn(dryRun bool) {
 		if dryRun {
 			was = "would be"
 		}
-		hint("%s %s another value than in the backup, and %s left alone:", count(d.n, "key"), has, was)
+		hint("%s %s another value than in the %s, and %s left alone:", count(d.n, "key"), has, source.noun, was)
 		hintKeys(d.names, d.n)
 	}
 	if d.uncompared > 0 {
-		hint("can't tell whether %s that existed already had the backup's value: the gateway is too old to compare",
-			count(d.uncompared, "key"))
+		hint("can't tell whether %s that existed already had the %s's value: the gateway is too old to compare",
+			count(d.uncompared, "key"), source.noun)
 	}
 	if d.n+d.uncompared > 0 {
-		hint("to get the backup's values, stop the programs that use these keys, and restore again with -replace")
+		hint("to get the %s's values, %s", source.noun, source.toReplace)
 	}
 }

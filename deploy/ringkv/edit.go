@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -22,6 +21,7 @@ import (
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
+	"ringkv/gateway/syntax"
 )
 
 var editCommand = command{
@@ -36,10 +36,10 @@ expiry time. A text keeps its encoding, byte order mark and line ends, and gains
 newline. If the file is unchanged, nothing is written. If it is empty, edit asks first, or
 warns if there is no terminal.
 
-If someone else has changed the key meanwhile, or if the value was a JSON object or array and no
-longer parses, nothing is stored, and edit offers to edit again. Without a terminal it exits
-with status 1, and names the file that has your edit. At the end, edit prints the ringkv undo
-command that takes the change back.`,
+If someone else has changed the key meanwhile, or if the value was JSON or YAML and no longer
+parses, nothing is stored, and edit offers to edit again, or to store the broken value anyway.
+Without a terminal it exits with status 1, and names the file that has your edit. At the end,
+edit prints the ringkv undo command that takes the change back.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		e := editRun{guardedPlan: newGuardedPlan(flags, "A locked key stays locked"), ask: confirmOnTerminal}
 		flags.BoolVar(&e.dryRun, "dry-run", false, "only print the plan, and keep the edited file")
@@ -48,7 +48,7 @@ command that takes the change back.`,
 			return e.run(ctx)
 		})
 	},
-	writes: true, noMeans: "KEY doesn't exist",
+	writes: true, hasDiffs: true, noMeans: "KEY doesn't exist",
 }
 
 // An editRun is one invocation of edit.
@@ -200,9 +200,18 @@ func (e *editRun) editFile(ctx context.Context, old []byte) ([]byte, error) {
 		if err := cmp.Or(editorErr, context.Cause(ctx)); err != nil {
 			return nil, err
 		}
-		broken := checkStillJSON(old, value)
-		if broken == nil || e.ask(ctx, "Not stored: "+broken.Error()+". Edit again? [y/N] ") != nil {
-			return value, broken
+		broken := syntax.Check(e.arg(), old, value)
+		if broken == nil || bytes.Equal(value, old) {
+			return value, nil
+		}
+		if !output.IsTerminal(os.Stdin) {
+			return nil, fmt.Errorf("%w. To store it anyway, use a terminal, or ringkv put", broken)
+		}
+		answer := readAnswer(ctx, "Not stored: "+broken.Error()+".\nType s to store it anyway. Edit again? [y/N] ")
+		if answer == "s" {
+			return value, nil
+		} else if !isYes(answer) {
+			return nil, broken
 		}
 	}
 }
@@ -235,20 +244,6 @@ func runEditor(file string) error {
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stderr, os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("the editor %q has failed: %v", editor, err)
-	}
-	return nil
-}
-
-// checkStillJSON returns an error if old is a JSON object or array, and value is no JSON. A value such as 40 or true
-// may be JSON by accident.
-func checkStillJSON(old, value []byte) error {
-	old, value = bytes.TrimPrefix(old, []byte(byteOrderMark)), bytes.TrimPrefix(value, []byte(byteOrderMark))
-	if !json.Valid(old) || bytes.IndexAny(bytes.TrimSpace(old), "{[") != 0 {
-		return nil
-	}
-	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(value, new(json.RawMessage))); ok {
-		line := 1 + bytes.Count(value[:max(syntax.Offset-1, 0)], []byte("\n"))
-		return fmt.Errorf("the value is no longer JSON, at line %d: %s", line, output.Line(syntax.Error()))
 	}
 	return nil
 }

@@ -77,7 +77,7 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 		if in.quiet = isSet(flags, "q"); in.quiet {
 			defer output.BeQuiet()()
 		}
-		if c.writes && !isSet(flags, "dry-run") && !isSet(flags, "check") {
+		if c.writes && !isSet(flags, "dry-run") && !isSet(flags, c.offlineWith) {
 			err = c.runToTheEnd(ctx, in, run)
 		} else if c.writes || in.gateway == nil { // edit -dry-run and export -data have files to remove
 			err = run(ctx, in)

@@ -24,12 +24,18 @@ var exportCommand = command{
 	more: `
   ringkv export > keys.jsonl
   ringkv export app/ > app.jsonl
+  ringkv export -dir config app/
   ringkv export -data node1,node2,node3 > keys.jsonl
 
 Each key is one line of JSON, which ringkv import restores. A non-zero exit status
 means that the export is incomplete, or that no key begins with PREFIX. The export
 is not a snapshot: each key is read at some moment while it runs. Keys that are
 stored in Consul, because of -consul-keys or -from-consul, are not included.
+
+With -dir, the key app/db/host of the folder app/ becomes the file config/db/host, as ringkv
+apply reads it. A key that ends in a slash becomes a directory. Files have no type, flags or TTL.
+If a key can't be such a file, as with .. or a dot file's name, or a/b beside a, export names
+the key, writes the others, and exits with status 1.
 
 With -data, it reads the data directories of stopped nodes, including those of
 earlier versions, and needs no gateway.`,
@@ -47,8 +53,15 @@ earlier versions, and needs no gateway.`,
 		incomplete := flags.Bool("incomplete", false,
 			"with -data: export even if too few directories are given, so keys may be missing or stale. "+
 				"Also export the old copies of folders that are in Consul")
+		dir := flags.String("dir", "", "write the keys of the folder PREFIX as files into this `directory`, which "+
+			"must be new or empty")
 		return func(ctx context.Context, c call) error {
-			if len(dirs) == 0 {
+			switch toFiles := settings.Given(flags)["dir"]; {
+			case toFiles && len(dirs) > 0:
+				return &settings.UsageError{Problem: "-dir reads from a gateway: leave out -data, or -dir"}
+			case toFiles:
+				return exportDir(ctx, c, *dir)
+			case len(dirs) == 0:
 				return export(ctx, c)
 			}
 			return exportData(ctx, c, dirs, *incomplete)

@@ -30,6 +30,7 @@ import (
 //	locks, semaphores, a lock or ttl that ends     stepFor
 //	a name that can't be a key, or begins with /   stepFor
 //	a value that a copy would replace              draft
+//	broken JSON or YAML                            draft, and admitBroken
 //	a transaction that the export saw in part      settle
 //	the limits of one transaction                  chooseMode
 //	full disks                                     chooseMode, and fulldisks.go
@@ -67,6 +68,9 @@ type guardedPlan struct {
 	newValueFirst bool // rows show the new value before the present one, as undo does
 	replace       bool // a copy may replace another value
 
+	guard  *syntaxGuard // nil if the plan doesn't check the syntax of values
+	broken []error      // what that check has found
+
 	diffs    planDiffs
 	maxBytes int64    // the gateway's limit on the new keys and values of a transaction, for the proposer
 	remarks  []string // notes that the proposer wants printed after the plan's rows
@@ -89,10 +93,30 @@ func (p *guardedPlan) keyByKeyFlag(flags *flag.FlagSet) {
 		"limit on their number. Clients see the intermediate states, and an error leaves only some keys changed")
 }
 
+// checkFlag defines -check, and makes the plan check the syntax of its values.
+func (p *guardedPlan) checkFlag(flags *flag.FlagSet) {
+	p.guard = new(syntaxGuard)
+	p.guard.defineFlag(flags)
+}
+
+// admitBroken names the broken values of the plan, and returns an error unless it may go on.
+func (p *guardedPlan) admitBroken(ctx context.Context, ask askFunc) error {
+	for _, found := range p.broken {
+		hint("%v", found)
+	}
+	if p.dryRun || !p.single { // a plan of several keys has its own question
+		ask = nil
+	}
+	return p.guard.admit(ctx, len(p.broken), ask)
+}
+
 // carryOut prints the plan, asks unless it is for a single key, and commits it.
 func (p *guardedPlan) carryOut(ctx context.Context, ask askFunc, propose proposer) error {
 	defer p.steps.Close()
 	err := p.prepare(ctx, propose)
+	if err == nil && len(p.broken) > 0 {
+		err = p.admitBroken(ctx, ask)
+	}
 	if err == nil && p.todo > 0 && !p.single {
 		if p.announce(); !p.dryRun {
 			err = p.confirm(ctx, ask)
@@ -235,6 +259,7 @@ func (p *guardedPlan) settle(ctx context.Context, propose proposer, earlier pass
 // draft adds the steps for all proposals to d.
 func (p *guardedPlan) draft(ctx context.Context, propose proposer, d *draft) error {
 	var existing someKeys
+	p.broken = nil
 	err := propose(ctx, func(next proposal) error {
 		s, err := p.stepFor(ctx, next)
 		if s == nil || err != nil {
@@ -242,6 +267,11 @@ func (p *guardedPlan) draft(ctx context.Context, propose proposer, d *draft) err
 		}
 		if t := s.Target; t != nil && !t.Check && !t.Version.IsZero() && !p.replace {
 			existing.add(1, t.Key)
+		}
+		if p.guard != nil && !s.Spared {
+			if found := next.checkSyntax(); found != nil {
+				p.broken = append(p.broken, found)
+			}
 		}
 		return d.add(s)
 	})
@@ -314,8 +344,7 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*guardedStep,
 func (p *guardedPlan) describe(ctx context.Context, s *guardedStep, written changeset.Change, now record.Record) error {
 	before, after := event{Key: written.Key}, event{Key: written.Key}
 	if now.Exists() {
-		before = event{Key: now.Key, Change: "put", Size: int64(len(now.Value)), Value: new(string(now.Value)),
-			Type: now.Type, Flags: now.Flags, Expires: now.Expires}
+		before = eventOf(now)
 	}
 	if !written.Delete {
 		after = event{Key: written.Key, Change: "put", Size: int64(len(written.Value)), Value: new(string(written.Value)),

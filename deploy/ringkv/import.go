@@ -32,7 +32,7 @@ var importCommand = command{
 	json:  "print the counts as a JSON object",
 	more: `
   ringkv import keys.jsonl
-  consul kv export app/ | ringkv import
+  consul kv export app/ | ringkv import -replace
 
 FILE is the output of ringkv export or consul kv export, and may be compressed with
 gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
@@ -47,15 +47,28 @@ lines without a version are refused if all their values look like base64 and one
 since jq '.[] | {key, value}' turns Consul's array into such lines. But if no value decodes
 to text, as with random secrets, the values are stored as they are, with a warning.
 
-Existing keys are skipped unless -replace is given, so an interrupted import can
-be repeated. Locks aren't imported. jq may round flags above 2^53, which import can't detect.`,
+Unlike consul kv import, import skips existing keys unless -replace is given. Up to 20 skipped
+keys whose value differs from the file's are named on standard error. No key is deleted, and an
+interrupted import can be repeated. Locks aren't imported. jq may round flags above 2^53, which
+import can't detect.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		replace := replaceFlags(flags)
-		asText := flags.Bool("text", false,
-			"store the values of lines as text, even if they all look like base64")
-		return func(ctx context.Context, c call) error { return runImport(ctx, c, *replace, *asText) }
+		r := importRun{replace: replaceFlags(flags), ask: yesFlag(flags)}
+		flags.Lookup("yes").Usage = "on a terminal, don't ask before storing broken JSON or YAML"
+		r.guard.defineFlag(flags)
+		flags.BoolVar(&r.asText, "text", false, "store the values of lines as text, even if they all look like base64")
+		flags.BoolVar(&r.dryRun, "dry-run", false, "print the counts that the import would have, and store nothing")
+		return r.run
 	},
 	writes: true,
+}
+
+// An importRun is one invocation of import.
+type importRun struct {
+	replace *replaceMode
+	asText  bool
+	dryRun  bool
+	guard   syntaxGuard
+	ask     askFunc
 }
 
 // A replaceMode says which keys an import writes, besides the new ones.
@@ -63,7 +76,8 @@ type replaceMode struct{ existing, locked, shadowed bool }
 
 func replaceFlags(flags *flag.FlagSet) *replaceMode {
 	var mode replaceMode
-	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except locked keys")
+	flags.BoolVar(&mode.existing, "replace", false, "overwrite the values of existing keys, except locked keys. "+
+		"A key that is equal already counts as stored, and keeps its version")
 	includeLockedFlag(flags, &mode.locked, holderStays)
 	flags.BoolVar(&mode.shadowed, "include-shadowed", false, "also store keys that match -consul-keys, or matched "+
 		"it when the file was made. Consul's clients see these values once the keys no longer match any gateway's "+
@@ -89,8 +103,15 @@ var errLikelyBase64 = errors.New("all values look like base64, as in the entries
 	"file unchanged, or pipe the lines through jq '{key, value_base64: .value}'. To store them as " +
 	"they are, add -text")
 
-func runImport(ctx context.Context, c call, replace replaceMode, asText bool) error {
-	inform("importing through the gateway %s", c.gateway)
+func (r *importRun) run(ctx context.Context, c call) error {
+	if r.dryRun {
+		inform("a dry run, which stores nothing: counting through the gateway %s", c.gateway)
+		if err := checkImportDryRun(ctx, c.gateway, "upgrade it"); err != nil {
+			return err
+		}
+	} else {
+		inform("importing through the gateway %s", c.gateway)
+	}
 	in, err := input.Open(ctx, c.args)
 	if err != nil && ctx.Err() != nil {
 		return errImportStopped
@@ -98,17 +119,30 @@ func runImport(ctx context.Context, c call, replace replaceMode, asText bool) er
 		return err
 	}
 	defer in.Close()
-	survey, err := validate(ctx, in, asText)
+	survey, err := validate(ctx, in, r.asText)
 	if err != nil {
 		return err
 	}
+	file := keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
+	if err := r.checkSyntax(ctx, c, file, survey); err != nil {
+		return fmt.Errorf("nothing was stored: %w", err)
+	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
-	i := newImporter(c.gateway, replace, importAgain)
-	i.json = c.json
+	i := newImporter(c.gateway, *r.replace, fromFile, importAgain)
+	i.json, i.dryRun = c.json, r.dryRun
 	i.describe(backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys))
 	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
 	_ = bar.Finish()
 	return i.report(ctx, c)
+}
+
+// checkImportDryRun returns an error that ends in advice, unless the gateway has dry runs of imports.
+func checkImportDryRun(ctx context.Context, gateway *client.Client, advice string) error {
+	err := gateway.Call(ctx, client.Request{Method: http.MethodPost, Path: importDryRun}, new(client.Answer))
+	if client.LacksRoute(err) {
+		return errors.New("the gateway is too old for -dry-run: " + advice)
+	}
+	return err
 }
 
 // validate reads the whole input, and returns an error unless it can be imported. A partial import
@@ -141,9 +175,22 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 	return survey, nil
 }
 
+// An importSource has the words in which the messages of import and restore differ.
+type importSource struct {
+	noun      string // what the keys come from
+	run       string // one invocation of the command, with its article
+	toReplace string // how to overwrite existing keys
+}
+
+var (
+	fromFile   = importSource{"file", "an import", "import it with -replace"}
+	fromBackup = importSource{"backup", "a restore", "stop the programs that use these keys, and restore again with -replace"}
+)
+
 // An importer sends keys to a gateway, in batches.
 type importer struct {
 	gateway  *client.Client
+	source   importSource
 	dryRun   bool // the gateway only counts
 	query    url.Values
 	inflight *semaphore.Weighted   // limits the bytes in flight
@@ -165,12 +212,14 @@ type importer struct {
 	err       error
 }
 
-func newImporter(gateway *client.Client, replace replaceMode, again string) *importer {
+func newImporter(gateway *client.Client, replace replaceMode, source importSource, again string) *importer {
 	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again, need: room.Need{},
-		selects: func(string) bool { return true }, query: url.Values{"skip-consul": {""}}}
+		source: source, selects: func(string) bool { return true }, query: url.Values{"skip-consul": {""}}}
 	if replace.existing {
 		i.query.Set("replace", "")
 		i.query.Set("include-locked", fmt.Sprint(replace.locked))
+	} else {
+		i.query.Set("compare", "")
 	}
 	if replace.shadowed {
 		i.query.Set("include-shadowed", "")
@@ -193,7 +242,7 @@ func (i *importer) report(ctx context.Context, c call) error {
 	case i.err != nil && ctx.Err() != nil:
 		i.err = errors.New("stopped before the end: " + i.again)
 	case i.err != nil && i.dryRun:
-		i.err = fmt.Errorf("a restore would stop at line %d: %w", i.line, i.err)
+		i.err = fmt.Errorf("%s would stop at line %d: %w", i.source.run, i.line, i.err)
 	case i.err != nil && (i.line > 1 || !refused || f.Answer.Error != ""):
 		but := ""
 		if i.superseded > 0 {
@@ -205,7 +254,7 @@ func (i *importer) report(ctx context.Context, c call) error {
 		i.err = fmt.Errorf("line %d: %w. All keys before it are stored%s: put this right, and %s",
 			i.line, i.err, but, i.again)
 	}
-	if i.uncertain.Load() {
+	if i.uncertain.Load() && !i.dryRun {
 		hint("the counts may be too low: a request has failed whose keys may be stored. A retry counts those as " +
 			"left alone")
 	}
@@ -223,7 +272,7 @@ func (i *importer) report(ctx context.Context, c call) error {
 			"to Consul, so that clients saw others. If you do want them, %s, with -include-shadowed", i.oldCopies, i.again))
 	}
 	if i.query.Has("compare") {
-		i.different.warn(i.dryRun)
+		i.different.warn(i.source, i.dryRun)
 	}
 	if i.locked.n > 0 {
 		hint("left alone each key that belongs to a lock: %s. See -include-locked", i.locked)

@@ -14,7 +14,6 @@ import (
 	"ringkv/deploy/internal/linediff"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
 )
 
 var logCommand = command{
@@ -30,28 +29,24 @@ of change, the size, the key, who made the change, and the beginning of the valu
 author is shown as the description of the client's token, if any, and the client's address,
 or as - if unknown. Lines are grouped by key, oldest first: pipe them through sort for
 chronological order. The kind of change is lock if a session acquired the key, and unlock if
-the key was freed. A value that the nodes have dropped from history shows as (dropped).`,
+the key was freed. A value that the nodes have dropped from history shows as (dropped).
+
+To take back a line, run ringkv undo -change TIME KEY.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
-		patch := flags.Bool("p", false, "show the changed lines below each change. A terminal gets long diffs "+
-			"abridged, and a pipe gets them whole")
 		return func(ctx context.Context, c call) error {
-			if *patch && c.json {
-				return &settings.UsageError{Problem: "-p prints text: leave out -p, or -json. ringkv diff -json " +
-					"prints old and new values"}
-			}
 			if !since.IsZero() {
 				inform("changes since %s", timeWithZone(*since))
 			}
 			if c.json {
 				return logJSON(ctx, c, *since)
-			} else if *patch {
+			} else if c.patch {
 				return logPatches(ctx, c, *since)
 			}
 			return logText(ctx, c, *since)
 		}
 	},
-	noMeans: "neither the cluster nor its history has KEY",
+	hasDiffs: true, noMeans: "neither the cluster nor its history has KEY",
 }
 
 func logJSON(ctx context.Context, c call, since record.Version) error {

@@ -27,5 +27,5 @@ overwritten.
 At the end, mv prints the ringkv undo command that takes the change back in both places. The
 exit status is 0 if all keys of the plan were moved, and otherwise 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, true) },
-	writes:  true, noMeans: "SOURCE doesn't exist",
+	writes:  true, hasDiffs: true, noMeans: "SOURCE doesn't exist",
 }

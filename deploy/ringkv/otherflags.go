@@ -26,7 +26,7 @@ var habits = []struct{ commands, flags, advice string }{
 	{"cp mv", "f force", "use -replace to overwrite keys, and with -r add -yes to skip the question"},
 	{"cp mv", "n no-clobber i",
 		"leave it out, since no key is overwritten without -replace. To only see the plan, use -dry-run"},
-	{"cp", "a p", "a copy always keeps its type, flags and expiry. For a folder, use -r"},
+	{"cp", "a", "a copy always keeps its type, flags and expiry. For a folder, use -r"},
 	{"cp", "s l", "leave it out, since keys have no links"},
 	{"rm", "force ignore-not-found missing-ok", "use -f to accept a missing key, and -yes to skip the question"},
 	{"rm", "i", "leave it out: a folder is deleted only after a question"},

@@ -105,7 +105,10 @@ func (s *step[K]) requestSize() (bytes int64) {
 func (s *step[K]) size() int64 { return s.requestSize() + s.Replaces + s.Restores }
 
 // showsDiffs reports whether each row is followed by its step's Diff.
-func (p *plan[K]) showsDiffs() bool { return !p.json && !p.quiet && output.IsTerminal(p.out) }
+func (p *plan[K]) showsDiffs() bool {
+	byDefault := !p.json && !p.quiet && output.IsTerminal(p.out)
+	return p.patch || byDefault
+}
 
 // row adds a step to the plan, and returns its line. It is safe for concurrent use.
 func (p *plan[K]) row(s *step[K]) (line string, err error) {
@@ -130,7 +133,7 @@ func (p *plan[K]) row(s *step[K]) (line string, err error) {
 }
 
 // hidesRows reports whether quiet mode leaves out the rows, as it does unless somebody has to read them.
-func (p *plan[K]) hidesRows() bool { return p.quiet && !p.json && !p.dryRun && !p.mayAsk }
+func (p *plan[K]) hidesRows() bool { return p.quiet && !p.json && !p.dryRun && !p.mayAsk && !p.patch }
 
 // rowsOut returns where the rows are printed.
 func (p *plan[K]) rowsOut() io.Writer {
@@ -362,6 +365,16 @@ func confirmOnTerminal(ctx context.Context, question string) error {
 	if !output.IsTerminal(os.Stdin) {
 		return errors.New("there is no terminal to ask for confirmation. Add -yes if you are sure")
 	}
+	if isYes(readAnswer(ctx, question)) {
+		return nil
+	}
+	return cmp.Or(context.Cause(ctx), errors.New("the answer was no"))
+}
+
+func isYes(answer string) bool { return answer == "y" || answer == "yes" }
+
+// readAnswer asks on the terminal, and returns the answer in lower case. That is empty if ctx ends first.
+func readAnswer(ctx context.Context, question string) string {
 	fmt.Fprint(os.Stderr, question)
 	answer := make(chan string, 1)
 	go func() { // A read from a terminal can't be cancelled, so this may last until the program exits.
@@ -376,8 +389,5 @@ func confirmOnTerminal(ctx context.Context, question string) error {
 	if !strings.HasSuffix(line, "\n") {
 		fmt.Fprintln(os.Stderr)
 	}
-	if line = strings.ToLower(strings.TrimSpace(line)); line == "y" || line == "yes" {
-		return nil
-	}
-	return cmp.Or(context.Cause(ctx), errors.New("the answer was no"))
+	return strings.ToLower(strings.TrimSpace(line))
 }

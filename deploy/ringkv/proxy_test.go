@@ -16,7 +16,9 @@ func TestErrorsOfAProxy(t *testing.T) {
 			if r.Method == http.MethodHead {
 				return http.StatusOK, strings.NewReader("")
 			}
-			writes++
+			if r.Method != http.MethodGet {
+				writes++
+			}
 			return status, page{strings.NewReader("<html>")}
 		})
 		if err == nil || writes != 1 || !strings.Contains(err.Error(), "the proxy at gw:8001") ||

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
+	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
@@ -20,6 +21,7 @@ import (
 	"ringkv/gateway/moment"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
+	"ringkv/gateway/syntax"
 )
 
 var putCommand = command{
@@ -45,17 +47,17 @@ write failed, or if its outcome is unknown: the message says which.`,
 	json: "print the key and the size of its value as a JSON object. After -if-absent or -if-version, it also has " +
 		"the new version, unless the key is in Consul",
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		query := url.Values{}
+		p := putRun{query: url.Values{}, ask: yesFlag(flags)}
 		flags.Func("ttl", "delete the key after this `duration`, such as 30s, 12h or 7d; at least 10s",
 			func(text string) error {
 				ttl, err := moment.ParseDuration(text)
 				if err != nil {
 					return errors.New("want a duration with its unit, such as 30s, 12h or 7d")
 				}
-				query.Set("ttl", ttl.String())
+				p.query.Set("ttl", ttl.String())
 				return nil
 			})
-		var only putCondition
+		only := &p.only
 		flags.BoolVar(&only.absent, "if-absent", false, "store the value only if KEY doesn't exist")
 		flags.Func("if-version", "store the value only if KEY has this `version`, as ringkv get -json prints it",
 			func(text string) (err error) {
@@ -64,9 +66,11 @@ write failed, or if its outcome is unknown: the message says which.`,
 				}
 				return nil
 			})
-		ask := yesFlag(flags)
-		flags.Lookup("yes").Usage = "on a terminal, don't ask before creating a key whose name looks like a mistake"
-		return onKey(func(ctx context.Context, c call) error { return runPut(ctx, c, query, only, ask) })
+		p.guard.defineFlag(flags)
+		trimFlag(flags, &p.trim, "a value")
+		flags.Lookup("yes").Usage = "on a terminal, don't ask before creating a key whose name looks like a mistake, " +
+			"or storing broken JSON or YAML"
+		return onKey(p.run)
 	},
 	writes: true, noMeans: "the condition of -if-absent or -if-version doesn't hold",
 }
@@ -121,13 +125,52 @@ type putResult struct {
 	Version record.Version `json:"version,omitzero"`
 }
 
-func runPut(ctx context.Context, c call, query url.Values, only putCondition, ask askFunc) error {
-	if only.absent && !only.version.IsZero() {
+// A putRun is one invocation of put.
+type putRun struct {
+	query url.Values
+	only  putCondition
+	trim  bool
+	guard syntaxGuard
+	ask   askFunc
+	// unchecked says why the old value is unknown. That is worth a warning only if the write succeeds.
+	unchecked error
+}
+
+// checkValue compares a value with the key's old one, and returns an error unless it may be stored.
+func (p *putRun) checkValue(ctx context.Context, c call, value []byte) error {
+	var old []byte
+	exists := false
+	if !p.only.absent && len(value) <= syntax.MaxBytes {
+		old, exists, p.unchecked = p.guard.readOldValue(ctx, c.gateway, c.arg())
+	}
+	if p.unchecked != nil && p.guard.strict {
+		return p.unchecked
+	}
+	var newlines gainedNewlines
+	if exists {
+		newlines.note(c.arg(), old, value)
+	}
+	for _, warning := range newlines.warnings() {
+		hint("%s", warning)
+	}
+	found := syntax.Check(c.arg(), old, value)
+	if found == nil {
+		return nil
+	}
+	hint("%v", found)
+	return p.guard.admit(ctx, 1, p.ask)
+}
+
+func (p *putRun) run(ctx context.Context, c call) error {
+	if p.only.absent && !p.only.version.IsZero() {
 		return &settings.UsageError{Problem: "no key is absent and has a version: leave out -if-absent, or -if-version"}
 	}
 	value, err := readValue(ctx, c.args[1:])
 	if err != nil {
 		return err
+	}
+	if p.trim {
+		value = checkout.TrimLine(value)
 	}
 	// `consul kv` strips a leading slash, and etcdctl keeps it. Either guess could be the wrong key.
 	if advice := c.leadingSlashAdvice(); advice != "" {
@@ -135,10 +178,10 @@ func runPut(ctx context.Context, c call, query url.Values, only putCondition, as
 			err = errors.New("Consul's clients couldn't read this key, so it isn't created" + advice +
 				". If you do mean this name, create it with ringkv import")
 		}
-	} else if err := c.confirmName(ctx, c.arg(), len(value) > 0, ask); err != nil {
+	} else if err := c.confirmName(ctx, c.arg(), len(value) > 0, p.ask); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
-	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: query, Body: value,
+	r := client.Request{Method: http.MethodPut, Path: client.KeyPath(c.arg()), Query: p.query, Body: value,
 		Header: http.Header{}}
 	if len(value) > 64<<10 {
 		// A gateway that refuses a body closes the connection, and its reason would be lost in a reset.
@@ -146,13 +189,19 @@ func runPut(ctx context.Context, c call, query url.Values, only putCondition, as
 	}
 	result := putResult{Key: c.arg(), Size: len(value)}
 	if err == nil {
-		result.Version, err = only.write(ctx, c, r)
+		if err := p.checkValue(ctx, c, value); err != nil {
+			return fmt.Errorf("nothing was stored: %w", err)
+		}
+		result.Version, err = p.only.write(ctx, c, r)
 	}
 	if err != nil {
 		return fmt.Errorf("put %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
 	inform("stored %s in %s, through the gateway %s", count(len(value), "byte"), printable(c.arg()),
 		c.gateway)
+	if p.unchecked != nil {
+		hint("%v", p.unchecked)
+	}
 	// Whoever stores such a twin is warned by the gateway.
 	if twin := norm.NFD.String(c.arg()); twin != c.arg() && c.gateway.CheckExists(ctx, twin) == nil {
 		hint("another key looks the same, in Unicode's decomposed form (NFD): %+q", twin)

@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -183,7 +182,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	if r.dryRun {
-		if err := r.checkDryRun(ctx); err != nil {
+		if err := checkImportDryRun(ctx, r.gateway, "upgrade it, or verify the backup with -check"); err != nil {
 			return err
 		}
 	}
@@ -209,9 +208,6 @@ func (r *restoreRun) restore(ctx context.Context) error {
 		return err
 	}
 	i := r.newImporter(backup.About)
-	if !r.replace.existing {
-		i.query.Set("compare", "")
-	}
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	done()
 	if backup.About.Folders != nil && !r.dryRun {
@@ -231,7 +227,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 }
 
 func (r *restoreRun) newImporter(about backups.Manifest) *importer {
-	i := newImporter(r.gateway, *r.replace, "restore "+r.from.Name+" again")
+	i := newImporter(r.gateway, *r.replace, fromBackup, "restore "+r.from.Name+" again")
 	i.describe(about)
 	i.selects, i.dryRun, i.json = r.selects, r.dryRun, r.json
 	return i
@@ -257,15 +253,6 @@ func (r *restoreRun) checkRoom(ctx context.Context, backup *backups.Copy) error 
 		return fmt.Errorf("the restore would stop at line %d: %w", i.line, i.err)
 	}
 	return r.gateway.CheckRoom(ctx, i.need)
-}
-
-// checkDryRun returns an error unless the gateway has dry runs of imports.
-func (r *restoreRun) checkDryRun(ctx context.Context) error {
-	err := r.gateway.Call(ctx, client.Request{Method: http.MethodPost, Path: importDryRun}, new(client.Answer))
-	if client.LacksRoute(err) {
-		return errors.New("the gateway is too old for -dry-run: upgrade it, or verify the backup with -check")
-	}
-	return err
 }
 
 // restoreOwners tells the cluster who owned which folder in the backup. That counts only where it has lost its own

@@ -277,7 +277,7 @@ func TestAnImportEndsWhileItWaitsForLines(t *testing.T) {
 	defer giveUp.Stop()
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
-	if err := runImport(ctx, call{out: io.Discard}, replaceMode{}, false); err == nil {
+	if err := (&importRun{replace: new(replaceMode)}).run(ctx, call{out: io.Discard}); err == nil {
 		t.Error("an import goes on until its lines end")
 	}
 }
@@ -293,7 +293,7 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = runImport(ctx, call{gateway: gateway, args: []string{file}, out: io.Discard}, replaceMode{}, false)
+	err = (&importRun{replace: new(replaceMode)}).run(ctx, call{gateway: gateway, args: []string{file}, out: io.Discard})
 	if err == nil || err.Error() != "stopped before the end: import the file again" {
 		t.Errorf("an interrupted import says %v", err)
 	}

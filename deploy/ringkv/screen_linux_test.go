@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -100,14 +99,6 @@ func (s *testScreen) show(c testCluster, line string) string {
 		c.t.Fatalf("ringkv %s: %v\n%s", line, err, text)
 	}
 	return text
-}
-
-func dirWithFile(t *testing.T, name, text string) string {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return dir
 }
 
 func TestAllTablesFitANarrowTerminal(t *testing.T) {
@@ -214,6 +205,29 @@ func TestEditAsksBeforeStoringAnEmptyFile(t *testing.T) {
 			text, err := s.run(machine.With(t.Context(), c.Machine()), "edit k")
 			if got := c.expect(0, "", "get", "k"); got != want || (err == nil) != (want == "") {
 				t.Errorf("after the answer %q, the value is %q (%v):\n%s", answer, got, err, text)
+			}
+		}
+	})
+}
+
+func TestATerminalIsAskedAboutABrokenValue(t *testing.T) {
+	s := newTestScreen(t)
+	dir := dirWithFile(t, "data", brokenYAML)
+	t.Setenv("EDITOR", "cp "+dir+"/data")
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		c.put("/kv/draft", "", []byte(brokenYAML))
+		for line, overrule := range map[string]string{
+			"put app/data @" + dir + "/data": "y\n", "apply " + dir + " app/": "y\n", "edit app/data": "s\n",
+			"cp -replace draft app/data": "y\n", "import -replace " + exportFile(t, "app/data", brokenYAML): "y\n",
+		} {
+			for answer, want := range map[string]string{"\n": validYAML, overrule: brokenYAML} {
+				c.put("/kv/app/data", "", []byte(validYAML))
+				s.press(t, answer)
+				text, err := s.run(machine.With(t.Context(), c.Machine()), line)
+				isNamedFirst := regexp.MustCompile(`(?s)"app/data".* line 4.*\[y/N\]`).MatchString(text)
+				if got := c.expect(0, "", "get", "app/data"); got != want || (err == nil) != (answer == overrule) || !isNamedFirst {
+					t.Errorf("%s: after the answer %q, the value is %q (%v):\n%s", line, answer, got, err, text)
+				}
 			}
 		}
 	})

@@ -30,11 +30,14 @@ var undoCommand = command{
   ringkv undo -to 14:05 app/
   ringkv undo -all -to 14:05
   ringkv undo -change 000cdd2617b9a1c3-84d0d36bb0bf24ec app/old/ app/new/
+  ringkv undo -change 2026-12-24T14:31:09.1527969Z app/db/port
 
-A folder ends in a slash. To revert a line of ringkv log, use the time of the line before
-it. The plan is printed first, and needs confirmation. Up to 1024 keys are restored
-atomically, unless their values are too large. If someone else changes one of those keys in
-the meantime, nothing is restored. Larger plans are restored key by key, and skip the keys
+To take back one line of ringkv log, give -change its TIME, and name its KEY. With a folder,
+that takes back all lines there that have this TIME, which are those of one transaction.
+
+A folder ends in a slash. The plan is printed first, and needs confirmation. Up to 1024 keys
+are restored atomically, unless their values are too large. If someone else changes one of those
+keys in the meantime, nothing is restored. Larger plans are restored key by key, and skip the keys
 that someone else changes. undo says beforehand whether it will be atomic. The exit status is
 0 if all keys were restored. It is 1 otherwise, and if neither the cluster nor its history
 has a key at KEY. An undo is an ordinary write, so it can be undone too.
@@ -53,8 +56,8 @@ value the nodes have dropped from history. The exit status is then 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
 		var only versionRange
-		flags.Func("change", "take back only the writes with this `version`, or those of a range FIRST..LAST, "+
-			"in place of -to", only.parse)
+		flags.Func("change", "take back only the writes with this `version`, or with this TIME in ringkv log, "+
+			"or those of a range FIRST..LAST, in place of -to", only.parse)
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)
 		dryRun := flags.Bool("dry-run", false, "only print the plan")
@@ -77,6 +80,8 @@ value the nodes have dropped from history. The exit status is then 1.`,
 				return &settings.UsageError{Problem: "say when, as in ringkv undo -to 14:05 app/"}
 			case *all && len(c.args) > 0:
 				return &settings.UsageError{Problem: "-all means all keys: leave out KEY, or -all"}
+			case only.isSet() && !*all && len(c.args) == 0:
+				return &settings.UsageError{Problem: "name the key or the folder of that change, or add -all"}
 			case !*all && (len(c.args) == 0 || slices.Contains(c.args, "")): // an unset variable in a script must not mean all keys
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
@@ -89,8 +94,10 @@ value the nodes have dropped from history. The exit status is then 1.`,
 			return u.run(ctx, *keyByKey, ask)
 		}
 	},
-	writes: true, noMeans: "neither the cluster nor its history has KEY",
+	writes: true, hasDiffs: true, noMeans: "neither the cluster nor its history has KEY",
 }
+
+const undoOneLine = "take back a line of ringkv log, give its TIME to -change, in place of -to"
 
 // An undoRun is one invocation of undo.
 type undoRun struct {
@@ -136,7 +143,7 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	if !u.only.isSet() {
 		u.findRivals(ctx, u.arg(), u.isInSource)
 	}
-	err := u.prepare(ctx, keyByKey)
+	err := u.explainShortHistory(u.prepare(ctx, keyByKey))
 	// The plan spares locks, since the log names their holders even without capability.LockListing.
 	if err == nil && u.todo > 0 {
 		err = checkOldGateway(ctx, u.gateway, writeRisks{restoresOldCopies: !u.includeShadowed})
@@ -156,10 +163,23 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 	return u.commit(ctx)
 }
 
+// explainShortHistory returns err, with the next step if the history doesn't reach back to u.to.
+func (u *undoRun) explainShortHistory(err error) error {
+	old, isTooOld := errors.AsType[*tooOldError](err)
+	switch {
+	case !isTooOld:
+		return err
+	case u.only.isSet():
+		return fmt.Errorf("the history of these keys doesn't reach that far back, so what that change has replaced is "+
+			"unknown. Only changes since %s can be taken back", old.next())
+	}
+	return fmt.Errorf("%w. To %s", err, undoOneLine)
+}
+
 // prepare prints the plan, with what the user should know before confirming it.
 func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	u.need = room.Need{}
-	printed, err := output.PrintRows(ctx, u.rowsOut(), "", requestConcurrency,
+	printed, err := output.PrintRows(ctx, u.rowsOut(), "", u.rowConcurrency(),
 		func(add func(change) error) error { return u.list(ctx, add) },
 		func(ctx context.Context, ch change) (string, error) {
 			s, err := u.revert(ctx, ch)
@@ -187,7 +207,7 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 	case err != nil:
 		return err
 	case printed == 0:
-		inform("to undo a line of ringkv log, take the time of the one before it")
+		inform("to %s", undoOneLine)
 	case u.folderAdvice() != "":
 		u.mentionFolder(ctx)
 	case u.todo > 0:
@@ -202,9 +222,18 @@ func (u *undoRun) list(ctx context.Context, add func(change) error) error {
 	if !u.only.isSet() {
 		return u.changes(ctx, u.to, forUndo, add)
 	}
+	var previous event
 	addIfSelected := func(ch change) error {
-		if !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
+		hasThatTime := u.only.isOneTime() && u.only.has(ch.First.Version)
+		if !hasThatTime && !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
 			return nil
+		}
+		if hasThatTime {
+			if previous.Key != "" && previous.Version != ch.First.Version {
+				return fmt.Errorf("separate changes of %s and %s have that TIME: name one key, or give -change the "+
+					"version from ringkv log -json", printable(previous.Key), printable(ch.First.Key))
+			}
+			previous = ch.First
 		}
 		u.matched.Store(true)
 		return add(ch)
@@ -234,7 +263,7 @@ func (u *undoRun) isInSource(key string) bool {
 func (u *undoRun) prepareChange(ctx context.Context, printed int, keyByKey bool) (err error) {
 	switch {
 	case !u.matched.Load():
-		return errors.New("no key there was written at that version: ringkv log -json shows the versions" +
+		return errors.New("no key there was written at exactly that time or version: copy the TIME from ringkv log" +
 			u.leadingSlashAdvice() + u.folderAdvice())
 	case printed == 0:
 		inform("there is nothing to take back: those keys are as they were before that change")
@@ -353,11 +382,14 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
 		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
-	default:
+	}
+	if do != "leave alone" {
 		diff, err = u.diffs.of(ctx, u.call, u.showsDiffs(), comparison{change{Was: ch.Is, Is: ch.Was}, is, was})
 		if err != nil {
 			return nil, err
 		}
+	}
+	if do == "put back" { // the diff may have taken the place of the previews
 		text = previews()
 	}
 	if do == "put back" || do == "bring back" { // the room of a deleted key may be free only after the last write

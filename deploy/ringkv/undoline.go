@@ -61,12 +61,26 @@ func (r *versionRange) parse(text string) error {
 	if !isRange {
 		last = first
 	}
-	if r.first.UnmarshalText([]byte(first)) != nil || r.last.UnmarshalText([]byte(last)) != nil ||
-		r.first.HLC == 0 || r.first.After(r.last) {
-		return errors.New("want a version or FIRST..LAST, as rm, cp, mv, edit and apply print it. For a time, use -to")
+	r.first, r.last = parseRangeEnd(first, 0), parseRangeEnd(last, math.MaxUint64)
+	if r.first.HLC == 0 || r.first.After(r.last) {
+		return errors.New("want the whole TIME of a line of ringkv log, a version, or FIRST..LAST. To go back to a " +
+			"point in time, use -to")
 	}
 	return nil
 }
+
+// parseRangeEnd parses a version, or its exactTime, which gets that writer. It returns zero for any other text.
+func parseRangeEnd(text string, writer uint64) record.Version {
+	text = strings.TrimSpace(text)
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return record.Version{HLC: record.At(t).HLC, Writer: writer}
+	}
+	version, _ := record.ParseVersion(text)
+	return version
+}
+
+// isOneTime reports whether the range is the TIME of a line of the log, which doesn't name the writer.
+func (r versionRange) isOneTime() bool { return r.first.HLC == r.last.HLC && r.first != r.last }
 
 // An undoLine collects what the ringkv undo command for a plan needs.
 type undoLine struct {
@@ -168,7 +182,7 @@ func (c call) undoOfDelete(ctx context.Context, flags *flag.FlagSet) string {
 		err = find(nil)
 	}
 	if f, failed := errors.AsType[*client.Failure](err); ctx.Err() != nil || failed && f.Transient {
-		hint("the history doesn't answer. To take this back, give ringkv undo a time from ringkv log %s",
+		hint("the history doesn't answer. To take this back, give ringkv undo -change its TIME from ringkv log %s",
 			shellOperand(c.arg()))
 	}
 	if err != nil {

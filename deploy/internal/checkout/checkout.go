@@ -1,8 +1,8 @@
 // Package checkout compares a directory of files, such as a Git checkout, with a folder of keys, for
-// ringkv apply. It sends no requests and prints nothing.
+// ringkv apply. A Writer does the reverse, for ringkv export -dir. The package sends no requests and prints nothing.
 //
 //	Open     lists the files, and what Git has left out or replaced
-//	Compare  takes each key, and reads its file only if the sizes are equal
+//	Compare  takes each key, and reads its file only if the sizes match
 //	Plan     checks the limits of one step, and then reads the files that differ
 //
 // So memory grows with the number of files and the size of the plan, not with the size of the checkout.

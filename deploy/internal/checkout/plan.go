@@ -54,6 +54,7 @@ type Scope struct {
 	Delete   bool // delete the keys without a file
 	AsIs     bool // trust a directory that shows signs of not being what is meant
 	KeyByKey bool // exceed the limits of one step
+	Trim     bool // pass each file through TrimLine
 	// IsLocked selects the keys that the caller is going to leave alone. It may be nil.
 	IsLocked func(now record.Record) bool
 }
@@ -76,8 +77,8 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 	name, inFolder := strings.CutPrefix(now.Key, c.folder)
 	c.lookalikes.add(now.Key, !hasFile && in.Delete)
 	switch {
-	case hasFile && f.size == int64(len(now.Value)) && now.Expires == 0:
-		if value, err := c.read(f); err != nil || bytes.Equal(value, now.Value) {
+	case hasFile && f.mayHaveValueOf(len(now.Value), in) && now.Expires == 0:
+		if value, err := c.valueOf(f, in); err != nil || bytes.Equal(value, now.Value) {
 			return err
 		}
 	case hasFile:
@@ -130,7 +131,7 @@ func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 	slices.SortFunc(c.steps, func(a, b Step) int { return strings.Compare(a.Key, b.Key) })
 	for i := range c.steps {
 		if s := &c.steps[i]; !s.Delete {
-			if s.Value, err = c.read(s.file); err == nil && !in.AsIs {
+			if s.Value, err = c.valueOf(s.file, in); err == nil && !in.AsIs {
 				err = c.checkContent(*s)
 			}
 			if err != nil {

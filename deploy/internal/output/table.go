@@ -72,15 +72,18 @@ func PrintRows[T any](ctx context.Context, to io.Writer, header string, concurre
 
 // Print prints a row for each item, after the last Add. Making a row may take requests, so up to concurrency
 // rows are made at a time. Empty rows aren't counted. A terminal gets a header and aligned columns, and other
-// outputs get tab-separated columns.
+// outputs get tab-separated columns. With a concurrency of 1, those outputs need memory for only one row.
 func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concurrency int,
 	row func(context.Context, T) (string, error),
 ) (printed int, err error) {
 	var out Table = bufio.NewWriter(to)
+	const flushEvery = 100 // rows that are aligned and printed together
+	batch := flushEvery
 	if IsTerminal(to) {
 		out = NewTable(to, header)
+	} else if concurrency == 1 {
+		batch = 1
 	}
-	const batch = 100 // rows that are aligned and printed together
 	in, err := s.decoder()
 	for left := s.added; left > 0 && err == nil; left -= batch {
 		lines := make([]string, min(left, batch))
@@ -104,7 +107,10 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 			_, werr := io.WriteString(out, line)
 			err = cmp.Or(err, werr)
 		}
-		err = cmp.Or(err, out.Flush())
+		isLast := err != nil || left <= batch
+		if isLast || (s.added-left+batch)%flushEvery == 0 {
+			err = cmp.Or(err, out.Flush())
+		}
 	}
 	return printed, err
 }

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"ringkv/deploy/internal/checkout"
+	"ringkv/gateway/record"
+	"ringkv/gateway/settings"
+)
+
+// exportDir is export -dir, the inverse of apply.
+func exportDir(ctx context.Context, c call, dir string) error {
+	if dir == "" {
+		return &settings.UsageError{Problem: "-dir is empty: is a variable of the shell not set?"}
+	}
+	folder, err := checkout.Folder(c.arg())
+	if err != nil {
+		return &settings.UsageError{Problem: "name a folder of keys, as in ringkv export -dir config app/" +
+			c.leadingSlashAdvice()}
+	}
+	c.args = []string{folder}
+	var e dirExport
+	if e.writer, err = checkout.NewWriter(dir, folder); err != nil {
+		return err
+	}
+	defer e.writer.Close()
+	readTable := sync.OnceFunc(func() { e.remarks.readTable(ctx, c.gateway) })
+	err = c.eachRecord(ctx, folder, func(rec record.Record) error {
+		readTable()
+		return e.add(rec)
+	})
+	e.warn()
+	switch err = c.explainEmptyList(e.keys, err); {
+	case err != nil && e.keys > 0:
+		return fmt.Errorf("%w. The export is incomplete: remove what is in %s, and export again", err, printable(dir))
+	case err != nil:
+		return err
+	case e.refused > 0:
+		return fmt.Errorf("%s has %s, and lacks the %s named above. Rename or delete such keys, and export again, or "+
+			"else apply the directory only without -delete", printable(dir), count(e.files, "file"), count(e.refused, "key"))
+	case e.files == 0:
+		hint("%s has only empty folders, and apply needs at least one file", printable(folder))
+	}
+	inform("wrote %s to %s, through the gateway %s", count(e.files, "file"), printable(dir), c.gateway)
+	return nil
+}
+
+// A dirExport writes keys as files, and notes what the files lack.
+type dirExport struct {
+	writer               *checkout.Writer
+	keys, files, refused int
+	remarks              exportRemarks
+	temporary            someKeys // keys that end with their TTL or their session
+	flagged              someKeys // keys that have flags
+}
+
+func (e *dirExport) add(rec record.Record) error {
+	e.keys++
+	err := e.writer.Write(rec.Key, rec.Value)
+	if _, isRefused := errors.AsType[checkout.NameError](err); isRefused {
+		hint("%s can't be a file: %v", printable(rec.Key), err)
+		e.refused++
+		return nil
+	}
+	if err != nil || strings.HasSuffix(rec.Key, "/") {
+		return err
+	}
+	e.files++
+	e.remarks.add(rec.Key, false)
+	if rec.Expires != 0 || rec.EndsWithSession() {
+		e.temporary.add(1, rec.Key)
+	}
+	if rec.Flags != 0 {
+		e.flagged.add(1, rec.Key)
+	}
+	return nil
+}
+
+func (e *dirExport) warn() {
+	e.remarks.printShadowed()
+	if e.temporary.n > 0 {
+		hint("files have no ttl or session, so apply would make these keys permanent: %s", e.temporary)
+	}
+	if e.flagged.n > 0 {
+		hint("files have no flags, so apply would create these keys without theirs: %s", e.flagged)
+	}
+}

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+	"ringkv/gateway/syntax"
+)
+
+// This file finds broken values in an export that somebody has edited. A check costs a parse and a read, so without
+// -check it covers only the beginning of a large file, and only values that look broken by themselves.
+
+// maxCheckedImport is how many bytes of keys and values an import checks without -check.
+const maxCheckedImport = 1 << 20
+
+// checkSyntax names the broken values that the import would store, and returns an error unless it may go on.
+func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reader, survey *keyfile.Survey) error {
+	var broken atomic.Int64
+	reads, readCtx := errgroup.WithContext(ctx)
+	reads.SetLimit(client.Concurrency)
+	for n, size := 0, 0; n < survey.Keys && readCtx.Err() == nil; n++ {
+		if size > maxCheckedImport && !r.guard.strict {
+			inform("checked only the first %s for broken JSON and YAML: -check covers all", count(n, "value"))
+			break
+		}
+		rec, err := file.Next()
+		if err != nil {
+			return cmp.Or(reads.Wait(), err)
+		}
+		size += len(rec.Key) + len(rec.Value)
+		if survey.Superseded(n, rec.Key) || !r.mayBeBroken(rec) {
+			continue
+		}
+		reads.Go(func() error {
+			old, exists, err := r.guard.readOldValue(readCtx, c.gateway, rec.Key)
+			isSkipped := exists && !r.replace.existing
+			if err != nil || isSkipped {
+				return err
+			}
+			if found := syntax.Check(rec.Key, old, rec.Value); found != nil {
+				hint("%v", found)
+				broken.Add(1)
+			}
+			return nil
+		})
+	}
+	if err := reads.Wait(); err != nil && r.guard.strict {
+		return err
+	} else if err != nil {
+		hint("%v", err)
+	}
+	if r.dryRun {
+		return r.guard.admit(ctx, int(broken.Load()), nil)
+	}
+	return r.guard.admit(ctx, int(broken.Load()), r.ask)
+}
+
+// mayBeBroken reports whether a line is worth a read of its key's old value.
+func (r *importRun) mayBeBroken(rec record.Record) bool {
+	isBrokenAs := func(name string) bool { return syntax.Check(name, nil, rec.Value) != nil }
+	switch text := bytes.TrimLeft(rec.Value, " \t\r\n"+byteOrderMark); {
+	case isBrokenAs(rec.Key):
+		return true
+	case !r.replace.existing, len(rec.Value) > syntax.MaxBytes:
+		return false
+	case r.guard.strict:
+		return true
+	case !isText(text):
+		return false
+	case bytes.IndexAny(text, "{[") == 0:
+		return isBrokenAs(".json")
+	default:
+		mayBeMapping := bytes.Contains(text, []byte(": ")) || bytes.Contains(text, []byte(":\n"))
+		return mayBeMapping && isBrokenAs(".yaml")
+	}
+}
