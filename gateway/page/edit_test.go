@@ -15,9 +15,11 @@ import (
 // Before each write, users see which lines it changes, and what it does to a lock.
 func TestReview(t *testing.T) {
 	runAll(t, startBrowser(t), false, map[string]func(*operator){
-		"three lines of 70": editsYAML,
-		"a key with flags":  keepsFlags,
-		"a locked key":      meetsLock,
+		"three lines of 70":  editsYAML,
+		"a key with flags":   keepsFlags,
+		"a locked key":       meetsLock,
+		"a colleague's edit": overwritesKnowingly,
+		"a final newline":    seesFinalNewline,
 	})
 }
 
@@ -72,6 +74,33 @@ func keepsFlags(o *operator) {
 		}
 	}
 	o.hasValue("x", "mine mine x")
+}
+
+func overwritesKnowingly(o *operator) {
+	o.store.Fill("x")
+	o.visit("?key=x")
+	o.activate("Edit")
+	o.write("mine ")
+	o.seed("x", "theirs")
+	o.save()
+	o.shows(".save", "Overwrite their change")
+	o.activate("Keep editing")
+	o.click(".review")
+	o.shows("#edit [role=alert]", "Somebody else has changed")
+	o.hasValue("x", "theirs")
+	o.activate("Overwrite their change")
+	o.shows("#value pre", "mine x")
+}
+
+func seesFinalNewline(o *operator) {
+	o.seed("priority", "42")
+	o.visit("?key=priority")
+	o.activate("Edit")
+	o.fill("textarea", "42\n")
+	o.click(".review")
+	o.shows("#edit [role=alert]", "gains a final newline")
+	o.activate("Save anyway")
+	o.shows("#value .actions", "3 B, ends with a newline")
 }
 
 func meetsLock(o *operator) {

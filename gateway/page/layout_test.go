@@ -26,7 +26,8 @@ func TestViews(t *testing.T) {
 // troubled has the responses of a cluster with a long status, and with HTML in its names.
 const troubled = `window.canned = {
 	cluster: { state: 'short', summary: 'Some keys have only two copies. '.repeat(8), todo: [{ trouble: 'a', do: 'b' }],
-		nodes: [{ id: 'n1', zone: '', state: 'down', address: '10.0.0.1:5000', reason: '<img> is full', slots: 1 }] },
+		nodes: [{ id: 'n1', zone: '', state: 'down', address: '10.0.0.1:5000', reason: '<img> is full', slots: 1,
+			memory_free_bytes: 3 << 20 }] },
 	top: { seconds: 10, gateways: 12, silent: ['g3: <img>'], requests_per_second: 1840, folders: [],
 		keys: [{ key: 'app/<img>', reads_per_second: 1210, writes_per_second: 0, bytes_per_second: 2048, client: 'c' }],
 		clients: [{ address: '10.0.4.7', user_agent: '<img>\u202e', token: 'web', requests_per_second: 1190 }] },
@@ -70,7 +71,7 @@ func seesCluster(o *operator) {
 	const noLoadIsRead = `pauses.filter((ms) => ms === 5000).length > 2 && !requests.includes('top')`
 	o.await(noLoadIsRead)
 	o.activate("Cluster")
-	o.await(`/10.0.0.1:5000\s+<img> is full/.test(all('#nodes')[0])`)
+	o.await(`/10.0.0.1:5000\s+<img> is full.*3.0 MiB$/s.test(all('#nodes')[0])`)
 	o.shows("#load", "1,840 requests per second at 12 gateways, in the last 10 seconds.")
 	o.await(`/app\/<img>\s+1,210\s+0\s.*1 gateway didn't answer: g3: <img>/s.test(all('#busiest')[0])`)
 	o.activate("clients")

@@ -3,7 +3,7 @@
 // scripts use the gateway's, and Go only serves the files. Start reading at files/main.js:
 //
 //	files/main.js          startup and navigation; keyboard.js has the shortcuts
-//	files/api.js           requests, errors and the ACL token
+//	files/api.js           requests and errors; token.js keeps the ACL token
 //	files/follow.js        polling for the open folder and key
 //	files/cluster.js       status summary, problems, nodes             /cluster
 //	files/rollouts.js      running rollouts and their waves            /rollouts
@@ -19,9 +19,12 @@
 //	files/value.js         its value; code.js numbers the lines        /kv/
 //	files/lock.js          the holder of its lock                      /v1/session/info/
 //	files/create.js        with edit.js and delete.js: the writes      /kv/, /apply/
+//	files/syntax.js        whether an edit still parses                /syntax/
+//	files/place.js         the reader's place in a long value; indent.js has the editor's keys
 //	files/history.js       its changes                                 /log/
 //	files/change.js        one change, in either list                  /at/
-//	files/restore.js       undoing it; undoall.js undoes a transaction /undo/
+//	files/restore.js       undoing it; undoall.js undoes a burst       /undo/
+//	files/bursts.js        which changes are one row
 //	files/diffview.js      every comparison; diff.js is the algorithm
 //
 // All URLs are relative, so that the page also works below a path of a reverse proxy. Keys and values

@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/syntaxcheck"
 	"ringkv/gateway/page"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -344,6 +345,7 @@ func newUser(t *testing.T, b *browser.Browser) *user {
 // userOf adds the page to r, and serves both to a user who has no fake.
 func userOf(t *testing.T, b *browser.Browser, r *httpapi.Router) *user {
 	t.Helper()
+	syntaxcheck.Mount(r)
 	if err := page.Mount(r, page.Options{}); err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,13 @@ import (
 func TestRecentChanges(t *testing.T) {
 	b := startBrowser(t)
 	runAll(t, b, false, map[string]func(*operator){
-		"a deleted key":   findsDeletedKey,
-		"a transaction":   undoesTransaction,
-		"100,000 changes": seesChangeAfterImport,
+		"a deleted key":          findsDeletedKey,
+		"a transaction":          undoesTransaction,
+		"100,000 changes":        seesChangeAfterImport,
+		"a recursive delete":     undoesRecursiveDelete,
+		"a key twice in a burst": undoesWholeBurst,
+		"a burst of 1,025 keys":  getsUndoCommand,
+		"what a burst is":        groupsBursts,
 	})
 	runAll(t, b, true, map[string]func(*operator){"a token for a part": seesReadableChanges})
 }
@@ -22,6 +26,7 @@ func TestRecentChanges(t *testing.T) {
 func findsDeletedKey(o *operator) {
 	o.store.Fill("app/<img>")
 	o.store.Remove("app/<img>")
+	o.store.Seed(record.Record{Key: "heartbeat", Lock: &record.Lock{Session: "s", Index: 1}}) // ends the burst
 	for range 25 {
 		o.store.Fill("heartbeat")
 	}
@@ -63,6 +68,66 @@ func undoesTransaction(o *operator) {
 	}
 }
 
+func undoesRecursiveDelete(o *operator) {
+	keys := numbered("app/", 35)
+	o.store.Fill(keys...)
+	o.visit("")
+	o.run(`fetch('v1/kv/app/?recurse', { method: 'DELETE' })`)
+	o.hasKeys()
+	o.click("#refresh")
+	o.await(`all('[data-verb=deleted] + .subject').join() === '35 keys in app/'`)
+	o.click("summary")
+	o.click(".transaction .actions button")
+	o.click(".save")
+	o.shows("#recent [role=status]", "Undid 35 changes.")
+	o.hasKeys(keys...)
+}
+
+func undoesWholeBurst(o *operator) {
+	o.store.Fill("a", "b")
+	o.store.Remove("a")
+	o.seed("b", "second")
+	o.seed("a", "second")
+	o.seed("b", "third")
+	o.visit("")
+	o.click("summary")
+	o.click(".transaction .actions button")
+	o.click(".save")
+	o.shows("#recent [role=status]", "Undid 2 changes.")
+	o.hasValue("a", "a")
+	o.hasValue("b", "b")
+}
+
+func getsUndoCommand(o *operator) {
+	o.store.Fill(numbered("a b/", 1025)...)
+	o.visit("")
+	o.shows(".subject", "1,025 keys")
+	o.click("summary")
+	o.await(`/^ringkv undo -gateway \S+ -change \S+\.\.\S+ 'a b\/'$/.test(all('.command')[0]) &&
+		!all('button').includes('Undo all')`)
+}
+
+// A change is written as its author, + or - for a write or a deletion, its key, and its time in milliseconds.
+func groupsBursts(o *operator) {
+	o.visit("")
+	o.run(`import('./page/bursts.js').then(({ burstsOf }) => {
+		for (const want of [
+			'A+d2998 | A+a0 A-b999 A+c1998', // a pause
+			'A-a0 A-b2 | B+x1',              // another author in between
+			'A+b2 A+c3 | B+b1 | A+a0',       // another author's write of the same key
+			'A-a2 A-b3 | A+a0 A+b1',         // written, and deleted at once
+			'A+c2 A-a2 | A+a0 A+b1',         // a transaction
+			'A+a1 | A+a0',                   // a heartbeat
+		]) {
+			const changes = [...want.matchAll(/(.)([+-])(.)(\d+)/g)].map(([text, client, sign, key, ms]) => ({
+				text, key, by: { client }, hasValue: sign === '+', change: sign === '+' ? 'put' : 'delete',
+				time: new Date(Number(ms)).toISOString(), version: ms.padStart(16, '0') + '-' + ms }));
+			const got = burstsOf(changes).map((burst) => burst.map(({ text }) => text).join(' ')).join(' | ');
+			if (got !== want) throw new Error(got + ', want ' + want);
+		}
+	})`)
+}
+
 // importedLog plays the log of 100,000 keys that were written 50 minutes ago. The last key by name was written 20
 // minutes ago. window.sent counts the lines that the page has taken.
 const importedLog = `{
@@ -90,7 +155,10 @@ func seesChangeAfterImport(o *operator) {
 	o.onLoad(importedLog)
 	o.visit("")
 	o.shows("#timeline", "too many changes to list them all before")
-	o.await(`all('.subject')[0] === 'wanted' && all('summary').length === 20`)
+	o.await(`all('.subject')[0] === 'wanted' && /^at least [\d,]+ keys in imported/.test(all('.subject')[1])`)
+	o.click(".transaction summary")
+	o.shows(".transaction", "read only a part")
+	o.shows(".command", "Z imported/")
 	o.check(`sent < 40000`)
 }
 
@@ -100,7 +168,8 @@ func seesReadableChanges(o *operator) {
 	o.visit("")
 	o.shows("#timeline", "need another token")
 	o.useToken("reader")
-	o.await(`all('.subject').sort().join() === 'app/a,app/db/gone,app/db/gone,app/db/host'`)
+	o.click(".transaction summary")
+	o.await(`all('.subject').join() === 'app/db/gone,3 keys in app/,a,db/gone,db/host'`)
 	o.shows("#timeline", "need another token")
 	o.check(`$('#token').hidden`)
 }

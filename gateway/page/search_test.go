@@ -38,7 +38,7 @@ func searchesNamesAndEdits(o *operator) {
 	o.activate("Edit")
 	o.write("[")
 	o.activate("Review changes")
-	o.shows("#value [role=alert]", "no longer valid JSON")
+	o.shows("#value [role=alert]", "app/limits.json is not valid JSON, at line 1")
 	o.press("Enter") // keeps editing
 	o.await(`document.activeElement.value === '[{"max": 1}'`)
 	o.check(`!requests.includes('kv/app/limits.json')`)

@@ -196,6 +196,7 @@ var writeEntries = []routeEntry{
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","value":"changed"}]}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","check":true}]}`, proof: scratchKey},
 	{request: `POST /apply/{path}?dry-run | | {"keys":[{"key":"` + deniedKey + `","delete":true}]}`, proof: "app/"},
+	{request: `POST /syntax/{name} | | {"value":"{"}`, proof: scratchKey},
 	{request: "POST /undo/{name}?to={start} | If-Match: *", proof: scratchKey},
 	{request: `POST /undo/?to={start} | | {"keys":[{"key":{json},"version":"{version}"}]}`, proof: scratchKey},
 	{request: `PUT /folders/restored | | {"format":1,"folders":{}}`},

@@ -9,9 +9,11 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os/exec"
 	"strings"
 	"testing"
 
+	"ringkv/deploy/process"
 	"ringkv/integration/browser"
 	"ringkv/integration/tier"
 )
@@ -78,6 +80,29 @@ func TestPage(t *testing.T) {
 		tab.click("details[open] .save")
 		tab.await(`all('#recent [role=status]') === 'Restored app/gone.'`)
 		c.holds(t, "app/gone", "wanted")
+	})
+	t.Run("undo consul kv delete -recurse", func(t *testing.T) {
+		const keys = 35
+		for i := range keys {
+			c.put(t, fmt.Sprint("app/routers/", i), "wanted")
+		}
+		consul, err := process.FindConsul()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.CommandContext(t.Context(), consul, "kv", "delete", "-http-addr", gateway,
+			"-token", c.Consul.Grant(appRules).SecretID, "-recurse", "app/routers/").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		tab := openTab(t, b, "http://"+gateway+"/")
+		tab.await(`all('.badge') === 'deleted' && all('.subject') === '35 keys in app/routers/'`)
+		tab.click("summary")
+		tab.click("details[open] .actions button")
+		tab.click("details[open] .save")
+		tab.await(`all('#recent [role=status]') === 'Undid 35 changes.'`)
+		for i := range keys {
+			c.holds(t, fmt.Sprint("app/routers/", i), "wanted")
+		}
 	})
 	t.Run("with a token, behind a proxy, below a path", func(t *testing.T) {
 		tab := openTab(t, b, proxyTo(t, gateway)+"/team/kv/?key="+url.QueryEscape(key))

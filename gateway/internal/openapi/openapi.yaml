@@ -154,6 +154,35 @@ paths:
         '412': *error
         default: *error
 
+  /syntax/{key}:
+    post:
+      operationId: checkSyntax
+      tags: [keys]
+      summary: Check that a value that was JSON or YAML still parses
+      description: |
+        The web page asks this before it writes. The request needs the permission to write the key, but neither reads
+        nor writes it. `old` tells the format, or else the key's extension. Values above 1 MiB aren't checked.
+      parameters: [$ref: '#/components/parameters/key', $ref: '#/components/parameters/keyInQuery']
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object, required: [value], properties: {old: *string, value: *string}}
+      responses:
+        '200':
+          description: The verdict. Only a broken value has a format, a line and a reason.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [broken]
+                properties:
+                  broken: *boolean
+                  format: {type: string, description: JSON or YAML.}
+                  line: {type: integer, minimum: 1}
+                  reason: *string
+        default: *error
+
   /rollouts:
     get:
       operationId: listRollouts

@@ -1,6 +1,7 @@
 // Sends requests to the gateway, with the user's ACL token where keys are involved. All URLs are
 // relative to the page.
 import { setClock } from './time.js';
+import { showTokenForm, token } from './token.js';
 
 const unreachable = 'it can\'t reach the gateway, or has lost the connection';
 const proxyCauses = {
@@ -49,48 +50,18 @@ export async function request(path, options = {}) {
   return response;
 }
 
-const form = document.querySelector('#token');
-const secret = form.querySelector('input');
-
-let dismissed = false; // the user has closed the form, so polling must not open it again
-
-export const showTokenForm = () => { form.hidden &&= dismissed; };
-export const hasToken = () => Boolean(sessionStorage.getItem('token'));
-
-// onToken stores each token that the user enters in the tab's session storage, and then calls use.
-export function onToken(use) {
-  const opener = document.querySelector('#change-token');
-  opener.addEventListener('click', () => {
-    form.hidden = false;
-    secret.focus();
-  });
-  form.querySelector('#close-token').addEventListener('click', () => {
-    form.hidden = dismissed = true;
-    opener.focus();
-  });
-  form.addEventListener('submit', (event) => {
-    event.preventDefault();
-    sessionStorage.setItem('token', secret.value.trim());
-    secret.value = '';
-    form.hidden = true; // until the gateway responds with 403
-    dismissed = false;
-    use();
-  });
-}
-
-// requestWithToken also sends the token of this tab. If that is refused, it asks for another, unless the request is
+// requestWithToken also sends the user's token. If that is refused, it asks for another, unless the request is
 // optional.
 export async function requestWithToken(path, { optional, ...options } = {}) {
   const headers = new Headers(options.headers);
-  if (hasToken()) {
-    headers.set('X-Consul-Token', sessionStorage.getItem('token'));
+  if (token()) {
+    headers.set('X-Consul-Token', token());
   }
   try {
     return await request(path, { ...options, headers });
   } catch (problem) {
     if (problem.status === 403 && !optional) {
-      dismissed &&= !options.method; // a write is the user's own request
-      showTokenForm();
+      showTokenForm(Boolean(options.method));
     }
     throw problem;
   }

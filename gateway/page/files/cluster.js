@@ -92,13 +92,13 @@ function showNodes(nodes) {
       make('th', { scope: 'row' }, ...visible(node.id),
         ...detail('address', node.address !== node.id && node.address), ...detail('reason', node.reason)),
       make('td', { title: node.zone }, ...visible(node.zone || '–')),
-      ...Array.from({ length: 3 }, () => make('td', { class: 'number' })))));
+      ...Array.from({ length: 4 }, () => make('td', { class: 'number' })))));
   }
   sorted.forEach((node, i) => {
     const cells = [...body.rows[i].cells].slice(3);
     const known = node.version !== undefined;
     const texts = [known ? integer.format(node.keys) : '–', known ? size(node.bytes) : '–',
-      node.disk_free_bytes === undefined ? '–' : size(node.disk_free_bytes)];
+      ...[node.disk_free_bytes, node.memory_free_bytes].map((free) => (free === undefined ? '–' : size(free)))];
     cells.forEach((cell, column) => {
       if (cell.textContent !== texts[column]) {
         cell.textContent = texts[column];

@@ -2,9 +2,12 @@
 // name of a setting and a comment line, which look alike in JSON, YAML, TOML, HCL and properties.
 import { linesOf } from './diff.js';
 import { make, visible } from './dom.js';
+import { handleIndentation } from './indent.js';
+import { lineHeight } from './place.js';
 
 const maxLines = 3000; // a longer text is read without numbers and colours
 const maxColouredLength = 64 << 10; // characters; a longer text is edited without colours
+const typingPause = 400; // ms before the syntax is checked
 
 // coloured returns the nodes of a line. nodesOf turns each of its parts into nodes.
 function coloured(line, nodesOf) {
@@ -23,17 +26,21 @@ export function numberedLines(text) {
     (_, i) => make('span', { 'data-line': i + 1 }, ...coloured(lines.at(i), visible)));
 }
 
+// editorKeys returns the hint for the row of actions below an editor.
+export const editorKeys = () => make('span', { class: 'keys' }, make('kbd', {}, 'Tab'), ' indents at the start of a line, ',
+  make('kbd', {}, 'Esc'), make('kbd', {}, 'Tab'), ' leaves');
+
 // editorFor returns a frame around a textarea, with line numbers and colours. These are drawn behind the textarea, and
-// only for the lines in view. check returns the mistake in a text, if any.
-export function editorFor(area, check = () => '') {
+// only for the lines in view. check returns the verdict of checkSyntax on the present text.
+export function editorFor(area, check) {
   const [numbers, colours] = ['numbers', 'colours'].map((name) => make('div', { class: name, 'aria-hidden': 'true' }));
   const mistake = make('p', { class: 'mistake' });
   const frame = make('div', { class: 'editor' }, numbers, make('div', { class: 'sheet' }, colours, area), mistake);
-  let lines, faultyLine;
+  let lines, faultyLine, timer;
   area.wrap = 'off';
 
   function draw() {
-    const height = parseFloat(getComputedStyle(area).lineHeight);
+    const height = lineHeight(area);
     const first = Math.max(Math.floor(area.scrollTop / height) - 1, 0);
     const length = Math.min(Math.ceil(area.clientHeight / height) + 2, lines.length - first);
     const inView = Array.from({ length }, (_, i) => first + i);
@@ -45,12 +52,24 @@ export function editorFor(area, check = () => '') {
   function update() {
     lines = linesOf(`${area.value}\n`);
     colours.hidden = area.value.length > maxColouredLength;
-    mistake.replaceChildren(...visible(check(area.value)));
-    faultyLine = Number(mistake.textContent.match(/line (\d+) column/)?.[1]);
     frame.style.setProperty('--digits', String(Math.max(lines.length, 10)).length);
     draw();
   }
-  area.addEventListener('input', update);
+  async function markMistake() {
+    const checked = area.value;
+    const { broken, format, line, reason } = await check();
+    if (area.value === checked) {
+      mistake.replaceChildren(...visible(broken ? `Not valid ${format}, at line ${line}: ${reason}` : ''));
+      faultyLine = line;
+      draw();
+    }
+  }
+  area.addEventListener('input', () => {
+    update();
+    clearTimeout(timer);
+    timer = setTimeout(markMistake, typingPause);
+  });
+  handleIndentation(area);
   area.addEventListener('scroll', draw);
   new ResizeObserver(draw).observe(area);
   update();

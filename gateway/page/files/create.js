@@ -1,10 +1,11 @@
 // Creates a key. The write has If-None-Match: *, so it never overwrites an existing key.
-import { editorFor } from './code.js';
-import { button, make, visible } from './dom.js';
+import { editorFor, editorKeys } from './code.js';
+import { button, explain, make, visible } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { linkTo } from './folder.js';
 import { checkName } from './keyname.js';
 import { write } from './kv.js';
+import { checkSyntax, syntaxWarning } from './syntax.js';
 
 // createForm returns the form for a new key, whose name starts out as initial. It calls created with
 // the name once the key is written. Cancel leads to the URL back.
@@ -15,28 +16,47 @@ export function createForm(initial, back, created) {
   const message = make('div', { role: 'alert' });
   const create = make('button', { class: 'save' }, withLabel('Create'));
   const form = make('form', { id: 'create' }, make('h2', {}, 'New key'), message,
-    make('label', { for: 'name' }, 'Key'), name, make('label', { for: 'text' }, 'Value'), editorFor(value),
-    make('p', { class: 'actions' }, create, make('a', { href: back }, 'Cancel')));
+    make('label', { for: 'name' }, 'Key'), name, make('label', { for: 'text' }, 'Value'),
+    editorFor(value, () => checkSyntax(name.value, '', value.value, { optional: true })),
+    make('p', { class: 'actions' }, create, make('a', { href: back }, 'Cancel'), editorKeys()));
   const report = (...text) => message.replaceChildren(make('p', {}, ...text));
   let accepted; // the name that the user wants despite a warning
+  let acceptedValue; // the name and the text that the user wants despite their syntax
+  const offerAnyway = (accept) => message.append(make('p', {}, button(withLabel('Create anyway'), () => {
+    accept();
+    form.requestSubmit();
+  })));
 
   form.addEventListener('submit', async (event) => {
     event.preventDefault();
     const key = name.value;
-    const mistake = key !== accepted && checkName(key, value.value !== '');
+    const text = value.value;
+    const mistake = key !== accepted && checkName(key, text !== '');
     if (mistake) {
       report(`Nothing was written: ${mistake.reason}.`);
       if (!mistake.refused) {
-        message.append(make('p', {}, button(withLabel('Create anyway'), () => {
-          accepted = key;
-          form.requestSubmit();
-        })));
+        offerAnyway(() => { accepted = key; });
       }
       return;
     }
     create.disabled = true;
+    const isAccepted = acceptedValue?.key === key && acceptedValue.text === text;
+    const verdict = isAccepted ? {} : await checkSyntax(key, '', text);
+    const isRefused = [400, 403, 414].includes(verdict.problem?.status); // as the write would be
+    if (isRefused) {
+      report(explain('Nothing was written', verdict.problem));
+    } else if (verdict.broken || verdict.problem) {
+      message.replaceChildren(...syntaxWarning(key, verdict));
+      offerAnyway(() => { acceptedValue = { key, text }; });
+    } else if (form.isConnected) { // the user may have cancelled meanwhile
+      await store(key, text);
+    }
+    create.disabled = false;
+  });
+
+  async function store(key, text) {
     try {
-      await write({ key }, value.value);
+      await write({ key }, text);
       if (form.isConnected) { // the user may have opened another key meanwhile
         form.remove(); // its input no longer counts as unsaved
         created(key);
@@ -49,7 +69,6 @@ export function createForm(initial, back, created) {
         report(failure(problem));
       }
     }
-    create.disabled = false;
-  });
+  }
   return form;
 }

@@ -2,13 +2,12 @@
 // it deletes nothing if one has changed since.
 import { button, command, count, explain, find, gatewayFlag, integer, make, names, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
-import { changeFolder } from './kv.js';
+import { changeFolder, maxKeys } from './kv.js';
 import { listKeys } from './list.js';
 import { holder, spared } from './lock.js';
 import { justBefore } from './log.js';
 import { blockedKeys } from './undoall.js';
 
-const maxKeys = 1024; // changeset.MaxKeys
 const maxPages = 40; // pages are short if values are large, or the token can't read all keys
 
 // readPlan returns the keys that go and those that stay. complete is false if it has given up counting.

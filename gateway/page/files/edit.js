@@ -1,20 +1,22 @@
 // Edits a value, and shows the difference before it is saved. The write is conditional on the version in that
 // difference, so no update is lost.
-import { editorFor } from './code.js';
+import { editorFor, editorKeys } from './code.js';
 import { diffView } from './diffview.js';
-import { button, explain, make, visible } from './dom.js';
-import { indented, isCompactJSON, isJSON, syntaxError } from './json.js';
-import { maxComparedBytes, readCurrent, sameBytes, withText, write } from './kv.js';
+import { button, explain, make } from './dom.js';
+import { indented, isCompactJSON } from './json.js';
+import { isLineWithNewline, maxComparedBytes, readCurrent, sameBytes, textOf, withText, write } from './kv.js';
 import { lockWarning } from './lock.js';
+import { placeInEditor, showInEditor } from './place.js';
+import { checkSyntax, syntaxWarning } from './syntax.js';
 
 const label = document.querySelector('#label')?.textContent;
 
 // withLabel adds the cluster's -label to a button's text, so that nobody writes to the wrong cluster.
 export const withLabel = (what) => (label ? `${what} in ${label}` : what);
 
-// edit shows an editor for a value, whose text is original, in container. When it closes, it calls done with a message
-// for the user.
-export function edit(value, original, container, done) {
+// edit shows an editor for a value, whose text is original, in container, at a place. When it closes, it calls done
+// with a message for the user, and the place where the user was.
+export function edit(value, original, place, container, done) {
   const area = make('textarea', { 'aria-label': 'New value', spellcheck: 'false', autocapitalize: 'off' });
   // A textarea normalizes line endings to \n.
   const lineEnding = original.includes('\r\n') ? '\r\n' : '\n';
@@ -24,58 +26,77 @@ export function edit(value, original, container, done) {
     done('This value can\'t be edited here because it has mixed line endings. Download it instead.');
     return;
   }
-  const check = isJSON(original, value.type) ? syntaxError : () => '';
+  const check = (options) => checkSyntax(value.key, original, text(), options);
+  let hasConflict = false; // somebody else has written the key since the editor was opened
   const indent = button('Indent', () => {
     area.value = indented(area.value) ?? area.value;
     area.dispatchEvent(new Event('input'));
     area.focus();
   });
   indent.hidden = !isCompactJSON(original);
-  const editing = make('div', { class: 'step' }, ...lockWarning(value, 'write'), editorFor(area, check),
-    make('p', { class: 'actions' }, button('Review changes', () => review(), 'review'),
-      button('Cancel', () => done('')), indent));
+  const editing = make('div', { class: 'step' }, ...lockWarning(value, 'write'),
+    editorFor(area, () => check({ optional: true })),
+    make('p', { class: 'actions' }, button('Review changes', startReview, 'review'),
+      button('Cancel', () => done('', placeInEditor(area))), indent, editorKeys()));
   const reviewing = make('div', { class: 'step', tabindex: -1, hidden: true });
   const message = make('div', { role: 'alert' });
   container.replaceChildren(make('form', { id: 'edit' }, editing, reviewing));
-  area.setSelectionRange(0, 0);
-  area.focus();
+  showInEditor(area, place);
 
-  function review(...remarks) {
-    const next = withText(value, text());
-    if (value.version && sameBytes(value, next)) {
-      done('Nothing was written: you have changed nothing.');
+  async function startReview() {
+    place = placeInEditor(area);
+    if (value.version && sameBytes(value, withText(value, text()))) {
+      done('Nothing was written: you have changed nothing.', place);
       return;
     }
-    const doubts = doubtsAbout(text(), check);
+    area.readOnly = true; // the verdict has to be about the text that is saved
+    const verdict = await check();
+    area.readOnly = false;
+    review(verdict);
+  }
+
+  function review(verdict) {
+    const next = withText(value, text());
+    const doubts = [...doubtsAbout(textOf(value) ?? '', text()), ...syntaxWarning(value.key, verdict)];
     const back = button('Keep editing', () => {
       [editing.hidden, reviewing.hidden] = [false, true];
       reviewing.replaceChildren();
       area.focus();
+      if (verdict.broken) {
+        showInEditor(area, { line: verdict.line - 1 });
+      }
     });
-    const confirm = button(withLabel(doubts.length > 0 ? 'Save anyway' : 'Save'), async () => {
+    const overwrite = value.version ? 'Overwrite their change' : 'Recreate the key';
+    const action = hasConflict ? overwrite : doubts.length > 0 ? 'Save anyway' : 'Save';
+    const confirm = button(withLabel(action), async () => {
       back.disabled = true; // the end of the write would discard what is typed meanwhile
-      await save(next);
+      const latest = verdict.problem ? await check() : verdict; // the user may have entered a token by now
+      if (latest.broken && !verdict.broken) {
+        review(latest);
+      } else {
+        await save(next, latest);
+      }
       back.disabled = false;
     }, 'save');
-    message.replaceChildren(...remarks, ...doubts);
+    message.replaceChildren(...(hasConflict ? [conflictWarning(value)] : []), ...doubts);
     reviewing.replaceChildren(...lockWarning(value, 'write'), message, diffView(value, next),
       make('p', { class: 'actions' }, confirm, back));
     [editing.hidden, reviewing.hidden] = [true, false];
     (message.hasChildNodes() ? back : confirm).focus(); // so that pressing Enter twice skips no warning
   }
 
-  async function save(next) {
+  async function save(next, verdict) {
     try {
       await write(value, text());
-      await done('Saved.');
+      await done('Saved.', place);
     } catch (problem) {
       const now = problem.status === 412 ? await readCurrent(value.key, maxComparedBytes).catch(() => null) : null;
       if (now?.version && sameBytes(now, next)) {
-        await done('Saved.'); // an earlier attempt succeeded, but its response was lost
+        await done('Saved.', place); // an earlier attempt succeeded, but its response was lost
       } else if (now) {
         value = { ...value, ...now }; // a deleted key returns with its type and flags
-        review(make('p', {}, `Somebody else has ${now.version ? 'changed' : 'deleted'} this key since you opened it. ` +
-          'Nothing was written. Saving again would make these changes.'));
+        hasConflict = true;
+        review(verdict);
       } else {
         message.replaceChildren(make('p', {}, failure(problem)));
       }
@@ -83,14 +104,17 @@ export function edit(value, original, container, done) {
   }
 }
 
+const conflictWarning = ({ version }) => make('p', {}, `Somebody else has ${version ? 'changed' : 'deleted'} this key ` +
+  'since you opened it. Nothing was written. Your text would take back what they did, as shown below.');
+
 // doubtsAbout returns paragraphs that say why a text may be a slip.
-function doubtsAbout(text, check) {
+function doubtsAbout(old, text) {
   if (text.trim() === '') {
     return [make('p', {}, make('strong', {}, 'The new value is empty.'))];
   }
-  const mistake = check(text);
-  return mistake ? [make('p', {}, make('strong', {}, 'This is no longer valid JSON. '),
-    make('code', {}, ...visible(mistake)))] : [];
+  const gainsNewline = isLineWithNewline(text) && !old.includes('\n');
+  return gainsNewline ? [make('p', {}, make('strong', {}, 'The value gains a final newline. '),
+    'Clients may read it as a part of the value.')] : [];
 }
 
 // failure returns the message for a write that failed, or whose outcome is unknown.

@@ -1,8 +1,8 @@
 // Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
-import { showTokenForm, hasToken } from './api.js';
 import { changed, explain, find, make, setRows, visibleName } from './dom.js';
 import { follow } from './follow.js';
 import { listNames, needsToken } from './list.js';
+import { showTokenForm, token } from './token.js';
 
 const pageSize = 200; // names
 const maxPerPage = 10_000; // the gateway's limit
@@ -103,7 +103,7 @@ async function fill(folder, list) {
 async function remarksOn(folder, empty, filtered) {
   if (filtered || (empty && await needsToken(folder))) {
     stale = true;
-    if (!hasToken()) {
+    if (!token()) {
       showTokenForm();
     }
     return [row(filtered ? 'Some keys here need another token.' : 'No keys here can be seen without a token.')];

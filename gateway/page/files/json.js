@@ -1,20 +1,16 @@
-// Checks and indents JSON. Tokens are copied as they stand: JSON.parse would round numbers and drop duplicate names.
+// Indents JSON. Tokens are copied as they stand: JSON.parse would round numbers and drop duplicate names.
 
 const maxLength = 1 << 20; // characters; longer texts aren't indented
 const maxDepth = 32;
 
-// syntaxError returns why a text isn't JSON, or nothing if it is.
-export function syntaxError(text) {
+// isJSON reports whether a text is a JSON object or array. A value such as 40 or true is plain text.
+function isJSON(text) {
   try {
-    JSON.parse(text);
-    return '';
-  } catch (error) {
-    return error.message;
+    return JSON.parse(text) instanceof Object;
+  } catch {
+    return false;
   }
 }
-
-// isJSON reports whether a text is a JSON document. Without that type, a value such as 40 or true is plain text.
-export const isJSON = (text, type = '') => (/^\s*[[{]/.test(text) || /[/+]json\b/.test(type)) && !syntaxError(text);
 
 // isCompactJSON reports whether a text is an object or an array on a single line.
 export const isCompactJSON = (text) => text.length <= maxLength && !text.trim().includes('\n') && isJSON(text);

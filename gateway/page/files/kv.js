@@ -77,7 +77,9 @@ const preconditions = (version) => ({
   ...(version ? { 'If-Match': version } : { 'If-None-Match': '*' }), ...fromPage,
 });
 
-const fromPage = { 'Ringkv-Page': 'true' }; // CSRF protection: a cross-origin page can't set this header
+export const fromPage = { 'Ringkv-Page': 'true' }; // CSRF protection: a cross-origin page can't set this header
+
+export const maxKeys = 1024; // in one call of changeFolder: see changeset.MaxKeys
 
 // changeFolder changes several keys atomically, through apply/ or undo/. Each of keys names the version that
 // it must have, or none if it must not exist.
@@ -138,11 +140,15 @@ export function hexOf(value) {
 export const sameBytes = (a, b) => a.whole && b.whole && a.bytes.length === b.bytes.length &&
   a.bytes.every((byte, i) => byte === b.bytes[i]);
 
+// isLineWithNewline reports whether a text is one line and a newline, which can't be seen, but makes 42 no number.
+export const isLineWithNewline = (text) => /^[^\n]*\n$/.test(text);
+
 // describe returns a value's size, type, expiry time and flags.
 export const describe = (value) => (value.version === null ? 'no value' : [size(value.size),
   ...(value.type === octetStream ? [] : [value.type]),
   ...(value.expires ? [`expires ${local(value.expires)}`] : []),
   ...(value.flags ? [`flags ${value.flags}`] : []),
+  ...(value.whole && isLineWithNewline(textOf(value) ?? '') ? ['ends with a newline'] : []),
   ...(textOf(value) === null ? ['binary'] : [])].join(', '));
 
 export async function download(value) {

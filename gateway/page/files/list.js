@@ -1,6 +1,7 @@
 // Lists the keys of a folder, a page at a time. A page has next, the cursor of the following page or null, and
 // filtered, which is set if it lacks keys that the token may not read.
-import { request, requestWithToken, hasToken, pathOf } from './api.js';
+import { request, requestWithToken, pathOf } from './api.js';
+import { token } from './token.js';
 
 // listNames returns a page of names. Unlike /list/, /v1/kv/?keys is answered from the nodes' memory.
 export async function listNames(folder, parameters, signal) {
@@ -33,7 +34,7 @@ export async function listKeys(folder, parameters, signal) {
 // needsToken reports whether there may be keys that are hidden without a token. The gateway
 // silently filters them out of a list, but responds with 403 to a log that would lack them.
 export async function needsToken(folder) {
-  if (hasToken()) {
+  if (token()) {
     return false;
   }
   try {

@@ -1,6 +1,5 @@
 // Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key, ?folder=app/ a
 // folder, ?new=app/ the form for a new key, and ?view=cluster the cluster's view. Such links need no reload.
-import { onToken } from './api.js';
 import { refreshCluster } from './cluster.js';
 import { deleteFolder } from './deletefolder.js';
 import { find } from './dom.js';
@@ -13,6 +12,7 @@ import { showRecent } from './recent.js';
 import { refreshRollouts } from './rollouts.js';
 import { bestMatch, endSearch, searchedFolder } from './search.js';
 import { refreshAges } from './time.js';
+import { onToken } from './token.js';
 import { refreshTop } from './top.js';
 import { refreshTraffic } from './traffic.js';
 

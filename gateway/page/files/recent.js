@@ -1,13 +1,15 @@
 // Shows the recent changes of a folder and its subfolders, newest first, while no key is open. The changes of one
-// transaction are one entry, and can be undone together.
+// burst are one entry, and can be undone together.
+import { burstsOf, maxGap, netChanges } from './bursts.js';
 import { author, badge, changeRow, expandable, verbOf } from './change.js';
 import { button, changed, command, count, explain, find, gatewayFlag, make, setRows, visibleName } from './dom.js';
 import { folderOf, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
+import { maxKeys } from './kv.js';
 import { RecentLog } from './recentlog.js';
 import { canUndo, undoButton } from './restore.js';
 import { age, local } from './time.js';
-import { undoAllButton } from './undoall.js';
+import { undoAllButton, undoCommand } from './undoall.js';
 
 const pageSize = 20; // entries
 const maxPerKey = 3; // so that a heartbeat doesn't hide everything else
@@ -49,7 +51,7 @@ function timeline(folder, signal) {
     remarks.replaceChildren(make('p', {}, explain('Can\'t load the changes', problem)));
   }));
 
-  // render reports whether the list is full.
+  // render reports whether the list is full, and has the beginning of each burst.
   function render(isFinal) {
     const { entries, capped } = entriesOf(log);
     rows = new Map(entries.slice(0, limit).map((entry) => [entry.id, rows.get(entry.id) ?? entryRow(folder, entry)]));
@@ -62,7 +64,7 @@ function timeline(folder, signal) {
       }
       more.hidden = entries.length <= limit && !log.canWiden;
     }
-    return entries.length >= limit;
+    return entries.length >= limit && entries.slice(0, limit).every((entry) => entry.isWhole);
   }
   function addPage() {
     return inTurn(async () => {
@@ -89,26 +91,32 @@ function timeline(folder, signal) {
   return [gaps, list, remarks, more];
 }
 
-// entriesOf groups the changes by version, newest first. capped is set if it has left out some changes of a key.
+// entriesOf groups the changes into bursts, newest first. capped is set if it has left out some changes of a key.
 function entriesOf({ complete, overflow }) {
   const known = new Set(complete?.changes.map(({ version }) => version));
   const changes = [...overflow?.changes.filter(({ version }) => !known.has(version)) ?? [], ...complete?.changes ?? []];
-  const entries = new Map();
   const counts = new Map(); // of each key's later changes
-  for (const change of changes.sort((a, b) => (a.version < b.version) - (a.version > b.version))) {
-    const { key, version } = change;
-    const later = counts.get(key) ?? 0;
-    counts.set(key, later + 1);
-    if (!onlyDeleted || (!change.hasValue && later === 0)) {
-      const entry = entries.get(version) ?? { changes: [], isWhole: known.has(version) };
-      entry.changes.push(change);
-      entry.id = `${version} ${entry.changes.length}`;
-      entry.isListed ||= later < maxPerKey;
-      entries.set(version, entry);
+  const entries = [];
+  for (const all of burstsOf(changes)) {
+    const later = ({ key }) => counts.get(key) ?? 0;
+    const burst = onlyDeleted ? deletionsIn(all).filter((change) => later(change) === 0) : all;
+    if (burst.length > 0) {
+      const [first, last] = [burst[0], burst.at(-1)];
+      const hasBeginning = complete?.isOldest || Date.parse(first.time) - complete?.from >= maxGap;
+      const isWhole = known.has(first.version) && (hasBeginning || first.version === last.version);
+      entries.push({ burst, isWhole, id: `${first.version} ${burst.length} ${isWhole}`,
+        isListed: burst.some((change) => later(change) < maxPerKey) });
     }
+    all.forEach((change) => counts.set(change.key, later(change) + 1));
   }
-  const listed = [...entries.values()].filter((entry) => entry.isListed);
-  return { entries: listed, capped: listed.length < entries.size };
+  const listed = entries.filter((entry) => entry.isListed);
+  return { entries: listed, capped: listed.length < entries.length };
+}
+
+// deletionsIn returns the changes of a burst that have left their keys deleted.
+function deletionsIn(burst) {
+  const written = new Set(burst.filter(({ hasValue }) => hasValue).map(({ key }) => key));
+  return burst.filter(({ key }) => !written.has(key));
 }
 
 // remarksOn says how far back the list reaches, and what it lacks.
@@ -146,7 +154,8 @@ function keyRow(folder, change, ...summary) {
     make('a', { class: 'button', href: linkTo('key', key) }, 'Open key')]);
 }
 
-function entryRow(folder, { changes, isWhole }) {
+function entryRow(folder, { burst, isWhole }) {
+  const changes = netChanges(burst);
   const [first] = changes;
   if (changes.length === 1) {
     return keyRow(folder, first, meta(first));
@@ -158,7 +167,7 @@ function entryRow(folder, { changes, isWhole }) {
   const verb = changes.every((change) => verbOf(change) === verbOf(first)) ? verbOf(first) : 'changed';
   return expandable('transaction', [badge(verb), make('span', { class: 'subject' }, isWhole ? '' : 'at least ',
     count(changes.length, 'key'), ...(common === folder ? [] : [' in ', ...visibleName(common.slice(folder.length))])),
-  meta(first)], async () => {
+  meta(burst.at(-1))], async () => {
     const list = make('div', { class: 'entries' });
     const more = button('Show more keys', () => {
       const listed = list.children.length;
@@ -166,8 +175,10 @@ function entryRow(folder, { changes, isWhole }) {
       more.hidden = list.children.length === changes.length;
     });
     more.click();
-    return [list, make('p', { class: 'actions' }, ...(isWhole ? [undoAllButton(folder, changes, report)] : []), more,
-      make('time', {}, first.time))];
+    const isUndoable = isWhole && changes.length <= maxKeys;
+    const byCommand = undoCommand(common, burst, isWhole);
+    return [list, ...(isUndoable ? [] : [byCommand]), make('p', { class: 'actions' },
+      ...(isUndoable ? [undoAllButton(folder, burst, byCommand, report)] : []), more, make('time', {}, burst[0].time))];
   });
 }
 

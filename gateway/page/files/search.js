@@ -19,6 +19,9 @@ let cache = null; // the first maxPages pages of names in a folder
 // searchedFolder returns the folder whose search results are shown, or null.
 export const searchedFolder = () => current?.folder ?? null;
 
+// searchedPattern returns what the shown results have in their values, or null.
+export const searchedPattern = () => (current?.inValues ? current.pattern : null);
+
 // endSearch cancels the search, and shows the folder's list again.
 export function endSearch() {
   current?.running.abort();

@@ -1,5 +1,6 @@
-// Undoes the changes of one transaction atomically. Each key must still be as the transaction has left it.
-import { button, count, make, names } from './dom.js';
+// Undoes the changes of one burst atomically. Each key must still be as the burst has left it.
+import { maxGap, netChanges, writerOf } from './bursts.js';
+import { button, command, count, gatewayFlag, make, names } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { changeFolder } from './kv.js';
 import { spared } from './lock.js';
@@ -22,8 +23,24 @@ function summaryOf(folder, going) {
   return `This ${effects.join(' and ')} at once.${folder && ' Keys outside this folder stay as they are.'}`;
 }
 
-// undoAllButton returns a button for a row of actions. It asks, undoes the changes, and calls done with a message.
-export function undoAllButton(folder, changes, done) {
+// undoCommand shows the command for a burst in a folder that the page can't undo.
+export function undoCommand(folder, burst, isWhole) {
+  const [first, last] = [burst[0], burst.at(-1)];
+  const isExact = isWhole && burst.every((change) => writerOf(change) === writerOf(first));
+  const before = isWhole ? justBefore(first.version) : new Date(Date.parse(first.time) - maxGap).toISOString();
+  const flags = isExact ? ['-change', `${first.version}..${last.version}`] : ['-to', before];
+  return make('div', {}, make('p', {},
+    isWhole ? 'This is more than the page can undo at once. '
+      : 'The page has read only a part of these changes: they may begin earlier, and reach other folders. ',
+    'This command shows its plan, asks, and undoes them', isExact ? ':' : ', along with all later changes in the folder:'),
+  make('pre', { class: 'command', tabindex: 0 },
+    command(['ringkv', 'undo', ...gatewayFlag, ...flags, folder === '' && '-all'], folder)));
+}
+
+// undoAllButton returns a button for a row of actions. It asks, undoes a burst, and calls done with a message. If the
+// values are too large for that, it shows byCommand.
+export function undoAllButton(folder, burst, byCommand, done) {
+  const changes = netChanges(burst);
   const reasons = new Map(changes.map((change) => [change.key, // why a key stays as it is
     spared(change, change.before) || (canUndo(change) ? '' : 'its lock or its TTL has ended')]));
   const start = button('Undo all', () => propose(''));
@@ -51,11 +68,13 @@ export function undoAllButton(folder, changes, done) {
   async function commit(going, message) {
     const keys = going.map(({ key, version, hasValue }) => (hasValue ? { key, version } : { key }));
     cancel.disabled = true; // it can't take back a request that is under way
-    const problem = await changeFolder('undo/', folder, keys, `?to=${justBefore(going[0].version)}`)
+    const problem = await changeFolder('undo/', folder, keys, `?to=${justBefore(burst[0].version)}`)
       .then(() => null, (error) => error);
     cancel.disabled = false;
     if (!problem) {
       done(`Undid ${count(keys.length, 'change')}.`);
+    } else if (problem.status === 413) {
+      panel.replaceChildren(make('p', { role: 'alert' }, failure(problem)), byCommand, make('p', {}, cancel));
     } else if (blockedKeys(problem).length === 0) {
       message.replaceChildren(failure(problem));
     } else {

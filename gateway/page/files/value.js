@@ -8,6 +8,8 @@ import { follow } from './follow.js';
 import { indented, isCompactJSON } from './json.js';
 import { describe, download, hexOf, previewBytes, readAll, readCurrent, textOf } from './kv.js';
 import { lockWarning } from './lock.js';
+import { offsetOf, placeAt, placeInBox, showInBox } from './place.js';
+import { searchedPattern } from './search.js';
 
 const maxEditBytes = 1 << 20; // bytes
 const pollBytesPerMs = 256; // nodes send a value to the gateway even if it hasn't changed
@@ -19,14 +21,15 @@ const loading = new WeakSet(); // the containers whose value showValue is readin
 // readers announce it.
 export const notice = make('p', { role: 'status' });
 
-// showValue shows the value of a key in container, with what as the notice.
-export async function showValue(key, container, what = '') {
+// showValue shows the value of a key in container, with what as the notice. It opens at place, or else at the match of
+// the search.
+export async function showValue(key, container, what = '', place = null) {
   notice.textContent = what;
   loading.add(container);
   try {
     const value = await readCurrent(key, maxEditBytes);
     const folder = key.endsWith('/') ? key : `${key}/`;
-    show({ ...value, folder: value.version === null && await isFolder(folder) && folder }, container);
+    show({ ...value, folder: value.version === null && await isFolder(folder) && folder }, container, place);
   } catch (problem) {
     displayed.delete(container);
     container.replaceChildren(make('p', {}, explain('Can\'t load the value', problem)));
@@ -35,18 +38,18 @@ export async function showValue(key, container, what = '') {
 }
 
 // showWritten shows a value that the user has changed, and with reloadList also the key list.
-export async function showWritten(key, container, what, reloadList) {
+export async function showWritten(key, container, what, reloadList, place) {
   if (!container.isConnected) { // the user has opened another key meanwhile
     return;
   }
-  await showValue(key, container, what);
+  await showValue(key, container, what, place);
   container.querySelector('button, .button')?.focus({ preventScroll: true }); // the focused button is gone
   if (reloadList) {
     reloadFolder();
   }
 }
 
-function show(value, container) {
+function show(value, container, place) {
   displayed.set(container, value);
   container.dispatchEvent(new CustomEvent('shown', { detail: value }));
   if (value.folder) {
@@ -61,11 +64,18 @@ function show(value, container) {
   }
   const text = textOf(value);
   const actions = make('p', { class: 'actions' });
-  const done = (reloadList) => (what) => showWritten(value.key, container, what, reloadList);
-  container.replaceChildren(...lockWarning(value, 'read'), text === null ? box(hexOf(value))
-    : value.size <= previewBytes ? codeBox(text, actions) : textBox(value, actions), actions);
+  const done = (reloadList) => (what, at) => showWritten(value.key, container, what, reloadList, at);
+  const shown = box();
+  container.replaceChildren(...lockWarning(value, 'read'), shown, actions);
+  if (text === null) {
+    shown.append(hexOf(value));
+  } else if (value.size <= previewBytes) {
+    showCode(shown, text, actions, place);
+  } else {
+    showText(shown, value, text, actions, place ?? matchIn(text));
+  }
   if (value.whole && text !== null) {
-    actions.prepend(button('Edit', () => edit(value, text, container, done(false))));
+    actions.prepend(button('Edit', () => edit(value, text, placeInBox(shown, matchIn(text)), container, done(false))));
   }
   actions.append(button('Download', () => download(value)), deleteButton(value, actions, done(true)),
     make('span', {}, describe(value),
@@ -112,31 +122,41 @@ function showChanged(value, container) {
     ?.focus({ preventScroll: true });
 }
 
-const box = (...text) => make('pre', { tabindex: 0, 'aria-label': 'Value' }, ...text);
+const box = () => make('pre', { tabindex: 0, 'aria-label': 'Value' });
 
-// codeBox shows a short text. JSON on one line is indented, and a button shows it as it is stored.
-function codeBox(text, actions) {
-  const readable = (isCompactJSON(text) && indented(text)) || text;
-  const shown = box(...numberedLines(readable));
-  if (readable !== text) {
-    let isIndented = true;
-    const toggle = button('Show as stored', () => {
-      isIndented = !isIndented;
-      shown.replaceChildren(...numberedLines(isIndented ? readable : text));
-      toggle.textContent = isIndented ? 'Show as stored' : 'Show indented';
-    });
-    actions.append(toggle);
-  }
-  return shown;
+// matchIn returns the place of what the user has searched the values for, if a text has it.
+function matchIn(text) {
+  const match = searchedPattern()?.exec(text);
+  return match && placeAt(text, match.index, match[0].length);
 }
 
-// textBox shows the first part of a text, and a button for more, which shows twice as much.
-function textBox(value, actions) {
+// showCode fills a box with a short text. JSON on one line is indented, and a button shows it as it is stored.
+function showCode(shown, text, actions, place) {
+  const readable = (isCompactJSON(text) && indented(text)) || text;
+  let isIndented = !matchIn(text) || Boolean(matchIn(readable));
+  const toggle = button('', () => {
+    isIndented = !isIndented;
+    fill();
+  });
+  function fill() {
+    const form = isIndented ? readable : text;
+    shown.replaceChildren(...numberedLines(form));
+    showInBox(shown, form, place ?? matchIn(form) ?? { line: 0 });
+    toggle.textContent = isIndented ? 'Show as stored' : 'Show indented';
+  }
+  fill();
+  if (readable !== text) {
+    actions.append(toggle);
+  }
+}
+
+// showText fills a box with the first part of a text, which includes place. A button shows twice as much.
+function showText(shown, value, text, actions, place) {
   const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
-  const shown = box();
+  const bytesAbove = place ? new Blob([text.slice(0, offsetOf(text, place))]).size : 0;
   let at = 0;
   const more = button('', async () => {
-    const end = Math.max(2 * at, previewBytes);
+    const end = Math.max(2 * at, Math.min(bytesAbove + previewBytes, value.bytes.length));
     if (end > value.bytes.length && !value.whole) {
       Object.assign(value, await readAll(value));
     }
@@ -147,5 +167,9 @@ function textBox(value, actions) {
   });
   actions.append(more);
   more.click();
-  return shown;
+  if (place) {
+    showInBox(shown, text, place);
+  } else if (searchedPattern() && !value.whole) {
+    notice.textContent ||= `The first ${size(value.bytes.length)} have no match.`;
+  }
 }

@@ -40,6 +40,7 @@ func main() {
 	refused, err := c.WatchWithResponse(ctx, "app/", &WatchParams{Cursor: new("x")})
 	expect(err == nil && refused.ApplicationproblemJSON4XX != nil, err)
 	lines[struct{}](ok(c.GetUsageWithResponse(ctx, &GetUsageParams{Prefix: new("app/")})).Body, 2)
+	expect(ok(c.CheckSyntaxWithResponse(ctx, "app/a.json", nil, CheckSyntaxJSONRequestBody{Value: "{"})).JSON200.Broken)
 	ok(c.GetLocksWithResponse(ctx, nil))
 
 	lines[LogEntry](ok(c.GetLogWithResponse(ctx, "app/a", &GetLogParams{Since: &first})).Body, 2)

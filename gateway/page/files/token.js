@@ -1,0 +1,65 @@
+// Keeps the user's ACL token: in this tab, or on request in this browser.
+const form = document.querySelector('#token');
+const secret = form.querySelector('#secret');
+const remember = form.querySelector('#remember');
+const forget = form.querySelector('#forget-token');
+
+// One proxy may serve several clusters below different paths, and none of them must be sent another's token.
+const item = `token ${location.pathname}`;
+
+let dismissed = false; // the user has closed the form, so polling must not open it again
+
+export const token = () => sessionStorage.getItem(item) ?? localStorage.getItem(item);
+
+// showTokenForm asks for a token. Once the user has closed the form, it does so only for the user's own request.
+export function showTokenForm(isOwnRequest = false) {
+  dismissed &&= !isOwnRequest;
+  form.hidden &&= dismissed;
+}
+
+function showState() {
+  forget.hidden = !token();
+  form.querySelector('#token-state').textContent = localStorage.getItem(item) ? '(this browser remembers one)' : '';
+}
+
+// store keeps a token, or forgets all if it is empty. A remembered token has no copy in any tab, so that all tabs
+// forget it at once.
+function store(text) {
+  sessionStorage.removeItem(item);
+  if (text) {
+    (remember.checked ? localStorage : sessionStorage).setItem(item, text);
+  } else {
+    localStorage.removeItem(item);
+  }
+}
+
+// onToken calls use whenever the token has changed.
+export function onToken(use) {
+  function change(text) {
+    store(text);
+    form.reset();
+    form.hidden = true; // until the gateway responds with 403
+    dismissed = false;
+    showState();
+    use();
+  }
+  const opener = document.querySelector('#change-token');
+  opener.addEventListener('click', () => {
+    form.hidden = false;
+    secret.focus();
+  });
+  form.querySelector('#close-token').addEventListener('click', () => {
+    form.hidden = dismissed = true;
+    opener.focus();
+  });
+  form.addEventListener('submit', (event) => {
+    event.preventDefault();
+    change(secret.value.trim() || (remember.checked ? token() : ''));
+  });
+  forget.addEventListener('click', () => change(''));
+  addEventListener('storage', () => { // another tab has remembered or forgotten a token
+    showState();
+    use();
+  });
+  showState();
+}
