@@ -144,7 +144,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 	}
 	stored := true
 	if !conditional && rec.Expires == 0 {
-		err = s.store.Replace(ctx, key, rec, func(present record.Record) bool { return replacement(present, rec) == nil })
+		err = s.store.Replace(ctx, key, rec, func(present record.Record) bool { return changesNothing(present, rec) })
 	} else {
 		_, err = s.store.Change(ctx, key, func(held record.Record) *record.Record {
 			if stored = !conditional || matches(held, cas); !stored {
@@ -207,16 +207,24 @@ func matches(held record.Record, cas uint64) bool {
 // renews the ttl, the value keeps its index. Without a Lock, rec keeps the holder and resets
 // the LockIndex.
 func replacement(held, rec record.Record) *record.Record {
-	sameLock := held.LockIndex() == rec.LockIndex() && (rec.Lock == nil || held.Holder() == rec.Holder())
-	if held.Exists() && sameLock && held.Flags == rec.Flags && bytes.Equal(held.Value, rec.Value) {
-		if held.Expires == 0 && rec.Expires == 0 {
-			return nil
-		}
-		if renews(held, rec) {
-			rec.Origin = held.Known()
-		}
+	if changesNothing(held, rec) {
+		return nil
+	}
+	if renews(held, rec) && hasSameContent(held, rec) {
+		rec.Origin = held.Known()
 	}
 	return &rec
+}
+
+// changesNothing reports whether rec needn't be stored in place of held.
+func changesNothing(held, rec record.Record) bool {
+	return held.Expires == 0 && rec.Expires == 0 && hasSameContent(held, rec)
+}
+
+// hasSameContent reports whether rec leaves the value, the flags and the lock of held as they are.
+func hasSameContent(held, rec record.Record) bool {
+	sameLock := held.LockIndex() == rec.LockIndex() && (rec.Lock == nil || held.Holder() == rec.Holder())
+	return held.Exists() && sameLock && held.Flags == rec.Flags && bytes.Equal(held.Value, rec.Value)
 }
 
 // renews reports whether rec does no more to the metadata of held than to put off its expiry. Nothing else may

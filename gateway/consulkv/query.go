@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/header"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/internal/staleness"
@@ -63,7 +64,7 @@ func (q *query) parseRead() error {
 	if err := q.checkConsistency(); err != nil {
 		return err
 	}
-	if err := checkCacheControl(q.header.Get("Cache-Control")); err != nil {
+	if err := checkCacheControl(header.CacheControl.In(q.header)); err != nil {
 		return err
 	}
 	return q.parseWait()
@@ -89,8 +90,8 @@ func (q *query) checkConsistency() error {
 	return nil
 }
 
-func checkCacheControl(header string) error {
-	for directive := range strings.SplitSeq(strings.ToLower(header), ",") {
+func checkCacheControl(value string) error {
+	for directive := range strings.SplitSeq(strings.ToLower(value), ",") {
 		name, seconds, _ := strings.Cut(strings.TrimSpace(directive), "=")
 		if name != "max-age" && name != "stale-if-error" || !strings.Contains(directive, "=") {
 			continue

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/header"
 )
 
 // This file refuses requests for another namespace or admin partition of Consul Enterprise than the cluster's.
@@ -18,9 +20,9 @@ func (s *server) checkScope(q *query, ops ...*consul.TxnOp) (err error) {
 		}
 	}
 	own := s.router.Access.Scope()
-	check("header", "X-Consul-Namespace", q.header.Get("X-Consul-Namespace"), "namespace", own.Namespace)
+	check("header", "X-Consul-Namespace", header.ConsulNamespace.In(q.header), "namespace", own.Namespace)
 	check("query parameter", "ns", q.Get("ns"), "namespace", own.Namespace)
-	check("header", "X-Consul-Partition", q.header.Get("X-Consul-Partition"), "partition", own.Partition)
+	check("header", "X-Consul-Partition", header.ConsulPartition.In(q.header), "partition", own.Partition)
 	check("query parameter", "partition", q.Get("partition"), "partition", own.Partition)
 	for _, op := range ops {
 		check("field", "Namespace", op.KV.Namespace, "namespace", own.Namespace)

@@ -73,7 +73,7 @@ func (c *Coordinator) Replace(ctx context.Context, rec record.Record,
 		if keep(held) {
 			return nil
 		}
-		return &rec
+		return new(rec) // &rec would move rec to the heap for plain writes, too
 	}, record.Version{})
 	return after.Known(), err
 }

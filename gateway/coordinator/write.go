@@ -171,7 +171,7 @@ func (o *register) newAttempt(op wire.Op, rec record.Record) *attempt {
 		o.renewUnderOverload()
 	}
 	return &attempt{o: o, author: o.author, op: op, rec: rec, base: o.highestSeen, set: o.set,
-		rewriteOnly: op == wire.OpWriteBack}
+		rewriteOnly: op == wire.OpWriteBack, accepted: make([]string, 0, o.quorumSize)}
 }
 
 // run sends the record until its outcome is known or the operation has to give up. If the result is rejected, the

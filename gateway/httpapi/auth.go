@@ -7,6 +7,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/header"
 )
 
 // This file authenticates and authorizes HTTP requests. It extracts the Consul ACL token, decides
@@ -174,10 +175,10 @@ func TokenOf(r *http.Request) string {
 // HeaderToken returns the Consul ACL token in X-Consul-Token or Authorization: Bearer, empty for
 // none.
 func HeaderToken(h http.Header) string {
-	if token := h.Get("X-Consul-Token"); token != "" {
+	if token := header.ConsulToken.In(h); token != "" {
 		return token
 	}
-	scheme, rest, _ := strings.Cut(h.Get("Authorization"), " ")
+	scheme, rest, _ := strings.Cut(header.Authorization.In(h), " ")
 	if strings.EqualFold(scheme, "bearer") {
 		for word := range strings.FieldsSeq(rest) {
 			return word

@@ -87,11 +87,12 @@ func Warn(w http.ResponseWriter, warning string) {
 // CleanPath is path.Clean for clients of Consul, but a slash at the end stays: foo/ and foo are two
 // keys. Paths below /kv/ are never cleaned.
 func CleanPath(p string) string {
+	mayHaveDotSegment := strings.HasPrefix(p, ".") || strings.Contains(p, "/.")
+	if p != "" && !mayHaveDotSegment && !strings.Contains(p, "//") {
+		return p
+	}
 	clean := path.Clean(p)
 	if strings.HasSuffix(p, "/") && !strings.HasSuffix(clean, "/") {
-		if p[:len(p)-1] == clean { // spares a clean folder an allocation
-			return p
-		}
 		clean += "/"
 	}
 	return clean

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/clients"
+	"ringkv/gateway/internal/header"
 	"ringkv/hashring/poll"
 )
 
@@ -33,11 +34,7 @@ func addressOf(c net.Conn) string {
 
 // beginRequest counts a request for its client. The caller calls endRequest.
 func (c *conn) beginRequest(r *http.Request) {
-	userAgent := ""
-	if values := r.Header["User-Agent"]; len(values) > 0 {
-		userAgent = values[0]
-	}
-	c.requester = c.sender.Identify(userAgent, TokenOf(r))
+	c.requester = c.sender.Identify(header.UserAgent.In(r.Header), TokenOf(r))
 	c.isOverShare = c.requester.Requests.Add(1) > c.of.requestShare.Load()
 	c.isTurnedAway.Store(false)
 }

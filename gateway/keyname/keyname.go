@@ -105,7 +105,8 @@ func CheckConsul(name string) error {
 // Unprintable returns the first character of a name for which Consul refuses a path.
 func Unprintable(name string) (_ rune, found bool) {
 	for _, r := range name {
-		if !unicode.IsPrint(r) {
+		isPrintableASCII := ' ' <= r && r <= '~'
+		if !isPrintableASCII && !unicode.IsPrint(r) {
 			return r, true
 		}
 	}

@@ -105,6 +105,9 @@ type Request struct {
 	Even, Odd bool
 	List      ListOptions // options of OpList
 
+	// Since, of OpHandoff for a slot, lets the node leave out the records up to this version, and all records if it
+	// answers Same. So a key that doesn't come may exist. Nodes without capability.NewestFirst don't get it.
+	Since record.Version
 	// Parent, of OpAccept, is the record that the ballot found. Nodes of version 3 don't get it.
 	Parent *lineage.Parent
 	// Intent, of OpPrepare, makes the ballot one that no read may pass: until a record at or above it
@@ -116,9 +119,6 @@ type Request struct {
 	// Transaction, with Intent, says that the ballot is of a transaction that writes several keys, or of an
 	// acquisition. Reads wait longer for it: see Response.InTransaction.
 	Transaction bool
-	// Since, of OpHandoff for a slot, lets the node leave out the records up to this version, and all records if it
-	// answers Same. So a key that doesn't come may exist. Nodes without capability.NewestFirst don't get it.
-	Since record.Version
 	// Bulk says that a write or prepare belongs to a job that has an end, such as a restore, and is no growth of its
 	// folder. Nodes without capability.BulkWrites don't get it.
 	Bulk bool
@@ -143,8 +143,6 @@ type ListOptions struct {
 	// Since, together with Follow, asks only for the keys that the node has stored since it returned
 	// this cursor. If the node can't name all of them in one answer, it returns the zero Cursor.
 	Since Cursor
-	// DiskState asks for SlotReport.DiskFull and SlotReport.Condition.
-	DiskState bool
 	// Pause asks the node to put off new lock acquisitions and semaphore updates below the prefix for
 	// so long, at most a second, so that a repeated list finds them at rest. Nothing relies on it.
 	Pause time.Duration
@@ -156,6 +154,8 @@ type ListOptions struct {
 	// one sum for each of these nodes. Without Since, the node starts its feed, and names only the keys that are
 	// damaged or have an open ballot or transaction. A node with too many keys sends no sums.
 	Compare NodeSet
+	// DiskState asks for SlotReport.DiskFull and SlotReport.Condition.
+	DiskState bool
 	// Proofs asks for SlotReport.Proofs.
 	Proofs bool
 	// OneKey narrows the answer to the key that equals the prefix, and to its slot. The record comes whole, whatever

@@ -26,6 +26,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clients"
+	"ringkv/gateway/internal/header"
 	"ringkv/gateway/keyname"
 )
 
@@ -149,7 +150,7 @@ func (r *reservoir) store(slot uint64, req *http.Request, about subject, s sampl
 		token = ""
 	}
 	s.kind = about.kind
-	s.client = unique.Make(client{httpapi.ClientAddress(req), clip(req.UserAgent()), unique.Make(token)})
+	s.client = unique.Make(client{httpapi.ClientAddress(req), clip(header.UserAgent.In(req.Header)), unique.Make(token)})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if n := len(r.samples); n < sampleSize { // concurrent requests may arrive in another order than they drew
