@@ -122,6 +122,9 @@ func TestExtremeValuesTakeBoundedMemory(t *testing.T) {
 		{"dashes", shop, strings.Repeat("- ", MaxBytes/2), "YAML 1"},
 		{"JSON brackets", "[]", strings.Repeat("[", MaxBytes), "JSON 1"},
 		{"too dense", shop, "{" + strings.Repeat("a,", MaxBytes/2-1), ""},
+		{"a directive", shop, "%TAG !e! tag:example.com,2000:\n---\na: !e!b 1\na: 2\n", "YAML 4"},
+		{"many directives", shop, entries("%%TAG !%d! b\n", 60_000) + "--- ]", ""},
+		{"long directive", shop, "%TAG ! " + strings.Repeat("a", 100_000) + "\n---\n" + entries("- !%d\n", 2000), ""},
 		{"too large", "[]", strings.Repeat("[", MaxBytes+1), ""},
 	} {
 		var before, after runtime.MemStats

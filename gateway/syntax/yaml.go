@@ -14,9 +14,12 @@ import (
 )
 
 const (
-	// maxIndicators bounds the parser's memory: each of the characters that can begin an entry costs up to two nodes
+	// maxIndicators bounds the parser's memory: each character that can begin an entry or a comment costs up to two nodes
 	// of 160 bytes. Configuration of MaxBytes has far fewer. Text beyond the limit isn't checked.
 	maxIndicators = 200_000
+	// maxDirectiveBytes bounds the %TAG lines of a text that is checked. The library compares each with all others, and
+	// copies its prefix into every node that uses it.
+	maxDirectiveBytes = 200
 	// maxSearchBytes bounds how much text is parsed again to find the line of an error.
 	maxSearchBytes = 6 * MaxBytes
 )
@@ -108,6 +111,9 @@ func normalize(text []byte) []byte {
 
 // parseYAML calls visit with each document, and returns how many bytes the parser has read. It expands no alias.
 func parseYAML(text []byte, visit func(root *yaml.Node)) (read int, err error) {
+	if directiveBytes(text) > maxDirectiveBytes {
+		return 0, errTooDense
+	}
 	input := &lineReader{text: text}
 	decoder := yaml.NewDecoder(input)
 	for {
@@ -122,6 +128,15 @@ func parseYAML(text []byte, visit func(root *yaml.Node)) (read int, err error) {
 		}
 		visit(document.Content[0])
 	}
+}
+
+func directiveBytes(text []byte) (n int) {
+	for line := range bytes.Lines(text) {
+		if bytes.HasPrefix(line, []byte("%TAG")) {
+			n += len(line)
+		}
+	}
+	return n
 }
 
 // A lineReader returns at most one line at a time, so that its offset shows how far the parser has come.
@@ -142,7 +157,7 @@ func (r *lineReader) Read(p []byte) (int, error) {
 		n = end + 1
 	}
 	for _, c := range p[:n] {
-		if strings.IndexByte(":-?,[{", c) >= 0 {
+		if strings.IndexByte(":-?,[{#", c) >= 0 {
 			r.indicators++
 		}
 	}
