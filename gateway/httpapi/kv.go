@@ -124,6 +124,9 @@ func (k *kv) put(w http.ResponseWriter, r *http.Request, key guard.Key) error {
 		return NotSupported.WithDetail(
 			"a part of a value can't be written: send the whole, without Content-Range")
 	}
+	if err := k.router.refuseIfShadowed(r, key.Name()); err != nil {
+		return err
+	}
 	var rec record.Record
 	if rec.Type, err = ValueType(r.Header); err != nil {
 		return err
@@ -168,6 +171,9 @@ func (k *kv) delete(w http.ResponseWriter, r *http.Request, key guard.Key) error
 	}
 	if bodyPending(r) {
 		return BadRequest.WithDetail("a DELETE has no body")
+	}
+	if err := k.router.refuseIfShadowed(r, key.Name()); err != nil {
+		return err
 	}
 	var deleted bool
 	if condition == nil {

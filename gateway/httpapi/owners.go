@@ -56,6 +56,20 @@ func (r *Router) WarnIfShadowed(w http.ResponseWriter, key string) {
 	}
 }
 
+// refuseIfShadowed refuses a write of a shadowed key, if its client has asked for that.
+func (r *Router) refuseIfShadowed(req *http.Request, key string) error {
+	if r.Owners == nil || req.Header["Ringkv-Refuse-Shadowed"] == nil {
+		return nil
+	}
+	if err := r.Owners.Await(req.Context()); err != nil {
+		return err
+	}
+	if r.Owners.IsPinned(key) {
+		return NotSupported.WithDetail("-consul-keys keeps this key in Consul: use Consul's client")
+	}
+	return nil
+}
+
 // WarnIfWasShadowed tells a client that reads the history of a key or a prefix from a time when Consul may have had it.
 func (r *Router) WarnIfWasShadowed(w http.ResponseWriter, name string, isPrefix bool, at time.Time) {
 	if r.Owners == nil {

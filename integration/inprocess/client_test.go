@@ -346,6 +346,12 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 			_, update := kv.Update(ctx, key, appendX)
 			deletion := kv.Delete(ctx, key)
 			_, put := kv.Put(ctx, key, []byte("1"))
+			if key != "team/old/k" {
+				if r := c.Client.Get(ctx, c.Address(t, "g1"), key); r.Status != 404 {
+					t.Errorf("the refused Put has written %s: %v", key, r)
+				}
+				c.Client.Put(ctx, c.Address(t, "g1"), key, "shadowed")
+			}
 			_, _, getAfterPut := kv.Get(ctx, key)
 			_, updateAfterPut := kv.Update(ctx, key, appendX)
 			for i, err := range []error{get, update, deletion, put, getAfterPut, updateAfterPut, kv.Delete(ctx, key)} {
@@ -353,6 +359,9 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 					t.Errorf("call %d for %s returns %v", i, key, err)
 				}
 			}
+		}
+		if r := c.Client.Get(ctx, c.Address(t, "g1"), "locks/a"); r.Value != "shadowed" {
+			t.Errorf("the refused Delete has changed the shadowed key: %v", r)
 		}
 	})
 }

@@ -72,6 +72,7 @@ paths:
            description: The key expires after this time. At least 10s.}
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/refuseShadowed'
       requestBody:
         content: {'*/*': {schema: &bytes {type: string, format: binary}}}
       responses:
@@ -85,7 +86,10 @@ paths:
       operationId: deleteKey
       tags: [keys]
       summary: Delete a key
-      parameters: [$ref: '#/components/parameters/ifMatch', $ref: '#/components/parameters/ifNoneMatch']
+      parameters:
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/refuseShadowed'
       responses:
         '200':
           description: The key has no value now.
@@ -967,6 +971,11 @@ components:
     bearer: {type: http, scheme: bearer, description: A Consul ACL token.}
 
   parameters:
+    refuseShadowed:
+      name: Ringkv-Refuse-Shadowed
+      in: header
+      schema: {type: string, enum: ['true']}
+      description: Fail with 501, and write nothing, if -consul-keys leaves the key to Consul.
     bulk:
       name: Ringkv-Bulk
       in: header
