@@ -177,7 +177,7 @@ function entryRow(folder, { burst, isWhole }) {
     more.click();
     const isUndoable = isWhole && changes.length <= maxKeys;
     const byCommand = undoCommand(common, burst, isWhole);
-    return [list, ...(isUndoable ? [] : [byCommand]), make('p', { class: 'actions' },
+    return [...(isUndoable ? [] : [byCommand]), list, make('p', { class: 'actions' },
       ...(isUndoable ? [undoAllButton(folder, burst, byCommand, report)] : []), more, make('time', {}, burst[0].time))];
   });
 }

@@ -30,7 +30,7 @@ export function undoCommand(folder, burst, isWhole) {
   const before = isWhole ? justBefore(first.version) : new Date(Date.parse(first.time) - maxGap).toISOString();
   const flags = isExact ? ['-change', `${first.version}..${last.version}`] : ['-to', before];
   return make('div', {}, make('p', {},
-    isWhole ? 'This is more than the page can undo at once. '
+    isWhole ? 'These are more changes than the page can undo at once. '
       : 'The page has read only a part of these changes: they may begin earlier, and reach other folders. ',
     'This command shows its plan, asks, and undoes them', isExact ? ':' : ', along with all later changes in the folder:'),
   make('pre', { class: 'command', tabindex: 0 },
