@@ -12,7 +12,8 @@ ZSH_COMPLETIONS := share/zsh/site-functions
 # The manual links to these. They are installed below pages/, in the layout of the repository.
 PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
 	$(wildcard deploy/docs/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
-	$(wildcard deploy/package/policies/*.hcl deploy/bench/*.svg) deploy/chart/values.yaml gateway/page/page.png
+	$(wildcard deploy/package/policies/*.hcl deploy/bench/*.svg) deploy/chart/values.yaml gateway/page/page.png \
+	gateway/internal/openapi/openapi.yaml
 install: $(if $(shell command -v go 2>/dev/null),programs) ## install the programs below PREFIX=/usr/local, and that below DESTDIR
 	install -d $(DESTDIR)$(PREFIX)/bin $(addprefix $(DOCS)/pages/,$(sort $(dir $(PAGES))))
 	install -m 755 $(addprefix $(INTO)/,kvnode kvgateway ringkv) $(DESTDIR)$(PREFIX)/bin
@@ -22,6 +23,8 @@ install: $(if $(shell command -v go 2>/dev/null),programs) ## install the progra
 	install -m 644 deploy/ringkv/completion/_ringkv $(DESTDIR)$(PREFIX)/$(ZSH_COMPLETIONS)
 	install -m 644 LICENSE $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
 	@for page in $(PAGES); do install -m 644 $$page $(DOCS)/pages/$$page || exit; done
+	@for page in $(filter %.md,$(PAGES)); do \
+		awk -v dir=$(DOCS)/pages/$$(dirname $$page) -f deploy/package/unlink.awk $$page >$(DOCS)/pages/$$page || exit; done
 	sed 's|](\([^#):][^):]*\))|](pages/deploy/\1)|g' deploy/README.md >$(DOCS)/README.md
 	chmod 644 $(DOCS)/README.md
 

@@ -288,7 +288,8 @@ func TestInstall(t *testing.T) {
 	}
 	docs := filepath.Join(dir, "opt/kv/share/doc/ringkv")
 	manual, err := os.ReadFile(filepath.Join(docs, "README.md"))
-	links := regexp.MustCompile(`\]\(([^#):]+)[#)]`).FindAllSubmatch(manual, -1)
+	relativeLink := regexp.MustCompile(`\]\(([^#):]+)[#)]`)
+	links := relativeLink.FindAllSubmatch(manual, -1)
 	if err != nil || len(links) == 0 {
 		t.Fatalf("the installed manual has %d links to files: %v", len(links), err)
 	}
@@ -297,21 +298,23 @@ func TestInstall(t *testing.T) {
 			t.Errorf("a link of the installed manual leads nowhere: %v", err)
 		}
 	}
-	images := 0
+	targets := map[string]bool{}
 	err = filepath.WalkDir(docs, func(page string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(page) != ".md" {
 			return err
 		}
 		text, err := os.ReadFile(page)
-		for _, image := range regexp.MustCompile(`!\[[^]]*\]\(([^):]+)\)`).FindAllSubmatch(text, -1) {
-			images++
-			if _, err := os.Stat(filepath.Join(filepath.Dir(page), string(image[1]))); err != nil {
-				t.Errorf("an image of %s isn't installed: %v", page, err)
+		for _, link := range relativeLink.FindAllSubmatch(text, -1) {
+			targets[filepath.Base(string(link[1]))] = true
+			if _, err := os.Stat(filepath.Join(filepath.Dir(page), string(link[1]))); err != nil {
+				t.Errorf("a link of %s leads nowhere: %v", page, err)
 			}
 		}
 		return err
 	})
-	if err != nil || images == 0 {
-		t.Errorf("the installed pages show %d images: %v", images, err)
+	for _, name := range []string{"page.png", "capacity.svg", "bench.svg", "openapi.yaml"} {
+		if err != nil || !targets[name] {
+			t.Errorf("no installed page links to %s: %v", name, err)
+		}
 	}
 }
