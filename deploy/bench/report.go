@@ -143,12 +143,8 @@ func (b *bench) headlineTable(results []result) string {
 
 // machine says when and on what the figures were measured.
 func machine() string {
-	text := fmt.Sprintf("%s, %d CPUs, %s/%s, %s.", time.Now().Format("January 2006"), runtime.NumCPU(),
+	return fmt.Sprintf("%s, %d CPUs, %s/%s, %s.", time.Now().Format("January 2006"), runtime.NumCPU(),
 		runtime.GOOS, runtime.GOARCH, strings.Join(versions(), ", "))
-	if strings.Contains(text, "Consul v1.14.") {
-		text += "\nConsul 1.14 writes more slowly than 1.22 did in earlier runs, which favors ringkv."
-	}
-	return text
 }
 
 func rate(f figures) float64 { return f.rate }

@@ -37,13 +37,33 @@ func TestTheTutorialIsRight(t *testing.T) {
 		t.Fatal(err)
 	}
 	page, consulAddr := withFreePorts(t, string(read(t, "../../deploy/docs/tutorial.md")))
-	steps := blockAndOutput.FindAllStringSubmatch(page, -1)
-	if len(steps) == 0 || len(steps) != strings.Count(page, "```sh") {
-		t.Fatalf("found %d blocks of commands, want all that the tutorial has", len(steps))
-	}
 	dir := t.TempDir()
 	bash := startBash(t, dir, "CONSUL_HTTP_ADDR="+consulAddr, "CHECKPOINT_DISABLE=1", "NO_COLOR=1",
 		"PATH="+program("")+":"+filepath.Dir(consul)+":"+os.Getenv("PATH"))
+	bash.follow(t, page)
+	if left, _ := bash.paste(t, "jobs -pr; ls -A\n"); left != "" {
+		t.Errorf("the tutorial leaves these processes and files behind:\n%s", left)
+	}
+}
+
+// The guide for application teams works when it is pasted, with a token for only the team's folder.
+func TestTheGuideForTeamsIsRight(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	tier.Need(t, tier.Installed("bash", "bash"))
+	c := newGuarded(t, "none", Options{Nodes: 3})
+	token := c.Consul.Grant(`key_prefix "shop/" { policy = "write" }`).SecretID
+	bash := startBash(t, t.TempDir(), "CONSUL_HTTP_TOKEN="+token, "NO_COLOR=1", "PATH="+program("")+":"+os.Getenv("PATH"))
+	bash.follow(t, strings.ReplaceAll(string(read(t, "../../deploy/docs/teams.md")), "localhost:8001", c.Address(t, "g1")))
+}
+
+// follow pastes each block of commands of a page, and compares the output with what the page shows.
+func (b *bashSession) follow(t *testing.T, page string) {
+	t.Helper()
+	steps := blockAndOutput.FindAllStringSubmatch(page, -1)
+	if len(steps) == 0 || len(steps) != strings.Count(page, "```sh") {
+		t.Fatalf("found %d blocks of commands, want all that the page has", len(steps))
+	}
 	compared := 0
 	for _, step := range steps {
 		commands, shown := step[1], step[2]
@@ -51,9 +71,9 @@ func TestTheTutorialIsRight(t *testing.T) {
 			compared++
 		}
 		paste := func() error {
-			got, failures := bash.paste(t, commands)
+			got, failures := b.paste(t, commands)
 			if !tutorialPattern(shown).MatchString(withoutVaryingParts(got)) {
-				return fmt.Errorf("%sprints:\n%s\nThe tutorial shows:\n%s", commands, got, shown)
+				return fmt.Errorf("%sprints:\n%s\nThe page shows:\n%s", commands, got, shown)
 			}
 			if want := wantedFailures(commands, shown); !slices.Equal(failures, want) {
 				return fmt.Errorf("%shas the non-zero exit statuses %v, want %v. It prints:\n%s",
@@ -69,9 +89,6 @@ func TestTheTutorialIsRight(t *testing.T) {
 	}
 	if blocks := strings.Count(page, "```text"); compared != blocks {
 		t.Errorf("%d of %d blocks of output directly follow their commands, want all", compared, blocks)
-	}
-	if left, _ := bash.paste(t, "jobs -pr; ls -A\n"); left != "" {
-		t.Errorf("the tutorial leaves these processes and files behind:\n%s", left)
 	}
 }
 
