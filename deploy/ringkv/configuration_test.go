@@ -99,7 +99,7 @@ func TestEveryCommandNamesABrokenValue(t *testing.T) {
 		s.with("EDITOR=cp "+dir+"/data").run(1, "not valid YAML, at line 4", "ringkv edit app/data")
 		s.run(0, "1 left alone", "ringkv import -check "+exportFile(t, "app/data", brokenYAML))
 
-		large := exportFile(t, "a", strings.Repeat("x", maxCheckedImport), "app/data", brokenYAML)
+		large := exportFile(t, "a", strings.Repeat("x", maxImportCheckBytes), "app/data", brokenYAML)
 		s.run(0, "only the first 1 value", "ringkv import -replace -dry-run "+large)
 		s.run(1, "at line 4", "ringkv import -replace -check "+large)
 

@@ -17,8 +17,11 @@ import (
 // This file finds broken values in an export that somebody has edited. A check costs a parse and a read, so without
 // -check it covers only the beginning of a large file, and only values that look broken by themselves.
 
-// maxCheckedImport is how many bytes of keys and values an import checks without -check.
-const maxCheckedImport = 1 << 20
+// These bound what an import checks without -check.
+const (
+	maxImportCheckKeys  = 1000
+	maxImportCheckBytes = 1 << 20
+)
 
 // checkSyntax names the broken values that the import would store, and returns an error unless it may go on.
 func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reader, survey *keyfile.Survey) error {
@@ -26,7 +29,8 @@ func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reade
 	reads, readCtx := errgroup.WithContext(ctx)
 	reads.SetLimit(client.Concurrency)
 	for n, size := 0, 0; n < survey.Keys && readCtx.Err() == nil; n++ {
-		if size > maxCheckedImport && !r.guard.strict {
+		isPastLimit := n >= maxImportCheckKeys || size > maxImportCheckBytes
+		if isPastLimit && !r.guard.strict {
 			inform("checked only the first %s for broken JSON and YAML: -check covers all", count(n, "value"))
 			break
 		}
