@@ -98,6 +98,15 @@ func (s shell) changeWithFewRights() {
 		s.Errorf("the check of an unreadable key = %v", r)
 	}
 
+	// A key that the token can't read never looks absent.
+	s.put("from-doc/secret", "1")
+	partial := s.withToken(s.c.Consul.Grant(`key_prefix "" { policy = "read" }  key "from-doc/secret" { policy = "deny" }`).SecretID)
+	reader.run(7, "secret\tonly in from-doc/", "ringkv diff -exit-if-no 7 from-doc/ to-app/")
+	partial.run(1, "can't read all", "ringkv diff -exit-if-no 7 from-doc/ to-app/")
+	partial.run(1, "can't read all", "ringkv diff -exit-if-no 7 to-app/ from-doc/")
+	partial.run(1, "key:read", "ringkv diff -exit-if-no 7 from-doc/secret to-app/a")
+	partial.run(1, "can't read all", "ringkv export -dir "+s.TempDir()+" from-doc/")
+
 	// An undo deletes no moved key before all keys are back at the source.
 	s.put("back/from/a", "1")
 	s.put("back/from/b", "2")

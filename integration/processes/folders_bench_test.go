@@ -15,7 +15,7 @@ import (
 
 var folderKeys = flag.Int("keys", 20_000, "`number` of keys in BenchmarkFolder")
 
-// BenchmarkFolder runs grep, cp -r and rm -r on a folder of keys with 100 bytes each, on three nodes and a gateway. It
+// BenchmarkFolder runs grep, diff, cp -r and rm -r on a folder of keys with 100 bytes each, on three nodes and a gateway. It
 // reports the time for each key, and the peak memory of the command.
 //
 //	go test -tags integration ./integration/processes -run '^$' -bench Folder -benchtime 1x -timeout 0 -args -keys 200000
@@ -45,6 +45,7 @@ func BenchmarkFolder(b *testing.B) {
 	folders := 0
 	for _, c := range []struct{ name, line string }{
 		{"grep", "grep db0+1$ app/"},
+		{"diff", "diff app/ NEW"},
 		{"cp", "cp -r -yes -key-by-key app/ NEW"},
 		{"rm", "rm -r -yes NEW"},
 	} {
@@ -53,7 +54,7 @@ func BenchmarkFolder(b *testing.B) {
 			for b.Loop() {
 				folders++
 				folder := fmt.Sprint("new", folders, "/")
-				if c.name == "rm" {
+				if c.name == "rm" || c.name == "diff" {
 					b.StopTimer()
 					fill(b, folder)
 					b.StartTimer()
