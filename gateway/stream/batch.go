@@ -26,9 +26,14 @@ var (
 )
 
 func appendLine(b []byte, _ string, listed *record.Record) []byte {
+	return keyfile.AppendLine(b, withPlainType(listed))
+}
+
+// withPlainType returns a listed record with the type that its writer has given it.
+func withPlainType(listed *record.Record) record.Record {
 	rec := *listed
 	rec.Type = strings.TrimPrefix(rec.Type, wire.NoType)
-	return keyfile.AppendLine(b, rec)
+	return rec
 }
 
 // contents identify the keys of a folder that one client may read.
@@ -83,6 +88,9 @@ func (b *batch) write(line []byte) error {
 // send sends the lines that fill writes, and the end line. It sends nothing if the client would learn nothing.
 func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) error) error {
 	err := fill(b, ctx)
+	if err == nil {
+		err = b.writeSource()
+	}
 	if err == nil && (b.out != nil || b.Quiet && !b.isQuiet) {
 		b.isQuiet, err = b.Quiet, b.write(b.appendEnd(b.open().AvailableBuffer()))
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
@@ -47,6 +48,8 @@ type gateway struct {
 	turn    atomic.Int64
 	history history.Source
 	onQuery func(past.Query) error // is called before each query of history; may be nil
+
+	checkpoints func(context.Context) ([]checkpoint.Checkpoint, error)
 }
 
 // run runs a test in fake time, on a cluster that is old enough to have history.
@@ -68,8 +71,9 @@ func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 	g.history = &history.Transactions{Outcome: g.Outcome,
 		Source: &history.Nodes{View: c.View, Ask: c.Past, Timeout: time.Minute, Random: rand.Float64}}
 	Mount(g.router, Options{Watcher: watcher, History: hookedHistory{g}, Readers: &g.readers, Metrics: g.metrics,
-		Cluster: func() string { return "c1" },
-		Owned:   func(context.Context, string) (int, <-chan struct{}, error) { return int(g.turn.Load()), nil, nil }})
+		Checkpoints: func(ctx context.Context) ([]checkpoint.Checkpoint, error) { return g.checkpoints(ctx) },
+		Cluster:     func() string { return "c1" },
+		Owned:       func(context.Context, string) (int, <-chan struct{}, error) { return int(g.turn.Load()), nil, nil }})
 	g.server = httpapi.NewServer(g.router, log)
 	var serving sync.WaitGroup
 	serving.Go(func() {

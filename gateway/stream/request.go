@@ -19,6 +19,7 @@ type request struct {
 	heartbeat       time.Duration
 	once, snapshots bool
 	single          bool // the client means one key, and hasn't forgotten the slash of a folder
+	forMirror       bool // see mirror.go
 }
 
 // defaultHeartbeat is well below 30 seconds, a common idle timeout of proxies.
@@ -51,6 +52,10 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	} else if req.single && !isKey {
 		return req, httpapi.BadRequest.WithDetail("single is for one key, whose name doesn't end in a slash")
 	}
+	if req.forMirror && isKey {
+		return req, httpapi.BadRequest.WithDetail("mirror is for a folder, whose name ends in a slash")
+	}
+	req.snapshots = req.snapshots || req.forMirror
 	isNavigation := r.Header.Get("Upgrade-Insecure-Requests") != "" || r.Header.Get("Sec-Fetch-Mode") == "navigate"
 	if r.Header.Get("Accept") == "text/event-stream" || isNavigation && !req.once {
 		return req, errBrowser
@@ -76,11 +81,13 @@ func (req *request) set(query url.Values, name string) error {
 		return httpapi.ParseFlag(query, name, &req.once)
 	case "snapshot":
 		return httpapi.ParseFlag(query, name, &req.snapshots)
+	case "mirror":
+		return httpapi.ParseFlag(query, name, &req.forMirror)
 	case "single":
 		return httpapi.ParseFlag(query, name, &req.single)
 	default:
 		return httpapi.BadRequest.WithDetail(fmt.Sprintf(
-			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot and single", name))
+			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot, mirror and single", name))
 	}
 	return nil
 }

@@ -185,7 +185,7 @@ func (u *update) store(changes []coordinator.Entry) error {
 		return nil
 	}
 	items := u.encode(changes)
-	if u.next.bytesWith(items) > u.cache.maxBytes/2 {
+	if u.next.bytesWith(items) > u.cache.maxFolderBytes() {
 		return ErrTooLarge
 	}
 	next := u.next.with(items, u.format, u.client)

@@ -29,8 +29,8 @@ func New(keys kv.Reader) *Checkpoints {
 	return &Checkpoints{keys: keys, scraped: make(chan struct{}, 1), known: byFolder{}, stepped: byFolder{}}
 }
 
-// read returns all checkpoints, sorted by folder. Each is at least as new as the last step that was acknowledged before.
-func (s *Checkpoints) read(ctx context.Context) (all []checkpoint.Checkpoint, _ error) {
+// Read returns all checkpoints, sorted by folder. Each is at least as new as the last step that was acknowledged before.
+func (s *Checkpoints) Read(ctx context.Context) (all []checkpoint.Checkpoint, _ error) {
 	scanner := kv.Scanner{From: s.keys, Prefix: checkpoint.Prefix, Options: coordinator.ReadOptions{Values: true}}
 	for page, err := range scanner.Pages(ctx) {
 		if err != nil {

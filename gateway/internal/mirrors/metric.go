@@ -65,7 +65,7 @@ func (s *Checkpoints) refresh(ctx context.Context) error {
 	s.mu.Lock()
 	clear(s.stepped)
 	s.mu.Unlock()
-	all, err := s.read(ctx)
+	all, err := s.Read(ctx)
 	if err != nil {
 		return err
 	}

@@ -84,7 +84,7 @@ func (h handlers) checkMayRun(ctx context.Context, c checkpoint.Checkpoint) erro
 	if !c.Version.IsZero() {
 		return nil
 	}
-	all, err := h.Checkpoints.read(ctx)
+	all, err := h.Checkpoints.Read(ctx)
 	if err != nil {
 		return apply.About("", err)
 	}

@@ -326,6 +326,13 @@ paths:
           description: Send a batch at least this often, after checking for changes with a quorum read. From 1s to 1m.
         - {name: snapshot, in: query, allowEmptyValue: true, schema: *boolean,
            description: Try to make each batch a snapshot. Its end line says whether it is one.}
+        - name: mirror
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            For `ringkv mirror`, and only for a folder. It implies `snapshot`, adds `session` and `ends_with_session` to
+            locked keys, and a line with `source` to the first batch and to each heartbeat.
       responses:
         '200':
           description: Batches of lines, each up to an end line. A stream that fails ends with an error as a line.
@@ -336,6 +343,7 @@ paths:
                   - $ref: '#/components/schemas/WatchReset'
                   - $ref: '#/components/schemas/Record'
                   - $ref: '#/components/schemas/WatchDelete'
+                  - $ref: '#/components/schemas/WatchSource'
                   - $ref: '#/components/schemas/WatchEnd'
                   - $ref: '#/components/schemas/Error'
         4XX: *error
@@ -1243,6 +1251,25 @@ components:
       type: object
       required: [delete]
       properties: {key: *string, key_base64: *base64, delete: *boolean}
+    WatchSource:
+      type: object
+      description: With `mirror`, if the token may read all keys of the folder.
+      required: [source]
+      properties:
+        source:
+          type: object
+          required: [size_percent]
+          properties:
+            size_percent: {type: integer, description: The folder's size. Above 100 the gateway can't stream it.}
+            copies:
+              type: array
+              description: The active mirrors that write to the folder. The batch has all that their checkpoints vouch for.
+              items:
+                type: object
+                properties:
+                  subfolder: {type: string, description: Relative to the folder. Without it any key may be a copy.}
+                  time: {type: string, format: date-time}
+                  partial: *boolean
     WatchEnd:
       type: object
       description: The end of a batch.
@@ -1545,6 +1572,15 @@ components:
         keys: {type: integer, description: How many copied keys have no expiry time.}
         digest: {type: string, description: The decimal sum of the hashes of those keys.}
         recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
+        deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
+        no_session_keys: {type: boolean, description: The copy lacks all keys that end with their session.}
+        size_percent: {type: integer, description: The folder's size. Above 100 the source can't stream it.}
+        chain:
+          type: object
+          description: The source is itself a copy, and `time` is no later than that of its checkpoint.
+          properties:
+            read: {type: string, format: date-time, description: When the source was last read.}
+            partial: {type: boolean, description: The source had only a part of a large change.}
         version: {$ref: '#/components/schemas/Version'}
     Rebalance:
       type: object
