@@ -11,6 +11,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/mirror"
+	"ringkv/gateway/checkpoint"
 )
 
 // This file has what ringkv status says about mirrors.
@@ -25,6 +26,8 @@ type mirrorLag struct {
 	Lag     *float64   `json:"lag_seconds"`
 	Partial bool       `json:"partial"`
 	Keys    int        `json:"keys"`
+
+	checkpoint checkpoint.Checkpoint
 }
 
 // readLags returns nil if the gateway doesn't tell. The status needs neither a token, nor a gateway that knows mirrors.
@@ -39,12 +42,16 @@ func readLags(ctx context.Context, c call) []mirrorLag {
 	if err != nil || list.Mirrors == nil {
 		return nil
 	}
+	if list.Filtered {
+		hint("some mirrors are left out, and may be behind: set CONSUL_HTTP_TOKEN to a token that may read their folders")
+	}
 	lags := []mirrorLag{}
 	for _, m := range list.Mirrors {
 		if m.Promoted {
 			continue
 		}
-		lag := mirrorLag{Folder: m.Folder, Cluster: m.Cluster, From: m.From, Partial: m.Partial, Keys: m.Keys}
+		lag := mirrorLag{Folder: m.Folder, Cluster: m.Cluster, From: m.From, Partial: m.Partial || m.Chain.Partial,
+			Keys: m.Keys, checkpoint: m}
 		if !m.Time.IsZero() {
 			lag.Time, lag.Lag = &m.Time, new(max(time.Since(m.Time), 0).Round(time.Millisecond).Seconds())
 		}
@@ -64,6 +71,12 @@ func printLags(c call, lags []mirrorLag) error {
 		}
 		if m.Time != nil && m.Partial {
 			state += ", and in the middle of a large change"
+		}
+		if isBehind(m.checkpoint) {
+			state += ". It is behind"
+		}
+		if m.From != m.Folder {
+			state += ". Its keys come from " + mirror.Name(m.From)
 		}
 		if _, err := fmt.Fprintf(c.out, "%s mirrors %s: %s.\n", mirror.Name(m.Folder), printable(m.Cluster), state); err != nil {
 			return err

@@ -133,7 +133,7 @@ type promotion struct {
 
 // reportPromotion prints the time up to which a promoted copy is complete. It returns an error if the copy is partial.
 func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last checkpoint.Checkpoint, wasPromoted bool) error {
-	result := promotion{Folder: last.Folder, Time: last.Time, Partial: last.Partial}
+	result := promotion{Folder: last.Folder, Time: last.Time, Partial: last.Partial || last.Chain.Partial}
 	promoted := mirror.Name(last.Folder) + " is promoted"
 	if wasPromoted {
 		promoted = mirror.Name(last.Folder) + " was already promoted"
@@ -151,9 +151,14 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 		result.Undo = undoOfPartialCopy(flags, last)
 		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
 			"state of %s, run this before clients write: %s", promoted, utcTime(last.Time), result.Undo)
+	case last.Chain.Partial:
+		incomplete = fmt.Errorf("%s, but its source was a copy in the middle of a change, so it may have a part of a "+
+			"transaction. It has all writes until %s: ringkv log shows the later ones, and ringkv undo takes them back",
+			promoted, utcTime(last.Time))
 	case !wasPromoted: // afterwards, changes are to be expected
 		result.Changed = warnOfOtherWriters(ctx, c, last)
 	}
+	warnOfFlaws(last)
 	has := "has"
 	if result.Changed {
 		has = "had"
@@ -165,6 +170,18 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 			ageOf(last.Time))
 	}
 	return errors.Join(incomplete, explainLostOutcome(printErr))
+}
+
+// warnOfFlaws names what may be wrong with a copy although it has all writes until its time.
+func warnOfFlaws(last checkpoint.Checkpoint) {
+	if last.DeletionRefused {
+		hint("the mirror in %s had stopped at %s. ringkv log shows what was deleted here, and ringkv undo brings it back",
+			mirror.Name(last.Folder), describeRefusedDeletion(last))
+	}
+	if mayHaveSessionKeys(last) {
+		hint("%s may have keys that should have ended with their session, since its mirror or a gateway is of an older "+
+			"release. Delete those of dead leaders and members with ringkv rm", mirror.Name(last.Folder))
+	}
 }
 
 // comparisonTimeout bounds how long a large folder delays the end of a failover.
@@ -205,7 +222,8 @@ func folderOperand(folder string) string {
 }
 
 func tokenAdvice(folder string) string {
-	return "Set CONSUL_HTTP_TOKEN to a valid token that may write " + mirror.Name(folder)
+	return "Set CONSUL_HTTP_TOKEN to a valid token that may write " + mirror.Name(folder) + ", such as the mirror's own. " +
+		"While Consul's primary datacenter is down, a token works only if it is local, replicated or cached"
 }
 
 func withTokenAdvice(err error, folder string) error {

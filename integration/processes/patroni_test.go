@@ -77,6 +77,42 @@ func TestToolPatroni(t *testing.T) {
 	c.expectNoKeysInConsul(t)
 }
 
+// The source of a mirror is lost together with the primary. After promote, the replica takes over in the copy.
+func TestToolPatroniAfterPromote(t *testing.T) {
+	needTools(t)
+	tier.Need(t, tier.Installed("patroni", "patroni python3-consul"))
+	p := newMirrorPair(t, NewCluster(t, oneNode), oneNode)
+	source, target := p.source.Address(t, "g1"), p.target.Address(t, "g1")
+	route := newFarLink(t, source) // stands for the name under which the replica finds its gateway
+	primary, replica := newPatroni(t, "p1", source), newPatroni(t, "p2", route.addr)
+	primary.start(t)
+	awaitLeader(t, p.source, []*patroni{primary})
+	startForTest(t, process.Command{Name: "the mirror", Path: program("ringkv"),
+		Args: []string{"mirror", "-from", p.link.addr, "-gateway", target, "service/"}})
+	replica.start(t)
+	primary.write(t, "create table t (n int); insert into t values (1)")
+	awaitRows(t, []*patroni{replica}, "1")
+	p.awaitCheckpoint(t)
+
+	p.source.Kill(t, "g1", "n1")
+	p.source.Consul.Kill()
+	primary.kill(t)
+	command(t, program("ringkv"), "promote", "-gateway", target, "service/")
+	promoted := time.Now()
+	route.cut()
+	route.server = target
+	route.connect(t)
+	awaitLeader(t, p.target, []*patroni{replica})
+	const ttl = 20 * time.Second // as in patroniConfig
+	took := time.Since(promoted)
+	t.Logf("the replica is the primary %v after promote", took)
+	if took > ttl {
+		t.Errorf("that is longer than Patroni's ttl of %v", ttl)
+	}
+	replica.write(t, "insert into t values (2)")
+	awaitRows(t, []*patroni{replica}, "2")
+}
+
 // A patroni is one member, with its PostgreSQL.
 type patroni struct {
 	name, dir string

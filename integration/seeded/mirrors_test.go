@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 const (
-	mirrorGuards = "deploy/internal/mirror/guards.go"
+	mirrorGuards = "deploy/internal/mirror/deletions.go"
 	mirrorSteps  = "deploy/internal/mirror/step.go"
 	mirrorTarget = "deploy/internal/mirror/target.go"
 	mirrorTests  = "./deploy/ringkv -run "
@@ -24,7 +24,7 @@ var mirrorBugs = []testedBug{
 	{bug{"empty answer erases a small copy", mirrorGuards, "isEmptyAnswer && r.hasLastingKeys()",
 		"isEmptyAnswer && r.at.Keys > 9"},
 		mirrorTests + "TestAMirrorErasesNothing"},
-	{bug{"restart gets past a mass deletion", mirrorTarget, "keys: own.RecentKeys", "keys: own.Keys"},
+	{bug{"restart gets past a mass deletion", mirrorGuards, "sizes.add(r.at.RecentKeys,", "sizes.add(r.at.Keys,"},
 		mirrorTests + "TestAMirrorStopsAtAMassDeletion"},
 	{bug{"another writer goes unnoticed", mirrorTarget, "found.Digest != own.Digest", "found.Keys != own.Keys"},
 		mirrorTests + "TestAMirrorStopsAtAnotherWriter"},

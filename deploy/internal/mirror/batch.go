@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"ringkv/gateway/checkpoint"
 )
 
 // A batch has the changes between two states of the source, under the names that the keys have in the target. It has
@@ -14,12 +16,26 @@ type batch struct {
 	changes map[string]*change
 	bytes   int  // the size of the lines that the changes came in
 	isReset bool // the changes are all keys of the folder
+	// usedExcludes has the prefixes of Options.Exclude that have matched a key.
+	usedExcludes map[string]bool
 
-	cluster, cursor string
-	time            time.Time // when the source began to read the batch
+	batchEnd
 }
 
-func newBatch() *batch { return &batch{changes: map[string]*change{}} }
+// A batchEnd describes the source at the end of a batch.
+type batchEnd struct {
+	cluster, cursor string
+	time            time.Time // when the source began to read the batch
+	// source is the latest one of the stream. It is nil if the gateway tells neither that nor the holders of locks.
+	source *checkpoint.Source
+	// noSessionKeys becomes checkpoint.Checkpoint.NoSessionKeys.
+	noSessionKeys bool
+}
+
+// needsReset reports whether the copy may still have keys that end with their session, and a reset would name them.
+func (e batchEnd) needsReset() bool { return e.source != nil && !e.noSessionKeys }
+
+func newBatch() *batch { return &batch{changes: map[string]*change{}, usedExcludes: map[string]bool{}} }
 
 // maxMergedBytes bounds the batches that become one step, so that the step stays quick.
 const maxMergedBytes = 1 << 20
@@ -42,7 +58,7 @@ func merge(batches []*batch) (merged *batch, n int) {
 	merged = newBatch()
 	for _, b := range batches[:n] {
 		maps.Copy(merged.changes, b.changes)
-		merged.cluster, merged.cursor, merged.time = b.cluster, b.cursor, b.time
+		merged.batchEnd = b.batchEnd
 	}
 	return merged, n
 }

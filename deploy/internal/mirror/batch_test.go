@@ -29,7 +29,7 @@ func TestMerge(t *testing.T) {
 		"too many bytes":  {[]*batch{of(1, maxMergedBytes), of(1, 1)}, 1},
 		"a reset first":   {[]*batch{{isReset: true}, of(1, 1)}, 1},
 		"a reset later":   {[]*batch{of(1, 1), of(1, 1), {isReset: true}}, 2},
-		"another cluster": {[]*batch{of(1, 1), {cluster: "other"}}, 1},
+		"another cluster": {[]*batch{of(1, 1), {batchEnd: batchEnd{cluster: "other"}}}, 1},
 	} {
 		keys := 0
 		for i, b := range test.batches[:test.want] {

@@ -36,17 +36,24 @@ type change struct {
 	flags            uint64
 	expires          int64
 	hash             uint64 // 0 for a deletion
+	// leftOutHash is the hash of a record that ends with its session, or else 0. For the copy, such a record is a deletion.
+	leftOutHash uint64
 }
 
 func changeOf(rec record.Record) *change {
 	if rec.Deleted {
 		return &change{key: rec.Key}
 	}
+	if rec.EndsWithSession() { // the target lacks the session, so the key would stay for ever
+		return &change{key: rec.Key, leftOutHash: hashOf(rec)}
+	}
 	return &change{key: rec.Key, contentType: rec.Type, value: rec.Value, flags: rec.Flags, expires: rec.Expires,
 		hash: hashOf(rec)}
 }
 
 func (c *change) isDeletion() bool { return c.hash == 0 }
+
+func (c *change) endsWithSession() bool { return c.leftOutHash != 0 }
 
 // entry returns what the target has once the change is stored with a version.
 func (c *change) entry(version record.Version) entry {

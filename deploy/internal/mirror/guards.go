@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -14,10 +13,11 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file has the reasons for which a mirror stops before it destroys keys. Two more are elsewhere:
+// This file has the reasons for which a mirror stops before it destroys keys. Three more are elsewhere:
 //
 //	a token that can't read all keys of the source    addLine
 //	another client's writes to the copy               load, and the versions in each step
+//	a mass deletion in the source                     checkDeletions
 
 const replaceAdvice = "To make it equal to this source, run the command once with -replace, which first names the keys " +
 	"that would be lost"
@@ -39,7 +39,7 @@ func (r *run) checkCheckpoints(own checkpoint.Checkpoint) error {
 	}
 	wanted := checkpoint.Checkpoint{Folder: r.Folder, Exclude: r.Exclude}
 	for _, other := range r.cluster.Mirrors {
-		sharesKeys := other.Folder != r.Folder && (covers(other, r.Folder) || covers(wanted, other.Folder))
+		sharesKeys := other.Folder != r.Folder && (other.Covers(r.Folder) || wanted.Covers(other.Folder))
 		switch {
 		case sharesKeys && !other.Promoted:
 			return fmt.Errorf("%s overlaps the mirror in %s: leave the inner folder out of the outer one with -exclude, or "+
@@ -66,12 +66,6 @@ func describe(folder string, exclude []string) string {
 	return text
 }
 
-// covers reports whether a key or a folder belongs to a mirror's copy.
-func covers(c checkpoint.Checkpoint, name string) bool {
-	rest, isInFolder := strings.CutPrefix(name, c.Folder)
-	return isInFolder && !hasAnyPrefix(rest, c.Exclude)
-}
-
 func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
 // checkBatch returns an error if the changes for a batch would destroy keys by mistake, or are a first copy that
@@ -85,7 +79,7 @@ func (r *run) checkBatch(ctx context.Context, b *batch, changes []*change) error
 			"may have the last copy of the keys, and ringkv promote keeps it. %s", Name(r.Folder),
 			output.Printable(r.at.Cluster), output.Printable(b.cluster), replaceAdvice)
 	}
-	if err := r.checkDeletions(b, changes); err != nil {
+	if err := r.checkDeletions(ctx, b, changes); err != nil {
 		return err
 	}
 	return r.checkRoom(ctx, changes)
@@ -97,10 +91,13 @@ type Loss struct {
 	Version    record.Version // the version that the key has now
 	IsDeletion bool
 	IsLocked   bool
+	// EndsWithSession says that the source has the key, but deletes it when its session ends.
+	EndsWithSession bool
 }
 
 // checkStart is checkBatch for a folder that has no checkpoint, or is to get a new one.
 func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error {
+	r.explained.Do(func() { r.explainArguments(b) })
 	if b.cluster == r.cluster.Cluster && overlap(r.From, r.Folder) {
 		return errors.New("the source and the target are the same cluster: check -from and -gateway")
 	}
@@ -118,8 +115,12 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 	}
 	var losses []Loss
 	for _, c := range changes {
-		if now := r.keys[c.key]; now.exists() {
-			losses = append(losses, Loss{Key: c.key, Version: now.version, IsDeletion: c.isDeletion(), IsLocked: now.isLocked})
+		now := r.keys[c.key]
+		// Another replicator's copy is still equal to the source if it has the keys that a mirror leaves out.
+		isEqualCopy := now.hash == c.leftOutHash && !now.isLocked && r.Replace == nil
+		if now.exists() && !isEqualCopy {
+			losses = append(losses, Loss{Key: c.key, Version: now.version, IsDeletion: c.isDeletion(), IsLocked: now.isLocked,
+				EndsWithSession: c.endsWithSession()})
 		}
 	}
 	slices.SortFunc(losses, func(a, b Loss) int { return strings.Compare(a.Key, b.Key) })
@@ -141,7 +142,7 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 
 // isCopyOfTarget reports whether a checkpoint of the source has copied keys in the other direction, between these folders.
 func (r *run) isCopyOfTarget(c checkpoint.Checkpoint) bool {
-	isRead := covers(c, r.From) || covers(checkpoint.Checkpoint{Folder: r.From, Exclude: r.Exclude}, c.Folder)
+	isRead := c.Covers(r.From) || checkpoint.Checkpoint{Folder: r.From, Exclude: r.Exclude}.Covers(c.Folder)
 	return isRead && c.Cluster == r.cluster.Cluster && overlap(c.From, r.Folder)
 }
 
@@ -153,12 +154,14 @@ func (r *run) checkFailback(source string, copies []checkpoint.Checkpoint, losse
 	}
 	for _, loss := range losses {
 		wasMirrored := slices.ContainsFunc(copies, func(c checkpoint.Checkpoint) bool {
-			return covers(checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}, loss.Key)
+			return checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}.Covers(loss.Key)
 		})
 		cameFromSource := slices.ContainsFunc(r.cluster.Mirrors, func(c checkpoint.Checkpoint) bool {
 			// After a later mirror in the other direction, the key may be this cluster's own.
-			isLatest := !slices.ContainsFunc(copies, func(other checkpoint.Checkpoint) bool { return other.Time.After(c.Time) })
-			return c.Cluster == source && isLatest && covers(c, loss.Key)
+			isLatest := !slices.ContainsFunc(copies, func(other checkpoint.Checkpoint) bool {
+				return other.LastRead().After(c.LastRead())
+			})
+			return c.Cluster == source && isLatest && c.Covers(loss.Key)
 		})
 		if !wasMirrored && !cameFromSource {
 			return fmt.Errorf("-replace would destroy the only copy of %s, which was never mirrored to the source. Fail back "+
@@ -167,72 +170,4 @@ func (r *run) checkFailback(source string, copies []checkpoint.Checkpoint, losse
 		}
 	}
 	return nil
-}
-
-const (
-	// MaxDelete applies to a loss of at least minGuardedLoss keys within lossWindow.
-	minGuardedLoss = 10
-	lossWindow     = time.Minute
-
-	deleteAdvice = "If that is a mistake, bring the keys back in the source, as with ringkv undo. To delete them here " +
-		"too, run the command once with -once -max-delete 100"
-)
-
-// checkDeletions returns an error if the copy would lose too many keys.
-func (r *run) checkDeletions(b *batch, changes []*change) error {
-	// However small the copy is, an empty answer doesn't erase it. Deletions that the source names one by one do.
-	isEmptyAnswer := b.isReset && len(b.changes) == 0
-	if isEmptyAnswer && r.hasLastingKeys() && r.MaxDelete < 100 {
-		return fmt.Errorf("the source has no key in %s any more, so the mirror stops. %s", Name(r.From), deleteAdvice)
-	}
-	if r.Replace != nil { // the user has agreed to the losses
-		return nil
-	}
-	r.sizes.add(r.at.Keys, time.Now())
-	most, left := r.sizes.most(), r.after(r.at, changes).Keys
-	lost := most - left
-	if left < r.at.Keys && lost >= minGuardedLoss && 100*lost > r.MaxDelete*most {
-		return fmt.Errorf("the source has lost %d of the %d keys in %s, so the mirror stops. %s", lost, most, Name(r.From),
-			deleteAdvice)
-	}
-	return nil
-}
-
-// hasLastingKeys reports whether the copy has a key that isn't about to expire anyway.
-func (r *run) hasLastingKeys() bool {
-	soon := time.Now().Add(lossWindow).Unix()
-	for _, e := range r.keys {
-		if !e.hasTTL() || e.expires > soon {
-			return true
-		}
-	}
-	return false
-}
-
-// recentSizes has the sizes that the copy has had within lossWindow, except those that a later one has reached. So they
-// are in descending order.
-type recentSizes []size
-
-// A size is a number of keys that the copy had until some time.
-type size struct {
-	keys  int
-	until time.Time
-}
-
-func (s *recentSizes) add(keys int, now time.Time) {
-	sizes := *s
-	for len(sizes) > 0 && now.Sub(sizes[0].until) > lossWindow {
-		sizes = sizes[1:]
-	}
-	for len(sizes) > 0 && sizes[len(sizes)-1].keys <= keys {
-		sizes = sizes[:len(sizes)-1]
-	}
-	*s = append(sizes, size{keys, now})
-}
-
-func (s recentSizes) most() int {
-	if len(s) == 0 {
-		return 0
-	}
-	return s[0].keys
 }

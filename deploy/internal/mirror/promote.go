@@ -55,7 +55,7 @@ func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint
 func IsIntact(ctx context.Context, eachRecord RecordReader, c checkpoint.Checkpoint) (bool, error) {
 	var found checkpoint.Checkpoint
 	err := eachRecord(ctx, c.Folder, func(rec record.Record) error {
-		if covers(c, rec.Key) {
+		if c.Covers(rec.Key) {
 			account(&found, entry{}, entryOf(rec))
 		}
 		return nil
@@ -75,7 +75,7 @@ func ListWithRetry(ctx context.Context, gateway *client.Client) (list checkpoint
 // Enclosing returns a mirror of an outer folder that still writes to a folder.
 func Enclosing(list checkpoint.List, folder string) (outer checkpoint.Checkpoint, found bool) {
 	for _, c := range list.Mirrors {
-		if !c.Promoted && c.Folder != folder && covers(c, folder) {
+		if !c.Promoted && c.Folder != folder && c.Covers(folder) {
 			return c, true
 		}
 	}

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
@@ -29,6 +31,10 @@ var errNoClusterID = errors.New("the gateway doesn't know its cluster's ID yet")
 // errEnough ends the stream of a run with Once.
 var errEnough = errors.New("no more batches are needed")
 
+// errNeedsReset ends a stream after a batch that needsReset. The mirror resumes first all the same, since a reset of a
+// folder whose last keys were deleted meanwhile would stop it.
+var errNeedsReset = errors.New("the copy has to be compared with all keys")
+
 // A sourceError is a failure of the source. Its advice names the source's flag and variables.
 type sourceError struct{ error }
 
@@ -41,29 +47,49 @@ func (e sourceError) Error() string {
 	return "the source: " + e.error.Error()
 }
 
-// readSource adds the batches behind a cursor to a queue, and returns why the stream has ended. It uses only those
+// readSource adds the batches behind a checkpoint to a queue, and returns why the stream has ended. It uses only those
 // options that never change, so it may run beside the other methods.
 //
 // It asks for snapshots, since only such a stream names its cluster. A batch that is no snapshot has whole transactions
 // too, and a busy folder may never have another kind.
-func (r *run) readSource(ctx context.Context, cursor string, to *queue) error {
-	request := client.Request{Path: "/watch/", Key: r.From,
-		Query: url.Values{"snapshot": {""}, "heartbeat": {heartbeat.String()}, "cursor": {cursor}}}
+func (r *run) readSource(ctx context.Context, at checkpoint.Checkpoint, to *queue) error {
+	query := url.Values{"snapshot": {""}, "mirror": {""}, "heartbeat": {heartbeat.String()}, "cursor": {at.Cursor}}
+	err := r.readStream(ctx, query, at.NoSessionKeys, to)
+	if errors.Is(err, errNeedsReset) {
+		query.Del("cursor")
+		err = r.readStream(ctx, query, false, to)
+	}
+	if hasStatus(err, http.StatusBadRequest) { // an older gateway refuses the parameter
+		query.Del("mirror")
+		err = r.readStream(ctx, query, false, to)
+	}
+	return sourceError{err}
+}
+
+// readStream is readSource for one request. noSessionKeys describes the copy of the request's cursor.
+func (r *run) readStream(ctx context.Context, query url.Values, noSessionKeys bool, to *queue) error {
 	b := newBatch()
-	return sourceError{r.Source.FollowLines(ctx, request, maxSilence, func(line []byte) error {
+	b.noSessionKeys = noSessionKeys
+	request := client.Request{Path: "/watch/", Key: r.From, Query: query}
+	return r.Source.FollowLines(ctx, request, maxSilence, func(line []byte) error {
 		isComplete, err := r.addLine(b, line)
 		if err != nil || !isComplete {
 			return err
 		}
-		if err := to.add(ctx, b); err != nil {
+		b.noSessionKeys = b.source != nil && (b.noSessionKeys || b.isReset)
+		end := b.batchEnd
+		switch err := to.add(ctx, b); {
+		case err != nil:
 			return err
-		}
-		if r.Once {
+		case end.needsReset():
+			return errNeedsReset
+		case r.Once:
 			return errEnough
 		}
 		b = newBatch()
+		b.batchEnd = end
 		return nil
-	})}
+	})
 }
 
 // A streamLine is any line of /watch/ but that of a value.
@@ -72,6 +98,7 @@ type streamLine struct {
 	Cluster       string
 	Error, Detail string
 	Retryable     bool
+	Source        *checkpoint.Source
 }
 
 // addLine adds a line of the stream to a batch, and reports whether it was the last one.
@@ -95,6 +122,8 @@ func (r *run) addLine(b *batch, text []byte) (isComplete bool, _ error) {
 	case line.Cursor != "":
 		b.cluster, b.cursor, b.time = line.Cluster, line.Cursor, line.Time
 		return true, nil
+	case line.Source != nil:
+		b.source = line.Source
 	case line.Reset:
 		b.isReset = true
 	case line.Delete:
@@ -106,10 +135,15 @@ func (r *run) addLine(b *batch, text []byte) (isComplete bool, _ error) {
 }
 
 func (r *run) addValue(b *batch, line []byte) error {
-	rec, err := keyfile.ParseLine(line)
+	plain, holder, err := keyfile.CutHolder(line)
 	if err != nil {
 		return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
 	}
+	rec, err := keyfile.ParseLine(plain)
+	if err != nil {
+		return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
+	}
+	rec.Lock = holder.Lock()
 	return r.addChange(b, rec, len(line))
 }
 
@@ -120,9 +154,12 @@ func (r *run) addChange(b *batch, rec record.Record, lineBytes int) error {
 		return fmt.Errorf("%w: the stream of %s has the key %s", client.ErrUnreadable, Name(r.From), output.Printable(rec.Key))
 	}
 	if hasAnyPrefix(name, r.Exclude) {
+		for _, prefix := range r.Exclude {
+			b.usedExcludes[prefix] = b.usedExcludes[prefix] || strings.HasPrefix(name, prefix)
+		}
 		return nil
 	}
-	if err := keyname.Check(r.Folder + name); err != nil && !rec.Deleted {
+	if err := keyname.Check(r.Folder + name); err != nil && !rec.Deleted && !rec.EndsWithSession() {
 		return fmt.Errorf("%s can't be copied into %s: %w. Rename or delete it", output.Printable(rec.Key), Name(r.Folder), err)
 	}
 	rec.Key = r.Folder + name

@@ -55,7 +55,7 @@ func (r *run) apply(ctx context.Context, b *batch, maySplit bool) error {
 	if err := r.checkBatch(ctx, b, changes); err != nil {
 		return err
 	}
-	isRecent := !r.at.Partial && b.time.Sub(r.at.Time).Abs() < minRenewal
+	isRecent := !r.at.Partial && !r.at.DeletionRefused && b.time.Sub(r.at.LastRead()).Abs() < minRenewal
 	if len(changes) == 0 && isRecent && !b.isReset && !r.Once {
 		return nil
 	}
@@ -129,12 +129,10 @@ func countFitting(changes []*change, maxBytes int) int {
 // nextCheckpoint returns the checkpoint of the next step of a batch, without that step's keys.
 func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 	next := r.at
-	next.Cluster, next.RecentKeys = b.cluster, r.sizes.most()
+	next.Cluster, next.DeletionRefused = b.cluster, false
 	if isLast {
 		next.Partial, next.Undo, next.Cursor, next.Time = false, record.Version{}, b.cursor, b.time
-		if r.Once { // what its -max-delete has allowed must not stop the service that runs next
-			next.RecentKeys = 0
-		}
+		r.noteSource(&next, b)
 		return next
 	}
 	if !r.at.Partial {
@@ -145,14 +143,37 @@ func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 	return next
 }
 
+// noteSource adds what the source has said about itself to the checkpoint at the end of a batch.
+func (r *run) noteSource(next *checkpoint.Checkpoint, b *batch) {
+	next.NoSessionKeys, next.SizePercent, next.Chain = b.noSessionKeys, 0, checkpoint.Chain{}
+	if b.source == nil {
+		return
+	}
+	next.SizePercent = b.source.SizePercent
+	for _, earlier := range b.source.Copies {
+		if hasAnyPrefix(earlier.Subfolder, r.Exclude) {
+			continue
+		}
+		next.Chain = checkpoint.Chain{Read: b.time, Partial: next.Chain.Partial || earlier.Partial}
+		if earlier.Time.Before(next.Time) {
+			next.Time = earlier.Time
+		}
+	}
+}
+
 // step stores some changes and a checkpoint in one transaction, provided that nobody else has changed any of them.
 func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Checkpoint) error {
 	var header http.Header
 	if r.isFirstCopy() {
 		header = r.Target.BulkHeader()
 	}
+	r.noteCreations(changes)
 	for {
-		stored := r.after(next, changes)
+		stored, lostOld := r.after(next, changes), r.countOldLosses(changes)
+		stored.RecentKeys = r.recent.mostKeys(stored.Keys, lostOld)
+		if r.Once && !next.Partial { // what its -max-delete has allowed must not stop the service that runs next
+			stored.RecentKeys = 0
+		}
 		version, err := store(ctx, r.Target, stored, r.request(changes), header)
 		if conflicts := conflictsOf(err); len(conflicts) > 0 {
 			if err := r.resolve(conflicts, changes); err != nil {
@@ -170,6 +191,7 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 				r.keys[c.key] = c.entry(version)
 			}
 		}
+		r.recent.addLoss(lostOld, time.Now())
 		stored.Version = version
 		r.at = stored
 		r.steps++

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"ringkv/deploy/internal/mirror"
+	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/cluster"
+)
+
+// This file has what mirrors add to the "To do" of ringkv status.
+
+const (
+	// maxMirrorLag is also the threshold of the alert RingkvMirrorBehind.
+	maxMirrorLag = 5 * time.Minute
+	// largeFolderPercent is the checkpoint.Source.SizePercent from which the status warns.
+	largeFolderPercent = 60
+)
+
+// idleTime returns for how long the mirror itself has made no progress. The checkpoint's version shows that also during
+// the first copy, and if the source's clock is ahead.
+func idleTime(c checkpoint.Checkpoint) (idle time.Duration) {
+	if !c.Version.IsZero() {
+		idle = ageOf(c.Version.Time())
+	}
+	if read := c.LastRead(); !read.IsZero() {
+		idle = max(idle, ageOf(read))
+	}
+	return idle
+}
+
+// isBehind reports whether a mirror, or an earlier one of its chain, needs attention for its lag.
+func isBehind(c checkpoint.Checkpoint) bool {
+	hasReadSource := !c.LastRead().IsZero()
+	return idleTime(c) >= maxMirrorLag || hasReadSource && ageOf(c.Time) >= maxMirrorLag
+}
+
+func mirrorTodos(lags []mirrorLag) (todos []cluster.Todo) {
+	for _, lag := range lags {
+		todos = append(todos, todosOfMirror(lag.checkpoint)...)
+	}
+	return todos
+}
+
+func todosOfMirror(c checkpoint.Checkpoint) (todos []cluster.Todo) {
+	add := func(trouble, do string) {
+		todos = append(todos, cluster.Todo{Trouble: "the mirror in " + mirror.Name(c.Folder) + " " + trouble, Do: do})
+	}
+	switch {
+	case c.DeletionRefused:
+		add("has stopped at "+describeRefusedDeletion(c), "see what ringkv log shows there. "+mirror.DeleteAdvice)
+	case idleTime(c) >= maxMirrorLag:
+		add(fmt.Sprintf("is %v behind", idleTime(c)), "start ringkv mirror if it doesn't run, or read why it waits: "+
+			"journalctl -u 'ringkv-mirror@*', or kubectl logs -l app=ringkv-mirror. If the source is lost, run ringkv promote "+
+			folderOperand(c.Folder))
+	case isBehind(c):
+		add("is behind, since its source is itself a copy that is behind or incomplete",
+			"run ringkv status in the source, "+printable(c.Cluster)+", and see to the mirror that it names")
+	}
+	if c.SizePercent >= largeFolderPercent {
+		add(fmt.Sprintf("has %d %% of the size that its source can stream, and stops at 100 %%",
+			c.SizePercent), "raise -folder-cache on the source's gateways, and give them and the mirror more memory")
+	}
+	if mayHaveSessionKeys(c) {
+		add("may copy keys that end with their session, so a dead leader's key would outlast a failover",
+			"upgrade ringkv mirror, and the gateways of both clusters")
+	}
+	return todos
+}
+
+func mayHaveSessionKeys(c checkpoint.Checkpoint) bool { return !c.NoSessionKeys && !c.Time.IsZero() }
+
+func describeRefusedDeletion(c checkpoint.Checkpoint) string {
+	const text = "a mass deletion in the source"
+	if lost := c.RecentKeys - c.Keys; lost > 0 {
+		return text + ", after the copy had lost " + count(lost, "key")
+	}
+	return text
+}
+
+// withTodos appends to "todo" in the JSON object of a status. It leaves the other members as the gateway has sent them.
+func withTodos(status []byte, todos []cluster.Todo) []byte {
+	members := json.NewDecoder(bytes.NewReader(status))
+	if _, err := members.Token(); err != nil || len(todos) == 0 {
+		return status
+	}
+	for {
+		var value json.RawMessage
+		name, err := members.Token()
+		if err != nil || members.Decode(&value) != nil {
+			return status
+		}
+		var all []json.RawMessage
+		if name != "todo" || json.Unmarshal(value, &all) != nil {
+			continue
+		}
+		for _, todo := range todos {
+			item, _ := json.Marshal(todo) // never fails for this type
+			all = append(all, item)
+		}
+		list, _ := json.Marshal(all) // all items are valid
+		end := int(members.InputOffset())
+		return slices.Concat(status[:end-len(value)], list, status[end:])
+	}
+}
