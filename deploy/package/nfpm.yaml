@@ -28,6 +28,9 @@ contents:
     dst: /usr/lib/systemd/system/ringkv-backup.service.d/
     type: tree
   - {src: deploy/package/ringkv-mirror@.service, dst: /usr/lib/systemd/system/}
+  - src: deploy/package/ringkv-mirror@.service.d/
+    dst: /usr/lib/systemd/system/ringkv-mirror@.service.d/
+    type: tree
   # postinst copies these to /etc/default. As conffiles, they would stop an upgrade at a question of dpkg whenever
   # both the user and a release have changed one.
   - {src: deploy/package/ringkv-node, dst: /usr/share/ringkv/default/, file_info: {mode: 0644}}

@@ -5,21 +5,22 @@ package containers
 // mirrorUnit runs the unit of a mirror, from one folder of the machine's cluster to another.
 func (m machine) mirrorUnit() {
 	const unit = "ringkv-mirror@app"
-	wantFailed := func(status string) {
+	awaitPause := func(status string) {
 		m.t.Helper()
-		m.await("systemctl is-failed " + unit)
+		m.await("systemctl show --value --property SubState " + unit + " | grep -x auto-restart")
 		if got := m.run("systemctl show --value --property ExecMainStatus " + unit); got != status {
 			m.t.Errorf("the mirror has failed with status %s, want %s", got, status)
 		}
-		if got := m.run("systemctl show --value --property NRestarts " + unit); got != "0" {
-			m.t.Errorf("after status %s, systemd has restarted the mirror %s times", status, got)
+		if got := m.run("systemctl show --value --property RestartUSec " + unit); got != "20s" {
+			m.t.Errorf("after status %s, the mirror pauses for %s", status, got)
 		}
 	}
 	m.run("dpkg -i ringkv_*.deb\n" + editSettings + "\nsystemctl start ringkv-node ringkv-gateway")
 	m.await("ringkv put app/a first")
 
 	m.run("systemctl start " + unit + " || true") // without settings
-	wantFailed("2")
+	awaitPause("2")
+	m.run("systemctl stop " + unit)
 
 	m.run(`install -m 640 /usr/share/ringkv/default/ringkv-mirror /etc/default/ringkv-mirror-app
 		echo 'RINGKV_MIRROR="-from localhost:8001 app/ copy/"' >>/etc/default/ringkv-mirror-app
@@ -29,8 +30,14 @@ func (m machine) mirrorUnit() {
 		m.t.Errorf("the mirror runs as %s", got)
 	}
 
-	m.run("kill -KILL " + m.pid(unit) + "; ringkv put app/b second")
+	m.run("ringkv put copy/b foreign; ringkv put app/b second")
+	awaitPause("1")
+	m.run("ringkv rm copy/b")
 	m.await("ringkv get copy/b")
+
+	m.run("kill -KILL " + m.pid(unit))
+	awaitPause("9")
+	m.run("systemctl restart " + unit)
 
 	before := m.pid(unit)
 	m.run("dpkg -i ringkv_*.deb")
@@ -38,11 +45,10 @@ func (m machine) mirrorUnit() {
 		m.t.Errorf("after an upgrade, the mirror's process is %s, and was %s", after, before)
 	}
 
-	m.run("systemctl stop " + unit + "; systemctl start " + unit) // this resets the count of restarts
 	m.await("ringkv promote copy/")
-	wantFailed("1")
+	awaitPause("1")
 
-	m.run("ringkv mirror -from localhost:8001 -replace app/ copy/; systemctl start " + unit + "; dpkg --remove ringkv")
+	m.run("ringkv mirror -from localhost:8001 -replace app/ copy/; systemctl restart " + unit + "; dpkg --remove ringkv")
 	if left := m.run("grep -lsx ringkv /proc/[0-9]*/comm || true; find /etc/systemd -name 'ringkv-mirror*'"); left != "" {
 		m.t.Errorf("the removal leaves a mirror running or enabled: %s", left)
 	}

@@ -71,11 +71,16 @@ var oneNode = Options{Nodes: 1, Replicas: 1}
 
 func newMirrorPair(t testing.TB, source *Cluster, target Options) mirrorPair {
 	t.Helper()
-	gateway := source.Address(t, "g1")
-	if source.options.Away { // where it needs a token
-		gateway = source.Away(t, "g1")
+	return mirrorPair{source, NewCluster(t, target), newFarLink(t, source.remoteGateway(t))}
+}
+
+// remoteGateway returns the address of g1 at which clients need a token, if the cluster has ACLs.
+func (c *Cluster) remoteGateway(t testing.TB) string {
+	t.Helper()
+	if c.options.Away {
+		return c.Away(t, "g1")
 	}
-	return mirrorPair{source, NewCluster(t, target), newFarLink(t, gateway)}
+	return c.Address(t, "g1")
 }
 
 // mirror returns the command that mirrors app/ through a gateway of the target.

@@ -42,9 +42,19 @@ const Root = "c7c2f2a4-5d0e-4a53-9a86-0f6a3a3f9d11"
 // StartACL is StartDurable with ACLs that deny whatever isn't allowed. Client may do everything.
 func StartACL(t testing.TB) *Agent {
 	t.Helper()
+	return StartACLWith(t, "")
+}
+
+// StartACLWith is StartACL with more settings, in HCL.
+func StartACLWith(t testing.TB, hcl string) *Agent {
+	t.Helper()
 	acl := `-hcl=acl { enabled = true, default_policy = "deny", tokens { initial_management = "` +
 		Root + `" } } ui_config { enabled = true }`
-	return start(t, Root, process.Consul{Args: []string{acl}})
+	args := []string{acl}
+	if hcl != "" {
+		args = append(args, "-hcl="+hcl)
+	}
+	return start(t, Root, process.Consul{Args: args})
 }
 
 // StartDurable is Start with a data directory: what is registered survives Kill and Restart.
