@@ -101,7 +101,7 @@ func TestStatusWarnsBeforeAFolderOutgrowsItsMirror(t *testing.T) {
 func TestAMirrorNamesMisleadingArguments(t *testing.T) {
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"config/a": "1", "config/tmp/b": "1", "secrets/a": "2"})
-		r.mirror(0, "copies the source's config/ into secrets/", "-q", "-once", "config/", "secrets/")
+		r.mirror(0, "copies the source's config/ into secrets/", "-once", "config/", "secrets/")
 		r.mirror(0, "secrets/ is up to date with config/ of", "-once", "config/", "secrets/")
 		r.target.expect(0, "Its keys come from config/.", "status")
 		for prefix, warns := range map[string]bool{"tmp/": false, "tmp/*": true, "tmp/,a": true} {

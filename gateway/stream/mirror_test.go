@@ -22,9 +22,11 @@ func TestWhatAMirrorIsTold(t *testing.T) {
 			return []checkpoint.Checkpoint{{Exclude: []string{"a/"}}, {Folder: "a/hidden/", Partial: true}, {Folder: "a/in/"},
 				{Folder: "a/old/", Promoted: true}, {Folder: "b/"}}, nil
 		}
-		for query, isTold := range map[string]bool{"mirror&token=all": true, "mirror&token=some": false, "snapshot&token=all": false} {
+		for query, isTold := range map[string]bool{"mirror&token=all": true, "mirror&token=some": false,
+			"snapshot&token=all": false} {
 			body, err := io.ReadAll(g.watch("a/?once&" + query).body)
-			for _, text := range []string{`"ends_with_session":true`, `"source"`, `"copies":[{"partial":true},{"subfolder":"in/"}]`} {
+			for _, text := range []string{`"ends_with_session":true`, `"source"`,
+				`"copies":[{"partial":true},{"subfolder":"in/"}]`} {
 				if err != nil || strings.Contains(string(body), text) != isTold {
 					t.Errorf("?%s has %s: %v, want %v (%v):\n%s", query, text, !isTold, isTold, err, body)
 				}

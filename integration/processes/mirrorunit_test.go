@@ -22,7 +22,8 @@ import (
 
 // mirrorUnitSetting returns the values of a setting of the mirror's unit, from its files in the order of systemd.
 func mirrorUnitSetting(t *testing.T, name string) (values []string) {
-	for _, file := range []string{"ringkv-mirror@.service", "ringkv-.service.d/common.conf", "ringkv-mirror@.service.d/restart.conf"} {
+	for _, file := range []string{"ringkv-mirror@.service", "ringkv-.service.d/common.conf",
+		"ringkv-mirror@.service.d/restart.conf"} {
 		text := string(read(t, "../../deploy/package/"+file))
 		for _, m := range regexp.MustCompile(`(?m)^`+name+`=(.*)`).FindAllStringSubmatch(text, -1) {
 			if m[1] == "" {
@@ -101,7 +102,9 @@ func TestAMirrorResumesAfterAPassingCause(t *testing.T) {
 
 	gateway, before := source.Address(t, "g1"), time.Now().UTC().Format(time.RFC3339Nano)
 	command(t, program("ringkv"), "rm", "-gateway", gateway, "-r", "-yes", "app/")
-	resumeAfter("has lost 100", func() { command(t, program("ringkv"), "undo", "-gateway", gateway, "-yes", "-to", before, "app/") })
+	resumeAfter("has lost 100", func() {
+		command(t, program("ringkv"), "undo", "-gateway", gateway, "-yes", "-to", before, "app/")
+	})
 
 	source.store(t, "g1", load.KeySet{"app/last": "1"})
 	p.awaitCheckpoint(t)
