@@ -5,8 +5,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -121,17 +119,7 @@ func (q *quotaCluster) startEtcd(ctx context.Context, image string, n int) error
 	if err := q.awaitLeader(ctx); err != nil {
 		return err
 	}
-	for keys := range slices.Chunk(slices.Collect(q.layout.keys), 128) { // the most in one transaction
-		var puts []string
-		for _, key := range keys {
-			puts = append(puts, etcdPut(key, value))
-		}
-		body := `{"success":[` + strings.Join(puts, ",") + "]}"
-		if err := process.Ask(ctx, "POST", "http://"+q.addr+"/v3/kv/txn", body, nil); err != nil {
-			return err
-		}
-	}
-	return nil
+	return fillEtcd(ctx, q.addr, q.layout)
 }
 
 // awaitLeader makes the leader the cluster's endpoint.

@@ -177,6 +177,15 @@ func (e endpoint) metric(ctx context.Context, name string) (float64, error) {
 	return numberAfter(string(metrics), name)
 }
 
+// expectBody sends a request whose answer must have some text in its first KiB.
+func (c *client) expectBody(method, path, body, want string) error {
+	a, err := c.do(method, path, body)
+	if err == nil && !bytes.Contains(a.head, []byte(want)) {
+		return &failure{cause: "wrong answer", detail: fmt.Sprintf("%s %s gave %q, want %q", method, path, a.head, want)}
+	}
+	return err
+}
+
 // entries reads a key or a list with values, which must have so many entries.
 func (c *client) entries(path string, want int) (answer, error) {
 	a, err := c.do("GET", path, "")

@@ -49,6 +49,10 @@ type deployment struct {
 	stopped  bool
 
 	containers containers // the servers' containers; empty unless they have a CPU quota
+
+	// The control groups are nil unless the servers' memory and disk reads are limited.
+	nodeGroups   []controlGroup
+	gatewayGroup *controlGroup
 }
 
 // newDeployment returns a deployment without programs.
@@ -149,13 +153,13 @@ func (d *deployment) dataDir(node int) string {
 	return filepath.Join(d.dir, fmt.Sprint("n", node+1))
 }
 
-func (d *deployment) startConsul(ctx context.Context, inMemory bool) error {
+func (d *deployment) startConsul(ctx context.Context, inMemory bool, flags ...string) error {
 	ports, err := process.FreePorts(3)
 	if err != nil {
 		return err
 	}
 	server := process.Consul{Name: "consul", Dir: d.dir, Ports: [3]int(ports), Memory: inMemory,
-		Args: []string{manyConnections}}
+		Args: append([]string{manyConnections}, flags...)}
 	d.consul.addr = server.Addr()
 	if d.tokens {
 		server.Args = append(server.Args, d.enableACLs())
@@ -241,6 +245,9 @@ func (d *deployment) addNode(flags ...string) error {
 		}
 		d.relays, c.Args = append(d.relays, stop), append(c.Args, "-advertise="+near)
 	}
+	if d.nodeGroups != nil {
+		c = d.nodeGroups[len(d.nodes)].enclose(c)
+	}
 	d.addrs = append(d.addrs, addr)
 	return d.nodes.start(c)
 }
@@ -266,6 +273,9 @@ func (d *deployment) addGateway(ctx context.Context, flags ...string) (addr stri
 		return "", err
 	}
 	c.Args = append(c.Args, flags...)
+	if d.gatewayGroup != nil {
+		c = d.gatewayGroup.enclose(c)
+	}
 	if err := d.gateways.start(c); err != nil {
 		return "", err
 	}
@@ -274,11 +284,15 @@ func (d *deployment) addGateway(ctx context.Context, flags ...string) (addr stri
 	}, d.servers()...)
 }
 
+func (d *deployment) status(ctx context.Context) (status cluster.Status, err error) {
+	err = process.Ask(ctx, "GET", "http://"+d.addr+"/cluster", "", &status)
+	return status, err
+}
+
 // await polls the first gateway's view of the cluster until it satisfies a condition.
 func (d *deployment) await(ctx context.Context, what string, is func(cluster.Status) bool) error {
 	return process.Await(ctx, what, func(ctx context.Context) error {
-		var status cluster.Status
-		err := process.Ask(ctx, "GET", "http://"+d.addr+"/cluster", "", &status)
+		status, err := d.status(ctx)
 		if err == nil && !is(status) {
 			err = errors.New(status.Summary)
 		}
@@ -306,6 +320,21 @@ func (d *deployment) awaitHealthy(ctx context.Context) error {
 			!slices.ContainsFunc(s.Nodes, func(n cluster.Node) bool {
 				return n.Report == nil || n.Unsettled > 0
 			})
+	})
+}
+
+// awaitKeys waits until the cluster is healthy, and all nodes have the same number of keys. That number includes
+// locks and the cluster's own keys.
+func (d *deployment) awaitKeys(ctx context.Context, least int) error {
+	if err := d.awaitHealthy(ctx); err != nil {
+		return err
+	}
+	return process.Await(ctx, "each node has all keys", func(ctx context.Context) error {
+		keys, err := d.metricByNode(ctx, "ringkv_store_keys")
+		if err == nil && (slices.Min(keys) != slices.Max(keys) || int(keys[0]) < least) {
+			return fmt.Errorf("the nodes have %.0f keys, want %d", keys, least)
+		}
+		return err
 	})
 }
 

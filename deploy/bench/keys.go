@@ -8,12 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/deploy/process"
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
@@ -143,4 +146,28 @@ func fillConsul(ctx context.Context, consul endpoint, l layout) error {
 		})
 	}
 	return group.Wait()
+}
+
+// fillEtcd writes keys into etcd.
+func fillEtcd(ctx context.Context, addr string, l layout) error {
+	for keys := range slices.Chunk(slices.Collect(l.keys), 128) { // the most in one transaction
+		var puts []string
+		for _, key := range keys {
+			puts = append(puts, etcdPut(key, value))
+		}
+		body := `{"success":[` + strings.Join(puts, ",") + "]}"
+		if err := process.Ask(ctx, "POST", "http://"+addr+"/v3/kv/txn", body, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeExport writes all keys into a file for ringkv import.
+func (l layout) writeExport(file string) error {
+	var lines []byte
+	for key := range l.keys {
+		lines = fmt.Appendf(lines, `{"key":%q,"value":%q}`+"\n", key, value)
+	}
+	return os.WriteFile(file, lines, 0o600)
 }

@@ -93,6 +93,14 @@ var scenarios = []scenario{
 		"a store gets a week of 50 Patroni clusters in fake time, and another a week of a Vault. Three nodes start on " +
 			"the Vault's files, serve reads of history, and one gets an empty disk. Reference: the same keys after 70 " +
 			"minutes."},
+	{"large-store", (*scale).largeStore, 4 * time.Hour,
+		"three nodes hold 10 million keys or -keys, each under the manual's memory limit and 3,000 disk reads a second. " +
+			"They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
+			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
+			"-only names it."},
+	{"key-memory", (*scale).keyMemory, 20 * time.Minute,
+		"a node's memory for each of 500,000 keys or -keys, after a garbage collection. Reference: one server of " +
+			"Consul, and one of etcd."},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute,
 		"DELETE ?recurse of 10,000 keys, at 4 ms a round trip. Reference: ringkv import of them."},
 	{"connections", (*scale).connections, 2 * time.Minute,
@@ -133,10 +141,11 @@ var scenarios = []scenario{
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
 // rows of the others are only printed, apart from a summary. capacity and zones have tables of their own.
-var published = []string{"fleet", "waiting", "whole", "backup", "week", "connections", "fenced", "transactions"}
+var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "key-memory", "connections",
+	"fenced", "transactions"}
 
-// onRequest is the scenario that runs only if -only names it, since it waits for five minutes.
-const onRequest = "tombstones"
+// onRequest are the scenarios that run only if -only names them, since they take long or need root.
+var onRequest = []string{"tombstones", "large-store"}
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -186,7 +195,7 @@ func (s *scale) addFlags() {
 		"with -scale: `event` during each overload, join or restart")
 	flag.DurationVar(&s.age, "age", 0, "with -scale: `age` of the cluster in week, if not 168h")
 	flag.StringVar(&s.agedDir, "aged", "",
-		"with -scale: `directory` in which week keeps its aged files for the next run, on the file system of data/")
+		"with -scale: `directory` in which week and large-store keep their files for the next run, on the file system of data/")
 	flag.IntVar(&s.large, "large", defaultLarge, "with -scale: `keys` in separator and diff")
 	flag.IntVar(&s.huge, "huge", defaultHuge,
 		"with -scale: `keys` in whole. Each million takes about 1 GB of memory in the nodes")
@@ -252,7 +261,7 @@ func (s *scale) run(ctx context.Context) error {
 	s.print(scaleHeader)
 	var problems []error
 	for _, sc := range chosen {
-		if sc.name == onRequest && s.only == "" {
+		if slices.Contains(onRequest, sc.name) && s.only == "" {
 			continue
 		}
 		fmt.Fprint(os.Stderr, sc.description())

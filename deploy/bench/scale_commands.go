@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -73,12 +72,8 @@ func (s *scale) deleteFolder(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var lines []byte
-	for key := range l.keys {
-		lines = fmt.Appendf(lines, `{"key":%q,"value":%q}`+"\n", key, value)
-	}
 	file := filepath.Join(d.dir, "keys.jsonl")
-	if err := os.WriteFile(file, lines, 0o600); err != nil {
+	if err := l.writeExport(file); err != nil {
 		return err
 	}
 	began := time.Now()

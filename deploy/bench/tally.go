@@ -35,6 +35,20 @@ func (t *tally) answered(latency time.Duration) {
 	t.latencies = append(t.latencies, latency)
 }
 
+// add counts the requests of another tally, whose clients have stopped.
+func (t *tally) add(other *tally) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.latencies = append(t.latencies, other.latencies...)
+	t.refusals += other.refusals
+	for cause, n := range other.failures {
+		if t.failures == nil {
+			t.failures, t.first = map[string]int{}, other.first
+		}
+		t.failures[cause] += n
+	}
+}
+
 func (t *tally) forgetAnswers() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

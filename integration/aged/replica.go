@@ -105,7 +105,7 @@ func (r *fakeReplica) stage(w write) {
 	if next.Deleted {
 		delete(r.values, w.key)
 		r.tombstones = append(r.tombstones, next)
-	} else {
+	} else if !w.final {
 		r.values[w.key] = next
 	}
 }

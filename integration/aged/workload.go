@@ -42,6 +42,9 @@ type Workload struct {
 	ConfigKeys  int
 	ConfigEvery time.Duration
 
+	// ScatteredKeys is the number of keys below ScatteredFolder. Each is stored once, at an even pace.
+	ScatteredKeys int
+
 	// These are the store's settings. Zero stands for a node's default on a large disk.
 	SegmentBytes, HistoryBytes int64
 	History                    time.Duration
@@ -92,6 +95,7 @@ type write struct {
 	value []byte       // nil for a deletion
 	plain bool         // a PUT without a condition, which needs no ballot
 	lock  *record.Lock // set for an ?acquire
+	final bool         // the key is never written again, so its record needn't be remembered
 }
 
 const vaultPath = "vault/"
@@ -101,6 +105,7 @@ func (w Workload) seconds() iter.Seq2[time.Duration, []write] {
 	return func(yield func(time.Duration, []write) bool) {
 		for left := w.Age; left > 0; left -= time.Second {
 			writes := append(w.vaultWrites(left), w.patroniWrites(left)...)
+			writes = append(writes, w.scatteredWrites(left)...)
 			if !yield(left, append(writes, w.configWrites(left)...)) {
 				return
 			}
