@@ -100,3 +100,67 @@ func TestASlowStartOfAMirrorErasesNoFurtherKeys(t *testing.T) {
 		r.mirror(1, "app/ is promoted", "app/")
 	})
 }
+
+func TestAWipedSourceErasesNoYoungKeys(t *testing.T) {
+	for text, written := range map[string]inprocess.Keys{"has no key": {}, "has lost": {"app/new": "1"}} {
+		t.Run(text, func(t *testing.T) {
+			withRegions(t, func(t *testing.T, r *regions) {
+				r.source.store(inprocess.Keys{"app/first": "1"})
+				service := r.startMirror("app/")
+				r.awaitEqual("app/")
+				r.source.store(inprocess.Keys{"app/first": ""})
+				r.copyNumbered("", 100, "v")
+				r.source.cut()
+				r.source.store(inprocess.NumberedKeys("app/", 100, ""))
+				r.source.store(written)
+				r.source.setInterceptor(withoutHistory)
+				r.source.heal()
+				service.expectEnd(text)
+				r.mirror(1, text, "app/")
+				r.target.expectKeys("app/", inprocess.NumberedKeys("app/", 100, "v"))
+			})
+		})
+	}
+}
+
+func TestAWriteToAWipedSourceErasesNoSmallCopy(t *testing.T) {
+	for _, c := range []struct{ query, written string }{{"", "app/new"}, {"", "app/a"}, {"?ttl=24h", "app/new"}} {
+		t.Run(c.written+c.query, func(t *testing.T) {
+			withRegions(t, func(t *testing.T, r *regions) {
+				keys := inprocess.Keys{"app/a": "1", "app/b": "1"}
+				for key, value := range keys {
+					r.source.put("/kv/"+key+c.query, "", []byte(value))
+				}
+				r.mirror(0, "Keys: 2", "-once", "app/")
+				r.source.store(inprocess.Keys{"app/a": "", "app/b": ""})
+				r.source.setInterceptor(withoutHistory)
+				r.mirror(1, "has no key", "app/")
+				r.source.store(inprocess.Keys{c.written: "2"})
+				r.mirror(1, "the source has lost", "-once", "app/")
+				r.target.expectKeys("app/", keys)
+				r.source.store(keys)
+				r.mirror(0, "up to date", "-once", "app/")
+			})
+		})
+	}
+}
+
+func TestAStoppedMirrorAwaitsTheEndOfARestore(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		keys := inprocess.NumberedKeys("app/", 100, "v")
+		r.source.store(keys)
+		r.mirror(0, "Keys: 100", "-once", "app/")
+		r.source.store(inprocess.NumberedKeys("app/", 100, ""))
+		r.mirror(1, "so the mirror stops", "app/")
+		r.source.store(inprocess.NumberedKeys("app/", 60, "v"))
+		r.mirror(1, "has lost 40 of the 100 keys", "-once", "app/")
+		r.target.expectKeys("app/", keys)
+
+		r.source.store(inprocess.NumberedKeys("app/", 97, "v")) // clients have deleted a few keys meanwhile
+		r.mirror(0, "Keys: 97", "-once", "app/")
+
+		r.source.store(inprocess.NumberedKeys("app/", 60, ""))
+		r.mirror(1, "has lost 60 of the 97 keys", "app/")
+		r.mirror(0, "Keys: 37", "-once", "-max-delete", "70", "app/")
+	})
+}

@@ -17,7 +17,8 @@ import (
 //	a queue drains        yes        no
 //	rm -r                 yes        yes               the mirror stops
 //
-// After a restart all keys are old, and the checkpoint has the recent losses. So no restart gets past the guard.
+// After a restart all keys are old, and the checkpoint has the recent losses. A mirror that has stopped goes on only when
+// nearly all keys are back, so a restart in the middle of an undo or a restore doesn't erase the rest.
 
 const (
 	// MaxDelete applies to a loss of at least minGuardedLoss keys within lossWindow.
@@ -25,6 +26,9 @@ const (
 	lossWindow     = time.Minute
 	// A key that the running mirror has created after its first copy is young for youngAge. All other keys are old.
 	youngAge = time.Hour
+	// A mirror that has stopped goes on if the source lacks at most maxMissingPercent of the copy's keys, and fewer than
+	// minGuardedLoss. Clients may have deleted those meanwhile.
+	maxMissingPercent = 10
 
 	// DeleteAdvice says how to go on after a stop at a mass deletion.
 	DeleteAdvice = "If that is a mistake, bring the keys back in the source, as with ringkv undo. To delete them here " +
@@ -41,12 +45,16 @@ func (r *run) checkDeletions(ctx context.Context, b *batch, changes []*change) e
 	if r.Replace == nil {
 		r.recent.advance(r.at.Keys, time.Now())
 	}
+	if r.looksWiped(b) { // nothing shows that a queue has drained, so young keys count, too
+		clear(r.created)
+	}
 	loss := r.describeMassDeletion(b, changes)
 	if loss == "" {
 		return nil
 	}
-	if !r.at.DeletionRefused {
+	if !r.awaitsLostKeys() {
 		refused := r.at
+		refused.RefusedMaxDelete = r.MaxDelete
 		refused.DeletionRefused, refused.RecentKeys = true, r.recent.mostKeys(r.at.Keys, 0)
 		if _, err := store(ctx, r.Target, refused, nil, nil); err != nil {
 			output.Hint("can't note in the checkpoint why the mirror stops: %v", err)
@@ -62,6 +70,9 @@ func (r *run) describeMassDeletion(b *batch, changes []*change) string {
 	if isEmptyAnswer && r.hasLastingKeys() && r.MaxDelete < 100 {
 		return fmt.Sprintf("the source has no key in %s any more", Name(r.From))
 	}
+	if r.awaitsLostKeys() && r.looksWiped(b) && r.hasLastingKeys() {
+		return fmt.Sprintf("the source has lost all keys that were copied from %s", Name(r.From))
+	}
 	lostOld := r.countOldLosses(changes)
 	if lostOld == 0 || r.Replace != nil { // with Replace, the user has agreed to the losses
 		return ""
@@ -73,10 +84,36 @@ func (r *run) describeMassDeletion(b *batch, changes []*change) string {
 		return fmt.Sprintf(text, most-left, most, Name(r.From))
 	}
 	// The keys that clients have created since the mirror stopped don't make up for the deleted ones.
-	if r.at.DeletionRefused && r.isTooMany(lostOld, r.countOldKeys(b)) {
+	if r.at.DeletionRefused && r.stillLacksTooMany(lostOld, r.countOldKeys(b)) {
 		return fmt.Sprintf(text, lostOld, r.at.Keys, Name(r.From))
 	}
 	return ""
+}
+
+// looksWiped reports whether a batch lists the whole source, and has none of the copy's keys.
+func (r *run) looksWiped(b *batch) bool {
+	if !b.isReset {
+		return false
+	}
+	for key := range b.changes {
+		if r.keys[key].exists() {
+			return false
+		}
+	}
+	return true
+}
+
+// awaitsLostKeys reports whether the mirror has stopped at a mass deletion, and nobody has raised MaxDelete since.
+func (r *run) awaitsLostKeys() bool {
+	return r.at.DeletionRefused && r.MaxDelete <= r.at.RefusedMaxDelete
+}
+
+// stillLacksTooMany is isTooMany for a mirror that has stopped at a mass deletion.
+func (r *run) stillLacksTooMany(lost, of int) bool {
+	if !r.awaitsLostKeys() {
+		return r.isTooMany(lost, of)
+	}
+	return lost >= minGuardedLoss || 100*lost > maxMissingPercent*of
 }
 
 func (r *run) isTooMany(lost, of int) bool {

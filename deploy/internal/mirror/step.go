@@ -129,7 +129,7 @@ func countFitting(changes []*change, maxBytes int) int {
 // nextCheckpoint returns the checkpoint of the next step of a batch, without that step's keys.
 func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 	next := r.at
-	next.Cluster, next.DeletionRefused = b.cluster, false
+	next.Cluster, next.DeletionRefused, next.RefusedMaxDelete = b.cluster, false, 0
 	if isLast {
 		next.Partial, next.Undo, next.Cursor, next.Time = false, record.Version{}, b.cursor, b.time
 		r.noteSource(&next, b)

@@ -1573,6 +1573,7 @@ components:
         digest: {type: string, description: The decimal sum of the hashes of those keys.}
         recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
+        refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}
         no_session_keys: {type: boolean, description: The copy lacks all keys that end with their session.}
         size_percent: {type: integer, description: The folder's size. Above 100 the source can't stream it.}
         chain:
