@@ -89,14 +89,14 @@ func seesMirrors(o *operator) {
 		window.canned = { mirrors: { mirrors: [
 			{ folder: '', source_cluster: 'one', time: before(0) },
 			{ folder: '<img>/', source_cluster: '<b>', time: before(630) },
-			{ folder: 'new/', source_cluster: 'one', keys: 3 },
+			{ folder: 'new/', source_cluster: 'one', source_folder: 'old/', keys: 3 },
 			{ folder: 'promoted/', source_cluster: 'one', time: before(630), promoted: true }] } }`)
 	o.visit("")
 	o.await(`$('#mirrors').children.length === 3`)
 	for i, line := range []string{
 		`^;This cluster mirrors the cluster one\. It has all writes until \d+ seconds? ago\.$`,
 		`^incomplete;<img>/ mirrors the cluster <b>\. It has all writes until 1\d minutes ago\.$`,
-		`^incomplete;new/ mirrors the cluster one\. Its first copy has 3 keys so far\.$`,
+		`^incomplete;new/ mirrors the cluster one\. Its first copy has 3 keys so far\. Its keys come from old/\.$`,
 	} {
 		o.await(fmt.Sprintf(`((p) => RegExp(%q).test(p.className + ';' + p.textContent))($('#mirrors').children[%d])`, line, i))
 	}

@@ -20,18 +20,19 @@ export async function refreshMirrors() {
   }
 }
 
-function describe({ folder, source_cluster: cluster, time, keys }) {
+function describe({ folder, source_cluster: cluster, source_folder: from = folder, time, keys }) {
   if (!time) {
-    return { folder, cluster, isLate: true, state: `Its first copy has ${count(keys, 'key')} so far.` };
+    return { folder, cluster, from, isLate: true, state: `Its first copy has ${count(keys, 'key')} so far.` };
   }
   const seconds = Math.max(0, Math.round((gatewayTime() - new Date(time)) / 1000));
   const isLate = seconds > lateSeconds;
   const when = isLate ? ago(time) : `${count(seconds, 'second')} ago`;
-  return { folder, cluster, isLate, state: `It has all writes until ${when}.` };
+  return { folder, cluster, from, isLate, state: `It has all writes until ${when}.` };
 }
 
-function mirrorView({ folder, cluster, isLate, state }) {
+function mirrorView({ folder, cluster, from, isLate, state }) {
   const name = folder === '' ? ['This cluster'] : visibleName(folder);
+  const source = from === folder ? [] : [' Its keys come from ', ...(from ? visibleName(from) : ['all folders']), '.'];
   return make('p', isLate ? { class: 'incomplete' } : {}, make('strong', {}, ...name), ' mirrors the cluster ',
-    make('bdi', {}, ...visible(cluster)), `. ${state}`);
+    make('bdi', {}, ...visible(cluster)), `. ${state}`, ...source);
 }
