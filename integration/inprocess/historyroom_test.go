@@ -18,12 +18,19 @@ func TestANearlyFullHistoryOutlastsANewDiskAndNewNodes(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	w := aged.Small()
-	stats, err := w.Build(t.Context(), t.TempDir(), inprocess.Epoch)
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := inprocess.Options{Aged: w, NodeArgs: []string{"-history-size", fmt.Sprint(stats.PastBytes * 20 / 19)}}
-	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
+	inprocess.Test(t, inprocess.Options{Aged: w}, func(t *testing.T, c *inprocess.Cluster) {
+		time.Sleep(time.Minute) // the nodes merge the small segments, whose old values then enter history
+		var status struct {
+			Bytes int `json:"history_bytes"`
+		}
+		if err := c.Client.Ask(t, c.Address(t, "n1"), "/status", &status); err != nil {
+			t.Fatal(err)
+		}
+		limit := fmt.Sprint("-history-size=", status.Bytes*20/19)
+		for _, id := range c.Nodes() {
+			c.Restart(t, id, limit)
+			c.WaitWhole(t)
+		}
 		ago := w.Age - time.Minute
 		then := inprocess.Epoch.Add(-ago)
 		expectHistory := func() {
@@ -44,13 +51,13 @@ func TestANearlyFullHistoryOutlastsANewDiskAndNewNodes(t *testing.T) {
 				t.Fatalf("the history has other keys: %v", err)
 			}
 		}
-		c.Store(t, "g1", inprocess.NumberedKeys("large/", 200, strings.Repeat("v", int(stats.PastBytes/50))))
+		c.Store(t, "g1", inprocess.NumberedKeys("large/", 200, strings.Repeat("v", status.Bytes/50)))
 		c.Kill(t, "n1")
 		c.Wipe(t, "n1")
-		c.Start(t, "n1")
+		c.Start(t, "n1", limit)
 		expectHistory()
 		for _, id := range []string{"n4", "n5", "n6"} {
-			c.Start(t, id)
+			c.Start(t, id, limit)
 		}
 		expectHistory()
 	})

@@ -125,6 +125,7 @@ func TestAYearOfReplacementsIsLevel(t *testing.T) {
 			delete(e.stops, oldest)
 			e.in = []string{e.in[1], e.in[2], fresh}
 			e.resume(e.in...)
+			e.Doc = e.Doc.Trim(e.Doc.Generation) // as the controller does once no slot has an older epoch
 			e.Move(e.in...)
 			time.Sleep(30 * time.Second)
 			e.halt(e.in[0])
