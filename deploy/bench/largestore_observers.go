@@ -43,8 +43,13 @@ func (r *largeRun) observe(ctx context.Context, step string, work func(context.C
 		request: r.lockHolder(session.ID)}.start(ctx, &lockRounds)
 	stopStatus := traffic{clients: 1, think: time.Second, request: r.statusReader(step)}.start(ctx, &statuses)
 	stopSampling := r.samplePeaks(ctx, step)
-	poll.Pause(ctx, time.Second) // the lock is taken before the work begins
-	err = work(ctx)
+	err = process.Await(ctx, "the client holds its lock", func(context.Context) error {
+		if lockRounds.answers() == 0 {
+			return errors.New(lockRounds.problems())
+		}
+		return nil
+	})
+	err = errors.Join(err, work(ctx))
 	stopLock()
 	stopStatus()
 	stopSampling()

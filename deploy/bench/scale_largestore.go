@@ -212,10 +212,11 @@ func (r *largeRun) noteFiles(what string) {
 func (r *largeRun) awaitSorting(ctx context.Context) error {
 	r.note("keys; memory limit of a node; its disk reads",
 		number(r.total)+"; "+size(float64(nodeMemoryLimit(r.total))).text+"; "+perSecond(cloudDiskReads).text)
-	for i := range r.d.nodes {
-		if err := r.awaitLong(ctx, "all segments are sorted", func() error { return checkSorted(r.d.dataDir(i)) }); err != nil {
-			return err
-		}
+	err := r.awaitLong(ctx, "all segments are sorted", func() error {
+		return errors.Join(checkSorted(r.d.dataDir(0)), checkSorted(r.d.dataDir(1)), checkSorted(r.d.dataDir(2)))
+	})
+	if err != nil {
+		return err
 	}
 	counters, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", r.d.nodes[0].PID()))
 	if err != nil {
