@@ -134,7 +134,7 @@ func returnAfterADeletion(e *era, replicas []string) {
 	time.Sleep(time.Minute)
 	e.expectAt("k", absent, "")
 	for _, id := range returning {
-		all := *e.past
+		all := e.nodes("")
 		all.Self = id
 		e.run(id, &repair.Backfill{Replica: e.Nodes[id].Replica, History: time.Hour, Ask: all.Ask, Changes: all.Changes})
 	}
