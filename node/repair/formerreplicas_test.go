@@ -135,7 +135,7 @@ func returnAfterADeletion(e *era, replicas []string) {
 	e.expectAt("k", absent, "")
 	for _, id := range returning {
 		all := e.nodes("")
-		all.Self = id
+		all.Self, all.Ask = id, e.past.Ask
 		e.run(id, &repair.Backfill{Replica: e.Nodes[id].Replica, History: time.Hour, Ask: all.Ask, Changes: all.Changes})
 	}
 	time.Sleep(time.Minute)
