@@ -170,7 +170,9 @@ func TestAMirrorErasesNothing(t *testing.T) {
 			c.harm(t, p, token)
 			expectStop(t, mirror, c.reason)
 			t.Log(lastLogLine(mirror))
-			expectStop(t, startForTest(t, command), "the source")
+			for range 10 {
+				expectStop(t, startForTest(t, command), "the source")
+			}
 			if err := want.Differences(p.target.appKeys(t)); err != nil {
 				t.Errorf("the copy has changed: %v", err)
 			}
