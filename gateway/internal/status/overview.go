@@ -143,6 +143,12 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 // one of them, so surveyCopies then also checks whether that blocks the writes of all other keys.
 func (o *overview) surveyCopies(view *placement.View) (copies coordinator.Copies, writesBlocked bool) {
 	copies = o.Coordinator.Copies(view, nodeQueryTimeout)
+	mayBeSlow := func(n placement.RingNode) bool {
+		return !copies.Answered[n.ID] && o.Pool.Unheard(n.ID) < slowNodeTimeout
+	}
+	if copies.Silent > 0 && slices.ContainsFunc(view.Nodes(), mayBeSlow) {
+		copies = o.Coordinator.Copies(view, slowNodeTimeout)
+	}
 	if o.Migration == nil || copies.Silent == 0 || copies.Silent == hashring.Slots {
 		return copies, false
 	}
