@@ -35,11 +35,15 @@ func TestProgramsLeaveAConsulServerWithoutALeader(t *testing.T) {
 		ConsulAddress: func(name string) string { return addresses[name[1]%2] }})
 	tokens := servers.tokens("app", appRules+`session_prefix "" { policy = "write" }`, 3)
 	c.awaitLocks(t, tokens[0])
-	entries, _, err := servers.client(0).Health().Service("ringkv-gateway", "", true, nil)
-	if err != nil || len(entries) == 0 {
-		t.Fatalf("the gateways are %v, %v", entries, err)
-	}
-	used := slices.Index([]string{serverIP(0), serverIP(1), serverIP(2)}, entries[0].Node.Address)
+	var used int
+	load.Eventually(t, patience, "a gateway passes its check", func() error {
+		entries, _, err := servers.client(0).Health().Service("ringkv-gateway", "", true, nil)
+		if err != nil || len(entries) == 0 {
+			return fmt.Errorf("the gateways are %v, %v", entries, err)
+		}
+		used = slices.Index([]string{serverIP(0), serverIP(1), serverIP(2)}, entries[0].Node.Address)
+		return nil
+	})
 
 	began := time.Now()
 	expectInTime := func(what string) {
