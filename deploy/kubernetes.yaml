@@ -332,4 +332,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: bb37a12575f17119
+# Rendered from deploy/chart by `make chart`. Hash: db11f382f27f7afa

@@ -131,11 +131,13 @@ mirror:
   # A gateway of the source cluster, such as https://gw.dc1:8001.
   from: ""
   # Each entry is a Deployment ringkv-mirror-NAME, with its last arguments: {app: [app/]}, or {all: [-all]}.
+  # Two folders need two entries: {app: [app/, copy/]} copies app/ under the new name copy/.
   instances: {}
   # Mount the source's token, or the CA of its gateways, from the keys `token` and `ca.crt` of this Secret.
   sourceToken: false
   sourceCA: false
   secret: ringkv-mirror
+  # The memory grows with the folder: see "Size of a folder" in mirror.md.
   resources: {requests: {cpu: 100m, memory: 256Mi}}
   args: []
   pod: {}

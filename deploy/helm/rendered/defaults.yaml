@@ -323,4 +323,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 6c5f56556f38ca70
+# Rendered from deploy/chart by `make chart`. Hash: 57027061d8e145e5

@@ -536,4 +536,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 57095caa1af29fa9
+# Rendered from deploy/chart by `make chart`. Hash: 31bc3f8b19039ccb

@@ -529,4 +529,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: d76902ff0508d0a7
+# Rendered from deploy/chart by `make chart`. Hash: fd93bf8720ca722e

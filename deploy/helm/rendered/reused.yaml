@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 9fdba9d5c3a1544c
+# Rendered from deploy/chart by `make chart`. Hash: 6bd7b3305d373f78

@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 7cd79b01f73d3964
+# Rendered from deploy/chart by `make chart`. Hash: b7d9072148efb1f0
