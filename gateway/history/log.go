@@ -26,6 +26,8 @@ const (
 	// keepAlive is how long a log with ?changed is silent before it sends an empty line. Nodes of
 	// earlier versions send all keys, so it may take minutes to find the next changed one.
 	keepAlive = 10 * time.Second
+	// maxLogRestarts bounds how often a log without ?since looks for the start of the history again.
+	maxLogRestarts = 3
 )
 
 func (s *server) mountLog() {
@@ -76,8 +78,24 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		q.Filter = past.Changed
 	}
 	err = s.serveLog(ctx, w, of, q, snapshot, pinned)
-	hasBegun := w.Header().Get("Ringkv-Since") != ""
-	if err == nil || !orFounding || hasBegun || s.EmptyUntil == nil || httpapi.ProblemOf(err).Outcome != httpapi.Gone {
+	isTooOld := func() bool {
+		hasBegun := w.Header().Get("Ringkv-Since") != ""
+		return err != nil && !hasBegun && httpapi.ProblemOf(err).Outcome == httpapi.Gone
+	}
+	if !r.URL.Query().Has("since") {
+		// The log begins where the history does. That can move between two queries: a node deletes an old file, or
+		// another quorum answers.
+		for try := 0; try < maxLogRestarts && isTooOld(); try++ {
+			covered, failure := s.coverage(ctx, of, q)
+			if failure != nil {
+				return failure
+			}
+			q.From = record.Later(q.From, covered)
+			err = s.serveLog(ctx, w, of, q, snapshot, pinned)
+		}
+		return err
+	}
+	if !isTooOld() || !orFounding || s.EmptyUntil == nil {
 		return err
 	}
 	covered, failure := s.coverage(ctx, of, q)

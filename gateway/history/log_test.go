@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
@@ -175,6 +176,25 @@ func TestWhereTheKnownPastBegins(t *testing.T) {
 	w := ask(r, "GET /log/a")
 	if w.Code != 410 || !strings.Contains(w.Body.String(), "no history yet") {
 		t.Errorf("before the past begins: %d %s", w.Code, w.Body)
+	}
+}
+
+func TestALogWithoutSinceFollowsTheStartOfTheHistory(t *testing.T) {
+	for moves, want := range map[int]int{1: 200, 3: 200, 100: 410} {
+		f := &fake{since: noon, lines: []past.Line{{Key: "a", Version: minute(-9)}}}
+		f.err = func(asked int) error {
+			if followsCoverage := asked%2 == 0; followsCoverage && asked <= 2*moves {
+				f.since = f.since.Add(time.Second)
+			}
+			return nil
+		}
+		w := ask(serve(t, f), "GET /log/a")
+		if w.Code != want || f.asked > 10 {
+			t.Errorf("the start moves %d times: %d %s after %d queries, want %d", moves, w.Code, w.Body, f.asked, want)
+		}
+		if got := w.Header().Get("Ringkv-Since"); want == 200 && got != f.since.Format(time.RFC3339) {
+			t.Errorf("the start moves %d times: the log begins at %q, and the history at %v", moves, got, f.since)
+		}
 	}
 }
 
