@@ -118,6 +118,7 @@ func groupsBursts(o *operator) {
 			'A-a2 A-b3 | A+a0 A+b1',         // written, and deleted at once
 			'A+c2 A-a2 | A+a0 A+b1',         // a transaction
 			'A+a1 | A+a0',                   // a heartbeat
+			'A+h2400 A-b2500 A-c2501 | A+h1800 | A+h1200 | A+h0 A+a1 A+h600', // a heartbeat between two changes
 		]) {
 			const changes = [...want.matchAll(/(.)([+-])(.)(\d+)/g)].map(([text, client, sign, key, ms]) => ({
 				text, key, by: { client }, hasValue: sign === '+', change: sign === '+' ? 'put' : 'delete',

@@ -66,6 +66,14 @@ func searchesNamesAndEdits(o *operator) {
 	o.write("gone")
 	o.press("Enter")
 	o.await(`all('#value h2')[0] === 'app/gone'`)
+
+	o.store.Fill("old/a")
+	o.store.Remove("old/a")
+	o.visit("") // with a final slash, it is a folder
+	o.press("/")
+	o.write("old/")
+	o.press("Enter")
+	o.await(`new URLSearchParams(location.search).get('folder') === 'old/' && all('.badge')[0] === 'deleted'`)
 }
 
 func searchesValues(o *operator) {

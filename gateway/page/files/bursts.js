@@ -1,5 +1,6 @@
 // Groups changes into bursts: what one author has written without a pause, whichever tool made it. The changes of a
-// transaction share a version, and always stay together.
+// transaction share a version, and always stay together. Only a further key prolongs a burst, so that the same
+// author's heartbeat doesn't join unrelated changes.
 
 export const maxGap = 1000; // ms
 
@@ -14,6 +15,7 @@ const byVersion = (a, b) => (a.version > b.version) - (a.version < b.version);
 export function burstsOf(changes) {
   const bursts = [];
   const open = new Map(); // the last burst of each author
+  const grownAt = new Map(); // when each burst has last got a further key
   const latest = new Map(); // the version and the burst of each key's last change
 
   // A burst is undone by going back to its start. That must lose neither somebody else's write, nor a value that the
@@ -27,7 +29,7 @@ export function burstsOf(changes) {
   for (const step of stepsOf(changes)) {
     const author = step.some(isPlainWrite) ? authorOf(step[0]) : step[0].version;
     let burst = open.get(author);
-    const followsAtOnce = burst && Date.parse(step[0].time) - Date.parse(burst.at(-1).time) < maxGap;
+    const followsAtOnce = burst && Date.parse(step[0].time) - grownAt.get(burst) < maxGap;
     if (!followsAtOnce || !step.every((change) => fits(burst, change))) {
       burst = [];
       bursts.push(burst);
@@ -35,6 +37,9 @@ export function burstsOf(changes) {
     }
     for (const change of step) {
       burst.push(change);
+      if (latest.get(change.key)?.burst !== burst) {
+        grownAt.set(burst, Date.parse(change.time));
+      }
       latest.set(change.key, { version: change.version, burst });
     }
   }

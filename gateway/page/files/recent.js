@@ -130,7 +130,8 @@ function remarksOn(folder, { complete, overflow, restricted }, entries, hasMore,
     !overflow && !hasMore && !restricted && make('p', {}, `No ${entries > 0 ? 'other ' : ''}${what} ${reach}.`),
     capped && make('p', {}, `Only the last ${maxPerKey} changes of each key are listed. Its history has the others.`),
     restricted && make('p', { class: 'incomplete' }, 'Some changes here need another token, and others may be ' +
-      'missing. The list is complete in a folder of which you may read every key.'),
+      'missing. The list is complete in a folder of which you may read every key. To open a deleted folder, search ' +
+      'for its full name with the final slash, and press Enter.'),
     complete?.inConsul && make('p', {}, 'Keys that are stored in Consul have no history.'),
   ].filter(Boolean);
 }

@@ -37,8 +37,8 @@ function showResults(shown) {
 }
 
 // bestMatch returns the URL that Enter opens: the key with the very name in the field, or else the first match, or
-// else that name, which may have a history. A name without a slash is in the searched folder. It returns null if the
-// user has typed on meanwhile.
+// else the key or folder of that name, which may have a history. A name without a slash is in the searched folder. It
+// returns null if the user has typed on meanwhile.
 export async function bestMatch() {
   const search = current;
   await search?.finished;
@@ -57,6 +57,9 @@ export async function bestMatch() {
     return link.getAttribute('href');
   }
   endSearch();
+  if (text.endsWith('/')) {
+    return linkTo('folder', text);
+  }
   return linkTo('key', text.includes('/') ? text : folder + text);
 }
 
