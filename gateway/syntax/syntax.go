@@ -32,7 +32,8 @@ func (e *Error) Error() string {
 // Check returns an *Error if value doesn't parse in the format that the key is known to have, and otherwise nil.
 //
 // The old value tells the format: a JSON object or array, or a YAML mapping with two entries or a nested one. So prose,
-// and templates that never parsed, can change freely. If old is empty, the key's extension tells the format.
+// and templates that never parsed, can change freely. If old is empty, or has only YAML's comments, the key's
+// extension tells the format.
 // A repeated key in one mapping is an error. Nothing is checked if either value is larger than MaxBytes.
 func Check(key string, old, value []byte) error {
 	if len(old) > MaxBytes || len(value) > MaxBytes {
@@ -43,7 +44,7 @@ func Check(key string, old, value []byte) error {
 	extension := strings.ToLower(path.Ext(key))
 	namedJSON := extension == ".json"
 	namedYAML := extension == ".yml" || extension == ".yaml"
-	isNew := len(bytes.TrimSpace(old)) == 0
+	isNew := len(bytes.TrimSpace(old)) == 0 || namedYAML && isBlankYAML(old)
 	// An empty YAML file is often written as {}, which is JSON, too.
 	becomesYAML := namedYAML && !beginsWithBracket(value)
 

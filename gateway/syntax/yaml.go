@@ -43,6 +43,17 @@ func isYAML(text []byte, namedYAML bool) bool {
 	return err == nil && hasStructure && isUsable
 }
 
+// isBlankYAML reports whether text has only comments and the markers of documents.
+func isBlankYAML(text []byte) bool {
+	for line := range bytes.Lines(text) {
+		content, _, _ := bytes.Cut(line, []byte("#"))
+		if !slices.Contains([]string{"", "---", "..."}, string(bytes.TrimSpace(content))) {
+			return false
+		}
+	}
+	return true
+}
+
 func isCollection(n *yaml.Node) bool {
 	return n.Kind == yaml.MappingNode || n.Kind == yaml.SequenceNode
 }
