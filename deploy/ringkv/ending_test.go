@@ -64,7 +64,9 @@ var samples = map[string]sample{
 	"export":   {succeeds: "app/", no: []string{"none/"}},
 	"import":   {succeeds: "keys.jsonl", proof: "get app/c"},
 	"adopt":    {first: "release -yes m/", succeeds: "-yes m/", proof: "export m/"},
-	"release":  {first: "adopt -yes m/", succeeds: "-yes m/", proof: "! export m/"},
+	"finish": {first: "release -yes m/; adopt -yes m/", succeeds: "-yes m/",
+		proof: "finish m/"}, // without -yes, it fails if there is something to delete
+	"release": {first: "adopt -yes m/", succeeds: "-yes m/", proof: "! export m/"},
 	"mirror": {first: "rm -rf -yes copy/; put copy/own v", succeeds: "-from GATEWAY -replace -yes app/ copy/",
 		proof: "get copy/a"},
 	"promote": {first: "mirror -from GATEWAY -replace -yes app/ standby/", succeeds: "standby/",

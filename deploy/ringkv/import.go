@@ -56,7 +56,8 @@ import can't detect.`,
 		flags.Lookup("yes").Usage = "on a terminal, don't ask before storing broken JSON or YAML"
 		r.guard.defineFlag(flags)
 		flags.BoolVar(&r.asText, "text", false, "store the values of lines as text, even if they all look like base64")
-		flags.BoolVar(&r.dryRun, "dry-run", false, "print the counts that the import would have, and store nothing")
+		flags.BoolVar(&r.dryRun, "dry-run", false, "print the counts that the import would have, and store nothing. "+
+			"Leave out -replace to see the keys whose values it would overwrite")
 		return r.run
 	},
 	writes: true,

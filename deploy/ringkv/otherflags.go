@@ -42,7 +42,7 @@ var habits = []struct{ commands, flags, advice string }{
 	{"apply", "f", "name the directory as the first argument. To skip the question, use -yes"},
 	{"apply", "force", "use -yes"},
 	{"apply", "prune", "use -delete"},
-	{"undo adopt release", "f force", "use -yes"},
+	{"undo adopt finish release", "f force", "use -yes"},
 	{"import restore", "f force", "name the file as an argument. To overwrite keys, use -replace"},
 	{"diff", "w", "leave it out, since white space always counts"},
 	{"grep", "w word-regexp", `write \b before and after the pattern`},

@@ -118,10 +118,7 @@ func (l *undoLine) command() string {
 	if len(l.places) == 0 || !l.writes.isSet() {
 		return ""
 	}
-	words, given := []string{"ringkv", "undo"}, settings.Given(l.flags)
-	if given["gateway"] {
-		words = append(words, "-gateway", password.ReplaceAllString(l.flags.Lookup("gateway").Value.String(), "$1"))
-	}
+	words := nextCommand("undo", l.flags)
 	if isSet(l.flags, "include-locked") {
 		words = append(words, "-include-locked")
 	}
@@ -134,6 +131,15 @@ func (l *undoLine) command() string {
 		words[i] = shellWord(word)
 	}
 	return strings.Join(words, " ")
+}
+
+// nextCommand returns the first words of a command that goes to the same gateway as the one with these flags.
+func nextCommand(name string, flags *flag.FlagSet) []string {
+	words := []string{"ringkv", name}
+	if settings.Given(flags)["gateway"] {
+		words = append(words, "-gateway", password.ReplaceAllString(flags.Lookup("gateway").Value.String(), "$1"))
+	}
+	return words
 }
 
 // printUndo prints an undo command, if any, after an outcome whose printing has ended with err. In quiet mode, standard

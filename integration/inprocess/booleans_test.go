@@ -19,13 +19,14 @@ import (
 
 // sampleRequests has the path and query of a valid request, for the operations whose path alone isn't one.
 var sampleRequests = map[string]string{
-	"watch":      "/watch/app/?heartbeat=1m",
-	"getLog":     "/log/app/?since={time}",
-	"undo":       "/undo/app/?to={time}",
-	"moveFolder": "/folders?folder=old/&to=consul",
-	"getReaders": "/readers?key=app/a",
-	"export":     "/export?prefix=app/",
-	"exportAt":   "/at/{time}/export?prefix=app/",
+	"watch":        "/watch/app/?heartbeat=1m",
+	"getLog":       "/log/app/?since={time}",
+	"undo":         "/undo/app/?to={time}",
+	"moveFolder":   "/folders?folder=old/&to=consul",
+	"finishFolder": "/folders/finish?folder=old/",
+	"getReaders":   "/readers?key=app/a",
+	"export":       "/export?prefix=app/",
+	"exportAt":     "/at/{time}/export?prefix=app/",
 }
 
 // For each boolean parameter of openapi.yaml, false is the same as leaving it out, true is the same as no value, and

@@ -151,6 +151,8 @@ var readEntries = []routeEntry{
 	{request: "POST /folders?plan&obstacles&to=ringkv&folder={query}", proof: "old/", forOperators: true},
 	{request: "POST /folders?plan&obstacles&to=consul&folder={query}", proof: "old/adopted/", shows: markerLostWrite,
 		forOperators: true},
+	{request: "POST /folders/finish?plan&folder={query}", proof: "old/adopted/", shows: markerLostWrite,
+		forOperators: true},
 
 	{request: "GET /v1/session/list", route: "any consul"},
 	{request: "GET /v1/catalog/services", route: "any consul"},

@@ -4,8 +4,6 @@ package processes
 
 import (
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -89,11 +87,10 @@ func (m migration) forgetAClient(t *testing.T) {
 		t.Error("the metrics don't count the lock")
 	}
 
-	finish := exec.CommandContext(t.Context(), "/bin/sh", "-c", regexp.MustCompile(`consul kv delete .*`).FindString(said))
-	finish.Env = []string{"PATH=" + filepath.Dir(consulProgram(t)), "CONSUL_HTTP_ADDR=" + m.Address(t, "g1")}
-	if out, err := finish.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v: %s", finish, err, out)
-	}
+	finish := regexp.MustCompile(`ringkv (finish .*)`).FindStringSubmatch(said)[1] + " -yes"
+	m.run(t, finish, 1, "  "+lock+"\n", "nothing was deleted")
+	expectKey(t, inConsul, "vault/secret", "1")
+	m.run(t, finish+" -include-written", 0, "keys deleted in Consul")
 	expectKey(t, inConsul, "vault/secret", "")
 	expectHeld := func(kv *api.KV) {
 		t.Helper()
@@ -123,4 +120,17 @@ func (m migration) reportSecondHolderWithACLs(t *testing.T) {
 			t.Error("the status names a key that the token may not read")
 		}
 	}
+
+	const operator = `key_prefix "ringkv/ringkv-node/" { policy = "write" } `
+	const finish = "finish -yes -include-written vault/"
+	for rules, refusal := range map[string]string{
+		`key_prefix "vault/" { policy = "write" }`:                                                   "this is for operators",
+		operator + `key_prefix "vault/" { policy = "read" }`:                                         "Consul refuses the token",
+		operator + `key_prefix "vault/" { policy = "write" } key "` + lock + `" { policy = "deny" }`: "can't read all keys",
+	} {
+		m.token = m.Consul.Grant(rules).SecretID
+		m.run(t, finish, 1, refusal)
+	}
+	m.token = m.Consul.Grant(operator + `key_prefix "vault/" { policy = "write" }`).SecretID
+	m.run(t, finish, 0, "1 key deleted in Consul")
 }

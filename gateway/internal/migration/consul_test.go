@@ -265,8 +265,8 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 		return result
 	}
 	for i, op := range ops {
-		if (op.KV.Verb == consul.KVCAS || op.KV.Verb == consul.KVCheckIndex) &&
-			c.pairs[op.KV.Key].ModifyIndex != op.KV.Index {
+		hasIndex := slices.Contains([]consul.KVOp{consul.KVCAS, consul.KVCheckIndex, consul.KVDeleteCAS}, op.KV.Verb)
+		if hasIndex && c.pairs[op.KV.Key].ModifyIndex != op.KV.Index {
 			return consul.TxnResponse{Errors: consul.TxnErrors{{OpIndex: i, What: "index is stale"}}}
 		}
 		if why := c.refusalOfLock(op.KV, ops[:i]); why != "" {
@@ -293,7 +293,7 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 				}
 			}
 			continue
-		case consul.KVDelete, consul.KVDeleteTree:
+		case consul.KVDelete, consul.KVDeleteCAS, consul.KVDeleteTree:
 			for key := range c.pairs {
 				if key == op.Key || op.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.Key) {
 					delete(c.pairs, key)

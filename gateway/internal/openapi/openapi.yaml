@@ -676,6 +676,32 @@ paths:
         '409': *error
         default: *error
 
+  /folders/finish:
+    post:
+      operationId: finishFolder
+      tags: [migration]
+      summary: Delete the old copies of an adopted folder in Consul
+      description: >-
+        Changes no key in ringkv. A 409 says why the copies can't be deleted. After an error, some may be gone, and the
+        request can be repeated.
+      parameters:
+        - {name: folder, in: query, required: true, allowEmptyValue: true, schema: *string,
+           description: Empty for all adopted folders.}
+        - {name: plan, in: query, allowEmptyValue: true, schema: *boolean, description: Only count. Delete nothing.}
+        - name: include-written
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            Also delete the keys that were written in Consul after the adoption. Otherwise such a key gets 409, except in
+            a plan.
+      responses:
+        '200':
+          description: What was deleted, or would be.
+          content: {application/json: {schema: {$ref: '#/components/schemas/FolderFinished'}}}
+        '409': *error
+        default: *error
+
   /sessions/seen:
     get:
       operationId: getSeenSessions
@@ -1390,18 +1416,31 @@ components:
             In the plan of an adoption. Locks whose holders may still talk to Consul directly, since no gateway has seen
             their sessions.
         silent_gateways: {type: array, items: *string, description: The gateways that didn't report their sessions.}
-        consul_replicate:
+        consul_replicate: &consulReplicate
           type: array
           items: *string
           description: >-
-            In the plan of an adoption. The datacenters in which consul-replicate has a status for keys of the folder.
-            Deleting the old keys in Consul can erase its copy.
+            In a plan, except that of a release. The datacenters in which consul-replicate has a status for keys of the
+            folder. Deleting the old keys in Consul can erase its copy.
         old_keys:
           type: object
-          description: After an adoption. The folders that you may now delete in Consul, and the gateway's agent.
+          description: >-
+            After an adoption. The folders that you may now delete in Consul, and the gateway's agent. /folders/finish
+            does that for you.
           properties: {consul_address: *string, folders: *strings}
         obstacles: {type: array, items: *string, description: Up to 100 reasons why the folder can't move.}
         obstacle_count: *integer
+    FolderFinished:
+      type: object
+      required: [deletes, stays]
+      properties:
+        deletes: {type: integer, format: int64, description: The deletions in Consul.}
+        stays:
+          type: integer
+          format: int64
+          description: The keys inside adopted folders that Consul still owns, or that no adoption has copied.
+        <<: *writtenInConsul
+        consul_replicate: *consulReplicate
 
     Access:
       type: object

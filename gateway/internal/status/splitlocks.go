@@ -165,7 +165,7 @@ func (f *splitFinder) report(r *http.Request, s cluster.Status, own splitLocks) 
 		s.Todo = append(slices.Clip(s.Todo), cluster.Todo{
 			Trouble: "Consul has copies of adopted locks that this gateway's token may not read, so no alert would report " +
 				"a second holder there",
-			Do: "finish the move by deleting the old keys in Consul, or give the gateways' token key:read on the locks. " +
+			Do: "delete the old keys in Consul with ringkv finish, or give the gateways' token key:read on the locks. " +
 				"Until then, ringkv status checks them only if its own token may read them"})
 	}
 	return s.WithSplitLocks(len(found))

@@ -71,6 +71,8 @@ func main() {
 
 	ok(c.GetFoldersWithResponse(ctx))
 	ok(c.MoveFolderWithResponse(ctx, &MoveFolderParams{Folder: "old/", To: "ringkv", Plan: yes, Obstacles: yes}))
+	ok(c.MoveFolderWithResponse(ctx, &MoveFolderParams{Folder: "old/done/", To: "ringkv"}))
+	ok(c.FinishFolderWithResponse(ctx, &FinishFolderParams{Folder: "old/done/"}))
 	ok(c.RestoreFoldersWithBodyWithResponse(ctx, "application/json", body(`{"format":1,"folders":{}}`)))
 	ok(c.GetSeenSessionsWithResponse(ctx, nil))
 

@@ -26,7 +26,10 @@ import (
 	"ringkv/gateway/room"
 )
 
-const foldersPath = "/folders"
+const (
+	foldersPath = "/folders"
+	finishPath  = foldersPath + "/finish"
+)
 
 // These are the default and the limits of the parameter hold, which is how long a move may block requests.
 const (
@@ -39,23 +42,31 @@ const (
 //
 //	GET  /folders                                  which store owns what, and what needs attention
 //	POST /folders?folder=app/&to=ringkv&hold=5s    moves a folder; with &plan, says what that would do
+//	POST /folders/finish?folder=app/               deletes an adopted folder's old copies in Consul; also with &plan
 func Mount(r *httpapi.Router, o *Options) {
 	if o != nil {
 		MountRestore(r, o.Follower)
 	}
-	type handler func(w http.ResponseWriter, r *http.Request, operator guard.Client) error
-	for method, serve := range map[string]handler{http.MethodGet: o.showFolders, http.MethodPost: o.moveFolder} {
-		r.Operators().Handle(method, foldersPath, func(w http.ResponseWriter, r *http.Request) error {
+	for _, route := range []struct {
+		method, path string
+		serve        func(w http.ResponseWriter, r *http.Request, operator guard.Client) error
+		needsFlag    bool // the route is refused once the migration has ended, and -from-consul is dropped
+	}{
+		{http.MethodGet, foldersPath, o.showFolders, true},
+		{http.MethodPost, foldersPath, o.moveFolder, true},
+		{http.MethodPost, finishPath, o.finishFolder, false},
+	} {
+		r.Operators().Handle(route.method, route.path, func(w http.ResponseWriter, r *http.Request) error {
 			if o == nil {
 				return errNoConsul
 			} else if view, err := o.View(r.Context()); err != nil {
 				return err
-			} else if view.IsIdle() {
+			} else if route.needsFlag && view.IsIdle() {
 				return errNoFlag
 			}
 			operator, err := o.Router.Guard(r)
 			if err == nil {
-				err = serve(w, r, operator)
+				err = route.serve(w, r, operator)
 			}
 			// If ringkv has a key in a new folder of -from-consul, only the error's full text names that key.
 			if e, ok := errors.AsType[*follower.HiddenKeyError](err); ok && !isHidden(r.Context(), operator, e.Key) {
@@ -141,12 +152,7 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 	if planOnly {
 		run = m.plan
 	}
-	var res result
-	// A move may take minutes, so its connection counts against the limit for blocking queries, and not the one for
-	// ordinary connections. The move's context ends when the operator disconnects, or when the gateway stops.
-	if !httpapi.Wait(r, func(ctx context.Context) { res, err = run(ctx) }) {
-		return httpapi.Overloaded.WithDetail("too many clients wait for changes here: ask another gateway")
-	}
+	res, err := runLong(r, run)
 	if err != nil {
 		return err
 	} else if res.ObstacleCount > 0 && !listObstacles {
@@ -157,6 +163,15 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 	denied := func(key string) bool { return isHidden(r.Context(), operator, key) }
 	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
 	return httpapi.JSON(w, http.StatusOK, res)
+}
+
+// runLong runs a job that may take minutes. Its connection counts against the limit for blocking queries, and not the
+// one for ordinary connections. The job's context ends when the operator disconnects, or when the gateway stops.
+func runLong[Result any](r *http.Request, run func(context.Context) (Result, error)) (res Result, err error) {
+	if !httpapi.Wait(r, func(ctx context.Context) { res, err = run(ctx) }) {
+		return res, httpapi.Overloaded.WithDetail("too many clients wait for changes here: ask another gateway")
+	}
+	return res, err
 }
 
 func parseMove(query url.Values) (m ownership.Move, err error) {
@@ -265,7 +280,18 @@ func (rep *report) hideDenied(ctx context.Context, operator guard.Client) error 
 
 // findLostWrites adds the keys of an adopted folder that have been written directly in Consul since the adoption.
 func (o *Options) findLostWrites(r *http.Request, view *ownership.View, folder string, lost *lostWrites) error {
-	list, err := consulapi.AgentFor(o.Consul, r).List(r.Context(), folder, url.Values{"recurse": {""}})
+	return eachInConsul(r.Context(), consulapi.AgentFor(o.Consul, r), folder, func(p *consul.KVPair) error {
+		if !view.IsPinned(p.Key) {
+			lost.addIfLost(view, p)
+		}
+		return nil
+	})
+}
+
+// eachInConsul calls do for each of Consul's keys in a folder. If Consul has hidden some keys from the agent's token,
+// it returns an error after the others.
+func eachInConsul(ctx context.Context, agent consulapi.Agent, folder string, do func(*consul.KVPair) error) error {
+	list, err := agent.List(ctx, folder, url.Values{"recurse": {""}})
 	if err != nil {
 		return err
 	}
@@ -275,12 +301,13 @@ func (o *Options) findLostWrites(r *http.Request, view *ownership.View, folder s
 		if more, err := list.Next(&p); err != nil {
 			return err
 		} else if !more && list.IsFiltered() {
-			return fmt.Errorf("the token can't read all keys of %.150q in Consul", cmp.Or(folder, "*"))
+			return httpapi.Forbidden.WithDetail(fmt.Sprintf("the token can't read all keys of %.150q in Consul",
+				cmp.Or(folder, "*")))
 		} else if !more {
 			return nil
 		}
-		if !view.IsPinned(p.Key) {
-			lost.addIfLost(view, &p)
+		if err := do(&p); err != nil {
+			return err
 		}
 	}
 }

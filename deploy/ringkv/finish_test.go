@@ -1,0 +1,53 @@
+//go:build unix
+
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestFinish(t *testing.T) {
+	const (
+		plan    = `200 {"deletes":2,"stays":1}`
+		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1}`
+	)
+	said := hints(t)
+	for _, tt := range []struct {
+		args      string
+		responses []string
+		status    int
+		out, hint string
+	}{
+		{"-yes app/", []string{plan, plan}, 0,
+			"2 keys to delete in Consul. It keeps 1 key that ringkv hasn't taken over.\n2 keys deleted in Consul.\n", ""},
+		{"-yes -json -all", []string{plan, `200 {"deletes":3}`}, 0, `{"deletes":3}` + "\n", "2 keys to delete"},
+		{"-dry-run -yes -json app/", []string{plan}, 0, plan[4:] + "\n", ""},
+		{"-dry-run -q app/", []string{`200 {"deletes":1,"consul_replicate":["dc2"]}`}, 0, "1 key to delete in Consul.\n",
+			"in dc2. If it still talks to a Consul agent"},
+		{"app/", []string{`200 {"deletes":0}`}, 0, "Consul has no old copies in app/.\n", ""},
+		{"app/", []string{`200 {"deletes":1}`}, 1, "1 key to delete in Consul.\n", "Add -yes"},
+		{"-yes app/", []string{written}, 1, "", "add -include-written"},
+		{"-yes -q -include-written app/", []string{written, written}, 0, "", `app/\x1b`},
+		{"-yes -q app/", []string{plan, ""}, 1, "", "run this command again"},
+		{"-yes app/", []string{`404 {"error":"not_found"}`}, 1, "", "no older than this program"},
+		{"-yes app", nil, 2, "", "name a folder with its slash"},
+		{"-yes", nil, 2, "", "ringkv finish -all"},
+	} {
+		requests := scriptedFolders(t, tt.responses...)
+		status, out, errs := ringkv(strings.Fields("finish " + tt.args)...)
+		if errs += said(); status != tt.status || out != tt.out || !strings.Contains(errs, tt.hint) {
+			t.Errorf("finish %s ends with %d, prints %q, and says %q", tt.args, status, out, errs)
+		}
+		got := requests()
+		if len(got) != len(tt.responses) {
+			t.Errorf("finish %s sends %q", tt.args, got)
+		}
+		for i, request := range got {
+			isPlan, includesWritten := strings.Contains(request, "plan="), strings.Contains(request, "include-written")
+			if isPlan != (i == 0) || includesWritten != strings.Contains(tt.args, "-include-written") {
+				t.Errorf("request %d of finish %s is %s", i+1, tt.args, request)
+			}
+		}
+	}
+}

@@ -1,0 +1,185 @@
+package migration_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const finishApp = "POST /folders/finish?folder=app/"
+
+// wantInConsul checks which keys Consul has beside ringkv's own.
+func (w *world) wantInConsul(keys ...string) {
+	w.t.Helper()
+	all := strings.Fields(w.consul.keys())
+	if !slices.Contains(all, placementKey) {
+		w.t.Errorf("Consul has lost %s", placementKey)
+	}
+	got := slices.DeleteFunc(all, func(key string) bool { return strings.HasPrefix(key, "ringkv/") })
+	if !slices.Equal(got, keys) {
+		w.t.Errorf("Consul has %.300q, want %q", got, keys)
+	}
+}
+
+func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
+	for _, tt := range []struct {
+		name, flag, pin, adopt, finish string
+		laterFlag                      string // the gateway restarts with this flag, and without its pin; "," is none
+		left                           string
+		stays                          int
+	}{
+		{name: "a folder", flag: "*", adopt: "app/", finish: "app/", left: "apps"},
+		{name: "a subfolder", flag: "*", adopt: "app/", finish: "app/a/", left: "app/ app/b/.lock apps"},
+		{name: "only a subfolder is adopted", flag: "*", adopt: "app/a/", finish: "app/", left: "app/ app/b/.lock apps"},
+		{name: "the flag has only a subfolder", flag: "app/a/", adopt: "app/", left: "app/ app/b/.lock apps"},
+		{name: "the root has the placement", flag: "*"},
+		{name: "a pinned subfolder", flag: "*", pin: "app/a/", left: "app/a/k", stays: 1},
+		{name: "a pinned suffix", flag: "*", pin: "*/.lock", left: "app/b/.lock", stays: 1},
+		{name: "a pin that has ended", flag: "*", pin: "app/a/", laterFlag: "*", left: "app/a/k", stays: 1},
+		{name: "keys that weren't copied", flag: "*", adopt: "app/b/&no-copy app/", finish: "app/",
+			left: "app/b/.lock apps", stays: 1},
+		{name: "the flag is dropped", flag: "app/", adopt: "app/", laterFlag: ",", left: "apps"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.pins = strings.Fields(tt.pin)
+				all := []string{"app/", "app/a/k", "app/b/.lock", "apps"}
+				w.inConsul("1", all...)
+				g := w.gateway(tt.flag)
+				for folder := range strings.SplitSeq(tt.adopt, " ") {
+					g.ok("POST /folders?to=ringkv&folder=" + folder)
+				}
+				if tt.laterFlag != "" {
+					g.stop()
+					w.pins = nil
+					g = w.gateway(tt.laterFlag)
+				}
+				live := g.ok("GET /v1/kv/?recurse").Body.String()
+				request := "POST /folders/finish?folder=" + tt.finish
+				var plan, result struct{ Deletes, Stays int }
+				g.ok(request + "&plan").decode(&plan)
+				w.wantInConsul(all...)
+				g.ok(request).decode(&result)
+				left := strings.Fields(tt.left)
+				w.wantInConsul(left...)
+				if plan != result || result.Deletes != len(all)-len(left) || result.Stays != tt.stays {
+					t.Errorf("the plan is %+v, and the result %+v", plan, result)
+				}
+				g.ok(request, `"deletes": 0,`)
+				if got := g.ok("GET /v1/kv/?recurse").Body.String(); got != live {
+					t.Errorf("clients see %s, and saw %s before", got, live)
+				}
+			})
+		})
+	}
+}
+
+func TestFinishTakesManyKeysAndCanBeRepeated(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for i := range 200 {
+			w.inConsul("1", fmt.Sprint("app/", i))
+		}
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		second := g.trap("PUT /v1/txn", 1)
+		finish := g.startUntil(second, finishApp)
+		second.result <- errors.New("the agent is gone")
+		<-finish.done
+		if finish.Code == http.StatusOK {
+			t.Errorf("a deletion of a part passes: %s", finish.Body)
+		}
+		g.ok(finishApp, `"deletes": 137,`)
+		w.wantInConsul()
+		g.ok(releaseApp, `"copies": 200,`)
+	})
+}
+
+func TestFinishDeletesWritesInConsulOnlyIfItIsTold(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "app/a", "app/b")
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		w.inConsul("2", "app/b", "app/c")
+		g.ok(finishApp+"&plan", `"deletes": 1,`, `"app/b"`, `"app/c"`)
+		g.want(finishApp, http.StatusConflict, "app/b", "-include-written")
+		w.wantInConsul("app/a", "app/b", "app/c")
+		g.ok(finishApp+"&include-written", `"deletes": 3,`)
+		w.wantInConsul()
+		g.wantValue("app/b", "1")
+	})
+}
+
+func TestFinishSparesAWriteThatArrivesMeanwhile(t *testing.T) {
+	for event, skip := range map[string]int{"GET /v1/kv/app/": 1, "PUT /v1/txn": 0} {
+		inWorld(t, func(w *world) {
+			w.inConsul("1", "app/a")
+			g := w.gateway("*")
+			g.ok(adoptApp)
+			pause := g.trap(event, skip)
+			finish := g.startUntil(pause, finishApp)
+			w.inConsul("2", "app/a")
+			pause.resume()
+			finish.want(http.StatusConflict)
+			w.wantInConsul("app/a")
+		})
+	}
+}
+
+// A release doesn't rewrite an equal key, so only the mover key tells a late deletion that the key is live again.
+func TestNoFinishDeletesAReleasedFolder(t *testing.T) {
+	for _, event := range []string{"GET /v1/kv/" + moverKey, "answered GET /v1/kv/" + moverKey, "GET /v1/kv/app/",
+		"PUT /v1/txn"} {
+		inWorld(t, func(w *world) {
+			w.inConsul("1", "app/a")
+			slow, other := w.gateway("*"), w.gateway("*")
+			other.ok(adoptApp)
+			pause := slow.trap(event, 0)
+			finish := slow.startUntil(pause, finishApp)
+			other.ok(releaseApp, `"copies": 0,`)
+			pause.resume()
+			finish.want(http.StatusConflict)
+			other.wantValue("app/a", "1")
+		})
+	}
+	for _, step := range []int{drainStep, switchStep} {
+		inWorld(t, func(w *world) {
+			w.inConsul("1", "app/a")
+			slow, other := w.gateway("*"), w.gateway("*")
+			other.ok(adoptApp)
+			pause := slow.beforeStep(step)
+			release := slow.startUntil(pause, releaseApp)
+			other.want(finishApp, http.StatusConflict, "is moving")
+			pause.resume()
+			release.want(http.StatusOK)
+			other.wantValue("app/a", "1")
+		})
+	}
+}
+
+func TestFinishRefuses(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "app/a", "web/a")
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		g.want("POST /folders/finish", http.StatusBadRequest)
+		g.want("POST /folders/finish?folder=app", http.StatusBadRequest, "ends in a slash")
+		g.want("POST /folders/finish?folder=ringkv/", http.StatusBadRequest, "own state")
+		g.want(finishApp+"&dry-run", http.StatusBadRequest, "plan")
+		g.want("POST /folders/finish?folder=web/", http.StatusConflict, "is adopted")
+
+		w.consul.filters = true
+		g.want(finishApp, http.StatusForbidden, "can't read all keys")
+		w.consul.filters, w.consul.acls = false, true
+		g.want(finishApp, http.StatusForbidden, "without a token")
+		w.consul.acls = false
+
+		w.consul.mu.Lock()
+		delete(w.consul.pairs, moverKey) // as in a Consul that was set up anew
+		w.consul.mu.Unlock()
+		g.want(finishApp, http.StatusConflict, moverKey)
+		w.wantInConsul("app/a", "web/a")
+	})
+}

@@ -1,0 +1,194 @@
+package mover
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
+	"ringkv/gateway/record"
+)
+
+// This file finishes a migration: it deletes the old copies that adoptions have left in Consul. It changes neither the
+// ownership table nor ringkv's keys, so it can be interrupted and repeated at any point.
+
+// A finisher deletes the old copies below one folder. It uses a mover's access to Consul, but claims no move.
+type finisher struct {
+	mover
+	includeWritten bool // also delete the keys that were written directly in Consul after their adoption
+}
+
+// A finishResult is the response to POST /folders/finish.
+type finishResult struct {
+	Deletes int `json:"deletes"`
+	// Stays counts the keys inside adopted folders that Consul still owns, or that no adoption has copied.
+	Stays int `json:"stays"`
+	lostWrites
+	// ReplicatedIn is set only in a dry run: see result.ReplicatedIn.
+	ReplicatedIn []string `json:"consul_replicate,omitempty"`
+}
+
+var checkFinishParameters = httpapi.RefuseForeignParameters("for a dry run, add &plan",
+	"folder", "plan", "include-written")
+
+// finishFolder serves POST /folders/finish.
+func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
+	query := r.URL.Query()
+	f := &finisher{mover: mover{Options: o, agent: consulapi.AgentFor(o.Consul, r), operator: operator}}
+	f.Folder, f.agent.Retries = query.Get("folder"), consulRetries
+	var planOnly bool
+	if err := cmp.Or(checkFinishParameters(w, r), httpapi.ParseFlag(query, "plan", &planOnly),
+		httpapi.ParseFlag(query, "include-written", &f.includeWritten)); err != nil {
+		return err
+	}
+	if !query.Has("folder") {
+		return httpapi.BadRequest.WithDetail("want " + finishPath + "?folder=app/. An empty folder means all keys")
+	}
+	if err := CheckFolder(f.Folder); err != nil && f.Folder != "" {
+		return httpapi.BadRequest.WithDetail(err.Error())
+	}
+	run := f.run
+	if planOnly {
+		run = f.plan
+	}
+	res, err := runLong(r, run)
+	if err != nil {
+		return err
+	}
+	return httpapi.JSON(w, http.StatusOK, res)
+}
+
+// plan returns what run would do, and changes nothing.
+func (f *finisher) plan(ctx context.Context) (finishResult, error) {
+	res, err := f.survey(ctx)
+	if err == nil && res.Deletes > 0 {
+		res.ReplicatedIn = f.findReplication(ctx)
+	}
+	return res, err
+}
+
+// run deletes the old copies. It deletes none if a client may still use them.
+func (f *finisher) run(ctx context.Context) (finishResult, error) {
+	res, err := f.survey(ctx)
+	if err != nil {
+		return res, err
+	}
+	if res.Count > 0 && !f.includeWritten {
+		return res, refuseKey("%s was written in Consul after the switch, so a client may still use Consul: point that "+
+			"client at a gateway, copy the values that you need, and add -include-written", res.Names[0])
+	}
+	var batch []*consul.KVTxnOp
+	flush := func() (err error) {
+		if len(batch) > 0 {
+			_, err = f.fencedTxn(ctx, batch...)
+		}
+		batch = nil
+		return err
+	}
+	res, err = f.eachOldCopy(ctx, func(p *consul.KVPair) error {
+		batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: p.ModifyIndex})
+		if len(batch) == consulapi.MaxTxnOps-1 { // the fence takes one operation
+			return flush()
+		}
+		return nil
+	})
+	if err == nil {
+		err = flush()
+	}
+	if err == nil && res.Count > 0 && !f.includeWritten {
+		err = refuseKey("%s has just been written in Consul, and stays there: a client still uses Consul", res.Names[0])
+	}
+	if err == nil {
+		f.Log.Info("deleted the old copies of a folder in Consul", "folder", f.Folder, "keys", res.Deletes)
+	}
+	return res, err
+}
+
+// survey counts the old copies, and returns an error if they can't all be deleted.
+func (f *finisher) survey(ctx context.Context) (finishResult, error) {
+	if err := f.readOwners(ctx); err != nil {
+		return finishResult{}, err
+	}
+	return f.eachOldCopy(ctx, func(p *consul.KVPair) error {
+		return f.checkWritable(ctx, record.Record{Key: p.Key, Deleted: true})
+	})
+}
+
+// readOwners reads the mover key, and then the ownership table. The order keeps the deletions from reaching keys that a
+// release has given back to Consul. A release that the table doesn't show yet writes the mover key before it looks at
+// Consul's keys, and each deletion is conditional on that key's index.
+func (f *finisher) readOwners(ctx context.Context) error {
+	if err := f.checkACLs(ctx); err != nil {
+		return err
+	}
+	notes, err := consulapi.GetAll[consul.KVPair](ctx, f.agent, consulapi.KeyURL(f.MoverKey))
+	if err != nil {
+		return f.moverKeyError(err)
+	}
+	f.view, err = consulapi.RetryOverloaded(ctx, consulRetries, f.ReadForMove)
+	if err != nil {
+		return err
+	}
+	name := problem.Quote(ownership.Folders{f.Folder}.String(), problem.LongName)
+	switch at := f.location(); {
+	case at.Lost:
+		return refuse("the owner of some keys of %s is unknown, so Consul may have their only values: "+
+			"see ringkv folders", name)
+	case at.Moving:
+		return refuse("%s is moving, or its move was interrupted: let ringkv adopt or release end first", name)
+	case len(f.adoptedFolders()) == 0:
+		return refuse("no part of %s is adopted, so Consul has no old copies there: ringkv folders shows which "+
+			"folders are", name)
+	case len(notes) == 0:
+		return refuse("Consul lacks the key %s that each move writes, so its keys may not be those that were adopted. "+
+			"If they are, delete them with consul kv delete -http-addr=%s, and never through a gateway",
+			f.MoverKey, cmp.Or(f.ConsulAddress, "CONSUL_AGENT"))
+	}
+	f.fence = notes[0].ModifyIndex
+	return nil
+}
+
+// adoptedFolders returns the prefixes that have to be listed in Consul to find all old copies.
+func (f *finisher) adoptedFolders() []string {
+	return ownership.Outermost(slices.DeleteFunc(append([]string{f.Folder}, f.view.FoldersBelow(f.Folder)...),
+		func(folder string) bool { return !f.view.EntryOf(folder).IsAdopted() }))
+}
+
+// eachOldCopy lists the adopted folders in Consul, counts their keys, and calls do for each key that is to be deleted.
+func (f *finisher) eachOldCopy(ctx context.Context, do func(*consul.KVPair) error) (res finishResult, _ error) {
+	visit := func(p *consul.KVPair) error {
+		switch {
+		case ownership.Reserved.Contain(p.Key):
+			return nil
+		case !f.wasCopied(p.Key):
+			res.Stays++
+			return nil
+		}
+		res.addIfLost(f.view, p)
+		if f.view.IsLostWrite(p) && !f.includeWritten {
+			return nil
+		}
+		res.Deletes++
+		return do(p)
+	}
+	for _, folder := range f.adoptedFolders() {
+		if err := eachInConsul(ctx, f.agent, folder, visit); err != nil {
+			return res, err
+		}
+	}
+	return res, nil
+}
+
+// wasCopied reports whether an adoption has copied what Consul had of a key, and ringkv has served the key since. It
+// asks the current view about pins, which can begin or end at any time.
+func (f *finisher) wasCopied(key string) bool {
+	entry, current := f.view.EntryOf(key), f.Current()
+	return entry.IsAdopted() && !entry.NoCopy && !current.IsPinned(key) && !current.LeftInConsul(key)
+}
