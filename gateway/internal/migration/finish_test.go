@@ -183,3 +183,17 @@ func TestFinishRefuses(t *testing.T) {
 		w.wantInConsul("app/a", "web/a")
 	})
 }
+
+func TestFinishWaitsForTheRestoreAfterTheLossOfAllNodes(t *testing.T) {
+	inWorld(t, func(w *world) {
+		adoptAndChange(w)
+		restore := w.restoreOwners()
+		w = w.afterLoss()
+		g := w.gateway("*")
+		g.want(finishApp, http.StatusConflict, "is unknown")
+		w.wantInConsul("app/a", "web/a")
+		g.ok(restore)
+		g.ok(finishApp)
+		w.wantInConsul("web/a")
+	})
+}
