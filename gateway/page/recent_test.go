@@ -119,6 +119,7 @@ func groupsBursts(o *operator) {
 			'A+c2 A-a2 | A+a0 A+b1',         // a transaction
 			'A+a1 | A+a0',                   // a heartbeat
 			'A+h2400 A-b2500 A-c2501 | A+h1800 | A+h1200 | A+h0 A+a1 A+h600', // a heartbeat between two changes
+			'A+a0 A+b600 A+a1200 A+b1800',   // a script that writes its keys twice
 		]) {
 			const changes = [...want.matchAll(/(.)([+-])(.)(\d+)/g)].map(([text, client, sign, key, ms]) => ({
 				text, key, by: { client }, hasValue: sign === '+', change: sign === '+' ? 'put' : 'delete',

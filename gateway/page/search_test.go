@@ -72,6 +72,7 @@ func searchesNamesAndEdits(o *operator) {
 	o.visit("") // with a final slash, it is a folder
 	o.press("/")
 	o.write("old/")
+	o.await(`$('#found a[href^="?folder=old"]')?.textContent === 'Look up the folder old/'`)
 	o.press("Enter")
 	o.await(`new URLSearchParams(location.search).get('folder') === 'old/' && all('.badge')[0] === 'deleted'`)
 }

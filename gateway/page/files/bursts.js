@@ -1,6 +1,6 @@
 // Groups changes into bursts: what one author has written without a pause, whichever tool made it. The changes of a
-// transaction share a version, and always stay together. Only a further key prolongs a burst, so that the same
-// author's heartbeat doesn't join unrelated changes.
+// transaction share a version, and always stay together. A key that is rewritten without a pause is a heartbeat.
+// It doesn't prolong a burst, since it would join all of its author's changes.
 
 export const maxGap = 1000; // ms
 
@@ -15,8 +15,8 @@ const byVersion = (a, b) => (a.version > b.version) - (a.version < b.version);
 export function burstsOf(changes) {
   const bursts = [];
   const open = new Map(); // the last burst of each author
-  const grownAt = new Map(); // when each burst has last got a further key
-  const latest = new Map(); // the version and the burst of each key's last change
+  const prolongedAt = new Map(); // the time of each burst's last change that was no heartbeat
+  const latest = new Map(); // the version, the time and the burst of each key's last change
 
   // A burst is undone by going back to its start. That must lose neither somebody else's write, nor a value that the
   // burst has written and then deleted.
@@ -29,7 +29,7 @@ export function burstsOf(changes) {
   for (const step of stepsOf(changes)) {
     const author = step.some(isPlainWrite) ? authorOf(step[0]) : step[0].version;
     let burst = open.get(author);
-    const followsAtOnce = burst && Date.parse(step[0].time) - grownAt.get(burst) < maxGap;
+    const followsAtOnce = burst && Date.parse(step[0].time) - prolongedAt.get(burst) < maxGap;
     if (!followsAtOnce || !step.every((change) => fits(burst, change))) {
       burst = [];
       bursts.push(burst);
@@ -37,10 +37,13 @@ export function burstsOf(changes) {
     }
     for (const change of step) {
       burst.push(change);
-      if (latest.get(change.key)?.burst !== burst) {
-        grownAt.set(burst, Date.parse(change.time));
+      const time = Date.parse(change.time);
+      const previous = latest.get(change.key);
+      const isHeartbeat = previous?.burst === burst && time - previous.time < maxGap;
+      if (!isHeartbeat) {
+        prolongedAt.set(burst, time);
       }
-      latest.set(change.key, { version: change.version, burst });
+      latest.set(change.key, { version: change.version, time, burst });
     }
   }
   const hasOneKey = (burst) => burst.every(({ key }) => key === burst[0].key);

@@ -131,7 +131,7 @@ function remarksOn(folder, { complete, overflow, restricted }, entries, hasMore,
     capped && make('p', {}, `Only the last ${maxPerKey} changes of each key are listed. Its history has the others.`),
     restricted && make('p', { class: 'incomplete' }, 'Some changes here need another token, and others may be ' +
       'missing. The list is complete in a folder of which you may read every key. To open a deleted folder, search ' +
-      'for its full name with the final slash, and press Enter.'),
+      'for its full name with the final slash.'),
     complete?.inConsul && make('p', {}, 'Keys that are stored in Consul have no history.'),
   ].filter(Boolean);
 }

@@ -57,11 +57,10 @@ export async function bestMatch() {
     return link.getAttribute('href');
   }
   endSearch();
-  if (text.endsWith('/')) {
-    return linkTo('folder', text);
-  }
-  return linkTo('key', text.includes('/') ? text : folder + text);
+  return linkTo(kindOf(text), text.includes('/') ? text : folder + text);
 }
+
+const kindOf = (name) => (name.endsWith('/') ? 'folder' : 'key');
 
 const linkIn = (list, key) => list.querySelector(`[data-key="${CSS.escape(key)}"]`);
 
@@ -233,7 +232,8 @@ function showOutcome(search, failure) {
     remark(everywhere);
   }
   if (!inValues && (folder === '' || text.includes('/')) && !linkIn(list, text)) { // it may have been deleted
-    remark(make('a', { href: linkTo('key', text) }, 'Look up the key ', ...visibleName(text)));
+    const kind = kindOf(text);
+    remark(make('a', { href: linkTo(kind, text) }, `Look up the ${kind} `, ...visibleName(text)));
   }
 }
 
