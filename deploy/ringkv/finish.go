@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strconv"
 
 	"ringkv/deploy/internal/client"
 )
@@ -31,16 +32,12 @@ With ACLs, this needs an operator's token that may write the folder.`,
 		ask := yesFlag(flags)
 		dryRun := flags.Bool("dry-run", false, "only print the plan")
 		includeWritten := flags.Bool("include-written", false, "also delete the keys that a client has written in "+
-			"Consul since the adoption. ringkv never had those values")
+			"Consul since the adoption, as far as the plan has seen them. Those values don't reach ringkv")
 		return func(ctx context.Context, c call) error {
 			if err := c.checkFolderOrAll("finish", *all); err != nil {
 				return err
 			}
-			query := url.Values{"folder": {c.arg()}}
-			if *includeWritten {
-				query.Set("include-written", "")
-			}
-			return finishFolder(ctx, c, query, *dryRun, ask)
+			return finishFolder(ctx, c, *includeWritten, *dryRun, ask)
 		}
 	},
 }
@@ -49,6 +46,7 @@ With ACLs, this needs an operator's token that may write the folder.`,
 type finishResult struct {
 	Deletes, Stays int
 	lostWrites
+	WrittenIndex uint64 `json:"written_index"`
 	replication
 	answer json.RawMessage
 }
@@ -59,61 +57,56 @@ func requestFinish(ctx context.Context, c call, query url.Values) (result finish
 	return result, err
 }
 
-func finishFolder(ctx context.Context, c call, query url.Values, dryRun bool, ask askFunc) error {
+func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask askFunc) error {
 	c.gateway.SetHeaderTimeout(0) // the deletion takes as long as the folder is large
 	folder := printable(cmp.Or(c.arg(), "*"))
 	if dryRun {
 		c.quiet = false // the plan is the result
 	}
 	inform("looking for old copies of %s in Consul, through the gateway %s", folder, c.gateway)
-	query.Set("plan", "")
-	plan, err := requestFinish(ctx, c, query)
+	plan, err := requestFinish(ctx, c, url.Values{"folder": {c.arg()}, "plan": {""}})
 	if err != nil {
 		return err
 	}
 	if plan.Count > 0 {
-		hint("these keys were written in Consul after the adoption, and ringkv never had those values:")
+		hint("these keys were written in Consul after the adoption:")
 		hintKeys(plan.Names, plan.Count)
 	}
-	if plan.Count > 0 && !query.Has("include-written") {
+	if plan.Count > 0 && !includeWritten {
 		return errors.New("nothing was deleted, since a client may still use Consul: point that client at a gateway, " +
-			"copy the values that you need, and add -include-written")
+			"save the values with consul kv export at a Consul agent, and add -include-written")
+	}
+	if plan.Stays > 0 {
+		hint("Consul keeps %s that no adoption has copied, because of -consul-keys or adopt -no-copy: see "+
+			`"Deleting keys by hand" in the manual`, count(plan.Stays, "key"))
 	}
 	if len(plan.Datacenters) > 0 {
 		hint("consul-replicate has copied keys of this folder in %s. If it still talks to a Consul agent, the deletion "+
 			"erases its copy, too: first stop it, or point it at a gateway with -datacenters", plan.where())
 	}
-	if err := c.printFolderPlan(plan.describe(folder), plan.Count > 0); err != nil {
+	deletes := plan.Deletes + plan.Count
+	if err := c.printFolderPlan(count(deletes, "key")+" to delete in Consul.\n", plan.Count > 0); err != nil {
 		return err
 	}
-	isDone := dryRun || plan.Deletes == 0
+	isDone := dryRun || deletes == 0
 	if isDone && c.json {
 		return c.printJSON(plan.answer)
 	} else if isDone {
 		return nil
 	}
-	if err := ask(ctx, "Delete "+count(plan.Deletes, "key")+" in Consul? [y/N] "); err != nil {
+	if err := ask(ctx, "Delete "+count(deletes, "key")+" in Consul? [y/N] "); err != nil {
 		return fmt.Errorf("nothing was deleted: %w", err)
 	}
-	query.Del("plan")
+	query := url.Values{"folder": {c.arg()}}
+	if plan.Count > 0 {
+		query.Set("include-written", strconv.FormatUint(plan.WrittenIndex, 10))
+	}
 	result, err := requestFinish(ctx, c, query)
 	if err != nil {
-		return fmt.Errorf("%w. Consul may still have old copies of %s: run this command again", err, folder)
+		return fmt.Errorf("%w. Consul may still have old copies of %s: put this right, and run the command again", err, folder)
 	}
 	if c.json {
 		return c.printJSON(result.answer)
 	}
 	return c.printSummary("%s deleted in Consul.", count(result.Deletes, "key"))
-}
-
-// describe returns the plan as a line.
-func (r finishResult) describe(folder string) string {
-	line := fmt.Sprintf("%s to delete in Consul.", count(r.Deletes, "key"))
-	if r.Deletes == 0 {
-		line = fmt.Sprintf("Consul has no old copies in %s.", folder)
-	}
-	if r.Stays > 0 {
-		line += fmt.Sprintf(" It keeps %s that ringkv hasn't taken over.", count(r.Stays, "key"))
-	}
-	return line + "\n"
 }

@@ -10,7 +10,7 @@ import (
 func TestFinish(t *testing.T) {
 	const (
 		plan    = `200 {"deletes":2,"stays":1}`
-		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1}`
+		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1,"written_index":7}`
 	)
 	said := hints(t)
 	for _, tt := range []struct {
@@ -20,16 +20,18 @@ func TestFinish(t *testing.T) {
 		out, hint string
 	}{
 		{"-yes app/", []string{plan, plan}, 0,
-			"2 keys to delete in Consul. It keeps 1 key that ringkv hasn't taken over.\n2 keys deleted in Consul.\n", ""},
+			"2 keys to delete in Consul.\n2 keys deleted in Consul.\n", "Consul keeps 1 key"},
 		{"-yes -json -all", []string{plan, `200 {"deletes":3}`}, 0, `{"deletes":3}` + "\n", "2 keys to delete"},
 		{"-dry-run -yes -json app/", []string{plan}, 0, plan[4:] + "\n", ""},
 		{"-dry-run -q app/", []string{`200 {"deletes":1,"consul_replicate":["dc2"]}`}, 0, "1 key to delete in Consul.\n",
 			"in dc2. If it still talks to a Consul agent"},
-		{"app/", []string{`200 {"deletes":0}`}, 0, "Consul has no old copies in app/.\n", ""},
+		{"app/", []string{`200 {"deletes":0}`}, 0, "0 keys to delete in Consul.\n", ""},
+		{"-q app/", []string{`200 {"deletes":0,"stays":2}`}, 0, "", "Consul keeps 2 keys"},
+		{"-dry-run -include-written app/", []string{written}, 0, "3 keys to delete in Consul.\n", ""},
 		{"app/", []string{`200 {"deletes":1}`}, 1, "1 key to delete in Consul.\n", "Add -yes"},
 		{"-yes app/", []string{written}, 1, "", "add -include-written"},
 		{"-yes -q -include-written app/", []string{written, written}, 0, "", `app/\x1b`},
-		{"-yes -q app/", []string{plan, ""}, 1, "", "run this command again"},
+		{"-yes -q app/", []string{plan, ""}, 1, "", "run the command again"},
 		{"-yes app/", []string{`404 {"error":"not_found"}`}, 1, "", "no older than this program"},
 		{"-yes app", nil, 2, "", "name a folder with its slash"},
 		{"-yes", nil, 2, "", "ringkv finish -all"},
@@ -44,8 +46,8 @@ func TestFinish(t *testing.T) {
 			t.Errorf("finish %s sends %q", tt.args, got)
 		}
 		for i, request := range got {
-			isPlan, includesWritten := strings.Contains(request, "plan="), strings.Contains(request, "include-written")
-			if isPlan != (i == 0) || includesWritten != strings.Contains(tt.args, "-include-written") {
+			isPlan, includesWritten := strings.Contains(request, "plan="), strings.Contains(request, "include-written=7")
+			if isPlan != (i == 0) || includesWritten != (i == 1 && strings.Contains(tt.args, "-include-written")) {
 				t.Errorf("request %d of finish %s is %s", i+1, tt.args, request)
 			}
 		}

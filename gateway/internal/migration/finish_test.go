@@ -103,10 +103,20 @@ func TestFinishDeletesWritesInConsulOnlyIfItIsTold(t *testing.T) {
 		g := w.gateway("*")
 		g.ok(adoptApp)
 		w.inConsul("2", "app/b", "app/c")
-		g.ok(finishApp+"&plan", `"deletes": 1,`, `"app/b"`, `"app/c"`)
-		g.want(finishApp, http.StatusConflict, "app/b", "-include-written")
-		w.wantInConsul("app/a", "app/b", "app/c")
-		g.ok(finishApp+"&include-written", `"deletes": 3,`)
+		includingWritten := func() string {
+			var plan struct {
+				Index uint64 `json:"written_index"`
+			}
+			g.ok(finishApp+"&plan", `"deletes": 1,`, `"app/b"`, `"app/c"`).decode(&plan)
+			return fmt.Sprint(finishApp, "&include-written=", plan.Index)
+		}
+		g.want(finishApp, http.StatusConflict, "app/b")
+		g.want(finishApp+"&include-written", http.StatusBadRequest, "written_index")
+		outdated := includingWritten()
+		w.inConsul("3", "app/d")
+		g.want(outdated, http.StatusConflict, "app/d")
+		w.wantInConsul("app/a", "app/b", "app/c", "app/d")
+		g.ok(includingWritten(), `"deletes": 4,`)
 		w.wantInConsul()
 		g.wantValue("app/b", "1")
 	})
@@ -195,5 +205,20 @@ func TestFinishWaitsForTheRestoreAfterTheLossOfAllNodes(t *testing.T) {
 		g.ok(restore)
 		g.ok(finishApp)
 		w.wantInConsul("web/a")
+	})
+}
+
+func TestARestoreHidesNoWriteInConsul(t *testing.T) {
+	inWorld(t, func(w *world) {
+		g := adoptAndChange(w)
+		w.inConsul("only copy", "app/b")
+		g.ok("POST /folders?folder=web/&to=ringkv")
+		restore := w.restoreOwners()
+		w = w.afterLoss()
+		g = w.gateway("*")
+		wantUnknownOwner(g, "app/")
+		g.ok(restore)
+		g.ok("GET /folders", `"app/b"`)
+		g.want(finishApp, http.StatusConflict, "app/b")
 	})
 }

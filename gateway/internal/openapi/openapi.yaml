@@ -690,11 +690,10 @@ paths:
         - {name: plan, in: query, allowEmptyValue: true, schema: *boolean, description: Only count. Delete nothing.}
         - name: include-written
           in: query
-          allowEmptyValue: true
-          schema: *boolean
+          schema: {type: integer, format: int64}
           description: >-
-            Also delete the keys that were written in Consul after the adoption. Otherwise such a key gets 409, except in
-            a plan.
+            The `written_index` of a plan. Also delete the keys that were written in Consul after the adoption, up to that
+            index. Any other such key gets 409, except in a plan.
       responses:
         '200':
           description: What was deleted, or would be.
@@ -1440,6 +1439,7 @@ components:
           format: int64
           description: The keys inside adopted folders that Consul still owns, or that no adoption has copied.
         <<: *writtenInConsul
+        written_index: {type: integer, format: int64, description: The highest ModifyIndex of those keys.}
         consul_replicate: *consulReplicate
 
     Access:

@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"path"
@@ -122,8 +123,9 @@ func (f *Follower) applyRestoredTable(ctx context.Context, rec record.Record) (r
 			if !lost || backedUp.In != ownership.Ringkv || backedUp.Turn < max(present.Turn, 1) {
 				return present
 			}
+			// Keep the index of the adoption itself. The present one is later, and would hide writes in Consul since.
 			return ownership.Entry{In: ownership.Ringkv, Turn: backedUp.Turn, Since: f.Router.Now().UTC(),
-				ConsulIndex: max(backedUp.ConsulIndex, present.ConsulIndex), Locks: backedUp.Locks, NoCopy: backedUp.NoCopy}
+				ConsulIndex: cmp.Or(backedUp.ConsulIndex, present.ConsulIndex), Locks: backedUp.Locks, NoCopy: backedUp.NoCopy}
 		})
 	}
 	// Apply the change to a copy in memory first, and write only if it changes something. This code runs for each

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strconv"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -22,7 +23,9 @@ import (
 // A finisher deletes the old copies below one folder. It uses a mover's access to Consul, but claims no move.
 type finisher struct {
 	mover
-	includeWritten bool // also delete the keys that were written directly in Consul after their adoption
+	// includeWritten is the WrittenIndex of a plan that the operator has accepted, or 0. Keys that were written directly
+	// in Consul after their adoption are deleted only up to that index.
+	includeWritten uint64
 }
 
 // A finishResult is the response to POST /folders/finish.
@@ -30,7 +33,9 @@ type finishResult struct {
 	Deletes int `json:"deletes"`
 	// Stays counts the keys inside adopted folders that Consul still owns, or that no adoption has copied.
 	Stays int `json:"stays"`
+	// lostWrites are the keys that stay because they were written in Consul, and WrittenIndex their highest ModifyIndex.
 	lostWrites
+	WrittenIndex uint64 `json:"written_index,omitempty"`
 	// ReplicatedIn is set only in a dry run: see result.ReplicatedIn.
 	ReplicatedIn []string `json:"consul_replicate,omitempty"`
 }
@@ -44,9 +49,15 @@ func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator 
 	f := &finisher{mover: mover{Options: o, agent: consulapi.AgentFor(o.Consul, r), operator: operator}}
 	f.Folder, f.agent.Retries = query.Get("folder"), consulRetries
 	var planOnly bool
-	if err := cmp.Or(checkFinishParameters(w, r), httpapi.ParseFlag(query, "plan", &planOnly),
-		httpapi.ParseFlag(query, "include-written", &f.includeWritten)); err != nil {
+	if err := cmp.Or(checkFinishParameters(w, r), httpapi.ParseFlag(query, "plan", &planOnly)); err != nil {
 		return err
+	}
+	if query.Has("include-written") {
+		index, err := strconv.ParseUint(query.Get("include-written"), 10, 64)
+		if err != nil {
+			return httpapi.BadRequest.WithDetail("include-written is the written_index of a plan")
+		}
+		f.includeWritten = index
 	}
 	if !query.Has("folder") {
 		return httpapi.BadRequest.WithDetail("want " + finishPath + "?folder=app/. An empty folder means all keys")
@@ -68,7 +79,7 @@ func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator 
 // plan returns what run would do, and changes nothing.
 func (f *finisher) plan(ctx context.Context) (finishResult, error) {
 	res, err := f.survey(ctx)
-	if err == nil && res.Deletes > 0 {
+	if err == nil && res.Deletes+res.Count > 0 {
 		res.ReplicatedIn = f.findReplication(ctx)
 	}
 	return res, err
@@ -80,9 +91,8 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 	if err != nil {
 		return res, err
 	}
-	if res.Count > 0 && !f.includeWritten {
-		return res, refuseKey("%s was written in Consul after the switch, so a client may still use Consul: point that "+
-			"client at a gateway, copy the values that you need, and add -include-written", res.Names[0])
+	if err := res.checkWrites(); err != nil {
+		return res, err
 	}
 	var batch []*consul.KVTxnOp
 	flush := func() (err error) {
@@ -102,13 +112,19 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 	if err == nil {
 		err = flush()
 	}
-	if err == nil && res.Count > 0 && !f.includeWritten {
-		err = refuseKey("%s has just been written in Consul, and stays there: a client still uses Consul", res.Names[0])
+	if err != nil {
+		return res, err
 	}
-	if err == nil {
-		f.Log.Info("deleted the old copies of a folder in Consul", "folder", f.Folder, "keys", res.Deletes)
+	f.Log.Info("deleted the old copies of a folder in Consul", "folder", f.Folder, "keys", res.Deletes)
+	return res, res.checkWrites()
+}
+
+func (r finishResult) checkWrites() error {
+	if r.Count == 0 {
+		return nil
 	}
-	return res, err
+	return refuseKey("%s was written in Consul after the switch, and stays there. A client may still use Consul: "+
+		"point it at a gateway", r.Names[0])
 }
 
 // survey counts the old copies, and returns an error if they can't all be deleted.
@@ -142,14 +158,14 @@ func (f *finisher) readOwners(ctx context.Context) error {
 		return refuse("the owner of some keys of %s is unknown, so Consul may have their only values: "+
 			"see ringkv folders", name)
 	case at.Moving:
-		return refuse("%s is moving, or its move was interrupted: let ringkv adopt or release end first", name)
+		return refuse("%s is moving, or its move was interrupted: wait for that ringkv adopt or release, or run it "+
+			"again. The next move of any folder also ends an interrupted one", name)
 	case len(f.adoptedFolders()) == 0:
 		return refuse("no part of %s is adopted, so Consul has no old copies there: ringkv folders shows which "+
 			"folders are", name)
 	case len(notes) == 0:
 		return refuse("Consul lacks the key %s that each move writes, so its keys may not be those that were adopted. "+
-			"If they are, delete them with consul kv delete -http-addr=%s, and never through a gateway",
-			f.MoverKey, cmp.Or(f.ConsulAddress, "CONSUL_AGENT"))
+			`If they are, see "Deleting keys by hand" in the manual`, f.MoverKey)
 	}
 	f.fence = notes[0].ModifyIndex
 	return nil
@@ -170,9 +186,9 @@ func (f *finisher) eachOldCopy(ctx context.Context, do func(*consul.KVPair) erro
 		case !f.wasCopied(p.Key):
 			res.Stays++
 			return nil
-		}
-		res.addIfLost(f.view, p)
-		if f.view.IsLostWrite(p) && !f.includeWritten {
+		case f.view.IsLostWrite(p) && p.ModifyIndex > f.includeWritten:
+			res.addIfLost(f.view, p)
+			res.WrittenIndex = max(res.WrittenIndex, p.ModifyIndex)
 			return nil
 		}
 		res.Deletes++
