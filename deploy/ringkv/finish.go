@@ -16,7 +16,7 @@ import (
 
 var finishCommand = command{
 	name: "finish", args: "[FOLDER]", writes: true,
-	about: "deletes the old copies that ringkv adopt has left of FOLDER in Consul",
+	about: "deletes the old copies that adopt has left of FOLDER in Consul",
 	json:  "print the result as a JSON object, and the plan on standard error",
 	more: `
   ringkv finish app/
