@@ -230,8 +230,10 @@ type Store interface {
 	// page may be short, but has a line if there is one. next is where the next page begins, nil if
 	// this is the last. An engine may apply q.Filter, and then return no line though there is a next.
 	//
-	// counts selects a slot's valid files. If Stats().PastSince is later than q.From
-	// afterwards, lines may be missing. Errors: ErrClosed, that of ctx, or what the disk says.
+	// counts selects a slot's valid files. It must agree with the slot's SlotState, since a repeated
+	// record may be retained in only one of the files that the state selects. If Stats().PastSince is
+	// later than q.From afterwards, lines may be missing. Errors: ErrClosed, that of ctx, or what the
+	// disk says.
 	Past(ctx context.Context, q past.Query, counts func(slot int) Counts) (lines []past.Line,
 		next *past.Place, err error)
 	// KeepPast backfills the history since some time with lines from other nodes, in any order. It

@@ -2,6 +2,7 @@ package jsonstore
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
+	"ringkv/node/store/jsonstore/internal/retention"
 )
 
 // TestThePastIsRight compares what the files of a node tell of past moments with what was so.
@@ -29,8 +31,9 @@ func TestThePastIsRight(t *testing.T) {
 	tier.Long(t)
 	asked, wrong := 0, 0
 	did := map[string]int{}
-	for seed := range uint64(20) {
-		h := newHistorian(t, seed)
+	seed := tier.Seed(t)
+	for run := range uint64(20) {
+		h := newHistorian(t, rand.New(rand.NewPCG(seed, run)))
 		for range 2500 {
 			did[h.step()]++
 			if h.rng.IntN(20) == 0 {
@@ -75,8 +78,8 @@ type tenure struct {
 	dropped     time.Time
 }
 
-func newHistorian(t *testing.T, seed uint64) *historian {
-	h := &historian{t: t, rng: rand.New(rand.NewPCG(seed, 5)), disk: faulty.New(), options: small(),
+func newHistorian(t *testing.T, rng *rand.Rand) *historian {
+	h := &historian{t: t, rng: rng, disk: faulty.New(), options: small(),
 		truth: map[string][]event{}, held: map[int]*tenure{}}
 	h.options.Now = func() time.Time { return h.time(h.minute) }
 	h.options.History, h.options.HistoryBytes = 5*time.Hour, 1<<30
@@ -87,6 +90,9 @@ func newHistorian(t *testing.T, seed uint64) *historian {
 func (h *historian) time(minute int) time.Time {
 	return time.Date(2026, 12, 24, 0, minute, 0, 0, time.UTC)
 }
+
+// keys returns the keys that were ever written. They are sorted, so that a seed always gives the same run.
+func (h *historian) keys() []string { return slices.Sorted(maps.Keys(h.truth)) }
 
 // hidden are the files that an older program knows: it leaves the others alone.
 type hidden struct{ *faulty.Disk }
@@ -169,14 +175,19 @@ func (h *historian) move(slot int, held *tenure) string {
 	}
 	switch {
 	case held.until == 0 && h.minute > 300 && h.rng.IntN(moves) == 0:
-		h.apply(store.Batch{Drop: []int{slot}, Date: func(at time.Time) { held.dropped = at }})
-		if held.until = h.minute; h.old {
-			held.dropped = time.Time{}
-		}
+		held.until = h.minute
+		h.apply(dropBatch(slot, func(at time.Time) store.SlotState {
+			if h.old {
+				at = time.Time{}
+			}
+			held.dropped = at
+			return stateWith(slot, store.Counts{Dropped: at})
+		}))
 		return "drop"
 	case held.until > 0 && h.rng.IntN(returns) == 0:
 		held.from, held.until = h.minute, 0
-		for key, events := range h.truth { // the others have values, and no tombstones any more
+		for _, key := range h.keys() { // the others have values, and no tombstones any more
+			events := h.truth[key]
 			if last := events[len(events)-1]; hashring.SlotOf(key) == slot && last.value != "" {
 				h.put(key, last)
 			}
@@ -243,14 +254,19 @@ func (h *historian) verify() (asked, wrong int) {
 		return 0, 0
 	}
 	h.damageIndexes()
-	for _, q := range []past.Query{{}, {Prefix: "key1"}, {Key: "key7"}, {Key: "hot1"}, {Key: "key"}} {
+	for _, q := range []past.Query{{}, {Prefix: "key1"}, {Key: "key7"}, {Key: "hot0"}, {Key: "hot1"}, {Key: "hot2"},
+		{Key: "key"}} {
 		from := h.minute - h.rng.IntN(min(h.minute, 400))
+		held := h.held[hashring.SlotOf(q.Key)]
+		if hasReturned := held != nil && held.from > 0; hasReturned && h.rng.IntN(2) == 0 {
+			from = held.from // the record that came back may repeat one from before the drop
+		}
 		to := from + h.rng.IntN(2)*h.rng.IntN(h.minute-from+1)
 		q.From, q.To = at(from), at(to)
 		q.Values, q.Most = h.rng.IntN(2) == 0, 1+h.rng.IntN(1+h.rng.IntN(200))
 		lines := h.read(q)
-		for key, events := range h.truth {
-			held := h.held[hashring.SlotOf(key)]
+		for _, key := range h.keys() {
+			events, held := h.truth[key], h.held[hashring.SlotOf(key)]
 			if h.time(from).Before(since) || from < held.from || held.until > 0 {
 				continue // only a replica speaks, and not for the time before
 			}
@@ -280,14 +296,17 @@ func at(minute int) record.Version {
 
 // damageIndexes takes away what the store can make again.
 func (h *historian) damageIndexes() {
-	for _, name := range h.disk.Names() {
-		if strings.HasPrefix(name, keysPrefix) {
-			switch h.rng.IntN(60) {
-			case 0:
-				_ = h.disk.Drop(name)
-			case 1:
-				h.disk.Flip(name, h.rng.Int64N(int64(len(h.disk.Bytes(name)))), 4)
-			}
+	for _, src := range h.store.sources() { // the names of the indexes are random, and so is their order
+		name := retention.IndexName(src.ident)
+		size := int64(len(h.disk.Bytes(name)))
+		if size == 0 {
+			continue
+		}
+		switch h.rng.IntN(60) {
+		case 0:
+			_ = h.disk.Drop(name)
+		case 1:
+			h.disk.Flip(name, h.rng.Int64N(size), 4)
 		}
 	}
 	if h.rng.IntN(10) == 0 {

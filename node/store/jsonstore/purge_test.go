@@ -25,18 +25,29 @@ func newMovingStore(t *testing.T, change func(*Options, *faulty.Disk)) *movingSt
 	return &movingStore{newBusyStore(t, change), map[int]store.Counts{}}
 }
 
-func (m *movingStore) state(key string, c store.Counts) store.SlotState {
+// stateWith returns the state of a slot with the members that the store reads.
+func stateWith(slot int, c store.Counts) store.SlotState {
 	const layout = time.RFC3339Nano
-	m.counts[hashring.SlotOf(key)] = c
-	return store.SlotState{Slot: hashring.SlotOf(key),
+	return store.SlotState{Slot: slot,
 		State: fmt.Appendf(nil, `{"dropped":%q,"copied":{"made":%q},"earlier_term":{"made":%q}}`,
 			c.Dropped.Format(layout), c.Copied.Format(layout), c.CopiedEarlier.Format(layout))}
 }
 
-func (m *movingStore) drop(key string) {
+// dropBatch drops a slot, and stores the state that stateAt returns for the time of the drop.
+func dropBatch(slot int, stateAt func(time.Time) store.SlotState) store.Batch {
 	states := make([]store.SlotState, 1)
-	m.apply(store.Batch{Drop: []int{hashring.SlotOf(key)}, Slots: states,
-		Date: func(at time.Time) { states[0] = m.state(key, store.Counts{Dropped: at}) }})
+	return store.Batch{Drop: []int{slot}, Slots: states, Date: func(at time.Time) { states[0] = stateAt(at) }}
+}
+
+func (m *movingStore) state(key string, c store.Counts) store.SlotState {
+	m.counts[hashring.SlotOf(key)] = c
+	return stateWith(hashring.SlotOf(key), c)
+}
+
+func (m *movingStore) drop(key string) {
+	m.apply(dropBatch(hashring.SlotOf(key), func(at time.Time) store.SlotState {
+		return m.state(key, store.Counts{Dropped: at})
+	}))
 }
 
 // purgeAll purges as if history had no room, and returns the bytes that this frees.
