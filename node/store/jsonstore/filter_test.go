@@ -73,13 +73,15 @@ func TestFiltersSelectWholeKeys(t *testing.T) {
 			To: at(now - rng.IntN(2)*5), Most: 1 << 20}
 		q.To = record.Later(q.To, q.From)
 		whole, _ := allLines(t, s, q)
-		for filter, selects := range map[past.Filter]func(past.Line) bool{
+		selectors := map[past.Filter]func(past.Line) bool{
 			past.Changed: func(l past.Line) bool { return l.Version.After(q.From) },
 			past.Replaced: func(l past.Line) bool {
 				h, _ := s.Head(l.Key)
 				return h.Version != l.Version
 			},
-		} {
+		}
+		for _, filter := range []past.Filter{past.Changed, past.Replaced} { // in one order, since each draws from rng
+			selects := selectors[filter]
 			selected := map[string]bool{}
 			for _, l := range whole {
 				selected[l.Key] = selected[l.Key] || selects(l)
