@@ -14,7 +14,8 @@ func TestTokenIsRememberedOnlyOnRequest(t *testing.T) {
 		t.Cleanup(func() { first.must(tab.Close()) })
 		return &operator{user: &user{t: t, ctx: first.ctx, tab: tab}}
 	}
-	const refused, nothingStored = "needs a Consul token", `localStorage.length + sessionStorage.length === 0`
+	const refused = `needs a Consul token with key:read on this key: enter one under "Token"`
+	const nothingStored = `localStorage.length + sessionStorage.length === 0`
 	first.visit("?key=app/a")
 	first.useToken("reader")
 	first.awaitText("the value")

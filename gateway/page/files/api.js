@@ -50,6 +50,9 @@ export async function request(path, options = {}) {
   return response;
 }
 
+// The gateway's advice for a request without a token. On the page, the form takes its place.
+const adviceForPrograms = /send one as X-Consul-Token\..*? CONSUL_HTTP_TOKEN/;
+
 // requestWithToken also sends the user's token. If that is refused, it asks for another, unless the request is
 // optional.
 export async function requestWithToken(path, { optional, ...options } = {}) {
@@ -61,6 +64,7 @@ export async function requestWithToken(path, { optional, ...options } = {}) {
     return await request(path, { ...options, headers });
   } catch (problem) {
     if (problem.status === 403 && !optional) {
+      problem.message = problem.message.replace(adviceForPrograms, 'enter one under "Token"');
       showTokenForm(Boolean(options.method));
     }
     throw problem;
