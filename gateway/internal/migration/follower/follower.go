@@ -175,7 +175,7 @@ const (
 	firstRetryInterval = 100 * time.Millisecond // how soon Run repeats a failed first read, without -from-consul
 )
 
-var errNoTable = problem.NotReady("can't tell whether this key is in Consul or in ringkv, since %s isn't known here "+
+var errNoTable = problem.NotReady("can't tell what is in Consul and what is in ringkv, since %s isn't known here "+
 	"yet: try again, or see ringkv status", record.FoldersKey)
 
 // StaleView is like View, but doesn't wait for a lease. It is for stale reads, which must work without other nodes and

@@ -252,7 +252,7 @@ func decodeTable(rec record.Record) (*ownership.Table, error) {
 
 // tableError explains to a client that the nodes have failed to read or write the ownership table.
 func tableError(err error) error {
-	return problem.WithoutEffect("can't tell whether this key is in Consul or in ringkv: ", err)
+	return problem.WithoutEffect("can't tell what is in Consul and what is in ringkv: ", err)
 }
 
 // Edit changes the ownership table atomically if edit returns true, and returns the table afterwards. edit may be
