@@ -65,7 +65,7 @@ func (p *Proxy) problemOf(r *http.Request, err error) *httpapi.Problem {
 	}
 	problem := httpapi.NotReady.WithDetail(cancelled)
 	if r.Context().Err() == nil {
-		problem.Detail = fmt.Sprintf("this key is in Consul, and the agent at %s doesn't answer: %v. Start "+
+		problem.Detail = fmt.Sprintf("this request needs Consul, and the agent at %s doesn't answer: %v. Start "+
 			"it, or set CONSUL_HTTP_ADDR for the gateway", p.agent, err)
 	}
 	failed, isNetwork := errors.AsType[*net.OpError](err)
