@@ -31,7 +31,7 @@ With ACLs, this needs an operator's token that may write the folder.`,
 		all := flags.Bool("all", false, "finish all adopted folders; takes no FOLDER")
 		ask := yesFlag(flags)
 		dryRun := flags.Bool("dry-run", false, "only print the plan")
-		includeWritten := flags.Bool("include-written", false, "also delete the keys that a client has written in "+
+		includeWritten := flags.Bool("include-written", false, "also delete the keys that have changed in "+
 			"Consul since the adoption, as far as the plan has seen them. Those values don't reach ringkv")
 		return func(ctx context.Context, c call) error {
 			if err := c.checkFolderOrAll("finish", *all); err != nil {
@@ -46,7 +46,9 @@ With ACLs, this needs an operator's token that may write the folder.`,
 type finishResult struct {
 	Deletes, Stays int
 	lostWrites
-	WrittenIndex uint64 `json:"written_index"`
+	WrittenIndex  uint64 `json:"written_index"`
+	Outdated      []string
+	OutdatedCount int `json:"outdated_count"`
 	replication
 	answer json.RawMessage
 }
@@ -69,12 +71,16 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 		return err
 	}
 	if plan.Count > 0 {
-		hint("these keys were written in Consul after the adoption:")
+		hint("these keys have changed in Consul since the adoption, by a client's write or by the end of a lock:")
 		hintKeys(plan.Names, plan.Count)
 	}
 	if plan.Count > 0 && !includeWritten {
 		return errors.New("nothing was deleted, since a client may still use Consul: point that client at a gateway, " +
 			"save the values with consul kv export at a Consul agent, and add -include-written")
+	}
+	if plan.OutdatedCount > 0 {
+		hint("these keys have another value in ringkv, or none. Their old values in Consul will be gone:")
+		hintKeys(plan.Outdated, plan.OutdatedCount)
 	}
 	if plan.Stays > 0 {
 		hint("Consul keeps %s that no adoption has copied, because of -consul-keys or adopt -no-copy: see "+
@@ -103,7 +109,7 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 	}
 	result, err := requestFinish(ctx, c, query)
 	if err != nil {
-		return fmt.Errorf("%w. Consul may still have old copies of %s: put this right, and run the command again", err, folder)
+		return fmt.Errorf("%w. The deletion in %s isn't complete, and you can run the command again", err, folder)
 	}
 	if c.json {
 		return c.printJSON(result.answer)

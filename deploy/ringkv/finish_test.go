@@ -25,6 +25,8 @@ func TestFinish(t *testing.T) {
 		{"-dry-run -yes -json app/", []string{plan}, 0, plan[4:] + "\n", ""},
 		{"-dry-run -q app/", []string{`200 {"deletes":1,"consul_replicate":["dc2"]}`}, 0, "1 key to delete in Consul.\n",
 			"in dc2. If it still talks to a Consul agent"},
+		{"-dry-run app/", []string{`200 {"deletes":3,"outdated":["app/a"],"outdated_count":2}`}, 0,
+			"3 keys to delete in Consul.\n", "will be gone:\nringkv:   app/a\nringkv:   … and 1 more"},
 		{"app/", []string{`200 {"deletes":0}`}, 0, "0 keys to delete in Consul.\n", ""},
 		{"-q app/", []string{`200 {"deletes":0,"stays":2}`}, 0, "", "Consul keeps 2 keys"},
 		{"-dry-run -include-written app/", []string{written}, 0, "3 keys to delete in Consul.\n", ""},

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	consul "github.com/hashicorp/consul/api"
 )
 
 const finishApp = "POST /folders/finish?folder=app/"
@@ -122,6 +124,118 @@ func TestFinishDeletesWritesInConsulOnlyIfItIsTold(t *testing.T) {
 	})
 }
 
+// Each row is a state of one key, which had the value "1" at its adoption.
+func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
+	const (
+		key                        = "app/k"
+		silent, outdated, written  = "", "outdated", "written"
+		unchanged, changed, remove = "", "PUT /v1/kv/app/k 2", "DELETE /v1/kv/app/k"
+	)
+	nothing := func(*world) {}
+	write := func(value string) func(*world) { return func(w *world) { w.inConsul(value, key) } }
+	endSession := func(value string) func(*world) {
+		return func(w *world) { w.consul.put(consul.KVPair{Key: key, Value: []byte(value), LockIndex: 1}) }
+	}
+	// A Consul that was set up anew counts from the start. Its mover key comes from an import or another move.
+	setUpAnew := func(value string, moverIndex uint64) func(*world) {
+		return func(w *world) {
+			w.consul.mu.Lock()
+			defer w.consul.mu.Unlock()
+			note := w.consul.pairs[moverKey]
+			note.ModifyIndex = moverIndex
+			w.consul.pairs[moverKey] = note
+			w.consul.pairs[key] = consul.KVPair{Key: key, Value: []byte(value), ModifyIndex: 2}
+		}
+	}
+	for _, tt := range []struct {
+		name     string
+		inConsul func(*world)
+		want     map[string]string // by what has happened in ringkv
+	}{
+		{"an old copy", nothing, map[string]string{unchanged: silent, changed: outdated, remove: outdated}},
+		{"a write", write("3"), map[string]string{unchanged: written, changed: written, remove: written}},
+		{"a write of the same", write("1"), map[string]string{unchanged: written, changed: written, remove: written}},
+		{"a freed lock", endSession("1"), map[string]string{unchanged: silent, changed: written, remove: written}},
+		{"a freed lock without a value", endSession(""), map[string]string{changed: outdated, remove: outdated}},
+		{"a freed lock that its holder wrote", endSession("3"),
+			map[string]string{unchanged: written, changed: written, remove: written}},
+		{"an old copy in a new Consul", setUpAnew("1", 3), map[string]string{unchanged: silent}},
+		{"a write in a new Consul", setUpAnew("3", 3), map[string]string{unchanged: written, changed: written, remove: written}},
+		{"a write in a new Consul that has caught up", setUpAnew("3", 1000),
+			map[string]string{unchanged: written, changed: outdated, remove: outdated}},
+	} {
+		for inRingkv, want := range tt.want {
+			t.Run(tt.name+"/"+inRingkv, func(t *testing.T) {
+				inWorld(t, func(w *world) {
+					w.consul.put(consul.KVPair{Key: key, Value: []byte("1"), Session: first, LockIndex: 1})
+					g := w.gateway("*")
+					g.ok(adoptApp)
+					if inRingkv != unchanged {
+						g.ok(inRingkv)
+					}
+					tt.inConsul(w)
+					var plan struct {
+						Outdated []string
+						Written  []string `json:"written_in_consul"`
+						Index    uint64   `json:"written_index"`
+					}
+					g.ok(finishApp + "&plan").decode(&plan)
+					if slices.Contains(plan.Outdated, key) != (want == outdated) || slices.Contains(plan.Written, key) != (want == written) {
+						t.Errorf("the plan is %+v, want the key as %q", plan, want)
+					}
+					if want == written {
+						g.want(finishApp, http.StatusConflict, key)
+						w.wantInConsul(key)
+					}
+					g.ok(fmt.Sprint(finishApp, "&include-written=", plan.Index), `"deletes": 1,`)
+					w.wantInConsul()
+				})
+			})
+		}
+	}
+}
+
+func TestAPlanOfSeveralFoldersHasEachWriteUpToItsIndex(t *testing.T) {
+	const finishAll = "POST /folders/finish?folder="
+	for skip := range 2 {
+		inWorld(t, func(w *world) {
+			w.inConsul("1", "app/a", "web/a")
+			g := w.gateway("*")
+			g.ok(adoptApp)
+			g.ok("POST /folders?to=ringkv&folder=web/")
+			w.inConsul("2", "web/a")
+			pause := g.trap("GET /v1/kv/web/", skip)
+			call := g.startUntil(pause, finishAll+"&plan")
+			w.inConsul("3", "app/late", "web/a")
+			pause.resume()
+			var plan struct {
+				Written []string `json:"written_in_consul"`
+				Index   uint64   `json:"written_index"`
+			}
+			call.want(http.StatusOK).decode(&plan)
+			finish := fmt.Sprint(finishAll, "&include-written=", plan.Index)
+			if slices.Contains(plan.Written, "app/late") {
+				g.ok(finish, `"deletes": 3,`)
+			} else {
+				g.want(finish, http.StatusConflict, "app/late")
+			}
+		})
+	}
+}
+
+func TestFinishTellsAMistypedFolderFromAFinishedOne(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "app/db/a")
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		g.want("POST /folders/finish?plan&folder=app/bd/", http.StatusConflict, "app/bd/", "check the name")
+		g.ok(finishApp)
+		g.ok("POST /folders/finish?plan&folder=app/db/", `"deletes": 0,`)
+		g.ok("DELETE /v1/kv/app/db/a")
+		g.ok(finishApp+"&plan", `"deletes": 0,`)
+	})
+}
+
 func TestFinishSparesAWriteThatArrivesMeanwhile(t *testing.T) {
 	for event, skip := range map[string]int{"GET /v1/kv/app/": 1, "PUT /v1/txn": 0} {
 		inWorld(t, func(w *world) {
@@ -132,7 +246,7 @@ func TestFinishSparesAWriteThatArrivesMeanwhile(t *testing.T) {
 			finish := g.startUntil(pause, finishApp)
 			w.inConsul("2", "app/a")
 			pause.resume()
-			finish.want(http.StatusConflict)
+			finish.want(http.StatusConflict, "changed in Consul", "at a gateway")
 			w.wantInConsul("app/a")
 		})
 	}

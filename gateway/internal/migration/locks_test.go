@@ -168,8 +168,9 @@ func TestManyMovedLocksHideNoWriteOfAForgottenClient(t *testing.T) {
 		}
 		a.ok(adoptApp)
 		w.inConsul("forgotten", "app/a", "app/lock0")
-		a.ok("GET /folders", `"written_in_consul_count": 2`)
-		a.ok(releaseApp+"&plan", `"written_in_consul_count": 2`)
+		w.consul.put(consul.KVPair{Key: "app/newlock", LockIndex: 1, CreateIndex: w.consul.index + 1})
+		a.ok("GET /folders", `"written_in_consul_count": 3`)
+		a.ok(releaseApp+"&plan", `"written_in_consul_count": 3`)
 	})
 }
 

@@ -1439,7 +1439,12 @@ components:
           format: int64
           description: The keys inside adopted folders that Consul still owns, or that no adoption has copied.
         <<: *writtenInConsul
-        written_index: {type: integer, format: int64, description: The highest ModifyIndex of those keys.}
+        written_index: {type: integer, format: int64, description: The plan has seen all such writes up to this ModifyIndex.}
+        outdated:
+          type: array
+          items: *string
+          description: Up to 100 of the deleted keys of which ringkv has another value, or none.
+        outdated_count: *integer
         consul_replicate: *consulReplicate
 
     Access:

@@ -52,8 +52,9 @@ func (v *View) IsLostWrite(p *consul.KVPair) bool {
 	// The end of a session raises a lock's ModifyIndex without any client's write. onlyUnlocked recognizes that case:
 	// the key is free, and entry.Locks, the Bloom filter of the locks that were held at the adoption, has the key with
 	// its present LockIndex. A client's write would have changed the LockIndex, by raising it or by resetting it to 0.
-	// A LockIndex of 0 is ruled out separately, since a full Bloom filter matches everything.
-	onlyUnlocked := p.Session == "" && p.LockIndex > 0 && entry.Locks.has(FilterInConsul(p))
+	// A new key and a LockIndex of 0 are ruled out separately, since a full Bloom filter matches everything.
+	mayHaveBeenHeld := p.CreateIndex <= entry.ConsulIndex && p.LockIndex > 0
+	onlyUnlocked := p.Session == "" && mayHaveBeenHeld && entry.Locks.has(FilterInConsul(p))
 	return entry.IsAdopted() && p.ModifyIndex > entry.ConsulIndex && !onlyUnlocked
 }
 

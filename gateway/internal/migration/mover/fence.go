@@ -133,6 +133,9 @@ func fencedTxnError(err error) error {
 		return httpapi.Forbidden.WithDetail("Consul refuses the token: " + refused.What)
 	case refused.OpIndex == 0:
 		return errTakenOver
+	case strings.Contains(refused.What, "index is stale"):
+		return refuse("a key has just changed in Consul, so a client may still use it there: point that client at a "+
+			"gateway. Consul says: %s", refused.What)
 	case len(refused.DelayedOps()) > 0 || strings.Contains(refused.What, "invalid session"):
 		return refuse("a session has just ended, so its lock can't move: start again, as a rule after 15 seconds. "+
 			"Consul says: %s", refused.What)

@@ -14,11 +14,11 @@ import (
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
-	"ringkv/gateway/record"
 )
 
 // This file finishes a migration: it deletes the old copies that adoptions have left in Consul. It changes neither the
-// ownership table nor ringkv's keys, so it can be interrupted and repeated at any point.
+// ownership table nor ringkv's keys, so it can be interrupted and repeated at any point. finishsurvey.go decides which
+// keys are old copies.
 
 // A finisher deletes the old copies below one folder. It uses a mover's access to Consul, but claims no move.
 type finisher struct {
@@ -33,9 +33,10 @@ type finishResult struct {
 	Deletes int `json:"deletes"`
 	// Stays counts the keys inside adopted folders that Consul still owns, or that no adoption has copied.
 	Stays int `json:"stays"`
-	// lostWrites are the keys that stay because they were written in Consul, and WrittenIndex their highest ModifyIndex.
+	// lostWrites are the keys that stay because they were written in Consul. All such writes up to WrittenIndex are counted.
 	lostWrites
 	WrittenIndex uint64 `json:"written_index,omitempty"`
+	outdatedCopies
 	// ReplicatedIn is set only in a dry run: see result.ReplicatedIn.
 	ReplicatedIn []string `json:"consul_replicate,omitempty"`
 }
@@ -78,63 +79,91 @@ func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator 
 
 // plan returns what run would do, and changes nothing.
 func (f *finisher) plan(ctx context.Context) (finishResult, error) {
-	res, err := f.survey(ctx)
-	if err == nil && res.Deletes+res.Count > 0 {
-		res.ReplicatedIn = f.findReplication(ctx)
+	if err := f.readOwners(ctx); err != nil {
+		return finishResult{}, err
 	}
-	return res, err
+	s, err := f.survey(ctx)
+	if index := s.WrittenIndex; err == nil && index > 0 && len(f.adoptedFolders()) > 1 {
+		// The folders are listed one after the other. Only lists that begin now have all writes up to that index.
+		s, err = f.survey(ctx)
+		s.WrittenIndex = index
+	}
+	if err == nil && s.Deletes+s.Count > 0 {
+		s.ReplicatedIn = f.findReplication(ctx)
+	} else if err == nil && s.Stays == 0 {
+		err = f.checkFolderExists(ctx)
+	}
+	return s.finishResult, err
+}
+
+// checkFolderExists tells a mistyped folder from one that is finished already. Neither has keys in Consul.
+func (f *finisher) checkFolderExists(ctx context.Context) error {
+	_, hasEntry := f.view.Table.Folders[f.Folder]
+	if f.Folder == "" || hasEntry || len(f.view.FoldersBelow(f.Folder)) > 0 {
+		return nil
+	}
+	key, err := f.FirstKey(ctx, f.view, f.Folder, func(string) bool { return true })
+	if err == nil && (key == "" || isHidden(ctx, f.operator, key)) {
+		return refuseKey("no key of %s was found in Consul or in ringkv: check the name of the folder", f.Folder)
+	}
+	return err
 }
 
 // run deletes the old copies. It deletes none if a client may still use them.
 func (f *finisher) run(ctx context.Context) (finishResult, error) {
-	res, err := f.survey(ctx)
+	if err := f.readOwners(ctx); err != nil {
+		return finishResult{}, err
+	}
+	s, err := f.survey(ctx)
 	if err != nil {
-		return res, err
+		return finishResult{}, err
 	}
-	if err := res.checkWrites(); err != nil {
-		return res, err
+	if s.Count > 0 {
+		return finishResult{}, refuseWritten(s.Names[0])
 	}
+	if s.Deletes, err = f.deleteSurveyed(ctx, s); err != nil {
+		return finishResult{}, err
+	}
+	f.Log.Info("deleted the old copies of a folder in Consul", "folder", f.Folder, "keys", s.Deletes)
+	return s.finishResult, nil
+}
+
+// deleteSurveyed deletes the old copies that a survey has seen. It stops at the first one that was written since.
+func (f *finisher) deleteSurveyed(ctx context.Context, s survey) (deletes int, err error) {
 	var batch []*consul.KVTxnOp
 	flush := func() (err error) {
 		if len(batch) > 0 {
 			_, err = f.fencedTxn(ctx, batch...)
 		}
+		deletes += len(batch)
 		batch = nil
 		return err
 	}
-	res, err = f.eachOldCopy(ctx, func(p *consul.KVPair) error {
-		batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: p.ModifyIndex})
-		if len(batch) == consulapi.MaxTxnOps-1 { // the fence takes one operation
-			return flush()
+	for _, folder := range f.adoptedFolders() {
+		err := eachInConsul(ctx, f.agent, folder, func(p *consul.KVPair) error {
+			switch {
+			case ownership.Reserved.Contain(p.Key) || !f.wasCopied(p.Key):
+				return nil
+			case p.ModifyIndex > s.newest[folder]:
+				return refuseWritten(p.Key)
+			}
+			batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: p.ModifyIndex})
+			if len(batch) == consulapi.MaxTxnOps-1 { // the fence takes one operation
+				return flush()
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, err
 		}
-		return nil
-	})
-	if err == nil {
-		err = flush()
 	}
-	if err != nil {
-		return res, err
-	}
-	f.Log.Info("deleted the old copies of a folder in Consul", "folder", f.Folder, "keys", res.Deletes)
-	return res, res.checkWrites()
+	err = flush()
+	return deletes, err
 }
 
-func (r finishResult) checkWrites() error {
-	if r.Count == 0 {
-		return nil
-	}
-	return refuseKey("%s was written in Consul after the switch, and stays there. A client may still use Consul: "+
-		"point it at a gateway", r.Names[0])
-}
-
-// survey counts the old copies, and returns an error if they can't all be deleted.
-func (f *finisher) survey(ctx context.Context) (finishResult, error) {
-	if err := f.readOwners(ctx); err != nil {
-		return finishResult{}, err
-	}
-	return f.eachOldCopy(ctx, func(p *consul.KVPair) error {
-		return f.checkWritable(ctx, record.Record{Key: p.Key, Deleted: true})
-	})
+func refuseWritten(key string) error {
+	return refuseKey("%s has changed in Consul since its adoption, and stays there. A client may still use Consul: "+
+		"point it at a gateway", key)
 }
 
 // readOwners reads the mover key, and then the ownership table. The order keeps the deletions from reaching keys that a
@@ -175,36 +204,4 @@ func (f *finisher) readOwners(ctx context.Context) error {
 func (f *finisher) adoptedFolders() []string {
 	return ownership.Outermost(slices.DeleteFunc(append([]string{f.Folder}, f.view.FoldersBelow(f.Folder)...),
 		func(folder string) bool { return !f.view.EntryOf(folder).IsAdopted() }))
-}
-
-// eachOldCopy lists the adopted folders in Consul, counts their keys, and calls do for each key that is to be deleted.
-func (f *finisher) eachOldCopy(ctx context.Context, do func(*consul.KVPair) error) (res finishResult, _ error) {
-	visit := func(p *consul.KVPair) error {
-		switch {
-		case ownership.Reserved.Contain(p.Key):
-			return nil
-		case !f.wasCopied(p.Key):
-			res.Stays++
-			return nil
-		case f.view.IsLostWrite(p) && p.ModifyIndex > f.includeWritten:
-			res.addIfLost(f.view, p)
-			res.WrittenIndex = max(res.WrittenIndex, p.ModifyIndex)
-			return nil
-		}
-		res.Deletes++
-		return do(p)
-	}
-	for _, folder := range f.adoptedFolders() {
-		if err := eachInConsul(ctx, f.agent, folder, visit); err != nil {
-			return res, err
-		}
-	}
-	return res, nil
-}
-
-// wasCopied reports whether an adoption has copied what Consul had of a key, and ringkv has served the key since. It
-// asks the current view about pins, which can begin or end at any time.
-func (f *finisher) wasCopied(key string) bool {
-	entry, current := f.view.EntryOf(key), f.Current()
-	return entry.IsAdopted() && !entry.NoCopy && !current.IsPinned(key) && !current.LeftInConsul(key)
 }

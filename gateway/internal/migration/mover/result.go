@@ -60,10 +60,14 @@ type lostWrites struct {
 // addIfLost adds p to w if a client has written it directly in Consul after ringkv adopted its folder.
 func (w *lostWrites) addIfLost(view *ownership.View, p *consul.KVPair) {
 	if view.IsLostWrite(p) {
-		w.Count++
-		if w.Count <= maxNames {
-			w.Names = append(w.Names, p.Key)
-		}
+		w.add(p.Key)
+	}
+}
+
+func (w *lostWrites) add(key string) {
+	w.Count++
+	if w.Count <= maxNames {
+		w.Names = append(w.Names, key)
 	}
 }
 
