@@ -138,6 +138,7 @@ func TestOtherFoldersDoNotReadTheTable(t *testing.T) {
 
 func TestOutcomeWhenTheTableIsUnavailable(t *testing.T) {
 	withApp(t, func(_ *world, a, _ *gateway) {
+		a.wantValue("app/a", "old") // renews the lease, or a write would start a second read that runs into the trap
 		a.trap("get "+record.FoldersKey, 0).result <- errNoQuorum
 		refused := a.want("PUT /v1/kv/app/a new", http.StatusInternalServerError, "quorum_unavailable")
 		if strings.Contains(refused.Body.String(), "may have happened") {
