@@ -46,6 +46,7 @@ With ACLs, this needs an operator's token that may write the folder.`,
 type finishResult struct {
 	Deletes, Stays int
 	lostWrites
+	endedLocks
 	WrittenIndex  uint64 `json:"written_index"`
 	Outdated      []string
 	OutdatedCount int `json:"outdated_count"`
@@ -70,17 +71,22 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 	if err != nil {
 		return err
 	}
+	if plan.OutdatedCount > 0 {
+		hint("these keys have another value in ringkv, or none. Their old values in Consul will be gone:")
+		hintKeys(plan.Outdated, plan.OutdatedCount)
+	}
+	plan.endedLocks.warn()
 	if plan.Count > 0 {
-		hint("these keys have changed in Consul since the adoption, by a client's write or by the end of a lock:")
+		hint("these keys have changed in Consul since the adoption:")
 		hintKeys(plan.Names, plan.Count)
 	}
 	if plan.Count > 0 && !includeWritten {
 		return errors.New("nothing was deleted, since a client may still use Consul: point that client at a gateway, " +
 			"save the values with consul kv export at a Consul agent, and add -include-written")
 	}
-	if plan.OutdatedCount > 0 {
-		hint("these keys have another value in ringkv, or none. Their old values in Consul will be gone:")
-		hintKeys(plan.Outdated, plan.OutdatedCount)
+	if plan.EndedCount > 0 && !includeWritten {
+		return errors.New("nothing was deleted: if the holders of those locks used a gateway, or you don't need the " +
+			"values, add -include-written")
 	}
 	if plan.Stays > 0 {
 		hint("Consul keeps %s that no adoption has copied, because of -consul-keys or adopt -no-copy: see "+
@@ -90,8 +96,9 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 		hint("consul-replicate has copied keys of this folder in %s. If it still talks to a Consul agent, the deletion "+
 			"erases its copy, too: first stop it, or point it at a gateway with -datacenters", plan.where())
 	}
-	deletes := plan.Deletes + plan.Count
-	if err := c.printFolderPlan(count(deletes, "key")+" to delete in Consul.\n", plan.Count > 0); err != nil {
+	included := plan.Count + plan.EndedCount
+	deletes := plan.Deletes + included
+	if err := c.printFolderPlan(count(deletes, "key")+" to delete in Consul.\n", included > 0); err != nil {
 		return err
 	}
 	isDone := dryRun || deletes == 0
@@ -104,7 +111,7 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 		return fmt.Errorf("nothing was deleted: %w", err)
 	}
 	query := url.Values{"folder": {c.arg()}}
-	if plan.Count > 0 {
+	if included > 0 {
 		query.Set("include-written", strconv.FormatUint(plan.WrittenIndex, 10))
 	}
 	result, err := requestFinish(ctx, c, query)

@@ -10,6 +10,7 @@ import (
 func TestFinish(t *testing.T) {
 	const (
 		plan    = `200 {"deletes":2,"stays":1}`
+		ended   = `200 {"deletes":0,"ended_locks":["app/leader"],"ended_locks_count":1,"written_index":7}`
 		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1,"written_index":7}`
 	)
 	said := hints(t)
@@ -32,6 +33,8 @@ func TestFinish(t *testing.T) {
 		{"-dry-run -include-written app/", []string{written}, 0, "3 keys to delete in Consul.\n", ""},
 		{"app/", []string{`200 {"deletes":1}`}, 1, "1 key to delete in Consul.\n", "Add -yes"},
 		{"-yes app/", []string{written}, 1, "", "add -include-written"},
+		{"-yes app/", []string{ended}, 1, "", "if the holders of those locks used a gateway"},
+		{"-yes -q -include-written app/", []string{ended, plan}, 0, "", "app/leader"},
 		{"-yes -q -include-written app/", []string{written, written}, 0, "", `app/\x1b`},
 		{"-yes -q app/", []string{plan, ""}, 1, "", "run the command again"},
 		{"-yes app/", []string{`404 {"error":"not_found"}`}, 1, "", "no older than this program"},

@@ -82,6 +82,8 @@ func TestAdoptAndRelease(t *testing.T) {
 		{args: "adopt -no-copy a/", responses: []string{`200 {}`}, status: 1, out: declared, says: "is the name right?"},
 		{args: "adopt -no-copy a/", responses: []string{`200 {"revived_locks":["a/l"],"revived_locks_count":1}`},
 			status: 1, out: declared, says: "delete the key afterwards:\nringkv:   a/l\n"},
+		{args: "release a/", responses: []string{`200 {"keys":1,"ended_locks":["a/l"],"ended_locks_count":1}`}, status: 1,
+			out: "1 key: 0 to copy, 0 to delete in Consul.\n", says: "may have written them:\nringkv:   a/l\n"},
 		{args: "release -replace a/", responses: []string{refused}, status: 1,
 			last: "folder=a%2F&hold=5s&obstacles=&plan=&replace=&to=consul"},
 		{args: "adopt -yes -split a/", responses: []string{`200 {"obstacles":["one","two"],"obstacle_count":3}`},

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	consul "github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/internal/migration/mover"
 )
 
 const finishApp = "POST /folders/finish?folder=app/"
@@ -128,7 +130,8 @@ func TestFinishDeletesWritesInConsulOnlyIfItIsTold(t *testing.T) {
 func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
 	const (
 		key                        = "app/k"
-		silent, outdated, written  = "", "outdated", "written"
+		silent, outdated           = "", "outdated"
+		written, ended             = "written_in_consul", "ended_locks"
 		unchanged, changed, remove = "", "PUT /v1/kv/app/k 2", "DELETE /v1/kv/app/k"
 	)
 	nothing := func(*world) {}
@@ -152,13 +155,13 @@ func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
 		inConsul func(*world)
 		want     map[string]string // by what has happened in ringkv
 	}{
-		{"an old copy", nothing, map[string]string{unchanged: silent, changed: outdated, remove: outdated}},
+		{"an old copy", nothing, map[string]string{unchanged: silent, changed: outdated, remove: outdated,
+			"PUT /v1/kv/app/k?flags=5 1": outdated}},
 		{"a write", write("3"), map[string]string{unchanged: written, changed: written, remove: written}},
 		{"a write of the same", write("1"), map[string]string{unchanged: written, changed: written, remove: written}},
-		{"a freed lock", endSession("1"), map[string]string{unchanged: silent, changed: written, remove: written}},
-		{"a freed lock without a value", endSession(""), map[string]string{changed: outdated, remove: outdated}},
-		{"a freed lock that its holder wrote", endSession("3"),
-			map[string]string{unchanged: written, changed: written, remove: written}},
+		{"an ended lock", endSession("1"), map[string]string{unchanged: silent, changed: ended, remove: ended}},
+		{"an ended lock without a value", endSession(""), map[string]string{changed: silent, remove: silent}},
+		{"an ended lock that its holder wrote", endSession("3"), map[string]string{unchanged: ended, changed: ended, remove: ended}},
 		{"an old copy in a new Consul", setUpAnew("1", 3), map[string]string{unchanged: silent}},
 		{"a write in a new Consul", setUpAnew("3", 3), map[string]string{unchanged: written, changed: written, remove: written}},
 		{"a write in a new Consul that has caught up", setUpAnew("3", 1000),
@@ -177,13 +180,19 @@ func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
 					var plan struct {
 						Outdated []string
 						Written  []string `json:"written_in_consul"`
+						Ended    []string `json:"ended_locks"`
 						Index    uint64   `json:"written_index"`
 					}
 					g.ok(finishApp + "&plan").decode(&plan)
-					if slices.Contains(plan.Outdated, key) != (want == outdated) || slices.Contains(plan.Written, key) != (want == written) {
-						t.Errorf("the plan is %+v, want the key as %q", plan, want)
+					for list, keys := range map[string][]string{outdated: plan.Outdated, written: plan.Written, ended: plan.Ended} {
+						if slices.Contains(keys, key) != (want == list) {
+							t.Errorf("the plan is %+v, want the key in %q", plan, want)
+						}
 					}
-					if want == written {
+					if want == ended {
+						g.ok(releaseApp+"&plan", `"ended_locks_count": 1`)
+					}
+					if want == written || want == ended {
 						g.want(finishApp, http.StatusConflict, key)
 						w.wantInConsul(key)
 					}
@@ -195,7 +204,47 @@ func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
 	}
 }
 
-func TestAPlanOfSeveralFoldersHasEachWriteUpToItsIndex(t *testing.T) {
+func TestFinishComparesEachOfManyKeys(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const n = mover.BatchKeys + 100
+		key := func(i int) string { return fmt.Sprintf("app/%04d", i) }
+		for i := range n {
+			w.inConsul(fmt.Sprint(i), key(i))
+		}
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		changed := []string{key(0), key(50), key(mover.BatchKeys - 1), key(n - 1)}
+		for _, key := range changed {
+			g.ok("PUT /v1/kv/" + key + " changed")
+		}
+		var plan struct {
+			Deletes  int
+			Outdated []string
+		}
+		g.ok(finishApp + "&plan").decode(&plan)
+		if plan.Deletes != n || !slices.Equal(plan.Outdated, changed) {
+			t.Errorf("the plan is %+v, want %d deletions and %q", plan, n, changed)
+		}
+	})
+}
+
+func TestFinishDeletesNothingIfItCannotReadRingkv(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "app/a", "app/b")
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		read := g.trap("got app/b", 0)
+		finish := g.startUntil(read, finishApp)
+		read.result <- errors.New("the nodes are gone")
+		<-finish.done
+		if finish.Code == http.StatusOK {
+			t.Errorf("the deletion passes: %s", finish.Body)
+		}
+		w.wantInConsul("app/a", "app/b")
+	})
+}
+
+func TestFinishPlansOfSeveralFoldersHaveEachWriteUpToItsIndex(t *testing.T) {
 	const finishAll = "POST /folders/finish?folder="
 	for skip := range 2 {
 		inWorld(t, func(w *world) {
@@ -233,6 +282,8 @@ func TestFinishTellsAMistypedFolderFromAFinishedOne(t *testing.T) {
 		g.ok("POST /folders/finish?plan&folder=app/db/", `"deletes": 0,`)
 		g.ok("DELETE /v1/kv/app/db/a")
 		g.ok(finishApp+"&plan", `"deletes": 0,`)
+		g.ok("POST /folders?to=ringkv&folder=web/empty/")
+		g.ok("POST /folders/finish?plan&folder=web/", `"deletes": 0,`)
 	})
 }
 
@@ -293,6 +344,10 @@ func TestFinishRefuses(t *testing.T) {
 		g.want("POST /folders/finish?folder=ringkv/", http.StatusBadRequest, "own state")
 		g.want(finishApp+"&dry-run", http.StatusBadRequest, "plan")
 		g.want("POST /folders/finish?folder=web/", http.StatusConflict, "is adopted")
+
+		w.inConsul("1", "app/caf\xe9")
+		g.want(finishApp+"&include-written=1000", http.StatusConflict, "UTF-8")
+		delete(w.consul.pairs, "app/caf\xe9")
 
 		w.consul.filters = true
 		g.want(finishApp, http.StatusForbidden, "can't read all keys")

@@ -692,7 +692,7 @@ paths:
           in: query
           schema: {type: integer, format: int64}
           description: >-
-            The `written_index` of a plan. Also delete the keys that were written in Consul after the adoption, up to that
+            The `written_index` of a plan. Also delete the keys that have changed in Consul since the adoption, up to that
             index. Any other such key gets 409, except in a plan.
       responses:
         '200':
@@ -1402,6 +1402,13 @@ components:
             Keys that were written in ringkv while Consul owned the folder, and that the adoption overwrites or deletes.
             Up to 100 that the token may read are named, and the count has all.
         replaced_in_ringkv_count: *integer
+        ended_locks: &endedLocks
+          type: array
+          items: *string
+          description: >-
+            Up to 100 locks that have ended in Consul since the adoption, with a value that ringkv doesn't have. A holder
+            may have written it directly in Consul.
+        ended_locks_count: *integer
         revived_locks:
           type: array
           items: *string
@@ -1439,7 +1446,9 @@ components:
           format: int64
           description: The keys inside adopted folders that Consul still owns, or that no adoption has copied.
         <<: *writtenInConsul
-        written_index: {type: integer, format: int64, description: The plan has seen all such writes up to this ModifyIndex.}
+        ended_locks: *endedLocks
+        ended_locks_count: *integer
+        written_index: {type: integer, format: int64, description: The plan has all such keys up to this ModifyIndex.}
         outdated:
           type: array
           items: *string

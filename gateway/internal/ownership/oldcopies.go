@@ -58,6 +58,13 @@ func (v *View) IsLostWrite(p *consul.KVPair) bool {
 	return entry.IsAdopted() && p.ModifyIndex > entry.ConsulIndex && !onlyUnlocked
 }
 
+// MayHideWrite reports whether p is a lock with a value, whose last change IsLostWrite takes for the end of a session.
+// Its holder may have written that value directly in Consul before, which has left no other trace.
+func (v *View) MayHideWrite(p *consul.KVPair) bool {
+	entry := v.EntryOf(p.Key)
+	return entry.IsAdopted() && p.ModifyIndex > entry.ConsulIndex && len(p.Value) > 0 && !v.IsLostWrite(p)
+}
+
 // HasOtherHolder reports whether a client that bypasses the gateways holds Consul's old copy of an adopted lock (the
 // argument old). It is false if that copy is held by holder, the session that holds the lock in ringkv, or if the mover
 // of a release has written the copy. It is also false if the copy's session has held it since before the adoption,

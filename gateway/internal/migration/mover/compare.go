@@ -134,6 +134,9 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 	same := haveSameValue(old, source)
 	if old != nil && !same {
 		res.addIfLost(m.view, old)
+		if m.view.MayHideWrite(old) {
+			res.endedLocks.add(old.Key)
+		}
 		if err := m.checkLeftBehind(old); err != nil {
 			return nil, err
 		}

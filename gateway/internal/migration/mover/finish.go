@@ -33,8 +33,9 @@ type finishResult struct {
 	Deletes int `json:"deletes"`
 	// Stays counts the keys inside adopted folders that Consul still owns, or that no adoption has copied.
 	Stays int `json:"stays"`
-	// lostWrites are the keys that stay because they were written in Consul. All such writes up to WrittenIndex are counted.
+	// lostWrites and endedLocks are spared. They have all such keys with a ModifyIndex up to WrittenIndex.
 	lostWrites
+	endedLocks
 	WrittenIndex uint64 `json:"written_index,omitempty"`
 	outdatedCopies
 	// ReplicatedIn is set only in a dry run: see result.ReplicatedIn.
@@ -88,7 +89,7 @@ func (f *finisher) plan(ctx context.Context) (finishResult, error) {
 		s, err = f.survey(ctx)
 		s.WrittenIndex = index
 	}
-	if err == nil && s.Deletes+s.Count > 0 {
+	if err == nil && s.Deletes+s.Count+s.EndedCount > 0 {
 		s.ReplicatedIn = f.findReplication(ctx)
 	} else if err == nil && s.Stays == 0 {
 		err = f.checkFolderExists(ctx)
@@ -104,7 +105,8 @@ func (f *finisher) checkFolderExists(ctx context.Context) error {
 	}
 	key, err := f.FirstKey(ctx, f.view, f.Folder, func(string) bool { return true })
 	if err == nil && (key == "" || isHidden(ctx, f.operator, key)) {
-		return refuseKey("no key of %s was found in Consul or in ringkv: check the name of the folder", f.Folder)
+		return refuseKey("nothing is left to delete in %s, but the token sees no key there in ringkv either: check the "+
+			"name of the folder", f.Folder)
 	}
 	return err
 }
@@ -118,8 +120,8 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 	if err != nil {
 		return finishResult{}, err
 	}
-	if s.Count > 0 {
-		return finishResult{}, refuseWritten(s.Names[0])
+	if spared := slices.Concat(s.Names, s.Ended); len(spared) > 0 {
+		return finishResult{}, refuseWritten(spared[0])
 	}
 	if s.Deletes, err = f.deleteSurveyed(ctx, s); err != nil {
 		return finishResult{}, err

@@ -2,6 +2,8 @@ package mover
 
 import (
 	"context"
+	"strings"
+	"unicode/utf8"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -14,11 +16,11 @@ import (
 // This file decides which of Consul's keys a finisher may delete. Indexes show most writes in Consul, but not all, so each
 // value is also compared with ringkv's:
 //
-//	Consul's key                                     is
-//	was written there after the adoption             written: it stays, unless the operator includes it
-//	has ringkv's value                               deleted
-//	has another value, and may have been written     written
-//	has another value, since ringkv's has changed    outdated: it is named, and deleted
+//	Consul's key                                        is
+//	was written there after the adoption                named, and spared unless the operator includes it
+//	has ringkv's value                                  deleted
+//	has another value, and its index may hide a write   named, and spared unless the operator includes it
+//	has another value, since ringkv's has changed       deleted, and named unless it is empty
 
 // outdatedCopies are the old copies of keys that ringkv has changed or deleted since their adoption.
 type outdatedCopies struct {
@@ -63,11 +65,11 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 				s.Stays++
 				return nil
 			case f.view.IsLostWrite(p):
-				f.addWritten(&s.finishResult, p)
+				f.spare(&s.finishResult, p, s.lostWrites.add)
 			default:
 				batch, valueBytes = append(batch, p), valueBytes+len(p.Value)
 			}
-			err := f.checkWritable(ctx, record.Record{Key: p.Key, Deleted: true})
+			err := f.checkDeletable(ctx, p.Key)
 			if err == nil && (len(batch) == BatchKeys || valueBytes >= batchValueBytes) {
 				err = flush()
 			}
@@ -95,8 +97,12 @@ func (f *finisher) judge(ctx context.Context, values *kv.Fetcher, inConsul []*co
 			switch p := inConsul[i]; {
 			case k.Record.Exists() && haveSameValue(p, k.Record):
 				res.Deletes++
-			case f.mayBeWritten(p, k.Record):
-				f.addWritten(res, p)
+			case f.view.MayHideWrite(p):
+				f.spare(res, p, res.endedLocks.add)
+			case f.mayBeFromNewConsul(p, k.Record):
+				f.spare(res, p, res.lostWrites.add)
+			case len(p.Value) == 0:
+				res.Deletes++
 			default:
 				res.Deletes++
 				res.outdatedCopies.add(p.Key)
@@ -107,26 +113,31 @@ func (f *finisher) judge(ctx context.Context, values *kv.Fetcher, inConsul []*co
 	return nil
 }
 
-// mayBeWritten reports whether a client may have written p in Consul, although that is no lost write by its index. ringkv
-// has another value of the key, or none.
-func (f *finisher) mayBeWritten(p *consul.KVPair, inRingkv *record.Record) bool {
-	adoptedAt := f.view.EntryOf(p.Key).ConsulIndex
-	// The end of a session has changed the lock last. Its holder may have written a value before.
-	isFreedLockWithValue := p.ModifyIndex > adoptedAt && len(p.Value) > 0
-	// An adoption writes the mover key at its end. If that has a lower index, Consul was set up anew.
-	hasOtherIndexes := f.fence < adoptedAt
+// mayBeFromNewConsul reports whether the index of p may be that of a Consul that was set up anew after the adoption, and
+// so proves nothing. ringkv has another value of the key, or none.
+func (f *finisher) mayBeFromNewConsul(p *consul.KVPair, inRingkv *record.Record) bool {
+	indexWentBack := f.fence < f.view.EntryOf(p.Key).ConsulIndex // an adoption writes the mover key at its end
 	isUnchangedInRingkv := inRingkv.Exists() && inRingkv.Known().IsCopy()
-	return isFreedLockWithValue || hasOtherIndexes || isUnchangedInRingkv
+	return indexWentBack || isUnchangedInRingkv
 }
 
-// addWritten counts a key that was written in Consul: as a deletion if the operator has included it.
-func (f *finisher) addWritten(res *finishResult, p *consul.KVPair) {
+// spare names a key that was or may have been written in Consul, by calling name. If the operator has included the key,
+// it counts as a deletion instead.
+func (f *finisher) spare(res *finishResult, p *consul.KVPair, name func(key string)) {
 	if p.ModifyIndex <= f.includeWritten {
 		res.Deletes++
 		return
 	}
-	res.lostWrites.add(p.Key)
+	name(p.Key)
 	res.WrittenIndex = max(res.WrittenIndex, p.ModifyIndex)
+}
+
+// checkDeletable refuses a key that a transaction in Consul wouldn't delete.
+func (f *finisher) checkDeletable(ctx context.Context, key string) error {
+	if strings.ContainsRune(key, utf8.RuneError) { // Consul's JSON has this rune in place of each invalid byte
+		return refuseKey(`Consul's key %s is not valid UTF-8: see "Deleting keys by hand" in the manual`, key)
+	}
+	return f.checkWritable(ctx, record.Record{Key: key, Deleted: true})
 }
 
 // wasCopied reports whether an adoption has copied what Consul had of a key, and ringkv has served the key since. It

@@ -29,6 +29,7 @@ type result struct {
 	// OldKeys says how to delete the old copies in Consul. It is set after an adoption that has copied keys.
 	OldKeys *oldKeys `json:"old_keys,omitempty"`
 	lostWrites
+	endedLocks
 	strays
 	Held float64 `json:"held_seconds"` // an upper bound of how long the move has blocked requests
 	// Unprotected names the clients that need a token for the folder in Consul, but won't need one after the adoption,
@@ -68,6 +69,19 @@ func (w *lostWrites) add(key string) {
 	w.Count++
 	if w.Count <= maxNames {
 		w.Names = append(w.Names, key)
+	}
+}
+
+// endedLocks are the keys for which ownership.View.MayHideWrite is true, and whose value in Consul ringkv doesn't have.
+type endedLocks struct {
+	Ended      []string `json:"ended_locks,omitempty"` // at most maxNames keys
+	EndedCount int      `json:"ended_locks_count,omitempty"`
+}
+
+func (l *endedLocks) add(key string) {
+	l.EndedCount++
+	if l.EndedCount <= maxNames {
+		l.Ended = append(l.Ended, key)
 	}
 }
 
