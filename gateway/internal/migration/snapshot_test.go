@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
@@ -56,7 +57,9 @@ func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) 
 			g.wantValue("app/a", "new")
 
 			restore()
-			if time.Sleep(follower.MirrorInterval); !hasNode {
+			time.Sleep(follower.MirrorInterval)
+			synctest.Wait() // the node's check is due at this very instant
+			if !hasNode {
 				g.want(adoptApp, http.StatusConflict, "snapshot")
 			} else if in := w.table().Folders["app/"].In; in != ownership.Unknown {
 				t.Errorf("without a request, the folder is in %s", in)
