@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
 	"testing"
 	"time"
@@ -62,10 +63,14 @@ func TestASecondCtrlCKills(t *testing.T) {
 				}, nil
 			}))
 	}
+	// A script's background job ignores SIGINT. Its children inherit that, unless it has a handler.
+	_, stop := signal.NotifyContext(t.Context(), os.Interrupt)
 	prog := exec.CommandContext(t.Context(), os.Args[0], "-test.run", t.Name()+"$")
 	prog.Env = append(os.Environ(), "HANGS=yes")
 	out, err := prog.StdoutPipe()
-	if err = errors.Join(err, prog.Start()); err != nil {
+	err = errors.Join(err, prog.Start())
+	stop()
+	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := out.Read(make([]byte, 1)); err != nil {
