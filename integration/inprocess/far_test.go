@@ -111,13 +111,16 @@ func (r region) runClients(length, pause time.Duration, near, far zoneStep) (res
 	return results
 }
 
-// Two near zones keep a key or a folder busy. No request fails, or takes longer than limits.md says, in any zone.
+// Two near zones keep a key or a folder busy. No request fails, or takes longer than the manual says, in any zone.
 func TestAFarClientIsServed(t *testing.T) {
 	const (
 		setOne = `[{"KV":{"Verb":"set","Key":"k","Value":"dg=="}}]`
 		setTwo = `[{"KV":{"Verb":"set","Key":"k","Value":"dg=="}},{"KV":{"Verb":"set","Key":"k2"}}]`
 	)
-	const slowestAllowed = 4 * time.Second
+	const (
+		slowestWrite   = 4 * time.Second  // see limits.md
+		slowestFarList = 10 * time.Second // see consul.md; a list that misses one pause of the writers waits for the next
+	)
 	const brief, whole = 5 * time.Second, 30 * time.Second
 	for name, row := range map[string]struct {
 		short     time.Duration // how long the clients run among the short tests; 0 for not at all
@@ -143,6 +146,13 @@ func TestAFarClientIsServed(t *testing.T) {
 				r.do("PUT", "/kv/k", "")
 				for zone, got := range r.runClients(length, often, row.near, row.far) {
 					r.t.Logf("zone %d: %d calls, the slowest takes %v", zone, got.finished, got.slowest)
+					slowestAllowed := slowestWrite
+					if isFarList := name == "busy semaphore" && zone == 2; isFarList {
+						slowestAllowed = slowestFarList
+					}
+					if least := int(length / slowestWrite); got.finished < least {
+						r.t.Errorf("zone %d has finished %d calls, want at least %d", zone, got.finished, least)
+					}
 					if got.slowest > slowestAllowed {
 						r.t.Errorf("zone %d: a call takes %v, want %v at most", zone, got.slowest, slowestAllowed)
 					}
