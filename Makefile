@@ -3,7 +3,7 @@
 NODES ?= 3
 CONSUL_IMAGE ?= hashicorp/consul:1.22.3
 export CONSUL_IMAGE
-# The version is the number in the source with the commit, such as 0.10.0-dev+b74dc93, as after a plain
+# The version is the number in the source with the commit, such as 0.11.0-dev+b74dc93, as after a plain
 # `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
 NUMBER := $(shell sed -n 's/^const number = "\(.*\)"/\1/p' gateway/settings/version.go)
 COMMIT := $(shell git describe --always --dirty --abbrev=7 --exclude '*' 2>/dev/null)
@@ -84,7 +84,7 @@ CLUSTER_DIRS := ./integration/containers ./integration/processes
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
 # $(call CALLERS,FUNCTION PACKAGES) selects the tests that call a function, such as tier.Long.
 CALLERS = $$(go run ./integration/tier/callers $(1))
-LAST_RELEASE := 1d4ffb03
+LAST_RELEASE := 67988f56
 # The first seed of what looks for new bugs is the time. FROM= names another.
 FROM := $(shell date +%s)
 

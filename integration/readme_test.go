@@ -166,8 +166,11 @@ func TestReleasedAnchorsStay(t *testing.T) {
 	for _, target := range []string{
 		"deploy/README.md#when-something-is-wrong",
 		"deploy/docs/installation.md#kubernetes",
+		"deploy/docs/limits.md#capacity-limits",
 		"deploy/docs/limits.md#sizing",
 		"deploy/docs/locks.md#sessions-of-remote-clients",
+		"deploy/docs/migration.md#deleting-keys-by-hand",
+		"deploy/docs/mirror.md#size-of-a-folder",
 		"deploy/docs/nomad.md#abandoning-a-machine",
 		"deploy/docs/nomad.md#giving-a-machine-up",
 		"deploy/docs/nomad.md#removing-a-node",

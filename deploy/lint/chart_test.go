@@ -137,6 +137,10 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 			}
 			checkUpgrade(t, old, readManifest(t, today))
 		})
+		released = "testdata/67988f56/" + filepath.Base(today)
+		t.Run(released, func(t *testing.T) {
+			checkUpgrade(t, readManifest(t, released), readManifest(t, today))
+		})
 	}
 }
 
@@ -171,8 +175,10 @@ func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 	for name, want := range released {
 		wantEqual(t, "default of "+name, today[name], want)
 	}
-	for name, want := range flatValues(t, "testdata/1d4ffb03/values.yaml") {
-		wantEqual(t, "default of "+name, today[name], want)
+	for _, commit := range []string{"1d4ffb03", "67988f56"} {
+		for name, want := range flatValues(t, "testdata/"+commit+"/values.yaml") {
+			wantEqual(t, "default of "+name, today[name], want)
+		}
 	}
 	if !bytes.Contains(readFile(t, "../docs/versions.md"), []byte(privateIPv6)) {
 		t.Errorf("versions.md doesn't say that an upgrade trusts %s", privateIPv6)
@@ -247,7 +253,7 @@ func checkUpgrade(t *testing.T, released, m manifest) {
 		if oldEnv["RINGKV_STOP_WAIT"] == "" {
 			delete(env, "RINGKV_STOP_WAIT") // new since 0.7
 		}
-		if app == "ringkv-node" {
+		if app == "ringkv-node" && oldEnv["RINGKV_HISTORY_DISK_PERCENT"] == "" {
 			oldEnv["RINGKV_HISTORY_DISK_PERCENT"] = "50" // new since 0.9
 		}
 		wantEqual(t, "variables of "+app, env, oldEnv)

@@ -2,12 +2,15 @@ package main
 
 import (
 	"archive/zip"
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,10 +38,10 @@ type releasedAnswers struct {
 	Mirrors []map[string]any  // the target's checkpoints
 }
 
-// withReleasedRegions starts today's programs on the archive's data, at the fake time at which the release stopped.
-func withReleasedRegions(t *testing.T, body func(t *testing.T, r *regions, want releasedAnswers)) {
+// withReleasedRegions starts today's programs on an archive's data, at the fake time at which the release stopped.
+func withReleasedRegions(t *testing.T, file string, body func(t *testing.T, r *regions, want releasedAnswers)) {
 	tier.RealRing(t)
-	archive, err := zip.OpenReader(regionsOf09)
+	archive, err := zip.OpenReader(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,10 +81,25 @@ func (r region) replaceState(archive fs.FS, folder string) {
 	}
 	var pairs api.KVPairs
 	decodeArchived(r.t, archive, folder+"/consul.json", &pairs)
-	for _, pair := range pairs {
+	slices.SortFunc(pairs, func(a, b *api.KVPair) int { return cmp.Compare(a.ModifyIndex, b.ModifyIndex) })
+	put := func(pair *api.KVPair) (index uint64) {
 		if _, err := consul.Put(pair, nil); err != nil {
 			r.t.Fatal(err)
 		}
+		stored, _, err := consul.Get(pair.Key, nil)
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		return stored.ModifyIndex
+	}
+	// The ownership table tells old copies from later writes by their indexes. So placeholders raise Consul's index until
+	// each key gets its own one again, unless Consul has passed that.
+	var index uint64
+	for _, pair := range pairs {
+		for index+1 < pair.ModifyIndex {
+			index = put(&api.KVPair{Key: pair.Key, Value: fmt.Append(nil, "placeholder ", index)})
+		}
+		index = put(pair)
 	}
 }
 
@@ -96,8 +114,25 @@ func decodeArchived(t *testing.T, archive fs.FS, name string, into any) {
 	}
 }
 
+// expectCheckpoints checks that each member of the released checkpoints still has its value.
+func (r region) expectCheckpoints(want releasedAnswers) {
+	r.t.Helper()
+	var got releasedAnswers
+	err := json.Unmarshal(r.fetch("/mirrors"), &got)
+	if err != nil || len(got.Mirrors) != len(want.Mirrors) {
+		r.t.Fatalf("the checkpoints are %v (%v), want %v", got.Mirrors, err, want.Mirrors)
+	}
+	for i, members := range want.Mirrors {
+		for name, value := range members {
+			if !reflect.DeepEqual(got.Mirrors[i][name], value) {
+				r.t.Errorf("%q of %s is %v, want %v", name, members["folder"], got.Mirrors[i][name], value)
+			}
+		}
+	}
+}
+
 func TestThinnedHistoryOfARelease(t *testing.T) {
-	withReleasedRegions(t, func(t *testing.T, r *regions, want releasedAnswers) {
+	withReleasedRegions(t, regionsOf09, func(t *testing.T, r *regions, want releasedAnswers) {
 		if len(want.History) == 0 || len(want.Dropped) == 0 {
 			t.Fatal("the archive lacks kept or dropped values")
 		}
@@ -121,19 +156,8 @@ func TestThinnedHistoryOfARelease(t *testing.T) {
 }
 
 func TestMirrorsOfARelease(t *testing.T) {
-	withReleasedRegions(t, func(t *testing.T, r *regions, want releasedAnswers) {
-		var got releasedAnswers
-		err := json.Unmarshal(r.target.fetch("/mirrors"), &got)
-		if err != nil || len(got.Mirrors) != len(want.Mirrors) {
-			t.Fatalf("the checkpoints are %v (%v), want %v", got.Mirrors, err, want.Mirrors)
-		}
-		for i, members := range want.Mirrors {
-			for name, value := range members {
-				if !reflect.DeepEqual(got.Mirrors[i][name], value) {
-					t.Errorf("%q of %s is %v, want %v", name, members["folder"], got.Mirrors[i][name], value)
-				}
-			}
-		}
+	withReleasedRegions(t, regionsOf09, func(t *testing.T, r *regions, want releasedAnswers) {
+		r.target.expectCheckpoints(want)
 
 		// Only a mirror that accepts the checkpoint and its digest may change or delete keys of the copy.
 		r.source.store(inprocess.Keys{"global/a": "3", "global/b": "", "app/a": "late"})

@@ -19,7 +19,9 @@ func TestLacks(t *testing.T) {
 		{"0.9.0-dev+1d4ffb0", StopNow, false},
 		{"0.9.0-dev+1d4ffb0", StopNow + 1, true},
 		{"0.10.0-dev", StopNow, false}, // as text, it sorts before all of these
-		{"0.10.0-dev", StopNow + 1, false},
+		{"0.10.0-dev+67988f5", NewestFirst, false},
+		{"0.10.0-dev+67988f5", NewestFirst + 1, true},
+		{"0.11.0-dev", NewestFirst + 1, false},
 		{"0.40.0", Roster, false},
 		{"", Roster, false}, // the status couldn't be had
 	} {

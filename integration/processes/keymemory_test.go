@@ -197,7 +197,7 @@ func TestAnUpgradeKeepsTheRoomForKeys(t *testing.T) {
 	o.Programs = buildReleased(t, beforeStops)
 	c := NewCluster(t, o)
 	c.grow(t, waysToGrow["transactions"], hashedNames("app/", 80), 280_000)
-	for step, programs := range []string{program(""), buildReleased(t, lastRelease), program("")} {
+	for step, programs := range []string{program(""), buildReleased(t, beforeBulk), program("")} {
 		for _, name := range append(c.Nodes(), c.Gateways()...) {
 			c.replace(t, name, programs)
 			c.WaitWhole(t)

@@ -23,7 +23,8 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "1d4ffb03"
+	lastRelease   = "67988f56"
+	beforeBulk    = "1d4ffb03" // the last one without bulk writes, large pages of history and sorted segments
 	beforeStops   = "3e82f80d" // the last one without stopped folders and mirrors
 	beforeTerms   = "acfa3fe3" // the last one without earlier terms in the states of slots
 	beforeMarks   = "33f96a0e" // the last one without high-water marks and polls of change feeds
@@ -43,6 +44,7 @@ func TestUpgrade(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{lastRelease, func(t *testing.T) { upgradeWithLocksHeld(t, lastRelease) }},
+		{beforeBulk, func(t *testing.T) { upgradeWithLocksHeld(t, beforeBulk) }},
 		{beforeStops, func(t *testing.T) { upgradeWithLocksHeld(t, beforeStops) }},
 		{"during a join", upgradeDuringAJoin},
 		{"static", upgradeWithoutConsul},

@@ -47,6 +47,10 @@ var gatewayRequests = []string{
 	"POST /folders?folder=app/&to=ringkv&plan&obstacles&no-copy", "PUT /folders/restored nonsense",
 	`POST /import?skip-consul {"key":"app/a","value":"v"}`, "GET /watch/app/?once",
 	`POST /apply/config/?no-other-keys {"keys":[{"key":"config/only","value":"v"}]}`,
+	`POST /room {"17":{"memory":240,"disk":300}}`, "POST /room nonsense",
+	`POST /syntax/a.json {"old":"{}","value":"{"}`, "POST /syntax/a.json nonsense",
+	`POST /import Ringkv-Bulk: true {"key":"bulk","value":"v"}`, "GET /watch/config/?once&mirror",
+	"POST /folders/finish?folder=app/&plan", "POST /folders/finish",
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
@@ -104,7 +108,9 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		"apply -delete -yes -json config tree/", "diff -json -since START tree/", "undo -yes -json -to START tree/",
 		"ls -l -json first", "import -json", "backup -json json", "restore -check -json json",
 		"restore -dry-run -json json", "restore -json json",
-		"adopt -yes -json -hold 1m app/", "folders -json", "release -yes -json -hold 1m app/",
+		"adopt -yes -json -hold 1m app/", "folders -json", "finish -dry-run -json app/", "finish -yes -json app/",
+		"release -yes -json -hold 1m app/",
+		"diff -json config/ tree/", "export -dir exported tree/", "import -dry-run -json", "put -check new.json {",
 	} {
 		args := strings.NewReplacer("RECIPIENT", key.Recipient().String(), "START", start).Replace(line)
 		if strings.Contains(line, "VERSION") {
