@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ringkv/deploy/internal/checkout"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -51,10 +52,11 @@ the exit status is 3.`,
 		trimFlag(flags, &a.scope.Trim, "each file")
 		flags.BoolVar(&a.scope.AsIs, "as-is", false, "take DIR as it is, even if Git has left out files or written "+
 			"placeholders such as LFS pointers, or a file's name differs from a key's only in its Unicode form")
-		flags.BoolVar(&a.dryRun, "dry-run", false,
+		flags.BoolVar(&a.DryRun, "dry-run", false,
 			"only print the plan, and exit with status 1 unless it is empty")
 		return func(ctx context.Context, c call) (err error) {
-			a.call, a.scope.KeyByKey, a.newValueFirst = c, a.keyByKey, true
+			a.begin(c)
+			a.scope.KeyByKey, a.newValueFirst = a.KeyByKey, true
 			prefix := ""
 			if len(c.args) > 1 {
 				prefix = c.args[1]
@@ -81,16 +83,16 @@ type applyRun struct {
 
 func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 	verb := "applying %s to %s"
-	if a.dryRun {
+	if a.DryRun {
 		verb = "comparing %s with %s"
 	}
 	inform(verb+", through the gateway %s", printable(a.arg()), printable(a.folder), a.gateway)
 	if warning := nameWarning(a.folder, false); warning != "" && a.folder != "" {
 		hint("%s", warning)
 	}
-	a.request.Path, a.undo.places = "/apply/"+a.folder, []string{a.folder}
-	a.replan, a.resume = "apply again to see a new plan", "Apply again to go on"
-	a.scope.IsLocked = func(now record.Record) bool { return a.whyLocked(now, record.Record{}) != "" }
+	a.Request.Path, a.Undo.Places = "/apply/"+a.folder, []string{a.folder}
+	a.Replan, a.Resume = "apply again to see a new plan", "Apply again to go on"
+	a.scope.IsLocked = func(now record.Record) bool { return a.WhyLocked(now, record.Record{}) != "" }
 	if a.rollout.isWanted() {
 		ask = a.withRollout(ask)
 		defer a.rollout.end(ctx)
@@ -100,11 +102,11 @@ func (a *applyRun) run(ctx context.Context, ask askFunc) error {
 		return fmt.Errorf("%w. With -rollout, only a smaller plan will do", err)
 	case err != nil:
 		return err
-	case a.todo == 0:
+	case a.Todo() == 0:
 		inform("%s is up to date", printable(a.folder))
-	case a.dryRun && a.rollout.isWanted():
+	case a.DryRun && a.rollout.isWanted():
 		return cmp.Or(a.rollout.prepare(ctx, a.guardedPlan, a.folder), answerNo(&settings.Exit{Status: 1}))
-	case a.dryRun:
+	case a.DryRun:
 		return answerNo(&settings.Exit{Status: 1})
 	}
 	return nil
@@ -130,20 +132,20 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 		return err
 	}
 	defer files.Close()
-	if err := files.CheckSizes(a.maxBytes); err != nil {
+	if err := files.CheckSizes(a.MaxBytes); err != nil {
 		return err
 	}
-	a.findRivals(ctx, a.folder, func(key string) bool {
+	a.FindRivals(ctx, a.folder, func(key string) bool {
 		return files.Has(key) || a.scope.Delete && strings.HasPrefix(key, a.folder)
 	})
-	a.rest = newRestOfFolder(a.folder, a.scope.Delete, a.maxBytes)
+	a.Rest = plan.NewRestOfFolder(a.folder, a.scope.Delete, a.MaxBytes)
 	if err := a.eachRecord(ctx, a.folder, func(now record.Record) error {
-		a.rest.see(now, files.Has(now.Key))
+		a.Rest.See(now, files.Has(now.Key))
 		return files.Compare(now, a.scope)
 	}); err != nil {
 		return err
 	}
-	steps, err := files.Plan(a.maxBytes, a.scope)
+	steps, err := files.Plan(a.MaxBytes, a.scope)
 	if err != nil {
 		return err
 	}
@@ -158,7 +160,7 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 	}
 	a.remarks = append(a.remarks, newlines.warnings()...)
 	for _, s := range append(steps, files.Locked...) {
-		a.rest.leaveToPlan(s.Key)
+		a.Rest.LeaveToPlan(s.Key)
 		next := proposal{Change: s.Change, now: s.Now, optional: s.Delete}
 		if s.Delete {
 			next.reason = "has no file"

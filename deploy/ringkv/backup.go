@@ -135,7 +135,7 @@ func (b *backupRun) run(ctx context.Context) error {
 		hint("the earlier backup %s is dated later than this one, so the cluster's clock is or was wrong. "+
 			"restore PLACE takes the latest name", printable(last.Name))
 	}
-	if b.remarks.printShadowed(); b.remarks.ephemeral.n > 0 {
+	if b.remarks.printShadowed(); b.remarks.ephemeral.N > 0 {
 		inform("left out keys that are deleted when their session ends: %s", b.remarks.ephemeral)
 	}
 	if err := b.printResult(); err != nil {

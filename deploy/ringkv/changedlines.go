@@ -31,7 +31,7 @@ func (c comparison) mayHideChanges() bool {
 // A planDiffs makes the diffs of a plan's steps. It is safe for concurrent use.
 type planDiffs struct{ hidden atomic.Bool }
 
-// of returns a step's Diff. shown is plan.showsDiffs.
+// of returns a step's Diff. shown is Plan.ShowsDiffs.
 func (d *planDiffs) of(ctx context.Context, c call, shown bool, ch comparison) (string, error) {
 	if shown {
 		return c.changedLines(ctx, ch)

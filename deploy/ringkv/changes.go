@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
@@ -148,9 +149,9 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, qu
 	if since.IsZero() && err == nil {
 		since = record.At(begin)
 	}
-	var shadowed someKeys
+	var shadowed output.SomeKeys
 	defer func() {
-		if shadowed.n > 0 {
+		if shadowed.N > 0 {
 			hint("for keys that match -consul-keys, this shows ringkv's copies, and not Consul's values: %s", shadowed)
 		}
 	}()
@@ -161,7 +162,7 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, qu
 			return err
 		}
 		if e.Shadowed && e.Key != previous {
-			shadowed.add(1, e.Key)
+			shadowed.Add(1, e.Key)
 		}
 		previous = e.Key
 		e.At = record.Later(e.Version, since)

@@ -83,7 +83,7 @@ func (s clusterShell) run(status int, says, line string) string {
 // words splits a command line. Bash does it if any character may be special, so that it judges how an undo is quoted.
 func (s clusterShell) words(line string) []string {
 	s.t.Helper()
-	if plainWord.MatchString(strings.ReplaceAll(line, " ", "")) {
+	if joined := strings.ReplaceAll(line, " ", ""); shellWord(joined) == joined {
 		return strings.Fields(line)
 	}
 	tier.NeedTools(s.t, tier.Installed("bash", "bash"))

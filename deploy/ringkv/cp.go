@@ -12,6 +12,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -49,21 +50,21 @@ type copyRun struct {
 
 // prepareCopy is the prepare of cp, and of mv if moves is set.
 func prepareCopy(flags *flag.FlagSet, moves bool) func(context.Context, call) error {
-	name, action, effect := "cp", verb{"Copy", "copied"}, "A copy isn't locked, and an overwritten key keeps its lock"
+	name, action, effect := "cp", plan.Verb{Question: "Copy", Outcome: "copied"}, "A copy isn't locked, and an overwritten key keeps its lock"
 	if moves {
-		name, action, effect = "mv", verb{"Move", "moved"}, "Moving a locked key ends its lock, so a second "+
+		name, action, effect = "mv", plan.Verb{Question: "Move", Outcome: "moved"}, "Moving a locked key ends its lock, so a second "+
 			"session can acquire the lock"
 	}
 	r, ask := copyRun{guardedPlan: newGuardedPlan(flags, effect), moves: moves}, yesFlag(flags)
-	r.verb, r.replan, r.resume = action, "run "+name+" again", "Run "+name+" again to go on"
+	r.Verb, r.Replan, r.Resume = action, "run "+name+" again", "Run "+name+" again to go on"
 	recursive := flags.Bool("r", false, "take all keys in the folder SOURCE, and in its subfolders")
 	flags.BoolVar(&r.replace, "replace", false, "overwrite keys at DEST that have another value")
-	flags.BoolVar(&r.dryRun, "dry-run", false, "only print the plan")
+	flags.BoolVar(&r.DryRun, "dry-run", false, "only print the plan")
 	r.keyByKeyFlag(flags)
 	r.checkFlag(flags)
 	return func(ctx context.Context, c call) error {
-		r.call, r.single = c, !*recursive
-		r.mayAsk = r.mayAsk && !r.single
+		r.Single, c.mayAsk = !*recursive, c.mayAsk && *recursive
+		r.begin(c)
 		if err := r.choosePlaces(); err != nil {
 			return &settings.UsageError{Problem: err.Error()}
 		} else if err := c.gateway.CheckIsGateway(ctx); err != nil {
@@ -80,7 +81,7 @@ func (r *copyRun) choosePlaces() error {
 		return errors.New("DEST is empty: is a variable of the shell not set? " + r.topLevelAdvice())
 	case r.from == "":
 		return errors.New("SOURCE is empty: is a variable of the shell not set?")
-	case !r.single:
+	case !r.Single:
 		r.from, r.to = asFolder(r.from), asFolder(r.to)
 	case r.from == asFolder(r.from):
 		return fmt.Errorf("%s is a folder: add -r", printable(r.from))
@@ -89,20 +90,20 @@ func (r *copyRun) choosePlaces() error {
 	}
 	if r.from == r.to {
 		return fmt.Errorf("the source and the destination are both %s", printable(r.from))
-	} else if !r.single && strings.HasPrefix(r.to, r.from) {
+	} else if !r.Single && strings.HasPrefix(r.to, r.from) {
 		return fmt.Errorf("%s is inside of %s: choose a destination outside of the source", printable(r.to), printable(r.from))
 	}
 	return nil
 }
 
 func (r *copyRun) run(ctx context.Context, ask askFunc) error {
-	inform("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.verb.question), printable(r.from),
+	inform("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.Verb.Question), printable(r.from),
 		printable(r.to), r.gateway)
-	if r.undo.places = []string{r.to}; r.moves {
-		r.undo.places = []string{r.from, r.to} // undo takes the first for the source
+	if r.Undo.Places = []string{r.to}; r.moves {
+		r.Undo.Places = []string{r.from, r.to} // undo takes the first for the source
 	}
 	propose := r.proposeFolder
-	if r.single {
+	if r.Single {
 		propose = r.proposeKey
 	}
 	if err := r.checkDestination(ctx, ask); err != nil {
@@ -111,13 +112,13 @@ func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	if err := r.carryOut(ctx, ask, propose); err != nil {
 		return r.explainSource(err)
 	}
-	if !r.single {
+	if !r.Single {
 		r.mentionNamesake(ctx)
 	}
 	switch {
-	case r.todo == 0:
+	case r.Todo() == 0:
 		inform("%s is up to date", printable(r.to))
-	case r.moves && !r.single && !r.dryRun:
+	case r.moves && !r.Single && !r.DryRun:
 		r.mentionNewKeys(ctx, r.from)
 	}
 	return nil
@@ -131,7 +132,7 @@ func (r *copyRun) checkDestination(ctx context.Context, ask askFunc) error {
 			return errors.New("a new key can't begin with a slash. " + r.topLevelAdvice())
 		}
 	case warning == "" || checkNewName(r.to) != nil: // the plan refuses such a name, unless its keys exist
-	case r.single && !r.dryRun:
+	case r.Single && !r.DryRun:
 		return r.confirmName(ctx, r.to, true, ask)
 	default: // the warning belongs between the rows and their question
 		r.remarks = append(r.remarks, warning)
@@ -143,12 +144,12 @@ func (r *copyRun) checkDestination(ctx context.Context, ask askFunc) error {
 // topLevelAdvice says how to get keys to the top level. It can't be a DEST: / is a folder's name, and the empty name is
 // most often an unset variable.
 func (r *copyRun) topLevelAdvice() string {
-	if r.single {
+	if r.Single {
 		return "For the top level, write the key's new name as DEST: " + shellWord(path.Base(r.from))
 	}
 	folder := asFolder(r.from)
 	return fmt.Sprintf("The top level can't be a DEST. Name each folder and key of ringkv ls %s separately, as in "+
-		"ringkv %s -r %s NAME/", shellOperand(folder), r.undo.flags.Name(), shellOperand(folder+"NAME/"))
+		"ringkv %s -r %s NAME/", shellOperand(folder), r.flags.Name(), shellOperand(folder+"NAME/"))
 }
 
 // explainSource returns err, with the right command if SOURCE is no key because it is a file or a backup.

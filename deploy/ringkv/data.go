@@ -32,16 +32,16 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), output.NewKeyCounter(c.out), 0
 	remarks := exportRemarks{table: storedTable(cluster)}
 	table, owners := remarks.table, remarks.table.owners()
-	var oldCopies someKeys
+	var oldCopies output.SomeKeys
 	damaged, err := cluster.Each(c.arg(), func(rec record.Record) error {
 		switch in := owners.of(rec.Key).In; {
 		case in == "" || in == inRingkv || table.isPinned(rec.Key):
 			remarks.add(rec.Key, rec.EndsWithSession())
 		case in == inConsul && !incomplete && table.isEnforced(rec.Key):
-			oldCopies.add(1, rec.Key)
+			oldCopies.Add(1, rec.Key)
 			return nil
 		default: // programs that lack capability.EnforcedOwners and -from-consul serve such keys
-			remarks.shadowed.add(1, rec.Key)
+			remarks.shadowed.Add(1, rec.Key)
 		}
 		if keys++; keys%1000 == 0 {
 			_ = bar.Set(keys) // fails only if the terminal is gone
@@ -61,7 +61,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 			"comma before it", c.arg())
 	}
 	_ = bar.Finish()
-	if remarks.print(); oldCopies.n > 0 {
+	if remarks.print(); oldCopies.N > 0 {
 		hint("left out the old copies of keys that are in Consul: %s. -incomplete exports them", oldCopies)
 	}
 	if leftOut := table.describeInConsul(c.arg()); leftOut != "" && keys == 0 && c.arg() != "" && err == nil {

@@ -10,6 +10,8 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/linediff"
+	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/changeset"
 )
 
@@ -18,7 +20,7 @@ import (
 
 const (
 	droppedPreview = "(dropped)" // stands in the place of such a value in a row
-	droppedReason  = "its value at that time was dropped from history"
+	droppedReason  = plan.DroppedReason
 )
 
 // errDropped is for a value that /log/ has marked as dropped, and that so needs no request.
@@ -33,7 +35,7 @@ func isDropped(err error) bool {
 // droppedKeys are the keys of which a command has met a dropped value. It is safe for concurrent use.
 type droppedKeys struct {
 	mu   sync.Mutex // guards the rest
-	keys someKeys
+	keys output.SomeKeys
 	seen map[string]bool
 }
 
@@ -49,7 +51,7 @@ func (d *droppedKeys) note(key string, err error) bool {
 	}
 	if !d.seen[key] {
 		d.seen[key] = true
-		d.keys.add(1, key)
+		d.keys.Add(1, key)
 	}
 	return true
 }
@@ -58,7 +60,7 @@ func (d *droppedKeys) note(key string, err error) bool {
 func (d *droppedKeys) err() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.keys.n == 0 {
+	if d.keys.N == 0 {
 		return nil
 	}
 	return fmt.Errorf("the nodes have dropped large values of %s that lasted under a minute, to keep room for the "+
@@ -73,8 +75,8 @@ func (d *droppedKeys) remark() {
 }
 
 // skipDropped returns the step for a key that can't go back, since a value that undo needs was dropped.
-func skipDropped(ch change) *step[change] {
-	return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, Skip: true, Action: "leave alone",
+func skipDropped(ch change) *plan.Step {
+	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Skip: true, Action: "leave alone",
 		Reason: droppedReason, Values: droppedPreview}
 }
 

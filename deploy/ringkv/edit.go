@@ -19,6 +19,7 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/input"
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 	"ringkv/gateway/syntax"
@@ -42,9 +43,9 @@ Without a terminal it exits with status 1, and names the file that has your edit
 edit prints the ringkv undo command that takes the change back.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		e := editRun{guardedPlan: newGuardedPlan(flags, "A locked key stays locked"), ask: confirmOnTerminal}
-		flags.BoolVar(&e.dryRun, "dry-run", false, "only print the plan, and keep the edited file")
+		flags.BoolVar(&e.DryRun, "dry-run", false, "only print the plan, and keep the edited file")
 		return onKey(func(ctx context.Context, c call) error {
-			e.call = c
+			e.begin(c)
 			return e.run(ctx)
 		})
 	},
@@ -62,7 +63,7 @@ type editRun struct {
 }
 
 func (e *editRun) run(ctx context.Context) (err error) {
-	e.single, e.undo.places, e.replan = true, []string{e.arg()}, "edit it again"
+	e.Single, e.Undo.Places, e.Replan = true, []string{e.arg()}, "edit it again"
 	inform("editing %s, through the gateway %s", printable(e.arg()), e.gateway)
 	defer func() {
 		for _, dir := range e.dirs {
@@ -76,7 +77,7 @@ func (e *editRun) run(ctx context.Context) (err error) {
 	}()
 	for {
 		err := e.editPresentValue(ctx)
-		if _, conflict := errors.AsType[*conflictError](err); !conflict {
+		if _, conflict := errors.AsType[*plan.ConflictError](err); !conflict {
 			return err
 		}
 		question := fmt.Sprintf("Your edit is in %s. Edit the key's new value? [y/N] ", printable(e.unsaved))
@@ -116,12 +117,12 @@ func (e *editRun) editPresentValue(ctx context.Context) error {
 			hint("the editor has returned at once. If it opens a window, it has to wait until you close the file, " +
 				"as with EDITOR='code --wait', 'subl --wait' or 'gvim -f'")
 		}
-		e.todo = 0
-		return e.commit(ctx)
+		e.Reset()
+		return e.Run(ctx, nil)
 	} else if err := e.confirmAccident(ctx, now.Value, next.Value); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
-	if err = e.carryOut(ctx, nil, replacing(now, next)); e.done > 0 {
+	if err = e.carryOut(ctx, nil, replacing(now, next)); e.Done() > 0 {
 		e.unsaved = ""
 	}
 	return err
@@ -140,7 +141,7 @@ func (e *editRun) confirmAccident(ctx context.Context, old, value []byte) error 
 	if len(value) == 0 && e.unsaved == e.file {
 		e.unsaved = "" // there is no edit to keep
 	}
-	if e.dryRun || !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr) {
+	if e.DryRun || !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr) {
 		return nil
 	}
 	return e.ask(ctx, "Store it? [y/N] ")
@@ -155,12 +156,12 @@ func replacing(now, next record.Record) proposer {
 
 // checkWritable plans to store the present value, so that nobody edits what can't be stored.
 func (e *editRun) checkWritable(ctx context.Context, now record.Record) error {
-	out := e.out
-	defer func() { e.out = out }()
-	e.out = io.Discard
+	out := e.Out
+	defer func() { e.Out = out }()
+	e.Out = io.Discard
 	if err := e.prepare(ctx, replacing(now, now)); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
-	} else if e.skipped > 0 { // prepare has said why
+	} else if e.Skipped() > 0 { // prepare has said why
 		return &settings.Exit{Status: 1}
 	}
 	return nil
@@ -224,10 +225,10 @@ func (e *editRun) readFile(ctx context.Context) ([]byte, error) {
 	}
 	defer func() { _ = file.Close() }() // it was only read
 	// Read even after Ctrl-C, to learn whether there is an edit to keep.
-	value, err := input.ReadAtMost(context.WithoutCancel(ctx), file, e.maxBytes)
+	value, err := input.ReadAtMost(context.WithoutCancel(ctx), file, e.MaxBytes)
 	if errors.Is(err, input.ErrTooLarge) {
 		e.unsaved = e.file
-		err = fmt.Errorf("the file has more than the %d bytes that the gateway takes (its -max-value)", e.maxBytes)
+		err = fmt.Errorf("the file has more than the %d bytes that the gateway takes (its -max-value)", e.MaxBytes)
 	}
 	return value, err
 }

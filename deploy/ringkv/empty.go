@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
 	"path"
 	"slices"
@@ -29,7 +27,7 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 	}
 	if c.arg() != "" {
 		// The log has a line for each key that exists, or has existed within the retention.
-		line, err := firstLine(c.log(ctx, record.Version{}, url.Values{}))
+		line, err := client.FirstLine(c.log(ctx, record.Version{}, url.Values{}))
 		known := line != nil
 		if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" {
 			known, err = true, nil // there are keys that this token can't read
@@ -51,23 +49,9 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 	return nil
 }
 
-// firstLine takes the result of a request for a list, and returns its first line, nil if it has none.
-func firstLine(resp *http.Response, err error) (first []byte, _ error) {
-	if err == nil {
-		err = client.EachLine(resp, func(line []byte) error {
-			first = line
-			return io.EOF
-		})
-	}
-	if first != nil {
-		return first, nil
-	}
-	return nil, err
-}
-
 // firstExported returns the line of the first key that begins with the argument, nil if there is none.
 func (c call) firstExported(ctx context.Context) ([]byte, error) {
-	return firstLine(c.gateway.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"prefix": {c.arg()}}}))
+	return client.FirstLine(c.gateway.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"prefix": {c.arg()}}}))
 }
 
 // isMissing reports whether the argument is certain to be neither a key nor a folder with keys.

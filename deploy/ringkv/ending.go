@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
-	"io"
 	"strconv"
 	"time"
 
@@ -135,24 +133,6 @@ func (c command) runToTheEnd(ctx context.Context, in call, run runFunc) error {
 	return err
 }
 
-// printSummary prints the line that says what a command has changed, except in quiet mode. If standard output doesn't
-// take the line, standard error gets it.
 func (c call) printSummary(format string, args ...any) error {
-	if c.quiet {
-		return nil
-	}
-	line := fmt.Sprintf(format, args...)
-	_, err := io.WriteString(c.out, line+"\n")
-	if err != nil || output.WasClosed(c.out) {
-		output.Insist("%s", line)
-	}
-	return err
-}
-
-// explainLostOutcome keeps an error of the output from passing for a failure of the change. It returns nil for nil.
-func explainLostOutcome(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("the command has run, but can't print its outcome: %w", err)
+	return c.printer().PrintSummary(format, args...)
 }

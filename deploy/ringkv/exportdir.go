@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"ringkv/deploy/internal/checkout"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -54,8 +55,8 @@ type dirExport struct {
 	writer               *checkout.Writer
 	keys, files, refused int
 	remarks              exportRemarks
-	temporary            someKeys // keys that end with their TTL or their session
-	flagged              someKeys // keys that have flags
+	temporary            output.SomeKeys // keys that end with their TTL or their session
+	flagged              output.SomeKeys // keys that have flags
 }
 
 func (e *dirExport) add(rec record.Record) error {
@@ -72,20 +73,20 @@ func (e *dirExport) add(rec record.Record) error {
 	e.files++
 	e.remarks.add(rec.Key, false)
 	if rec.Expires != 0 || rec.EndsWithSession() {
-		e.temporary.add(1, rec.Key)
+		e.temporary.Add(1, rec.Key)
 	}
 	if rec.Flags != 0 {
-		e.flagged.add(1, rec.Key)
+		e.flagged.Add(1, rec.Key)
 	}
 	return nil
 }
 
 func (e *dirExport) warn() {
 	e.remarks.printShadowed()
-	if e.temporary.n > 0 {
+	if e.temporary.N > 0 {
 		hint("files have no ttl or session, so apply would make these keys permanent: %s", e.temporary)
 	}
-	if e.flagged.n > 0 {
+	if e.flagged.N > 0 {
 		hint("files have no flags, so apply would create these keys without theirs: %s", e.flagged)
 	}
 }

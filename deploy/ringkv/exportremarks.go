@@ -5,14 +5,15 @@ import (
 	"slices"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 )
 
 // exportRemarks collect the keys of an export or a backup that aren't what they seem.
 type exportRemarks struct {
 	table     ownerTable
-	ephemeral someKeys // keys that have to end with their sessions
-	shadowed  someKeys // keys of which clients of Consul's API see Consul's value
+	ephemeral output.SomeKeys // keys that have to end with their sessions
+	shadowed  output.SomeKeys // keys of which clients of Consul's API see Consul's value
 }
 
 // readTable finds out which names are Consul's. Call it once the export's response has begun.
@@ -28,9 +29,9 @@ func (r *exportRemarks) readTable(ctx context.Context, gateway *client.Client) {
 
 func (r *exportRemarks) add(key string, endsWithSession bool) {
 	if endsWithSession {
-		r.ephemeral.add(1, key)
+		r.ephemeral.Add(1, key)
 	} else if r.table.isPinned(key) {
-		r.shadowed.add(1, key)
+		r.shadowed.Add(1, key)
 	}
 }
 
@@ -43,7 +44,7 @@ func (r *exportRemarks) addLine(line []byte, holder keyfile.Holder) {
 }
 
 func (r *exportRemarks) print() {
-	if r.ephemeral.n > 0 {
+	if r.ephemeral.N > 0 {
 		hint("these keys are deleted when their session ends, and an import would make them permanent: %s. ringkv "+
 			"backup leaves such keys out", r.ephemeral)
 	}
@@ -51,7 +52,7 @@ func (r *exportRemarks) print() {
 }
 
 func (r *exportRemarks) printShadowed() {
-	if r.shadowed.n > 0 {
+	if r.shadowed.N > 0 {
 		hint("this includes ringkv's copies of keys that are, or may be, Consul's: %s. Those values may be "+
 			"old", r.shadowed)
 	}

@@ -12,6 +12,7 @@ import (
 
 // A proxy reports full disks, and sees which requests would make the nodes store values again.
 func TestRmDeletesWithoutCopiesOnFullDisks(t *testing.T) {
+	const maxCopiedPlan = 256 << 10 // as in package plan
 	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
 		large := bytes.Repeat([]byte("v"), maxCopiedPlan)
 		fill := func() {

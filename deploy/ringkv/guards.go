@@ -4,33 +4,27 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
-	"net/http"
-	"slices"
 	"strings"
 
-	"github.com/schollz/progressbar/v3"
-
-	"ringkv/deploy/internal/checkout"
-	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 )
 
 // This file has the guards of apply, rm -r, cp, mv and edit. A command proposes what keys should hold, and
-// guardedPlan.prepare decides what of that may happen, and how:
+// guardedPlan.prepare decides what of that may happen. The guards from settle on are in package plan:
 //
 //	a token that reads only a part of a folder     the export refuses it (records.go)
 //	ringkv's hidden keys                           the export leaves them out
 //	keys in Consul                                 the export leaves them out and names them
 //	locks, semaphores, a lock or ttl that ends     stepFor
 //	a name that can't be a key, or begins with /   stepFor
-//	a value that a copy would replace              draft
-//	broken JSON or YAML                            draft, and admitBroken
+//	a value that a copy would replace              addSteps
+//	broken JSON or YAML                            addSteps, and admitBroken
 //	a transaction that the export saw in part      settle
 //	the limits of one transaction                  chooseMode
 //	full disks                                     chooseMode, and fulldisks.go
@@ -38,9 +32,9 @@ import (
 //	protected and shadowed keys, odd new names     try
 //	old gateways and nodes                         try, and checkOldGateway
 //	a key that changes after the plan              the version in each change, and Client.Commit
-//	another key of apply's folder that does        restOfFolder (applyrest.go)
+//	another key of apply's folder that does        RestOfFolder
 //
-// undo restores records that only the gateway reads, so it shares the plan and whyLocked, and not prepare.
+// undo restores records that only the gateway reads, so it shares the plan and WhyLocked, and not prepare.
 
 // A proposal is what a command wants to do to one key.
 type proposal struct {
@@ -56,40 +50,44 @@ type proposal struct {
 // A proposer calls add with each proposal of a command. It may be called several times.
 type proposer func(ctx context.Context, add func(proposal) error) error
 
-// A guardedStep has all that the gateway needs in its changes.
-type guardedStep = step[struct{}]
+// planJSON is the help text of -json for the commands that have a plan.
+const planJSON = "print each key of the plan as a JSON object on one line, and then an object with the counts"
 
-// A guardedPlan is a plan of requests to /apply/.
+// planEnv returns what a plan needs of the call.
+func (c call) planEnv() plan.Env {
+	return plan.Env{Printer: c.printer(), Patch: c.patch, MayAsk: c.mayAsk, Gateway: c.gateway,
+		ReadRecord: c.readRecord, EachRecord: c.eachRecord}
+}
+
+// A guardedPlan is a plan whose steps are made from proposals.
 type guardedPlan struct {
-	plan[struct{}]
-	single        bool // the command names one key
-	keyByKey      bool // the user has asked for that
-	mayGoKeyByKey bool // a plan that is too large for a transaction doesn't need keyByKey
+	*plan.Plan
+	call
+	flags         *flag.FlagSet
 	newValueFirst bool // rows show the new value before the present one, as undo does
 	replace       bool // a copy may replace another value
 
 	guard  *syntaxGuard // nil if the plan doesn't check the syntax of values
 	broken []error      // what that check has found
 
-	diffs    planDiffs
-	maxBytes int64    // the gateway's limit on the new keys and values of a transaction, for the proposer
-	remarks  []string // notes that the proposer wants printed after the plan's rows
-	tooLarge error    // why the plan isn't atomic, though keyByKey isn't set
-
-	// disksFull is set if the disks lack room for transactions: see deleteWithoutCopy.
-	disksFull bool
+	diffs   planDiffs
+	remarks []string // notes that the proposer wants printed after the plan's rows
 }
 
 // newGuardedPlan defines -include-locked, and returns an empty plan. effect is as for includeLockedFlag.
 func newGuardedPlan(flags *flag.FlagSet, effect string) *guardedPlan {
-	p := &guardedPlan{}
-	p.request.Path, p.writeKey, p.undo.flags = "/apply/", p.commitStep, flags
-	includeLockedFlag(flags, &p.includeLocked, effect)
+	p := &guardedPlan{Plan: plan.New(), flags: flags}
+	includeLockedFlag(flags, &p.IncludeLocked, effect)
 	return p
 }
 
+// begin gives the plan its call, once the flags are parsed.
+func (p *guardedPlan) begin(c call) {
+	p.call, p.Env, p.Undo.Words = c, c.planEnv(), undoWords(p.flags)
+}
+
 func (p *guardedPlan) keyByKeyFlag(flags *flag.FlagSet) {
-	flags.BoolVar(&p.keyByKey, "key-by-key", false, "change the keys one by one instead of atomically, with no "+
+	flags.BoolVar(&p.KeyByKey, "key-by-key", false, "change the keys one by one instead of atomically, with no "+
 		"limit on their number. Clients see the intermediate states, and an error leaves only some keys changed")
 }
 
@@ -104,7 +102,7 @@ func (p *guardedPlan) admitBroken(ctx context.Context, ask askFunc) error {
 	for _, found := range p.broken {
 		hint("%v", found)
 	}
-	if p.dryRun || !p.single { // a plan of several keys has its own question
+	if p.DryRun || !p.Single { // a plan of several keys has its own question
 		ask = nil
 	}
 	return p.guard.admit(ctx, len(p.broken), ask)
@@ -112,153 +110,38 @@ func (p *guardedPlan) admitBroken(ctx context.Context, ask askFunc) error {
 
 // carryOut prints the plan, asks unless it is for a single key, and commits it.
 func (p *guardedPlan) carryOut(ctx context.Context, ask askFunc, propose proposer) error {
-	defer p.steps.Close()
+	defer p.Close()
 	err := p.prepare(ctx, propose)
 	if err == nil && len(p.broken) > 0 {
 		err = p.admitBroken(ctx, ask)
 	}
-	if err == nil && p.todo > 0 && !p.single {
-		if p.announce(); !p.dryRun {
-			err = p.confirm(ctx, ask)
-		}
-	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if p.dryRun && p.todo > 0 {
-		inform("%s would change", count(p.todo, "key"))
+	if p.Single {
+		ask = nil
 	}
-	if p.goesInBatches(ctx) {
-		// The gateway also reads the sources of copies, which may have half of its limit.
-		p.maxBatch = min(batchBytes, p.maxBytes/2)
-	}
-	return p.commit(ctx)
-}
-
-// goesInBatches reports whether a large plan may send several steps at a time. On full disks it may not, however small
-// its values are, since a transaction needs more room than single deletes do.
-func (p *guardedPlan) goesInBatches(ctx context.Context) bool {
-	wantsSingleKeys := p.keyByKey && p.mayGoKeyByKey // the other commands need the flag for any large plan
-	if p.atomic || p.dryRun || p.todo <= batchKeys || wantsSingleKeys {
-		return false
-	}
-	return !p.disksFull && !lacksRoomForCopies(ctx, p.gateway, batchBytes)
-}
-
-func (p *guardedPlan) announce() {
-	const keyByKey = "this will go key by key, and clients may see each state in between"
-	switch {
-	case p.tooLarge != nil:
-		hint("%s: %v", keyByKey, p.tooLarge)
-	case p.dryRun:
-	case p.atomic:
-		inform("the keys will change atomically")
-	default:
-		inform(keyByKey)
-	}
+	return p.Run(ctx, ask)
 }
 
 // prepare turns proposals into the plan, and prints that if the gateway would take it. It changes no key.
-func (p *guardedPlan) prepare(ctx context.Context, propose proposer) (err error) {
-	p.request.Changes, p.todo, p.skipped, p.spared = nil, 0, 0, 0
-	if p.maxBytes, err = p.gateway.DryRun(ctx, p.request); err != nil {
-		return err
-	}
-	d, err := p.settle(ctx, propose, nil)
+func (p *guardedPlan) prepare(ctx context.Context, propose proposer) error {
+	err := p.Prepare(ctx, func(ctx context.Context, add func(*plan.Step) error) error {
+		return p.addSteps(ctx, propose, add)
+	})
 	if err != nil {
 		return err
 	}
-	defer d.steps.Close()
-	if len(d.late) > 0 && p.rest != nil { // the plan has said that it keeps new keys
-		p.rest.noOthers, p.rest.kept = false, len(d.late)
-	}
-	if err := p.chooseMode(ctx, d); err != nil {
-		return err
-	}
-	_, err = d.steps.Print(ctx, p.rowsOut(), "", 1, func(_ context.Context, s *guardedStep) (string, error) {
-		if d.late[s.Key] {
-			return "", nil
-		}
-		return p.row(s)
-	})
-	p.remark()
 	p.diffs.remark()
 	for _, remark := range p.remarks {
 		hint("%s", remark)
 	}
-	if err != nil {
-		return err
-	}
-	return checkOldGateway(ctx, p.gateway, writeRisks{endsLocks: d.deletes})
+	return checkOldGateway(ctx, p.gateway, writeRisks{endsLocks: p.Deletes()})
 }
 
-// chooseMode decides whether the plan is atomic, and returns the error with which the gateway would refuse it.
-func (p *guardedPlan) chooseMode(ctx context.Context, d *draft) error {
-	if (p.keyByKey || p.mayGoKeyByKey) && d.deletes && lacksRoomForCopies(ctx, p.gateway, d.oldBytes) {
-		p.atomic, p.tooLarge, p.disksFull = false, errNoRoomForCopies, true
-	}
-	if p.keyByKey || p.disksFull {
-		return p.try(ctx, d)
-	}
-	err := d.checkFits(p.maxBytes)
-	if p.atomic = err == nil; p.atomic {
-		if err = p.try(ctx, d); !isTooLarge(err) {
-			return err
-		}
-	}
-	switch {
-	case d.count == 1: // it would be too large key by key, too
-		return err
-	case !p.mayGoKeyByKey:
-		return fmt.Errorf("%w: %w", err, checkout.ErrTooLarge)
-	}
-	p.atomic, p.tooLarge = false, err
-	return p.try(ctx, d)
-}
-
-// A draft is the steps for one call of a proposer.
-type draft struct {
-	steps output.Spool[*guardedStep]
-	keys  []changeset.Change // the first MaxKeys steps without values and copies, by which drafts are compared
-	late  map[string]bool    // keys that were created while the plan was made, and stay out of it
-
-	count, writes      int // how many steps there are to take, and how many keys they write
-	newBytes, oldBytes int64
-	deletes            bool
-}
-
-// settle returns a draft that has all of any other client's transaction or nothing, if it is going to be atomic.
-func (p *guardedPlan) settle(ctx context.Context, propose proposer, earlier passes) (*draft, error) {
-	d := &draft{late: map[string]bool{}}
-	err := p.draft(ctx, propose, d)
-	switch settled, ok := earlier.settle(d.keys); {
-	case err != nil:
-	case p.single || p.keyByKey || d.checkFits(p.maxBytes) != nil:
-	case ok:
-		for _, c := range d.keys {
-			if !slices.ContainsFunc(settled, func(s changeset.Change) bool { return s.Key == c.Key }) {
-				d.late[c.Key] = true
-			}
-		}
-		if len(d.late) > 0 {
-			hint("keeping %s that somebody has created while the plan was made", count(len(d.late), "key"))
-		}
-	case len(earlier)+1 < maxPasses:
-		d.steps.Close()
-		return p.settle(ctx, propose, append(earlier, d.keys))
-	case !p.dryRun:
-		err = errors.New("somebody keeps changing keys of the plan: ringkv log shows who. With -key-by-key, such a " +
-			"key doesn't hold up the others")
-	}
-	if err != nil {
-		d.steps.Close()
-	}
-	return d, err
-}
-
-// draft adds the steps for all proposals to d.
-func (p *guardedPlan) draft(ctx context.Context, propose proposer, d *draft) error {
-	var existing someKeys
+// addSteps calls add with the step for each proposal.
+func (p *guardedPlan) addSteps(ctx context.Context, propose proposer, add func(*plan.Step) error) error {
+	var existing output.SomeKeys
 	p.broken = nil
 	err := propose(ctx, func(next proposal) error {
 		s, err := p.stepFor(ctx, next)
@@ -266,53 +149,29 @@ func (p *guardedPlan) draft(ctx context.Context, propose proposer, d *draft) err
 			return err
 		}
 		if t := s.Target; t != nil && !t.Check && !t.Version.IsZero() && !p.replace {
-			existing.add(1, t.Key)
+			existing.Add(1, t.Key)
 		}
 		if p.guard != nil && !s.Spared {
 			if found := next.checkSyntax(); found != nil {
 				p.broken = append(p.broken, found)
 			}
 		}
-		return d.add(s)
+		return add(s)
 	})
-	if err == nil && existing.n > 0 {
+	if err == nil && existing.N > 0 {
 		return fmt.Errorf("the destination has another value, type, flags or expiry in %s: add -replace to overwrite it", existing)
 	}
 	return err
 }
 
-func (d *draft) add(s *guardedStep) error {
-	changes := s.changes()
-	for _, c := range changes {
-		if !c.Check {
-			d.writes, d.newBytes = d.writes+1, d.newBytes+int64(len(c.Key)+len(c.Value))
-		}
-	}
-	if len(changes) > 0 {
-		d.oldBytes, d.deletes = d.oldBytes+s.Replaces, d.deletes || s.Delete
-		if d.count++; d.count <= changeset.MaxKeys {
-			d.keys = append(d.keys, changeset.Change{Key: s.Key, Version: s.Version, Delete: s.Delete, Check: s.Check})
-		}
-	}
-	return d.steps.Add(s)
-}
-
-// checkFits returns an error if the steps are certain to be too much for one transaction.
-func (d *draft) checkFits(maxBytes int64) error {
-	if d.writes > changeset.MaxKeys {
-		return fmt.Errorf("the plan changes %d keys, and an atomic change takes at most %d", d.writes, changeset.MaxKeys)
-	}
-	return checkout.CheckFits(d.count, d.oldBytes, d.newBytes, maxBytes)
-}
-
 // stepFor returns the step for a proposal, or nil if it needs none.
-func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*guardedStep, error) {
-	s := &guardedStep{Change: next.Change, Action: "change", EndsLock: next.Delete && next.now.Holder() != ""}
+func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*plan.Step, error) {
+	s := &plan.Step{Change: next.Change, Action: "change", EndsLock: next.Delete && next.now.Holder() != ""}
 	s.Version, s.Reason = next.now.Known(), cmp.Or(next.reason, "written "+shortTime(next.now.Known().Time()))
 	if !s.Check {
 		s.Replaces = int64(len(next.now.Value))
 	}
-	written, now, locked := s.Change, next.now, p.whyLocked(next.now, record.Record{})
+	written, now, locked := s.Change, next.now, p.WhyLocked(next.now, record.Record{})
 	switch t := next.target; {
 	case t == nil:
 	case holdsSame(*t, next.now) && s.Check && locked == "":
@@ -326,12 +185,12 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*guardedStep,
 		if s.Replaces += int64(len(t.Value)); t.Exists() {
 			s.Reason = "replaces " + printable(t.Key)
 		}
-		if why := p.whyLocked(*t, record.Record{}); why != "" && locked == "" {
+		if why := p.WhyLocked(*t, record.Record{}); why != "" && locked == "" {
 			locked = printable(t.Key) + ": " + why
 		}
 	}
 	if locked != "" {
-		return &guardedStep{Change: changeset.Change{Key: s.Key}, Spared: true, Skip: !next.optional,
+		return &plan.Step{Change: changeset.Change{Key: s.Key}, Spared: true, Skip: !next.optional,
 			Action: "leave alone", Reason: locked, Values: "-"}, nil
 	}
 	if err := checkNewName(written.Key); err != nil && !now.Exists() {
@@ -341,7 +200,7 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*guardedStep,
 }
 
 // describe sets the action of a step and its column of values. written is its change of a key that holds now.
-func (p *guardedPlan) describe(ctx context.Context, s *guardedStep, written changeset.Change, now record.Record) error {
+func (p *guardedPlan) describe(ctx context.Context, s *plan.Step, written changeset.Change, now record.Record) error {
 	before, after := event{Key: written.Key}, event{Key: written.Key}
 	if now.Exists() {
 		before = eventOf(now)
@@ -352,7 +211,7 @@ func (p *guardedPlan) describe(ctx context.Context, s *guardedStep, written chan
 	}
 	next, is, _, err := compare(ctx, p.gateway, after, before)
 	if err == nil {
-		s.Diff, err = p.diffs.of(ctx, p.call, p.showsDiffs(), comparison{change{Was: before, Is: after}, is, next})
+		s.Diff, err = p.diffs.of(ctx, p.call, p.ShowsDiffs(), comparison{change{Was: before, Is: after}, is, next})
 	}
 	if err != nil {
 		return err
@@ -369,7 +228,7 @@ func (p *guardedPlan) describe(ctx context.Context, s *guardedStep, written chan
 		s.Values = fmt.Sprint(is, " becomes ", next)
 	}
 	if s.Target != nil {
-		s.Action = strings.ToLower(p.verb.question)
+		s.Action = strings.ToLower(p.Verb.Question)
 	}
 	return nil
 }
@@ -393,65 +252,4 @@ func checkNewName(key string) error {
 		return fmt.Errorf("Consul's clients couldn't read the key %s: leave out the leading slash", printable(key))
 	}
 	return nil
-}
-
-// try returns the error with which the gateway would refuse any of the steps. Unless the plan is atomic, it
-// tries as many at a time as fit into a request.
-func (p *guardedPlan) try(ctx context.Context, d *draft) error {
-	// JSON takes up to six times as many bytes, and nginx by default no more than 1 MiB.
-	maxTrial := min(p.maxBytes, 160<<10)
-	bar := output.NewProgress(int64(d.count), nil, progressbar.OptionSetDescription("checking"))
-	defer func() { _ = bar.Finish() }()
-	trial, size := p.request, int64(0)
-	send := func() error {
-		if len(trial.Changes) == 0 {
-			return nil
-		}
-		_, err := p.gateway.DryRun(ctx, trial)
-		trial.Changes, size = nil, 0
-		if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusForbidden && p.dryRun {
-			return nil // CI may only read
-		}
-		return err
-	}
-	for s, err := range d.steps.All() {
-		if err != nil {
-			return err
-		}
-		changes, more := s.changes(), s.requestSize()
-		if !p.atomic && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > maxTrial) {
-			if err := send(); err != nil {
-				return err
-			}
-		}
-		if len(changes) > 0 && !d.late[s.Key] {
-			trial.Changes, size = append(trial.Changes, changes...), size+more
-			_ = bar.Add(1) // fails only if the terminal is gone
-		}
-	}
-	return send()
-}
-
-func isTooLarge(err error) bool {
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && f.Status == http.StatusRequestEntityTooLarge
-}
-
-// commitStep is the plan's writeKey. A key and its copy change in one transaction.
-func (p *guardedPlan) commitStep(ctx context.Context, s *guardedStep) (whyNot string, err error) {
-	if p.disksFull && s.Delete && s.Target == nil {
-		return p.deleteWithoutCopy(ctx, s)
-	}
-	outcome, err := p.gateway.Commit(ctx, client.OneStep{Path: p.request.Path, Changes: s.changes(), InDoubt: s.inDoubt})
-	if len(outcome.Conflicts) > 0 {
-		c := outcome.Conflicts[0]
-		if whyNot = explainConflict(c); c.Key != s.Key {
-			whyNot = printable(c.Key) + ": " + whyNot
-		}
-	} else if err == nil {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.undo.add(outcome.Version, s.changes())
-	}
-	return whyNot, err
 }

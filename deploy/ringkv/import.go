@@ -171,7 +171,7 @@ func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey
 	}
 	if survey.Held > 0 {
 		hint("no import brings a lock back, so no session's end will delete %s. To leave such keys out, pipe the file "+
-			"through jq 'map(select(.Session | not))'", someKeys{survey.Held, survey.HeldKey})
+			"through jq 'map(select(.Session | not))'", output.SomeKeys{N: survey.Held, First: survey.HeldKey})
 	}
 	return survey, nil
 }
@@ -202,14 +202,14 @@ type importer struct {
 	uncertain  atomic.Bool // some keys may be stored, and not counted as that
 	superseded int         // values that were skipped because their keys occur again later
 
-	mu        sync.Mutex    // guards what follows
-	counts    client.Answer // the counts of all batches
-	need      room.Need     // the room that the keys would take, in a dry run that asks for it
-	locked    someKeys      // were kept in spite of -replace
-	consul    someKeys      // were skipped, since they aren't ringkv's
-	oldCopies someKeys      // were skipped, since their values may have been shadowed
-	different differences   // were kept, with another value than the file's
-	line      int           // the earliest line that failed, with err
+	mu        sync.Mutex      // guards what follows
+	counts    client.Answer   // the counts of all batches
+	need      room.Need       // the room that the keys would take, in a dry run that asks for it
+	locked    output.SomeKeys // were kept in spite of -replace
+	consul    output.SomeKeys // were skipped, since they aren't ringkv's
+	oldCopies output.SomeKeys // were skipped, since their values may have been shadowed
+	different differences     // were kept, with another value than the file's
+	line      int             // the earliest line that failed, with err
 	err       error
 }
 
@@ -259,7 +259,7 @@ func (i *importer) report(ctx context.Context, c call) error {
 		hint("the counts may be too low: a request has failed whose keys may be stored. A retry counts those as " +
 			"left alone")
 	}
-	if i.consul.n > 0 {
+	if i.consul.N > 0 {
 		orShadowed := ". If they are of -consul-keys, and meant for /kv/, add -include-shadowed"
 		if i.query.Has("include-shadowed") {
 			orShadowed = ""
@@ -268,14 +268,14 @@ func (i *importer) report(ctx context.Context, c call) error {
 			"their owner is unknown: see ringkv folders. Adopt their folder, with -no-copy if Consul has only old copies, or "+
 			"take it out of -consul-keys. Then %s, with -replace if these values shall win over Consul's. Or use consul kv import%s", i.consul, i.again, orShadowed))
 	}
-	if i.oldCopies.n > 0 {
+	if i.oldCopies.N > 0 {
 		i.err = errors.Join(i.err, fmt.Errorf("not stored: %s. Those values may be from a time when -consul-keys left the keys "+
 			"to Consul, so that clients saw others. If you do want them, %s, with -include-shadowed", i.oldCopies, i.again))
 	}
 	if i.query.Has("compare") {
 		i.different.warn(i.source, i.dryRun)
 	}
-	if i.locked.n > 0 {
+	if i.locked.N > 0 {
 		hint("left alone each key that belongs to a lock: %s. See -include-locked", i.locked)
 	}
 	if i.superseded > 0 {
@@ -400,9 +400,9 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 		i.need[slot] = i.need[slot].Plus(bytes)
 	}
 	i.different.add(counts)
-	i.locked.add(counts.Locked, counts.LockedKey)
-	i.consul.add(counts.InConsul, counts.InConsulKey)
-	i.oldCopies.add(counts.WasShadowed, counts.WasShadowedKey)
+	i.locked.Add(counts.Locked, counts.LockedKey)
+	i.consul.Add(counts.InConsul, counts.InConsulKey)
+	i.oldCopies.Add(counts.WasShadowed, counts.WasShadowedKey)
 	if err != nil && (i.err == nil || line < i.line) {
 		i.line, i.err = line, err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"ringkv/deploy/internal/checkout"
+	"ringkv/deploy/internal/output"
 )
 
 // This file deals with the newline that editors and echo append. A program that parses "42" may refuse "42\n".
@@ -17,9 +18,9 @@ func trimFlag(flags *flag.FlagSet, to *bool, what string) {
 
 // gainedNewlines are the keys whose value has no final newline, and is about to get one.
 type gainedNewlines struct {
-	only      someKeys // values of one line that don't change otherwise
-	edited    someKeys // values of one line that also change otherwise
-	multiline someKeys // longer values that don't change otherwise
+	only      output.SomeKeys // values of one line that don't change otherwise
+	edited    output.SomeKeys // values of one line that also change otherwise
+	multiline output.SomeKeys // longer values that don't change otherwise
 }
 
 // note takes the old and the new value of a key that exists.
@@ -31,17 +32,17 @@ func (g *gainedNewlines) note(key string, old, value []byte) {
 	isOnlyChange := keepsOld && (string(added) == "\n" || string(added) == "\r\n")
 	switch canTrim := len(checkout.TrimLine(value)) < len(value); {
 	case isOnlyChange && canTrim:
-		g.only.add(1, key)
+		g.only.Add(1, key)
 	case isOnlyChange:
-		g.multiline.add(1, key)
+		g.multiline.Add(1, key)
 	case canTrim && isOneLine(old):
-		g.edited.add(1, key)
+		g.edited.Add(1, key)
 	}
 }
 
 func (g *gainedNewlines) warnings() (all []string) {
-	warn := func(format string, keys someKeys) {
-		if keys.n > 0 {
+	warn := func(format string, keys output.SomeKeys) {
+		if keys.N > 0 {
 			all = append(all, fmt.Sprintf(format, keys))
 		}
 	}

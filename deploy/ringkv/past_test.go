@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
 )
@@ -426,8 +427,9 @@ func TestAValueCannotBeRead(t *testing.T) {
 // undoAnHour is an undo of the last hour that ends with interrupt, as by Ctrl-C. The answer of a person may take a while.
 func undoAnHour(interrupt context.Context, keyByKey bool, answer func() error) command {
 	return command{run: func(_ context.Context, c call) error {
-		u := &undoRun{to: record.At(time.Now().Add(-time.Hour)), plan: plan[change]{call: c}}
-		return u.run(interrupt, keyByKey, func(context.Context, string) error { return answer() })
+		u := newUndoRun(c, record.At(time.Now().Add(-time.Hour)), plan.VersionRange{}, false)
+		u.KeyByKey = keyByKey
+		return u.run(interrupt, func(context.Context, string) error { return answer() })
 	}}
 }
 
@@ -681,7 +683,7 @@ func TestUndoInTrouble(t *testing.T) {
 				t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)
 			}
 			n := strings.Count(c.expect(0, "", "export", "many/"), `"value":"old"`) - 500
-			if n < tt.changed || n >= tt.changed+keyByKeyConcurrency { // others were under way
+			if n < tt.changed || n >= tt.changed+client.Concurrency { // others were under way
 				t.Errorf("%s: %d keys were changed, want %d", tt.name, n, tt.changed)
 			}
 			says := fmt.Sprintf("%d of 500 keys", n)

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/mirror"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/settings"
 )
@@ -169,7 +170,7 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 		printErr = c.printSummary("%s, and %s all writes until %s (%v ago).", promoted, has, utcTime(last.Time),
 			ageOf(last.Time))
 	}
-	return errors.Join(incomplete, explainLostOutcome(printErr))
+	return errors.Join(incomplete, output.ExplainLostOutcome(printErr))
 }
 
 // warnOfFlaws names what may be wrong with a copy although it has all writes until its time.

@@ -207,7 +207,7 @@ func (p *putRun) run(ctx context.Context, c call) error {
 		hint("another key looks the same, in Unicode's decomposed form (NFD): %+q", twin)
 	}
 	if c.json {
-		return explainLostOutcome(c.printJSON(result))
+		return output.ExplainLostOutcome(c.printJSON(result))
 	}
 	return nil
 }

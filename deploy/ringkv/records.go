@@ -69,7 +69,7 @@ func (c call) readRecord(ctx context.Context, key string) (record.Record, error)
 		return rec, fmt.Errorf("%s: %w", printable(key), err)
 	}
 	// A gateway that doesn't know ?key takes the prefix, whose first line is the key's.
-	line, err := firstLine(c.gateway.FetchWithRetry(ctx, client.Request{Path: c.exportPath(),
+	line, err := client.FirstLine(c.gateway.FetchWithRetry(ctx, client.Request{Path: c.exportPath(),
 		Query: url.Values{"key": {key}, "prefix": {key}, "locks": {""}}}))
 	if err != nil {
 		return rec, fmt.Errorf("read %s: %w", printable(key), err)

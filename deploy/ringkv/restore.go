@@ -212,14 +212,14 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	done()
 	if backup.About.Folders != nil && !r.dryRun {
 		r.checkOwners(ctx, backup.About)
-	} else if hasOwners && i.consul.n > 0 {
+	} else if hasOwners && i.consul.N > 0 {
 		hint("a restore first gives folders that the backup had adopted back to ringkv, so it may store more keys")
 	}
 	if backup.About.Time.IsZero() && !backup.Foreign && i.counts.Stored > 0 && !r.dryRun {
 		hint("%s is of release 0.4, which also saved keys that had to end with their session, such as a leader's. Any of "+
 			"those is back for good: delete it", r.from.Name)
 	}
-	isLocked := i.locked.n > 0 && i.locked.first == r.only // that very key was asked for
+	isLocked := i.locked.N > 0 && i.locked.First == r.only // that very key was asked for
 	if err = i.report(ctx, r.call); err == nil && (isLocked || ownersLost) {
 		return &settings.Exit{Status: 1}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -38,15 +39,16 @@ outcome is unknown: the message says which.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		p, ask := newGuardedPlan(flags, deletionEndsLock), yesFlag(flags)
 		recursive := flags.Bool("r", false, "delete all keys in the folder KEY, and in its subfolders")
-		flags.BoolVar(&p.dryRun, "dry-run", false, "with -r: only print the plan")
+		flags.BoolVar(&p.DryRun, "dry-run", false, "with -r: only print the plan")
 		p.keyByKeyFlag(flags)
 		missingOK := flags.Bool("f", false, "succeed if there is nothing to delete, as with -exit-if-no 0. "+
 			"This doesn't skip the confirmation")
 		return onKey(func(ctx context.Context, c call) (err error) {
-			switch p.call = c; {
+			p.begin(c)
+			switch {
 			case *recursive:
 				err = removeFolder(ctx, p, ask)
-			case p.dryRun || p.keyByKey:
+			case p.DryRun || p.KeyByKey:
 				err = &settings.UsageError{Problem: "-dry-run and -key-by-key go with -r"}
 			default:
 				err = runRm(ctx, c, flags)
@@ -63,14 +65,14 @@ outcome is unknown: the message says which.`,
 func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
 	folder := asFolder(p.arg())
 	inform("planning to delete %s, through the gateway %s", printable(folder), p.gateway)
-	p.verb, p.undo.places, p.mayGoKeyByKey = verb{"Delete", "deleted"}, []string{folder}, true
-	p.replan, p.resume = "run rm again to see a new plan", "Run rm again to go on"
+	p.Verb, p.Undo.Places, p.MayGoKeyByKey = plan.Verb{Question: "Delete", Outcome: "deleted"}, []string{folder}, true
+	p.Replan, p.Resume = "run rm again to see a new plan", "Run rm again to go on"
 	err := p.carryOut(ctx, ask, func(ctx context.Context, add func(proposal) error) error {
 		return p.eachInFolder(ctx, p.arg(), func(now record.Record) error {
 			return add(proposal{Change: changeset.Change{Key: now.Key, Delete: true}, now: now})
 		})
 	})
-	if err == nil && !p.dryRun {
+	if err == nil && !p.DryRun {
 		p.mentionNewKeys(ctx, folder)
 	}
 	if err == nil {
@@ -110,7 +112,7 @@ func runRm(ctx context.Context, c call, flags *flag.FlagSet) error {
 	if c.json {
 		err = c.printJSON(rmResult{Deleted: true, Key: c.arg(), Undo: undo})
 	}
-	return c.printUndo(undo, err)
+	return plan.PrintUndo(c.printer(), undo, err)
 }
 
 // An rmResult is the output of rm -json for one key.

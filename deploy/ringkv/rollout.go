@@ -16,6 +16,7 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/plan"
 	"ringkv/deploy/internal/waves"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/rollout"
@@ -80,7 +81,7 @@ func (r *rolloutRun) checkFlags(flags *flag.FlagSet, p *guardedPlan) error {
 			return &settings.UsageError{Problem: "-" + name + " needs the name of a service, as in -rollout web"}
 		}
 	}
-	if r.isWanted() && (p.keyByKey || p.includeLocked) {
+	if r.isWanted() && (p.KeyByKey || p.IncludeLocked) {
 		return &settings.UsageError{Problem: "-rollout can't be combined with -key-by-key or -include-locked"}
 	} else if r.Hold < pollEvery || r.Grace < 3*pollEvery || r.Tolerate < 0 {
 		return &settings.UsageError{Problem: "-hold is at least 1s, -grace at least 3s, and -tolerate at least 0"}
@@ -131,7 +132,7 @@ func (r *rolloutRun) drive(ctx context.Context) error {
 		case err == nil:
 			answered = time.Now()
 		case fromGateway && len(f.Changed) > 0:
-			return fmt.Errorf("%s: %s", printable(f.Changed[0].Key), explainConflict(f.Changed[0]))
+			return fmt.Errorf("%s: %s", printable(f.Changed[0].Key), plan.ExplainConflict(f.Changed[0]))
 		case fromGateway && !f.Transient, time.Since(answered) >= r.Grace:
 			return err
 		default:
@@ -150,7 +151,7 @@ func (r *rolloutRun) poll(ctx context.Context) (verdict, err error) {
 	if err := r.renew(ctx, r.status.Progress); err != nil || r.status.Passed {
 		return nil, err
 	}
-	if err := r.check(ctx, client.OneStep{Path: r.step.Path, Changes: asChecks(r.step.Changes)}); err != nil {
+	if err := r.check(ctx, client.OneStep{Path: r.step.Path, Changes: plan.AsChecks(r.step.Changes)}); err != nil {
 		return nil, err
 	}
 	now := time.Now()
@@ -229,7 +230,7 @@ func (r *rolloutRun) checkRest(ctx context.Context) error {
 		defer cancel()
 	}
 	err := r.check(ctx, r.rest)
-	if r.rest.Query != nil && mayBeRefusedCondition(err, len(r.rest.Changes)) {
+	if r.rest.Query != nil && plan.MayBeRefusedCondition(err, len(r.rest.Changes)) {
 		err = r.check(ctx, client.OneStep{Path: r.rest.Path, Changes: r.rest.Changes})
 	}
 	if hasStatus(err, http.StatusPreconditionFailed) {

@@ -17,8 +17,8 @@ import (
 
 // prepare chooses and announces the machines for a plan, unless the rollout would be refused.
 func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string) (err error) {
-	r.gateway, r.folder, r.step, r.plan.Change = p.gateway, folder, p.request, changeset.Encode(p.request.Changes)
-	r.rest = p.rest.conditions(r.step)
+	r.gateway, r.folder, r.step, r.plan.Change = p.gateway, folder, p.Request, changeset.Encode(p.Request.Changes)
+	r.rest = p.Rest.Conditions(r.step)
 	if r.checks, err = newServiceChecks(r.consulAddress, r.plan.Service); err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string)
 		return err
 	}
 	err = r.post(ctx, url.Values{"dry-run": {""}})
-	if err != nil && !(p.dryRun && hasStatus(err, http.StatusForbidden)) { // CI may only read
+	if err != nil && !(p.DryRun && hasStatus(err, http.StatusForbidden)) { // CI may only read
 		return err
 	}
 	broken := r.brokenEarlier(nodes, false)

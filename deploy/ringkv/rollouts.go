@@ -2,15 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 
 	"ringkv/deploy/internal/client"
-	"ringkv/gateway/changeset"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/rollout"
 	"ringkv/gateway/settings"
 )
@@ -56,57 +54,9 @@ func abortRollout(ctx context.Context, c call) error {
 	return nil
 }
 
-// rolloutsAround returns the rollouts whose folders overlap a prefix.
-func (c call) rolloutsAround(ctx context.Context, prefix string) (all []rollout.Status, err error) {
-	_, err = c.gateway.FetchJSON(ctx, client.Request{Path: strings.TrimSuffix(rolloutsPath, "/")}, &all)
-	return slices.DeleteFunc(all, func(s rollout.Status) bool {
-		return !strings.HasPrefix(s.Folder, prefix) && !strings.HasPrefix(prefix, s.Folder)
-	}), err
-}
-
-// findRivals notes the rollouts that would change a key that the command is about. Call it before the keys are read,
-// since a rollout may commit in between. Nodes and older gateways don't have the route.
-func (p *plan[K]) findRivals(ctx context.Context, prefix string, isAbout func(key string) bool) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	all, err := p.rolloutsAround(ctx, prefix)
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Transient {
-		p.rivalsErr = fmt.Errorf("nothing is to change, but a rollout may be running: %w", err)
-	}
-	p.rivals = slices.DeleteFunc(all, func(s rollout.Status) bool {
-		return len(s.Keys) > 0 && !slices.ContainsFunc(s.Keys, isAbout)
-	})
-}
-
-// checkRivals returns an error if a rival outlasts the plan. A write of one of its keys would end it, but a plan leaves
-// out the keys that are as they should be.
-func (p *plan[K]) checkRivals() error {
-	if p.todo == 0 && p.rivalsErr != nil {
-		return p.rivalsErr
-	}
-	for _, rival := range p.rivals {
-		isPlanned := func(c changeset.Change) bool {
-			_, is := slices.BinarySearch(rival.Keys, c.Key)
-			return is || len(rival.Keys) == 0 // if they are unknown, any write counts
-		}
-		ends := slices.ContainsFunc(p.request.Changes, isPlanned)
-		for s, err := range p.steps.All() {
-			if err != nil {
-				return err
-			}
-			ends = ends || isPlanned(s.Change) && !s.Skip && !s.Spared
-		}
-		if !ends {
-			return fmt.Errorf("the keys won't stay as they are, since a change of %s is rolling out. Take it back with "+
-				"ringkv rollouts -abort %[1]s, and run this command again", printable(rival.Folder))
-		}
-	}
-	return nil
-}
-
 // printRollouts prints the rollouts whose folders overlap the argument, and returns their number.
 func printRollouts(ctx context.Context, c call) (int, error) {
-	all, err := c.rolloutsAround(ctx, c.arg())
+	all, err := plan.RolloutsAround(ctx, c.gateway, c.arg())
 	if err != nil {
 		return 0, err
 	}

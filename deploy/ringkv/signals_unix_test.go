@@ -15,12 +15,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"ringkv/deploy/internal/client"
 )
 
 // Only a real process gets signals. Its standard output is a closed pipe, and it deletes more keys than it
 // sends at a time.
 func TestUndoCommandSurvivesSignals(t *testing.T) {
-	const version, keys = "000d162d6dcd290e-3f667a0e42feb466", keyByKeyConcurrency + 1
+	const version, keys = "000d162d6dcd290e-3f667a0e42feb466", client.Concurrency + 1
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

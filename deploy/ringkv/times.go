@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/moment"
 	"ringkv/gateway/record"
 )
@@ -79,10 +80,4 @@ func exactTime(v record.Version) string {
 	return v.Moment().Local().Format("2006-01-02T15:04:05.0000000Z07:00")
 }
 
-// shortTime formats a local time, with the date only if it isn't today.
-func shortTime(t time.Time) string {
-	if t = t.Local(); t.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
-		return t.Format(time.TimeOnly)
-	}
-	return t.Format(time.DateTime)
-}
+func shortTime(t time.Time) string { return output.ShortTime(t) }

@@ -7,15 +7,15 @@ import (
 	"flag"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
-	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
@@ -55,9 +55,9 @@ value the nodes have dropped from history. The exit status is then 1.`,
 	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
-		var only versionRange
+		var only plan.VersionRange
 		flags.Func("change", "take back only the writes with this `version`, or with this TIME in ringkv log, "+
-			"or those of a range FIRST..LAST, in place of -to", only.parse)
+			"or those of a range FIRST..LAST, in place of -to", only.Parse)
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)
 		dryRun := flags.Bool("dry-run", false, "only print the plan")
@@ -71,27 +71,27 @@ value the nodes have dropped from history. The exit status is then 1.`,
 			"see the intermediate states, but a key that keeps changing doesn't hold up the others")
 		return func(ctx context.Context, c call) error {
 			switch {
-			case only.isSet() && !to.IsZero():
+			case only.IsSet() && !to.IsZero():
 				return &settings.UsageError{Problem: "-change says how far to go back: leave out -to, or -change"}
-			case !only.isSet() && len(c.args) > 1:
+			case !only.IsSet() && len(c.args) > 1:
 				return &settings.UsageError{Problem: fmt.Sprintf("unexpected argument %q: a second KEY goes with -change",
 					c.args[1])}
-			case !only.isSet() && to.IsZero():
+			case !only.IsSet() && to.IsZero():
 				return &settings.UsageError{Problem: "say when, as in ringkv undo -to 14:05 app/"}
 			case *all && len(c.args) > 0:
 				return &settings.UsageError{Problem: "-all means all keys: leave out KEY, or -all"}
-			case only.isSet() && !*all && len(c.args) == 0:
+			case only.IsSet() && !*all && len(c.args) == 0:
 				return &settings.UsageError{Problem: "name the key or the folder of that change, or add -all"}
 			case !*all && (len(c.args) == 0 || slices.Contains(c.args, "")): // an unset variable in a script must not mean all keys
 				return &settings.UsageError{Problem: "name a key or a folder, as in ringkv undo -to 14:05 " +
 					"app/. For all keys, write ringkv undo -all -to 14:05"}
 			}
-			if only.isSet() {
-				*to = only.before()
+			if only.IsSet() {
+				*to = only.Before()
 			}
-			u := &undoRun{to: *to, only: only, includeShadowed: *includeShadowed,
-				plan: plan[change]{call: c, includeLocked: includeLocked, dryRun: *dryRun}}
-			return u.run(ctx, *keyByKey, ask)
+			u := newUndoRun(c, *to, only, *includeShadowed)
+			u.IncludeLocked, u.DryRun, u.KeyByKey = includeLocked, *dryRun, *keyByKey
+			return u.run(ctx, ask)
 		}
 	},
 	writes: true, hasDiffs: true, noMeans: "neither the cluster nor its history has KEY",
@@ -101,18 +101,32 @@ const undoOneLine = "take back a line of ringkv log, give its TIME to -change, i
 
 // An undoRun is one invocation of undo.
 type undoRun struct {
-	plan[change]
+	*plan.Plan
+	call
 	to              record.Version
-	only            versionRange // the writes to take back; not set for all since to
+	only            plan.VersionRange // the writes to take back; not set for all since to
 	includeShadowed bool
 	diffs           planDiffs
 	dropped         droppedKeys
-	need            room.Need   // plan.mu guards it while the plan is made
+	needMu          sync.Mutex // guards need while the plan is made
+	need            room.Need
 	matched         atomic.Bool // some key has a write of only
 	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
 
-func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
+func newUndoRun(c call, to record.Version, only plan.VersionRange, includeShadowed bool) *undoRun {
+	u := &undoRun{call: c, to: to, only: only, includeShadowed: includeShadowed}
+	target := plan.UndoTarget{To: to, IncludeShadowed: includeShadowed, IsRestored: u.isRestored}
+	if keyname.CheckPath(c.arg()) == nil && !only.IsSet() { // the body names its keys in full anyway
+		target.Folder = c.arg()
+	}
+	u.Plan = plan.NewUndo(target)
+	u.Env, u.Single = c.planEnv(), c.folderAdvice() != "" && !only.IsSet()
+	u.Resume, u.Replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
+	return u
+}
+
+func (u *undoRun) run(ctx context.Context, ask askFunc) error {
 	what := "all keys"
 	if u.arg() != "" {
 		what = printable(u.arg())
@@ -121,46 +135,28 @@ func (u *undoRun) run(ctx context.Context, keyByKey bool, ask askFunc) error {
 		what += " and " + printable(u.args[1])
 	}
 	doing := "undoing"
-	if u.dryRun {
+	if u.DryRun {
 		doing = "planning to undo"
 	}
-	if u.only.isSet() {
-		inform("%s the change of %s in %s, through the gateway %s", doing, shortTime(u.only.first.Time()), what,
+	if u.only.IsSet() {
+		inform("%s the change of %s in %s, through the gateway %s", doing, shortTime(u.only.First.Time()), what,
 			u.gateway)
 	} else {
 		inform("%s %s to %s, through the gateway %s", doing, what, timeWithZone(u.to), u.gateway)
 	}
-	u.resume, u.replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
-	u.request = client.OneStep{Path: "/undo/" + u.arg(), Query: url.Values{"to": {u.to.String()}}}
-	if keyname.CheckPath(u.arg()) != nil || u.only.isSet() { // the body names its keys in full anyway
-		u.request.Path = "/undo/"
+	defer u.Close()
+	if !u.only.IsSet() {
+		u.FindRivals(ctx, u.arg(), u.isInSource)
 	}
-	if u.includeShadowed {
-		u.request.Query.Set("include-shadowed", "")
-	}
-	u.writeKey = u.restoreKey
-	defer u.steps.Close()
-	if !u.only.isSet() {
-		u.findRivals(ctx, u.arg(), u.isInSource)
-	}
-	err := u.explainShortHistory(u.prepare(ctx, keyByKey))
+	err := u.explainShortHistory(u.prepare(ctx))
 	// The plan spares locks, since the log names their holders even without capability.LockListing.
-	if err == nil && u.todo > 0 {
+	if err == nil && u.Todo() > 0 {
 		err = checkOldGateway(ctx, u.gateway, writeRisks{restoresOldCopies: !u.includeShadowed})
-	}
-	if err == nil {
-		err = u.confirm(ctx, ask)
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if u.dryRun && u.todo > 0 {
-		inform("%s would change", count(u.todo, "key"))
-	}
-	if !keyByKey && u.todo > batchKeys {
-		u.maxBatch = batchBytes
-	}
-	return u.commit(ctx)
+	return u.Run(ctx, ask)
 }
 
 // explainShortHistory returns err, with the next step if the history doesn't reach back to u.to.
@@ -169,7 +165,7 @@ func (u *undoRun) explainShortHistory(err error) error {
 	switch {
 	case !isTooOld:
 		return err
-	case u.only.isSet():
+	case u.only.IsSet():
 		return fmt.Errorf("the history of these keys doesn't reach that far back, so what that change has replaced is "+
 			"unknown. Only changes since %s can be taken back", old.next())
 	}
@@ -177,9 +173,9 @@ func (u *undoRun) explainShortHistory(err error) error {
 }
 
 // prepare prints the plan, with what the user should know before confirming it.
-func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
+func (u *undoRun) prepare(ctx context.Context) error {
 	u.need = room.Need{}
-	printed, err := output.PrintRows(ctx, u.rowsOut(), "", u.rowConcurrency(),
+	printed, err := output.PrintRows(ctx, u.RowsOut(), "", u.rowConcurrency(),
 		func(add func(change) error) error { return u.list(ctx, add) },
 		func(ctx context.Context, ch change) (string, error) {
 			s, err := u.revert(ctx, ch)
@@ -190,18 +186,18 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 				return "", err
 			}
 			s.Deferred = u.isAtDestination(s.Key)
-			return u.row(s)
+			return u.Add(s)
 		})
 	u.diffs.remark()
 	u.dropped.remark()
-	if u.remark(); u.sawShadowed.Load() {
+	if u.Remark(); u.sawShadowed.Load() {
 		hint("leaving keys alone that have left -consul-keys since that time: see -include-shadowed")
 	}
 	if err == nil && len(u.need) > 0 {
 		err = u.gateway.CheckRoom(ctx, u.need)
 	}
-	if err == nil && u.only.isSet() {
-		return u.prepareChange(ctx, printed, keyByKey)
+	if err == nil && u.only.IsSet() {
+		return u.prepareChange(ctx, printed)
 	}
 	switch err = u.explainEmptyHistory(ctx, u.to, printed, err); {
 	case err != nil:
@@ -210,22 +206,21 @@ func (u *undoRun) prepare(ctx context.Context, keyByKey bool) error {
 		inform("to %s", undoOneLine)
 	case u.folderAdvice() != "":
 		u.mentionFolder(ctx)
-	case u.todo > 0:
+	case u.Todo() > 0:
 		u.mentionLocks(ctx)
-		u.atomic, err = u.announce(ctx, keyByKey)
 	}
-	return err
+	return nil
 }
 
 // list calls add with each key that has changed since u.to, or only with those that have a write of u.only.
 func (u *undoRun) list(ctx context.Context, add func(change) error) error {
-	if !u.only.isSet() {
+	if !u.only.IsSet() {
 		return u.changes(ctx, u.to, forUndo, add)
 	}
 	var previous event
 	addIfSelected := func(ch change) error {
-		hasThatTime := u.only.isOneTime() && u.only.has(ch.First.Version)
-		if !hasThatTime && !u.only.has(cmp.Or(ch.First.Known, ch.First.Version)) {
+		hasThatTime := u.only.IsOneTime() && u.only.Has(ch.First.Version)
+		if !hasThatTime && !u.only.Has(cmp.Or(ch.First.Known, ch.First.Version)) {
 			return nil
 		}
 		if hasThatTime {
@@ -260,62 +255,20 @@ func (u *undoRun) isInSource(key string) bool {
 }
 
 // prepareChange is the end of prepare for -change.
-func (u *undoRun) prepareChange(ctx context.Context, printed int, keyByKey bool) (err error) {
+func (u *undoRun) prepareChange(ctx context.Context, printed int) error {
 	switch {
 	case !u.matched.Load():
 		return errors.New("no key there was written at exactly that time or version: copy the TIME from ringkv log" +
 			u.leadingSlashAdvice() + u.folderAdvice())
 	case printed == 0:
 		inform("there is nothing to take back: those keys are as they were before that change")
-	case len(u.args) > 1 && u.skipped > 0: // a moved value could be deleted at its new place, and not return to its old one
+	case len(u.args) > 1 && u.Skipped() > 0: // a moved value could be deleted at its new place, and not return to its old one
 		return fmt.Errorf("not all keys can go back, so a moved value would be left in neither place. To bring back the "+
 			"others and keep %s as it is, name only %s", printable(u.args[1]), printable(u.args[0]))
-	case u.todo > 0:
+	case u.Todo() > 0:
 		u.mentionLocks(ctx)
-		u.atomic, err = u.announce(ctx, keyByKey)
 	}
-	return err
-}
-
-// announce tells the user whether the plan for a folder will be one step, and reports whether that takes
-// a transaction.
-func (u *undoRun) announce(ctx context.Context, keyByKey bool) (transaction bool, err error) {
-	why := checkout.CheckReplaced(u.todo, u.replaced)
-	switch {
-	case u.todo == 1:
-		why = nil
-	case keyByKey:
-		why = errors.New("-key-by-key is set")
-	case why == nil:
-		for s, err := range u.steps.All() {
-			if err != nil {
-				return false, err
-			}
-			u.request.Changes = append(u.request.Changes, s.Change)
-		}
-		_, why = u.gateway.DryRun(ctx, u.request)
-		f, failed := errors.AsType[*client.Failure](why)
-		switch {
-		case why == nil:
-		case !failed:
-			return false, why
-		case f.Status == http.StatusForbidden && u.dryRun: // a dry run needs no permission to write
-			why = nil
-		// An older gateway takes the folder for a key, and misses the condition or the permission for that.
-		case f.Status == http.StatusBadRequest, f.Status == http.StatusForbidden && f.Key == u.arg() && !u.only.isSet():
-			why = errors.New("the gateway is too old for an atomic undo")
-		case f.Status != http.StatusRequestEntityTooLarge && f.Status != http.StatusNotImplemented:
-			return false, fmt.Errorf("%w. To restore keys until that one fails, add -key-by-key", why)
-		}
-	}
-	if why != nil {
-		hint("this will go key by key, and clients may see each state in between: %v", why)
-		return false, nil
-	}
-	if !u.dryRun {
-		inform("the keys will change atomically")
-	}
-	return u.todo > 1, nil
+	return nil
 }
 
 // mentionLocks warns of a program that is running in the folder. It may have cached what the undo changes.
@@ -340,12 +293,12 @@ func (u *undoRun) mentionFolder(ctx context.Context) {
 }
 
 // revert returns the step that reverts a change, nil if none is needed.
-func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) {
-	whyLocked := u.whyLocked(ch.Is.lockState(), ch.Was.lockState())
-	spare := func(values string) *step[change] {
+func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
+	whyLocked := u.WhyLocked(ch.Is.lockState(), ch.Was.lockState())
+	spare := func(values string) *plan.Step {
 		// A leader that has changed is no reason for the undo of its folder to fail.
-		return &step[change]{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
-			Skip: u.folderAdvice() != "" || u.only.isSet(), Action: "leave alone", Reason: whyLocked, Values: values}
+		return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
+			Skip: u.folderAdvice() != "" || u.only.IsSet(), Action: "leave alone", Reason: whyLocked, Values: values}
 	}
 	was, is, same, err := compare(ctx, u.gateway, ch.Was, ch.Is)
 	if isDropped(err) && whyLocked != "" {
@@ -358,7 +311,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 	previews := func() string { return fmt.Sprint(was, ", is ", is, " now") }
 	do, why, text, diff := "put back", "changed "+at, previews(), ""
 	asWritten := true // the key holds what the change has stored
-	if u.only.isSet() && ch.Is.Version != ch.First.Version {
+	if u.only.IsSet() && ch.Is.Version != ch.First.Version {
 		_, _, asWritten, err = compare(ctx, u.gateway, ch.First, ch.Is)
 		if isDropped(err) { // only a value that was replaced is dropped
 			asWritten = false
@@ -384,7 +337,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
 	}
 	if do != "leave alone" {
-		diff, err = u.diffs.of(ctx, u.call, u.showsDiffs(), comparison{change{Was: ch.Is, Is: ch.Was}, is, was})
+		diff, err = u.diffs.of(ctx, u.call, u.ShowsDiffs(), comparison{change{Was: ch.Is, Is: ch.Was}, is, was})
 		if err != nil {
 			return nil, err
 		}
@@ -393,60 +346,19 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*step[change], error) 
 		text = previews()
 	}
 	if do == "put back" || do == "bring back" { // the room of a deleted key may be free only after the last write
-		u.mu.Lock()
+		u.needMu.Lock()
 		u.need.Add(ch.Is.Key, is.room(), was.room())
-		u.mu.Unlock()
+		u.needMu.Unlock()
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
-	return &step[change]{Change: changeset.Change{Key: ch.Is.Key, Version: version}, Item: change{Was: ch.Was},
+	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key, Version: version},
 		Tag: is.tag, Replaces: is.size, Restores: was.size,
 		Skip: do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
 		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff}, nil
 }
 
-// restoreKey is the plan's writeKey.
-func (u *undoRun) restoreKey(ctx context.Context, s *step[change]) (whyNot string, err error) {
-	r := client.Request{Method: http.MethodPost, Path: "/undo/", Key: s.Key,
-		Query: u.request.Query, Header: http.Header{"If-Match": {s.Tag}}}
-	if s.Tag == "" {
-		r.Header = http.Header{"If-None-Match": {"*"}}
-	}
-	uncertain := false
-	err = u.gateway.Retry(ctx, func() (bool, error) {
-		_, err := u.gateway.FetchJSON(context.WithoutCancel(ctx), r, new(client.Answer))
-		f, failed := errors.AsType[*client.Failure](err)
-		uncertain = uncertain || !failed || !f.NoEffect
-		return false, err
-	})
-	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "precondition_failed" {
-		return u.explainConflict(ctx, s.Item.Was, f.Present), nil
-	} else if ok && f.Answer.Error == "conflict" {
-		return "its ttl is over", nil
-	} else if isDropped(err) && !uncertain {
-		return droppedReason, nil
-	} else if err != nil && uncertain {
-		return "", fmt.Errorf("%w. The cause: %w", client.ErrUnknown, err)
-	}
-	return "", err
-}
-
-// explainConflict says why a key no longer has the value that the plan saw. It returns the empty
-// string if the key is already restored: the response to an earlier attempt may have been lost.
-func (u *undoRun) explainConflict(ctx context.Context, was event, now record.Version) string {
-	if now.IsZero() {
-		return changedBySomebody(now)
-	}
-	_, _, same, err := compare(ctx, u.gateway, was, event{Key: was.Key, Change: "put", At: now})
-	if err == nil && same {
-		return ""
-	}
-	return changedBySomebody(now)
-}
-
-// count returns a number with its noun, in the singular or the plural.
-func count(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprint(n, " ", noun)
+// isRestored reports whether the version now of a key has the value that the key had at u.to.
+func (u *undoRun) isRestored(ctx context.Context, key string, now record.Version) bool {
+	_, _, same, err := compare(ctx, u.gateway, event{Key: key, Change: "put", At: u.to}, event{Key: key, Change: "put", At: now})
+	return err == nil && same
 }

@@ -28,7 +28,7 @@ var rolloutBugs = []testedBug{
 		"./deploy/ringkv -run TestRolloutWaitsForASlowCheck"},
 	{bug{"retry forgets the first attempt", "gateway/internal/staging/routes.go", "to.Reached > e.Reached || ", ""},
 		"./deploy/ringkv -run TestRetriesOfARollout"},
-	{bug{"revert during a rollout is up to date", "deploy/ringkv/plan.go", "err = p.checkRivals()", "_ = p.checkRivals()"},
+	{bug{"revert during a rollout is up to date", "deploy/internal/plan/plan.go", "err = p.checkRivals()", "_ = p.checkRivals()"},
 		"./deploy/ringkv -run TestARevertDuringARollout"},
 }
 

@@ -43,7 +43,7 @@ var statusBugs = []testedBug{
 	{bug{"intent without room for its end", "node/replica/intentroom.go",
 		"need := 2 * len(own.Value)", "need := 0"},
 		"./gateway/coordinator -run ^TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable$"},
-	{bug{"rm on full disks deletes a value that its plan hasn't seen", "deploy/ringkv/fulldisks.go",
+	{bug{"rm on full disks deletes a value that its plan hasn't seen", "deploy/internal/plan/fulldisks.go",
 		"} else if now.Known() != s.Version {", "} else if !now.Exists() {"},
 		"./deploy/ringkv -run ^TestRmDeletesWithoutCopiesOnFullDisks$"},
 

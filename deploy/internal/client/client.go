@@ -145,6 +145,20 @@ func EachLine(resp *http.Response, do func(line []byte) error) error {
 	}
 }
 
+// FirstLine takes the result of a request for a list, and returns its first line, nil if it has none.
+func FirstLine(resp *http.Response, err error) (first []byte, _ error) {
+	if err == nil {
+		err = EachLine(resp, func(line []byte) error {
+			first = line
+			return io.EOF
+		})
+	}
+	if first != nil {
+		return first, nil
+	}
+	return nil, err
+}
+
 // Call is FetchJSON with retries after transient failures, for a request that is safe to repeat.
 func (c *Client) Call(ctx context.Context, r Request, into any) error {
 	return c.Retry(ctx, func() (bool, error) {

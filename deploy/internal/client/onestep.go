@@ -22,12 +22,7 @@ type OneStep struct {
 	Query   url.Values
 	Header  http.Header
 	Changes []changeset.Change
-	// InDoubt tells Commit that an earlier request with these changes may have taken effect.
-	InDoubt bool
 }
-
-// ErrUnknown says that a OneStep may have taken effect, or may yet.
-var ErrUnknown = errors.New("the outcome is unknown")
 
 func (s OneStep) request() Request {
 	query := url.Values{}
@@ -66,16 +61,11 @@ type Outcome struct {
 // After a lost response it sends the request again, which its conditions make harmless. The gateway's
 // list of conflicts then tells whether the first one has taken effect.
 func (c *Client) Commit(ctx context.Context, s OneStep) (Outcome, error) {
-	r, uncertain, result := s.request(), s.InDoubt, changeset.Result{}
-	err := c.Retry(ctx, func() (bool, error) {
-		if ctx.Err() != nil {
-			return false, context.Cause(ctx)
-		}
-		_, err := c.FetchJSON(context.WithoutCancel(ctx), r, &result)
-		f, failed := errors.AsType[*Failure](err)
-		uncertain = uncertain || !failed || !f.NoEffect
-		return false, err
-	})
+	if ctx.Err() != nil {
+		return Outcome{}, context.Cause(ctx)
+	}
+	var result changeset.Result
+	uncertain, err := c.RetryWrite(ctx, s.request(), &result, nil)
 	var conflicts []changeset.Conflict
 	if f, ok := errors.AsType[*Failure](err); ok {
 		conflicts = f.Changed

@@ -1,4 +1,4 @@
-package main
+package plan
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 )
@@ -31,9 +32,9 @@ const (
 	fewChecks = 128
 )
 
-// A restOfFolder is the keys on which the outcome of an apply depends, although its plan doesn't change them. A nil
-// restOfFolder has none.
-type restOfFolder struct {
+// A RestOfFolder is the keys on which the outcome of an apply depends, although its plan doesn't change them. A nil
+// RestOfFolder has none.
+type RestOfFolder struct {
 	folder    string
 	noOthers  bool  // the folder must not gain a key
 	maxValues int64 // bounds the checked values, which the gateway holds in memory
@@ -50,28 +51,28 @@ type seenKey struct {
 	size    int64
 }
 
-// newRestOfFolder takes apply's -delete, and the gateway's -max-value.
-func newRestOfFolder(folder string, deletes bool, maxValue int64) *restOfFolder {
-	return &restOfFolder{folder: folder, noOthers: deletes, maxValues: maxValue / 2,
+// NewRestOfFolder takes apply's -delete, and the gateway's -max-value.
+func NewRestOfFolder(folder string, deletes bool, maxValue int64) *RestOfFolder {
+	return &RestOfFolder{folder: folder, noOthers: deletes, maxValues: maxValue / 2,
 		unchanged: map[string]seenKey{}, planned: map[string]bool{}}
 }
 
-// see notes a key of the folder.
-func (r *restOfFolder) see(now record.Record, hasFile bool) {
+// See notes a key of the folder.
+func (r *RestOfFolder) See(now record.Record, hasFile bool) {
 	if (hasFile || r.noOthers) && !changeset.IsBystander(r.folder, now) {
 		r.unchanged[now.Key] = seenKey{now.Known(), int64(len(now.Value))}
 	}
 }
 
-// leaveToPlan notes that the plan has a step for a key.
-func (r *restOfFolder) leaveToPlan(key string) {
+// LeaveToPlan notes that the plan has a step for a key.
+func (r *RestOfFolder) LeaveToPlan(key string) {
 	delete(r.unchanged, key)
 	r.planned[key] = true
 }
 
 // checks returns as many checks of the unchanged keys as fit into a transaction. The keys that were written last come
 // first, since they are the most likely to be written again.
-func (r *restOfFolder) checks() (checks []changeset.Change) {
+func (r *RestOfFolder) checks() (checks []changeset.Change) {
 	latestFirst := func(a, b string) int {
 		return cmp.Or(r.unchanged[b].version.Time().Compare(r.unchanged[a].version.Time()), strings.Compare(a, b))
 	}
@@ -89,7 +90,7 @@ func (r *restOfFolder) checks() (checks []changeset.Change) {
 
 // commit is Client.Commit, on the condition that the rest of the folder is as it was. It leaves a condition that the
 // gateway can't take to verify.
-func (r *restOfFolder) commit(ctx context.Context, gateway *client.Client, step client.OneStep) (
+func (r *RestOfFolder) commit(ctx context.Context, gateway *client.Client, step client.OneStep) (
 	client.Outcome, error,
 ) {
 	if r == nil || len(r.unchanged) == 0 && !r.noOthers {
@@ -102,33 +103,33 @@ func (r *restOfFolder) commit(ctx context.Context, gateway *client.Client, step 
 		whole := checked
 		whole.Query = url.Values{changeset.NoOtherKeys: {"true"}}
 		outcome, err := gateway.Commit(ctx, whole)
-		if !mayBeRefusedCondition(err, len(checks)) {
+		if !MayBeRefusedCondition(err, len(checks)) {
 			return outcome, err
 		}
 		r.isChecked = false
 	}
 	outcome, err := gateway.Commit(ctx, checked)
-	if len(checks) == 0 || !mayBeRefusedCondition(err, len(checks)) {
+	if len(checks) == 0 || !MayBeRefusedCondition(err, len(checks)) {
 		return outcome, err
 	}
 	r.isChecked = false
 	return gateway.Commit(ctx, step)
 }
 
-// conditions returns a transaction that writes nothing, and fails if commit would fail for a change of the folder.
-func (r *restOfFolder) conditions(step client.OneStep) client.OneStep {
+// Conditions returns a transaction that writes nothing, and fails if commit would fail for a change of the folder.
+func (r *RestOfFolder) Conditions(step client.OneStep) client.OneStep {
 	checks := r.checks()
 	all := client.OneStep{Path: step.Path, Changes: checks}
 	namesAllKeys := len(checks) == len(r.unchanged) && len(checks)+len(step.Changes) <= changeset.MaxKeys
 	if r.noOthers && namesAllKeys {
-		all.Changes = slices.Concat(asChecks(step.Changes), checks)
+		all.Changes = slices.Concat(AsChecks(step.Changes), checks)
 		all.Query = url.Values{changeset.NoOtherKeys: {"true"}}
 	}
 	return all
 }
 
-// asChecks returns the conditions of some changes.
-func asChecks(changes []changeset.Change) []changeset.Change {
+// AsChecks returns the conditions of some changes.
+func AsChecks(changes []changeset.Change) []changeset.Change {
 	checks := make([]changeset.Change, len(changes))
 	for i, c := range changes {
 		checks[i] = changeset.Change{Key: c.Key, Version: c.Version, Check: true}
@@ -136,9 +137,9 @@ func asChecks(changes []changeset.Change) []changeset.Change {
 	return checks
 }
 
-// mayBeRefusedCondition reports whether a transaction has changed nothing, and may succeed with fewer conditions. The
+// MayBeRefusedCondition reports whether a transaction has changed nothing, and may succeed with fewer conditions. The
 // gateway may be too old for them, a part of the folder may be in Consul, or they may take too much room or time.
-func mayBeRefusedCondition(err error, checks int) bool {
+func MayBeRefusedCondition(err error, checks int) bool {
 	f, failed := errors.AsType[*client.Failure](err)
 	if !failed || errors.Is(err, client.ErrUnknown) {
 		return false
@@ -153,23 +154,23 @@ func mayBeRefusedCondition(err error, checks int) bool {
 }
 
 // verify returns an error if the rest of the folder has changed, unless the transaction has ruled that out.
-func (r *restOfFolder) verify(ctx context.Context, c call) error {
+func (r *RestOfFolder) verify(ctx context.Context, env Env) error {
 	if r != nil && r.kept > 0 {
 		return fmt.Errorf("the plan was carried out, but the folder has %s without a file, since somebody keeps "+
-			"creating keys there. ringkv log shows who", count(r.kept, "key"))
+			"creating keys there. ringkv log shows who", output.Count(r.kept, "key"))
 	}
 	if r == nil || r.isChecked || len(r.unchanged) == 0 && !r.noOthers {
 		return nil
 	}
-	var changed someKeys
+	var changed output.SomeKeys
 	missing := maps.Clone(r.unchanged)
-	err := c.eachRecord(ctx, r.folder, func(now record.Record) error {
+	err := env.EachRecord(ctx, r.folder, func(now record.Record) error {
 		seen, wasSeen := r.unchanged[now.Key]
 		delete(missing, now.Key)
 		isRewritten := wasSeen && seen.version != now.Known()
 		isNew := !wasSeen && r.noOthers && !r.planned[now.Key] && !changeset.IsBystander(r.folder, now)
 		if isRewritten || isNew {
-			changed.add(1, now.Key)
+			changed.Add(1, now.Key)
 		}
 		return nil
 	})
@@ -178,9 +179,9 @@ func (r *restOfFolder) verify(ctx context.Context, c call) error {
 			"Check it with -dry-run", err)
 	}
 	for _, key := range slices.Sorted(maps.Keys(missing)) {
-		changed.add(1, key)
+		changed.Add(1, key)
 	}
-	if changed.n > 0 {
+	if changed.N > 0 {
 		return fmt.Errorf("the plan was carried out, but somebody has changed %s meanwhile, so the folder may differ "+
 			"from the files. ringkv log shows who: if that may be overwritten, apply again", changed)
 	}

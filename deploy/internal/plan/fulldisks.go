@@ -1,16 +1,14 @@
-package main
+package plan
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/cluster"
-	"ringkv/gateway/record"
 )
 
 // This file deletes the keys of a plan on full disks. A transaction stores each old value twice before it deletes it,
@@ -53,39 +51,35 @@ func lacksRoomForCopies(ctx context.Context, gateway *client.Client, oldBytes in
 	return full > 0 && full+unable > (min(status.Wanted, placed)-1)/2
 }
 
-// deleteWithoutCopy is commitStep for a delete on full disks. A large value is compared with the plan just before its
+// deleteWithoutCopy is writeKey for a delete on full disks. A large value is compared with the plan just before its
 // delete, and not atomically with it.
-func (p *guardedPlan) deleteWithoutCopy(ctx context.Context, s *guardedStep) (whyNot string, err error) {
+func (p applyRoute) deleteWithoutCopy(ctx context.Context, s *Step) (whyNot string, err error) {
 	r := client.Request{Method: http.MethodDelete, Path: client.KeyRoute(s.Key), Key: s.Key}
 	if s.Replaces <= maxCopiedValue {
 		r.Path, r.Header = "/kv/", http.Header{"If-Match": {`"` + s.Version.String() + `"`}}
 	}
-	var other record.Version // the key's version, if it has a value that the plan hasn't seen
-	uncertain := false
-	err = p.gateway.Retry(ctx, func() (bool, error) {
-		if s.Replaces > maxCopiedValue {
-			now, err := p.readRecord(ctx, s.Key)
+	var compare func() error
+	if s.Replaces > maxCopiedValue {
+		compare = func() error {
+			now, err := p.ReadRecord(ctx, s.Key)
 			if err != nil {
-				return false, errors.New(err.Error()) // without its Failure, since readRecord has retried
+				return errors.New(err.Error()) // without its Failure, since ReadRecord has retried
 			} else if now.Known() != s.Version {
-				other = now.Known()
-				return false, nil
+				return &client.Failure{Status: http.StatusPreconditionFailed, Present: now.Known()}
 			}
+			return nil
 		}
-		_, err := p.gateway.FetchJSON(context.WithoutCancel(ctx), r, new(any))
-		f, failed := errors.AsType[*client.Failure](err)
-		if failed && f.Status == http.StatusPreconditionFailed {
-			other = f.Present
-			return false, nil
-		}
-		uncertain = uncertain || !failed || !f.NoEffect
-		return false, err
-	})
+	}
+	uncertain, err := p.Gateway.RetryWrite(ctx, r, new(any), compare)
+	f, failed := errors.AsType[*client.Failure](err)
+	isConflict := failed && f.Status == http.StatusPreconditionFailed
 	switch {
+	case isConflict && f.Present.IsZero(): // the key is deleted already
+		return "", nil
+	case isConflict:
+		return changedBySomebody(f.Present), nil
 	case err != nil && uncertain:
-		return "", fmt.Errorf("%w. The cause: %w", client.ErrUnknown, err)
-	case !other.IsZero():
-		return changedBySomebody(other), nil
+		return "", client.Unknown(err)
 	}
 	return "", err
 }

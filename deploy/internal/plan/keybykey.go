@@ -1,4 +1,4 @@
-package main
+package plan
 
 import (
 	"cmp"
@@ -13,7 +13,6 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
-	"ringkv/gateway/record"
 )
 
 // This file carries out a plan that isn't atomic.
@@ -28,7 +27,7 @@ const (
 )
 
 // weight returns the step's share of keyByKeyBytes.
-func (s *step[K]) weight() int64 {
+func (s *Step) weight() int64 {
 	size := s.Replaces + s.Restores
 	for _, c := range s.changes() {
 		size += int64(len(c.Value))
@@ -37,10 +36,10 @@ func (s *step[K]) weight() int64 {
 }
 
 // stepsOfPhase yields the steps that are deferred, or the others.
-func (p *plan[K]) stepsOfPhase(deferred bool) iter.Seq2[*step[K], error] {
-	return func(yield func(*step[K], error) bool) {
+func (p *Plan) stepsOfPhase(deferred bool) iter.Seq2[*Step, error] {
+	return func(yield func(*Step, error) bool) {
 		for s, err := range p.steps.All() {
-			isWanted := err != nil || s.Deferred == deferred
+			isWanted := err != nil || s.Deferred == deferred && !s.Skip && !s.Spared
 			if isWanted && !yield(s, err) {
 				return
 			}
@@ -48,11 +47,11 @@ func (p *plan[K]) stepsOfPhase(deferred bool) iter.Seq2[*step[K], error] {
 	}
 }
 
-// eachStep calls do concurrently with the steps of a phase that the batcher leaves, until one call fails.
-func (p *plan[K]) eachStep(ctx context.Context, deferred bool, b *batcher[K], do func(context.Context, *step[K]) error) error {
+// eachStep calls do concurrently with the steps of a phase, until one call fails.
+func (p *Plan) eachStep(ctx context.Context, deferred bool, do func(context.Context, *Step) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	inFlight := semaphore.NewWeighted(keyByKeyBytes)
-	for s, err := range b.remaining(ctx, p.stepsOfPhase(deferred)) {
+	for s, err := range p.stepsOfPhase(deferred) {
 		if err == nil && inFlight.Acquire(ctx, s.weight()) != nil {
 			err = context.Cause(ctx)
 		}
@@ -70,17 +69,14 @@ func (p *plan[K]) eachStep(ctx context.Context, deferred bool, b *batcher[K], do
 	return group.Wait()
 }
 
-func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
+func (p *Plan) commitKeyByKey(ctx context.Context) error {
 	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionShowCount())
-	unknown := 0 // with batcher.inDoubt, the steps whose outcome is unknown
-	write := func(ctx context.Context, s *step[K]) error {
-		whyNot, err := p.writeKey(ctx, s)
+	unknown := 0 // the steps whose outcome is unknown
+	write := func(ctx context.Context, s *Step) error {
+		whyNot, err := p.route.writeKey(ctx, s)
 		p.mu.Lock()
-		if s.inDoubt && err == nil {
-			unknown--
-		}
 		switch {
-		case errors.Is(err, client.ErrUnknown) && !s.inDoubt:
+		case errors.Is(err, client.ErrUnknown):
 			unknown++
 		case err != nil:
 		case whyNot == "":
@@ -90,7 +86,7 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 		}
 		p.mu.Unlock()
 		if err != nil {
-			return fmt.Errorf("%s: %w", printable(s.Key), err)
+			return fmt.Errorf("%s: %w", output.Printable(s.Key), err)
 		}
 		_ = bar.Add(1) // fails only if the terminal is gone
 		if whyNot == "" {
@@ -98,41 +94,30 @@ func (p *plan[K]) commitKeyByKey(ctx context.Context) error {
 		}
 		return p.printStays(s.Key, whyNot)
 	}
-	batches := &batcher[K]{gateway: p.gateway, request: p.request, maxBytes: p.maxBatch}
-	batches.done = func(batch []*step[K], version record.Version) {
-		p.mu.Lock()
-		p.done += len(batch)
-		for _, s := range batch {
-			p.undo.add(version, s.changes())
-		}
-		p.mu.Unlock()
-		_ = bar.Add(len(batch)) // fails only if the terminal is gone
-	}
-	err := p.eachStep(ctx, false, batches, write)
+	err := p.eachStep(ctx, false, write)
 	switch {
 	case err != nil || p.deferred == 0:
 	case p.skipped > 0:
 		err = errors.New("not all keys could go back to the source of the move, so its destination stays as it is")
-		p.resume = "If keys are in the way, delete or move them, and undo again"
+		p.Resume = "If keys are in the way, delete or move them, and undo again"
 	default:
-		err = p.eachStep(ctx, true, batches, write)
+		err = p.eachStep(ctx, true, write)
 	}
 	if _ = bar.Finish(); err == nil {
 		return p.printOutcome(ctx)
 	}
-	undo := p.undo.checked(ctx, p.gateway)
+	undo := p.Undo.checked(ctx, p.Gateway)
 	if undo != "" {
 		insistOnUndo(undo)
-		hint("keep that line: a second run prints the undo of only its own keys")
+		output.Hint("keep that line: a second run prints the undo of only its own keys")
 	}
-	if p.json {
-		_ = p.printJSON(p.outcome(undo)) // err is the error to report
+	if p.JSON {
+		_ = p.PrintJSON(p.outcome(undo)) // err is the error to report
 	}
 	more := ""
-	unknown += batches.inDoubt
 	if unknown > 0 {
 		more = fmt.Sprintf(", and perhaps up to %d more", unknown)
 	}
-	return fmt.Errorf("stopped when %d of %s were %s%s: %w. %s", p.done, count(p.todo, "key"),
-		p.verb.orChange().outcome, more, err, p.resume)
+	return fmt.Errorf("stopped when %d of %s were %s%s: %w. %s", p.done, output.Count(p.todo, "key"),
+		p.Verb.orChange().Outcome, more, err, p.Resume)
 }

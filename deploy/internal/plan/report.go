@@ -1,0 +1,135 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
+)
+
+// This file prints a plan and its outcome, as text or as JSON.
+
+// ShowsDiffs reports whether each row is followed by its step's Diff.
+func (p *Plan) ShowsDiffs() bool {
+	byDefault := !p.JSON && !p.Quiet && output.IsTerminal(p.Out)
+	return p.Patch || byDefault
+}
+
+// row returns the line of a step. If the rows are hidden, it warns of a key that can't be changed.
+func (p *Plan) row(s *Step) (line string) {
+	switch {
+	case p.JSON:
+		row := jsonRow{Key: s.Key, Action: s.Action, Reason: s.Reason}
+		if s.Target != nil {
+			row.To = s.Target.Key
+		}
+		line = row.line()
+	case !p.Quiet:
+		line = fmt.Sprintf("%s\t%s\t%s\t%s\n", output.Printable(s.Key), s.Action, s.Reason, s.Values)
+	default:
+		line = fmt.Sprintf("%s\t%s\t%s\n", output.Printable(s.Key), s.Action, s.Reason)
+	}
+	if p.ShowsDiffs() {
+		line += s.Diff
+	} else if s.Skip && p.hidesRows() {
+		output.Hint("%s stays: %s", output.Printable(s.Key), s.Reason)
+	}
+	return line
+}
+
+// hidesRows reports whether quiet mode leaves out the rows, as it does unless somebody has to read them.
+func (p *Plan) hidesRows() bool { return p.Quiet && !p.JSON && !p.DryRun && !p.MayAsk && !p.Patch }
+
+// RowsOut returns where the rows are printed.
+func (p *Plan) RowsOut() io.Writer {
+	if p.hidesRows() {
+		return io.Discard
+	}
+	return p.Out
+}
+
+// Remark says what the rows imply, and don't show.
+func (p *Plan) Remark() {
+	if p.spared > 0 {
+		output.Hint("leaving %s alone because of locks: see -include-locked", output.Count(p.spared, "key"))
+	}
+	if p.endedLocks.N > 0 {
+		output.Hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
+	}
+	if p.newTTLs.N > 0 {
+		output.Hint("this also adds or removes the ttl of %s", p.newTTLs)
+	}
+}
+
+// printOutcome prints the counts, and the command that takes the change back.
+func (p *Plan) printOutcome(ctx context.Context) error {
+	undo := p.Undo.checked(ctx, p.Gateway)
+	if p.JSON {
+		return PrintUndo(p.Printer, undo, p.PrintJSON(p.outcome(undo)))
+	}
+	return PrintUndo(p.Printer, undo, p.PrintSummary("%d of %s %s", p.done, output.Count(p.todo, "key"), p.Verb.orChange().Outcome))
+}
+
+func (p *Plan) outcome(undo string) Outcome {
+	return Outcome{Planned: p.todo, Changed: p.done, Skipped: p.skipped, DryRun: p.DryRun,
+		Atomic: p.mode == transaction || p.todo <= 1, Undo: undo}
+}
+
+// A jsonRow is a key in the output of -json.
+type jsonRow struct {
+	Key    string `json:"key"`
+	Action string `json:"action"`
+	To     string `json:"to,omitempty"` // where the key is copied or moved
+	Reason string `json:"reason"`
+}
+
+func (r jsonRow) line() string {
+	var line strings.Builder
+	_ = output.Printer{Out: &line}.PrintJSON(r) // never fails for this type and writer
+	return line.String()
+}
+
+// An Outcome is the last line of -json.
+type Outcome struct {
+	Planned int    `json:"planned"`
+	Changed int    `json:"changed"`
+	Skipped int    `json:"skipped"` // keys that should have changed, and are left alone
+	Atomic  bool   `json:"atomic"`
+	DryRun  bool   `json:"dry_run,omitzero"`
+	Undo    string `json:"undo,omitempty"`
+}
+
+// printStays reports a key that isn't changed after all. It is safe for concurrent use.
+func (p *Plan) printStays(key, why string) (err error) {
+	p.printing.Lock()
+	defer p.printing.Unlock()
+	switch {
+	case p.JSON:
+		err = p.PrintJSON(jsonRow{Key: key, Action: "stays", Reason: why})
+	case p.Quiet:
+		output.Hint("%s stays: %s", output.Printable(key), why)
+	default:
+		_, err = fmt.Fprintf(p.Out, "%s stays: %s\n", output.Printable(key), why)
+	}
+	return err
+}
+
+// ExplainConflict says why a key has failed its condition.
+func ExplainConflict(c changeset.Conflict) string {
+	if c.Expired {
+		return "its ttl is over"
+	}
+	return changedBySomebody(c.Version)
+}
+
+// changedBySomebody describes a key's present version, which is zero if it has no value.
+func changedBySomebody(now record.Version) string {
+	if now.IsZero() {
+		return "somebody deleted it"
+	}
+	return "somebody changed it at " + output.ShortTime(now.Time())
+}
