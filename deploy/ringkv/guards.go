@@ -185,6 +185,9 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*plan.Step, e
 		if s.Replaces += int64(len(t.Value)); t.Exists() {
 			s.Reason = "replaces " + printable(t.Key)
 		}
+		if t.Exists() && s.Delete {
+			s.Overwritten = new(storing(t.Key, *t))
+		}
 		if why := p.WhyLocked(*t, record.Record{}); why != "" && locked == "" {
 			locked = printable(t.Key) + ": " + why
 		}

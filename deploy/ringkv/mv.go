@@ -13,16 +13,17 @@ var mvCommand = command{
   ringkv mv -r app/staging/ app/test/
 
 A key keeps its type, flags and expiry time. It is created at DEST and deleted at SOURCE in
-one transaction, so the value can't get lost in between. A DEST that ends in a slash is the
-folder to move the key into. A key that has a different value is overwritten only with
--replace.
+one transaction, unless the move goes key by key. A DEST that ends in a slash is the folder
+to move the key into. A key that has a different value is overwritten only with -replace.
 
 With -r, app/staging/a becomes app/test/a, with or without the slashes, and other keys in
 DEST stay. The plan is printed first, and needs confirmation. Up to 512 keys are moved
 atomically, since each move changes two keys. Together they must fit the gateway's
 -max-value. If someone else has changed a source or a destination since the plan, nothing is
-moved. Larger folders need -key-by-key. Keys that a session holds are neither moved nor
-overwritten.
+moved. Keys that a session holds are neither moved nor overwritten.
+
+Larger folders need -key-by-key, which copies each key and then deletes its source. If mv is
+killed or fails, a key may be in both places, but never in neither. Run mv again to finish.
 
 At the end, mv prints the ringkv undo command that takes the change back in both places. The
 exit status is 0 if all keys of the plan were moved, and otherwise 1.`,

@@ -48,6 +48,16 @@ func (c *Client) Send(ctx context.Context, s OneStep) (record.Version, error) {
 	return result.Version, explainRefusal(err)
 }
 
+// Check sends a step that has only checks, and returns the keys that fail them. It makes its first attempt even if ctx
+// has ended.
+func (c *Client) Check(ctx context.Context, s OneStep) ([]changeset.Conflict, error) {
+	_, err := c.RetryWrite(ctx, s.request(), new(changeset.Result), nil)
+	if f, failed := errors.AsType[*Failure](err); failed && len(f.Changed) > 0 {
+		return f.Changed, nil
+	}
+	return nil, explainRefusal(err)
+}
+
 // An Outcome is how a OneStep has ended.
 type Outcome struct {
 	// Conflicts are the keys that lack their expected version. If there are any, nothing was changed.
@@ -64,6 +74,11 @@ func (c *Client) Commit(ctx context.Context, s OneStep) (Outcome, error) {
 	if ctx.Err() != nil {
 		return Outcome{}, context.Cause(ctx)
 	}
+	return c.Complete(ctx, s)
+}
+
+// Complete is Commit for a step that finishes earlier writes. It makes its first attempt even if ctx has ended.
+func (c *Client) Complete(ctx context.Context, s OneStep) (Outcome, error) {
 	var result changeset.Result
 	uncertain, err := c.RetryWrite(ctx, s.request(), &result, nil)
 	var conflicts []changeset.Conflict

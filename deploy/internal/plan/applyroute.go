@@ -80,21 +80,40 @@ func isTooLarge(err error) bool {
 	return failed && f.Status == http.StatusRequestEntityTooLarge
 }
 
-// writeKey implements route. A key and its copy change in one transaction.
+// writeKey implements route. Each request names one key, since the gateway needs a transaction for two, which stores
+// the values several times. Only a plan of one step stays atomic.
 func (p applyRoute) writeKey(ctx context.Context, s *Step) (whyNot string, err error) {
 	if p.disksFull && s.Delete && s.Target == nil {
 		return p.deleteWithoutCopy(ctx, s)
 	}
-	outcome, err := p.Gateway.Commit(ctx, client.OneStep{Path: p.Request.Path, Changes: s.changes()})
-	if len(outcome.Conflicts) > 0 {
-		c := outcome.Conflicts[0]
-		if whyNot = ExplainConflict(c); c.Key != s.Key {
-			whyNot = output.Printable(c.Key) + ": " + whyNot
-		}
-	} else if err == nil {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.Undo.add(outcome.Version, s.changes())
+	if ctx.Err() != nil {
+		return "", context.Cause(ctx)
 	}
-	return whyNot, err
+	if s.Target == nil || p.todo == 1 {
+		outcome, err := p.send(ctx, s.changes()...)
+		return s.whyItStays(outcome), err
+	}
+	return p.copyOrMove(ctx, s)
+}
+
+// send commits some changes, and adds their writes to the undo command. It makes one attempt even if ctx has ended, so
+// that Ctrl-C doesn't stop a step halfway.
+func (p applyRoute) send(ctx context.Context, changes ...changeset.Change) (client.Outcome, error) {
+	outcome, err := p.Gateway.Complete(ctx, client.OneStep{Path: p.Request.Path, Changes: changes})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.Undo.add(outcome.Version, changes)
+	return outcome, err
+}
+
+// whyItStays explains the first conflict of a request for the step, and returns "" if there is none.
+func (s *Step) whyItStays(outcome client.Outcome) string {
+	if len(outcome.Conflicts) == 0 {
+		return ""
+	}
+	c := outcome.Conflicts[0]
+	if c.Key != s.Key {
+		return output.Printable(c.Key) + ": " + ExplainConflict(c)
+	}
+	return ExplainConflict(c)
 }

@@ -30,7 +30,7 @@ type route interface {
 	// tryKeyByKey returns the error with which the gateway would reject a step, if that can be known beforehand.
 	tryKeyByKey(ctx context.Context) error
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
-	// After an error, the key is unchanged, unless that is client.ErrUnknown.
+	// After an error, the key is unchanged, unless that is client.ErrUnknown. A move may have left its copy.
 	writeKey(ctx context.Context, s *Step) (whyNot string, err error)
 }
 

@@ -9,7 +9,7 @@ import (
 // A Step is what a plan does to one key. Steps are kept on disk, so they must survive JSON.
 type Step struct {
 	changeset.Change
-	Target   *changeset.Change `json:",omitzero"` // the key's copy, which belongs into the same transaction
+	Target   *changeset.Change `json:",omitzero"` // the key's copy
 	Tag      string            `json:",omitzero"` // the ETag of the key's present value; empty if it has none
 	Replaces int64             `json:",omitzero"` // the size of the values that the step replaces
 	Restores int64             `json:",omitzero"` // the size of the value that the gateway takes from the history
@@ -17,6 +17,8 @@ type Step struct {
 	Spared   bool              `json:",omitzero"` // the key is left to its session; without Skip, that is no failure
 	EndsLock bool              `json:",omitzero"` // the step deletes a key that a session holds
 	NewTTL   bool              `json:",omitzero"` // the step adds or removes a TTL, and its row doesn't show that
+	// Overwritten is the value that a move replaces at its Target, as the change that stores it again.
+	Overwritten *changeset.Change `json:",omitzero"`
 	// Deferred is for the destination of a move that is being undone. If the plan goes key by key, the step is carried
 	// out only after all other steps have succeeded.
 	Deferred bool `json:",omitzero"`

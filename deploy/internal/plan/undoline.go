@@ -34,10 +34,21 @@ func (l *UndoLine) add(version record.Version, changes []changeset.Change) {
 	}
 	l.Writes.extend(version)
 	for _, c := range changes {
-		if !c.Check && len(l.samples) < len(l.Places) {
+		isSampled := func(key string) bool { return l.placeOf(key) == l.placeOf(c.Key) }
+		if !c.Check && len(l.samples) < len(l.Places) && !slices.ContainsFunc(l.samples, isSampled) {
 			l.samples = append(l.samples, c.Key)
 		}
 	}
+}
+
+// placeOf returns the longest of the places that a key begins with.
+func (l *UndoLine) placeOf(key string) (longest string) {
+	for _, place := range l.Places {
+		if strings.HasPrefix(key, place) && len(place) > len(longest) {
+			longest = place
+		}
+	}
+	return longest
 }
 
 // checked is Command, but warns and returns "" if the cluster has no history for it.

@@ -1,0 +1,69 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/record"
+)
+
+// This file copies or moves a key without a transaction:
+//
+//	check the source ──► write the copy ──► delete the source ──► if that has changed meanwhile, revert the copy
+//
+// Each write has the version of its key as a condition. A move that is killed may leave the value in both places, and
+// never in neither. The next run finds the copy, and only deletes the source. So a source that is gone counts as moved:
+// such a run may have deleted it, and relies on the copy.
+
+// copyOrMove is writeKey for a step with a Target.
+func (p applyRoute) copyOrMove(ctx context.Context, s *Step) (whyNot string, err error) {
+	outcome, err := p.check(ctx, s.Change)
+	if err == nil && len(outcome.Conflicts) == 0 {
+		if s.Target.Check {
+			outcome, err = p.check(ctx, *s.Target)
+		} else {
+			outcome, err = p.send(ctx, *s.Target)
+		}
+	}
+	if err != nil || len(outcome.Conflicts) > 0 || !s.Delete {
+		return s.whyItStays(outcome), err
+	}
+	copied := outcome.Version // zero unless this step has written the copy
+	outcome, err = p.send(ctx, s.Change)
+	if err != nil {
+		return "", fmt.Errorf("copied to %s, but the deletion of the source has failed: %w", output.Printable(s.Target.Key), err)
+	}
+	if len(outcome.Conflicts) > 0 && !copied.IsZero() {
+		if err := p.revertCopy(ctx, s, copied); err != nil {
+			return "", fmt.Errorf("somebody has changed it during the move, and the copy of its old value at %s can't be "+
+				"removed: %w", output.Printable(s.Target.Key), err)
+		}
+	}
+	return s.whyItStays(outcome), nil
+}
+
+// check returns a conflict unless a key has the version that a change expects. It writes nothing.
+func (p applyRoute) check(ctx context.Context, c changeset.Change) (client.Outcome, error) {
+	request := client.OneStep{Path: p.Request.Path, Changes: AsChecks([]changeset.Change{c})}
+	conflicts, err := p.Gateway.Check(ctx, request)
+	return client.Outcome{Conflicts: conflicts}, err
+}
+
+// revertCopy gives the target of a move the state that it had before the version copied, unless somebody has changed it
+// since.
+func (p applyRoute) revertCopy(ctx context.Context, s *Step, copied record.Version) error {
+	if s.Overwritten != nil {
+		restore := *s.Overwritten
+		restore.Version = copied
+		outcome, err := p.send(ctx, restore)
+		hasExpired := len(outcome.Conflicts) > 0 && outcome.Conflicts[0].Expired
+		if !hasExpired {
+			return err
+		}
+	}
+	_, err := p.send(ctx, changeset.Change{Key: s.Target.Key, Version: copied, Delete: true})
+	return err
+}
