@@ -57,7 +57,7 @@ securityContext: {}
 
 node:
   replicas: 3
-  # History takes up to half of `storage`, and 10GiB at most, unless `args` has -history-size.
+  # History takes up to half of `storage` or 10GiB, plus twice the size of the keys, unless `args` has -history-size.
   # Kubernetes refuses to change these two after the installation.
   storage: 20Gi
   storageClass: ""

@@ -134,11 +134,12 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"a day. 0 disables history and deletes the files that were retained for it")
 	fs.Var(&c.historySize, "history-size",
 		"limit on the `size` of history on disk. The large, short-lived values of keys that fill it are dropped "+
-			"first, and then the oldest values of all keys. Unless this "+
-			"flag is set, history also takes at most -history-disk-percent of the disk, and leaves 5% of it free")
+			"first, and then the oldest values of all keys. If this flag is set, it is a hard limit. Otherwise the limit is "+
+			"at most -history-disk-percent of the disk, plus twice the recent peak size of the current keys, so that a "+
+			"deletion of all keys can be undone, and history leaves 5% of the disk free")
 	fs.IntVar(&c.historyPercent, "history-disk-percent", defaultHistoryPercent,
-		"limit on history as a `percentage` of the disk, unless -history-size is set. Raise it if the node has the disk "+
-			"to itself. History still gives way to current values")
+		"`percentage` of the disk that history may take besides twice the size of the keys, unless -history-size is set. "+
+			"Raise it if the node has the disk to itself. History still gives way to current values")
 	if err := c.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
 		return c, err
 	}

@@ -42,8 +42,8 @@ func (a *age) Set(text string) error {
 	return nil
 }
 
-// Unless -history-size is given, history takes at most -history-disk-percent of the disk, and leaves a
-// twentieth of it free for current values and other programs.
+// Unless -history-size is given, history takes at most -history-disk-percent of the disk, plus what
+// jsonstore.Options.HistoryFollowsData adds. It leaves a twentieth of the disk free for current values and other programs.
 const (
 	defaultHistoryPercent = 10
 	freeShare             = 20

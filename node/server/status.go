@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/past"
 	"ringkv/hashring"
 	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
@@ -254,6 +255,9 @@ func (n *node) status() any {
 	}
 	if shortage := n.publicHistoryShortage(); shortage != nil {
 		out["history_shortage"] = shortage
+	}
+	if loss := n.storage.historyLoss(); loss != (past.Loss{}) {
+		out["history_loss"] = loss
 	}
 	if at := n.Source.Members.LastContact(); !at.IsZero() {
 		out["last_contact"] = at

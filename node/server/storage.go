@@ -32,6 +32,8 @@ type storage struct {
 	limitMemory func(bytes int64)
 	// historyShortage reports whether history lacks room.
 	historyShortage func() past.Shortage
+	// historyLoss reports whether a fault has shortened history.
+	historyLoss func() past.Loss
 	// clock is nil until it has been compared with those of the other nodes.
 	clock atomic.Pointer[clusterclock.Clock]
 }
@@ -42,7 +44,7 @@ func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
 		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks(), KeyMemory: keyMemory(cfg.memory)})
 		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists,
-			limitMemory: st.LimitMemory, historyShortage: st.HistoryShortage}, nil
+			limitMemory: st.LimitMemory, historyShortage: st.HistoryShortage, historyLoss: st.HistoryLoss}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
 	if err != nil {
@@ -68,8 +70,8 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	options, err := faulty(jsonstore.Options{Node: s.id, Disk: s.diskID, Log: log, KeyMemory: keyMemory(cfg.memory),
 		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cmp.Or(cfg.segmentBytes, segmentBytesFor(cfg.memory)),
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
-		HistoryBytes: historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.historyPercent, cfg.data),
-		HistoryRoom:  historyRoom(cfg.historySizeGiven, cfg.data)})
+		HistoryBytes:       historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.historyPercent, cfg.data),
+		HistoryFollowsData: !cfg.historySizeGiven, HistoryRoom: historyRoom(cfg.historySizeGiven, cfg.data)})
 	if err != nil {
 		return err
 	}
@@ -78,7 +80,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 	case err == nil:
 		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
 		s.limitMemory = opened.LimitMemory
-		s.historyShortage = opened.HistoryShortage
+		s.historyShortage, s.historyLoss = opened.HistoryShortage, opened.HistoryLoss
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)

@@ -112,10 +112,13 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	queries.Go(func() { facts.Move = o.Rebalance.Get(ctx, view) })
 	all := toMembers(append(view.Nodes(), view.Down()...))
 	all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
-	short := shortages{}
+	short, losses := shortages{}, historyLosses{}
 	for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
 		if answer.Shortage != nil && !answer.DiskFull { // a full disk has a line of its own
 			short[id] = *answer.Shortage
+		}
+		if answer.HistoryLoss != nil && !answer.DiskFull {
+			losses[id] = *answer.HistoryLoss
 		}
 		facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 		facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
@@ -132,6 +135,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	failing.addPinsOfOthers(o.Migration, facts.Dissenters)
 	facts.NeedsConsul = failing.needsConsul()
 	status := cluster.Judge(facts)
+	status.Todo = append(status.Todo, losses.todos()...)
 	if signals.view == view {
 		o.metrics.store(signals, failing.addTo(status, noNames).WithSplitLocks(len(split.found)))
 	}
@@ -174,6 +178,7 @@ type nodeStatus struct {
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
 	Waiting     string                `json:"waiting"`
 	Shortage    *past.Shortage        `json:"history_shortage"`
+	HistoryLoss *past.Loss            `json:"history_loss"`
 	DiskFull    bool                  `json:"disk_full"`
 }
 

@@ -76,10 +76,7 @@ func (o *overview) historyTodos(r *http.Request, found shortages) (todos []clust
 
 // todo words the shortage. key is how it refers to the key that fills history.
 func (g sharedShortage) todo(key string) cluster.Todo {
-	nodes := strings.Join(g.nodes[:min(len(g.nodes), maxNamedNodes)], ", ")
-	if more := len(g.nodes) - maxNamedNodes; more > 0 {
-		nodes += fmt.Sprint(" and ", more, " more")
-	}
+	nodes := nameNodes(g.nodes)
 	if !g.Short {
 		return cluster.Todo{
 			Trouble: fmt.Sprintf("%s is rewritten so often that it takes %d %% of the history on %s. Its short-lived "+
@@ -100,6 +97,15 @@ func (g sharedShortage) todo(key string) cluster.Todo {
 	return cluster.Todo{Trouble: fmt.Sprintf("%s. %d %% of it belongs to %s", trouble, g.KeyPercent, key),
 		Do: "have that key written less often: ringkv top shows by whom. History then grows back with time. " +
 			"Otherwise " + moreRoom}
+}
+
+// nameNodes lists the first few of some nodes.
+func nameNodes(ids []string) string {
+	text := strings.Join(ids[:min(len(ids), maxNamedNodes)], ", ")
+	if more := len(ids) - maxNamedNodes; more > 0 {
+		text += fmt.Sprint(" and ", more, " more")
+	}
+	return text
 }
 
 // need returns a further sentence with the room that the whole retention period takes, if the nodes have told it.

@@ -51,3 +51,16 @@ func TestAShortHistoryNamesTheLargestNeed(t *testing.T) {
 		t.Errorf("the advice is %q", got)
 	}
 }
+
+func TestALossOfHistoryIsNamedWithItsCause(t *testing.T) {
+	const week = 7 * 24 * 3600
+	todos := historyLosses{
+		"n1": {Cause: past.UnreadableFile, ReachSeconds: 9000, RetentionSeconds: week},
+		"n2": {Cause: past.UnreadableFile, ReachSeconds: 600, RetentionSeconds: week},
+		"n3": {Cause: past.FullDisk, ReachSeconds: 60, RetentionSeconds: week},
+	}.todos()
+	want := "the history on n1, n2 reaches back only 10 minutes instead of 7 days, since the disk kept failing to read a file of it"
+	if len(todos) != 2 || todos[1].Trouble != want || !strings.Contains(todos[0].Trouble, "n3") {
+		t.Errorf("the status has %q", todos)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/gateway/record"
+	"ringkv/node/store/internal/ioerror"
 	"ringkv/node/store/jsonstore/internal/retention"
 	"ringkv/node/store/jsonstore/internal/versionindex"
 )
@@ -68,9 +69,9 @@ func (s *Store) retainedSources() []*source {
 }
 
 // updateCensus counts the files that are new, and forgets those that are gone. A file that can't be read counts as
-// empty. The caller holds maintenance.
+// empty, except that the next call tries again after an I/O error. The caller holds maintenance.
 func (s *Store) updateCensus(ctx context.Context) error {
-	least := min(s.options.SegmentBytes, s.options.HistoryBytes) / countedShare
+	least := min(s.options.SegmentBytes, s.maxHistoryBytes()) / countedShare
 	isRetained := map[string]bool{}
 	for _, src := range s.retainedSources() {
 		isRetained[src.ident] = true
@@ -92,7 +93,9 @@ func (s *Store) updateCensus(ctx context.Context) error {
 		if err != nil {
 			s.log.Warn("can't tell which keys fill a file of history", "file", src.name(), "error", err)
 		}
-		s.census[src.ident] = &fileCensus{size: src.size, keys: keys}
+		if !ioerror.IsDiskFault(err) && !ioerror.IsTransient(err) {
+			s.census[src.ident] = &fileCensus{size: src.size, keys: keys}
+		}
 	}
 	maps.DeleteFunc(s.census, func(id string, _ *fileCensus) bool { return !isRetained[id] })
 	return nil
@@ -198,7 +201,7 @@ func (s *Store) eachEntry(ctx context.Context, src *source, fn func(*versioninde
 
 // keepIndex stores the version index of a retained file if it fits, which spares the indexer and queries a scan.
 func (s *Store) keepIndex(ctx context.Context, id string, text []byte, pace *rate.Limiter) error {
-	if s.Failed() != nil || !s.archive.IndexFits(int64(len(text))) {
+	if s.Failed() != nil || !s.hasSpaceForIndex(int64(len(text))) {
 		return nil
 	}
 	_, err := s.archive.WriteIndex(ctx, id, text, pace)

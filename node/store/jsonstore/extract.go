@@ -18,8 +18,8 @@ import (
 // This file chooses what history retains of a segment that compaction replaces:
 //
 //	k, ballot 5 alone           left out: from 5 on, the next line hides it
-//	k at 5                      retained
-//	k at 5, with ballot 6       left out: it repeats the line before
+//	k at 5                      left out: the next line repeats it. See repeats.go
+//	k at 5, with ballot 6       retained
 //	k at 6                      left out: it is live, and goes to the new segment
 //	j at 3, of a dropped slot   left out: it is void
 //	the state of a slot         left out
@@ -110,6 +110,9 @@ func (f *sifter) sift(left *leftOut, p *jsonl.Piece) {
 		return
 	}
 	f.withdraw(f.idOfBallot(p.Key, p.Version))
+	if left.seg.repeated.has(p.Off) {
+		return
+	}
 	id := f.idOf(&p.Record)
 	// The first line of a record has the highest ballot that was promised before it, unless it has a reservation.
 	earlier, isRepeat := f.chosen[id]

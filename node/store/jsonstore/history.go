@@ -20,7 +20,8 @@ func (s *Store) newArchive() {
 	s.census = census{}
 	s.validity.slots = map[int]slotValidity{}
 	s.archive = retention.New(retention.Options{Disk: s.disk, Clock: s.clock, Log: s.log, Fail: s.fail,
-		Period: o.History, MaxBytes: o.HistoryBytes, Room: o.HistoryRoom, Began: o.HistoryBegan})
+		Period: o.History, MaxBytes: o.HistoryBytes, FollowsData: o.HistoryFollowsData,
+		Room: o.HistoryRoom, Began: o.HistoryBegan})
 	if o.History > 0 && !o.ReadOnly {
 		s.disk = s.archive.EvictingDisk()
 	}
@@ -29,8 +30,17 @@ func (s *Store) newArchive() {
 // startHistory resumes history as the last process left it.
 func (s *Store) startHistory() {
 	s.lastSlotDrop.Store(new(s.active.made)) // each drop begins a segment
+	s.noteDataSize()
 	s.archive.Start(madeFile, s.segments.idents())
 	s.beginHistory()
+}
+
+// noteDataSize tells the archive what the current keys take on disk. A key's hint and version index entries together are
+// about as large as its memory.
+func (s *Store) noteDataSize() {
+	lines, _ := s.index.Disk.Usage()
+	indexes, _ := s.index.Memory.Usage()
+	s.archive.NoteDataSize(lines + indexes)
 }
 
 // beginHistory lets history begin, unless some segments have to be rewritten first.

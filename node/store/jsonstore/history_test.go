@@ -60,12 +60,11 @@ func pastFiles(d *faulty.Disk) []string {
 	})
 }
 
-// bytesOfPast returns how large all files are that are there only for the past.
+// bytesOfPast returns the size of the retained files and their version indexes.
 func bytesOfPast(d *faulty.Disk) (bytes int64) {
-	for _, name := range d.Names() {
-		if strings.HasPrefix(name, pastPrefix) || strings.HasPrefix(name, keysPrefix) {
-			bytes += int64(len(d.Bytes(name)))
-		}
+	for _, name := range pastFiles(d) {
+		index := retention.IndexName(retention.File{Name: name}.ID())
+		bytes += int64(len(d.Bytes(name)) + len(d.Bytes(index)))
 	}
 	return bytes
 }
@@ -321,12 +320,16 @@ func TestFileSystemsWithoutLinksKeepNoPast(t *testing.T) {
 func TestOldFilesLeaveRoomForOthers(t *testing.T) {
 	d, o := faulty.New(), small()
 	o.HistoryBytes = 1 << 30
-	size, others := 100<<10, 0
+	size, others, clock := 100<<10, 0, newTestClock()
+	o.Now = clock.now
 	o.HistoryRoom = func() int64 { return int64(size - others - used(d)) }
 	s := mustOpen(t, d, o)
 	for ; others < 80<<10; others += 5 << 10 {
 		overwrite(t, s, 100)
-		s.archive.Trim()
+		for range 2 { // the shortage has to last
+			clock.Time = clock.Add(retention.TrimInterval)
+			s.archive.Trim()
+		}
 		if free := size - others - used(d); free < 0 || len(pastFiles(d)) == 0 {
 			t.Fatalf("others have %d of %d bytes, %d are free, and %d old files are left", others,
 				size, free, len(pastFiles(d)))

@@ -49,8 +49,19 @@ func (s *Store) unindexed() []*source {
 	})
 }
 
-// hasRoomForIndex guesses whether the version index of a file would fit, which may save a scan.
-func (s *Store) hasRoomForIndex(src *source) bool { return s.archive.IndexFits(src.size / 8) }
+// likelyIndexBytes guesses the size of the version index of a file, which may save a scan.
+func likelyIndexBytes(src *source) int64 { return src.size / 8 }
+
+// hasSpaceForIndex reports whether to write a version index of that size. It must leave a segment's worth of space that
+// is free or history's, or the next writes would evict it again.
+func (s *Store) hasSpaceForIndex(bytes int64) bool {
+	if s.options.History == 0 {
+		return false
+	}
+	free, size := s.space()
+	_, history := s.archive.Extent()
+	return size == 0 || !s.Full() && free >= bytes && free+history >= bytes+s.options.SegmentBytes
+}
 
 // writeVersionIndex writes the version index of one unindexed file, at speed bytes a second. It
 // returns false if there is nothing more to do.
@@ -67,7 +78,7 @@ func (s *Store) writeVersionIndexLocked(ctx context.Context, speed rate.Limit) (
 		return false, err
 	}
 	for _, src := range s.unindexed() {
-		if !s.hasRoomForIndex(src) {
+		if !s.hasSpaceForIndex(likelyIndexBytes(src)) {
 			return false, nil
 		}
 		pace := s.newPace(speed, copySync)
@@ -83,7 +94,7 @@ func (s *Store) writeVersionIndexLocked(ctx context.Context, speed rate.Limit) (
 			continue
 		}
 		text := builder.Finish()
-		if !s.archive.IndexFits(int64(len(text))) {
+		if !s.hasSpaceForIndex(int64(len(text))) {
 			return false, nil
 		}
 		more, err = s.archive.WriteIndex(ctx, src.ident, text, pace)

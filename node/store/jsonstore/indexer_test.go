@@ -264,16 +264,9 @@ func TestThePastKnowsOfDamagedSegments(t *testing.T) {
 	}
 }
 
-func indexBytes(d *faulty.Disk) (bytes int64) {
-	for _, name := range indexFiles(d) {
-		bytes += int64(len(d.Bytes(name)))
-	}
-	return bytes
-}
-
-// Indexes of what still counts leave half of the room to old values, also if small values need
-// larger ones than most. Compaction ends.
-func TestVersionIndexesLeaveRoom(t *testing.T) {
+// Each file has an index however small the limit of history is, and the indexes of segments leave all of it to old
+// values. Compaction ends.
+func TestTheIndexesOfSegmentsAreNoHistory(t *testing.T) {
 	for _, size := range []int{1, 100} {
 		for limit := int64(5 << 9); limit <= 24<<10; limit += 5 << 9 {
 			d, o := faulty.New(), small()
@@ -293,9 +286,9 @@ func TestVersionIndexesLeaveRoom(t *testing.T) {
 				t.Fatalf("with %d bytes, Compact doesn't end: %v", limit, err)
 			}
 			overwrite(t, s, 200)
-			if got := indexBytes(d); got > limit/2 || limit > 20<<10 && len(pastFiles(d)) == 0 {
-				t.Errorf("values of %d bytes: of %d bytes, indexes have %d, beside %d old files",
-					size, limit, got, len(pastFiles(d)))
+			if got := bytesOfPast(d); got > limit || limit > 10<<10 && got == 0 || len(s.unindexed()) > 0 {
+				t.Errorf("values of %d bytes: history takes %d of %d bytes, and %d files have no index",
+					size, got, limit, len(s.unindexed()))
 			}
 		}
 	}

@@ -42,8 +42,11 @@ type Options struct {
 	// compaction has left them out. 0 disables history. HistoryBytes limits the size of these files.
 	History      time.Duration
 	HistoryBytes int64
+	// HistoryFollowsData adds twice the recent peak size of the current keys to HistoryBytes, so that a deletion or an
+	// overwrite of all keys can be undone.
+	HistoryFollowsData bool
 	// HistoryRoom returns how many more bytes history may take and still leave other programs
-	// enough. If it's negative, history is evicted. Without it, the disk may run full.
+	// enough. If it stays negative, history is evicted. Without it, the disk may run full.
 	HistoryRoom func() int64
 	// HistoryBegan is since when only programs that keep history have used the disk. Compaction
 	// rewrites older segments, and then history begins.

@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/past"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/ioerror"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/retention"
 	"ringkv/node/store/jsonstore/internal/versionindex"
@@ -233,7 +234,7 @@ func (s *Store) search(ctx context.Context, src *source, c *versionindex.Collect
 // That would take too long with many such files, or if each page had to scan them for want of room.
 func (s *Store) scanSpeed(q *past.Query, src *source) rate.Limit {
 	isBackfill := q.Slots != (past.Slots{}) && !q.HasKeys()
-	if isBackfill && len(s.unindexed()) <= maxUnindexed/2 && s.hasRoomForIndex(src) {
+	if isBackfill && len(s.unindexed()) <= maxUnindexed/2 && s.hasSpaceForIndex(likelyIndexBytes(src)) {
 		return fastBackgroundRate
 	}
 	return rate.Inf
@@ -248,8 +249,13 @@ func (s *Store) searchIndexFile(ctx context.Context, src *source,
 	}
 	name := retention.IndexName(src.ident)
 	defer func() {
-		if isUnusableIndex(err) {
-			s.log.Warn("a version index can't be used and is rebuilt", "file", name, "error", err)
+		if !isUnusableIndex(err) {
+			return
+		}
+		s.log.Warn("a version index can't be used and is rebuilt", "file", name, "error", err)
+		if ioerror.IsDiskFault(err) { // it may be readable again before its replacement is ready
+			s.archive.MarkIndexOutdated(src.ident)
+		} else {
 			s.archive.RemoveIndex(src.ident)
 		}
 	}()

@@ -85,7 +85,7 @@ func (w *rewriter) copyFile(ctx context.Context, file retention.File, drop map[u
 			}
 			if len(w.pending) >= copySync {
 				if err := w.flush(ctx); err != nil {
-					return err
+					return fmt.Errorf("%w: %w", errWrite, err)
 				}
 			}
 		}

@@ -82,7 +82,7 @@ func (s *Store) Room() (free, size int64) {
 		return 0, size
 	}
 	st := s.Stats()
-	return free + st.PastBytes + max(0, st.DiskBytes-st.LiveBytes-st.LiveBytes/(garbageWhenLow-1)), size
+	return free + s.archive.Evictable() + max(0, st.DiskBytes-st.LiveBytes-st.LiveBytes/(garbageWhenLow-1)), size
 }
 
 // refill brings the reserve to the size that the data calls for, and starts compaction if room is short.
@@ -95,7 +95,7 @@ func (s *Store) refill() {
 	// An earlier start may have written larger segments than this one does.
 	largestSegment := max(s.options.SegmentBytes, min(defaultSegmentBytes, size/segmentsPerDisk))
 	want := minReserve + 4*min(st.LiveBytes, largestSegment) + st.LiveBytes/tombstoneShare
-	if err := s.reserve.Refill(min(want, size/maxReserveShare), free+st.PastBytes); err != nil {
+	if err := s.reserve.Refill(min(want, size/maxReserveShare), free+s.archive.Evictable()); err != nil {
 		s.log.Warn("can't reserve the spare space that this node needs when its disk is "+
 			"full", "file", reserve.Name, "error", err)
 	}
@@ -116,8 +116,7 @@ func (s *Store) refill() {
 // nearlyFull reports whether the disk has less room than the reserve takes, which leaves none for hint files.
 func (s *Store) nearlyFull() bool {
 	free, _ := s.space()
-	_, history := s.archive.Extent()
-	return s.Full() || free+history < s.reserve.Size()
+	return s.Full() || free+s.archive.Evictable() < s.reserve.Size()
 }
 
 // garbageWanted returns garbageWhenFull or garbageWhenLow, and 0 while there is enough room.
@@ -126,7 +125,7 @@ func (s *Store) garbageWanted() int64 {
 		return garbageWhenFull
 	}
 	st := s.Stats()
-	if free, size := s.space(); s.nearlyFull() || size > 0 && free+st.PastBytes < st.DiskBytes/lowShare {
+	if free, size := s.space(); s.nearlyFull() || size > 0 && free+s.archive.Evictable() < st.DiskBytes/lowShare {
 		return garbageWhenLow
 	}
 	return 0
@@ -163,8 +162,7 @@ func (s *Store) roomForCopy() int64 {
 	if size == 0 {
 		return math.MaxInt64
 	}
-	_, history := s.archive.Extent()
-	return free + history + s.reserve.Held()
+	return free + s.archive.Evictable() + s.reserve.Held()
 }
 
 // errNoRoomForCopy keeps compaction from spending the reserve on a copy that it can't finish.

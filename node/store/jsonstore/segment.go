@@ -41,6 +41,7 @@ type segment struct {
 	blocked   atomic.Bool  // compaction has to wait until a damaged record was replaced, or a read works
 	memIndex  memIndex
 	journal   journal
+	repeated  repeatedLines
 	// clean is the latest time at which the segment is known to have had no old value.
 	clean atomic.Pointer[retention.Stamp]
 }

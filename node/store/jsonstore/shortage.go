@@ -36,9 +36,12 @@ type thinnedKey struct {
 	at time.Time
 }
 
-// historyLimit returns the size beyond which history is evicted, be it for HistoryBytes, for HistoryRoom, or because
+// historyLimit returns the size beyond which history is evicted, be it for its size limit, for HistoryRoom, or because
 // the disk would run full.
-func (s *Store) historyLimit() int64 { return max(0, min(s.options.HistoryBytes, s.diskForHistory())) }
+func (s *Store) historyLimit() int64 { return max(0, min(s.maxHistoryBytes(), s.diskForHistory())) }
+
+// maxHistoryBytes returns the limit on the size of history, regardless of free space.
+func (s *Store) maxHistoryBytes() int64 { return s.options.HistoryBytes + s.archive.ExtraBytes() }
 
 // diskForHistory returns the size that the disk allows history. It is negative if the disk is too full even without any.
 func (s *Store) diskForHistory() int64 {
@@ -139,7 +142,7 @@ func (s *Store) HistoryShortage() past.Shortage {
 	}
 	limit := s.historyLimit()
 	shortage := past.Shortage{Short: isShort, Thinning: key != nil,
-		LimitBytes: limit, ByDisk: limit < s.options.HistoryBytes,
+		LimitBytes: limit, ByDisk: limit < s.maxHistoryBytes(),
 		ReachSeconds:     int64(max(0, s.options.Now().Sub(since)).Seconds()),
 		RetentionSeconds: int64(s.options.History.Seconds())}
 	if isShort {
@@ -153,4 +156,19 @@ func (s *Store) HistoryShortage() past.Shortage {
 		shortage.Key, shortage.KeyPercent = key.name, key.percent
 	}
 	return shortage
+}
+
+// HistoryLoss reports whether a fault has shortened history. It leaves a disk that is still too full to HistoryShortage.
+// It reads no file.
+func (s *Store) HistoryLoss() past.Loss {
+	since, _ := s.archive.Extent()
+	loss, now := s.archive.LastLoss(), s.options.Now()
+	// History wouldn't reach back to the loss anyway if that is older than the retention period, or than an eviction.
+	isOver := now.Sub(loss.Until) >= s.options.History || s.archive.LastEviction().Until.After(loss.Until)
+	isShortage := loss.Cause == past.FullDisk && s.historyIsShort()
+	if since.IsZero() || isOver || isShortage {
+		return past.Loss{}
+	}
+	return past.Loss{Cause: loss.Cause, ReachSeconds: int64(max(0, now.Sub(since)).Seconds()),
+		RetentionSeconds: int64(s.options.History.Seconds())}
 }

@@ -294,8 +294,8 @@ func TestUnreadableHistory(t *testing.T) {
 		{"cut", keysPrefix, nil, false, whole},
 		{"read", pastPrefix, syscall.EIO, false, damaged},
 		{"cut", pastPrefix, nil, false, damaged},
-		{"open", pastPrefix, syscall.EIO, false, shortened},
-		{"read", pastPrefix, syscall.EIO, true, shortened},
+		{"open", pastPrefix, syscall.EIO, false, fails},
+		{"read", pastPrefix, syscall.EIO, true, fails},
 		{"cut", pastPrefix, nil, true, shortened},
 	} {
 		d := newDatedStore(t)

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"syscall"
 	"time"
 
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/internal/ioerror"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/retention"
 	"ringkv/node/store/jsonstore/internal/versionindex"
@@ -68,8 +68,11 @@ func (s *Store) sources() []*source {
 // errMoved means that a source was renamed or left history meanwhile. The caller starts over.
 var errMoved = errors.New("files have changed meanwhile")
 
+// errWrite marks the error of a function that reads one file and writes another, if the write has failed.
+var errWrite = errors.New("write")
+
 // withFile calls read with the open file of a source.
-func (s *Store) withFile(src *source, read func(disk.File) error) (err error) {
+func (s *Store) withFile(src *source, read func(disk.File) error) error {
 	if src.seg != nil {
 		if err := read(src.seg.file); !errors.Is(err, fs.ErrClosed) {
 			return err
@@ -77,14 +80,33 @@ func (s *Store) withFile(src *source, read func(disk.File) error) (err error) {
 		return errMoved
 	}
 	f, err := s.archive.Open(src.retained.Name)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) { // an operator can mend the causes of other errors
+	if errors.Is(err, fs.ErrNotExist) {
 		return cmp.Or(s.archive.MarkLost(src.retained), errMoved)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = errors.Join(read(f), f.Close())
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	return read(f)
+	switch {
+	case err == nil:
+		s.archive.ForgetFailures(src.retained)
+	case ioerror.IsDiskFault(err) && !errors.Is(err, errWrite):
+		return s.readFailed(src.retained, err)
+	}
+	return err
+}
+
+// readFailed handles an I/O error of a retained file. It returns errMoved if history has given the file up, and otherwise
+// the error. While the active segment fails too, the fault isn't the file's, and the whole disk may yet recover.
+func (s *Store) readFailed(file retention.File, cause error) error {
+	segs := s.segments.list()
+	if s.Failed() != nil || disk.ReadFull(segs[len(segs)-1].file, make([]byte, 1), 0) != nil {
+		s.archive.ForgetFailures(file)
+		return cause
+	}
+	if isLost, err := s.archive.ReadFailed(file); isLost {
+		return cmp.Or(err, errMoved)
+	}
+	return cause
 }
 
 // scan reads a source from an offset to its end, and calls fn with the entries of its records.
@@ -96,7 +118,7 @@ func (s *Store) scan(ctx context.Context, src *source, from int64,
 			switch {
 			case errors.Is(err, io.EOF):
 				return nil
-			case src.seg == nil && isDamage(err):
+			case src.seg == nil && errors.Is(err, io.ErrUnexpectedEOF):
 				return s.reportLostLine(src, &p)
 			case err != nil:
 				return fmt.Errorf("read %s: %w", src.name(), err)

@@ -57,6 +57,7 @@ func (s *Store) Apply(b store.Batch) error {
 	// Drops come last here: a record that was stored again is never missing meanwhile.
 	s.publishLocked(all[len(b.Drop):], b.Sources)
 	s.publishLocked(all[:len(b.Drop)], nil)
+	s.noteDataSize()
 	isRepaired := hadDamage && s.index.Damaged() == 0
 	if len(b.Drop) > 0 || s.Full() || isRepaired {
 		s.background.wake() // there is something to compact
@@ -137,6 +138,7 @@ func (s *Store) publishLocked(all []placed, sources map[string]store.Source) {
 	newest := record.Version{}
 	for i := range all {
 		l := &all[i]
+		s.noteRepeatLocked(&l.Line)
 		s.index.PutFrom(sources[l.Key], &l.Line, l.Location, s.active.number)
 		newest = record.Later(newest, l.Newest())
 	}

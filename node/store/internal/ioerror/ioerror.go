@@ -4,6 +4,7 @@ package ioerror
 
 import (
 	"errors"
+	"io/fs"
 	"syscall"
 )
 
@@ -14,4 +15,11 @@ func IsTransient(err error) bool {
 		return true
 	}
 	return false
+}
+
+// IsDiskFault reports whether the disk or the file system has failed a call, as with EIO. A bad sector stays, but
+// network storage may recover within seconds, so only time tells whether the file is damaged.
+func IsDiskFault(err error) bool {
+	_, isErrno := errors.AsType[syscall.Errno](err)
+	return isErrno && !IsTransient(err) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission)
 }

@@ -3,7 +3,6 @@ package retention
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"slices"
 	"sync"
@@ -11,10 +10,9 @@ import (
 	"time"
 
 	"ringkv/node/store/disk"
-	"ringkv/node/store/internal/ioerror"
 )
 
-// Options configure an Archive. All are required, except that Period and Began may be zero.
+// Options configure an Archive. All are required, except that Period, FollowsData and Began may be zero.
 type Options struct {
 	Disk  disk.Disk
 	Clock *Clock
@@ -23,9 +21,11 @@ type Options struct {
 	Fail func(doing string, err error) error
 	// Period is how long files are retained. 0 disables history.
 	Period time.Duration
-	// MaxBytes limits the total size of the retained files and the version indexes.
+	// MaxBytes limits the total size of the retained files and their version indexes.
 	MaxBytes int64
-	// Room returns how many more bytes they may take. If it is negative, Trim evicts that much.
+	// FollowsData raises that limit with the size of the current keys: see limit.go.
+	FollowsData bool
+	// Room returns how many more bytes they may take. If it stays negative, Trim evicts that much.
 	Room func() int64
 	// Began is since when only programs that keep history have used the disk. A manifest from
 	// before then is ignored.
@@ -39,31 +39,65 @@ type Archive struct {
 	clock   *Clock
 	log     *slog.Logger
 
-	mu         sync.Mutex       // guards the fields below, also during disk I/O; see unlock
-	files      []File           // sorted by name, and so by time
-	indexes    map[string]int64 // sizes of the version indexes, by Header.ID
-	outdated   map[string]bool  // the version indexes that are to be rewritten
-	savedSince time.Time        // the manifest's complete_since on disk; zero if there is no manifest
+	mu       sync.Mutex       // guards the fields below, also during disk I/O; see unlock
+	files    []File           // sorted by name, and so by time
+	indexes  map[string]int64 // sizes of the version indexes, by Header.ID
+	outdated map[string]bool  // the version indexes that are to be rewritten
 	extent
+
+	savedSince      time.Time        // the manifest's complete_since on disk; zero if there is no manifest
+	listed          map[string]int64 // the files that the manifest on disk lists
+	manifestIsStale bool             // the next Trim has to write the manifest
+	lacksManifest   bool             // Load has found files of a history that had begun, and no manifest
+
+	dataSizes  recentMax // the sizes of the current keys
+	savedPeak  int64     // the maximum of dataSizes in the manifest on disk
+	allowances recentMax // what Options.Room has allowed history and the current keys together
+
+	outages          map[string]outage // the files that can't be read at present, by name
+	retainFailsSince *time.Duration    // the uptime at which Retain began to fail; nil while it works
 
 	expiry       expiryClock
 	expiryUptime time.Duration // the uptime at which expiry was last advanced
 	savedExpiry  time.Time     // expiry.Time in the manifest on disk
 
 	published atomic.Pointer[extent] // a copy of extent that is read without mu
+
+	dataBytes     atomic.Int64 // the last size that NoteDataSize got
+	unsampledPeak atomic.Int64 // the largest size that it got since the last sample in dataSizes
 }
 
 type extent struct {
 	since time.Time // history is complete since this time; zero if it hasn't begun
-	bytes int64     // total size of the files and the version indexes
+	peak  int64     // the recent peak size of the current keys
+	sizes sizes     // is up to date only in a published extent
 
 	evicted Eviction
+	lost    Loss
+}
+
+// sizes divides the bytes of the archive's files.
+type sizes struct {
+	history        int64 // the retained files and their version indexes
+	segmentIndexes int64 // the version indexes of segments
+}
+
+func (a *Archive) sizesLocked() (s sizes) {
+	for _, size := range a.indexes {
+		s.segmentIndexes += size
+	}
+	for _, f := range a.files {
+		index := a.indexes[f.ID()]
+		s.history += f.Size + index
+		s.segmentIndexes -= index
+	}
+	return s
 }
 
 // New returns an empty archive. Call Load, and then Start once the store's segments are open.
 func New(o Options) *Archive {
 	a := &Archive{options: o, disk: o.Disk, clock: o.Clock, log: o.Log,
-		indexes: map[string]int64{}, outdated: map[string]bool{}}
+		indexes: map[string]int64{}, outdated: map[string]bool{}, outages: map[string]outage{}}
 	a.published.Store(&extent{})
 	a.clock.Observe(o.Began)
 	return a
@@ -73,21 +107,38 @@ func New(o Options) *Archive {
 // takes. It never waits for the disk.
 func (a *Archive) Extent() (since time.Time, bytes int64) {
 	e := a.published.Load()
-	return e.since, e.bytes
+	return e.since, e.sizes.history
+}
+
+// Evictable returns how many bytes the archive would free for writes on a full disk: history, and then the version
+// indexes of segments. It never waits for the disk.
+func (a *Archive) Evictable() int64 {
+	s := a.published.Load().sizes
+	return s.history + s.segmentIndexes
 }
 
 // unlock releases mu, and publishes what has changed to Extent.
 func (a *Archive) unlock() {
-	now := a.extent
-	a.published.Store(&now)
+	a.publishLocked()
 	a.mu.Unlock()
 }
 
-// Load finds the archive's files among the names in the directory. It changes nothing on disk. A
-// file that can't be read shortens history, but is no reason not to start. A transient error is one.
+func (a *Archive) publishLocked() {
+	now := a.extent
+	now.sizes = a.sizesLocked()
+	a.published.Store(&now)
+}
+
+// Load finds the archive's files among the names in the directory. It changes nothing on disk. A file that still can't
+// be read after loadPatience shortens history, but is no reason not to start.
 func (a *Archive) Load(names []string) error {
 	a.mu.Lock()
 	defer a.unlock()
+	var retrier readRetrier
+	m, err := a.readManifest(&retrier)
+	if err != nil {
+		return err
+	}
 	var unreadable time.Time // of the last file without a header, whose valid slots are unknown
 	for _, name := range names {
 		if id, ok := parseIndexName(name); ok {
@@ -97,7 +148,13 @@ func (a *Archive) Load(names []string) error {
 		if !ok {
 			continue
 		}
-		if err := f.inspect(a.disk); ioerror.IsTransient(err) {
+		inspect := func() error { return f.inspect(a.disk) }
+		if m != nil && f.Time.After(m.Since) {
+			err = retrier.do(inspect)
+		} else { // no read needs the file
+			err = inspect()
+		}
+		if preventsStart(err) {
 			return fmt.Errorf("read %s: %w", name, err)
 		}
 		if f.Made.IsZero() {
@@ -105,9 +162,13 @@ func (a *Archive) Load(names []string) error {
 		}
 		f.seen = a.clock.uptime()
 		a.clock.Observe(f.Time)
-		a.files, a.bytes = append(a.files, f), a.bytes+f.Size
+		a.files = append(a.files, f)
 	}
-	return a.loadManifestLocked(unreadable)
+	if m != nil {
+		a.applyManifestLocked(m, unreadable)
+	}
+	a.lacksManifest = m == nil && len(a.files) > 0 && !a.files[0].Made.Before(a.options.Began)
+	return nil
 }
 
 // Start resumes where the last process stopped. If history is disabled, it deletes all of it.
@@ -130,7 +191,7 @@ func (a *Archive) Start(existing string, segments map[string]bool) {
 func (a *Archive) checkLinks(existing string) {
 	probe := manifestName + disk.TempSuffix
 	err := a.disk.Link(existing, probe)
-	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, fs.ErrPermission) {
+	if lacksLinks(err) {
 		a.log.Warn("this file system has no hard links, so the node keeps no old values: use "+
 			"another one, or switch the history off", "error", err)
 	}
@@ -156,8 +217,8 @@ type Extract struct {
 }
 
 // Retain adds segments to the archive. When it returns nil, the retained files are durable and the
-// segments may be replaced. If a segment can't be retained, its old values are lost: history then
-// begins now, and compaction may still go on.
+// segments may be replaced. If a segment can't be retained for a lasting cause, its old values are
+// lost: history then begins now, and compaction may still go on.
 func (a *Archive) Retain(segments []Segment) error {
 	if a.options.Period == 0 || len(segments) == 0 {
 		return nil
@@ -169,12 +230,8 @@ func (a *Archive) Retain(segments []Segment) error {
 		if errors.Is(err, disk.ErrSync) {
 			return a.options.Fail("write "+f.Name, err)
 		}
-		if ioerror.IsTransient(err) { // compaction tries again
-			return err
-		}
 		if err != nil {
-			a.log.Warn("can't retain old values for history", "file", seg.Name, "error", err)
-			return a.truncate(at)
+			return a.retainFailed(seg, at, err)
 		}
 		if old := a.add(f); old != "" {
 			stale = append(stale, old)
@@ -182,6 +239,7 @@ func (a *Archive) Retain(segments []Segment) error {
 	}
 	a.mu.Lock()
 	defer a.unlock()
+	a.retainFailsSince = nil
 	if err := a.commitLocked(); err != nil {
 		return err
 	}
@@ -239,11 +297,10 @@ func (a *Archive) add(f File) (stale string) {
 	same := func(old File) bool { return old.ID() == f.ID() }
 	if i := slices.IndexFunc(a.files, same); i >= 0 {
 		stale = a.files[i].Name
-		a.bytes -= a.files[i].Size
 		a.files = slices.Delete(a.files, i, i+1)
 	}
 	f.seen = a.clock.uptime()
-	a.files, a.bytes = append(a.files, f), a.bytes+f.Size
+	a.files = append(a.files, f)
 	return stale
 }
 

@@ -132,7 +132,6 @@ func (b *Backfill) flush(f *backfillFile) error {
 			return err
 		}
 		a.files[i].Size += int64(len(f.buf))
-		a.bytes += int64(len(f.buf))
 	}
 	f.size, f.buf = f.size+int64(len(f.buf)), f.buf[:0]
 	return nil
@@ -189,7 +188,6 @@ func (b *Backfill) Abort() {
 			return false
 		}
 		_ = a.disk.Remove(f.Name) // if this fails, the next start does it
-		a.bytes -= f.Size
 		return true
 	})
 }

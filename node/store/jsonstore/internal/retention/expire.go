@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"time"
+
+	"ringkv/gateway/past"
 )
 
 const (
@@ -22,31 +24,30 @@ func (a *Archive) Trim() {
 	defer a.unlock()
 	kept := a.options.Period + clockMargin
 	a.advanceExpiryLocked()
+	a.samplePeakLocked()
 	oldest, uptime := a.expiry.Time.Add(-kept), a.clock.uptime()
 	expired := func(f File) bool { return f.Time.Before(oldest) || uptime-f.seen > kept }
-	n, left, most := 0, a.bytes, a.limitLocked()
+	n, left, most := 0, a.sizesLocked().history, a.limitLocked()
 	for ; n < len(a.files) && (left > most || expired(a.files[n])); n++ {
 		left -= a.files[n].Size + a.indexes[a.files[n].ID()]
 	}
 	if n > 0 && !expired(a.files[n-1]) {
 		a.evicted = Eviction{Until: a.files[n-1].Time, Limit: max(most, 0)}
+		if most < a.maxBytes() {
+			a.noteLossLocked(a.files[n-1].Time, past.FullDisk)
+		}
 	}
 	if err := a.removeOldestLocked(n); err != nil {
 		a.log.Warn("can't remove old values", "error", err)
-	} else if left > most {
-		a.removeAllIndexesLocked()
 	}
 	a.saveExpiryLocked()
 }
-
-// limitLocked returns how many bytes history may take at present.
-func (a *Archive) limitLocked() int64 { return min(a.options.MaxBytes, a.bytes+a.options.Room()) }
 
 // removeOldestLocked deletes the n oldest files and their version indexes, after the manifest has
 // given them up.
 func (a *Archive) removeOldestLocked(n int) error {
 	if n > 0 {
-		if err := a.truncateLocked(a.files[n-1].Time); err != nil {
+		if err := a.giveUpLocked(a.files[:n]); err != nil {
 			return err
 		}
 	}
@@ -55,13 +56,14 @@ func (a *Archive) removeOldestLocked(n int) error {
 		if err := a.disk.Remove(f.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		a.files, a.bytes = a.files[1:], a.bytes-f.Size
+		a.files = a.files[1:]
+		delete(a.outages, f.Name)
 		a.removeIndexLocked(f.ID())
 	}
-	if a.since.IsZero() || a.savedSince.Equal(a.since) {
+	if a.savedSince.Equal(a.since) && !a.manifestIsStale {
 		return nil
 	}
-	return a.saveManifestLocked() // the disk may have had no room for it before
+	return a.updateManifestLocked() // the disk may have had no space for it before
 }
 
 // RemoveAbove durably deletes the files of a later format, and all before them, so that history

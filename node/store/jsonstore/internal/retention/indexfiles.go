@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
+	"slices"
 	"strings"
 
 	"golang.org/x/time/rate"
@@ -14,7 +16,7 @@ import (
 
 // The version index of a sealed segment is in keys-ID.bin. It stays valid when the segment is
 // retained under another name, and is deleted with the last file of that ID. It counts towards the
-// size of history. If it is missing, the store builds it again.
+// size of history only once its file is retained. If it is missing, the store builds it again.
 
 const indexPrefix = "keys-"
 
@@ -49,7 +51,6 @@ func (a *Archive) WriteIndex(ctx context.Context, id string, text []byte, pace *
 	case err == nil:
 		a.mu.Lock()
 		defer a.unlock()
-		a.bytes += int64(len(text)) - a.indexes[id]
 		a.indexes[id] = int64(len(text))
 		delete(a.outdated, id)
 		return true, nil
@@ -82,7 +83,6 @@ func writeSteps(ctx context.Context, f disk.File, text []byte, pace *rate.Limite
 func (a *Archive) loadIndexLocked(id string) {
 	if f, err := a.disk.Open(IndexName(id)); err == nil {
 		a.indexes[id], _ = f.Size() // a size of 0 means that there is no index
-		a.bytes += a.indexes[id]
 		_ = f.Close()
 	}
 }
@@ -101,24 +101,14 @@ func (a *Archive) HasCurrentIndex(id string) bool {
 	return a.indexes[id] > 0 && !a.outdated[id]
 }
 
-// MarkIndexOutdated marks an index of an earlier release for rewriting. It stays in use until then.
+// MarkIndexOutdated marks an index for rewriting: an earlier release wrote it, or a read has failed.
+// It stays in use until then.
 func (a *Archive) MarkIndexOutdated(id string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.indexes[id] > 0 {
 		a.outdated[id] = true
 	}
-}
-
-// IndexFits reports whether there is room for another version index. Retained files are evicted to
-// make room, but indexes are worthless without them, so indexes get at most half of the size limit.
-func (a *Archive) IndexFits(size int64) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, n := range a.indexes {
-		size += n
-	}
-	return a.options.Period > 0 && size <= a.limitLocked()/2
 }
 
 // RemoveIndex deletes the version index of the file with that ID, if there is one.
@@ -136,9 +126,19 @@ func (a *Archive) removeIndexLocked(id string) {
 		a.log.Warn("can't remove a version index", "file", IndexName(id), "error", err)
 		return
 	}
-	a.bytes -= a.indexes[id]
 	delete(a.indexes, id)
 	delete(a.outdated, id)
+}
+
+// evictIndexLocked deletes one version index, and reports whether it could.
+func (a *Archive) evictIndexLocked() bool {
+	for _, id := range slices.Sorted(maps.Keys(a.indexes)) {
+		if a.indexes[id] > 0 {
+			a.removeIndexLocked(id)
+			return a.indexes[id] == 0
+		}
+	}
+	return false
 }
 
 func (a *Archive) removeAllIndexesLocked() {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/past"
 	"ringkv/node/store/disk"
-	"ringkv/node/store/internal/ioerror"
 )
 
 // The manifest, history.json, says since when history is complete. Files up to that time aren't
@@ -26,8 +26,11 @@ type manifest struct {
 	Files map[string]int64 `json:"files,omitempty"`
 	// Expiry is missing if an earlier release wrote the manifest. Those releases ignore it.
 	Expiry expiryClock `json:"expiry_clock,omitzero"`
-	// Evicted only explains Since to operators. Earlier releases ignore it, and leave it out.
+	// Evicted and Lost only explain Since to operators. Earlier releases ignore them, and leave them out.
 	Evicted Eviction `json:"evicted,omitzero"`
+	Lost    Loss     `json:"lost,omitzero"`
+	// DataSizes raises the size limit: see limit.go. Earlier releases ignore it, and leave it out.
+	DataSizes recentMax `json:"data_sizes,omitempty"`
 }
 
 const (
@@ -35,29 +38,45 @@ const (
 	manifestLimit = 64 << 20 // bytes; far more than the names of all files take
 )
 
-// loadManifestLocked determines since when history is complete. That is no earlier than the time of
-// the last unreadable file.
-func (a *Archive) loadManifestLocked(unreadable time.Time) error {
+// readManifest returns the manifest on disk, or nil if there is none that is valid.
+func (a *Archive) readManifest(retrier *readRetrier) (*manifest, error) {
+	var text []byte
+	err := retrier.do(func() (err error) {
+		text, err = disk.ReadFile(a.disk, manifestName, manifestLimit)
+		return err
+	})
+	if preventsStart(err) {
+		return nil, fmt.Errorf("read %s: %w", manifestName, err)
+	}
 	var m manifest
-	text, err := disk.ReadFile(a.disk, manifestName, manifestLimit)
-	if ioerror.IsTransient(err) {
-		return fmt.Errorf("read %s: %w", manifestName, err)
+	if err != nil || json.Unmarshal(text, &m) != nil {
+		return nil, nil
 	}
-	if err == nil && json.Unmarshal(text, &m) == nil &&
-		(m.Began.Equal(a.options.Began) || !m.Since.Before(a.options.Began)) {
-		a.since, a.savedSince, a.evicted = m.Since, m.Since, m.Evicted
-		a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
-		// The clock isn't saved while there are no files. It is stale if a crash came just after the first.
-		if n := len(a.files); len(m.Files) == 0 && n > 0 && a.files[n-1].Time.After(m.Since) {
-			a.expiry = expiryClock{}
-		}
-		if unreadable.After(a.since) {
-			a.since = unreadable
-		}
-		a.checkListedLocked(m.Files)
-		a.clock.Observe(a.since) // new files must be later, or reads would ignore them
+	if !m.Began.Equal(a.options.Began) && m.Since.Before(a.options.Began) {
+		return nil, nil
 	}
-	return nil
+	return &m, nil
+}
+
+// applyManifestLocked determines since when history is complete. That is no earlier than the time of
+// the last unreadable file.
+func (a *Archive) applyManifestLocked(m *manifest, unreadable time.Time) {
+	a.since, a.savedSince, a.listed = m.Since, m.Since, m.Files
+	a.evicted, a.lost = m.Evicted, m.Lost
+	a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
+	a.dataSizes = m.DataSizes
+	a.peak, a.savedPeak = m.DataSizes.value(), m.DataSizes.value()
+	// The clock isn't saved while there are no files. It is stale if a crash came just after the first.
+	if n := len(a.files); len(m.Files) == 0 && n > 0 && a.files[n-1].Time.After(m.Since) {
+		a.expiry = expiryClock{}
+	}
+	if unreadable.After(a.since) {
+		a.log.Warn("old values can't be read: history begins after them", "until", unreadable)
+		a.noteLossLocked(unreadable, past.UnreadableFile)
+		a.since = unreadable
+	}
+	a.checkListedLocked(m.Files)
+	a.clock.Observe(a.since) // new files must be later, or reads would ignore them
 }
 
 // checkListedLocked lets history begin after the listed files that are missing or truncated. A file
@@ -75,6 +94,7 @@ func (a *Archive) checkListedLocked(listed map[string]int64) {
 	}
 	if last.Time.After(a.since) {
 		a.log.Warn("old values are missing: history begins after them", "file", last.Name)
+		a.noteLossLocked(last.Time, past.LostFile)
 		a.since = last.Time
 	}
 }
@@ -87,44 +107,47 @@ func (a *Archive) Begin(isNew bool) {
 	if !a.since.IsZero() {
 		return
 	}
-	if a.since = a.clock.Next(); isNew {
+	a.since = a.clock.Next()
+	if isNew {
 		a.since = a.since.Add(-a.options.Period - clockMargin)
+	} else if a.lacksManifest {
+		a.lost = Loss{a.since, past.LostFile}
 	}
 	if err := a.saveManifestLocked(); err != nil {
 		a.log.Warn("can't write the manifest of old values", "error", err)
 	}
 }
 
-// truncate durably records that history up to a time is about to be lost.
-func (a *Archive) truncate(upTo time.Time) error {
-	a.mu.Lock()
-	defer a.unlock()
-	return a.truncateLocked(upTo)
-}
-
+// truncateLocked durably records that history up to a time is about to be lost.
 func (a *Archive) truncateLocked(upTo time.Time) error {
-	if a.since.IsZero() {
-		return nil
-	}
-	if upTo.After(a.since) {
-		a.since = upTo
-	}
-	if !upTo.After(a.savedSince) {
+	if !a.advanceSinceLocked(upTo) {
 		return nil
 	}
 	return a.saveManifestLocked()
 }
 
-// MarkLost records that a reader found a file missing or corrupt, so that history begins after it.
-// It does nothing if the archive has itself deleted or renamed the file meanwhile.
-func (a *Archive) MarkLost(f File) error {
-	a.mu.Lock()
-	defer a.unlock()
-	if slices.ContainsFunc(a.files, func(o File) bool { return o.Name == f.Name }) {
-		a.log.Warn("old values can't be read: history begins after them", "file", f.Name)
-		return a.truncateLocked(f.Time)
+// advanceSinceLocked lets history begin after a time, and reports whether the manifest has yet to say so.
+func (a *Archive) advanceSinceLocked(upTo time.Time) bool {
+	if a.since.IsZero() {
+		return false
 	}
-	return nil
+	if upTo.After(a.since) {
+		a.since = upTo
+	}
+	return upTo.After(a.savedSince)
+}
+
+// giveUpLocked is truncateLocked for the oldest files, which are about to be deleted. If the manifest lists them all,
+// it may stay as it is on a full disk, since a start would notice that they are missing.
+func (a *Archive) giveUpLocked(files []File) error {
+	if !a.advanceSinceLocked(files[len(files)-1].Time) {
+		return nil
+	}
+	isUnlisted := func(f File) bool { return f.Time.After(a.savedSince) && a.listed[f.Name] == 0 }
+	if slices.ContainsFunc(files, isUnlisted) {
+		return a.saveManifestLocked()
+	}
+	return a.updateManifestLocked()
 }
 
 // commitLocked makes the names of new files durable, and lists them in the manifest.
@@ -132,27 +155,40 @@ func (a *Archive) commitLocked() error {
 	if err := a.disk.SyncDir(); err != nil {
 		return a.options.Fail("sync the directory", err)
 	}
+	return a.updateManifestLocked()
+}
+
+// updateManifestLocked writes the manifest, if history has begun. On a full disk the previous one stays until a later
+// Trim, so it must still be true.
+func (a *Archive) updateManifestLocked() error {
 	if a.since.IsZero() {
 		return nil
 	}
-	return a.saveManifestLocked()
+	a.manifestIsStale = true
+	switch err := a.writeManifestLocked(); {
+	case errors.Is(err, disk.ErrSync):
+		return a.options.Fail("write "+manifestName, err)
+	case disk.IsFull(err):
+		return nil
+	default:
+		return err
+	}
 }
 
 // saveManifestLocked writes the manifest. On a full disk it removes the manifest instead, which
 // needs no room. An error means that the previous manifest may still be there.
 func (a *Archive) saveManifestLocked() error {
-	switch err := a.writeManifestLocked(); {
-	case err == nil, ioerror.IsTransient(err):
+	if err := a.updateManifestLocked(); err != nil || !a.manifestIsStale {
 		return err
-	case errors.Is(err, disk.ErrSync):
-		return a.options.Fail("write "+manifestName, err)
 	}
 	return a.removeManifestLocked()
 }
 
 func (a *Archive) writeManifestLocked() error {
 	a.advanceExpiryLocked()
-	m := manifest{a.since, a.options.Began, map[string]int64{}, a.expiry, a.evicted}
+	a.samplePeakLocked()
+	m := manifest{Since: a.since, Began: a.options.Began, Files: map[string]int64{}, Expiry: a.expiry,
+		Evicted: a.evicted, Lost: a.lost, DataSizes: a.dataSizes}
 	for _, f := range a.files {
 		if f.Time.After(a.since) && !f.isTemporary() {
 			m.Files[f.Name] = f.Size
@@ -163,7 +199,8 @@ func (a *Archive) writeManifestLocked() error {
 		err = disk.WriteFile(a.disk, manifestName, append(text, '\n'))
 	}
 	if err == nil {
-		a.savedSince, a.savedExpiry = a.since, a.expiry.Time
+		a.savedSince, a.savedExpiry, a.savedPeak = a.since, a.expiry.Time, a.peak
+		a.listed, a.manifestIsStale = m.Files, false
 	}
 	return err
 }
@@ -176,6 +213,6 @@ func (a *Archive) removeManifestLocked() error {
 	if err := a.disk.SyncDir(); err != nil {
 		return a.options.Fail("remove "+manifestName, err)
 	}
-	a.savedSince = time.Time{}
+	a.savedSince, a.listed = time.Time{}, nil
 	return nil
 }

@@ -126,7 +126,6 @@ func (a *Archive) Discard(f File) error {
 func (a *Archive) swapLocked(first, last int, next ...File) error {
 	before := a.files
 	a.files = slices.Concat(before[:first], next, before[last+1:])
-	// Unlike saveManifestLocked, this keeps the previous manifest if the disk has no room for the new one.
 	if err := a.writeManifestLocked(); err != nil {
 		a.files = before
 		if errors.Is(err, disk.ErrSync) { // either manifest may be on disk, so all files stay
@@ -137,11 +136,7 @@ func (a *Archive) swapLocked(first, last int, next ...File) error {
 		}
 		return err
 	}
-	for _, f := range next {
-		a.bytes += f.Size
-	}
 	for _, f := range before[first : last+1] {
-		a.bytes -= f.Size
 		a.removeIndexLocked(f.ID())
 		if err := a.disk.Remove(f.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			a.log.Warn("can't remove old values before the next start", "file", f.Name, "error", err)
