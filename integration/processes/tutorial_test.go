@@ -46,34 +46,98 @@ func TestTheTutorialIsRight(t *testing.T) {
 	}
 }
 
-// The guide for application teams works when it is pasted, with a token for only the team's folder.
+// The guide for application teams works in CI jobs, which have no terminal. Only the deployment has a token that may write,
+// and only to the team's folder. Each environment keeps its own settings.
 func TestTheGuideForTeamsIsRight(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("bash", "bash"))
 	c := newGuarded(t, "none", Options{Nodes: 3})
-	token := c.Consul.Grant(`key_prefix "shop/" { policy = "write" }`).SecretID
-	bash := startBash(t, t.TempDir(), "CONSUL_HTTP_TOKEN="+token, "NO_COLOR=1", "PATH="+program("")+":"+os.Getenv("PATH"))
-	bash.follow(t, strings.ReplaceAll(string(read(t, "../../deploy/docs/teams.md")), "localhost:8001", c.Address(t, "g1")))
+	reader := c.Consul.Grant(`key_prefix "shop/" { policy = "read" }`).SecretID
+	writer := c.Consul.Grant(`key_prefix "shop/" { policy = "write" }`).SecretID
+	gateway, dir := c.Address(t, "g1"), t.TempDir()
+	runJob := func(token, commands string) string {
+		t.Helper()
+		job := exec.CommandContext(t.Context(), "bash", "--norc", "-e", "-o", "pipefail", "-c", commands)
+		job.Dir = dir
+		job.Env = append(os.Environ(), "RINGKV_GATEWAY="+gateway, "CONSUL_HTTP_TOKEN="+token, "CI=true",
+			"PATH="+program("")+":"+os.Getenv("PATH"))
+		out, err := job.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%sfails with %v. It prints:\n%s", commands, err, out)
+		}
+		return string(out)
+	}
+
+	// The guide doesn't know these keys, so it can keep them only by keeping the environments apart.
+	ownKeys := map[string]string{
+		"shop/staging/cache/host":    "cache.staging",
+		"shop/production/cache/host": "cache.production",
+		"shop/staging/fake-payments": "on",
+	}
+	for key, value := range ownKeys {
+		runJob(writer, "ringkv put -q "+key+" "+value+"\n")
+	}
+	page := strings.ReplaceAll(string(read(t, "../../deploy/docs/teams.md")), "localhost:8001", gateway)
+	for _, step := range stepsOf(t, page) {
+		token := reader
+		if strings.Contains(step.commands, "ringkv put") || strings.Contains(step.commands, "-yes") {
+			token = writer
+		}
+		out := runJob(token, step.commands)
+		if out != "" && !strings.HasSuffix(out, "\n") { // ringkv get adds a newline only on a terminal
+			out += "\n"
+		}
+		if err := step.compare(out); err != nil {
+			t.Error(err)
+		}
+		for key, want := range ownKeys {
+			if got := runJob(reader, "ringkv get -q -exit-if-no 0 "+key+"\n"); got != want {
+				t.Fatalf("after\n%s%s is %q, want %q", step.commands, key, got, want)
+			}
+		}
+	}
+}
+
+// A pageStep is a block of commands, and the output that the page shows for it.
+type pageStep struct{ commands, shown string }
+
+// stepsOf returns all blocks of commands of a page.
+func stepsOf(t *testing.T, page string) (steps []pageStep) {
+	t.Helper()
+	outputs := 0
+	for _, match := range blockAndOutput.FindAllStringSubmatch(page, -1) {
+		steps = append(steps, pageStep{commands: match[1], shown: match[2]})
+		if match[2] != "" {
+			outputs++
+		}
+	}
+	if len(steps) == 0 || len(steps) != strings.Count(page, "```sh") {
+		t.Fatalf("found %d blocks of commands, want all that the page has", len(steps))
+	}
+	if blocks := strings.Count(page, "```text"); outputs != blocks {
+		t.Errorf("%d of %d blocks of output directly follow their commands, want all", outputs, blocks)
+	}
+	return steps
+}
+
+// compare returns an error unless the page shows that output.
+func (s pageStep) compare(output string) error {
+	if !tutorialPattern(s.shown).MatchString(withoutVaryingParts(output)) {
+		return fmt.Errorf("%sprints:\n%s\nThe page shows:\n%s", s.commands, output, s.shown)
+	}
+	return nil
 }
 
 // follow pastes each block of commands of a page, and compares the output with what the page shows.
 func (b *bashSession) follow(t *testing.T, page string) {
 	t.Helper()
-	steps := blockAndOutput.FindAllStringSubmatch(page, -1)
-	if len(steps) == 0 || len(steps) != strings.Count(page, "```sh") {
-		t.Fatalf("found %d blocks of commands, want all that the page has", len(steps))
-	}
-	compared := 0
-	for _, step := range steps {
-		commands, shown := step[1], step[2]
-		if shown != "" {
-			compared++
-		}
+	for _, step := range stepsOf(t, page) {
+		commands, shown := step.commands, step.shown
 		paste := func() error {
 			got, failures := b.paste(t, commands)
-			if !tutorialPattern(shown).MatchString(withoutVaryingParts(got)) {
-				return fmt.Errorf("%sprints:\n%s\nThe page shows:\n%s", commands, got, shown)
+			if err := step.compare(got); err != nil {
+				return err
 			}
 			if want := wantedFailures(commands, shown); !slices.Equal(failures, want) {
 				return fmt.Errorf("%shas the non-zero exit statuses %v, want %v. It prints:\n%s",
@@ -86,9 +150,6 @@ func (b *bashSession) follow(t *testing.T, page string) {
 		} else if err := paste(); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if blocks := strings.Count(page, "```text"); compared != blocks {
-		t.Errorf("%d of %d blocks of output directly follow their commands, want all", compared, blocks)
 	}
 }
 
