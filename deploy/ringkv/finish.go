@@ -49,7 +49,9 @@ type finishResult struct {
 	endedLocks
 	WrittenIndex  uint64 `json:"written_index"`
 	Outdated      []string
-	OutdatedCount int `json:"outdated_count"`
+	OutdatedCount int      `json:"outdated_count"`
+	Held          []string `json:"held_locks"`
+	HeldCount     int      `json:"held_locks_count"`
 	replication
 	answer json.RawMessage
 }
@@ -70,6 +72,11 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 	plan, err := requestFinish(ctx, c, url.Values{"folder": {c.arg()}, "plan": {""}})
 	if err != nil {
 		return err
+	}
+	if plan.HeldCount > 0 {
+		hint("these locks are still held in Consul. Once they are deleted there, a standby that still uses Consul takes " +
+			"them at once, and two leaders run. First restart all their standbys with a gateway's address:")
+		hintKeys(plan.Held, plan.HeldCount)
 	}
 	if plan.OutdatedCount > 0 {
 		hint("these keys have another value in ringkv, or none. Their old values in Consul will be gone:")

@@ -12,6 +12,7 @@ func TestFinish(t *testing.T) {
 		plan    = `200 {"deletes":2,"stays":1}`
 		ended   = `200 {"deletes":0,"ended_locks":["app/leader"],"ended_locks_count":1,"written_index":7}`
 		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1,"written_index":7}`
+		held    = `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":2,"outdated":["app/a"],"outdated_count":1}`
 	)
 	said := hints(t)
 	for _, tt := range []struct {
@@ -28,6 +29,10 @@ func TestFinish(t *testing.T) {
 			"in dc2. If it still talks to a Consul agent"},
 		{"-dry-run app/", []string{`200 {"deletes":3,"outdated":["app/a"],"outdated_count":2}`}, 0,
 			"3 keys to delete in Consul.\n", "will be gone:\nringkv:   app/a\nringkv:   … and 1 more"},
+		{"-dry-run app/", []string{held}, 0, "3 keys to delete in Consul.\n",
+			"a gateway's address:\nringkv:   app/lock\nringkv:   … and 1 more\nringkv: these keys have another value"},
+		{"-yes -q app/", []string{held, held}, 0, "", "a standby that still uses Consul takes them at once"},
+		{"-dry-run -json app/", []string{held}, 0, held[4:] + "\n", "still held in Consul"},
 		{"app/", []string{`200 {"deletes":0}`}, 0, "0 keys to delete in Consul.\n", ""},
 		{"-q app/", []string{`200 {"deletes":0,"stays":2}`}, 0, "", "Consul keeps 2 keys"},
 		{"-dry-run -include-written app/", []string{written}, 0, "3 keys to delete in Consul.\n", ""},

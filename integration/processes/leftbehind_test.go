@@ -132,5 +132,6 @@ func (m migration) reportSecondHolderWithACLs(t *testing.T) {
 		m.run(t, finish, 1, refusal)
 	}
 	m.token = m.Consul.Grant(operator + `key_prefix "vault/" { policy = "write" }`).SecretID
+	m.run(t, "finish -dry-run -include-written vault/", 0, "standbys with a gateway's address:\nringkv:   "+lock)
 	m.run(t, finish, 0, "1 key deleted in Consul")
 }

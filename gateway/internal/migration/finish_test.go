@@ -204,6 +204,40 @@ func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
 	}
 }
 
+func TestFinishNamesTheLocksThatAreHeldInConsul(t *testing.T) {
+	inWorld(t, func(w *world) {
+		hold := func(key string) { w.consul.put(consul.KVPair{Key: key, Session: first, LockIndex: 1}) }
+		w.pins = []string{"app/pinned/"}
+		for _, key := range []string{"app/a", "app/b", "app/ended", "app/pinned/lock", "web/lock"} {
+			hold(key)
+		}
+		w.inConsul("1", "app/plain")
+		g := w.gateway("*")
+		g.ok(adoptApp)
+		w.consul.put(consul.KVPair{Key: "app/ended", LockIndex: 1})
+		hold("app/later")
+		var plan struct {
+			Held  []string `json:"held_locks"`
+			Count int      `json:"held_locks_count"`
+			Index uint64   `json:"written_index"`
+		}
+		g.ok("POST /folders/finish?plan&folder=").decode(&plan)
+		if want := []string{"app/a", "app/b", "app/later"}; !slices.Equal(plan.Held, want) || plan.Count != len(want) {
+			t.Errorf("the plan is %+v, want the locks %q", plan, want)
+		}
+		g.ok(fmt.Sprint(finishApp, "&include-written=", plan.Index), `"held_locks_count": 3`)
+		w.wantInConsul("app/pinned/lock", "web/lock")
+
+		for i := range 101 {
+			hold(fmt.Sprint("app/many/", i))
+		}
+		g.ok(finishApp + "&plan").decode(&plan)
+		if len(plan.Held) != 100 || plan.Count != 101 {
+			t.Errorf("the plan names %d of %d locks, want 100 of 101", len(plan.Held), plan.Count)
+		}
+	})
+}
+
 func TestFinishComparesEachOfManyKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const n = mover.BatchKeys + 100

@@ -1454,6 +1454,13 @@ components:
           items: *string
           description: Up to 100 of the deleted keys of which ringkv has another value, or none.
         outdated_count: *integer
+        held_locks:
+          type: array
+          items: *string
+          description: >-
+            Up to 100 of the old copies that a session still holds in Consul. Once they are deleted, a standby that still
+            uses Consul acquires them at once.
+        held_locks_count: *integer
         consul_replicate: *consulReplicate
 
     Access:

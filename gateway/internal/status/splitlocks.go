@@ -162,10 +162,11 @@ func (f *splitFinder) report(r *http.Request, s cluster.Status, own splitLocks) 
 				"machine. ringkv folders names the keys that it has written in Consul"}}, s.Todo...)
 	}
 	if len(own.hidden) > 0 {
+		// Deleting the copies would end this warning too, but a held copy is what keeps a standby in Consul waiting.
 		s.Todo = append(slices.Clip(s.Todo), cluster.Todo{
 			Trouble: "Consul has copies of adopted locks that this gateway's token may not read, so no alert would report " +
 				"a second holder there",
-			Do: "delete the old keys in Consul with ringkv finish, or give the gateways' token key:read on the locks. " +
+			Do: "give the gateways' token key:read on the locks, and check that all their standbys use a gateway. " +
 				"Until then, ringkv status checks them only if its own token may read them"})
 	}
 	return s.WithSplitLocks(len(found))

@@ -109,5 +109,9 @@ func TestStatusNamesOnlySplitLocksThatTheClientMayRead(t *testing.T) {
 			strings.Contains(text, "vault/") != (tt.token == "all") || strings.Contains(text, "no alert") == tt.gatewayReads {
 			t.Errorf("%+v: the status is %s with %d locks:\n%s", tt, s.State, s.SplitLocks, text)
 		}
+		advisesDeletion := strings.Contains(text, "finish") || strings.Contains(text, "delete")
+		if advisesDeletion || strings.Contains(text, "key:read on the locks") == tt.gatewayReads {
+			t.Errorf("%+v: want advice that frees no lock in Consul:\n%s", tt, text)
+		}
 	}
 }

@@ -38,6 +38,7 @@ type finishResult struct {
 	endedLocks
 	WrittenIndex uint64 `json:"written_index,omitempty"`
 	outdatedCopies
+	heldCopies
 	// ReplicatedIn is set only in a dry run: see result.ReplicatedIn.
 	ReplicatedIn []string `json:"consul_replicate,omitempty"`
 }

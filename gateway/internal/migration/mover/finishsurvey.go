@@ -69,6 +69,7 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 			default:
 				batch, valueBytes = append(batch, p), valueBytes+len(p.Value)
 			}
+			s.addIfHeld(p)
 			err := f.checkDeletable(ctx, p.Key)
 			if err == nil && (len(batch) == BatchKeys || valueBytes >= batchValueBytes) {
 				err = flush()

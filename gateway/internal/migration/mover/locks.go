@@ -154,6 +154,23 @@ func (m *mover) findUnseenHolders(ctx context.Context) (found unseenHolders) {
 	return found
 }
 
+// heldCopies is the part of a finisher's result that names the old copies which a session still holds in Consul. Such a
+// copy is all that keeps a standby at a Consul agent waiting, whether or not the holder uses a gateway.
+type heldCopies struct {
+	Held      []string `json:"held_locks,omitempty"` // at most maxNames keys
+	HeldCount int      `json:"held_locks_count,omitempty"`
+}
+
+func (h *heldCopies) addIfHeld(p *consul.KVPair) {
+	if p.Session == "" {
+		return
+	}
+	h.HeldCount++
+	if h.HeldCount <= maxNames {
+		h.Held = append(h.Held, p.Key)
+	}
+}
+
 // checkTies refuses a move that would leave a lock and a folder in different stores, although transactions use that
 // lock together with keys of that folder (see Table.Ties). Such transactions would then fail.
 func (m *mover) checkTies(ctx context.Context) error {
