@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -15,17 +14,13 @@ import (
 // maxDifferent bounds the keys that a response names.
 const maxDifferent = 20
 
-// keptOrDiffers returns the result of a line that isn't written because its key holds a value.
+// keptOrDiffers returns the result of a line that isn't written because its key holds a value. A line differs
+// if replace would change the key, so that an import without replace is a preview of one with it.
 func keptOrDiffers(held, line record.Record) lineResult {
-	if held.Flags == line.Flags && bytes.Equal(held.Value, line.Value) {
+	if held.SameValue(line) {
 		return kept
 	}
 	return differs
-}
-
-// isEqual reports whether a key has the value, flags, type and expiry of a line.
-func isEqual(held, line record.Record) bool {
-	return held.Exists() && keptOrDiffers(held, line) == kept && held.Type == line.Type && held.Expires == line.Expires
 }
 
 // noteDifferent adds a line to b.different. Lines end in any order.

@@ -26,6 +26,30 @@ func TestAnImportNamesKeptKeysWithAnotherValue(t *testing.T) {
 	}
 }
 
+func TestADryRunNamesEachKeyThatReplaceChanges(t *testing.T) {
+	const line = `{"key":"a","value":"1","type":"text/plain","flags":7,"expires":4102444800}`
+	for name, change := range map[string]func(*record.Record){
+		"nothing":     func(*record.Record) {},
+		"value":       func(r *record.Record) { r.Value = []byte("2") },
+		"type":        func(r *record.Record) { r.Type = "" },
+		"flags":       func(r *record.Record) { r.Flags = 0 },
+		"no TTL":      func(r *record.Record) { r.Expires = 0 },
+		"another TTL": func(r *record.Record) { r.Expires++ },
+	} {
+		held := record.Record{Key: "a", Value: []byte("1"), Type: "text/plain", Flags: 7, Expires: 4102444800}
+		change(&held)
+		router := newRouter(t, newStore(t, held))
+		_, before := serve(router, "GET /export", "")
+		_, preview := serve(router, "POST /import/dry-run?compare", line)
+		serve(router, "POST /import?replace", line)
+		_, after := serve(router, "GET /export", "")
+		named, changed := strings.Contains(preview, `"different_keys":["a"]`), after != before
+		if want := name != "nothing"; named != want || changed != want {
+			t.Errorf("%s: the dry run says %s, and replace turns %s into %s", name, preview, before, after)
+		}
+	}
+}
+
 func TestAnImportNamesFewDifferentKeys(t *testing.T) {
 	var file strings.Builder
 	var keys []string

@@ -397,7 +397,8 @@ func (b *batch) writeOver(ctx context.Context, key guard.Key, rec record.Record)
 	err := b.keys.Replace(ctx, key, rec, func(present record.Record) bool {
 		present.Key = rec.Key
 		spared = !b.includeLocked && changeset.Spared(present, rec) != ""
-		return spared || isEqual(present, rec)
+		isUnchanged := present.Exists() && present.SameValue(rec)
+		return spared || isUnchanged
 	})
 	if !spared {
 		return stored, err

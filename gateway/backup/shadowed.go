@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"net/url"
@@ -92,7 +91,9 @@ func (b *batch) writeDoubtful(ctx context.Context, key guard.Key, rec record.Rec
 		return result, err
 	}
 	held, err := b.keys.Get(ctx, key, guard.ReadOptions{})
-	isSame := held.Exists() && bytes.Equal(held.Value, rec.Value) && held.Flags == rec.Flags && held.Expires == rec.Expires
+	// Ignore the type: Consul stores none, so another type doesn't show that the line is an old copy.
+	rec.Type = held.Type
+	isSame := held.Exists() && held.SameValue(rec)
 	if err != nil || isSame {
 		return kept, err
 	}

@@ -1,7 +1,6 @@
 package consulkv
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -221,10 +220,11 @@ func changesNothing(held, rec record.Record) bool {
 	return held.Expires == 0 && rec.Expires == 0 && hasSameContent(held, rec)
 }
 
-// hasSameContent reports whether rec leaves the value, the flags and the lock of held as they are.
+// hasSameContent reports whether rec leaves the value, the flags and the lock of held as they are. It ignores
+// the type and the expiry, which Consul's API doesn't show.
 func hasSameContent(held, rec record.Record) bool {
 	sameLock := held.LockIndex() == rec.LockIndex() && (rec.Lock == nil || held.Holder() == rec.Holder())
-	return held.Exists() && sameLock && held.Flags == rec.Flags && bytes.Equal(held.Value, rec.Value)
+	return held.Exists() && sameLock && held.SameConsulValue(rec)
 }
 
 // renews reports whether rec does no more to the metadata of held than to put off its expiry. Nothing else may

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"bytes"
 	"errors"
 	"maps"
 	"slices"
@@ -51,8 +50,7 @@ func (a *attempt) resolveOutcome() result {
 	case !a.rec.Origin.IsZero() && held.Known() == a.rec.Origin:
 		// The write doesn't change the version that clients see (it sets Record.Origin to that version), so the key
 		// shows the same version whether or not the write has taken effect. Compare the contents instead.
-		if held.Expires == a.rec.Expires && held.Flags == a.rec.Flags &&
-			bytes.Equal(held.Value, a.rec.Value) {
+		if held.SameValue(a.rec) {
 			outcome = lineage.Committed
 		} else {
 			outcome = a.trace(held)

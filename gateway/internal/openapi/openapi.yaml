@@ -541,7 +541,7 @@ paths:
         - {name: include-locked, in: query, allowEmptyValue: true, schema: *boolean,
            description: Replace the keys of locks too.}
         - {name: compare, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Without `replace`. Count the kept keys whose value or flags differ from their line.}
+           description: "Without `replace`. Count the kept keys whose value, type, flags or expiry differ from their line."}
         - {name: skip-consul, in: query, allowEmptyValue: true, schema: *boolean,
            description: Count the keys that are in Consul and the old copies instead of failing.}
         - $ref: '#/components/parameters/includeShadowed'

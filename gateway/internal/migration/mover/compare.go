@@ -1,7 +1,6 @@
 package mover
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"maps"
@@ -97,8 +96,8 @@ func (m *mover) pass(ctx context.Context, write func(context.Context, []record.R
 
 // haveSameValue reports whether both stores have a key, with equal values and flags.
 func haveSameValue(inConsul *consul.KVPair, inRingkv *record.Record) bool {
-	return inConsul != nil && inRingkv != nil && inConsul.Flags == inRingkv.Flags &&
-		bytes.Equal(inConsul.Value, inRingkv.Value)
+	return inConsul != nil && inRingkv != nil &&
+		inRingkv.SameConsulValue(record.Record{Value: inConsul.Value, Flags: inConsul.Flags})
 }
 
 // changeForRingkv returns what an adoption has to write for one key, or nil if nothing. One store may lack the key.

@@ -1,7 +1,6 @@
 package mover
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -30,9 +29,9 @@ func (s *strays) add(keys []string, n int) {
 }
 
 // losesValue reports whether overwriting the stored record, held, with next would delete its value, or change its value
-// or its flags.
+// or its flags. It ignores the type and the expiry, since next comes from Consul, which stores neither.
 func losesValue(held, next record.Record) bool {
-	return held.Exists() && (next.Deleted || next.Flags != held.Flags || !bytes.Equal(next.Value, held.Value))
+	return held.Exists() && (next.Deleted || !next.SameConsulValue(held))
 }
 
 // checkReplaced refuses to overwrite a stray with another value, unless the operator has allowed that.
