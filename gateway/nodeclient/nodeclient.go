@@ -113,6 +113,16 @@ func (c *Client) Shortage(ctx context.Context, m placement.Member) (s past.Short
 	return s, err
 }
 
+// Capacity asks node m how much history it can keep, and how much of it reads as of since need. since may be zero.
+func (c *Client) Capacity(ctx context.Context, m placement.Member, since time.Time) (capacity past.Capacity, err error) {
+	query := url.Values{}
+	if !since.IsZero() {
+		query.Set("since", since.UTC().Format(time.RFC3339Nano))
+	}
+	err = c.decode(ctx, m, past.CapacityPath, query, maxStatus, &capacity)
+	return capacity, err
+}
+
 // Usage asks node m how many keys and bytes a range of keys has.
 func (c *Client) Usage(
 	ctx context.Context, m placement.Member, q usage.Query,

@@ -68,6 +68,7 @@ var readEntries = []routeEntry{
 	{request: "GET /du?prefix=app/&after={query}", proof: "app/", shows: markerFolder, pages: true},
 	{request: "GET /cut"},
 	{request: `POST /room | | {"17":{"memory":240,"disk":300}}`},
+	{request: `POST /history-room | | {"17":{"replaced":300,"written":200}}`},
 
 	{request: "GET /v1/kv/{path}", proof: deniedKey, shows: markerValue},
 	{request: "GET /v1/kv/{path}?raw&index=1&wait=1ms", proof: deniedKey, shows: markerValue},
@@ -136,6 +137,7 @@ var readEntries = []routeEntry{
 	{request: "GET /locks?prefix={query}", only: "gateway", proof: "app/", shows: markerLock},
 	{request: "GET /locks?prefix={query}", only: "node", proof: "app/", shows: markerLock, forPeers: true},
 	{request: "GET /history-shortage", shows: `"short"`, forPeers: true},
+	{request: "GET /history-capacity", shows: `"limit_bytes"`, forPeers: true},
 	{request: "GET /usage?generation=0&prefix={query}", proof: "app/", forPeers: true},
 	{request: "GET /readers?key={query}", proof: deniedKey, shows: `"client"`},
 	{request: "GET /readers?here=true&key={query}", proof: deniedKey, shows: `"client"`},

@@ -92,6 +92,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		`200 POST /import/dry-run | | {"key":"app/imported","value":"a b"}`, "400 POST /import | | nonsense",
 		`200 POST /import/dry-run?need | | {"key":"app/imported","value":"a b"}`,
 		`200 POST /room | | {"17":{"memory":240,"disk":300}}`, `400 POST /room | | {"-1":{}}`,
+		`200 POST /history-room | | {"17":{"replaced":300,"written":200}}`, `400 POST /history-room?since=now | | {}`,
+		`200 POST /history-room?since=000cdd2617b9a1c3-5f2e11c09ab3d477 | | {"17":{"replaced":1000000000000000,"read":1}}`,
 		"200 GET /locks?prefix=app/", "200 GET /sessions/seen?session=a,b",
 
 		"200 POST /folders?folder=old/&to=ringkv&plan&obstacles", "409 POST /folders?folder=app/&to=consul",

@@ -23,6 +23,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -85,6 +86,8 @@ type Node struct {
 	Past func(context.Context, past.Query) (*past.Answer, error)
 	// Shortage reports whether history lacks room; without it, the node has no such route.
 	Shortage func() past.Shortage
+	// Capacity reports how much history the node can keep; without it, the node has no such route.
+	Capacity func(since time.Time) past.Capacity
 	// Usage adds up the sizes of keys; without it, the node has no such route.
 	Usage func(usage.Query) (*usage.Answer, error)
 	// EachLock calls f with each locked key of this node, and its session in lower case. Without it, the node has no
@@ -123,6 +126,9 @@ func New(n Node) *httpapi.Router {
 	ofCluster.Get(pastPath, newHistoryHandler(&n, r).serve)
 	if n.Shortage != nil {
 		ofCluster.With(n.fromPeer(r, "a gateway's /cluster")).Get(past.ShortagePath, n.showShortage)
+	}
+	if n.Capacity != nil {
+		ofCluster.With(n.fromPeer(r, "a gateway's /history-room")).Get(past.CapacityPath, n.showCapacity)
 	}
 	if n.Usage != nil {
 		ofCluster.With(n.fromPeer(r, "/du")).Get(usage.Path, n.showUsage())

@@ -104,3 +104,12 @@ func (a *historyHandler) read(r *http.Request, q past.Query) (answer *past.Answe
 func (n *Node) showShortage(w http.ResponseWriter, _ *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, n.Shortage())
 }
+
+// showCapacity serves nodeclient.Client.Capacity.
+func (n *Node) showCapacity(w http.ResponseWriter, r *http.Request) error {
+	var since time.Time
+	if query := r.URL.Query(); query.Has("since") && since.UnmarshalText([]byte(query.Get("since"))) != nil {
+		return httpapi.BadRequest.WithDetail("since must be a time such as 2026-12-24T14:05:00Z")
+	}
+	return httpapi.JSON(w, http.StatusOK, n.Capacity(since))
+}

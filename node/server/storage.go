@@ -34,6 +34,8 @@ type storage struct {
 	historyShortage func() past.Shortage
 	// historyLoss reports whether a fault has shortened history.
 	historyLoss func() past.Loss
+	// historyCapacity reports how much history the store can keep.
+	historyCapacity func(since time.Time) past.Capacity
 	// clock is nil until it has been compared with those of the other nodes.
 	clock atomic.Pointer[clusterclock.Clock]
 }
@@ -44,7 +46,8 @@ func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 		who := datadir.NewIdentity(id) // a new identity, since no data survives a restart
 		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks(), KeyMemory: keyMemory(cfg.memory)})
 		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists,
-			limitMemory: st.LimitMemory, historyShortage: st.HistoryShortage, historyLoss: st.HistoryLoss}, nil
+			limitMemory: st.LimitMemory, historyShortage: st.HistoryShortage, historyLoss: st.HistoryLoss,
+			historyCapacity: st.HistoryCapacity}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
 	if err != nil {
@@ -81,6 +84,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
 		s.limitMemory = opened.LimitMemory
 		s.historyShortage, s.historyLoss = opened.HistoryShortage, opened.HistoryLoss
+		s.historyCapacity = opened.HistoryCapacity
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)

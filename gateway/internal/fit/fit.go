@@ -1,5 +1,7 @@
 // Package fit checks whether a bulk job fits into the memory and the disks of the nodes, and serves that check as
 // POST /room. It reserves nothing. Package room describes the jobs. Start reading at Nodes.Check.
+//
+// history.go has the same kind of check for history, POST /history-room.
 package fit
 
 import (
@@ -152,7 +154,21 @@ func lackOf(c *wire.Condition, share room.Bytes) (lack room.Bytes) {
 
 // Mount adds POST /room, after the routes of /kv/. It needs no permission on any key, since /cluster shows the same room.
 func (n *Nodes) Mount(router *httpapi.Router) {
-	router.Handle(http.MethodPost, "/room", func(w http.ResponseWriter, r *http.Request) error {
+	handleCheck(router, "/room", func(w http.ResponseWriter, r *http.Request, body []byte) error {
+		need, err := parseNeed(body)
+		if err != nil {
+			return httpapi.BadRequest.WithDetail(fmt.Sprintf(`the body must be like {"17":{"memory":240,"disk":300}}: %.200s`, err))
+		}
+		if err := n.Check(r.Context(), need); err != nil {
+			return err
+		}
+		return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true}`+"\n"))
+	})
+}
+
+// handleCheck adds a route that takes a POST from any valid token, and calls check with its body.
+func handleCheck(router *httpapi.Router, path string, check func(w http.ResponseWriter, r *http.Request, body []byte) error) {
+	router.Handle(http.MethodPost, path, func(w http.ResponseWriter, r *http.Request) error {
 		if _, err := router.ValidGuard(r); err != nil {
 			return err
 		}
@@ -162,14 +178,7 @@ func (n *Nodes) Mount(router *httpapi.Router) {
 		if err != nil {
 			return err
 		}
-		need, err := parseNeed(body)
-		if err != nil {
-			return httpapi.BadRequest.WithDetail(fmt.Sprintf(`the body must be like {"17":{"memory":240,"disk":300}}: %.200s`, err))
-		}
-		if err := n.Check(r.Context(), need); err != nil {
-			return err
-		}
-		return httpapi.RawJSON(w, http.StatusOK, []byte(`{"success":true}`+"\n"))
+		return check(w, r, body)
 	})
 }
 

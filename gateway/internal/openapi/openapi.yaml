@@ -599,6 +599,45 @@ paths:
               schema: {type: object, required: [success], properties: {success: {type: boolean, enum: [true]}}}
         default: *error
 
+  /history-room:
+    post:
+      operationId: checkHistory
+      tags: [history]
+      summary: Check whether a change fits into the history of the nodes
+      description: >-
+        A change fits if a majority of the replicas of each of its slots can keep the values that it replaces, and
+        those that it reads. A node that doesn't respond, or is too old, counts as able to. The check needs a valid
+        token, and reserves nothing.
+      parameters:
+        - {name: since, in: query, schema: {type: string},
+           description: For an undo. The version as of which it reads old values. Later history must not be evicted.}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              description: The bytes of the change on each replica of a slot, by the slot's number.
+              additionalProperties:
+                type: object
+                properties:
+                  replaced: {type: integer, format: int64, minimum: 0, description: The lines that enter history.}
+                  written: {type: integer, format: int64, minimum: 0, description: The new lines.}
+                  read: {type: integer, format: int64, minimum: 0, description: The old values that an undo reads.}
+      responses:
+        '200':
+          description: The result of the check.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [success, fits]
+                properties:
+                  success: {type: boolean, enum: [true]}
+                  fits: {type: boolean}
+                  shortfall: {type: string, description: "Unless it fits: the nodes, the cause and the missing size."}
+        default: *error
+
   /du:
     get:
       operationId: getUsage

@@ -1,0 +1,182 @@
+package fit
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/nodeclient"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+	"ringkv/gateway/room"
+	"ringkv/hashring"
+	"ringkv/hashring/placement"
+)
+
+// History checks whether a change fits into the history of the nodes. It reserves nothing.
+type History struct {
+	// View returns nil until a placement is known.
+	View func() *placement.View
+	// Ask is nodeclient.Client.Capacity. If it is nil, all changes fit.
+	Ask func(ctx context.Context, node placement.Member, since time.Time) (past.Capacity, error)
+}
+
+// Mount adds POST /history-room, after the routes of /kv/. Like /room, it needs no permission on any key.
+func (h History) Mount(router *httpapi.Router) {
+	handleCheck(router, room.HistoryPath, func(w http.ResponseWriter, r *http.Request, body []byte) error {
+		var since time.Time
+		if query := r.URL.Query(); query.Has("since") {
+			version, err := record.ParseVersion(query.Get("since"))
+			if err != nil {
+				return httpapi.BadRequest.WithDetail("since is " + err.Error())
+			}
+			if !version.IsZero() {
+				since = version.Time()
+			}
+		}
+		need, err := parseHistoryNeed(body)
+		if err != nil {
+			return httpapi.BadRequest.WithDetail(fmt.Sprintf(
+				`the body must be like {"17":{"replaced":300,"written":200,"read":0}}: %.200s`, err))
+		}
+		shortfall, err := h.check(r.Context(), since, need)
+		if err != nil {
+			return err
+		}
+		return httpapi.JSON(w, http.StatusOK, struct {
+			Success   bool   `json:"success"`
+			Fits      bool   `json:"fits"`
+			Shortfall string `json:"shortfall,omitempty"`
+		}{true, shortfall == "", shortfall})
+	})
+}
+
+func parseHistoryNeed(body []byte) (need room.HistoryNeed, _ error) {
+	if err := json.Unmarshal(body, &need); err != nil {
+		return nil, err
+	}
+	for slot, b := range need {
+		switch {
+		case slot < 0 || slot >= hashring.Slots:
+			return nil, fmt.Errorf("there is no slot %d", slot)
+		case max(b.Replaced, b.Written, b.Read) > maxSlotBytes, min(b.Replaced, b.Written, b.Read) < 0:
+			return nil, fmt.Errorf("the bytes of slot %d are out of range", slot)
+		}
+	}
+	return need, nil
+}
+
+// check asks the nodes in parallel, and returns why a change doesn't fit, or "" if it does.
+func (h History) check(ctx context.Context, since time.Time, need room.HistoryNeed) (shortfall string, err error) {
+	if h.Ask == nil || len(need) == 0 {
+		return "", nil
+	}
+	view := h.View()
+	if view == nil {
+		return "", httpapi.NoRing.WithDetail("the gateway doesn't know the nodes yet: try again")
+	}
+	capacities := nodeclient.AskAll(ctx, view.Members(), func(ctx context.Context, m placement.Member) (past.Capacity, error) {
+		return h.Ask(ctx, m, since)
+	})
+	return describeDeficits(historyDeficits(need, view.Replicas, capacities)), ctx.Err()
+}
+
+// A deficit says why a node's share of a change doesn't fit into its history, and by how much.
+type deficit struct {
+	cause
+	bytes int64 // zero if history is disabled
+}
+
+// A cause is the limit that a share exceeds.
+type cause struct {
+	flag     string // past.Capacity.Flag, or empty for the disk
+	disabled bool
+}
+
+// deficitOf compares a node's share with its capacity. If the share exceeds both limits, it returns the larger deficit.
+func deficitOf(c past.Capacity, share room.HistoryBytes) (_ deficit, fits bool) {
+	if c.Disabled {
+		return deficit{cause: cause{flag: c.Flag, disabled: true}}, false
+	}
+	// The old values that an undo reads may still be in segments, and enter history while it runs.
+	overLimit := c.RetainedBytes + min(c.GarbageBytes, share.Read) + share.Replaced - c.LimitBytes
+	// A line that moves from a segment into history takes no further disk space.
+	overDisk := c.RetainedBytes + share.Written - c.DiskBytes
+	if overDisk > overLimit {
+		return deficit{bytes: overDisk}, overDisk <= 0
+	}
+	return deficit{cause{flag: c.Flag}, overLimit}, overLimit <= 0
+}
+
+// historyDeficits returns, by node, the deficits that leave some slot of a change without a majority of replicas on
+// which it fits. A node that has reported no capacity, since it is down or too old, counts as fitting.
+func historyDeficits(need room.HistoryNeed, replicasOf func(slot int) []placement.Replica,
+	capacities map[string]past.Capacity) map[string]deficit {
+	shares := map[string]room.HistoryBytes{}
+	for slot, bytes := range need {
+		for _, replica := range replicasOf(slot) {
+			shares[replica.ID] = shares[replica.ID].Plus(bytes)
+		}
+	}
+	decisive := map[string]deficit{}
+	for slot := range need {
+		replicas, ofSlot := replicasOf(slot), map[string]deficit{}
+		for _, replica := range replicas {
+			capacity, reported := capacities[replica.ID]
+			if d, fits := deficitOf(capacity, shares[replica.ID]); reported && !fits {
+				ofSlot[replica.ID] = d
+			}
+		}
+		if fitting := len(replicas) - len(ofSlot); fitting <= len(replicas)/2 {
+			maps.Copy(decisive, ofSlot)
+		}
+	}
+	return decisive
+}
+
+// describeDeficits returns one clause for each cause, or "" if there is no deficit.
+func describeDeficits(deficits map[string]deficit) string {
+	var causes []cause // in the order of their first nodes
+	nodes, largest := map[cause][]string{}, map[cause]int64{}
+	for _, id := range slices.Sorted(maps.Keys(deficits)) {
+		d := deficits[id]
+		if nodes[d.cause] == nil {
+			causes = append(causes, d.cause)
+		}
+		nodes[d.cause] = append(nodes[d.cause], id)
+		largest[d.cause] = max(largest[d.cause], d.bytes)
+	}
+	var clauses []string
+	for _, c := range causes {
+		clauses = append(clauses, c.describe(nodes[c], largest[c]))
+	}
+	return strings.Join(clauses, ", and ")
+}
+
+// describe returns the clause for some nodes, whose largest deficit is bytes.
+func (c cause) describe(nodes []string, bytes int64) string {
+	names, size := nodes[0], humanize.IBytes(uint64(bytes))
+	if last := len(nodes) - 1; last >= maxNamed {
+		names = fmt.Sprintf("%s and %d more", strings.Join(nodes[:maxNamed], ", "), len(nodes)-maxNamed)
+	} else if last > 0 {
+		names = strings.Join(nodes[:last], ", ") + " and " + nodes[last]
+	}
+	if len(nodes) > 1 {
+		size = "up to " + size
+	}
+	switch {
+	case c.disabled:
+		return fmt.Sprintf("history is disabled on %s by %s", names, c.flag)
+	case c.flag == "":
+		return fmt.Sprintf("the history of %s would exceed the free disk space by %s", names, size)
+	}
+	return fmt.Sprintf("the history of %s would exceed %s by %s", names, c.flag, size)
+}

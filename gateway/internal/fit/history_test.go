@@ -1,0 +1,60 @@
+package fit
+
+import (
+	"testing"
+
+	"ringkv/gateway/past"
+	"ringkv/gateway/room"
+	"ringkv/hashring/placement"
+)
+
+func TestHistoryShortfall(t *testing.T) {
+	// a and b have both slots, and c and d have one each.
+	replicasOf := func(slot int) []placement.Replica {
+		return []placement.Replica{{ID: "a"}, {ID: "b"}, {ID: []string{"c", "d"}[slot]}}
+	}
+	eachSlot := room.HistoryBytes{Replaced: 100, Written: 50, Read: 40}
+	node := func(limit, disk, retained, garbage int64) past.Capacity {
+		return past.Capacity{Flag: "-size", LimitBytes: limit, DiskBytes: disk, RetainedBytes: retained, GarbageBytes: garbage}
+	}
+	type nodes = map[string]past.Capacity
+	large, small, disabled := node(900, 900, 0, 0), node(90, 900, 0, 0), past.Capacity{Disabled: true, Flag: "-history 0"}
+	for name, tt := range map[string]struct {
+		reported nodes
+		want     string
+	}{
+		"just enough":           {nodes{"a": node(290, 110, 10, 900), "b": node(230, 100, 0, 30), "c": node(100, 50, 0, 0)}, ""},
+		"no node responds":      {nodes{}, ""},
+		"one small, two silent": {nodes{"a": small}, ""},
+		"a minority of each":    {nodes{"a": large, "b": large, "c": small, "d": disabled}, ""},
+		"a majority of one":     {nodes{"a": small, "c": small, "d": large}, "the history of a and c would exceed -size by up to 110 B"},
+		"retained files": {nodes{"a": node(205, 900, 10, 0), "b": node(900, 103, 10, 0)},
+			"the history of a would exceed -size by 5 B, and the history of b would exceed the free disk space by 7 B"},
+		"garbage that is read": {nodes{"a": node(200, 900, 0, 900), "b": node(200, 900, 0, 30)},
+			"the history of a and b would exceed -size by up to 80 B"},
+		"full disks": {nodes{"a": node(190, -20, 0, 0), "b": node(900, 0, 0, 0)},
+			"the history of a and b would exceed the free disk space by up to 120 B"},
+		"no history": {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
+	} {
+		got := describeDeficits(historyDeficits(room.HistoryNeed{0: eachSlot, 1: eachSlot}, replicasOf, tt.reported))
+		if got != tt.want {
+			t.Errorf("%s: %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestAShortfallNamesFewNodes(t *testing.T) {
+	got := cause{flag: "-size"}.describe([]string{"a", "b", "c", "d", "e", "f", "g"}, 3<<20)
+	if want := "the history of a, b, c, d, e and 2 more would exceed -size by up to 3.0 MiB"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestBadHistoryNeedsAreRejected(t *testing.T) {
+	for _, body := range []string{``, `[]`, `{"x":{}}`, `{"-1":{}}`, `{"4096":{}}`, `{"1":{"read":-1}}`,
+		`{"1":{"replaced":9223372036854775807}}`} {
+		if need, err := parseHistoryNeed([]byte(body)); err == nil {
+			t.Errorf("%s is accepted as %v", body, need)
+		}
+	}
+}

@@ -1,0 +1,32 @@
+package jsonstore
+
+import (
+	"time"
+
+	"ringkv/gateway/past"
+)
+
+// HistoryCapacity returns the limits of history, and how much of it reads as of since or later need. since may be zero.
+// It reads no file, and leaves Flag to the caller.
+func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
+	if s.options.History == 0 {
+		return past.Capacity{Disabled: true}
+	}
+	stats := s.Stats()
+	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskForHistory(),
+		GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes)}
+	if since.IsZero() {
+		return capacity
+	}
+	var all, needed int64
+	for _, f := range s.archive.Files() {
+		all += f.Size
+		if !f.Time.Before(since) { // the old values in an earlier file had been replaced by then
+			needed += f.Size
+		}
+	}
+	if needed > 0 { // PastBytes includes the version indexes, which are counted in proportion to the files
+		capacity.RetainedBytes = int64(float64(stats.PastBytes) * (float64(needed) / float64(all)))
+	}
+	return capacity
+}
