@@ -32,6 +32,8 @@ type expirer interface {
 	Expiry(ctx context.Context, token string) (time.Time, error)
 }
 
+var _ expirer = agent{}
+
 // fetchExpiry asks Consul for the expiry time of a valid token, once: it never changes. While it is
 // unknown, the token's decisions are not used past their TTL. The caller holds t.turn.
 func (c Client) fetchExpiry(ctx context.Context, t *token) {

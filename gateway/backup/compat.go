@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
 
@@ -12,6 +13,9 @@ import (
 type replacer interface {
 	Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (record.Version, error)
 }
+
+// Both programs pass a kv.Store.
+var _ replacer = kv.Store(nil)
 
 // replacerOf returns store if it is a replacer, or else a slower one that has the same effect.
 func replacerOf(store Store) replacer {

@@ -16,12 +16,8 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/folders"
-	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
-	"ringkv/gateway/watch"
 )
-
-var _ guard.FolderCache = (*watch.Watcher)(nil)
 
 // withCache returns the routes over f with a folder cache of so many bytes. The token "app" may
 // read app/, except for app/secret, and lib/open.

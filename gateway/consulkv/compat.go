@@ -2,12 +2,12 @@ package consulkv
 
 import (
 	"context"
-	"net/http"
 
-	"ringkv/gateway/httpapi"
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/guard"
-	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/pins"
 	"ringkv/gateway/limits"
+	"ringkv/gateway/watch"
 )
 
 // Store, Watcher and Migration are released, and can't gain methods. This file has the methods that the handlers
@@ -19,8 +19,16 @@ type extras struct {
 	hasCache                    bool // point-in-time reads have none
 
 	stalls stallAware  // may be nil
-	owners ownerChecks // may be nil
+	owners pins.Checks // may be nil
 }
+
+// The programs' Store and Watcher have all extras. Package migration asserts the same of its Migration.
+var (
+	_ guard.Intents      = (*coordinator.Coordinator)(nil)
+	_ guard.Transactions = (*coordinator.Coordinator)(nil)
+	_ stallAware         = (*coordinator.Coordinator)(nil)
+	_ guard.FolderCache  = (*watch.Watcher)(nil)
+)
 
 // guarded puts the Store and the Watcher behind the guard.
 func guarded(o Options) (_ *guard.Store, e extras) {
@@ -30,22 +38,13 @@ func guarded(o Options) (_ *guard.Store, e extras) {
 	b.Transactions, e.hasTransactions = o.Store.(guard.Transactions)
 	b.Folders, e.hasCache = o.Watcher.(guard.FolderCache)
 	e.stalls, _ = o.Store.(stallAware)
-	e.owners, _ = o.Migration.(ownerChecks)
+	e.owners, _ = o.Migration.(pins.Checks)
 	return guard.NewStore(b), e
 }
 
 // A stallAware Store tells a stall of the nodes from overload. *coordinator.Coordinator is one, and documents the method.
 type stallAware interface {
 	AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) error
-}
-
-// ownerChecks are for keys that change their store by a flag. *migration.Migration has them, and documents the methods.
-type ownerChecks interface {
-	CheckAcquire(r *http.Request, key, session string) error
-	ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error
-	CheckWritten(ctx context.Context, key string, prefix bool) error
-	CurrentView() *ownership.View
-	CheckPins(ctx context.Context, key string) error
 }
 
 // checkWritten has to pass before a write is acknowledged.

@@ -35,6 +35,13 @@ type abilities struct {
 	stopSource
 }
 
+var (
+	_ Hearer          = (*wire.Pool)(nil)
+	_ distance.Source = (*wire.Pool)(nil)
+	_ largeAwaiter    = (*wire.Pool)(nil)
+	_ stopSource      = (*wire.Pool)(nil)
+)
+
 func abilitiesOf(peers Peers) abilities {
 	return abilities{
 		Hearer:       abilityOf[Hearer](peers, lacking{}),

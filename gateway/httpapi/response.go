@@ -67,6 +67,12 @@ func (a *deadlineWriter) setDeadline(grace time.Duration, size int) {
 // WriteString takes the place of gin's, which would not set a deadline. io.WriteString calls it.
 func (a *deadlineWriter) WriteString(s string) (int, error) { return a.Write([]byte(s)) }
 
+// Begun and http.ResponseController find these methods by type assertions.
+var _ interface {
+	Written() bool
+	Unwrap() http.ResponseWriter
+} = (*deadlineWriter)(nil)
+
 // Unwrap is for http.ResponseController.
 func (a *deadlineWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 

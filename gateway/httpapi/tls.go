@@ -71,6 +71,9 @@ func (c *conn) inner() net.Conn {
 	return c.Conn
 }
 
+// Package wire finds Bare by a type assertion.
+var _ interface{ Bare() net.Conn } = (*conn)(nil)
+
 // Bare returns the underlying connection to a handler that has hijacked c, because net.Buffers uses
 // writev only on a *net.TCPConn. If the client speaks TLS, it is a *tls.Conn, whose writes set
 // their own deadlines: see tlsTransport. The caller must still close c, so that the listener knows.

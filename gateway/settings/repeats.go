@@ -79,7 +79,12 @@ func (v recordedValue) Set(text string) error {
 	return v.Value.Set(text)
 }
 
+// A boolFlag may need no argument. Package flag finds the method by a type assertion.
+type boolFlag interface{ IsBoolFlag() bool }
+
+var _ boolFlag = recordedValue{}
+
 func (v recordedValue) IsBoolFlag() bool {
-	boolean, ok := v.Value.(interface{ IsBoolFlag() bool })
+	boolean, ok := v.Value.(boolFlag)
 	return ok && boolean.IsBoolFlag()
 }

@@ -12,6 +12,8 @@ import (
 
 // This file makes a Cluster a load.Target, and waits for its states.
 
+var _ interface{ InFakeTime() } = (*Cluster)(nil)
+
 // InFakeTime tells package load to make no allowance for a busy machine.
 func (*Cluster) InFakeTime() {}
 

@@ -34,6 +34,8 @@ type Follower interface {
 		opt coordinator.FollowOptions) ([]coordinator.Entry, *coordinator.Cursor, error)
 }
 
+var _ Follower = (*coordinator.Coordinator)(nil)
+
 // follow is Snapshot by the change feeds. It returns coordinator.ErrCursorLost if those don't suffice.
 func follow(ctx context.Context, from Follower, set ReadSet, mem *limits.Account) (map[string]record.Record, error) {
 	mem.Close()

@@ -30,10 +30,12 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/fit"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/internal/migration/mover"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/patience"
+	"ringkv/gateway/internal/pins"
 )
 
 // Options are the settings and dependencies of a Migration. A node only obeys the ownership table, and needs just
@@ -88,6 +90,13 @@ type Migration struct {
 
 	tokenWarning sync.Once // logs once that another datacenter denies this gateway's own token
 }
+
+// The routes find these by type assertions, and would skip their checks if a method were missing.
+var (
+	_ guard.Owners    = (*Migration)(nil)
+	_ pins.Checks     = (*Migration)(nil)
+	_ pins.ViewSource = (*Migration)(nil)
+)
 
 // New returns a Migration.
 func New(o Options) *Migration {

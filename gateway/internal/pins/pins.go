@@ -5,6 +5,7 @@ package pins
 
 import (
 	"context"
+	"net/http"
 	"time"
 
 	"ringkv/gateway/httpapi"
@@ -20,9 +21,19 @@ type Set struct {
 	inConsul func(key string) bool
 }
 
-// A viewSource is an httpapi.Owners that has a view of the ownership table, as *migration.Migration does.
-type viewSource interface {
+// A ViewSource is an httpapi.Owners that has a view of the ownership table, as *migration.Migration does.
+type ViewSource interface {
 	ViewOfPins(ctx context.Context) (*ownership.View, error)
+}
+
+// Checks are what Consul's API needs for keys that change their store by a flag. *migration.Migration has them, and
+// documents the methods.
+type Checks interface {
+	CheckAcquire(r *http.Request, key, session string) error
+	ServePinned(w http.ResponseWriter, r *http.Request, key string, forward httpapi.Handler) error
+	CheckWritten(ctx context.Context, key string, prefix bool) error
+	CurrentView() *ownership.View
+	CheckPins(ctx context.Context, key string) error
 }
 
 // Of returns the pins for one request. Just after a start, it waits until they are known. inConsul is the value of a
@@ -31,7 +42,7 @@ func Of(ctx context.Context, r *httpapi.Router, inConsul func(key string) bool) 
 	s.inConsul = inConsul
 	switch owners := r.Owners.(type) {
 	case nil:
-	case viewSource:
+	case ViewSource:
 		s.view, err = owners.ViewOfPins(ctx)
 	default:
 		s.owners, err = owners, owners.Await(ctx)

@@ -10,6 +10,8 @@ import (
 // transfer, which is 256 times as much on virtiofs.
 func blockSize(disk *syscall.Statfs_t) int64 { return int64(disk.Frsize) }
 
+var _ Allocator = osFile{}
+
 // Allocate implements Allocator.
 func (f osFile) Allocate(off, n int64) error {
 	for {
