@@ -113,6 +113,9 @@ func TestAConditionalWriteLeavesTheOldValueOnce(t *testing.T) {
 		b.write(fmt.Sprint("app/", i*7%keys), 1000, time.Millisecond)
 	}
 	b.replaceAll(keys, 0, true)
+	if c := b.HistoryCapacity(b.written[0].Version.Time()); c.RetainedBytes+c.GarbageBytes > keys*1300 {
+		t.Errorf("right after the deletion of %d values of 1,000 bytes, the capacity is %+v", keys, c)
+	}
 	b.settle()
 	checkHistory(t, b.Store, b.written, "after the deletion")
 	if got := b.countInHistory(`"value"`); got != keys {

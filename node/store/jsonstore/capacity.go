@@ -13,8 +13,12 @@ func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
 		return past.Capacity{Disabled: true}
 	}
 	stats := s.Stats()
-	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskForHistory(),
-		GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes)}
+	var repeated int64 // compaction frees these lines, and they never enter history
+	for _, seg := range s.segments.list() {
+		repeated += seg.repeated.size()
+	}
+	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskForHistory() + repeated,
+		GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes-repeated)}
 	if since.IsZero() {
 		return capacity
 	}
