@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 // This file has the guards of apply, rm -r, cp, mv and edit. A command proposes what keys should hold, and
@@ -28,6 +29,7 @@ import (
 //	a transaction that the export saw in part      settle
 //	the limits of one transaction                  chooseMode
 //	full disks                                     chooseMode, and fulldisks.go
+//	too little history for an undo                 checkUndoable
 //	a token that may not write                     try, which is the gateway's dry run
 //	protected and shadowed keys, odd new names     try
 //	old gateways and nodes                         try, and checkOldGateway
@@ -199,7 +201,29 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*plan.Step, e
 	if err := checkNewName(written.Key); err != nil && !now.Exists() {
 		return nil, err
 	}
+	s.Writes = next.writes(s)
 	return s, p.describe(ctx, s, written, now)
+}
+
+// writes returns the Writes of the step for a proposal.
+func (p proposal) writes(s *plan.Step) (writes []plan.Write) {
+	add := func(c changeset.Change, now record.Record) {
+		w := plan.Write{Key: c.Key}
+		if now.Exists() {
+			w.Replaced = room.Of(now)
+		}
+		if !c.Delete {
+			w.Written = room.Of(record.Record{Key: c.Key, Value: c.Value, Type: *cmp.Or(c.Type, &now.Type)})
+		}
+		writes = append(writes, w)
+	}
+	if !s.Check {
+		add(s.Change, p.now)
+	}
+	if s.Target != nil && !s.Target.Check {
+		add(*s.Target, *p.target)
+	}
+	return writes
 }
 
 // describe sets the action of a step and its column of values. written is its change of a key that holds now.

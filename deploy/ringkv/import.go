@@ -120,7 +120,8 @@ func (r *importRun) run(ctx context.Context, c call) error {
 		return err
 	}
 	defer in.Close()
-	survey, err := validate(ctx, in, r.asText)
+	var extent importExtent
+	survey, err := validate(ctx, in, r.asText, extent.add)
 	if err != nil {
 		return err
 	}
@@ -128,10 +129,16 @@ func (r *importRun) run(ctx context.Context, c call) error {
 	if err := r.checkSyntax(ctx, c, file, survey); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
+	about := backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys)
+	if r.replace.existing && extent.mayExceedHistory(ctx, c.gateway) {
+		dry := newImporter(c.gateway, *r.replace, fromFile, importAgain)
+		dry.describe(about)
+		dry.warnOfNoUndo(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine), survey)
+	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	i := newImporter(c.gateway, *r.replace, fromFile, importAgain)
 	i.json, i.dryRun = c.json, r.dryRun
-	i.describe(backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys))
+	i.describe(about)
 	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
 	_ = bar.Finish()
 	return i.report(ctx, c)
@@ -148,11 +155,14 @@ func checkImportDryRun(ctx context.Context, gateway *client.Client, advice strin
 
 // validate reads the whole input, and returns an error unless it can be imported. A partial import
 // would do harm: the next import skips those keys, though the corrected file may have other values
-// for them.
-func validate(ctx context.Context, in *input.File, asText bool) (*keyfile.Survey, error) {
+// for them. It calls see with each key.
+func validate(ctx context.Context, in *input.File, asText bool, see func(record.Record)) (*keyfile.Survey, error) {
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
 		return keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
-	}, func(rec *record.Record) error { return keyname.Check(rec.Key) })
+	}, func(rec *record.Record) error {
+		see(*rec)
+		return keyname.Check(rec.Key)
+	})
 	switch {
 	case ctx.Err() != nil:
 		return nil, errImportStopped
@@ -202,20 +212,21 @@ type importer struct {
 	uncertain  atomic.Bool // some keys may be stored, and not counted as that
 	superseded int         // values that were skipped because their keys occur again later
 
-	mu        sync.Mutex      // guards what follows
-	counts    client.Answer   // the counts of all batches
-	need      room.Need       // the room that the keys would take, in a dry run that asks for it
-	locked    output.SomeKeys // were kept in spite of -replace
-	consul    output.SomeKeys // were skipped, since they aren't ringkv's
-	oldCopies output.SomeKeys // were skipped, since their values may have been shadowed
-	different differences     // were kept, with another value than the file's
-	line      int             // the earliest line that failed, with err
+	mu        sync.Mutex       // guards what follows
+	counts    client.Answer    // the counts of all batches
+	need      room.Need        // the room that the keys would take, in a dry run that asks for it
+	history   room.HistoryNeed // what they would add to history, in such a dry run
+	locked    output.SomeKeys  // were kept in spite of -replace
+	consul    output.SomeKeys  // were skipped, since they aren't ringkv's
+	oldCopies output.SomeKeys  // were skipped, since their values may have been shadowed
+	different differences      // were kept, with another value than the file's
+	line      int              // the earliest line that failed, with err
 	err       error
 }
 
 func newImporter(gateway *client.Client, replace replaceMode, source importSource, again string) *importer {
 	i := &importer{gateway: gateway, inflight: semaphore.NewWeighted(maxInflight), again: again, need: room.Need{},
-		source: source, selects: func(string) bool { return true }, query: url.Values{"skip-consul": {""}}}
+		history: room.HistoryNeed{}, source: source, selects: func(string) bool { return true }, query: url.Values{"skip-consul": {""}}}
 	if replace.existing {
 		i.query.Set("replace", "")
 		i.query.Set("include-locked", fmt.Sprint(replace.locked))
@@ -398,6 +409,9 @@ func (i *importer) tally(counts client.Answer, line int, err error) {
 	i.counts.Expired += counts.Expired
 	for slot, bytes := range counts.Need {
 		i.need[slot] = i.need[slot].Plus(bytes)
+	}
+	for slot, bytes := range counts.HistoryNeed {
+		i.history[slot] = i.history[slot].Plus(bytes)
 	}
 	i.different.add(counts)
 	i.locked.Add(counts.Locked, counts.LockedKey)

@@ -83,3 +83,12 @@ func shellOperand(name string) string {
 }
 
 func shellWord(word string) string { return output.ShellWord(word) }
+
+// shellWords returns a command line, quoted for a shell.
+func shellWords(words []string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = shellWord(word)
+	}
+	return strings.Join(quoted, " ")
+}

@@ -13,6 +13,7 @@ import (
 
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/gateway/room"
 )
 
 // A stepper is a gateway that has app/a and app/b. Its responses to the requests for one step are given, such as
@@ -39,6 +40,9 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 		return w.Result(), nil
 	case r.URL.Path == "/rollouts":
 		fmt.Fprint(w, `[]`)
+		return w.Result(), nil
+	case r.URL.Path == room.HistoryPath:
+		fmt.Fprint(w, `{"fits":true}`)
 		return w.Result(), nil
 	case r.ContentLength == 0, r.URL.Path == "/room":
 		return s.history.RoundTrip(r)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -427,7 +428,7 @@ func TestAValueCannotBeRead(t *testing.T) {
 // undoAnHour is an undo of the last hour that ends with interrupt, as by Ctrl-C. The answer of a person may take a while.
 func undoAnHour(interrupt context.Context, keyByKey bool, answer func() error) command {
 	return command{run: func(_ context.Context, c call) error {
-		u := newUndoRun(c, record.At(time.Now().Add(-time.Hour)), plan.VersionRange{}, false)
+		u := newUndoRun(c, new(flag.FlagSet), record.At(time.Now().Add(-time.Hour)), plan.VersionRange{}, false)
 		u.KeyByKey = keyByKey
 		return u.run(interrupt, func(context.Context, string) error { return answer() })
 	}}
@@ -631,7 +632,7 @@ func (c testCluster) storeMany(step int, value string) {
 }
 
 func TestUndoInTrouble(t *testing.T) {
-	isUndo := func(r *http.Request) bool { return r.Method == "POST" && !r.URL.Query().Has("dry-run") }
+	isUndo := func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/undo/") && !r.URL.Query().Has("dry-run") }
 	var asked atomic.Int32
 	var stop context.CancelFunc // what Ctrl-C does
 	for _, tt := range []struct {

@@ -97,9 +97,10 @@ type restoreRun struct {
 	dryRun  bool
 	newest  bool // the backup was chosen as the newest
 
-	selected int       // keys of the backup that -only selects
-	most     room.Need // the room that they take if all of them are new
-	isFolder bool      // -only lacks the slash of a folder in the backup
+	selected int          // keys of the backup that -only selects
+	most     room.Need    // the room that they take if all of them are new
+	extent   importExtent // of those keys
+	isFolder bool         // -only lacks the slash of a folder in the backup
 }
 
 func (r *restoreRun) selects(key string) bool {
@@ -116,6 +117,7 @@ func (r *restoreRun) mayOverlap(name string) bool {
 func (r *restoreRun) tally(rec record.Record) {
 	if r.selects(rec.Key) {
 		r.selected++
+		r.extent.add(rec)
 		r.most.Add(rec.Key, room.Bytes{}, room.Of(rec))
 	} else if rest, ok := strings.CutPrefix(rec.Key, r.only); ok && strings.HasPrefix(rest, "/") {
 		r.isFolder = true
@@ -194,6 +196,9 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	if err == nil {
 		err = r.checkRoom(ctx, &backup)
 	}
+	if err == nil {
+		err = r.warnOfNoUndo(ctx, &backup)
+	}
 	if err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
@@ -253,6 +258,20 @@ func (r *restoreRun) checkRoom(ctx context.Context, backup *backups.Copy) error 
 		return fmt.Errorf("the restore would stop at line %d: %w", i.line, i.err)
 	}
 	return r.gateway.CheckRoom(ctx, i.need)
+}
+
+// warnOfNoUndo warns if the values that the restore overwrites don't fit into history.
+func (r *restoreRun) warnOfNoUndo(ctx context.Context, backup *backups.Copy) error {
+	if !r.replace.existing || !r.extent.mayExceedHistory(ctx, r.gateway) {
+		return nil
+	}
+	records, done, err := backup.Records(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	r.newImporter(backup.About).warnOfNoUndo(ctx, records, &keyfile.Survey{Keys: backup.Keys})
+	return nil
 }
 
 // restoreOwners tells the cluster who owned which folder in the backup. That counts only where it has lost its own

@@ -40,7 +40,9 @@ are restored atomically, unless their values are too large. If someone else chan
 keys in the meantime, nothing is restored. Larger plans are restored key by key, and skip the keys
 that someone else changes. undo says beforehand whether it will be atomic. The exit status is
 0 if all keys were restored. It is 1 otherwise, and if neither the cluster nor its history
-has a key at KEY. An undo is an ordinary write, so it can be undone too.
+has a key at KEY. An undo is an ordinary write, so it can be undone too. If the writes of a plan
+that goes key by key would evict the old values from history, undo changes nothing, and
+prints how to restore them from a file.
 
 rm, cp, mv, edit and apply each print an undo -change command that takes back only their
 own writes. That command skips a key whose value has changed again since. After mv, the
@@ -89,7 +91,7 @@ value the nodes have dropped from history. The exit status is then 1.`,
 			if only.IsSet() {
 				*to = only.Before()
 			}
-			u := newUndoRun(c, *to, only, *includeShadowed)
+			u := newUndoRun(c, flags, *to, only, *includeShadowed)
 			u.IncludeLocked, u.DryRun, u.KeyByKey = includeLocked, *dryRun, *keyByKey
 			return u.run(ctx, ask)
 		}
@@ -114,9 +116,10 @@ type undoRun struct {
 	sawShadowed     atomic.Bool // a key is left alone for want of includeShadowed
 }
 
-func newUndoRun(c call, to record.Version, only plan.VersionRange, includeShadowed bool) *undoRun {
+func newUndoRun(c call, flags *flag.FlagSet, to record.Version, only plan.VersionRange, includeShadowed bool) *undoRun {
 	u := &undoRun{call: c, to: to, only: only, includeShadowed: includeShadowed}
-	target := plan.UndoTarget{To: to, IncludeShadowed: includeShadowed, IsRestored: u.isRestored}
+	target := plan.UndoTarget{To: to, IncludeShadowed: includeShadowed, IsRestored: u.isRestored,
+		FromFile: copyOfOldValues(flags, to, c.args)}
 	if keyname.CheckPath(c.arg()) == nil && !only.IsSet() { // the body names its keys in full anyway
 		target.Folder = c.arg()
 	}
@@ -124,6 +127,25 @@ func newUndoRun(c call, to record.Version, only plan.VersionRange, includeShadow
 	u.Env, u.Single = c.planEnv(), c.folderAdvice() != "" && !only.IsSet()
 	u.Resume, u.Replan = "Undo again to go on", "undo again to see a new plan, with -key-by-key if keys keep changing"
 	return u
+}
+
+// copyOfOldValues returns the commands that restore some keys or folders by way of a file, which reads all old values
+// before the first write. No places stand for all keys.
+func copyOfOldValues(flags *flag.FlagSet, at record.Version, places []string) (commands []string) {
+	if len(places) == 0 {
+		places = []string{""}
+	}
+	for i, place := range places {
+		get, redirect := append(nextCommand("get", flags), "-json", "-at", at.String()), ">"
+		if place == "" || place == asFolder(place) {
+			get = append(get, "-r")
+		}
+		if i > 0 {
+			redirect = ">>"
+		}
+		commands = append(commands, fmt.Sprintf("%s %s %s old.jsonl", shellWords(get), shellOperand(place), redirect))
+	}
+	return append(commands, shellWords(append(nextCommand("import", flags), "-replace", "old.jsonl")))
 }
 
 func (u *undoRun) run(ctx context.Context, ask askFunc) error {
@@ -353,7 +375,8 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key, Version: version},
 		Tag: is.tag, Replaces: is.size, Restores: was.size,
-		Skip: do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
+		Writes: []plan.Write{{Key: ch.Is.Key, Replaced: is.room(), Written: was.room(), Read: was.room()}},
+		Skip:   do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
 		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff}, nil
 }
 

@@ -22,7 +22,7 @@ func (s *server) dryRunOf(store Store) httpapi.Handler {
 			return err
 		}
 		if countsNeed {
-			dry.need = &needCounter{sum: room.Need{}}
+			dry.need = &needCounter{sum: room.Need{}, history: room.HistoryNeed{}}
 		}
 		keys := rehearsal{store, dry.need}
 		dry.keys = guard.NewStore(guard.Backend{Get: keys, PutIf: keys, Replace: replaceByPutIf{keys}})
@@ -49,8 +49,9 @@ func (r rehearsal) PutIf(ctx context.Context, rec record.Record, holds coordinat
 
 // A needCounter adds up the room that an import would take. A nil needCounter counts nothing.
 type needCounter struct {
-	mu  sync.Mutex // guards sum while writes are under way
-	sum room.Need
+	mu      sync.Mutex // guards the rest while writes are under way
+	sum     room.Need
+	history room.HistoryNeed // of the writes that overwrite a value
 }
 
 func (c *needCounter) add(present, next record.Record) {
@@ -62,13 +63,20 @@ func (c *needCounter) add(present, next record.Record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sum.Add(next.Key, before, after)
+	if !present.Deleted {
+		c.history.Add(next.Key, before, after, room.Bytes{})
+	}
 }
 
-// member returns the sum as a JSON member of the response.
+// member returns the sums as JSON members of the response.
 func (c *needCounter) member() string {
 	if c == nil {
 		return ""
 	}
 	sum, _ := json.Marshal(c.sum) // never fails for this type
-	return `,"need":` + string(sum)
+	if len(c.history) == 0 {
+		return `,"need":` + string(sum)
+	}
+	history, _ := json.Marshal(c.history) // never fails for this type
+	return `,"need":` + string(sum) + `,"history_need":` + string(history)
 }

@@ -56,6 +56,8 @@ type Answer struct {
 	DifferentKeys []string `json:"different_keys"` // the first of them
 
 	Need room.Need // the room that an import would take, if its dry run was asked for that
+	// HistoryNeed goes with Need, and has what the import would add to history. Gateways before 0.11 leave it out.
+	HistoryNeed room.HistoryNeed `json:"history_need"`
 }
 
 // maxErrorBody has room for a list of conflicts: 1,024 keys, each of 1,024 bytes with escapes.

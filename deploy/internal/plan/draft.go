@@ -30,6 +30,8 @@ type draft struct {
 	newBytes, oldBytes int64 // of the written keys and values, and of the values that they replace
 	deletes            bool  // some step is a Delete
 
+	history historyNeeds
+
 	endedLocks output.SomeKeys // held keys that are to be deleted
 	newTTLs    output.SomeKeys // keys whose rows don't show that their expiry changes
 }
@@ -57,6 +59,9 @@ func (d *draft) count(s *Step) {
 			d.writes++
 			d.newBytes += int64(len(c.Key) + len(c.Value))
 		}
+	}
+	for _, w := range s.Writes {
+		d.history.add(w)
 	}
 	if d.todo <= changeset.MaxKeys {
 		d.keys = append(d.keys, changeset.Change{Key: s.Key, Version: s.Version, Delete: s.Delete, Check: s.Check})
@@ -147,7 +152,7 @@ func (p *Plan) dropLateKeys(settled []changeset.Change) error {
 	}
 	all := p.steps
 	defer all.Close()
-	p.draft = draft{}
+	p.draft = draft{history: p.history} // with the late keys, since stored steps have no Writes
 	for s, err := range all.All() {
 		if err != nil {
 			return err

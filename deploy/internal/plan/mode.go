@@ -61,13 +61,19 @@ func (p *Plan) chooseMode(ctx context.Context) (err error) {
 		return err
 	case p.obstacle == nil:
 		p.mode = transaction
-		p.Request, err = p.asTransaction()
-		return err
-	case !mayGoKeyByKey:
+	case mayGoKeyByKey:
+		p.mode = keyByKey
+	default:
 		return fmt.Errorf("%w: %w", p.obstacle, checkout.ErrTooLarge)
 	}
-	p.mode = keyByKey
-	return p.route.tryKeyByKey(ctx)
+	if !p.isUndo() {
+		p.checkUndoable(ctx)
+	}
+	if p.mode == keyByKey {
+		return p.route.tryKeyByKey(ctx)
+	}
+	p.Request, err = p.asTransaction()
+	return err
 }
 
 // asTransaction returns the request that has all steps. The caller has checked that they are few enough.
@@ -82,7 +88,7 @@ func (p *Plan) asTransaction() (client.OneStep, error) {
 	return request, nil
 }
 
-// announce tells the user the mode of a plan for a folder.
+// announce tells the user the mode of a plan for a folder, and warns if it can't be undone.
 func (p *Plan) announce() {
 	const notAtomic = "this will go key by key, and clients may see each state in between"
 	isAsRequested := p.obstacle == errKeyByKeyFlag && !p.isUndo() // undo warns in that case, too
@@ -96,4 +102,5 @@ func (p *Plan) announce() {
 	default:
 		output.Inform("the keys will change atomically")
 	}
+	WarnOfNoUndo(p.Undo.shortfall)
 }

@@ -93,6 +93,7 @@ func (p *Plan) Close() { p.steps.Close() }
 func (p *Plan) Reset() {
 	p.Close()
 	p.draft, p.mode, p.Request.Changes = draft{}, undecided, nil
+	p.Undo.shortfall = ""
 }
 
 // WhyLocked says why the plan leaves a key alone that holds now and is to hold next, and returns "" if it doesn't.

@@ -23,6 +23,8 @@ type Step struct {
 	// out only after all other steps have succeeded.
 	Deferred bool `json:",omitzero"`
 
+	Writes []Write `json:"-"` // only the sums of a draft need them
+
 	Action, Reason, Values string // the columns of its row
 	// Diff has the changed lines of the value, safe to print and each with its newline. See Plan.ShowsDiffs.
 	Diff string `json:",omitzero"`

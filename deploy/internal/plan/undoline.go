@@ -25,6 +25,8 @@ type UndoLine struct {
 	Places  []string // the keys or folders that the plan writes; without any, there is no line
 	Writes  VersionRange
 	samples []string // written keys, one of each place
+	// shortfall says why the history can't hold the old values. If it is set, there is no line.
+	shortfall string
 }
 
 // add notes a transaction that has committed. Its version may be zero: see client.Outcome.
@@ -61,9 +63,9 @@ func (l *UndoLine) checked(ctx context.Context, gateway *client.Client) string {
 	return line
 }
 
-// Command returns the command line, or "" if there is nothing to take back.
+// Command returns the command line, or "" if there is nothing that it could undo.
 func (l *UndoLine) Command() string {
-	if len(l.Places) == 0 || !l.Writes.IsSet() {
+	if len(l.Places) == 0 || !l.Writes.IsSet() || l.shortfall != "" {
 		return ""
 	}
 	words := append(slices.Clone(l.Words), "-change", l.Writes.String())

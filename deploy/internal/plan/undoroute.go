@@ -17,6 +17,8 @@ type UndoTarget struct {
 	To              record.Version
 	Folder          string // that has all keys of the plan; empty if there is none, or a path can't name it
 	IncludeShadowed bool
+	// FromFile has the commands that get the old values back if the undo doesn't fit into history.
+	FromFile []string
 	// IsRestored reports whether the version now of a key has the value that the key had at To.
 	IsRestored func(ctx context.Context, key string, now record.Version) bool
 }
@@ -64,8 +66,8 @@ func (p undoRoute) tryTransaction(ctx context.Context) (obstacle, err error) {
 	return nil, fmt.Errorf("%w. To restore keys until that one fails, add -key-by-key", err)
 }
 
-// tryKeyByKey implements route. The undo of a single key has no dry run.
-func (undoRoute) tryKeyByKey(context.Context) error { return nil }
+// tryKeyByKey implements route. The undo of a single key has no dry run, so this checks only the history.
+func (p undoRoute) tryKeyByKey(ctx context.Context) error { return p.checkUndoFits(ctx) }
 
 func (p undoRoute) writeKey(ctx context.Context, s *Step) (whyNot string, err error) {
 	r := client.Request{Method: http.MethodPost, Path: "/undo/", Key: s.Key,

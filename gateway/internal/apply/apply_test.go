@@ -22,9 +22,11 @@ var first = record.Version{HLC: 1, Writer: 1}
 type store struct {
 	written []string
 	err     error
+	decides bool // the transaction would have a decision
 }
 
 func (s *store) Transact(_ context.Context, t coordinator.Transaction) (record.Version, error) {
+	s.decides = !t.NoDecision
 	records, err := t.Decide(map[string]record.Record{
 		"app/a": {Version: record.Version{HLC: 2}, Origin: first, Value: []byte("a"), Type: "text/plain", Flags: 7},
 		"app/b": {Version: first, Value: []byte("b"), Expires: 1 << 40},
@@ -126,6 +128,9 @@ func TestApply(t *testing.T) {
 			!strings.Contains(w.Body.String(), versions.Replace(tt.says)) {
 			t.Errorf("%s %.200s = %d %s, and writes %s; want %d %s and %s", tt.path, tt.keys, w.Code, w.Body,
 				written, tt.code, tt.says, tt.written)
+		}
+		if isOneKey := strings.Count(tt.keys, `"key"`) == 1; tt.written != "" && s.decides == isOneKey {
+			t.Errorf("%.200s has a decision: %v, want one only for several keys", tt.keys, s.decides)
 		}
 		if router.Values().Take(1<<20) != nil || router.Values().Take(1) == nil {
 			t.Errorf("%.200s gives back more or less memory than it has taken", tt.keys)

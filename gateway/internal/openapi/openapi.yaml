@@ -1194,6 +1194,10 @@ components:
           was_shadowed: {type: integer, format: int64, description: With `skip-consul`. The old copies.}
           was_shadowed_key: {type: string, description: One of the old copies.}
           need: {$ref: '#/components/schemas/Need'}
+          history_need:
+            type: object
+            description: With `need`, if the import would overwrite values. What that adds to history, as a body for /history-room.
+            additionalProperties: {type: object}
 
     Need:
       type: object
