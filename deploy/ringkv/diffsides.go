@@ -66,7 +66,7 @@ func (r *sidesRun) add(p keyPair) error {
 	if p.B.Exists() {
 		r.inB++
 	}
-	if holdsSame(p.A, p.B) {
+	if p.A.Exists() && p.B.Exists() && p.A.SameValue(p.B) {
 		return nil
 	}
 	r.differences++

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"flag"
@@ -176,9 +175,9 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*plan.Step, e
 	written, now, locked := s.Change, next.now, p.WhyLocked(next.now, record.Record{})
 	switch t := next.target; {
 	case t == nil:
-	case holdsSame(*t, next.now) && s.Check && locked == "":
+	case t.Exists() && t.SameValue(next.now) && s.Check && locked == "":
 		return nil, nil
-	case holdsSame(*t, next.now):
+	case t.Exists() && t.SameValue(next.now):
 		s.Target = &changeset.Change{Key: t.Key, Version: t.Known(), Check: true}
 		s.Reason = "to " + printable(t.Key) + ", which has the same value"
 	default:
@@ -264,11 +263,6 @@ func (p *guardedPlan) describe(ctx context.Context, s *plan.Step, written change
 func storing(key string, rec record.Record) changeset.Change {
 	return changeset.Change{Key: key, Value: append([]byte{}, rec.Value...), Type: &rec.Type, Flags: &rec.Flags,
 		Expires: rec.Expires}
-}
-
-func holdsSame(a, b record.Record) bool {
-	return a.Exists() && b.Exists() && bytes.Equal(a.Value, b.Value) && a.Type == b.Type && a.Flags == b.Flags &&
-		a.Expires == b.Expires
 }
 
 // checkNewName refuses what JSON would turn into another name, and a leading slash, which consul kv would strip.

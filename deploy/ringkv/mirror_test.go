@@ -92,7 +92,7 @@ func TestAMirrorCopiesAllOfAKey(t *testing.T) {
 		got := r.target.records("")
 		for _, rec := range want {
 			name := "default/" + strings.TrimPrefix(rec.Key, "global/")
-			if !holdsSame(got[name], record.Record{Version: got[name].Version, Value: rec.Value, Type: rec.Type,
+			if !got[name].Exists() || !got[name].SameValue(record.Record{Value: rec.Value, Type: rec.Type,
 				Flags: rec.Flags, Expires: rec.Expires}) {
 				t.Errorf("%q is %+v, want %+v", name, got[name], rec)
 			}
