@@ -130,8 +130,8 @@ CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMac
 	TestARunawayWriterIsNoOutage TestAScriptOfTheLastRelease TestChangesWakeWaitingClients TestConsulsOwnTests \
 	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestGeneratedClient TestOnlyPeersSpeakToNodes TestPackage \
 	TestPowerCutsLoseNothing TestReadsAndWritesSurviveWhileTheRingChanges TestRequestsGoOnWithoutConsul \
-	TestResponsesMatchOpenAPI TestRolloutToTemplates TestTheTutorialIsRight TestTokensInDetail \
-	TestUpgrade/$(LAST_RELEASE) TestWrongClocks
+	TestResponsesMatchOpenAPI TestRolloutToTemplates TestTheLargestAccidentsCanBeUndone TestTheTutorialIsRight \
+	TestTokensInDetail TestUpgrade/$(LAST_RELEASE) TestWrongClocks
 ci-clusters: consul
 	TEST_LONG='$(CI_CLUSTER_TESTS)' $(CLUSTERS) $(CLUSTER_DIRS)
 

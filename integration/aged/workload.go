@@ -89,6 +89,19 @@ func (w Workload) KeysAgo(ago time.Duration) load.KeySet {
 	return keys
 }
 
+// Puts yields the key and the value of each write that isn't a deletion, oldest first. It doesn't use a store.
+func (w Workload) Puts() iter.Seq2[string, string] {
+	return func(yield func(string, string) bool) {
+		for _, writes := range w.seconds() {
+			for _, write := range writes {
+				if write.value != nil && !yield(write.key, string(write.value)) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // A write is one request of a client.
 type write struct {
 	key   string

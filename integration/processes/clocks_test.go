@@ -223,9 +223,8 @@ func (c *Cluster) expectNotAhead(t *testing.T, key string, allowed time.Duration
 	}
 }
 
-// expectInBackup checks that a new backup, and the log, have exactly these keys below a prefix. It
-// returns the backup's folder.
-func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want load.KeySet) (dir string) {
+// backUp makes a backup, and returns its folder and its keys below a prefix.
+func (c *Cluster) backUp(t *testing.T, gateway, prefix string) (dir string, keys load.KeySet) {
 	t.Helper()
 	load.Eventually(t, patience, "a backup succeeds", func() error {
 		dir = t.TempDir()
@@ -240,7 +239,15 @@ func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want load
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := want.Differences(lastValues(t, string(text), prefix)); err != nil {
+	return dir, lastValues(t, string(text), prefix)
+}
+
+// expectInBackup checks that a new backup, and the log, have exactly these keys below a prefix. It
+// returns the backup's folder.
+func (c *Cluster) expectInBackup(t *testing.T, gateway, prefix string, want load.KeySet) (dir string) {
+	t.Helper()
+	dir, got := c.backUp(t, gateway, prefix)
+	if err := want.Differences(got); err != nil {
 		t.Errorf("the backup: %v", err)
 	}
 	log := c.awaitOK(t, "GET", gateway, "/log/"+prefix+"?values=100", "").Text

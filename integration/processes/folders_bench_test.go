@@ -11,16 +11,20 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"ringkv/gateway/past"
 )
 
 var folderKeys = flag.Int("keys", 20_000, "`number` of keys in BenchmarkFolder")
 
-// BenchmarkFolder runs grep, diff, cp -r and rm -r on a folder of keys with 100 bytes each, on three nodes and a gateway. It
-// reports the time for each key, and the peak memory of the command.
+// BenchmarkFolder runs grep, diff, cp -r, rm -r and its undo on a folder of keys with 100 bytes each, on three nodes and a
+// gateway. It reports the time for each key, and the peak memory of the command.
 //
 //	go test -tags integration ./integration/processes -run '^$' -bench Folder -benchtime 1x -timeout 0 -args -keys 200000
 func BenchmarkFolder(b *testing.B) {
-	gateway := NewCluster(b, Options{Gateways: 1}).Address(b, "g1")
+	cluster := NewCluster(b, Options{Gateways: 1})
+	cluster.waitForPast(b, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	gateway := cluster.Address(b, "g1")
 	ringkv := func(b *testing.B, input []byte, line string) (peakMiB float64) {
 		cmd := exec.CommandContext(b.Context(), program("ringkv"), append(strings.Fields(line), "-gateway", gateway)...)
 		var said bytes.Buffer
@@ -48,6 +52,7 @@ func BenchmarkFolder(b *testing.B) {
 		{"diff", "diff app/ NEW"},
 		{"cp", "cp -r -yes -key-by-key app/ NEW"},
 		{"rm", "rm -r -yes NEW"},
+		{"undo", "undo -yes -to BEFORE NEW"},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			peak := 0.0
@@ -59,7 +64,15 @@ func BenchmarkFolder(b *testing.B) {
 					fill(b, folder)
 					b.StartTimer()
 				}
-				peak = max(peak, ringkv(b, nil, strings.Replace(c.line, "NEW", folder, 1)))
+				line := strings.Replace(c.line, "NEW", folder, 1)
+				if c.name == "undo" {
+					b.StopTimer()
+					fill(b, folder)
+					line = strings.Replace(line, "BEFORE", pointInTime(time.Now()), 1)
+					ringkv(b, nil, "rm -r -yes "+folder)
+					b.StartTimer()
+				}
+				peak = max(peak, ringkv(b, nil, line))
 			}
 			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N**folderKeys), "µs/key")
 			b.ReportMetric(peak, "peak-MiB")

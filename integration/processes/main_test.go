@@ -37,6 +37,8 @@
 //	rollout_test.go   a change reaches consul-template and nginx in waves, or is taken back
 //	past_test.go      old values are the same in every mix of releases
 //	busykey_test.go   a key that is rewritten without end costs no other key its history, also back on 0.8
+//	accidents_test.go with default flags and small disks, bulk deletes and overwrites can be undone
+//	backupreads_test.go a backup reads its data about once, and read errors cost no history
 //	migration_test.go folders move between Consul and ringkv, as the manual says
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
@@ -82,6 +84,9 @@ var (
 	rounds  = flag.Int("rounds", 1, "how many `rounds` of repeated faults there are")
 	minutes = flag.Int("minutes", 0, "`minutes` for which random faults go on")
 	seed    = flag.Uint64("seed", 0, "`seed` of what is random; 0 takes that of tier.Seed")
+	// prebuilt serves only the tests that need no other programs than these three.
+	prebuilt = flag.String("programs", "", "absolute `directory` with the kvnode, kvgateway and ringkv to test, such as "+
+		"those of a release; by default they are built from this source")
 )
 
 // What this program tells itself when it starts itself again.
@@ -110,6 +115,9 @@ func TestMain(m *testing.M) {
 // build builds the programs into a directory that stays, so that the next run is quicker. It leaves
 // the tests some of the ten minutes that `go test` gives them if Consul has to be built, too.
 func build() error {
+	if *prebuilt != "" {
+		return os.Setenv(programsEnv, *prebuilt)
+	}
 	if out, err := exec.Command("../../deploy/consul/install.sh", "../../bin", "400").
 		CombinedOutput(); err != nil {
 		return fmt.Errorf("get Consul: %w: %s", err, out)

@@ -73,7 +73,7 @@ func (c *Cluster) exportThePast(t *testing.T) {
 }
 
 // waitForPast waits until all nodes know the past since such a time.
-func (c *Cluster) waitForPast(t *testing.T, enough func(since time.Time) bool) {
+func (c *Cluster) waitForPast(t testing.TB, enough func(since time.Time) bool) {
 	t.Helper()
 	load.Eventually(t, patience, "all nodes know the past", func() error {
 		for _, id := range c.Nodes() {
