@@ -63,8 +63,8 @@ func (d *droppedKeys) err() error {
 	if d.keys.N == 0 {
 		return nil
 	}
-	return fmt.Errorf("the nodes have dropped large values of %s that lasted under a minute, to keep room for the "+
-		"history of other keys. ringkv log shows which values are left", d.keys)
+	return fmt.Errorf("the nodes have dropped old values of %s: ringkv erase has erased them, or they were large and "+
+		"short-lived, and filled the history. ringkv log shows which values are left", d.keys)
 }
 
 // remark prints the explanation, if there are such keys.

@@ -113,7 +113,7 @@ func (c *Coordinator) isDecided(ctx context.Context, id record.Version) bool {
 func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	record.Verdict, map[string]record.Record, error,
 ) {
-	if last := c.transactions.committed.Load(); last != nil && last.id == id {
+	if last := c.transactions.committed.Load(); last != nil && last.id == id && time.Since(last.read) < record.DecisionCacheAge {
 		return record.Committed, last.changes, nil
 	}
 	o, err := c.begin(ctx, record.DecisionKey(id))
@@ -141,7 +141,7 @@ func (c *Coordinator) Outcome(ctx context.Context, id record.Version) (
 	}
 	changes, err := record.DecodeChanges(id, value)
 	if len(changes) > 2 {
-		c.transactions.committed.Store(&committedTxn{id, changes})
+		c.transactions.committed.Store(&committedTxn{id, changes, time.Now()})
 	}
 	return verdict, changes, err
 }
@@ -258,6 +258,7 @@ type firstSeen struct {
 type committedTxn struct {
 	id      record.Version
 	changes map[string]record.Record
+	read    time.Time
 }
 
 func (t *seenTransactions) firstSeenOf(ballot record.Version) *firstSeen {

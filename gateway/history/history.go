@@ -147,7 +147,7 @@ func missingValue(l past.Line) error {
 		return errDamagedValue
 	}
 	return httpapi.ValueDropped.WithDetail(fmt.Sprintf("the value of %.100q at that time was dropped from history: it "+
-		"was large, lasted under a minute, and the key took the room of other keys' history. Name a time of a value "+
+		"was erased by ringkv erase, or it was a large, short-lived value of a key that filled the history. Name a time of a value "+
 		"that ringkv log still shows, or leave this key out", l.Key))
 }
 

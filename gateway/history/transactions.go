@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/past"
@@ -33,8 +34,15 @@ type Transactions struct {
 	Outcome func(context.Context, record.Version) (record.Verdict, map[string]record.Record, error)
 
 	mu     sync.Mutex // guards what follows
-	cached map[record.Version]map[string]record.Record
+	cached map[record.Version]decision
 	bytes  int
+}
+
+// A decision has the new records of a transaction by key, and none if it has aborted.
+type decision struct {
+	changes map[string]record.Record
+	erased  map[string]int // see record.DecodeOldChanges
+	read    time.Time      // when it was read
 }
 
 const (
@@ -62,11 +70,11 @@ func (t *Transactions) Changes(ctx context.Context, q past.Query) ([]past.Line, 
 			i+1 < len(lines) && lines[i+1].Key == l.Key && lines[i+1].Version == id {
 			continue
 		}
-		changes, err := t.changesOf(ctx, id)
+		outcome, err := t.decisionOf(ctx, id)
 		if err != nil {
 			return nil, nil, err
 		}
-		change, committed := changes[l.Key]
+		change, committed := outcome.changes[l.Key]
 		if !committed {
 			continue
 		}
@@ -74,6 +82,9 @@ func (t *Transactions) Changes(ctx context.Context, q past.Query) ([]past.Line, 
 			resolved = resolved[:len(resolved)-1]
 		}
 		l = lineOf(change, &q)
+		if size, isErased := outcome.erased[l.Key]; isErased {
+			l.Size, l.Damaged, l.Dropped = size, true, true
+		}
 		resolved, added = append(resolved, l), added+len(l.Value)
 		// The next page must not begin with the nodes' own line of this change.
 		end := q.Place(l)
@@ -97,50 +108,50 @@ func lineOf(rec record.Record, q *past.Query) past.Line {
 	return l
 }
 
-// changesOf returns the new records of a transaction by key, nil if it has aborted.
-func (t *Transactions) changesOf(ctx context.Context, id record.Version) (map[string]record.Record, error) {
+// decisionOf returns the outcome of a transaction.
+func (t *Transactions) decisionOf(ctx context.Context, id record.Version) (decision, error) {
 	t.mu.Lock()
-	changes, ok := t.cached[id]
+	d, ok := t.cached[id]
 	t.mu.Unlock()
-	if ok {
-		return changes, nil
+	if ok && time.Since(d.read) < record.DecisionCacheAge {
+		return d, nil
 	}
 	verdict, changes, err := t.Outcome(ctx, id)
+	d = decision{changes: changes}
 	if err == nil && (verdict == record.Finished || verdict == record.Forgotten) {
-		changes, err = t.readDeletedDecision(ctx, id, verdict == record.Finished)
+		d, err = t.readDeletedDecision(ctx, id, verdict == record.Finished)
 	}
 	if err != nil {
-		return nil, err
+		return decision{}, err
 	}
+	d.read = time.Now()
 	size := changeBytes
-	for _, rec := range changes {
+	for _, rec := range d.changes {
 		size += changeBytes + len(rec.Key) + len(rec.Type) + len(rec.Value)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.bytes += size; t.cached == nil || t.bytes > maxCachedBytes {
-		t.cached, t.bytes = map[record.Version]map[string]record.Record{}, size
+		t.cached, t.bytes = map[record.Version]decision{}, size
 	}
-	t.cached[id] = changes
-	return changes, nil
+	t.cached[id] = d
+	return d, nil
 }
 
-// readDeletedDecision is changesOf by the history of the decision. finished says that the transaction is
+// readDeletedDecision is decisionOf by the history of the decision. finished says that the transaction is
 // known to have committed.
 //
 // A line that commits or aborts proves nothing, since only a minority may have accepted it. The proof
 // is the tombstone with the transaction as its Origin. Nobody writes that before a commit, and a
 // committed decision isn't forgotten before a quorum has stored it.
-func (t *Transactions) readDeletedDecision(ctx context.Context, id record.Version, finished bool) (
-	map[string]record.Record, error,
-) {
+func (t *Transactions) readDeletedDecision(ctx context.Context, id record.Version, finished bool) (d decision, err error) {
 	var value []byte
 	q := past.Query{Key: record.DecisionKey(id), From: id, To: past.Never, Values: true, Most: pageSize}
 	for lines, err := range Pages(ctx, t.Source, q) {
 		if _, gone := errors.AsType[*past.TooOld](err); gone {
-			return nil, errDecisionGone
+			return d, errDecisionGone
 		} else if err != nil {
-			return nil, err
+			return d, err
 		}
 		for _, l := range lines {
 			switch {
@@ -157,12 +168,13 @@ func (t *Transactions) readDeletedDecision(ctx context.Context, id record.Versio
 	}
 	switch {
 	case !finished:
-		return nil, nil
+		return d, nil
 	case value == nil:
-		return nil, httpapi.Internal.WithDetail("a key was in a transaction at that time, whose new values " +
+		return d, httpapi.Internal.WithDetail("a key was in a transaction at that time, whose new values " +
 			"are damaged on all nodes that have them: ask for an earlier or a later time")
 	}
-	return record.DecodeChanges(id, value)
+	d.changes, d.erased, err = record.DecodeOldChanges(id, value)
+	return d, err
 }
 
 var errDecisionGone = httpapi.Gone.WithDetail("a key was in a transaction at that time, whose outcome " +

@@ -8,11 +8,13 @@
 //	GET /past/      the history of keys
 //	GET /usage      the sizes of folders
 //	GET /locks      the keys that sessions hold
+//	POST /erase-values  erases the old values of a key
 //
-// Start reading at Client.get, which all requests go through.
+// Start reading at Client.send, which all requests go through.
 package nodeclient
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -202,10 +204,17 @@ func problemOf(body []byte) string {
 func (c *Client) get(
 	ctx context.Context, m placement.Member, path string, more url.Values, limit int64,
 ) (status int, body []byte, err error) {
+	return c.send(ctx, m, http.MethodGet, path, more, nil, limit)
+}
+
+// send is get for any method, and a body that may be nil.
+func (c *Client) send(
+	ctx context.Context, m placement.Member, method, path string, more url.Values, sent []byte, limit int64,
+) (status int, body []byte, err error) {
 	query := url.Values{"node": {m.ID}, "disk": {m.Disk}}
 	maps.Copy(query, more)
 	target := url.URL{Scheme: "http", Host: m.Addr, Path: path, RawQuery: query.Encode()}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
+	req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(sent))
 	if err != nil {
 		return 0, nil, err
 	}

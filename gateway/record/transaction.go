@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // This file has the records of a transaction that writes several keys. Its ID is its commit version,
@@ -20,6 +21,12 @@ import (
 // DecisionPrefix begins the keys of decisions. A decision holds the names and values of other keys, so package
 // access denies these keys to every client.
 const DecisionPrefix = ReservedPrefix + "\x1ftxn/"
+
+// PlansPrefix begins the keys with the plans of rollouts, which also hold the names and values of other keys.
+const PlansPrefix = DecisionPrefix + "rollout/"
+
+// DecisionCacheAge is how long a cache may use a decision that it has read. An erasure waits for that.
+const DecisionCacheAge = time.Second
 
 // DecisionKey returns the key of a transaction's decision.
 func DecisionKey(id Version) string { return DecisionPrefix + id.String() }
@@ -105,6 +112,13 @@ type encodedChange struct {
 	Origin  Version `json:"origin,omitzero"`
 	Lock    Lock    `json:"lock,omitzero"`
 	Size    int     `json:"size,omitempty"`
+	// Erased is set in place of Key once history has lost the value, so that earlier releases ignore the change.
+	Erased *erasedValue `json:"erased,omitempty"`
+}
+
+type erasedValue struct {
+	Key  string `json:"key"`
+	Size int    `json:"size"`
 }
 
 // EncodeChanges returns the value of a decision.
@@ -112,7 +126,7 @@ func EncodeChanges(changes []Record) []byte {
 	heads, size := make([]encodedChange, len(changes)), 0
 	for i, r := range changes {
 		heads[i] = encodedChange{r.Key, r.Deleted, []byte(r.Type), r.Flags, r.Expires, r.Origin,
-			*r.WithPending(Version{}).Lock, len(r.Value)}
+			*r.WithPending(Version{}).Lock, len(r.Value), nil}
 		size += len(r.Value)
 	}
 	head, _ := json.Marshal(heads) // never fails for this type
@@ -123,18 +137,52 @@ func EncodeChanges(changes []Record) []byte {
 	return value
 }
 
+// EraseChange returns the value of a decision without the new value of one key. DecodeChanges must accept value. The
+// result is only for history: see DecodeOldChanges.
+func EraseChange(value []byte, key string) []byte {
+	head, values, _ := bytes.Cut(value, []byte{'\n'})
+	var heads []encodedChange
+	_ = json.Unmarshal(head, &heads) // the caller has checked it
+	var kept []byte
+	for i := range heads {
+		h := &heads[i]
+		own := values[:h.Size]
+		values = values[h.Size:]
+		if h.Key == key {
+			h.Erased, h.Key, h.Size = &erasedValue{h.Key, h.Size}, "", 0
+		} else {
+			kept = append(kept, own...)
+		}
+	}
+	head, _ = json.Marshal(heads) // never fails for this type
+	return append(append(head, '\n'), kept...)
+}
+
 // DecodeChanges returns the records that the decision of a transaction stores, by key. They are
 // Ordered, and their values are parts of value.
 func DecodeChanges(id Version, value []byte) (map[string]Record, error) {
+	changes, erased, err := DecodeOldChanges(id, value)
+	for key := range erased {
+		delete(changes, key)
+	}
+	return changes, err
+}
+
+// DecodeOldChanges is DecodeChanges for a decision from history. erased has the keys whose records are missing their
+// values because of EraseChange, with the sizes of those values.
+func DecodeOldChanges(id Version, value []byte) (changes map[string]Record, erased map[string]int, _ error) {
 	head, values, _ := bytes.Cut(value, []byte{'\n'})
 	var heads []encodedChange
 	if err := json.Unmarshal(head, &heads); err != nil {
-		return nil, fmt.Errorf("decode the decision of transaction %v: %w", id, err)
+		return nil, nil, fmt.Errorf("decode the decision of transaction %v: %w", id, err)
 	}
-	changes := make(map[string]Record, len(heads))
+	changes, erased = make(map[string]Record, len(heads)), map[string]int{}
 	for _, h := range heads {
 		if h.Size < 0 || h.Size > len(values) {
-			return nil, errors.New("the decision of transaction " + id.String() + " is cut short")
+			return nil, nil, errors.New("the decision of transaction " + id.String() + " is cut short")
+		}
+		if h.Erased != nil {
+			h.Key, erased[h.Erased.Key] = h.Erased.Key, h.Erased.Size
 		}
 		r := Record{Key: h.Key, Version: id, Derived: true, Deleted: h.Deleted, Type: string(h.Type),
 			Flags: h.Flags, Expires: h.Expires, Origin: h.Origin, Lock: &h.Lock}
@@ -143,7 +191,7 @@ func DecodeChanges(id Version, value []byte) (map[string]Record, error) {
 		}
 		changes[h.Key] = r.WithPending(Version{})
 	}
-	return changes, nil
+	return changes, erased, nil
 }
 
 // Resolved returns what a pending record stands for. changes are those of its transaction, nil if that

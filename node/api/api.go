@@ -28,6 +28,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/access"
+	"ringkv/gateway/erasure"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
@@ -88,6 +89,8 @@ type Node struct {
 	Shortage func() past.Shortage
 	// Capacity reports how much history the node can keep; without it, the node has no such route.
 	Capacity func(since time.Time) past.Capacity
+	// Erase works on the erasure of a key's old values; without it, the node has no such route.
+	Erase func(context.Context, *erasure.Request) (erasure.Report, error)
 	// Usage adds up the sizes of keys; without it, the node has no such route.
 	Usage func(usage.Query) (*usage.Answer, error)
 	// EachLock calls f with each locked key of this node, and its session in lower case. Without it, the node has no
@@ -129,6 +132,9 @@ func New(n Node) *httpapi.Router {
 	}
 	if n.Capacity != nil {
 		ofCluster.With(n.fromPeer(r, "a gateway's /history-room")).Get(past.CapacityPath, n.showCapacity)
+	}
+	if n.Erase != nil {
+		ofCluster.With(n.fromPeer(r, "a gateway's "+erasure.Path)).Handle(http.MethodPost, erasure.NodePath, n.erase)
 	}
 	if n.Usage != nil {
 		ofCluster.With(n.fromPeer(r, "/du")).Get(usage.Path, n.showUsage())

@@ -54,6 +54,7 @@ func (n *node) routes(requests httpapi.Coordinator, links http.Handler) api.Node
 		Past:       n.replica.Past,
 		Shortage:   n.storage.historyShortage,
 		Capacity:   n.historyCapacity,
+		Erase:      n.erase,
 		Usage:      n.replica.Usage,
 		EachLock:   n.replica.Locked().Each,
 		Placement:  n.Source.Documents.Snapshot,

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/clusterclock"
+	"ringkv/gateway/erasure"
 	"ringkv/gateway/past"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -36,6 +38,8 @@ type storage struct {
 	historyLoss func() past.Loss
 	// historyCapacity reports how much history the store can keep.
 	historyCapacity func(since time.Time) past.Capacity
+	// eraseKey works on the erasure of a key's old values.
+	eraseKey func(context.Context, *erasure.Request) (erasure.Report, error)
 	// clock is nil until it has been compared with those of the other nodes.
 	clock atomic.Pointer[clusterclock.Clock]
 }
@@ -47,7 +51,7 @@ func openStorage(cfg config, id string, log *slog.Logger) (*storage, error) {
 		st := jsonstore.InMemory(jsonstore.Options{Log: log, NoLocks: cfg.noLocks(), KeyMemory: keyMemory(cfg.memory)})
 		return &storage{Store: st, id: who.Node, diskID: who.Disk, servesLists: st.ServesLists,
 			limitMemory: st.LimitMemory, historyShortage: st.HistoryShortage, historyLoss: st.HistoryLoss,
-			historyCapacity: st.HistoryCapacity}, nil
+			historyCapacity: st.HistoryCapacity, eraseKey: st.EraseKey}, nil
 	}
 	dir, err := datadir.Open(cfg.data, id)
 	if err != nil {
@@ -84,7 +88,7 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		s.Store, s.disk, s.servesLists = opened, opened.Disk(), opened.ServesLists
 		s.limitMemory = opened.LimitMemory
 		s.historyShortage, s.historyLoss = opened.HistoryShortage, opened.HistoryLoss
-		s.historyCapacity = opened.HistoryCapacity
+		s.historyCapacity, s.eraseKey = opened.HistoryCapacity, opened.EraseKey
 		return nil
 	case !errors.Is(err, store.ErrLost):
 		return fmt.Errorf("open the store in -data %s: %w", cfg.data, err)

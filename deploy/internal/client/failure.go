@@ -56,7 +56,7 @@ type Answer struct {
 	DifferentKeys []string `json:"different_keys"` // the first of them
 
 	Need room.Need // the room that an import would take, if its dry run was asked for that
-	// HistoryNeed goes with Need, and has what the import would add to history. Gateways before 0.11 leave it out.
+	// HistoryNeed goes with Need, and has what the import would add to history. Older gateways leave it out.
 	HistoryNeed room.HistoryNeed `json:"history_need"`
 }
 

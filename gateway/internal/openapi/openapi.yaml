@@ -442,6 +442,43 @@ paths:
         4XX: *error
         5XX: *error
 
+  /erase/{name}:
+    post:
+      operationId: erase
+      tags: [history]
+      summary: Erase the old values of a key from the disks of all nodes
+      description: >-
+        This needs the operators' permission, and key:write on the key. Nothing can undo it. The current value stays. The
+        response has a line each second. Its last line has `"success":true` if no node has an old value, and none can get one
+        back. Otherwise an error follows, and the gateway aborts the connection. A repeated request finishes the job.
+      parameters:
+        - $ref: '#/components/parameters/name'
+        - $ref: '#/components/parameters/keyInQuery'
+      responses:
+        '200':
+          description: The progress of the nodes.
+          content:
+            application/x-ndjson:
+              schema:
+                type: object
+                required: [nodes, done, success, versions]
+                properties:
+                  done: {type: boolean}
+                  success: {type: boolean}
+                  versions: {type: integer, description: The number of the key's values in history, with the current one.}
+                  nodes:
+                    type: array
+                    items:
+                      type: object
+                      required: [id, files, files_left, files_rewritten]
+                      properties:
+                        id: {type: string}
+                        files: {type: integer}
+                        files_left: {type: integer, description: The files that the node has yet to search.}
+                        files_rewritten: {type: integer}
+                        problem: {type: string, description: "Why the node may still have an old value, and what to do."}
+        default: *error
+
   /undo/{name}:
     post:
       operationId: undo

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,6 +59,29 @@ func (s *Server) storePlan(ctx context.Context, id string, p storedPlan) error {
 	value, _ := json.Marshal(p) // never fails for this type
 	_, err := s.store.Put(ctx, record.Record{Key: plansPrefix + id, Value: value, Expires: p.expires()})
 	return err
+}
+
+// startTime is how long after its plan a rollout enters the table at the latest.
+const startTime = 10 * time.Second
+
+// DeletePlan deletes the plan with that key, which would otherwise stay for a day, unless its rollout is running or may be
+// about to.
+func (s *Server) DeletePlan(ctx context.Context, key string) (isRunning bool, _ error) {
+	now := s.now()
+	table, err := s.refresh(ctx)
+	if err != nil {
+		return false, err
+	}
+	if slices.ContainsFunc(table, func(r running) bool { return plansPrefix+r.ID == key }) {
+		return true, nil
+	}
+	_, _, err = s.store.Change(ctx, key, func(held record.Record) *record.Record {
+		if !held.Exists() || now.Sub(held.Known().Time()) < startTime {
+			return nil
+		}
+		return &record.Record{Key: key, Deleted: true}
+	})
+	return false, err
 }
 
 func (s *Server) loadPlan(ctx context.Context, id string) (*plan, error) {

@@ -37,7 +37,7 @@ import (
 const (
 	tableKey    = record.WritersPrefix + "rollouts"
 	notesPrefix = tableKey + "/"
-	plansPrefix = record.DecisionPrefix + "rollout/"
+	plansPrefix = record.PlansPrefix
 )
 
 // A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.

@@ -61,6 +61,8 @@ func (s *Store) predatesHistory(seg *segment) bool {
 func (s *Store) KeepPast(
 	ctx context.Context, since time.Time, lines iter.Seq2[store.OldLine, error],
 ) (made time.Time, err error) {
+	s.backfills.Add(1)
+	defer s.backfills.Add(-1)
 	b := s.archive.NewBackfill(since, s.options.SegmentBytes, s.newHeader, func() { s.trimHistoryIfIdle(ctx) })
 	s.lastBackfill.Store(new(b.Made()))
 	thinner := backfillThinner{s: s}

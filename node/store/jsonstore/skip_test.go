@@ -159,7 +159,7 @@ func (d *datedStore) thinAny(rng *rand.Rand) (dropped int64) {
 		h, _ := d.Head(e.Key)
 		drop[e.Off] = e.Size > 400 && h.Version != e.Version
 	}))
-	dropped, err := d.rewrite(d.t.Context(), d.archive.Mergeable(src.retained, func(retention.File) bool { return true }), drop)
+	dropped, err := d.rewrite(d.t.Context(), d.archive.Mergeable(src.retained, func(retention.File) bool { return true }), dropAt(drop))
 	d.check(err)
 	return dropped
 }

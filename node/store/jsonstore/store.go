@@ -72,6 +72,9 @@ type Store struct {
 	validity     validityCache
 	purged       map[string]purgeMark      // by the ID of a retained file; maintenance guards it
 	lastBackfill atomic.Pointer[time.Time] // identifies the last backfill that this process has begun
+	backfills    atomic.Int32              // the number of backfills under way
+
+	erasures map[erasureID]map[string]bool // see keyErasure.clean; maintenance guards it
 }
 
 var _ store.Store = (*Store)(nil)

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/erasure"
 	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
+	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
 
@@ -108,12 +110,17 @@ func (s *Store) thinFile(ctx context.Context, src *source, heavy map[string]int)
 	}); err != nil || gain < src.size/leastGain {
 		return err
 	}
-	dropped, err := s.rewrite(ctx, s.withSmallPredecessors(src), drop)
+	dropped, err := s.rewrite(ctx, s.withSmallPredecessors(src), dropAt(drop))
 	if dropped > 0 {
 		s.droppedBytes.Add(dropped)
 		s.thinned.Store(&thinnedKey{heavyKey{busiest, heavy[busiest]}, s.options.Now()})
 	}
 	return err
+}
+
+// dropAt returns the redactor that drops the undamaged values of the lines at some offsets.
+func dropAt(offsets map[uint32]bool) redactor {
+	return func(p *jsonl.Piece) erasure.Redaction { return erasure.Redaction{Drop: p.OK && offsets[uint32(p.Off)]} }
 }
 
 // shortLived returns those lines of a key whose values may be dropped. The proof that a value didn't last is a later

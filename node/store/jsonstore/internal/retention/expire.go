@@ -3,6 +3,7 @@ package retention
 import (
 	"errors"
 	"io/fs"
+	"strings"
 	"time"
 
 	"ringkv/gateway/past"
@@ -79,6 +80,36 @@ func (a *Archive) RemoveAbove(format int) error {
 		return err
 	}
 	return a.disk.SyncDir()
+}
+
+// RemoveUnused deletes the retained files that no read uses: those from before history begins, and those that an earlier
+// removal has left behind. No Replacement or Retain may be under way. The caller syncs the directory.
+func (a *Archive) RemoveUnused() error {
+	a.mu.Lock()
+	defer a.unlock()
+	n := 0
+	for n < len(a.files) && (a.since.IsZero() || !a.files[n].Time.After(a.since)) {
+		n++
+	}
+	if err := a.removeOldestLocked(n); err != nil {
+		return err
+	}
+	names, err := a.disk.List()
+	if err != nil {
+		return err
+	}
+	known := map[string]bool{}
+	for _, f := range a.files {
+		known[f.Name] = true
+	}
+	for _, name := range names {
+		if strings.HasPrefix(name, filePrefix) && !known[name] {
+			if err := a.disk.Remove(name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // removeAll deletes the history of a store that is to keep none.

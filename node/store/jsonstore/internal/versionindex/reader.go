@@ -140,6 +140,21 @@ func (r *Reader) Each(fn func(*Entry)) (err error) {
 	return err
 }
 
+// EachBetween calls fn for all entries of the keys from first to last, in order. An entry is valid during the call.
+func (r *Reader) EachBetween(first, last string, fn func(*Entry)) error {
+	at, err := r.find(past.Place{Key: first})
+	for more := true; more && err == nil && at < r.dataEnd; {
+		at, err = r.readBlock(at, func(e *Entry) bool {
+			more = e.Key <= last
+			if more && e.Key >= first {
+				fn(e)
+			}
+			return more
+		})
+	}
+	return err
+}
+
 // find returns the offset of the data block with the last entry up to p, or of the first block.
 func (r *Reader) find(p past.Place) (int64, error) {
 	at := r.root

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/schollz/progressbar/v3"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+	"ringkv/gateway/erasure"
+	"ringkv/gateway/settings"
+)
+
+var eraseCommand = command{
+	name: "erase", args: "KEY", writes: true,
+	about: "removes the old values of KEY from the disks of all nodes, for good",
+	json:  "print the result as a JSON object",
+	more: `
+  ringkv erase app/db/password
+
+Use it for a leaked secret, after you have rotated the secret and deleted or overwritten the key.
+The current value stays, and so do the key's lines in ringkv log, and all other keys. Nothing
+can undo an erasure, so it needs confirmation. With ACLs, it needs an operator's token that may
+write the key. The gateway logs it with the token's accessor.
+
+The exit status is 0 only if no node has an old value, and none can get one back. If a node is
+down or a rebalance is running, it is 1: run the command again afterwards. Backups, exports,
+mirrors and Consul keep their copies.`,
+	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
+		ask := yesFlag(flags)
+		return func(ctx context.Context, c call) error {
+			if c.arg() == "" {
+				return &settings.UsageError{Problem: "name the key, as in ringkv erase app/db/password"}
+			}
+			return eraseKey(ctx, c, ask)
+		}
+	},
+}
+
+func eraseKey(ctx context.Context, c call, ask askFunc) error {
+	key := printable(c.arg())
+	inform("erasing the old values of %s, through the gateway %s", key, c.gateway)
+	if strings.HasSuffix(c.arg(), "/") {
+		hint("this is only the key %s, and not the keys in that folder", key)
+	}
+	current, err := c.readRecord(ctx, c.arg())
+	if err != nil {
+		return fmt.Errorf("nothing was erased: %w", err)
+	}
+	if current.Exists() {
+		hint("%s has a current value, which stays. If that is the secret, first overwrite or delete the key", key)
+	}
+	if err := ask(ctx, "Erase all old values of "+key+" for good? No undo or read of the past can bring them back. [y/N] "); err != nil {
+		return fmt.Errorf("nothing was erased: %w", err)
+	}
+	result, err := requestErasure(ctx, c)
+	if result.Done {
+		err = errors.Join(err, printErasure(c, result))
+	}
+	if err != nil {
+		return err
+	}
+	if result.Versions == 0 {
+		hint("neither the cluster nor its history has a value of %s: check the spelling", key)
+	}
+	hint("this doesn't reach backups and exports, mirrors (erase the key in their target, too), Consul's copy and snapshots " +
+		"from before a migration, and the disks of nodes that have left")
+	return nil
+}
+
+// requestErasure shows the gateway's progress, and returns its last line. The error is nil only after a success.
+func requestErasure(ctx context.Context, c call) (last erasure.Progress, _ error) {
+	bar := output.NewProgress(-1, nil, progressbar.OptionShowCount(), progressbar.OptionSetDescription("files searched"))
+	defer func() { _ = bar.Finish() }()
+	var failure client.Answer
+	request := client.Request{Method: http.MethodPost, Path: erasure.Path, Key: c.arg()}
+	err := c.gateway.FetchLines(ctx, request, func(line []byte) error {
+		if last.Done { // only the error follows
+			return client.Decode(line, &failure)
+		}
+		last = erasure.Progress{}
+		if err := errors.Join(client.Decode(line, &last), client.Decode(line, &failure)); err != nil {
+			return err
+		}
+		files, searched := 0, 0
+		for _, n := range last.Nodes {
+			files, searched = files+n.Files, searched+n.Files-n.Left
+		}
+		bar.ChangeMax(files + 1) // a full bar would disappear
+		_ = bar.Set(searched)    // fails only if the terminal is gone
+		return nil
+	})
+	f, failed := errors.AsType[*client.Failure](err)
+	switch {
+	case err == nil && last.Success:
+		return last, nil
+	case failure.Detail != "":
+		return last, errors.New("the erasure is incomplete: " + output.Line(failure.Detail))
+	case failed && f.Status == http.StatusNotFound:
+		return last, errors.New("nothing was erased: the gateway is too old for that, or a proxy doesn't pass /erase/")
+	case failed && f.Status/100 == 4:
+		return last, fmt.Errorf("nothing was erased: %w", err)
+	case err == nil:
+		err = client.ErrUnreadable
+	}
+	return last, fmt.Errorf("the erasure is incomplete, so run it again: %w", err)
+}
+
+// printErasure prints one line for each node. Problems go to standard error, also in quiet mode.
+func printErasure(c call, result erasure.Progress) error {
+	for _, n := range result.Nodes {
+		if n.Problem != "" {
+			hint("%s: %s", printable(n.ID), output.Line(n.Problem))
+		}
+	}
+	if c.json {
+		return c.printJSON(result)
+	}
+	for _, n := range result.Nodes {
+		state := "no old value is left"
+		if !result.Success && n.Problem == "" {
+			state = "no old value was left when it was searched"
+		} else if n.Problem != "" {
+			state = "incomplete"
+		}
+		if err := c.printSummary("%s: %s rewritten, %s", printable(n.ID), count(n.Rewritten, "file"), state); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,99 @@
+package erase
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/erasure"
+	"ringkv/gateway/history"
+	"ringkv/gateway/past"
+	"ringkv/gateway/record"
+)
+
+const (
+	pageLines = 1000
+	// maxAttempts bounds the queries of a history whose start keeps moving.
+	maxAttempts = 3
+)
+
+// prepare makes the request for the nodes.
+//
+// It first has a quorum store the key's record again, under a version of the present. That decides each write whose
+// outcome is unknown and each transaction under way, and replaces the old value of a replica that is behind. So no earlier
+// value can become current afterwards.
+func (e *erasureRun) prepare(ctx context.Context, key string, now time.Time) error {
+	floor := record.Version{HLC: record.At(now).HLC}
+	if err := e.Store.Settle(ctx, key, floor); err != nil {
+		return err
+	}
+	current, err := e.Store.Get(ctx, key, coordinator.ReadOptions{})
+	if err != nil {
+		return err
+	}
+	e.request = erasure.Request{Key: key, UpTo: record.Later(floor, current.Version)}
+	if current.Exists() {
+		e.request.Keep = current.Known()
+	}
+	if !e.findTransactions(ctx) { // the nodes have to read all decisions
+		e.request.Transactions, e.request.KnownSince = nil, e.request.UpTo
+	}
+	if current.Exists() {
+		e.versions = max(e.versions, 1)
+	}
+	return ctx.Err()
+}
+
+// findTransactions names the key's transactions in the request, as far back as its history reaches. It reports whether it
+// could.
+func (e *erasureRun) findTransactions(ctx context.Context) bool {
+	since := record.Version{HLC: 1}
+	for range maxAttempts {
+		ids, err := e.transactionsSince(ctx, since)
+		if err == nil {
+			e.request.Transactions, e.request.KnownSince = slices.SortedFunc(maps.Keys(ids), record.Version.Compare), since
+			return len(ids) <= erasure.MaxTransactions
+		}
+		tooOld, isTooOld := errors.AsType[*past.TooOld](err)
+		if !isTooOld || tooOld.Since.IsZero() {
+			return false
+		}
+		since = record.At(tooOld.Since)
+		if since.After(e.request.UpTo) {
+			return false
+		}
+	}
+	return false
+}
+
+// transactionsSince returns the IDs of the transactions that the key's history names, or more than
+// erasure.MaxTransactions of them. A transaction leaves a pending line on a quorum before it writes its decision.
+func (e *erasureRun) transactionsSince(ctx context.Context, since record.Version) (map[record.Version]bool, error) {
+	ids := map[record.Version]bool{}
+	e.versions = 0
+	query := past.Query{Key: e.request.Key, From: since, To: e.request.UpTo, Most: pageLines}
+	for lines, err := range history.Pages(ctx, e.History, query) {
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range lines {
+			if !l.Deleted && l.Origin.IsZero() {
+				e.versions++
+			}
+			switch {
+			case l.Lock == nil: // each record that a transaction writes has one
+			case l.Lock.Pending.IsZero():
+				ids[l.Version] = true
+			default:
+				ids[l.Lock.Pending] = true
+			}
+		}
+		if len(ids) > erasure.MaxTransactions {
+			break
+		}
+	}
+	return ids, nil
+}
