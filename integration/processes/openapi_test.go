@@ -86,6 +86,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		`200 POST /undo/app/?to=VERSION | | {"keys":[{"key":"app/a","version":"VERSION"}]}`,
 		"400 POST /undo/app/a?to=VERSION",
 		"200 GET /log/app/?values=100", "200 GET /log/app/new?since=VERSION&changed", "400 GET /log/app/a?since=x",
+		"200 POST /erase/app/new", "400 POST /erase/app/new?dry-run", "403 POST /erase/?key=.ringkv/folders",
 
 		"200 GET /export?prefix=app/&locks", "200 GET /export?key=app/leader", "200 GET /du?prefix=app/", "200 GET /cut",
 		`200 POST /import?replace&skip-consul | | {"key":"app/leader","value":"a b"}` + "\n" + `{"key":"old/b","value":""}`,

@@ -465,7 +465,7 @@ paths:
                 properties:
                   done: {type: boolean}
                   success: {type: boolean}
-                  versions: {type: integer, description: The number of the key's values in history, with the current one.}
+                  versions: {type: integer, description: "The number of the key's values in history, with the current one."}
                   nodes:
                     type: array
                     items:
