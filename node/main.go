@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 
+	"ringkv/gateway/program"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 	"ringkv/node/server"
@@ -18,7 +19,7 @@ import (
 var version = "dev"
 
 func main() {
-	os.Exit(settings.Main("kvnode", version, os.Args[1:], os.Stdout, os.Stderr, start))
+	os.Exit(settings.Main("kvnode", version, os.Args[1:], os.Stdout, program.ExitWriter(os.Stderr), start))
 }
 
 func start(args []string, out io.Writer) (func(context.Context) error, error) {

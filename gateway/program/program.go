@@ -7,7 +7,7 @@
 // Start reading at run in gateway/server/run.go, which calls the steps in order. mtls.go sets up mutual
 // TLS, cluster.go keeps the program to its cluster and that one's time, double.go handles a node
 // that runs twice, address.go notices a new address of the machine, outdated.go finds programs that
-// are too old for locks, and systemd.go reports the end of the start.
+// are too old for locks, log.go sets up the log, and systemd.go reports the end of the start.
 package program
 
 import (
@@ -144,7 +144,7 @@ func newProgram(
 	}
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), droppedLinesMetric(log))
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
 		Listener: listener, machine: machine.Of(ctx), certificate: cert, isNode: isNode,

@@ -7,8 +7,10 @@ package server
 import (
 	"context"
 	"io"
+	"log/slog"
 	"strings"
 
+	"ringkv/gateway/program"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 )
@@ -23,5 +25,7 @@ func Start(m machine.Machine, version string, args []string, out io.Writer) (fun
 	cfg, err := parseConfig(m, args, out)
 	cfg.version, cfg.consulAddress = version, settings.ConsulAddress(m)
 	m = m.WithMemoryLimit(int64(cfg.Memory))
-	return func(ctx context.Context) error { return run(machine.With(ctx, m), cfg, cfg.Logger(m.Stderr())) }, err
+	return func(ctx context.Context) error {
+		return program.WithLog(m, cfg.Flags, func(log *slog.Logger) error { return run(machine.With(ctx, m), cfg, log) })
+	}, err
 }
