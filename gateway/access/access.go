@@ -13,6 +13,7 @@
 // may answer those. names.go asks such an agent about the keys whose names Consul's servers refuse.
 // probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
 // may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
+// accessor.go names tokens for logs.
 package access
 
 import (
@@ -62,6 +63,7 @@ type Options struct {
 type Control struct {
 	Options
 	tokenless  prometheus.Counter
+	accessors  *accessors
 	probeToken string // a random token that no Consul knows
 
 	acls    atomic.Pointer[bool]          // whether Consul has ACLs; nil before the first probe
@@ -102,7 +104,7 @@ type Control struct {
 
 // New returns a Control.
 func New(o Options) *Control {
-	ac := &Control{Options: o, probeToken: rand.Text(),
+	ac := &Control{Options: o, probeToken: rand.Text(), accessors: newAccessors(),
 		lastWarned: rate.Sometimes{Interval: time.Minute}, loggedNames: rate.Sometimes{Interval: time.Minute},
 		failed: make(chan struct{}, 1), tokens: map[hash]*token{}, unknownTokens: map[hash]time.Time{},
 		calls: semaphore.NewWeighted(maxCalls), unverifiedCalls: semaphore.NewWeighted(maxUnverifiedCalls),

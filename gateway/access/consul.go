@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"ringkv/gateway/internal/txnname"
 
@@ -141,13 +140,17 @@ func (a agent) askInHalves(ctx context.Context, token string, questions []Questi
 		Name: cmp.Or(first.Name, second.Name), Strange: cmp.Or(first.Strange, second.Strange)}, nil
 }
 
-// Expiry implements expirer. Every token may read itself.
-func (a agent) Expiry(ctx context.Context, token string) (time.Time, error) {
+// ReadSelf implements selfReader. Every token may read itself.
+func (a agent) ReadSelf(ctx context.Context, token string) (tokenSelf, error) {
 	self, _, err := a.client.ACL().TokenReadSelf((&api.QueryOptions{Token: token}).WithContext(ctx))
-	if err != nil || self.ExpirationTime == nil {
-		return time.Time{}, err
+	if err != nil {
+		return tokenSelf{}, err
 	}
-	return *self.ExpirationTime, nil
+	found := tokenSelf{accessor: self.AccessorID}
+	if self.ExpirationTime != nil {
+		found.expires = *self.ExpirationTime
+	}
+	return found, nil
 }
 
 // parseTxnErrors derives an Answer from the errors of a transaction. An error about a key's

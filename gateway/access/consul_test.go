@@ -101,8 +101,8 @@ func TestWhatARealConsulSays(t *testing.T) {
 	}
 	for token, want := range map[string]time.Time{app.SecretID: {},
 		brief.SecretID: *brief.ExpirationTime} {
-		if got, err := consul.(expirer).Expiry(t.Context(), token); err != nil || !got.Equal(want) {
-			t.Errorf("Expiry = %v, %v, want %v", got, err, want)
+		if got, err := consul.(selfReader).ReadSelf(t.Context(), token); err != nil || !got.expires.Equal(want) {
+			t.Errorf("ReadSelf = %v, %v, want %v", got, err, want)
 		}
 	}
 	agent.Kill()

@@ -41,6 +41,8 @@ type fake struct {
 	sizes    []int                 // of these calls
 	now      int                   // calls under way
 	most     int                   // of them at once
+
+	selfReads int // calls of ReadSelf
 }
 
 func newFake() *fake {
@@ -170,10 +172,16 @@ func (f *fake) askedAgent() (n int) {
 	return n
 }
 
-func (f *fake) Expiry(_ context.Context, token string) (time.Time, error) {
+func (f *fake) ReadSelf(ctx context.Context, token string) (tokenSelf, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.expiry[token], errors.Join(f.vague, f.down)
+	f.selfReads++
+	if err := errors.Join(f.vague, f.down); err != nil {
+		return tokenSelf{}, err
+	} else if f.tokens[token] == nil {
+		return tokenSelf{}, forbiddenError(errUnknownToken.Consul)
+	}
+	return tokenSelf{"accessor of " + token, f.expiry[token]}, ctx.Err()
 }
 
 // change does something to what the fake knows.

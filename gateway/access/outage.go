@@ -26,30 +26,37 @@ func (ac *Control) usableStale(r decision) bool {
 	return !r.at.IsZero() && until.Sub(r.at) < maxStaleAge && (r.unknown || r.expiryKnown)
 }
 
-// An expirer is a Consul whose tokens may expire.
-type expirer interface {
-	// Expiry returns when a token expires, and the zero Time if it never does.
-	Expiry(ctx context.Context, token string) (time.Time, error)
+// A tokenSelf is what never changes about a token.
+type tokenSelf struct {
+	accessor string
+	expires  time.Time // zero if the token never expires
 }
 
-var _ expirer = agent{}
+// A selfReader is a Consul whose tokens have accessors, and may expire.
+type selfReader interface {
+	ReadSelf(ctx context.Context, token string) (tokenSelf, error)
+}
+
+var _ selfReader = agent{}
 
 // fetchExpiry asks Consul for the expiry time of a valid token, once: it never changes. While it is
-// unknown, the token's decisions are not used past their TTL. The caller holds t.turn.
+// unknown, the token's decisions are not used past their TTL. It also caches the token's accessor.
+// The caller holds t.turn.
 func (c Client) fetchExpiry(ctx context.Context, t *token) {
 	if t.expiryKnown {
 		return
 	}
-	var expires time.Time
-	if consul, ok := c.control.Consul.(expirer); ok && !c.Anonymous() {
+	var self tokenSelf
+	if consul, ok := c.control.Consul.(selfReader); ok && !c.Anonymous() {
 		var err error
-		if expires, err = consul.Expiry(ctx, c.token); err != nil {
+		if self, err = consul.ReadSelf(ctx, c.token); err != nil {
 			c.control.warnThrottled("can't read the expiry time of a client's ACL token, so that token "+
 				"won't work during a Consul outage", "error", err)
 			return
 		}
+		c.control.accessors.put(c.id, self.accessor)
 	}
 	c.control.mu.Lock()
 	defer c.control.mu.Unlock()
-	t.expires, t.expiryKnown = expires, true
+	t.expires, t.expiryKnown = self.expires, true
 }

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/pins"
@@ -274,6 +275,7 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 	for i, l := range lines {
 		names[i] = l.Key
 	}
+	accesslog.NoteWrites(ctx, names)
 	keys, err := b.client.Keys(ctx, guard.Write, names)
 	for i, l := range lines {
 		if err == nil && keys[i].Denied() {

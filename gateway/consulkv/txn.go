@@ -35,6 +35,7 @@ type transaction struct {
 	failed          []failedOp
 	invalid         bool            // an operation failed validation or authorization, so none ran
 	hidden          map[int]bool    // operations that read what the client may not see
+	denied          consul.TxnOps   // the operations for which the client has no permission
 	reportsFiltered bool            // the response says that ACLs filtered some results
 	mem             *limits.Account // charged with the values that are read; nil for a lock request, which reads none
 	bodyMem         *limits.Account // charged with the body and the replaced values; nil for a lock request
@@ -124,6 +125,9 @@ func (t *transaction) authorize(ctx context.Context, client guard.Client) error 
 			return err
 		}
 		for n, i := range indexes {
+			if keys[n].Denied() {
+				t.denied = append(t.denied, t.ops[i])
+			}
 			switch verb := t.ops[i].KV.Verb; {
 			case !keys[n].Denied():
 				t.keys.Add(keys[n])

@@ -11,6 +11,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/limits"
 )
 
@@ -40,6 +41,7 @@ func (s *server) txn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	accesslog.NoteOperations(r.Context(), ops)
 	if s.ObserveTxn != nil {
 		s.ObserveTxn(r, ops)
 	}
@@ -71,6 +73,7 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, mem 
 		bodyMem: mem}
 	t.pins, _ = s.pinsBelow("")
 	defer t.mem.Close()
+	defer func() { accesslog.NoteDenied(r.Context(), t.denied) }()
 	for _, op := range ops {
 		if len(op.KV.Key) > httpapi.MaxKey { // before the key goes to Consul or into an error
 			return checkLimits(op.KV.Key)

@@ -66,7 +66,7 @@ func (t *transaction) failIfDenied(index int, err error) error {
 	if !guard.IsDenied(err) {
 		return err
 	}
-	t.invalid = true
+	t.invalid, t.denied = true, append(t.denied, t.ops[index])
 	t.fail(index, "%s", httpapi.ProblemOf(err).Consul)
 	return nil
 }

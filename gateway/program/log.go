@@ -1,12 +1,17 @@
 package program
 
 import (
+	"context"
 	"io"
 	"log/slog"
+	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/logbuffer"
+	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/settings"
 	"ringkv/hashring/machine"
 )
@@ -52,3 +57,25 @@ func (w exitWriter) Write(line []byte) (int, error) {
 	defer buffer.Close()
 	return buffer.Write(line)
 }
+
+// LogAccess returns h with the access log, or h itself without -access-log. h is router, or passes requests on to it.
+// Call it once the router is complete.
+func (p *Program) LogAccess(h http.Handler, router *httpapi.Router) http.Handler {
+	if !p.AccessLog {
+		return h
+	}
+	log := &accesslog.Log{Handler: p.Log.Handler(), Accessor: p.Access.Accessor, IsPeer: p.isPeer}
+	return log.Wrap(h, router)
+}
+
+// isPeer reports whether a request comes from a node or gateway. Without mutual TLS, it has to believe a header. A
+// client that could read keys by sending that header could also pose as a gateway at /wire.
+func (p *Program) isPeer(r *http.Request) bool {
+	if p.Callers != nil {
+		return p.Callers.Knows(r)
+	}
+	return r.Header.Get(nodeclient.ClustersHeader) != ""
+}
+
+// NoteWrite names a key from the body of a request in its line of the access log. It is for the routes of nodes.
+func NoteWrite(ctx context.Context, key string) { accesslog.NoteWrites(ctx, []string{key}) }

@@ -31,7 +31,6 @@ type config struct {
 	maxInflight   settings.Bytes
 	folderCache   settings.Bytes
 	label         string
-	accessLog     bool
 	shortIndexes  bool
 
 	// consulAPITimeout is how long requests under /v1/ wait for stalled nodes. It is 0 if -timeout is given, which
@@ -90,9 +89,6 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 	fs.Var(&c.folderCache, "folder-cache",
 		"`size` of the in-memory cache of folders (key prefixes) that clients watch or list repeatedly. One folder "+
 			"may take half of the cache. A folder that doesn't fit is read in full for each response")
-	fs.BoolVar(&c.accessLog, "access-log", false,
-		"log each request with its route, key, status, duration and client, at any -log-level. Tokens, values and "+
-			"queries are never logged. Requests wait for the log, so a slow log adds latency")
 	fs.BoolVar(&c.shortIndexes, "short-indexes", false,
 		"make CreateIndex and ModifyIndex under /v1/ fit into 31 bits, for clients such as Micronaut that only read. "+
 			"X-Consul-Index stays whole. Clients that use ModifyIndex for check-and-set, such as consul lock, then fail "+

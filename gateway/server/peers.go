@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/internal/instances"
+	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/program"
 	"ringkv/hashring/registry"
 )
@@ -97,6 +98,7 @@ func (g *gateway) getFromPeer(ctx context.Context, peer *api.AgentService, targe
 	if err != nil {
 		return err
 	}
+	req.Header.Set(nodeclient.ClustersHeader, "yes") // keeps the request out of the access log without mutual TLS
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			return g.DialKey(ctx, addr, peer.Meta["key"])

@@ -162,5 +162,5 @@ func (g *gateway) serve(ctx context.Context, router *httpapi.Router, b backends)
 		Limits: g.Limits, Log: g.Log})
 	g.Go(writerNotes.Run)
 	g.Log.Info("gateway is serving", "addr", g.Listener.Addr().String(), "id", g.id, "version", g.cfg.version)
-	g.Serve(ctx, g.rollouts.Wrap(writerNotes.Tag(router)), maxConns, nil)
+	g.Serve(ctx, g.LogAccess(g.rollouts.Wrap(writerNotes.Tag(router)), router), maxConns, nil)
 }

@@ -25,16 +25,13 @@ type topHandler struct {
 	own, merged *cached.Value[struct{}, top.Report]
 }
 
-// mountTop adds /top. It also sets router.Observe, which counts each request for /top, records the session that it
-// uses, and writes the access log.
+// mountTop adds /top. It also sets router.Observe, which counts each request for /top, and records the session
+// that it uses.
 func (g *gateway) mountTop(router *httpapi.Router) {
 	router.Observe = func(e httpapi.Exchange) {
 		g.load.Count(e)
 		if len(g.cfg.fromConsul) > 0 {
 			g.seenSessions.addFromRequest(e)
-		}
-		if g.cfg.accessLog {
-			top.Log(g.Log, e)
 		}
 	}
 	newCache := cached.New[struct{}, top.Report]

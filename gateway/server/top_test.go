@@ -42,7 +42,7 @@ type loadedGateway struct {
 // request is a method, a target and a body.
 func newLoadedGateway(t *testing.T, id string, cfg config, requests ...string) *loadedGateway {
 	t.Helper()
-	g := &loadedGateway{gateway: &gateway{id: id, cfg: cfg, Program: &program.Program{}}}
+	g := &loadedGateway{gateway: &gateway{id: id, cfg: cfg, Program: &program.Program{Flags: cfg.Flags}}}
 	g.Service, g.Log = "ringkv-node", slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelError}))
 	holders := new(clients.Table)
 	if len(requests) > 0 {
@@ -61,13 +61,14 @@ func newLoadedGateway(t *testing.T, id string, cfg config, requests ...string) *
 	}
 	g.router.Handle(http.MethodPost, "/apply/", empty)
 	g.mountTop(g.router)
+	handler := g.LogAccess(g.router, g.router)
 	for _, request := range requests {
 		method, rest, _ := strings.Cut(request, " ")
 		target, body, _ := strings.Cut(rest, " ")
 		r := httptest.NewRequest(method, target, strings.NewReader(body))
 		r.Header = http.Header{"User-Agent": {"client-of-" + id}, "X-Consul-Token": {"secret"},
 			"Content-Length": {fmt.Sprint(len(body))}}
-		g.router.ServeHTTP(httptest.NewRecorder(), r)
+		handler.ServeHTTP(httptest.NewRecorder(), r)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		go func() { _ = g.load.Run(t.Context()) }()
@@ -221,9 +222,9 @@ func TestAccessLog(t *testing.T) {
 		"GET /secret":                            `method=GET route=none status=404`,
 		"GET /kv/a%0Alevel=ERROR%1B%E2%80%AE%FF": "method=GET route=/kv key=\"a\ufffdlevel=ERROR\ufffd\ufffd\ufffd\" status=400",
 	} {
-		line := newLoadedGateway(t, "gw", config{accessLog: true}, request).log.String()
+		line := newLoadedGateway(t, "gw", config{Flags: settings.Flags{AccessLog: true}}, request).log.String()
 		form := regexp.MustCompile(`^time=\S+ level=INFO msg=request ` + want +
-			`.* took=\S+ client=192.0.2.1 user_agent=client-of-gw\n$`)
+			`.* took=\S+ client=192.0.2.1 user_agent=client-of-gw accessor=unknown.*\n$`)
 		if !form.MatchString(line) || strings.Contains(line, "secret") {
 			t.Errorf("%s logs\n%swant %s, and no secret", request, line, want)
 		}

@@ -234,6 +234,7 @@ type Flags struct {
 	CertFile, KeyFile        string // TLS certificate and key for HTTPS clients
 	LogLevel                 slog.Level
 	LogFormat                string
+	AccessLog                bool
 
 	Warnings []string // messages about settings that have no effect or look mistaken, logged at start-up
 
@@ -291,6 +292,10 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	fs.TextVar(&f.LogLevel, "log-level", slog.LevelInfo,
 		"minimum log `level`: debug, info, warn or error")
 	fs.StringVar(&f.LogFormat, "log-format", "text", "log `format`: text or json")
+	fs.BoolVar(&f.AccessLog, "access-log", false,
+		"log each request of a client with its keys, outcome and token's accessor, at any -log-level. Tokens' secrets "+
+			"and values are never logged. Nodes serve keys too, so an audit needs it on all nodes and gateways. It "+
+			"costs CPU time and about 300 bytes of log for each request")
 }
 
 // HTTPS reports whether the program has a certificate for its clients.
@@ -334,7 +339,7 @@ func (f *Flags) Check() error {
 	return errors.Join(append(errs, f.checkMemory(), CheckListen(f.Addr), checkDial("nodes", f.Nodes...))...)
 }
 
-// Logger returns the logger that the flags describe, writing to out.
+// Logger returns the logger that the flags describe, writing to out. It waits for out: see program.WithLog.
 func (f *Flags) Logger(out io.Writer) *slog.Logger {
 	opt := &slog.HandlerOptions{Level: f.LogLevel}
 	if f.LogFormat == "json" {

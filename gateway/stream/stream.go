@@ -26,6 +26,7 @@ import (
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/limits"
@@ -114,6 +115,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 	}
 	st.noteSent = s.Readers.Stream(r.RemoteAddr, st.folder)
 	defer st.noteSent(0)
+	accesslog.StreamStarts(r, "/watch")
 	return httpapi.Stream(w, r, run)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/erasure"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/program"
 )
 
 // maxEraseRequest is enough bytes for erasure.MaxTransactions.
@@ -20,6 +21,7 @@ func (n *Node) erase(w http.ResponseWriter, r *http.Request) error {
 	if err != nil || json.Unmarshal(body, &request) != nil || request.UpTo.IsZero() {
 		return httpapi.BadRequest.WithDetail("this route is for gateways: use ringkv erase")
 	}
+	program.NoteWrite(r.Context(), request.Key)
 	if err := httpapi.CheckWritable(request.Key); err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func (s *server) erase(ctx context.Context, w http.ResponseWriter, key string) e
 // auditLog returns a function that logs a step of an erasure with who has asked for it, whatever -log-level is.
 func (s *server) auditLog(r *http.Request, key string) func(message string, args ...any) {
 	ctx := context.WithoutCancel(r.Context())
-	accessor, _, _ := s.router.Access.Describe(ctx, httpapi.TokenOf(r))
+	accessor := s.router.Access.Accessor(ctx, httpapi.TokenOf(r))
 	who := []any{"key", key, "client", r.RemoteAddr, "accessor", accessor}
 	return func(message string, args ...any) {
 		line := slog.NewRecord(time.Now(), slog.LevelWarn, message, 0)

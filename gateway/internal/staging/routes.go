@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/overlay"
@@ -125,6 +126,7 @@ func (h handlers) readPlan(w http.ResponseWriter, r *http.Request, folder string
 		return p, httpapi.BadRequest.WithDetail(
 			`a plan needs "service", "machines", "waves", and a "change" that has only values and deletions`)
 	}
+	accesslog.NoteChanges(r.Context(), changes)
 	if err := h.checkOwned(r.Context(), folder); err != nil {
 		return p, err
 	}
@@ -193,6 +195,7 @@ func (h handlers) find(r *http.Request, id string) (running, error) {
 	if err != nil || i < 0 {
 		return running{}, cmp.Or(err, error(errEnded))
 	}
+	accesslog.NoteWrites(r.Context(), table[i].keys)
 	keys, err := client.Keys(r.Context(), guard.Write, table[i].keys)
 	if slices.ContainsFunc(keys, guard.Key.Denied) { // the client may not even read the key, so it isn't named
 		err = httpapi.Forbidden.WithDetail("this needs a Consul token with key:write on all keys that the rollout changes")

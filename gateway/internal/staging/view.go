@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/overlay"
 	"ringkv/gateway/record"
@@ -38,6 +39,7 @@ func (s *Server) Wrap(next http.Handler) http.Handler {
 			if name != "" && strings.HasPrefix(rest, "v1/") {
 				name, _ = url.PathUnescape(name) // can't fail: the whole path was valid
 				r = r.WithContext(context.WithValue(r.Context(), machineKey{}, &Machine{s, strings.ToLower(name), isCheck}))
+				accesslog.NoteMachine(r.Context(), name)
 				r.URL = new(*r.URL)
 				r.URL.RawPath = "/" + rest
 				r.URL.Path, _ = url.PathUnescape(r.URL.RawPath)

@@ -40,7 +40,7 @@ func (s *Sketch) describe(ctx context.Context, clients []client) []string {
 		if found[i], answered[i] = d.byHash[c.tokenHash()]; !answered[i] {
 			lookups.Go(func() error {
 				_, description, err := s.Describe(ctx, c.token.Value())
-				found[i], answered[i] = strings.Clone(printable(clip(description))), err == nil
+				found[i], answered[i] = strings.Clone(Printable(clip(description))), err == nil
 				return nil
 			})
 		}

@@ -50,7 +50,7 @@ func (s *Sketch) holders(ctx context.Context) []Holder {
 	var holders []Holder
 	for i, description := range s.describe(ctx, senders) {
 		h := found[largest[i]]
-		h.Address, h.UserAgent, h.Token = s.addressOf(senders[i]), printable(senders[i].userAgent), description
+		h.Address, h.UserAgent, h.Token = s.addressOf(senders[i]), Printable(senders[i].userAgent), description
 		holders = append(holders, h)
 	}
 	return mergeHolders(holders)

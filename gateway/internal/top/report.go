@@ -110,7 +110,7 @@ func (s *Sketch) Report(ctx context.Context) Report {
 			return
 		}
 		if labels[from] == "" {
-			labels[from] = strings.TrimSpace(s.addressOf(from) + " " + printable(from.userAgent))
+			labels[from] = strings.TrimSpace(s.addressOf(from) + " " + Printable(from.userAgent))
 		}
 		load := Load{Reads: rate, Bytes: rate * float64(one.bytes), Client: labels[from], ClientRequests: rate}
 		if one.write {
@@ -131,7 +131,7 @@ func (s *Sketch) Report(ctx context.Context) Report {
 	described := map[Client]flow{} // several tokens may have one description
 	for i, description := range s.describe(ctx, busy) {
 		c := busy[i]
-		name := Client{Address: s.addressOf(c), UserAgent: printable(c.userAgent), Token: description}
+		name := Client{Address: s.addressOf(c), UserAgent: Printable(c.userAgent), Token: description}
 		described[name] = described[name].plus(clients[c])
 	}
 	report := newReport(1, requests, keys, folders, described)
@@ -263,8 +263,8 @@ func busiest[K comparable](rates map[K]float64, n int, tie func(a, b K) int) []K
 // round rounds a rate to one request in the window.
 func round(rate float64) float64 { return math.Round(rate*window) / window }
 
-// printable replaces invalid UTF-8 with U+FFFD, and also characters that could control a terminal or reorder text.
-func printable(text string) string {
+// Printable replaces invalid UTF-8 with U+FFFD, and also characters that could control a terminal or reorder text.
+func Printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return unicode.ReplacementChar

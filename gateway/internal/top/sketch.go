@@ -5,8 +5,7 @@
 // The sketch is a reservoir sample. It counts exactly up to sampleSize requests a second, and estimates above
 // that. Its size and its accuracy don't depend on how many distinct keys or clients there are.
 //
-// The package also writes the access log, which describes requests in the same terms. It doesn't ask other
-// gateways: see gateway/server/top.go.
+// The package doesn't ask other gateways: see gateway/server/top.go.
 //
 // Start reading at Sketch.Count. subject.go says what a request is about, and report.go adds up the samples.
 package top

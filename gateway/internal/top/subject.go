@@ -127,3 +127,9 @@ func operationOf(op *consul.KVTxnOp) (_ subject, write bool) {
 	}
 	return subject{oneKey, op.Key}, true
 }
+
+// KindOf reports whether an operation of a transaction names a prefix, and whether it writes.
+func KindOf(op *consul.KVTxnOp) (isPrefix, isWrite bool) {
+	about, isWrite := operationOf(op)
+	return about.kind == prefix, isWrite
+}

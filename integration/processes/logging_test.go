@@ -1,0 +1,158 @@
+//go:build integration && linux
+
+package processes
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/deploy/process"
+	"ringkv/integration/load"
+)
+
+// flood sends a GET many times. It pipelines the requests, so that the client doesn't limit their rate.
+func flood(t *testing.T, addr, path string, connections, each int) {
+	t.Helper()
+	var all errgroup.Group
+	for range connections {
+		conn, err := net.Dial("tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		if err := conn.SetDeadline(time.Now().Add(2 * patience)); err != nil {
+			t.Fatal(err)
+		}
+		all.Go(func() error {
+			_, err := io.WriteString(conn, strings.Repeat("GET "+path+" HTTP/1.1\r\nHost: localhost\r\n\r\n", each))
+			return err
+		})
+		all.Go(func() error {
+			responses := bufio.NewReader(conn)
+			for range each {
+				resp, err := http.ReadResponse(responses, nil)
+				if err != nil {
+					return err
+				} else if err := resp.Body.Close(); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	if err := all.Wait(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c *Cluster) droppedLines(t *testing.T, addr string) string {
+	t.Helper()
+	m := regexp.MustCompile(`(?m)^ringkv_log_dropped_lines_total (.*)$`).FindStringSubmatch(c.ask(t, addr, "", "GET /metrics").Text)
+	if m == nil {
+		t.Fatal("no metric counts dropped lines")
+	}
+	return m[1]
+}
+
+func TestABurstIntoAFileDropsNoLine(t *testing.T) {
+	t.Parallel()
+	c := NewCluster(t, Options{Static: true, NodeArgs: []string{"-access-log"}, GatewayEnv: []string{"RINGKV_ACCESS_LOG=true"}})
+	// The second request is the fastest, since it is rejected at once. Its lines would fill the buffer twice.
+	const connections, each = 32, 500
+	keys := []string{"burst", "burst/" + strings.Repeat("x", 1100)}
+	for _, name := range []string{"g1", "n1"} {
+		addr := c.Address(t, name)
+		for _, key := range keys {
+			flood(t, addr, "/kv/"+key, connections, each)
+		}
+		dropped := c.droppedLines(t, addr)
+		c.Stop(t, name)
+		log := read(t, c.process(t, name).Log)
+		if got, want := bytes.Count(log, []byte(" key=burst")), len(keys)*connections*each; got != want || dropped != "0" {
+			t.Errorf("%s has logged %d of %d requests, and counts %s as dropped", name, got, want, dropped)
+		}
+		for _, routine := range []string{"route=/health-check status=200", "route=/move", "route=/members"} {
+			if bytes.Contains(log, []byte(routine)) {
+				t.Errorf("%s has logged %s", name, routine)
+			}
+		}
+	}
+}
+
+// startWithFullPipe starts a program whose standard error is a full pipe that nobody reads.
+func startWithFullPipe(t *testing.T, name string, args ...string) *exec.Cmd {
+	t.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	t.Cleanup(func() { _ = r.Close() })
+	raw, err := w.SyscallConn()
+	if err == nil {
+		err = raw.Write(func(fd uintptr) bool {
+			for full := error(nil); !errors.Is(full, syscall.EAGAIN); {
+				_, full = syscall.Write(int(fd), []byte{'\n'})
+			}
+			return true
+		})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	cmd := exec.CommandContext(ctx, program(name), args...)
+	cmd.Stderr = w
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cancel(); _ = cmd.Wait() })
+	return cmd
+}
+
+func TestNothingWaitsForABlockedLog(t *testing.T) {
+	t.Parallel()
+	c := NewCluster(t, Options{Static: true})
+	ports, err := process.FreePorts(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr, nodes := process.Loopback(ports[0]), strings.Join(c.static, ",")
+	gateway := startWithFullPipe(t, "kvgateway", "-addr", addr, "-nodes", nodes, "-access-log")
+	exits := map[*exec.Cmd]int{gateway: 0, // the others find their addresses in use
+		startWithFullPipe(t, "kvgateway", "-addr", c.Address(t, "g1"), "-nodes", nodes):             1,
+		startWithFullPipe(t, "kvnode", "-addr", c.static[0], "-nodes", nodes, "-data", t.TempDir()): 1}
+	load.Eventually(t, patience, "the gateway stores a key", func() error {
+		if r := c.ask(t, addr, "", "PUT /kv/a"); r.Status != http.StatusOK {
+			return fmt.Errorf("%v", r)
+		}
+		return nil
+	})
+	flood(t, addr, "/kv/"+strings.Repeat("x", 1100), 8, 1000)
+	if c.droppedLines(t, addr) == "0" {
+		t.Error("the metric counts no dropped line")
+	}
+	if err := gateway.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	for cmd, want := range exits {
+		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != want {
+			t.Errorf("%s: %v, want the exit status %d", cmd, err, want)
+		}
+	}
+}
