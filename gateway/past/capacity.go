@@ -20,4 +20,7 @@ type Capacity struct {
 	RetainedBytes int64 `json:"retained_bytes"`
 	// GarbageBytes is the size of the obsolete lines that are still in segments. Compaction moves them into history.
 	GarbageBytes int64 `json:"garbage_bytes"`
+	// AppendableBytes is how much the node can append without starting a compaction, if all that reads as of since need
+	// is still in segments. Such writes evict none of it, whatever the limits are. It is zero without since.
+	AppendableBytes int64 `json:"appendable_bytes,omitempty"`
 }

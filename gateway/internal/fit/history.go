@@ -106,6 +106,9 @@ func deficitOf(c past.Capacity, share room.HistoryBytes) (_ deficit, fits bool) 
 	if c.Disabled {
 		return deficit{cause: cause{flag: c.Flag, disabled: true}}, false
 	}
+	if c.AppendableBytes > 0 && share.Written+share.Replaced <= c.AppendableBytes { // a promise repeats the replaced line
+		return deficit{}, true
+	}
 	// The old values that an undo reads may still be in segments, and enter history while it runs.
 	overLimit := c.RetainedBytes + min(c.GarbageBytes, share.Read) + share.Replaced - c.LimitBytes
 	// A line that moves from a segment into history takes no further disk space.

@@ -17,6 +17,9 @@ func TestHistoryShortfall(t *testing.T) {
 	node := func(limit, disk, retained, garbage int64) past.Capacity {
 		return past.Capacity{Flag: "-size", LimitBytes: limit, DiskBytes: disk, RetainedBytes: retained, GarbageBytes: garbage}
 	}
+	appendable := func(bytes int64) past.Capacity {
+		return past.Capacity{Flag: "-size", LimitBytes: 900, DiskBytes: -20, AppendableBytes: bytes}
+	}
 	type nodes = map[string]past.Capacity
 	large, small, disabled := node(900, 900, 0, 0), node(90, 900, 0, 0), past.Capacity{Disabled: true, Flag: "-history 0"}
 	for name, tt := range map[string]struct {
@@ -33,6 +36,9 @@ func TestHistoryShortfall(t *testing.T) {
 		"garbage that is read": {nodes{"a": node(200, 900, 0, 900), "b": node(200, 900, 0, 30)},
 			"the history of a and b would exceed -size by up to 80 B"},
 		"full disks": {nodes{"a": node(190, -20, 0, 0), "b": node(900, 0, 0, 0)},
+			"the history of a and b would exceed the free disk space by up to 120 B"},
+		"no compaction starts": {nodes{"a": appendable(300), "b": appendable(300)}, ""},
+		"a compaction starts": {nodes{"a": appendable(299), "b": appendable(299)},
 			"the history of a and b would exceed the free disk space by up to 120 B"},
 		"no history": {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
 	} {

@@ -31,6 +31,23 @@ func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
 	}
 	if needed > 0 { // PastBytes includes the version indexes, which are counted in proportion to the files
 		capacity.RetainedBytes = int64(float64(stats.PastBytes) * (float64(needed) / float64(all)))
+	} else {
+		capacity.AppendableBytes = s.appendableBytes()
 	}
 	return capacity
+}
+
+// appendableBytes returns how much can be written before a full segment or low free space starts a compaction. That is
+// zero if one is due already.
+func (s *Store) appendableBytes() int64 {
+	if s.garbageWanted() > 0 || s.pickRun() != nil {
+		return 0
+	}
+	segs := s.segments.list()
+	bytes := s.options.SegmentBytes - segs[len(segs)-1].size.Load()
+	if free, size := s.space(); size > 0 {
+		// Each byte takes free space, and raises the threshold of garbageWanted too.
+		bytes = min(bytes, (free-max(s.reserve.Size(), s.Stats().DiskBytes/lowShare))/2)
+	}
+	return max(0, bytes)
 }

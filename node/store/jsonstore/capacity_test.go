@@ -3,6 +3,8 @@ package jsonstore
 import (
 	"testing"
 	"time"
+
+	"ringkv/node/store/disk/faulty"
 )
 
 func TestHistoryCapacityCountsTheFilesThatReadsNeed(t *testing.T) {
@@ -27,5 +29,30 @@ func TestHistoryCapacityCountsTheFilesThatReadsNeed(t *testing.T) {
 	b.write("app/config", 1, time.Second)
 	if grown := b.HistoryCapacity(began).GarbageBytes - before; grown < 1000 || grown > 1200 {
 		t.Errorf("an overwrite of 1000 bytes has added %d bytes of garbage", grown)
+	}
+}
+
+// Other programs have left history no space, so old values last only until their segment is compacted.
+func TestHistoryCapacityTellsWhatStartsNoCompaction(t *testing.T) {
+	b := newBusyStore(t, func(o *Options, d *faulty.Disk) {
+		defaultLimits(o, d)
+		o.HistoryRoom = func() int64 { return -accidentDisk }
+	})
+	since := b.clock.Time
+	b.replaceAll(3, 1000, false)
+	b.replaceAll(3, 0, true)
+	if got := b.HistoryCapacity(time.Time{}).AppendableBytes; got != 0 {
+		t.Errorf("%d bytes are appendable without since", got)
+	}
+	capacity := b.HistoryCapacity(since)
+	if want := busySegment - b.active.size.Load(); capacity.DiskBytes >= 0 || capacity.AppendableBytes != want {
+		t.Errorf("the capacity is %+v, want %d appendable bytes", capacity, want)
+	}
+
+	b.commit.Lock()
+	err := b.rotateLocked(b.format())
+	b.commit.Unlock()
+	if got := b.HistoryCapacity(since).AppendableBytes; err != nil || got != 0 {
+		t.Errorf("%d bytes are appendable while a compaction is due (%v)", got, err)
 	}
 }
