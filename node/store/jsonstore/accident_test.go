@@ -122,3 +122,30 @@ func TestAConditionalWriteLeavesTheOldValueOnce(t *testing.T) {
 		t.Errorf("history has %d values of %d keys", got, keys)
 	}
 }
+
+// The deleted keys lie among others, so their first lines never make up half of a segment. The undo needs that space.
+func TestRepeatedLinesGiveWayToHistory(t *testing.T) {
+	const keys = 750
+	b := newBusyStore(t, longRetention)
+	for i := range keys {
+		b.write(fmt.Sprint("app/", i), 1000, time.Millisecond)
+		b.write(fmt.Sprint("other/", i), 1600, time.Millisecond)
+	}
+	b.replaceAll(keys, 0, true)
+	b.replaceAll(keys, 1000, false)
+	b.compactNow()
+	checkHistory(t, b.Store, b.written, "after the undo")
+}
+
+func TestTheCapacityLeavesOutRepeatedLinesThatStay(t *testing.T) {
+	const keys = 100
+	b := newBusyStore(t, longRetention)
+	for i := range keys {
+		b.write(fmt.Sprint("app/", i), 500, time.Millisecond)
+		b.write(fmt.Sprint("other/", i), 5000, time.Millisecond)
+	}
+	b.replaceAll(keys, 0, true)
+	if got, want := b.HistoryCapacity(time.Time{}).DiskBytes, b.diskForHistory(); got != want {
+		t.Errorf("the capacity has %d bytes of disk, and no compaction frees more than %d", got, want)
+	}
+}

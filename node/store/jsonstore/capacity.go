@@ -13,11 +13,12 @@ func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
 		return past.Capacity{Disabled: true}
 	}
 	stats := s.Stats()
-	var repeated int64 // compaction frees these lines, and they never enter history
+	var repeated, reclaimable int64 // these lines never enter history
 	for _, seg := range s.segments.list() {
 		repeated += seg.repeated.size()
+		reclaimable += seg.reclaimableRepeats()
 	}
-	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskForHistory() + repeated,
+	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskForHistory() + reclaimable,
 		GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes-repeated)}
 	if since.IsZero() {
 		return capacity
@@ -40,7 +41,7 @@ func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
 // appendableBytes returns how much can be written before a full segment or low free space starts a compaction. That is
 // zero if one is due already.
 func (s *Store) appendableBytes() int64 {
-	if s.garbageWanted() > 0 || s.pickRun() != nil {
+	if s.garbageWanted() > 0 || s.pickRun() != nil || s.pickForHistory() != nil {
 		return 0
 	}
 	segs := s.segments.list()

@@ -45,6 +45,9 @@ func (s *Store) compact(ctx context.Context) error {
 		if run == nil {
 			run = s.pickForMemory(ctx)
 		}
+		if run == nil {
+			run = s.pickForHistory()
+		}
 		if run == nil { // a start that comes before the next step needs hints, too
 			if err := s.writeHints(ctx, s.sealed(), fastBackgroundRate); err != nil {
 				return err

@@ -15,6 +15,14 @@ import (
 // The sifter finds such lines only if they are compacted together. So the store marks the earlier line when it writes the
 // later one. The marks are only in memory: after a restart, both lines may enter history.
 
+const (
+	// A segment is compacted for the sake of history if one part in repeatedShare of it is repeated lines.
+	repeatedShare = 4
+	// That begins once history has less free space than repeatedMargin times those lines. An undo writes about as much
+	// as they take, and compaction has to stay ahead of it.
+	repeatedMargin = 2
+)
+
 // repeatedLines has the lines of a segment for which a later line stands. It is safe for concurrent use.
 type repeatedLines struct {
 	mu     sync.Mutex
@@ -60,4 +68,32 @@ func (s *Store) noteRepeatLocked(l *jsonl.Line) {
 	if seg := s.segments.get(old.Seg); seg != nil {
 		seg.repeated.add(old.Off, old.Size)
 	}
+}
+
+// reclaimableRepeats returns the size of a segment's repeated lines, or 0 if they are too few for pickForHistory.
+func (seg *segment) reclaimableRepeats() int64 {
+	bytes := seg.repeated.size()
+	if seg.blocked.Load() || bytes*repeatedShare < seg.size.Load() {
+		return 0
+	}
+	return bytes
+}
+
+// pickForHistory returns the segment with the most repeated lines, if history may soon be evicted for the disk space that
+// they take. pickForRoom doesn't do that, since it counts history as free space.
+func (s *Store) pickForHistory() []*segment {
+	free, _ := s.space()
+	var best *segment
+	var most, total int64
+	for _, seg := range s.sealed() {
+		bytes := seg.reclaimableRepeats()
+		total += bytes
+		if bytes > most && seg.live.Load() < free { // a copy that finds the disk full evicts history
+			best, most = seg, bytes
+		}
+	}
+	if _, used := s.archive.Extent(); best == nil || s.diskForHistory()-used >= repeatedMargin*total {
+		return nil
+	}
+	return []*segment{best}
 }
