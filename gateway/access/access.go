@@ -20,6 +20,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"log/slog"
 	"strings"
 	"sync"
@@ -177,7 +178,7 @@ func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	case !ac.Trust.On(), r.Trusted:
 		return Client{}, nil
 	case r.Plain:
-		return Client{}, denied("ask with https: over plain HTTP, others can read the request and its token", "")
+		return Client{}, errPlain
 	case ac.Consul == nil:
 		return Client{}, denied("this node or gateway runs without Consul (-nodes)"+ac.onlyTrusted(r), "")
 	case acls == nil:
@@ -191,6 +192,19 @@ func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	}
 	return Client{ac, token, hashOf(token), r.Doubt, r.Patient}, nil
 }
+
+// RejectsPlain reports whether Client rejects r for not using TLS, or may do so once Consul has said whether it has
+// ACLs. It has no side effects, and doesn't wait.
+func (ac *Control) RejectsPlain(r Request) bool {
+	acls := ac.acls.Load()
+	if acls == nil {
+		acls = new(true)
+	}
+	_, err := ac.classify(r, acls)
+	return errors.Is(err, errPlain)
+}
+
+var errPlain = denied("ask with https: over plain HTTP, others can read the request and its token", "")
 
 // onlyTrusted returns the end of an error message for when tokens can't be checked: who is served
 // then, and what to do about it.

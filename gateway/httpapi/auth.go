@@ -138,10 +138,22 @@ func (r *Router) authenticate(req *http.Request) (access.Client, error) {
 	from := access.Request{Token: TokenOf(req)}
 	if r.Access.Trust.On() {
 		from.Trusted, from.Doubt = r.trusts(req)
-		from.Plain = r.HTTPS && !OverTLS(req) && isRemote(req)
+		from.Plain = r.isPlain(req)
 		from.Patient = r.Patience > 0 && isConsulAPI(req)
 	}
 	return r.Access.Client(req.Context(), from)
+}
+
+// isPlain computes access.Request.Plain.
+func (r *Router) isPlain(req *http.Request) bool { return r.HTTPS && !OverTLS(req) && isRemote(req) }
+
+// RequiresHTTPS reports whether the sender of a request gets no keys until it switches to HTTPS.
+func (r *Router) RequiresHTTPS(req *http.Request) bool {
+	if r.Access == nil {
+		return false
+	}
+	trusted, _ := r.trusts(req)
+	return r.Access.RejectsPlain(access.Request{Trusted: trusted, Plain: r.isPlain(req)})
 }
 
 // trusts reports whether -trust exempts a request from authentication. If the source address is

@@ -57,7 +57,8 @@ type Options struct {
 }
 
 // Mount adds the page to r. The files contain no keys or values, so they need no authentication.
-// Requests for / that don't accept HTML are left to other handlers.
+// Requests for / that don't accept HTML are left to other handlers. A browser whose token would be rejected for
+// plain HTTP is redirected to HTTPS, before it can send one.
 func Mount(r *httpapi.Router, o Options) error {
 	t, err := template.ParseFS(embedded, "index.html")
 	if err != nil {
@@ -70,9 +71,12 @@ func Mount(r *httpapi.Router, o Options) error {
 	}{o, colour(o.Label)}); err != nil {
 		return err
 	}
-	r.Open.Rest("page", isForBrowser, func(w http.ResponseWriter, r *http.Request) error {
+	r.Open.Rest("page", isForBrowser, func(w http.ResponseWriter, req *http.Request) error {
 		w.Header().Set("Vary", "Accept")
-		return serve(w, r, "index.html", index.Bytes())
+		if r.RequiresHTTPS(req) {
+			return redirectToHTTPS(w, req)
+		}
+		return serve(w, req, "index.html", index.Bytes())
 	})
 	r.Open.Get(filesPath, func(w http.ResponseWriter, r *http.Request) error {
 		text, err := fs.ReadFile(embedded, "files/"+strings.TrimPrefix(r.URL.Path, filesPath))

@@ -819,6 +819,7 @@ paths:
         '200':
           description: The text of ringkv status, or the page.
           content: {text/plain: {schema: *string}, text/html: {schema: *string}}
+        '307': {description: The browser has to use HTTPS for the page.}
         default: *error
 
   /page/{file}:
