@@ -22,6 +22,9 @@ AWAKE := schedtrace=2147483647
 # the go command derives from go.mod, //go:debug lines and GOFIPS140, so it repeats that.
 SHIP = CGO_ENABLED=0 go build -trimpath -tags nomsgpack -o $(1) -ldflags "$(LINK) -X runtime.godebugDefault=$$( \
 	go list -tags nomsgpack -f '{{with .DefaultGODEBUG}}{{.}},{{end}}' $(2))$(AWAKE)" $(2)
+# $(call LICENSES,DIRECTORY) collects the licenses of all that the programs link. A failure leaves no partial file.
+LICENSES = deploy/package/licenses.sh ./node ./gateway ./deploy/ringkv >$(1)/THIRD_PARTY_LICENSES || \
+	{ rm -f $(1)/THIRD_PARTY_LICENSES; exit 1; }
 COMPOSE = $(shell if command -v docker-compose >/dev/null; then echo docker-compose; else echo docker compose; fi) \
 	-p ringkv -f deploy/compose.yaml
 
@@ -54,6 +57,7 @@ programs:
 	$(call SHIP,$(INTO)/kvnode,./node)
 	$(call SHIP,$(INTO)/kvgateway,./gateway)
 	$(BUILD) -o $(INTO)/ringkv ./deploy/ringkv
+	$(call LICENSES,$(INTO))
 
 include deploy/release.mk
 

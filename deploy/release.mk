@@ -21,7 +21,7 @@ install: $(if $(shell command -v go 2>/dev/null),programs) ## install the progra
 	install -m 644 deploy/package/policies/*.hcl $(DESTDIR)$(PREFIX)/$(POLICIES)
 	install -m 644 deploy/ringkv/completion/ringkv.bash $(DESTDIR)$(PREFIX)/$(BASH_COMPLETIONS)/ringkv
 	install -m 644 deploy/ringkv/completion/_ringkv $(DESTDIR)$(PREFIX)/$(ZSH_COMPLETIONS)
-	install -m 644 LICENSE $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
+	install -m 644 LICENSE $(INTO)/THIRD_PARTY_LICENSES $(addprefix deploy/,alerts.yaml dashboard.json) $(DOCS)
 	@for page in $(PAGES); do install -m 644 $$page $(DOCS)/pages/$$page || exit; done
 	@for page in $(filter %.md,$(PAGES)); do \
 		awk -v dir=$(DOCS)/pages/$$(dirname $$page) -f deploy/package/unlink.awk $$page >$(DOCS)/pages/$$page || exit; done
@@ -77,6 +77,8 @@ images: consul ## build the images ringkv/node, ringkv/gateway, ringkv/cli and r
 	GOOS=linux GOARCH=$(ARCH) $(call SHIP,bin/image/kvnode,./node)
 	GOOS=linux GOARCH=$(ARCH) $(call SHIP,bin/image/kvgateway,./gateway)
 	GOOS=linux GOARCH=$(ARCH) $(BUILD) -o bin/image/ringkv ./deploy/ringkv
+	GOOS=linux GOARCH=$(ARCH) $(call LICENSES,bin/image)
+	chmod 644 bin/image/THIRD_PARTY_LICENSES && install -m 644 LICENSE bin/image/
 	@test -n "$(CA_BUNDLE)" || { echo "there are no CA certificates here: name a file in CA_BUNDLE" >&2; exit 1; }
 	install -m 644 $(CA_BUNDLE) bin/image/ca-certificates.crt
 	$(call DOCKER_BUILD,node)

@@ -16,7 +16,7 @@ depends: [adduser, init-system-helpers]
 suggests: [consul, bash-completion]
 
 contents:
-  # What `make install` installs: the programs, the manual, the ACL policies and the completion scripts.
+  # What `make install` installs: the programs, the manual, the licenses, the ACL policies and the completion scripts.
   # `make deb` adds the man pages.
   - {src: bin/tree/, dst: /usr/, type: tree}
   - {src: deploy/package/ringkv-node.service, dst: /usr/lib/systemd/system/}

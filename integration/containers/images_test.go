@@ -33,6 +33,8 @@ var images = sync.OnceValues(func() (map[string]string, error) {
 		buildProgram(dir, "kvnode", "./node"),
 		buildProgram(dir, "kvgateway", "./gateway"),
 		buildProgram(dir, "ringkv", "./deploy/ringkv"),
+		copyFile(filepath.Join(dir, "LICENSE"), root+"/LICENSE"),
+		os.WriteFile(filepath.Join(dir, "THIRD_PARTY_LICENSES"), nil, 0o644),
 		os.WriteFile(filepath.Join(dir, "ca-certificates.crt"), nil, 0o644),
 		// `go test` repeats its last answer unless a file has changed that the tests have seen.
 		filepath.WalkDir(root, func(string, fs.DirEntry, error) error { return nil }))

@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"debug/buildinfo"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -287,6 +288,21 @@ func TestInstall(t *testing.T) {
 		}
 	}
 	docs := filepath.Join(dir, "opt/kv/share/doc/ringkv")
+	licenses, err := os.ReadFile(filepath.Join(docs, "THIRD_PARTY_LICENSES"))
+	if err != nil {
+		t.Error(err)
+	}
+	for _, program := range []string{"kvnode", "kvgateway", "ringkv"} {
+		built, err := buildinfo.ReadFile(filepath.Join(dir, "opt/kv/bin", program))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, module := range built.Deps {
+			if !strings.Contains(string(licenses), "= "+module.Path+" "+module.Version+" ") {
+				t.Errorf("%s links %s %s, whose license isn't installed", program, module.Path, module.Version)
+			}
+		}
+	}
 	manual, err := os.ReadFile(filepath.Join(docs, "README.md"))
 	relativeLink := regexp.MustCompile(`\]\(([^#):]+)[#)]`)
 	links := relativeLink.FindAllSubmatch(manual, -1)

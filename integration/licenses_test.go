@@ -1,0 +1,68 @@
+package integration
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func TestLicensesOfLinkedModulesAreCollected(t *testing.T) {
+	script, err := filepath.Abs("../deploy/package/licenses.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tree := fstest.MapFS{}
+	for name, text := range map[string]string{
+		"go.mod":                  "module app\ngo 1.26\nrequire example.com/lib v1.2.3\nreplace example.com/lib => ./lib\n",
+		"main.go":                 "package main\nimport _ \"example.com/lib/copied/inner\"\n",
+		"lib/go.mod":              "module example.com/lib\n",
+		"lib/LICENSE.md":          "the license",
+		"lib/NOTICE":              "the notice",
+		"lib/license.go":          "package lib // unwanted",
+		"lib/copied/COPYING":      "the license of copied code",
+		"lib/copied/inner/any.go": "package inner",
+		"lib/unlinked/LICENSE":    "unwanted",
+	} {
+		tree[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	dir := filepath.Join(t.TempDir(), "with space")
+	if err := os.CopyFS(dir, tree); err != nil {
+		t.Fatal(err)
+	}
+	collect := func() (string, error) {
+		cmd := exec.Command(script, ".")
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+	out, err := collect()
+	if err != nil || strings.Contains(out, "unwanted") {
+		t.Fatalf("%v, or a text of code that isn't linked:\n%s", err, out)
+	}
+	for _, want := range []string{runtime.Version(), "The Go Authors", "example.com/lib v1.2.3",
+		"--- LICENSE.md ---\n\nthe license", "the notice", "--- copied/COPYING ---\n\nthe license of copied code"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is missing:\n%s", want, out)
+		}
+	}
+
+	if err := os.Remove(filepath.Join(dir, "lib/LICENSE.md")); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := collect(); err == nil || !strings.Contains(out, "example.com/lib v1.2.3 => ./lib has no license file") {
+		t.Errorf("with only a notice: %v:\n%s", err, out)
+	}
+}
+
+// Users build ringkv themselves, so the manual has to say what is known about the Go that they get.
+func TestInstallationNamesThePinnedGo(t *testing.T) {
+	_, rest, _ := strings.Cut(read(t, "../go.mod"), "\ntoolchain go")
+	version, _, _ := strings.Cut(rest, "\n")
+	if !strings.Contains(read(t, "../deploy/docs/installation.md"), "pins Go "+version+",") {
+		t.Errorf("installation.md doesn't describe Go %s", version)
+	}
+}
