@@ -73,6 +73,25 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: Nothing answers
 
+      - alert: RingkvCertificateExpired
+        expr: time() - ringkv_certificate_expiry_timestamp_seconds > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The {{ $labels.use }} certificate of {{ $labels.instance }} has expired'
+          page: deploy/docs/troubleshooting.md
+          line: A certificate expires
+
+      # The program judges by the certificate's lifetime, so short-lived ones that are renewed in time never fire.
+      - alert: RingkvCertificateExpiring
+        expr: ringkv_certificate_expiry_timestamp_seconds - time() >= 0 and ringkv_certificate_expiring == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The {{ $labels.use }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          page: deploy/docs/troubleshooting.md
+          line: A certificate expires
+
       - alert: RingkvNodeDown
         expr: max by (job) (ringkv_ring_down_nodes + ringkv_ring_evicted_nodes or ringkv_ring_down_nodes) > 0
         for: 5m

@@ -382,3 +382,32 @@ tests:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 110m
         exp_samples: []
+
+  - name: one certificate is renewed late, one expires, and a short-lived one is fine
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x60'}
+      - {series: 'ringkv_certificate_expiry_timestamp_seconds{instance="g",use="https"}', values: '1728600x19 31536000x40'}
+      - {series: 'ringkv_certificate_expiring{instance="g",use="https"}', values: '1x19 0x40'}
+      - {series: 'ringkv_certificate_expiry_timestamp_seconds{instance="g",use="consul"}', values: '10000x60'}
+      - {series: 'ringkv_certificate_expiring{instance="g",use="consul"}', values: '0x60'}
+      - {series: 'ringkv_certificate_expiry_timestamp_seconds{instance="a",use="consul"}', values: '1800x60'}
+      - {series: 'ringkv_certificate_expiring{instance="a",use="consul"}', values: '0x14 1x45'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: RingkvCertificateExpiring
+        exp_alerts:
+          - exp_labels: {instance: g, use: https, severity: warning}
+            exp_annotations:
+              summary: The https certificate of g expires in 20d 0h 0m 0s
+              page: deploy/docs/troubleshooting.md
+              line: A certificate expires
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="RingkvCertificateExpiring",instance="a"}', value: 1}
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RingkvCertificateExpired",instance="a"}', value: 1}

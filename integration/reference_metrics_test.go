@@ -2,11 +2,14 @@ package integration
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -59,12 +62,14 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		{"kvnode", consul, []string{consulErrors, proposals}},
 		{"kvgateway", consul, []string{consulErrors}},
 	}
+	certificate := writeCertificate(t)
 	var started []*process.Process
 	for i, run := range runs {
 		addr, dir := process.Loopback(ports[i]), t.TempDir()
 		p, err := process.Start(process.Command{Name: run.program, Path: programPath(t, run.program),
 			Args: []string{"-addr", addr, "-advertise", addr}, Log: filepath.Join(dir, "log"),
-			Env: []string{run.env, "RINGKV_REPLICAS=2", "RINGKV_DATA=" + filepath.Join(dir, "data")}})
+			Env: []string{run.env, "RINGKV_TLS_CERT_FILE=" + certificate, "RINGKV_TLS_KEY_FILE=" + certificate,
+				"RINGKV_REPLICAS=2", "RINGKV_DATA=" + filepath.Join(dir, "data")}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,6 +110,24 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		}
 	}
 	return all
+}
+
+// writeCertificate returns a file with a certificate and its key. Some metrics need one.
+func writeCertificate(t *testing.T) string {
+	t.Helper()
+	server := httptest.NewTLSServer(nil)
+	defer server.Close()
+	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "cert.pem")
+	text := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
+	if err := os.WriteFile(file, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
 }
 
 // scrapeMirror returns the metric that a gateway has only while its cluster has a mirror.

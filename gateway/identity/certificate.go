@@ -3,6 +3,7 @@ package identity
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/internal/expiry"
 	"ringkv/gateway/internal/pemtext"
 )
 
@@ -26,6 +28,7 @@ type Certificate struct {
 	certFile, keyFile string
 	log               *slog.Logger
 	current           atomic.Pointer[tls.Certificate]
+	chain             atomic.Pointer[[]*x509.Certificate] // the parsed certificates of current
 
 	mu        sync.Mutex // guards the rest, and is held while the files are read
 	readAt    time.Time  // when the files were last read
@@ -66,8 +69,14 @@ func (c *Certificate) ForClient(request *tls.CertificateRequestInfo) (*tls.Certi
 	return cert, err
 }
 
-// Check reads the files again, and logs a warning if the certificate in use has expired, or has less
-// than a twentieth of its lifetime left. A nil Certificate does nothing.
+// Chain returns the certificates that a new connection would get, the leaf first. The caller must not change them.
+func (c *Certificate) Chain() []*x509.Certificate {
+	_, _ = c.get(nil) // reloads the files, and never fails
+	return *c.chain.Load()
+}
+
+// Check reads the files again, and logs a warning for each certificate of the chain in use that has expired, or is
+// overdue for renewal. A nil Certificate does nothing.
 func (c *Certificate) Check() {
 	if c == nil {
 		return
@@ -75,14 +84,15 @@ func (c *Certificate) Check() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reloadLocked()
-	leaf := c.current.Load().Leaf
-	switch left := time.Until(leaf.NotAfter); {
-	case left <= 0:
-		c.log.Warn("the certificate has expired: renew it", "file", c.certFile,
-			"valid_until", leaf.NotAfter)
-	case left < leaf.NotAfter.Sub(leaf.NotBefore)/20:
-		c.log.Warn("the certificate expires soon: renew it", "file", c.certFile,
-			"valid_until", leaf.NotAfter)
+	now := time.Now()
+	for _, cert := range *c.chain.Load() {
+		about := []any{"file", c.certFile, "valid_until", cert.NotAfter, "subject", cert.Subject.String()}
+		switch {
+		case !now.Before(cert.NotAfter):
+			c.log.Warn("the certificate has expired: renew it", about...)
+		case expiry.IsOverdue(cert, now):
+			c.log.Warn("the certificate expires soon: renew it", about...)
+		}
 	}
 }
 
@@ -118,7 +128,15 @@ func (c *Certificate) read() error {
 	if c.text != nil {
 		c.log.Info("reloaded the TLS certificate", "file", c.certFile, "valid_until", pair.Leaf.NotAfter)
 	}
+	chain := []*x509.Certificate{pair.Leaf}
+	for _, der := range pair.Certificate[1:] {
+		// Package tls sends an issuer that it can't parse, and clients may accept that.
+		if issuer, err := x509.ParseCertificate(der); err == nil {
+			chain = append(chain, issuer)
+		}
+	}
 	c.text = text
+	c.chain.Store(&chain)
 	c.current.Store(&pair)
 	return nil
 }

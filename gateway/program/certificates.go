@@ -6,6 +6,10 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/internal/expiry"
 )
 
 // expiryCheckInterval is how often TLS certificates are checked for expiry.
@@ -34,5 +38,39 @@ func (p *Program) checkCertificates(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+	}
+}
+
+// Certificates reports on the expiry of the program's TLS certificates, as their files are now. Call it after Follow.
+// The keys for mutual TLS never expire, and are left out.
+func (p *Program) Certificates() []expiry.Report {
+	reports, now := []expiry.Report{}, time.Now()
+	if p.certificate != nil {
+		reports = append(reports, expiry.Of(expiry.HTTPS, p.certificate.Chain(), now))
+	}
+	if p.Consul != nil && p.Consul.Certificate != nil {
+		reports = append(reports, expiry.Of(expiry.Consul, p.Consul.Certificate.Chain(), now))
+	}
+	return reports
+}
+
+var (
+	expiryDesc = prometheus.NewDesc("ringkv_certificate_expiry_timestamp_seconds",
+		"Unix time at which a certificate chain expires: the earliest time of its certificates. The label use is https for -tls-cert-file, and "+
+			"consul for CONSUL_CLIENT_CERT. Absent without certificates.", []string{"use"}, nil)
+	expiringDesc = prometheus.NewDesc("ringkv_certificate_expiring",
+		"1 if a certificate of the chain has expired, or is overdue for renewal. Absent without certificates.",
+		[]string{"use"}, nil)
+)
+
+// collectCertificates is a prometheus.CollectorFunc.
+func (p *Program) collectCertificates(to chan<- prometheus.Metric) {
+	for _, r := range p.Certificates() {
+		expiring := 0.0
+		if r.Expiring {
+			expiring = 1
+		}
+		to <- prometheus.MustNewConstMetric(expiryDesc, prometheus.GaugeValue, float64(r.Expires.Unix()), string(r.Use))
+		to <- prometheus.MustNewConstMetric(expiringDesc, prometheus.GaugeValue, expiring, string(r.Use))
 	}
 }

@@ -236,6 +236,7 @@ func (p *Program) Follow(ctx context.Context, memory membership.Memory, single b
 		p.Source, err = membership.FromConsul(p.Consul.Client, opt)
 		p.Sessions = sessions.OfCluster(p.Consul.Client, p.Limits, p.Service, p.Source)
 	}
+	p.Metrics.MustRegister(prometheus.CollectorFunc(p.collectCertificates))
 	p.Access = access.New(accessOpt)
 	p.Go(p.Access.Run)
 	return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/expiry"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/program"
 	"ringkv/hashring"
@@ -70,7 +71,7 @@ func (g *gateway) health() httpapi.HealthPage {
 }
 
 func (g *gateway) showStatus(w http.ResponseWriter, r *http.Request) error {
-	if g.Callers != nil {
+	if g.Callers != nil && !g.isPeer(r) { // other gateways ask only for the certificates
 		g.Callers.Refresh(r.Context())
 	}
 	type ring struct {
@@ -91,9 +92,11 @@ func (g *gateway) showStatus(w http.ResponseWriter, r *http.Request) error {
 
 		Access any             `json:"access"`
 		Limits []limits.Report `json:"limits"` // the limits that were reached recently
+
+		Certificates []expiry.Report `json:"certificates"`
 	}{
 		ID: g.id, Version: g.cfg.version, Uptime: time.Since(g.Started).Seconds(),
-		Replicas: g.Replicas, Access: g.ShowAccess(), Limits: g.Limits.Recent(),
+		Replicas: g.Replicas, Access: g.ShowAccess(), Limits: g.Limits.Recent(), Certificates: g.Certificates(),
 	}
 	if doc := g.Source.Documents.Snapshot(); doc != nil {
 		out.Replicas = doc.Replicas

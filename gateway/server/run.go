@@ -126,6 +126,9 @@ func (g *gateway) registration() *registry.Desired {
 	if len(g.cfg.fromConsul) > 0 {
 		meta[fromConsulMeta] = g.cfg.fromConsul.Meta()
 	}
+	if len(g.Certificates()) > 0 {
+		meta[certificatesMeta] = "true"
+	}
 	return &registry.Desired{Service: program.GatewayService(g.Service), ID: g.id, Tags: []string{g.cfg.version}, Meta: meta}
 }
 

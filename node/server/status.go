@@ -245,6 +245,7 @@ func (n *node) status() any {
 		out["unusable"] = u.why
 	}
 	out["conflict"] = n.displaced()
+	out["certificates"] = n.Certificates()
 	out["wrong_clocks"] = n.Clock.Reports()
 	if stats.WriteError != "" {
 		out["write_error"] = stats.WriteError

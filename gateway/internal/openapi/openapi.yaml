@@ -1015,6 +1015,15 @@ paths:
                   read_quorum: *integer
                   access: {$ref: '#/components/schemas/Access'}
                   limits: &limits {type: array, nullable: true, items: {$ref: '#/components/schemas/Limit'}}
+                  certificates:
+                    type: array
+                    items:
+                      type: object
+                      properties:
+                        use: {type: string, description: https or consul.}
+                        expires: {type: string, format: date-time, description: The earliest expiry time in the chain.}
+                        expiring: {type: boolean, description: A certificate has expired or is overdue for renewal.}
+                        issuer_expires: {type: string, format: date-time, description: Set if that is a CA's.}
         default: *error
 
   /livez:

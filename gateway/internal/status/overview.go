@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/cached"
+	"ringkv/gateway/internal/expiry"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/past"
@@ -37,6 +39,8 @@ type overview struct {
 	backup     *lastBackup
 	endless    endlessLocks
 	splitLocks *splitFinder
+
+	peerCertificates *cached.Value[struct{}, certificates] // by the other gateways' IDs
 }
 
 // findings is the part of the status that is the same for every client. Which locks a status names depends on the
@@ -93,6 +97,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	var endless map[string]string
 	var split splitLocks
 	var failing unserved
+	var ofGateways certificates
 	var queries sync.WaitGroup
 	queries.Go(func() { endless = o.findEndlessLocks(ctx, view) })
 	queries.Go(func() { split = o.splitLocks.find(view) })
@@ -101,6 +106,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	queries.Go(func() { facts.Dissenters = o.DisagreeingGateways(ctx) })
 	queries.Go(func() { facts.OutdatedDisks = o.findOutdatedDisks(ctx, view) })
 	queries.Go(func() { facts.Namesakes = o.findNamesakes(ctx, view) })
+	queries.Go(func() { ofGateways = o.gatewayCertificates(ctx) })
 	queries.Go(func() { failing = o.findUnserved(ctx) })
 	queries.Go(func() { facts.Copies, facts.WritesBlocked = o.surveyCopies(view) })
 	queries.Go(func() { facts.ClockError = o.Clock.Await(ctx) })
@@ -112,7 +118,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	queries.Go(func() { facts.Move = o.Rebalance.Get(ctx, view) })
 	all := toMembers(append(view.Nodes(), view.Down()...))
 	all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
-	short, losses := shortages{}, historyLosses{}
+	short, losses, certs := shortages{}, historyLosses{}, certificates{}
 	for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
 		if answer.Shortage != nil && !answer.DiskFull { // a full disk has a line of its own
 			short[id] = *answer.Shortage
@@ -122,6 +128,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 		}
 		facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 		facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
+		certs["node "+id] = answer.Certificates
 		if answer.Access.OpenToProxies {
 			facts.NodesOpenToProxies = append(facts.NodesOpenToProxies, id)
 		}
@@ -136,6 +143,8 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	facts.NeedsConsul = failing.needsConsul()
 	status := cluster.Judge(facts)
 	status.Todo = append(status.Todo, losses.todos()...)
+	maps.Copy(certs, ofGateways)
+	status.Todo = append(status.Todo, certs.todos(time.Now())...)
 	if signals.view == view {
 		o.metrics.store(signals, failing.addTo(status, noNames).WithSplitLocks(len(split.found)))
 	}
@@ -180,6 +189,8 @@ type nodeStatus struct {
 	Shortage    *past.Shortage        `json:"history_shortage"`
 	HistoryLoss *past.Loss            `json:"history_loss"`
 	DiskFull    bool                  `json:"disk_full"`
+
+	Certificates []expiry.Report `json:"certificates"`
 }
 
 func (o *overview) askNode(ctx context.Context, m placement.Member) (s nodeStatus, err error) {

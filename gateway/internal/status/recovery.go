@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -61,6 +62,8 @@ func (o *overview) findNamesakes(ctx context.Context, view *placement.View) map[
 // statusWithoutPlacement returns the status of a gateway that knows no placement. Nodes with data may remember one.
 func (o *overview) statusWithoutPlacement(ctx context.Context) *cluster.Status {
 	status, snap := cluster.Unknown(o.WhyNotServing()), o.Source.Members.Snapshot()
+	// An expired client certificate for Consul may be the cause.
+	status.Todo = append(status.Todo, certificates{"gateway " + o.ID: o.Certificates()}.todos(time.Now())...)
 	if snap == nil || o.Source.Trouble() != nil {
 		return status
 	}

@@ -1,0 +1,63 @@
+// Package expiry decides when a TLS certificate is overdue for renewal. The log, the metrics, the alerts and the status
+// all follow this one rule. Package identity loads the certificates.
+package expiry
+
+import (
+	"crypto/x509"
+	"time"
+)
+
+// A Use is what a program needs a certificate for.
+type Use string
+
+// The uses.
+const (
+	HTTPS  Use = "https"  // the server certificate in -tls-cert-file
+	Consul Use = "consul" // the client certificate in CONSUL_CLIENT_CERT
+)
+
+// A Report describes the certificate chain that a program has for one Use. It is part of /status.
+type Report struct {
+	Use     Use       `json:"use"`
+	Expires time.Time `json:"expires"` // the earliest expiry time in the chain
+	// Expiring says that a certificate of the chain has expired, or is overdue for renewal.
+	Expiring bool `json:"expiring"`
+	// IssuerExpires is set if such a certificate is not the leaf. Renewing only the leaf doesn't help then.
+	IssuerExpires time.Time `json:"issuer_expires,omitzero"`
+}
+
+const (
+	day = 24 * time.Hour
+	// A certificate that lasts for longLived or more may be renewed by hand, so its warning comes longNotice ahead.
+	longLived, longNotice = 80 * day, 21 * day
+	// Shorter ones are renewed automatically, some only when a tenth of their lifetime is left. Their warning comes
+	// later than that, so that it means that the renewal has failed.
+	shortNoticeDivisor = 20
+)
+
+// Of returns the report on a chain, which begins with its leaf.
+func Of(use Use, chain []*x509.Certificate, now time.Time) Report {
+	r := Report{Use: use, Expires: chain[0].NotAfter}
+	for i, cert := range chain {
+		if cert.NotAfter.Before(r.Expires) {
+			r.Expires = cert.NotAfter
+		}
+		if !IsOverdue(cert, now) {
+			continue
+		}
+		r.Expiring = true
+		if i > 0 && (r.IssuerExpires.IsZero() || cert.NotAfter.Before(r.IssuerExpires)) {
+			r.IssuerExpires = cert.NotAfter
+		}
+	}
+	return r
+}
+
+// IsOverdue reports whether a certificate has expired, or should have been renewed by now.
+func IsOverdue(cert *x509.Certificate, now time.Time) bool {
+	notice := longNotice
+	if lifetime := cert.NotAfter.Sub(cert.NotBefore); lifetime < longLived {
+		notice = lifetime / shortNoticeDivisor
+	}
+	return cert.NotAfter.Sub(now) <= notice
+}
