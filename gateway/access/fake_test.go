@@ -176,12 +176,12 @@ func (f *fake) ReadSelf(ctx context.Context, token string) (tokenSelf, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.selfReads++
-	if err := errors.Join(f.vague, f.down); err != nil {
+	if err := errors.Join(f.vague, f.down, ctx.Err()); err != nil {
 		return tokenSelf{}, err
 	} else if f.tokens[token] == nil {
 		return tokenSelf{}, forbiddenError(errUnknownToken.Consul)
 	}
-	return tokenSelf{"accessor of " + token, f.expiry[token]}, ctx.Err()
+	return tokenSelf{"accessor of " + token, f.expiry[token]}, nil
 }
 
 // change does something to what the fake knows.

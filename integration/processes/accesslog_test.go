@@ -118,7 +118,8 @@ func newAuditTest(t *testing.T) *auditTest {
 	roots.AddCert(cert.Leaf)
 	encoded := base64.StdEncoding.EncodeToString([]byte(auditedValue))
 	a := &auditTest{Cluster: c, t: t, secrets: []string{auditedValue, encoded}, https: &http.Client{
-		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "kv.test"}}, Timeout: patience}}
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "kv.test"},
+			ResponseHeaderTimeout: patience}}} // a timeout for the body would end a stream, which would then be logged
 	t.Cleanup(a.https.CloseIdleConnections)
 	var stored struct{ Version string }
 	r := c.client.Do(t.Context(), "PUT", c.Address(t, "g1"), "/kv/"+auditedKey, new(auditedValue))
