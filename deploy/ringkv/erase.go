@@ -65,7 +65,14 @@ func eraseKey(ctx context.Context, c call, ask askFunc) error {
 	if err != nil {
 		return err
 	}
-	if result.Versions == 0 {
+	// The new value may be from an earlier write with an unknown outcome, which the erasure has decided.
+	switch now, err := c.readRecord(ctx, c.arg()); {
+	case err != nil:
+		hint("the old values are erased, but check that the current one isn't the secret: %v", err)
+	case now.Exists() && now.Version != current.Version:
+		hint("%s has got a new value during the erasure, which stays. If that is the secret, overwrite or delete the key, "+
+			"and erase again", key)
+	case result.Versions == 0:
 		hint("neither the cluster nor its history has a value of %s: check the spelling", key)
 	}
 	hint("this doesn't reach backups and exports, mirrors (erase the key in their target, too), Consul's copy and snapshots " +
@@ -75,7 +82,8 @@ func eraseKey(ctx context.Context, c call, ask askFunc) error {
 
 // requestErasure shows the gateway's progress, and returns its last line. The error is nil only after a success.
 func requestErasure(ctx context.Context, c call) (last erasure.Progress, _ error) {
-	bar := output.NewProgress(-1, nil, progressbar.OptionShowCount(), progressbar.OptionSetDescription("files searched"))
+	bar := output.NewProgress(100, nil)
+	progressbar.OptionThrottle(0)(bar) // each line changes both the description and the bar
 	defer func() { _ = bar.Finish() }()
 	var failure client.Answer
 	request := client.Request{Method: http.MethodPost, Path: erasure.Path, Key: c.arg()}
@@ -87,12 +95,7 @@ func requestErasure(ctx context.Context, c call) (last erasure.Progress, _ error
 		if err := errors.Join(client.Decode(line, &last), client.Decode(line, &failure)); err != nil {
 			return err
 		}
-		files, searched := 0, 0
-		for _, n := range last.Nodes {
-			files, searched = files+n.Files, searched+n.Files-n.Left
-		}
-		bar.ChangeMax(files + 1) // a full bar would disappear
-		_ = bar.Set(searched)    // fails only if the terminal is gone
+		showErasure(bar, last)
 		return nil
 	})
 	f, failed := errors.AsType[*client.Failure](err)
@@ -109,6 +112,21 @@ func requestErasure(ctx context.Context, c call) (last erasure.Progress, _ error
 		err = client.ErrUnreadable
 	}
 	return last, fmt.Errorf("the erasure is incomplete, so run it again: %w", err)
+}
+
+// showErasure updates a progress bar that counts to 100.
+func showErasure(bar *progressbar.ProgressBar, p erasure.Progress) {
+	files, searched := 0, 0
+	for _, n := range p.Nodes {
+		files, searched = files+n.Files, searched+n.Files-n.Left
+	}
+	if files == 0 {
+		bar.Describe("looking for old values")
+		return
+	}
+	bar.Describe(fmt.Sprintf("%d of %s searched", searched, count(files, "file")))
+	// A full bar would disappear, though another round may follow.
+	_ = bar.Set(99 * searched / files) // fails only if the terminal is gone
 }
 
 // printErasure prints one line for each node. Problems go to standard error, also in quiet mode.

@@ -1,18 +1,26 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"context"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/consul/api"
+
 	"ringkv/gateway/past"
+	"ringkv/hashring/poll"
 	"ringkv/integration/inprocess"
 )
 
@@ -185,5 +193,201 @@ func TestEraseReachesThePlanOfARollout(t *testing.T) {
 			t.Errorf("the password is still in %q", files)
 		}
 		f.expectRollout(0, "2 of 2 keys changed", "new")
+	})
+}
+
+func TestEraseInOtherConfigurations(t *testing.T) {
+	for name, o := range map[string]inprocess.Options{
+		"no history": {Nodes: 4, NodeArgs: []string{"-history", "0"}},
+		"memory":     {NodeArgs: []string{"-store", "memory"}},
+		"one node":   {Nodes: 1, Replicas: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, o, func(t *testing.T, c testCluster) {
+				time.Sleep(past.Skew)
+				c.commit(passwordKey, leaked, "app/user", "user")
+				c.expect(0, "", "put", passwordKey, "rotated")
+				if out := c.expect(0, "", "erase", "-yes", passwordKey); !regexp.MustCompile(`[1-9] files? rewritten`).MatchString(out) {
+					t.Errorf("no node has found the password:\n%s", out)
+				}
+				if name != "memory" && len(c.filesWithLeak()) > 0 {
+					t.Errorf("the password is still in %q", c.filesWithLeak())
+				}
+				c.expect(0, "rotated", "get", passwordKey)
+				c.expect(0, "user", "get", "app/user")
+			})
+		})
+	}
+}
+
+// commit writes two keys in a transaction.
+func (c testCluster) commit(key, value, otherKey, otherValue string) {
+	c.t.Helper()
+	body, err := json.Marshal(api.TxnOps{{KV: &api.KVTxnOp{Verb: api.KVSet, Key: key, Value: []byte(value)}},
+		{KV: &api.KVTxnOp{Verb: api.KVSet, Key: otherKey, Value: []byte(otherValue)}}})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.put("/v1/txn", "", body)
+}
+
+// A URL or JSON would change these names, unless they are escaped.
+func TestEraseTakesNamesAsTheyAre(t *testing.T) {
+	withCluster(t, inprocess.Options{Static: true}, func(t *testing.T, c testCluster) {
+		time.Sleep(past.Skew)
+		c.expect(0, "", "put", "app/a", "kept")
+		for _, key := range []string{"app/a ", "app/a?b#c", "app/b/../a", "app//a", "app/a/", "app/%61", "app/<\u2028\x01\"+"} {
+			c.commit(key, leaked, "app/user", "user")
+			c.expect(0, "", "put", "app/a", "rotated")
+			c.commit(key, "rotated", "app/user", "user")
+			c.expect(0, "", "erase", "-yes", key)
+			if files := c.filesWithLeak(); len(files) > 0 {
+				t.Fatalf("the old value of %q is still in %q", key, files)
+			}
+		}
+		c.expect(0, "kept", "log", "app/a")
+		c.expect(1, "nothing was erased", "erase", "-yes", "app/\xff")
+	})
+}
+
+func TestEraseOfExpiredLockedAndBusyKeys(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
+		time.Sleep(past.Skew)
+		c.put("/kv/app/expired?ttl=10s", "", []byte(leaked))
+		var session struct{ ID string }
+		r := c.Client.Do(t.Context(), "PUT", c.Address(t, "g1"), "/v1/session/create", new("{}"))
+		if err := json.Unmarshal([]byte(r.Text), &session); err != nil {
+			t.Fatal(r)
+		}
+		c.put("/v1/kv/app/locked?acquire="+session.ID, "", []byte(leaked))
+		c.put("/v1/kv/app/locked?acquire="+session.ID, "", []byte("rotated"))
+		_, locked := c.fetch("g1", "/v1/kv/app/locked")
+		c.commit("app/busy", leaked, "app/user", "user")
+		ctx, stop := context.WithCancel(t.Context())
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer stop()
+		writer.Go(func() {
+			poll.Every(ctx, 200*time.Millisecond, nil, func(ctx context.Context) {
+				c.Client.Do(ctx, "PUT", c.Address(t, "g1"), "/v1/txn",
+					new(`[{"KV":{"Verb":"set","Key":"app/busy","Value":"YQ=="}},{"KV":{"Verb":"set","Key":"app/user"}}]`))
+			})
+		})
+		time.Sleep(12 * time.Second)
+		for _, key := range []string{"app/expired", "app/locked", "app/busy"} {
+			c.expect(0, "", "erase", "-yes", key)
+		}
+		if files := c.filesWithLeak(); len(files) > 0 {
+			t.Errorf("the password is still in %q", files)
+		}
+		if _, now := c.fetch("g1", "/v1/kv/app/locked"); now != locked || !strings.Contains(now, session.ID) {
+			t.Errorf("the locked key was %s, and is %s", locked, now)
+		}
+	})
+}
+
+// A node that is gone for good doesn't block an erasure, even while Consul still lists it.
+func TestEraseAfterNodesHaveGone(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c testCluster) {
+		times := c.leak()
+		c.expect(0, "", "rm", passwordKey)
+		if out, err := c.Operate(t, "n5", "leave"); err != nil {
+			t.Fatal(out, err)
+		}
+		if err := c.AwaitExit(t, "n5"); err != nil {
+			t.Fatal(err)
+		}
+		c.Kill(t, "n4")
+		time.Sleep(10 * time.Second)
+		c.expect(1, "n4: it is down", "erase", "-yes", passwordKey)
+		if out, err := c.Operate(t, "n1", "remove", "-yes", "n4"); err != nil {
+			t.Fatal(out, err)
+		}
+		c.Forget("n4")
+		c.Forget("n5")
+		time.Sleep(time.Minute)
+		c.expect(0, "", "erase", "-yes", passwordKey)
+		c.expectErased(times)
+	})
+}
+
+// That may also be an earlier write with an unknown outcome, which the erasure has to decide.
+func TestEraseSaysIfAWriteTakesEffectMeanwhile(t *testing.T) {
+	withCluster(t, inprocess.Options{Static: true}, func(t *testing.T, c testCluster) {
+		time.Sleep(past.Skew)
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		writer.Go(func() {
+			time.Sleep(time.Second)
+			c.Client.Put(t.Context(), c.Address(t, "g1"), passwordKey, leaked)
+		})
+		c.expect(0, "has got a new value during the erasure", "erase", "-yes", passwordKey)
+		if _, _, errs := c.ringkv("erase", "-yes", passwordKey); strings.Contains(errs, "new value") {
+			t.Errorf("without a write, the command says:\n%s", errs)
+		}
+	})
+}
+
+func TestEraseBlamesNoNodeIfItsGatewayStops(t *testing.T) {
+	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
+		time.Sleep(past.Skew)
+		var operator sync.WaitGroup
+		defer operator.Wait()
+		operator.Go(func() {
+			time.Sleep(time.Second) // between two rounds
+			c.Hold(t, "g1", "n1")
+			time.Sleep(2 * time.Second)
+			c.Signal(t, "g1")
+		})
+		status, out, errs := c.ringkv("erase", "-yes", passwordKey)
+		if status != 1 || !strings.Contains(errs, "shutting down") || strings.Contains(errs, "it is down") ||
+			!strings.Contains(out, "n1: 0 files rewritten, incomplete") {
+			t.Errorf("status %d:\n%s%s", status, out, errs)
+		}
+	})
+}
+
+// The search for the key's transactions waits for a node that hangs, and takes long for a busy key. A silent response
+// would run into the timeouts of proxies and of the command.
+func TestEraseRespondsWhileItReadsTheHistory(t *testing.T) {
+	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
+		time.Sleep(past.Skew)
+		c.Hold(t, "g1", "n1")
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		request, err := http.NewRequestWithContext(ctx, "POST", "http://"+c.addr+"/erase/"+passwordKey, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response, err := c.http.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if line, err := bufio.NewReader(response.Body).ReadString('\n'); !strings.Contains(line, `"done":false`) {
+			t.Errorf("the first line is %q: %v", line, err)
+		}
+	})
+}
+
+// A node compacts for an erasure only once it has compared its clock with those of the others.
+func TestEraseWaitsForANodeThatHasJustStarted(t *testing.T) {
+	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
+		times := c.leak()
+		c.expect(0, "", "rm", passwordKey)
+		c.Kill(t, "n1")
+		c.Cut(t, "n1", "n2")
+		c.Cut(t, "n1", "n3")
+		c.Start(t, "n1")
+		time.Sleep(2 * time.Second)
+		var network sync.WaitGroup
+		defer network.Wait()
+		network.Go(func() {
+			time.Sleep(3 * time.Second)
+			c.Heal(t, "n1", "n2")
+			c.Heal(t, "n1", "n3")
+		})
+		c.expect(0, "", "erase", "-yes", passwordKey)
+		c.expectErased(times)
 	})
 }

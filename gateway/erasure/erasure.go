@@ -10,6 +10,7 @@ package erasure
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 
@@ -24,6 +25,10 @@ const (
 	// MaxTransactions is the largest number of Request.Transactions.
 	MaxTransactions = 20_000
 )
+
+// ErrClockInDoubt says that a node can't erase yet, since a wrong clock would move the beginning of its history. That is
+// normal for some seconds after its start.
+var ErrClockInDoubt = errors.New("this node's clock is unchecked or far off: see ringkv status, and try again")
 
 // A Request asks a node to erase the old values of a key. It is safe to repeat.
 type Request struct {

@@ -11,7 +11,11 @@ import (
 )
 
 // An EraseError is a node's own account of why it can't erase.
-type EraseError struct{ Detail string }
+type EraseError struct {
+	Detail string
+	// Temporary says that the node may be able to within seconds.
+	Temporary bool
+}
 
 // Error implements error.
 func (e *EraseError) Error() string { return e.Detail }
@@ -30,7 +34,7 @@ func (c *Client) Erase(ctx context.Context, m placement.Member, request *erasure
 	case status == http.StatusNotFound:
 		return report, fmt.Errorf("node %s doesn't know %s: %w", m.ID, erasure.NodePath, ErrOutdated)
 	case json.Unmarshal(body, &problem) == nil && problem.Detail != "":
-		return report, &EraseError{problem.Detail}
+		return report, &EraseError{problem.Detail, status == http.StatusServiceUnavailable}
 	}
 	return report, fmt.Errorf("node %s answers %d to %s", m.ID, status, erasure.NodePath)
 }

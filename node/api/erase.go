@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 
@@ -31,7 +32,12 @@ func (n *Node) erase(w http.ResponseWriter, r *http.Request) error {
 	if report.Rewritten > 0 {
 		n.Log.Warn("erased old values of a key", "key", request.Key, "files", report.Rewritten, "client", r.RemoteAddr)
 	}
-	if err != nil {
+	switch {
+	case errors.Is(err, context.Canceled): // or the gateway has hung up, and gets no response
+		return httpapi.NotReady.WithDetail("it is shutting down: start it again")
+	case errors.Is(err, erasure.ErrClockInDoubt):
+		return httpapi.NotReady.WithDetail(erasure.ErrClockInDoubt.Error())
+	case err != nil:
 		n.Log.Error("can't erase the old values of a key", "key", request.Key, "error", err)
 		return httpapi.Internal.WithDetail(err.Error())
 	}

@@ -20,7 +20,7 @@ const (
 	maxAttempts = 3
 )
 
-// prepare makes the request for the nodes.
+// prepare makes the request for the nodes, except for its transactions.
 //
 // It first has a quorum store the key's record again, under a version of the present. That decides each write whose
 // outcome is unknown and each transaction under way, and replaces the old value of a replica that is behind. So no earlier
@@ -38,13 +38,17 @@ func (e *erasureRun) prepare(ctx context.Context, key string, now time.Time) err
 	if current.Exists() {
 		e.request.Keep = current.Known()
 	}
+	return nil
+}
+
+// completeRequest adds the key's transactions to the request. That takes long if the key is busy, or a node hangs.
+func (e *erasureRun) completeRequest(ctx context.Context) {
 	if !e.findTransactions(ctx) { // the nodes have to read all decisions
 		e.request.Transactions, e.request.KnownSince = nil, e.request.UpTo
 	}
-	if current.Exists() {
-		e.versions = max(e.versions, 1)
+	if !e.request.Keep.IsZero() {
+		e.versions.CompareAndSwap(0, 1)
 	}
-	return ctx.Err()
 }
 
 // findTransactions names the key's transactions in the request, as far back as its history reaches. It reports whether it
@@ -73,7 +77,7 @@ func (e *erasureRun) findTransactions(ctx context.Context) bool {
 // erasure.MaxTransactions of them. A transaction leaves a pending line on a quorum before it writes its decision.
 func (e *erasureRun) transactionsSince(ctx context.Context, since record.Version) (map[record.Version]bool, error) {
 	ids := map[record.Version]bool{}
-	e.versions = 0
+	e.versions.Store(0)
 	query := past.Query{Key: e.request.Key, From: since, To: e.request.UpTo, Most: pageLines}
 	for lines, err := range history.Pages(ctx, e.History, query) {
 		if err != nil {
@@ -81,7 +85,7 @@ func (e *erasureRun) transactionsSince(ctx context.Context, since record.Version
 		}
 		for _, l := range lines {
 			if !l.Deleted && l.Origin.IsZero() {
-				e.versions++
+				e.versions.Add(1)
 			}
 			switch {
 			case l.Lock == nil: // each record that a transaction writes has one

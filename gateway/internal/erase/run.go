@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -47,7 +48,7 @@ const (
 type erasureRun struct {
 	Options
 	request  erasure.Request
-	versions int // see erasure.Progress
+	versions atomic.Int64 // see erasure.Progress
 
 	mu    sync.Mutex // guards nodes
 	nodes map[string]erasure.NodeProgress
@@ -62,6 +63,7 @@ type finding struct {
 
 // run returns nil once no node has an old value, and none can get one.
 func (e *erasureRun) run(ctx context.Context) error {
+	e.completeRequest(ctx)
 	var deadline time.Time
 	for round := 1; ; round++ {
 		view := e.View()
@@ -138,10 +140,12 @@ func (e *erasureRun) eraseOn(ctx context.Context, view *placement.View, m placem
 	for {
 		report, err := e.ask(ctx, m)
 		switch problem, isNodes := errors.AsType[*nodeclient.EraseError](err); {
+		case err != nil && ctx.Err() != nil:
+			return finding{problem: "the erasure was interrupted before this node was done"}
 		case errors.Is(err, nodeclient.ErrOutdated):
 			return finding{problem: "its version can't erase: upgrade it"}
 		case isNodes:
-			return finding{problem: problem.Detail}
+			return finding{problem: problem.Detail, mayEnd: problem.Temporary}
 		case err != nil:
 			return finding{problem: fmt.Sprintf("it is down or doesn't answer: %s. The error: %v", startIt, err)}
 		}
@@ -213,7 +217,7 @@ func (e *erasureRun) update(id string, change func(*erasure.NodeProgress)) {
 func (e *erasureRun) progress() erasure.Progress {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	p := erasure.Progress{Nodes: []erasure.NodeProgress{}, Versions: e.versions}
+	p := erasure.Progress{Nodes: []erasure.NodeProgress{}, Versions: int(e.versions.Load())}
 	for _, id := range slices.Sorted(maps.Keys(e.nodes)) {
 		p.Nodes = append(p.Nodes, e.nodes[id])
 	}

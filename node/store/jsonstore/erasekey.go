@@ -142,7 +142,7 @@ var errDamagedSegment = errors.New("a damaged record keeps it from being compact
 func (e *keyErasure) compact(ctx context.Context, seg *segment) error {
 	// A wrong clock would date the retained file, and with it the beginning of history.
 	if e.s.options.History > 0 && e.s.options.ClockInDoubt() {
-		return errors.New("this node's clock is unchecked or far off: see ringkv status, and try again")
+		return erasure.ErrClockInDoubt
 	}
 	if err := e.s.sealIfActive(ctx, seg); err != nil {
 		return err
