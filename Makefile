@@ -132,7 +132,7 @@ verify-race: consul
 # CI runs these long tests of real clusters. TestCIHasATestOfEachPromise compares them with integration/README.md.
 CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMachines TestAnEvictionFillsNoDisk \
 	TestARunawayWriterIsNoOutage TestAScriptOfTheLastRelease TestChangesWakeWaitingClients TestConsulsOwnTests \
-	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestGeneratedClient TestOnlyPeersSpeakToNodes TestPackage \
+	TestCutLinks TestDamagedFilesAreNoticedAndReplaced TestErase TestGeneratedClient TestOnlyPeersSpeakToNodes TestPackage \
 	TestPowerCutsLoseNothing TestReadsAndWritesSurviveWhileTheRingChanges TestRequestsGoOnWithoutConsul \
 	TestResponsesMatchOpenAPI TestRolloutToTemplates TestTheLargestAccidentsCanBeUndone TestTheTutorialIsRight \
 	TestTokensInDetail TestUpgrade/$(LAST_RELEASE) TestWrongClocks

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -103,6 +105,42 @@ func TestPendingLinesFollowTheirDecision(t *testing.T) {
 	if ask(serveFrom(t, withVerdict(f, record.Committed, &lookups), nil), "GET /log/"); lookups > 0 {
 		t.Error("the outcome is looked up, although both keys have a line at the commit version")
 	}
+}
+
+// No key has a line at the commit version, so each new value can only come from the decision.
+func TestAnErasureInADecisionAffectsOnlyItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		whole := record.EncodeChanges([]record.Record{{Key: "a", Value: []byte("secret")}, {Key: "b", Value: []byte("new")}})
+		decided := func(value []byte) []past.Line {
+			return pendingKeys(past.Line{Key: decisionKey, Version: commitVersion, Value: value}).lines
+		}
+		time.Sleep(time.Until(noon.Add(time.Hour)))
+		f := &fake{since: noon, lines: decided(whole)}
+		r := serveFrom(t, withVerdict(f, record.Finished, new(int)), nil)
+		expect := func(path string, status int, text string) {
+			t.Helper()
+			if w := ask(r, "GET "+path); w.Code != status || !strings.Contains(w.Body.String(), text) {
+				t.Errorf("GET %s = %d %s, want %d with %s", path, w.Code, w.Body, status, text)
+			}
+		}
+		after := "/at/" + minute(7).String()
+		expect(after+"/kv/a", 200, `"secret"`) // this caches the decision
+
+		f.lines = decided(record.EraseChange(whole, "a"))
+		time.Sleep(record.DecisionCacheAge)
+		expect(after+"/kv/a", 410, "value_dropped")
+		expect(after+"/export", 410, "value_dropped")
+		expect(after+"/kv/b", 200, `"new"`)
+		expect("/log/a?values=99", 200, `"dropped":true`)
+		if got, want := summary(t, ask(r, "GET /log/").Body.Bytes()), "a put 1, a put 5, b put 1, b put 5"; got != want {
+			t.Errorf("the log is %s, want %s", got, want)
+		}
+
+		f.lines = decided(record.EraseChange(record.EraseChange(whole, "a"), "b"))
+		time.Sleep(record.DecisionCacheAge)
+		expect(after+"/kv/a", 410, "value_dropped")
+		expect(after+"/kv/b", 410, "value_dropped")
+	})
 }
 
 func TestAnOutcomeIsNeverGuessed(t *testing.T) {

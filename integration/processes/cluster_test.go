@@ -66,6 +66,7 @@ type Cluster struct {
 	client  *load.Client
 	end     syscall.Signal // how replace ends a program; SIGTERM if 0
 	lasting lastingClient  // joins each upgradeLoad; may be nil
+	token   string         // the secret of the ACL token that download sends; may be empty
 	static  []string       // the addresses of n1, n2 and so on, if Options.Static is set
 
 	mu       sync.Mutex // guards what follows

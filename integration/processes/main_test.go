@@ -38,6 +38,7 @@
 //	past_test.go      old values are the same in every mix of releases
 //	busykey_test.go   a key that is rewritten without end costs no other key its history, also back on 0.8
 //	accidents_test.go with default flags and small disks, bulk deletes and overwrites can be undone
+//	erase_test.go     a leaked password leaves all disks and responses, also if a node dies halfway
 //	backupreads_test.go a backup reads its data about once, and read errors cost no history
 //	migration_test.go folders move between Consul and ringkv, as the manual says
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed

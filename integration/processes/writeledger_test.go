@@ -103,6 +103,9 @@ func (c *Cluster) download(t *testing.T, path string) (body string, gone error) 
 		if err != nil {
 			return err
 		}
+		if c.token != "" {
+			request.Header.Set("X-Consul-Token", c.token)
+		}
 		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			return err
