@@ -632,7 +632,9 @@ func (c testCluster) storeMany(step int, value string) {
 }
 
 func TestUndoInTrouble(t *testing.T) {
-	isUndo := func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/undo/") && !r.URL.Query().Has("dry-run") }
+	isUndo := func(r *http.Request) bool {
+		return strings.HasPrefix(r.URL.Path, "/undo/") && !r.URL.Query().Has("dry-run")
+	}
 	var asked atomic.Int32
 	var stop context.CancelFunc // what Ctrl-C does
 	for _, tt := range []struct {
