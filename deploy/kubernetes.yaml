@@ -332,4 +332,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: db11f382f27f7afa
+# Rendered from deploy/chart by `make chart`. Hash: 02db672b9ef44eb5

@@ -323,4 +323,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 57027061d8e145e5
+# Rendered from deploy/chart by `make chart`. Hash: 6f1af06f51e9eacd

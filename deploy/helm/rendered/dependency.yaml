@@ -536,4 +536,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 31bc3f8b19039ccb
+# Rendered from deploy/chart by `make chart`. Hash: 98d672ac0beaf296

@@ -358,4 +358,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: a210705729cb0510
+# Rendered from deploy/chart by `make chart`. Hash: 48b78745a145e3be

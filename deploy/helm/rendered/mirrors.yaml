@@ -529,4 +529,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: fd93bf8720ca722e
+# Rendered from deploy/chart by `make chart`. Hash: 1d752ee32731b5bf

@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 6bd7b3305d373f78
+# Rendered from deploy/chart by `make chart`. Hash: 41651760ddfec2e2

@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: b7d9072148efb1f0
+# Rendered from deploy/chart by `make chart`. Hash: 4aca55a9d1779218
