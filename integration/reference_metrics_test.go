@@ -2,14 +2,11 @@ package integration
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -21,6 +18,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/checkpoint"
+	"ringkv/integration/internal/testcert"
 )
 
 // An exportedMetric is what the scrapes have shown of one metric.
@@ -62,7 +60,7 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		{"kvnode", consul, []string{consulErrors, proposals}},
 		{"kvgateway", consul, []string{consulErrors}},
 	}
-	certificate := writeCertificate(t)
+	certificate := testcert.Write(t)
 	var started []*process.Process
 	for i, run := range runs {
 		addr, dir := process.Loopback(ports[i]), t.TempDir()
@@ -110,24 +108,6 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		}
 	}
 	return all
-}
-
-// writeCertificate returns a file with a certificate and its key. Some metrics need one.
-func writeCertificate(t *testing.T) string {
-	t.Helper()
-	server := httptest.NewTLSServer(nil)
-	defer server.Close()
-	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "cert.pem")
-	text := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}),
-		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
-	if err := os.WriteFile(file, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return file
 }
 
 // scrapeMirror returns the metric that a gateway has only while its cluster has a mirror.

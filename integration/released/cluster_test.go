@@ -17,6 +17,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/internal/testcert"
 )
 
 // servers are asked in this order: the second one's lists also show the keys that the first one has stored.
@@ -105,6 +106,11 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	agent.Kill()
 	for name := range c.addrs {
 		c.await(t, name, "GET /metrics", `_errors_total{kind=`)
+	}
+	if *programs == "" { // earlier releases have no metrics about certificates
+		secured, file := f.newCluster(agent, dir, trust), testcert.Write(t)
+		secured.start(t, "kvgateway", "-tls-cert-file", file, "-tls-key-file", file)
+		secured.await(t, "kvgateway", "GET /metrics", "ringkv_certificate_expiring")
 	}
 }
 

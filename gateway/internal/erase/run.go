@@ -122,7 +122,10 @@ func nodesOf(view *placement.View) []placement.Member {
 		byID[n.ID] = placement.Member{Member: hashring.Member{ID: n.ID}}
 	}
 	for _, m := range view.Members() {
-		isGone := m.Silent && view.Document().Departed(placement.Identity(m.ID, m.Disk))
+		// A node that has finished leaving deregisters. One that is still registered has died before that.
+		identity := placement.Identity(m.ID, m.Disk)
+		diedLeaving := view.Document().HasLeft(identity) && !m.Unlisted
+		isGone := m.Silent && view.Document().Departed(identity) && !diedLeaving
 		if !isGone {
 			byID[m.ID] = m
 		}
