@@ -29,9 +29,9 @@ const ClusterVersion = capability.ClusterID
 const ConditionVersion = capability.DiskCondition
 
 const (
-	oldestVersion  = 3 // oldest protocol version that this program speaks
-	version        = 9 // newest protocol version that this program speaks
-	versions       = "3-9"
+	oldestVersion  = 3  // oldest protocol version that this program speaks
+	version        = 10 // newest protocol version that this program speaks
+	versions       = "3-10"
 	upgradeToken   = "ringkv"
 	headerVersions = "Ringkv-Versions" // a range in the request, one version in the response
 	headerNode     = "Ringkv-Node"

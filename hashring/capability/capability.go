@@ -115,6 +115,13 @@ const (
 	NewestFirst = 9
 )
 
+// Introduced by release 0.11.
+const (
+	// BulkRecovery are the operations that carry many keys in one message: the scan that prefills a new replica, and the
+	// batched ballots of an import. Detected by the wire version.
+	BulkRecovery = 10
+)
+
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as
 // 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
 func Lacks(version string, capability int) bool {
