@@ -29,8 +29,8 @@ func (g controlGroup) isVersion2() bool { return g.memoryDir == g.diskDir }
 
 func (g controlGroup) dirs() []string { return slices.Compact([]string{g.memoryDir, g.diskDir}) }
 
-// newControlGroup makes a group for the disk of the scenario's directory. It is removed when the scenario ends.
-func (s *scale) newControlGroup(memoryBytes, readsPerSecond int) (g controlGroup, err error) {
+// newControlGroup makes a group for the disk that holds a directory. It is removed when the scenario ends.
+func (s *scale) newControlGroup(dir string, memoryBytes, readsPerSecond int) (g controlGroup, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("can't limit memory and disk reads: %w. Run this scenario as root, outside a container, "+
@@ -45,7 +45,7 @@ func (s *scale) newControlGroup(memoryBytes, readsPerSecond int) (g controlGroup
 	if err != nil {
 		return g, err
 	}
-	device, err := diskOf(s.dir)
+	device, err := diskOf(dir)
 	if err != nil {
 		return g, err
 	}

@@ -53,6 +53,8 @@ type deployment struct {
 	// The control groups are nil unless the servers' memory and disk reads are limited.
 	nodeGroups   []controlGroup
 	gatewayGroup *controlGroup
+	// disks has the mount point of each node's own disk. If it is nil, the nodes share that of dir.
+	disks []string
 }
 
 // newDeployment returns a deployment without programs.
@@ -150,6 +152,9 @@ func (d *deployment) servers() meter {
 }
 
 func (d *deployment) dataDir(node int) string {
+	if d.disks != nil {
+		return filepath.Join(d.disks[node], "data")
+	}
 	return filepath.Join(d.dir, fmt.Sprint("n", node+1))
 }
 
@@ -236,7 +241,10 @@ func (d *deployment) addNode(flags ...string) error {
 	}
 	c.Args = slices.Concat(c.Args, flags, []string{"-data=" + d.dataDir(len(d.nodes))})
 	if d.aged != nil {
-		c.Args = append(c.Args, "-id="+aged.Nodes()[len(d.nodes)], fmt.Sprint("-history-size=", d.aged.Workload.HistoryBytes))
+		c.Args = append(c.Args, "-id="+aged.Nodes()[len(d.nodes)])
+	}
+	if d.aged != nil && d.aged.Workload.HistoryBytes > 0 {
+		c.Args = append(c.Args, fmt.Sprint("-history-size=", d.aged.Workload.HistoryBytes))
 	}
 	if d.roundTrip > 0 {
 		near, stop, err := relay.Start(addr, d.roundTrip)

@@ -94,8 +94,8 @@ var scenarios = []scenario{
 			"the Vault's files, serve reads of history, and one gets an empty disk. Reference: the same keys after 70 " +
 			"minutes."},
 	{"large-store", (*scale).largeStore, 4 * time.Hour,
-		"three nodes hold 10 million keys or -keys, each under the manual's memory limit and 3,000 disk reads a second. " +
-			"They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
+		"three nodes hold 10 million keys or -keys, each with default flags, the manual's memory limit and disk size, " +
+			"and 3,000 disk reads a second. They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
 	{"key-memory", (*scale).keyMemory, 20 * time.Minute,

@@ -31,6 +31,10 @@ const (
 
 func nodeMemoryLimit(keys int) int { return 300_000_000 + keys*250*4/3 }
 
+// nodeDiskSize is the advice of that page, too: twice 525 bytes for each key, and a tenth each of the disk for history and
+// the reserve. The rest is for what doesn't depend on the keys, such as the file system's journal.
+func nodeDiskSize(keys int) int64 { return (int64(keys)*2*525*10/8>>20 + 64) << 20 }
+
 // A largeRun is one run of the scenario large-store.
 type largeRun struct {
 	*scale
@@ -38,6 +42,7 @@ type largeRun struct {
 	d       *deployment // the cluster of the present step
 	started time.Time   // when its nodes were started
 	seen    observations
+	disks   []string // the nodes' disks, which each cluster finds empty
 }
 
 // largeStore operates a cluster whose data doesn't fit into its memory. A step that fails doesn't stop the later ones.
@@ -68,14 +73,22 @@ func (r *largeRun) startCluster(ctx context.Context, files *agedStore) (err erro
 		return err
 	}
 	d := r.d
-	for range 3 {
-		group, err := r.newControlGroup(nodeMemoryLimit(r.total), cloudDiskReads)
+	for len(r.disks) < 3 {
+		disk, err := r.newLoopDisk(ctx, nodeDiskSize(r.total))
+		if err != nil {
+			return err
+		}
+		r.disks = append(r.disks, disk)
+	}
+	d.disks = r.disks
+	for _, disk := range d.disks {
+		group, err := r.newControlGroup(disk, nodeMemoryLimit(r.total), cloudDiskReads)
 		if err != nil {
 			return err
 		}
 		d.nodeGroups = append(d.nodeGroups, group)
 	}
-	group, err := r.newControlGroup(gatewayMemoryLimit, cloudDiskReads)
+	group, err := r.newControlGroup(r.dir, gatewayMemoryLimit, cloudDiskReads)
 	if err != nil {
 		return err
 	}
@@ -210,8 +223,8 @@ func (r *largeRun) noteFiles(what string) {
 
 // awaitSorting waits until the nodes have sorted the segments that they started on.
 func (r *largeRun) awaitSorting(ctx context.Context) error {
-	r.note("keys; memory limit of a node; its disk reads",
-		number(r.total)+"; "+size(float64(nodeMemoryLimit(r.total))).text+"; "+perSecond(cloudDiskReads).text)
+	r.note("keys; memory limit of a node; its disk; its disk reads", number(r.total)+"; "+
+		size(float64(nodeMemoryLimit(r.total))).text+"; "+size(float64(nodeDiskSize(r.total))).text+"; "+perSecond(cloudDiskReads).text)
 	err := r.awaitLong(ctx, "all segments are sorted", func() error {
 		return errors.Join(checkSorted(r.d.dataDir(0)), checkSorted(r.d.dataDir(1)), checkSorted(r.d.dataDir(2)))
 	})
@@ -324,7 +337,8 @@ func (r *largeRun) replaceFirstDisk(ctx context.Context) error {
 	accuracy := judgeMove(samples, copied)
 	r.note("the status meanwhile: largest error of its percentage; of its time left", accuracy.String())
 	if _, err = d.awaitBackfill(ctx, d.aged.End); err == nil {
-		r.note("then the backfill of history: time", duration(time.Since(copied)).text)
+		r.note("then the backfill of history: time; the whole replacement",
+			duration(time.Since(copied)).text+"; "+duration(c.time+time.Since(copied)).text)
 	}
 	return errors.Join(accuracy.err(), err, r.d.awaitKeys(ctx, r.total))
 }
