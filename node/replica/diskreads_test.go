@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
@@ -249,4 +250,36 @@ func TestFailedUncachedReadsAreDamage(t *testing.T) {
 			}
 		})
 	}
+}
+
+// transactionRecords returns n values in the slot of key, as transactions leave them.
+func transactionRecords(key string, n int) (recs []record.Record) {
+	for _, neighbor := range replicatest.Neighbours(key, n) {
+		recs = append(recs, record.Record{Key: neighbor, Version: ver(1), Ballot: ver(1), Derived: true,
+			Value: []byte("v"), Lock: &record.Lock{Index: 1}})
+	}
+	return recs
+}
+
+func TestComparisonReadsNoValueOfATransaction(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		d, recs := new(seekingDisk), transactionRecords("cold", 10)
+		f := startUncached(t, d, replica.Options{}, recs...)
+		before := d.calls.Load()
+		page := f.want(f.toSlotOf(wire.OpHandoff, "cold", record.Version{}), wire.OK).Report
+		if reads := d.calls.Load() - before; reads > 0 || len(page.Records) <= len(recs) {
+			t.Errorf("a page of %d records took %d reads, want none", len(page.Records), reads)
+		}
+	})
+}
+
+func TestLocksAreLoadedWithFewReads(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		d, recs := new(seekingDisk), transactionRecords("cold", 100)
+		recs[7].Lock.Session = "session"
+		f := startUncached(t, d, replica.Options{}, recs...)
+		if reads, locks := d.calls.Load(), f.Locked().Len(); reads > int64(len(recs))/2 || locks != 1 {
+			t.Errorf("the start took %d reads and found %d locks, want far fewer than %d reads, and one lock", reads, locks, len(recs))
+		}
+	})
 }

@@ -54,6 +54,13 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 	if req.Op == wire.OpHandoff {
 		p.Ceiling = r.ceiling(slot)
 	}
+	suffices := sufficesForHandoff
+	if req.Op == wire.OpFence { // the asker looks for pending records
+		suffices = store.Head.Plain
+	}
+	heads := func(after string, wanted func(store.Head) bool) error {
+		return r.fillHeads(p, wanted, suffices, func(fn headFunc) error { return r.store.Heads(slot, after, fn) })
+	}
 	var err error
 	switch {
 	case req.Key != "":
@@ -70,23 +77,24 @@ func (r *Replica) page(slot int, s *State, req *wire.Request) wire.Response {
 	case req.Op == wire.OpFence:
 		// Records above the fence come too. The asker would take a key that is left out for one that
 		// was deleted at the watermark, and would store that over an older value.
-		err = r.heads(p, slot, req.After, nil)
+		err = heads(req.After, nil)
 	case !req.Since.IsZero() && r.dated != nil:
 		p.Same = req.Digest != 0 && req.Digest == r.Digest(slot)
 		if !p.Same {
-			err = r.fillHeads(p, nil, func(fn headFunc) error { return r.dated.HeadsSince(slot, req.After, req.Since, fn) })
+			err = r.fillHeads(p, nil, suffices,
+				func(fn headFunc) error { return r.dated.HeadsSince(slot, req.After, req.Since, fn) })
 		}
 	case req.After == "" && req.Digest != 0 && req.Digest == r.Digest(slot):
 		// The asker holds the same records, but for what no digest tells of: ballots and damage.
 		if !r.store.Plain(slot) {
-			err = r.heads(p, slot, "", func(h store.Head) bool { return !h.Plain() })
+			err = heads("", func(h store.Head) bool { return !suffices(h) })
 		}
 		if p.Same = !p.More; !p.Same && err == nil { // too many for one page: send an ordinary page
 			p.Records, p.Damaged = nil, nil
-			err = r.heads(p, slot, "", nil)
+			err = heads("", nil)
 		}
 	default:
-		err = r.heads(p, slot, req.After, nil)
+		err = heads(req.After, nil)
 	}
 	if err != nil { // skipped keys would be mistaken for absent
 		return unreadable(err)
@@ -129,18 +137,18 @@ func (r *Replica) values(p *wire.SlotReport, keys []string) error {
 	return nil
 }
 
-// heads fills p with the slot's next records behind after, without values: those that are wanted,
-// or all if wanted is nil. Damaged keys are named. Only records that aren't plain are looked up on
-// the disk.
-func (r *Replica) heads(p *wire.SlotReport, slot int, after string,
-	wanted func(store.Head) bool) error {
-	return r.fillHeads(p, wanted, func(fn headFunc) error { return r.store.Heads(slot, after, fn) })
+// sufficesForHandoff reports whether a head has all that a comparison of replicas needs. The lock and the origin of a
+// derived value travel with the value, and Promised rules out a later ballot. A held lock is read all the same, since a
+// node that is short of memory copies it before other keys.
+func sufficesForHandoff(h store.Head) bool {
+	return h.Plain() || h.Derived && h.Promised && !h.Deleted && !h.Damaged && !h.Held
 }
 
 type headFunc = func(key string, h store.Head) bool
 
-// fillHeads is heads for the records that walk passes on.
-func (r *Replica) fillHeads(p *wire.SlotReport, wanted func(store.Head) bool, walk func(headFunc) error) error {
+// fillHeads fills p with the records that walk passes on, without values: those that are wanted, or all if wanted is
+// nil. Damaged keys are named. A record is looked up on the disk unless its head suffices.
+func (r *Replica) fillHeads(p *wire.SlotReport, wanted, suffices func(store.Head) bool, walk func(headFunc) error) error {
 	var unclear []int
 	size := 0
 	err := walk(func(key string, h store.Head) bool {
@@ -150,7 +158,7 @@ func (r *Replica) fillHeads(p *wire.SlotReport, wanted func(store.Head) bool, wa
 			return len(p.Damaged) <= wire.MaxPage
 		case wanted != nil && !wanted(h):
 			return true
-		case !h.Plain():
+		case !suffices(h):
 			unclear = append(unclear, len(p.Records))
 		}
 		return add(p, bare(key, h), &size)

@@ -155,7 +155,7 @@ func (s *subject) wantsNone(key string) {
 // headOf is what Head should say of r.
 func headOf(r record.Record) store.Head {
 	above := r.Ballot.After(r.Version)
-	return store.Head{Version: r.Version, Deleted: r.Deleted, Derived: r.Derived,
+	return store.Head{Version: r.Version, Deleted: r.Deleted, Derived: r.Derived, Held: r.Holder() != "",
 		Marked:   above || !r.Origin.IsZero() || r.Lock != nil,
 		Promised: !above && !r.Ballot.IsZero(), Large: len(r.Value) > record.LargeValue}
 }

@@ -52,6 +52,8 @@ type Head struct {
 	Marked bool
 	// Promised is set if the record has a Ballot up to its Version.
 	Promised bool
+	// Held is set if a session holds the key. It may be missing for a record that an earlier release has indexed.
+	Held bool
 	// Damaged is set if the record is damaged on disk. Get returns ErrCorrupt for it.
 	Damaged bool
 	// Large is set if the record takes more than record.LargeValue on disk.

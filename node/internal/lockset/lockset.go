@@ -80,31 +80,56 @@ func (s *Set) setLocked(key string, rec *record.Record) {
 	s.holders[key] = strings.ToLower(session)
 }
 
-// Load adds what st has from earlier runs, while batches go on. A damaged record is left
-// out until it is repaired.
+// loadBatch is how many records Load reads at a time.
+const loadBatch = 2048
+
+// Load adds what st has from earlier runs, while batches go on. A damaged record is left out until it is repaired. It
+// reads in the order of keys, which sorted segments have, so that neighboring records share a disk read.
 func (s *Set) Load(ctx context.Context, st store.Store) {
 	if formats, ok := st.(store.Upgradable); ok && !formats.Upgraded() {
 		return
 	}
-	for slot := 0; slot < hashring.Slots && ctx.Err() == nil; slot++ {
-		if st.Plain(slot) {
-			continue
+	if isPlain(st) {
+		return
+	}
+	var marked []store.Listed
+	err := st.List("", "", func(k store.Listed) bool {
+		isFinishedDecision := k.Deleted && record.IsDecisionKey(k.Key) // other tombstones may be pending
+		if k.Marked && !k.Damaged && !isFinishedDecision {
+			marked = append(marked, k)
 		}
-		var marked []string
-		if err := st.Heads(slot, "", func(key string, h store.Head) bool {
-			if h.Marked && !(h.Deleted && record.IsDecisionKey(key)) { // other tombstones may be pending
-				marked = append(marked, key)
-			}
-			return true
-		}); err != nil { // the store is closed
-			return
+		if len(marked) == loadBatch {
+			s.load(ctx, st, marked)
+			marked = marked[:0]
 		}
-		for _, key := range marked {
-			s.mu.Lock() // during the read, so that it can't overwrite what a later batch has set
-			if rec, _, err := st.Get(key); err == nil {
-				s.setLocked(key, &rec)
-			}
-			s.mu.Unlock()
+		return ctx.Err() == nil
+	})
+	if err == nil { // otherwise the store is closed
+		s.load(ctx, st, marked)
+	}
+}
+
+// isPlain reports whether st has no marked record. That costs far less than a list.
+func isPlain(st store.Store) bool {
+	for slot := range hashring.Slots {
+		if !st.Plain(slot) {
+			return false
 		}
 	}
+	return true
+}
+
+func (s *Set) load(ctx context.Context, st store.Store, keys []store.Listed) {
+	st.Read(keys, func(i int, rec record.Record, err error) bool {
+		if err != nil || rec.Lock == nil && rec.Unfinished().IsZero() {
+			return ctx.Err() == nil
+		}
+		key := strings.Clone(keys[i].Key)
+		s.mu.Lock() // during the check, so that this can't overwrite what a later batch has set
+		defer s.mu.Unlock()
+		if h, found := st.Head(key); found && h.Version == rec.Version {
+			s.setLocked(key, &rec)
+		}
+		return ctx.Err() == nil
+	})
 }
