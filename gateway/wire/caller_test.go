@@ -36,7 +36,7 @@ func TestGatewaysMayNotAskForAll(t *testing.T) {
 			if op == OpWatch { // has no answer for now
 				continue
 			}
-			req := &Request{Op: op, ReplicaSet: someSet, Limit: 1, Keys: []string{"key"}}
+			req := &Request{Op: op, ReplicaSet: someSet, Limit: 1, Keys: []string{"key"}, Scan: &Scan{Slots: []int{0}}}
 			if !op.ofSlotOnly() {
 				req.Key = "key"
 			}

@@ -121,6 +121,10 @@ func TestRequestRoundTrip(t *testing.T) {
 		if want.Op == OpAccept {
 			want.Parent = randomParent(r)
 		}
+		if want.Op == OpScan {
+			want.After = string(randomBytes(r, MaxKey))
+			want.Scan = &Scan{Slots: r.Perm(1 + r.IntN(16)), UpTo: string(randomBytes(r, MaxKey)), Outline: r.IntN(2) == 0}
+		}
 		if want.Op == OpCopy {
 			for range 1 + r.IntN(MaxPage) {
 				want.Keys = append(want.Keys, "k"+string(randomBytes(r, 8)))
@@ -170,6 +174,9 @@ func TestResponseRoundTrip(t *testing.T) {
 		if r.IntN(2) == 0 {
 			want.Stop = &Stop{Folder: "a/", All: r.IntN(2) == 0, Disk: r.IntN(2) == 0, Locks: r.IntN(2) == 0,
 				Spared: r.IntN(2) == 0}
+		}
+		if want.Report != nil && want.Report.Condition == nil && r.IntN(2) == 0 {
+			want.Report.Ranges = []Range{{Last: "k", Records: r.IntN(MaxList), Bytes: r.Int64(), Omitted: r.Int64()}, {}}
 		}
 		if want.Stop != nil && want.Report != nil && want.Report.Condition != nil {
 			want.Report.Condition.Growth = &Growth{Memory: placement.Room{Used: r.Int64(), Free: -r.Int64()},
@@ -432,6 +439,9 @@ func FuzzFrame(f *testing.F) {
 	f.Add(requestFrame(nil, 1, &Request{Op: OpHandoff, ReplicaSet: someSet, Slot: 7,
 		HeadOnly: true, Digest: 77}))
 	f.Add(responseFrame(nil, 3, &Response{Status: OK, Report: somePulled()}))
+	f.Add(requestFrame(nil, 1, &Request{Op: OpScan, After: "a", Scan: &Scan{Slots: []int{1, 7}, UpTo: "k", Outline: true}}))
+	f.Add(responseFrame(nil, 1, &Response{Status: OK,
+		Report: &SlotReport{Node: "n1", Ranges: []Range{{Last: "k", Records: 2, Bytes: 300, Omitted: 1 << 20}, {}}}}))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		frames, known := newFrameReader(bytes.NewReader(stream), testMax+overhead), make(replicaSets)
 		for {

@@ -23,7 +23,7 @@ const headerLarge = "Ringkv-Large"
 // isLarge reports whether req belongs on the connection for large messages. Copying does: its
 // answers are full of values, and nobody waits for them.
 func isLarge(req *Request) bool {
-	return req.Op == OpCopy || len(req.Record.Value) > record.LargeValue
+	return req.Op == OpCopy || req.Op == OpScan || len(req.Record.Value) > record.LargeValue
 }
 
 // maxCopies is how many OpCopy requests with small answers fit the window of a far node.

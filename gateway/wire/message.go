@@ -78,8 +78,12 @@ const (
 	// OpFeeds asks which of Feeds aren't at the end of a change feed. The answer has SlotReport.Moved and
 	// SlotReport.Epoch. It needs no ReplicaSet, and version 7 of the protocol.
 	OpFeeds
+	// OpScan asks for the whole records of the slots of Scan, in the order of their keys: those behind After, as many as
+	// fit a page. With HeadOnly the values stay behind. It promises nothing, and the node may leave out any record. It
+	// needs no ReplicaSet, and capability.BulkRecovery.
+	OpScan
 
-	lastOp = OpFeeds
+	lastOp = OpScan
 )
 
 // A Request is about one key, or one slot, in one epoch. It is immutable once sent.
@@ -88,7 +92,7 @@ type Request struct {
 	ReplicaSet *placement.ReplicaSet
 	Key        string
 	Slot       int            // the slot that is meant if Key is empty
-	After      string         // OpHandoff without Key, OpFence, OpList: start after this key; see also OpStatus
+	After      string         // OpHandoff without Key, OpFence, OpList, OpScan: start after this key; see also OpStatus
 	Keys       []string       // OpCopy: the keys to send, sorted and unique
 	Feeds      []Cursor       // OpFeeds: at most MaxFeeds positions
 	Digest     uint64         // OpHandoff of a slot, OpFence: digest of the sender's records; see also OpStatus
@@ -97,13 +101,14 @@ type Request struct {
 	Ballot     record.Version // a ballot, fence, watermark or ceiling: see each Op
 	Limit      int            // OpList: page size, 1 to MaxList
 	Generation uint64         // OpList, OpWatch: generation of the sender's placement
-	HeadOnly   bool           // OpRead, OpHandoff, OpList: omit values
+	HeadOnly   bool           // OpRead, OpHandoff, OpList, OpScan: omit values
 	AskedFirst bool           // OpWrite: Record's version was made after a query
 	Prefix     bool           // OpWatch: Key is a prefix
 	// OpList: this replica is to add the values of even or odd slots, and not of those where it is
 	// the first one. The oldest nodes that speak version 3 ignore that. So some values don't come, and are read.
 	Even, Odd bool
 	List      ListOptions // options of OpList
+	Scan      *Scan       // options of OpScan
 
 	// Since, of OpHandoff for a slot, lets the node leave out the records up to this version, and all records if it
 	// answers Same. So a key that doesn't come may exist. Nodes without capability.NewestFirst don't get it.
@@ -280,6 +285,8 @@ type SlotReport struct {
 	Proofs []Proof
 	// Moved answers OpFeeds with indexes in Request.Feeds. It is nil only in other answers.
 	Moved []int
+	// Ranges answers Scan.Outline.
+	Ranges []Range
 }
 
 // A SlotHold says what a node's part of a list is worth for one slot. If the node goes by the same

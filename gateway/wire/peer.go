@@ -115,6 +115,8 @@ func (n *peer) send(req *Request, deadline time.Time, to chan<- Reply) error {
 	switch {
 	case req.Op == OpWatch:
 		c.weight = 0 // a watch may stay open for minutes
+	case req.Op == OpScan:
+		c.weight = maxPage // a scan leaves out large values
 	case n.large && len(req.Record.Value) == 0:
 		c.weight = most // the answer may take this much memory
 	}

@@ -18,7 +18,7 @@ func (op Op) ofSlotOnly() bool {
 
 // ofNode reports whether requests of this op are about all that a node holds, in whatever epoch.
 func (op Op) ofNode() bool {
-	return op == OpStatus || op == OpList || op == OpWatch || op == OpTime || op == OpFeeds
+	return op == OpStatus || op == OpList || op == OpWatch || op == OpTime || op == OpScan || op == OpFeeds
 }
 
 // ofGateways reports whether gateways send requests of this op. Nodes send all.
@@ -48,6 +48,11 @@ func (req *Request) check(maxValue int) error {
 		return errNoReplicaSet
 	case req.Op == OpList && (req.Limit < 1 || req.Limit > MaxList):
 		return errListLimit
+	}
+	if req.Op == OpScan {
+		if err := req.Scan.check(); err != nil {
+			return err
+		}
 	}
 	if req.Op == OpCopy {
 		if err := checkKeys(req.Keys); err != nil {
@@ -92,6 +97,9 @@ func checkReplicaSet(set *placement.ReplicaSet) error {
 func (req *Request) size() int {
 	size := 128 + len(req.Key) + len(req.After) + len(req.Record.Value) +
 		len(req.List.Separator) + len(req.List.UpTo) + len(req.List.Compare) + 16*len(req.Feeds)
+	if req.Scan != nil {
+		size += len(req.Scan.UpTo) + 2*len(req.Scan.Slots)
+	}
 	for _, key := range req.Keys {
 		size += 2 + len(key)
 	}
@@ -184,6 +192,9 @@ func (c *codec) request(req *Request) {
 	switch req.Op {
 	case OpCopy:
 		list(c, &req.Keys, MaxPage, errTooManyKeys, c.string)
+	case OpScan:
+		c.string(&req.After)
+		c.scan(optional(c, &req.Scan))
 	case OpFeeds:
 		list(c, &req.Feeds, MaxFeeds, errMalformed, c.cursor)
 	case OpList:

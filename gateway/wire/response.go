@@ -181,7 +181,7 @@ func (p *SlotReport) check(maxValue int) error {
 			return err
 		}
 	}
-	return nil
+	return p.checkRanges()
 }
 
 // report names the fields of p.
@@ -194,7 +194,16 @@ func (c *codec) report(p *SlotReport) {
 	extended := cursor || p.DiskFull || ceiling || traced || sums || condition || proofs || moved
 	growth := condition && p.Condition.Growth != nil
 	deleted := growth && p.Condition.Growth.Deleted != 0
-	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth, &deleted)
+	// All flags are taken. So the last one stands for ranges in a report without growth.
+	lastFlag := deleted || len(p.Ranges) > 0
+	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth, &lastFlag)
+	deleted = lastFlag && growth
+	if lastFlag && !growth {
+		list(c, &p.Ranges, MaxRanges, errRanges, c.keyRange)
+		if len(p.Ranges) == 0 {
+			c.fail(errMalformed)
+		}
+	}
 	if extended {
 		c.flags(&cursor, &p.DiskFull, &ceiling, &traced, &sums, &condition, &proofs, &moved)
 	}
@@ -210,7 +219,7 @@ func (c *codec) report(p *SlotReport) {
 	if condition {
 		c.condition(optional(c, &p.Condition))
 	}
-	if growth && !condition || deleted && !growth {
+	if growth && !condition {
 		c.fail(errMalformed)
 	} else if growth {
 		c.growth(optional(c, &p.Condition.Growth))

@@ -7,6 +7,10 @@ type Progress struct {
 	Unsettled  int    `json:"slots_unsettled"`  // owned slots that are not in sync yet
 	Oldest     uint64 `json:"oldest_unsettled"` // epoch that it catches up with; else Generation
 	Fetched    int64  `json:"bytes_fetched"`    // bytes copied from others since its start
+	// Prefilled is the work that has been done on the unsettled slots, in slots. A prefill copies a part of each.
+	Prefilled int `json:"slots_prefilled,omitempty"`
+	// Resumed is the part of Prefilled that the node found on its disk, as after a restart.
+	Resumed int `json:"slots_resumed,omitempty"`
 	// Promised is the highest epoch that any slot has promised. It is Generation+1 if a slot has
 	// promised what the placement rules out: a generation that Consul lost, and that was written
 	// once more. Such a slot stands still until there is a placement above Promised.

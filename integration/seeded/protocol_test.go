@@ -70,6 +70,23 @@ var protocolBugs = []testedBug{
 		"a.accepted, a.rejected, a.neverHeld, a.collisions = nil, nil, 0, 0", "a.rejected, a.neverHeld = nil, 0"},
 		"./gateway/coordinator -run TestCopiesInTwoConfigs"},
 
+	// A prefill is trusted too far.
+	{bug{"prefilled slot counted without a comparison", "node/handoff/prefill.go",
+		"change(&p.prefill)", "change(&p.prefill)\n\t\tp.all = p.all || p.prefill.filled"},
+		"./node/replica -run TestWhatChangesDuringAPrefill"},
+	{bug{"watermark of a replica that holds the same as a prefilled one ignored", "node/handoff/handoff.go",
+		"mine.Watermark = assumed", "_ = assumed"},
+		"./node/replica -run TestPrefillRevivesNoCollectedKey"},
+	{bug{"collision hidden by a prefill", "node/replica/upkeep.go", " || collidesWithPrefilled)", " || false && collidesWithPrefilled)"},
+		"./node/replica -run TestPrefilledValueIsMarkedForACollision"},
+	{bug{"scan sent to an older release", "node/replica/prefill.go", "m.Wire >= capability.BulkRecovery", "m.Wire >= capability.Locks"},
+		"./node/replica -run TestOlderSourcesAreNotScanned"},
+	{bug{"later ballot of a derived value left behind", "node/replica/copy.go",
+		"case !newest.Derived || newest.Ballot.After(newest.Version):", "case !newest.Derived:"},
+		"./node/replica -run TestOnlyBallotsThatAddSomethingMove"},
+	{bug{"later ballot of a derived value not read", "node/replica/report.go", "h.Derived && h.Promised &&", "h.Derived &&"},
+		"./node/replica -run TestOnlyBallotsThatAddSomethingMove"},
+
 	// A losing write is acknowledged.
 	{bug{"older write acknowledged", "node/replica/decide.go",
 		"	}\n	return Reject", "	}\n	return Accept"},

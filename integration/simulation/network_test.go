@@ -18,6 +18,7 @@ type network struct {
 	w *world
 
 	awaited  atomic.Int64 // hedges that were put off for a large answer
+	scanned  atomic.Int64 // records that nodes have sent for prefills
 	collided atomic.Int64 // writes that asked first, and were rejected for a later version with their index
 
 	mu      sync.Mutex // guards the rest
@@ -252,6 +253,7 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 		old.Since = record.Version{}
 		req = &old
 	}
+	p.by.m.w.checkScan(p.by.m.name, node, req)
 	if p.by.m.w.seed%2 == 0 {
 		req = summingAll(req)
 	}
@@ -340,7 +342,7 @@ func (c *call) leave() {
 		return
 	}
 	d, arrives, cut := c.net.travel(c.there())
-	if c.req.Op == wire.OpCopy || c.req.Op == wire.OpHandoff && c.req.Key == "" {
+	if c.req.Op == wire.OpCopy || c.req.Op == wire.OpScan || c.req.Op == wire.OpHandoff && c.req.Key == "" {
 		d += c.net.bulk(c.there())
 	}
 	d = c.p.inOrder(c, d)
@@ -407,6 +409,9 @@ func (c *call) answer(h *host, resp wire.Response) {
 		if v := c.req.Record.Version; c.req.AskedFirst && resp.Version.HLC == v.HLC && resp.Version.After(v) {
 			c.net.collided.Add(1)
 		}
+	}
+	if c.req.Op == wire.OpScan && resp.Report != nil {
+		c.net.scanned.Add(int64(len(resp.Report.Records)))
 	}
 	if resp.Report != nil && len(resp.Report.Sums) > 0 {
 		c.net.countSummed()

@@ -123,6 +123,9 @@ func (e *effort) wantEnough(t *testing.T) {
 	if plain > 7 && e.summed == 0 {
 		t.Fatal("no node sent sums in place of tombstones, so the runs say nothing about them")
 	}
+	if plain > 7 && e.scanned < plain {
+		t.Fatal("so few records were prefilled that the runs say nothing about prefills")
+	}
 	if e.distant > 1 && e.awaited == 0 {
 		t.Fatal("no read between zones waited for a large value, so the runs say nothing about that")
 	}
@@ -147,7 +150,7 @@ type effort struct {
 	fast, twoPhase, retried                  int // writes, as package coordinator counts them
 	never, accepted                          int // rejections that say so
 	lists, told, compacted                   int // see world
-	summed, awaited, collided                int // see network
+	summed, awaited, collided, scanned       int // see network
 	distant                                  int // runs whose zones are apart
 	past, refused                            int // questions about the past
 	served, unserved                         int // statuses that reads confirmed
@@ -195,6 +198,7 @@ func (e *effort) add(w *world) {
 	e.lists += w.lists
 	e.summed += w.net.summed
 	e.awaited += int(w.net.awaited.Load())
+	e.scanned += int(w.net.scanned.Load())
 	e.collided += int(w.net.collided.Load())
 	if w.plan.distances[0] > 0 {
 		e.distant++
@@ -231,9 +235,9 @@ func (e *effort) String() string {
 		"%d runs between zones, where %d hedges waited for a large value; "+
 		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
 		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v; "+
-		"streams: %+v; growth: %+v",
+		"%d records prefilled; streams: %+v; growth: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.collided, e.distant, e.awaited,
 		e.lists, e.summed, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.streams, e.growth)
+		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.scanned, e.streams, e.growth)
 }

@@ -106,8 +106,8 @@ type pace struct {
 	unsettled  int   // the fewest unsettled slots seen so far
 	fetched    int64 // the most fetched bytes seen so far
 	since      time.Time
-	moved      time.Time      // when the generation began, or a node last settled slots
-	last       map[string]int // the unsettled slots of each node at its last answer, by id
+	moved      time.Time      // when the generation began, or a node last settled or prefilled slots
+	last       map[string]int // the slots that each node had left at its last answer, by id
 }
 
 // stalled takes in how far the nodes have come at now.
@@ -126,10 +126,11 @@ func (p *pace) stalled(
 		p.unsettled, p.fetched, p.since = min(p.unsettled, unsettled), max(p.fetched, fetched), now
 	}
 	for id, at := range progress {
-		if at.Unsettled < p.last[id] {
+		left := at.Unsettled - at.Prefilled
+		if left < p.last[id] {
 			p.moved = now
 		}
-		p.last[id] = at.Unsettled
+		p.last[id] = left
 	}
 	return now.Sub(p.since) >= stallAfter
 }

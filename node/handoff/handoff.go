@@ -8,11 +8,12 @@
 // them. Then D is in sync in epoch 4. A and B do the same. Then C frees the slot.
 //
 // Clients don't wait for that. When a request for k reaches D early, D gets k alone first; see
-// keys.go. Start reading at catchUp, then survey.complete. Package repair keeps replicas the
-// same later on.
+// keys.go. Most records of a new slot come ahead of all this, in one scan for many slots; see prefill.go.
+// Start reading at catchUp, then survey.complete. Package repair keeps replicas the same later on.
 package handoff
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,7 +92,11 @@ func (h *Handoff) round(ctx context.Context) error {
 		return fmt.Errorf("begin with the slots of epoch 0: %w", err)
 	}
 	for range compareRounds {
-		h.compareAll(ctx, view)
+		h.compareAll(ctx, view, h.heldBefore)
+	}
+	postponed, problem := h.prefill(ctx, view)
+	for range compareRounds {
+		h.compareAll(ctx, view, h.isPrefilled)
 	}
 	silent := &sync.Map{}
 	var g errgroup.Group // without a context: one slot that fails doesn't hold up another
@@ -102,7 +107,7 @@ func (h *Handoff) round(ctx context.Context) error {
 	}
 	for slot := range hashring.Slots {
 		set := h.due(slot, view)
-		if set == nil || ctx.Err() != nil {
+		if set == nil || postponed[slot] != nil || ctx.Err() != nil {
 			continue
 		}
 		if now := h.r.View(); now != nil && now.Generation() != view.Generation() {
@@ -111,7 +116,7 @@ func (h *Handoff) round(ctx context.Context) error {
 		g.Go(func() error { return h.catchUp(ctx, slot, set, silent, false) })
 	}
 	started()
-	return g.Wait()
+	return cmp.Or(g.Wait(), problem)
 }
 
 // due returns the replica set that this node has to catch up in, nil for none.
@@ -131,16 +136,22 @@ func (h *Handoff) due(slot int, view *placement.View) *placement.ReplicaSet {
 
 var errDiffers = errors.New("the other replicas hold something else")
 
-// compareAll is quick about slots that this node held before, if the others hold the same: many
+// heldBefore reports whether this node has been in sync with a slot as its replica.
+func (h *Handoff) heldBefore(slot int, _ *placement.ReplicaSet) bool {
+	s := h.r.State(slot)
+	return s != nil && s.InSync != nil && s.InSync.Has(h.r.Self())
+}
+
+// compareAll is quick about the slots that this node holds already, if the others hold the same: many
 // share a sync and a message. Until then, each request there has to get its key first.
-func (h *Handoff) compareAll(ctx context.Context, view *placement.View) {
+func (h *Handoff) compareAll(ctx context.Context, view *placement.View, holds func(int, *placement.ReplicaSet) bool) {
 	silent := &sync.Map{} // separate from the round's set, since comparisons time out early
 	var asked, differ atomic.Int64
 	var g errgroup.Group
 	g.SetLimit(compareAbreast)
 	for slot := range hashring.Slots {
-		set, s := h.due(slot, view), h.r.State(slot)
-		if set == nil || s == nil || s.InSync == nil || !s.InSync.Has(h.r.Self()) {
+		set := h.due(slot, view)
+		if set == nil || !holds(slot, set) {
 			continue
 		}
 		if n := differ.Load(); n > compareSample && n > asked.Load()/2 {
@@ -230,14 +241,18 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 	}
 	req := &wire.Request{Op: wire.OpHandoff, ReplicaSet: set, Slot: slot, After: cursor,
 		HeadOnly: true}
+	own := *req
+	assumed := record.Later(s.Watermark, h.progress(slot, set).prefill.watermark)
 	if cursor == "" {
-		req.Digest = h.r.Digest(slot)
+		own.Digest = h.r.Digest(slot)
+		req.Digest = withWatermark(own.Digest, s.Watermark, assumed)
 	}
 	c := h.newSurvey(slot, s, req)
 	c.once, c.silent = true, silent // fail fast, since other slots are waiting
 	surveyTimeout := replica.AskTime
 	if onlySame {
-		c.only = s.InSync // a new replica usually holds less, and would differ
+		// A new replica usually holds less, and would differ. So would a former one after a prefill.
+		c.only = cmp.Or(s.InSync, set)
 		surveyTimeout = getTime
 	}
 	began := time.Now()
@@ -248,9 +263,10 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 	}
 	pages := c.pages
 	w.watermark, w.missed = record.Later(s.Watermark, pages.Watermark()), c.missed()
-	own := *req // if all others hold the same, the local page is as short as theirs
+	anySame := false
 	for _, p := range pages {
-		if !p.Same {
+		anySame = anySame || p.Same
+		if !p.Same { // if all others hold the same, the local page is as short as theirs
 			own.Digest = 0
 		}
 	}
@@ -259,6 +275,9 @@ func (h *Handoff) next(ctx context.Context, slot int, set *placement.ReplicaSet,
 		return w, err
 	}
 	mine := answer.Report
+	if anySame { // the local page stands for that replica's, where a missing key counts as deleted
+		mine.Watermark = assumed
+	}
 	pages[h.r.Self()] = mine
 	w.end, w.more = pages.End()
 	keys, damaged := pages.Keys()

@@ -37,6 +37,7 @@ type progress struct {
 	watermark  record.Version      // highest GC watermark of the replicas that sent keys up to cursor
 	watermarks int                 // number of different watermarks seen
 	missed     bool                // this node was no replica for a while: see survey.missed
+	prefill    prefillState
 }
 
 // Has implements replica.Handoff.

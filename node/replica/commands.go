@@ -122,6 +122,7 @@ func (r *Replica) CaughtUp(ctx context.Context, slot int, set *placement.Replica
 	r.prefetchTombstones(ctx, slot, watermark)
 	return r.within(ctx, slot, set, cost{}, func(b *batch, s *State) error {
 		r.caughtUpDamaged[slot].Store(r.store.Stats().Unrepaired > 0)
+		r.prefills[slot].Store(nil)
 		next := s.caughtUp(watermark, missed)
 		next.Ceiling = record.Version{}
 		if ceiling := r.lockCeilings.of(slot); ceiling.After(r.highestCeiling()) {

@@ -39,8 +39,11 @@ func (r *Replica) Take(ctx context.Context, slot int, set *placement.ReplicaSet,
 			collided = append(collided,
 				record.Record{Key: d.Newest.Key, Origin: d.Newest.Origin, Ballot: d.Newest.Version})
 		}
-		if told[i] = d.Newest; d.Newest.Exists() {
-			told[i] = record.Record{Key: d.Newest.Key, Ballot: d.Newest.Ballot}
+		switch newest := d.Newest; {
+		case !newest.Exists():
+			told[i] = newest
+		case !newest.Derived || newest.Ballot.After(newest.Version): // or else the value rejects all that the ballot does
+			told[i] = record.Record{Key: newest.Key, Ballot: newest.Ballot}
 		}
 	}
 	refusal := r.Merge(ctx, slot, set, fence, told)
@@ -137,13 +140,9 @@ func (r *Replica) copy(ctx context.Context, slot int, set *placement.ReplicaSet,
 
 // storeCopies merges records that were fetched in the background, in batches that suit the store.
 func (r *Replica) storeCopies(ctx context.Context, slot int, set *placement.ReplicaSet, recs []record.Record) error {
-	const lineOverhead = 128 // about what a record takes on disk besides its key and value
 	var refusal error
 	for len(recs) > 0 {
-		n := 0
-		for size := 0; n < len(recs) && size <= r.room.BatchBytes(); n++ {
-			size += bytesOf(recs[n:n+1]) + lineOverhead
-		}
+		n := r.fitBatch(recs)
 		err := r.mergeFor(ctx, store.ForValues, slot, set, record.Version{}, recs[:n:n])
 		if endsCopy(err) {
 			r.noRoomFor[slot].Store(int64(bytesOf(recs[:n]))) // or each retry would fetch them again
@@ -154,6 +153,15 @@ func (r *Replica) storeCopies(ctx context.Context, slot int, set *placement.Repl
 	}
 	r.noRoomFor[slot].Store(0)
 	return refusal
+}
+
+// fitBatch returns how many of the first records make a batch that suits the store.
+func (r *Replica) fitBatch(recs []record.Record) (n int) {
+	const lineOverhead = 128 // about what a record takes on disk besides its key and value
+	for size, most := 0, r.room.BatchBytes(); n < len(recs) && size <= most; n++ {
+		size += bytesOf(recs[n:n+1]) + lineOverhead
+	}
+	return n
 }
 
 // Throttle keeps the copying of records within MoveRate.

@@ -23,7 +23,7 @@ func TestWhoEntersCountsNoAnswerToSomethingElse(t *testing.T) {
 			p.Records = append(slices.Clone(p.Records), foreign)
 		},
 		"the same twice": func(p *wire.SlotReport) {
-			p.Records = append(slices.Clone(p.Records), p.Records...)
+			p.Records = slices.Repeat([]record.Record{{Key: "k", Version: ver(1)}}, 2)
 		},
 		"no end": func(p *wire.SlotReport) { p.Records, p.More = nil, true },
 	} {

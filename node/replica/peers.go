@@ -83,7 +83,7 @@ func (r *Replica) Ask(ctx context.Context, identity string, req *wire.Request) (
 func CheckReply(identity string, req *wire.Request, reply wire.Reply) error {
 	resp, p := reply.Response, reply.Response.Report
 	asked := req.Op == wire.OpHandoff || req.Op == wire.OpCopy || req.Op == wire.OpFence ||
-		req.Op == wire.OpStatus
+		req.Op == wire.OpStatus || req.Op == wire.OpScan
 	switch {
 	case reply.Err != nil:
 		return reply.Err
@@ -99,13 +99,15 @@ func CheckReply(identity string, req *wire.Request, reply wire.Reply) error {
 		return errors.New("says that it holds the same, but was not told what")
 	case p.More && len(p.Records) == 0 && req.Op != wire.OpCopy:
 		return errors.New("sent an empty page and says that there is more")
+	case req.Op == wire.OpScan && req.Scan.Outline:
+		return checkOutline(req.After, p.Ranges)
 	}
 	last := req.After
 	for i := range p.Records {
 		key := p.Records[i].Key
 		_, wanted := slices.BinarySearch(req.Keys, key)
-		if key <= last || req.Key != "" && key != req.Key || hashring.SlotOf(key) != slotOf(req) ||
-			req.Op == wire.OpCopy && !wanted {
+		isOfOtherSlot := req.Op != wire.OpScan && hashring.SlotOf(key) != slotOf(req) // a prefill checks that itself
+		if key <= last || req.Key != "" && key != req.Key || isOfOtherSlot || req.Op == wire.OpCopy && !wanted {
 			return errors.New("answers with keys that it was not asked for")
 		}
 		last = key

@@ -29,6 +29,7 @@ func (r *Replica) Progress() (placement.Progress, bool) {
 	}
 	p.Silent = append(p.Silent, failing...)
 	p.Silent = p.Silent[:min(len(p.Silent), placement.MaxSilent)]
+	var prefilled, resumed float64
 	for slot := range hashring.Slots {
 		set, s := view.ReplicaSet(slot), r.State(slot)
 		p.Promised = max(p.Promised, s.promisedBeside(set, view.Generation()))
@@ -42,8 +43,11 @@ func (r *Replica) Progress() (placement.Progress, bool) {
 		if s == nil || s.InSync == nil || s.InSync.Epoch < set.Epoch {
 			p.Unsettled++
 			p.Oldest = min(p.Oldest, set.Epoch)
+			done, before := r.prefills[slot].Load().shares(slot, set)
+			prefilled, resumed = prefilled+done, resumed+before
 		}
 	}
+	p.Prefilled, p.Resumed = int(prefilled), int(resumed)
 	return p, true
 }
 

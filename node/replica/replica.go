@@ -139,6 +139,8 @@ type Replica struct {
 	cancel    context.CancelFunc
 	work      sync.WaitGroup // tracks the goroutines that Go starts
 
+	prefills [hashring.Slots]atomic.Pointer[prefill] // the last prefill of each slot that isn't in sync, for Progress
+
 	recalling atomic.Pointer[map[int]time.Time] // the slots of the Recall that is under way, if any
 }
 
@@ -285,6 +287,8 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 		r.read(req, respond)
 	case wire.OpHandoff, wire.OpCopy:
 		r.startReport(req, respond)
+	case wire.OpScan:
+		r.startScan(req, respond)
 	case wire.OpCollect:
 		r.startCollect(req, respond)
 	case wire.OpPrepare:
@@ -299,6 +303,8 @@ func wrong(req *wire.Request) string {
 	ofSlot := reports(req.Op) || req.Op == wire.OpFence || req.Op == wire.OpCollect
 	switch {
 	case req.Op == wire.OpStatus || req.Op == wire.OpList || req.Op == wire.OpFeeds:
+		return ""
+	case req.Op == wire.OpScan && req.Scan != nil:
 		return ""
 	case req.ReplicaSet == nil || req.Key == "" && !ofSlot || req.Slot < 0 ||
 		req.Slot >= hashring.Slots:

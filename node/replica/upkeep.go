@@ -64,7 +64,9 @@ func (b *batch) merge(slot int, rec record.Record) error {
 	newer := rec.Version.After(seen.Version)
 	collided := newer && (rec.Collides(seen.Version) || rec.Collided())
 	if !newer && !b.state(slot).Ready() { // what this replica accepted counts in its old epoch only
-		collided = own.Exists() && !own.Derived && !own.Collided() && rec.Origin == own.Version
+		// A prefill has heard one replica only, so the other value of a collision may arrive second.
+		collidesWithPrefilled := b.state(slot).InSync == nil && own.Collides(rec.Version)
+		collided = own.Exists() && !own.Derived && !own.Collided() && (rec.Origin == own.Version || collidesWithPrefilled)
 	}
 	if !newer && !collided && !rec.Ballot.After(own.Ballot) {
 		return nil

@@ -17,6 +17,7 @@ const (
 type paceSample struct {
 	at      time.Time
 	lacking int
+	resumed int // rises when a prefill finds records from before a restart, which says nothing about its rate
 }
 
 // A pace follows one node through one rebalance. The zero value has no sample yet.
@@ -28,7 +29,7 @@ type pace struct {
 
 // observe adds a sample of a node that lacks some slots, and returns the time left, or 0 if that isn't known.
 func (p *pace) observe(now paceSample) time.Duration {
-	if now.lacking >= p.base.lacking || now.lacking > p.advanced.lacking {
+	if now.lacking >= p.base.lacking || now.lacking > p.advanced.lacking || now.resumed > p.advanced.resumed {
 		*p = pace{now, now, now}
 		return 0
 	}

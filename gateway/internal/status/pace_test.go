@@ -9,7 +9,7 @@ func TestTimeLeftFollowsTheObservedRate(t *testing.T) {
 	const wave = 16 // slots that end together
 	for _, askEvery := range []int{1, 7, 78} {
 		var p pace
-		now := paceSample{time.Unix(0, 0), 4096}
+		now := paceSample{at: time.Unix(0, 0), lacking: 4096}
 		for _, secondsPerWave := range []int{0, 12, 60, 0, 6} { // 0 is a stall
 			for second := 1; second <= 600; second++ {
 				now.at = now.at.Add(time.Second)
@@ -27,5 +27,21 @@ func TestTimeLeftFollowsTheObservedRate(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// A node that has restarted finds half of its records on its disk, and copies ten slots a second from then on.
+func TestResumedPrefillIsNoRate(t *testing.T) {
+	var p pace
+	now := paceSample{at: time.Unix(0, 0), lacking: 4000}
+	p.observe(now)
+	now.lacking, now.resumed = 2000, 2000
+	var got time.Duration
+	for range 10 {
+		now.at, now.lacking = now.at.Add(time.Second), now.lacking-10
+		got = p.observe(now)
+	}
+	if want := 190 * time.Second; got != want {
+		t.Errorf("%v left, want %v", got, want)
 	}
 }

@@ -50,6 +50,7 @@ func (p *Rebalance) Get(ctx context.Context, view *placement.View) *cluster.Move
 type moveShare struct {
 	answered        bool // the node has said how far it is with the present generation
 	gained, lacking int
+	resumed         int // see placement.Progress.Resumed
 }
 
 // timeLeft returns the time that the slowest node still needs, or 0 unless the rates of all are known.
@@ -59,7 +60,7 @@ func (p *Rebalance) timeLeft(shares map[string]moveShare) time.Duration {
 		pace, left := p.paces[id], time.Duration(0)
 		// A node first compares the slots that it keeps, which says nothing about its rate of copying.
 		if share.answered && share.lacking <= share.gained {
-			left = pace.observe(paceSample{time.Now(), share.lacking})
+			left = pace.observe(paceSample{at: time.Now(), lacking: share.lacking, resumed: share.resumed})
 		}
 		p.paces[id] = pace
 		times = append(times, left)
@@ -108,7 +109,7 @@ func sumProgress(view *placement.View, progress map[string]placement.Progress) (
 		s, answered := progress[n.ID]
 		share := moveShare{answered: answered && s.Generation >= doc.Generation, gained: gained[n.ID], lacking: gained[n.ID]}
 		if share.answered {
-			share.lacking = min(s.Unsettled, changed[n.ID])
+			share.lacking, share.resumed = max(min(s.Unsettled, changed[n.ID])-s.Prefilled, 0), s.Resumed
 		}
 		if slices.Contains(move.Waiting, n.ID) {
 			shares[n.ID] = share

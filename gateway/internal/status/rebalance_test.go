@@ -189,3 +189,12 @@ func TestNodesAreAskedOnceASecond(t *testing.T) {
 		}
 	})
 }
+
+func TestPrefillCountsAsProgress(t *testing.T) {
+	settled := placement.Progress{Generation: 1, Oldest: 1}
+	move, _ := sumProgress(moving(t, "a b d", "a b c", "a b d"), map[string]placement.Progress{"a": settled, "b": settled,
+		"d": {Generation: 1, Oldest: 1, Unsettled: hashring.Slots, Prefilled: hashring.Slots / 4}})
+	if move == nil || move.Progress != 0.25 {
+		t.Errorf("the move is %+v, want a quarter done", move)
+	}
+}

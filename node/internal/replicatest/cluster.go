@@ -6,6 +6,7 @@ package replicatest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
 	"ringkv/node/handoff"
@@ -38,13 +40,17 @@ type Cluster struct {
 	Only  func(slot int) bool // selects the slots that the nodes maintain; nil for all
 	Nodes map[string]*Node    // by id
 
+	MoveRate int // replica.Options.MoveRate of the nodes that start from now on
+
 	options  repair.Options
 	added    uint64 // how many nodes there have been
 	messages sync.WaitGroup
 
-	// mu guards says, and each node's Replica and Up.
+	// mu guards says, roundTrip, and each node's Replica and Up.
 	mu   sync.Mutex
 	says func(from, to string, req *wire.Request) *wire.Response // nil, or see Interfere
+
+	roundTrip time.Duration
 }
 
 // A Node is one member of a Cluster.
@@ -54,6 +60,7 @@ type Node struct {
 	Data  store.Store  // outlives a restart
 	Disk  *faulty.Disk // holds Data for the node OnDisk; otherwise nil
 	Up    bool
+	Wire  int // the wire version that the node registers; 0 for the newest
 
 	id   string
 	wake chan struct{}
@@ -123,7 +130,7 @@ func (c *Cluster) PublishView() {
 		if c.Nodes[id].Up {
 			snap.Members = append(snap.Members,
 				placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Disk: "disk-" + id,
-					Addr: id + ":1"})
+					Addr: id + ":1", Wire: cmp.Or(c.Nodes[id].Wire, capability.BulkRecovery)})
 		}
 	}
 	c.mu.Unlock()
@@ -178,7 +185,7 @@ func (c *Cluster) Start(id string) {
 		h.Data = st
 	}
 	r, err := replica.New(h.Data, replica.Options{ID: id, Disk: "disk-" + id, View: c.View.Load,
-		Peers: c.Peers(id), Clock: h.Clock, Only: c.Only})
+		Peers: c.Peers(id), Clock: h.Clock, Only: c.Only, MoveRate: c.MoveRate})
 	if err != nil {
 		c.T.Fatal(err)
 	}
@@ -237,6 +244,20 @@ func (c *Cluster) Peers(from string) replica.Peers { return &transport{c, from} 
 type transport struct {
 	c    *Cluster
 	from string
+}
+
+// RoundTrip implements distance.Source.
+func (d *transport) RoundTrip(string) time.Duration {
+	d.c.mu.Lock()
+	defer d.c.mu.Unlock()
+	return d.c.roundTrip
+}
+
+// SetRoundTrip sets the distance that nodes measure to each other. It delays no message.
+func (c *Cluster) SetRoundTrip(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.roundTrip = d
 }
 
 // Send implements replica.Peers.

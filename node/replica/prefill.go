@@ -1,0 +1,305 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/capability"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/poll"
+	"ringkv/node/store"
+)
+
+// This file copies the records of many slots with one scan of another node. Nothing relies on the copy being complete
+// or current: see handoff/prefill.go.
+//
+//	outline ──► leave out the ranges that are here already ──► fetch ranges ahead ──► store a batch, rest, …
+
+const (
+	// A scan has one more page in flight for each pageTime of the round trip, up to what a connection's window holds.
+	pageTime         = 4 * time.Millisecond
+	maxPagesInFlight = 8
+	// prefillBatch is how many records share a sync. A write that comes behind them waits for all of them.
+	prefillBatch = wire.MaxPage
+	// One in negligible records makes no difference. If so few of a range are missing here, as after a restart, they are
+	// left to the handoff. If so few are here, they are fetched again.
+	negligible = 32
+	// prefillShare is how much of a slot's move a whole prefill counts for. The rest is the handoff's comparison.
+	prefillShare = 0.9
+)
+
+// A prefill is one scan of one source.
+type prefill struct {
+	r      *Replica
+	source string
+	sets   map[int]*placement.ReplicaSet // by slot
+	slots  []int                         // the keys of sets, sorted
+
+	// These are sizes on the source's disk. total and resumed don't change once Progress can see them.
+	total   int64        // all records of the slots
+	resumed int64        // the ranges that were here already
+	copied  atomic.Int64 // the ranges that were stored since
+}
+
+// A keyRange is a range of the source's outline. Its Records and Bytes count only what has to be fetched.
+type keyRange struct {
+	wire.Range
+	after        string
+	isPartlyHeld bool // as when an earlier prefill got some of the slots from another source
+}
+
+// PrefillSources returns those of the identities that can be scanned, the nearest first.
+func (r *Replica) PrefillSources(identities []string) []string {
+	view := r.View()
+	if view == nil {
+		return nil
+	}
+	var sources []string
+	trips := map[string]time.Duration{}
+	for _, m := range view.Members() {
+		identity := placement.Identity(m.ID, m.Disk)
+		if m.Wire >= capability.BulkRecovery && identity != r.self && slices.Contains(identities, identity) {
+			sources = append(sources, identity)
+			trips[identity] = cmp.Or(r.roundTrip(identity), AskTime) // an unknown distance comes last
+		}
+	}
+	slices.SortFunc(sources, func(a, b string) int { return cmp.Or(cmp.Compare(trips[a], trips[b]), cmp.Compare(a, b)) })
+	return sources
+}
+
+// Prefill merges the records that source holds of some slots, given with their promised replica sets. It returns
+// ErrOldEpoch if the placement gives one of the slots another set meanwhile. What has been stored is kept, and a
+// later call doesn't fetch it again.
+func (r *Replica) Prefill(ctx context.Context, source string, sets map[int]*placement.ReplicaSet) error {
+	p := &prefill{r: r, source: source, sets: sets, slots: slices.Sorted(maps.Keys(sets))}
+	missing, err := p.missingRanges(ctx)
+	if err != nil {
+		return err
+	}
+	for slot := range sets {
+		r.prefills[slot].Store(p)
+	}
+	return p.copyRanges(ctx, missing)
+}
+
+// missingRanges gets the source's outline, and returns the ranges that are worth fetching.
+func (p *prefill) missingRanges(ctx context.Context) (missing []keyRange, _ error) {
+	wanted := new(slotSet)
+	for _, slot := range p.slots {
+		wanted[slot] = true
+	}
+	for after := ""; ; {
+		began := time.Now()
+		outline, err := p.ask(ctx, wire.Request{After: after, Scan: &wire.Scan{Slots: p.slots, Outline: true}})
+		if err != nil {
+			return nil, err
+		}
+		for _, next := range outline.Ranges {
+			held := 0
+			err := p.r.walkRange(wanted, after, next.Last, func(*store.Listed) bool { held++; return true })
+			if err != nil {
+				return nil, err
+			}
+			p.total += next.Bytes + next.Omitted
+			switch few := next.Records / negligible; {
+			case next.Records-held <= few:
+				p.resumed += next.Bytes
+			case held <= few:
+				missing = append(missing, keyRange{Range: next, after: after})
+			default:
+				heldBytes := next.Bytes * int64(held) / int64(next.Records)
+				p.resumed += heldBytes
+				next.Records, next.Bytes = next.Records-held, next.Bytes-heldBytes
+				missing = append(missing, keyRange{Range: next, after: after, isPartlyHeld: true})
+			}
+			after = next.Last
+		}
+		if after == "" {
+			return missing, nil
+		}
+		poll.Pause(ctx, min(time.Since(began)-p.r.roundTrip(p.source), restMost))
+	}
+}
+
+func (p *prefill) ask(ctx context.Context, req wire.Request) (*wire.SlotReport, error) {
+	req.Op = wire.OpScan
+	resp, err := p.r.Ask(ctx, p.source, &req)
+	return resp.Report, err
+}
+
+// fetch returns the first page of a range. Of one that is partly here, it gets the keys first, and then only the slots
+// in which some are missing.
+func (p *prefill) fetch(ctx context.Context, r keyRange) (*wire.SlotReport, error) {
+	all := &wire.Scan{Slots: p.slots, UpTo: r.Last}
+	if !r.isPartlyHeld {
+		return p.ask(ctx, wire.Request{After: r.after, Scan: all})
+	}
+	heads, err := p.ask(ctx, wire.Request{After: r.after, Scan: all, HeadOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	if heads.More { // the range has grown
+		return p.ask(ctx, wire.Request{After: r.after, Scan: all})
+	}
+	var slots []int
+	for _, rec := range heads.Records {
+		if own, _ := p.r.store.Head(rec.Key); rec.Version.After(own.Version) {
+			slots = append(slots, hashring.SlotOf(rec.Key))
+		}
+	}
+	if len(slots) == 0 {
+		return new(wire.SlotReport), nil
+	}
+	slices.Sort(slots)
+	return p.ask(ctx, wire.Request{After: r.after, Scan: &wire.Scan{Slots: slices.Compact(slots), UpTo: r.Last}})
+}
+
+// A fetchedPage is the outcome of the request for a range.
+type fetchedPage struct {
+	page *wire.SlotReport
+	err  error
+}
+
+// copyRanges stores the ranges in their order, and fetches the next ones meanwhile.
+func (p *prefill) copyRanges(ctx context.Context, ranges []keyRange) error {
+	var fetching sync.WaitGroup
+	defer fetching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var inFlight []chan fetchedPage
+	unasked := ranges
+	fetchAhead := func() {
+		most := min(1+int(p.r.roundTrip(p.source)/pageTime), maxPagesInFlight)
+		for ; len(inFlight) < most && len(unasked) > 0; unasked = unasked[1:] {
+			next, result := unasked[0], make(chan fetchedPage, 1)
+			inFlight = append(inFlight, result)
+			fetching.Go(func() {
+				page, err := p.fetch(ctx, next)
+				result <- fetchedPage{page, err}
+			})
+		}
+	}
+	fetchAhead()
+	for _, current := range ranges {
+		first := <-inFlight[0] // the request ends with ctx
+		if first.err != nil {
+			return first.err
+		}
+		inFlight = inFlight[1:]
+		fetchAhead()
+		if err := p.copyRange(ctx, current, first.page); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyRange stores the first page of a range, and further pages if the range has grown since the outline.
+func (p *prefill) copyRange(ctx context.Context, current keyRange, page *wire.SlotReport) error {
+	before, stored := p.copied.Load(), 0
+	for {
+		for recs := page.Records; len(recs) > 0; {
+			n := p.r.fitBatch(recs[:min(len(recs), prefillBatch)])
+			if err := p.storeAndRest(ctx, recs[:n]); err != nil {
+				return err
+			}
+			recs, stored = recs[n:], min(stored+n, current.Records)
+			p.copied.Store(before + current.Bytes*int64(stored)/int64(current.Records))
+		}
+		if !page.More {
+			p.copied.Store(before + current.Bytes)
+			return nil
+		}
+		var err error
+		page, err = p.ask(ctx, wire.Request{After: page.Records[len(page.Records)-1].Key,
+			Scan: &wire.Scan{Slots: p.slots, UpTo: current.Last}})
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// storeAndRest merges one batch. Then it leaves the committer and the CPU to requests for as long as that took. A wait
+// for MoveRate counts as rest.
+func (p *prefill) storeAndRest(ctx context.Context, recs []record.Record) error {
+	r, began := p.r, time.Now()
+	if p.hasMoved(recs) {
+		return ErrOldEpoch
+	}
+	stores := cost{bytesOf(recs), store.ForValues}
+	r.fetched.Add(int64(stores.bytes))
+	r.prefetchForMerge(ctx, recs)
+	err := r.do(ctx, stores, func(b *batch) wire.Response { return p.merge(b, recs) })
+	if errors.Is(err, ErrNoMemory) {
+		r.refusedCopies.Store(true)
+	}
+	if err != nil {
+		return err
+	}
+	restUntil := time.Now().Add(min(time.Since(began), restMost))
+	if err := r.Throttle(ctx, recs); err != nil {
+		return err
+	}
+	poll.Pause(ctx, time.Until(restUntil))
+	return ctx.Err()
+}
+
+// hasMoved reports whether the placement has a later replica set for the slot of any of recs.
+func (p *prefill) hasMoved(recs []record.Record) bool {
+	view := p.r.View()
+	return view != nil && slices.ContainsFunc(recs, func(rec record.Record) bool {
+		slot := hashring.SlotOf(rec.Key)
+		return p.sets[slot] != nil && view.ReplicaSet(slot).Epoch > p.sets[slot].Epoch
+	})
+}
+
+// merge stages records as copies. A slot that has been promised anew may have been dropped, and gets none.
+func (p *prefill) merge(b *batch, recs []record.Record) wire.Response {
+	b.out.Records = slices.Grow(b.out.Records, len(recs))
+	for _, rec := range recs {
+		slot := hashring.SlotOf(rec.Key)
+		s, set := b.state(slot), p.sets[slot]
+		if set == nil || s == nil || s.Promised.Epoch != set.Epoch || s.Ready() {
+			continue
+		}
+		if err := b.merge(slot, rec); err != nil && !errors.Is(err, store.ErrCorrupt) {
+			return unreadable(err)
+		}
+	}
+	return yes
+}
+
+// shares returns how much of a slot's move to set is done, and how much of that was done before this prefill began.
+// p may be nil.
+func (p *prefill) shares(slot int, set *placement.ReplicaSet) (done, resumed float64) {
+	if p == nil || p.total == 0 || !p.sets[slot].Equal(set) {
+		return 0, 0
+	}
+	perByte := prefillShare / float64(p.total)
+	return float64(p.resumed+p.copied.Load()) * perByte, float64(p.resumed) * perByte
+}
+
+// checkOutline returns an error unless the ranges of an answer ascend from after, so that a scan ends.
+func checkOutline(after string, ranges []wire.Range) error {
+	if len(ranges) == 0 {
+		return errors.New("sent an empty outline")
+	}
+	for i, r := range ranges {
+		isEnd := r.Last == "" && i == len(ranges)-1
+		if r.Last <= after && !isEnd {
+			return fmt.Errorf("sent an outline in which %q follows %q", r.Last, after)
+		}
+		after = r.Last
+	}
+	return nil
+}

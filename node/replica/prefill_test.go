@@ -1,0 +1,412 @@
+package replica_test
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"sync"
+	"testing"
+	"time"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+	"ringkv/hashring"
+	"ringkv/hashring/capability"
+	"ringkv/hashring/placement"
+	"ringkv/node/internal/replicatest"
+	"ringkv/node/repair"
+	"ringkv/node/store"
+)
+
+// All sleeps in this file are in fake time.
+
+func withoutScans(s *replicatest.Cluster, ids ...string) {
+	for _, id := range ids {
+		s.Nodes[id].Wire = capability.BulkRecovery - 1
+	}
+	s.PublishView()
+}
+
+// slotStride is the distance between the slots that a prefillCluster uses.
+const slotStride = hashring.Slots / 128
+
+// A prefillCluster has keys on a, b and c, and counts what the empty node d asks for.
+type prefillCluster struct {
+	*replicatest.Cluster
+	keys []string // sorted
+
+	mu        sync.Mutex // guards the rest
+	asked     map[wire.Op]int
+	pages     int // requests of scans for records
+	compared  int // records in the pages of handoffs
+	intercept func(to string, req *wire.Request) *wire.Response
+}
+
+func newPrefillCluster(t *testing.T, keys, valueBytes int) *prefillCluster {
+	isUsed := func(slot int) bool { return slot%slotStride == 0 }
+	c := &prefillCluster{asked: map[wire.Op]int{},
+		Cluster: replicatest.NewWithSlots(t, repair.Options{CollectAfter: time.Minute}, isUsed, "a", "b", "c", "d")}
+	time.Sleep(10 * time.Second)
+	var recs []record.Record
+	for i := 0; len(recs) < keys; i++ {
+		if key := fmt.Sprintf("key%07d", i); isUsed(hashring.SlotOf(key)) {
+			c.keys = append(c.keys, key)
+			recs = append(recs, record.Record{Key: key, Version: c.At(time.Second), Value: bytes.Repeat([]byte("v"), valueBytes)})
+		}
+	}
+	c.store(recs, "a", "b", "c")
+	c.Interfere(c.observe)
+	return c
+}
+
+func (c *prefillCluster) store(recs []record.Record, ids ...string) {
+	for _, id := range ids {
+		if err := c.Nodes[id].Data.Apply(store.Batch{Records: recs}); err != nil {
+			c.T.Fatal(err)
+		}
+	}
+}
+
+func (c *prefillCluster) observe(from, to string, req *wire.Request) *wire.Response {
+	if from != "d" {
+		return nil
+	}
+	c.mu.Lock()
+	c.asked[req.Op]++
+	if isPageOfScan(req) {
+		c.pages++
+	}
+	intercept := c.intercept
+	c.mu.Unlock()
+	if intercept != nil {
+		if resp := intercept(to, req); resp != nil {
+			return resp
+		}
+	}
+	if req.Op != wire.OpHandoff || c.Running(to) == nil {
+		return nil
+	}
+	resp := c.Do(to, req)
+	if resp.Report != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.compared += len(resp.Report.Records)
+	}
+	return &resp
+}
+
+func isPageOfScan(req *wire.Request) bool { return req.Op == wire.OpScan && !req.Scan.Outline }
+
+func (c *prefillCluster) setIntercept(f func(to string, req *wire.Request) *wire.Response) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.intercept = f
+}
+
+func (c *prefillCluster) counts() (pages, copies, compared int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pages, c.asked[wire.OpCopy], c.compared
+}
+
+// await polls until done returns true, and returns how long that took.
+func (c *prefillCluster) await(what string, done func() bool) time.Duration {
+	c.T.Helper()
+	began := time.Now()
+	for ; !done(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > 5*time.Minute {
+			c.T.Fatalf("still waiting until %s", what)
+		}
+	}
+	return time.Since(began)
+}
+
+func (c *prefillCluster) awaitInSync() time.Duration {
+	c.T.Helper()
+	return c.await("d is in sync", func() bool {
+		p, _ := c.Nodes["d"].Progress()
+		return p.Owned > 0 && p.Unsettled == 0
+	})
+}
+
+// collect deletes a key on a, b and c, and waits until they have forgotten its tombstone.
+func (c *prefillCluster) collect(key string) {
+	c.Write(key, c.At(0), "", "a", "b", "c")
+	c.await("the tombstone is collected", func() bool {
+		_, onA := c.Nodes["a"].Data.Head(key)
+		_, onB := c.Nodes["b"].Data.Head(key)
+		_, onC := c.Nodes["c"].Data.Head(key)
+		return !onA && !onB && !onC
+	})
+}
+
+var unreachable = wire.Response{Status: wire.NotReady, Detail: "can't be reached"}
+
+// The digests match although the new replica has no GC watermark yet. Only a large value is copied by itself.
+func TestPrefillLeavesNothingToCopy(t *testing.T) {
+	for _, large := range []int{0, 1} {
+		bubble(t, func(t *testing.T) {
+			c := newPrefillCluster(t, 5000, 10)
+			c.collect(c.keys[0])
+			for _, key := range c.keys[1:][:large] {
+				c.Write(key, c.At(0), string(bytes.Repeat([]byte("v"), record.LargeValue+1)), "a", "b", "c")
+			}
+			c.Move("a", "b", "d")
+			c.awaitInSync()
+			c.WantSame("a", "b", "d")
+			if pages, copies, compared := c.counts(); pages < 3 || pages > 6 || copies != large || large == 0 && compared > 0 {
+				t.Errorf("with %d large values: %d pages of scans, %d copies, %d records compared", large, pages, copies, compared)
+			}
+		})
+	}
+}
+
+func TestOlderSourcesAreNotScanned(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newPrefillCluster(t, 100, 10)
+		withoutScans(c.Cluster, "a", "b")
+		c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+			if req.Op == wire.OpScan {
+				t.Errorf("%s was sent a scan", to)
+			}
+			if to == "c" {
+				return &unreachable
+			}
+			return nil
+		})
+		c.Move("a", "b", "d")
+		c.awaitInSync()
+		c.WantSame("a", "b", "d")
+	})
+}
+
+func TestSlotsAreCopiedIfScansKeepFailing(t *testing.T) {
+	for name, answer := range map[string]func(to string) *wire.Response{
+		"an error": func(string) *wire.Response { return &unreachable },
+		"an outline without an end": func(to string) *wire.Response {
+			return &wire.Response{Status: wire.OK,
+				Report: &wire.SlotReport{Node: placement.Identity(to, "disk-"+to), Ranges: []wire.Range{{Last: "k"}}}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c := newPrefillCluster(t, 100, 10)
+				c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+					if req.Op == wire.OpScan {
+						return answer(to)
+					}
+					return nil
+				})
+				c.Move("a", "b", "d")
+				c.awaitInSync()
+				c.WantSame("a", "b", "d")
+			})
+		})
+	}
+}
+
+// Keys are replaced and deleted behind the scan, and a range outgrows its page after the outline.
+func TestWhatChangesDuringAPrefill(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newPrefillCluster(t, 5000, 10)
+		var grow, change sync.Once
+		c.setIntercept(func(_ string, req *wire.Request) *wire.Response {
+			if isPageOfScan(req) {
+				grow.Do(func() {
+					var grown []record.Record
+					for _, key := range c.keys[:1000] {
+						grown = append(grown, record.Record{Key: key, Version: c.At(0), Value: bytes.Repeat([]byte("w"), 1000)})
+					}
+					c.store(grown, "a", "b", "c")
+				})
+			}
+			if isPageOfScan(req) && req.Scan.UpTo == "" && req.After != "" {
+				change.Do(func() {
+					c.store([]record.Record{c.Record(c.keys[0], c.At(-time.Second), ""),
+						c.Record(c.keys[1], c.At(-time.Second), "new")}, "a", "b", "c")
+				})
+			}
+			if req.Op == wire.OpStatus { // keeps anti-entropy from making up for the handoff
+				return &unreachable
+			}
+			return nil
+		})
+		c.Move("a", "b", "d")
+		c.awaitInSync()
+		c.WantHeld(c.keys[0], "", "d")
+		c.WantHeld(c.keys[1], "new", "d")
+		c.WantSame("a", "b", "d")
+		if _, copies, _ := c.counts(); copies > 1 {
+			t.Errorf("%d copies, want one for the replaced key at most", copies)
+		}
+	})
+}
+
+func TestPrefillKeepsToTheRateReportsProgressAndResumes(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const keys, valueBytes, rate = 4000, 2000, 1 << 20
+		c := newPrefillCluster(t, keys, valueBytes)
+		c.MoveRate = rate
+		// Each slot has one source. For half of them, it is another one after the restart.
+		answerOnlyFor := func(isOfA func(slot int) bool) {
+			c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+				if req.Op == wire.OpHandoff && (to == "c" || isOfA(req.Slot) != (to == "a")) {
+					return &unreachable
+				}
+				return nil
+			})
+		}
+		answerOnlyFor(func(slot int) bool { return slot/slotStride%2 == 0 })
+		c.Kill("d")
+		c.Move("a", "b", "d")
+		time.Sleep(10 * time.Second) // once a and b are in sync, one answer completes a survey
+		c.Start("d")
+		took := c.await("half is copied", func() bool {
+			p, _ := c.Nodes["d"].Progress()
+			copied, reported := float64(c.Nodes["d"].Data.Stats().Keys)/keys, float64(p.Prefilled)/float64(p.Owned)
+			if math.Abs(copied-reported) > 0.15 || p.Unsettled != p.Owned {
+				t.Fatalf("%.2f of the keys are copied, and the progress is %+v", copied, p)
+			}
+			return copied > 0.5
+		})
+		if least := 2 * time.Second; took < least { // a second's worth, and a page, come at once
+			t.Errorf("half of the keys took %v, want at least %v", took, least)
+		}
+		c.Kill("d")
+		answerOnlyFor(func(slot int) bool { return slot/slotStride/2%2 == 0 })
+		c.Start("d")
+		c.awaitInSync()
+		c.WantSame("a", "b", "d")
+		if p, _ := c.Nodes["d"].Progress(); p.Fetched > keys*valueBytes*6/10 {
+			t.Errorf("%d bytes were fetched after the restart, want about half of %d", p.Fetched, keys*valueBytes)
+		}
+	})
+}
+
+func TestFarSourceHasSeveralPagesInFlight(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const roundTrip = 30 * time.Millisecond
+		c := newPrefillCluster(t, 1000, 10_000)
+		c.SetRoundTrip(roundTrip)
+		var mu sync.Mutex
+		var first, last time.Time
+		c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+			if to == "c" { // so that there is one source
+				return &unreachable
+			}
+			time.Sleep(roundTrip)
+			mu.Lock()
+			defer mu.Unlock()
+			if isPageOfScan(req) {
+				last = time.Now()
+				if first.IsZero() {
+					first = last
+				}
+			}
+			return nil
+		})
+		c.Move("a", "b", "d")
+		c.awaitInSync()
+		mu.Lock()
+		defer mu.Unlock()
+		if pages, _, _ := c.counts(); pages < 15 || last.Sub(first) > time.Duration(pages)*roundTrip/4 {
+			t.Errorf("%d pages took %v, want a quarter of a round trip each at most", pages, last.Sub(first))
+		}
+	})
+}
+
+// answerAsIf returns a node's page of a handoff as if the node were in sync only in the first epoch.
+func (c *prefillCluster) answerAsIf(id string, req *wire.Request, change func(p *wire.SlotReport)) *wire.Response {
+	resp := c.Do(id, req)
+	if resp.Report != nil {
+		p := *resp.Report
+		p.InSync = c.View.Load().History(req.Slot)[0]
+		change(&p)
+		resp.Report = &p
+	}
+	return &resp
+}
+
+// d is prefilled from a, which then says that it holds the same. c has lost the deletion of a key, and the watermark.
+func TestPrefillRevivesNoCollectedKey(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newPrefillCluster(t, 1, 10)
+		key := c.keys[0]
+		stale, _, _ := c.Nodes["c"].Data.Get(key)
+		c.collect(key)
+		c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+			switch {
+			case to == "b":
+				return &unreachable
+			case req.Op != wire.OpHandoff && req.Op != wire.OpCopy:
+				return nil
+			}
+			return c.answerAsIf(to, req, func(p *wire.SlotReport) {
+				if to == "c" && req.Slot == hashring.SlotOf(key) && req.After == "" {
+					p.Same, p.Watermark, p.Records = false, record.Version{}, []record.Record{stale}
+				}
+			})
+		})
+		c.Move("a", "b", "d")
+		c.awaitInSync()
+		c.WantHeld(key, "", "d")
+	})
+}
+
+// The source alone has the later of two values with one index. A request then fetches the key from the two others.
+func TestPrefilledValueIsMarkedForACollision(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newPrefillCluster(t, 1, 10)
+		earlier := c.Record(c.keys[0], c.At(0), "read by a client")
+		later := c.Record(c.keys[0], record.Version{HLC: earlier.Version.HLC, Writer: earlier.Version.Writer + 1}, "failed")
+		c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+			report := &wire.SlotReport{Node: c.Nodes[to].Self(), InSync: c.View.Load().History(hashring.SlotOf(later.Key))[0]}
+			switch {
+			case isPageOfScan(req):
+				report.Records = []record.Record{later}
+			case req.Op == wire.OpHandoff && req.Key != "":
+				report.Records = []record.Record{earlier}
+			case req.Op == wire.OpHandoff && req.After == "": // holds up the comparison
+				return &unreachable
+			default:
+				return nil
+			}
+			return &wire.Response{Status: wire.OK, Report: report}
+		})
+		c.Move("a", "b", "d")
+		c.await("the key is prefilled", func() bool { _, held := c.Nodes["d"].Data.Head(later.Key); return held })
+		if got := c.Ask("d", &wire.Request{Op: wire.OpRead, Key: later.Key}).Record; got.Version != later.Version || !got.Collided() {
+			t.Errorf("d holds %+v, want version %v with the mark of a collision", got, later.Version)
+		}
+	})
+}
+
+// A derived value rejects all that a ballot up to its version does. A later ballot has to move.
+func TestOnlyBallotsThatAddSomethingMove(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newPrefillCluster(t, 2, 10)
+		withoutScans(c.Cluster, "a", "b", "c")
+		version, later := c.At(time.Millisecond), c.At(0)
+		settled := record.Record{Key: c.keys[0], Version: version, Ballot: version, Derived: true, Value: []byte("v")}
+		open := record.Record{Key: c.keys[1], Version: version, Ballot: later, Derived: true, Value: []byte("v")}
+		c.store([]record.Record{settled, open}, "a", "b", "c")
+		c.setIntercept(func(to string, req *wire.Request) *wire.Response {
+			if req.Op != wire.OpCopy {
+				return nil
+			}
+			if _, held := c.Nodes["d"].Data.Head(settled.Key); held && req.Keys[0] == settled.Key {
+				t.Error("a ballot was stored apart from its value")
+			}
+			resp := c.Do(to, req)
+			for i := range resp.Report.Records { // as from a holder that has missed the prepare
+				resp.Report.Records[i].Ballot = version
+			}
+			return &resp
+		})
+		c.Move("a", "b", "d")
+		c.awaitInSync()
+		if got, _, err := c.Nodes["d"].Data.Get(open.Key); err != nil || got.Ballot != later {
+			t.Errorf("d holds %+v (%v), want the ballot %v", got, err, later)
+		}
+	})
+}
