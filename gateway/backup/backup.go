@@ -71,7 +71,8 @@ func Mount(r *httpapi.Router, store Store, inConsul func(key string) bool) {
 // MountWithUsage is Mount with a /du for which the nodes add up sizes, so that no values are read.
 func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bool,
 	sums *usage.Nodes) {
-	s := mountExport(r, guard.Backend{Get: store, List: store, PutIf: store, Replace: replacerOf(store), Usage: sums})
+	s := mountExport(r, guard.Backend{Get: store, List: store, PutIf: store, Create: creatorOf(store),
+		Replace: replacerOf(store), Usage: sums})
 	s.inConsul = inConsul
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")

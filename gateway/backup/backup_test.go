@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,12 +26,18 @@ import (
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
+	"ringkv/hashring/capability"
 )
 
 var _ Store = (*coordinator.Coordinator)(nil)
 
 func newStore(t *testing.T, records ...record.Record) *clustertest.Store {
 	s := clustertest.NewStore(t)
+	members := slices.Clone(s.Cluster.View().Members())
+	for i := range members {
+		members[i].Wire = capability.BulkRecovery
+	}
+	s.Cluster.SetView(s.Cluster.View().Document(), members)
 	s.Seed(records...)
 	return s
 }

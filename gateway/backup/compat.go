@@ -15,7 +15,16 @@ type replacer interface {
 }
 
 // Both programs pass a kv.Store.
-var _ replacer = kv.Store(nil)
+var (
+	_ replacer   = kv.Store(nil)
+	_ kv.Creator = kv.Store(nil)
+)
+
+// creatorOf returns store if it can batch new keys, which the released interface Store doesn't demand, or else nil.
+func creatorOf(store Store) kv.Creator {
+	creator, _ := store.(kv.Creator)
+	return creator
+}
 
 // replacerOf returns store if it is a replacer, or else a slower one that has the same effect.
 func replacerOf(store Store) replacer {

@@ -232,11 +232,8 @@ func (b *batch) store(ctx context.Context, text []byte) {
 	b.results = make([]lineResult, survey.Keys)
 	var writes errgroup.Group
 	writes.SetLimit(writeConcurrency)
-	authBatch := 1 // lines whose keys are authorized in one request to Consul
-	if !b.client.Unrestricted() {
-		authBatch = guard.AtOnce
-	}
 	var ready []parsed
+	size := 0 // of the keys and values in ready
 	file := open()
 	for i := range survey.Keys {
 		rec, _ := file.Next() // the survey has found no error here
@@ -248,9 +245,10 @@ func (b *batch) store(ctx context.Context, text []byte) {
 		if b.failed(l) {
 			break
 		}
-		if ready = append(ready, l); len(ready) == authBatch {
+		ready, size = append(ready, l), size+len(l.Key)+len(l.Value)
+		if len(ready) == guard.AtOnce || size >= groupBytes {
 			b.begin(ctx, &writes, ready)
-			ready = ready[:0]
+			ready, size = ready[:0], 0
 		}
 	}
 	b.begin(ctx, &writes, ready)
@@ -268,8 +266,7 @@ type parsed struct {
 	record.Record
 }
 
-// begin authorizes some lines and starts their writes, up to the first key that the client may not
-// write.
+// begin authorizes a group of lines, up to the first key that the client may not write. It then writes them.
 func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parsed) {
 	names := make([]string, len(lines))
 	for i, l := range lines {
@@ -285,7 +282,23 @@ func (b *batch) begin(ctx context.Context, writes *errgroup.Group, lines []parse
 			b.fail(l, err)
 		}
 		if b.failed(l) {
-			return
+			lines = lines[:i]
+			break
+		}
+	}
+	for len(lines) > 0 {
+		n := min(len(lines), batchSize(ctx))
+		b.writeAll(ctx, writes, keys[:n], lines[:n])
+		keys, lines = keys[n:], lines[n:]
+	}
+}
+
+// writeAll creates the new keys among some lines in one batch, and starts the writes of the others.
+func (b *batch) writeAll(ctx context.Context, writes *errgroup.Group, keys []guard.Key, lines []parsed) {
+	isDone := b.createNew(ctx, keys, lines)
+	for i, l := range lines {
+		if isDone[i] || b.failed(l) {
+			continue
 		}
 		if l.superseded { // it counts as if it had been written, so that the counts add up to the lines
 			if b.results[l.index] = kept; b.overwrite {
@@ -357,7 +370,7 @@ func (b *batch) write(ctx context.Context, key guard.Key, rec record.Record) (li
 	if b.isPinned(rec.Key) {
 		return notDone, errPinned
 	}
-	if rec.Expires != 0 && rec.Expires <= b.router.Now().Unix() {
+	if b.hasExpired(rec) {
 		return expired, nil
 	}
 	written := rec.Version
@@ -371,6 +384,10 @@ func (b *batch) write(ctx context.Context, key guard.Key, rec record.Record) (li
 		return b.writeOver(ctx, key, rec)
 	}
 	return b.create(ctx, key, rec)
+}
+
+func (b *batch) hasExpired(rec record.Record) bool {
+	return rec.Expires != 0 && rec.Expires <= b.router.Now().Unix()
 }
 
 // create stores a record unless the key has a value.

@@ -122,6 +122,8 @@ type timing struct {
 	// maxCeiling is how far in the future the ceiling of a Replace may lie. Lock acquisitions in the same slot have to
 	// wait until that time.
 	maxCeiling time.Duration
+	// batchWait is how long a batch of ballots waits for its quorums. Its keys then go on one by one, with hedges.
+	batchWait time.Duration
 	// stallAfter is how long a node must be silent to count as stalled rather than busy.
 	stallAfter time.Duration
 
@@ -151,5 +153,5 @@ func newTiming(opt Options) timing {
 		latchWait: t / 2, writeGrace: t / 2, resolvePause: t / 16, maxBackoff: t / 8, nearDeadline: t / 4,
 		minReadTime: t / 16, maxHedgeGrace: t / 8, maxBallotLead: t / 8, maxCeiling: t / 2, stallAfter: t / 4,
 		listRefetch: t / 2, slowListRound: t / 8, feedWait: t / 4, stragglerWait: t / 2, placementWait: t / 16,
-		tombstoneSumAge: t / 2}
+		tombstoneSumAge: t / 2, batchWait: t / 2}
 }

@@ -49,6 +49,7 @@ type testNode struct {
 	wake  chan struct{}                  // has Settle look at the view
 
 	store store.Store // changed while the node is down
+	wire  int         // the version that it registers with
 	disk  int         // so many were wiped before this one
 
 	mu      sync.Mutex // guards the rest
@@ -136,6 +137,7 @@ func (c *cluster) viewOf(ids []string) *placement.View {
 	for _, id := range slices.Sorted(slices.Values(c.ids)) {
 		snap.Members = append(snap.Members,
 			placement.Member{Member: hashring.Member{ID: id, Weight: 1},
+				Wire: c.nodes[id].wire,
 				Disk: c.nodes[id].diskName(), Addr: id + ":1", Failing: !slices.Contains(ids, id)})
 	}
 	view, err := placement.NewView(c.doc, snap)

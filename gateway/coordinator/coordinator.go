@@ -36,7 +36,8 @@
 // is a register (register.go). It stores a record by an attempt (write.go), which sends it to the replicas in one
 // or more rounds (round.go). Conditional writes are in change.go, and their ballots in proposal.go. contention.go
 // decides how to wait for other coordinators' ballots, and stall.go how to wait for stalled nodes. Lists are in
-// list.go, and admission control is in admit.go. node/README.md explains why the protocol is correct.
+// list.go, admission control is in admit.go, and the batched ballots of imports are in create.go.
+// node/README.md explains why the protocol is correct.
 package coordinator
 
 import (

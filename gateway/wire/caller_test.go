@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net/http"
 	"strings"
 	"testing"
@@ -39,6 +40,9 @@ func TestGatewaysMayNotAskForAll(t *testing.T) {
 			req := &Request{Op: op, ReplicaSet: someSet, Limit: 1, Keys: []string{"key"}, Scan: &Scan{Slots: []int{0}}}
 			if !op.ofSlotOnly() {
 				req.Key = "key"
+			}
+			if op.isBatch() {
+				req = &Request{Op: op, Proposals: randomProposals(rand.New(rand.NewPCG(1, 2)), op)}
 			}
 			want := OK
 			if !op.ofGateways() {

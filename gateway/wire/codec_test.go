@@ -86,6 +86,21 @@ func randomParent(r *rand.Rand) *lineage.Parent {
 	return &lineage.Parent{Version: randomVersion(r), Derived: r.IntN(2) == 0}
 }
 
+// randomProposals returns a batch that fits into a frame of these tests.
+func randomProposals(r *rand.Rand, op Op) []Proposal {
+	proposals := make([]Proposal, 1+r.IntN(4))
+	for i := range proposals {
+		p := &proposals[i]
+		p.ReplicaSet, p.Record.Key, p.Record.Version = someSet, "k"+string(randomBytes(r, 100)), randomVersion(r)
+		if op == OpAcceptBatch {
+			p.Record = randomRecord(r, p.Record.Key)
+			p.Record.Deleted, p.Record.Lock, p.Record.Value = false, nil, randomBytes(r, 1000)
+			p.Parent = lineage.Parent{Version: randomVersion(r), Derived: r.IntN(2) == 0}
+		}
+	}
+	return proposals
+}
+
 func TestRequestRoundTrip(t *testing.T) {
 	r, known := rand.New(rand.NewPCG(1, 2)), make(replicaSets)
 	for range 2000 {
@@ -129,6 +144,9 @@ func TestRequestRoundTrip(t *testing.T) {
 			for range 1 + r.IntN(MaxPage) {
 				want.Keys = append(want.Keys, "k"+string(randomBytes(r, 8)))
 			}
+		}
+		if want.Op.isBatch() {
+			want.Key, want.ReplicaSet, want.Proposals = "", nil, randomProposals(r, want.Op)
 		}
 		want.AskedFirst = r.IntN(2) == 0
 		if err := want.check(testMax); err != nil {
@@ -177,6 +195,13 @@ func TestResponseRoundTrip(t *testing.T) {
 		}
 		if want.Report != nil && want.Report.Condition == nil && r.IntN(2) == 0 {
 			want.Report.Ranges = []Range{{Last: "k", Records: r.IntN(MaxList), Bytes: r.Int64(), Omitted: r.Int64()}, {}}
+		}
+		for range r.IntN(3) {
+			vote := Vote{Granted: r.IntN(2) == 0}
+			if tombstone := randomParent(r); tombstone != nil {
+				vote.Tombstone = *tombstone
+			}
+			want.Status, want.Votes = OK, append(want.Votes, vote)
 		}
 		if want.Stop != nil && want.Report != nil && want.Report.Condition != nil {
 			want.Report.Condition.Growth = &Growth{Memory: placement.Room{Used: r.Int64(), Free: -r.Int64()},
@@ -442,6 +467,11 @@ func FuzzFrame(f *testing.F) {
 	f.Add(requestFrame(nil, 1, &Request{Op: OpScan, After: "a", Scan: &Scan{Slots: []int{1, 7}, UpTo: "k", Outline: true}}))
 	f.Add(responseFrame(nil, 1, &Response{Status: OK,
 		Report: &SlotReport{Node: "n1", Ranges: []Range{{Last: "k", Records: 2, Bytes: 300, Omitted: 1 << 20}, {}}}}))
+	for _, op := range []Op{OpPrepareBatch, OpAcceptBatch} {
+		f.Add(requestFrame(nil, 1, &Request{Op: op, Proposals: randomProposals(rand.New(rand.NewPCG(1, 2)), op)}))
+	}
+	f.Add(responseFrame(nil, 1, &Response{Status: OK,
+		Votes: []Vote{{}, {Granted: true, Tombstone: lineage.Parent{Version: record.Version{HLC: 8}}}}}))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		frames, known := newFrameReader(bytes.NewReader(stream), testMax+overhead), make(replicaSets)
 		for {
@@ -477,7 +507,7 @@ func fuzzBody(t *testing.T, body []byte, owned bool, known replicaSets) {
 		again := responseFrame(nil, 1, &resp)[headerSize+1+idSize:]
 		var twice Response
 		if err := decodeResponse(again, false, testMax, known, &twice); err != nil ||
-			twice.EverHeld != resp.EverHeld {
+			twice.EverHeld != resp.EverHeld || !slices.Equal(twice.Votes, resp.Votes) {
 			t.Errorf("%+v can't be decoded again, or is %+v then: %v", resp, twice, err)
 		}
 	}

@@ -82,8 +82,13 @@ const (
 	// fit a page. With HeadOnly the values stay behind. It promises nothing, and the node may leave out any record. It
 	// needs no ReplicaSet, and capability.BulkRecovery.
 	OpScan
+	// OpPrepareBatch is an OpPrepare for each of Proposals whose key has no value. The response has Votes. It needs
+	// version 10 of the protocol.
+	OpPrepareBatch
+	// OpAcceptBatch is an OpAccept for each of Proposals. The response has Votes. It needs version 10 of the protocol.
+	OpAcceptBatch
 
-	lastOp = OpScan
+	lastOp = OpAcceptBatch
 )
 
 // A Request is about one key, or one slot, in one epoch. It is immutable once sent.
@@ -127,6 +132,9 @@ type Request struct {
 	// Bulk says that a write or prepare belongs to a job that has an end, such as a restore, and is no growth of its
 	// folder. Nodes without capability.BulkWrites don't get it.
 	Bulk bool
+
+	// Proposals, of OpPrepareBatch and OpAcceptBatch, take the place of Key and ReplicaSet.
+	Proposals []Proposal
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it
 	// would have a value above record.LargeValue, the node says Large instead.
@@ -330,6 +338,8 @@ type Response struct {
 	// Stop says that the node wants no new key of this name; nil if it has room. It comes with the answers to writes,
 	// ballots and HeadOnly reads, from version 8 on.
 	Stop *Stop
+	// Votes has one element for each of Request.Proposals, if Status is OK.
+	Votes []Vote
 }
 
 // A Reply is what became of one Request: the node's Response, or Err.

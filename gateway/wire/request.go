@@ -27,7 +27,7 @@ func (op Op) ofGateways() bool {
 	case OpRead, OpWrite, OpWriteBack, OpPrepare, OpAccept, OpList, OpWatch, OpTrace, OpTime, OpFeeds:
 		return true
 	}
-	return false
+	return op.isBatch()
 }
 
 // check returns what is wrong with req, for its sender and for its receiver. maxValue is the length
@@ -36,6 +36,10 @@ func (req *Request) check(maxValue int) error {
 	switch {
 	case req.Op < OpRead || req.Op > lastOp:
 		return fmt.Errorf("there is no operation %d", req.Op)
+	case req.Op.isBatch() && req.Key == "" && req.ReplicaSet == nil:
+		return checkProposals(req.Proposals, maxValue)
+	case req.Op.isBatch():
+		return errKeyOfBatch
 	case len(req.Key) == 0 && !req.Op.ofSlot() && !req.Op.ofNode() || len(req.Key) > MaxKey ||
 		len(req.After) > MaxKey+1 || // see Behind for the + 1
 		len(req.List.Separator) > MaxKey || len(req.List.UpTo) > MaxKey || len(req.List.Compare) > MaxKey:
@@ -103,7 +107,7 @@ func (req *Request) size() int {
 	for _, key := range req.Keys {
 		size += 2 + len(key)
 	}
-	return size
+	return size + proposalsSize(req.Proposals)
 }
 
 // needsVersion4 reports whether req has fields that version 3 of the protocol lacks.
@@ -216,6 +220,8 @@ func (c *codec) request(req *Request) {
 		if extended {
 			c.version(&req.Since)
 		}
+	case OpPrepareBatch, OpAcceptBatch:
+		c.proposals(req.Op, &req.Proposals)
 	case OpFence, OpCollect, OpTrace:
 		c.version(&req.Ballot)
 	case OpPrepare, OpTime:

@@ -64,9 +64,15 @@ const (
 	stopBit     = 0x40
 )
 
+// okWithVotes is sent in place of OK if Response.Votes follows. Only the sender of a batch gets it.
+const okWithVotes = 0x20 | OK
+
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
 func (c *codec) response(resp *Response) {
 	status := uint8(resp.Status)
+	if resp.Status == OK && len(resp.Votes) > 0 {
+		status = uint8(okWithVotes)
+	}
 	if resp.DiskFull {
 		status |= diskFullBit
 	}
@@ -78,6 +84,12 @@ func (c *codec) response(resp *Response) {
 	}
 	if resp.Stop != nil || c.reading && status&stopBit != 0 {
 		c.stop(optional(c, &resp.Stop))
+	}
+	if Status(status&^(diskFullBit|stopBit)) == okWithVotes {
+		if c.reading {
+			resp.Status = OK
+		}
+		list(c, &resp.Votes, MaxBatch, errBatchSize, c.vote)
 	}
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()
 	hasVersion, hasReport := !resp.Version.IsZero(), resp.Report != nil

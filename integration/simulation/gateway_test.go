@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	imports "ringkv/gateway/backup"
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/consulkv"
 	"ringkv/gateway/coordinator"
@@ -76,6 +77,7 @@ func (g *gateway) start() {
 	keys := consulkv.Options{Store: co, Watcher: changes, View: source.View,
 		Sessions: sessions.OfCluster(local.api(), nil, service, source)}
 	api := consulAPI(co, keys, then, gate)
+	imports.Mount(api, co, nil)
 	stream.Mount(api, stream.Options{Watcher: changes, History: then})
 	if w.plan.timeout == 2*time.Second { // the other plans stand for a gateway that is given -timeout
 		api.Patience = httpapi.ConsulPatience

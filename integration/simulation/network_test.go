@@ -239,6 +239,7 @@ func (p *peers) hear(node string, silent bool) {
 // Send implements coordinator.Peers and replica.Peers.
 func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to chan<- wire.Reply) {
 	p.by.m.w.sending(&req.Record)
+	p.by.m.w.sendingBatch(node, req)
 	if p.here != nil && node == p.by.m.name {
 		p.here.Handle(req, func(resp wire.Response) {
 			to <- wire.Reply{Node: node, Response: resp}
@@ -413,6 +414,7 @@ func (c *call) answer(h *host, resp wire.Response) {
 	if c.req.Op == wire.OpScan && resp.Report != nil {
 		c.net.scanned.Add(int64(len(resp.Report.Records)))
 	}
+	h.by.m.w.countVotes(c.req, &resp)
 	if resp.Report != nil && len(resp.Report.Sums) > 0 {
 		c.net.countSummed()
 	}

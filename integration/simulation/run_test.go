@@ -44,6 +44,7 @@ func (w *world) run() (o *outcome) {
 	w.planGrowth()
 	w.planSnapshots()
 	w.planDistances()
+	w.planImports()
 	shown := *w.plan
 	shown.slots = nil // an address, which would make each trace another one
 	w.trace.note("-", "%+v, all slots: %v", shown, w.plan.slots == nil)
@@ -75,6 +76,9 @@ func (w *world) run() (o *outcome) {
 	} else {
 		for i := range expiringKeys {
 			running.Go(func() { w.useExpiring(i, stop) })
+		}
+		if w.plan.imports {
+			running.Go(func() { w.useImports(stop) })
 		}
 		w.waiters = newWaiters(w)
 		for _, waiter := range w.waiters {

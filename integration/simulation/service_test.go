@@ -92,7 +92,7 @@ func TestRegistrationsOverHTTP(t *testing.T) {
 		if err != nil || len(got.Entries) != 1 {
 			t.Fatalf("the health route has %+v: %v", got, err)
 		}
-		if got.Entries[0].Wire = want.Wire; got.Entries[0] != want { // simulated nodes name no version
+		if got.Entries[0].Wire = want.Wire; got.Entries[0] != want { // the health route names no version
 			t.Errorf("the health route has %+v, want %+v", got.Entries[0], want)
 		}
 		listed, _, err := own.Catalog().Service(service, "", &api.QueryOptions{RequireConsistent: true})

@@ -21,6 +21,7 @@ var (
 	regressions = flag.Bool("regressions", false, "also run the seeds that once failed")
 	onlyLocks   = flag.Bool("locks", false, "leave out the two seeds in three whose users use no locks")
 	onlyBank    = flag.Bool("bank", false, "run only the one seed in six whose users write several keys at once")
+	onlyImports = flag.Bool("imports", false, "run only the one seed in two that has plain keys, and imports them")
 	digest      = flag.Bool("digest", false, "print a digest of each trace")
 	runtimeName = flag.String("runtime", "", "the Go `runtime` to run seeds on: stock, or repeating, which gives a "+
 		"seed the same trace each time but takes minutes to build at first (default repeating with -seed or CI=true, "+
@@ -48,6 +49,9 @@ func TestSimulation(t *testing.T) {
 			t.Fatal(err)
 		}
 		return
+	}
+	if *onlyImports {
+		withSlips.value, withStatus.value = "false", "false"
 	}
 	if *onlyLocks || *onlyBank { // the judge of the status would take the place of their users
 		withStatus.value = "false"
@@ -97,7 +101,7 @@ func chosenSeeds() []uint64 {
 	slices.Sort(asked)
 	for _, seed := range slices.Compact(asked) {
 		switch p := planOf(seed); {
-		case *onlyLocks && !p.locks || *onlyBank && !p.bank:
+		case *onlyLocks && !p.locks || *onlyBank && !p.bank || *onlyImports && (p.locks || p.bank):
 		case p.slots == nil:
 			slow = append(slow, seed)
 		default:
@@ -125,6 +129,10 @@ func (e *effort) wantEnough(t *testing.T) {
 	}
 	if plain > 7 && e.scanned < plain {
 		t.Fatal("so few records were prefilled that the runs say nothing about prefills")
+	}
+	if i := e.imports; i.runs > 7 && min(i.stored, i.kept, i.accepted, i.overTombstones) == 0 ||
+		i.runs > 30 && i.repeated == 0 {
+		t.Fatal("no import took one of the ways through a batch, so the runs say nothing about it")
 	}
 	if e.distant > 1 && e.awaited == 0 {
 		t.Fatal("no read between zones waited for a large value, so the runs say nothing about that")
@@ -158,6 +166,7 @@ type effort struct {
 	bank                                     bankEffort
 	streams                                  streamEffort
 	growth                                   growthEffort
+	imports                                  importEffort
 }
 
 // counters returns all counters of e, those of nested structs included, in a fixed order.
@@ -184,6 +193,7 @@ func (e *effort) add(w *world) {
 	if w.bank != nil {
 		e.bank.add(w.bank)
 	}
+	e.imports.add(w)
 	e.placements += w.written
 	e.growth.runs += w.grown.runs
 	e.growth.joins += w.grown.joins
@@ -235,9 +245,9 @@ func (e *effort) String() string {
 		"%d runs between zones, where %d hedges waited for a large value; "+
 		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
 		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v; "+
-		"%d records prefilled; streams: %+v; growth: %+v",
+		"%d records prefilled; streams: %+v; growth: %+v; imports: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.collided, e.distant, e.awaited,
 		e.lists, e.summed, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.scanned, e.streams, e.growth)
+		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.scanned, e.streams, e.growth, e.imports)
 }

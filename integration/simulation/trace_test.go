@@ -43,7 +43,7 @@ func (t *trace) note(who, what string, args ...any) {
 
 // message adds what becomes of a request, or of its answer.
 func (t *trace) message(what, from, to string, req *wire.Request, resp *wire.Response) {
-	if req.Op == wire.OpTime || req.Key == "" && !t.slots[req.Slot] {
+	if req.Op == wire.OpTime || req.Key == "" && req.Proposals == nil && !t.slots[req.Slot] {
 		return
 	}
 	t.add(line{who: from, to: to, what: what, req: req, response: resp})
@@ -54,6 +54,9 @@ func (l *line) String() string {
 		return fmt.Sprintf("%12v %-4s %s", l.at, l.who, fmt.Sprintf(l.what, l.args...))
 	}
 	about := l.req.Key
+	for _, p := range l.req.Proposals {
+		about += fmt.Sprintf("[%s at %v in epoch %d]", p.Record.Key, p.Record.Version, p.ReplicaSet.Epoch)
+	}
 	if about == "" {
 		about = fmt.Sprintf("slot %d after %q", l.req.Slot, l.req.After)
 	}
@@ -67,6 +70,9 @@ func (l *line) String() string {
 	}
 	if r := l.response; r != nil {
 		text += fmt.Sprintf(": %v %s", r.Status, r.Detail)
+		if r.Votes != nil {
+			text += fmt.Sprintf(" votes %v", r.Votes)
+		}
 		if r.EverHeld != wire.HeldUnknown {
 			text += fmt.Sprintf(" had %d", r.EverHeld)
 		}

@@ -22,6 +22,8 @@ import (
 
 // A world is all of one run. It lives in a synctest bubble.
 type world struct {
+	imports importLog
+
 	seed      uint64
 	plan      *plan
 	trace     *trace

@@ -293,6 +293,8 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 		r.startCollect(req, respond)
 	case wire.OpPrepare:
 		r.enqueueAfterPause(req, respond)
+	case wire.OpPrepareBatch, wire.OpAcceptBatch:
+		r.enqueueProposals(req, respond)
 	default:
 		r.enqueueRequest(req, respond)
 	}
@@ -305,6 +307,8 @@ func wrong(req *wire.Request) string {
 	case req.Op == wire.OpStatus || req.Op == wire.OpList || req.Op == wire.OpFeeds:
 		return ""
 	case req.Op == wire.OpScan && req.Scan != nil:
+		return ""
+	case req.Op == wire.OpPrepareBatch || req.Op == wire.OpAcceptBatch: // package wire checks the proposals
 		return ""
 	case req.ReplicaSet == nil || req.Key == "" && !ofSlot || req.Slot < 0 ||
 		req.Slot >= hashring.Slots:

@@ -153,7 +153,7 @@ func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<-
 		c.watches[w] = true
 		c.mu.Unlock()
 		n.watches.Add(req, func() { c.report(w) })
-	case req.Op == wire.OpWrite || req.Op == wire.OpAccept:
+	case req.Op == wire.OpWrite || req.Op == wire.OpAccept || req.Op == wire.OpAcceptBatch:
 		stored := make(chan wire.Response, 1)
 		n.Handle(req, func(resp wire.Response) { stored <- resp })
 		to <- wire.Reply{Node: node, Response: <-stored}

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -254,4 +255,12 @@ func (s *Store) Transact(ctx context.Context, t coordinator.Transaction) (v reco
 		return v, err
 	}
 	return s.Coordinator.Transact(ctx, t)
+}
+
+// CreateBatch batches no key while there is a hook, so that the hook sees each key's own write.
+func (s *Store) CreateBatch(ctx context.Context, recs []record.Record) []error {
+	if hook := s.hook.Load(); hook != nil && *hook != nil {
+		return slices.Repeat([]error{coordinator.ErrNotBatched}, len(recs))
+	}
+	return s.Coordinator.CreateBatch(ctx, recs)
 }

@@ -2,6 +2,7 @@ package guard
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"ringkv/gateway/coordinator"
@@ -23,6 +24,7 @@ type Backend struct {
 	PutIf interface {
 		PutIf(context.Context, record.Record, coordinator.Condition) (record.Version, error)
 	}
+	Create  kv.Creator // if nil, no key is batched
 	Replace interface {
 		Replace(context.Context, record.Record, func(record.Record) bool) (record.Version, error)
 	}
@@ -120,6 +122,22 @@ func (s *Store) PutIf(ctx context.Context, k Key, rec record.Record, holds Condi
 	}
 	rec.Key = k.name
 	return s.backend.PutIf.PutIf(ctx, rec, holds)
+}
+
+// ErrNotBatched says that CreateBatch has left a key unchanged, and to a write of its own.
+var ErrNotBatched = coordinator.ErrNotBatched
+
+// CreateBatch stores recs[i] under keys[i] if that has no value, and returns the error of each.
+func (s *Store) CreateBatch(ctx context.Context, keys []Key, recs []record.Record) []error {
+	if s.backend.Create == nil || slices.ContainsFunc(keys, func(k Key) bool { return k.checkWrite() != nil }) {
+		return slices.Repeat([]error{ErrNotBatched}, len(keys))
+	}
+	named := make([]record.Record, len(keys))
+	for i, k := range keys {
+		named[i] = recs[i]
+		named[i].Key = k.name
+	}
+	return s.backend.Create.CreateBatch(ctx, named)
 }
 
 // Replace stores a record, unless keep is true of the present one.

@@ -41,10 +41,16 @@ type Reader interface {
 // A Store is the coordinator as ringkv's own routes use it, or migration.Guarded in front of that.
 type Store interface {
 	Reader
+	Creator
 	Put(ctx context.Context, rec record.Record) (record.Version, error)
 	PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (record.Version, error)
 	Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (record.Version, error)
 	Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error)
 	DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (v record.Version, deleted bool, err error)
 	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
+}
+
+// A Creator stores many new keys at a time. *coordinator.Coordinator implements it, and documents the method.
+type Creator interface {
+	CreateBatch(ctx context.Context, recs []record.Record) []error
 }

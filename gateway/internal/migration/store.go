@@ -125,6 +125,28 @@ func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator
 	return v, err
 }
 
+// CreateBatch implements kv.Store. It batches no key if one needs a guard, since those are refused one by one.
+func (g Guarded) CreateBatch(ctx context.Context, recs []record.Record) []error {
+	view, err := g.m.View(ctx)
+	if err != nil {
+		return slices.Repeat([]error{err}, len(recs))
+	}
+	needsGuard := func(rec record.Record) bool { return view.NeedsGuard(ownership.Key(rec.Key)) }
+	if !view.IsIdle() && slices.ContainsFunc(recs, needsGuard) {
+		return slices.Repeat([]error{coordinator.ErrNotBatched}, len(recs))
+	}
+	g.m.follower.ExpectWrite()
+	errs := g.m.opt.Store.CreateBatch(ctx, recs)
+	var unconfirmed error // the first failed check, which may have waited for a lease, stands for the later keys too
+	for i := range errs {
+		if errs[i] == nil && unconfirmed == nil {
+			unconfirmed = g.m.checkWritten(ctx, ownership.Key(recs[i].Key))
+		}
+		errs[i] = cmp.Or(errs[i], unconfirmed)
+	}
+	return errs
+}
+
 // Delete implements kv.Store.
 func (g Guarded) Delete(ctx context.Context, key string) (v record.Version, deleted bool, err error) {
 	err = g.write(ctx, key, func() (err error) {

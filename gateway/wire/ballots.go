@@ -1,0 +1,95 @@
+package wire
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"ringkv/gateway/lineage"
+	"ringkv/gateway/record"
+	"ringkv/hashring/placement"
+)
+
+// This file has the members of OpPrepareBatch and OpAcceptBatch. A batch only shares a message: each key has its own
+// replica set, ballot and vote, and nothing is atomic across keys.
+
+// MaxBatch is the largest number of keys in an OpPrepareBatch or OpAcceptBatch.
+const MaxBatch = 256
+
+// A Proposal is the prepare or the accept of one key in a batch.
+type Proposal struct {
+	ReplicaSet *placement.ReplicaSet
+	// Record has the key, and the ballot as its version. Only an accept has the other members.
+	Record record.Record
+	// Parent, of an accept, is the newest tombstone that the prepare has found; zero if none.
+	Parent lineage.Parent
+}
+
+// A Vote is a node's response to one Proposal.
+type Vote struct {
+	// Granted says that the node has durably promised the ballot, or accepted the record. Otherwise this request has
+	// stored nothing of the key. The sender learns the reason by sending the key on its own.
+	Granted bool
+	// Tombstone, of a granted prepare, is the record that the node holds; zero if none.
+	Tombstone lineage.Parent
+}
+
+var (
+	errBatchSize   = fmt.Errorf("a batch must have 1 to %d keys", MaxBatch)
+	errKeyOfBatch  = errors.New("a batch names a key or a replica set outside its proposals")
+	errBatchRecord = errors.New("a record of a batch has no ballot, or is a tombstone or a lock")
+)
+
+func (op Op) isBatch() bool { return op == OpPrepareBatch || op == OpAcceptBatch }
+
+func checkProposals(proposals []Proposal, maxValue int) error {
+	if len(proposals) == 0 || len(proposals) > MaxBatch {
+		return errBatchSize
+	}
+	for i := range proposals {
+		set, rec := proposals[i].ReplicaSet, &proposals[i].Record
+		switch {
+		case len(rec.Key) == 0 || len(rec.Key) > MaxKey:
+			return errKeyLength
+		case set == nil:
+			return errNoReplicaSet
+		case rec.Version.IsZero() || rec.Deleted || rec.Lock != nil:
+			return errBatchRecord
+		}
+		if err := cmp.Or(checkRecord(rec, maxValue), checkReplicaSet(set)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// proposalsSize is roughly what proposals take on the wire.
+func proposalsSize(proposals []Proposal) (size int) {
+	for i := range proposals {
+		size += 128 + len(proposals[i].Record.Key) + len(proposals[i].Record.Value)
+	}
+	return size
+}
+
+func (c *codec) proposals(op Op, proposals *[]Proposal) {
+	c.owned = false // copy the values, or one would keep the whole message in memory
+	list(c, proposals, MaxBatch, errBatchSize, func(p *Proposal) {
+		c.replicaSet(&p.ReplicaSet)
+		c.string(&p.Record.Key)
+		if op == OpPrepareBatch {
+			c.version(&p.Record.Version)
+			return
+		}
+		c.parent(&p.Parent)
+		c.record(&p.Record)
+		c.valueInPlace()
+	})
+}
+
+func (c *codec) vote(v *Vote) {
+	hasTombstone := v.Tombstone != lineage.Parent{}
+	c.flags(&v.Granted, &hasTombstone)
+	if hasTombstone {
+		c.parent(&v.Tombstone)
+	}
+}

@@ -1,0 +1,32 @@
+package seeded
+
+import "testing"
+
+// importSeeds runs the seeds of the simulation that import keys, until one fails.
+const importSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -imports -seeds 100"
+
+// importBugs are in the batched ballots of an import.
+var importBugs = []testedBug{
+	{bug{"batch promised for a key with a value", "node/replica/ballots.go",
+		"if !known || own.Exists() || own.Lock != nil {", "if _ = known; own.Lock != nil {"}, importSeeds},
+	{bug{"rejected accept of a batch granted", "node/replica/ballots.go",
+		"wire.Vote{Granted: answer.Status == wire.OK}", "wire.Vote{Granted: answer.Status != wire.Failed}"}, importSeeds},
+	{bug{"accept of a batch in doubt left to a new ballot", "gateway/coordinator/create.go",
+		"errs[k.index] = c.finishCreation(ctx, k)", "errs[k.index] = ErrNotBatched"}, importSeeds},
+	{bug{"batch sent to an older node", "gateway/coordinator/create.go",
+		"member.Wire < capability.BulkRecovery", "member.Wire < capability.BulkWrites"}, importSeeds},
+	{bug{"one promise of a batch taken for a majority", "gateway/coordinator/create.go",
+		"need: majority(len(o.replicas))", "need: 1"},
+		"./gateway/coordinator -run TestOnePromiseDoesNotShowThatAKeyIsNew"},
+	{bug{"lost votes of a batch taken for no effect", "gateway/coordinator/create.go",
+		"k.inDoubt || k.pending > 0", "false"},
+		"./gateway/coordinator -run TestABatchWhoseVotesAreLost"},
+	{bug{"batch promised in a stopped folder", "node/replica/ballots.go",
+		"b.r.DiskFull() || b.isStopped(key)", "b.r.DiskFull()"},
+		"./node/replica -run TestABatchGetsNoPromiseWithoutFreeSpace"},
+}
+
+func TestEachBugOfImportsIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, importBugs)
+}
