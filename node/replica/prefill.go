@@ -35,7 +35,7 @@ const (
 	// left to the handoff. If so few are here, they are fetched again.
 	negligible = 32
 	// prefillShare is how much of a slot's move a whole prefill counts for. The rest is the handoff's comparison.
-	prefillShare = 0.9
+	prefillShare = 0.95
 )
 
 // A prefill is one scan of one source.
@@ -209,12 +209,15 @@ func (p *prefill) copyRange(ctx context.Context, current keyRange, page *wire.Sl
 	before, stored := p.copied.Load(), 0
 	for {
 		for recs := page.Records; len(recs) > 0; {
-			n := p.r.fitBatch(recs[:min(len(recs), prefillBatch)])
-			if err := p.storeAndRest(ctx, recs[:n]); err != nil {
+			some, began := p.nextBatch(recs), time.Now()
+			if err := p.store(ctx, some); err != nil {
 				return err
 			}
-			recs, stored = recs[n:], min(stored+n, current.Records)
+			recs, stored = recs[len(some):], min(stored+len(some), current.Records)
 			p.copied.Store(before + current.Bytes*int64(stored)/int64(current.Records))
+			if err := p.rest(ctx, time.Since(began), some); err != nil {
+				return err
+			}
 		}
 		if !page.More {
 			p.copied.Store(before + current.Bytes)
@@ -229,10 +232,21 @@ func (p *prefill) copyRange(ctx context.Context, current keyRange, page *wire.Sl
 	}
 }
 
-// storeAndRest merges one batch. Then it leaves the committer and the CPU to requests for as long as that took. A wait
-// for MoveRate counts as rest.
-func (p *prefill) storeAndRest(ctx context.Context, recs []record.Record) error {
-	r, began := p.r, time.Now()
+// nextBatch returns the first of recs, as many as share a sync. They take about a second at most at MoveRate, so that
+// the progress stays steady.
+func (p *prefill) nextBatch(recs []record.Record) []record.Record {
+	recs = recs[:p.r.fitBatch(recs[:min(len(recs), prefillBatch)])]
+	for i, size, rate := 0, 0, p.r.opt.MoveRate; i < len(recs) && rate > 0; i++ {
+		if size += bytesOf(recs[i : i+1]); size >= rate {
+			return recs[:i+1]
+		}
+	}
+	return recs
+}
+
+// store merges one batch.
+func (p *prefill) store(ctx context.Context, recs []record.Record) error {
+	r := p.r
 	if p.hasMoved(recs) {
 		return ErrOldEpoch
 	}
@@ -243,11 +257,13 @@ func (p *prefill) storeAndRest(ctx context.Context, recs []record.Record) error 
 	if errors.Is(err, ErrNoMemory) {
 		r.refusedCopies.Store(true)
 	}
-	if err != nil {
-		return err
-	}
-	restUntil := time.Now().Add(min(time.Since(began), restMost))
-	if err := r.Throttle(ctx, recs); err != nil {
+	return err
+}
+
+// rest leaves the committer and the CPU to requests for as long as a batch has taken. A wait for MoveRate counts as rest.
+func (p *prefill) rest(ctx context.Context, worked time.Duration, recs []record.Record) error {
+	restUntil := time.Now().Add(min(worked, restMost))
+	if err := p.r.Throttle(ctx, recs); err != nil {
 		return err
 	}
 	poll.Pause(ctx, time.Until(restUntil))
