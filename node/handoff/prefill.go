@@ -105,7 +105,7 @@ func (h *Handoff) prefill(ctx context.Context, view *placement.View) (postponed 
 			}
 		}
 		if len(sets) > 0 {
-			problem = cmp.Or(problem, h.scan(ctx, source, sets))
+			problem = cmp.Or(problem, h.scan(ctx, source, view.Generation(), sets))
 		}
 	}
 	for slot, set := range surveyed { // only older releases hold these, or nobody does
@@ -116,8 +116,8 @@ func (h *Handoff) prefill(ctx context.Context, view *placement.View) (postponed 
 }
 
 // scan is step 2 for one source.
-func (h *Handoff) scan(ctx context.Context, source string, sets map[int]*placement.ReplicaSet) error {
-	err := h.r.Prefill(ctx, source, sets)
+func (h *Handoff) scan(ctx context.Context, source string, generation uint64, sets map[int]*placement.ReplicaSet) error {
+	err := h.r.Prefill(ctx, source, generation, sets)
 	if errors.Is(err, replica.ErrOldEpoch) {
 		return nil // the next round resumes with the newer placement
 	}

@@ -40,10 +40,11 @@ const (
 
 // A prefill is one scan of one source.
 type prefill struct {
-	r      *Replica
-	source string
-	sets   map[int]*placement.ReplicaSet // by slot
-	slots  []int                         // the keys of sets, sorted
+	r          *Replica
+	source     string
+	generation uint64
+	sets       map[int]*placement.ReplicaSet // by slot
+	slots      []int                         // the keys of sets, sorted
 
 	// These are sizes on the source's disk. total and resumed don't change once Progress can see them.
 	total   int64        // all records of the slots
@@ -78,10 +79,10 @@ func (r *Replica) PrefillSources(identities []string) []string {
 }
 
 // Prefill merges the records that source holds of some slots, given with their promised replica sets. It returns
-// ErrOldEpoch if the placement gives one of the slots another set meanwhile. What has been stored is kept, and a
-// later call doesn't fetch it again.
-func (r *Replica) Prefill(ctx context.Context, source string, sets map[int]*placement.ReplicaSet) error {
-	p := &prefill{r: r, source: source, sets: sets, slots: slices.Sorted(maps.Keys(sets))}
+// ErrOldEpoch once the placement is no longer of that generation, so that other slots don't wait for the scan's end. What
+// has been stored is kept, and a later call doesn't fetch it again.
+func (r *Replica) Prefill(ctx context.Context, source string, generation uint64, sets map[int]*placement.ReplicaSet) error {
+	p := &prefill{r: r, source: source, generation: generation, sets: sets, slots: slices.Sorted(maps.Keys(sets))}
 	missing, err := p.missingRanges(ctx)
 	if err != nil {
 		return err
@@ -247,7 +248,7 @@ func (p *prefill) nextBatch(recs []record.Record) []record.Record {
 // store merges one batch.
 func (p *prefill) store(ctx context.Context, recs []record.Record) error {
 	r := p.r
-	if p.hasMoved(recs) {
+	if view := r.View(); view != nil && view.Generation() != p.generation {
 		return ErrOldEpoch
 	}
 	stores := cost{bytesOf(recs), store.ForValues}
@@ -268,15 +269,6 @@ func (p *prefill) rest(ctx context.Context, worked time.Duration, recs []record.
 	}
 	poll.Pause(ctx, time.Until(restUntil))
 	return ctx.Err()
-}
-
-// hasMoved reports whether the placement has a later replica set for the slot of any of recs.
-func (p *prefill) hasMoved(recs []record.Record) bool {
-	view := p.r.View()
-	return view != nil && slices.ContainsFunc(recs, func(rec record.Record) bool {
-		slot := hashring.SlotOf(rec.Key)
-		return p.sets[slot] != nil && view.ReplicaSet(slot).Epoch > p.sets[slot].Epoch
-	})
 }
 
 // merge stages records as copies. A slot that has been promised anew may have been dropped, and gets none.

@@ -283,6 +283,24 @@ func TestPrefillKeepsToTheRateReportsProgressAndResumes(t *testing.T) {
 	})
 }
 
+// A later placement takes the slots away again. The scan would last for eight more seconds.
+func TestPrefillEndsWithItsPlacement(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newPrefillCluster(t, 1000, 2000)
+		c.Kill("d")
+		c.MoveRate = 100 << 10
+		c.Start("d")
+		c.Move("a", "b", "d")
+		c.await("the prefill has used up its burst", func() bool { return c.Nodes["d"].Data.Stats().Keys > 600 })
+		before, _ := c.Nodes["d"].Progress()
+		c.Move("a", "b", "c")
+		time.Sleep(20 * time.Second)
+		if after, _ := c.Nodes["d"].Progress(); after.Fetched-before.Fetched > 2*int64(c.MoveRate) {
+			t.Errorf("%d more bytes were fetched for slots that have moved on", after.Fetched-before.Fetched)
+		}
+	})
+}
+
 func TestFarSourceHasSeveralPagesInFlight(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const roundTrip = 30 * time.Millisecond
