@@ -24,6 +24,8 @@ func TestASlowWriteDuringTheFirstStartWithTheFlagIsUnknown(t *testing.T) {
 				"transact a app": `PUT /v1/txn [{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"app/f"}}]`,
 				"put app/g":      "PUT /kv/app/g 1",
 				"change app/h":   `POST /import {"key":"app/h","value":"1"}`,
+
+				"put " + batchedKey: `POST /import {"key":"app/batched","value":"1"}`,
 			} {
 				slow := other.trap(event, 0)
 				writes[slow] = other.startUntil(slow, line)
