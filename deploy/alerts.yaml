@@ -202,6 +202,7 @@ groups:
         expr: >-
           min_over_time(ringkv_replica_slots_unsettled[30m]) > 0
           and delta(ringkv_replica_slots_unsettled[30m]) >= 0
+          unless delta(ringkv_replica_slots_prefilled[30m]) > 0
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -20,6 +20,8 @@ tests:
       - {series: 'ringkv_ring_foreign_nodes{instance="a"}', values: '0x120'}
       - {series: 'ringkv_limit_reached_total{instance="a",limit="gateways"}', values: '0x30 5x90'} # one burst
       - {series: 'ringkv_replica_slots_unsettled{instance="a"}', values: '4000-50x80 0x40'}
+      - {series: 'ringkv_replica_slots_unsettled{instance="b"}', values: '4000x120'} # a long prefill
+      - {series: 'ringkv_replica_slots_prefilled{instance="b"}', values: '0+30x120'}
       - {series: 'ringkv_store_disk_free_bytes{instance="a"}', values: '60x120'}
       - {series: 'ringkv_store_disk_size_bytes{instance="a"}', values: '100x120'}
       - {series: 'ringkv_http_requests_total{route="/kv",outcome="ok"}', values: '0+60000x120'}

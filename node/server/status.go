@@ -107,6 +107,8 @@ func (n *node) registerMetrics() {
 	gauge("replica_slots_unsettled",
 		"Slots of which this node is a replica, but not yet in sync.",
 		func() float64 { _, unsettled := n.replica.Slots(); return float64(unsettled) })
+	gauge("replica_slots_prefilled", "Progress of the copy of the slots that are not yet in sync, in slots.",
+		func() float64 { progress, _ := n.replica.Progress(); return float64(progress.Prefilled) })
 	gauge("replica_locks", "Keys on this node that are locked by a session.",
 		func() float64 { return float64(n.replica.Locked().Len()) })
 	gauge("replica_transaction_records",
