@@ -127,7 +127,7 @@ func TestCommandsGoOnBesideADroppedValue(t *testing.T) {
 		c.expect(1, "at that time was dropped from history", "get", "-at", r.then, heartbeatKey)
 		c.expect(0, "old", "get", "-at", r.then, anyOf(otherKeys))
 
-		out := c.expect(0, "have dropped large values of "+heartbeatKey, "log", heartbeatKey)
+		out := c.expect(0, "have dropped old values of "+heartbeatKey, "log", heartbeatKey)
 		lines := strings.Split(strings.TrimSpace(out), "\n")
 		want := 2 + 2*tightHistory/heartbeatSize
 		if len(lines) != want || !strings.HasSuffix(lines[0], droppedPreview) ||
@@ -140,7 +140,7 @@ func TestCommandsGoOnBesideADroppedValue(t *testing.T) {
 		if out := c.expect(0, droppedPreview, "diff", "-since", r.then); strings.Count(out, `"old"`) != len(otherKeys) {
 			t.Errorf("the diff lacks other keys:\n%s", out)
 		}
-		out = c.expect(1, "have dropped large values of "+heartbeatKey, "diff", "-json", "-since", r.then)
+		out = c.expect(1, "have dropped old values of "+heartbeatKey, "diff", "-json", "-since", r.then)
 		if strings.Count(out, "\n") != len(otherKeys) || strings.Contains(out, heartbeatKey) {
 			t.Errorf("diff -json should have just the other keys:\n%s", out)
 		}

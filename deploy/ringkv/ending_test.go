@@ -54,6 +54,7 @@ var samples = map[string]sample{
 	"log":      {succeeds: "-since BEFORE app/", no: []string{"none"}},
 	"diff":     {succeeds: "-since BEFORE app/", no: []string{"-since BEFORE none"}},
 	"undo":     {succeeds: "-yes -to BEFORE app/", proof: "! ls app/", no: []string{"-yes -to BEFORE none"}},
+	"erase":    {first: "put leaked rotated", succeeds: "-yes leaked", proof: "! get -at BEFORE leaked"},
 	"status":   {},
 	"rollouts": {},
 	"top":      {},
@@ -100,6 +101,7 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"RINGKV_FROM_CONSUL=m/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
+		c.expect(0, "", "put", "leaked", secret)
 		c.expect(0, "", "put", "m/a", secret)
 		c.expect(0, "", "adopt", "-yes", "m/")
 		c.outwaitSkew()
@@ -110,7 +112,7 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 				t.Errorf("%s needs a sample that agrees with its fields writes and noMeans", command.name)
 			} else if !command.offline {
 				for _, line := range []*string{&s.first, &s.succeeds, &s.proof} {
-					*line = strings.ReplaceAll(*line, "GATEWAY", c.addr)
+					*line = strings.NewReplacer("GATEWAY", c.addr, "BEFORE", before).Replace(*line)
 				}
 				c.expect(0, "", "rm", "-rf", "-yes", "app/")
 				c.put("/kv/app/a", "", []byte(secret))
@@ -200,8 +202,8 @@ func TestAllCommandsCanBeQuiet(t *testing.T) {
 			out.Reset()
 		}
 		status, errs := r.run(&out, "-q "+r.succeeds)
-		// adopt warns that Consul keeps the old keys.
-		if status != 0 || errs != "" && r.command.name != "adopt" || strings.Contains(errs, "through the gateway") {
+		warnsOfCopies := r.command.name == "adopt" || r.command.name == "erase" // such as those that Consul keeps
+		if status != 0 || errs != "" && !warnsOfCopies || strings.Contains(errs, "through the gateway") {
 			t.Errorf("%s -q: status %d: %s", r.command.name, status, errs)
 		}
 		rest := undoCommandLine.ReplaceAllString(out.String(), "")

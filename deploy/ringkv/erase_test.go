@@ -344,6 +344,9 @@ func TestEraseBlamesNoNodeIfItsGatewayStops(t *testing.T) {
 			!strings.Contains(out, "n1: 0 files rewritten, incomplete") {
 			t.Errorf("status %d:\n%s%s", status, out, errs)
 		}
+		if err := c.AwaitExit(t, "g1"); err != nil {
+			t.Error(err)
+		}
 	})
 }
 

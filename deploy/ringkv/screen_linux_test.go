@@ -109,7 +109,7 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 		"mirror": {"-from $G -replace -dry-run other/ $F"},
 	}
 	without := strings.Fields("get grep watch put rollouts backup restore export import adopt finish release promote " +
-		"completion version")
+		"erase completion version")
 	colour, sentence := regexp.MustCompile("\x1b\\[(1|3[1236])?m"), regexp.MustCompile(`copy\.|requests a second`)
 	s := newTestScreen(t)
 	fromConsul := []string{"-from-consul", strings.Repeat("legacy/", 10)}

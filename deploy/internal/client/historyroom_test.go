@@ -25,7 +25,7 @@ func deletionOf(n int) room.HistoryNeed {
 
 func TestCheckHistoryNamesTheCause(t *testing.T) {
 	for _, tt := range []struct{ flag, few, many string }{
-		{"-history-size=4MiB", "", "the history of n1 would exceed -history-size by 1."},
+		{"-history-size=4MiB", "", "the history of n1 would exceed -history-size by 1"},
 		{"-history=0", "history is disabled on n1 by -history 0", "history is disabled"},
 		{"-store=memory", "history is disabled on n1 by -store memory", "history is disabled"},
 	} {
@@ -37,7 +37,8 @@ func TestCheckHistoryNamesTheCause(t *testing.T) {
 					t.Fatal(err)
 				}
 				c.HTTP.Transport = &http.Transport{DialContext: cluster.DialContext, DisableKeepAlives: true}
-				for keys, want := range map[int]string{100: tt.few, 4000: tt.many} {
+				// An undo that fits into the active segment starts no compaction, and passes whatever the limit is.
+				for keys, want := range map[int]string{100: tt.few, 100_000: tt.many} {
 					for _, since := range []record.Version{{}, record.At(time.Now())} {
 						got, err := c.CheckHistory(t.Context(), since, deletionOf(keys))
 						if err != nil || !strings.HasPrefix(got, want) || (got == "") != (want == "") {
