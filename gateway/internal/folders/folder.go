@@ -127,7 +127,9 @@ func (f *Folder) Refresh(ctx context.Context, from func(node string) bool) (rech
 		return false, ctx.Err()
 	}
 	err = f.refresh(ctx, from)
-	return f.cursor.Recheck(), err
+	// No node is asked for a stream's folder that doesn't fit, so it may be that none would report the next change.
+	askedNoNode := f.spec.Format != nil && f.spec.Format.Stream && f.isLastOversized()
+	return askedNoNode || f.cursor.Recheck(), err
 }
 
 // refresh reads the nodes and publishes what it finds. The caller has the turn.
@@ -180,6 +182,12 @@ func (f *Folder) oversized() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return time.Now().Before(f.uncached)
+}
+
+func (f *Folder) isLastOversized() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.last != nil && f.last.Oversized
 }
 
 func (f *Folder) giveUpCaching(why error) {

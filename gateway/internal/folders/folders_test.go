@@ -289,6 +289,26 @@ func TestTheCacheStaysWithinItsBound(t *testing.T) {
 	})
 }
 
+// Otherwise a stream that comes when there is room again would hear of changes only with its heartbeats.
+func TestARefreshThatAsksNoNodeWantsARecheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		store.fill("large/", 1000)
+		store.fill("small/", 1)
+		c := New(store, 100<<10, nil, nil)
+		defer c.Close()
+		format := &Format{Values: true, Stream: true,
+			Append: func(b []byte, _ string, rec *record.Record) []byte { return append(b, rec.Value...) }}
+		for prefix, want := range map[string]bool{"large/": true, "small/": false} {
+			f := c.Open(Spec{Prefix: prefix, Format: format})
+			if recheck, err := f.Refresh(t.Context(), nil); err != nil || recheck != want {
+				t.Errorf("%s: recheck is %v, want %v: %v", prefix, recheck, want, err)
+			}
+			f.Close()
+		}
+	})
+}
+
 func TestOnlyRepeatedListsAreCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, spec := New(newFake(), 1<<20, nil, nil), Spec{Prefix: "a"}
