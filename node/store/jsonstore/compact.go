@@ -179,6 +179,7 @@ func (s *Store) compactRun(ctx context.Context, run []*segment) error {
 		return err
 	}
 	s.options.At(PointCompactCopied)
+	c.sifter.flush()
 	if err := s.retain(ctx, c.superseded); err != nil {
 		return errors.Join(err, s.discard(out, temp))
 	}

@@ -18,8 +18,8 @@ import (
 // This file chooses what history retains of a segment that compaction replaces:
 //
 //	k, ballot 5 alone           left out: from 5 on, the next line hides it
-//	k at 5                      left out: the next line repeats it. See repeats.go
-//	k at 5, with ballot 6       retained
+//	k at 5                      retained, unless the next line is compacted apart: see repeats.go
+//	k at 5, with ballot 6       left out: it repeats the line before, whose entry in the version index is shorter
 //	k at 6                      left out: it is live, and goes to the new segment
 //	j at 3, of a dropped slot   left out: it is void
 //	the state of a slot         left out
@@ -90,6 +90,7 @@ type chosenLine struct {
 	in         *leftOut
 	off, size  uint32
 	isReserved bool // its ballot is a reservation
+	isRepeated bool // a line that the sifter hasn't seen stands for it
 }
 
 func (s *Store) newSifter() *sifter {
@@ -110,26 +111,35 @@ func (f *sifter) sift(left *leftOut, p *jsonl.Piece) {
 		return
 	}
 	f.withdraw(f.idOfBallot(p.Key, p.Version))
-	if left.seg.repeated.has(p.Off) {
-		return
-	}
 	id := f.idOf(&p.Record)
 	// The first line of a record has the highest ballot that was promised before it, unless it has a reservation.
 	earlier, isRepeat := f.chosen[id]
-	isRetained := isRepeat && !earlier.isReserved
-	if !isRetained && !f.isStillCurrent(p.Key, id, rankOf(&p.Record)) {
+	if isRepeat && !earlier.isReserved {
+		earlier.isRepeated = left.seg.repeated.has(p.Off)
+		f.chosen[id] = earlier
+	} else if !f.isStillCurrent(p.Key, id, rankOf(&p.Record)) {
 		f.choose(id, left, p)
 	}
+}
+
+// flush ends the search among the lines so far. It leaves out those for which a line that it hasn't seen stands.
+func (f *sifter) flush() {
+	for _, line := range f.chosen {
+		if line.isRepeated {
+			line.in.remove(line)
+		}
+	}
+	clear(f.chosen)
 }
 
 // choose retains a line, in the place of an earlier one with that ID.
 func (f *sifter) choose(id recordID, left *leftOut, p *jsonl.Piece) {
 	f.withdraw(id)
 	if int64(len(f.chosen)) >= max(f.s.options.SegmentBytes/bytesPerRemembered, minRemembered) {
-		clear(f.chosen)
+		f.flush()
 	}
 	left.add(p)
-	f.chosen[id] = chosenLine{left, uint32(p.Off), uint32(p.Size), p.Ballot.IsReservation()}
+	f.chosen[id] = chosenLine{left, uint32(p.Off), uint32(p.Size), p.Ballot.IsReservation(), left.seg.repeated.has(p.Off)}
 }
 
 func (f *sifter) withdraw(id recordID) {
