@@ -55,6 +55,7 @@ func main() {
 	const ndjson = "application/x-ndjson"
 	expect(ok(c.ImportDryRunWithBodyWithResponse(ctx, nil, ndjson, body(export))).JSON200.Kept == 3)
 	ok(c.CheckRoomWithBodyWithResponse(ctx, "application/json", body(`{"17":{"memory":240,"disk":300}}`)))
+	expect(ok(c.CheckHistoryWithBodyWithResponse(ctx, nil, "application/json", body(`{"17":{"replaced":1}}`))).JSON200.Fits)
 	expect(ok(c.ImportWithBodyWithResponse(ctx, &ImportParams{Replace: yes}, ndjson, body(export))).JSON200.Stored == 3)
 
 	changes.Keys[0].Value = new("planned")
@@ -75,6 +76,9 @@ func main() {
 	ok(c.FinishFolderWithResponse(ctx, &FinishFolderParams{Folder: "old/done/"}))
 	ok(c.RestoreFoldersWithBodyWithResponse(ctx, "application/json", body(`{"format":1,"folders":{}}`)))
 	ok(c.GetSeenSessionsWithResponse(ctx, nil))
+
+	erased := ok(c.EraseWithResponse(ctx, "app/a", nil)).Body
+	expect(bytes.Contains(erased, []byte(`"success":true`)), string(erased))
 
 	ok(c.GetOverviewWithResponse(ctx))
 	ok(c.GetPageFileWithResponse(ctx, "main.js"))
