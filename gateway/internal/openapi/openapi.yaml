@@ -477,7 +477,8 @@ paths:
                         files_left: {type: integer, description: The files that the node has yet to search.}
                         files_rewritten: {type: integer}
                         problem: {type: string, description: "Why the node may still have an old value, and what to do."}
-        default: *error
+        4XX: *error
+        5XX: *error
 
   /undo/{name}:
     post:
