@@ -34,8 +34,9 @@ const (
 	// One in negligible records makes no difference. If so few of a range are missing here, as after a restart, they are
 	// left to the handoff. If so few are here, they are fetched again.
 	negligible = 32
-	// prefillShare is how much of a slot's move a whole prefill counts for. The rest is the handoff's comparison.
-	prefillShare = 0.95
+	// prefillShare is how much of a slot's move a whole prefill counts for. The rest is the handoff's comparison,
+	// which finds equal digests for almost all slots.
+	prefillShare = 0.99
 )
 
 // A prefill is one scan of one source.
