@@ -99,7 +99,8 @@ func (r *copyRun) choosePlaces() error {
 func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	inform("planning to %s %s to %s, through the gateway %s", strings.ToLower(r.Verb.Question), printable(r.from),
 		printable(r.to), r.gateway)
-	if r.Undo.Places = []string{r.to}; r.moves {
+	r.Undo.Places = []string{r.to}
+	if r.moves {
 		r.Undo.Places = []string{r.from, r.to} // undo takes the first for the source
 	}
 	propose := r.proposeFolder

@@ -122,7 +122,8 @@ func (e *editRun) editPresentValue(ctx context.Context) error {
 	} else if err := e.confirmAccident(ctx, now.Value, next.Value); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
-	if err = e.carryOut(ctx, nil, replacing(now, next)); e.Done() > 0 {
+	err = e.carryOut(ctx, nil, replacing(now, next))
+	if e.Done() > 0 {
 		e.unsaved = ""
 	}
 	return err

@@ -33,7 +33,7 @@ const (
 // An importExtent sums up the keys that an import sends.
 type importExtent struct {
 	keys   int64
-	bytes  int64  // that they take on a replica, without the encoding of their values
+	bytes  int64  // the size of the keys on a replica, without the encoding of their values
 	prefix string // the longest that all have
 }
 

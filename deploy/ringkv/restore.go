@@ -99,7 +99,7 @@ type restoreRun struct {
 
 	selected int          // keys of the backup that -only selects
 	most     room.Need    // the room that they take if all of them are new
-	extent   importExtent // of those keys
+	extent   importExtent // the size and common prefix of those keys
 	isFolder bool         // -only lacks the slash of a folder in the backup
 }
 

@@ -51,7 +51,7 @@ func (r rehearsal) PutIf(ctx context.Context, rec record.Record, holds coordinat
 type needCounter struct {
 	mu      sync.Mutex // guards the rest while writes are under way
 	sum     room.Need
-	history room.HistoryNeed // of the writes that overwrite a value
+	history room.HistoryNeed // the history that the overwrites would need
 }
 
 func (c *needCounter) add(present, next record.Record) {

@@ -44,7 +44,7 @@ type prefill struct {
 	r          *Replica
 	source     string
 	generation uint64
-	sets       map[int]*placement.ReplicaSet // by slot
+	sets       map[int]*placement.ReplicaSet // the promised replica set of each slot
 	slots      []int                         // the keys of sets, sorted
 
 	// These are sizes on the source's disk. total and resumed don't change once Progress can see them.

@@ -27,7 +27,7 @@ type Write struct {
 type historyNeeds struct {
 	keyByKey    room.HistoryNeed
 	transaction room.HistoryNeed
-	undo        room.HistoryNeed // of the undo of these writes, if that goes key by key
+	undo        room.HistoryNeed // the history that a key-by-key undo of these writes would need
 	replaces    bool             // some write deletes or overwrites a value
 }
 

@@ -15,7 +15,7 @@ import (
 // An UndoTarget is the state to which an undo goes back.
 type UndoTarget struct {
 	To              record.Version
-	Folder          string // that has all keys of the plan; empty if there is none, or a path can't name it
+	Folder          string // the folder that has all keys of the plan; empty if there is none, or a path can't name it
 	IncludeShadowed bool
 	// FromFile has the commands that get the old values back if the undo doesn't fit into history.
 	FromFile []string

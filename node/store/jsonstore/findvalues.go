@@ -53,7 +53,7 @@ func (s *Store) findValues(ctx context.Context, src *source, r *erasure.Request,
 			case p.Off == 0: // the header
 			case p.Kind == jsonl.KindForeign:
 				return jsonl.ForeignError(src.name(), p.End())
-			case !p.HeadOK: // it may be any key's
+			case !p.HeadOK: // the damaged line may belong to any key
 				return s.reportLostLine(src, &p)
 			case !visit(&p):
 				return nil
