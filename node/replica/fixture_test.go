@@ -26,12 +26,19 @@ type troubledStore struct {
 	applies  []store.Batch
 	gate     chan struct{} // if set, each Apply takes one token first
 	fail     error
-	damaged  string        // a key
+	damaged  sync.Map      // has the keys that can't be read; a replica's background work looks at it, too
 	looked   func()        // if set, called when Get has the record
 	listed   func()        // if set, called when List has passed all keys
 	listing  chan struct{} // if set, each List takes one token first
 	full     atomic.Bool
 	noMemory atomic.Bool // for new keys
+}
+
+func (s *troubledStore) damage(key string) { s.damaged.Store(key, true) }
+
+func (s *troubledStore) isDamaged(key string) bool {
+	_, is := s.damaged.Load(key)
+	return is
 }
 
 func (s *troubledStore) Full() bool { return s.full.Load() || s.Store.Full() }
@@ -75,7 +82,7 @@ func (s *troubledStore) List(prefix, after string, fn func(store.Listed) bool) e
 }
 
 func (s *troubledStore) Get(key string) (record.Record, bool, error) {
-	if key == s.damaged {
+	if s.isDamaged(key) {
 		return record.Record{}, false, fmt.Errorf("%w: %q", store.ErrCorrupt, key)
 	}
 	rec, ok, err := s.Store.Get(key)
@@ -87,7 +94,7 @@ func (s *troubledStore) Get(key string) (record.Record, bool, error) {
 
 func (s *troubledStore) Read(keys []store.Listed, fn func(int, record.Record, error) bool) {
 	s.Store.Read(keys, func(i int, rec record.Record, err error) bool {
-		if keys[i].Key == s.damaged {
+		if s.isDamaged(keys[i].Key) {
 			rec, err = record.Record{}, store.ErrCorrupt
 		}
 		return fn(i, rec, err)
@@ -95,7 +102,7 @@ func (s *troubledStore) Read(keys []store.Listed, fn func(int, record.Record, er
 }
 
 func (s *troubledStore) Head(key string) (store.Head, bool) {
-	if key == s.damaged {
+	if s.isDamaged(key) {
 		return store.Head{Damaged: true}, true
 	}
 	return s.Store.Head(key)

@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/limits/limitstest"
@@ -79,6 +80,7 @@ func TestARestartedNodeNamesAKeyThatIsWrittenDuringItsWalk(t *testing.T) {
 		f.want(f.request(wire.OpWrite, "k", ver(1), "old"), wire.OK)
 		intent := &wire.Request{Op: wire.OpPrepare, Key: "k", Ballot: ver(2), Intent: true, ReplicaSet: f.replicas("k")}
 		f.want(intent, wire.OK)
+		synctest.Wait() // a starting replica may list its store
 		st.listed = func() { f.want(f.request(wire.OpWrite, "k", ver(2), "new"), wire.OK) }
 		got := f.want(&wire.Request{Op: wire.OpList, Limit: 9, Generation: v.Generation(),
 			List: wire.ListOptions{Follow: true, Compare: wire.NodeSet("").With(0)}}, wire.OK).Report

@@ -331,7 +331,7 @@ func TestDamageIsNeverServedNorWrittenOver(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		st := newStore()
 		f := start(t, st, true)
-		st.damaged = "k"
+		st.damage("k")
 		f.want(f.request(wire.OpRead, "k", record.Version{}, ""), wire.NotReady)
 		head := f.request(wire.OpRead, "k", record.Version{}, "")
 		head.HeadOnly = true

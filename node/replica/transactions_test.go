@@ -123,7 +123,7 @@ func TestListsSkipSubfoldersThatTransactionsWrote(t *testing.T) {
 			}
 		}
 		want("0/000 1/100 2/200 more: false")
-		f.store.damaged = "1/100" // the gateway can't tell that its subfolder was skipped
+		f.store.damage("1/100") // the gateway can't tell that its subfolder was skipped
 		want("0/000 1/100 more: true")
 	})
 }
