@@ -35,7 +35,7 @@ import (
 	"ringkv/node/store"
 )
 
-// retryEvery and slowStart only space out work, and cut no request short. So they needn't follow the distance.
+// retryEvery only spaces out work, and cuts no request short. So it needn't follow the distance.
 const (
 	retryEvery    = time.Second // retry interval for slots that failed to catch up
 	compareRounds = 3           // comparisons are repeated, since concurrent writes make digests differ
@@ -46,9 +46,6 @@ const (
 	compareAbreast = 256
 	// compareSample slots must differ before comparing is given up as useless.
 	compareSample = 32
-	// slowStart is how long only one slot is copied at a time, while the other replicas compare
-	// theirs. Both together would add to the latency of requests.
-	slowStart = time.Second
 )
 
 // A Handoff catches up with slots for a replica. It is safe for concurrent use.
@@ -101,10 +98,6 @@ func (h *Handoff) round(ctx context.Context) error {
 	silent := &sync.Map{}
 	var g errgroup.Group // without a context: one slot that fails doesn't hold up another
 	g.SetLimit(copyAbreast)
-	starting, started := context.WithTimeout(ctx, slowStart)
-	for range copyAbreast - 1 { // each holds a place
-		g.Go(func() error { <-starting.Done(); return nil })
-	}
 	for slot := range hashring.Slots {
 		set := h.due(slot, view)
 		if set == nil || postponed[slot] != nil || ctx.Err() != nil {
@@ -115,7 +108,6 @@ func (h *Handoff) round(ctx context.Context) error {
 		}
 		g.Go(func() error { return h.catchUp(ctx, slot, set, silent, false) })
 	}
-	started()
 	return cmp.Or(g.Wait(), problem)
 }
 
