@@ -28,6 +28,8 @@ import (
 type setup struct {
 	build      string           // directory with the programs; that of -programs if empty
 	keys       iter.Seq[string] // are stored before the nodes start
+	valueBytes int              // of each of those keys, if not 100
+	nodeMemory int              // if not 0, control groups limit each node's memory to this, and its disk reads
 	tombstones int              // are stored with the keys, and are five minutes old
 	aged       *agedStore       // the files that the nodes start on, if any
 	sorted     bool             // deploy also waits until the nodes answer lists
@@ -83,7 +85,14 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 	if err := preparing.Wait(); err != nil {
 		return nil, err
 	}
-	debug.FreeOSMemory() // preload has held three indexes, and now the nodes need that memory
+	debug.FreeOSMemory()                           // preload has held three indexes, and now the nodes need that memory
+	for i := 0; i < 4 && set.nodeMemory > 0; i++ { // the fourth is for a node that joins
+		group, err := s.newControlGroup(s.dir, set.nodeMemory, cloudDiskReads)
+		if err != nil {
+			return nil, err
+		}
+		d.nodeGroups = append(d.nodeGroups, group)
+	}
 	if err := d.startRingkv(ctx); err != nil {
 		return nil, err
 	}

@@ -63,6 +63,13 @@ func (all pids) CPU() (total time.Duration) {
 	return total
 }
 
+// endedChildrenCPU returns the CPU time of all child processes that have ended.
+func endedChildrenCPU() time.Duration {
+	var usage unix.Rusage
+	_ = unix.Getrusage(unix.RUSAGE_CHILDREN, &usage) // it fails only for invalid arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
 // Cores returns how many cores the programs keep busy during the next d.
 func (m meter) Cores(ctx context.Context, d time.Duration) float64 { return m.pids().cores(ctx, d) }
 

@@ -88,7 +88,7 @@ var scenarios = []scenario{
 	{"backup", (*scale).backup, 20 * time.Minute,
 		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
 			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
-			"servers' CPU time: ringkv export."},
+			"servers' CPU time in a backup: ringkv export."},
 	{"week", (*scale).week, 90 * time.Minute,
 		"a store gets a week of 50 Patroni clusters in fake time, and another a week of a Vault. Three nodes start on " +
 			"the Vault's files, serve reads of history, and one gets an empty disk. Reference: the same keys after 70 " +
@@ -98,6 +98,10 @@ var scenarios = []scenario{
 			"and 3,000 disk reads a second. They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
+	{"recovery", (*scale).recovery, 30 * time.Minute,
+		"a node gets an empty disk, a fourth joins, and a backup is restored, each on a cold page cache and beside eight " +
+			"clients; three rounds in turns. The store has 48,000 values of 2 kB on nodes of 160 MB, and then 150,000 small " +
+			"ones. It needs root, and runs only if -only names it. Reference: -against, and near sources for far ones."},
 	{"key-memory", (*scale).keyMemory, 20 * time.Minute,
 		"a node's memory for each of 500,000 keys or -keys, after a garbage collection. Reference: one server of " +
 			"Consul, and one of etcd."},
@@ -145,7 +149,7 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 	"fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
-var onRequest = []string{"tombstones", "large-store"}
+var onRequest = []string{"tombstones", "large-store", "recovery"}
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -184,7 +188,7 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of capacity, lists, backup, fill and single. "+
+		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, fill and single. "+
 			"It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))

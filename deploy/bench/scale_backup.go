@@ -27,36 +27,36 @@ func (s *scale) backup(ctx context.Context) error {
 	if err := s.backupCPU(ctx, all[0], l); err != nil {
 		return err
 	}
-	compare := func(what, reference string, measure func(*deployment) (figures, error)) error {
-		rounds, err := inTurns(all, sized(s, 3, 1), measure)
-		if err != nil {
-			return err
-		}
-		s.compare(what, medianTime(rounds[0]), reference, medianTime(rounds[1]))
+	compare := func(what, reference string, rounds [][]figures, median func([]figures) quantity) {
+		s.compare(what, median(rounds[0]), reference, median(rounds[1]))
 		if s.against != "" {
-			s.compare("the same", medianTime(rounds[0]), "other build", medianTime(rounds[2]))
+			s.compare("the same", median(rounds[0]), "other build", median(rounds[2]))
 		}
-		return nil
 	}
 	var servers meter
 	for _, d := range all {
 		servers = append(servers, d.servers()...)
 	}
-	err = compare(fmt.Sprintf("`ringkv backup` of %s keys: time", number(l.total())), "`consul snapshot save`",
-		func(d *deployment) (figures, error) {
-			servers.Settle(ctx)
-			began := time.Now()
-			err := d.backUp(ctx, l.total())
-			return figures{p50: time.Since(began)}, err
-		})
+	rounds, err := inTurns(all, sized(s, 3, 1), func(d *deployment) (figures, error) {
+		servers.Settle(ctx)
+		began := time.Now()
+		err := d.backUp(ctx, l.total())
+		return figures{p50: time.Since(began)}, err
+	})
 	for _, d := range all {
 		err = errors.Join(err, d.stop())
 	}
 	if err != nil {
 		return err
 	}
-	return compare("`ringkv restore` of them into an empty cluster: time", "`consul snapshot restore`",
-		func(d *deployment) (figures, error) { return s.restore(ctx, d, l) })
+	compare(fmt.Sprintf("`ringkv backup` of %s keys: time", number(l.total())), "`consul snapshot save`", rounds, medianTime)
+	rounds, err = inTurns(all, sized(s, 3, 1), func(d *deployment) (figures, error) { return s.restore(ctx, d, l) })
+	if err != nil {
+		return err
+	}
+	compare("`ringkv restore` of them into an empty cluster: time", "`consul snapshot restore`", rounds, medianTime)
+	compare("its CPU for a key, of the servers and the command", "Consul", rounds, medianCPU)
+	return nil
 }
 
 // medianTime shows rounds of one command each, whose duration is their p50.
@@ -107,7 +107,7 @@ func (s *scale) restore(ctx context.Context, source *deployment, l layout) (f fi
 		return f, err
 	}
 	d.servers().Settle(ctx)
-	began := time.Now()
+	began, cpuBefore := time.Now(), d.servers().CPU()+endedChildrenCPU()
 	if d.isConsul() {
 		err = d.consulSnapshot(ctx, "restore", source.backupPath())
 	} else {
@@ -117,6 +117,8 @@ func (s *scale) restore(ctx context.Context, source *deployment, l layout) (f fi
 		return f, err
 	}
 	f.p50 = time.Since(began)
+	d.servers().Settle(ctx) // Consul's followers restore the snapshot after the command has ended
+	f.cpu = (d.servers().CPU() + endedChildrenCPU() - cpuBefore) / time.Duration(l.total())
 	c := d.client(ctx)
 	defer c.close()
 	if err := c.list(l.root, "keys", l.total()); err != nil {
