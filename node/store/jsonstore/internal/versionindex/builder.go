@@ -71,7 +71,10 @@ func (s *Builder) makeRoom(e *Entry) {
 	const usualRest = 128
 	isFull := cap(s.text)-len(s.text) < len(e.Key)+usualRest
 	if left := s.fileBytes - s.addedBytes; isFull && left > 0 && s.addedBytes > 0 {
-		s.text = slices.Grow(s.text, int(min(left, int64(len(s.text))*left/s.addedBytes*9/8)))
+		more := min(left, int64(len(s.text))*left/s.addedBytes*9/8)
+		// slices.Grow would clear all new bytes without a preemption point. A garbage collection that begins meanwhile
+		// stops the whole node, for long enough to fail a health check on a busy machine.
+		s.text = append(make([]byte, 0, int64(len(s.text))+more), s.text...)
 	}
 	s.addedBytes += int64(e.Length)
 }
