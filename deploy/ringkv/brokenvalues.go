@@ -28,8 +28,8 @@ type syntaxGuard struct {
 
 func (g *syntaxGuard) defineFlag(flags *flag.FlagSet) {
 	flags.BoolVar(&g.strict, "check", false, "change nothing, and exit with status 1, if a new value is broken JSON or "+
-		"YAML. The old value tells the format, or for a new key its extension. Without -check, such a value gets a "+
-		"warning, and on a terminal a question")
+		"YAML, or has a merge conflict. The key's extension tells the format, or else the old or the new value. Without "+
+		"-check, such a value gets a warning, and on a terminal a question")
 }
 
 // admit returns an error unless so many broken values, which the caller has named, may be stored. ask is nil if there
@@ -54,11 +54,7 @@ func (p proposal) checkSyntax() error {
 	case p.target == nil:
 		return syntax.Check(p.Key, p.now.Value, p.Value)
 	}
-	err := syntax.Check(p.target.Key, p.target.Value, p.now.Value)
-	if err != nil && !p.target.Exists() && syntax.Check(p.Key, nil, p.now.Value) != nil {
-		return nil // a template that doesn't parse under its present name may be copied and renamed
-	}
-	return err
+	return syntax.Check(p.target.Key, p.target.Value, p.now.Value)
 }
 
 // readOldValue returns as much of a key's value as syntax.Check needs. It makes one attempt unless -check is set, so

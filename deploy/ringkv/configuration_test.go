@@ -76,6 +76,12 @@ func TestEveryCommandNamesABrokenValue(t *testing.T) {
 			{"data", validYAML, brokenYAML, `"app/data" is not valid YAML, at line 4`},
 			{"limits", `{"a":1}`, "{\n\"a\":1,}", `"app/limits" is not valid JSON, at line 2`},
 			{"new.yml", "", "a: 1\na: 2\n", `"app/new.yml" is not valid YAML, at line 2`},
+			{"new", "", brokenYAML, `"app/new" is not valid YAML, at line 4`},
+			{"repair", brokenYAML, "#\n" + brokenYAML, `"app/repair" is not valid YAML, at line 5`},
+			{"strict.json", "{}", "// a\n{}", `"app/strict.json" is not valid JSON, at line 1: .*first comment`},
+			{"name.yml", validYAML, "config/name.yml", `"app/name.yml" is not valid YAML, at line 1: .*one string`},
+			{"a.properties", "a=1\n", "<<<<<<< HEAD\na=2\n=======\na=3\n>>>>>>> main\n",
+				`"app/a.properties" is not valid text, at line 1: a merge conflict`},
 		} {
 			for _, line := range s.waysToWrite(tt.name, tt.value) {
 				s.run(0, "", "ringkv rm -f app/"+tt.name)
@@ -97,6 +103,8 @@ func TestEveryCommandNamesABrokenValue(t *testing.T) {
 		s.run(1, "-check has found", "ringkv apply -check -dry-run -exit-if-no 0 "+dir+" app/")
 		s.run(1, "-check has found", "ringkv apply -check -yes -rollout web -consul "+s.addr+" "+dir+" app/")
 		s.with("EDITOR=cp "+dir+"/data").run(1, "not valid YAML, at line 4", "ringkv edit app/data")
+		s.with("EDITOR=cp "+dir+"/data").run(1, "not valid YAML, at line 4", "ringkv edit app/repair")
+		s.run(1, "not valid YAML, at line 5", "ringkv cp -check app/repair app/copy")
 		s.run(0, "1 left alone", "ringkv import -check "+exportFile(t, "app/data", brokenYAML))
 
 		large := exportFile(t, "a", strings.Repeat("x", maxImportCheckBytes), "app/data", brokenYAML)
@@ -120,13 +128,19 @@ func TestValidValuesProseAndTemplatesRaiseNoAlarm(t *testing.T) {
 			{"a.json", `{}`, "\ufeff{\r\n}\r\n"},
 			{"note", "Note: closed", "Note: open: come in"},
 			{"t.yaml", template, template + template},
+			{"new.yaml", "", template},
+			{"appsettings.json", "", "{\n  // a\n  \"b\": 1,\n}\n"},
+			{"a.properties", "name: shop\nowner: web\n", "name: shop\nowner: web\nport=8080\n"},
 		} {
 			for _, line := range s.waysToWrite(tt.name, tt.value) {
-				s.put("app/"+tt.name, tt.old)
+				s.run(0, "", "ringkv rm -f app/"+tt.name)
+				if tt.old != "" {
+					s.put("app/"+tt.name, tt.old)
+				}
 				s.run(0, `^(ringkv undo .*\n)?$`, line+" -check -q")
 			}
 		}
-		s.run(0, "4 of 4", "ringkv mv -r -yes -check app/ other/")
+		s.run(0, "7 of 7", "ringkv mv -r -yes -check app/ other/")
 	})
 }
 

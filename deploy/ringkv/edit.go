@@ -37,8 +37,8 @@ expiry time. A text keeps its encoding, byte order mark and line ends, and gains
 newline. If the file is unchanged, nothing is written. If it is empty, edit asks first, or
 warns if there is no terminal.
 
-If someone else has changed the key meanwhile, or if the value was JSON or YAML and no longer
-parses, nothing is stored, and edit offers to edit again, or to store the broken value anyway.
+If someone else has changed the key meanwhile, or if the new value is broken JSON or
+YAML, nothing is stored, and edit offers to edit again, or to store the broken value anyway.
 Without a terminal it exits with status 1, and names the file that has your edit. At the end,
 edit prints the ringkv undo command that takes the change back.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {

@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/syntax"
+	"ringkv/gateway/valuetext"
 )
 
 // This file finds broken values in an export that somebody has edited. A check costs a parse and a read, so without
@@ -68,17 +69,20 @@ func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reade
 
 // mayBeBroken reports whether a line is worth a read of its key's old value.
 func (r *importRun) mayBeBroken(rec record.Record) bool {
-	isBrokenAs := func(name string) bool { return syntax.Check(name, nil, rec.Value) != nil }
-	switch text := bytes.TrimLeft(rec.Value, " \t\r\n"+byteOrderMark); {
-	case isBrokenAs(rec.Key):
+	// The check is strictest after an old value that parses, and {} does so in both formats.
+	isBrokenAs := func(name string) bool { return syntax.Check(name, []byte("{}"), rec.Value) != nil }
+	text, encoding := valuetext.Decode(rec.Value)
+	text = bytes.TrimLeft(text, " \t\r\n"+byteOrderMark)
+	switch {
+	case syntax.Check(rec.Key, nil, rec.Value) != nil:
 		return true
 	case !r.replace.existing, len(rec.Value) > syntax.MaxBytes:
 		return false
 	case r.guard.strict:
 		return true
-	case !isText(text):
+	case encoding == valuetext.Binary:
 		return false
-	case bytes.IndexAny(text, "{[") == 0:
+	case bytes.IndexAny(text, "{[") == 0, bytes.HasPrefix(text, []byte("//")), bytes.HasPrefix(text, []byte("/*")):
 		return isBrokenAs(".json")
 	default:
 		mayBeMapping := bytes.Contains(text, []byte(": ")) || bytes.Contains(text, []byte(":\n"))

@@ -1,12 +1,13 @@
-// Package syntax notices when a person is about to store broken JSON or YAML. The command and the web page share it.
-// It only advises: the routes that write keys take any bytes. It does no I/O. Start reading at Check.
+// Package syntax notices when a person is about to store broken JSON or YAML, or a merge conflict. The command and the
+// web page share it. It only advises: the routes that write keys take any bytes. It does no I/O. Start reading at Check.
 package syntax
 
 import (
 	"bytes"
 	"fmt"
-	"path"
-	"strings"
+	"sync"
+
+	"ringkv/gateway/valuetext"
 )
 
 // MaxBytes is the size of the largest value that Check parses.
@@ -17,7 +18,7 @@ const byteOrderMark = "\ufeff"
 // An Error says where a value stops parsing. It quotes nothing of the old value.
 type Error struct {
 	Key string
-	// Format is "JSON" or "YAML".
+	// Format is "JSON" or "YAML", or "text" for a value that has to be neither.
 	Format string
 	// Line counts from 1.
 	Line int
@@ -29,58 +30,74 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("the new value of %q is not valid %s, at line %d: %s", e.Key, e.Format, e.Line, e.Reason)
 }
 
-// Check returns an *Error if value doesn't parse in the format that the key is known to have, and otherwise nil.
+// Check returns an *Error if value is broken, and otherwise nil. old is the key's present value, if it has one.
 //
-// The old value tells the format: a JSON object or array, or a YAML mapping with two entries or a nested one. So prose,
-// and templates that never parsed, can change freely. If old is empty, or has only YAML's comments, the key's
-// extension tells the format.
-// A repeated key in one mapping is an error. Nothing is checked if either value is larger than MaxBytes.
+//	the key ends in                  the value has to be
+//	.json                            JSON
+//	.yml or .yaml                    YAML
+//	the extension of another format  any text or data
+//	anything else                    what the old value begins as, or else what the new one begins as
+//
+// A template needn't parse, unless the old value did. The markers of a merge conflict, and a file's name in place of its
+// content, are errors in every format. A value above MaxBytes isn't checked, and such an old value is ignored.
 func Check(key string, old, value []byte) error {
-	if len(old) > MaxBytes || len(value) > MaxBytes {
+	if len(value) > MaxBytes {
 		return nil
 	}
-	old = bytes.TrimPrefix(old, []byte(byteOrderMark))
-	value = bytes.TrimPrefix(value, []byte(byteOrderMark))
-	extension := strings.ToLower(path.Ext(key))
-	namedJSON := extension == ".json"
-	namedYAML := extension == ".yml" || extension == ".yaml"
-	isNew := len(bytes.TrimSpace(old)) == 0 || namedYAML && isBlankYAML(old)
-	// An empty YAML file is often written as {}, which is JSON, too.
-	becomesYAML := namedYAML && !beginsWithBracket(value)
-
-	var found *Error
-	switch {
-	case isNew && namedJSON:
-		found = checkJSON(value)
-	case isNew && namedYAML:
-		found = checkYAML(value)
-	case isNew, bytes.Equal(old, value):
-	case isJSON(old) && !becomesYAML:
-		found = checkJSONGrammar(value)
-		// JSON's grammar allows repeated keys, and some files use them as comments.
-		if found == nil && findRepeatedMember(old) == nil {
-			found = findRepeatedMember(value)
-		}
-	case namedJSON && beginsWithBracket(old): // broken JSON can be YAML by accident
-	case isYAML(old, namedYAML):
-		found = checkYAML(value)
+	if len(old) > MaxBytes {
+		old = nil
+	}
+	was, is := newContent(old), newContent(value)
+	format := formatOf(key, was, is)
+	found := findConflict(is)
+	if found == nil {
+		found = checkFormat(format, was, is)
+	}
+	if found == nil {
+		found = findFileName(key, was, is)
 	}
 	if found == nil {
 		return nil
 	}
-	found.Key = key
+	found.Key, found.Format = key, string(format)
 	return found
 }
 
-func repeatedKey(format, name string, line, firstLine int) *Error {
-	return &Error{Format: format, Line: line, Reason: fmt.Sprintf("%.60q repeats the key of line %d", name, firstLine)}
+// checkFormat returns the first error of a value that has to be in a format.
+func checkFormat(format format, was, is *content) *Error {
+	switch format {
+	case formatJSON:
+		if isTemplate(is.text, jsonPlaceholder) && !was.parsesAsJSON() {
+			return nil
+		}
+		return checkJSON(was, is)
+	case formatYAML:
+		if isTemplate(is.text, yamlPlaceholder) && !was.asYAML().hasParsed() {
+			return nil
+		}
+		return is.asYAML().firstError
+	}
+	return nil
+}
+
+// A content is an old or a new value.
+type content struct {
+	text     []byte // without a byte order mark
+	encoding valuetext.Encoding
+	asYAML   func() yamlReport // parses the text once
+}
+
+func newContent(value []byte) *content {
+	text, encoding := valuetext.Decode(value)
+	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+	return &content{text, encoding, sync.OnceValue(func() yamlReport { return inspectYAML(text) })}
+}
+
+func repeatedKey(name string, line, firstLine int) *Error {
+	return &Error{Line: line, Reason: fmt.Sprintf("%.60q repeats the key of line %d", name, firstLine)}
 }
 
 // lastLine returns the number of the line that has the last byte of text.
 func lastLine(text []byte) int {
 	return 1 + bytes.Count(text[:max(len(text)-1, 0)], []byte("\n"))
-}
-
-func isUTF16(text []byte) bool {
-	return bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff"))
 }

@@ -1,6 +1,7 @@
 package syntax
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -8,11 +9,18 @@ import (
 	"testing"
 	"time"
 	"unicode"
+	"unicode/utf8"
 
 	utf "golang.org/x/text/encoding/unicode"
 )
 
-const shop = "server:\n  port: 8080\n  host: one\n"
+const (
+	shop          = "server:\n  port: 8080\n  host: one\n"
+	indented      = "db:\n  pool: 20\n    user: shop\n"
+	stillIndented = "db:\n  pool: 20\n   user: shop\n"
+	conflict      = "<<<<<<< HEAD\nb=1\n=======\nb=2\n>>>>>>> main\n"
+	commented     = "// settings\n{\n\"a\": \"http://b/*\\\"/\", /* c\nd */\n\"e\": 1 // \"f\n}\n"
+)
 
 // verdict returns the format and the line of the alarm, or "" if there is none.
 func verdict(key, old, value string) string {
@@ -57,6 +65,86 @@ var examples = []struct{ name, key, old, value, want string }{
 	{"repeated member", "data", "{}", "{\"a\": {\"b\": 1e999},\n\"\\u0061\" : 2}", "JSON 2"},
 	{"broken beside repeated members", "data", `{"//":1,"//":2}`, "{", "JSON 1"},
 
+	{"failed repair", "a.yml", indented, stillIndented, "YAML 3"},
+	{"failed repair without an extension", "data", indented, stillIndented, "YAML 3"},
+	{"failed repair of the first line", "data", indented, "db: a: b\n", "YAML 1"},
+	{"no repair", "a.yml", indented, indented, "YAML 3"},
+	{"failed repair of a repeated key", "data", shop + "  port: 1\n", shop + "  port: 2\n", "YAML 4"},
+	{"failed repair within brackets", "data", "", shop + "a: [\n  1,\n  2 }\n", "YAML 6"},
+	{"failed repair beside a quoted placeholder", "a.yml", "a: '{{ b }}'\n  c: 1\n", "a: '{{ b }}'\n c: 1\n", "YAML 2"},
+	{"failed repair beside a variable", "data", "", "a: ${A:1}\nb: 1\n c: 1\n", "YAML 3"},
+	{"failed repair of JSON", "a.json", "{\n\"a\": 1,,\n}", "{\n\"a\": 1,\n}", "JSON 3"},
+	{"failed repair of JSON without an extension", "data", `{"a": 1 "b": 2}`, `{"a": 1; "b": 2}`, "JSON 1"},
+	{"failed repair of a repeated member", "a.json", `{"a":1,"a":2}`, `{"a":1,"a":3}`, "JSON 1"},
+	{"failed repair of JSON with a quoted variable", "a.json", `{"a": "${A}",,}`, `{"a": "${A}",}`, "JSON 1"},
+	{"repair after a file's name", "data", "config/application.yml", stillIndented, "YAML 3"},
+	{"new JSON list", "data", "", "[\"a\",\n\"b\" \"c\"]", "JSON 2"},
+	{"dots in a name", "db.production", "", indented, "YAML 3"},
+	{"capital letters", "data", "", "Logging:\n  Level: a\n   File: b\n", "YAML 3"},
+	{"assignment in nested YAML", "data", "", shop + "a=1\nb: 2\n", "YAML 4"},
+
+	{"conflict", "a.properties", "a=1\n", "a=1\n" + conflict, "text 2"},
+	{"conflict that stays", "notes", conflict, conflict + "a\n", "text 1"},
+	{"conflict with its base", "a.md", "", "<<<<<<< a\n1\n||||||| b\n2\n=======\n3\n>>>>>>> c\n", "text 1"},
+	{"conflict in a template", "a.yaml", "", "{{ if .A }}\n" + conflict, "YAML 2"},
+	{"conflict in Latin-1", "a.properties", "", "a=\xe9\n" + conflict, "text 2"},
+	{"file's name", "data", shop, "config/application.yml", "YAML 1"},
+	{"file's name for a broken value", "data", indented, "config/application.yml", "YAML 1"},
+	{"file's name for a new key", "a.yml", "", "config/a.yml\n", "YAML 1"},
+	{"file's name for JSON", "a.json", "", "config/a.json", "JSON 1"},
+	{"file's name for properties", "a.properties", "a=1\nb=2\n", `C:\config\a.properties`, "text 1"},
+	{"file's name for properties without an extension", "data", "a=1\nb=2\n", "./a.properties", "text 1"},
+	{"string as second document", "a.yml", "", shop + "---\nport:1\n", "YAML 5"},
+	{"password as a tag", "data", "", shop + "  password: !s3cret\n  user: a\n", "YAML 4"},
+	{"template after YAML", "a.yaml", shop, "{{- if .A }}\n" + shop + "{{- end }}\n", "YAML 1"},
+	{"broken beside placeholders", "a.yaml", "a: x {{ b }}\n", "a: x {{ b }}\n c: 1\n", "YAML 2"},
+	{"variable after JSON", "a.json", `{"a": 1}`, `{"a": ${A}}`, "JSON 1"},
+	{"first comment", "a.json", `{"a": 1}`, commented, "JSON 1"},
+	{"lost comma beside comments", "a.json", commented, strings.Replace(commented, `/",`, `/"`, 1), "JSON 5"},
+	{"the same without an extension", "data", commented, strings.Replace(commented, `/",`, `/"`, 1), "JSON 5"},
+	{"only a comma", "a.json", "", "// a\n[,]", "JSON 2"},
+	{"open comment", "a.json", "", "{}\n/* a\n", "JSON 2"},
+	{"second object", "a.json", "{}\n", "{}\n{}\n", "JSON 2"},
+	{"broken JSON Lines", "data", "{}\n{}\n", "{}\n{}\n\n{\n{}\n", "JSON 4"},
+
+	{"repair", "data", indented, shop, ""},
+	{"emptied YAML", "data", shop, "", ""},
+	{"empty documents", "a.yml", shop, "---\n# a\n---\n~\n---\n", ""},
+	{"block of text", "a.yml", "", "--- |\n  a\n", ""},
+	{"tags", "a.yml", "", "a: !secret db\nb: !Sub ''\nc: !If\n- 1\nd: !!null\ne: !GetAZs\nf: '!x'\n", ""},
+	{"properties with colons", "a.properties", "name: shop\nowner: web\n", "name: shop\nowner: web\nport=8080\n", ""},
+	{"the same without an extension", "data", "", "name: shop\nowner: web\nport=8080\n", ""},
+	{"Helm", "a.yaml", "", "{{- if .Values.web }}\n" + shop + "{{- end }}\n", ""},
+	{"Helm after comments", "a.yaml", "# a\n", shop + "{{- end }}\n", ""},
+	{"quotes in a placeholder", "a.yaml", "", `a: "{{ include "b" . }}"`, ""},
+	{"consul-template", "data", "", shop + "{{ range ls \"a\" }}\n", ""},
+	{"Jinja", "a.yml", "", "{% if a %}\n" + shop + "{% endif %}\n", ""},
+	{"ERB", "a.yml", "", "<% if a %>\n" + shop + "<% end %>\n", ""},
+	{"Maven", "a.yml", "", "version: @project.version@\n", ""},
+	{"Terraform", "a.yml", "", shop + "${more}\nb: 1\n", ""},
+	{"Ansible Vault", "a.yml", "", "$ANSIBLE_VAULT;1.1;AES256\n6162\n6364\n", ""},
+	{"template by its name", "a.yml.tpl", shop, shop + "{{ end }}\n", ""},
+	{"JSON template", "a.json", "", `{"a": ${A}}`, ""},
+	{"comments", "appsettings.JSON", "", commented, ""},
+	{"comma beside comments", "a.json", commented, "{\"a\": [1, /* b */ ], // c\n}", ""},
+	{"comma after the last comment has gone", "a.json", "[1, // a\n]", "[1,\n]", ""},
+	{"new members as comments", "a.json", "", `{"_comment":1,"_comment":2}`, ""},
+	{"JSON Lines", "a.json", "", "{\"a\":1}\n{\"a\":2}\n", ""},
+	{"JSON Lines by their name", "a.jsonl", "{}\n", "{}\n{}\n", ""},
+	{"heading with equals signs", "a.md", "", "Install\n=======\n\n>>>>>>> quoted\n", ""},
+	{"banner", "motd", "", "<<<<<<<<<<\n==========\n>>>>>>>>>>\n", ""},
+	{"front matter", "page", "", "---\ntitle: a\ndate: b\n---\nSome text.\nMore: here\n", ""},
+	{"patch", "a.patch", "", "from: a\nto: b\n+<<<<<<< a\n+=======\n+>>>>>>> b\n", ""},
+	{"mail", "message", "From: a\nReply-To: b\n", "From: a\nReply-To: b\n\nHello,\nall is well.\n", ""},
+	{"notes with a list", "notes", "", "TODO:\n- a\n- b\nOn call: c\n\nThank you.\n", ""},
+	{"PEM", "tls", "", "-----BEGIN A-----\nProc-Type: 4\nDEK-Info: B\n\nAAAA\n-----END A-----\n", ""},
+	{"PuTTY", "id", "", "PuTTY-User-Key-File-3: a\nEncryption: none\nPublic-Lines: 1\nAAAA\nB: 1\n", ""},
+	{"Makefile", "ci/Makefile", "", "all: a\na: b\n\tcc b\n", ""},
+	{"TOML", "data", "", "[\"a b\"]\nc = 1\n", ""},
+	{"path as a setting", "tls/ca.pem", "/etc/old.pem", "/etc/ca.pem", ""},
+	{"shorter list of files", "files", "a.txt\nb.txt\n", "a.txt\n", ""},
+	{"host in a list", "hosts.txt", "# hosts\ndb.example.sh\n", "db.example.sh\n", ""},
+
 	{"documents", "data", shop, "%YAML 1.2\n---\n" + shop + "---\n" + shop + "...\n", ""},
 	{"anchors", "data", shop, "a: &a {x: 1}\nb: &b {y: 1}\nc:\n  <<: *a\n  <<: *b\n  x: 2\n", ""},
 	{"tags and variables", "data", shop, "a: !Ref b\nc: ${HOST:localhost}:${PORT}\n1: a\n'1': b\n", ""},
@@ -94,13 +182,61 @@ func TestExamplesAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-func TestUTF16(t *testing.T) {
-	encoder := utf.UTF16(utf.LittleEndian, utf.UseBOM).NewEncoder()
-	for _, e := range [][3]string{{"a.yml", shop, ""}, {"a.yml", shop + " a: 1", "YAML 4"}, {"a.json", "{}", "JSON 1"}} {
-		value, err := encoder.String(e[1])
-		if got := verdict(e[0], "", value); err != nil || got != e[2] {
-			t.Errorf("%q: got %q, %v", e, got, err)
+// This is the table of the manual.
+func TestTheFormatFollowsFromNameAndContent(t *testing.T) {
+	const brokenJSON = "{\"a\": 1,\n\"b\" 2}"
+	olds := []string{"", "some prose", shop, indented, `{"a": 1}`, brokenJSON, strings.Repeat("a", MaxBytes+1)}
+	for _, row := range []struct {
+		key, value string
+		want       string // the format of the alarm after each of olds
+	}{
+		{"a.json", stillIndented, "JSON JSON JSON JSON JSON JSON JSON"},
+		{"a.yml", stillIndented, "YAML YAML YAML YAML YAML YAML YAML"},
+		{"a.yaml", "one string", "YAML YAML YAML YAML YAML YAML YAML"},
+		{"a.properties", stillIndented, "- - - - - - -"},
+		{"a.properties", brokenJSON, "- - - - - - -"},
+		{"a.properties", conflict, "text text text text text text text"},
+		{"data", stillIndented, "YAML YAML YAML YAML JSON JSON YAML"},
+		{"data", brokenJSON, "JSON JSON YAML YAML JSON JSON JSON"},
+		{"data", "other prose", "- - YAML YAML JSON JSON -"},
+		{"a.yml", "{{ if .A }}\n" + shop, "- - YAML - YAML - -"},
+		{"a.json", `{"a": ${A}}`, "- - - - JSON - -"},
+		{"a.json", commented, "- - - - JSON - -"},
+	} {
+		var got []string
+		for _, old := range olds {
+			format, _, _ := strings.Cut(verdict(row.key, old, row.value), " ")
+			got = append(got, cmp.Or(format, "-"))
 		}
+		if got := strings.Join(got, " "); got != row.want {
+			t.Errorf("%s with %q: got %s, want %s", row.key, row.value, got, row.want)
+		}
+	}
+}
+
+func TestUTF16(t *testing.T) {
+	for _, order := range []utf.Endianness{utf.LittleEndian, utf.BigEndian} {
+		encode := func(text string) string {
+			value, err := utf.UTF16(order, utf.UseBOM).NewEncoder().String(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return value
+		}
+		for _, e := range examples {
+			if got := verdict(e.key, encode(e.old), encode(e.value)); got != e.want && utf8.ValidString(e.value) {
+				t.Errorf("%s: got %q, want %q", e.name, got, e.want)
+			}
+		}
+		if got := verdict("a.json", "{}", encode("{}")); got != "JSON 1" {
+			t.Errorf("JSON that was in UTF-8: got %q, want an alarm", got)
+		}
+	}
+}
+
+func TestAPasswordIsNotQuoted(t *testing.T) {
+	if err := Check("a.yml", nil, []byte("password: !s3cret")); err == nil || strings.Contains(err.Error(), "s3cret") {
+		t.Errorf("got %v, want an error without the password", err)
 	}
 }
 
@@ -144,6 +280,8 @@ func TestLargeMappingsTakeLinearTime(t *testing.T) {
 		{"a.yml", "a:\n", "  k%d: 1\n", "  k0: 2\n", "YAML"},
 		{"a.yml", "a:\n", "  k%d: 1\n", " b: 2\nc: 3\n", "YAML"},
 		{"a.json", "{\n", "\"k%d\": 1,\n", `"k0": 2}`, "JSON"},
+		{"data", "a:\n", "  k%d: '{{ a }}'\n", " b: 2\nc: 3\n", "YAML"},
+		{"data", "{\n", "\"k%d\": [1,], /* a */\n", `"k0": 2}`, "JSON"},
 	} {
 		// Both measurements parse the same number of entries. Quadratic work would make one 100 times as long.
 		const total = 40_000

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
 )
 
 const (
@@ -26,32 +25,40 @@ const (
 
 var errTooDense = errors.New("too many entries")
 
-// isYAML reports whether text parses, and has more structure than a sentence with a colon. If the key's name says
-// YAML, any mapping or sequence is enough.
-func isYAML(text []byte, namedYAML bool) bool {
-	hasStructure, isUsable := false, true
-	_, err := parseYAML(normalize(text), func(root *yaml.Node) {
-		isConfiguration := root.Kind == yaml.MappingNode &&
-			(len(root.Content) > 2 || slices.ContainsFunc(root.Content, isCollection))
-		if isConfiguration || (namedYAML && isCollection(root)) {
-			hasStructure = true
-		}
-		if hasPlaceholder(root) || findRepeatedKey(root) != nil {
-			isUsable = false
-		}
-	})
-	return err == nil && hasStructure && isUsable
+// A yamlReport is what one parse finds out about a text. Except for firstError, it covers only the documents that parse.
+type yamlReport struct {
+	firstError      *Error
+	hasCollection   bool // a document is a mapping or a sequence
+	isConfiguration bool // a document has more structure than prose: see isConfiguration
+	isNested        bool // an entry of a document is a mapping or a sequence
+	hasPlaceholder  bool
+	hasString       bool // a document is one string
 }
 
-// isBlankYAML reports whether text has only comments and the markers of documents.
-func isBlankYAML(text []byte) bool {
-	for line := range bytes.Lines(text) {
-		content, _, _ := bytes.Cut(line, []byte("#"))
-		if !slices.Contains([]string{"", "---", "..."}, string(bytes.TrimSpace(content))) {
-			return false
-		}
+// hasParsed reports whether the text has settings, and is neither broken nor a template that parses by accident.
+func (r yamlReport) hasParsed() bool {
+	return r.firstError == nil && r.hasCollection && !r.hasPlaceholder
+}
+
+func inspectYAML(text []byte) (r yamlReport) {
+	if isJSON(text) { // JSON is YAML, although the library refuses some of its escapes
+		return yamlReport{firstError: findRepeatedMember(text), hasCollection: true}
 	}
-	return true
+	text = normalize(text)
+	read, err := parseYAML(text, func(root *yaml.Node) {
+		r.hasCollection = r.hasCollection || isCollection(root)
+		r.isConfiguration = r.isConfiguration || isConfiguration(root)
+		r.isNested = r.isNested || slices.ContainsFunc(root.Content, isCollection)
+		r.hasPlaceholder = r.hasPlaceholder || hasPlaceholder(root)
+		r.hasString = r.hasString || isString(root)
+		if r.firstError == nil {
+			r.firstError = findAccident(root)
+		}
+	})
+	if r.firstError == nil && err != nil && !errors.Is(err, errTooDense) {
+		r.firstError = explain(text[:read], err)
+	}
+	return r
 }
 
 func isCollection(n *yaml.Node) bool {
@@ -67,25 +74,35 @@ func hasPlaceholder(n *yaml.Node) bool {
 	return slices.ContainsFunc(n.Content, hasPlaceholder)
 }
 
-func checkYAML(text []byte) *Error {
-	if isJSON(text) { // JSON is YAML, although the library refuses some of its escapes
-		return findRepeatedMember(text)
-	}
-	text = normalize(text)
-	var repeated *Error
-	read, err := parseYAML(text, func(root *yaml.Node) {
-		if repeated == nil {
-			repeated = findRepeatedKey(root)
-		}
-	})
-	if repeated != nil || err == nil || errors.Is(err, errTooDense) {
-		return repeated
-	}
-	return explain(text[:read], err)
+// isString reports whether a node is a string, other than a block with | or >, which nobody writes by accident.
+func isString(n *yaml.Node) bool {
+	return n.Kind == yaml.ScalarNode && n.Tag == "!!str" && n.Value != "" && n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) == 0
 }
 
-// findRepeatedKey returns the first key that a mapping has twice. It follows no alias.
-func findRepeatedKey(n *yaml.Node) *Error {
+// findAccident returns the first mistake in a document that parses.
+func findAccident(root *yaml.Node) *Error {
+	if isString(root) {
+		return &Error{Line: root.Line - addedLines, Reason: "the document is one string, and has no settings " +
+			"(put a space after each key's colon; if this is a file's name, store the file's content)"}
+	}
+	return findBadEntry(root)
+}
+
+// tagsWithoutValue are the local tags that need no value, in CloudFormation and Docker Compose.
+var tagsWithoutValue = []string{"!GetAZs", "!reset"}
+
+// isBareTag reports whether a node is a local tag without a value, which is how YAML reads password: !s3cret.
+func isBareTag(n *yaml.Node) bool {
+	isEmpty := n.Kind == yaml.ScalarNode && n.Value == "" && n.Style == yaml.TaggedStyle
+	isLocal := strings.HasPrefix(n.Tag, "!") && !strings.HasPrefix(n.Tag, "!!")
+	return isEmpty && isLocal && !slices.Contains(tagsWithoutValue, n.Tag)
+}
+
+// findBadEntry returns the first bare tag, or key that a mapping has twice. It follows no alias.
+func findBadEntry(n *yaml.Node) *Error {
+	if isBareTag(n) { // the tag isn't quoted, since it may be a password
+		return &Error{Line: n.Line - addedLines, Reason: "a tag has no value (quote a value that begins with !)"}
+	}
 	type key struct{ tag, value string }
 	lines := map[key]int{}
 	for i, child := range n.Content {
@@ -93,11 +110,11 @@ func findRepeatedKey(n *yaml.Node) *Error {
 		if isKey && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
 			name, line := key{child.Tag, child.Value}, child.Line-addedLines
 			if first, isRepeated := lines[name]; isRepeated {
-				return repeatedKey("YAML", child.Value, line, first)
+				return repeatedKey(child.Value, line, first)
 			}
 			lines[name] = line
 		}
-		if found := findRepeatedKey(child); found != nil {
+		if found := findBadEntry(child); found != nil {
 			return found
 		}
 	}
@@ -111,14 +128,7 @@ const addedLines = 1
 var normalizer = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\ue000", "\u2028", "\ue001",
 	"\u2029", "\ue002", "%YAML 1.2", "%YAML 1.1", `\\`, `\\`, `\/`, `\x2f`)
 
-func normalize(text []byte) []byte {
-	if isUTF16(text) {
-		if decoded, err := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(text); err == nil {
-			text = decoded
-		}
-	}
-	return []byte("\n" + normalizer.Replace(string(text)))
-}
+func normalize(text []byte) []byte { return []byte("\n" + normalizer.Replace(string(text))) }
 
 // parseYAML calls visit with each document, and returns how many bytes the parser has read. It expands no alias.
 func parseYAML(text []byte, visit func(root *yaml.Node)) (read int, err error) {
@@ -195,13 +205,15 @@ func explain(text []byte, err error) *Error {
 	switch {
 	case reason == "found unexpected end of stream":
 		line, _ := strconv.Atoi(parts[1]) // only digits match
-		return &Error{Format: "YAML", Line: line - addedLines, Reason: "a quote is never closed"}
+		return &Error{Line: line - addedLines, Reason: "a quote is never closed"}
 	case strings.HasPrefix(reason, "unknown anchor"): // the name may be a password that begins with a star
 		reason = "an alias has no anchor (quote a value that begins with *)"
+	case strings.Contains(reason, "UTF-8"):
+		reason += " (save the file as UTF-8)"
 	case advice[reason] != "":
 		reason += " (" + advice[reason] + ")"
 	}
-	return &Error{Format: "YAML", Line: findLine(text, err) - addedLines, Reason: reason}
+	return &Error{Line: findLine(text, err) - addedLines, Reason: reason}
 }
 
 // findLine returns how many lines of text it takes to get the error. The library's own number is that of the enclosing

@@ -162,10 +162,11 @@ paths:
     post:
       operationId: checkSyntax
       tags: [keys]
-      summary: Check that a value that was JSON or YAML still parses
+      summary: Check a value for broken JSON or YAML, and for a merge conflict
       description: |
         The web page asks this before it writes. The request needs the permission to write the key, but neither reads
-        nor writes it. `old` tells the format, or else the key's extension. Values above 1 MiB aren't checked.
+        nor writes it. The key's extension tells the format, or else `old`, or else `value`. Values above 1 MiB aren't
+        checked.
       parameters: [$ref: '#/components/parameters/key', $ref: '#/components/parameters/keyInQuery']
       requestBody:
         required: true
@@ -182,7 +183,7 @@ paths:
                 required: [broken]
                 properties:
                   broken: *boolean
-                  format: {type: string, description: JSON or YAML.}
+                  format: {type: string, description: 'JSON, YAML, or text for any other format.'}
                   line: {type: integer, minimum: 1}
                   reason: *string
         default: *error

@@ -30,6 +30,8 @@ func TestCheckIsAdmittedLikeAWrite(t *testing.T) {
 		{"writer", "", "app/a", edit, 200, `"line": 2`},
 		{"writer", "", "app/a", `{"value":"{"}`, 200, `"broken": false`},
 		{"writer", "", "?key=app/a.json", `{"value":""}`, 200, `"JSON"`},
+		{"writer", "", "app/a", `{"old":"a:\n b: 1\n   c: 1","value":"a:\n b: 1\n  c: 1"}`, 200, `"line": 3`},
+		{"writer", "", "app/a.ini", `{"value":"<<<<<<< a\n=======\n>>>>>>> b"}`, 200, `"format": "text"`},
 		{"writer", "", "app/a", `{}`, 400, "is missing"},
 		{"writer", "", "app/a", `{"value":1}`, 400, "must be like"},
 		{"writer", "", "app/a", strings.Repeat(" ", maxBody+1), 413, "a check takes at most"},
