@@ -10,6 +10,7 @@ import (
 	"ringkv/deploy/internal/linediff"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
+	"ringkv/gateway/valuetext"
 )
 
 // This file shows how a value changes, below its row in a plan, in diff and in log -p.
@@ -58,11 +59,19 @@ func diffRecords(before, after record.Record, diff func(a, b string) iter.Seq[li
 				return
 			}
 		}
-		if isText(before.Value) && isText(after.Value) {
-			diff(string(before.Value), string(after.Value))(yield)
-		} else if !bytes.Equal(before.Value, after.Value) {
-			yield(linediff.Notef("Not shown: the changes of a binary value"))
+		oldText, oldEncoding := valuetext.Decode(before.Value)
+		newText, newEncoding := valuetext.Decode(after.Value)
+		if oldEncoding == valuetext.Binary || newEncoding == valuetext.Binary {
+			if !bytes.Equal(before.Value, after.Value) {
+				yield(linediff.Notef("Not shown: the changes of a binary value"))
+			}
+			return
 		}
+		isReencoded := before.Key != "" && after.Key != "" && oldEncoding != newEncoding
+		if isReencoded && !yield(linediff.Notef("%s becomes %s", oldEncoding, newEncoding)) {
+			return
+		}
+		diff(string(oldText), string(newText))(yield)
 	}
 }
 

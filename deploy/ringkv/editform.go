@@ -2,10 +2,13 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"ringkv/gateway/valuetext"
 )
 
 // This file undoes what editors change in a file without showing it.
@@ -15,14 +18,23 @@ const byteOrderMark = "\ufeff"
 // keepForm returns what an editor has saved, with the encoding, byte order mark and line ends of the old value, and
 // without a final newline that old lacked. reverted names what it has undone, except for that newline.
 func keepForm(old, saved []byte) (value []byte, reverted []string) {
+	oldText, oldEncoding := valuetext.Decode(old)
+	savedText, savedEncoding := valuetext.Decode(saved)
+	switch {
+	case oldEncoding.IsUTF16() && savedEncoding.IsUTF16():
+		value, reverted = keepForm(oldText, savedText)
+		return toUTF16(value, savedEncoding), reverted
+	case savedEncoding.IsUTF16() && isUTF8Text(old):
+		value, reverted = keepForm(old, savedText)
+		return value, append([]string{"saved UTF-16"}, reverted...)
+	case savedEncoding.IsUTF16(), oldEncoding.IsUTF16(): // likelyAccident warns of another encoding
+		return saved, nil
+	}
 	was, text := string(old), string(saved)
 	revert := func(what, to string) {
 		if to != text {
 			text, reverted = to, append(reverted, what)
 		}
-	}
-	if isText(old) {
-		revert("saved UTF-16", fromUTF16(text))
 	}
 	if rest, found := strings.CutSuffix(text, "\n"); found && !strings.HasSuffix(was, "\n") {
 		if text = rest; !strings.HasSuffix(was, "\r") {
@@ -32,7 +44,7 @@ func keepForm(old, saved []byte) (value []byte, reverted []string) {
 	// An edit that does nothing but remove a mark or carriage returns is a cleanup, and is meant.
 	isCleanup := text == strings.TrimPrefix(was, byteOrderMark) || text == withLF(was) ||
 		text == withLF(strings.TrimPrefix(was, byteOrderMark))
-	if !isText(old) || !isText([]byte(text)) || isCleanup || text == "" {
+	if oldEncoding == valuetext.Binary || savedEncoding == valuetext.Binary || isCleanup || text == "" {
 		return []byte(text), reverted
 	}
 	if bare := strings.TrimPrefix(text, byteOrderMark); strings.HasPrefix(was, byteOrderMark) {
@@ -57,25 +69,34 @@ func lineEnds(text []byte) (lf, crlf bool) {
 	return bytes.Count(text, []byte("\n")) > n, n > 0
 }
 
-// fromUTF16 decodes valid UTF-16 that begins with a byte order mark, and returns any other text as it is.
-func fromUTF16(text string) string {
-	decoded, err := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().String(text)
-	if err != nil || strings.ContainsRune(decoded, utf8.RuneError) {
-		return text
+// toUTF16 encodes valid UTF-8, after a byte order mark.
+func toUTF16(text []byte, encoding valuetext.Encoding) []byte {
+	order := unicode.LittleEndian
+	if encoding == valuetext.UTF16BE {
+		order = unicode.BigEndian
 	}
-	return decoded
+	encoded, _ := unicode.UTF16(order, unicode.UseBOM).NewEncoder().Bytes(text) // UTF-16 has all characters
+	return encoded
 }
 
 // likelyAccident describes a change that the user has probably not meant, and that keepForm can't undo. It returns ""
 // for an ordinary edit.
 func likelyAccident(old, value []byte) string {
 	isBlank := func(text []byte) bool { return len(bytes.Trim(text, " \t\r\n"+byteOrderMark)) == 0 }
-	hadLF, hadCRLF := lineEnds(old)
-	switch lf, crlf := lineEnds(value); {
-	case isBlank(value) && !isBlank(old):
+	oldText, oldEncoding := valuetext.Decode(old)
+	text, encoding := valuetext.Decode(value)
+	// An editor that takes Latin-1 for UTF-8 converts its letters, or replaces them with U+FFFD.
+	becomesUTF8 := !utf8.Valid(oldText) && utf8.Valid(text) && utf8.RuneCount(text) < len(text)
+	hadLF, hadCRLF := lineEnds(oldText)
+	switch lf, crlf := lineEnds(text); {
+	case isBlank(text) && !isBlank(oldText):
 		return "the file is empty, so the key and its watchers get an empty value"
-	case isText(old) && !isText(value):
+	case isUTF8Text(old) && !isUTF8Text(value):
 		return "the value was text in UTF-8, and the editor has saved something else"
+	case oldEncoding != valuetext.Binary && encoding != oldEncoding:
+		return fmt.Sprintf("the value was %s, and the editor has saved %s", oldEncoding, encoding)
+	case oldEncoding == valuetext.EightBit && becomesUTF8:
+		return "the value was text in another encoding, such as Latin-1, and the editor has saved UTF-8"
 	case hadLF && hadCRLF && lf != crlf:
 		return "the value had both LF and CRLF line ends, and the editor has saved only one kind"
 	}

@@ -17,6 +17,7 @@ import (
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
+	"ringkv/gateway/valuetext"
 )
 
 var getCommand = command{
@@ -80,7 +81,8 @@ func runGet(ctx context.Context, c call) error {
 
 func (c call) printValue(value []byte) error {
 	if output.IsTerminal(c.out) {
-		value = output.ForTerminal(value)
+		text, _ := valuetext.Decode(value)
+		value = output.ForTerminal(text)
 	}
 	_, err := c.out.Write(value)
 	return err
@@ -155,6 +157,9 @@ func getFolder(ctx context.Context, c call) error {
 	out, isTerminal := bufio.NewWriterSize(c.out, 64<<10), output.IsTerminal(c.out)
 	err := c.scan(ctx, output.NewKeyCounter(c.out), func(rec record.Record) error {
 		if !c.json {
+			if isTerminal {
+				rec.Value, _ = valuetext.Decode(rec.Value)
+			}
 			return printKeyAndText(out, rec.Key, rec.Value, isTerminal)
 		}
 		_, err := out.Write(output.EscapeJSON(keyfile.AppendLine(nil, rec), c.out))

@@ -10,13 +10,13 @@ import (
 	"regexp"
 	"strings"
 	"syscall"
-	"unicode/utf8"
 
 	"github.com/schollz/progressbar/v3"
 
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
+	"ringkv/gateway/valuetext"
 )
 
 var grepCommand = command{
@@ -28,8 +28,9 @@ var grepCommand = command{
 
 It searches all keys, or those that begin with PREFIX, and prints KEY:LINE. PATTERN is a
 regular expression in Go's syntax, which is close to that of grep -E. Write -- before a
-pattern that begins with a dash. If a binary value matches, only its key is printed, on
-standard error. Keys that the ACL token can't read are left out, with a warning.
+pattern that begins with a dash. A byte that isn't UTF-8 matches as Latin-1, and is printed
+as \xe9. If a binary value matches, which is one with a NUL that isn't UTF-16, only its key is
+printed, on standard error. Keys that the ACL token can't read are left out, with a warning.
 
 The exit status is 0 if a line matches, 1 if none does, and 2 after any error: also if
 the search is incomplete, or if no key begins with PREFIX.`,
@@ -61,6 +62,7 @@ the search is incomplete, or if no key begins with PREFIX.`,
 
 // compilePattern takes each line of a pattern as an alternative, as grep does.
 func compilePattern(pattern string, fixed, ignoreCase bool) (*regexp.Regexp, error) {
+	pattern = string(invalidAsLatin1([]byte(pattern)))
 	if fixed {
 		pattern = regexp.QuoteMeta(pattern)
 	}
@@ -115,7 +117,6 @@ func (s *search) run(ctx context.Context) error {
 	defer stop()
 	out, isTerminal := bufio.NewWriter(s.out), output.IsTerminal(s.out)
 	err := s.scan(open, s.bar, func(rec record.Record) error {
-		s.sawTyped = s.sawTyped || !s.matched && len(s.typed) > 0 && bytes.Contains(rec.Value, s.typed)
 		if err := s.searchValue(rec, out, isTerminal); err != nil {
 			return err
 		}
@@ -155,10 +156,13 @@ func (s *search) explainNoMatch() {
 
 // searchValue prints the matches in one value.
 func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bool) (err error) {
+	text, encoding := valuetext.Decode(rec.Value)
+	s.sawTyped = s.sawTyped || !s.matched && len(s.typed) > 0 && bytes.Contains(text, s.typed)
 	number, isFirst := 0, true
-	for line := range bytes.Lines(rec.Value) {
+	for line := range bytes.Lines(text) {
 		line = bytes.TrimSuffix(line, []byte("\n"))
-		if number++; !s.pattern.Match(line) {
+		number++
+		if !s.matches(line, encoding) {
 			continue
 		}
 		if s.quiet {
@@ -167,10 +171,11 @@ func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bo
 		if isFirst {
 			s.matched, isFirst = true, false
 			_ = s.bar.Clear() // fails only if the terminal is gone
-			if s.onlyKeys || !isText(rec.Value) {
+			if s.onlyKeys || encoding == valuetext.Binary {
 				return s.printKey(rec.Key, out)
 			}
 		}
+		line = escapeInvalid(line)
 		if s.json {
 			err = s.printJSON(match{Key: rec.Key, Line: number, Text: new(string(line))})
 		} else if s.numbered {
@@ -185,6 +190,15 @@ func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bo
 	return nil
 }
 
+// matches reports whether the pattern matches a line of a value.
+func (s *search) matches(line []byte, encoding valuetext.Encoding) bool {
+	if encoding == valuetext.Binary {
+		return s.pattern.Match(line)
+	}
+	hasPrintedEscape := strings.Contains(s.pattern.String(), `\\x`) // as after -F with a line that grep has printed
+	return s.pattern.Match(invalidAsLatin1(line)) || hasPrintedEscape && s.pattern.Match(escapeInvalid(line))
+}
+
 // printKey reports a value that matches, without its lines.
 func (s *search) printKey(key string, out *bufio.Writer) (err error) {
 	switch {
@@ -197,9 +211,6 @@ func (s *search) printKey(key string, out *bufio.Writer) (err error) {
 	}
 	return err
 }
-
-// isText reports whether a value is UTF-8 without a NUL, which is what grep takes for text.
-func isText(value []byte) bool { return utf8.Valid(value) && bytes.IndexByte(value, 0) < 0 }
 
 // printKeyAndText prints KEY:TEXT, and a newline unless text ends with one.
 func printKeyAndText(out *bufio.Writer, key string, text []byte, isTerminal bool) error {

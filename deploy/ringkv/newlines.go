@@ -25,7 +25,7 @@ type gainedNewlines struct {
 
 // note takes the old and the new value of a key that exists.
 func (g *gainedNewlines) note(key string, old, value []byte) {
-	if bytes.HasSuffix(old, []byte("\n")) || !isText(old) {
+	if bytes.HasSuffix(old, []byte("\n")) || !isUTF8Text(old) {
 		return
 	}
 	added, keepsOld := bytes.CutPrefix(value, old)

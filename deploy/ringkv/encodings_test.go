@@ -1,0 +1,52 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+)
+
+func TestTextInAnotherEncoding(t *testing.T) {
+	text := "a=1\nname=café\n" + strings.Repeat("# more\n", 10) + "z=1\n"
+	latin1 := func(text string) string { return strings.ReplaceAll(text, "é", "\xe9") }
+	utf16 := func(text string) string {
+		encoded, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
+		return encoded
+	}
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		for _, tt := range []struct {
+			folder string
+			encode func(string) string
+			shown  string
+		}{{"latin1/", latin1, `name=caf\xe9`}, {"utf16/", utf16, "name=café"}} {
+			key, changed := tt.folder+"a.properties", tt.encode(strings.ReplaceAll(text, "=1", "=2"))
+			s.sendToGateway("PUT", "/kv/"+key, tt.encode(text))
+			s.sendToGateway("PUT", "/kv/other", changed)
+			dir := dirWithFile(t, "a.properties", changed)
+			bothChanges := `(?s)\+a=2\n +` + regexp.QuoteMeta(tt.shown) + `\n.*\+z=2\n`
+			s.run(1, bothChanges, "ringkv diff "+key+" other")
+			s.run(0, bothChanges, "ringkv apply -yes -check -p "+dir+" "+tt.folder)
+			s.run(0, bothChanges, "ringkv log -p "+key)
+
+			for _, pattern := range [][]string{{"name"}, {"café$"}, {"-i", "CAFÉ"}, {`caf\xe9`}, {"caf\xe9"}, {"-F", tt.shown}} {
+				s.expectExactly(0, key+":2:"+tt.shown+"\n", "", append(append([]string{"grep", "-n"}, pattern...), key)...)
+			}
+			s.expectExactly(1, "", "", "grep", "e9", key)
+			s.run(0, regexp.QuoteMeta(strings.ReplaceAll(tt.shown, `\`, `\\`)), "ringkv grep -json name "+key)
+
+			exported := t.TempDir()
+			s.run(0, "", "ringkv export -dir "+exported+" "+tt.folder)
+			if file, err := os.ReadFile(exported + "/a.properties"); string(file) != changed {
+				t.Errorf("export -dir writes %q, %v, want %q", file, err, changed)
+			}
+			s.expectExactly(0, changed, "", "get", key)
+		}
+		s.sendToGateway("PUT", "/kv/utf8", strings.ReplaceAll(text, "=1", "=2"))
+		s.run(1, "8-bit text becomes UTF-16LE\n$", "ringkv diff utf8 utf16/a.properties")
+		s.sendToGateway("PUT", "/kv/binary", "a=2\n\x00")
+		s.run(1, "Not shown: the changes of a binary value", "ringkv diff utf8 binary")
+	})
+}
