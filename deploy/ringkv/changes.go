@@ -22,7 +22,7 @@ type event struct {
 	Size    int64
 	Version record.Version
 	At      record.Version // a time at which /at/ has the value: Version may precede the retention
-	By      author         // zero if the gateway doesn't know
+	By      client.Author  // zero if the gateway doesn't know
 	keyfile.Holder
 	Shadowed    bool // -consul-keys leaves the name to Consul
 	WasShadowed bool `json:"was_shadowed"` // it may have done so at the start of the log, and has ceased to since

@@ -152,24 +152,3 @@ func logText(ctx context.Context, c call, since record.Version) error {
 	}
 	return c.explainEmptyHistory(ctx, since, printed, err)
 }
-
-// An author is the client that made a change.
-type author struct{ Client, Accessor, Description string }
-
-// String returns the column BY, which is short and safe to print.
-func (a author) String() string {
-	const most = 40 // characters of a part; an accessor and an IPv6 address fit
-	part := func(text string) string {
-		if runes := []rune(text); len(runes) > most {
-			text = string(runes[:most-1]) + "…"
-		}
-		return printable(text)
-	}
-	switch token := cmp.Or(a.Description, a.Accessor); {
-	case a.Client == "":
-		return "-"
-	case token != "":
-		return part(token) + ", " + part(a.Client)
-	}
-	return part(a.Client)
-}

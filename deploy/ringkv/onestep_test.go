@@ -44,6 +44,9 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.URL.Path == room.HistoryPath:
 		fmt.Fprint(w, `{"fits":true}`)
 		return w.Result(), nil
+	case strings.HasPrefix(r.URL.Path, "/log/") && s.history == nil:
+		w.WriteHeader(http.StatusGone)
+		return w.Result(), nil
 	case r.ContentLength == 0, r.URL.Path == "/room":
 		return s.history.RoundTrip(r)
 	case r.ContentLength == int64(len(`{"keys":[]}`)):

@@ -376,15 +376,15 @@ func TestOnlyTheLockHasChanged(t *testing.T) {
 
 func TestLogNamesAuthors(t *testing.T) {
 	inUTC(t)
-	event := func(minutes int, change string, by author) map[string]any {
+	event := func(minutes int, change string, by client.Author) map[string]any {
 		return map[string]any{"key": "w", "version": ago(minutes), "change": change, "value": "", "by": by}
 	}
 	out, _, err := play(t, logCommand, []string{"w"}, aLog(t,
-		event(5, "put", author{}),
-		event(4, "put", author{"10.0.0.7", "id", "deploy-bot"}),
-		event(3, "delete", author{"::1", "id", ""}),
-		event(2, "put", author{Client: "\x1b[2J"}),
-		event(1, "delete", author{"::1", "id", "\x1b[2J\t\n\u202e" + strings.Repeat("é", 9000)})))
+		event(5, "put", client.Author{}),
+		event(4, "put", client.Author{Client: "10.0.0.7", Accessor: "id", Description: "deploy-bot"}),
+		event(3, "delete", client.Author{Client: "::1", Accessor: "id"}),
+		event(2, "put", client.Author{Client: "\x1b[2J"}),
+		event(1, "delete", client.Author{Client: "::1", Accessor: "id", Description: "\x1b[2J\t\n\u202e" + strings.Repeat("é", 9000)})))
 	want := "2000-01-01T11:55:00.0000000Z	put	0	w	-	\"\"\n" +
 		"2000-01-01T11:56:00.0000000Z	put	0	w	deploy-bot, 10.0.0.7	\"\"\n" +
 		"2000-01-01T11:57:00.0000000Z	delete	0	w	id, ::1	-\n" +

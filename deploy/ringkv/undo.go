@@ -377,7 +377,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 		Tag: is.tag, Replaces: is.size, Restores: was.size,
 		Writes: []plan.Write{{Key: ch.Is.Key, Replaced: is.room(), Written: was.room(), Read: was.room()}},
 		Skip:   do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
-		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff}, nil
+		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff, By: ch.Is.By}, nil
 }
 
 // isRestored reports whether the version now of a key has the value that the key had at u.to.

@@ -65,11 +65,14 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	}
 }
 
-// sameLine reports whether got is the line want. A JSON object may have gained members.
+// authorColumn matches the column that the rows of plans have gained at their end.
+var authorColumn = regexp.MustCompile(`\tby [^\t]+\n$`)
+
+// sameLine reports whether got is the line want. A JSON object may have gained members, and a plan's row its author.
 func sameLine(got, want []byte) bool {
 	var gotObject, wantObject map[string]any
 	if json.Unmarshal(got, &gotObject) != nil || json.Unmarshal(want, &wantObject) != nil {
-		return bytes.Equal(got, want)
+		return bytes.Equal(got, want) || bytes.Equal(authorColumn.ReplaceAll(got, []byte("\n")), want)
 	}
 	return hasMembers(gotObject, wantObject)
 }

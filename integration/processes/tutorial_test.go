@@ -78,6 +78,7 @@ func TestTheGuideForTeamsIsRight(t *testing.T) {
 	for key, value := range ownKeys {
 		runJob(writer, "ringkv put -q "+key+" "+value+"\n")
 	}
+	runJob(reader, "! ringkv put -q shop/production/pool 1\n")
 	page := strings.ReplaceAll(string(read(t, "../../deploy/docs/teams.md")), "localhost:8001", gateway)
 	for _, step := range stepsOf(t, page) {
 		token := reader
@@ -95,6 +96,11 @@ func TestTheGuideForTeamsIsRight(t *testing.T) {
 			if got := runJob(reader, "ringkv get -q -exit-if-no 0 "+key+"\n"); got != want {
 				t.Fatalf("after\n%s%s is %q, want %q", step.commands, key, got, want)
 			}
+		}
+		// These are the differences that the guide itself creates.
+		const want = "shop/production/db/host:db.production\nshop/staging/db/host:db.staging\nshop/staging/debug:on\n"
+		if got := runJob(reader, `ringkv get -q -r shop/ | grep -E '/(db/host|debug):'`); got != want {
+			t.Fatalf("after\n%sthe environments have\n%swant\n%s", step.commands, got, want)
 		}
 	}
 }
@@ -191,11 +197,12 @@ var varyingInTutorial = regexp.MustCompile(strings.Join([]string{
 	`\d\d:\d\d:\d\d`,
 	`\d{8}T\d{6}Z`,
 	`backup: .+ ago`,
+	`by (.+, )?127\.0\.0\.1`, // an author, with or without a token
 }, "|"))
 
 // withoutVaryingParts masks versions, times and sizes, and the widths of columns.
 func withoutVaryingParts(output string) string {
-	return regexp.MustCompile(` +`).ReplaceAllString(varyingInTutorial.ReplaceAllString(output, "*"), " ")
+	return regexp.MustCompile(`[ \t]+`).ReplaceAllString(varyingInTutorial.ReplaceAllString(output, "*"), " ")
 }
 
 // tutorialPattern matches the whole output that a block shows. A line "…" stands for any number of lines.

@@ -48,6 +48,7 @@ type Client struct {
 	readToken func() (string, error)
 
 	leftOut  atomic.Pointer[string] // see LeftOut
+	lastDate atomic.Pointer[string] // the header Date of the last response
 	warnings warnings
 
 	fits      atomic.Bool // the last CheckRoom has found room

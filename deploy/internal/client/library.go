@@ -74,6 +74,7 @@ func (c *Client) observe(resp *http.Response) {
 	if resp.StatusCode < http.StatusBadGateway && resp.StatusCode != http.StatusNotFound && !isRedirect(resp) {
 		c.reached.Store(true)
 	}
+	c.lastDate.Store(new(resp.Header.Get("Date")))
 	c.noteLeftOut(resp)
 	c.warnings.print(resp)
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"ringkv/deploy/internal/checkout"
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 )
@@ -31,6 +32,7 @@ type draft struct {
 	deletes            bool  // some step is a Delete
 
 	history historyNeeds
+	writers writerKeys
 
 	endedLocks output.SomeKeys // held keys that are to be deleted
 	newTTLs    output.SomeKeys // keys whose rows don't show that their expiry changes
@@ -63,6 +65,7 @@ func (d *draft) count(s *Step) {
 	for _, w := range s.Writes {
 		d.history.add(w)
 	}
+	d.writers.add(s)
 	if d.todo <= changeset.MaxKeys {
 		d.keys = append(d.keys, changeset.Change{Key: s.Key, Version: s.Version, Delete: s.Delete, Check: s.Check})
 	}
@@ -91,6 +94,7 @@ func (p *Plan) Add(s *Step) (row string, err error) {
 	row = p.row(s)
 	withoutRow := *s // the row is printed only once, and would be most of what is stored
 	withoutRow.Action, withoutRow.Reason, withoutRow.Values, withoutRow.Diff = "", "", "", ""
+	withoutRow.By = client.Author{}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return row, p.add(&withoutRow)
@@ -108,6 +112,7 @@ func (p *Plan) Prepare(ctx context.Context, source Source) (err error) {
 	if err := p.chooseMode(ctx); err != nil {
 		return err
 	}
+	p.findAuthors(ctx, p.writers)
 	_, err = p.steps.Print(ctx, p.RowsOut(), "", 1, func(_ context.Context, s *Step) (string, error) {
 		return p.row(s), nil
 	})

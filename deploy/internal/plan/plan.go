@@ -65,6 +65,8 @@ type Plan struct {
 	rivals    []rollout.Status // see FindRivals
 	rivalsErr error            // why they are unknown
 
+	authors map[uint64]client.Author // by the Writer of a version: see authors.go
+
 	printing sync.Mutex // guards Out while steps are under way; a write to it may block
 
 	mu sync.Mutex // guards what follows, and Undo, while steps are added or under way

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
@@ -21,17 +22,21 @@ func (p *Plan) ShowsDiffs() bool {
 
 // row returns the line of a step. If the rows are hidden, it warns of a key that can't be changed.
 func (p *Plan) row(s *Step) (line string) {
+	author, lastColumn := p.authorOf(s), ""
+	if author.Client != "" {
+		lastColumn = "\tby " + author.String()
+	}
 	switch {
 	case p.JSON:
-		row := jsonRow{Key: s.Key, Action: s.Action, Reason: s.Reason}
+		row := jsonRow{Key: s.Key, Action: s.Action, Reason: s.Reason, By: author}
 		if s.Target != nil {
 			row.To = s.Target.Key
 		}
 		line = row.line()
 	case !p.Quiet:
-		line = fmt.Sprintf("%s\t%s\t%s\t%s\n", output.Printable(s.Key), s.Action, s.Reason, s.Values)
+		line = fmt.Sprintf("%s\t%s\t%s\t%s%s\n", output.Printable(s.Key), s.Action, s.Reason, s.Values, lastColumn)
 	default:
-		line = fmt.Sprintf("%s\t%s\t%s\n", output.Printable(s.Key), s.Action, s.Reason)
+		line = fmt.Sprintf("%s\t%s\t%s%s\n", output.Printable(s.Key), s.Action, s.Reason, lastColumn)
 	}
 	if p.ShowsDiffs() {
 		line += s.Diff
@@ -88,6 +93,8 @@ type jsonRow struct {
 	Action string `json:"action"`
 	To     string `json:"to,omitempty"` // where the key is copied or moved
 	Reason string `json:"reason"`
+	// By is who wrote the value that is replaced or deleted.
+	By client.Author `json:"by,omitzero"`
 }
 
 func (r jsonRow) line() string {

@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 
+	"ringkv/deploy/internal/client"
 	"ringkv/gateway/changeset"
 )
 
@@ -26,6 +27,8 @@ type Step struct {
 	Writes []Write `json:"-"` // only the sums of a draft need them
 
 	Action, Reason, Values string // the columns of its row
+	// By is who wrote the key's present value, if the command has read that. Otherwise see FindAuthors.
+	By client.Author `json:",omitzero"`
 	// Diff has the changed lines of the value, safe to print and each with its newline. See Plan.ShowsDiffs.
 	Diff string `json:",omitzero"`
 }
