@@ -1,9 +1,10 @@
-// Shows how two values differ: in a history, in the recent changes, before a restore, and before a save. Rows are made
-// only as the user unfolds them, so the size of the values doesn't matter.
+// Shows how two values differ: in a history, in the recent changes, before a restore or a save, and between two keys.
+// Rows are made only as the user unfolds them, so the size of the values doesn't matter.
 import { diff, lengthOf, linesOf, trim } from './diff.js';
 import { button, count, integer, make, visible } from './dom.js';
+import { characterStart, textOf } from './encoding.js';
 import { indented, isCompactJSON } from './json.js';
-import { describe, hexOf, sameBytes, textOf } from './kv.js';
+import { describe, hexOf, sameBytes } from './kv.js';
 
 const contextLines = 3; // unchanged lines on each side of an edit
 const linesAtOnce = 100; // of one run of removed, added or unfolded lines
@@ -14,18 +15,24 @@ const charactersAtOnce = 5000; // of an unfolded stretch
 const maxWordsLength = 10_000; // characters; a longer line has one mark, from its first difference to its last
 const maxMarks = 8; // in a line; more become one
 
-// diffView returns the difference between two values, either of which may be absent.
-export function diffView(before, after) {
+// diffView returns the difference between two values, either of which may be absent. ifEqual replaces the remark on
+// equal values.
+export function diffView(before, after, ifEqual) {
   const [was, is] = [describe(before), describe(after)];
   const head = make('p', { class: 'head' }, make('span', {}, ...visible(was === is ? is : `${was} → ${is}`)));
   const view = make('div', { class: 'diff' }, head);
   const remark = (text) => view.append(make('p', { class: 'remark' }, text));
   if (sameBytes(before, after)) {
-    remark(after.bytes.length === 0 ? 'The value is empty.' : 'The value is unchanged.');
+    remark(ifEqual ?? (after.bytes.length === 0 ? 'The value is empty.' : 'The value is unchanged.'));
     return view;
   }
   const [a, b] = textsOf([before, after], remark).map(linesOf);
   const { edits, coarse } = diff(a, b);
+  if (edits.length === 0) { // only parts were compared
+    const differ = (before.whole && after.whole) || before.size !== after.size;
+    remark(`These parts are equal. The values ${differ ? 'differ' : 'may differ'} further on.`);
+    return view;
+  }
   if (coarse) {
     remark('The values differ too much to match their lines, so unchanged lines may be marked, too.');
   }
@@ -39,7 +46,10 @@ export function diffView(before, after) {
 
 // textsOf returns the texts by which two values are compared. It calls remark if these aren't the values themselves.
 function textsOf(values, remark) {
-  const texts = values.map(textOf);
+  // Reads of large values stop at different lengths, which must not show as a difference.
+  const length = Math.min(...values.map(({ bytes, whole }) => (whole ? Infinity : bytes.length)));
+  const texts = values.map(({ bytes, whole }) => textOf({
+    bytes: bytes.subarray(0, length), whole: whole && bytes.length <= length }));
   if (texts.includes(null)) {
     remark('Only the first bytes of a binary value are compared.');
     return texts.map((text, i) => text ?? hexOf(values[i]));
@@ -132,7 +142,8 @@ function content(line, other = line) {
 // differingRanges returns the ranges of characters that a line has and the other lacks.
 function differingRanges(text, other) {
   if (Math.max(text.length, other.length) > maxWordsLength) {
-    return [trim(text, other).a];
+    const [from, to] = trim(text, other).a;
+    return [[characterStart(text, from), to + (to - characterStart(text, to))]];
   }
   const words = wordsOf(text);
   const { edits } = diff(words, wordsOf(other), 100);
@@ -145,8 +156,7 @@ function stretch(text, first = contextLength) {
   if (text.length <= Math.max(maxStretch, first + contextLength)) {
     return visible(text);
   }
-  const whole = (index) => index - (text.codePointAt(index - 1) > 0xffff ? 1 : 0); // splits no surrogate pair
-  const [from, to] = [whole(first), whole(text.length - contextLength)];
+  const [from, to] = [first, text.length - contextLength].map((index) => characterStart(text, index));
   return [...visible(text.slice(0, from)),
     fold(count(to - from, 'character'), () => stretch(text.slice(from, to), charactersAtOnce)),
     ...visible(text.slice(to))];

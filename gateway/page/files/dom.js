@@ -1,5 +1,6 @@
 // DOM helpers. Keys and values only ever become text nodes: nothing here, or elsewhere in the page,
 // parses a string as HTML.
+import { byteOf } from './encoding.js';
 
 const svgSpace = 'http://www.w3.org/2000/svg';
 const svgTags = ['g', 'path', 'text', 'title', 'tspan', 'polyline', 'polygon'];
@@ -56,19 +57,25 @@ export function changed(element, data) {
   return text !== before;
 }
 
-const unseen = /(?:[^\P{C}\n\t]|[^\P{Z} ])+/gu;
+// The group matches the stand-ins for invalid bytes: see encoding.js.
+const unseen = /([\udc80-\udcff]+)|(?:[^\P{C}\n\t\udc80-\udcff]|[^\P{Z} ])+/gu;
 
 // visible returns text as nodes, with a marker in place of control characters, bidirectional
-// overrides, and characters that only look like a space.
+// overrides, characters that only look like a space, and bytes that aren't UTF-8.
 export function visible(text) {
   const parts = [];
   let from = 0;
-  for (const { 0: found, index } of text.matchAll(unseen)) {
-    parts.push(text.slice(from, index), make('span', { class: 'unseen' }, nameOf(found)));
+  for (const { 0: found, 1: bytes, index } of text.matchAll(unseen)) {
+    parts.push(text.slice(from, index),
+      bytes ? invalidBytes(bytes) : make('span', { class: 'unseen' }, nameOf(found)));
     from = index + found.length;
   }
   return [...parts, text.slice(from)];
 }
+
+// The style sheet draws a box around these escapes, so that they don't look like the same characters in a text.
+const invalidBytes = (standIns) => make('span', { class: 'unseen bytes', title: 'Bytes that are not valid UTF-8' },
+  Array.from(standIns, (standIn) => `\\x${byteOf(standIn).toString(16)}`).join(''));
 
 // visibleName is visible for the name of a key or folder. It also marks spaces at either end, and lets lines break
 // after slashes.

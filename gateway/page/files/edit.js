@@ -2,9 +2,10 @@
 // difference, so no update is lost.
 import { editorFor, editorKeys } from './code.js';
 import { diffView } from './diffview.js';
-import { button, explain, make } from './dom.js';
+import { button, command, explain, gatewayFlag, make } from './dom.js';
+import { textOf } from './encoding.js';
 import { indented, isCompactJSON } from './json.js';
-import { isLineWithNewline, maxComparedBytes, readCurrent, sameBytes, textOf, withText, write } from './kv.js';
+import { isLineWithNewline, maxComparedBytes, readCurrent, sameBytes, withText, write } from './kv.js';
 import { lockWarning } from './lock.js';
 import { placeInEditor, showInEditor } from './place.js';
 import { checkSyntax, syntaxWarning } from './syntax.js';
@@ -13,6 +14,9 @@ const label = document.querySelector('#label')?.textContent;
 
 // withLabel adds the cluster's -label to a button's text, so that nobody writes to the wrong cluster.
 export const withLabel = (what) => (label ? `${what} in ${label}` : what);
+
+// editCommand returns the command that edits a value which the page can't edit.
+export const editCommand = (key) => command(['ringkv', 'edit', ...gatewayFlag], key);
 
 // edit shows an editor for a value, whose text is original, in container, at a place. When it closes, it calls done
 // with a message for the user, and the place where the user was.
@@ -23,7 +27,8 @@ export function edit(value, original, place, container, done) {
   const text = () => area.value.replaceAll('\n', lineEnding);
   area.defaultValue = original.replace(/\r\n?/g, '\n');
   if (text() !== original) {
-    done('This value can\'t be edited here because it has mixed line endings. Download it instead.');
+    done(make('span', {}, 'This value can\'t be edited here because it has mixed line endings. Use ',
+      editCommand(value.key), ' instead.'));
     return;
   }
   const check = (options) => checkSyntax(value.key, original, text(), options);

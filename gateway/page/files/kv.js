@@ -1,6 +1,7 @@
 // Reads and writes values through /kv/, and folders through /apply/ and /undo/. Every write is conditional.
 import { requestWithToken, pathOf } from './api.js';
 import { make, size } from './dom.js';
+import { textOf } from './encoding.js';
 import { gatewayTime, local } from './time.js';
 
 // read reads a value, but stops soon after maxBytes. With at set to at/TIME/, it is a
@@ -121,16 +122,6 @@ export const remove = ({ key, version }) => requestWithToken(pathOf('kv/', key),
 
 const octetStream = 'application/octet-stream'; // for values stored without a Content-Type
 
-// textOf decodes a value as UTF-8, and returns null for binary data.
-export function textOf({ bytes, whole }) {
-  try {
-    const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-    return decoder.decode(bytes, { stream: !whole }); // the last character may be cut
-  } catch {
-    return null;
-  }
-}
-
 // hexOf returns the first bytes of a value in hexadecimal.
 export function hexOf(value) {
   const first = Array.from(value.bytes.subarray(0, 256), (b) => b.toString(16).padStart(2, '0'));
@@ -143,13 +134,19 @@ export const sameBytes = (a, b) => a.whole && b.whole && a.bytes.length === b.by
 // isLineWithNewline reports whether a text is one line and a newline, which can't be seen, but makes 42 no number.
 export const isLineWithNewline = (text) => /^[^\n]*\n$/.test(text);
 
-// describe returns a value's size, type, expiry time and flags.
-export const describe = (value) => (value.version === null ? 'no value' : [size(value.size),
-  ...(value.type === octetStream ? [] : [value.type]),
-  ...(value.expires ? [`expires ${local(value.expires)}`] : []),
-  ...(value.flags ? [`flags ${value.flags}`] : []),
-  ...(value.whole && isLineWithNewline(textOf(value) ?? '') ? ['ends with a newline'] : []),
-  ...(textOf(value) === null ? ['binary'] : [])].join(', '));
+// describe returns a value's size, type, expiry time and flags, and what is unusual about its bytes.
+export function describe(value) {
+  if (value.version === null) {
+    return 'no value';
+  }
+  const text = textOf(value);
+  return [size(value.size),
+    ...(value.type === octetStream ? [] : [value.type]),
+    ...(value.expires ? [`expires ${local(value.expires)}`] : []),
+    ...(value.flags ? [`flags ${value.flags}`] : []),
+    ...(value.whole && isLineWithNewline(text ?? '') ? ['ends with a newline'] : []),
+    ...(text === null ? ['binary'] : text.isWellFormed() ? [] : ['not UTF-8'])].join(', ');
+}
 
 export async function download(value) {
   const { bytes } = await readAll(value);

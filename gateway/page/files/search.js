@@ -1,6 +1,7 @@
 // Searches a folder and its subfolders: the names while the user types, and the values on request. A search
 // reads a page at a time, keeps only its matches, and pauses at the limits below until the user continues it.
 import { count, explain, find, make, visible, visibleName } from './dom.js';
+import { characterStart, standInFor, textOf } from './encoding.js';
 import { keyRow, linkTo, shownFolder } from './folder.js';
 import { listKeys, listNames, needsToken } from './list.js';
 
@@ -67,9 +68,11 @@ const linkIn = (list, key) => list.querySelector(`[data-key="${CSS.escape(key)}"
 // withoutPadding drops the spaces and invisible characters around a text, which come along when it is copied.
 const withoutPadding = (text) => text.replace(/^[\s\p{Cf}]+|[\s\p{Cf}]+$/gu, '') || text;
 
-// patternOf matches a text in any case, with any kind of space, and with or without its invisible characters.
+// patternOf matches a text in any case, with any kind of space, and with or without its invisible characters. An
+// escape such as \xe9 also matches the invalid byte that is shown like that.
 const patternOf = (text) => new RegExp(text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
-  .replace(/(?<!^)\p{Cf}/gu, '$&?').replace(/\p{Zs}/gu, '\\p{Zs}'), 'iu');
+  .replace(/(?<!^)\p{Cf}/gu, '$&?').replace(/\p{Zs}/gu, '\\p{Zs}')
+  .replace(/\\\\x([89a-f][0-9a-f])/gi, (escape, hex) => `(?:${escape}|${standInFor(parseInt(hex, 16))})`), 'iu');
 
 function start(inValues) {
   const folder = current?.folder ?? shownFolder();
@@ -166,9 +169,9 @@ async function readNames({ folder, next, cached }, signal) {
 // examine adds a key to the results if it matches.
 function examine(search, { key, value, encoding }) {
   const name = key.slice(search.folder.length) || key;
-  const text = search.inValues ? value : name;
+  const text = !search.inValues ? name : encoding === 'base64' ? textOfBase64(value) : value;
   search.keys++;
-  if (encoding === 'base64') {
+  if (text === null) {
     search.binary++;
     return;
   }
@@ -180,10 +183,16 @@ function examine(search, { key, value, encoding }) {
   }
 }
 
+function textOfBase64(encoded) {
+  const decoded = atob(encoded);
+  return textOf({ bytes: new Uint8Array(decoded.length).map((_, i) => decoded.charCodeAt(i)), whole: true });
+}
+
 // marked returns a text from one index to another, with its match highlighted.
 function marked({ 0: found, index, input }, from = 0, to = input.length) {
   const end = index + found.length;
-  return [...visible(input.slice(from, index)), make('mark', {}, ...visible(found)), ...visible(input.slice(end, to))];
+  return [...visible(input.slice(characterStart(input, from), index)), make('mark', {}, ...visible(found)),
+    ...visible(input.slice(end, characterStart(input, to)))];
 }
 
 // excerpt returns the line of a match, or the part of a long line around it.

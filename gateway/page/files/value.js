@@ -2,11 +2,12 @@
 import { numberedLines } from './code.js';
 import { deleteButton } from './delete.js';
 import { button, explain, make, size, visible } from './dom.js';
-import { edit } from './edit.js';
+import { edit, editCommand } from './edit.js';
+import { decode, textOf, withoutCutCharacter } from './encoding.js';
 import { isFolder, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
 import { indented, isCompactJSON } from './json.js';
-import { describe, download, hexOf, previewBytes, readAll, readCurrent, textOf } from './kv.js';
+import { describe, download, hexOf, previewBytes, readAll, readCurrent } from './kv.js';
 import { lockWarning } from './lock.js';
 import { offsetOf, placeAt, placeInBox, showInBox } from './place.js';
 import { searchedPattern } from './search.js';
@@ -21,10 +22,10 @@ const loading = new WeakSet(); // the containers whose value showValue is readin
 // readers announce it.
 export const notice = make('p', { role: 'status' });
 
-// showValue shows the value of a key in container, with what as the notice. It opens at place, or else at the match of
-// the search.
+// showValue shows the value of a key in container, with what as the notice: a text or a node. It opens at place, or else
+// at the match of the search.
 export async function showValue(key, container, what = '', place = null) {
-  notice.textContent = what;
+  notice.replaceChildren(what);
   loading.add(container);
   try {
     const value = await readCurrent(key, maxEditBytes);
@@ -74,7 +75,10 @@ function show(value, container, place) {
   } else {
     showText(shown, value, text, actions, place ?? matchIn(text));
   }
-  if (value.whole && text !== null) {
+  if (text !== null && !text.isWellFormed()) {
+    actions.after(make('p', { class: 'where' }, 'This value isn\'t UTF-8, so it can\'t be edited here. Use ',
+      editCommand(value.key), ', which keeps its encoding.'));
+  } else if (value.whole && text !== null) {
     actions.prepend(button('Edit', () => edit(value, text, placeInBox(shown, matchIn(text)), container, done(false))));
   }
   actions.append(button('Download', () => download(value)), deleteButton(value, actions, done(true)),
@@ -152,7 +156,6 @@ function showCode(shown, text, actions, place) {
 
 // showText fills a box with the first part of a text, which includes place. A button shows twice as much.
 function showText(shown, value, text, actions, place) {
-  const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
   const bytesAbove = place ? new Blob([text.slice(0, offsetOf(text, place))]).size : 0;
   let at = 0;
   const more = button('', async () => {
@@ -160,8 +163,9 @@ function showText(shown, value, text, actions, place) {
     if (end > value.bytes.length && !value.whole) {
       Object.assign(value, await readAll(value));
     }
-    shown.append(...visible(decoder.decode(value.bytes.subarray(at, end), { stream: true })));
-    at = Math.min(end, value.size);
+    const part = end < value.size ? withoutCutCharacter(value.bytes.subarray(at, end)) : value.bytes.subarray(at);
+    shown.append(...visible(decode(part)));
+    at += part.length;
     more.textContent = `Show more than ${size(at)}`;
     more.hidden = at === value.size;
   });
