@@ -18,6 +18,7 @@
 //	files/key.js           one key and its replicas                    /ring/owners
 //	files/value.js         its value; code.js numbers the lines        /kv/
 //	files/encoding.js      its text, also if that isn't UTF-8
+//	files/compare.js       its difference from another key             /kv/
 //	files/lock.js          the holder of its lock                      /v1/session/info/
 //	files/create.js        with edit.js and delete.js: the writes      /kv/, /apply/
 //	files/syntax.js        whether an edit still parses                /syntax/

@@ -110,9 +110,11 @@ export const gatewayFlag = ['-gateway', new URL('.', location).href.slice(0, -1)
 // quoted quotes a word for the shell: it may contain spaces or a command substitution.
 const quoted = (word) => (/^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
-// command returns a shell command with a name as its last argument, unless that is empty.
-export const command = (words, name) => make('code', {},
-  ...visible([...words, ...(name.startsWith('-') ? ['--'] : []), name].filter(Boolean).map(quoted).join(' ')));
+// command returns a shell command with the names of keys or folders as its last arguments. Empty ones are left out.
+export function command(words, ...keys) {
+  const endOfFlags = keys.some((key) => key.startsWith('-')) && '--';
+  return make('code', {}, ...visible([...words, endOfFlags, ...keys].filter(Boolean).map(quoted).join(' ')));
+}
 
 function nameOf(characters) {
   return Array.from(characters, (c) => {

@@ -128,7 +128,7 @@ export const failure = (problem) => explain(problem.outcome === 'none' ? 'Nothin
 
 // unsaved reports whether the user has typed something that isn't saved.
 export function unsaved() {
-  return [...document.querySelectorAll('#value textarea, #value input')]
+  return [...document.querySelectorAll('#value textarea, #create input')]
     .some((field) => field.value !== field.defaultValue);
 }
 

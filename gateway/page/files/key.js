@@ -1,5 +1,6 @@
 // Shows one key: its last change, its value, its history, and its replicas.
 import { request } from './api.js';
+import { comparisonOf } from './compare.js';
 import { createForm } from './create.js';
 import { explain, make, visible, visibleName } from './dom.js';
 import { historyOf } from './history.js';
@@ -31,6 +32,22 @@ export function showKey(key, what) {
     changes.hidden = false;
     followValue(key, value);
   });
+}
+
+// showComparison shows how a key differs from another instead of its value. See comparisonOf for the arguments.
+export function showComparison(key, other, chosen) {
+  const title = make('h2', { tabindex: -1 }, ...visibleName(key));
+  const wasTyping = document.activeElement.id === 'other';
+  container.hidden = false;
+  container.replaceChildren(title, ...comparisonOf(key, other, chosen));
+  title.scrollTop = title.scrollHeight; // the end of a long name
+  scrollTo(0, 0);
+  if (other === '' || wasTyping) {
+    container.querySelector('input').focus();
+    container.querySelector('input').select();
+  } else {
+    title.focus({ preventScroll: true });
+  }
 }
 
 // showCreateForm shows the form for a new key instead of a key. See createForm for the arguments.

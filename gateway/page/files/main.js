@@ -1,11 +1,12 @@
 // Starts the page, and keeps it up to date. A URL such as ?key=app/greeting opens a key, ?folder=app/ a
-// folder, ?new=app/ the form for a new key, and ?view=cluster the cluster's view. Such links need no reload.
+// folder, ?new=app/ the form for a new key, ?key=a&compare=b a comparison, and ?view=cluster the cluster's view. Such
+// links need no reload.
 import { refreshCluster } from './cluster.js';
 import { deleteFolder } from './deletefolder.js';
 import { find } from './dom.js';
 import { mayLeave, unsaved } from './edit.js';
 import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
-import { showCreateForm, showKey } from './key.js';
+import { showComparison, showCreateForm, showKey } from './key.js';
 import './keyboard.js';
 import { refreshMirrors } from './mirrors.js';
 import { showRecent } from './recent.js';
@@ -70,10 +71,12 @@ function openKeys(query, what = '', reload = what !== '') {
   find('#new').setAttribute('href', linkTo('new', folder));
   find('#delete-folder').hidden = folder === '' || key !== '' || initial !== null;
   find('#delete-folder').onclick = () => deleteFolder(folder, reloadFolder);
-  if (initial === null) {
-    showKey(key, what);
-  } else {
+  if (initial !== null) {
     showCreateForm(initial, linkTo('folder', folder), openCreated);
+  } else if (key !== '' && address.has('compare')) {
+    showComparison(key, address.get('compare'), openComparison);
+  } else {
+    showKey(key, what);
   }
   showFolder(folder, key, reload);
   showRecent(key || initial !== null ? null : folder);
@@ -88,6 +91,17 @@ function openCreated(key) {
     opened = location.href;
   }
   openKeys(linkTo('key', key), 'Created.');
+}
+
+// openComparison opens a comparison. It replaces the empty form, or itself, so that Back skips those.
+function openComparison(query) {
+  const [shown, next] = [location.search, query].map((search) => new URLSearchParams(search).get('compare'));
+  if (shown === '' || shown === next) {
+    history.replaceState(null, '', query);
+    open();
+  } else {
+    go(query);
+  }
 }
 
 function go(address) {

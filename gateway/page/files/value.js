@@ -1,5 +1,6 @@
 // Shows the value of a key. A large one is read and shown in parts, so that the page stays responsive.
 import { numberedLines } from './code.js';
+import { linkToComparison } from './compare.js';
 import { deleteButton } from './delete.js';
 import { button, explain, make, size, visible } from './dom.js';
 import { edit, editCommand } from './edit.js';
@@ -81,7 +82,9 @@ function show(value, container, place) {
   } else if (value.whole && text !== null) {
     actions.prepend(button('Edit', () => edit(value, text, placeInBox(shown, matchIn(text)), container, done(false))));
   }
-  actions.append(button('Download', () => download(value)), deleteButton(value, actions, done(true)),
+  actions.append(button('Download', () => download(value)),
+    make('a', { class: 'button', href: linkToComparison(value.key) }, 'Compare'),
+    deleteButton(value, actions, done(true)),
     make('span', {}, describe(value),
       text === null || value.whole ? '' : ', too large to edit here'));
 }
@@ -122,7 +125,7 @@ function showChanged(value, container) {
   notice.textContent = displayed.has(container) ? 'The key has just changed.' : '';
   show(value, container);
   container.querySelector('pre')?.scrollTo(scrollLeft, scrollTop);
-  [...container.querySelectorAll('pre, button')].find((control) => nameOf(control) === focused)
+  [...container.querySelectorAll('pre, button, .button')].find((control) => nameOf(control) === focused)
     ?.focus({ preventScroll: true });
 }
 
