@@ -1,6 +1,7 @@
 // Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
 import { changed, explain, find, make, setRows, visibleName } from './dom.js';
 import { follow } from './follow.js';
+import { readCurrent } from './kv.js';
 import { listNames, needsToken } from './list.js';
 import { showTokenForm, token } from './token.js';
 
@@ -120,8 +121,16 @@ async function readNames(folder, limit) {
     all.next = page.next;
     all.filtered ||= page.filtered;
   }
+  if (all.names.includes(folder) && await isPlaceholder(folder)) {
+    all.names = all.names.filter((name) => name !== folder);
+  }
   return all;
 }
+
+// isPlaceholder reports whether the key with the name of a folder only stands for that folder, as those that Consul's
+// UI creates. One with a value or a lock has to stay in the list, and so does one that can't be read.
+const isPlaceholder = (folder) => readCurrent(folder, 1)
+  .then(({ bytes, session }) => bytes.length === 0 && !session, () => false);
 
 function item(folder, name) {
   const text = visibleName(name.slice(folder.length) || name);
