@@ -351,6 +351,8 @@ func (c *changeLog) appendLine(b []byte, l past.Line, what string) []byte {
 		if known := recordOf(l).Known(); known != v { // the version in the value's ETag
 			b = append(known.AppendText(append(b, `,"known":"`...)), '"')
 		}
+	} else if !l.Deleted && l.Expires != 0 { // the page says what an undo does to a TTL, and reads no values for that
+		b = strconv.AppendInt(append(b, `,"expires":`...), l.Expires, 10)
 	}
 	return append(b, "}\n"...)
 }

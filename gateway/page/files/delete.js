@@ -1,5 +1,6 @@
 // Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
 // the user has seen.
+import { rolloutWarning, ttlOnDelete } from './consequences.js';
 import { button, find, make, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { remove } from './kv.js';
@@ -13,7 +14,8 @@ export function deleteButton(value, actions, done) {
     try {
       await remove(value);
       await done(find('#changes.unavailable') ? 'Deleted.'
-        : `Deleted. You can restore the value under History${value.session ? ', but not the lock' : ''}.`);
+        : `Deleted. You can restore the value under History${value.expires ? ' until its TTL ends' : ''}` +
+          `${value.session ? ', but not the lock' : ''}.`);
     } catch (problem) {
       if (problem.status === 412) {
         await done('Nothing was deleted: the key was changed or deleted after you opened it. ' +
@@ -28,10 +30,11 @@ export function deleteButton(value, actions, done) {
     actions.hidden = false;
     start.focus();
   });
-  const confirmation = make('div', { id: 'confirm' }, ...lockWarning(value, 'delete'), message,
-    make('p', { class: 'actions' }, confirm, cancel));
+  const confirmation = make('div', { id: 'confirm' });
   const start = button('Delete', () => {
     actions.hidden = true;
+    confirmation.replaceChildren(...lockWarning(value, 'delete'), message, ...ttlOnDelete([value]),
+      ...rolloutWarning([value]), make('p', { class: 'actions' }, confirm, cancel));
     actions.after(confirmation);
     message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? ',
       make('span', { class: 'with-history' },

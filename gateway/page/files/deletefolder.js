@@ -1,18 +1,20 @@
 // Deletes a folder atomically, and undoes that. The request names the version of each key that was counted, so
 // it deletes nothing if one has changed since.
+import { historyWarning, rolloutWarning, ttlOnDelete } from './consequences.js';
 import { button, command, count, explain, find, gatewayFlag, integer, make, names, visibleName } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { changeFolder, maxKeys } from './kv.js';
 import { listKeys } from './list.js';
 import { holder, spared } from './lock.js';
 import { justBefore } from './log.js';
+import { local } from './time.js';
 import { blockedKeys } from './undoall.js';
 
 const maxPages = 40; // pages are short if values are large, or the token can't read all keys
 
 // readPlan returns the keys that go and those that stay. complete is false if it has given up counting.
 async function readPlan(folder, signal) {
-  const plan = { going: [], staying: [], filtered: false, inConsul: false };
+  const plan = { going: [], staying: [], filtered: false, inConsul: false, undoWarnings: [] };
   let after = '';
   for (let pages = 0; after !== null && pages < maxPages && plan.going.length <= maxKeys; pages++) {
     const { keys, next, filtered, inConsul } = await listKeys(folder, { after }, signal);
@@ -57,6 +59,7 @@ export function deleteFolder(folder, changed) {
       const keys = plan.going.map(({ key, version }) => ({ key, version, delete: true }));
       if (keys.length > 0) {
         await changeFolder('apply/', folder, keys, '?dry-run'); // fails if the token may not write them
+        plan.undoWarnings = await historyWarning(plan.going.map(({ key, size }) => ({ key, replaced: size })));
         const confirm = button(withLabel(`Delete ${count(keys.length, 'key')}`), () => commit(keys, plan), 'save');
         actions.append(confirm);
       }
@@ -98,11 +101,13 @@ function refusal(folder, { going, complete }) {
   make('pre', { tabindex: 0 }, command(['ringkv', 'rm', '-r', ...gatewayFlag], folder))];
 }
 
-function describe(folder, { going, staying, filtered, inConsul }) {
+function describe(folder, { going, staying, filtered, inConsul, undoWarnings }) {
   return [
     ...(going.length === 0 ? [paragraph('There are no keys to delete.')]
       : [paragraph(`This deletes ${count(going.length, 'key')} at once. `,
-        'You can undo it while the nodes retain history.'), names(folder, going)]),
+        undoWarnings.length > 0 ? '' : 'You can undo it while the nodes retain history.'),
+      ...undoWarnings, ...ttlOnDelete(going), ...rolloutWarning(going),
+      names(folder, going, ({ expires }) => (expires ? `expires ${local(expires)}` : ''))]),
     ...(staying.length === 0 ? [] : [paragraph(`${count(staying.length, 'key stays', 'keys stay')}:`),
       names(folder, staying, (entry) => make('span', {}, spared(entry),
         ...(entry.session ? [': ', holder(entry.session)] : [])))]),
@@ -138,7 +143,9 @@ function offerUndo(folder, { going, staying }, version, changed) {
   function leaveOut(problem) {
     const blocked = blockedKeys(problem);
     if (blocked.length === 0) {
-      report(paragraph(failure(problem)));
+      const byCommand = problem.status !== 413 ? [] : [paragraph('This command restores them: ',
+        command(['ringkv', 'undo', ...gatewayFlag, '-change', version], folder))];
+      report(paragraph(failure(problem)), ...byCommand);
       return;
     }
     keys = keys.filter(({ key }) => !blocked.some((entry) => entry.key === key));

@@ -94,7 +94,7 @@ export const prose = (text) => text.split(/`([^`]+)`/)
 // explain returns a sentence that says what has failed, and why.
 export const explain = (what, problem) => make('span', {}, `${what}: `, ...prose(problem.message), '.');
 
-const maxNames = 100;
+const maxNames = 1024; // as many as one request changes, so that a confirmation names them all
 
 // names lists keys without their folder, each with what note returns for it.
 export function names(folder, entries, note = () => '') {

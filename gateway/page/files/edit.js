@@ -1,6 +1,7 @@
 // Edits a value, and shows the difference before it is saved. The write is conditional on the version in that
 // difference, so no update is lost.
 import { editorFor, editorKeys } from './code.js';
+import { rolloutWarning, ttlOnSave } from './consequences.js';
 import { diffView } from './diffview.js';
 import { button, command, explain, gatewayFlag, make } from './dom.js';
 import { textOf } from './encoding.js';
@@ -84,7 +85,9 @@ export function edit(value, original, place, container, done) {
       back.disabled = false;
     }, 'save');
     message.replaceChildren(...(hasConflict ? [conflictWarning(value)] : []), ...doubts);
-    reviewing.replaceChildren(...lockWarning(value, 'write'), message, diffView(value, next),
+    reviewing.replaceChildren(...lockWarning(value, 'write'), ...ttlOnSave(value), ...rolloutWarning([value]),
+      make('p', { class: 'consequence without-history' }, 'This key has no history, so this can\'t be undone.'),
+      message, diffView(value, next),
       make('p', { class: 'actions' }, confirm, back));
     [editing.hidden, reviewing.hidden] = [true, false];
     (message.hasChildNodes() ? back : confirm).focus(); // so that pressing Enter twice skips no warning

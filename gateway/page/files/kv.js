@@ -95,9 +95,11 @@ export const undo = ({ key, version }, to) => requestWithToken(
   `${pathOf('undo/', key)}?${new URLSearchParams({ to })}`,
   { method: 'POST', headers: preconditions(version) });
 
+export const minTTL = 10; // seconds
+
 // write stores a text as the value of a key, and keeps its type, expiry, flags and lock.
 export async function write({ key, version, type, expires, flags }, text) {
-  const left = Math.max(Math.round((expires - gatewayTime()) / 1000), 10); // the minimum TTL
+  const left = Math.max(Math.round((expires - gatewayTime()) / 1000), minTTL);
   if (flags) { // a PUT would clear them
     const members = JSON.stringify({ key, version: version?.slice(1, -1), value: text.toWellFormed(),
       ...(!version && type !== octetStream && { type }),

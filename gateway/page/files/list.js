@@ -22,13 +22,14 @@ export async function listNames(folder, parameters, signal) {
   }
 }
 
-// listKeys returns a page of the keys in all subfolders, with their versions. inConsul is set if it leaves out keys
-// that Consul stores.
+// listKeys returns a page of the keys in all subfolders, with their versions, and their expiries in Unix
+// milliseconds. inConsul is set if it leaves out keys that Consul stores.
 export async function listKeys(folder, parameters, signal) {
   const query = new URLSearchParams({ recursive: '', ...parameters });
   const answer = await requestWithToken(`${pathOf('list/', folder)}?${query}`, { signal });
   const { keys, next = null, filtered = false } = await answer.json();
-  return { keys, next, filtered, inConsul: answer.headers.has('Ringkv-In-Consul') };
+  return { keys: keys.map((entry) => ({ ...entry, expires: entry.expires && 1000 * entry.expires })),
+    next, filtered, inConsul: answer.headers.has('Ringkv-In-Consul') };
 }
 
 // needsToken reports whether there may be keys that are hidden without a token. The gateway

@@ -1,8 +1,9 @@
 // Reads the change log of a key or a folder from /log/. The gateway sends it by key, and oldest first.
 //
 // A change is an entry of the log with three more members. hasValue says whether it left a value, and at is the time at
-// which a point-in-time read sees it. before is the state that it replaced, with the same two members and the lock. It
-// is null for the value that a key had when the log begins.
+// which a point-in-time read sees it. before is the state that it replaced, with the same two members, its size,
+// its expiry and its lock. It is null for the value that a key had when the log begins. Expiries are in Unix
+// milliseconds, as in kv.js.
 import { requestWithToken, pathOf, endMarkerHeader } from './api.js';
 import { gatewayTime } from './time.js';
 
@@ -51,13 +52,13 @@ export async function readLog(name, parameters, options = {}, limit = maxChanges
 }
 
 function changeOf(entry, last, start) {
-  const change = { ...entry, hasValue: 'size' in entry };
+  const change = { ...entry, hasValue: 'size' in entry, expires: entry.expires && 1000 * entry.expires };
   if (entry.time.slice(0, -1) <= start.slice(0, -1)) { // both times are in UTC, and end in Z
     return { ...change, at: start, before: null };
   }
-  const { hasValue = false, at, session, ends_with_session } = last?.key === entry.key ? last : {};
+  const { hasValue = false, at, size, expires, session, ends_with_session } = last?.key === entry.key ? last : {};
   // A value is no longer readable just before its expiry is logged.
-  const before = { hasValue, session, ends_with_session,
+  const before = { hasValue, size, expires, session, ends_with_session,
     at: entry.change === 'expire' ? at : justBefore(entry.version) };
   return { ...change, at: entry.version, before };
 }

@@ -1,5 +1,6 @@
 // Restores a key to a past state, after showing what that would change. The write is conditional on the version in
 // that difference.
+import { hasExpired, rolloutWarning, ttlOnDelete, ttlOnRestore } from './consequences.js';
 import { diffView } from './diffview.js';
 import { button, make } from './dom.js';
 import { failure, mayLeave, withLabel } from './edit.js';
@@ -47,8 +48,9 @@ function startButton(text, change, target, done) {
         message.replaceChildren(failure(problem));
       }
     }, 'save');
-    panel.replaceChildren(message, ...(isSame(then, now) ? [make('p', { class: 'actions' }, cancel)]
-      : [...lockWarning(now, then.version ? 'write' : 'delete'), ...lostLock(target, now), diffView(now, then),
+    panel.replaceChildren(message, ...(isSame(then, now) || hasExpired(then) ? [make('p', { class: 'actions' }, cancel)]
+      : [...lockWarning(now, then.version ? 'write' : 'delete'), ...lostLock(target, now),
+        ...(then.version ? ttlOnRestore(now, then) : ttlOnDelete([now])), ...rolloutWarning([now]), diffView(now, then),
         make('p', { class: 'actions' }, confirm, cancel)]));
     start.parentElement.after(panel);
     cancel.focus(); // so that pressing Enter twice writes nothing
@@ -63,6 +65,9 @@ function startButton(text, change, target, done) {
 function effect(change, target, then, now) {
   if (isSame(then, now)) {
     return 'There is nothing to restore: the key is in that state now.';
+  }
+  if (hasExpired(then)) {
+    return 'That value can\'t be restored: its TTL has ended.';
   }
   const isOvertaken = target !== change && now.version !== (change.hasValue ? `"${change.version}"` : null);
   return (isOvertaken ? 'The key has changed again since, and this undoes the later changes too. ' : '') +

@@ -4,8 +4,13 @@ import { changed, command, count, find, gatewayFlag, make, visible, visibleName 
 
 const maxWaves = 24; // more are drawn as one bar
 
+let rollouts = []; // the last response
+
+// rolloutsOf returns the running rollouts whose folders have one of some keys.
+export const rolloutsOf = (keys) => rollouts.filter(({ folder }) => keys.some((key) => key.startsWith(folder)));
+
 export async function refreshRollouts() {
-  const rollouts = await requestWithToken('rollouts', { optional: true, signal: AbortSignal.timeout(5000) })
+  rollouts = await requestWithToken('rollouts', { optional: true, signal: AbortSignal.timeout(5000) })
     .then((answer) => answer.json()).catch(() => []); // the status says so if the gateway fails
   if (changed(find('#rollouts'), rollouts)) {
     find('#rollouts').replaceChildren(...rollouts.map(rolloutView));

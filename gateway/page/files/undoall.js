@@ -1,5 +1,6 @@
 // Undoes the changes of one burst atomically. Each key must still be as the burst has left it.
 import { maxGap, netChanges, writerOf } from './bursts.js';
+import { hasExpired, historyWarning, rolloutWarning, ttlChange, ttlOnDelete } from './consequences.js';
 import { button, command, count, gatewayFlag, make, names } from './dom.js';
 import { failure, withLabel } from './edit.js';
 import { changeFolder } from './kv.js';
@@ -11,9 +12,11 @@ import { canUndo } from './restore.js';
 // old values have expired.
 export const blockedKeys = (problem) => problem.changed ?? (problem.status === 409 && problem.key ? [problem] : []);
 
-function effectOn({ hasValue, before }) {
+function effectOn(change) {
+  const { hasValue, before } = change;
   const effect = !before.hasValue ? 'will be deleted' : hasValue ? 'gets its previous value' : 'will be recreated';
-  return before.session ? `${effect}, but no restore brings its lock back` : effect;
+  const ttl = before.hasValue && ttlChange(change, before);
+  return [effect, ttl, before.session && 'but no restore brings its lock back'].filter(Boolean).join(', ');
 }
 
 function summaryOf(folder, going) {
@@ -42,7 +45,8 @@ export function undoCommand(folder, burst, isWhole) {
 export function undoAllButton(folder, burst, byCommand, done) {
   const changes = netChanges(burst);
   const reasons = new Map(changes.map((change) => [change.key, // why a key stays as it is
-    spared(change, change.before) || (canUndo(change) ? '' : 'its lock or its TTL has ended')]));
+    spared(change, change.before) || (canUndo(change) ? '' : 'its lock or its TTL has ended') ||
+    (hasExpired(change.before) ? 'its old value has expired' : '')]));
   const start = button('Undo all', () => propose(''));
   const panel = make('div', { class: 'confirm' });
   const cancel = button('Cancel', () => {
@@ -50,14 +54,17 @@ export function undoAllButton(folder, burst, byCommand, done) {
     start.focus();
   });
 
-  function propose(remark) {
+  async function propose(remark) {
     const going = changes.filter(({ key }) => !reasons.get(key));
     const staying = changes.filter(({ key }) => reasons.get(key));
+    const consequences = going.length === 0 ? [] : [
+      ...ttlOnDelete(going.filter(({ before }) => !before.hasValue)), ...rolloutWarning(going),
+      ...await historyWarning(going.map(({ key, size, before }) => ({ key, replaced: size, written: before.size })))];
     const message = make('p', { role: 'alert' }, remark,
       going.length > 0 ? summaryOf(folder, going) : 'There is nothing to undo.');
     const confirm = button(withLabel(`Undo ${count(going.length, 'change')}`), () => commit(going, message), 'save');
     confirm.hidden = going.length === 0;
-    panel.replaceChildren(message, ...(going.length > 0 ? [names(folder, going, effectOn)] : []),
+    panel.replaceChildren(message, ...consequences, ...(going.length > 0 ? [names(folder, going, effectOn)] : []),
       ...(staying.length === 0 ? [] : [make('p', {}, `${count(staying.length, 'key is', 'keys are')} left out:`),
         names(folder, staying, ({ key }) => reasons.get(key))]),
       make('p', { class: 'actions' }, confirm, cancel));
@@ -82,7 +89,7 @@ export function undoAllButton(folder, burst, byCommand, done) {
         reasons.set(key, cause ?? (same ? 'it is restored already'
           : expired ? 'its old value has expired' : 'it has changed again'));
       }
-      propose('Nothing was written. ');
+      await propose('Nothing was written. ');
     }
   }
   return start;
