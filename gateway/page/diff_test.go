@@ -12,7 +12,7 @@ import (
 func TestDiffAndNames(t *testing.T) {
 	o := newOperator(t, startBrowser(t), false)
 	o.visit("?view=cluster")
-	o.run(`Promise.all(['diff', 'diffview', 'json', 'keyname', 'kv'].map((name) => import('./page/' + name + '.js')))
+	o.run(`Promise.all(['diff', 'diffview', 'encoding', 'json', 'keyname', 'kv'].map((name) => import('./page/' + name + '.js')))
 		.then((modules) => { Object.assign(window, ...modules); })`)
 	o.run(`window.compare = (...texts) => diffView(...texts.map((text) => withText({ type: 'text/plain' }, text)));
 		window.texts = (view, selector) => Array.from(view.querySelectorAll(selector), (e) => e.textContent);
@@ -25,6 +25,8 @@ func TestDiffAndNames(t *testing.T) {
 		"random texts":        randomDiffs,
 		"large values":        largeDiffs,
 		"JSON":                jsonDiffs,
+		"invalid bytes":       invalidBytes,
+		"parts of values":     partialDiffs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := o.tab.Run(o.ctx, "{"+script+"}", nil); err != nil {
@@ -90,6 +92,39 @@ expect('one long line', [texts(view, 'mark'), view.textContent.length < 3000], [
 const part = long.slice(0, 2000);
 view = compare([part, 'a ', part, 'b ', part].join(''), [part, 'longer ', part, 'c ', part].join(''));
 expect('two changes in a long line', texts(view, 'mark'), ['a', 'b', 'longer', 'c']);`
+
+// Decoding must lose no byte, and must find the same characters as the browser's decoder.
+const invalidBytes = `const valueOf = (text) => ({ ...withText({ type: 'text/plain' }, text),
+	bytes: Uint8Array.from(text, (c) => c.charCodeAt(0)) });
+for (const other of ['caf\xe8', 'caf\\xe9', 'caf\xc3\xa9', 'caf\xef\xbf\xbd']) {
+	const view = diffView(valueOf('caf\xe9'), valueOf(other));
+	expect(other, [texts(view, '.head b'), texts(view, 'del .bytes'), texts(view, 'ins .bytes').includes('\\xe9')],
+		['+1', '−1', '\\xe9', false]);
+}
+const long = 'x'.repeat(20000);
+for (const pair of [['\u{1f480}', '\u{1f481}'], ['\u{1f480}', '\u{1f880}']]) {
+	expect('half a character', texts(compare(...pair.map((c) => long + c)), '.unseen'), []);
+}
+let seed = 1;
+const random = (n) => (seed = seed * 48271 % 2147483647) % n;
+const edges = [0x41, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc1, 0xc2, 0xdf, 0xe0, 0xed, 0xef, 0xf0, 0xf4, 0xf5];
+for (let round = 0; round < 10000; round++) {
+	const bytes = Uint8Array.from({ length: random(9) }, () => edges[random(edges.length)]);
+	const text = textOf({ bytes, whole: true });
+	expect('bytes', [...text].flatMap((c) => (c.isWellFormed() ? [...new TextEncoder().encode(c)] : byteOf(c))), bytes);
+	expect('characters of ' + bytes, text.toWellFormed().replaceAll('\ufffd', ''),
+		new TextDecoder().decode(bytes).replaceAll('\ufffd', ''));
+}`
+
+// Values whose compared parts are equal must neither show a difference, nor pass for equal.
+const partialDiffs = `const partOf = (length, size) => ({ ...withText({}, 'line\n'.repeat(length)), whole: false, size });
+const binary = (last) => ({ ...withText({}, 'x'.repeat(300)), bytes: new Uint8Array(300).fill(last, -1) });
+for (const [a, b, want] of [[partOf(10, 900), partOf(12, 900), 'may differ'], [partOf(10, 900), partOf(12, 901), 'differ'],
+	[binary(0xfe), binary(0xff), 'differ']]) {
+	const view = diffView(a, b);
+	expect(want, [texts(view, '.head b'), texts(view, '.remark').at(-1)],
+		['', 'These parts are equal. The values ' + want + ' further on.']);
+}`
 
 const jsonDiffs = `
 expect('numbers', texts(compare('{"a":9007199254740992,"b":1}', '{"a":9007199254740993,"b":1}'), 'ins'),

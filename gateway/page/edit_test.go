@@ -15,11 +15,13 @@ import (
 // Before each write, users see which lines it changes, and what it does to a lock.
 func TestReview(t *testing.T) {
 	runAll(t, startBrowser(t), false, map[string]func(*operator){
-		"three lines of 70":  editsYAML,
-		"a key with flags":   keepsFlags,
-		"a locked key":       meetsLock,
-		"a colleague's edit": overwritesKnowingly,
-		"a final newline":    seesFinalNewline,
+		"three lines of 70":   editsYAML,
+		"a key with flags":    keepsFlags,
+		"a locked key":        meetsLock,
+		"a colleague's edit":  overwritesKnowingly,
+		"a final newline":     seesFinalNewline,
+		"a TTL and a rollout": learnsConsequencesForKey,
+		"TTLs and no undo":    learnsConsequencesForFolder,
 	})
 }
 

@@ -13,13 +13,14 @@ import (
 // The views show what a link names at once, and stay in place while responses arrive.
 func TestViews(t *testing.T) {
 	runAll(t, startBrowser(t), false, map[string]func(*operator){
-		"a link to a key on a desktop": func(o *operator) { opensOnValue(o, 1280) },
-		"a link to a key on a phone":   func(o *operator) { opensOnValue(o, 390) },
-		"a folder opened as a key":     opensFolderAsKey,
-		"the cluster":                  seesCluster,
-		"a tab in the background":      returnsToCluster,
-		"a rollout shows its waves":    seesARollout,
-		"a mirror shows its lag":       seesMirrors,
+		"a link to a key on a desktop":   func(o *operator) { opensOnValue(o, 1280) },
+		"a link to a key on a phone":     func(o *operator) { opensOnValue(o, 390) },
+		"a folder opened as a key":       opensFolderAsKey,
+		"a key that stands for a folder": hidesFolderKey,
+		"the cluster":                    seesCluster,
+		"a tab in the background":        returnsToCluster,
+		"a rollout shows its waves":      seesARollout,
+		"a mirror shows its lag":         seesMirrors,
 	})
 }
 
@@ -123,4 +124,16 @@ func returnsToCluster(o *operator) {
 	o.run(`delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))`)
 	o.check(`requests.includes('top')`)
 	o.shows("#load", "1,840 requests per second")
+}
+
+func hidesFolderKey(o *operator) {
+	o.store.Seed(record.Record{Key: "app/"}, record.Record{Key: "app/empty/"})
+	o.store.Fill("app/full/", "app/x")
+	o.visit("?folder=app/")
+	o.await(`all('#folder li').join() === 'empty/,full/,x'`)
+	o.activate("empty/")
+	o.await(`all('#folder li').join() === 'No keys here.'`)
+	o.run(`history.back()`)
+	o.activate("full/")
+	o.await(`all('#folder li').join() === 'app/full/'`) // its value has to stay within reach
 }

@@ -3,10 +3,12 @@
 package page_test
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +21,10 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/list"
+	"ringkv/gateway/past"
+	"ringkv/hashring/placement"
 	"ringkv/integration/browser"
 )
 
@@ -46,7 +51,8 @@ const observed = `{
 // An operator is a user of the real routes, on real coordinators and replicas.
 type operator struct {
 	*user
-	store *clustertest.Store
+	store    *clustertest.Store
+	capacity *atomic.Pointer[past.Capacity] // what each node reports about its history
 }
 
 // newOperator returns an operator who needs no token, unless withACLs is set. The tokens are then "reader" and
@@ -65,7 +71,12 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 		MaxSkew: time.Nanosecond}
 	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,
 		Folders: apply.Mount(r, apply.Options{Store: s})})
-	o := &operator{userOf(t, b, r), s}
+	capacity := new(atomic.Pointer[past.Capacity])
+	capacity.Store(&past.Capacity{LimitBytes: 1 << 30, DiskBytes: 1 << 30})
+	fit.History{View: s.Cluster.View, Ask: func(context.Context, placement.Member, time.Time) (past.Capacity, error) {
+		return *capacity.Load(), nil
+	}}.Mount(r)
+	o := &operator{userOf(t, b, r), s, capacity}
 	o.onLoad(observed)
 	return o
 }

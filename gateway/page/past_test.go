@@ -59,7 +59,7 @@ func restoresValue(u *user) {
 	u.put("app/x", faulty)
 	u.open("app/x")
 	u.await(`all('summary').join().match(/18 B/g).length === 2`)
-	u.press("Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Enter") // the value, three buttons, two changes
+	u.press("Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Enter") // the value, four buttons, two changes
 	u.await(`all('ins').join('|') === '{|"port": 5432|}'`)
 	u.press("Tab", "Tab", "Enter") // the lines
 	u.await(`all('.confirm mark').join() === '5433,5432'`)
@@ -220,7 +220,7 @@ func mistypesToken(u *user) {
 
 func seesText(u *user) {
 	u.put("app/x", "<img src=x onerror=window.hacked=1>\u202e")
-	u.put("app/x", strings.Repeat("\xff", 3<<20))
+	u.put("app/x", strings.Repeat("\xff\xff\x00", 1<<20))
 	u.open("app/x")
 	u.click("details summary")
 	u.await(`all('del')[0] === '<img src=x onerror=window.hacked=1>‹202E›'`)
@@ -301,6 +301,11 @@ func readsMessages(u *user) {
 	u.await(`all('#byline').join().startsWith('Written ')`)
 	u.click("#delete")
 	u.awaitText("This key has no history")
+	u.press("Enter") // cancels
+	u.click("#value .actions button")
+	u.fill("textarea", faulty)
+	u.click(".review")
+	u.awaitText("This key has no history, so this can't be undone.")
 }
 
 func startBrowser(t *testing.T) *browser.Browser {

@@ -18,8 +18,13 @@ func TestSearch(t *testing.T) {
 		"values":                     searchesValues,
 		"a pasted text":              searchesPastedText,
 		"limits":                     reachesLimits,
+		"Latin-1":                    readsLatin1,
+		"another key to compare":     comparesEnvironments,
 	})
-	runAll(t, b, true, map[string]func(*operator){"a token for one folder": searchesWithToken})
+	runAll(t, b, true, map[string]func(*operator){
+		"a token for one folder":     searchesWithToken,
+		"a forbidden key to compare": comparesWithToken,
+	})
 }
 
 func searchesNamesAndEdits(o *operator) {
@@ -80,7 +85,7 @@ func searchesNamesAndEdits(o *operator) {
 func searchesValues(o *operator) {
 	o.store.Seed(record.Record{Key: "app/a", Value: []byte("one\n  host=DB1 <b>\nthree")},
 		record.Record{Key: "app/db1", Value: []byte("db2")},
-		record.Record{Key: "app/logo", Value: []byte("\x75\xbd\x7f\xff")}, // its base64 begins with db1
+		record.Record{Key: "app/logo", Value: []byte("\x75\xbd\x7f\xff\x00")}, // its base64 begins with db1
 		record.Record{Key: "web/b", Value: []byte("db1")})
 	o.visit("?folder=app/")
 	o.run(`held = /^list/`)
