@@ -101,6 +101,12 @@ for (const other of ['caf\xe8', 'caf\\xe9', 'caf\xc3\xa9', 'caf\xef\xbf\xbd']) {
 	expect(other, [texts(view, '.head b'), texts(view, 'del .bytes'), texts(view, 'ins .bytes').includes('\\xe9')],
 		['+1', '−1', '\\xe9', false]);
 }
+for (const [bytes, text] of [['\xff\xfea\0\xe9\0', 'a\xe9'], ['\xfe\xff\0a\xd8\x3d\xde\0', 'a\u{1f600}'], ['a\0', null],
+	['\xff\xfea\0b', null], ['\xff\xfe\x3d\xd8a\0', null], ['\xff\xfe\0\0a\0\0\0', null], ['\xff\xfe!', '\udcff\udcfe!']]) {
+	expect('the text of ' + escape(bytes), textOf(valueOf(bytes)), text);
+}
+expect('two encodings', texts(diffView(valueOf('a'), valueOf('\xff\xfea\0')), '.remark'),
+	'The texts are equal, but their encodings differ.');
 const long = 'x'.repeat(20000);
 for (const pair of [['\u{1f480}', '\u{1f481}'], ['\u{1f480}', '\u{1f880}']]) {
 	expect('half a character', texts(compare(...pair.map((c) => long + c)), '.unseen'), []);

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A Latin-1 value is text, and keeps its bytes.
-func readsLatin1(o *operator) {
+// Values in Latin-1 and UTF-16 are text, and keep their bytes.
+func readsOtherEncodings(o *operator) {
 	const key, filler = "app/a.properties", "x=1\n"
 	before := "name=caf\xe9\n" + strings.Repeat(filler, 100) + "port=1\n"
 	o.seed(key, before)
@@ -38,6 +38,12 @@ func readsLatin1(o *operator) {
 	o.visit("?key=" + key)
 	o.activate("Show more than 64.0 KiB")
 	o.await(`all('pre')[0] === '\\xe9' + 'é'.repeat(40 << 10)`)
+
+	o.seed(key, "\xff\xfe"+strings.Repeat("\xe9\x00", 40<<10))
+	o.visit("?key=" + key)
+	o.activate("Show more than 64.0 KiB")
+	o.await(`all('pre')[0] === 'é'.repeat(40 << 10) && !all('button').includes('Edit')`)
+	o.shows("#value .actions", "UTF-16LE")
 
 	o.seed(key, "a\r\nb\n")
 	o.visit("?key=" + key)

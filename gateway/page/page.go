@@ -22,7 +22,7 @@
 //	files/lock.js          the holder of its lock                      /v1/session/info/
 //	files/create.js        with edit.js and delete.js: the writes      /kv/, /apply/
 //	files/consequences.js  what else a write does, for confirmations   /history-room
-//	files/syntax.js        whether an edit still parses                /syntax/
+//	files/syntax.js        whether a new value is broken               /syntax/
 //	files/place.js         the reader's place in a long value; indent.js has the editor's keys
 //	files/history.js       its changes                                 /log/
 //	files/change.js        one change, in either list                  /at/

@@ -18,7 +18,7 @@ func TestSearch(t *testing.T) {
 		"values":                     searchesValues,
 		"a pasted text":              searchesPastedText,
 		"limits":                     reachesLimits,
-		"Latin-1":                    readsLatin1,
+		"other encodings":            readsOtherEncodings,
 		"another key to compare":     comparesEnvironments,
 	})
 	runAll(t, b, true, map[string]func(*operator){

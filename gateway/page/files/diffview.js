@@ -2,7 +2,7 @@
 // Rows are made only as the user unfolds them, so the size of the values doesn't matter.
 import { diff, lengthOf, linesOf, trim } from './diff.js';
 import { button, count, integer, make, visible } from './dom.js';
-import { characterStart, textOf } from './encoding.js';
+import { characterStart, encodingOf, textOf } from './encoding.js';
 import { indented, isCompactJSON } from './json.js';
 import { describe, hexOf, sameBytes } from './kv.js';
 
@@ -28,9 +28,8 @@ export function diffView(before, after, ifEqual) {
   }
   const [a, b] = textsOf([before, after], remark).map(linesOf);
   const { edits, coarse } = diff(a, b);
-  if (edits.length === 0) { // only parts were compared
-    const differ = (before.whole && after.whole) || before.size !== after.size;
-    remark(`These parts are equal. The values ${differ ? 'differ' : 'may differ'} further on.`);
+  if (edits.length === 0) {
+    remark(whyNoLineDiffers(before, after));
     return view;
   }
   if (coarse) {
@@ -42,6 +41,15 @@ export function diffView(before, after, ifEqual) {
   view.append(make('div', { class: 'rows', tabindex: 0, role: 'group', 'aria-label': 'Changed lines' },
     ...editRows(a, b, edits, 0)));
   return view;
+}
+
+// whyNoLineDiffers explains an empty difference between values that aren't known to have the same bytes.
+function whyNoLineDiffers(before, after) {
+  const areWhole = before.whole && after.whole;
+  if (areWhole && ![before, after].map(encodingOf).includes('binary')) {
+    return 'The texts are equal, but their encodings differ.';
+  }
+  return `These parts are equal. The values ${areWhole || before.size !== after.size ? 'differ' : 'may differ'} further on.`;
 }
 
 // textsOf returns the texts by which two values are compared. It calls remark if these aren't the values themselves.

@@ -1,9 +1,10 @@
-// Decodes values for reading, searching and comparing. A byte that isn't valid UTF-8 becomes the lone surrogate
-// U+DC00 plus that byte, as with Python's surrogateescape. No valid text has such a character, so different values never
-// decode to the same string. dom.js shows it as an escape such as \xe9. These strings must never be written back:
-// encoding them would replace the bytes with U+FFFD.
+// Decodes values for reading, searching and comparing, by the rule of package valuetext: a value is text if it has no
+// NUL, or is valid UTF-16 with a byte order mark. Only UTF-8 may be written back, since encoding any other text would
+// change its bytes.
+//
+// A byte that isn't valid UTF-8 becomes the lone surrogate U+DC00 plus that byte, as with Python's surrogateescape. No
+// valid text has such a character, so it equals no other. dom.js shows it as an escape such as \xe9.
 
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const escapeBase = 0xdc00;
 const unitsAtOnce = 8192; // arguments of one call of String.fromCodePoint
 
@@ -11,17 +12,35 @@ const unitsAtOnce = 8192; // arguments of one call of String.fromCodePoint
 export const standInFor = (byte) => String.fromCharCode(escapeBase + byte);
 export const byteOf = (standIn) => standIn.charCodeAt(0) - escapeBase;
 
-// textOf returns the text of a value, or null if it is binary: it has a NUL, and isn't UTF-8 either.
-export function textOf({ bytes, whole }) {
-  const complete = whole ? bytes : withoutCutCharacter(bytes);
-  return decodeStrictly(complete) ?? (complete.includes(0) ? null : decodeWithStandIns(complete));
+// encodingOf returns 'UTF-8', 'UTF-16LE', 'UTF-16BE', 'not UTF-8' for any other text, or 'binary'.
+export function encodingOf(value) {
+  const [first, second] = value.bytes;
+  const marked = first === 0xff && second === 0xfe ? 'UTF-16LE' : first === 0xfe && second === 0xff && 'UTF-16BE';
+  if (marked && decodeStrictly(value, marked)?.includes('\0') === false) {
+    return marked;
+  }
+  if (value.bytes.includes(0)) {
+    return 'binary';
+  }
+  return decodeStrictly(value, 'UTF-8') === null ? 'not UTF-8' : 'UTF-8';
 }
 
-// decode returns the text of any bytes.
-export const decode = (bytes) => decodeStrictly(bytes) ?? decodeWithStandIns(bytes);
+export const isUTF16 = (encoding) => encoding.startsWith('UTF-16');
+
+// textOf returns the text of a value, or null if it is binary. Unless the value is whole, its last character may be cut,
+// and is left out then.
+export function textOf(value, encoding = encodingOf(value)) {
+  if (encoding === 'binary') {
+    return null;
+  }
+  if (isUTF16(encoding)) {
+    return new TextDecoder(encoding).decode(value.bytes, { stream: !value.whole });
+  }
+  return decodeStrictly(value, 'UTF-8') ?? decodeWithStandIns(value.whole ? value.bytes : withoutCutCharacter(value.bytes));
+}
 
 // withoutCutCharacter drops the last bytes of a part of a value, if they may be the beginning of a character.
-export function withoutCutCharacter(bytes) {
+function withoutCutCharacter(bytes) {
   for (let back = 1; back <= Math.min(3, bytes.length); back++) {
     if (sequenceLength(bytes.at(-back)) > back) {
       return bytes.subarray(0, -back);
@@ -34,9 +53,9 @@ export function withoutCutCharacter(bytes) {
 // could be taken for an invalid byte.
 export const characterStart = (text, index) => index - (text.codePointAt(index - 1) > 0xffff ? 1 : 0);
 
-function decodeStrictly(bytes) {
+function decodeStrictly({ bytes, whole }, encoding) {
   try {
-    return strict.decode(bytes);
+    return new TextDecoder(encoding, { fatal: true, ignoreBOM: true }).decode(bytes, { stream: !whole });
   } catch {
     return null;
   }

@@ -1,7 +1,7 @@
 // Reads and writes values through /kv/, and folders through /apply/ and /undo/. Every write is conditional.
 import { requestWithToken, pathOf } from './api.js';
 import { make, size } from './dom.js';
-import { textOf } from './encoding.js';
+import { encodingOf, textOf } from './encoding.js';
 import { gatewayTime, local } from './time.js';
 
 // read reads a value, but stops soon after maxBytes. With at set to at/TIME/, it is a
@@ -136,18 +136,18 @@ export const sameBytes = (a, b) => a.whole && b.whole && a.bytes.length === b.by
 // isLineWithNewline reports whether a text is one line and a newline, which can't be seen, but makes 42 no number.
 export const isLineWithNewline = (text) => /^[^\n]*\n$/.test(text);
 
-// describe returns a value's size, type, expiry time and flags, and what is unusual about its bytes.
+// describe returns a value's size, type, expiry time and flags, and its encoding unless that is UTF-8.
 export function describe(value) {
   if (value.version === null) {
     return 'no value';
   }
-  const text = textOf(value);
+  const encoding = encodingOf(value);
   return [size(value.size),
     ...(value.type === octetStream ? [] : [value.type]),
     ...(value.expires ? [`expires ${local(value.expires)}`] : []),
     ...(value.flags ? [`flags ${value.flags}`] : []),
-    ...(value.whole && isLineWithNewline(text ?? '') ? ['ends with a newline'] : []),
-    ...(text === null ? ['binary'] : text.isWellFormed() ? [] : ['not UTF-8'])].join(', ');
+    ...(value.whole && isLineWithNewline(textOf(value, encoding) ?? '') ? ['ends with a newline'] : []),
+    ...(encoding === 'UTF-8' ? [] : [encoding])].join(', ');
 }
 
 export async function download(value) {

@@ -169,7 +169,7 @@ async function readNames({ folder, next, cached }, signal) {
 // examine adds a key to the results if it matches.
 function examine(search, { key, value, encoding }) {
   const name = key.slice(search.folder.length) || key;
-  const text = !search.inValues ? name : encoding === 'base64' ? textOfBase64(value) : value;
+  const text = search.inValues ? textOfListed(value, encoding) : name;
   search.keys++;
   if (text === null) {
     search.binary++;
@@ -183,8 +183,12 @@ function examine(search, { key, value, encoding }) {
   }
 }
 
-function textOfBase64(encoded) {
-  const decoded = atob(encoded);
+// textOfListed is textOf for a value in a list, which has it in base64 unless it is UTF-8.
+function textOfListed(value, encoding) {
+  if (encoding !== 'base64') {
+    return value.includes('\0') ? null : value;
+  }
+  const decoded = atob(value);
   return textOf({ bytes: new Uint8Array(decoded.length).map((_, i) => decoded.charCodeAt(i)), whole: true });
 }
 

@@ -1,4 +1,4 @@
-// Asks the gateway whether a value that was JSON or YAML still parses. The rule is that of the ringkv command.
+// Asks the gateway whether a new value is broken. The rule is that of the ringkv command, and the page adds none.
 import { pathOf, requestWithToken } from './api.js';
 import { explain, make, visible } from './dom.js';
 import { fromPage } from './kv.js';
@@ -9,7 +9,7 @@ const timeout = 15_000; // ms
 // checkSyntax returns the gateway's verdict: { broken, format, line, reason }, or { problem } if there is none. If the
 // check is optional, a refusal doesn't ask for a token.
 export async function checkSyntax(key, old, value, { optional } = {}) {
-  if (Math.max(old.length, value.length) > maxLength) {
+  if (value.length > maxLength) {
     return { broken: false };
   }
   try {

@@ -4,7 +4,7 @@ import { linkToComparison } from './compare.js';
 import { deleteButton } from './delete.js';
 import { button, explain, make, size, visible } from './dom.js';
 import { edit, editCommand } from './edit.js';
-import { decode, textOf, withoutCutCharacter } from './encoding.js';
+import { encodingOf, isUTF16, textOf } from './encoding.js';
 import { isFolder, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
 import { indented, isCompactJSON } from './json.js';
@@ -64,7 +64,8 @@ function show(value, container, place) {
       make('a', { class: 'button', href: linkTo('new', value.key) }, 'Create it'));
     return;
   }
-  const text = textOf(value);
+  const encoding = encodingOf(value);
+  const text = textOf(value, encoding);
   const actions = make('p', { class: 'actions' });
   const done = (reloadList) => (what, at) => showWritten(value.key, container, what, reloadList, at);
   const shown = box();
@@ -76,11 +77,11 @@ function show(value, container, place) {
   } else {
     showText(shown, value, text, actions, place ?? matchIn(text));
   }
-  if (text !== null && !text.isWellFormed()) {
+  if (encoding === 'UTF-8' && value.whole) {
+    actions.prepend(button('Edit', () => edit(value, text, placeInBox(shown, matchIn(text)), container, done(false))));
+  } else if (encoding !== 'UTF-8' && text !== null) {
     actions.after(make('p', { class: 'where' }, 'This value isn\'t UTF-8, so it can\'t be edited here. Use ',
       editCommand(value.key), ', which keeps its encoding.'));
-  } else if (value.whole && text !== null) {
-    actions.prepend(button('Edit', () => edit(value, text, placeInBox(shown, matchIn(text)), container, done(false))));
   }
   actions.append(button('Download', () => download(value)),
     make('a', { class: 'button', href: linkToComparison(value.key) }, 'Compare'),
@@ -159,16 +160,20 @@ function showCode(shown, text, actions, place) {
 
 // showText fills a box with the first part of a text, which includes place. A button shows twice as much.
 function showText(shown, value, text, actions, place) {
-  const bytesAbove = place ? new Blob([text.slice(0, offsetOf(text, place))]).size : 0;
+  const encoding = encodingOf(value);
+  const above = place ? text.slice(0, offsetOf(text, place)) : '';
+  const bytesAbove = isUTF16(encoding) ? 2 * above.length : new Blob([above]).size;
   let at = 0;
+  let shownLength = 0; // characters
   const more = button('', async () => {
     const end = Math.max(2 * at, Math.min(bytesAbove + previewBytes, value.bytes.length));
     if (end > value.bytes.length && !value.whole) {
       Object.assign(value, await readAll(value));
     }
-    const part = end < value.size ? withoutCutCharacter(value.bytes.subarray(at, end)) : value.bytes.subarray(at);
-    shown.append(...visible(decode(part)));
-    at += part.length;
+    at = Math.min(end, value.size);
+    const beginning = textOf({ bytes: value.bytes.subarray(0, at), whole: at === value.size }, encoding);
+    shown.append(...visible(beginning.slice(shownLength)));
+    shownLength = beginning.length;
     more.textContent = `Show more than ${size(at)}`;
     more.hidden = at === value.size;
   });
