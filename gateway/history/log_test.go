@@ -127,6 +127,9 @@ func TestLogWithValues(t *testing.T) {
 			t.Errorf("line %d is %s, want …%s", i, lines[i], want)
 		}
 	}
+	if got := ask(r, "GET /log/a").Body.String(); strings.Count(got, `"expires":`) != 1 {
+		t.Errorf("the log without values is %s, want the expiry of the first value", got)
+	}
 	for _, bad := range []string{"", "0", "-1", "all"} {
 		if w := ask(r, "GET /log/a?values="+bad); w.Code != 400 {
 			t.Errorf("values=%s: %d, want 400", bad, w.Code)
