@@ -15,12 +15,13 @@ import (
 func TestEditor(t *testing.T) {
 	b := startBrowser(t)
 	runAll(t, b, false, map[string]func(*operator){
-		"indentation":            keepsIndentation,
-		"broken YAML":            breaksYAML,
-		"a broken new key":       createsBrokenJSON,
-		"the check fails":        savesUnchecked,
-		"line 136 of 249":        func(o *operator) { keepsPlace(o, 136, 249, "\n") },
-		"line 7000 of 9000 CRLF": func(o *operator) { keepsPlace(o, 7000, 9000, "\r\n") },
+		"indentation":                       keepsIndentation,
+		"broken YAML":                       breaksYAML,
+		"a broken new key":                  createsBrokenJSON,
+		"a repair, a conflict and comments": repairsValues,
+		"the check fails":                   savesUnchecked,
+		"line 136 of 249":                   func(o *operator) { keepsPlace(o, 136, 249, "\n") },
+		"line 7000 of 9000 CRLF":            func(o *operator) { keepsPlace(o, 7000, 9000, "\r\n") },
 	})
 	runAll(t, b, true, map[string]func(*operator){"the check needs a token": checksWithNewToken})
 }
@@ -92,6 +93,33 @@ func createsBrokenJSON(o *operator) {
 	o.click("#create [role=alert] button")
 	o.awaitText("Created.")
 	o.hasValue("a.json", "{")
+}
+
+// The page has the gateway's verdict, whatever the name and the old value are.
+func repairsValues(o *operator) {
+	const broken, halfRepaired = "db:\n  pool: 20\n    user: shop\n", "db:\n  pool: 20\n   user: shop\n"
+	for _, c := range []struct{ key, old, value, warning string }{
+		{"a.yml", broken, halfRepaired, "a.yml is not valid YAML, at line 3"},
+		{"a.properties", "a=1\n", "a=1\n<<<<<<< HEAD\nb=1\n=======\nb=2\n>>>>>>> main\n", "at line 2: a merge conflict"},
+		{"a.json", `{"a": 1} // one`, "{\n  // two\n  \"a\": 2\n}", ""},
+	} {
+		o.seed(c.key, c.old)
+		o.visit("?key=" + c.key)
+		o.click("#value .actions button")
+		o.fill("textarea", c.value)
+		o.click(".review")
+		if c.warning == "" {
+			o.activate("Save")
+		} else {
+			o.shows("#edit [role=alert]", c.warning)
+			o.hasValue(c.key, c.old)
+			o.activate("Save anyway")
+		}
+		o.await(`!$('textarea')`) // until then, the browser would ask before it leaves the page
+		o.hasValue(c.key, c.value)
+	}
+	o.create("app/data", broken)
+	o.shows("#create [role=alert]", "app/data is not valid YAML, at line 3")
 }
 
 func savesUnchecked(o *operator) {

@@ -53,10 +53,10 @@ func searchesNamesAndEdits(o *operator) {
 	if got := string(o.store.Held("app/limits.json").Value); got != `[{"max": 1}` {
 		o.t.Errorf("the value is %q", got)
 	}
-	o.activate("Edit") // it is no JSON now, so the page doesn't ask
+	o.activate("Edit") // it is still broken, so the page asks again
 	o.write("[")
 	o.activate("Review changes")
-	o.activate("Save")
+	o.activate("Save anyway")
 	o.shows("#value pre", "[[")
 
 	o.press("/")
