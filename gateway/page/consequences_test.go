@@ -42,9 +42,12 @@ func learnsConsequencesForKey(o *operator) {
 	o.shows(".confirm", "The key will expire at")
 	o.press("Enter")
 
+	// Two hours pass, by the gateway's clock.
 	o.run(`{ const now = Date.now; Date.now = () => now() + 7200_000; }
 		const get = Headers.prototype.get;
-		Headers.prototype.get = function (name) { return name === 'Date' ? new Date(Date.now()).toUTCString() : get.call(this, name); }`)
+		Headers.prototype.get = function (name) {
+			return name === 'Date' ? new Date(Date.now()).toUTCString() : get.call(this, name);
+		}`)
 	o.click("details[open] .actions button")
 	o.shows(".confirm", "its TTL has ended")
 	o.check(`!$('.confirm .save')`)

@@ -12,7 +12,8 @@ import (
 func TestDiffAndNames(t *testing.T) {
 	o := newOperator(t, startBrowser(t), false)
 	o.visit("?view=cluster")
-	o.run(`Promise.all(['diff', 'diffview', 'encoding', 'json', 'keyname', 'kv'].map((name) => import('./page/' + name + '.js')))
+	o.run(`Promise.all(['diff', 'diffview', 'encoding', 'json', 'keyname', 'kv']
+		.map((name) => import('./page/' + name + '.js')))
 		.then((modules) => { Object.assign(window, ...modules); })`)
 	o.run(`window.compare = (...texts) => diffView(...texts.map((text) => withText({ type: 'text/plain' }, text)));
 		window.texts = (view, selector) => Array.from(view.querySelectorAll(selector), (e) => e.textContent);

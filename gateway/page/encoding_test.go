@@ -14,9 +14,11 @@ func readsOtherEncodings(o *operator) {
 	o.seed(key, before)
 	o.seed(key, strings.NewReplacer("\xe9", "\xe8", "port=1", "port=2").Replace(before))
 	o.visit("")
-	o.fill("#key", `CAF\xe8`)
-	o.click("#grep")
-	o.shows("#found small", `name=caf\xe8`)
+	for _, text := range []string{"CAFÈ", `caf\xe8`} {
+		o.fill("#key", text)
+		o.click("#grep")
+		o.shows("#found small", `name=caf\xe8`)
+	}
 	o.click("#found [data-key]")
 	o.await(`all('pre mark').join('') === 'caf\\xe8' && !all('button').includes('Edit')`)
 	o.shows("#value", "ringkv edit -gateway "+o.home+" "+key)

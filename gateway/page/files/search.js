@@ -68,11 +68,16 @@ const linkIn = (list, key) => list.querySelector(`[data-key="${CSS.escape(key)}"
 // withoutPadding drops the spaces and invisible characters around a text, which come along when it is copied.
 const withoutPadding = (text) => text.replace(/^[\s\p{Cf}]+|[\s\p{Cf}]+$/gu, '') || text;
 
-// patternOf matches a text in any case, with any kind of space, and with or without its invisible characters. An
-// escape such as \xe9 also matches the invalid byte that is shown like that.
+// patternOf matches a text in any case, with any kind of space, and with or without its invisible characters. A byte
+// that isn't UTF-8 matches the escape that shows it, such as \xe9, and its character in Latin-1, as for ringkv grep.
 const patternOf = (text) => new RegExp(text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
   .replace(/(?<!^)\p{Cf}/gu, '$&?').replace(/\p{Zs}/gu, '\\p{Zs}')
-  .replace(/\\\\x([89a-f][0-9a-f])/gi, (escape, hex) => `(?:${escape}|${standInFor(parseInt(hex, 16))})`), 'iu');
+  .replace(/\\\\x([89a-f][0-9a-f])/gi, (escape, hex) => `(?:${escape}|${standInFor(parseInt(hex, 16))})`)
+  .replace(/[\xa1-\xff]/g, (character) => `[${character}${latin1StandIns(character)}]`), 'iu');
+
+// latin1StandIns returns the stand-ins for the bytes of a character in Latin-1, in both cases.
+const latin1StandIns = (character) => [character.toLowerCase(), character.toUpperCase()]
+  .filter((form) => /^[\xa1-\xff]$/.test(form)).map((form) => standInFor(form.charCodeAt(0))).join('');
 
 function start(inValues) {
   const folder = current?.folder ?? shownFolder();
