@@ -25,7 +25,7 @@ import (
 	"ringkv/hashring/machine"
 )
 
-// Bytes is a flag value for a size, written as 1MiB, 512KiB or a plain number of bytes.
+// Bytes is a flag value for a size, written as 1MiB, as 1Mi like in Kubernetes, or as a plain number of bytes.
 type Bytes int64
 
 // String implements flag.Value.
@@ -33,6 +33,9 @@ func (b *Bytes) String() string { return strings.ReplaceAll(units.BytesSize(floa
 
 // Set implements flag.Value.
 func (b *Bytes) Set(text string) error {
+	if strings.HasSuffix(text, "i") {
+		text += "B"
+	}
 	n, err := units.RAMInBytes(text)
 	if err != nil || n < 1 {
 		return errors.New("want a number of bytes such as 1MiB")
