@@ -99,7 +99,7 @@ func (b *batch) needsDiskRead(key string) bool {
 		return false
 	}
 	_, err := b.r.storedIn(b.r.noWait, key, false)
-	return wouldWait(err)
+	return b.r.wouldWait(err)
 }
 
 // isStopped reports whether this node wants no new key of that name from the source of the item that is being judged.

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -36,6 +37,18 @@ type readPool struct {
 	bytes *semaphore.Weighted
 	turns chan struct{} // has a token for each read under way
 	full  *limits.Limit // may be nil
+	// takesCached says that the file system can't tell which reads are cached, so that the pool gets those too.
+	takesCached atomic.Bool
+}
+
+// noteFull reports that the pool is full, with advice that fits the cause.
+func (p *readPool) noteFull() {
+	if !p.takesCached.Load() {
+		p.full.Reached()
+		return
+	}
+	p.full.ReachedAt(poolBytes, "put its -data on a Linux file system such as ext4 or XFS, in a container on a volume. "+
+		"The present one has no RWF_NOWAIT, like overlayfs, so cached reads count too, and the disk may be idle")
 }
 
 func newReadPool(full *limits.Limit) *readPool {
@@ -58,14 +71,20 @@ func (r *Replica) initDiskReads() {
 	r.probed.places = map[string]int{}
 }
 
-func wouldWait(err error) bool { return errors.Is(err, disk.ErrWouldWait) }
+// wouldWait reports whether a read of the cache has to be repeated on the disk, and notes if no read can avoid that.
+func (r *Replica) wouldWait(err error) bool {
+	if errors.Is(err, disk.ErrNoWaitUnsupported) && !r.smallReads.takesCached.Load() {
+		r.smallReads.takesCached.Store(true)
+	}
+	return errors.Is(err, disk.ErrWouldWait)
+}
 
 // offload runs serve, which reads size bytes and responds, in another goroutine. If the pool is full, the caller runs
 // serve itself. That is backpressure: a connection takes no more requests meanwhile.
 func (r *Replica) offload(pool *readPool, size int, respond func(wire.Response), serve func()) {
 	weight := int64(min(max(size, minReadBytes), poolBytes))
 	if !pool.bytes.TryAcquire(weight) {
-		pool.full.Reached()
+		pool.noteFull()
 		serve()
 		return
 	}

@@ -50,7 +50,10 @@ func (f seekingFile) NoWait() io.ReaderAt { return seekingFile{f.File, f.d, true
 func (f seekingFile) ReadAt(p []byte, off int64) (int, error) {
 	f.d.calls.Add(1)
 	_, cached := f.d.cached.Load(off)
-	if f.noWait && (!cached || f.d.lacksNoWait) {
+	if f.noWait && f.d.lacksNoWait {
+		return 0, disk.ErrNoWaitUnsupported
+	}
+	if f.noWait && !cached {
 		return 0, disk.ErrWouldWait
 	}
 	if !cached && f.d.slow.Load() {
@@ -233,6 +236,29 @@ func TestUncachedReadsRunInParallelWithinBounds(t *testing.T) {
 			}
 			if sending != row.sending || time.Since(began) != row.answered {
 				t.Errorf("%+v: sent after %v, and answered after %v", row, sending, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestTheAdviceForAFullReadPoolFitsTheFileSystem(t *testing.T) {
+	for lacksNoWait, want := range map[bool]string{false: "a faster disk", true: "overlayfs"} {
+		bubble(t, func(t *testing.T) {
+			recs, value := make([]record.Record, 34), []byte(strings.Repeat("v", 250_000))
+			for i := range recs {
+				recs[i] = record.Record{Key: fmt.Sprint("k", i), Version: ver(1), Value: value}
+			}
+			set := limitstest.Expect(t, "disk_read_bytes")
+			f := startUncached(t, &seekingDisk{lacksNoWait: lacksNoWait}, replica.Options{Limits: set}, recs...)
+			var answers []<-chan wire.Response
+			for _, rec := range recs {
+				answers = append(answers, f.send(f.toKey(wire.OpRead, rec.Key, record.Version{})))
+			}
+			for _, answer := range answers {
+				<-answer
+			}
+			if got := set.Recent(); len(got) != 1 || !strings.Contains(got[0].Do, want) {
+				t.Errorf("the reports are %+v, want advice with %q", got, want)
 			}
 		})
 	}

@@ -74,7 +74,7 @@ func (r *Replica) probe(req *wire.Request) bool {
 		r.probed.places[req.Key] = len(r.probed.records)
 		r.probed.records = append(r.probed.records, rec)
 	}
-	return !wouldWait(err)
+	return !r.wouldWait(err)
 }
 
 // park sets an item aside until the record of its key has been read.

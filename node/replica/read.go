@@ -45,7 +45,7 @@ func (r *Replica) readFrom(from store.Reader, slot int, req *wire.Request, respo
 			return
 		}
 		answer, err := r.lookup(from, s, req)
-		if wouldWait(err) {
+		if r.wouldWait(err) {
 			r.offloadKey(req.Key, respond, func() { r.readFrom(r.store, slot, req, respond) })
 			return
 		}

@@ -15,7 +15,8 @@ func TestNoWaitLeavesAllFailuresToAnOrdinaryRead(t *testing.T) {
 			return 1, failure
 		}}
 		for range 2 {
-			if err := ReadFull(&r, make([]byte, 2), 0); !errors.Is(err, ErrWouldWait) {
+			err := ReadFull(&r, make([]byte, 2), 0)
+			if !errors.Is(err, ErrWouldWait) || errors.Is(err, ErrNoWaitUnsupported) != (wantCalls == 1) {
 				t.Errorf("a short read with the error %v gives %v", failure, err)
 			}
 		}
