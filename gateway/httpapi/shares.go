@@ -1,6 +1,8 @@
 package httpapi
 
 import (
+	"cmp"
+	"math"
 	"net"
 	"net/http"
 	"time"
@@ -86,6 +88,31 @@ func (l *listener) connsInMemoryLocked() int64 {
 		return max(spareConns+2*left/connBytes, spareConns/2)
 	}
 	return spareConns + left/connBytes
+}
+
+// followMemory applies new values of Capacity.Memory until the listener is closed. A lower value ends no blocking query,
+// but turns new ones away.
+func (l *listener) followMemory(changes <-chan int64) {
+	for {
+		select {
+		case bytes := <-changes:
+			l.setMemory(cmp.Or(bytes, math.MaxInt64))
+		case <-l.open.Done():
+			return
+		}
+	}
+}
+
+func (l *listener) setMemory(bytes int64) {
+	l.mu.Lock()
+	l.memory = bytes
+	l.updateShareLocked()
+	l.mu.Unlock()
+	poll.Wake(l.room)
+	// The metrics have the limits of a listener without clients.
+	empty := listener{max: l.max, maxWaiting: l.maxWaiting, maxFiles: l.maxFiles, memory: bytes, clients: new(clients.Table)}
+	l.connLimit.SetValue(empty.maxConnsLocked())
+	l.waitLimit.SetValue(int(empty.freeWaitsLocked()))
 }
 
 // minUnusedWatches is how many watches may outlive their clients at a full gateway, since most clients come right back.

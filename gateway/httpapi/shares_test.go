@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 
 	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/limits"
 )
 
 // A sharedServer serves several clients over pipes, in fake time.
@@ -100,6 +102,45 @@ func TestConnectionsAndBlockingQueriesShareTheMemory(t *testing.T) {
 		s.listener.clients.Watched.Add(-1)
 		s.send("calm", "GET /wait", "")
 		expect(spareConns-6, places-2)
+	})
+}
+
+func TestBlockingQueriesFollowANewMemoryLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		metrics, changes := prometheus.NewRegistry(), make(chan int64)
+		s := &sharedServer{conns: make(chan net.Conn)}
+		var waiting atomic.Int64
+		server := NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			Wait(r, func(ctx context.Context) {
+				waiting.Add(1)
+				<-ctx.Done()
+			})
+		}), quiet())
+		go func() { // it ends without an error once the server is closed
+			_ = ServeWithin(server, &pipeListener{conns: s.conns, closed: make(chan struct{})},
+				Capacity{Conns: 1000, Files: 1000, Limits: limits.New(metrics), Memory: 4 * connBytes, MemoryChanges: changes})
+		}()
+		defer time.Sleep(time.Minute)
+		defer func() { _ = server.Close() }() // pipes close without an error
+		expect := func(queries int64, limit int) {
+			t.Helper()
+			for i := range 12 {
+				s.send(strconv.Itoa(i), "GET /wait", "")
+			}
+			families, err := metrics.Gather()
+			if err != nil {
+				t.Fatal(err)
+			}
+			inMetric := families[0].Metric[1].GetGauge().GetValue() // ringkv_limit of waiting_clients
+			if waiting.Load() != queries || inMetric != float64(limit) {
+				t.Errorf("%d queries wait, and the limit is %v, want %d and %d", waiting.Load(), inMetric, queries, limit)
+			}
+		}
+		expect(4, 4)
+		changes <- 10 * connBytes
+		expect(10, 10)
+		changes <- 2 * connBytes
+		expect(10, 2)
 	})
 }
 

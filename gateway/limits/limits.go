@@ -62,6 +62,7 @@ func (s *Set) Clients() *clients.Table {
 // A Limit counts how often one limit is reached. A nil Limit records nothing.
 type Limit struct {
 	declared Report
+	gauge    prometheus.Gauge
 	count    atomic.Int64
 	last     atomic.Int64            // Unix nanoseconds
 	binding  atomic.Pointer[binding] // nil unless ReachedAt was called
@@ -100,12 +101,20 @@ func (s *Set) Declare(name string, value int, what, do string) *Limit {
 	l := &Limit{declared: Report{Name: name, Value: int64(value), What: what, Do: do}}
 	s.limits[name] = l
 	labels := prometheus.Labels{"limit": name}
-	s.metrics.NewGauge(prometheus.GaugeOpts{Name: "ringkv_limit", ConstLabels: labels,
-		Help: "Configured value of a capacity limit."}).Set(float64(value))
+	l.gauge = s.metrics.NewGauge(prometheus.GaugeOpts{Name: "ringkv_limit", ConstLabels: labels,
+		Help: "Configured value of a capacity limit."})
+	l.SetValue(value)
 	s.metrics.NewCounterFunc(prometheus.CounterOpts{Name: "ringkv_limit_reached_total",
 		ConstLabels: labels, Help: "Times that a capacity limit was reached."},
 		func() float64 { return float64(l.count.Load()) })
 	return l
+}
+
+// SetValue changes the value in the metric of a limit. Such a limit gives its Report the value with ReachedAt.
+func (l *Limit) SetValue(value int) {
+	if l != nil {
+		l.gauge.Set(float64(value))
+	}
 }
 
 // Reached notes that the limit has just refused, dropped or delayed something. It takes no lock and

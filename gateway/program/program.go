@@ -81,6 +81,8 @@ type Program struct {
 
 	// ClientMemory is the bytes that the connections of HTTP clients may take, 0 for no limit. Set it before Serve.
 	ClientMemory int64
+	// ClientMemoryChanges delivers later values of ClientMemory. It may be nil.
+	ClientMemoryChanges <-chan int64
 
 	// Node describes the local node, for Follow. It is zero in a gateway.
 	Node LocalNode
@@ -290,7 +292,8 @@ func (p *Program) Coordinate(peers coordinator.Peers, clock *record.Clock,
 func (p *Program) Serve(ctx context.Context, h http.Handler, maxConns int, left <-chan struct{}) {
 	server := httpapi.NewServer(httpapi.TrustLoopback(h, p.TrustLoopback), p.Log)
 	server.TLSConfig = identity.Server(p.Identity, p.certificate)
-	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits, Memory: p.ClientMemory}
+	capacity := httpapi.Capacity{Conns: maxConns, Files: p.clientFiles(), Limits: p.Limits, Memory: p.ClientMemory,
+		MemoryChanges: p.ClientMemoryChanges}
 	p.Go(func(context.Context) error { return httpapi.ServeWithin(server, p.Listener, capacity) })
 	p.AtEnd(func(ctx context.Context) {
 		if p.Aborted() { // requests in flight must not be answered from this copy

@@ -13,16 +13,18 @@ import (
 // tuneGC tunes the garbage collector to trade memory for CPU: a gateway's heap is small, so at
 // the default GOGC, collection would take a tenth of its CPU. Near the soft memory limit, the
 // collector still runs as often as it must. GOGC in the environment takes precedence, and
-// GOMEMLIMIT replaces minLimit and target (https://go.dev/doc/gc-guide).
+// GOMEMLIMIT replaces minLimit and the target (https://go.dev/doc/gc-guide).
 //
 // Live memory must fit below the limit, or the collector takes most of a core indefinitely. Tens of thousands of
-// clients need more than minLimit, so the limit is adjusted to live memory every second. It never exceeds target,
-// beyond which the process would be killed. tuneGC returns nil when ctx is done.
-func tuneGC(ctx context.Context, minLimit, target int64) error {
+// clients need more than minLimit, so the limit is adjusted to live memory every second. It never exceeds the
+// memoryTarget of readLimit, beyond which the process would be killed. tuneGC returns nil when ctx is done.
+func tuneGC(ctx context.Context, minLimit int64, readLimit func() int64) error {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
 	}
-	if os.Getenv("GOMEMLIMIT") != "" {
+	target, readAt := memoryTarget(readLimit()), time.Now()
+	isFixed := os.Getenv("GOMEMLIMIT") != ""
+	if isFixed {
 		target = debug.SetMemoryLimit(-1)
 		minLimit = target
 	}
@@ -30,6 +32,12 @@ func tuneGC(ctx context.Context, minLimit, target int64) error {
 	used := []metrics.Sample{{Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/heap/stacks:bytes"}}
 	poll.Every(ctx, time.Second, nil, func(context.Context) {
+		if !isFixed && time.Since(readAt) >= memoryLimitInterval {
+			readAt = time.Now()
+			if limit := readLimit(); limit > 0 {
+				target = memoryTarget(limit)
+			}
+		}
 		metrics.Read(used)
 		heap, stacks := int64(used[0].Value.Uint64()), int64(used[1].Value.Uint64())
 		debug.SetMemoryLimit(min(memoryLimit(minLimit, heap+stacks), ceiling(target, heap, stacks)))

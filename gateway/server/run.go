@@ -65,7 +65,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	}
 	defer p.End(&err)
 	g := &gateway{Program: p, cfg: cfg}
-	g.ClientMemory = memoryTarget(machine.Of(ctx).MemoryLimit())
+	g.limitClientMemory(machine.Of(ctx))
 	if machine.Of(ctx).IsOS() {
 		g.tuneRuntime(machine.Of(ctx))
 	}
@@ -88,11 +88,21 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 	return nil
 }
 
+// limitClientMemory bounds the clients' connections by the memory limit, also after that has changed.
+func (g *gateway) limitClientMemory(m machine.Machine) {
+	limit, targets := m.MemoryLimit(), make(chan int64)
+	g.ClientMemory, g.ClientMemoryChanges = memoryTarget(limit), targets
+	g.Go(func(ctx context.Context) error {
+		followMemoryLimit(ctx, limit, m.MemoryLimit, targets, g.Log)
+		return nil
+	})
+}
+
 // tuneRuntime starts the loops that adapt GOMAXPROCS and the soft memory limit to the load.
 func (g *gateway) tuneRuntime(m machine.Machine) {
 	g.Go(adaptThreads)
 	g.Go(func(ctx context.Context) error {
-		return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight), memoryTarget(m.RuntimeMemoryLimit()))
+		return tuneGC(ctx, baseMemory+2*int64(g.cfg.maxInflight), m.RuntimeMemoryLimit)
 	})
 }
 
