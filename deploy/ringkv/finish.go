@@ -96,8 +96,8 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 			"values, add -include-written")
 	}
 	if plan.Stays > 0 {
-		hint("Consul keeps %s that no adoption has copied, because of -consul-keys or adopt -no-copy: see "+
-			`"Deleting keys by hand" in the manual`, count(plan.Stays, "key"))
+		hint("Consul keeps %s that no adoption has copied, because of adopt -no-copy or an earlier entry of -consul-keys: "+
+			`see "Deleting keys by hand" in the manual`, count(plan.Stays, "key"))
 	}
 	if len(plan.Datacenters) > 0 {
 		hint("consul-replicate has copied keys of this folder in %s. If it still talks to a Consul agent, the deletion "+

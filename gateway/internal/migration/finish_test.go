@@ -32,7 +32,7 @@ func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 	for _, tt := range []struct {
 		name, flag, pin, adopt, finish string
 		laterFlag                      string // the gateway restarts with this flag, and without its pin; "," is none
-		left                           string
+		release, left                  string
 		stays                          int
 	}{
 		{name: "a folder", flag: "*", adopt: "app/", finish: "app/", left: "apps"},
@@ -40,8 +40,12 @@ func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 		{name: "only a subfolder is adopted", flag: "*", adopt: "app/a/", finish: "app/", left: "app/ app/b/.lock apps"},
 		{name: "the flag has only a subfolder", flag: "app/a/", adopt: "app/", left: "app/ app/b/.lock apps"},
 		{name: "the root has the placement", flag: "*"},
-		{name: "a pinned subfolder", flag: "*", pin: "app/a/", left: "app/a/k", stays: 1},
-		{name: "a pinned suffix", flag: "*", pin: "*/.lock", left: "app/b/.lock", stays: 1},
+		{name: "a pinned subfolder", flag: "*", pin: "app/a/", left: "app/a/k"},
+		{name: "only a pinned subfolder", flag: "*", pin: "app/a/", finish: "app/a/", left: "app/ app/a/k app/b/.lock apps"},
+		{name: "a released subfolder", flag: "*", release: "app/a/", left: "app/a/k"},
+		{name: "a released subfolder beside keys that weren't copied", flag: "*", adopt: "app/b/&no-copy app/",
+			release: "app/a/", finish: "app/", left: "app/a/k app/b/.lock apps", stays: 1},
+		{name: "a pinned suffix", flag: "*", pin: "*/.lock", left: "app/b/.lock"},
 		{name: "a pin that has ended", flag: "*", pin: "app/a/", laterFlag: "*", left: "app/a/k", stays: 1},
 		{name: "keys that weren't copied", flag: "*", adopt: "app/b/&no-copy app/", finish: "app/",
 			left: "app/b/.lock apps", stays: 1},
@@ -55,6 +59,9 @@ func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 				g := w.gateway(tt.flag)
 				for folder := range strings.SplitSeq(tt.adopt, " ") {
 					g.ok("POST /folders?to=ringkv&folder=" + folder)
+				}
+				if tt.release != "" {
+					g.ok("POST /folders?to=consul&folder=" + tt.release)
 				}
 				if tt.laterFlag != "" {
 					g.stop()

@@ -1536,7 +1536,9 @@ components:
         stays:
           type: integer
           format: int64
-          description: The keys inside adopted folders that Consul still owns, or that no adoption has copied.
+          description: >-
+            Consul's keys inside adopted folders that no adoption has copied. The keys that Consul still owns are spared
+            too, but not counted.
         <<: *writtenInConsul
         ended_locks: *endedLocks
         ended_locks_count: *integer

@@ -31,7 +31,8 @@ type finisher struct {
 // A finishResult is the response to POST /folders/finish.
 type finishResult struct {
 	Deletes int `json:"deletes"`
-	// Stays counts the keys inside adopted folders that Consul still owns, or that no adoption has copied.
+	// Stays counts the keys that ringkv owns, and that no adoption has copied. It leaves out the keys that Consul owns,
+	// since clients take it for the number of keys that may be deleted by hand.
 	Stays int `json:"stays"`
 	// lostWrites and endedLocks are spared. They have all such keys with a ModifyIndex up to WrittenIndex.
 	lostWrites
@@ -92,7 +93,7 @@ func (f *finisher) plan(ctx context.Context) (finishResult, error) {
 	}
 	if err == nil && s.Deletes+s.Count+s.EndedCount > 0 {
 		s.ReplicatedIn = f.findReplication(ctx)
-	} else if err == nil && s.Stays == 0 {
+	} else if err == nil && s.Stays == 0 && !s.hasLiveKeys {
 		err = f.checkFolderExists(ctx)
 	}
 	return s.finishResult, err

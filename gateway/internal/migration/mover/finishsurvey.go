@@ -40,6 +40,8 @@ type survey struct {
 	finishResult
 	// newest has the highest ModifyIndex in each of the listed folders. A key with a higher one was written afterwards.
 	newest map[string]uint64
+	// hasLiveKeys says that Consul owns some of the listed keys.
+	hasLiveKeys bool
 }
 
 // survey lists the adopted folders in Consul, and judges their keys. It returns an error if Consul wouldn't delete some key.
@@ -60,6 +62,9 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 			s.newest[folder] = max(s.newest[folder], p.ModifyIndex)
 			switch {
 			case ownership.Reserved.Contain(p.Key):
+				return nil
+			case f.isLive(p.Key):
+				s.hasLiveKeys = true
 				return nil
 			case !f.wasCopied(p.Key):
 				s.Stays++
@@ -141,9 +146,13 @@ func (f *finisher) checkDeletable(ctx context.Context, key string) error {
 	return f.checkWritable(ctx, record.Record{Key: key, Deleted: true})
 }
 
-// wasCopied reports whether an adoption has copied what Consul had of a key, and ringkv has served the key since. It
+// isLive reports whether Consul's key may be the one that clients use, as in a released folder or with -consul-keys. It
 // asks the current view about pins, which can begin or end at any time.
+func (f *finisher) isLive(key string) bool {
+	return !f.view.EntryOf(key).IsAdopted() || f.Current().IsPinned(key)
+}
+
+// wasCopied reports whether an adoption has copied what Consul had of a key, and ringkv has served the key since.
 func (f *finisher) wasCopied(key string) bool {
-	entry, current := f.view.EntryOf(key), f.Current()
-	return entry.IsAdopted() && !entry.NoCopy && !current.IsPinned(key) && !current.LeftInConsul(key)
+	return !f.isLive(key) && !f.view.EntryOf(key).NoCopy && !f.Current().LeftInConsul(key)
 }
