@@ -36,6 +36,8 @@ type draft struct {
 
 	endedLocks output.SomeKeys // held keys that are to be deleted
 	newTTLs    output.SomeKeys // keys whose rows don't show that their expiry changes
+
+	changedLocks output.SomeKeys // see Step.ChangedLock
 }
 
 func (d *draft) add(s *Step) error {
@@ -74,6 +76,9 @@ func (d *draft) count(s *Step) {
 	}
 	if s.EndsLock {
 		d.endedLocks.Add(1, s.Key)
+	}
+	if s.ChangedLock != "" {
+		d.changedLocks.Add(1, s.ChangedLock)
 	}
 	if s.NewTTL {
 		d.newTTLs.Add(1, cmp.Or(s.Target, &s.Change).Key)

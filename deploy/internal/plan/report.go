@@ -65,6 +65,9 @@ func (p *Plan) Remark() {
 	if p.endedLocks.N > 0 {
 		output.Hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
 	}
+	if p.changedLocks.N > 0 {
+		output.Hint("this changes %s, on which the holder of a lock or semaphore may rely", p.changedLocks)
+	}
 	if p.newTTLs.N > 0 {
 		output.Hint("this also adds or removes the ttl of %s", p.newTTLs)
 	}

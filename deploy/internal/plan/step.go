@@ -18,7 +18,10 @@ type Step struct {
 	Spared   bool              `json:",omitzero"` // the key is left to its session; without Skip, that is no failure
 	EndsLock bool              `json:",omitzero"` // the step deletes a key that a session holds
 	NewTTL   bool              `json:",omitzero"` // the step adds or removes a TTL, and its row doesn't show that
-	// Overwritten is the value that a move replaces at its Target, as the change that stores it again.
+	// ChangedLock is the key of a lock or semaphore that the step writes, except for that of EndsLock.
+	ChangedLock string `json:",omitzero"`
+	// Overwritten is the value that a move replaces at its Target, as the change that stores it again. A move that goes
+	// key by key also has it if the Target is only a Check.
 	Overwritten *changeset.Change `json:",omitzero"`
 	// Deferred is for the destination of a move that is being undone. If the plan goes key by key, the step is carried
 	// out only after all other steps have succeeded.
