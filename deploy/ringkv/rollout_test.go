@@ -57,6 +57,11 @@ func TestARunningRolloutIsShownAndAborted(t *testing.T) {
 		c.expect(0, "no rollout", "rollouts", "other/")
 		c.expect(0, "has the value of a rollout", "readers", "-gateway", c.Address(t, "g2"), "app/pool")
 		c.expect(0, "old", "get", "app/pool")
+		const warning = "a write to its keys ends that rollout"
+		c.expect(1, warning, "rm", "-r", "app/")
+		if _, _, said := c.ringkv("cp", "-r", "app/", "copy/"); strings.Contains(said, warning) {
+			t.Errorf("a plan that only reads the keys of a rollout says:\n%s", said)
+		}
 		f.expectRollout(1, "another rollout is running", "newer")
 		c.expect(2, "name the rollout's folder", "rollouts", "-abort")
 		c.expect(0, "taken back from 1 of 3", "rollouts", "-abort", "app")

@@ -130,6 +130,9 @@ func (p *Plan) Confirm(ctx context.Context, ask func(ctx context.Context, questi
 	if ask == nil || p.todo == 0 || p.DryRun {
 		return nil
 	}
+	if p.MayAsk {
+		p.warnOfRollouts(ctx)
+	}
 	return ask(ctx, p.Verb.orChange().Question+" "+output.Count(p.todo, "key")+"? [y/N] ")
 }
 

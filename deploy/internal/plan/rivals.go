@@ -14,7 +14,7 @@ import (
 	"ringkv/gateway/rollout"
 )
 
-// This file makes a plan fail if a running rollout would change its keys afterwards.
+// This file makes a plan fail if a running rollout would change its keys afterwards, and warns if the plan ends one.
 
 // rivalsTimeout limits the request for the rollouts.
 const rivalsTimeout = 10 * time.Second
@@ -65,4 +65,22 @@ func (p *Plan) checkRivals() error {
 		}
 	}
 	return nil
+}
+
+// warnOfRollouts names the running rollouts that the plan may end, since it writes keys in their folders. If the gateway
+// doesn't list them, it says nothing.
+func (p *Plan) warnOfRollouts(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, rivalsTimeout)
+	defer cancel()
+	running, _ := RolloutsAround(ctx, p.Gateway, "")
+	for _, r := range running {
+		isWritten := func(c changeset.Change) bool { return !c.Check && strings.HasPrefix(c.Key, r.Folder) }
+		for s, err := range p.steps.All() {
+			if err == nil && slices.ContainsFunc(s.changes(), isWritten) {
+				output.Hint("a change of %s is rolling out, and a write to its keys ends that rollout: see ringkv rollouts",
+					output.Printable(r.Folder))
+				break
+			}
+		}
+	}
 }
