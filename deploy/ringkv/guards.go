@@ -180,6 +180,9 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*plan.Step, e
 	case t.Exists() && t.SameValue(next.now):
 		s.Target = &changeset.Change{Key: t.Key, Version: t.Known(), Check: true}
 		s.Reason = "to " + printable(t.Key) + ", which has the same value"
+		if s.Delete && (p.KeyByKey || p.MayGoKeyByKey) {
+			s.Overwritten = new(storing(t.Key, *t))
+		}
 	default:
 		written, now = storing(t.Key, next.now), *t
 		written.Version, s.Target, s.Reason = t.Known(), &written, "to "+printable(t.Key)

@@ -27,6 +27,29 @@ func isWriteOf(key string, r *http.Request, body string) bool {
 	return !r.URL.Query().Has("dry-run") && strings.Contains(body, `"`+key+`"`) && !strings.Contains(body, `"check"`)
 }
 
+// Just before a move deletes its source, a move in the opposite direction deletes the destination.
+func TestOppositeMovesLoseNoKey(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		s := clusterShell{testCluster: c, interrupted: t.Context(), proxies: new(0)}
+		for folder, keys := range map[string][]string{"equal/": {"a/k", "b/k"}, "copied/": {"a/k"}} {
+			for _, key := range append(keys, "a/other", "b/own") {
+				s.sendToGateway("POST", "/import", `{"key":"`+folder+key+`","value":"v","type":"text/plain","flags":7}`)
+			}
+			before := s.keys(folder + "a/k")
+			var opposite sync.Once
+			s.through(func(w http.ResponseWriter, r *http.Request, body string, forward http.Handler) {
+				if isWriteOf(folder+"a/k", r, body) {
+					opposite.Do(func() { // a/k has the same value, so that move only deletes its source
+						s.sendToGateway("DELETE", "/kv/"+folder+"b/k", "")
+					})
+				}
+				forward.ServeHTTP(w, r)
+			}).run(1, "a/k stays: .*b/k: somebody deleted it\n1 of 2 keys moved", "ringkv mv -r -yes -key-by-key "+folder+"a "+folder+"b")
+			s.expectKeys(folder+"a/", before)
+		}
+	})
+}
+
 func TestAMoveKeyByKey(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()

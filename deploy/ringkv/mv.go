@@ -23,7 +23,8 @@ atomically, since each move changes two keys. Together they must fit the gateway
 moved. Keys that a session holds are neither moved nor overwritten.
 
 Larger folders need -key-by-key, which copies each key and then deletes its source. If mv is
-killed or fails, a key may be in both places, but never in neither. Run mv again to finish.
+killed or fails, a key may be in both places: run mv again to finish. It is in neither only if
+someone else deletes the copy, as an opposite mv does. A running mv then restores the source.
 
 At the end, mv prints the ringkv undo command that takes the change back in both places. The
 exit status is 0 if all keys of the plan were moved, and otherwise 1.`,

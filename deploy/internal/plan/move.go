@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -13,10 +14,14 @@ import (
 // This file copies or moves a key without a transaction:
 //
 //	check the source ──► write the copy ──► delete the source ──► if that has changed meanwhile, revert the copy
+//	                                                 └──────────► if the copy is gone by now, restore the source
 //
 // Each write has the version of its key as a condition. A move that is killed may leave the value in both places, and
 // never in neither. The next run finds the copy, and only deletes the source. So a source that is gone counts as moved:
 // such a run may have deleted it, and relies on the copy.
+//
+// A move in the opposite direction also takes the two equal keys for a source and its copy, and deletes the other one.
+// Whichever move deletes last sees that its copy is gone. Only a transaction for each key would close the moment in between.
 
 // copyOrMove is writeKey for a step with a Target.
 func (p applyRoute) copyOrMove(ctx context.Context, s *Step) (whyNot string, err error) {
@@ -42,7 +47,41 @@ func (p applyRoute) copyOrMove(ctx context.Context, s *Step) (whyNot string, err
 				"removed: %w", output.Printable(s.Target.Key), err)
 		}
 	}
-	return s.whyItStays(outcome), nil
+	if outcome.Version.IsZero() { // this step hasn't deleted the source
+		return s.whyItStays(outcome), nil
+	}
+	return p.restoreIfCopyIsGone(ctx, s, cmp.Or(copied, s.Target.Version))
+}
+
+// restoreIfCopyIsGone creates the deleted source of a move again if its target, last seen with a version, has no value.
+func (p applyRoute) restoreIfCopyIsGone(ctx context.Context, s *Step, seen record.Version) (whyNot string, _ error) {
+	target := output.Printable(s.Target.Key)
+	// Ctrl-C doesn't stop a step halfway.
+	outcome, err := p.check(context.WithoutCancel(ctx), changeset.Change{Key: s.Target.Key, Version: seen})
+	if err != nil {
+		return "", fmt.Errorf("moved to %s, but reading it there has failed: %w", target, err)
+	}
+	now := seen
+	if len(outcome.Conflicts) > 0 {
+		now = outcome.Conflicts[0].Version
+	}
+	if !now.IsZero() {
+		return "", nil
+	}
+	source := *s.Target
+	if source.Check {
+		source = *s.Overwritten
+	}
+	source.Key, source.Version = s.Key, record.Version{}
+	outcome, err = p.send(ctx, source)
+	if err != nil {
+		return "", fmt.Errorf("somebody has deleted %s during the move, and the source can't be restored. Bring it back "+
+			"with ringkv undo: %w", target, err)
+	}
+	if len(outcome.Conflicts) > 0 && outcome.Conflicts[0].Expired { // nobody has deleted the copy
+		return "", nil
+	}
+	return target + ": " + changedBySomebody(now), nil
 }
 
 // check returns a conflict unless a key has the version that a change expects. It writes nothing.
