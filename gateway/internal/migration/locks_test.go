@@ -114,6 +114,10 @@ func TestNoMoveCutsWritesOffFromTheirLock(t *testing.T) {
 		for folder, lock := range map[string]string{"vault/logical/": "vault/core/lock", "vault/core/": "vault/core/lock",
 			"leader/": "leader/a", "data/": "leader/a", "data/a/new/": "leader/a"} {
 			a.want(adopt+folder, http.StatusConflict, lock, "-split")
+			a.ok(adopt+folder+"&split&plan", lock, `"separated_locks_count": 1`)
+		}
+		if plan := a.ok(adopt + "vault/&split&plan").Body.String(); strings.Contains(plan, "separated_locks") {
+			t.Errorf("a lock that moves with its keys counts as separated: %s", plan)
 		}
 		for _, folder := range []string{"data/b/", "job/", "vault/", "leader/&split", "data/"} {
 			a.ok(adopt + folder)

@@ -22,7 +22,7 @@ func TestAnAdoptionWithoutACopyGivesALockNoSecondHolder(t *testing.T) {
 		move.want(http.StatusConflict, "app/l", "-include-locked")
 		a.want(adopt+"&plan", http.StatusConflict, "app/l")
 		b.wantValue("app/a", "old")
-		a.ok(adopt+"&include-locked&plan", `"left_in_consul": 2`)
+		a.ok(adopt+"&include-locked&plan", `"left_in_consul": 2`, `"app/l"`, `"held_locks_count": 1`)
 		a.ok(adopt + "&include-locked")
 		b.wantValue("app/a", "")
 		a.want(releaseApp+"&replace", http.StatusConflict, first, "app/l")
@@ -51,6 +51,7 @@ func TestAReleaseDropsWhatWasLeftInConsulOnlyIfItIsTold(t *testing.T) {
 			if got := string(w.consul.pairs["app/a"].Value); got != "old" {
 				t.Errorf("after the refusal, Consul has %q", got)
 			}
+			a.ok(releaseApp+"&replace&plan", `"app/a"`, `"replaced_in_consul_count": 1`)
 			a.ok(releaseApp + "&replace")
 		})
 	}

@@ -1507,6 +1507,23 @@ components:
           description: >-
             In a plan with `no-copy`. Locks that would come back, since the destination has old, locked copies.
         revived_locks_count: *integer
+        held_locks:
+          type: array
+          items: *string
+          description: >-
+            In the plan of an adoption with `no-copy` and `include-locked`. Up to 100 locks that are held in Consul, and
+            that a second session can then acquire in ringkv.
+        held_locks_count: *integer
+        separated_locks:
+          type: array
+          items: *string
+          description: In a plan with `split`. Up to 100 locks that the move separates from the keys of their transactions.
+        separated_locks_count: *integer
+        replaced_in_consul:
+          type: array
+          items: *string
+          description: In the plan of a release with `replace`. Up to 100 keys that lose a value which ringkv never had.
+        replaced_in_consul_count: *integer
         unseen_holders:
           type: array
           items: *string

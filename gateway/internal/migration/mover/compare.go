@@ -136,7 +136,7 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 		if m.view.MayHideWrite(old) {
 			res.endedLocks.add(old.Key)
 		}
-		if err := m.checkLeftBehind(old); err != nil {
+		if err := m.checkLeftBehind(old, &res.replacedInConsul); err != nil {
 			return nil, err
 		}
 	}

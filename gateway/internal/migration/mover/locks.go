@@ -154,7 +154,7 @@ func (m *mover) findUnseenHolders(ctx context.Context) (found unseenHolders) {
 	return found
 }
 
-// heldCopies is the part of a finisher's result that names the old copies which a session still holds in Consul. Such a
+// heldCopies is the part of a result that names the old copies which a session still holds in Consul. Such a
 // copy is all that keeps a standby at a Consul agent waiting, whether or not the holder uses a gateway.
 type heldCopies struct {
 	Held      []string `json:"held_locks,omitempty"` // at most maxNames keys
@@ -171,10 +171,38 @@ func (h *heldCopies) addIfHeld(p *consul.KVPair) {
 	}
 }
 
+// separatedLocks is the part of a dry run's result that names the locks which -split separates from their keys.
+type separatedLocks struct {
+	Separated      []string `json:"separated_locks,omitempty"` // up to maxNames keys that the client may read
+	SeparatedCount int      `json:"separated_locks_count,omitempty"`
+}
+
+func (m *mover) findSeparatedLocks(ctx context.Context) separatedLocks {
+	locks := m.tiesToBreak(m.Current())
+	isDenied := func(key string) bool { return isHidden(ctx, m.operator, key) }
+	return separatedLocks{slices.DeleteFunc(locks[:min(len(locks), maxNames)], isDenied), len(locks)}
+}
+
 // checkTies refuses a move that would leave a lock and a folder in different stores, although transactions use that
 // lock together with keys of that folder (see Table.Ties). Such transactions would then fail.
 func (m *mover) checkTies(ctx context.Context) error {
 	current := m.Current()
+	for _, lock := range m.tiesToBreak(current) {
+		folder := current.Table.Ties[lock]
+		advice := "only a part of those can move. If they use none outside -from-consul, add -split"
+		if all := ownership.CommonFolder(lock, folder); !strings.HasPrefix(all, m.Folder) {
+			advice = "move all of " + m.quote(ctx, all, problem.ShortName) + " at once. If that program is stopped until all has moved, add -split"
+		}
+		if err := m.obstacle(refuse("transactions use the lock %s with keys in %s, and would fail if those were in both "+
+			"stores: %s", m.quote(ctx, lock, problem.ShortName), m.quote(ctx, folder, problem.ShortName), advice)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tiesToBreak returns the locks that the move would separate from the folders to which they are tied, in order.
+func (m *mover) tiesToBreak(current *ownership.View) (locks []string) {
 	for _, lock := range slices.Sorted(maps.Keys(current.Table.Ties)) {
 		folder := current.Table.Ties[lock]
 		names := append([]string{lock, folder}, m.view.FoldersBelow(folder)...)
@@ -193,17 +221,9 @@ func (m *mover) checkTies(ctx context.Context) error {
 				storesAfterMove[m.view.StoreOf(name)] = true
 			}
 		}
-		if !someMove || len(storesAfterMove) == 1 {
-			continue
-		}
-		advice := "only a part of those can move. If they use none outside -from-consul, add -split"
-		if all := ownership.CommonFolder(lock, folder); !strings.HasPrefix(all, m.Folder) {
-			advice = "move all of " + m.quote(ctx, all, problem.ShortName) + " at once. If that program is stopped until all has moved, add -split"
-		}
-		if err := m.obstacle(refuse("transactions use the lock %s with keys in %s, and would fail if those were in both "+
-			"stores: %s", m.quote(ctx, lock, problem.ShortName), m.quote(ctx, folder, problem.ShortName), advice)); err != nil {
-			return err
+		if someMove && len(storesAfterMove) > 1 {
+			locks = append(locks, lock)
 		}
 	}
-	return nil
+	return locks
 }

@@ -39,7 +39,7 @@ func (m *mover) planWithoutCopy(ctx context.Context) (result, error) {
 			if err != nil {
 				return res, err
 			}
-			res.addIfHeld(rec.Key, rec.Holder())
+			res.revivedLocks.addIfHeld(rec.Key, rec.Holder())
 		}
 	}
 	return res, nil
@@ -67,12 +67,15 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 		switch in := m.view.StoreOf(p.Key); {
 		case m.Current().IsPinned(p.Key) || !m.declares(p.Key, in):
 		case m.isRelease():
-			res.addIfHeld(p.Key, p.Session)
+			res.revivedLocks.addIfHeld(p.Key, p.Session)
 		case in == ownership.Consul && p.Session != "" && !m.includeLocked:
 			if err := m.obstacle(refuseKey("the lock %s is held in Consul, and another session could acquire it in ringkv: "+
 				"stop its holder, or add -include-locked if no client of a gateway uses it", p.Key)); err != nil {
 				return res, err
 			}
+		case in == ownership.Consul:
+			res.heldCopies.addIfHeld(&p)
+			res.LeftInConsul++
 		default:
 			res.LeftInConsul++
 		}

@@ -56,9 +56,24 @@ func (m *mover) checkStrays(ctx context.Context) error {
 	return err
 }
 
+// replacedInConsul are the values in Consul that ringkv never had, and that a release with -replace overwrites or
+// deletes. Only a dry run reports them.
+type replacedInConsul struct {
+	InConsul      []string `json:"replaced_in_consul,omitempty"` // at most maxNames keys
+	InConsulCount int      `json:"replaced_in_consul_count,omitempty"`
+}
+
+func (r *replacedInConsul) add(key string) {
+	r.InConsulCount++
+	if r.InConsulCount <= maxNames {
+		r.InConsul = append(r.InConsul, key)
+	}
+}
+
 // checkLeftBehind refuses a release that would overwrite or delete a value in Consul that ringkv never had. An adoption
-// with -no-copy leaves such values in Consul, and so does removing an entry from -consul-keys.
-func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
+// with -no-copy leaves such values in Consul, and so does removing an entry from -consul-keys. With -replace, it
+// only adds the key to replaced.
+func (m *mover) checkLeftBehind(inConsul *consul.KVPair, replaced *replacedInConsul) error {
 	entry := m.view.EntryOf(inConsul.Key)
 	written := inConsul.ModifyIndex
 	if inConsul.Session == "" && inConsul.LockIndex > 0 {
@@ -68,14 +83,16 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair) error {
 	}
 	cause := "adopt -no-copy"
 	switch {
-	case m.replace:
-		return nil
 	case entry.NoCopy && written <= entry.ConsulIndex:
 	case !m.hasCompared && m.Current().LeftInConsul(inConsul.Key):
 		// Only the first pass treats Consul's keys under a former pin as values that ringkv never had. By a later pass,
 		// this mover has itself written such keys to Consul, and would refuse the release because of its own writes.
 		cause = "an earlier entry of -consul-keys"
 	default:
+		return nil
+	}
+	if m.replace {
+		replaced.add(inConsul.Key)
 		return nil
 	}
 	return refuseKey(cause+" has left %s in Consul, and its value would be lost: copy it into ringkv if you need "+

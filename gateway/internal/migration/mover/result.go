@@ -25,6 +25,10 @@ type result struct {
 	// reports it.
 	LeftInConsul int `json:"left_in_consul,omitempty"`
 	revivedLocks
+	// heldCopies are the locks that an adoption with -no-copy and -include-locked leaves held in Consul.
+	heldCopies
+	separatedLocks
+	replacedInConsul
 	unseenHolders
 	// OldKeys says how to delete the old copies in Consul. It is set after an adoption that has copied keys.
 	OldKeys *oldKeys `json:"old_keys,omitempty"`
