@@ -67,6 +67,32 @@ func refusing(prefix string, status int, name string) interceptor {
 	}
 }
 
+func TestAMirrorStartsFromAnEmptyFolderOnlyIfItIsTold(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.mirror(1, "once with -once -max-delete 100", "app/")
+		r.mirror(0, "Keys: 0", "-once", "-max-delete", "100", "app/")
+		service := r.startMirror("app/")
+		r.source.store(inprocess.Keys{"app/job": "1"})
+		r.awaitEqual("app/")
+		service.stop()
+
+		// The queue is drained after a failover, and then fails back.
+		r.target.expect(0, "is promoted", "promote", "app/")
+		r.target.store(inprocess.Keys{"app/job": ""})
+		failBack := func(status int, text string, flags ...string) {
+			t.Helper()
+			r.mirror(status, text, append(flags, "-gateway", r.source.url, "app/", "-from", r.target.url)...)
+		}
+		failBack(1, "the source has no key", "-replace", "-yes")
+		failBack(1, "the source has no key", "-replace", "-yes", "-max-delete", "99")
+		failBack(1, "such as app/job", "-max-delete", "100") // as a service would start
+		failBack(1, "Add -yes", "-replace", "-max-delete", "100")
+		r.source.expectKeys("app/", inprocess.Keys{"app/job": "1"})
+		failBack(0, "app/job", "-replace", "-yes", "-max-delete", "100")
+		r.source.expectKeys("app/", inprocess.Keys{})
+	})
+}
+
 func TestANewMirrorOnlyAddsKeys(t *testing.T) {
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"app/a": "1", "app/b": "1"})

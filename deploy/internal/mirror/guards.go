@@ -82,8 +82,64 @@ func (r *run) checkBatch(ctx context.Context, b *batch, changes []*change) error
 	if err := r.checkDeletions(ctx, b, changes); err != nil {
 		return err
 	}
-	return r.checkRoom(ctx, changes)
+	if err := r.checkRoom(ctx, changes); err != nil {
+		return err
+	}
+	return r.confirmFurtherLosses(ctx, changes)
 }
+
+// A Replacement is what a mirror that starts over does to the target.
+type Replacement struct {
+	Losses  []Loss // in the order of their keys
+	NewKeys int
+	// EndsPromotion says that the folder is promoted, so that clients may be writing there.
+	EndsPromotion bool
+	// IsFurther says that the Losses add to those of the last Replacement, which is partly carried out. Otherwise they
+	// take their place.
+	IsFurther bool
+}
+
+// confirmStart asks for the Replacement of a mirror that has taken no step.
+func (r *run) confirmStart(ctx context.Context, changes []*change, losses []Loss) error {
+	replacement := Replacement{Losses: losses, EndsPromotion: slices.ContainsFunc(r.cluster.Mirrors,
+		func(c checkpoint.Checkpoint) bool { return c.Folder == r.Folder && c.Promoted })}
+	r.unlisted = make(map[string]bool, len(r.keys))
+	for key := range r.keys {
+		r.unlisted[key] = true
+	}
+	for _, c := range changes {
+		if !r.keys[c.key].exists() {
+			replacement.NewKeys++
+		}
+		delete(r.unlisted, c.key)
+	}
+	return r.Replace(ctx, replacement)
+}
+
+// confirmFurtherLosses asks again if changes would destroy keys that the user hasn't seen. After a failure, a mirror
+// reads the source anew, which may have changed since the question.
+func (r *run) confirmFurtherLosses(ctx context.Context, changes []*change) error {
+	var losses []Loss
+	for _, c := range changes {
+		if r.unlisted[c.key] && r.keys[c.key].exists() {
+			losses = append(losses, r.lossOf(c))
+			delete(r.unlisted, c.key)
+		}
+	}
+	if len(losses) == 0 {
+		return nil
+	}
+	slices.SortFunc(losses, compareLosses)
+	return r.Replace(ctx, Replacement{Losses: losses, IsFurther: true})
+}
+
+func (r *run) lossOf(c *change) Loss {
+	now := r.keys[c.key]
+	return Loss{Key: c.key, Version: now.version, IsDeletion: c.isDeletion(), IsLocked: now.isLocked,
+		EndsWithSession: c.endsWithSession()}
+}
+
+func compareLosses(a, b Loss) int { return strings.Compare(a.Key, b.Key) }
 
 // A Loss is a key of the target that a new mirror would overwrite or delete.
 type Loss struct {
@@ -111,7 +167,11 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 			"promote in the source", Name(copies[i].Folder))
 	}
 	if len(b.changes) == 0 {
-		return fmt.Errorf("the source has no key to copy in %s: check that name, and -from", Name(r.From))
+		if r.MaxDelete < 100 {
+			return fmt.Errorf("the source has no key to copy in %s: check that name, and -from. If the folder is meant to "+
+				"be empty, run the command once with -once -max-delete 100", Name(r.From))
+		}
+		output.Hint("the source has no key in %s", Name(r.From))
 	}
 	var losses []Loss
 	for _, c := range changes {
@@ -119,11 +179,10 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 		// Another replicator's copy is still equal to the source if it has the keys that a mirror leaves out.
 		isEqualCopy := now.hash == c.leftOutHash && !now.isLocked && r.Replace == nil
 		if now.exists() && !isEqualCopy {
-			losses = append(losses, Loss{Key: c.key, Version: now.version, IsDeletion: c.isDeletion(), IsLocked: now.isLocked,
-				EndsWithSession: c.endsWithSession()})
+			losses = append(losses, r.lossOf(c))
 		}
 	}
-	slices.SortFunc(losses, func(a, b Loss) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(losses, compareLosses)
 	switch {
 	case r.Replace != nil:
 		if err := r.checkFailback(b.cluster, copies, losses); err != nil {
@@ -132,7 +191,7 @@ func (r *run) checkStart(ctx context.Context, b *batch, changes []*change) error
 		if err := r.checkRoom(ctx, changes); err != nil {
 			return err
 		}
-		return r.Replace(ctx, losses)
+		return r.confirmStart(ctx, changes, losses)
 	case len(losses) > 0:
 		return fmt.Errorf("%s has keys in the target that differ from the source's, such as %s. %s", Name(r.Folder),
 			output.Printable(losses[0].Key), replaceAdvice)
