@@ -8,12 +8,15 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"ringkv/deploy/internal/output"
 )
 
-// This file asks the user before a command changes many keys.
+// This file asks the user before a command changes many keys. The question lists every consequence, and a yes does no
+// more than what was listed. A question may stay open for hours, so a command either makes each write conditional on what
+// it has shown, as package plan does, or uses askAndRecheck. questions_test.go has a row for each command.
 
 // An askFunc returns an error unless the answer to a question is yes.
 type askFunc func(ctx context.Context, question string) error
@@ -25,8 +28,47 @@ func yesFlag(flags *flag.FlagSet) askFunc {
 		if *yes {
 			return nil
 		}
-		return confirmOnTerminal(ctx, question)
+		return askUser(ctx, question)
 	}
+}
+
+// askUser is a variable so that tests can change keys while a question is open.
+var askUser askFunc = confirmOnTerminal
+
+// askAndRecheck is ask for a change that a gateway can't make conditional on its plan. After a yes, it calls recheck,
+// which returns an error if the change would now do more than the user was told. With -yes, no time has passed.
+func (c call) askAndRecheck(ctx context.Context, ask askFunc, question string, recheck func() error) error {
+	if err := ask(ctx, question); err != nil || !c.mayAsk {
+		return err
+	}
+	return recheck()
+}
+
+// A consequence is one kind of harm that a plan lists.
+type consequence struct {
+	what  string   // continues "the plan now"
+	names []string // some of the keys that it affects
+	count int      // all of those keys
+}
+
+// checkListed returns an error if the present plan has a consequence that the shown one lacked. Both have the same kinds,
+// in the same order.
+func checkListed(shown, present []consequence) error {
+	for i, now := range present {
+		was := shown[i]
+		isNew := func(name string) bool { return len(was.names) == was.count && !slices.Contains(was.names, name) }
+		if j := slices.IndexFunc(now.names, isNew); j >= 0 {
+			return planChanged(now.what + ": " + printable(now.names[j]))
+		}
+		if now.count > was.count {
+			return planChanged(now.what)
+		}
+	}
+	return nil
+}
+
+func planChanged(what string) error {
+	return fmt.Errorf("the plan has changed while the question was open, and now %s. Run the command again to see it", what)
 }
 
 func confirmOnTerminal(ctx context.Context, question string) error {

@@ -13,6 +13,7 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/erasure"
+	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
 
@@ -55,7 +56,8 @@ func eraseKey(ctx context.Context, c call, ask askFunc) error {
 	if current.Exists() {
 		hint("%s has a current value, which stays. If that is the secret, first overwrite or delete the key", key)
 	}
-	if err := ask(ctx, "Erase all old values of "+key+" for good? No undo or read of the past can bring them back. [y/N] "); err != nil {
+	question := "Erase all old values of " + key + " for good? No undo or read of the past can bring them back. [y/N] "
+	if err := c.askAndRecheck(ctx, ask, question, func() error { return recheckErasure(ctx, c, current) }); err != nil {
 		return fmt.Errorf("nothing was erased: %w", err)
 	}
 	result, err := requestErasure(ctx, c)
@@ -78,6 +80,16 @@ func eraseKey(ctx context.Context, c call, ask askFunc) error {
 	hint("this doesn't reach backups and exports, mirrors (erase the key in their target, too), Consul's copy and snapshots " +
 		"from before a migration, and the disks of nodes that have left")
 	return nil
+}
+
+// recheckErasure returns an error if the key has changed since the question, so that a further value may be old by now.
+func recheckErasure(ctx context.Context, c call, shown record.Record) error {
+	now, err := c.readRecord(ctx, c.arg())
+	if err == nil && now.Known() != shown.Known() {
+		return fmt.Errorf("%s has changed while the question was open, so a value that was to stay may be an old one now. "+
+			"Run the command again, with -yes if the key keeps changing", printable(c.arg()))
+	}
+	return err
 }
 
 // requestErasure shows the gateway's progress, and returns its last line. The error is nil only after a success.

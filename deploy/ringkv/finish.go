@@ -47,13 +47,52 @@ type finishResult struct {
 	Deletes, Stays int
 	lostWrites
 	endedLocks
+	heldLocks
 	WrittenIndex  uint64 `json:"written_index"`
 	Outdated      []string
-	OutdatedCount int      `json:"outdated_count"`
-	Held          []string `json:"held_locks"`
-	HeldCount     int      `json:"held_locks_count"`
+	OutdatedCount int `json:"outdated_count"`
 	replication
 	answer json.RawMessage
+}
+
+// consequences leaves out Outdated, which grows with each write of a client of ringkv.
+func (r finishResult) consequences() []consequence {
+	return []consequence{
+		{"frees another held lock", r.HeldLocks, r.HeldCount},
+		{"deletes another key that has changed in Consul", r.Names, r.Count},
+		r.endedLocks.consequence(),
+		r.replication.consequence(),
+	}
+}
+
+// allDeletes returns the number of deletions with -include-written.
+func (r finishResult) allDeletes() int { return r.Deletes + r.Count + r.EndedCount }
+
+func (r finishResult) question() string {
+	question := "Delete " + count(r.allDeletes(), "key") + " in Consul"
+	if r.HeldCount > 0 {
+		question += ", and free " + count(r.HeldCount, "held lock") + " there"
+	}
+	return question + "? [y/N] "
+}
+
+func planFinish(ctx context.Context, c call) (finishResult, error) {
+	return requestFinish(ctx, c, url.Values{"folder": {c.arg()}, "plan": {""}})
+}
+
+// recheckFinish returns an error if finish would now do more than the plan that the user has seen.
+func recheckFinish(ctx context.Context, c call, shown finishResult) error {
+	now, err := planFinish(ctx, c)
+	if err != nil {
+		return err
+	}
+	if err := checkListed(shown.consequences(), now.consequences()); err != nil {
+		return err
+	}
+	if now.allDeletes() != shown.allDeletes() { // a lower number may hide an adoption behind a release
+		return planChanged("deletes " + count(now.allDeletes(), "key"))
+	}
+	return nil
 }
 
 func requestFinish(ctx context.Context, c call, query url.Values) (result finishResult, err error) {
@@ -69,14 +108,14 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 		c.quiet = false // the plan is the result
 	}
 	inform("looking for old copies of %s in Consul, through the gateway %s", folder, c.gateway)
-	plan, err := requestFinish(ctx, c, url.Values{"folder": {c.arg()}, "plan": {""}})
+	plan, err := planFinish(ctx, c)
 	if err != nil {
 		return err
 	}
 	if plan.HeldCount > 0 {
 		hint("these locks are still held in Consul. Once they are deleted there, a standby that still uses Consul takes " +
 			"them at once, and two leaders run. First restart all their standbys with a gateway's address:")
-		hintKeys(plan.Held, plan.HeldCount)
+		hintKeys(plan.HeldLocks, plan.HeldCount)
 	}
 	if plan.OutdatedCount > 0 {
 		hint("these keys have another value in ringkv, or none. Their old values in Consul will be gone:")
@@ -104,7 +143,7 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 			"erases its copy, too: first stop it, or point it at a gateway with -datacenters", plan.where())
 	}
 	included := plan.Count + plan.EndedCount
-	deletes := plan.Deletes + included
+	deletes := plan.allDeletes()
 	if err := c.printFolderPlan(count(deletes, "key")+" to delete in Consul.\n", included > 0); err != nil {
 		return err
 	}
@@ -114,7 +153,7 @@ func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask 
 	} else if isDone {
 		return nil
 	}
-	if err := ask(ctx, "Delete "+count(deletes, "key")+" in Consul? [y/N] "); err != nil {
+	if err := c.askAndRecheck(ctx, ask, plan.question(), func() error { return recheckFinish(ctx, c, plan) }); err != nil {
 		return fmt.Errorf("nothing was deleted: %w", err)
 	}
 	query := url.Values{"folder": {c.arg()}}

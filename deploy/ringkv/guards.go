@@ -203,8 +203,20 @@ func (p *guardedPlan) stepFor(ctx context.Context, next proposal) (*plan.Step, e
 	if err := checkNewName(written.Key); err != nil && !now.Exists() {
 		return nil, err
 	}
-	s.Writes = next.writes(s)
+	s.Writes, s.ChangedLock = next.writes(s), next.changedLock(s)
 	return s, p.describe(ctx, s, written, now)
+}
+
+// changedLock returns the ChangedLock of the step for a proposal.
+func (p proposal) changedLock(s *plan.Step) string {
+	isLock := func(now record.Record) bool { return changeset.Spared(now, record.Record{}) != "" }
+	switch {
+	case s.Target != nil && !s.Target.Check && isLock(*p.target):
+		return s.Target.Key
+	case !s.Check && !s.EndsLock && isLock(p.now):
+		return s.Key
+	}
+	return ""
 }
 
 // writes returns the Writes of the step for a proposal.

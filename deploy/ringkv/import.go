@@ -125,15 +125,16 @@ func (r *importRun) run(ctx context.Context, c call) error {
 	if err != nil {
 		return err
 	}
-	file := keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
-	if err := r.checkSyntax(ctx, c, file, survey); err != nil {
-		return fmt.Errorf("nothing was stored: %w", err)
-	}
 	about := backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys)
 	if r.replace.existing && extent.mayExceedHistory(ctx, c.gateway) {
 		dry := newImporter(c.gateway, *r.replace, fromFile, importAgain)
 		dry.describe(about)
 		dry.warnOfNoUndo(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine), survey)
+	}
+	// This may ask, so it follows all warnings.
+	file := keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
+	if err := r.checkSyntax(ctx, c, file, survey); err != nil {
+		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	i := newImporter(c.gateway, *r.replace, fromFile, importAgain)

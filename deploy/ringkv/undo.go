@@ -372,11 +372,15 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 		u.need.Add(ch.Is.Key, is.room(), was.room())
 		u.needMu.Unlock()
 	}
+	endsLock, changedLock := do == "delete" && ch.Is.Session != "", ""
+	if !endsLock && changeset.Spared(ch.Is.lockState(), ch.Was.lockState()) != "" {
+		changedLock = ch.Is.Key
+	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.tag, `"`), "-raw")) // or zero
 	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key, Version: version},
 		Tag: is.tag, Replaces: is.size, Restores: was.size,
 		Writes: []plan.Write{{Key: ch.Is.Key, Replaced: is.room(), Written: was.room(), Read: was.room()}},
-		Skip:   do == "leave alone", EndsLock: do == "delete" && ch.Is.Session != "",
+		Skip:   do == "leave alone", EndsLock: endsLock, ChangedLock: changedLock,
 		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff, By: ch.Is.By}, nil
 }
 

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"ringkv/deploy/internal/client"
+)
+
+// This file has the consequences of ringkv adopt and release.
+
+// A moveResult says what a gateway has done to move a folder, or would do.
+type moveResult struct {
+	Already               bool
+	Keys, Copies, Deletes int
+	lostWrites
+	endedLocks
+	heldLocks
+	Held                  float64 `json:"held_seconds"`
+	LeftInConsul          int     `json:"left_in_consul"`
+	Unprotected           string
+	IgnoresKeyListPolicy  bool `json:"ignores_key_list_policy"`
+	Obstacles             []string
+	ObstacleCount         int      `json:"obstacle_count"`
+	Revived               []string `json:"revived_locks"`
+	RevivedCount          int      `json:"revived_locks_count"`
+	Separated             []string `json:"separated_locks"`
+	SeparatedCount        int      `json:"separated_locks_count"`
+	ReplacedInConsul      []string `json:"replaced_in_consul"`
+	ReplacedInConsulCount int      `json:"replaced_in_consul_count"`
+	strays
+	unseenHolders
+	replication
+}
+
+// warn prints the consequences of a plan that its summary doesn't show.
+func (r moveResult) warn(store string) {
+	if r.HeldCount > 0 {
+		hint("these locks are held in Consul, and after the move a second session can acquire them in ringkv:")
+		hintKeys(r.HeldLocks, r.HeldCount)
+	}
+	r.strays.warn("will be")
+	if r.ReplacedInConsulCount > 0 {
+		hint("ringkv never had the values that Consul has in these keys. They will be replaced or deleted:")
+		hintKeys(r.ReplacedInConsul, r.ReplacedInConsulCount)
+	}
+	r.endedLocks.warn()
+	r.unseenHolders.warn()
+	r.replication.warn()
+	if r.SeparatedCount > 0 {
+		hint("transactions use these locks with keys that will be in the other store. They fail until both are in one again:")
+		hintKeys(r.Separated, r.SeparatedCount)
+	}
+	if r.RevivedCount > 0 {
+		hint("these locks go back to the sessions that hold their copies in %s. If a session has given its lock up "+
+			"since, end that session, or delete the key afterwards:", store)
+		hintKeys(r.Revived, r.RevivedCount)
+	}
+	if r.Unprotected != "" {
+		hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
+			"without a token. To prevent that, first start all gateways and nodes with -trust none",
+			printable(r.Unprotected))
+	}
+	if r.IgnoresKeyListPolicy {
+		hint("Consul has acl.enable_key_list_policy, which ringkv doesn't enforce. Afterwards, a token that may " +
+			"read these keys can also list them, without key:list")
+	}
+}
+
+// consequences leaves out the numbers of copies and deletions, which follow the writes of the folder's clients.
+func (r moveResult) consequences() []consequence {
+	trusted := strings.Fields(r.Unprotected)
+	return []consequence{
+		{"lets a second session acquire another held lock", r.HeldLocks, r.HeldCount},
+		{"moves another lock whose holder no gateway has seen", r.Unseen, len(r.Unseen)},
+		{"gives another lock back to a former holder", r.Revived, r.RevivedCount},
+		{"separates another lock from its keys", r.Separated, r.SeparatedCount},
+		{"replaces another key that was written in Consul", r.Names, r.Count},
+		{"replaces another key that was left in Consul", r.ReplacedInConsul, r.ReplacedInConsulCount},
+		{"replaces another key that was written in ringkv", r.Replaced, r.ReplacedCount},
+		{"hides more of Consul's keys", nil, r.LeftInConsul},
+		{"admits more clients without a token", trusted, len(trusted)},
+		r.endedLocks.consequence(),
+		r.replication.consequence(),
+	}
+}
+
+// recheckMove repeats the query of a plan, and returns an error if the move would now do more than the user has seen.
+func recheckMove(ctx context.Context, c call, query url.Values, shown moveResult) error {
+	var now moveResult
+	request := client.Request{Method: http.MethodPost, Path: "/folders", Query: query}
+	if _, err := c.gateway.FetchJSON(ctx, request, &now); err != nil {
+		return err
+	}
+	return checkListed(shown.consequences(), now.consequences())
+}

@@ -1,0 +1,269 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/integration/inprocess"
+)
+
+// This file tests the rule for questions: each lists every consequence, and a yes does no more than what was listed.
+
+// A safeguard is how a command keeps a yes within what it has listed.
+type safeguard int
+
+const (
+	neverAsks      safeguard = iota // the arguments state all that it does
+	asksAboutInput                  // it only asks whether a name or a value is meant, and does the same without a terminal
+	conditional                     // each write requires the version that was shown: TestAYesChangesOnlyTheListedKeys
+	rechecks                        // it plans again after the answer: TestAYesToAMigrationDoesNoMoreThanListed
+	hasOwnTest                      // see the test that the row names
+)
+
+// questions has each command that changes something. line is for a conditional one, and changes the key $F/from/k.
+// kvnode remove doesn't ask either: its -yes is a second run, which reports its own losses.
+var questions = map[string]struct {
+	safeguard
+	line string
+}{
+	"rm":       {conditional, "rm -r $F/from/"},
+	"mv":       {conditional, "mv -r $F/from/ $F/to/"},
+	"cp":       {conditional, "cp -r -replace $F/other/ $F/from/"},
+	"apply":    {conditional, "apply $DIR $F/from/"}, // with -rollout, the same transaction follows the waves
+	"undo":     {conditional, "undo -to $THEN $F/from/"},
+	"adopt":    {safeguard: rechecks},
+	"release":  {safeguard: rechecks},
+	"finish":   {safeguard: rechecks},
+	"erase":    {safeguard: hasOwnTest}, // TestAYesErasesNoValueThatWasToStay
+	"mirror":   {safeguard: hasOwnTest}, // TestAYesToAMirrorReplacesOnlyTheListedKeys
+	"put":      {safeguard: asksAboutInput},
+	"edit":     {safeguard: asksAboutInput},
+	"import":   {safeguard: asksAboutInput},
+	"restore":  {safeguard: neverAsks},
+	"backup":   {safeguard: neverAsks},
+	"export":   {safeguard: neverAsks},
+	"promote":  {safeguard: neverAsks},
+	"rollouts": {safeguard: neverAsks},
+}
+
+func TestEachCommandThatAsksHasASafeguard(t *testing.T) {
+	for _, c := range commands {
+		flags, _, _ := c.newFlags()
+		row, isListed := questions[c.name]
+		hasYes := flags.Lookup("yes") != nil
+		if (c.writes || hasYes) && !isListed {
+			t.Errorf("ringkv %s is missing from the table of questions", c.name)
+		}
+		if hasYes && row.safeguard == neverAsks {
+			t.Errorf("ringkv %s has -yes, so it needs a safeguard in the table of questions", c.name)
+		}
+	}
+}
+
+var errNo = errors.New("the answer was no")
+
+// answerWith makes answer the user at the terminal, until the test ends.
+func answerWith(t *testing.T, answer func(question string) error) {
+	before := askUser
+	t.Cleanup(func() { askUser = before })
+	askUser = func(_ context.Context, question string) error { return answer(question) }
+}
+
+func TestAYesChangesOnlyTheListedKeys(t *testing.T) {
+	withCluster(t, oneNode, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		s, dir := clusterShell{testCluster: c, interrupted: t.Context()}, t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "k"), []byte("new"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		lock := func(key string) { s.gatewayKeys().acquire(key, "v", api.SessionBehaviorRelease) }
+		write := func(key string) { s.put(key, "theirs") }
+		for name, row := range questions {
+			if row.safeguard != conditional {
+				continue
+			}
+			prepare := func(folder string) (line string) {
+				s.put(folder+"/from/k", "old")
+				then := strings.Trim(c.send(http.MethodGet, "/kv/"+folder+"/from/k", "", nil).Get("ETag"), `"`)
+				s.put(folder+"/from/k", "v")
+				s.put(folder+"/other/k", "new")
+				return "ringkv " + strings.NewReplacer("$F", folder, "$DIR", dir, "$THEN", then).Replace(row.line)
+			}
+			for _, meanwhile := range []struct {
+				name, key string
+				do        func(key string)
+				status    int
+			}{{"write", "k", write, 1}, {"lock", "k", lock, 1}, {"create", "late", write, 0}} {
+				for _, flag := range []string{"", " -key-by-key"} {
+					folder := name + "/" + meanwhile.name + strings.TrimSpace(flag)
+					key, want := folder+"/from/"+meanwhile.key, "no question"
+					answerWith(t, func(string) error {
+						meanwhile.do(key)
+						want = s.keys(key)
+						return nil
+					})
+					s.run(meanwhile.status, "", prepare(folder)+flag)
+					s.expectKeys(key, want)
+				}
+			}
+
+			line := prepare(name + "/held")
+			lock(name + "/held/from/k")
+			answerWith(t, func(string) error { return errNo })
+			s.run(1, "(ends the lock of|this changes) "+name+"/held/from/k, (?s:.*)the answer was no", line+" -q -include-locked")
+		}
+		s.put("semaphore/.lock", "{}")
+		s.run(1, "this changes semaphore/.lock, on which", "ringkv rm -r -include-locked semaphore/")
+	})
+}
+
+func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
+	list := func(member string, keys ...string) string {
+		return `"` + member + `":["` + strings.Join(keys, `","`) + `"],"` + member + `_count":` + strconv.Itoa(len(keys))
+	}
+	type row struct {
+		args       string
+		shown, now string // members of the plans before and after the question
+		isMore     bool
+	}
+	rows := []row{
+		{"finish", `"deletes":2`, `"deletes":3`, true}, // another folder was adopted
+		{"finish", `"deletes":2`, `"deletes":2,` + list("outdated", "app/a"), false},
+		{"adopt", `"keys":2,"copies":2`, `"keys":9,"copies":9,"deletes":1`, false},
+		{"release", `"keys":2,"copies":2`, `"keys":9,"copies":9,"deletes":1`, false},
+		{"adopt -no-copy", `"left_in_consul":1`, `"left_in_consul":2`, true},
+		{"adopt", `"keys":1`, `"keys":1,"unprotected":"loopback"`, true},
+		// Only the first keys of a long list have names.
+		{"release", `"written_in_consul":["app/a"],"written_in_consul_count":200`,
+			`"written_in_consul":["app/b"],"written_in_consul_count":200`, false},
+		{"release", `"written_in_consul":["app/a"],"written_in_consul_count":200`,
+			`"written_in_consul":["app/a"],"written_in_consul_count":201`, true},
+	}
+	for args, members := range map[string][]string{
+		"finish -include-written":        {"held_locks", "written_in_consul", "ended_locks", "consul_replicate"},
+		"adopt -replace -split":          {"replaced_in_ringkv", "unseen_holders", "separated_locks", "consul_replicate"},
+		"adopt -no-copy -include-locked": {"held_locks", "revived_locks"},
+		"release -replace -split":        {"written_in_consul", "ended_locks", "replaced_in_consul", "separated_locks"},
+	} {
+		for _, member := range members {
+			shown := `"deletes":1,` + list(member, "app/a")
+			rows = append(rows, row{args, shown, shown, false}, row{args, shown, `"deletes":1,` + list(member, "app/b"), true})
+		}
+	}
+	said, tested := hints(t), map[string]bool{}
+	for _, tt := range rows {
+		tested[strings.Fields(tt.args)[0]] = true
+		requests := scriptedFolders(t, "200 {"+tt.shown+"}", "200 {"+tt.now+"}", "200 {}")
+		beforeQuestion := ""
+		answerWith(t, func(string) error {
+			beforeQuestion = said()
+			return nil
+		})
+		status, _, errs := ringkv(strings.Fields(tt.args + " -q app/")...)
+		if strings.Contains(tt.shown, "app/a") && !strings.Contains(beforeQuestion, "app/a") {
+			t.Errorf("%s doesn't list %s before it asks:\n%s", tt.args, tt.shown, beforeQuestion)
+		}
+		got := requests()
+		isDone := !strings.Contains(got[len(got)-1], "plan=")
+		if isDone == tt.isMore || (status == 1) != tt.isMore || strings.Contains(errs, "the plan has changed") != tt.isMore {
+			t.Errorf("%s: after %s and then %s, it sends %q, and ends with %d: %s", tt.args, tt.shown, tt.now, got, status, errs)
+		}
+		said()
+	}
+	for name, row := range questions {
+		if row.safeguard == rechecks && !tested[name] {
+			t.Errorf("no row tests ringkv %s", name)
+		}
+	}
+}
+
+func TestTheQuestionOfFinishCountsHeldLocks(t *testing.T) {
+	hints(t)
+	scriptedFolders(t, `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":1}`)
+	asked := ""
+	answerWith(t, func(question string) error {
+		asked = question
+		return errNo
+	})
+	ringkv("finish", "app/")
+	if !strings.HasPrefix(asked, "Delete 3 keys in Consul, and free 1 held lock there?") {
+		t.Errorf("the question is %q", asked)
+	}
+}
+
+func TestAYesErasesNoValueThatWasToStay(t *testing.T) {
+	withCluster(t, oneNode, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		keys := c.gatewayKeys()
+		keys.put("app/k", "leaked")
+		keys.put("app/k", "rotated")
+		answerWith(t, func(string) error {
+			keys.put("app/k", "mistake")
+			return nil
+		})
+		c.expect(1, "nothing was erased: app/k has changed", "erase", "app/k")
+		c.expect(0, "rotated", "log", "app/k")
+		answerWith(t, func(string) error { return nil })
+		c.expect(0, "", "erase", "app/k")
+	})
+}
+
+func TestAYesToAMirrorReplacesOnlyTheListedKeys(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/listed": "1", "app/equal": "1"})
+		r.mirror(0, "up to date", "-once", "app/")
+		r.target.expect(0, "is promoted", "promote", "app/")
+		r.target.gatewayKeys().acquire("app/listed", "held", api.SessionBehaviorRelease)
+		r.source.store(inprocess.NumberedKeys("app/new/", 1100, "1")) // they take two steps
+
+		// A listed key changes, so the command asks again.
+		asked := 0
+		answerWith(t, func(string) error {
+			asked++
+			if asked > 1 {
+				return errNo
+			}
+			said := r.target.hints()
+			for _, want := range []string{"this changes app/listed", "creates 1100 keys", "is promoted"} {
+				if !strings.Contains(said, want) {
+					t.Errorf("the question lacks %q:\n%s", want, said)
+				}
+			}
+			r.target.gatewayKeys().put("app/listed", "theirs")
+			return nil
+		})
+		r.mirror(1, "nothing was changed", "-q", "-replace", "app/")
+		r.target.expectKeys("app/", inprocess.Keys{"app/listed": "theirs", "app/equal": "1"})
+
+		// The source loses another key, and the second step fails, so that the mirror reads the source anew.
+		asked = 0
+		answerWith(t, func(string) error {
+			asked++
+			if asked > 1 {
+				return errNo
+			}
+			r.source.store(inprocess.Keys{"app/equal": ""})
+			return nil
+		})
+		var steps atomic.Int64
+		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if strings.HasPrefix(req.URL.Path, "/mirrors/") && steps.Add(1) == 2 {
+				panic(http.ErrAbortHandler)
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		r.mirror(1, "these keys stay", "-replace", "app/")
+		r.target.gatewayKeys().expect("app/equal", "1")
+	})
+}
