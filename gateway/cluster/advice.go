@@ -86,7 +86,7 @@ func (f *Facts) adviseOnReplica(s *Status, id string) {
 	if c == nil {
 		return
 	}
-	if c.SyncTime >= slowSync || impediment == wire.DiskIsSlow {
+	if (c.SyncTime >= slowSync || impediment == wire.DiskIsSlow) && !s.namesSlowDisk(id) {
 		s.add("find what else uses the disk, or whether its volume is throttled",
 			"%s has a slow disk: an fsync takes %s", id, c.SyncTime.Round(100*time.Millisecond))
 	}

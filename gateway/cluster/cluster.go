@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/slowness"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
@@ -63,6 +64,8 @@ type Status struct {
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
 	// SplitLocks is the number of locks in adopted folders that have another holder in Consul.
 	SplitLocks int `json:"split_locks"`
+	// Slow has the nodes, gateways and Consul that stay slow, each with the likely cause. Todo has them, too.
+	Slow []slowness.Finding `json:"slow"`
 }
 
 // A Node is one row of the table.
@@ -175,13 +178,15 @@ type Facts struct {
 	Displaced, Contested *membership.Conflict  // see membership.Source
 	Waiting              string                // why controllers propose nothing
 	WrongClocks          []clusterclock.Report // as this gateway and the nodes report them, in any order
+	Slow                 []slowness.Finding    // likewise
 }
 
 // Unknown is the status while no nodes are known. why says what stands in the way.
 func Unknown(why string) *Status {
 	return &Status{State: Down, Summary: "No key can be read or written yet: " + why + ".",
 		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}, Unavailable: hashring.Slots,
-		Awaited: []string{}, AwaitedRoom: []string{}, Foreign: []ForeignNode{}, WrongClocks: []clusterclock.Report{}}
+		Awaited: []string{}, AwaitedRoom: []string{}, Foreign: []ForeignNode{}, WrongClocks: []clusterclock.Report{},
+		Slow: []slowness.Finding{}}
 }
 
 // Judge says how the cluster is.
@@ -224,6 +229,7 @@ func Judge(f Facts) Status {
 		s.Summary = f.withOwnFaults(s.Summary)
 	}
 	f.addNodes(&s)
+	f.addSlow(&s)
 	f.advise(&s)
 	if s.Move != nil && s.State != Down && len(s.AwaitedRoom) == 0 {
 		s.MoveLeft = s.Move.Left.Seconds()

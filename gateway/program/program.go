@@ -7,7 +7,8 @@
 // Start reading at run in gateway/server/run.go, which calls the steps in order. mtls.go sets up mutual
 // TLS, cluster.go keeps the program to its cluster and that one's time, double.go handles a node
 // that runs twice, address.go notices a new address of the machine, outdated.go finds programs that
-// are too old for locks, log.go sets up the log, and systemd.go reports the end of the start.
+// are too old for locks, log.go sets up the log, slowness.go watches for slow components, and
+// systemd.go reports the end of the start.
 package program
 
 import (
@@ -38,6 +39,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/identity"
 	"ringkv/gateway/internal/instances"
+	"ringkv/gateway/internal/slowness"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/gateway/sessions"
@@ -71,6 +73,7 @@ type Program struct {
 	Pool       *wire.Pool  // carries requests to nodes
 	Source     *membership.Source
 	Clock      *clusterclock.Clock // set by KeepTime
+	Slowness   *slowness.Monitor   // set by WatchSlowness
 	Consul     *settings.Consul
 	Sessions   *sessions.Consul
 	Registrar  *registry.Registrar

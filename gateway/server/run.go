@@ -126,6 +126,7 @@ func (g *gateway) joinCluster(ctx context.Context) error {
 		}
 	}
 	g.KeepTime("gateway " + g.id)
+	g.WatchSlowness(g.id, nil)
 	return nil
 }
 

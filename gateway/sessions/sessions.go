@@ -57,6 +57,8 @@ type Consul struct {
 	client  *api.Client
 	lookups *limits.Queue
 	own     *cluster // nil if any Consul is believed
+
+	stopwatch stopwatch
 }
 
 // Membership is what a program knows of its cluster, as membership.Source does.
@@ -153,8 +155,7 @@ func (c *Consul) find(ctx context.Context, id string) (*api.SessionEntry, error)
 		return nil, fmt.Errorf("%w: %w", err, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
 	defer c.lookups.Release(1)
-	query := &api.QueryOptions{RequireConsistent: true}
-	session, meta, err := c.client.Session().Info(id, query.WithContext(ctx))
+	session, meta, err := c.info(ctx, id)
 	switch {
 	case err != nil:
 		return nil, err

@@ -60,6 +60,7 @@ type peer struct {
 	heard  atomic.Bool   // bytes were received since the last check
 
 	roundTrip atomic.Int64 // result of Pool.RoundTrip; written under mu
+	traffic   atomic.Int64 // bytes sent and received since the last Pool.Observe
 
 	version int // protocol version of the connection; set before its writer starts
 
@@ -81,6 +82,8 @@ type peer struct {
 	leaving  bool                    // the node shuts down: the connection ends with its last call
 
 	downSince time.Time // since when why is set
+
+	punctuality punctuality
 }
 
 func newPeer(p *Pool, l link, addr string) *peer {
@@ -181,7 +184,7 @@ func (n *peer) connect(timeout time.Duration) (net.Conn, *bufio.Reader, error) {
 		n.pool.metrics.dials.WithLabelValues("unreachable").Inc()
 		return nil, nil, fmt.Errorf("connect to node %s: %w", n.node, err)
 	}
-	in := livingReader{conn, &n.heard}
+	in := livingReader{conn, &n.heard, &n.traffic}
 	t, r, err := n.pool.opts.shake(ctx, conn, in, n.link, n.addr)
 	if err == nil {
 		err = n.pool.admitCluster(t.cluster)
@@ -205,13 +208,15 @@ func (n *peer) connect(timeout time.Duration) (net.Conn, *bufio.Reader, error) {
 // livingReader notes that bytes have come.
 type livingReader struct {
 	io.Reader
-	heard *atomic.Bool
+	heard   *atomic.Bool
+	traffic *atomic.Int64
 }
 
 func (r livingReader) Read(b []byte) (int, error) {
 	n, err := r.Reader.Read(b)
 	if n > 0 {
 		r.heard.Store(true)
+		r.traffic.Add(int64(n))
 	}
 	return n, err
 }
@@ -220,6 +225,7 @@ func (r livingReader) Read(b []byte) (int, error) {
 func (n *peer) down(why error) {
 	n.mu.Lock()
 	n.silent.Store(true)
+	n.noteOutageLocked()
 	if n.why == nil {
 		n.downSince = time.Now()
 	}

@@ -95,6 +95,7 @@ type Pool struct {
 	cluster atomic.Pointer[string] // ID of the cluster that all connections lead to; nil until one is named
 
 	onStop atomic.Pointer[func(node string, stop Stop)] // see OnStop
+	pings  atomic.Pointer[pingPlan]                     // nil until Observe is called
 
 	peers atomic.Pointer[map[link]*peer] // copy-on-write map of the connections
 	mu    sync.Mutex                     // guards changes of peers, and closing against new ones

@@ -68,7 +68,7 @@ func (p *Pool) timeoutLoop() {
 	var stalled time.Duration
 	t, busy := tick{now: time.Now(), listening: time.Now()}, false
 	for {
-		next, woken := checkIdleEvery, p.wake
+		next, woken := p.idleInterval(), p.wake
 		if busy, t.mostSlow = p.checkPeers(t); busy {
 			next, woken = checkEvery, nil
 		}
@@ -118,7 +118,7 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	if n.asked || len(n.watches) > 0 {
 		n.asked, n.used = false, now
 	}
-	oldest := t.listening
+	oldest, oldestForKey := t.listening, t.listening
 	for _, c := range n.calls {
 		if n.sent == 0 || c.left { // an unsent call is only waiting for the sent ones
 			if c.since.IsZero() {
@@ -126,6 +126,9 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 			}
 			if c.since.Before(oldest) {
 				oldest = c.since
+			}
+			if c.since.Before(oldestForKey) && (c.req.Op == OpRead || c.req.Op == OpWrite) {
+				oldestForKey = c.since
 			}
 		}
 		if !c.deadline.After(now) {
@@ -137,7 +140,7 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 		n.queue = slices.DeleteFunc(n.queue, func(c *call) bool { return !c.deadline.After(now) })
 		poll.Wake(n.wake)
 	}
-	slow = n.judgeLocked(t, t.listening.Sub(oldest))
+	slow = n.judgeLocked(t, t.listening.Sub(oldest), t.listening.Sub(oldestForKey))
 	n.pingLocked(t.listening, slow)
 	waiting := len(n.calls) > 0
 	if n.leaving && !waiting && n.end != nil {
@@ -153,8 +156,8 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 }
 
 // judgeLocked decides whether the node is silent, and reports whether it has been slow lately.
-// unanswered is the age of the oldest call.
-func (n *peer) judgeLocked(t tick, unanswered time.Duration) (slow bool) {
+// unanswered is the age of the oldest call, and forKey that of the oldest read or plain write.
+func (n *peer) judgeLocked(t tick, unanswered, forKey time.Duration) (slow bool) {
 	h := &n.health
 	heard := n.heard.Swap(false)
 	if h.heard = h.heard || heard; heard || h.quiet.IsZero() {
@@ -164,9 +167,12 @@ func (n *peer) judgeLocked(t tick, unanswered time.Duration) (slow bool) {
 	if len(n.calls) == 0 && !h.pinged {
 		h.quiet = time.Time{}
 	}
+	var ping time.Duration
 	if h.pinged {
-		unanswered = max(unanswered, t.listening.Sub(h.at))
+		ping = t.listening.Sub(h.at)
 	}
+	n.observeLocked(ping, forKey, heard)
+	unanswered = max(unanswered, ping)
 	limit := silentAfter + n.pool.RoundTrip(n.node)
 	if unanswered >= limit {
 		h.until = t.now.Add(silentFor)
@@ -207,7 +213,7 @@ func (n *peer) pingLocked(listening time.Time, slow bool) {
 		}
 		h.at, h.heard = listening, false // the pong is queued behind other answers
 	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches ||
-		h.wanted && since >= pingWanted || n.wantsSampleLocked()):
+		h.wanted && since >= pingWanted || n.wantsSampleLocked() || n.isPingPlanned(since)):
 		h.due, h.pinged, h.at, h.heard, h.wanted = true, true, listening, false, false
 		poll.Wake(n.wake)
 	}

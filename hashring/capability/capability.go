@@ -120,6 +120,9 @@ const (
 	// BulkRecovery are the operations that carry many keys in one message: the scan that prefills a new replica, and the
 	// batched ballots of an import. Detected by the wire version.
 	BulkRecovery = 10
+	// SlownessNotes are the measurements and findings that pings and pongs carry, by which slow components are named.
+	// Detected by the wire version.
+	SlownessNotes = 10
 )
 
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as

@@ -168,8 +168,9 @@ func (b *batch) apply() error {
 	records, unreserve := b.r.reserved.Begin(b.out.Records, b.reserving)
 	durable := b.out
 	durable.Records = records
+	began := b.r.commitTimer.begin(records)
 	err := b.r.store.Apply(durable)
-	b.r.opt.Metrics.committed(len(records), err)
+	b.r.opt.Metrics.committed(len(records), b.r.commitTimer.end(began), err)
 	b.r.feeds.Commit()
 	b.r.rejected.Store(errors.Is(err, store.ErrFull))
 	if err != nil {

@@ -47,6 +47,7 @@ func (r *Replica) CheckDisk(ctx context.Context) error {
 	m.mu.Lock()
 	m.checking, m.checkTook = time.Time{}, time.Since(began)
 	m.mu.Unlock()
+	r.commitTimer.addCheck(time.Since(began))
 	if disk.IsFull(err) && !errors.Is(err, store.ErrFailed) {
 		return nil
 	}

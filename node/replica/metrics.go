@@ -13,6 +13,7 @@ type Metrics struct {
 	records, commits, failures, skewed prometheus.Counter
 	dropped, collected                 prometheus.Counter
 	repaired                           *prometheus.CounterVec
+	commitTime                         prometheus.Histogram
 	behind                             prometheus.Gauge
 	compared                           atomic.Int64 // last anti-entropy round, in Unix nanoseconds
 }
@@ -28,6 +29,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		records:  counter("records_total", "Records committed to disk."),
 		commits:  counter("commits_total", "Group commits: batches written with one fsync each."),
 		failures: counter("commit_failures_total", "Group commits that failed with a disk error."),
+		commitTime: metrics.NewHistogram(prometheus.HistogramOpts{Name: "ringkv_replica_commit_seconds",
+			Help:    "Time to write a group commit to the disk, including its fsync.",
+			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}),
 		skewed: counter("too_far_ahead_total",
 			"Writes rejected for clock skew: their version was beyond -max-clock-skew."),
 		dropped: counter("dropped_slots_total",
@@ -60,7 +64,8 @@ func (m *Metrics) age() float64 {
 	return time.Since(time.Unix(0, at)).Seconds()
 }
 
-func (m *Metrics) committed(records int, err error) {
+func (m *Metrics) committed(records int, took time.Duration, err error) {
+	m.commitTime.Observe(took.Seconds())
 	if err != nil {
 		m.failures.Inc()
 	} else if records > 0 {

@@ -128,6 +128,8 @@ type Replica struct {
 	measured measured
 	proofs   proofs
 
+	commitTimer commitTimer
+
 	// caughtUpDamaged is set for the slots whose last handoff may have skipped a damaged record.
 	caughtUpDamaged [hashring.Slots]atomic.Bool
 	refusedCopies   atomic.Bool // see RefusesCopies

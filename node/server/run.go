@@ -116,6 +116,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	n.followCluster(moves, b)
+	n.WatchSlowness(n.storage.id, func() (time.Duration, bool) { return n.replica.CommitTime(), n.backfill.Busy() })
 	n.links = n.newWireServer()
 	n.checkUsable()
 	if n.Consul != nil {
@@ -208,6 +209,7 @@ func (n *node) newWireServer() *wire.Server {
 		MaxValue: int(n.MaxValue), Admit: n.Admit, Watcher: n.replica, Logger: n.Log,
 		Registerer: n.Metrics, Limits: n.Limits, MaxGateways: n.MaxGateways(),
 		Upgraded: n.replica.Upgraded, ClusterID: n.Source.Cluster, FollowsPlacement: n.Consul != nil,
+		Note: n.Slowness.Note,
 	}, n.Clock.Handler(n.replica))
 	n.AtEnd(func(ctx context.Context) {
 		if n.Aborted() {

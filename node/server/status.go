@@ -249,6 +249,7 @@ func (n *node) status() any {
 	out["conflict"] = n.displaced()
 	out["certificates"] = n.Certificates()
 	out["wrong_clocks"] = n.Clock.Reports()
+	out["slow"] = n.Slowness.Findings()
 	if stats.WriteError != "" {
 		out["write_error"] = stats.WriteError
 	}

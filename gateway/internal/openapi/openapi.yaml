@@ -1653,6 +1653,18 @@ components:
           type: array
           nullable: true
           items: {type: object, properties: {program: *string, ahead_seconds: *number, witness: *string}}
+        slow:
+          description: The nodes, gateways and Consul that stay slow. They don't change `state`.
+          type: array
+          nullable: true
+          items:
+            type: object
+            properties:
+              kind: {type: string, description: "node, gateway or consul."}
+              name: *string
+              cause: {type: string, description: "The likely cause: disk, cpu, network, restarts or unknown."}
+              seconds: {type: number, description: "How long a commit of a slow disk takes, or a read in a slow Consul."}
+              seen_by: {type: array, items: *string, description: The nodes and gateways that have found this.}
     Node:
       type: object
       description: A node that doesn't answer lacks `version` and the figures of its data.

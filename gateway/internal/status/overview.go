@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/cached"
 	"ringkv/gateway/internal/expiry"
+	"ringkv/gateway/internal/slowness"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/past"
@@ -93,6 +94,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 		NodeLimits: map[string][]limits.Report{}, GatewayLimits: o.Limits.Recent(), Service: o.Service,
 		Displaced: o.Source.Displaced(), Contested: o.Source.Contested(), WrongClocks: o.Clock.Reports()}
 	facts.GatewayOpenToProxies = o.Access.Status().OpenToProxies
+	facts.Slow = o.Slowness.Findings()
 	var signals localSignals
 	var endless map[string]string
 	var split splitLocks
@@ -128,6 +130,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 		}
 		facts.Reports[id], facts.NodeLimits[id] = &answer.Report, answer.Limits
 		facts.WrongClocks = append(facts.WrongClocks, answer.WrongClocks...)
+		facts.Slow = append(facts.Slow, answer.Slow...)
 		certs["node "+id] = answer.Certificates
 		if answer.Access.OpenToProxies {
 			facts.NodesOpenToProxies = append(facts.NodesOpenToProxies, id)
@@ -185,6 +188,7 @@ type nodeStatus struct {
 	Access      access.Status         `json:"access"`
 	Limits      []limits.Report       `json:"limits"`
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
+	Slow        []slowness.Finding    `json:"slow"`
 	Waiting     string                `json:"waiting"`
 	Shortage    *past.Shortage        `json:"history_shortage"`
 	HistoryLoss *past.Loss            `json:"history_loss"`

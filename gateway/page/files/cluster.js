@@ -31,7 +31,7 @@ export async function refreshCluster() {
 
 function showCluster(cluster) {
   document.body.dataset.state = cluster.state;
-  document.title = cluster.state === 'well' ? title : `⚠ ${title}`;
+  document.title = cluster.state === 'well' && !cluster.slow?.length ? title : `⚠ ${title}`;
   if (changed(find('#summary'), cluster.summary)) {
     find('#summary').replaceChildren(...prose(cluster.summary));
   }
