@@ -92,6 +92,7 @@ func (c *comparison) round(ctx context.Context) error {
 			c.r.Doubt(s.number, s.set, c.opt.Every/2)
 		}
 	}
+	c.vouchFirst(ctx, slots, due, pairs)
 	var mu sync.Mutex // guards pairs and inDoubt
 	inDoubt := c.unanswered
 	var g errgroup.Group

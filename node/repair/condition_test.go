@@ -127,3 +127,30 @@ func TestAFullDiskHasItsTombstonesCollectedSooner(t *testing.T) {
 		})
 	}
 }
+
+// Soon after the start, the disk of one node stalls under writes. The other two vouch for each other meanwhile.
+func TestAStalledReplicaLeavesNoDoubtOnTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := replicatest.New(t, repair.Options{}, "a", "b", "c")
+		s.Interfere(func(from, to string, req *wire.Request) *wire.Response {
+			if from != "b" && (to != "b" || req.Op == wire.OpStatus) {
+				return nil
+			}
+			if to == "b" {
+				time.Sleep(replica.AskTime) // fake time
+			}
+			return &wire.Response{Status: wire.Failed, Detail: "has stalled"}
+		})
+		for second := range 60 {
+			for i := range 10 { // these slots differ whenever they are compared
+				s.Write(fmt.Sprint("key", i), s.At(0), fmt.Sprint(second), []string{"a", "c"}[second%2])
+			}
+			time.Sleep(time.Second) // fake time
+			for _, id := range []string{"a", "c"} {
+				if behind := s.Running(id).Condition().Condition.Behind; len(behind) > 0 {
+					t.Fatalf("after %d s, %s is behind in %d slots", second, id, len(behind))
+				}
+			}
+		}
+	})
+}
