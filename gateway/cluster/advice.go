@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring/capability"
+	"ringkv/hashring/placement"
 )
 
 // slowSync is the time for an fsync from which the status names a disk, although requests may still succeed.
@@ -94,7 +95,7 @@ func (f *Facts) adviseOnReplica(s *Status, id string) {
 		s.add("set the clocks right, and run an NTP client on each machine",
 			"%s refuses this gateway's writes, since the time that it goes by is behind the gateway's", id)
 	}
-	unreached := slices.DeleteFunc(slices.Clone(c.Unreachable), func(other string) bool { return !f.Copies.Answered[other] })
+	unreached := slices.DeleteFunc(slices.Clone(c.Unreachable), f.isSilentOrFailed)
 	switch lacks := f.Copies.Behind[id] > 0 || slices.Contains(f.Copies.CutOff, id); {
 	case slices.Contains(f.Copies.Outdated, id):
 		s.add("repair the Consul agent on its machine, and its links to the other nodes",
@@ -106,6 +107,14 @@ func (f *Facts) adviseOnReplica(s *Status, id string) {
 		s.add("wait while it copies them from the other nodes. If that lasts, see its log",
 			"%s may lack writes that it has missed", id)
 	}
+}
+
+// isSilentOrFailed reports whether a node is itself to blame if another one can't use it. Nodes count one that answers
+// "failed" as unreachable, although their links to it work.
+func (f *Facts) isSilentOrFailed(id string) bool {
+	r := f.Reports[id]
+	return !f.Copies.Answered[id] || r != nil && r.Failure != "" ||
+		slices.ContainsFunc(f.View.Members(), func(m placement.Member) bool { return m.ID == id && m.Silent })
 }
 
 // adviseOnOutsiders adds nodes that can't join, and that the cluster has too few.

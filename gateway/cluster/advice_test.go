@@ -82,6 +82,14 @@ func TestTheStatusGoesByWhatNodesMeasure(t *testing.T) {
 	}
 }
 
+func TestANodeThatHasFailedIsNotCalledUnreachable(t *testing.T) {
+	sc := scene{generations: []string{"a b c"}, running: "a:0 b:0 c:0", unwell: "c",
+		condition: of("ab", func(c *wire.Condition) { c.Behind, c.Unreachable = []int{1}, []string{"c"} })}
+	if s := sc.judge(t); strings.Contains(s.Text(), "can't reach") || !strings.HasPrefix(s.Todo[0].Trouble, "c ") {
+		t.Errorf("the status should begin with c, and blame no firewall:\n%s", s.Text())
+	}
+}
+
 // Node d is registered and runs, but has no part in the placement, or can't serve.
 func TestEveryRunningNodeHasARow(t *testing.T) {
 	outside := scene{generations: []string{"a b c"}, running: "a:0 b:0 c:0 d"}

@@ -20,6 +20,8 @@ func (f *Facts) adviseOnDown(s *Status) {
 	// From afar, a node whose machine has another address looks like one that has ended.
 	const start = "start it. If it runs, check that its machine still has the address that it advertises"
 	const restore = "start it with that disk"
+	lesser := s.Todo // a node that has failed may be the cause of these, so it goes first
+	s.Todo = []Todo{}
 	var todo, succeeded []Todo
 	var gone []string // ids for kvnode remove
 	var outdated []placement.Node
@@ -105,6 +107,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 	}
 	stopped := slices.DeleteFunc(gone, func(id string) bool { return f.Reports[id] != nil })
 	s.Todo = slices.Insert(s.Todo, 0, slices.Concat(todo, succeeded, f.adviseOnOutdated(outdated, stopped))...)
+	s.Todo = append(s.Todo, lesser...)
 }
 
 // isCutOff reports whether no node answers this gateway although some pass their checks. It then can't tell whether any
