@@ -210,16 +210,46 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: A rebalance doesn't end
 
+      # The programs compare the components themselves. The range bridges gaps, as when a flapping node misses a scrape.
+      - alert: RingkvNodeSlow
+        expr: max by (job, name, cause) (max_over_time(ringkv_slow_component{kind="node"}[2m])) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Node {{ $labels.name }} is slow or flapping. Likely cause: {{ $labels.cause }}'
+          page: deploy/docs/troubleshooting.md
+          line: ringkv is slow
+
+      - alert: RingkvGatewaySlow
+        expr: max by (job, name, cause) (max_over_time(ringkv_slow_component{kind="gateway"}[2m])) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Gateway {{ $labels.name }} is slow. Likely cause: {{ $labels.cause }}'
+          page: deploy/docs/troubleshooting.md
+          line: ringkv is slow
+
+      - alert: RingkvConsulSlow
+        expr: max by (job, name, cause) (max_over_time(ringkv_slow_component{kind="consul"}[2m])) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Consul answers slowly, and locks wait for it. Check the disk and the CPU of its leader'
+          page: deploy/docs/troubleshooting.md
+          line: ringkv is slow
+
+      # A slow Consul delays the quorum operations of locks, and has its own alert.
       - alert: RingkvSlow
         expr: >-
           histogram_quantile(0.99,
           sum by (job, op, le) (rate(ringkv_coordinator_quorum_seconds_bucket[5m]))) > 0.25
+          unless on (job) max_over_time(ringkv_slow_component{kind="consul"}[5m]) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: 'p99 quorum {{ $labels.op }} latency is {{ $value | humanizeDuration }}'
           page: deploy/docs/troubleshooting.md
-          line: Slow requests
+          line: ringkv is slow
 
       - alert: RingkvConsulSilent
         expr: max by (job) (ringkv_ring_age_seconds) > 60

@@ -413,3 +413,63 @@ tests:
         eval_time: 40m
         exp_samples:
           - {labels: '{alertname="RingkvCertificateExpired",instance="a"}', value: 1}
+
+  - name: slow components are named, however many programs see them
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{job="prod",instance="g"}', values: '3x40'}
+      - {series: 'ringkv_slow_component{job="prod",instance="a",kind="node",name="n1",cause="disk"}', values: '1x20 stale'}
+      - {series: 'ringkv_slow_component{job="prod",instance="g",kind="node",name="n1",cause="disk"}', values: '1x20 stale'}
+      - {series: 'ringkv_slow_component{job="prod",instance="b",kind="node",name="n2",cause="cpu"}', values: '1x20 0x20'}
+      - {series: 'ringkv_slow_component{job="prod",instance="g",kind="node",name="n3",cause="network"}', values: '1x20 stale'}
+      # n4 flaps, and is missing from every other scrape. n5 is slow for a moment, and n6 never.
+      - {series: 'ringkv_slow_component{job="prod",instance="g",kind="node",name="n4",cause="network"}', values: '1 stale 1 stale 1 stale 1 stale 1 stale 1 stale'}
+      - {series: 'ringkv_slow_component{job="prod",instance="g",kind="node",name="n5",cause="disk"}', values: '_x5 1 1 stale'}
+      - {series: 'ringkv_slow_component{job="prod",instance="f",kind="node",name="n6",cause="cpu"}', values: '0x40'}
+      - {series: 'ringkv_slow_component{job="prod",instance="g",kind="gateway",name="web1-8001",cause="cpu"}', values: '1x20 0x20'}
+      - {series: 'ringkv_slow_component{job="prod",instance="a",kind="consul",name="consul",cause="unknown"}', values: '1x20 stale'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="prod",op="write",le="0.5"}', values: '0+50x40'}
+      - {series: 'ringkv_coordinator_quorum_seconds_bucket{job="prod",op="write",le="+Inf"}', values: '0+50x40'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: RingkvNodeSlow
+        exp_alerts:
+          - exp_labels: {job: prod, name: n1, cause: disk, severity: warning}
+            exp_annotations:
+              summary: 'Node n1 is slow or flapping. Likely cause: disk'
+              page: deploy/docs/troubleshooting.md
+              line: ringkv is slow
+          - exp_labels: {job: prod, name: n2, cause: cpu, severity: warning}
+            exp_annotations:
+              summary: 'Node n2 is slow or flapping. Likely cause: cpu'
+              page: deploy/docs/troubleshooting.md
+              line: ringkv is slow
+          - exp_labels: {job: prod, name: n3, cause: network, severity: warning}
+            exp_annotations:
+              summary: 'Node n3 is slow or flapping. Likely cause: network'
+              page: deploy/docs/troubleshooting.md
+              line: ringkv is slow
+          - exp_labels: {job: prod, name: n4, cause: network, severity: warning}
+            exp_annotations:
+              summary: 'Node n4 is slow or flapping. Likely cause: network'
+              page: deploy/docs/troubleshooting.md
+              line: ringkv is slow
+      - eval_time: 10m
+        alertname: RingkvGatewaySlow
+        exp_alerts:
+          - exp_labels: {job: prod, name: web1-8001, cause: cpu, severity: warning}
+            exp_annotations:
+              summary: 'Gateway web1-8001 is slow. Likely cause: cpu'
+              page: deploy/docs/troubleshooting.md
+              line: ringkv is slow
+      - eval_time: 10m
+        alertname: RingkvConsulSlow
+        exp_alerts:
+          - exp_labels: {job: prod, name: consul, cause: unknown, severity: warning}
+            exp_annotations:
+              summary: 'Consul answers slowly, and locks wait for it. Check the disk and the CPU of its leader'
+              page: deploy/docs/troubleshooting.md
+              line: ringkv is slow
+      - {eval_time: 20m, alertname: RingkvSlow, exp_alerts: []}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 24m, exp_samples: []}

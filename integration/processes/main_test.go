@@ -10,6 +10,7 @@
 //	clocks_test.go    the clock of a node or gateway is wrong, or was under release 0.4
 //	links_test.go     single links are cut, one way too
 //	disk_test.go      system calls of a disk fail or wait; a disk is full
+//	slow_test.go      the status names a slow disk, process, link or Consul, and nothing under load
 //	growth_test.go    a client creates keys without end, against limits on memory and disks
 //	power_test.go     the power of a real ext4 is cut; a node dies at each step of a write
 //	damage_test.go    the files of a dead node are damaged

@@ -59,11 +59,12 @@ type Monitor struct {
 	pong    atomic.Pointer[[]byte] // this program's vitals as JSON
 
 	// Only Run uses these.
-	commits, stalls, lookups series
-	pauses                   events
-	links                    map[string]*link
-	suspects                 map[component]suspect
-	hurries                  bool
+	commits, stalls, lookups, transits series
+	copying                            marks
+	pauses                             events
+	links                              map[string]*link
+	suspects                           map[component]suspect
+	hurries                            bool
 
 	mu       sync.Mutex // guards the rest
 	findings map[component]dated
@@ -132,10 +133,11 @@ func (m *Monitor) gather(now time.Time) facts {
 	f := facts{self: component{m.opt.Kind, m.opt.ID}, vitals: vitals{Stall: m.stalls.level(),
 		Pauses: m.pauses.count(now), Uptime: int64(now.Sub(m.started).Seconds())}}
 	if m.opt.Disk != nil {
-		var commit time.Duration
-		commit, f.vitals.Copying = m.opt.Disk()
+		commit, copying := m.opt.Disk()
 		m.commits.add(commit)
+		m.copying.add(copying)
 		f.vitals.Commit = m.commits.level()
+		f.vitals.Copying = copying || m.copying.count() >= lasting // the figures still show the copy after its end
 	}
 	if m.opt.Lookup != nil {
 		m.lookups.add(m.opt.Lookup())
@@ -144,16 +146,18 @@ func (m *Monitor) gather(now time.Time) facts {
 	observed := m.opt.Observe(m.pingInterval(), m.pingNote())
 	maps.DeleteFunc(m.links, func(id string, _ *link) bool { _, known := observed[id]; return !known })
 	m.hurries = m.stalls[0] >= someStall || len(m.suspects) > 0
+	var farthest time.Duration
 	for id, o := range observed {
 		if m.links[id] == nil {
 			m.links[id] = &link{}
 		}
 		m.links[id].add(now, o)
 		p := m.links[id].peer(id, now)
-		f.peers, f.transit = append(f.peers, p), max(f.transit, o.Distance)
+		f.peers, farthest = append(f.peers, p), max(farthest, o.Distance)
 		m.hurries = m.hurries || p.latePings > 0 || p.vitals.Late > 0
 	}
-	f.transit += m.opt.Lag()
+	m.transits.add(farthest + m.opt.Lag())
+	f.transit = m.transits.level()
 	responding := slices.DeleteFunc(slices.Clone(f.peers), func(p peer) bool { return !p.responds })
 	f.vitals.Late = lowMedian(responding, func(p peer) int { return p.latePings })
 	f.vitals.Outages = lowMedian(responding, func(p peer) int { return p.outages })
