@@ -20,6 +20,7 @@ const (
 	stalledCommit = time.Second            // a disk is slow from here on, even if all are
 	slowStall     = 250 * time.Millisecond // of each second
 	someStall     = 50 * time.Millisecond  // enough to explain late pongs
+	busyWait      = 100 * time.Millisecond // a machine is saturated from here on
 	slowLookup    = 150 * time.Millisecond // on top of the network's round trips
 	flapping      = 2                      // outages or pauses; a single one is a restart, or a node that is down
 )
@@ -27,7 +28,8 @@ const (
 // vitals are what a program has measured of itself. A node's pongs carry them as JSON.
 type vitals struct {
 	Commit time.Duration `json:"commit,omitempty"` // how long a commit takes
-	Stall  time.Duration `json:"stall,omitempty"`  // how much of each second the process waits for a CPU
+	Stall  time.Duration `json:"stall,omitempty"`  // how much of each second the process waits for a CPU, in long waits
+	Wait   time.Duration `json:"wait,omitempty"`   // the same with the short waits, which show a busy machine
 	Pauses int           `json:"pauses,omitempty"` // recent stalls of about a second or more
 	// Late and Outages are those of its typical link. They are high only if most of its links are bad.
 	Late    int   `json:"late,omitempty"`
@@ -92,13 +94,11 @@ func (f facts) ownCause() Cause {
 	isLate := v.Late >= persistent && v.Late >= contrast*highMedian(others, func(o vitals) int { return o.Late })
 	flaps := v.Outages >= flapping && highMedian(others, func(o vitals) int { return o.Outages + o.Pauses }) == 0 &&
 		!slices.ContainsFunc(f.peers, func(p peer) bool { return p.restarted })
-	switch {
-	case !isLate && !flaps, lowMedian(others, func(o vitals) time.Duration { return o.Stall }) >= someStall:
-		return ""
-	case v.Stall >= someStall:
-		return CPU
+	isBusy := max(v.Wait, lowMedian(others, wait)) >= busyWait
+	if (isLate || flaps) && !isBusy {
+		return Network
 	}
-	return Network
+	return ""
 }
 
 // causeOf returns why a node is slow, or "" if it isn't.
@@ -143,18 +143,20 @@ func causeByVitals(v vitals, others []vitals) Cause {
 	if v.Copying {
 		allowance = 3 // the copy keeps its disk and its CPU busier than those of the others
 	}
-	exceeds := func(least time.Duration, figure func(vitals) time.Duration) bool {
-		return len(others) > 0 && figure(v) >= max(allowance*least, contrast*lowMedian(others, figure))
-	}
-	pauses := len(others) > 0 && v.Pauses >= max(flapping, contrast*lowMedian(others, func(o vitals) int { return o.Pauses }))
-	switch {
-	case pauses, exceeds(slowStall, func(o vitals) time.Duration { return o.Stall }):
+	// On a saturated machine, the busiest process waits about three times as long as the others.
+	starves := v.Stall >= max(allowance*slowStall, 2*contrast*lowMedian(others, wait))
+	pauses := v.Pauses >= max(flapping, contrast*lowMedian(others, func(o vitals) int { return o.Pauses }))
+	commit := lowMedian(others, func(o vitals) time.Duration { return o.Commit })
+	switch canCompare := len(others) > 0; {
+	case canCompare && (starves || pauses):
 		return CPU
-	case v.Commit >= stalledCommit, exceeds(slowCommit, func(o vitals) time.Duration { return o.Commit }):
+	case v.Commit >= stalledCommit, canCompare && v.Commit >= max(allowance*slowCommit, contrast*commit):
 		return Disk
 	}
 	return ""
 }
+
+func wait(v vitals) time.Duration { return v.Wait }
 
 // vitalsBesides returns the current vitals of all nodes but one.
 func (f facts) vitalsBesides(id string) (all []vitals) {

@@ -59,12 +59,12 @@ type Monitor struct {
 	pong    atomic.Pointer[[]byte] // this program's vitals as JSON
 
 	// Only Run uses these.
-	commits, stalls, lookups, transits series
-	copying                            marks
-	pauses                             events
-	links                              map[string]*link
-	suspects                           map[component]suspect
-	hurries                            bool
+	commits, stalls, waits, lookups, transits series
+	copying                                   marks
+	pauses                                    events
+	links                                     map[string]*link
+	suspects                                  map[component]suspect
+	hurries                                   bool
 
 	mu       sync.Mutex // guards the rest
 	findings map[component]dated
@@ -97,7 +97,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 	timer := time.NewTimer(interval)
 	defer timer.Stop()
-	var stalled, longest time.Duration
+	var cpu cpuSample
 	for began := time.Now(); ; {
 		due := time.Now().Add(interval)
 		timer.Reset(interval)
@@ -107,20 +107,33 @@ func (m *Monitor) Run(ctx context.Context) error {
 			return nil
 		}
 		now := time.Now()
-		if late := now.Sub(due); late >= minStall {
-			stalled, longest = stalled+late, max(longest, late)
-		}
+		cpu.add(now.Sub(due))
 		if elapsed := now.Sub(began); elapsed >= time.Second {
-			m.step(now, time.Duration(float64(stalled)/elapsed.Seconds()), longest >= minPause)
-			began, stalled, longest = now, 0, 0
+			m.step(now, elapsed, cpu)
+			began, cpu = now, cpuSample{}
 		}
 	}
 }
 
-// step takes the samples of one second, in which the process has waited stall for a CPU, and updates the findings.
-func (m *Monitor) step(now time.Time, stall time.Duration, paused bool) {
-	m.stalls.add(stall)
-	m.pauses.add(now, paused)
+// A cpuSample sums up how late the timer has fired: see vitals.
+type cpuSample struct {
+	wait, stall time.Duration
+	paused      bool
+}
+
+func (s *cpuSample) add(late time.Duration) {
+	s.wait += late
+	if late >= minStall {
+		s.stall += late
+	}
+	s.paused = s.paused || late >= minPause
+}
+
+// step takes the samples of the elapsed time, which is about a second, and updates the findings.
+func (m *Monitor) step(now time.Time, elapsed time.Duration, cpu cpuSample) {
+	m.waits.add(time.Duration(float64(cpu.wait) / elapsed.Seconds()))
+	m.stalls.add(time.Duration(float64(cpu.stall) / elapsed.Seconds()))
+	m.pauses.add(now, cpu.paused)
 	f := m.gather(now)
 	if pong, err := json.Marshal(f.vitals); err == nil {
 		m.pong.Store(&pong)
@@ -130,7 +143,7 @@ func (m *Monitor) step(now time.Time, stall time.Duration, paused bool) {
 
 // gather samples the disk, the links and Consul.
 func (m *Monitor) gather(now time.Time) facts {
-	f := facts{self: component{m.opt.Kind, m.opt.ID}, vitals: vitals{Stall: m.stalls.level(),
+	f := facts{self: component{m.opt.Kind, m.opt.ID}, vitals: vitals{Stall: m.stalls.level(), Wait: m.waits.level(),
 		Pauses: m.pauses.count(now), Uptime: int64(now.Sub(m.started).Seconds())}}
 	if m.opt.Disk != nil {
 		commit, copying := m.opt.Disk()

@@ -23,7 +23,7 @@ const ms = time.Millisecond
 // A state is how a program and its machine are in one second.
 type state struct {
 	commit, stall, lookup time.Duration
-	distance              time.Duration
+	wait, distance        time.Duration
 	loss                  float64 // the share of its round trips that are late
 	slowReads, copying    bool
 	cutOff, paused        bool
@@ -123,7 +123,7 @@ func (w *world) pass(f fault, second int) (named []string) {
 		if s.paused || s.crashed || s.stopped || s.old {
 			continue
 		}
-		w.monitors[id].step(time.Now(), s.stall, before[id].paused)
+		w.monitors[id].step(time.Now(), time.Second, cpuSample{s.stall + s.wait, s.stall, before[id].paused})
 		if id != "g2" && !s.cutOff {
 			findings = append(findings, w.monitors[id].Findings()...)
 		}
@@ -175,6 +175,8 @@ func TestWhoIsNamed(t *testing.T) {
 		{"a rolling restart", inTurn(func(s *state) { s.stopped = true }), nil},
 		{"a rolling reset of the machines", inTurn(crashes), nil},
 		{"a saturated machine", always(all, func(s *state) { s.commit, s.stall, s.loss, s.slowReads = 200*ms, 400*ms, 0.3, true }), nil},
+		{"a saturated machine, whose gateways are busiest", both(always(all, func(s *state) { s.wait = 100 * ms }),
+			always("g1 g2", func(s *state) { s.stall, s.loss = 350*ms, 1 })), nil},
 		{"a machine that pauses all programs", at(all, 3, 9, pauses), nil},
 		{"a slightly slower disk", always("n2", disk(30*ms)), nil},
 		{"one stall of a disk", at("n2", 4, once, disk(2*time.Second)), nil},
