@@ -49,6 +49,7 @@ type peer struct {
 	latePings, lateRequests int  // seconds of the window that had one
 	outages                 int  // recent ones
 	restarted               bool // its process is younger than the first of these outages
+	named                   bool // a finding on it stands, and takes less to keep than to begin
 }
 
 // facts are all that a program knows at one moment.
@@ -123,7 +124,9 @@ func (f facts) causeOf(p peer) Cause {
 	}
 	pings := func(p peer) int { return p.latePings }
 	confirms := p.vitals.Late >= lasting/2 // the node finds its own links late, too
-	isLate := standsOut(persistent, false, pings) || confirms && standsOut(lasting, true, pings)
+	isLate := standsOut(persistent, false, pings) || confirms && standsOut(lasting, true, pings) ||
+		p.named && standsOut(lasting/2, true, pings)
+	isLate = isLate && lowMedian(otherVitals, wait) < busyWait // among saturated nodes, chance decides who is late
 	flaps := standsOut(flapping, p.vitals.Outages >= flapping, func(p peer) int { return p.outages })
 	stalls := p.vitals.Stall >= someStall || flaps && p.vitals.Pauses > 0
 	switch {

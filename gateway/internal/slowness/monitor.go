@@ -166,6 +166,7 @@ func (m *Monitor) gather(now time.Time) facts {
 		}
 		m.links[id].add(now, o)
 		p := m.links[id].peer(id, now)
+		p.named = m.stands(component{Node, id})
 		f.peers, farthest = append(f.peers, p), max(farthest, o.Distance)
 		m.hurries = m.hurries || p.latePings > 0 || p.vitals.Late > 0
 	}
@@ -247,6 +248,13 @@ func (m *Monitor) Note(ping []byte) (pong []byte) {
 		return *vitals
 	}
 	return nil
+}
+
+func (m *Monitor) stands(c component) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, found := m.findings[c]
+	return found
 }
 
 // own returns the findings of this program.
