@@ -123,7 +123,8 @@ func (f facts) causeOf(p peer) Cause {
 		return count(p) >= least && count(p) >= 2*contrast*highMedian(others, count)
 	}
 	pings := func(p peer) int { return p.latePings }
-	confirms := p.vitals.Late >= lasting/2 // the node finds its own links late, too
+	// Less evidence is enough if the node finds its own links late, too, and no copy explains that.
+	confirms := p.vitals.Late >= lasting/2 && !p.vitals.Copying
 	isLate := standsOut(persistent, false, pings) || confirms && standsOut(lasting, true, pings) ||
 		p.named && standsOut(lasting/2, true, pings)
 	isLate = isLate && lowMedian(otherVitals, wait) < busyWait // among saturated nodes, chance decides who is late
