@@ -92,18 +92,19 @@ func (r *largeRun) lockHolder(session string) func(*client) error {
 }
 
 // statusReader returns a request that fails if the status reports an outage, since two nodes run at all times. It
-// prints the status when its summary changes, and twice a minute.
+// prints the status when its summary or its slow components change, and twice a minute.
 func (r *largeRun) statusReader(step string) func(*client) error {
 	var summary string
+	var slow int
 	var printed time.Time
 	return func(c *client) error {
 		status, err := r.d.status(c.ctx)
 		if err != nil {
 			return err
 		}
-		isNews := status.Move == nil && status.Summary != summary
+		isNews := status.Move == nil && status.Summary != summary || len(status.Slow) != slow
 		if isNews || time.Since(printed) > 30*time.Second {
-			summary, printed = status.Summary, time.Now()
+			summary, slow, printed = status.Summary, len(status.Slow), time.Now()
 			fmt.Fprintf(os.Stderr, "%s %s: %s\n", printed.Format(time.TimeOnly), step, describeStatus(status))
 		}
 		if status.State == cluster.Down {
@@ -123,6 +124,9 @@ func describeStatus(s cluster.Status) string {
 	text := fmt.Sprintf("%s Keys: %d.", s.Summary, keys)
 	if s.Move != nil {
 		text += fmt.Sprintf(" %.0f %% moved, %.0f s left.", 100*s.Move.Progress, s.MoveLeft)
+	}
+	for _, slow := range s.Slow {
+		text += fmt.Sprintf(" Slow: %s (%s).", slow.Name, slow.Cause)
 	}
 	return text
 }
@@ -172,6 +176,7 @@ type moveSample struct {
 type moveAccuracy struct {
 	// points and factor are the largest errors among so many percentages and estimates of the time left.
 	points, factor         float64
+	factorAt               float64 // the fraction of the keys that was copied at the time of factor
 	percentages, estimates int
 	// falselyWell counts the reports that all is well, from when the move was known and keys were still missing.
 	falselyWell int
@@ -189,7 +194,9 @@ func judgeMove(samples []moveSample, end time.Time) (a moveAccuracy) {
 		if s.status.MoveLeft > 0 {
 			ratio := float64(max(s.status.Left(), resolution)) / float64(max(end.Sub(s.at), resolution))
 			a.estimates++
-			a.factor = max(a.factor, ratio, 1/ratio)
+			if factor := max(ratio, 1/ratio); factor > a.factor {
+				a.factor, a.factorAt = factor, s.copied
+			}
 		}
 		if a.percentages > 0 && s.copied < 1 && s.status.State == cluster.Well {
 			a.falselyWell++
@@ -212,7 +219,8 @@ func (a moveAccuracy) err() error {
 	case a.falselyWell > 0:
 		return fmt.Errorf("the status said %d times that all is well, while the new disk lacked keys", a.falselyWell)
 	case a.points > 15 || a.factor > 3:
-		return fmt.Errorf("the status was off by %v, want at most 15 points and a factor of 3", a)
+		return fmt.Errorf("the status was off by %v with %.1f %% copied, want at most 15 points and a factor of 3",
+			a, 100*a.factorAt)
 	}
 	return nil
 }
