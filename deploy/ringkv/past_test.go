@@ -438,7 +438,7 @@ func yes() error { return nil }
 
 func TestUndo(t *testing.T) {
 	const plan = "app/db/host	bring back	deleted 11:40:00	\"db1.internal\"\n" +
-		"app/db/port	put back	changed 11:42:00	\"5432\", is \"5433\" now\n"
+		"app/db/port	put back	changed 11:42:00	\"5432\", is \"5433\" now	by 127.0.0.2\n"
 	for _, tt := range []struct {
 		name, key string
 		keyByKey  bool
@@ -463,10 +463,10 @@ func TestUndo(t *testing.T) {
 				"app/db/port stays: somebody deleted it\n0 of 1 key changed\n", err: "exit status 1", now: " "},
 		{name: "a ttl that is over", key: "app/session",
 			want: "app/session	leave alone	its ttl is over	\"s\"\n", err: "exit status 1"},
-		{name: "a new key", key: "app/new", want: "app/new	delete	created 11:48:00	\"\\x1b[31m\"\n" +
+		{name: "a new key", key: "app/new", want: "app/new	delete	created 11:48:00	\"\\x1b[31m\"	by 127.0.0.2\n" +
 			"1 of 1 key changed\n"},
 		{name: "the same value twice", key: "twice",
-			want: "twice	put back	changed 11:30:00	\"1\", is \"2\" now\n1 of 1 key changed\n"},
+			want: "twice	put back	changed 11:30:00	\"1\", is \"2\" now	by 127.0.0.2\n1 of 1 key changed\n"},
 		{name: "nothing to do", key: "app/still"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -513,7 +513,7 @@ func TestUndoOfAValueThatWasStoredAgain(t *testing.T) {
 	}
 }
 
-// The plans in the documents are what the program prints, but for the times.
+// The plans in the documents are what the program prints, but for the times and the address.
 func TestTheDocumentsShowAPlan(t *testing.T) {
 	var out string
 	withPast(t, []write{
@@ -531,7 +531,7 @@ func TestTheDocumentsShowAPlan(t *testing.T) {
 	}
 	var want []string
 	for row := range strings.Lines(out) {
-		want = append(want, plain(row))
+		want = append(want, plain(strings.Replace(row, "by 127.0.0.2", "by 10.0.3.9", 1)))
 	}
 	row := regexp.MustCompile(`(?m)^    app/\S+  +(put back|bring back|delete)  .*$`)
 	for file, rows := range map[string]int{"../../README.md": 1, "../docs/history.md": 3} {

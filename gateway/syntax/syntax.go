@@ -90,6 +90,9 @@ type content struct {
 func newContent(value []byte) *content {
 	text, encoding := valuetext.Decode(value)
 	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+	if !bytes.Contains(text, []byte("\n")) { // its lines may end with CR alone
+		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
+	}
 	return &content{text, encoding, sync.OnceValue(func() yamlReport { return inspectYAML(text) })}
 }
 

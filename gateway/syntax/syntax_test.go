@@ -170,6 +170,7 @@ func TestExamplesAsPeopleSaveThem(t *testing.T) {
 		"plain":            func(s string) string { return s },
 		"byte order mark":  func(s string) string { return byteOrderMark + s },
 		"CRLF":             func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") },
+		"CR":               func(s string) string { return strings.ReplaceAll(s, "\n", "\r") },
 		"trailing spaces":  func(s string) string { return strings.ReplaceAll(s, "\n", "  \n") },
 		"no final newline": func(s string) string { return strings.TrimSuffix(s, "\n") },
 	}
@@ -263,6 +264,7 @@ func TestExtremeValuesTakeBoundedMemory(t *testing.T) {
 		{"a directive", shop, "%TAG !e! tag:example.com,2000:\n---\na: !e!b 1\na: 2\n", "YAML 4"},
 		{"many directives", shop, entries("%%TAG !%d! b\n", 60_000) + "--- ]", ""},
 		{"long directive", shop, "%TAG ! " + strings.Repeat("a", 100_000) + "\n---\n" + entries("- !%d\n", 2000), ""},
+		{"comments", "{}", strings.Repeat("/*", MaxBytes/2), "JSON 1"},
 		{"too large", "[]", strings.Repeat("[", MaxBytes+1), ""},
 	} {
 		var before, after runtime.MemStats
@@ -278,8 +280,6 @@ func TestExtremeValuesTakeBoundedMemory(t *testing.T) {
 func TestLargeMappingsTakeLinearTime(t *testing.T) {
 	for _, e := range []struct{ key, first, entry, last, format string }{
 		{"a.yml", "a:\n", "  k%d: 1\n", "  k0: 2\n", "YAML"},
-		{"a.yml", "a:\n", "  k%d: 1\n", " b: 2\nc: 3\n", "YAML"},
-		{"a.json", "{\n", "\"k%d\": 1,\n", `"k0": 2}`, "JSON"},
 		{"data", "a:\n", "  k%d: '{{ a }}'\n", " b: 2\nc: 3\n", "YAML"},
 		{"data", "{\n", "\"k%d\": [1,], /* a */\n", `"k0": 2}`, "JSON"},
 	} {

@@ -152,6 +152,9 @@ func partsOfMirrorDrill(t *testing.T, dc1, dc2 *Cluster) (preparation, failover,
 
 var varyingInDrill = regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d( UTC)?|\(\w+ ago\)|http://\S+`)
 
+// authorInDrill matches the end of a plan's row. A gateway that has just been written to, or killed, may not know it.
+var authorInDrill = regexp.MustCompile(`(?m)\s{2,}by \S.*$`)
+
 // pasteDrill pastes the blocks of a part of the page. All commands must exit with status 0.
 func pasteDrill(t *testing.T, bash *bashSession, part string) {
 	t.Helper()
@@ -162,6 +165,7 @@ func pasteDrill(t *testing.T, bash *bashSession, part string) {
 	for _, step := range steps {
 		commands, shown := step[1], step[2]
 		got, failures := bash.paste(t, commands)
+		got, shown = authorInDrill.ReplaceAllString(got, ""), authorInDrill.ReplaceAllString(shown, "")
 		isAsShown := tutorialPattern(varyingInDrill.ReplaceAllString(shown, "*")).
 			MatchString(withoutVaryingParts(varyingInDrill.ReplaceAllString(got, "*")))
 		if !isAsShown || len(failures) > 0 {

@@ -68,8 +68,17 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 // authorColumn matches the column that the rows of plans have gained at their end.
 var authorColumn = regexp.MustCompile(`\tby [^\t]+\n$`)
 
+// corrected has the lines of transcripts that were wrong, with what is printed now.
+var corrected = map[string]string{
+	// The value has no NUL, so it is text.
+	`{"key":"tree/binary","binary":true}`: `{"key":"tree/binary","line":1,"text":"\\xffone"}`,
+}
+
 // sameLine reports whether got is the line want. A JSON object may have gained members, and a plan's row its author.
 func sameLine(got, want []byte) bool {
+	if right, ok := corrected[string(bytes.TrimSpace(want))]; ok {
+		want = []byte(right)
+	}
 	var gotObject, wantObject map[string]any
 	if json.Unmarshal(got, &gotObject) != nil || json.Unmarshal(want, &wantObject) != nil {
 		return bytes.Equal(got, want) || bytes.Equal(authorColumn.ReplaceAll(got, []byte("\n")), want)
