@@ -130,9 +130,10 @@ func TestMirrorReplaceNamesItsLossesAndAsks(t *testing.T) {
 		pipeIn(t, `{"key":"app/changed","value":"2"}`+"\n"+`{"key":"app/own\u001b","value":"2"}`+"\n"+
 			`{"key":"app/same","value":"1"}`+"\n")
 		r.target.expect(0, "3 keys stored", "import")
+		time.Sleep(time.Second) // of the fake clock, for the gateway's note of the author
 		out := r.mirror(0, "2 keys", "-replace", "-dry-run", "-yes", "app/")
 		if rows := strings.Split(out, "\n"); len(rows) != 3 || !strings.HasPrefix(rows[0], "app/changed\tchange\t") ||
-			!strings.HasPrefix(rows[1], `"app/own\x1b"`+"\tdelete\t") {
+			!strings.HasPrefix(rows[1], `"app/own\x1b"`+"\tdelete\t") || strings.Count(out, "\tby ") != 2 {
 			t.Errorf("the plan is %q", out)
 		}
 		r.mirror(1, "Add -yes", "-replace", "app/")
