@@ -73,7 +73,7 @@ var lockBugs = []testedBug{
 		"./gateway/coordinator -run TestALateWriteDoesNot"},
 
 	// A lock is freed while its session lives, or acquired too early.
-	{bug{"session ended by a stale read", "gateway/sessions/sessions.go",
+	{bug{"session ended by a stale read", "gateway/sessions/latency.go",
 		"RequireConsistent: true", "AllowStale: true"},
 		"./gateway/sessions -run TestOnlyTwoAnswers"},
 	{bug{"hidden session taken for ended", "gateway/sessions/sessions.go",

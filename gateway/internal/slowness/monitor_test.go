@@ -91,7 +91,7 @@ func (w *world) observe(from string, every time.Duration, note []byte) map[strin
 		o, away := wire.Observation{Distance: max(s.distance, own.distance)}, s.isAway() || own.cutOff
 		o.Outage, w.away[link] = away && !w.away[link] && !s.stopped, away
 		if !away {
-			punctual := (1 - s.loss) * (1 - own.loss) * (1 - s.stall.Seconds())
+			punctual := (1 - s.loss) * (1 - own.loss) * (1 - max(s.stall-50*ms, 0).Seconds()) // a shorter stall makes no ping late
 			o.LatePing = w.random.Float64() > math.Pow(punctual, 1/every.Seconds())
 			o.LateRequest = from[0] == 'g' && (o.LatePing || s.slowReads || s.commit > 50*ms)
 			if o.Note = w.monitors[id].Note(note); s.old {
