@@ -66,6 +66,14 @@ func (ac *Control) Accessor(ctx context.Context, token string) string {
 	return a.get(id)
 }
 
+// CachedAccessor is Accessor for callers that must not wait: it never asks Consul.
+func (ac *Control) CachedAccessor(_ context.Context, token string) string {
+	if ac == nil {
+		return ""
+	}
+	return ac.accessors.get(hashOf(strings.TrimSpace(token)))
+}
+
 // mayFindToken reports whether a question to Consul about a token could succeed.
 func (ac *Control) mayFindToken(id hash) bool {
 	if acls := ac.acls.Load(); ac.outage.Load() != nil || acls != nil && !*acls {

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/hashring/poll"
 )
 
@@ -64,6 +65,7 @@ func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 	if fresh {
 		return last, nil
 	}
+	defer reqnotes.Waited(ctx, reqnotes.Consul, time.Now())
 	why, hasStale := cmp.Or(c.control.refusal.Load(), errNotKnown), c.control.usableStale(last)
 	if c.control.outage.Load() == nil {
 		wait := 2 * consulTimeout

@@ -3,6 +3,8 @@ package access
 import (
 	"context"
 	"time"
+
+	"ringkv/gateway/internal/reqnotes"
 )
 
 // This file lets a patient request outlast a stall of Consul, such as an election. Consul's clients
@@ -27,6 +29,7 @@ func (c Client) persist(ctx context.Context, attempt func() error) error {
 	if err == nil || !c.patient {
 		return err
 	}
+	defer reqnotes.Waited(ctx, reqnotes.Consul, time.Now())
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if !ac.isVerified(c.id) {

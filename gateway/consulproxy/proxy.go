@@ -24,12 +24,14 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/limits"
 )
 
@@ -128,6 +130,9 @@ func rewrite(r *httputil.ProxyRequest, agent *url.URL) {
 	}
 }
 
+// lastingPaths are the agent's streams.
+var lastingPaths = []string{"/v1/agent/monitor", "/v1/agent/metrics/stream"}
+
 // ServeHTTP forwards a local request, or a remote one that Mount has admitted, and
 // streams the response.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -155,6 +160,9 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	reverse := p.reverse
 	q, blocks := blockingQueryOf(r)
 	if !blocks {
+		if slices.Contains(lastingPaths, r.URL.Path) {
+			reqnotes.MarkLasting(r.Context())
+		}
 		reverse.Transport = roundTrip(func(out *http.Request) (*http.Response, error) { return p.forwardShort(r, out) })
 		reverse.ServeHTTP(w, r)
 		return
@@ -181,7 +189,7 @@ func bufferBody(w http.ResponseWriter, r *http.Request, maxBody int64) error {
 	if r.Body == nil || r.ContentLength == 0 {
 		return nil
 	}
-	rest := http.MaxBytesReader(w, r.Body, maxBody)
+	rest := reqnotes.FromClient(r.Context(), http.MaxBytesReader(w, r.Body, maxBody))
 	start, err := io.ReadAll(io.LimitReader(rest, maxBuffered))
 	if len(start) == maxBuffered {
 		r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(start), rest))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/reqnotes"
 )
 
 // maxSending bounds the requests of Send that don't block and wait for Consul's response. Further ones
@@ -36,6 +37,7 @@ func (p *Proxy) Send(r *http.Request) (resp *http.Response, err error) {
 	if q, blocks := blockingQueryOf(r); blocks {
 		resp, err = p.sendBlocking(out.Out, q, p.ownShare)
 	} else {
+		defer reqnotes.Waited(r.Context(), reqnotes.Consul, time.Now())
 		select {
 		case p.sending <- struct{}{}:
 			defer func() { <-p.sending }()

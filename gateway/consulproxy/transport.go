@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/consulapi"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/hashring/poll"
 )
 
@@ -85,6 +86,7 @@ func (c *agentConn) Write(b []byte) (int, error) {
 // sendShort sends a request that doesn't block. While the agent refuses connections, it frees some, and tries again.
 func (p *Proxy) sendShort(r *http.Request) (*http.Response, error) {
 	ctx, end := r.Context(), p.connections.beginShort()
+	defer reqnotes.Waited(ctx, reqnotes.Consul, time.Now())
 	for began := time.Now(); ; {
 		resp, err := p.transport.RoundTrip(r)
 		if errors.Is(err, errRefused) {

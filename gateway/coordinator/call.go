@@ -6,7 +6,7 @@ import (
 
 	"ringkv/gateway/distance"
 	"ringkv/gateway/internal/patience"
-	"ringkv/hashring/poll"
+	"ringkv/gateway/internal/reqnotes"
 )
 
 // A call is the state that every operation has: its deadline, and the failures that it has met so far. A list uses
@@ -80,7 +80,7 @@ func (o *call) backOffList() bool {
 		return o.backOffInStall()
 	}
 	act, wait := o.consultPolicy(conflict{kind: missedQuorum})
-	poll.Pause(o.ctx, wait)
+	o.pause(reqnotes.Quorum, wait)
 	return act == retry && o.ctx.Err() == nil
 }
 

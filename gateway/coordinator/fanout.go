@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"ringkv/gateway/wire"
@@ -24,13 +25,20 @@ type fanOut struct {
 	add       func(node string, report *wire.SlotReport) // called with each successful reply
 	replies   chan wire.Reply                            // buffered for one reply from every node
 	pending   int                                        // replies that are still to come
+	awaited   []askedNode                                // the nodes that those replies are from
 	backlog   bool                                       // a request timed out, or found the queue to its node full
 	lateAfter time.Duration                              // how long gather waits before it counts missing replies as late
 	heard     time.Time                                  // when the latest reply came, or gather began
 }
 
+type askedNode struct {
+	node string
+	at   time.Time
+}
+
 func (f *fanOut) send(id, addr string, req *wire.Request) {
 	f.pending++
+	f.awaited = append(f.awaited, askedNode{id, time.Now()})
 	f.o.c.peers.Send(id, addr, req, f.o.deadline, f.replies)
 }
 
@@ -53,12 +61,16 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 		}
 		select {
 		case reply := <-f.replies:
+			if time.Since(began) >= listTick {
+				f.noteLateNodes()
+			}
 			if f.heard = time.Now(); replies < f.pending {
 				f.lateAfter = max(2*f.heard.Sub(began), 2*network)
 			}
 			replies++
 			f.handleReply(reply)
 		case <-tick.C:
+			f.noteLateNodes()
 			late = len(f.replies) == 0 && time.Since(began) >= f.lateAfter
 		case <-f.o.ctx.Done():
 			return gaveUp
@@ -75,6 +87,9 @@ func (f *fanOut) isSilentFor(d time.Duration) bool {
 // handleReply passes a successful reply to f.add, and records the cause of a failed reply.
 func (f *fanOut) handleReply(reply wire.Reply) {
 	f.pending--
+	if i := slices.IndexFunc(f.awaited, func(asked askedNode) bool { return asked.node == reply.Node }); i >= 0 {
+		f.awaited = slices.Delete(f.awaited, i, i+1)
+	}
 	if reply.Err == nil && reply.Response.Report != nil {
 		f.add(reply.Node, reply.Response.Report)
 		return

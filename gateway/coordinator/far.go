@@ -3,9 +3,9 @@ package coordinator
 import (
 	"time"
 
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring/poll"
 )
 
 // This file lets a gateway that is far from every quorum write a key that nearer gateways keep busy. Its version is
@@ -81,7 +81,7 @@ func (o *register) awaitFarBallot() {
 		}
 		o.releasePermit()
 		o.releaseBarrier()
-		poll.Pause(o.ctx, min(o.c.timing.hedgeAfter, time.Until(until)))
+		o.pause(reqnotes.SameKey, min(o.c.timing.hedgeAfter, time.Until(until)))
 	}
 }
 

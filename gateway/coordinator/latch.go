@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/record"
 )
 
@@ -251,6 +252,7 @@ func (o *register) lock(fifo chan<- struct{}, newResult <-chan struct{}, until t
 	default:
 	}
 	o.releasePermit()
+	defer reqnotes.Waited(o.ctx, reqnotes.SameKey, time.Now())
 	select {
 	case fifo <- struct{}{}:
 		return answered

@@ -7,6 +7,7 @@ import (
 
 	"ringkv/gateway/distance"
 	"ringkv/gateway/internal/merge"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -113,6 +114,7 @@ func (r *transactionRun) widen() error {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, r.c.timing.timeout)
 	defer cancel()
+	defer reqnotes.Waited(ctx, reqnotes.Admission("large transactions"), time.Now())
 	if r.isWide = r.c.wide.Acquire(ctx, 1) == nil; r.ctx.Err() != nil {
 		return &Error{Err: ErrOverloaded, NoEffect: true, Detail: "too many large transactions are under way here: try again"}
 	}

@@ -5,10 +5,10 @@ import (
 	"maps"
 	"slices"
 
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring/poll"
 )
 
 const (
@@ -32,7 +32,7 @@ func (a *attempt) resolveOutcome() result {
 	held, err := p.chooseAbove(a.rec.Version)
 	for try := 1; try < resolveTries && errors.Is(err, ErrOverloaded) && o.ctx.Err() == nil; try++ {
 		o.releaseBarrier()
-		poll.Pause(o.ctx, o.c.timing.resolvePause)
+		o.pause(reqnotes.Quorum, o.c.timing.resolvePause)
 		o.allowToFinish()
 		held, err = p.chooseAbove(a.rec.Version)
 	}

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/bulk"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // errPreempted means that a ballot has had no effect, and that the caller should try again.
@@ -217,7 +217,7 @@ func (p *proposal) nextBallot() (ballot, base record.Version) {
 	ceiling, ahead := p.blockingCeiling.Moment(), min(3*time.Since(p.preparedAt), p.c.timing.maxBallotLead)
 	if wait := ceiling.Sub(p.c.clock.Now()); wait > 0 && wait <= record.MaxCeilingLead && !p.waitedForCeiling {
 		p.waitedForCeiling = true
-		poll.Pause(p.ctx, min(wait, time.Until(p.deadline)/2))
+		p.pause(reqnotes.Clock, min(wait, time.Until(p.deadline)/2))
 	}
 	base, p.blockingCeiling = record.Later(p.highestSeen, record.At(ceiling.Add(ahead))), record.Version{}
 	p.leadingBallot = p.c.clock.Stamp(record.Later(base, p.farDate(ballotTrips))).By(p.tag)
@@ -232,6 +232,6 @@ func (p *proposal) commitWait() {
 	wait := p.leadingBallot.Moment().Sub(p.c.clock.Now())
 	if !p.leadingBallot.IsZero() && wait > 0 && wait <= record.MaxCeilingLead+p.c.timing.maxBallotLead {
 		p.releasePermit()
-		poll.Pause(p.ctx, wait)
+		p.pause(reqnotes.Clock, wait)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // A register is the state of one operation on one key, which it reads and writes in quorum rounds.
@@ -104,7 +103,7 @@ func (o *register) handleConflict(seen conflict) action {
 	if act == retry {
 		o.releasePermit()
 		o.releaseBarrier()
-		poll.Pause(o.ctx, wait)
+		o.pause(o.causeOf(seen), wait)
 		o.refreshReplicaSet(nil)
 	}
 	if o.ctx.Err() != nil {

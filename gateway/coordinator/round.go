@@ -58,6 +58,10 @@ type round struct {
 	gotReply        bool          // some replica has replied
 	timerFiredFirst bool          // the hedge timer fired before any replica had replied
 	hedgeDelay      time.Duration // the earliest hedge, as a time since the round began; set by the first reply
+
+	isLate        bool      // the timer has fired
+	askedLate     time.Time // when the round last sent a request since then
+	askedLateMask uint64    // like pendingMask, for the replicas that were asked since then
 }
 
 // errSlow is the error of the pseudo-reply that a round's timer sends when it fires.
@@ -113,6 +117,10 @@ func (r *round) drainLateReplies(fullDisks *fullDisks) bool {
 func (r *round) send(replica placement.Replica, req *wire.Request) {
 	r.pending++
 	r.pendingMask |= r.replicaBit(replica.ID)
+	if r.isLate {
+		r.askedLate = time.Now()
+		r.askedLateMask |= r.replicaBit(replica.ID)
+	}
 	r.o.c.peers.Send(replica.ID, replica.Addr, req, r.o.deadline, r.replies)
 }
 
@@ -132,6 +140,10 @@ func (r *round) replicaBit(node string) uint64 {
 func (r *round) nextReply() (wire.Reply, result) {
 	for r.pending > 0 {
 		reply := <-r.replies
+		r.isLate = r.isLate || reply.Err == errSlow
+		if r.isLate {
+			r.noteLateReplicas()
+		}
 		if reply.Err != errSlow {
 			r.pending--
 			r.pendingMask &^= r.replicaBit(reply.Node)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/patience"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/limits"
-	"ringkv/hashring/poll"
 )
 
 // This file lets an operation wait out a stall: a time in which so many nodes are gone or silent that a slot may
@@ -49,7 +49,7 @@ func (o *call) backOffInStall() bool {
 	if time.Until(o.deadline) < wait+o.c.timing.hedgeAfter {
 		return false
 	}
-	poll.Pause(o.ctx, wait)
+	o.pause(reqnotes.Quorum, wait)
 	return o.ctx.Err() == nil
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"ringkv/hashring/poll"
+	"ringkv/gateway/internal/reqnotes"
 )
 
 // This file lets zones take turns at a contended key. A winner's client reads the new value first, and the other
@@ -61,7 +61,7 @@ func (p *proposal) awaitTurn() {
 	if bucket, s := p.streak(); s != nil && s.left <= 0 {
 		p.releasePermit()
 		wait := conflict{jitter: p.c.opt.Random()}.jittered(pauseTrips * p.quorumTrip())
-		poll.Pause(p.ctx, min(wait, time.Until(p.deadline)/4))
+		p.pause(reqnotes.SameKey, min(wait, time.Until(p.deadline)/4))
 		p.c.hotKeys.add(p.key)
 		bucket.Store(&streak{p.key, time.Now(), loneStreak})
 	}

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/bulk"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // Put stores rec under a new version, and returns that version once a write quorum holds the record durably. The
@@ -97,7 +97,7 @@ func (o *register) write(rec record.Record, opt writeOptions) (record.Version, e
 		if res == committed {
 			if o.followsFarDate(a.rec.Version) {
 				o.releasePermit()
-				poll.Pause(o.ctx, a.rec.Version.Moment().Sub(o.c.clock.Now()))
+				o.pause(reqnotes.Clock, a.rec.Version.Moment().Sub(o.c.clock.Now()))
 			}
 			return a.rec.Version, nil
 		}
@@ -350,7 +350,7 @@ func (a *attempt) retryCollision() bool {
 	if !a.askedFirst || a.resent || time.Until(o.deadline) < o.c.timing.nearDeadline+o.c.timing.hedgeAfter {
 		return false
 	}
-	poll.Pause(o.ctx, o.c.timing.hedgeAfter)
+	o.pause(reqnotes.SameKey, o.c.timing.hedgeAfter)
 	a.rejected, a.neverHeld, a.collisions, a.resent = nil, 0, 0, true
 	return true
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"ringkv/gateway/internal/clients"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/hashring/poll"
 )
 
@@ -23,6 +24,7 @@ const maxWaiting = 32768
 // client disconnects or the server stops. In both cases, respond with the current state. Read the
 // request's body before calling Wait.
 func Wait(r *http.Request, wait func(context.Context)) bool {
+	reqnotes.MarkLasting(r.Context())
 	c := connOf(r)
 	if c == nil { // a test without a listener
 		wait(r.Context())

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/limits"
 )
 
@@ -121,7 +122,9 @@ func (v *Values) readBody(w http.ResponseWriter, r *http.Request, size int64, ro
 			// If the connection doesn't support this, the server's own timeouts apply.
 			_ = control.SetReadDeadline(began.Add(until))
 		}
+		asked := time.Now()
 		n, err := r.Body.Read(value[len(value):cap(value)])
+		reqnotes.Excuse(r.Context(), asked)
 		value, left = value[:len(value)+n], left-n
 		switch {
 		case int64(len(value)) > size:

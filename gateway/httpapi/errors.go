@@ -1,8 +1,12 @@
 package httpapi
 
 import (
+	"bytes"
 	"cmp"
+	"compress/gzip"
+	"context"
 	"errors"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -12,6 +16,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/limits"
 )
 
@@ -67,10 +72,11 @@ func respondError(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 	if o, answered := err.(*Outcome); answered {
 		return o
 	}
+	p := ProblemOf(err)
+	noteProblem(r.Context(), p)
 	if w.Written() { // abort, so that a truncated response can't pass for a whole one
 		panic(http.ErrAbortHandler)
 	}
-	p := ProblemOf(err)
 	if isConsulAPI(r) {
 		status, text := cmp.Or(p.Status, p.Outcome.Status), cmp.Or(p.Consul, p.Detail)
 		if status > http.StatusNotImplemented { // Consul's clients retry only on 500
@@ -94,6 +100,28 @@ func respondError(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 	}
 	sendError(w, r, p.Outcome.Status, p.body())
 	return p.Outcome
+}
+
+// noteProblem notes a server error for the log.
+func noteProblem(ctx context.Context, p *Problem) {
+	if p.Outcome.Status >= http.StatusInternalServerError {
+		reqnotes.Fail(ctx, p.Detail)
+	}
+}
+
+// noteErrorBody notes a server error for the log by the start of its response, such as one that Consul has sent.
+func noteErrorBody(ctx context.Context, h http.Header, start []byte) {
+	if !strings.HasPrefix(h.Get("Content-Type"), "text/plain") {
+		return
+	}
+	if h.Get("Content-Encoding") != "" {
+		unzipped, err := gzip.NewReader(bytes.NewReader(start))
+		if err != nil {
+			return
+		}
+		start, _ = io.ReadAll(io.LimitReader(unzipped, maxProblem)) // a part will do
+	}
+	reqnotes.Fail(ctx, string(bytes.TrimSpace(start[:min(len(start), maxProblem)])))
 }
 
 // ProblemOf maps an error to what the client sees. An error of the coordinator says whether the

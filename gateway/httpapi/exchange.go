@@ -14,6 +14,8 @@ type Exchange struct {
 	Status  int
 	Sent    int // bytes of the response's body
 	Took    time.Duration
+	// Response has the headers that were sent. It must be neither written to nor kept.
+	Response http.ResponseWriter
 }
 
 // Parameter returns the first value of a query parameter, without parsing the whole query.

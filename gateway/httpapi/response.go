@@ -14,6 +14,7 @@ import (
 
 	"github.com/gin-gonic/gin"
 
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/record"
 )
 
@@ -38,7 +39,7 @@ var (
 // need. Otherwise each write has its own deadline, so that a stream may last for hours.
 type deadlineWriter struct {
 	gin.ResponseWriter
-	arrived time.Time // when the request arrived
+	notes reqnotes.Notes // of the request; they are here to share an allocation
 }
 
 // streamTime is the deadline for one write of a stream, on top of its transferTime.
@@ -47,14 +48,26 @@ const streamTime = 30 * time.Second
 func (a *deadlineWriter) Write(b []byte) (int, error) {
 	if length, known := a.Header()["Content-Length"]; !known {
 		// For a short answer to a new request, the server's own deadline will do.
-		if a.Written() || len(b) >= lengthFrom || time.Since(a.arrived) > time.Second {
+		if a.Written() || len(b) >= lengthFrom || time.Since(a.notes.Began()) > time.Second {
 			a.setDeadline(streamTime, len(b))
 		}
 	} else if !a.Written() {
 		size, _ := strconv.Atoi(length[0])
 		a.setDeadline(bodyGrace, size)
 	}
+	if a.Status() >= http.StatusInternalServerError && !a.Written() {
+		noteErrorBody(&a.notes, a.Header(), b)
+	}
+	if a.Written() || len(b) >= lengthFrom { // a short first write is only buffered
+		defer reqnotes.Excuse(&a.notes, time.Now())
+	}
 	return a.ResponseWriter.Write(b)
+}
+
+// Flush implements http.Flusher. Like Write, it may wait for a client that reads slowly.
+func (a *deadlineWriter) Flush() {
+	defer reqnotes.Excuse(&a.notes, time.Now())
+	a.ResponseWriter.Flush()
 }
 
 // setDeadline sets the write deadline. That can fail only if the connection is closed, and then the

@@ -57,6 +57,7 @@ func Stream(w http.ResponseWriter, r *http.Request, send func(ctx context.Contex
 		}
 		if Begun(w) {
 			p := ProblemOf(result)
+			noteProblem(r.Context(), p)
 			_, _ = w.Write(append(p.body(), '\n')) // if these fail, the client is gone
 			_ = http.NewResponseController(w).Flush()
 			abort()

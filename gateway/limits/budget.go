@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/clients"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/hashring/poll"
 )
 
@@ -142,7 +143,9 @@ func (a *Account) checkShare(held, n int64) error {
 func (a *Account) Wait(ctx context.Context, n int) error {
 	err := a.Grow(n)
 	for tries := MaxMemoryWait / memoryPollInterval; err != nil && tries > 0 && ctx.Err() == nil; tries-- {
+		began := time.Now()
 		poll.Pause(ctx, memoryPollInterval)
+		reqnotes.Waited(ctx, reqnotes.Admission("memory"), began)
 		err = a.Grow(n)
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/clients"
+	"ringkv/gateway/internal/reqnotes"
 )
 
 // Exceeded is the error of a request that a limit has refused. The request has had no effect, and HTTP
@@ -25,6 +26,14 @@ func (l *Limit) exceeded(detail string) *Exceeded {
 		return &Exceeded{Detail: detail}
 	}
 	return &Exceeded{l.declared.Name, detail}
+}
+
+// admission returns what a request waits for while l holds it up. l may be nil.
+func (l *Limit) admission() reqnotes.Cause {
+	if l == nil {
+		return reqnotes.Admission("")
+	}
+	return reqnotes.Admission(l.declared.Name)
 }
 
 // A Queue is admission control: it hands out a fixed number of permits, and refuses those who have waited too
@@ -133,6 +142,7 @@ func (q *Queue) wait(ctx context.Context, n int, timed bool) error {
 	q.turns.add(w, client)
 	q.grantLocked()
 	q.mu.Unlock()
+	defer reqnotes.Waited(ctx, q.limit.admission(), began)
 
 	select {
 	case <-w.done:

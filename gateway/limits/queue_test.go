@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/gateway/internal/reqnotes"
 )
 
 // An outcome is how and when an Acquire has ended, in fake time since the test began.
@@ -164,6 +166,18 @@ func TestNoPlaceIsLostOrGivenTwice(t *testing.T) {
 		}
 		if !s.TryAcquire(places) || s.TryAcquire(1) || s.timer != nil {
 			t.Errorf("in the end: %d more places than at first, and the timer is %v", s.free, s.timer)
+		}
+	})
+}
+
+func TestAWaitForAdmissionIsNotedForTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := New(nil).Declare("writes", 1, "", "").Queue(1, time.Second, "too many")
+		var notes reqnotes.Notes
+		notes.Begin(t.Context(), time.Now())
+		q.TryAcquire(1)
+		if err := q.Acquire(&notes, 1); err == nil || notes.Waits() != "admission writes 1s" {
+			t.Errorf("Acquire = %v after waiting for %q", err, notes.Waits())
 		}
 	})
 }

@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/past"
 	"ringkv/gateway/usage"
 	"ringkv/hashring/membership"
@@ -222,6 +223,7 @@ func (c *Client) send(
 	if c.cluster != nil {
 		req.Header.Set(membership.ClusterHeader, (*c.cluster)())
 	}
+	defer reqnotes.Waited(ctx, reqnotes.Node(m.ID), time.Now())
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -68,6 +68,12 @@ func (p *Program) LogAccess(h http.Handler, router *httpapi.Router) http.Handler
 	return log.Wrap(h, router)
 }
 
+// LogSlowRequests makes router log the requests that fail or are slow. Call it once the router is complete.
+func (p *Program) LogSlowRequests(router *httpapi.Router) {
+	log := accesslog.Log{Handler: p.Log.Handler(), Accessor: p.Access.CachedAccessor, IsPeer: p.isPeer}
+	p.Go(accesslog.ObserveSlow(router, log, p.Metrics).Run)
+}
+
 // isPeer reports whether a request comes from a node or gateway. Without mutual TLS, it has to believe a header. A
 // client that could read keys by sending that header could also pose as a gateway at /wire.
 func (p *Program) isPeer(r *http.Request) bool {

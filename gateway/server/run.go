@@ -175,6 +175,7 @@ func (g *gateway) serve(ctx context.Context, router *httpapi.Router, b backends)
 	writerNotes := writers.New(writers.Options{Store: b.coordinator, Describe: g.Access.Describe, Gateway: g.id,
 		Limits: g.Limits, Log: g.Log})
 	g.Go(writerNotes.Run)
+	g.LogSlowRequests(router)
 	g.Log.Info("gateway is serving", "addr", g.Listener.Addr().String(), "id", g.id, "version", g.cfg.version)
 	g.Serve(ctx, g.LogAccess(g.rollouts.Wrap(writerNotes.Tag(router)), router), maxConns, nil)
 }

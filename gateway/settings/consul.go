@@ -24,6 +24,7 @@ import (
 
 	"ringkv/gateway/client"
 	"ringkv/gateway/identity"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/hashring/machine"
 	"ringkv/hashring/poll"
 )
@@ -300,6 +301,7 @@ func isPartOfUUID(token, last string) bool {
 // RoundTrip implements http.RoundTripper. It adds the current token to the request, and records ACL
 // denials for Refusals. Logging them is up to the caller.
 func (c *Consul) RoundTrip(r *http.Request) (*http.Response, error) {
+	defer reqnotes.Waited(r.Context(), reqnotes.Consul, time.Now())
 	if token := c.Token(); token != "" {
 		r = r.Clone(r.Context())
 		r.Header.Set("X-Consul-Token", token)

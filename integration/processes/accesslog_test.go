@@ -162,7 +162,7 @@ func (a *auditTest) send(name, addr string, token *api.ACLToken, request string)
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = resp.Body.Close() })
-	own := regexp.MustCompile(fmt.Sprintf(`.*"user_agent":"request-%d".*`, a.sent))
+	own := regexp.MustCompile(fmt.Sprintf(`.*"level":"INFO".*"user_agent":"request-%d".*`, a.sent))
 	load.Eventually(t, patience, name+" logs "+request, func() error {
 		if line = string(own.Find(read(t, a.process(t, name).Log))); line == "" {
 			return io.EOF

@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,6 +24,7 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // flood sends a GET many times. It pipelines the requests, so that the client doesn't limit their rate.
@@ -83,7 +85,8 @@ func TestABurstIntoAFileDropsNoLine(t *testing.T) {
 		dropped := c.droppedLines(t, addr)
 		c.Stop(t, name)
 		log := read(t, c.process(t, name).Log)
-		if got, want := bytes.Count(log, []byte(" key=burst")), len(keys)*connections*each; got != want || dropped != "0" {
+		got := bytes.Count(log, []byte(" msg=request method=GET route=/kv key=burst"))
+		if want := len(keys) * connections * each; got != want || dropped != "0" {
 			t.Errorf("%s has logged %d of %d requests, and counts %s as dropped", name, got, want, dropped)
 		}
 		for _, routine := range []string{"route=/health-check status=200", "route=/move", "route=/members"} {
@@ -91,6 +94,54 @@ func TestABurstIntoAFileDropsNoLine(t *testing.T) {
 				t.Errorf("%s has logged %s", name, routine)
 			}
 		}
+	}
+}
+
+func TestFailedAndSlowRequestsAreLoggedByDefault(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := NewCluster(t, Options{})
+	const secret = "s3cr3t"
+	ask := func(name, method, path, body string) {
+		c.client.Do(t.Context(), method, c.Address(t, name), path, &body, "X-Consul-Token: "+secret)
+	}
+	expectLine := func(name, pattern string) {
+		t.Helper()
+		load.Eventually(t, patience, name+" logs "+pattern, func() error {
+			log := read(t, c.process(t, name).Log)
+			if line := regexp.MustCompile(pattern + ".*").Find(log); line != nil && !bytes.Contains(log, []byte(secret)) {
+				t.Logf("%s", line)
+				return nil
+			}
+			return fmt.Errorf("the log lacks that line, or has a secret:\n%s", log)
+		})
+	}
+	c.awaitOK(t, "PUT", "g1", "/v1/txn", `[{"KV":{"Verb":"set","Key":"x"}},{"KV":{"Verb":"set","Key":"y"}}]`)
+	c.Freeze(t, "n2")
+	c.Freeze(t, "n3")
+	var requests sync.WaitGroup
+	requests.Go(func() { ask("g1", "PUT", "/kv/orders/4711", secret) })
+	requests.Go(func() { ask("n1", "GET", "/kv/orders/4712", "") })
+	requests.Go(func() {
+		ask("g1", "PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"b"}}]`)
+	})
+	requests.Go(func() { ask("g1", "GET", "/v1/kv/orders/?recurse", "") })
+	const lateNodes = `.* waited_for="[^"]*node n[23] [^"]*node n[23] `
+	expectLine("g1", `msg="request failed" method=PUT route=/kv key=orders/4711 .* error=".*n[23]`+lateNodes)
+	expectLine("n1", `msg="request failed" method=GET route=/kv key=orders/4712 `+lateNodes)
+	c.Thaw(t, "n2") // requests under /v1/ outlast the stall
+	c.Thaw(t, "n3")
+	requests.Wait()
+	expectLine("g1", `msg="(slow request|request failed)" method=PUT route=/v1/txn .* write_keys="\[\\"a\\",\\"b\\"\]"`+lateNodes)
+	expectLine("g1", `msg="(slow request|request failed)" method=GET route=/v1/kv prefix=orders/ `+lateNodes)
+
+	session := c.lastingSession(t)
+	c.Consul.Pause()
+	ask("g1", "PUT", "/v1/kv/lock?acquire="+session, "")
+	c.Consul.Resume()
+	expectLine("g1", `msg="request failed" method=PUT route=/v1/kv key=lock status=500 .* waited_for="Consul `)
+	if bytes.Contains(read(t, c.process(t, "g1").Log), []byte(session)) {
+		t.Error("the log has the ID of the session")
 	}
 }
 

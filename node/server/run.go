@@ -127,6 +127,7 @@ func run(ctx context.Context, cfg config, log *slog.Logger) (err error) {
 		return err
 	}
 	log.Info("node is serving", "id", n.storage.id, "addr", p.Listener.Addr().String(), "version", cfg.version)
+	p.LogSlowRequests(router)
 	p.Serve(n.untilSpared(ctx), p.LogAccess(router, router), maxConns, n.controller.Left())
 	return nil
 }

@@ -1,24 +1,27 @@
-// Package accesslog writes the log of -access-log, which says who read or changed a key, and who was denied.
+// Package accesslog logs requests. The log of -access-log says who read or changed a key, and who was denied. The log of
+// failed and slow requests has the same fields, and is always on.
 //
-// A line has neither the path nor the query as they were sent, since both may have tokens and the IDs of sessions, and
-// no error text, which may quote a value. The package authorizes nothing, and doesn't buffer: see package logbuffer.
+// A line has neither the path nor the query as they were sent, since both may have tokens and the IDs of sessions. Only
+// server errors are logged with their text, since other errors may quote a value. The package authorizes nothing, and
+// doesn't buffer: see package logbuffer.
 //
-// Start reading at Log.write. routes.go finds the key or prefix in the URL of each route, and bodykeys.go collects the
-// keys that handlers find in a body.
+// Start reading at Log.fields, and at SlowLog in slow.go. routes.go finds the key or prefix in the URL of each route, and
+// bodykeys.go collects the keys that handlers find in a body.
 package accesslog
 
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/internal/top"
 	"ringkv/gateway/keyname"
 )
@@ -36,39 +39,34 @@ type Log struct {
 	IsPeer func(*http.Request) bool
 }
 
-// An entry is what the handlers of one request have noted for its line.
-type entry struct {
-	log      *Log
-	response http.Header
+// logKey is the context key of the Log, which a request has only with -access-log.
+type logKey struct{}
 
-	mu                    sync.Mutex // guards what follows
-	reads, writes, denied nameSet
-	machine               string
-}
-
-type entryKey struct{}
-
-// entryOf returns the entry of a request, or nil without -access-log.
-func entryOf(ctx context.Context) *entry {
-	e, _ := ctx.Value(entryKey{}).(*entry)
-	return e
-}
+// MachineKey is the context key of a fmt.Stringer that names the machine of a request below /as/.
+type MachineKey struct{}
 
 // Wrap returns a handler that logs the requests of h, which is router or passes requests on to it. Call it after
 // router.Observe is set.
 func (l *Log) Wrap(h http.Handler, router *httpapi.Router) http.Handler {
-	observe := router.Observe
-	router.Observe = func(x httpapi.Exchange) {
-		if observe != nil {
-			observe(x)
+	alsoObserve(router, func(x httpapi.Exchange) {
+		if x.Request.Context().Value(logKey{}) != nil && !l.leavesOut(x) {
+			l.write(x.Request.Context(), slog.LevelInfo, "request", l.fields(x))
 		}
-		if e := entryOf(x.Request.Context()); e != nil && !l.leavesOut(x) {
-			l.write(e, x)
-		}
-	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), entryKey{}, &entry{log: l, response: w.Header()})))
 	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), logKey{}, l)))
+	})
+}
+
+// alsoObserve makes router call observe after its present observer.
+func alsoObserve(router *httpapi.Router, observe func(httpapi.Exchange)) {
+	before := router.Observe
+	router.Observe = func(x httpapi.Exchange) {
+		if before != nil {
+			before(x)
+		}
+		observe(x)
+	}
 }
 
 // leavesOut reports whether a request is a passing health check, or routine traffic between nodes and gateways.
@@ -81,27 +79,25 @@ func (l *Log) leavesOut(x httpapi.Exchange) bool {
 
 // StreamStarts logs the start of an authorized request that may last for weeks. route is its label in the metrics.
 func StreamStarts(r *http.Request, route string) {
-	if e := entryOf(r.Context()); e != nil {
-		e.log.write(e, httpapi.Exchange{Request: r, Route: route})
+	if l, ok := r.Context().Value(logKey{}).(*Log); ok {
+		l.write(r.Context(), slog.LevelInfo, "stream started", l.fields(httpapi.Exchange{Request: r, Route: route}))
 	}
 }
 
-// NoteMachine records that a request reads keys as a rollout shows them to one machine.
-func NoteMachine(ctx context.Context, name string) {
-	note(ctx, func(e *entry) { e.machine = name })
+func (l *Log) write(ctx context.Context, level slog.Level, message string, fields []slog.Attr) {
+	line := slog.NewRecord(time.Now(), level, message, 0)
+	line.AddAttrs(fields...)
+	_ = l.Handler.Handle(ctx, line) // as in slog.Logger, there is nowhere to report a failure
 }
 
 // consulEndpoint finds the part of a path to Consul's API that never has an ID, such as /v1/session.
 var consulEndpoint = regexp.MustCompile(`^/v1/[a-z]{1,20}\b`)
 
-// write logs the end of a request, or its start if x has no outcome.
-func (l *Log) write(e *entry, x httpapi.Exchange) {
-	r, route, message := x.Request, x.Route, "request"
+// fields describes a request at its end, or at its start if x has no outcome.
+func (l *Log) fields(x httpapi.Exchange) []slog.Attr {
+	r, route := x.Request, x.Route
 	if route == "consul" {
 		route = cmp.Or(consulEndpoint.FindString(r.URL.Path), route)
-	}
-	if x.Outcome == nil {
-		message = "stream started"
 	}
 	attrs := append(make([]slog.Attr, 0, 16), slog.String("method", text(r.Method)), slog.String("route", route))
 	s := subjectOf(x)
@@ -113,15 +109,18 @@ func (l *Log) write(e *entry, x httpapi.Exchange) {
 			slog.Int64("received", max(r.ContentLength, 0)), slog.Int("sent", x.Sent),
 			slog.Duration("took", x.Took.Round(time.Microsecond)))
 	}
-	line := slog.NewRecord(time.Now(), slog.LevelInfo, message, 0)
 	attrs = append(attrs, slog.String("client", httpapi.ClientAddress(r)), slog.String("user_agent", text(r.UserAgent())),
 		slog.String("accessor", l.accessorOf(r)))
 	if s.action != "" {
 		attrs = append(attrs, slog.String("action", string(s.action)))
 	}
-	attrs = appendVersions(attrs, x, e.response)
-	line.AddAttrs(e.appendNotes(attrs, s)...)
-	_ = l.Handler.Handle(r.Context(), line) // as in slog.Logger, there is nowhere to report a failure
+	if x.Response != nil {
+		attrs = appendVersions(attrs, x, x.Response.Header())
+	}
+	if machine, ok := r.Context().Value(MachineKey{}).(fmt.Stringer); ok {
+		attrs = append(attrs, slog.String("machine", text(machine.String())))
+	}
+	return appendNames(r.Context(), attrs, s)
 }
 
 func (l *Log) accessorOf(r *http.Request) string {
@@ -132,28 +131,14 @@ func (l *Log) accessorOf(r *http.Request) string {
 	return cmp.Or(l.Accessor(r.Context(), token), "unknown")
 }
 
-func (e *entry) appendNotes(attrs []slog.Attr, s subject) []slog.Attr {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	// A search for a name can't match a field in which some of its characters are replaced.
-	if searchable(s.name) != s.name {
-		switch s.action {
-		case read:
-			e.reads.add(s.name, true)
-		case write:
-			e.writes.add(s.name, true)
-		case inspect, dryRun:
+func appendNames(ctx context.Context, attrs []slog.Attr, s subject) []slog.Attr {
+	reqnotes.WithNames(ctx, func(n *reqnotes.Names) {
+		// A search for a name can't match a field in which some of its characters are replaced.
+		if reqnotes.Searchable(s.name) != s.name && (s.action == read || s.action == write) {
+			n.Of(s.action == write).Add(s.name, true)
 		}
-	}
-	if e.machine != "" {
-		attrs = append(attrs, slog.String("machine", text(e.machine)))
-	}
-	attrs = e.reads.appendTo(attrs, "read_keys", "read_prefixes")
-	attrs = e.writes.appendTo(attrs, "write_keys", "write_prefixes")
-	attrs = e.denied.appendTo(attrs, "denied_keys", "denied_prefixes")
-	if e.reads.truncated || e.writes.truncated || e.denied.truncated {
-		attrs = append(attrs, slog.Bool("truncated", true))
-	}
+		attrs = n.AppendTo(attrs)
+	})
 	return attrs
 }
 

@@ -79,7 +79,7 @@ func TestATruncatedListCoversEachKey(t *testing.T) {
 		Prefixes  []string `json:"write_prefixes"`
 		Truncated bool
 	}
-	if err := json.Unmarshal(text, &line); err != nil || len(text) > 2*maxListBytes || !line.Truncated {
+	if err := json.Unmarshal(text, &line); err != nil || len(text) > 8<<10 || !line.Truncated {
 		t.Fatalf("the line has %d bytes: %.300s: %v", len(text), text, err)
 	}
 	if want := []string{"odd/a", "odd/", "app/"}; !slices.Equal(line.Prefixes, want) {

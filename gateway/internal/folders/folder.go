@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/clients"
 	"ringkv/gateway/internal/patience"
+	"ringkv/gateway/internal/reqnotes"
 )
 
 const (
@@ -82,11 +83,14 @@ func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
 		return s, nil
 	}
 	arrived := f.Now() // the error of an earlier read may be long outdated
-	heldUntil := time.Now().Add(patience.Of(ctx))
+	queued := time.Now()
+	heldUntil := queued.Add(patience.Of(ctx))
 	select {
 	case f.turn <- struct{}{}:
 		defer func() { <-f.turn }()
+		reqnotes.Waited(ctx, reqnotes.SameFolder, queued)
 	case <-ctx.Done():
+		reqnotes.Waited(ctx, reqnotes.SameFolder, queued)
 		return nil, ctx.Err()
 	}
 	if s, _ := f.result(after); s != nil {

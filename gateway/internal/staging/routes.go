@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/overlay"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/rollout"
 )
 
@@ -211,7 +212,7 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	var to rollout.Progress
-	if json.NewDecoder(io.LimitReader(r.Body, 1<<10)).Decode(&to) != nil || id == "" ||
+	if json.NewDecoder(io.LimitReader(reqnotes.FromClient(r.Context(), r.Body), 1<<10)).Decode(&to) != nil || id == "" ||
 		to.Held < 0 || to.Held > to.Reached || to.Reached > len(e.Machines) {
 		return httpapi.BadRequest.WithDetail(`this needs ?id, and numbers of machines such as {"reached":2,"held":1}`)
 	} else if h.now().Sub(e.Began) > maxAge {

@@ -3,6 +3,7 @@ package staging
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -23,11 +24,15 @@ const asPath = "/as/"
 type Machine struct {
 	server *Server
 	name   string // in lower case, since Consul ignores the case of node names
+	asSent string // the name for the log
 	// isCheck marks a health check's read, below /as/MACHINE/check. It is no evidence of a working client.
 	isCheck bool
 }
 
-type machineKey struct{}
+// String returns the name as the client has sent it.
+func (m *Machine) String() string { return m.asSent }
+
+var _ fmt.Stringer = (*Machine)(nil) // see accesslog.MachineKey
 
 // Wrap passes /as/MACHINE/v1/… to next as /v1/…, so that a client can also write, lock and look up services at that
 // address. Only the handler of GET /v1/kv/ asks for the Machine.
@@ -38,8 +43,8 @@ func (s *Server) Wrap(next http.Handler) http.Handler {
 			rest, isCheck := strings.CutPrefix(rest, "check/")
 			if name != "" && strings.HasPrefix(rest, "v1/") {
 				name, _ = url.PathUnescape(name) // can't fail: the whole path was valid
-				r = r.WithContext(context.WithValue(r.Context(), machineKey{}, &Machine{s, strings.ToLower(name), isCheck}))
-				accesslog.NoteMachine(r.Context(), name)
+				machine := &Machine{server: s, name: strings.ToLower(name), asSent: name, isCheck: isCheck}
+				r = r.WithContext(context.WithValue(r.Context(), accesslog.MachineKey{}, machine))
 				r.URL = new(*r.URL)
 				r.URL.RawPath = "/" + rest
 				r.URL.Path, _ = url.PathUnescape(r.URL.RawPath)
@@ -51,7 +56,7 @@ func (s *Server) Wrap(next http.Handler) http.Handler {
 
 // MachineOf returns the Machine of a request, or nil if that isn't below /as/.
 func MachineOf(ctx context.Context) *Machine {
-	m, _ := ctx.Value(machineKey{}).(*Machine)
+	m, _ := ctx.Value(accesslog.MachineKey{}).(*Machine)
 	return m
 }
 
