@@ -134,7 +134,7 @@ type timing struct {
 	// this slow leave time for only a few retries.
 	slowListRound time.Duration
 	// feedWait is how long to wait for a slow node's feed of changed keys. Without that feed, a cached folder may have
-	// to be listed again in full.
+	// to be listed again in full. A silent node isn't waited for if the others can answer.
 	feedWait time.Duration
 	// stragglerWait is how long a list waits for a slow node if the other nodes disagree on many keys. The slow node's
 	// answer can settle those keys, which the list would otherwise read one by one.

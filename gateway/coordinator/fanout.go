@@ -5,7 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/gateway/internal/merge"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
 )
 
 // fanOut.gather adds the distance to the waits that it derives from these.
@@ -43,16 +45,16 @@ func (f *fanOut) send(id, addr string, req *wire.Request) {
 }
 
 // gather receives replies until the callback enough returns a result other than keepWaiting. It calls enough at the
-// start, after each reply, and every listTick. The argument stalled is true if no reply is pending, or if all
-// pending replies are late. The callback may then send more requests. It must not return keepWaiting while no reply
-// is pending.
+// start, after each reply, and every listTick. The argument stalled is true if no reply is pending, if all
+// pending replies are late, or if they are all from silent nodes. The callback may then send more requests. It must not
+// return keepWaiting while no reply is pending.
 func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) result {
 	began, replies, tick := time.Now(), 0, time.NewTicker(listTick)
 	defer tick.Stop()
 	network := f.o.listTrip() // a near reply doesn't make the far ones late
 	f.lateAfter, f.heard = 5*listSlow+network, began
 	for late := false; ; {
-		if res := enough(late || f.pending == 0, time.Since(began)); res != keepWaiting {
+		if res := enough(late || f.pending == 0 || f.awaitsOnlySilentNodes(), time.Since(began)); res != keepWaiting {
 			return res
 		}
 		late = false
@@ -76,6 +78,26 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 			return gaveUp
 		}
 	}
+}
+
+// awaitsOnlySilentNodes reports whether all pending replies are from nodes that are known to be slow.
+func (f *fanOut) awaitsOnlySilentNodes() bool {
+	return !slices.ContainsFunc(f.awaited, func(asked askedNode) bool { return !f.o.c.peers.Silent(asked.node) })
+}
+
+// mayBypassSilentNodes reports whether a dearer request to the other nodes is better than waiting any longer for silent
+// ones. Those get one listTick, because a node that is silent for its disk still answers lists from memory.
+func (f *fanOut) mayBypassSilentNodes(s *merge.Round, waited time.Duration) bool {
+	if waited < listTick+f.o.listTrip() || !f.awaitsOnlySilentNodes() {
+		return false
+	}
+	var responsive []string
+	for _, n := range s.View.Nodes() {
+		if !f.o.c.peers.Silent(n.ID) {
+			responsive = append(responsive, placement.Identity(n.ID, n.Disk))
+		}
+	}
+	return s.Covers(s.View.Generation(), among(responsive))
 }
 
 // isSilentFor reports whether no reply has come for so long. While replies trickle in, the cluster is only busy, and a

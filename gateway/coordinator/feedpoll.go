@@ -120,11 +120,11 @@ func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) []bool {
 		}
 		fan.send(n.ID, n.Addr, &wire.Request{Op: wire.OpFeeds, Feeds: feeds})
 	}
-	if fan.gather(func(stalled bool, _ time.Duration) result {
+	if fan.gather(func(stalled bool, waited time.Duration) result {
 		switch {
 		case (stalled || fan.pending <= spare) && s.Covers(s.View.Generation(), s.Answered):
 			return answered
-		case fan.pending == 0 || stalled && fan.isSilentFor(c.timing.feedWait):
+		case fan.pending == 0 || stalled && (fan.isSilentFor(c.timing.feedWait) || fan.mayBypassSilentNodes(s, waited)):
 			return gaveUp
 		}
 		return keepWaiting

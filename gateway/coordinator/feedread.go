@@ -77,7 +77,7 @@ func (r *feedRead) collect() result {
 		}
 	}
 	sendTo(first)
-	return r.fan.gather(func(stalled bool, _ time.Duration) result {
+	return r.fan.gather(func(stalled bool, waited time.Duration) result {
 		if !stalled {
 			return keepWaiting
 		}
@@ -86,7 +86,8 @@ func (r *feedRead) collect() result {
 		}
 		answersChecked = len(r.s.Parts)
 		sendTo(len(nodes))
-		if r.fan.pending == 0 || answersChecked > 0 && r.fan.isSilentFor(r.c.timing.feedWait) && r.scanMayHelp() {
+		isOverdue := answersChecked > 0 && r.fan.isSilentFor(r.c.timing.feedWait)
+		if r.fan.pending == 0 || r.scanMayHelp() && (isOverdue || r.fan.mayBypassSilentNodes(r.s, waited)) {
 			return tryAgain
 		}
 		return keepWaiting

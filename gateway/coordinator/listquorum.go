@@ -19,7 +19,7 @@ import (
 
 // collect asks nodes for their keys, until the answers include a quorum of every slot.
 //
-// If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, different ones each time.
+// If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, silent ones first.
 // It leaves none out for a Scan, or if ReadOptions.Digest or ReadOptions.From is set. Nor does it for a list with
 // values if there are more nodes than replicas, since each node then has different values to send.
 //
@@ -38,6 +38,7 @@ func (l *listing) collect(s *merge.Round) result {
 	enough, turn := len(nodes), int(l.c.listRotation.Add(1))%max(len(nodes), 1)
 	s.Moving = slices.ContainsFunc(nodes, func(n placement.RingNode) bool { return l.c.catchingUp.has(n.ID) })
 	nodes = slices.Concat(nodes[turn:], nodes[:turn])
+	nodes = l.silentLast(nodes)
 	l.lineup = lineup{nodes: len(nodes), eachHoldsAll: all == len(s.View.Replicas(0))}
 	if l.distances.Differ() && !s.Moving && l.opt.From == nil {
 		nodes = l.nearestFirst(nodes)
@@ -68,7 +69,8 @@ func (l *listing) mayLackAShare(s *merge.Round, all int) bool {
 	if s.Moving || slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool { return l.hangs(n.ID) }) {
 		return true
 	}
-	return !l.lineup.eachHoldsAll && (len(l.nodes) < all || l.hasMuteNearNode())
+	isSilent := func(n placement.RingNode) bool { return l.c.peers.Silent(n.ID) }
+	return !l.lineup.eachHoldsAll && (len(l.nodes) < all || slices.ContainsFunc(l.nodes, isSilent))
 }
 
 // knownNodes returns the most nodes that a round can ask: those of the placement, and the members outside it.
@@ -92,15 +94,27 @@ func (l *listing) askRemaining(s *merge.Round) bool {
 	return len(l.asked) > before
 }
 
-// awaitsLiveNode reports whether an answer is still to come from a node that answers other requests.
+// isExpected reports whether a node was asked, and isn't known to be slow.
+func (l *listing) isExpected(node string) bool { return l.asked[node] && !l.c.peers.Silent(node) }
+
+// awaitsLiveNode reports whether an answer is still to come from a node that answers other requests. A silent node counts
+// only if reads of single keys would have to wait for it, too.
 func (l *listing) awaitsLiveNode(s *merge.Round) bool {
 	return l.fan.pending > 0 && slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
-		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.hangs(n.ID)
+		isPending := l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil
+		return isPending && (l.isExpected(n.ID) || !l.hangs(n.ID) && l.othersCannotRepair(n.ID))
+	})
+}
+
+// othersCannotRepair reports whether some other node than this one is known to accept no read repairs at present.
+func (l *listing) othersCannotRepair(node string) bool {
+	return slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
+		return n.ID != node && (l.c.catchingUp.has(n.ID) || l.c.refusingNodes.has(n.ID) || l.c.fullDisks.has(n.ID))
 	})
 }
 
 // gather receives answers until they include a quorum of every slot. If all is set, it also waits for the remaining
-// nodes until they are late. It waits at least stragglerWait for nodes that are alive.
+// nodes until they are late or silent. It waits at least stragglerWait for nodes that are alive.
 //
 // Many lists may wait here at once, so waiting must be cheap. While answers are pending, gather only asks whether some
 // slot lacks a quorum, and not which do.
@@ -110,8 +124,7 @@ func (l *listing) gather(s *merge.Round, all bool, stragglerWait time.Duration) 
 	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
-		stalled = stalled || l.awaitsOnlyMuteNodes(s)
-		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.asked) ||
+		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.isExpected) ||
 			waited < stragglerWait && l.awaitsLiveNode(s)) {
 			if !all && s.HasQuorum() {
 				return answered

@@ -35,36 +35,22 @@ func (r *round) awaitsNearValue() bool {
 
 // nearestFirst sorts the nodes of a list by distance, with those last that are unlikely to answer.
 func (l *listing) nearestFirst(nodes []placement.RingNode) []placement.RingNode {
-	var well, silent []placement.RingNode
 	distance.NearestFirst(l.distances, nodes, func(n placement.RingNode) string { return n.ID })
+	return l.silentLast(nodes)
+}
+
+// silentLast moves the nodes that are known to be slow behind the others, in place.
+func (l *listing) silentLast(nodes []placement.RingNode) []placement.RingNode {
+	var silent []placement.RingNode
+	responsive := nodes[:0]
 	for _, n := range nodes {
 		if l.c.peers.Silent(n.ID) {
 			silent = append(silent, n)
 		} else {
-			well = append(well, n)
+			responsive = append(responsive, n)
 		}
 	}
-	return append(well, silent...)
-}
-
-// isMute reports whether a node is silent, and sends nothing at all. One that is only slow still sends its values.
-func (l *listing) isMute(node string) bool {
-	return l.c.peers.Silent(node) && l.c.abilities.Unheard(node) >= 2*listTick+l.distances.To(node)
-}
-
-// hasMuteNearNode reports whether a zone that would send a list's values has a mute node.
-func (l *listing) hasMuteNearNode() bool {
-	return l.distances.Differ() && slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
-		return l.distances.To(n.ID) < l.distances.Farthest() && l.isMute(n.ID)
-	})
-}
-
-// awaitsOnlyMuteNodes reports whether a list between zones needn't wait until its missing replies are late, which takes
-// two round trips to another zone.
-func (l *listing) awaitsOnlyMuteNodes(s *merge.Round) bool {
-	return l.distances.Differ() && !slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
-		return l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil && !l.isMute(n.ID)
-	})
+	return append(responsive, silent...)
 }
 
 // nearCopy returns how many of the sorted nodes are one zone that holds each slot once, and is nearer than the rest. It

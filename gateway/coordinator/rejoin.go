@@ -114,7 +114,7 @@ func (r *feedRead) compare(c *comparison) result {
 	}
 	ask(c.Witnesses, c.Newcomers)
 	ask(c.Newcomers, c.Witnesses)
-	return r.fan.gather(func(stalled bool, _ time.Duration) result {
+	return r.fan.gather(func(stalled bool, waited time.Duration) result {
 		switch {
 		case !stalled:
 			return keepWaiting
@@ -122,7 +122,7 @@ func (r *feedRead) compare(c *comparison) result {
 			return gaveUp
 		case r.admitNewcomers(c):
 			return answered
-		case r.fan.pending > 0 && !r.fan.isSilentFor(r.c.timing.feedWait):
+		case r.fan.pending > 0 && !r.fan.isSilentFor(r.c.timing.feedWait) && !r.fan.mayBypassSilentNodes(r.s, waited):
 			return keepWaiting
 		case r.fan.pending > 0 || incomparable:
 			return gaveUp

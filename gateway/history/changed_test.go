@@ -103,3 +103,33 @@ func TestChangedKeys(t *testing.T) {
 		})
 	}
 }
+
+func TestNoQueryWaitsForASilentNode(t *testing.T) {
+	v, then := view(t, first(t, "abc")), record.At(at(100))
+	for name, q := range map[string]past.Query{
+		"a read":                     {From: then, To: then, Most: 100},
+		"a page of a backup":         {From: then, To: then, Most: 100, Values: true, Scan: true},
+		"changes that need a lookup": {From: then, To: record.At(at(200)), Most: 100, Filter: past.Changed},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v }}
+			for _, slow := range []string{"a", "b", "c"} {
+				n.Silent = func(node string) bool { return node == slow }
+				n.Ask = func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+					switch m.ID {
+					case slow:
+						<-ctx.Done()
+						return nil, ctx.Err()
+					case map[string]string{"a": "b", "b": "c", "c": "a"}[slow]: // the other two have each missed a write
+						return stub{versions: []int{50, 110}}.answer(20, q)
+					}
+					return stub{versions: []int{50, 60}}.answer(20, q)
+				}
+				began := time.Now()
+				if lines, _, err := n.Changes(t.Context(), q); err != nil || len(lines) < 20 || time.Since(began) > 0 {
+					t.Errorf("%s beside %s: %d lines, %v after %v of fake time", name, slow, len(lines), err, time.Since(began))
+				}
+			}
+		})
+	}
+}

@@ -20,7 +20,7 @@ import (
 
 // Nodes is a Source that queries the nodes of the cluster. It asks just enough of them for a quorum
 // of every slot, and hedges to the others if those fail or are slow. It returns as soon as a quorum
-// covers the query: see past.Union. All fields but Self and MaxSkew are required.
+// covers the query: see past.Union. All fields but Self, MaxSkew and Silent are required.
 type Nodes struct {
 	View    func() *placement.View // returns nil until a placement is known
 	Ask     func(context.Context, placement.Member, past.Query) (*past.Answer, error)
@@ -28,6 +28,8 @@ type Nodes struct {
 	Random  func() float64 // in [0,1), for jitter and the order of nodes
 	Self    string         // id of the local node, which is asked last; empty in a gateway
 	MaxSkew time.Duration  // -max-clock-skew, or zero for the default: see past.Margin
+	// Silent is wire.Pool.Silent. Such nodes are asked last, and waited for only if the others can't answer.
+	Silent func(node string) bool
 
 	misses missLog
 }
@@ -44,6 +46,9 @@ const (
 	// doesn't apply if the quorum fails to cover a read: the others may still be reading, and TooOld
 	// would be wrong.
 	stragglerWait = time.Second
+	// silentCoverageWait takes the place of stragglerWait if a query only asks where history begins, and the other nodes
+	// are known to be slow. Without them, a log may begin later, and says so.
+	silentCoverageWait = 50 * time.Millisecond
 )
 
 // errPlacementChanged restarts a query under the new placement.
@@ -77,7 +82,7 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 			return page{}, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
-		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, shuffled(view.Nodes(), n.Random)))
+		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, n.silentLast(shuffled(view.Nodes(), n.Random))))
 		if !errors.Is(err, errPlacementChanged) {
 			return p, err
 		}
@@ -109,7 +114,7 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 	}
 	hedgeTimer := time.AfterFunc(hedgeAfter, hedge)
 	defer hedgeTimer.Stop()
-	var slow, senderOverdue <-chan time.Time
+	var slow, silentOverdue, senderOverdue <-chan time.Time
 	if len(r.silentSenders) > 0 {
 		senderOverdue = time.After(senderWait)
 	}
@@ -122,9 +127,10 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			return page{}, r.failure()
 		case !quorum:
 		case senderOverdue != nil && len(r.silentSenders) > 0 && ctx.Err() == nil:
-		case covered && (last || !r.doubts.worthWaiting()):
+		case covered && (last || !n.isWorthWaiting(r)):
 			p := merge(&r.Union)
-			if r.doubts = doubtsOf(p); last || !r.doubts.worthWaiting() {
+			r.doubts = doubtsOf(p)
+			if last || !n.isWorthWaiting(r) {
 				return p, nil
 			}
 		case last && !q.To.IsZero() && r.mayYetCover():
@@ -136,6 +142,9 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		if quorum && slow == nil && (covered || q.To.IsZero()) {
 			slow = time.After(stragglerWait)
 		}
+		if quorum && silentOverdue == nil && q.To.IsZero() && n.awaitsOnlySilentNodes(r) {
+			silentOverdue = time.After(silentCoverageWait)
+		}
 		if r.replyCount >= r.initialFanout {
 			hedge()
 		}
@@ -144,6 +153,8 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			r.take(reply)
 		case <-senderOverdue:
 			senderOverdue = nil
+		case <-silentOverdue:
+			stopWaiting = true
 		case <-slow:
 			stopWaiting = true
 		case <-ctx.Done():
@@ -151,6 +162,37 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		}
 	}
 	return page{}, errPlacementChanged
+}
+
+// isWorthWaiting reports whether a quorum that covers the query should wait for other nodes. Only those can make up for a
+// damaged line. But unconfirmed keys can be looked up instead, which is quicker than waiting for silent nodes.
+func (n *Nodes) isWorthWaiting(r *round) bool {
+	return r.doubts.worthWaiting() && (len(r.doubts.damaged) > 0 || !n.awaitsOnlySilentNodes(r))
+}
+
+// awaitsOnlySilentNodes reports whether all nodes that are still polled are known to be slow, or fail their checks.
+func (n *Nodes) awaitsOnlySilentNodes(r *round) bool {
+	for id, passing := range r.pending {
+		if passing && !n.isSilent(id) {
+			return false
+		}
+	}
+	return true
+}
+
+func (n *Nodes) isSilent(node string) bool { return n.Silent != nil && n.Silent(node) }
+
+// silentLast returns the nodes with those that are known to be slow behind the others.
+func (n *Nodes) silentLast(nodes []placement.RingNode) []placement.RingNode {
+	var responsive, silent []placement.RingNode
+	for _, node := range nodes {
+		if n.isSilent(node.ID) {
+			silent = append(silent, node)
+		} else {
+			responsive = append(responsive, node)
+		}
+	}
+	return append(responsive, silent...)
 }
 
 func tooOld(coveredFrom record.Version) error {

@@ -288,3 +288,23 @@ func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
 		}
 	}
 }
+
+// A log without ?since first asks where history begins. A third node may know more, but a silent one gets little time.
+func TestTheStartOfALogDoesNotWaitForASilentNode(t *testing.T) {
+	v := view(t, first(t, "abc"))
+	for isSilent, want := range map[bool]string{false: "known since 15", true: "known since 205"} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			fakes := map[string]fake{"a": {since: 10}, "b": {since: 200}, "c": {since: 10, takes: time.Second / 2}}
+			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
+				Silent: func(node string) bool { return isSilent && node == "c" },
+				Ask: func(ctx context.Context, m placement.Member, _ past.Query) (*past.Answer, error) {
+					return fakes[m.ID].answer(ctx, began)
+				}}
+			got := tell(n.Changes(t.Context(), past.Query{Key: "x"}))
+			if took := time.Since(began); got != want || isSilent && took > time.Second/10 {
+				t.Errorf("silent: %t: %s after %v, want %s", isSilent, got, took, want)
+			}
+		})
+	}
+}

@@ -41,7 +41,7 @@ func (n *Nodes) scanPage(ctx context.Context, q past.Query) (page, error) {
 	sameOnEveryPage := rand.New(rand.NewPCG(q.From.HLC, 0))
 	up := shuffled(view.Nodes(), sameOnEveryPage.Float64)
 	n.misses.moveLast(up)
-	r := newRound(view, q, n.Self, up)
+	r := newRound(view, q, n.Self, n.silentLast(up))
 	r.chooseSenders()
 	p, err := n.queryQuorum(ctx, r)
 	if err != nil {

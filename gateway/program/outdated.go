@@ -54,6 +54,7 @@ func (p *Program) Outdated() func(context.Context) (string, error) {
 func (p *Program) newVersionCheck() *versionCheck {
 	nodes := nodeclient.New(p.Dial)
 	c := &versionCheck{view: p.Source.View, turn: make(chan struct{}, 1),
+		isSilent: p.Pool.Silent,
 		hasLocks: func(ctx context.Context, m placement.Member) bool {
 			var status struct {
 				Locks bool `json:"locks_used"`
@@ -87,6 +88,7 @@ func askAhead(ask func(context.Context) bool) func(context.Context) error {
 // A versionCheck finds programs that are too old for locks. It is safe for concurrent use.
 type versionCheck struct {
 	view       func() *placement.View
+	isSilent   func(node string) bool                       // wire.Pool.Silent
 	hasLocks   func(context.Context, placement.Member) bool // false if the node doesn't answer
 	oldGateway func(context.Context) (string, error)        // a sentence about one; "" for none
 
@@ -195,7 +197,8 @@ func (c *versionCheck) askConsulAhead(ctx context.Context) bool {
 	return c.passed.Load() || c.noOldGateway.Load()
 }
 
-// anyHasLocks reports whether a node says that it has ever stored a lock or promised an intent.
+// anyHasLocks reports whether a node says that it has ever stored a lock or promised an intent. It doesn't ask
+// nodes that are known to be slow: a lock is stored on a majority.
 func (c *versionCheck) anyHasLocks(ctx context.Context, view *placement.View) bool {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -203,6 +206,9 @@ func (c *versionCheck) anyHasLocks(ctx context.Context, view *placement.View) bo
 	var asking errgroup.Group
 	asking.SetLimit(nodesAskedOnce)
 	for _, n := range view.Nodes() {
+		if c.isSilent(n.ID) {
+			continue
+		}
 		m := placement.Member{Member: hashring.Member{ID: n.ID}, Disk: n.Disk, Addr: n.Addr}
 		asking.Go(func() error {
 			if ctx.Err() == nil && c.hasLocks(ctx, m) {

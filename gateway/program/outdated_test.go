@@ -30,6 +30,7 @@ func newVersionFixture(t *testing.T) *versionFixture {
 	f := &versionFixture{t: t}
 	f.turn = make(chan struct{}, 1)
 	f.view = func() *placement.View { return f.current }
+	f.isSilent = func(string) bool { return false }
 	f.hasLocks = func(_ context.Context, m placement.Member) bool { return f.locksUsed && m.ID == "b" }
 	f.oldGateway = func(context.Context) (string, error) { f.questions++; return f.gateway, f.consulErr }
 	return f
@@ -173,4 +174,22 @@ func TestOldGatewaysInARealConsul(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "needs") {
 		t.Errorf("with a token that doesn't see gateways: %v, want the rule to add", err)
 	}
+}
+
+func TestTheFirstTransactionDoesNotWaitForASilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, began := newVersionFixture(t), time.Now()
+		f.isSilent = func(node string) bool { return node == "c" }
+		f.hasLocks = func(ctx context.Context, m placement.Member) bool {
+			if f.isSilent(m.ID) {
+				<-ctx.Done()
+			}
+			return false
+		}
+		f.register(4, 4, 4)
+		f.want("", nil)
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the check took %v of fake time", took)
+		}
+	})
 }

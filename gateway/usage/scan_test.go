@@ -59,3 +59,18 @@ func TestTheChosenNodesAreAMajorityOfEachSlot(t *testing.T) {
 		}
 	}
 }
+
+func TestSumsLeaveOutASilentNode(t *testing.T) {
+	view := zonetest.View(t, "", 3)
+	for _, slow := range view.Nodes() {
+		nodes := NewNodes(func() *placement.View { return view },
+			func(_ context.Context, m placement.Member, _ Query) (*Answer, error) {
+				if m.ID == slow.ID {
+					t.Errorf("the silent node %s is asked", m.ID)
+				}
+				return &Answer{Balance: 1}, nil // each attempt fails, as beside writes
+			})
+		nodes.Silent = func(node string) bool { return node == slow.ID }
+		nodes.Scan("").Next(t.Context(), "")
+	}
+}

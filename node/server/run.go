@@ -243,7 +243,9 @@ func (n *node) newRouter(b backends, links *wire.Server) (*httpapi.Router, error
 		keys.Sessions = n.Sessions
 	}
 	consulkv.Mount(router, keys)
-	backup.MountWithUsage(router, owners.Keys, nil, usage.NewNodes(n.Source.View, n.NodeClient().Usage))
+	sums := usage.NewNodes(n.Source.View, n.NodeClient().Usage)
+	sums.Silent = n.Pool.Silent
+	backup.MountWithUsage(router, owners.Keys, nil, sums)
 	list.Mount(router, owners.Keys)
 	return router, nil
 }

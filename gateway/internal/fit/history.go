@@ -27,6 +27,8 @@ type History struct {
 	View func() *placement.View
 	// Ask is nodeclient.Client.Capacity. If it is nil, all changes fit.
 	Ask func(ctx context.Context, node placement.Member, since time.Time) (past.Capacity, error)
+	// Silent is wire.Pool.Silent, or nil. Such nodes are asked only if the result depends on them.
+	Silent func(node string) bool
 }
 
 // Mount adds POST /history-room, after the routes of /kv/. Like /room, it needs no permission on any key.
@@ -83,9 +85,24 @@ func (h History) check(ctx context.Context, since time.Time, need room.HistoryNe
 	if view == nil {
 		return "", httpapi.NoRing.WithDetail("the gateway doesn't know the nodes yet: try again")
 	}
-	capacities := nodeclient.AskAll(ctx, view.Members(), func(ctx context.Context, m placement.Member) (past.Capacity, error) {
-		return h.Ask(ctx, m, since)
-	})
+	var responsive, silent []placement.Member
+	for _, m := range view.Members() {
+		if h.Silent != nil && h.Silent(m.ID) {
+			silent = append(silent, m)
+		} else {
+			responsive = append(responsive, m)
+		}
+	}
+	ask := func(ctx context.Context, m placement.Member) (past.Capacity, error) { return h.Ask(ctx, m, since) }
+	capacities := nodeclient.AskAll(ctx, responsive, ask)
+	worstCase := maps.Clone(capacities)
+	for _, m := range silent {
+		worstCase[m.ID] = past.Capacity{Disabled: true}
+	}
+	if len(historyDeficits(need, view.Replicas, worstCase)) == 0 {
+		return "", ctx.Err()
+	}
+	maps.Copy(capacities, nodeclient.AskAll(ctx, silent, ask))
 	return describeDeficits(historyDeficits(need, view.Replicas, capacities)), ctx.Err()
 }
 

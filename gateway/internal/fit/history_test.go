@@ -1,8 +1,13 @@
 package fit
 
 import (
+	"context"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"ringkv/gateway/internal/zonetest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/room"
 	"ringkv/hashring/placement"
@@ -62,5 +67,25 @@ func TestBadHistoryNeedsAreRejected(t *testing.T) {
 		if need, err := parseHistoryNeed([]byte(body)); err == nil {
 			t.Errorf("%s is accepted as %v", body, need)
 		}
+	}
+}
+
+func TestASilentNodeIsAskedOnlyIfItDecides(t *testing.T) {
+	view := zonetest.View(t, "", 3)
+	for withoutHistory, wantShortfall := range map[string]bool{"": false, "c": false, "bc": true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := History{View: func() *placement.View { return view }, Silent: func(node string) bool { return node[0] == 'c' }}
+			h.Ask = func(_ context.Context, m placement.Member, _ time.Time) (past.Capacity, error) {
+				if h.Silent(m.ID) {
+					time.Sleep(time.Second / 2) // fake time
+				}
+				return past.Capacity{Disabled: strings.Contains(withoutHistory, m.ID[:1]), LimitBytes: 900, DiskBytes: 900}, nil
+			}
+			began := time.Now()
+			shortfall, err := h.check(t.Context(), began, room.HistoryNeed{0: {Replaced: 100}})
+			if took := time.Since(began); err != nil || shortfall != "" != wantShortfall || took > 0 != wantShortfall {
+				t.Errorf("without history on %q: %q, %v after %v of fake time", withoutHistory, shortfall, err, took)
+			}
+		})
 	}
 }

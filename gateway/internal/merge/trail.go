@@ -108,9 +108,9 @@ func (f *Follower) Scanned(s *Round, keys []Entry) {
 	}
 }
 
-// Awaits reports whether a round is worth holding up for a node that was asked and is slow. Without
+// Awaits reports whether a round is worth holding up for a slow node that isAwaited selects by id. Without
 // its answer the node loses its feed, and the next restart of another node costs a list. f may be nil.
-func (f *Follower) Awaits(s *Round, asked map[string]bool) bool {
+func (f *Follower) Awaits(s *Round, isAwaited func(node string) bool) bool {
 	if f == nil || s.Separator != "" {
 		return false
 	}
@@ -119,7 +119,7 @@ func (f *Follower) Awaits(s *Round, asked map[string]bool) bool {
 		if f.Trail != nil && f.Trail.Feeds[identity].At == (wire.Cursor{}) {
 			return false
 		}
-		return asked[n.ID] && s.Parts[identity] == nil
+		return s.Parts[identity] == nil && isAwaited(n.ID)
 	})
 }
 
