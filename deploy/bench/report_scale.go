@@ -32,6 +32,11 @@ func (s *scale) publish(page string) error {
 			return err
 		}
 	}
+	if s.slowServerTable != "" {
+		if err := replacePart(page, "make scale", "slow server", s.slowServerTable+machine()+"\n\n"); err != nil {
+			return err
+		}
+	}
 	if len(s.rows) == 0 {
 		return nil
 	}

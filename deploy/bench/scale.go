@@ -141,15 +141,19 @@ var scenarios = []scenario{
 		"three zones are a simulated round trip of 40 ms apart, and for ringkv's PUTs also 150 ms. Requests are " +
 			"timed in round trips, and the bytes between zones are counted. Reference: Consul and etcd, from outside " +
 			"their leader's zone."},
+	{"slow-server", (*scale).slowServer, 5 * time.Minute,
+		"one server's disk takes 10 writes a second, or its process is paused, for 10 s under a light load. The longest " +
+			"request and the errors are shown for keys, first lists and locks. It needs root, and runs only if -only " +
+			"names it. Reference: Consul and etcd, with the fault at their leader or at a follower."},
 }
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
-// rows of the others are only printed, apart from a summary. capacity and zones have tables of their own.
+// rows of the others are only printed, apart from a summary. capacity, zones and slow-server have their own tables.
 var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "key-memory", "connections",
 	"fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
-var onRequest = []string{"tombstones", "large-store", "recovery"}
+var onRequest = []string{"tombstones", "large-store", "recovery", "slow-server"}
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -177,6 +181,7 @@ type scale struct {
 	rows            map[string]string // each scenario's rows for the README's table of results
 	capacityColumns []capacityColumn  // nil unless capacity has finished
 	zonesTable      string            // empty unless zones has finished
+	slowServerTable string            // empty unless slow-server has finished
 }
 
 func (s *scale) addFlags() {
