@@ -13,8 +13,8 @@ import (
 // This file has the members of OpPrepareBatch and OpAcceptBatch. A batch only shares a message: each key has its own
 // replica set, ballot and vote, and nothing is atomic across keys.
 
-// MaxBatch is the largest number of keys in an OpPrepareBatch or OpAcceptBatch.
-const MaxBatch = 256
+// maxProposals is the largest number of keys in an OpPrepareBatch or OpAcceptBatch.
+const maxProposals = 256
 
 // A Proposal is the prepare or the accept of one key in a batch.
 type Proposal struct {
@@ -35,7 +35,7 @@ type Vote struct {
 }
 
 var (
-	errBatchSize   = fmt.Errorf("a batch must have 1 to %d keys", MaxBatch)
+	errBatchSize   = fmt.Errorf("a batch must have 1 to %d keys", maxProposals)
 	errKeyOfBatch  = errors.New("a batch names a key or a replica set outside its proposals")
 	errBatchRecord = errors.New("a record of a batch has no ballot, or is a tombstone or a lock")
 )
@@ -43,7 +43,7 @@ var (
 func (op Op) isBatch() bool { return op == OpPrepareBatch || op == OpAcceptBatch }
 
 func checkProposals(proposals []Proposal, maxValue int) error {
-	if len(proposals) == 0 || len(proposals) > MaxBatch {
+	if len(proposals) == 0 || len(proposals) > maxProposals {
 		return errBatchSize
 	}
 	for i := range proposals {
@@ -73,7 +73,7 @@ func proposalsSize(proposals []Proposal) (size int) {
 
 func (c *codec) proposals(op Op, proposals *[]Proposal) {
 	c.owned = false // copy the values, or one would keep the whole message in memory
-	list(c, proposals, MaxBatch, errBatchSize, func(p *Proposal) {
+	list(c, proposals, maxProposals, errBatchSize, func(p *Proposal) {
 		c.replicaSet(&p.ReplicaSet)
 		c.string(&p.Record.Key)
 		if op == OpPrepareBatch {

@@ -89,7 +89,7 @@ func (c *codec) response(resp *Response) {
 		if c.reading {
 			resp.Status = OK
 		}
-		list(c, &resp.Votes, MaxBatch, errBatchSize, c.vote)
+		list(c, &resp.Votes, maxProposals, errBatchSize, c.vote)
 	}
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()
 	hasVersion, hasReport := !resp.Version.IsZero(), resp.Report != nil
