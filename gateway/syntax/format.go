@@ -84,25 +84,27 @@ func (c *content) beginsAsJSON() bool {
 // maxCuts is how often beginsAsYAML drops an error and what follows it. A cut may leave a bracket or a quote open.
 const maxCuts = 3
 
-var assignment = regexp.MustCompile(`^[\w.\[\]-]+\s*=`)
+// otherSyntax matches a line that may follow flat entries such as a: 1 in another format: an assignment in a properties
+// file, or a sentence below a header.
+var otherSyntax = regexp.MustCompile(`^([\w.\[\]-]+\s*=|\p{Lu}[^:\n]* [^:\n]+(\n|$))`)
 
 // beginsAsYAML reports whether the lines before a value's first error, if it has one, are configuration in YAML.
 func (c *content) beginsAsYAML() bool {
 	if !bytes.Contains(c.text, []byte(":")) { // most small values need no parser
 		return false
 	}
-	text, report, endsAtAssignment := c.text, c.asYAML(), false
+	text, report, endsAtOtherSyntax := c.text, c.asYAML(), false
 	for cuts := 0; report.firstError != nil; cuts++ {
 		if report.hasString || cuts == maxCuts { // prose may follow a header in YAML
 			return false
 		}
 		end := startOfLine(text, report.firstError.Line)
-		endsAtAssignment = assignment.Match(text[end:])
+		endsAtOtherSyntax = otherSyntax.Match(text[end:])
 		text = text[:end]
 		report = inspectYAML(text)
 	}
-	isProperties := endsAtAssignment && !report.isNested // that format takes both a: 1 and a=1
-	return report.isConfiguration && !isProperties
+	isOtherFormat := endsAtOtherSyntax && !report.isNested
+	return report.isConfiguration && !isOtherFormat
 }
 
 // startOfLine returns the offset of a line, which counts from 1.
@@ -116,8 +118,9 @@ func startOfLine(text []byte, number int) (offset int) {
 	return offset
 }
 
-// label matches what precedes a colon in prose and in the header of a message, such as Note or Reply-To.
-var label = regexp.MustCompile(`^\p{Lu}(\p{Ll}*|\p{Lu}*|.*-.*)$| `)
+// label matches what precedes a colon in prose and in the header of a message, such as Note or Reply-To. It also
+// matches the beginning of a line in another format, such as greeting=Hello or root:x:0.
+var label = regexp.MustCompile(`^\p{Lu}(\p{Ll}*|\p{Lu}*|.*-.*)$|[ =]|:.*:`)
 
 // isConfiguration reports whether a document is a mapping with a nested one, or else has two entries or a list, and some
 // key that isn't a label.
@@ -144,7 +147,8 @@ var (
 	// one. A file that is encrypted as a whole isn't the final text either.
 	yamlPlaceholder = regexp.MustCompile(commonPlaceholder + `|^\s*(%\{|\$\{.*\}\s*$)|^(\$ANSIBLE_VAULT;|-----BEGIN )`)
 
-	quotedString = regexp.MustCompile(`"[^"]*"|'[^']*'`)
+	// quotedString takes no apostrophe within a word for a quote.
+	quotedString = regexp.MustCompile(`"[^"]*"|\B'[^']*'`)
 )
 
 // isTemplate reports whether text has a placeholder that can keep it from parsing. One that lies within a quoted string
