@@ -88,10 +88,17 @@ const maxCuts = 3
 // file, or a sentence below a header.
 var otherSyntax = regexp.MustCompile(`^([\w.\[\]-]+\s*=|\p{Lu}[^:\n]* [^:\n]+(\n|$))`)
 
+// yamlStart matches a first key in lower case with an indented key below it. An error in that second line leaves too
+// little before it to judge.
+var yamlStart = regexp.MustCompile(`^(\s|#.*\n|---)*[a-z][\w.-]*:[ \t\r]*\n\s*[ \t][\w.-]+:[^/]`)
+
 // beginsAsYAML reports whether the lines before a value's first error, if it has one, are configuration in YAML.
 func (c *content) beginsAsYAML() bool {
 	if !bytes.Contains(c.text, []byte(":")) { // most small values need no parser
 		return false
+	}
+	if c.asYAML().firstError != nil && !c.asYAML().hasString && yamlStart.Match(c.text) {
+		return true
 	}
 	text, report, endsAtOtherSyntax := c.text, c.asYAML(), false
 	for cuts := 0; report.firstError != nil; cuts++ {
