@@ -3,7 +3,10 @@ package syntax
 import (
 	"bytes"
 	"fmt"
+	"path"
 	"regexp"
+	"slices"
+	"strings"
 
 	"ringkv/gateway/valuetext"
 )
@@ -37,20 +40,30 @@ var (
 	// fileName matches a path, but neither a URL nor a setting.
 	fileName      = regexp.MustCompile(`^([A-Za-z]:\\)?[\pL\pN_./\\~@-]+$`)
 	moreThanNames = regexp.MustCompile(`\S +\S|[=<]`)
+	oneSetting    = regexp.MustCompile(`^[\w.-]+(: | ?= ?)[^=]`)
 )
 
-// findFileName returns an error if the name of a file replaces several lines of settings or prose. A key that is new, or
-// has had a name or a list of names, may be meant to hold one.
+// settingsExtensions are those of formats in which a file's name alone means nothing. A key such as tls/ca.pem may well
+// hold a path.
+var settingsExtensions = []string{".properties", ".ini", ".toml", ".hcl", ".xml"}
+
+// findFileName returns an error if the name of a file replaces settings or several lines of prose, or is stored in a key
+// that is named after that file of settings. Any other key may be meant to hold a name.
 func findFileName(key string, was, is *content) *Error {
-	old, name := bytes.TrimSpace(was.text), bytes.TrimSpace(is.text)
-	hadLines := was.encoding != valuetext.Binary && bytes.Contains(old, []byte("\n"))
-	if !hadLines || !fileName.Match(name) || !moreThanNames.Match(old) {
+	old, trimmed := bytes.TrimSpace(was.text), bytes.TrimSpace(is.text)
+	if was.encoding == valuetext.Binary || !fileName.Match(trimmed) {
 		return nil
 	}
-	extension := extensionOf(string(name))
+	name := strings.ReplaceAll(string(trimmed), `\`, "/")
+	extension := extensionOf(name)
 	fitsKey := extension == extensionOf(key) || formatOfName(key) == ""
-	if extension == "" || formatOfName(string(name)) == "" || !fitsKey {
+	if extension == "" || formatOfName(name) == "" || !fitsKey {
 		return nil
 	}
-	return &Error{Line: 1, Reason: "this is only a file's name (store the file's content)"}
+	hadLines := bytes.Contains(old, []byte("\n")) && moreThanNames.Match(old)
+	isOwnName := path.Base(name) == path.Base(key) && slices.Contains(settingsExtensions, extension)
+	if hadLines || oneSetting.Match(old) || isOwnName && len(old) == 0 {
+		return &Error{Line: 1, Reason: "this is only a file's name (store the file's content)"}
+	}
+	return nil
 }
