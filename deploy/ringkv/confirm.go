@@ -68,7 +68,8 @@ func checkListed(shown, present []consequence) error {
 }
 
 func planChanged(what string) error {
-	return fmt.Errorf("the plan has changed while the question was open, and now %s. Run the command again to see it", what)
+	return fmt.Errorf("the plan has changed while the question was open, and now %s. Run the command again to see it. "+
+		"If clients keep changing the plan, review it with -dry-run, and then add -yes", what)
 }
 
 func confirmOnTerminal(ctx context.Context, question string) error {

@@ -55,12 +55,12 @@ type finishResult struct {
 	answer json.RawMessage
 }
 
-// consequences leaves out Outdated, which grows with each write of a client of ringkv.
+// consequences leaves out Outdated and Ended, which follow the writes of ringkv's clients. The gateway itself spares a
+// lock that ends in Consul after the plan, since its index is above WrittenIndex.
 func (r finishResult) consequences() []consequence {
 	return []consequence{
 		{"frees another held lock", r.HeldLocks, r.HeldCount},
 		{"deletes another key that has changed in Consul", r.Names, r.Count},
-		r.endedLocks.consequence(),
 		r.replication.consequence(),
 	}
 }

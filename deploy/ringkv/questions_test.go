@@ -140,6 +140,8 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 	rows := []row{
 		{"finish", `"deletes":2`, `"deletes":3`, true}, // another folder was adopted
 		{"finish", `"deletes":2`, `"deletes":2,` + list("outdated", "app/a"), false},
+		// A client of ringkv has acquired app/b with another value. The gateway spares what Consul gets after the plan.
+		{"finish -include-written", `"deletes":1,` + list("ended_locks", "app/a"), list("ended_locks", "app/a", "app/b"), false},
 		{"adopt", `"keys":2,"copies":2`, `"keys":9,"copies":9,"deletes":1`, false},
 		{"release", `"keys":2,"copies":2`, `"keys":9,"copies":9,"deletes":1`, false},
 		{"adopt -no-copy", `"left_in_consul":1`, `"left_in_consul":2`, true},
@@ -151,7 +153,7 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 			`"written_in_consul":["app/a"],"written_in_consul_count":201`, true},
 	}
 	for args, members := range map[string][]string{
-		"finish -include-written":        {"held_locks", "written_in_consul", "ended_locks", "consul_replicate"},
+		"finish -include-written":        {"held_locks", "written_in_consul", "consul_replicate"},
 		"adopt -replace -split":          {"replaced_in_ringkv", "unseen_holders", "separated_locks", "consul_replicate"},
 		"adopt -no-copy -include-locked": {"held_locks", "revived_locks"},
 		"release -replace -split":        {"written_in_consul", "ended_locks", "replaced_in_consul", "separated_locks"},
@@ -178,6 +180,9 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 		isDone := !strings.Contains(got[len(got)-1], "plan=")
 		if isDone == tt.isMore || (status == 1) != tt.isMore || strings.Contains(errs, "the plan has changed") != tt.isMore {
 			t.Errorf("%s: after %s and then %s, it sends %q, and ends with %d: %s", tt.args, tt.shown, tt.now, got, status, errs)
+		}
+		if tt.isMore && !strings.Contains(errs, "add -yes") {
+			t.Errorf("%s names no way past clients that keep changing the plan: %s", tt.args, errs)
 		}
 		said()
 	}
