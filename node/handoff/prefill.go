@@ -24,7 +24,7 @@ import (
 // each key. A node therefore prefills the slots that are new to it:
 //
 //	1. survey each slot, without keys    fences off the earlier epochs, and finds the replicas that are in sync
-//	2. scan each source once             all of its slots together, in the order of keys: see replica.Replica.Prefill
+//	2. scan each source once             all of its slots together, in the order of keys: see replica.Prefill
 //	3. catchUp, as for any slot          the digests match, or the differences are copied
 //
 // Only step 3 makes a slot count, and it treats prefilled records like those of an earlier term: newer ones and GC
@@ -96,6 +96,7 @@ func (h *Handoff) prefill(ctx context.Context, view *placement.View) (postponed 
 		return nil, nil
 	}
 	surveyed, slotsOf, problem := h.findHolders(ctx, awaiting)
+	var scans []scan
 	for _, source := range h.r.PrefillSources(slices.Collect(maps.Keys(slotsOf))) {
 		sets := map[int]*placement.ReplicaSet{}
 		for _, slot := range slotsOf[source] {
@@ -105,8 +106,13 @@ func (h *Handoff) prefill(ctx context.Context, view *placement.View) (postponed 
 			}
 		}
 		if len(sets) > 0 {
-			problem = cmp.Or(problem, h.scan(ctx, source, view.Generation(), sets))
+			scans = append(scans, scan{sets: sets, plan: sync.OnceValues(func() (*replica.Prefill, error) {
+				return h.r.PlanPrefill(ctx, source, view.Generation(), sets)
+			})})
 		}
+	}
+	for i, s := range scans {
+		problem = cmp.Or(problem, h.noteScan(s.sets, s.run(ctx, scans[i+1:])))
 	}
 	for slot, set := range surveyed { // only older releases hold these, or nobody does
 		h.notePrefill(slot, set, func(p *prefillState) { p.ended = true })
@@ -115,9 +121,29 @@ func (h *Handoff) prefill(ctx context.Context, view *placement.View) (postponed 
 	return awaiting, problem
 }
 
-// scan is step 2 for one source.
-func (h *Handoff) scan(ctx context.Context, source string, generation uint64, sets map[int]*placement.ReplicaSet) error {
-	err := h.r.Prefill(ctx, source, generation, sets)
+// A scan is step 2 for one source.
+type scan struct {
+	sets map[int]*placement.ReplicaSet
+	plan func() (*replica.Prefill, error) // asks the source only once
+}
+
+// run copies the scan's slots. If it resumes an earlier prefill, it first plans the later scans, since the progress
+// counts what a slot has on disk only once it has a plan.
+func (s scan) run(ctx context.Context, later []scan) error {
+	p, err := s.plan()
+	if err != nil {
+		return err
+	}
+	if p.Resumes() {
+		for _, next := range later {
+			_, _ = next.plan() // its own run returns the error
+		}
+	}
+	return p.Copy(ctx)
+}
+
+// noteScan records the outcome of a scan for its slots, and returns the error to report.
+func (h *Handoff) noteScan(sets map[int]*placement.ReplicaSet, err error) error {
 	if errors.Is(err, replica.ErrOldEpoch) {
 		return nil // the next round resumes with the newer placement
 	}

@@ -39,13 +39,14 @@ const (
 	prefillShare = 0.99
 )
 
-// A prefill is one scan of one source.
-type prefill struct {
+// A Prefill is one scan of one source.
+type Prefill struct {
 	r          *Replica
 	source     string
 	generation uint64
 	sets       map[int]*placement.ReplicaSet // the promised replica set of each slot
 	slots      []int                         // the keys of sets, sorted
+	missing    []keyRange                    // the ranges to fetch
 
 	// These are sizes on the source's disk. total and resumed don't change once Progress can see them.
 	total   int64        // all records of the slots
@@ -79,23 +80,29 @@ func (r *Replica) PrefillSources(identities []string) []string {
 	return sources
 }
 
-// Prefill merges the records that source holds of some slots, given with their promised replica sets. It returns
-// ErrOldEpoch once the placement is no longer of that generation, so that other slots don't wait for the scan's end. What
-// has been stored is kept, and a later call doesn't fetch it again.
-func (r *Replica) Prefill(ctx context.Context, source string, generation uint64, sets map[int]*placement.ReplicaSet) error {
-	p := &prefill{r: r, source: source, generation: generation, sets: sets, slots: slices.Sorted(maps.Keys(sets))}
-	missing, err := p.missingRanges(ctx)
-	if err != nil {
-		return err
+// PlanPrefill finds out which records that source holds of some slots are missing here. The slots are given with their
+// promised replica sets. From now on, Progress counts what this node has of them.
+func (r *Replica) PlanPrefill(ctx context.Context, source string, generation uint64,
+	sets map[int]*placement.ReplicaSet) (_ *Prefill, err error) {
+	p := &Prefill{r: r, source: source, generation: generation, sets: sets, slots: slices.Sorted(maps.Keys(sets))}
+	if p.missing, err = p.missingRanges(ctx); err != nil {
+		return nil, err
 	}
 	for slot := range sets {
 		r.prefills[slot].Store(p)
 	}
-	return p.copyRanges(ctx, missing)
+	return p, nil
 }
 
+// Resumes reports whether a good part of the records is here already, as after a restart.
+func (p *Prefill) Resumes() bool { return p.resumed > p.total/negligible }
+
+// Copy merges the missing records. It returns ErrOldEpoch once the placement is no longer of the plan's generation, so
+// that other slots don't wait for the scan's end. What has been stored is kept, and a later plan leaves it out.
+func (p *Prefill) Copy(ctx context.Context) error { return p.copyRanges(ctx, p.missing) }
+
 // missingRanges gets the source's outline, and returns the ranges that are worth fetching.
-func (p *prefill) missingRanges(ctx context.Context) (missing []keyRange, _ error) {
+func (p *Prefill) missingRanges(ctx context.Context) (missing []keyRange, _ error) {
 	wanted := new(slotSet)
 	for _, slot := range p.slots {
 		wanted[slot] = true
@@ -133,7 +140,7 @@ func (p *prefill) missingRanges(ctx context.Context) (missing []keyRange, _ erro
 	}
 }
 
-func (p *prefill) ask(ctx context.Context, req wire.Request) (*wire.SlotReport, error) {
+func (p *Prefill) ask(ctx context.Context, req wire.Request) (*wire.SlotReport, error) {
 	req.Op = wire.OpScan
 	resp, err := p.r.Ask(ctx, p.source, &req)
 	return resp.Report, err
@@ -141,7 +148,7 @@ func (p *prefill) ask(ctx context.Context, req wire.Request) (*wire.SlotReport, 
 
 // fetch returns the first page of a range. Of one that is partly here, it gets the keys first, and then only the slots
 // in which some are missing.
-func (p *prefill) fetch(ctx context.Context, r keyRange) (*wire.SlotReport, error) {
+func (p *Prefill) fetch(ctx context.Context, r keyRange) (*wire.SlotReport, error) {
 	all := &wire.Scan{Slots: p.slots, UpTo: r.Last}
 	if !r.isPartlyHeld {
 		return p.ask(ctx, wire.Request{After: r.after, Scan: all})
@@ -173,7 +180,7 @@ type fetchedPage struct {
 }
 
 // copyRanges stores the ranges in their order, and fetches the next ones meanwhile.
-func (p *prefill) copyRanges(ctx context.Context, ranges []keyRange) error {
+func (p *Prefill) copyRanges(ctx context.Context, ranges []keyRange) error {
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -207,7 +214,7 @@ func (p *prefill) copyRanges(ctx context.Context, ranges []keyRange) error {
 }
 
 // copyRange stores the first page of a range, and further pages if the range has grown since the outline.
-func (p *prefill) copyRange(ctx context.Context, current keyRange, page *wire.SlotReport) error {
+func (p *Prefill) copyRange(ctx context.Context, current keyRange, page *wire.SlotReport) error {
 	before, stored := p.copied.Load(), 0
 	for {
 		for recs := page.Records; len(recs) > 0; {
@@ -236,7 +243,7 @@ func (p *prefill) copyRange(ctx context.Context, current keyRange, page *wire.Sl
 
 // nextBatch returns the first of recs, as many as share a sync. They take about a second at most at MoveRate, so that
 // the progress stays steady.
-func (p *prefill) nextBatch(recs []record.Record) []record.Record {
+func (p *Prefill) nextBatch(recs []record.Record) []record.Record {
 	recs = recs[:p.r.fitBatch(recs[:min(len(recs), prefillBatch)])]
 	for i, size, rate := 0, 0, p.r.opt.MoveRate; i < len(recs) && rate > 0; i++ {
 		if size += bytesOf(recs[i : i+1]); size >= rate {
@@ -247,7 +254,7 @@ func (p *prefill) nextBatch(recs []record.Record) []record.Record {
 }
 
 // store merges one batch.
-func (p *prefill) store(ctx context.Context, recs []record.Record) error {
+func (p *Prefill) store(ctx context.Context, recs []record.Record) error {
 	r := p.r
 	if view := r.View(); view != nil && view.Generation() != p.generation {
 		return ErrOldEpoch
@@ -263,7 +270,7 @@ func (p *prefill) store(ctx context.Context, recs []record.Record) error {
 }
 
 // rest leaves the committer and the CPU to requests for as long as a batch has taken. A wait for MoveRate counts as rest.
-func (p *prefill) rest(ctx context.Context, worked time.Duration, recs []record.Record) error {
+func (p *Prefill) rest(ctx context.Context, worked time.Duration, recs []record.Record) error {
 	restUntil := time.Now().Add(min(worked, restMost))
 	if err := p.r.Throttle(ctx, recs); err != nil {
 		return err
@@ -273,7 +280,7 @@ func (p *prefill) rest(ctx context.Context, worked time.Duration, recs []record.
 }
 
 // merge stages records as copies. A slot that has been promised anew may have been dropped, and gets none.
-func (p *prefill) merge(b *batch, recs []record.Record) wire.Response {
+func (p *Prefill) merge(b *batch, recs []record.Record) wire.Response {
 	b.out.Records = slices.Grow(b.out.Records, len(recs))
 	for _, rec := range recs {
 		slot := hashring.SlotOf(rec.Key)
@@ -290,7 +297,7 @@ func (p *prefill) merge(b *batch, recs []record.Record) wire.Response {
 
 // shares returns how much of a slot's move to set is done, and how much of that was done before this prefill began.
 // p may be nil.
-func (p *prefill) shares(slot int, set *placement.ReplicaSet) (done, resumed float64) {
+func (p *Prefill) shares(slot int, set *placement.ReplicaSet) (done, resumed float64) {
 	if p == nil || p.total == 0 || !p.sets[slot].Equal(set) {
 		return 0, 0
 	}

@@ -261,20 +261,25 @@ func TestPrefillKeepsToTheRateReportsProgressAndResumes(t *testing.T) {
 		c.Move("a", "b", "d")
 		time.Sleep(10 * time.Second) // once a and b are in sync, one answer completes a survey
 		c.Start("d")
-		took := c.await("half is copied", func() bool {
+		hasCopied := func(share float64) bool {
 			p, _ := c.Nodes["d"].Progress()
+			if p.Fetched == 0 { // d is still finding out what it has
+				return false
+			}
 			copied, reported := float64(c.Nodes["d"].Data.Stats().Keys)/keys, float64(p.Prefilled)/float64(p.Owned)
 			if math.Abs(copied-reported) > 0.15 || p.Unsettled != p.Owned {
 				t.Fatalf("%.2f of the keys are copied, and the progress is %+v", copied, p)
 			}
-			return copied > 0.5
-		})
+			return copied > share
+		}
+		took := c.await("half is copied", func() bool { return hasCopied(0.5) })
 		if least := 2 * time.Second; took < least { // a second's worth, and a page, come at once
 			t.Errorf("half of the keys took %v, want at least %v", took, least)
 		}
 		c.Kill("d")
 		answerOnlyFor(func(slot int) bool { return slot/slotStride/2%2 == 0 })
 		c.Start("d")
+		c.await("most is copied", func() bool { return hasCopied(0.8) })
 		c.awaitInSync()
 		c.WantSame("a", "b", "d")
 		if p, _ := c.Nodes["d"].Progress(); p.Fetched > keys*valueBytes*6/10 {

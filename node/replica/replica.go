@@ -141,7 +141,7 @@ type Replica struct {
 	cancel    context.CancelFunc
 	work      sync.WaitGroup // tracks the goroutines that Go starts
 
-	prefills [hashring.Slots]atomic.Pointer[prefill] // the last prefill of each slot that isn't in sync, for Progress
+	prefills [hashring.Slots]atomic.Pointer[Prefill] // the last prefill of each slot that isn't in sync, for Progress
 
 	recalling atomic.Pointer[map[int]time.Time] // the slots of the Recall that is under way, if any
 }
