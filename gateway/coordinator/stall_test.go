@@ -333,14 +333,14 @@ func TestPatienceDoesNotLengthenQueuesUnderOverload(t *testing.T) {
 // A write appears in history at the time of its version. So the manual's promise has to cover the oldest version
 // that can be acknowledged, and the skew of its gateway's clock.
 func TestNoWriteIsAcknowledgedAfterReadsOfItsTimeAreRepeatable(t *testing.T) {
-	manual, err := os.ReadFile("../../deploy/docs/history.md")
+	manual, err := os.ReadFile("../../deploy/docs/guarantees.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, promise, _ := strings.Cut(string(manual), "**Reads are repeatable.**")
 	var seconds int
 	if _, err := fmt.Sscanf(promise, " Once TIME is %d seconds ago", &seconds); err != nil {
-		t.Fatalf("history.md doesn't say when reads are repeatable: %v", err)
+		t.Fatalf("guarantees.md doesn't say when reads are repeatable: %v", err)
 	}
 	allowed := time.Duration(seconds)*time.Second - record.DefaultMaxSkew
 	for name, write := range map[string]func(context.Context, *coordinator.Coordinator) (record.Version, error){
