@@ -77,10 +77,10 @@ func TestAlarmsAreInTheManual(t *testing.T) {
 }
 
 // Whoever sees an error finds the line that says what to do. What a client can change by itself is
-// in the API's table.
+// in the reference's table.
 func TestErrorsLeadToALine(t *testing.T) {
 	operators := strings.Join(symptoms(t), "\n")
-	clients := read(t, "../deploy/docs/api.md")
+	clients := read(t, "../deploy/docs/reference-errors.md")
 	found := outcome.FindAllStringSubmatch(read(t, "../gateway/httpapi/errors.go"), -1)
 	if len(found) < 20 {
 		t.Fatalf("found the errors %v, want more", found)
