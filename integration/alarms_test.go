@@ -42,6 +42,20 @@ func symptoms(t *testing.T) []string {
 	return found
 }
 
+// linesOf returns the texts that the annotation "line" can have, given a match of alarm.
+func linesOf(match []string) []string {
+	line := strings.Trim(match[3], "'")
+	of := outcomes.FindStringSubmatch(match[2])
+	if of == nil {
+		return []string{line}
+	}
+	var lines []string
+	for one := range strings.SplitSeq(of[1], "|") {
+		lines = append(lines, strings.ReplaceAll(line, "{{ $labels.outcome }}", one))
+	}
+	return lines
+}
+
 // Whoever is woken by an alarm finds the line that says what to do.
 func TestAlarmsLeadToALine(t *testing.T) {
 	rows, text := symptoms(t), read(t, "../deploy/alerts.yaml")
@@ -50,15 +64,7 @@ func TestAlarmsLeadToALine(t *testing.T) {
 		t.Fatalf("%d of %d alarms have a page and a line", len(alarms), all)
 	}
 	for _, a := range alarms {
-		line := strings.Trim(a[3], "'")
-		lines := []string{line}
-		if of := outcomes.FindStringSubmatch(a[2]); of != nil {
-			lines = nil
-			for one := range strings.SplitSeq(of[1], "|") {
-				lines = append(lines, strings.ReplaceAll(line, "{{ $labels.outcome }}", one))
-			}
-		}
-		for _, line := range lines {
+		for _, line := range linesOf(a) {
 			if !slices.ContainsFunc(rows, func(row string) bool { return strings.Contains(row, line) }) {
 				t.Errorf("%s: troubleshooting.md has no symptom %s", a[1], line)
 			}
@@ -66,12 +72,19 @@ func TestAlarmsLeadToALine(t *testing.T) {
 	}
 }
 
-// The guide on monitoring says what each alarm means.
+// A search for an alarm's name finds the same procedure as a search for its line.
 func TestAlarmsAreInTheManual(t *testing.T) {
-	text := read(t, "../deploy/docs/monitoring.md")
+	sections := strings.Split(read(t, "../deploy/docs/troubleshooting.md"), "\n## ")
 	for _, a := range alarm.FindAllStringSubmatch(read(t, "../deploy/alerts.yaml"), -1) {
-		if !strings.Contains(text, "`"+a[1]+"`") {
-			t.Errorf("monitoring.md lacks %s", a[1])
+		i := slices.IndexFunc(sections, func(section string) bool { return strings.Contains(section, "`"+a[1]+"`") })
+		if i < 0 {
+			t.Errorf("troubleshooting.md doesn't name %s", a[1])
+			continue
+		}
+		for _, line := range linesOf(a) {
+			if !strings.Contains(sections[i], line) {
+				t.Errorf("troubleshooting.md names %s in a section without its line %s", a[1], line)
+			}
 		}
 	}
 }

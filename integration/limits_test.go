@@ -15,8 +15,8 @@ var (
 
 // The manual has a row for each limit that `ringkv status` may name, and for no other.
 func TestLimitsAreInTheManual(t *testing.T) {
-	_, table, _ := strings.Cut(read(t, "../deploy/docs/limits.md"), "\n## Capacity limits\n")
-	table, _, _ = strings.Cut(table, "\n#")
+	_, table, _ := strings.Cut(read(t, "../deploy/docs/reference-limits.md"), "\n## Capacity limits\n")
+	table, _, _ = strings.Cut(table, "\n## ")
 	inManual, declared := map[string]bool{}, map[string]bool{}
 	for _, row := range limitRow.FindAllStringSubmatch(table, -1) {
 		inManual[row[1]] = true
@@ -29,7 +29,7 @@ func TestLimitsAreInTheManual(t *testing.T) {
 			for _, call := range declaration.FindAllStringSubmatch(read(t, path), -1) {
 				name := strings.Trim(call[1], `"`) // empty if it is no literal
 				if declared[name] = true; !inManual[name] {
-					t.Errorf("%s declares the limit %q: add a row to deploy/docs/limits.md",
+					t.Errorf("%s declares the limit %q: add a row to deploy/docs/reference-limits.md",
 						path, name)
 				}
 			}
