@@ -10,7 +10,7 @@ BASH_COMPLETIONS := share/bash-completion/completions
 # Debian's zsh looks in site-functions only below /usr/local, so the package uses another directory.
 ZSH_COMPLETIONS := share/zsh/site-functions
 # The manual links to these. They are installed below pages/, in the layout of the repository.
-PAGES = README.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
+PAGES = README.md deploy/CHANGELOG.md $(filter-out bin/% data/%,$(wildcard */README.md */*/README.md)) \
 	$(wildcard deploy/docs/*.md deploy/*.yaml deploy/*.hcl deploy/*.json deploy/package/ringkv-*.service) \
 	$(wildcard deploy/package/policies/*.hcl deploy/bench/*.svg) deploy/chart/values.yaml gateway/page/page.png \
 	gateway/internal/openapi/openapi.yaml

@@ -51,6 +51,9 @@ Every flag, command, environment variable and metric: [kvnode](#kvnode), [kvgate
 [ringkv](#ringkv), [environment variables](#environment-variables), [metrics](#metrics).
 A flag without a default is empty, 0 or false unless it is set.
 
+Other pages have the tables of [errors](reference-errors.md), [limits](reference-limits.md),
+[permissions](reference-permissions.md) and [formats](reference-formats.md).
+
 This page is generated from the programs. To change it, edit the help in the source, and run
 ` + "`make reference`.\n"
 

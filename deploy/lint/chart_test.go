@@ -180,8 +180,8 @@ func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 			wantEqual(t, "default of "+name, today[name], want)
 		}
 	}
-	if !bytes.Contains(readFile(t, "../docs/versions.md"), []byte(privateIPv6)) {
-		t.Errorf("versions.md doesn't say that an upgrade trusts %s", privateIPv6)
+	if !bytes.Contains(readFile(t, "../CHANGELOG.md"), []byte(privateIPv6)) {
+		t.Errorf("CHANGELOG.md doesn't say that an upgrade trusts %s", privateIPv6)
 	}
 }
 

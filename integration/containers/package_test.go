@@ -328,7 +328,11 @@ func TestInstall(t *testing.T) {
 		}
 		return err
 	})
-	for _, name := range []string{"page.png", "capacity.svg", "bench.svg", "openapi.yaml"} {
+	// The installation turns a link to a file that it leaves out into plain text, which the check above can't notice.
+	for _, name := range []string{
+		"page.png", "capacity.svg", "bench.svg", "openapi.yaml", "CHANGELOG.md",
+		"reference-errors.md", "reference-formats.md", "reference-limits.md", "reference-permissions.md",
+	} {
 		if err != nil || !targets[name] {
 			t.Errorf("no installed page links to %s: %v", name, err)
 		}
