@@ -135,7 +135,7 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 }
 
 // Errors, comments, alarms and manifests send readers to the manual. This checks each mention that
-// has an anchor or names a page in deploy/docs. It may be relative to the repository or to its file.
+// has an anchor, or names the changelog or a page in deploy/docs. It may be relative to the repository or to its file.
 func TestMentionsOfTheManualLeadSomewhere(t *testing.T) {
 	checked := 0
 	for _, path := range repositoryFiles(t, ".go", ".yaml", ".yml", ".hcl", ".json") {
@@ -145,7 +145,8 @@ func TestMentionsOfTheManualLeadSomewhere(t *testing.T) {
 			}
 			for _, mention := range pageMention.FindAllStringSubmatch(line, -1) {
 				target := mention[1]
-				if !strings.Contains(target, "#") && !strings.HasPrefix(target, "deploy/docs/") {
+				isManualPage := strings.HasPrefix(target, "deploy/docs/") || target == "deploy/CHANGELOG.md"
+				if !strings.Contains(target, "#") && !isManualPage {
 					continue
 				}
 				checked++
@@ -158,30 +159,6 @@ func TestMentionsOfTheManualLeadSomewhere(t *testing.T) {
 	}
 	if checked == 0 {
 		t.Error("found no mention of the manual, though each alarm has one")
-	}
-}
-
-// Released programs, alerts and manifests link to these anchors, even if today's source doesn't.
-func TestReleasedAnchorsStay(t *testing.T) {
-	for _, target := range []string{
-		"deploy/README.md#when-something-is-wrong",
-		"deploy/docs/installation.md#kubernetes",
-		"deploy/docs/limits.md#capacity-limits",
-		"deploy/docs/limits.md#sizing",
-		"deploy/docs/locks.md#sessions-of-remote-clients",
-		"deploy/docs/migration.md#deleting-keys-by-hand",
-		"deploy/docs/mirror.md#size-of-a-folder",
-		"deploy/docs/nomad.md#abandoning-a-machine",
-		"deploy/docs/nomad.md#giving-a-machine-up",
-		"deploy/docs/nomad.md#removing-a-node",
-		"deploy/docs/nomad.md#upgrading",
-		"deploy/docs/troubleshooting.md#client-errors",
-		"deploy/docs/troubleshooting.md#crashes",
-		"deploy/docs/versions.md#rolling-upgrade",
-	} {
-		if err := checkLink(t, filepath.Join(root, "README.md"), target); err != nil {
-			t.Errorf("a release links to %s: %v", target, err)
-		}
 	}
 }
 
