@@ -32,15 +32,15 @@ exit status is 0 if the keys are equal to the files afterwards, and otherwise 1.
 Keys keep their type and flags, and lose their TTL. .gitignore isn't read. A symbolic link
 must lead to a file in DIR that is published too. ringkv export -dir makes DIR from a folder.
 
-apply refuses to delete the keys of files that Git has left out, as in a submodule that
-isn't checked out, and it refuses to store a placeholder file, such as a Git LFS pointer.
+apply fails rather than delete the keys of files that Git has left out, as in a submodule that
+isn't checked out, or store a placeholder file, such as a Git LFS pointer.
 
 apply skips locked keys, and the plan names them. A locked key that has no file doesn't
 affect the exit status.
 
 With -rollout, the keys change only after the machines of a service have had the change
-wave by wave, and their health checks have passed. If the change is taken back from them,
-the exit status is 3.`,
+wave by wave, and their health checks have passed. The first wave is the canary. If the change
+is rolled back on those machines, the exit status is 3.`,
 	json: planJSON,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		a := applyRun{guardedPlan: newGuardedPlan(flags, deletionEndsLock), rollout: newRolloutRun(flags)}

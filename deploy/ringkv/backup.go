@@ -35,14 +35,14 @@ var backupCommand = command{
 PLACE is a folder or s3://BUCKET/FOLDER. Give each cluster its own PLACE. backup writes a
 snapshot of the keys to a new file there, reads the file back to verify it, and then records
 the backup for ringkv status and the backup alert. After an error, no older backup is
-deleted. Memory doesn't grow with the number of keys, but TMPDIR needs room for a copy of the
+deleted. Memory doesn't grow with the number of keys, but TMPDIR needs space for a copy of the
 file. If the nodes keep no history, the backup isn't a snapshot, and its output says so.
 
 The token needs key:read on all keys, and key:write on .ringkv/backup. A backup doesn't
 include history, locks, keys that are deleted when their session ends, or keys that are
 stored in Consul.
 
-backup creates the folder, but refuses a name that looks like a mistake, such as host:path.
+backup creates the folder, but rejects a name that looks like a mistake, such as host:path.
 A killed backup may leave a file .part-* there, which a backup removes a day later. S3 takes
 AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Two backups of the
 same second are sure to be kept apart only if the service supports If-None-Match.

@@ -40,7 +40,7 @@ warns if there is no terminal.
 If someone else has changed the key meanwhile, or if the new value is broken JSON or
 YAML, nothing is stored, and edit offers to edit again, or to store the broken value anyway.
 Without a terminal it exits with status 1, and names the file that has your edit. At the end,
-edit prints the ringkv undo command that takes the change back.`,
+edit prints the ringkv undo command that rolls the change back.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		e := editRun{guardedPlan: newGuardedPlan(flags, "A locked key stays locked"), ask: confirmOnTerminal}
 		flags.BoolVar(&e.DryRun, "dry-run", false, "only print the plan, and keep the edited file")

@@ -61,7 +61,7 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 	var statusOfNo *int
 	if c.noMeans != "" {
 		flags.Func("exit-if-no", "exit with this `status`, such as 0 or 10, if "+c.noMeans+
-			". Failures, such as an outage or a refused token, keep their status", func(text string) error {
+			". Failures, such as an outage or a rejected token, keep their status", func(text string) error {
 			status, err := strconv.Atoi(text)
 			if err != nil || status < 0 || status > 125 { // shells use the higher ones
 				return errors.New("want an exit status from 0 to 125")

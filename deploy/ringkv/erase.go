@@ -19,7 +19,7 @@ import (
 
 var eraseCommand = command{
 	name: "erase", args: "KEY", writes: true,
-	about: "removes the old values of KEY from the disks of all nodes, for good",
+	about: "permanently removes the old values of KEY from all nodes' disks",
 	json:  "print the result as a JSON object",
 	more: `
   ringkv erase app/db/password

@@ -39,11 +39,11 @@ gzip. As for consul kv import, - is standard input, and @FILE is FILE. The whole
 input is validated before the first key is stored, but the gateway checks its limits
 and the token only while it stores the keys. If a key occurs twice, the last value wins.
 Files of the same encoding and compression may be joined with cat. More than 32 MiB from a
-pipe need room in TMPDIR, and unsorted input takes about 50 bytes of memory for each key.
+pipe need space in TMPDIR, and unsorted input takes about 50 bytes of memory for each key.
 
 The field "value" is text in the JSON lines of ringkv export, and base64 in the JSON array
 of consul kv export. The field "value_base64" is base64 in both formats. Without -text, JSON
-lines without a version are refused if all their values look like base64 and one ends in =,
+lines without a version are rejected if all their values look like base64 and one ends in =,
 since jq '.[] | {key, value}' turns Consul's array into such lines. But if no value decodes
 to text, as with random secrets, the values are stored as they are, with a warning.
 

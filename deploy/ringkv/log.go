@@ -31,7 +31,7 @@ or as - if unknown. Lines are grouped by key, oldest first: pipe them through so
 chronological order. The kind of change is lock if a session acquired the key, and unlock if
 the key was freed. A value that the nodes have dropped from history shows as (dropped).
 
-To take back a line, run ringkv undo -change TIME KEY.`,
+To roll back the change of one line, run ringkv undo -change TIME KEY.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		since := timeFlag(flags, "since", "show only changes after")
 		return func(ctx context.Context, c call) error {

@@ -23,9 +23,10 @@ var promoteCommand = command{
   ringkv promote app/
   ringkv promote -all
 
-promote doesn't need the source, and doesn't stop the source's clients. It prints the time up
-to which the copy has all writes, by the source's clock. From then on, no mirror changes the
-folder, unless it is started with -replace. promote warns if somebody else has changed the copy.
+Use it for a failover. promote doesn't need the source, and doesn't stop the source's clients.
+It prints the time up to which the copy has all writes, by the source's clock. From then on, no
+mirror changes the folder, unless it is started with -replace. promote warns if someone else has
+changed the copy.
 
 If a mirror was in the middle of a large change, the folder is promoted all the same. The exit
 status is then 1, and the output has the ringkv undo command that leads back to a complete

@@ -33,7 +33,7 @@ var restoreCommand = command{
 
 PLACE is the folder or S3 address that ringkv backup was given, and PLACE/NAME selects one
 backup. The whole file is copied to TMPDIR and verified before the first key is stored. If
-it is damaged, nothing is stored, and no older backup is taken instead. If an older backup
+it is corrupt, nothing is stored, and no older backup is taken instead. If an older backup
 may be better, as after a loss of keys, restore names it. For an export, use ringkv import.
 
 Existing keys are skipped unless -replace is given, so an interrupted restore can be

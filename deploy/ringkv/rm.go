@@ -24,7 +24,7 @@ var rmCommand = command{
   ringkv rm -r -dry-run app/old/
   ringkv rm -rf -yes -q preview/pr-17/
 
-Without -r, rm deletes one key, even a locked one, and refuses a folder that has keys.
+Without -r, rm deletes one key, even a locked one, and rejects a folder that has keys.
 It prints the ringkv undo command that restores the key.
 
 With -r, app means the folder app/, and neither the key app nor apple. The plan is printed

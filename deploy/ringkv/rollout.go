@@ -60,7 +60,7 @@ type rolloutRun struct {
 func newRolloutRun(flags *flag.FlagSet) *rolloutRun {
 	r := &rolloutRun{Rules: waves.Rules{Sizes: waves.Sizes{"1", "5%", "25%"}}}
 	flags.StringVar(&r.plan.Service, "rollout", "", "first show the change to the machines of this Consul `service` in "+
-		"waves, and take it back if their health checks fail. Each machine must read its keys below /as/MACHINE")
+		"waves, and roll it back if their health checks fail. Each machine must read its keys below /as/MACHINE")
 	flags.Var(&r.Sizes, "waves", "with -rollout, the `sizes` of the waves, rounded up. The last size repeats")
 	flags.DurationVar(&r.Hold, "hold", time.Minute, "with -rollout, how long a wave's checks must pass before the "+
 		"next wave. It is extended until each check has run in its second half")

@@ -24,7 +24,7 @@ var rolloutsCommand = command{
 After -abort, all machines get the stored keys again, and the apply fails.`,
 	json: "print each rollout as a JSON object on one line",
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
-		abort := flags.Bool("abort", false, "take back the rollout of the folder PREFIX. This needs key:write on its keys")
+		abort := flags.Bool("abort", false, "roll back the rollout of the folder PREFIX. This needs key:write on its keys")
 		return func(ctx context.Context, c call) error {
 			if *abort {
 				return abortRollout(ctx, c)

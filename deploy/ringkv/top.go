@@ -28,12 +28,12 @@ var topCommand = command{
   ringkv top | less
 
 On a terminal, top refreshes until q or Ctrl-C. In a pipe it prints once, and exits with 1 if a
-gateway doesn't answer. Rates are averages over the last 10 seconds, and are estimated for a
+gateway doesn't respond. Rates are averages over the last 10 seconds, and are estimated for a
 gateway with more than 1,024 requests a second. For the order, 10 kB count as one request.
 
 A request for keys counts when it ends, whether it has succeeded or not. A folder counts its
 lists and all keys below it. Requests that go directly to nodes don't show. To see a gateway
-that doesn't answer the others, or one that runs with -nodes, ask it with -gateway.
+that doesn't respond to the others, or one that runs with -nodes, ask it with -gateway.
 
 The last table has the clients that hold 100 connections or 1 MiB of -max-inflight at a gateway
 now. WAITING counts their blocking queries and streams. ringkv readers lists who waits for a key.

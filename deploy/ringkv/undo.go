@@ -32,8 +32,8 @@ var undoCommand = command{
   ringkv undo -change 000cdd2617b9a1c3-84d0d36bb0bf24ec app/old/ app/new/
   ringkv undo -change 2026-12-24T14:31:09.1527969Z app/db/port
 
-To take back one line of ringkv log, give -change its TIME, and name its KEY. With a folder,
-that takes back all lines there that have this TIME, which are those of one transaction.
+To roll back one line of ringkv log, give -change its TIME, and name its KEY. With a folder,
+that rolls back all lines there that have this TIME, which are those of one transaction.
 
 A folder ends in a slash. The plan is printed first, and needs confirmation. Up to 1024 keys
 are restored atomically, unless their values are too large. If someone else changes one of those
@@ -44,7 +44,7 @@ has a key at KEY. An undo is an ordinary write, so it can be undone too. If the 
 that goes key by key would evict the old values from history, undo changes nothing, and
 prints how to restore them from a file.
 
-rm, cp, mv, edit and apply each print an undo -change command that takes back only their
+rm, cp, mv, edit and apply each print an undo -change command that rolls back only their
 own writes. That command skips a key whose value has changed again since. After mv, the
 command names both the source and the destination. It leaves the destination as it is unless
 all keys can go back to the source. If you name only the destination, the moved keys are
@@ -58,7 +58,7 @@ value the nodes have dropped from history. The exit status is then 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		to := timeFlag(flags, "to", "restore the state at")
 		var only plan.VersionRange
-		flags.Func("change", "take back only the writes with this `version`, or with this TIME in ringkv log, "+
+		flags.Func("change", "roll back only the writes with this `version`, or with this TIME in ringkv log, "+
 			"or those of a range FIRST..LAST, in place of -to", only.Parse)
 		all := flags.Bool("all", false, "restore all keys of the cluster; takes no KEY")
 		ask := yesFlag(flags)

@@ -91,8 +91,8 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"may take half of the cache. A folder that doesn't fit is read in full for each response")
 	fs.BoolVar(&c.shortIndexes, "short-indexes", false,
 		"make CreateIndex and ModifyIndex under /v1/ fit into 31 bits, for clients such as Micronaut that only read. "+
-			"X-Consul-Index stays whole. Clients that use ModifyIndex for check-and-set, such as consul lock, then fail "+
-			"at this gateway")
+			"X-Consul-Index isn't shortened. Clients that use ModifyIndex for check-and-set, such as consul lock, then "+
+			"fail at this gateway")
 	fs.StringVar(&c.label, "label", "",
 		"display `name` of this cluster on the gateway's web page, such as Staging. It also sets "+
 			"the page's colour, so that nobody edits the wrong cluster")

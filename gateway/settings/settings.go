@@ -247,8 +247,8 @@ type Flags struct {
 // Add defines the flags in fs. addr is the default listen address.
 func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 	fs.DurationVar(&f.MaxSkew, "max-clock-skew", record.DefaultMaxSkew,
-		"maximum clock skew, the same on all nodes and gateways. A node rejects writes that are dated more than "+
-			"this ahead of its clock. Point-in-time reads allow for this much skew, and for at least 5s. Higher "+
+		"maximum clock skew, the same on all nodes and gateways. A node rejects writes whose timestamp is more "+
+			"than this ahead of its clock. Point-in-time reads allow for this much skew, and for at least 5s. Higher "+
 			"values tolerate worse clocks, but let a wrong clock do more harm")
 	f.MaxValue, f.added = 8<<20, true
 	fs.StringVar(&f.Addr, "addr", addr, "listen `address`, as host:port or :port")
@@ -270,8 +270,8 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 			"become unreadable")
 	fs.Var(&f.Memory, "memory",
 		"`size` of the memory that this node or gateway may use, which bounds a node's keys and a gateway's "+
-			"connections. It overrules the detected limit: that of the control group, or else the machine's memory. "+
-			"With more than there really is, the kernel may kill the process before it refuses any load")
+			"connections. It overrides the detected limit: that of the cgroup, or else the machine's memory. "+
+			"If it exceeds the real limit, the process may be OOM-killed before it rejects any requests")
 	fs.Var(&f.Trust, "trust",
 		"`clients` that are exempt from authentication: any, none, auto, loopback, or a list with networks such as "+
 			"loopback,10.0.0.0/8. With \"any\", everyone who can reach this node or gateway can read and write all "+

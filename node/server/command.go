@@ -23,7 +23,7 @@ import (
 	"ringkv/node/controller"
 )
 
-const commandUsage = `kvnode leave            hands off this node's data, then stops it for good
+const commandUsage = `kvnode leave            hands off this node's data, then stops it permanently
 kvnode leave -wait      does the same, and returns when the machine may be switched off
 kvnode leave -plan      only estimates the data to move, the time it takes, and whether it fits
 kvnode remove NODE...   reports what data would be lost if these nodes never came back

@@ -94,7 +94,7 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 		"storage `engine`: json (on disk) or memory. With memory, every start is a new, empty node")
 	fs.IntVar(&c.format, "format", formatWithLocks,
 		"highest segment format `number` that this node writes. 4 prepares a downgrade to 0.3: the "+
-			"node drops all locks and a part of its history at the start, and the cluster refuses "+
+			"node drops all locks and a part of its history at the start, and the cluster rejects "+
 			"new locks")
 	fs.Var(&c.tags, "tags", "additional service `tags` in Consul, separated by commas")
 	fs.StringVar(&c.zone, "zone", "",
@@ -114,15 +114,15 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"any or off")
 	fs.DurationVar(&c.rebalanceAfter, "rebalance-after", time.Minute,
 		"how long a node may be unreachable before it is evicted and its data is re-replicated, if at least "+
-			"-replicas nodes remain and have room. Use the same value on all nodes: the nodes take turns as "+
-			"controller, a minute each, so the lowest value may apply. With higher values, restarts move less "+
+			"-replicas nodes remain and have the capacity. Use the same value on all nodes: the nodes take turns "+
+			"as controller, a minute each, so the lowest value may apply. With higher values, restarts move less "+
 			"data, but keys stay under-replicated for longer")
 	fs.DurationVar(&c.stopWait, "stop-wait", 0,
-		"how long this node serves on after SIGTERM while another node is down, is not in sync, or stops first. It "+
-			"doesn't wait if no other node stays, and kvnode stop-now or a second signal ends the wait. To remove "+
+		"how long this node keeps serving after SIGTERM while another node is down, is not in sync, or stops first. "+
+			"It doesn't wait if no other node stays, and kvnode stop-now or a second signal ends the wait. To remove "+
 			"several nodes, allow -rebalance-after and a rebalance for each. Have the supervisor wait 20s longer")
 	fs.IntVar(&c.bootstrapExpect, "bootstrap-expect", 1,
-		"`number` of empty nodes that it takes to found a cluster. With 3, one or two empty nodes can't found a "+
+		"`number` of empty nodes required to bootstrap a cluster. With 3, one or two empty nodes can't bootstrap a "+
 			"second cluster after Consul has lost its data. It has no effect on a cluster that exists, so leave it set")
 	fs.Var(&c.moveRate, "move-rate",
 		"rebalance bandwidth limit: the `rate` at which this node copies data from others. Higher "+
@@ -139,7 +139,7 @@ func parseConfig(m machine.Machine, args []string, out io.Writer) (config, error
 			"deletion of all keys can be undone, and history leaves 5% of the disk free")
 	fs.IntVar(&c.historyPercent, "history-disk-percent", defaultHistoryPercent,
 		"`percentage` of the disk that history may take besides twice the size of the keys, unless -history-size is set. "+
-			"Raise it if the node has the disk to itself. History still gives way to current values")
+			"Raise it if the node has the disk to itself. Current values still take priority over history")
 	if err := c.ParseOn(m, fs, args, out, about+"\n\n"+commandUsage); err != nil {
 		return c, err
 	}
