@@ -14,7 +14,7 @@
 //     if err := imports.Acquire(ctx, 1); err != nil { return err }
 //     defer imports.Release(1)
 //
-//  3. Add its row to deploy/docs/limits.md, which a test holds against the declarations.
+//  3. Add its row to deploy/docs/reference-limits.md, which a test holds against the declarations.
 //     A test of the limit gets its Set from limitstest.Expect.
 //
 // The limit then shows in the metrics, and for ten minutes after it was reached in /status, /cluster, the
