@@ -37,6 +37,10 @@ func TestTheDrillOfAFailoverIsRight(t *testing.T) {
 		if left, _ := bash.paste(t, "jobs -pr; ls -A\n"); left != "" {
 			t.Errorf("the drill leaves these processes and files behind:\n%s", left)
 		}
+		// The drill leaves the folder promoted in dc1, so the next failback's plan also warns of that, as the page says.
+		const summary = "ringkv: 2 keys of "
+		const warning = "ringkv: the folder is promoted. This makes it a mirror's copy again, to which clients must not write\n"
+		failback = strings.Replace(failback, summary, warning+summary, 1)
 	}
 }
 
