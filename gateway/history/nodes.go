@@ -46,9 +46,6 @@ const (
 	// doesn't apply if the quorum fails to cover a read: the others may still be reading, and TooOld
 	// would be wrong.
 	stragglerWait = time.Second
-	// silentCoverageWait takes the place of stragglerWait if a query only asks where history begins, and the other nodes
-	// are known to be slow. Without them, a log may begin later, and says so.
-	silentCoverageWait = 50 * time.Millisecond
 )
 
 // errPlacementChanged restarts a query under the new placement.
@@ -114,7 +111,7 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 	}
 	hedgeTimer := time.AfterFunc(hedgeAfter, hedge)
 	defer hedgeTimer.Stop()
-	var slow, silentOverdue, senderOverdue <-chan time.Time
+	var slow, senderOverdue <-chan time.Time
 	if len(r.silentSenders) > 0 {
 		senderOverdue = time.After(senderWait)
 	}
@@ -135,15 +132,12 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			}
 		case last && !q.To.IsZero() && r.mayYetCover():
 			return page{}, errCatchingUp
-		case last:
+		case last, q.To.IsZero() && n.awaitsOnlySilentNodes(r) && !r.mayReachMuchFurther(time.Now()):
 			coveredFrom, _ := r.Known()
 			return page{}, tooOld(coveredFrom)
 		}
 		if quorum && slow == nil && (covered || q.To.IsZero()) {
 			slow = time.After(stragglerWait)
-		}
-		if quorum && silentOverdue == nil && q.To.IsZero() && n.awaitsOnlySilentNodes(r) {
-			silentOverdue = time.After(silentCoverageWait)
 		}
 		if r.replyCount >= r.initialFanout {
 			hedge()
@@ -153,8 +147,6 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			r.take(reply)
 		case <-senderOverdue:
 			senderOverdue = nil
-		case <-silentOverdue:
-			stopWaiting = true
 		case <-slow:
 			stopWaiting = true
 		case <-ctx.Done():

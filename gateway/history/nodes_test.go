@@ -289,22 +289,43 @@ func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
 	}
 }
 
-// A log without ?since first asks where history begins. A third node may know more, but a silent one gets little time.
-func TestTheStartOfALogDoesNotWaitForASilentNode(t *testing.T) {
+// A log without ?since first asks where history begins. A silent node is waited for only if much depends on it.
+func TestTheStartOfALogBesideASilentNode(t *testing.T) {
+	const hour, day, slowTrip = 3600, 24 * 3600, time.Second / 2
 	v := view(t, first(t, "abc"))
-	for isSilent, want := range map[bool]string{false: "known since 15", true: "known since 205"} {
-		synctest.Test(t, func(t *testing.T) {
-			began := time.Now()
-			fakes := map[string]fake{"a": {since: 10}, "b": {since: 200}, "c": {since: 10, takes: time.Second / 2}}
-			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
-				Silent: func(node string) bool { return isSilent && node == "c" },
-				Ask: func(ctx context.Context, m placement.Member, _ past.Query) (*past.Answer, error) {
-					return fakes[m.ID].answer(ctx, began)
-				}}
-			got := tell(n.Changes(t.Context(), past.Query{Key: "x"}))
-			if took := time.Since(began); got != want || isSilent && took > time.Second/10 {
-				t.Errorf("silent: %t: %s after %v, want %s", isSilent, got, took, want)
-			}
-		})
+	for name, row := range map[string]struct {
+		whole, ofB int // seconds of history at a and c, and at b
+		isSilent   bool
+		waits      bool
+	}{
+		"c isn't known to be slow":          {8 * day, 7 * day, false, true},
+		"b has deleted its oldest file":     {8 * day, 7 * day, true, false},
+		"b has started a moment after a":    {30, 10, true, false},
+		"b has dropped most of its history": {7 * day, hour, true, true},
+		"b keeps no history":                {7 * day, 0, true, true},
+	} {
+		for _, q := range []past.Query{{Key: "x"}, {Prefix: "x"}} {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				whole, ofB := int(began.Unix())-row.whole, 0
+				if row.ofB > 0 {
+					ofB = int(began.Unix()) - row.ofB
+				}
+				fakes := map[string]fake{"a": {since: whole}, "b": {since: ofB}, "c": {since: whole, takes: slowTrip}}
+				n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
+					Silent: func(node string) bool { return row.isSilent && node == "c" },
+					Ask: func(ctx context.Context, m placement.Member, _ past.Query) (*past.Answer, error) {
+						return fakes[m.ID].answer(ctx, began)
+					}}
+				since := ofB
+				if row.waits {
+					since = whole
+				}
+				got, want := tell(n.Changes(t.Context(), q)), fmt.Sprint("known since ", since+5)
+				if took := time.Since(began); got != want || !row.waits && took > 0 {
+					t.Errorf("%s: %s after %v, want %s", name, got, took, want)
+				}
+			})
+		}
 	}
 }

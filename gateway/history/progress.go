@@ -3,8 +3,10 @@ package history
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"ringkv/gateway/past"
+	"ringkv/gateway/record"
 	"ringkv/hashring"
 )
 
@@ -80,6 +82,22 @@ func (p *progress) mayYetCover() bool {
 		return mayCover(hashring.SlotOf(p.Query.Key))
 	}
 	return new(sweep).all(&p.Query.Slots, mayCover)
+}
+
+// mayReachMuchFurther reports whether the missing answers could make the history longer by over a quarter, and over a
+// minute. Nodes always differ a little, since they start and delete old files at different times.
+func (p *progress) mayReachMuchFurther(now time.Time) bool {
+	var from, best record.Version
+	for slot := range hashring.Slots {
+		if p.Query.Slots.Has(slot) && (p.Query.Key == "" || slot == hashring.SlotOf(p.Query.Key)) {
+			ofSlot, bestOfSlot, _ := p.KnownOf(slot)
+			from, best = record.Later(from, ofSlot), record.Later(best, bestOfSlot)
+		}
+	}
+	if from == past.Never {
+		return best != past.Never
+	}
+	return from.Moment().Sub(best.Moment()) > max(now.Sub(from.Moment())/4, time.Minute)
 }
 
 // A sweep checks a condition for all slots, in a circle. It stops at a slot that fails, and resumes there.
