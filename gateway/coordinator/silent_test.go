@@ -138,3 +138,26 @@ func TestAWriteThatOneReplicaRejectsDoesNotWaitForASilentNode(t *testing.T) {
 		wantQuick(t, "the write", slowTrip/4, func() { mustPut(t, co, "k", "v") })
 	})
 }
+
+// The write was sent without a read, so once a newer one has replaced it, only the third reply can tell its outcome.
+func TestAWriteWaitsForANodeThatFallsSilentRatherThanEndUnknown(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		rival := c.coordinator(2, 0, coordinator.Options{})
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			switch {
+			case m.Op != wire.OpWrite || m.node == "a":
+				c.deliver(m)
+			case m.node == "b":
+				c.deliverAfter(slowTrip, m)
+			default:
+				c.messages.Go(func() {
+					time.Sleep(10 * time.Millisecond) // fake time
+					c.set("b", func(n *testNode) { n.silent = true })
+					mustPut(t, rival, "k", "newer")
+					c.deliverAfter(10*time.Millisecond, m)
+				})
+			}
+		})
+		mustPut(t, co, "k", "v")
+	})
+}

@@ -282,16 +282,19 @@ func (a *attempt) collectReplies(r *round) result {
 
 // shouldSkipSlowReplicas reports whether a replica has rejected the record and the attempt should stop waiting for
 // slow replicas, because reading the key is quicker. A plain write keeps waiting, since the slow replies may be the
-// only evidence of its outcome. But it doesn't wait for replicas that are down or known to be slow: resolveOutcome can
-// usually do without them, and otherwise asks them again.
+// only evidence of its outcome. But it doesn't wait for replicas that are down, which can last for hours. Nor does it
+// wait for silent ones if it has asked first: only then can resolveOutcome place it before a newer plain write.
 func (a *attempt) shouldSkipSlowReplicas() bool {
 	return len(a.rejected) > 0 && (a.op != wire.OpWrite || a.unansweredAreDown())
 }
 
 // unansweredAreDown reports whether at least a quorum of replicas has answered, by accepting or rejecting the
-// record, and all other replicas are silent, or failing their health checks.
+// record, and all other replicas are failing their health checks, or are silent and the write has asked first.
 func (a *attempt) unansweredAreDown() bool {
-	awaited := func(r placement.Replica) bool { return r.Passing && !a.hasAnswered(r) && !a.o.c.peers.Silent(r.ID) }
+	awaited := func(r placement.Replica) bool {
+		isSkipped := a.askedFirst && a.o.c.peers.Silent(r.ID)
+		return r.Passing && !a.hasAnswered(r) && !isSkipped
+	}
 	return len(a.accepted)+len(a.rejected) >= a.o.quorumSize && !slices.ContainsFunc(a.o.replicas, awaited)
 }
 
