@@ -127,7 +127,8 @@ func (f facts) causeOf(p peer) Cause {
 	confirms := p.vitals.Late >= lasting/2 && !p.vitals.Copying
 	isLate := standsOut(persistent, false, pings) || confirms && standsOut(lasting, true, pings) ||
 		p.named && standsOut(lasting/2, true, pings)
-	isLate = isLate && lowMedian(otherVitals, wait) < busyWait // among saturated nodes, chance decides who is late
+	isCalm := lowMedian(otherVitals, wait) < busyWait // among saturated nodes, chance decides who is late
+	isLate = isLate && isCalm
 	flaps := standsOut(flapping, p.vitals.Outages >= flapping, func(p peer) int { return p.outages })
 	stalls := p.vitals.Stall >= someStall || flaps && p.vitals.Pauses > 0
 	switch {
@@ -135,7 +136,7 @@ func (f facts) causeOf(p peer) Cause {
 		return CPU
 	case isLate || flaps:
 		return Network
-	case !p.vitals.Copying && standsOut(persistent, false, func(p peer) int { return p.lateRequests }):
+	case isCalm && !p.vitals.Copying && standsOut(persistent, false, func(p peer) int { return p.lateRequests }):
 		return Unknown
 	}
 	return ""
@@ -151,10 +152,12 @@ func causeByVitals(v vitals, others []vitals) Cause {
 	starves := v.Stall >= max(allowance*slowStall, 2*contrast*lowMedian(others, wait))
 	pauses := v.Pauses >= max(flapping, contrast*lowMedian(others, func(o vitals) int { return o.Pauses }))
 	commit := lowMedian(others, func(o vitals) time.Duration { return o.Commit })
+	// A commit also waits for a CPU several times, so on a busy machine it says less about the disk.
+	commitsSlowly := v.Commit >= max(allowance*slowCommit, contrast*commit, v.Wait)
 	switch canCompare := len(others) > 0; {
 	case canCompare && (starves || pauses):
 		return CPU
-	case v.Commit >= stalledCommit, canCompare && v.Commit >= max(allowance*slowCommit, contrast*commit):
+	case v.Commit >= stalledCommit, canCompare && commitsSlowly:
 		return Disk
 	}
 	return ""
