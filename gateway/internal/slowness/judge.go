@@ -23,6 +23,7 @@ const (
 	busyWait      = 100 * time.Millisecond // a machine is saturated from here on
 	slowLookup    = 150 * time.Millisecond // on top of the network's round trips
 	flapping      = 2                      // outages or pauses; a single one is a restart, or a node that is down
+	consulFlaps   = 3                      // stalls; a rolling restart of Consul's servers may have two elections
 )
 
 // vitals are what a program has measured of itself. A node's pongs carry them as JSON.
@@ -58,6 +59,9 @@ type facts struct {
 	vitals vitals
 	peers  []peer
 	lookup time.Duration // how long a consistent read in Consul takes
+	// lookupStalls is how often such a read has lately begun to take about a second or more. The last took stalledLookup.
+	lookupStalls  int
+	stalledLookup time.Duration
 	// transit is what the distance to the farthest node, and this program's own queues, add to a round trip.
 	transit time.Duration
 }
@@ -79,8 +83,12 @@ func judge(f facts) (found []Finding) {
 	// A program that is starved, or has a bad link, finds Consul slow, too.
 	canTell := (own == "" || own == Disk) && f.vitals.Late < lasting/2
 	const trips = 3 // to a Consul server, from there to the leader, and from the leader to a quorum
-	if canTell && f.lookup >= slowLookup+trips*f.transit {
-		found = append(found, Finding{Kind: Consul, Name: string(Consul), Cause: Unknown, Seconds: f.lookup.Seconds()})
+	lookup := f.lookup
+	if f.lookupStalls >= consulFlaps && f.vitals.Outages+f.vitals.Pauses == 0 {
+		lookup = max(lookup, f.stalledLookup)
+	}
+	if canTell && lookup >= slowLookup+trips*f.transit {
+		found = append(found, Finding{Kind: Consul, Name: string(Consul), Cause: Unknown, Seconds: lookup.Seconds()})
 	}
 	return found
 }

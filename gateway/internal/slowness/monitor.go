@@ -61,7 +61,8 @@ type Monitor struct {
 	// Only Run uses these.
 	commits, stalls, waits, lookups, transits series
 	copying                                   marks
-	pauses                                    events
+	pauses, lookupStalls                      events
+	stalledLookup                             time.Duration
 	links                                     map[string]*link
 	suspects                                  map[component]suspect
 	hurries                                   bool
@@ -154,7 +155,12 @@ func (m *Monitor) gather(now time.Time) facts {
 	}
 	if m.opt.Lookup != nil {
 		m.lookups.add(m.opt.Lookup())
-		f.lookup = m.lookups.level()
+		hasStalled := m.lookups[0] >= minPause && m.lookups[1] < minPause
+		m.lookupStalls.add(now, hasStalled)
+		if hasStalled {
+			m.stalledLookup = m.lookups[0]
+		}
+		f.lookup, f.lookupStalls, f.stalledLookup = m.lookups.level(), m.lookupStalls.count(now), m.stalledLookup
 	}
 	observed := m.opt.Observe(m.pingInterval(), m.pingNote())
 	maps.DeleteFunc(m.links, func(id string, _ *link) bool { _, known := observed[id]; return !known })

@@ -140,6 +140,7 @@ func TestWhoIsNamed(t *testing.T) {
 	starves := func(s *state) { s.stall, s.commit, s.lookup = 750*ms, 180*ms, 400*ms }
 	cutOff, pauses := func(s *state) { s.cutOff = true }, func(s *state) { s.paused = true }
 	crashes := func(s *state) { s.crashed = true }
+	stallsConsul := func(s *state) { s.lookup = 3 * time.Second }
 	const once = 1000
 	for _, tt := range []struct {
 		name  string
@@ -169,6 +170,8 @@ func TestWhoIsNamed(t *testing.T) {
 		{"a gateway's lossy link", always("g2", loses(1)), []string{"g2 network"}},
 		{"a gateway's flapping link", at("g2", 3, 9, cutOff), []string{"g2 network"}},
 		{"a slow Consul", always(all, func(s *state) { s.lookup = 600 * ms }), []string{"consul unknown"}},
+		{"a Consul that stalls again and again", at(all, 2, 8, stallsConsul), []string{"consul unknown"}},
+		{"a flapping link, also to Consul", both(at("n2", 3, 9, cutOff), at("n2", 2, 9, stallsConsul)), []string{"n2 network"}},
 		{"a Consul that is slow for one gateway", always("g2", func(s *state) { s.lookup = 600 * ms }), []string{"consul unknown"}},
 
 		{"a far zone", always("n3 g2", func(s *state) { s.distance, s.lookup = 150*ms, 450*ms }), nil},
@@ -187,7 +190,8 @@ func TestWhoIsNamed(t *testing.T) {
 		{"one long pause", at("n2", 30, once, pauses), nil},
 		{"one long outage", at("n2", 30, once, cutOff), nil},
 		{"a node that stays down", always("n2", crashes), nil},
-		{"an election in Consul", at(all, 4, once, func(s *state) { s.lookup = 3 * time.Second }), nil},
+		{"an election in Consul", at(all, 4, once, stallsConsul), nil},
+		{"two elections in Consul", at(all, 2, 30, stallsConsul), nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for seed := range *seeds {
