@@ -140,6 +140,8 @@ func (f facts) causeOf(p peer) Cause {
 	flaps := standsOut(flapping, p.vitals.Outages >= flapping, func(p peer) int { return p.outages })
 	stalls := p.vitals.Stall >= someStall || flaps && p.vitals.Pauses > 0
 	switch {
+	case (isLate || flaps) && !p.tells: // without vitals, a starved or crashing node looks like a bad link
+		return Unknown
 	case (isLate || flaps) && stalls:
 		return CPU
 	case isLate || flaps:

@@ -109,7 +109,7 @@ func (w *world) pass(f fault, second int) (named []string) {
 	before := w.states
 	w.states = map[string]state{}
 	for id := range strings.FieldsSeq(all) {
-		s := state{commit: 2 * ms, lookup: 2 * ms}
+		s := state{commit: 2 * ms, lookup: 2 * ms, old: before[id].old}
 		if f != nil {
 			f(id, second, &s)
 		}
@@ -159,6 +159,7 @@ func TestWhoIsNamed(t *testing.T) {
 		{"a slow disk of an old node", both(always("n2", disk(100*ms)), always("n2", func(s *state) { s.old = true })),
 			[]string{"n2 unknown"}},
 		{"a starved node", always("n2", starves), []string{"n2 cpu"}},
+		{"a starved old node", both(always("n2", starves), always("n2", func(s *state) { s.old = true })), []string{"n2 unknown"}},
 		{"a node that is paused again and again", at("n2", 3, 9, pauses), []string{"n2 cpu"}},
 		{"a lossy link", always("n2", loses(0.19)), []string{"n2 network"}},
 		{"a lossy link, also to Consul", always("n2", func(s *state) { s.loss, s.lookup = 0.5, 400*ms }), []string{"n2 network"}},
