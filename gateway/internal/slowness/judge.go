@@ -162,8 +162,8 @@ func causeByVitals(v vitals, others []vitals) Cause {
 	starves := v.Stall >= max(allowance*slowStall, 2*contrast*lowMedian(others, wait))
 	pauses := v.Pauses >= max(flapping, contrast*lowMedian(others, func(o vitals) int { return o.Pauses }))
 	commit := lowMedian(others, func(o vitals) time.Duration { return o.Commit })
-	// A commit also waits for a CPU several times, so on a busy machine it says less about the disk.
-	commitsSlowly := v.Commit >= max(allowance*slowCommit, contrast*commit, v.Wait)
+	// A commit also waits for a CPU several times. On a saturated machine, that makes it take up to half of Wait.
+	commitsSlowly := v.Commit >= max(allowance*slowCommit, contrast*commit, v.Wait*2/3)
 	switch canCompare := len(others) > 0; {
 	case canCompare && (starves || pauses):
 		return CPU
