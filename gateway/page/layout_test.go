@@ -18,6 +18,7 @@ func TestViews(t *testing.T) {
 		"a folder opened as a key":       opensFolderAsKey,
 		"a key that stands for a folder": hidesFolderKey,
 		"the cluster":                    seesCluster,
+		"a slow node":                    seesASlowNode,
 		"a tab in the background":        returnsToCluster,
 		"a rollout shows its waves":      seesARollout,
 		"a mirror shows its lag":         seesMirrors,
@@ -33,6 +34,14 @@ const troubled = `window.canned = {
 		keys: [{ key: 'app/<img>', reads_per_second: 1210, writes_per_second: 0, bytes_per_second: 2048, client: 'c' }],
 		clients: [{ address: '10.0.4.7', user_agent: '<img>\u202e', token: 'web', requests_per_second: 1190 }] },
 };`
+
+func seesASlowNode(o *operator) {
+	o.onLoad(`window.canned = { cluster: { state: 'well', summary: 'One node may fail.', todo: [], nodes: [],
+		slow: [{ kind: 'node', name: '<img>', cause: 'disk' }] } };`)
+	o.visit("")
+	o.shows("#summary", "One node may fail. Node <img> is slow.")
+	o.check(`document.title.startsWith('⚠') && $('#summary').matches('.slow')`)
+}
 
 func opensOnValue(o *operator, width int) {
 	key := "app/" + strings.Repeat("a-long-name/", 80) + "x"

@@ -30,10 +30,12 @@ export async function refreshCluster() {
 }
 
 function showCluster(cluster) {
+  const slow = describeSlow(cluster.slow ?? []); // the view of the keys has only the summary
   document.body.dataset.state = cluster.state;
-  document.title = cluster.state === 'well' && !cluster.slow?.length ? title : `⚠ ${title}`;
-  if (changed(find('#summary'), cluster.summary)) {
-    find('#summary').replaceChildren(...prose(cluster.summary));
+  document.title = cluster.state === 'well' && !slow ? title : `⚠ ${title}`;
+  find('#summary').classList.toggle('slow', slow !== '');
+  if (changed(find('#summary'), cluster.summary + slow)) {
+    find('#summary').replaceChildren(...prose(cluster.summary + slow));
   }
   showMove(cluster);
   showBackup(cluster.backup);
@@ -41,6 +43,14 @@ function showCluster(cluster) {
   find('#overview').hidden = cluster.nodes.length === 0;
   showNodes(cluster.nodes);
   drawRing(cluster);
+}
+
+function describeSlow(slow) {
+  if (slow.length !== 1) {
+    return slow.length === 0 ? '' : ` ${slow.length} components are slow.`;
+  }
+  const [{ kind, name }] = slow;
+  return ` ${{ node: `Node ${name}`, gateway: `Gateway ${name}` }[kind] ?? 'Consul'} is slow.`;
 }
 
 function showMove({ move, move_left_seconds: left, awaited }) {
