@@ -1,6 +1,6 @@
 // Package capability names what older programs lack. Programs of several releases run side by side during an upgrade,
 // and read what the others have stored. Code and comments elsewhere name a capability, and only this file says which
-// release has introduced it. deploy/docs/versions.md has their commits and formats.
+// release has introduced it. deploy/docs/reference-formats.md has their commits and formats.
 //
 // The value of a capability is the newest version of the wire protocol in that release. So a program has it if it
 // offers at least that version, in the handshake or in its registration (registry.WireMeta):
