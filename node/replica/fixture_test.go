@@ -32,7 +32,11 @@ type troubledStore struct {
 	listing  chan struct{} // if set, each List takes one token first
 	full     atomic.Bool
 	noMemory atomic.Bool // for new keys
+
+	readsAhead atomic.Int64 // counts the calls of ReadAhead
 }
+
+func (s *troubledStore) ReadAhead(context.Context) { s.readsAhead.Add(1) }
 
 func (s *troubledStore) damage(key string) { s.damaged.Store(key, true) }
 

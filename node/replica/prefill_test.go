@@ -6,6 +6,7 @@ import (
 	"math"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/record"
@@ -430,6 +431,24 @@ func TestOnlyBallotsThatAddSomethingMove(t *testing.T) {
 		c.awaitInSync()
 		if got, _, err := c.Nodes["d"].Data.Get(open.Key); err != nil || got.Ballot != later {
 			t.Errorf("d holds %+v (%v), want the ballot %v", got, err, later)
+		}
+	})
+}
+
+func TestASourceReadsAheadWhenAScanBegins(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		for _, req := range []wire.Request{
+			{Scan: &wire.Scan{Slots: []int{1}, Outline: true}},
+			{Scan: &wire.Scan{Slots: []int{1}, Outline: true}, After: "k"},
+			{Scan: &wire.Scan{Slots: []int{1}}},
+		} {
+			req.Op = wire.OpScan
+			f.want(&req, wire.OK)
+			synctest.Wait()
+			if got := f.store.readsAhead.Load(); got != 1 {
+				t.Errorf("after %+v from %q, the store has read ahead %d times, want once", *req.Scan, req.After, got)
+			}
 		}
 	})
 }

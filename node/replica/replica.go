@@ -143,6 +143,8 @@ type Replica struct {
 
 	prefills [hashring.Slots]atomic.Pointer[Prefill] // the last prefill of each slot that isn't in sync, for Progress
 
+	readsAhead atomic.Bool // see readAhead
+
 	recalling atomic.Pointer[map[int]time.Time] // the slots of the Recall that is under way, if any
 }
 

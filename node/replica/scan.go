@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"slices"
 
 	"ringkv/gateway/record"
@@ -43,12 +44,26 @@ func (r *Replica) startScan(req *wire.Request, respond func(wire.Response)) {
 		if req.Scan.Outline {
 			fill = r.fillOutline
 		}
+		if req.Scan.Outline && req.After == "" {
+			r.readAhead()
+		}
 		if err := fill(p, wanted, req); err != nil {
 			respond(unreadable(err))
 			return
 		}
 		respond(wire.Response{Status: wire.OK, Report: p})
 	})
+}
+
+// readAhead prepares the store for a scan that begins, in the background. Scans that begin together share that work.
+func (r *Replica) readAhead() {
+	st, ok := r.store.(store.ReadingAhead)
+	if ok && r.readsAhead.CompareAndSwap(false, true) {
+		r.Go(func(ctx context.Context) {
+			defer r.readsAhead.Store(false)
+			st.ReadAhead(ctx)
+		})
+	}
 }
 
 // fillOutline fills p with the next ranges. It doesn't read the disk.

@@ -125,6 +125,13 @@ type Upgradable interface {
 	Upgraded() bool
 }
 
+// A ReadingAhead Store keeps its newest records in the order of their writes, so that a scan in the order of keys would
+// take a disk read for each of them.
+type ReadingAhead interface {
+	// ReadAhead brings those records into the page cache, with sequential reads.
+	ReadAhead(ctx context.Context)
+}
+
 // A Dated Store finds the newest records of a slot without sorting all of its keys.
 type Dated interface {
 	// BeforeNewest returns a version that at least the n newest records of a slot are after, and few others. It is never zero.

@@ -170,3 +170,28 @@ func TestALineThatGoesBadDuringItsCopy(t *testing.T) {
 		q.wantSorted(0)
 	})
 }
+
+func TestReadAheadReadsOnlyTheNewestUnsortedSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newScatteredStore(t, func(*Options) {})
+		readAhead := func() (bytes int64, reads int) {
+			q.files.Before(func(op faulty.Op) error {
+				if op.Kind == "read" {
+					bytes, reads = bytes+int64(op.Len), reads+1
+				}
+				return nil
+			})
+			defer q.files.Before(nil)
+			q.ReadAhead(t.Context())
+			return bytes, reads
+		}
+		if bytes, reads := readAhead(); bytes != readAheadSegments*q.options.SegmentBytes || reads > 20 {
+			t.Errorf("of three unsorted segments, it has read %d bytes in %d reads", bytes, reads)
+		}
+		q.pass(3 * sortInterval)
+		q.wantSorted(2)
+		if bytes, _ := readAhead(); bytes != q.active.size.Load() {
+			t.Errorf("it has read %d bytes, and the active segment has %d", bytes, q.active.size.Load())
+		}
+	})
+}
