@@ -120,6 +120,18 @@ func (g controlGroup) enclose(c process.Command) process.Command {
 	return c
 }
 
+// dropPageCache reclaims the group's page cache. Unlike evictFiles, it also takes the pages that are mapped.
+func (g controlGroup) dropPageCache() error {
+	if !g.isVersion2() {
+		return os.WriteFile(filepath.Join(g.memoryDir, "memory.force_empty"), []byte("0"), 0o644)
+	}
+	err := os.WriteFile(filepath.Join(g.memoryDir, "memory.reclaim"), []byte("1T"), 0o644)
+	if errors.Is(err, unix.EAGAIN) { // the group has had less than that
+		return nil
+	}
+	return err
+}
+
 // diskReads counts requests to a disk, and their bytes.
 type diskReads struct{ requests, bytes float64 }
 

@@ -175,7 +175,7 @@ func (d *deployment) measureRecovery(ctx context.Context, filled int, work func(
 	})
 	d.servers().Settle(ctx)
 	for i := range d.nodes {
-		err = errors.Join(err, evictFiles(d.dataDir(i)))
+		err = errors.Join(err, evictFiles(d.dataDir(i)), d.nodeGroups[i].dropPageCache())
 	}
 	if err != nil {
 		return step, err
