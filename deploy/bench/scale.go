@@ -98,7 +98,7 @@ var scenarios = []scenario{
 			"and 3,000 disk reads a second. They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
-	{"recovery", (*scale).recovery, 30 * time.Minute,
+	{"recovery", (*scale).recovery, time.Hour,
 		"a node gets an empty disk, a fourth joins, and a backup is restored, each on a cold page cache and beside eight " +
 			"clients; three rounds in turns. The store has 48,000 values of 2 kB on nodes of 160 MB, and then 150,000 small " +
 			"ones. It needs root, and runs only if -only names it. Reference: -against, and near sources for far ones."},

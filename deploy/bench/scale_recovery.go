@@ -109,6 +109,9 @@ func (s *scale) recoveryRound(ctx context.Context, build string, store recoveryS
 	if err != nil {
 		return nil, err
 	}
+	if err := d.awaitSorted(ctx); err != nil {
+		return nil, err
+	}
 	backUp := func(ctx context.Context) error { return d.backUp(ctx, total) }
 	if err := process.Await(ctx, "a backup is a snapshot of all keys", backUp, d.servers()...); err != nil {
 		return nil, err
@@ -138,6 +141,21 @@ func (s *scale) recoveryRound(ctx context.Context, build string, store recoveryS
 	defer c.close()
 	err = errors.Join(err, c.list(store.keys.root, "keys", total), empty.stop(), os.RemoveAll(d.backupPath()))
 	return []recoveryStep{replaced, joined, restored}, err
+}
+
+// awaitSorted waits until each node has sorted its sealed segments. A node looks for them once a minute.
+func (d *deployment) awaitSorted(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	for i := range d.nodes {
+		for checkSorted(d.dataDir(i)) != nil && ctx.Err() == nil {
+			poll.Pause(ctx, time.Second)
+		}
+		if err := checkSorted(d.dataDir(i)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // refillFirstNode gives the first node an empty disk, and waits until it has so many keys and the cluster is healthy.
