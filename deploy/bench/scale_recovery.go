@@ -36,9 +36,10 @@ var recoverySteps = []string{"a replaced disk", "a join", "`ringkv restore`"}
 // recovery replaces a disk, adds a node and restores a backup beside clients. Large values don't fit into the page
 // cache, and so show the disk reads. Small ones take the most CPU time for a byte.
 func (s *scale) recovery(ctx context.Context) error {
-	small := folders(10, sized(s, 15_000, 100))
-	uncached := recoveryStore{folders(10, sized(s, 4800, 100)), 2000, 160_000_000}
-	for _, store := range []recoveryStore{uncached, {small, len(value), nodeMemoryLimit(small.total())}} {
+	large := recoveryStore{folders(10, sized(s, 4800, 100)), 2000, 160_000_000}
+	small := recoveryStore{keys: folders(10, sized(s, 15_000, 100)), valueBytes: len(value)}
+	small.memory = nodeMemoryLimit(small.keys.total())
+	for _, store := range []recoveryStore{large, small} {
 		builds := s.builds()
 		rounds := make([][][]recoveryStep, len(builds)) // by build, round and step
 		for round := range sized(s, 3, 1) {
@@ -53,7 +54,7 @@ func (s *scale) recovery(ctx context.Context) error {
 		}
 		s.compareRecoveries(store, rounds)
 	}
-	return s.recoveryFromAfar(ctx, uncached)
+	return s.recoveryFromAfar(ctx, small)
 }
 
 func (s *scale) compareRecoveries(store recoveryStore, builds [][][]recoveryStep) {
@@ -93,7 +94,7 @@ func (s *scale) recoveryFromAfar(ctx context.Context, store recoveryStore) error
 		}
 		times = append(times, duration(step.time))
 	}
-	s.compare("a replaced disk with the large values, at 30 ms a round trip: time", times[0], "near", times[1])
+	s.compare("a replaced disk with the small values, at 30 ms a round trip: time", times[0], "near", times[1])
 	return nil
 }
 
