@@ -48,7 +48,7 @@ const streamTime = 30 * time.Second
 func (a *deadlineWriter) Write(b []byte) (int, error) {
 	if length, known := a.Header()["Content-Length"]; !known {
 		// For a short answer to a new request, the server's own deadline will do.
-		if a.Written() || len(b) >= lengthFrom || time.Since(a.notes.Began()) > time.Second {
+		if a.Written() || len(b) >= lengthFrom || a.notes.Age(time.Now()) > time.Second {
 			a.setDeadline(streamTime, len(b))
 		}
 	} else if !a.Written() {

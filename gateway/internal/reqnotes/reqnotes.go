@@ -17,17 +17,20 @@ import (
 // and the details are allocated with the first one. So a quick and successful request for a key allocates nothing.
 type Notes struct {
 	context.Context
-	began     time.Time
-	excused   atomic.Int64 // nanoseconds that don't make the request slow
-	isLasting atomic.Bool
-	details   atomic.Pointer[details]
+	began   time.Duration // since processStart, which takes a third of the memory of a time.Time
+	details atomic.Pointer[details]
 }
+
+var processStart = time.Now()
 
 type details struct {
 	mu      sync.Mutex // guards what follows
 	waits   []wait
 	failure *Failure
 	names   Names
+
+	excused   time.Duration // the time that doesn't make the request slow
+	isLasting bool
 }
 
 type notesKey struct{}
@@ -37,11 +40,11 @@ func (n *Notes) Begin(parent context.Context, now time.Time) {
 	if earlier, isServedAgain := parent.(*Notes); isServedAgain {
 		parent = earlier.Context
 	}
-	n.Context, n.began = parent, now
+	n.Context, n.began = parent, now.Sub(processStart)
 }
 
-// Began returns when the request arrived.
-func (n *Notes) Began() time.Time { return n.began }
+// Age returns how long before now the request arrived.
+func (n *Notes) Age(now time.Time) time.Duration { return now.Sub(processStart) - n.began }
 
 // Value implements context.Context.
 func (n *Notes) Value(key any) any {
@@ -73,15 +76,15 @@ func (n *Notes) withDetails(use func(*details)) {
 
 // MarkLasting notes that a request is meant to last, like a blocking query or a stream. It never counts as slow.
 func MarkLasting(ctx context.Context) {
-	if n := Of(ctx); n != nil {
-		n.isLasting.Store(true)
-	}
+	Of(ctx).withDetails(func(d *details) { d.isLasting = true })
 }
 
 // Excuse notes that the time from since until now doesn't make the request slow, as when it has waited for its client.
+// Like Waited, it ignores what ends while the request is younger than notedFrom.
 func Excuse(ctx context.Context, since time.Time) {
-	if n := Of(ctx); n != nil {
-		n.excused.Add(int64(time.Since(since)))
+	n, now := Of(ctx), time.Now()
+	if n != nil && n.Age(now) >= notedFrom {
+		n.withDetails(func(d *details) { d.excused += now.Sub(since) })
 	}
 }
 
@@ -100,10 +103,13 @@ func (r clientReader) Read(b []byte) (int, error) {
 
 // ServerTime returns the part of a request's duration that the server has to answer for.
 func (n *Notes) ServerTime(took time.Duration) time.Duration {
-	if n.isLasting.Load() {
-		return 0
-	}
-	return took - time.Duration(n.excused.Load())
+	n.withDetails(func(d *details) {
+		took -= d.excused
+		if d.isLasting {
+			took = 0
+		}
+	})
+	return took
 }
 
 // A Failure is a server error.

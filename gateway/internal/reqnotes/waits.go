@@ -48,7 +48,7 @@ type wait struct {
 // Where goroutines of one request wait for the same cause at once, that time counts once.
 func Waited(ctx context.Context, cause Cause, since time.Time) {
 	n, now := Of(ctx), time.Now()
-	if n == nil || now.Sub(n.began) < notedFrom {
+	if n == nil || n.Age(now) < notedFrom {
 		return
 	}
 	n.withDetails(func(d *details) {
