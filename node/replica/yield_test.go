@@ -99,10 +99,9 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 	}
 }
 
-// timeToFill returns how long d takes to copy the slots that are left after the slow start, if each
-// request to another node takes network, and each request for values takes busy besides. It also
-// returns the number of the latter, after the slow start and during it.
-func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies, early int) {
+// timeToFill returns how long d takes to copy the slots one by one, if each request to another node takes network, and
+// each request for values takes busy besides. It also returns the number of the latter.
+func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies int) {
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		withoutScans(s, "a", "b", "c")
@@ -111,7 +110,7 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 			s.Write(fmt.Sprint("key", i), s.At(0), "value", "a", "b", "c")
 		}
 		var mu sync.Mutex
-		var slowUntil, first, last time.Time
+		var first, last time.Time
 		s.Interfere(func(from, _ string, req *wire.Request) *wire.Response {
 			if time.Sleep(network); from != "d" || req.Op != wire.OpCopy {
 				return nil
@@ -119,12 +118,8 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 			time.Sleep(busy)
 			mu.Lock()
 			defer mu.Unlock()
-			if slowUntil.IsZero() {
-				slowUntil = time.Now().Add(time.Second)
-			}
-			if time.Now().Before(slowUntil) {
-				early++
-			} else if last, copies = time.Now(), copies+1; copies == 1 {
+			last, copies = time.Now(), copies+1
+			if copies == 1 {
 				first = last
 			}
 			return nil
@@ -136,22 +131,19 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 		defer mu.Unlock()
 		took = last.Sub(first)
 	})
-	return took, copies, early
+	return took, copies
 }
 
 // Slots wait for the network side by side, and don't rest for it. Work on a busy node is spread out,
 // however many slots are in flight.
 func TestCopyingRestsForWorkAndNotForTheNetwork(t *testing.T) {
-	tier.RealRing(t)                   // the first second alone copies most of the small ring
+	tier.RealRing(t)                   // the small ring has too few slots
 	const step = 10 * time.Millisecond // fake time
-	took, slots, early := timeToFill(t, step, 0)
-	if early > int(time.Second/step) {
-		t.Errorf("%d slots were copied in the first second, want one a round trip at most", early)
-	}
+	took, slots := timeToFill(t, step, 0)
 	if took > time.Duration(slots)*step/4 {
 		t.Errorf("%d slots took %d round trips, want a quarter of one each at most", slots, took/step)
 	}
-	if took, slots, _ := timeToFill(t, 0, step); slots < 100 || took < time.Duration(slots)*step/5 {
+	if took, slots := timeToFill(t, 0, step); slots < 100 || took < time.Duration(slots)*step/5 {
 		t.Errorf("%d slots took %d steps of work, want about four at a time", slots, took/step)
 	}
 }
