@@ -28,7 +28,7 @@ import (
 type setup struct {
 	build      string           // directory with the programs; that of -programs if empty
 	keys       iter.Seq[string] // are stored before the nodes start
-	valueBytes int              // of each of those keys, if not 100
+	valueBytes int              // the size of each stored value; 0 means 100 bytes
 	nodeMemory int              // if not 0, control groups limit each node's memory to this, and its disk reads
 	tombstones int              // are stored with the keys, and are five minutes old
 	aged       *agedStore       // the files that the nodes start on, if any

@@ -50,7 +50,7 @@ type slowLoad struct {
 	etcd     bool
 	keys     layout
 	unlisted func() string
-	session  string // of Consul. In etcd, the lock has the lease 1
+	session  string // the Consul session that takes the lock; etcd uses lease 1 instead
 	// ownConsul is the Consul that ringkv uses, or zero. It gets writes too, or else its slow disk would be idle.
 	ownConsul endpoint
 }

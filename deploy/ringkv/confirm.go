@@ -48,7 +48,7 @@ func (c call) askAndRecheck(ctx context.Context, ask askFunc, question string, r
 type consequence struct {
 	what  string   // continues "the plan now"
 	names []string // some of the keys that it affects
-	count int      // all of those keys
+	count int      // the number of affected keys, including those not in names
 }
 
 // checkListed returns an error if the present plan has a consequence that the shown one lacked. Both have the same kinds,

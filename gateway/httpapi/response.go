@@ -39,7 +39,7 @@ var (
 // need. Otherwise each write has its own deadline, so that a stream may last for hours.
 type deadlineWriter struct {
 	gin.ResponseWriter
-	notes reqnotes.Notes // of the request; they are here to share an allocation
+	notes reqnotes.Notes // the request's notes for the log, embedded here to save an allocation
 }
 
 // streamTime is the deadline for one write of a stream, on top of its transferTime.

@@ -65,7 +65,7 @@ type Plan struct {
 	rivals    []rollout.Status // see FindRivals
 	rivalsErr error            // why they are unknown
 
-	authors map[uint64]client.Author // by the Writer of a version: see authors.go
+	authors map[uint64]client.Author // maps the Writer of a version to its author: see authors.go
 
 	printing sync.Mutex // guards Out while steps are under way; a write to it may block
 

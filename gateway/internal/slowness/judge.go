@@ -49,7 +49,7 @@ type peer struct {
 
 	latePings, lateRequests int  // seconds of the window that had one
 	outages                 int  // recent ones
-	restarted               bool // its process is younger than the first of these outages
+	restarted               bool // the node's process has started since the first recent outage
 	named                   bool // a finding on it stands, and takes less to keep than to begin
 }
 

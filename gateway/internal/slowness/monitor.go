@@ -40,7 +40,7 @@ const (
 // Options say what a Monitor watches. Its functions are called once a second, by one goroutine.
 type Options struct {
 	Kind Kind   // Node or Gateway
-	ID   string // of this program
+	ID   string // the ID of the node or gateway that runs the Monitor
 	Log  *slog.Logger
 
 	Observe func(pingEvery time.Duration, note []byte) map[string]wire.Observation // wire.Pool.Observe
@@ -69,7 +69,7 @@ type Monitor struct {
 
 	mu       sync.Mutex // guards the rest
 	findings map[component]dated
-	relayed  map[string]dated // by the ID of the gateway that has sent it
+	relayed  map[string]dated // the findings that gateways have sent, by the sender's ID
 }
 
 // A suspect is a component for which judge has returned the same cause in so many seconds in a row.
