@@ -16,19 +16,19 @@ type Encoding string
 const (
 	Binary   Encoding = "binary data"
 	EightBit Encoding = "8-bit text" // UTF-8, Latin-1, or any other encoding without NUL bytes
-	UTF16LE  Encoding = "UTF-16LE"
+	utf16LE  Encoding = "UTF-16LE"
 	UTF16BE  Encoding = "UTF-16BE"
 )
 
 // IsUTF16 reports whether e is UTF-16, in either byte order.
-func (e Encoding) IsUTF16() bool { return e == UTF16LE || e == UTF16BE }
+func (e Encoding) IsUTF16() bool { return e == utf16LE || e == UTF16BE }
 
 // Decode returns the text of a value. As for Git, a value without a NUL is text, even if it isn't valid UTF-8. So is
 // valid UTF-16 with a byte order mark, which Decode returns as UTF-8 without the mark. Any other value is returned as it is.
 func Decode(value []byte) ([]byte, Encoding) {
 	if units, hasMark := bytes.CutPrefix(value, []byte("\xff\xfe")); hasMark {
 		if text, ok := fromUTF16(units, binary.LittleEndian); ok {
-			return text, UTF16LE
+			return text, utf16LE
 		}
 	}
 	if units, hasMark := bytes.CutPrefix(value, []byte("\xfe\xff")); hasMark {

@@ -12,7 +12,7 @@ func TestDecode(t *testing.T) {
 		{"caf\xe9", "", EightBit},
 		{"\xff\xfe!", "", EightBit},
 		{"a\x00", "", Binary},
-		{"\xff\xfea\x00\xe9\x00\n\x00", "aé\n", UTF16LE},
+		{"\xff\xfea\x00\xe9\x00\n\x00", "aé\n", utf16LE},
 		{"\xfe\xff\x00a\xd8\x3d\xde\x00", "a😀", UTF16BE},
 		{"\xff\xfea\x00b", "", Binary},                // half a character
 		{"\xff\xfea\x00\x3d\xd8", "", Binary},         // half a surrogate pair
