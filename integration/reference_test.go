@@ -302,7 +302,7 @@ var variables = []struct{ name, readBy, help string }{
 	{"RINGKV_FROM_*", "ringkv", "token and TLS settings for the source of [`ringkv mirror`](#ringkv-mirror)"},
 	{"RINGKV_ADDR", "kvnode, kvgateway", "default of `-addr`, also for kvnode's commands"},
 	{"CONSUL_HTTP_ADDR", "all", "address of the Consul agent; `127.0.0.1:8500` if unset. For ringkv, " +
-		"the gateway's address, unless a Consul agent answers there. `-gateway` and " +
+		"the gateway's address, unless a Consul agent responds there. `-gateway` and " +
 		"`RINGKV_GATEWAY` take precedence"},
 	{"CONSUL_HTTP_TOKEN", "all", "Consul ACL token. Nodes and gateways present it to Consul, ringkv to " +
 		"the gateway, and kvnode's commands to the node"},
@@ -337,10 +337,10 @@ var variables = []struct{ name, readBy, help string }{
 	{"TMPDIR", "ringkv", "directory for temporary files, such as those of `backup`, `restore`, `import`, " +
 		"`edit` and of plans; `/tmp` if unset"},
 	{"RINGKV_TEMPORARY_DIRS", "ringkv", "colon-separated directories that are deleted when the systemd unit or the " +
-		"job ends. `backup` and `restore` refuse a PLACE in these directories"},
+		"job ends. `backup` and `restore` reject a PLACE in these directories"},
 	{"AWS_ENDPOINT_URL", "ringkv", "URL of the S3 service for `backup` and `restore`; Amazon's if unset"},
 	{"AWS_ENDPOINT_URL_S3", "ringkv", "URL of the S3 service; takes precedence over `AWS_ENDPOINT_URL`"},
-	{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ringkv", "if `true`, `backup` and `restore` refuse to run while an " +
+	{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "ringkv", "if `true`, `backup` and `restore` fail while an " +
 		"endpoint URL is set, since the settings conflict"},
 	{"AWS_USE_DUALSTACK_ENDPOINT", "ringkv", "if `true`, requests to Amazon S3 go to its dual-stack names, which have IPv6"},
 	{"RINGKV_S3_ADDRESSING_STYLE", "ringkv", "where requests to S3 name the bucket: `virtual` in the host name, `path` " +

@@ -22,7 +22,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	factory := promauto.With(reg)
 	quorum := factory.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "ringkv_coordinator_quorum_seconds",
-		Help:    "Quorum latency: time until a quorum answered a read or accepted a write.",
+		Help:    "Quorum latency: time until a quorum responded to a read or accepted a write.",
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 15),
 	}, []string{"op"})
 	counter := func(name, help string) prometheus.Counter {

@@ -49,7 +49,7 @@ func newServerMetrics(r prometheus.Registerer) *serverMetrics {
 	m := newMaker(r, "server")
 	return &serverMetrics{m.common(),
 		m.counter("requests_total", "Requests that this node got from gateways and other nodes, not counting pings."),
-		m.counter("refused_total", "Handshakes of gateways and nodes that this node refused."),
+		m.counter("refused_total", "Handshakes of gateways and nodes that this node rejected."),
 		m.counter("overloaded_total", "Requests rejected by backpressure: too much was in flight.")}
 }
 

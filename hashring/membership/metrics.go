@@ -56,8 +56,8 @@ func (s *Source) registerConsul(metrics promauto.Factory, nodes *Nodes) {
 		return "live"
 	}
 	for _, state := range []string{"cold", "live", "blind"} {
-		gauge("state", "1 for the state of service discovery: cold (no nodes are known yet), live (Consul answers) "+
-			"or blind (Consul doesn't answer).",
+		gauge("state", "1 for the state of service discovery: cold (no nodes are known yet), live (Consul responds) "+
+			"or blind (Consul doesn't respond).",
 			prometheus.Labels{"state": state}, func() float64 {
 				if now() == state {
 					return 1

@@ -105,6 +105,6 @@ func (n *node) registerGrowthMetrics() {
 		func() int64 { room := memory(); return room.Used + room.Free })
 	gauge("store_disk_room_bytes", "Live data that the disk can still take, besides the reserve and uncompacted records.",
 		func() int64 { room, _ := n.replica.Room(); return room.Free })
-	gauge("store_stopped_folders", "Folders in which this node wants no new keys, for lack of memory or disk space.",
+	gauge("store_stopped_folders", "Folders that have reached their growth limit on this node.",
 		func() int64 { return int64(len(n.replica.Growth().Stops)) })
 }

@@ -98,7 +98,7 @@ func (n *node) publicHistoryShortage() *past.Shortage {
 // registerHistoryMetrics adds the metrics on history's lack of room.
 func (n *node) registerHistoryMetrics(gauge func(name, help string, value func() float64)) {
 	gauge("store_history_short",
-		"1 while history reaches back less far than -history, for lack of room. ringkv status names the cause.",
+		"1 while a shortage of space keeps retention below -history. ringkv status names the cause.",
 		func() float64 {
 			if n.storage.historyShortage().Short {
 				return 1
