@@ -77,12 +77,16 @@ func TestCloseWaitsForASlowOutputButNotForABlockedOne(t *testing.T) {
 	for delay, want := range map[time.Duration]string{flushTimeout / 2: "last\n", time.Hour: ""} {
 		synctest.Test(t, func(t *testing.T) {
 			b, out := start()
-			time.AfterFunc(delay, func() { close(out.open) })
+			opening := time.AfterFunc(delay, func() { close(out.open) })
 			_, _ = io.WriteString(b, "last\n")
 			began := time.Now()
 			b.Close()
 			if took := time.Since(began); took != min(delay, flushTimeout) || out.text.String() != want {
 				t.Errorf("with a delay of %v, Close took %v and wrote %q", delay, took, &out.text)
+			}
+			// Unlike the timer, this orders the blocked write after the read above.
+			if opening.Stop() {
+				close(out.open)
 			}
 			<-b.ended
 		})
