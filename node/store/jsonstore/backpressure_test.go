@@ -1,0 +1,44 @@
+package jsonstore
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/node/store"
+	"ringkv/node/store/disk/faulty"
+)
+
+func TestOnlyAWriterThatOutrunsCompactionIsDelayed(t *testing.T) {
+	const size = 2 * minDelayedBytes
+	for name, row := range map[string]struct {
+		keys int
+		want time.Duration
+	}{
+		"garbage fills the disk":    {1, size * time.Second / delayedWriteRate},
+		"live values fill the disk": {1000, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &filling{t: t, disk: faulty.New()}
+			f.disk.Resize(16 << 20)
+			f.open()
+			expect := func(what string, purpose store.Purpose, bytes int, want time.Duration) {
+				t.Helper()
+				began := time.Now()
+				err := f.write(purpose, fmt.Sprint("key", int(f.version)%row.keys), bytes)
+				if took := time.Since(began); err != nil || took != want {
+					t.Fatalf("%s: %s took %v, want %v. Its error is %v", name, what, took, want, err)
+				}
+			}
+			for f.garbageWanted() == 0 {
+				expect("a write with enough space", store.ForValues, size, 0)
+			}
+			expect("a large write", store.ForValues, size, row.want)
+			expect("a small write", store.ForValues, 100, 0)
+			expect("a repair", store.ForRepair, size, 0)
+			f.tend()
+			expect("a write after compaction", store.ForValues, size, 0)
+		})
+	}
+}
