@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -44,11 +45,14 @@ func TestThePastIsTheSameAcrossReleases(t *testing.T) {
 	if strings.Count(wantExport, "\n") != 5 || strings.Count(wantLog, "\n") < 7 {
 		t.Fatalf("want five keys and seven changes:\n%s\n%s", wantExport, wantLog)
 	}
+	// Today's gateway adds a value's expiry time to the log. The last line is that of mix/typed.
+	expires := regexp.MustCompile(`,"expires":\d+`).FindString(wantExport)
+	wantLogs := map[string]string{"g1": wantLog, "g2": strings.TrimSuffix(wantLog, "}\n") + expires + "}\n"}
 	for _, name := range append([]string{"g2"}, c.Nodes()...) {
 		c.replace(t, name, program(""))
 		c.WaitWhole(t)
 		for _, gateway := range c.Gateways() {
-			for path, want := range map[string]string{export: wantExport, "/log/mix/": wantLog} {
+			for path, want := range map[string]string{export: wantExport, "/log/mix/": wantLogs[gateway]} {
 				if got := send(gateway, "GET", path, nil); got != want {
 					t.Errorf("after the upgrade of %s, %s answers %s with\n%swant\n%s", name, gateway, path, got, want)
 				}
