@@ -23,7 +23,7 @@ const (
 // disk delays nothing, since it rejects new values anyway.
 func (s *Store) writeDelay(b store.Batch) time.Duration {
 	bytes := valueBytes(b)
-	if b.Purpose != store.ForValues || bytes < minDelayedBytes {
+	if b.Purpose == store.ForMetadata || bytes < minDelayedBytes {
 		return 0
 	}
 	if !s.behind() || s.garbageWanted() != garbageWhenLow {

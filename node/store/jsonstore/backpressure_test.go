@@ -36,7 +36,8 @@ func TestOnlyAWriterThatOutrunsCompactionIsDelayed(t *testing.T) {
 			}
 			expect("a large write", store.ForValues, size, row.want)
 			expect("a small write", store.ForValues, 100, 0)
-			expect("a repair", store.ForRepair, size, 0)
+			expect("a conditional write or repair", store.ForRepair, size, row.want)
+			expect("a promise", store.ForMetadata, size, 0)
 			f.tend()
 			expect("a write after compaction", store.ForValues, size, 0)
 		})
