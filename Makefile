@@ -93,7 +93,7 @@ LAST_RELEASE := 67988f56
 FROM := $(shell date +%s)
 
 .PHONY: test ci verify test-long ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters race
-test: ## while you work: test each guarantee with Go alone; 3 minutes
+test: ## while you work: test each guarantee with Go alone; 5 minutes
 	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
@@ -101,7 +101,7 @@ test: ## while you work: test each guarantee with Go alone; 3 minutes
 # What CI runs has fixed seeds, so that the same source gets the same answer.
 ci: static test ci-packages ci-race ci-clusters ## before you push: what CI runs, with Consul and Docker; 25 minutes
 
-verify: ci verify-packages verify-race verify-clusters vulnerabilities ## after a change of protocol or store: all tests; over an hour
+verify: ci verify-packages verify-race verify-clusters vulnerabilities ## after a change of protocol or store: all tests; two hours
 
 test-long: ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters
 
