@@ -3,7 +3,7 @@
 NODES ?= 3
 CONSUL_IMAGE ?= hashicorp/consul:1.22.3
 export CONSUL_IMAGE
-# The version is the number in the source with the commit, such as 0.11.0-dev+b74dc93, as after a plain
+# The version is the number in the source with the commit, such as 0.12.0-dev+b74dc93, as after a plain
 # `go build`. A git tag such as v1.2.3 takes precedence, and VERSION= over both.
 NUMBER := $(shell sed -n 's/^const number = "\(.*\)"/\1/p' gateway/settings/version.go)
 COMMIT := $(shell git describe --always --dirty --abbrev=7 --exclude '*' 2>/dev/null)
@@ -88,7 +88,7 @@ CLUSTER_DIRS := ./integration/containers ./integration/processes
 SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
 # $(call CALLERS,FUNCTION PACKAGES) selects the tests that call a function, such as tier.Long.
 CALLERS = $$(go run ./integration/tier/callers $(1))
-LAST_RELEASE := 67988f56
+LAST_RELEASE := a0ec7cda
 # The first seed of what looks for new bugs is the time. FROM= names another.
 FROM := $(shell date +%s)
 
@@ -204,20 +204,18 @@ scale: build consul etcd ## measure capacity from 3 to 12 nodes, and watches, li
 reference: ## regenerate deploy/docs/reference.md from the programs' help and metrics
 	go test -count=1 ./integration -run TestReferenceIsUpToDate -update
 
-# deploy/lint/api has the exported Go names of each release: integration/README.md says how to add one.
-# apidiff exits with status 0 whatever it finds, so its output decides. It also reports a main package
-# that has moved, though nobody can import one.
+# deploy/lint/api has the exported Go names of the last release, which include those of the earlier ones.
+# apidiff exits with status 0 whatever it finds, so its output decides.
+RELEASED_API := deploy/lint/api/$(LAST_RELEASE).zip
 apidiff:
 	cd deploy/lint && go build -o ../../bin/lint/ golang.org/x/exp/cmd/apidiff
 	bin/lint/apidiff -m -w bin/lint/api.zip ringkv
-	@for api in deploy/lint/api/*.zip; do \
-		changes=$$(bin/lint/apidiff -m -incompatible $$api bin/lint/api.zip 2>&1) || { echo "$$changes" >&2; exit 1; }; \
-		changes=$$(echo "$$changes" | grep -vx -e "Ignoring internal package .*" -e "- package ringkv/gateway/ringkv: removed"); \
-		test -z "$$changes" || { printf '%s\n' "incompatible with $$api:" "$$changes" \
-			"Keep the released names as they were, and add new ones beside them." >&2; exit 1; }; \
-	done
+	@changes=$$(bin/lint/apidiff -m -incompatible $(RELEASED_API) bin/lint/api.zip 2>&1) || { echo "$$changes" >&2; exit 1; }; \
+	changes=$$(echo "$$changes" | grep -vx "Ignoring internal package .*"); \
+	test -z "$$changes" || { printf '%s\n' "incompatible with $(RELEASED_API):" "$$changes" \
+		"Keep the released names as they were, and add new ones beside them." >&2; exit 1; }
 	@echo "Exported since $(LAST_RELEASE). The next release promises these for good, unless they move under internal/:"
-	@bin/lint/apidiff -m deploy/lint/api/$(LAST_RELEASE).zip bin/lint/api.zip 2>&1 | sed -n 's/^- \(.*\): added$$/\1/p' | \
+	@bin/lint/apidiff -m $(RELEASED_API) bin/lint/api.zip 2>&1 | sed -n 's/^- \(.*\): added$$/\1/p' | \
 		while read -r name package; do echo "  $$name $$package"; test -z "$$package" || go doc -short $$package | sed 's/^ */      /'; done
 
 lint: static vulnerabilities ## check format, vet, staticcheck, errcheck, Go API, go.mod, manifests, links, vulnerabilities

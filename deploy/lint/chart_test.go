@@ -137,10 +137,12 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 			}
 			checkUpgrade(t, old, readManifest(t, today))
 		})
-		released = "testdata/67988f56/" + filepath.Base(today)
-		t.Run(released, func(t *testing.T) {
-			checkUpgrade(t, readManifest(t, released), readManifest(t, today))
-		})
+		for _, commit := range []string{"67988f56", "a0ec7cda"} {
+			released := "testdata/" + commit + "/" + filepath.Base(today)
+			t.Run(released, func(t *testing.T) {
+				checkUpgrade(t, readManifest(t, released), readManifest(t, today))
+			})
+		}
 	}
 }
 
@@ -175,7 +177,7 @@ func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 	for name, want := range released {
 		wantEqual(t, "default of "+name, today[name], want)
 	}
-	for _, commit := range []string{"1d4ffb03", "67988f56"} {
+	for _, commit := range []string{"1d4ffb03", "67988f56", "a0ec7cda"} {
 		for name, want := range flatValues(t, "testdata/"+commit+"/values.yaml") {
 			wantEqual(t, "default of "+name, today[name], want)
 		}

@@ -55,6 +55,7 @@ type releasedCluster struct {
 	expected struct {
 		Stopped time.Time
 		History map[string]string          // responses to point-in-time reads, by path
+		Dropped []string                   // the paths of those reads that failed with value_dropped
 		Reads   map[string]json.RawMessage // responses during the rollout, by path
 		Rollout rollout.Status             // the response to the last renewal of the lease
 	}
@@ -169,28 +170,36 @@ func TestEarlierTermsOfARelease(t *testing.T) {
 	})
 }
 
-// slotStates returns the states of the slots that a stopped node has. It erases the node's history.
-func (c *releasedCluster) slotStates(id string) (states []*replica.State) {
+// withStore calls body with the store of a stopped node. Unless o sets History, that erases the node's history.
+func (c *releasedCluster) withStore(id string, o jsonstore.Options, body func(*jsonstore.Store, datadir.Identity)) {
 	dir, err := datadir.Open(c.NodeData(id), "")
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	defer dir.Close()
 	who := dir.Identity()
-	store, err := jsonstore.Open(dir.Disk(), jsonstore.Options{Node: who.Node, Disk: who.Disk, Manual: true})
+	o.Node, o.Disk, o.HistoryBegan, o.Manual = who.Node, who.Disk, who.History, true
+	store, err := jsonstore.Open(dir.Disk(), o)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	defer store.Close()
-	r, err := replica.New(store, replica.Options{ID: who.Node, Disk: who.Disk})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	for slot := range hashring.Slots {
-		if s := r.State(slot); s != nil {
-			states = append(states, s)
+	body(store, who)
+}
+
+// slotStates returns the states of the slots that a stopped node has. It erases the node's history.
+func (c *releasedCluster) slotStates(id string) (states []*replica.State) {
+	c.withStore(id, jsonstore.Options{}, func(store *jsonstore.Store, who datadir.Identity) {
+		r, err := replica.New(store, replica.Options{ID: who.Node, Disk: who.Disk})
+		if err != nil {
+			c.t.Fatal(err)
 		}
-	}
+		for slot := range hashring.Slots {
+			if s := r.State(slot); s != nil {
+				states = append(states, s)
+			}
+		}
+	})
 	return states
 }
 

@@ -36,7 +36,7 @@ const (
 func TestErase(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	released := buildReleased(t, lastRelease)
+	released := buildReleased(t, beforeErase)
 	e := newEraseTest(t)
 	const writeKeys, operate = `key_prefix "app/" { policy = "write" }`, ` key_prefix "ringkv/" { policy = "write" }`
 	operator := e.Consul.Grant(writeKeys + operate)
@@ -66,7 +66,7 @@ func TestErase(t *testing.T) {
 		e.replace(t, name, released)
 	}
 	e.WaitWhole(t)
-	e.expectErased(t, "on the last release")
+	e.expectErased(t, "on a release that can't erase")
 	e.expectExit(t, e.command(t, operator.SecretID, "erase", "-yes", deletedKey), 1, "the gateway is too old")
 	e.replace(t, "g1", e.options.Programs)
 	e.WaitWhole(t)

@@ -26,6 +26,9 @@ var recordWith = flag.String("record-with", "", "`directory` with the programs o
 var varying = regexp.MustCompile(`\b[0-9a-f]{16}-[0-9a-f]{16}\b|\d{8}T\d{6}Z|` +
 	`(\d{4}-\d\d-\d\d[T ])?\d\d:\d\d:\d\d(\.\d+)?([+-]\d\d:\d\d)?|[\d.]+ s\b| {2,}`)
 
+// gatewayName matches the gateway in a JSON row's author, whose name has the host and the port.
+var gatewayName = regexp.MustCompile(`"gateway":"[^"]+"`)
+
 // Scripts read the standard output and the exit status of commands. The transcripts are those of released programs.
 func TestAScriptOfTheLastRelease(t *testing.T) {
 	tier.Long(t)
@@ -47,7 +50,9 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	shell.Dir, shell.Stderr = t.TempDir(), &remarks
 	shell.Env = append(os.Environ(), "TZ=UTC", "PATH="+programs+":"+os.Getenv("PATH"), "RINGKV_GATEWAY="+c.Address(t, "g1"))
 	out, err := shell.Output()
-	if out = varying.ReplaceAll(out, []byte("~")); err == nil && *recordWith != "" {
+	out = varying.ReplaceAll(out, []byte("~"))
+	out = gatewayName.ReplaceAll(out, []byte(`"gateway":"~"`))
+	if err == nil && *recordWith != "" {
 		err = os.WriteFile(transcript, out, 0o644)
 	}
 	if err != nil {

@@ -23,7 +23,8 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "67988f56"
+	lastRelease   = "a0ec7cda"
+	beforeErase   = "67988f56" // the last one without ringkv erase, prefill and batched imports
 	beforeBulk    = "1d4ffb03" // the last one without bulk writes, large pages of history and sorted segments
 	beforeStops   = "3e82f80d" // the last one without stopped folders and mirrors
 	beforeTerms   = "acfa3fe3" // the last one without earlier terms in the states of slots
@@ -44,6 +45,7 @@ func TestUpgrade(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{lastRelease, func(t *testing.T) { upgradeWithLocksHeld(t, lastRelease) }},
+		{beforeErase, func(t *testing.T) { upgradeWithLocksHeld(t, beforeErase) }},
 		{beforeBulk, func(t *testing.T) { upgradeWithLocksHeld(t, beforeBulk) }},
 		{beforeStops, func(t *testing.T) { upgradeWithLocksHeld(t, beforeStops) }},
 		{"during a join", upgradeDuringAJoin},

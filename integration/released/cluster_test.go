@@ -107,11 +107,9 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	for name := range c.addrs {
 		c.await(t, name, "GET /metrics", `_errors_total{kind=`)
 	}
-	if *programs == "" { // earlier releases have no metrics about certificates
-		secured, file := f.newCluster(agent, dir, trust), testcert.Write(t)
-		secured.start(t, "kvgateway", "-tls-cert-file", file, "-tls-key-file", file)
-		secured.await(t, "kvgateway", "GET /metrics", "ringkv_certificate_expiring")
-	}
+	secured, file := f.newCluster(agent, dir, trust), testcert.Write(t)
+	secured.start(t, "kvgateway", "-tls-cert-file", file, "-tls-key-file", file)
+	secured.await(t, "kvgateway", "GET /metrics", "ringkv_certificate_expiring")
 }
 
 type cluster struct {

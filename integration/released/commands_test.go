@@ -60,6 +60,7 @@ func (f facts) commands(t *testing.T, dir string) {
 		"ringkv grep -h", "ringkv edit -h", "ringkv cp -h", "ringkv mv -h", "ringkv top -h",
 		"ringkv version -h", "ringkv version", "ringkv help", "ringkv help get", "ringkv rollouts -h",
 		"ringkv mirror -h", "ringkv promote -h", "kvnode stop-now -h", "ringkv finish -h",
+		"ringkv erase -h", "ringkv erase",
 	} {
 		args := strings.Fields(line)
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, args[0]), args[1:]...)

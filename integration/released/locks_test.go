@@ -51,6 +51,9 @@ var gatewayRequests = []string{
 	`POST /syntax/a.json {"old":"{}","value":"{"}`, "POST /syntax/a.json nonsense",
 	`POST /import Ringkv-Bulk: true {"key":"bulk","value":"v"}`, "GET /watch/config/?once&mirror",
 	"POST /folders/finish?folder=app/&plan", "POST /folders/finish",
+	`POST /history-room {"17":{"replaced":300,"written":300}}`, "POST /history-room nonsense",
+	`POST /history-room?since=0000000000000001-0000000000000001 {"17":{"read":300}}`,
+	`POST /history-room {"17":{"replaced":1000000000000}}`, `POST /import/dry-run?replace&need {"key":"bulk","value":"w"}`,
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
@@ -133,4 +136,19 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 	c.ringkv(t, work, "mirror -replace -json",
 		"mirror -replace -yes -json -exclude private/ -from "+c.addrs["kvgateway"]+" config/ tree/")
 	c.ringkv(t, work, "promote -json", "promote -json mirrored/")
+	c.erase(t)
+}
+
+// erase adds the route and the command that erase a key's old values. Each call has an old value to erase.
+func (c *cluster) erase(t *testing.T) {
+	t.Helper()
+	rotate := func() { c.askAll(t, "kvgateway", []string{"PUT /kv/secret old", "PUT /kv/secret new"}) }
+	rotate()
+	c.await(t, "kvgateway", "POST /erase/secret", `"success":true`) // a node first has to check its clock
+	rotate()
+	c.askAll(t, "kvgateway", []string{"POST /erase/?key=secret", "POST /erase/"})
+	for _, line := range []string{"erase secret", "erase -yes secret", "erase -yes -q secret", "erase -yes -json secret"} {
+		rotate()
+		c.ringkv(t, t.TempDir(), line, line)
+	}
 }
