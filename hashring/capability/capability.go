@@ -134,5 +134,6 @@ func Lacks(version string, capability int) bool {
 		strings.HasPrefix(version, "0.7.") && capability > FeedPolls ||
 		strings.HasPrefix(version, "0.8.") && capability > FeedPolls ||
 		strings.HasPrefix(version, "0.9.") && capability > FarPauses ||
-		strings.HasPrefix(version, "0.10.") && capability > NewestFirst
+		strings.HasPrefix(version, "0.10.") && capability > NewestFirst ||
+		strings.HasPrefix(version, "0.11.") && capability > SlownessNotes
 }

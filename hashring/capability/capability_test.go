@@ -21,7 +21,9 @@ func TestLacks(t *testing.T) {
 		{"0.10.0-dev", StopNow, false}, // as text, it sorts before all of these
 		{"0.10.0-dev+67988f5", NewestFirst, false},
 		{"0.10.0-dev+67988f5", NewestFirst + 1, true},
-		{"0.11.0-dev", NewestFirst + 1, false},
+		{"0.11.0-dev+a0ec7cd", SlownessNotes, false},
+		{"0.11.0-dev+a0ec7cd", SlownessNotes + 1, true},
+		{"0.12.0-dev", SlownessNotes + 1, false},
 		{"0.40.0", Roster, false},
 		{"", Roster, false}, // the status couldn't be had
 	} {
