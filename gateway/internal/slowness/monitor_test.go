@@ -245,9 +245,93 @@ func TestANodeRelaysFewFindingsAndOnlyForAWhile(t *testing.T) {
 		if got := len(m.Findings()); got != maxRelayed {
 			t.Errorf("%d findings are relayed, want %d", got, maxRelayed)
 		}
-		time.Sleep(relayTTL + 2*time.Second) // fake time
+		time.Sleep(relayTTL / 2) // fake time
+		m.Note([]byte(`{"kind":"gateway","name":"g0","cause":"cpu","seen_by":["g0"]}`))
+		time.Sleep(relayTTL/2 + 2*time.Second) // fake time
+		if got := describe(m.Findings()); got != "g0 cpu" {
+			t.Errorf("only g0 has repeated its finding, and %q is relayed", got)
+		}
+		time.Sleep(relayTTL / 2) // fake time
 		if got := m.Findings(); len(got) > 0 {
 			t.Errorf("the gateways have stopped saying so, and %v is still relayed", got)
 		}
 	})
+}
+
+func TestOnlyLongWaitsCountAsStallsAndPauses(t *testing.T) {
+	var s cpuSample
+	s.add(10 * ms)
+	s.add(40 * ms)
+	if want := (cpuSample{wait: 50 * ms, stall: 40 * ms}); s != want {
+		t.Errorf("the sample is %+v, want %+v", s, want)
+	}
+	s.add(time.Second)
+	s.add(0)
+	if !s.paused {
+		t.Error("a punctual timer has erased the pause before it")
+	}
+}
+
+func TestWhatAMonitorGathers(t *testing.T) {
+	late := wire.Observation{LatePing: true, Note: []byte("{}")}
+	observed := map[string]wire.Observation{"n2": late, "down": {}, "removed": {}}
+	copying := false
+	m := New(Options{Kind: Node, ID: "n1", Log: slog.New(slog.DiscardHandler), Lag: func() time.Duration { return 70 * ms },
+		Disk:    func() (time.Duration, bool) { return 0, copying },
+		Observe: func(time.Duration, []byte) map[string]wire.Observation { return observed }})
+	now := time.Now()
+	for range lasting {
+		now = now.Add(2 * time.Second)
+		m.step(now, 2*time.Second, cpuSample{wait: 600 * ms, stall: 400 * ms})
+	}
+	delete(observed, "removed")
+	copying = true
+	f := m.gather(now)
+	// Waits count per second, the node that is down has no typical link, and a rebalance counts from its first second.
+	want := vitals{Wait: 300 * ms, Stall: 200 * ms, Late: lasting + 1, Copying: true, Uptime: f.vitals.Uptime}
+	if f.vitals != want || f.transit != 70*ms || len(m.links) != len(observed) {
+		t.Errorf("the vitals are %+v, want %+v. The transit takes %v, and %d links are kept", f.vitals, want, f.transit,
+			len(m.links))
+	}
+}
+
+func TestWhichCauseAFindingHas(t *testing.T) {
+	for _, tt := range []struct {
+		judged []Cause // in each second; "" for none
+		want   string
+	}{
+		{[]Cause{Disk, Disk, "", Disk, Disk}, ""},
+		{[]Cause{Disk, Disk, Disk, CPU, CPU, CPU}, "n2 cpu"},
+		{[]Cause{CPU, CPU, CPU, Disk, Disk, Disk}, "n2 cpu"},
+	} {
+		m, now := New(Options{Log: slog.New(slog.DiscardHandler)}), time.Now()
+		for _, cause := range tt.judged {
+			var judged []Finding
+			if cause != "" {
+				judged = []Finding{{Kind: Node, Name: "n2", Cause: cause}}
+			}
+			now = now.Add(time.Second)
+			m.update(now, judged)
+		}
+		if got := describe(m.Findings()); got != tt.want {
+			t.Errorf("after %q, the findings are %q, want %q", tt.judged, got, tt.want)
+		}
+	}
+	cpu, network := Finding{Kind: Node, Name: "n2", Cause: CPU}, Finding{Kind: Node, Name: "n2", Cause: Network}
+	if got := describe(Merge([]Finding{network, cpu, network})); got != "n2 cpu" {
+		t.Errorf("the merged findings are %q, want the cause that explains the other", got)
+	}
+}
+
+// A ping carries one finding. Nodes drop one about a node, and the status gets a node's own findings directly.
+func TestOnlyAGatewaysPingCarriesAFinding(t *testing.T) {
+	for kind, want := range map[Kind]bool{Gateway: true, Node: false} {
+		m := New(Options{Kind: kind, Log: slog.New(slog.DiscardHandler)})
+		for range confirmations {
+			m.update(time.Now(), []Finding{{Kind: Node, Name: "n2", Cause: Disk}, {Kind: Consul, Name: "consul", Cause: Unknown}})
+		}
+		if note := string(m.pingNote()); strings.Contains(note, `"kind":"consul"`) != want {
+			t.Errorf("the ping of a %s carries %q", kind, note)
+		}
+	}
 }
