@@ -63,7 +63,11 @@ func TestAGzipBombTakesNoMemory(t *testing.T) {
 func TestTheLastValueOfAKeyWins(t *testing.T) {
 	var file strings.Builder
 	for i := range 400 {
-		fmt.Fprintf(&file, `{"key":"%d","value":"%s"}`+"\n", i/2, []string{"first", "last"}[i%2])
+		key, nth := i/2, i%2
+		if i >= 200 { // these two lines of a key are in different batches
+			key, nth = 100+i%100, i/300
+		}
+		fmt.Fprintf(&file, `{"key":"%d","value":"%s"}`+"\n", key, []string{"first", "last"}[nth])
 	}
 	for query, want := range map[string]string{
 		"": `"stored":200,"kept":200`, "?replace": `"stored":400,"kept":0`,

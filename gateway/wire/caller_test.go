@@ -45,7 +45,7 @@ func TestGatewaysMayNotAskForAll(t *testing.T) {
 				req = &Request{Op: op, Proposals: randomProposals(rand.New(rand.NewPCG(1, 2)), op)}
 			}
 			want := OK
-			if !op.ofGateways() {
+			if !op.ofGateways() && !op.isBatch() { // imports send batches
 				want = BadRequest
 			}
 			if got := ask(t, p, "gateways", "a:1", req, time.Second); got.Response.Status != want {

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
+	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -286,6 +287,12 @@ func TestDecodeRefuses(t *testing.T) {
 		change(req)
 		return req
 	}
+	batch := func(change func(*Proposal)) *Request {
+		p := Proposal{ReplicaSet: someSet, Record: writeOf("key", "value").Record}
+		change(&p)
+		return &Request{Op: OpAcceptBatch, Proposals: []Proposal{p}}
+	}
+	valid := batch(func(*Proposal) {}).Proposals
 	for name, c := range map[string]struct {
 		req  *Request
 		want error
@@ -314,6 +321,22 @@ func TestDecodeRefuses(t *testing.T) {
 			Keys: []string{strings.Repeat("k", MaxKey+1)}}, errKeyLength},
 		"no replica set":      {&Request{Op: OpRead, Key: "key"}, errNoReplicaSet},
 		"operation not known": {write(func(r *Request) { r.Op = 200 }), errUnknownOp},
+
+		"an empty batch":                 {&Request{Op: OpAcceptBatch}, errBatchSize},
+		"a long batch":                   {&Request{Op: OpAcceptBatch, Proposals: slices.Repeat(valid, maxProposals+1)}, errBatchSize},
+		"a key beside a batch":           {&Request{Op: OpAcceptBatch, Proposals: valid, Key: "key"}, errKeyOfBatch},
+		"a replica set beside a batch":   {&Request{Op: OpAcceptBatch, Proposals: valid, ReplicaSet: someSet}, errKeyOfBatch},
+		"a proposal without a key":       {batch(func(p *Proposal) { p.Record.Key = "" }), errKeyLength},
+		"a proposal with a long key":     {batch(func(p *Proposal) { p.Record.Key = strings.Repeat("k", MaxKey+1) }), errKeyLength},
+		"a proposal without replicas":    {batch(func(p *Proposal) { p.ReplicaSet = nil }), errNoReplicaSet},
+		"a proposal with many replicas":  {batch(func(p *Proposal) { p.ReplicaSet = &placement.ReplicaSet{Nodes: nodes} }), errTooManyReplicas},
+		"a proposal without a ballot":    {batch(func(p *Proposal) { p.Record.Version = record.Version{} }), errBatchRecord},
+		"a proposal of a tombstone":      {batch(func(p *Proposal) { p.Record.Deleted, p.Record.Value = true, nil }), errBatchRecord},
+		"a proposal of a lock":           {batch(func(p *Proposal) { p.Record.Lock = &record.Lock{Session: "s"} }), errBatchRecord},
+		"a proposal of a large value":    {batch(func(p *Proposal) { p.Record.Value = make([]byte, testMax+1) }), errValueTooLarge},
+		"a scan of no slot":              {&Request{Op: OpScan, Scan: &Scan{}}, errScan},
+		"a scan of a slot past the last": {&Request{Op: OpScan, Scan: &Scan{Slots: []int{hashring.Slots}}}, errSlot},
+		"a scan of a negative slot":      {&Request{Op: OpScan, Scan: &Scan{Slots: []int{-1}}}, errSlot},
 	} {
 		t.Run(name, func(t *testing.T) {
 			body := requestFrame(nil, 1, c.req)[headerSize+1+idSize:]

@@ -4,10 +4,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
@@ -15,7 +18,7 @@ import (
 func (s *troubledStore) StopOf(key string) *store.Stop {
 	switch {
 	case strings.HasPrefix(key, "stopped/"):
-		return &store.Stop{Folder: "stopped/"}
+		return &store.Stop{Folder: "stopped/", Spared: key == "stopped/spared"}
 	case strings.HasPrefix(key, "full/"):
 		return &store.Stop{All: true}
 	}
@@ -75,9 +78,61 @@ func TestABatchGetsNoPromiseWithoutFreeSpace(t *testing.T) {
 				t.Errorf("bulk: %v, the votes are %v, with the stop %v", isBulk, resp.Votes, resp.Stop)
 			}
 		}
+		if resp := f.want(f.batchOf(wire.OpPrepareBatch, ver(5), "stopped/spared"), wire.OK); !resp.Votes[0].Granted || resp.Stop != nil {
+			t.Errorf("for a key that the stop spares, the response is %+v", resp)
+		}
 		f.store.full.Store(true)
 		if resp := f.want(f.batchOf(wire.OpPrepareBatch, ver(5), "k"), wire.OK); resp.Votes[0].Granted || !resp.DiskFull {
 			t.Errorf("a full disk responds with %+v", resp)
+		}
+	})
+}
+
+func TestABatchSeesTheWritesOfItsOwnCommit(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.store.gate = make(chan struct{})
+		f.send(f.request(wire.OpWrite, "earlier", ver(1), "holds up the committer"))
+		synctest.Wait()
+		f.send(f.request(wire.OpWrite, "k", ver(2), "client's"))
+		votes := f.send(f.batchOf(wire.OpPrepareBatch, ver(5), "k", "new"))
+		synctest.Wait()
+		close(f.store.gate)
+		if got := (<-votes).Votes; !slices.Equal(got, []wire.Vote{{}, {Granted: true}}) {
+			t.Errorf("the votes are %v, want only the second granted", got)
+		}
+		f.wantRead("k", "client's")
+	})
+}
+
+func TestABatchWaitsForNoDiskRead(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := startUncached(t, new(seekingDisk), replica.Options{})
+		began := time.Now()
+		for _, op := range []wire.Op{wire.OpPrepareBatch, wire.OpAcceptBatch} {
+			if vote := f.want(f.batchOf(op, ver(5), "marked"), wire.OK).Votes[0]; vote.Granted || time.Since(began) > 0 {
+				t.Errorf("operation %v: the vote is %+v after %v", op, vote, time.Since(began))
+			}
+		}
+	})
+}
+
+func TestTheAcceptOfABatchIsStoredAsAClientsValueWithItsParent(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		parent := lineage.Parent{Version: record.At(time.Now().Add(time.Hour))} // it excuses a ballot that is as far ahead
+		ballot := record.At(time.Now().Add(time.Hour + time.Millisecond))
+		req := f.batchOf(wire.OpAcceptBatch, ballot, "k")
+		req.Proposals[0].Parent = parent
+		if !f.want(req, wire.OK).Votes[0].Granted {
+			t.Fatal("the accept isn't granted")
+		}
+		if got := f.store.applies[len(f.store.applies)-1]; got.Purpose != store.ForValues || got.Sources["k"] != store.FromClient {
+			t.Errorf("the record is stored with the purpose %v and the source %v", got.Purpose, got.Sources["k"])
+		}
+		links := f.want(f.toKey(wire.OpTrace, "k", ver(1)), wire.OK).Report.Lineage.Links
+		if len(links) != 1 || links[0].Parent == nil || *links[0].Parent != parent {
+			t.Errorf("the lineage is %+v, want one link to %v", links, parent)
 		}
 	})
 }

@@ -215,3 +215,21 @@ func TestWholeFailsAtADeniedKey(t *testing.T) {
 		t.Errorf("the next dry run: %v, want a denial", err)
 	}
 }
+
+func TestABatchWritesNoKeyThatWasNotAuthorized(t *testing.T) {
+	s := NewStore(Backend{Create: acceptsAll{}})
+	writable, _ := Peer().Key(t.Context(), Write, "a")
+	forReading, _ := Peer().Key(t.Context(), Read, "b")
+	protected, _ := Peer().Key(t.Context(), Write, record.FoldersKey)
+	for k, want := range map[Key]error{writable: nil, forReading: ErrNotBatched, protected: ErrNotBatched, {}: ErrNotBatched} {
+		if err := s.CreateBatch(t.Context(), []Key{k}, make([]record.Record, 1))[0]; err != want {
+			t.Errorf("a batch of %+v: %v, want %v", k, err, want)
+		}
+	}
+}
+
+type acceptsAll struct{}
+
+func (acceptsAll) CreateBatch(_ context.Context, recs []record.Record) []error {
+	return make([]error, len(recs))
+}
