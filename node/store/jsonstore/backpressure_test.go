@@ -1,17 +1,22 @@
 package jsonstore
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
 
 func TestOnlyAWriterThatOutrunsCompactionIsDelayed(t *testing.T) {
 	const size = 2 * minDelayedBytes
+	hugeBatch := store.Batch{Purpose: store.ForValues,
+		Records: slices.Repeat([]record.Record{{Value: make([]byte, size)}}, 32<<20/size)}
 	for name, row := range map[string]struct {
 		keys int
 		want time.Duration
@@ -38,8 +43,27 @@ func TestOnlyAWriterThatOutrunsCompactionIsDelayed(t *testing.T) {
 			expect("a small write", store.ForValues, 100, 0)
 			expect("a conditional write or repair", store.ForRepair, size, row.want)
 			expect("a promise", store.ForMetadata, size, 0)
+			if got := f.writeDelay(hugeBatch); got > maxWriteDelay {
+				t.Errorf("%s: a batch of 32 MB would wait for %v", name, got)
+			}
 			f.tend()
 			expect("a write after compaction", store.ForValues, size, 0)
 		})
 	}
+}
+
+// The writes that a full disk still takes, such as deletions, would wait behind a delayed one.
+func TestAFullDiskDelaysNoWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFilling(t)
+		for !f.Full() {
+			if err := f.write(store.ForValues, "key", minDelayedBytes/4); err != nil && !errors.Is(err, store.ErrFull) {
+				t.Fatal(err)
+			}
+		}
+		large := store.Batch{Purpose: store.ForRepair, Records: []record.Record{{Value: make([]byte, minDelayedBytes)}}}
+		if got := f.writeDelay(large); got != 0 || !f.behind() {
+			t.Errorf("the delay is %v, and compaction is behind: %v", got, f.behind())
+		}
+	})
 }
