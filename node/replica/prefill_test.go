@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
+	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
@@ -192,6 +194,13 @@ func TestSlotsAreCopiedIfScansKeepFailing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				c := newPrefillCluster(t, 100, 10)
+				// The key is older than its slot's GC watermark. That d doesn't have it yet must not count as a deletion.
+				key, watermark := c.keys[0], c.At(0)
+				for _, op := range []wire.Op{wire.OpFence, wire.OpCollect} {
+					for _, id := range []string{"a", "b", "c"} {
+						c.Want(id, &wire.Request{Op: op, Slot: hashring.SlotOf(key), Ballot: watermark}, wire.OK)
+					}
+				}
 				c.setIntercept(func(to string, req *wire.Request) *wire.Response {
 					if req.Op == wire.OpScan {
 						return answer(to)
@@ -200,6 +209,7 @@ func TestSlotsAreCopiedIfScansKeepFailing(t *testing.T) {
 				})
 				c.Move("a", "b", "d")
 				c.awaitInSync()
+				c.WantHeld(key, "vvvvvvvvvv", "d")
 				c.WantSame("a", "b", "d")
 			})
 		})
@@ -449,6 +459,149 @@ func TestASourceReadsAheadWhenAScanBegins(t *testing.T) {
 			if got := f.store.readsAhead.Load(); got != 1 {
 				t.Errorf("after %+v from %q, the store has read ahead %d times, want once", *req.Scan, req.After, got)
 			}
+		}
+	})
+}
+
+// Node a has planned to prefill the slot of k from b. Then something happens, and b sends k.
+func TestWhatAPrefillStores(t *testing.T) {
+	slot := hashring.SlotOf("k")
+	promise := func(j *joining, slot int, set *placement.ReplicaSet) {
+		if err := j.Promise(j.t.Context(), slot, set); err != nil {
+			j.t.Fatal(err)
+		}
+	}
+	for _, tt := range []struct {
+		name          string
+		then          func(j *joining)
+		key           string         // that b sends; k if empty
+		page          *wire.Response // in place of that key
+		stored, fails bool
+	}{
+		{name: "nothing", stored: true},
+		{name: "the slot moves on", then: func(j *joining) { promise(j, slot, later(2, "b", "c", "d")) }},
+		{name: "the slot gets in sync", then: func(j *joining) {
+			if err := j.CaughtUp(j.t.Context(), slot, j.now, ver(1), false); err != nil {
+				j.t.Fatal(err)
+			}
+		}},
+		{name: "a key of another slot", key: "other",
+			then: func(j *joining) { promise(j, hashring.SlotOf("other"), j.replicas("other")) }},
+		{name: "a key of a slot without a promise", key: "unpromised"},
+		{name: "the own record is damaged", then: func(j *joining) { j.store.damage("k") }},
+		{name: "no memory", then: func(j *joining) { j.store.noMemory.Store(true) }, fails: true},
+		{name: "no page", page: &unreachable, fails: true},
+		{name: "a response without a page", page: &wire.Response{Status: wire.OK}, fails: true},
+		{name: "a page of another disk", page: &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: "b/new"}}, fails: true},
+	} {
+		bubble(t, func(t *testing.T) {
+			key := cmp.Or(tt.key, "k")
+			j := join(t, newStore(), func(_ *joining, _ string, req *wire.Request) *wire.Response {
+				report := &wire.SlotReport{Node: "b/disk-b"}
+				switch {
+				case req.Scan.Outline:
+					report.Ranges = []wire.Range{{Records: 1, Bytes: 100}}
+				case tt.page != nil:
+					return tt.page
+				default:
+					report.Records = []record.Record{{Key: key, Version: ver(5), Value: []byte("v")}}
+				}
+				return &wire.Response{Status: wire.OK, Report: report}
+			})
+			promise(j, slot, j.now)
+			sets := map[int]*placement.ReplicaSet{slot: j.now, hashring.SlotOf("unpromised"): j.replicas("unpromised")}
+			p, err := j.PlanPrefill(t.Context(), "b/disk-b", j.view.Generation(), sets)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if tt.then != nil {
+				tt.then(j)
+			}
+			err = p.Copy(t.Context())
+			if _, stored := j.store.Store.Head(key); stored != tt.stored || (err != nil) != tt.fails {
+				t.Errorf("%s: the copy returns %v, and has stored the key: %v", tt.name, err, stored)
+			}
+			if j.RefusesCopies() != j.store.noMemory.Load() {
+				t.Errorf("%s: the node reports that it rejects copies: %v", tt.name, j.RefusesCopies())
+			}
+			if last := j.store.applies[len(j.store.applies)-1]; tt.stored && last.Purpose != store.ForValues {
+				t.Errorf("%s: a prefill may use the reserve of a full disk", tt.name)
+			}
+		})
+	}
+}
+
+func TestAScanSendsOnlyRecordsThatCount(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		scan := func(f *fixture, keys ...string) *wire.SlotReport {
+			req := &wire.Request{Op: wire.OpScan, Scan: new(wire.Scan)}
+			for _, key := range keys {
+				req.Scan.Slots = append(req.Scan.Slots, hashring.SlotOf(key))
+			}
+			return f.want(req, wire.OK).Report
+		}
+		f := start(t, newStore(), true)
+		for i := 1; i <= 3; i++ { // such writes reserve later ballots on the disk
+			f.want(f.toKey(wire.OpPrepare, "k", ver(i)), wire.OK)
+			f.want(f.request(wire.OpAccept, "k", ver(i), "v"), wire.OK)
+		}
+		f.want(f.request(wire.OpWrite, "damaged", ver(1), "v"), wire.OK)
+		f.store.damage("damaged")
+		f.want(f.toKey(wire.OpPrepare, "promised", ver(1)), wire.OK)
+		got := scan(f, "k", "damaged", "promised").Records
+		if len(got) != 1 || got[0].Key != "k" || got[0].Ballot.After(ver(3)) {
+			t.Errorf("the scan has %+v, want only k, without a reserved ballot", got)
+		}
+
+		f = start(t, newStore(), false)
+		if err := f.store.Apply(store.Batch{Records: got}); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.Promise(t.Context(), hashring.SlotOf("k"), later(1, "a")); err != nil {
+			t.Fatal(err)
+		}
+		if got := scan(f, "k").Records; len(got) > 0 {
+			t.Errorf("a node that isn't in sync sends %+v", got)
+		}
+	})
+}
+
+// A page has a record's lock and ballot wherever its receiver acts on them.
+func TestWhatAPageReadsFromTheDisk(t *testing.T) {
+	for name, tt := range map[string]struct {
+		op  wire.Op
+		rec record.Record
+	}{
+		"the ballot of a plain value": {wire.OpHandoff, record.Record{}},
+		"a held lock":                 {wire.OpHandoff, record.Record{Derived: true, Lock: &record.Lock{Session: "s"}}},
+		"a tombstone's lock delay":    {wire.OpHandoff, record.Record{Derived: true, Deleted: true, Lock: &record.Lock{Until: 1}}},
+		"any lock, for a fence":       {wire.OpFence, record.Record{Derived: true, Lock: &record.Lock{Index: 1}}},
+	} {
+		bubble(t, func(t *testing.T) {
+			f := start(t, newStore(), true)
+			tt.rec.Key, tt.rec.Version, tt.rec.Ballot = "k", ver(5), ver(4)
+			if err := f.store.Apply(store.Batch{Records: []record.Record{tt.rec}, Upgrade: true}); err != nil {
+				t.Fatal(err)
+			}
+			got := f.want(f.toSlotOf(tt.op, "k", ver(1)), wire.OK).Report.Records
+			if len(got) != 1 || got[0].Ballot != tt.rec.Ballot || (got[0].Lock == nil) != (tt.rec.Lock == nil) {
+				t.Errorf("%s is missing in %+v", name, got)
+			}
+		})
+	}
+}
+
+// Unlike a derived value, a plain value doesn't reject all writes below its ballot.
+func TestTheBallotOfAPlainValueMoves(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.want(f.request(wire.OpWrite, "k", ver(5), "v"), wire.OK)
+		differ := []replica.Difference{{Newest: record.Record{Key: "k", Version: ver(5), Ballot: ver(4)}}}
+		if err := f.Take(t.Context(), hashring.SlotOf("k"), f.replicas("k"), record.Version{}, differ); err != nil {
+			t.Fatal(err)
+		}
+		if got, _, err := f.store.Get("k"); err != nil || got.Ballot != ver(4) {
+			t.Errorf("the node holds %+v (%v), want the ballot %v", got, err, ver(4))
 		}
 	})
 }
