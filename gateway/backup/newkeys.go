@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"ringkv/gateway/changeset"
 	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/record"
@@ -66,6 +65,5 @@ func (b *batch) isBatchable(l parsed) bool {
 	if l.superseded || len(l.Value) > maxBatchedValue || b.hasExpired(l.Record) {
 		return false
 	}
-	isSpared := b.overwrite && !b.includeLocked && changeset.Spared(record.Record{Key: l.Key}, l.Record) != ""
-	return !isSpared && !b.isPinned(l.Key) && !b.isOldCopy(l.Key) && !b.mayBeOldCopy(l.Key, l.Version)
+	return !b.isPinned(l.Key) && !b.isOldCopy(l.Key) && !b.mayBeOldCopy(l.Key, l.Version)
 }

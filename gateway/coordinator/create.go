@@ -232,7 +232,7 @@ func (c *Coordinator) isDueSoon(b *nodeBatch) bool {
 // count adds a node's reply to the tallies of its keys.
 func (b *nodeBatch) count(reply *wire.Reply) {
 	resp := &reply.Response
-	hasVotes := reply.Err == nil && resp.Status == wire.OK && len(resp.Votes) == len(b.keys)
+	hasVotes := resp.Status == wire.OK && len(resp.Votes) == len(b.keys)
 	mayBeStored := resp.Status == wire.OK || resp.Status == wire.Failed ||
 		reply.Err != nil && !errors.Is(reply.Err, wire.ErrNotSent)
 	for i, k := range b.keys {

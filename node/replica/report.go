@@ -141,7 +141,7 @@ func (r *Replica) values(p *wire.SlotReport, keys []string) error {
 // derived value travel with the value, and Promised rules out a later ballot. A held lock is read all the same, since a
 // node that is short of memory copies it before other keys.
 func sufficesForHandoff(h store.Head) bool {
-	return h.Plain() || h.Derived && h.Promised && !h.Deleted && !h.Damaged && !h.Held
+	return h.Plain() || h.Derived && h.Promised && !h.Deleted && !h.Held
 }
 
 type headFunc = func(key string, h store.Head) bool
