@@ -263,7 +263,8 @@ func TestTheOutcomeOfABatchWithoutAQuorum(t *testing.T) {
 			"no answer":  {func(m message) { m.fail(wire.ErrNoAnswer) }, coordinator.ErrOutcomeUnknown, false},
 			"disk error": {func(m message) { m.answer(wire.Failed) }, coordinator.ErrOutcomeUnknown, false},
 			"votes of a failed commit": {func(m message) {
-				m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.Failed, Votes: []wire.Vote{{Granted: true}}}}
+				resp := wire.Response{Status: wire.Failed, Votes: []wire.Vote{{Granted: true}}}
+				m.replies <- wire.Reply{Node: m.node, Response: resp}
 			}, coordinator.ErrOutcomeUnknown, false},
 			"no votes": {func(m message) { m.answer(wire.OK) }, coordinator.ErrOutcomeUnknown, false},
 			"granted before a rebalance": {func(m message) { m.grant(lineage.Parent{}); c.view.Store(c.viewAfterRemoving("c")) },
@@ -295,7 +296,8 @@ func TestTheOutcomeOfABatchWithoutAQuorum(t *testing.T) {
 // viewAfterRemoving returns the view of a next placement without a node. The cluster keeps its own.
 func (c *cluster) viewAfterRemoving(id string) *placement.View {
 	c.t.Helper()
-	doc, err := placement.Next(c.doc, c.placed(slices.DeleteFunc(slices.Clone(c.ids), func(n string) bool { return n == id })), "test")
+	remaining := slices.DeleteFunc(slices.Clone(c.ids), func(n string) bool { return n == id })
+	doc, err := placement.Next(c.doc, c.placed(remaining), "test")
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -400,7 +402,8 @@ func TestNoBatchHasAVersionThatItWouldHaveToWaitFor(t *testing.T) {
 		clock.Stamp(record.Version{})
 		wall.skew.Store(int64(-100 * time.Millisecond))
 		network := farNetwork{interceptor{c, func(m message) { t.Fatalf("%s is sent %v", m.node, m.Op) }}}
-		if err := createOne(t, c.newCoordinator(c.view.Load, network, clock, coordinator.Options{})); err != coordinator.ErrNotBatched {
+		importer := c.newCoordinator(c.view.Load, network, clock, coordinator.Options{})
+		if err := createOne(t, importer); err != coordinator.ErrNotBatched {
 			t.Errorf("the batch returns %v", err)
 		}
 	})

@@ -54,7 +54,10 @@ func TestWhichSlotAwaitsAPrefill(t *testing.T) {
 			}
 			return h.r.CaughtUp(ctx, slot, earlier, record.Version{}, false)
 		}, false},
-		"a slot on a full disk": {func(_ context.Context, _ *Handoff, st *fillableStore) error { st.full = true; return nil }, false},
+		"a slot on a full disk": {func(_ context.Context, _ *Handoff, st *fillableStore) error {
+			st.full = true
+			return nil
+		}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			st := &fillableStore{Store: jsonstore.InMemory(jsonstore.Options{Manual: true})}

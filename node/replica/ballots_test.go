@@ -78,8 +78,9 @@ func TestABatchGetsNoPromiseWithoutFreeSpace(t *testing.T) {
 				t.Errorf("bulk: %v, the votes are %v, with the stop %v", isBulk, resp.Votes, resp.Stop)
 			}
 		}
-		if resp := f.want(f.batchOf(wire.OpPrepareBatch, ver(5), "stopped/spared"), wire.OK); !resp.Votes[0].Granted || resp.Stop != nil {
-			t.Errorf("for a key that the stop spares, the response is %+v", resp)
+		spared := f.want(f.batchOf(wire.OpPrepareBatch, ver(5), "stopped/spared"), wire.OK)
+		if !spared.Votes[0].Granted || spared.Stop != nil {
+			t.Errorf("for a key that the stop spares, the response is %+v", spared)
 		}
 		f.store.full.Store(true)
 		if resp := f.want(f.batchOf(wire.OpPrepareBatch, ver(5), "k"), wire.OK); resp.Votes[0].Granted || !resp.DiskFull {

@@ -492,7 +492,8 @@ func TestWhatAPrefillStores(t *testing.T) {
 		{name: "no memory", then: func(j *joining) { j.store.noMemory.Store(true) }, fails: true},
 		{name: "no page", page: &unreachable, fails: true},
 		{name: "a response without a page", page: &wire.Response{Status: wire.OK}, fails: true},
-		{name: "a page of another disk", page: &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: "b/new"}}, fails: true},
+		{name: "a page of another disk", fails: true,
+			page: &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: "b/new"}}},
 	} {
 		bubble(t, func(t *testing.T) {
 			key := cmp.Or(tt.key, "k")
