@@ -5,6 +5,9 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -22,10 +25,18 @@ func WithLog(m machine.Machine, flags settings.Flags, run func(*slog.Logger) err
 	if !m.IsOS() { // a simulated machine's log can't block, and its readers expect each line at once
 		return run(direct)
 	}
+	surviveClosedPipes()
 	buffer := logbuffer.New(m.Stderr(), direct.Handler())
 	defer buffer.Close()
 	return run(slog.New(bufferedHandler{flags.Logger(buffer).Handler(), buffer}))
 }
+
+// brokenPipes is never read. If the signal were ignored instead, child processes would inherit that.
+var brokenPipes = make(chan os.Signal, 1)
+
+// surviveClosedPipes makes a write to standard output or standard error fail if its reader has gone. By default, Go ends
+// the process with SIGPIPE, which systemd takes for a clean exit. The signal stays caught until the process exits.
+func surviveClosedPipes() { signal.Notify(brokenPipes, syscall.SIGPIPE) }
 
 // A bufferedHandler lets New find the buffer behind its logger.
 type bufferedHandler struct {
@@ -47,12 +58,13 @@ func droppedLinesMetric(log *slog.Logger) prometheus.Collector {
 }
 
 // ExitWriter returns the writer for the error with which a node or gateway exits. It waits only briefly for out, so
-// that a blocked standard error can't keep a failed process from being restarted.
+// that a blocked or closed standard error can't keep a failed process from being restarted.
 func ExitWriter(out io.Writer) io.Writer { return exitWriter{out} }
 
 type exitWriter struct{ out io.Writer }
 
 func (w exitWriter) Write(line []byte) (int, error) {
+	surviveClosedPipes()
 	buffer := logbuffer.New(w.out, slog.DiscardHandler)
 	defer buffer.Close()
 	return buffer.Write(line)
