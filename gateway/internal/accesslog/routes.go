@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/reqnotes"
 	"ringkv/gateway/record"
 )
 
@@ -61,25 +62,32 @@ func subjectOf(x httpapi.Exchange) subject {
 	case "/watch", "/log":
 		return keyOrFolder(a, name)
 	case "/undo":
-		return keyOrFolder(writeUnless(r, "dry-run"), name)
+		if undoesKeysInBody(r, inPath) {
+			return keysInBody(x, inPath)
+		}
+		return key(writeUnless(r, "dry-run"), name)
 	case "/apply", "/mirrors", "/rollouts":
 		if a == read { // the list of mirrors or rollouts
 			return subject{}
 		}
-		return prefix(writeUnless(r, "dry-run"), asFolder(inPath))
+		return keysInBody(x, asFolder(inPath))
 	case "/import", "/erase-values":
 		return subject{action: write}
 	case "/import/dry-run":
 		return subject{action: dryRun}
 	case "/export", "/past":
 		query := r.URL.Query()
-		if query.Get("key") != "" {
+		// Nodes and gateways send /past an empty key with each prefix.
+		if query.Get("key") != "" || route == "/export" && query.Has("key") {
 			return key(a, query.Get("key"))
 		}
 		return prefix(a, query.Get("prefix"))
 	case "/folders", "/folders/finish":
 		if a == read { // the list of folders
 			return subject{}
+		}
+		if !r.URL.Query().Has("folder") { // only an empty folder means all keys
+			return subject{action: writeUnless(r, "plan")}
 		}
 		return prefix(writeUnless(r, "plan"), strings.TrimSuffix(r.URL.Query().Get("folder"), "*"))
 	case "/folders/restored":
@@ -92,6 +100,27 @@ func subjectOf(x httpapi.Exchange) subject {
 		return key(inspect, name)
 	}
 	return subject{}
+}
+
+// keysInBody returns the subject of a request that changes only the keys in its body, or in the plan of its rollout.
+// Its folder only confines those keys, so a line has it only if the request has failed before they were known.
+func keysInBody(x httpapi.Exchange, folder string) subject {
+	a := writeUnless(x.Request, "dry-run")
+	hasKeys := false
+	reqnotes.WithNames(x.Request.Context(), func(n *reqnotes.Names) {
+		hasKeys = !n.Writes.IsEmpty() || !n.Reads.IsEmpty()
+	})
+	if folder == "" || hasKeys || x.Status < http.StatusBadRequest {
+		return subject{action: a}
+	}
+	return prefix(a, folder)
+}
+
+// undoesKeysInBody reports whether a request to /undo names a folder, and not a key that ends in a slash.
+func undoesKeysInBody(r *http.Request, inPath string) bool {
+	isConditional := r.Header["If-Match"] != nil || r.Header["If-None-Match"] != nil
+	isFolder := inPath == asFolder(inPath) && !httpapi.HasKeyInQuery(r, "/undo/")
+	return isFolder && r.ContentLength != 0 && !isConditional
 }
 
 func consulSubject(x httpapi.Exchange, a action, name string) subject {

@@ -49,7 +49,7 @@ type NameSet struct {
 	keys, prefixes []string
 	bytes          int
 	truncated      bool
-	rest           string // if truncated, the common prefix of the names that didn't fit
+	rest           cover // of the names that didn't fit
 }
 
 // Add adds the name of a key, or a prefix.
@@ -61,16 +61,23 @@ func (s *NameSet) Add(name string, isPrefix bool) {
 	if isPrefix {
 		list = &s.prefixes
 	}
-	switch size := len(name) + len(`"",`); {
+	switch size := listedSize(name); {
 	case s.truncated:
-		s.rest = commonPrefix(s.rest, name)
+		s.rest.add(name)
 	case slices.Contains(*list, name):
 	case s.bytes+size > maxListBytes:
-		s.truncated, s.rest = true, name
+		s.truncated = true
+		s.rest.add(name)
 	default:
 		*list, s.bytes = append(*list, name), s.bytes+size
 	}
 }
+
+// IsEmpty reports whether no name was added.
+func (s *NameSet) IsEmpty() bool { return s.bytes == 0 }
+
+// listedSize returns the bytes that a name takes in a JSON list, without escapes.
+func listedSize(name string) int { return len(name) + len(`"",`) }
 
 func (s *NameSet) appendTo(attrs []slog.Attr, keysField, prefixesField string) []slog.Attr {
 	add := func(field string, names []string) {
@@ -80,11 +87,7 @@ func (s *NameSet) appendTo(attrs []slog.Attr, keysField, prefixesField string) [
 		}
 	}
 	add(keysField, s.keys)
-	if s.truncated {
-		add(prefixesField, append(slices.Clip(s.prefixes), s.rest))
-	} else {
-		add(prefixesField, s.prefixes)
-	}
+	add(prefixesField, slices.Concat(s.prefixes, s.rest.prefixes))
 	return attrs
 }
 
@@ -95,14 +98,4 @@ func Searchable(name string) string {
 		return name[:i]
 	}
 	return name
-}
-
-// commonPrefix returns the whole characters with which both a and b begin.
-func commonPrefix(a, b string) string {
-	for i, r := range a {
-		if !strings.HasPrefix(b[i:], a[i:i+utf8.RuneLen(r)]) {
-			return a[:i]
-		}
-	}
-	return a
 }
