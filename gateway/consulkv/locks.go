@@ -36,6 +36,9 @@ func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, key 
 		Value: rec.Value, Flags: rec.Flags}
 	if q.Has("acquire") {
 		op.Verb, op.Session = consul.KVLock, q.Get("acquire")
+		if err := checkRemoteExec(rec, op.Session); err != nil {
+			return err
+		}
 	}
 	t := &transaction{ops: consul.TxnOps{{KV: op}}, expires: rec.Expires, now: s.router.Now,
 		client: q.client, keys: guard.Set{q.key: key}}
