@@ -393,7 +393,8 @@ func (b *batch) hasExpired(rec record.Record) bool {
 // create stores a record unless the key has a value.
 func (b *batch) create(ctx context.Context, key guard.Key, rec record.Record) (lineResult, error) {
 	if b.metExisting.Load() { // this key may exist too, and a read is cheaper than a failed PutIf
-		if held, err := b.keys.Get(ctx, key, guard.ReadOptions{}); held.Exists() {
+		// Only a write finds out whether the session of a key has ended, which deletes the key.
+		if held, err := b.keys.Get(ctx, key, guard.ReadOptions{}); held.Exists() && !held.EndsWithSession() {
 			return keptOrDiffers(held, rec), err
 		}
 	}

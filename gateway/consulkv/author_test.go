@@ -58,3 +58,15 @@ func TestTheEndOfASessionIsNotTheNextHoldersChange(t *testing.T) {
 		t.Errorf("%d %s after the changes %q, want %q", w.Code, w.Body, l.changes, want)
 	}
 }
+
+func TestTheEndOfASessionIsNotAWritersChange(t *testing.T) {
+	l := &authorLog{Store: clustertest.NewStore(t)}
+	h := newRouter(t, l.Store, Options{Store: l, Sessions: l})
+	l.Seed(record.Record{Key: "k", Lock: &record.Lock{Session: "ended", Delete: true}})
+	ctx := context.WithValue(t.Context(), record.AuthorKey{}, anyAuthor{})
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "PUT", "/v1/kv/k", nil))
+	if want := []string{`"" false`}; !slices.Equal(l.changes, want) { // the write itself is a Replace
+		t.Errorf("%d %s after the changes %q, want %q", w.Code, w.Body, l.changes, want)
+	}
+}

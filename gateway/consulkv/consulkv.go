@@ -27,6 +27,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/holders"
 	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
@@ -111,6 +112,7 @@ type server struct {
 	Options // without Store and Watcher, which are behind store
 	extras
 	store   *guard.Store
+	holders *holders.Checker // nil without Sessions
 	router  *httpapi.Router
 	values  *httpapi.Values
 	methods []string // the HTTP methods that /v1/kv/ allows
@@ -146,6 +148,7 @@ func newServer(r *httpapi.Router, o Options) *server {
 	s := &server{Options: o, router: r, values: r.Values(),
 		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
 	s.store, s.extras = guarded(o)
+	s.holders = holders.NewChecker(o.Sessions, o.Store, r.Now)
 	s.Store, s.Watcher, s.outage.view = nil, nil, o.View
 	// The quota for heads is a part of that for all that is optional. To be out of them is no limit that the
 	// status reports.

@@ -17,7 +17,7 @@ import (
 )
 
 // This file has the lock operations. The lock is part of the key's record (see record.Lock), and
-// Consul only says whether a session lives. So releasing and checking a lock need no Consul. Nodes
+// Consul only says whether a session lives. So releasing and checking a lock work without Consul. Nodes
 // free the keys of sessions that have ended: see package repair. sessions.go says when Consul is asked.
 //
 // Without contention, the operations cost:
@@ -29,6 +29,8 @@ import (
 //	a fenced write             3                      two fsyncs
 //	a plain PUT                2, or 3 if locked      one fsync, or two if locked
 //	freeing a session's keys   3 for each key         four requests to Consul
+//
+// If the session's end deletes the key, its other writes take one more attempt and one lookup: see package holders.
 
 // lock serves ?acquire and ?release, as a transaction of one operation.
 func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, key guard.Key, rec record.Record) error {

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/holders"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 )
@@ -142,16 +143,21 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, q *query) error {
 		return s.lock(ctx, w, q, key, rec)
 	}
 	stored := true
-	if !conditional && rec.Expires == 0 {
-		err = s.store.Replace(ctx, key, rec, func(present record.Record) bool { return changesNothing(present, rec) })
-	} else {
-		_, err = s.store.Change(ctx, key, func(held record.Record) *record.Record {
-			if stored = !conditional || matches(held, cas); !stored {
+	err = s.holders.Write(ctx, func(attempt *holders.Attempt) error {
+		if !conditional && rec.Expires == 0 {
+			return s.store.Replace(ctx, key, rec, func(present record.Record) bool {
+				return attempt.StopsAt(rec.Key, present) || changesNothing(present, rec)
+			})
+		}
+		_, err := s.store.Change(ctx, key, func(held record.Record) *record.Record {
+			stored = !conditional || matches(held, cas)
+			if attempt.StopsAt(rec.Key, held) || !stored {
 				return nil
 			}
 			return replacement(held, rec)
 		})
-	}
+		return err
+	})
 	if err == nil {
 		err = s.checkWritten(ctx, q.key, q.prefix)
 	}

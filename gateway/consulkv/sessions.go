@@ -77,6 +77,10 @@ func (s *server) writeOnceConsulAnswers(ctx context.Context, t *transaction, wri
 // decide is t.apply on what the keys hold under their intents. It lets a lock operation succeed only if its
 // session is alive after that.
 func (s *server) decide(ctx context.Context, t *transaction, held map[string]record.Record) ([]record.Record, error) {
+	if t.attempt.StopsAtAny(t.holderKeys, held) {
+		t.results, t.failed, t.unconfirmed = nil, nil, nil
+		return nil, nil
+	}
 	changes := t.apply(held)
 	if t.unconfirmed = nil; len(t.sessions) == 0 {
 		return changes, nil

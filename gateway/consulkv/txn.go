@@ -19,6 +19,7 @@ import (
 
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/holders"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -57,6 +58,10 @@ type transaction struct {
 	unconfirmed map[string]record.Record
 	// consulAnswered says that this request has waited for Consul without an intent.
 	consulAnswered bool
+
+	// attempt stops the operations if one of holderKeys ends with a session. It is nil once Consul has been asked.
+	attempt    *holders.Attempt
+	holderKeys []string
 }
 
 // A result is what the key held after an operation, and its index.

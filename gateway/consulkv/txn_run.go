@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/holders"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/patience"
 	"ringkv/gateway/record"
@@ -18,6 +19,29 @@ import (
 
 // run carries out the operations, and leaves their results or failures in t.
 func (s *server) run(ctx context.Context, t *transaction) error {
+	t.holderKeys = t.keysWhoseHoldersMatter()
+	return s.holders.Write(ctx, func(attempt *holders.Attempt) error {
+		t.attempt = attempt
+		return s.runAttempt(ctx, t)
+	})
+}
+
+// keysWhoseHoldersMatter returns the keys in which an ended session could delete a new value, or block the operations.
+// It leaves out the keys of lock operations, whose holders acquireLocks looks up.
+func (t *transaction) keysWhoseHoldersMatter() (keys []string) {
+	var acquired []string
+	for _, op := range t.ops {
+		switch op.KV.Verb {
+		case consul.KVSet, consul.KVCAS, consul.KVUnlock, consul.KVCheckNotExists:
+			keys = append(keys, op.KV.Key)
+		case consul.KVLock:
+			acquired = append(acquired, op.KV.Key)
+		}
+	}
+	return slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(acquired, key) })
+}
+
+func (s *server) runAttempt(ctx context.Context, t *transaction) error {
 	written, reads, err := t.names()
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/consulproxy"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/holders"
 	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/migration"
@@ -45,7 +46,8 @@ func (p *Program) NewOwners(requests *coordinator.Coordinator, changes *watch.Wa
 	opt := p.MigrationOptions(requests, changes, agent)
 	opt.IsNode = true
 	m := migration.New(opt)
-	return Owners{Keys: m.Guarded(), Migration: m, table: m}, nil
+	keys := holders.NewChecker(p.Sessions, requests, p.now).Wrap(m.Guarded())
+	return Owners{Keys: keys, Migration: m, table: m}, nil
 }
 
 // MigrationOptions returns the options that nodes and gateways have in common. The program must have a Consul.

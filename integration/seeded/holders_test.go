@@ -1,0 +1,21 @@
+package seeded
+
+import "testing"
+
+// holderBugs let the end of a session delete a later write, or let a write take the lock of a live session.
+var holderBugs = []testedBug{
+	{bug{"plain write keeps a holder that has ended", "gateway/consulkv/onekey.go",
+		"attempt.StopsAt(rec.Key, present) || ", ""},
+		"./gateway/consulkv -run TestAWriteAfterTheEndOfASession"},
+	{bug{"failed lookup taken for the end of a session", "gateway/internal/holders/holders.go",
+		"ended[id] = err == nil && !alive", "ended[id] = !alive"},
+		"./gateway/internal/holders -run TestAWriteDropsOnlyAHolder"},
+	{bug{"next holder's lock freed by a writer", "gateway/internal/holders/holders.go",
+		"held.AfterSessionEnd(holder, ", "held.AfterSessionEnd(held.Holder(), "},
+		"./gateway/internal/holders -run TestTheNextHolderKeepsItsLock"},
+}
+
+func TestEachBugOfHoldersIsNoticed(t *testing.T) {
+	skipUnlessPlanted(t)
+	mustNotice(t, holderBugs)
+}
