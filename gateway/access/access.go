@@ -13,7 +13,7 @@
 // may answer those. names.go asks such an agent about the keys whose names Consul's servers refuse.
 // probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
 // may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
-// accessor.go names tokens for logs.
+// accessor.go names tokens for logs, and tokenless.go tells the status what Consul allows without one.
 package access
 
 import (

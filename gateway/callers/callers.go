@@ -365,7 +365,8 @@ type Report struct {
 	// WithoutKey lists the registrations without a key. While there are any, unauthenticated peers
 	// are admitted.
 	WithoutKey []string `json:"without_key"`
-	// Everybody is true while every peer is admitted, because no list has been authoritative yet.
+	// Everybody is true while every peer is admitted, although WithoutKey may be empty: no list has been authoritative
+	// yet, or none since the last program without a key has gone.
 	Everybody bool `json:"everybody"`
 }
 
@@ -380,5 +381,9 @@ func (c *Callers) Report() Report {
 		}
 	}
 	slices.Sort(s.WithoutKey)
+	// Only an authoritative list ends the admission of peers without a key. A gateway admits no peer at all.
+	if c.opt.Find == nil && c.known[""] != nil && len(s.WithoutKey) == 0 {
+		s.Everybody = true
+	}
 	return s
 }

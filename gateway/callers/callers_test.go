@@ -362,3 +362,23 @@ func TestLearnedKeysCountOnlyWhileConsulIsAway(t *testing.T) {
 		}
 	})
 }
+
+// Only a list from Consul ends the admission of peers without a key, so an outage prolongs it.
+func TestReportTellsThatPeersWithoutAKeyAreStillAdmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		consul := &catalog{all: []Entry{gateway, old, node, self}}
+		c := run(t, consul, nil)
+		consul.set(func() { consul.err, consul.all = errors.New("no answer"), []Entry{gateway, node, self} })
+		pass(2 * keylessTTL)
+		expect(t, c, "during the outage", mixed)
+		if s := c.Report(); !s.Everybody {
+			t.Errorf("during the outage, the report is %+v", s)
+		}
+		consul.set(func() { consul.err = nil })
+		pass(2 * pollInterval)
+		expect(t, c, "after the outage", allHave)
+		if s := c.Report(); s.Everybody {
+			t.Errorf("after the outage, the report is %+v", s)
+		}
+	})
+}

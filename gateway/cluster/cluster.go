@@ -66,6 +66,14 @@ type Status struct {
 	SplitLocks int `json:"split_locks"`
 	// Slow has the nodes, gateways and Consul that stay slow, each with the likely cause. Todo has them, too.
 	Slow []slowness.Finding `json:"slow"`
+	// Open has what lets clients without a token into a secured cluster. Todo has it too, with the remedies.
+	Open []Opening `json:"open"`
+}
+
+// An Opening is a setting that leaves a secured cluster open. It doesn't change the Level, which is about copies of keys.
+type Opening struct {
+	Cause    string   `json:"cause"`    // such as no_trust; openapi.yaml lists all
+	Programs []string `json:"programs"` // such as "node n4"; empty if the setting is Consul's
 }
 
 // A Node is one row of the table.
@@ -186,7 +194,7 @@ func Unknown(why string) *Status {
 	return &Status{State: Down, Summary: "No key can be read or written yet: " + why + ".",
 		Nodes: []Node{}, Todo: []Todo{}, Limits: []Limit{}, Unavailable: hashring.Slots,
 		Awaited: []string{}, AwaitedRoom: []string{}, Foreign: []ForeignNode{}, WrongClocks: []clusterclock.Report{},
-		Slow: []slowness.Finding{}}
+		Slow: []slowness.Finding{}, Open: []Opening{}}
 }
 
 // Judge says how the cluster is.
@@ -195,7 +203,8 @@ func Judge(f Facts) Status {
 	f.dropReportsOfSuccessors()
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
 		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{},
-		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}, AwaitedRoom: []string{}}
+		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}, AwaitedRoom: []string{},
+		Open: []Opening{}}
 	short := 0 // slots that lack copies, and have the fewest
 	for _, copies := range f.Copies.Slots {
 		if copies == s.Copies && copies < s.Wanted {

@@ -19,6 +19,7 @@ func TestViews(t *testing.T) {
 		"a key that stands for a folder": hidesFolderKey,
 		"the cluster":                    seesCluster,
 		"a slow node":                    seesASlowNode,
+		"an open cluster":                seesAnOpenCluster,
 		"a tab in the background":        returnsToCluster,
 		"a rollout shows its waves":      seesARollout,
 		"a mirror shows its lag":         seesMirrors,
@@ -40,6 +41,14 @@ func seesASlowNode(o *operator) {
 		slow: [{ kind: 'node', name: '<img>', cause: 'disk' }] } };`)
 	o.visit("")
 	o.shows("#summary", "One node may fail. Node <img> is slow.")
+	o.check(`document.title.startsWith('⚠') && $('#summary').matches('.slow')`)
+}
+
+func seesAnOpenCluster(o *operator) {
+	o.onLoad(`window.canned = { cluster: { state: 'well', summary: 'One node may fail.', todo: [], nodes: [],
+		open: [{ cause: 'no_trust', programs: ['node n4'] }] } };`)
+	o.visit("")
+	o.shows("#summary", "One node may fail. The cluster is open to clients without a token.")
 	o.check(`document.title.startsWith('⚠') && $('#summary').matches('.slow')`)
 }
 

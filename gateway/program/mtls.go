@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/access"
 	"ringkv/gateway/callers"
 	"ringkv/gateway/identity"
+	"ringkv/gateway/internal/exposure"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/machine"
 	"ringkv/hashring/placement"
@@ -138,8 +139,14 @@ func (p *Program) ShowAccess() any {
 	if p.Callers != nil {
 		programs = p.Callers.Report()
 	}
+	// With Consul, the registration says this, and only to those who may read it.
+	var trustsAll *bool
+	if p.Consul == nil {
+		trustsAll = new(exposure.ReachOf(p.Trust.String()) >= exposure.All)
+	}
 	return struct {
 		access.Status
 		callers.Report
-	}{p.Access.Status(), programs}
+		TrustsAll *bool `json:"trusts_all,omitempty"`
+	}{p.Access.Status(), programs, trustsAll}
 }

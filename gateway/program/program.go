@@ -38,6 +38,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/identity"
+	"ringkv/gateway/internal/exposure"
 	"ringkv/gateway/internal/instances"
 	"ringkv/gateway/internal/slowness"
 	"ringkv/gateway/limits"
@@ -255,6 +256,7 @@ func (p *Program) Register(self *registry.Desired, seen func() bool) (err error)
 		self.Meta = map[string]string{}
 	}
 	self.Meta[trustMeta] = fmt.Sprintf("%.400s", p.Trust.WithACLs().String()) // Consul takes 512 bytes
+	self.Meta[exposure.MetaKey] = exposure.Of(&p.Trust, p.Consul.Token()).Meta()
 	if p.Identity != nil {
 		self.Meta["key"] = p.Identity.Hash
 	}

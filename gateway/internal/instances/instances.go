@@ -30,8 +30,8 @@ func programOf(e *api.ServiceEntry) program {
 	return program{cmp.Or(e.Service.Meta["node_id"], e.Service.ID), e.Service.Address, e.Service.Port}
 }
 
-// isCurrent reports whether a live agent gets the program's heartbeats for this registration.
-func isCurrent(e *api.ServiceEntry) bool {
+// IsCurrent reports whether a live agent gets the program's heartbeats for this registration.
+func IsCurrent(e *api.ServiceEntry) bool {
 	return !slices.ContainsFunc(e.Checks, func(c *api.HealthCheck) bool {
 		return c.Status == api.HealthCritical && (c.CheckID == "serfHealth" || c.CheckID == e.Service.ID+":ttl")
 	})
@@ -60,7 +60,7 @@ func Running(ctx context.Context, consul *api.Client, service string, query api.
 	entries = slices.DeleteFunc(entries, func(e *api.ServiceEntry) bool { return e.Service == nil || registry.HasEnded(e) })
 	var doubtful []string
 	for _, e := range entries {
-		if !isCurrent(e) {
+		if !IsCurrent(e) {
 			doubtful = append(doubtful, withID(e.Service.ID))
 		}
 	}
@@ -75,9 +75,9 @@ func Running(ctx context.Context, consul *api.Client, service string, query api.
 	}
 	current := map[program]bool{}
 	for _, e := range all {
-		current[programOf(e)] = current[programOf(e)] || isCurrent(e)
+		current[programOf(e)] = current[programOf(e)] || IsCurrent(e)
 	}
-	isStale := func(e *api.ServiceEntry) bool { return !isCurrent(e) && current[programOf(e)] }
+	isStale := func(e *api.ServiceEntry) bool { return !IsCurrent(e) && current[programOf(e)] }
 	return slices.DeleteFunc(entries, isStale), meta.ResultsFilteredByACLs, nil
 }
 

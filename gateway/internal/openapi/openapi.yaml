@@ -1591,8 +1591,12 @@ components:
         everybody:
           type: boolean
           description: >-
-            Anybody may connect as a node or gateway. Either -trust is `any`, or this program has not yet read a
-            complete list of nodes and gateways. If that lasts, check the policy of its token.
+            Anybody may connect as a node or gateway. Either -trust is `any`, or this program has not read a complete
+            list of nodes and gateways since its first start, or since the last one without a key has gone. If that lasts,
+            check Consul and the policy of its token.
+        trusts_all:
+          type: boolean
+          description: Only with -nodes. -trust is `any`, or has a range such as 0.0.0.0/0.
         open_to_proxies:
           type: boolean
           description: Consul has ACLs, -trust includes a loopback address, and -trust-loopback wasn't given.
@@ -1665,6 +1669,22 @@ components:
               cause: {type: string, description: "The likely cause: disk, cpu, network, restarts or unknown."}
               seconds: {type: number, description: "How long a commit of a slow disk takes, or a read in a slow Consul."}
               seen_by: {type: array, items: *string, description: The nodes and gateways that have found this.}
+        open:
+          description: >-
+            The settings that let clients without a token into a cluster of which some node or gateway has -trust. `todo`
+            has the remedies.
+          type: array
+          nullable: true
+          items:
+            type: object
+            properties:
+              cause:
+                type: string
+                description: >-
+                  no_trust, no_mutual_tls, acls_disabled, anonymous_write, anonymous_read, trusts_all, trusts_networks or
+                  default_token. A client that isn't trusted and has no valid token gets one entry `hidden` in place of the
+                  last four.
+              programs: {type: array, items: *string, description: 'Such as "node n4". Empty if the setting is Consul''s.'}
     Node:
       type: object
       description: A node that doesn't answer lacks `version` and the figures of its data.

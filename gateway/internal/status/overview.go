@@ -13,13 +13,13 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/access"
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/clusterclock"
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/cached"
 	"ringkv/gateway/internal/expiry"
+	"ringkv/gateway/internal/exposure"
 	"ringkv/gateway/internal/slowness"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
@@ -41,13 +41,14 @@ type overview struct {
 	endless    endlessLocks
 	splitLocks *splitFinder
 
-	peerCertificates *cached.Value[struct{}, certificates] // by the other gateways' IDs
+	peerCertificates *cached.Value[struct{}, certificates]   // by the other gateways' IDs
+	accessInConsul   *cached.Value[struct{}, exposure.Facts] // what Consul last said of the programs and its ACLs
 }
 
 // findings is the part of the status that is the same for every client. Which locks a status names depends on the
 // client's token.
 type findings struct {
-	status  *cluster.Status
+	status  *cluster.Status   // its Open has all details, and its Todo none of them
 	endless map[string]string // the session of each key that has an endless lock
 	split   splitLocks        // status doesn't include them
 
@@ -78,6 +79,8 @@ func (o *overview) status(r *http.Request) *cluster.Status {
 	status := found.unserved.addTo(*found.status, func(names []string) string { return o.describeFolders(r, names) })
 	status = o.splitLocks.report(r, *status, found.split)
 	status.Backup = last
+	status.Open = visibleOpenings(o.router, r, status.Open)
+	status.Todo = append(slices.Clip(status.Todo), exposure.Todos(status.Open)...)
 	status.Todo = append(slices.Clip(status.Todo), o.stoppedFoldersTodo(r, found.stopped)...)
 	status.Todo = append(slices.Clip(status.Todo), o.historyTodos(r, found.shortages)...)
 	if len(found.endless) > 0 {
@@ -100,7 +103,9 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	var split splitLocks
 	var failing unserved
 	var ofGateways certificates
+	var registered exposure.Facts
 	var queries sync.WaitGroup
+	queries.Go(func() { registered = o.registeredAccess() })
 	queries.Go(func() { endless = o.findEndlessLocks(ctx, view) })
 	queries.Go(func() { split = o.splitLocks.find(view) })
 	queries.Go(func() { signals = o.readSignals() })
@@ -118,10 +123,10 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 		facts.GatewayOutdated = own.Outdated
 	})
 	queries.Go(func() { facts.Move = o.Rebalance.Get(ctx, view) })
-	all := toMembers(append(view.Nodes(), view.Down()...))
-	all = append(slices.DeleteFunc(all, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
+	all := reachableNodes(view)
 	short, losses, certs := shortages{}, historyLosses{}, certificates{}
-	for id, answer := range nodeclient.AskAll(ctx, all, o.askNode) {
+	answers := nodeclient.AskAll(ctx, all, o.askNode)
+	for id, answer := range answers {
 		if answer.Shortage != nil && !answer.DiskFull { // a full disk has a line of its own
 			short[id] = *answer.Shortage
 		}
@@ -145,6 +150,7 @@ func (o *overview) find(ctx context.Context, view *placement.View) findings {
 	failing.addPinsOfOthers(o.Migration, facts.Dissenters)
 	facts.NeedsConsul = failing.needsConsul()
 	status := cluster.Judge(facts)
+	status.Open = exposure.Find(withNodeAnswers(registered, answers))
 	status.Todo = append(status.Todo, losses.todos()...)
 	maps.Copy(certs, ofGateways)
 	status.Todo = append(status.Todo, certs.todos(time.Now())...)
@@ -173,6 +179,12 @@ func (o *overview) surveyCopies(view *placement.View) (copies coordinator.Copies
 	return copies, o.Migration.BlocksWrites(ctx)
 }
 
+// reachableNodes returns all nodes whose address is known, whether or not they are in the placement.
+func reachableNodes(view *placement.View) []placement.Member {
+	placed := toMembers(append(view.Nodes(), view.Down()...))
+	return append(slices.DeleteFunc(placed, func(m placement.Member) bool { return m.Addr == "" }), unplacedNodes(view)...)
+}
+
 // unplacedNodes returns the registered nodes that aren't in the placement, or whose -replicas is too low for it. Those
 // that fail their health check are included, since they may be running and able to report the reason.
 func unplacedNodes(view *placement.View) []placement.Member {
@@ -185,7 +197,7 @@ func unplacedNodes(view *placement.View) []placement.Member {
 // A nodeStatus is the part of a node's /status that the overview uses.
 type nodeStatus struct {
 	cluster.Report
-	Access      access.Status         `json:"access"`
+	Access      nodeAccess            `json:"access"`
 	Limits      []limits.Report       `json:"limits"`
 	WrongClocks []clusterclock.Report `json:"wrong_clocks"`
 	Slow        []slowness.Finding    `json:"slow"`

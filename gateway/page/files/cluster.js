@@ -31,11 +31,12 @@ export async function refreshCluster() {
 
 function showCluster(cluster) {
   const slow = describeSlow(cluster.slow ?? []); // the view of the keys has only the summary
+  const warnings = (cluster.open?.length ? ' The cluster is open to clients without a token.' : '') + slow;
   document.body.dataset.state = cluster.state;
-  document.title = cluster.state === 'well' && !slow ? title : `⚠ ${title}`;
-  find('#summary').classList.toggle('slow', slow !== '');
-  if (changed(find('#summary'), cluster.summary + slow)) {
-    find('#summary').replaceChildren(...prose(cluster.summary + slow));
+  document.title = cluster.state === 'well' && !warnings ? title : `⚠ ${title}`;
+  find('#summary').classList.toggle('slow', warnings !== ''); // the class turns the dot yellow
+  if (changed(find('#summary'), cluster.summary + warnings)) {
+    find('#summary').replaceChildren(...prose(cluster.summary + warnings));
   }
   showMove(cluster);
   showBackup(cluster.backup);

@@ -1,0 +1,118 @@
+package exposure
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"ringkv/gateway/settings"
+)
+
+// This file summarizes a program's access settings, and carries them in its Consul registration.
+
+// A Reach says how many clients a value of -trust exempts from tokens. A greater one is more open.
+type Reach int
+
+// The reaches.
+const (
+	Unknown  Reach = iota // -trust is set, and the program doesn't say to what
+	Narrow                // at most loopback, hosts and small subnets
+	Networks              // a network larger than a /24, or than a /64 in IPv6
+	All                   // a range larger than any private network, such as 0.0.0.0/0
+	Off                   // -trust any: everybody, and there is no mutual TLS
+)
+
+var reachNames = []string{Unknown: "unknown", Narrow: "narrow", Networks: "networks", All: "all", Off: "off"}
+
+// Settings are what decides whom a node or gateway serves without a token.
+type Settings struct {
+	Reach Reach
+	Auto  bool // Reach applies only while Consul has no ACLs
+	// HasToken and NoToken say whether the program has a Consul ACL token. Both are false if it doesn't tell.
+	HasToken, NoToken bool
+}
+
+// Of returns the Settings of a program with this -trust and this token of its own, which may be empty.
+func Of(trust *settings.Trust, token string) Settings {
+	return Settings{Reach: ReachOf(trust.String()), Auto: trust.Auto(), HasToken: token != "", NoToken: token == ""}
+}
+
+// ReachOf returns the Reach of a value of -trust.
+func ReachOf(trust string) Reach {
+	if trust == "any" {
+		return Off
+	}
+	reach := Narrow
+	for entry := range strings.SplitSeq(trust, ",") {
+		if network, err := netip.ParsePrefix(strings.TrimSpace(entry)); err == nil { // the others are words and hosts
+			reach = max(reach, reachOfNetwork(network.Masked()))
+		}
+	}
+	return reach
+}
+
+func reachOfNetwork(network netip.Prefix) Reach {
+	first, bits := network.Addr(), network.Bits()
+	smallSubnet, largestSite := 24, 8
+	if first.Is6() {
+		smallSubnet, largestSite = 64, 16
+	}
+	isPrivateIPv6 := first.Is6() && (first.IsPrivate() || first.IsLinkLocalUnicast())
+	switch {
+	case bits >= smallSubnet, first.IsLoopback():
+		return Narrow
+	case bits >= largestSite, isPrivateIPv6:
+		return Networks
+	}
+	return All
+}
+
+// effectiveReach returns the Reach that counts in a cluster with or without ACLs.
+func (s Settings) effectiveReach(acls bool) Reach {
+	switch {
+	case acls && s.Auto:
+		return Narrow
+	case !acls && s.Reach == Networks: // without ACLs, that is the only way to serve other machines
+		return Narrow
+	}
+	return s.Reach
+}
+
+// MetaKey is the member of a registration that has Settings.Meta.
+const MetaKey = "access"
+
+// Meta returns the Settings as a value for a registration, such as "networks,auto,token".
+func (s Settings) Meta() string {
+	words := []string{reachNames[s.Reach]}
+	if s.Auto {
+		words = append(words, "auto")
+	}
+	if s.HasToken {
+		words = append(words, "token")
+	}
+	return strings.Join(words, ",")
+}
+
+// maxTrustMeta is the length at which programs cut off the member "trust" of their registration.
+const maxTrustMeta = 400
+
+// FromMeta returns the Settings of a registered program. An older one has no MetaKey. It has a key if it has -trust,
+// and may have the value of -trust that applies with ACLs.
+func FromMeta(meta map[string]string) Settings {
+	words := strings.Split(meta[MetaKey], ",")
+	reach := Reach(slices.Index(reachNames, words[0]))
+	trust := cmp.Or(meta["trust"], "none")
+	switch {
+	case meta["key"] == "":
+		return Settings{Reach: Off}
+	case reach > Unknown:
+		hasToken := slices.Contains(words, "token")
+		return Settings{Reach: reach, Auto: slices.Contains(words, "auto"), HasToken: hasToken, NoToken: !hasToken}
+	case trust == "none": // that stands for auto too, with any networks
+		return Settings{Reach: Unknown, Auto: true}
+	case len(trust) >= maxTrustMeta: // the last entry may be 10.0.0.0/2 of 10.0.0.0/24
+		trust = trust[:max(strings.LastIndexByte(trust, ','), 0)]
+	}
+	return Settings{Reach: ReachOf(trust)}
+}
