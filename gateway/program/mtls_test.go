@@ -3,6 +3,7 @@ package program
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
@@ -19,11 +20,13 @@ import (
 
 	"ringkv/gateway/callers"
 	"ringkv/gateway/identity"
+	"ringkv/gateway/internal/exposure"
 	"ringkv/gateway/settings"
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
+	"ringkv/hashring/registry"
 )
 
 // With a fixed list of nodes there are no keys: only the address counts.
@@ -168,4 +171,27 @@ func (a *agent) RoundTrip(*http.Request) (*http.Response, error) {
 		`"ServiceMeta": {"key": "` + a.key + `"}}]`
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{},
 		Body: io.NopCloser(strings.NewReader(list))}, nil
+}
+
+// A program tells how wide its -trust is in its registration. Only without Consul does it use /status, which is public.
+func TestWhereAProgramTellsOfItsTrust(t *testing.T) {
+	p := &Program{Log: slog.New(slog.DiscardHandler), advertised: "127.0.0.1:8001"}
+	if err := p.Trust.Set("auto,0.0.0.0/0"); err != nil {
+		t.Fatal(err)
+	}
+	if shown, err := json.Marshal(p.ShowAccess()); !strings.Contains(string(shown), `"trusts_all":true`) {
+		t.Errorf("without Consul, /status has %s: %v", shown, err)
+	}
+	client, err := api.NewClient(&api.Config{Address: "127.0.0.1:1"}) // it is never called
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Consul = &settings.Consul{Client: client}
+	if shown, err := json.Marshal(p.ShowAccess()); err != nil || strings.Contains(string(shown), "trusts_all") {
+		t.Errorf("with Consul, /status has %s: %v", shown, err)
+	}
+	self := &registry.Desired{Service: "ringkv-gateway", ID: "g1"}
+	if err := p.Register(self, nil); err != nil || self.Meta[exposure.MetaKey] != "all,auto" {
+		t.Errorf("the registration has %v: %v", self.Meta, err)
+	}
 }

@@ -52,7 +52,7 @@ var advice = map[string]cluster.Todo{
 		Trouble: "the Consul agent of {who} registers ringkv's services without a token, so anybody who reaches that " +
 			"agent can join the cluster, and read and write all keys",
 		Do: "give each node and gateway its own CONSUL_HTTP_TOKEN. Then remove service:write on ringkv's two " +
-			"services from the agent's default token and from the anonymous token",
+			`services from the agent's default token and from the anonymous token, and set default_policy = "deny"`,
 	},
 	hidden: {
 		Trouble: "a setting leaves the cluster open, and this client may not see which",
