@@ -38,6 +38,16 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: Split brain
 
+      # The delay outlasts the minute in which nodes still accept a program without -trust, and the metric's cache.
+      - alert: RingkvOpen
+        expr: max by (job) (ringkv_cluster_open) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Clients without a token can get into the secured cluster. See ringkv status'
+          page: deploy/docs/troubleshooting.md
+          line: The cluster is open
+
       # Only nodes have ringkv_replica_slots, so the other programs are gateways.
       - alert: RingkvNoGateway
         expr: >-

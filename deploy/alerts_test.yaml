@@ -295,6 +295,24 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingkvSplitBrain"}', value: 1}
 
+  - name: the cluster is open for five minutes, and later for twenty
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x40'}
+      - {series: 'ringkv_cluster_open{instance="g"}', values: '1x4 0x4 1x19 0x10'}
+      - {series: 'ringkv_cluster_open{instance="h"}', values: '0x40'}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="RingkvOpen"}', value: 1}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 31m
+        exp_samples: []
+
   - name: one disk is full, and then one node is down
     interval: 1m
     input_series:

@@ -47,6 +47,9 @@ Start it beside a Consul agent, where it finds the nodes:
 
     kvgateway -addr :8001
 
+That gateway needs no token from its clients. With the Debian package, set
+variables in /etc/default/ringkv-gateway instead, and start it with systemctl.
+
 Most people set only these flags:
 
     -addr    the listen address, :8001 by default

@@ -70,6 +70,9 @@ Start one on each of three machines, beside a Consul agent:
 
     kvnode -data /var/lib/ringkv -bootstrap-expect 3
 
+That node needs no token from its clients. With the Debian package, set
+variables in /etc/default/ringkv-node instead, and start it with systemctl.
+
 Most people set only these flags:
 
     -data    the data directory
