@@ -3,12 +3,14 @@ package jsonstore
 import (
 	"bytes"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/erasure"
@@ -265,5 +267,69 @@ func TestEraseKeyReadsOnlyTheFilesThatHoldTheKey(t *testing.T) {
 	l.files.Before(nil)
 	if err != nil || report.Files < 10*len(holders) || report.Rewritten == 0 || report.Rewritten > 2*len(holders) {
 		t.Errorf("EraseKey = %+v, %v, with the secret in %q", report, err, holders)
+	}
+}
+
+// The files that one request has found clean may have what the next one looks for.
+func TestEraseKeySearchesAgainForAnotherRequest(t *testing.T) {
+	for name, narrow := range map[string]func(*erasure.Request){
+		"another key":        func(r *erasure.Request) { r.Key = "app/typo" },
+		"an earlier leak":    func(r *erasure.Request) { r.UpTo = record.Version{HLC: 1} },
+		"fewer transactions": func(r *erasure.Request) { r.KnownSince = record.Version{HLC: 1} },
+	} {
+		l := newLeak(t, nil)
+		first, second := *l.request, l.request
+		narrow(&first)
+		l.request = &first
+		if _, err := l.eraseAll(l.Store); err != nil {
+			t.Fatal(err)
+		}
+		l.request = second
+		l.finishIn(l.Store, l.files, "after a request for "+name)
+	}
+}
+
+// A node that is behind gets its old value, or replaces it, between two rounds of one request.
+func TestEraseKeySearchesAgainWhereValuesCanBecomeOld(t *testing.T) {
+	for _, isSealed := range []bool{false, true} {
+		l := newLeak(t, nil)
+		late := record.Record{Key: secretKey, Version: l.tick(), Value: []byte(secret)}
+		deletion := record.Record{Key: secretKey, Version: l.tick(), Deleted: true}
+		l.request.UpTo = deletion.Version
+		if isSealed {
+			l.store(late)
+			for i := range 20 {
+				l.write(fmt.Sprint("filler/", i), 300, time.Second)
+			}
+		}
+		if report, err := l.eraseAll(l.Store); err != nil || isSealed != (len(report.Current) > 0) {
+			t.Fatalf("EraseKey = %+v, %v", report, err)
+		}
+		if !isSealed {
+			l.store(late)
+		}
+		l.store(deletion)
+		l.finishIn(l.Store, l.files, fmt.Sprint("with a sealed segment: ", isSealed))
+	}
+}
+
+func TestEraseKeyIsNotDoneWhileCompactionRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLeak(t, nil)
+		if err := l.maintenance.Acquire(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		defer l.maintenance.Release(1)
+		if report, err := l.EraseKey(t.Context(), l.request); err != nil || report.Left == 0 {
+			t.Errorf("EraseKey = %+v, %v", report, err)
+		}
+	})
+}
+
+func TestEraseKeyCompactsNothingByAWrongClock(t *testing.T) {
+	l := newLeak(t, nil)
+	l.Store.options.ClockInDoubt = func() bool { return true }
+	if report, err := l.eraseAll(l.Store); !errors.Is(err, erasure.ErrClockInDoubt) {
+		t.Errorf("EraseKey = %+v, %v", report, err)
 	}
 }
