@@ -2,11 +2,13 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"net/url"
+	"slices"
 	"sync"
 
 	"github.com/schollz/progressbar/v3"
@@ -77,8 +79,11 @@ type exporter struct {
 	future  string // see past.Cut; empty for none
 	write   func(line []byte, holder keyfile.Holder) error
 	bar     *progressbar.ProgressBar
-	keys    int
+	keys    int    // includes the dropped ones
 	last    []byte // the last line written, after which a retry resumes
+
+	// dropped collects the keys whose past values were dropped from history. If it is nil, such a key ends the export.
+	dropped *droppedKeys
 }
 
 func export(ctx context.Context, c call) error {
@@ -124,6 +129,9 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 	if e.future != "" {
 		query.Set("future", e.future)
 	}
+	if e.dropped != nil {
+		query.Set("mark-dropped", "")
+	}
 	if e.last != nil {
 		last, err := keyfile.ParseLine(e.last)
 		if err != nil {
@@ -132,6 +140,9 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 		query.Set("after", last.Key)
 	}
 	return e.gateway.FetchLines(ctx, client.Request{Path: path, Query: query}, func(line []byte) error {
+		if start, isDropped := bytes.CutSuffix(line, []byte(`,"dropped":true}`+"\n")); isDropped && e.dropped != nil {
+			return e.skipDropped(start)
+		}
 		line, holder, err := keyfile.CutHolder(line)
 		if err != nil {
 			return err
@@ -142,4 +153,16 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 		e.keys++
 		return e.write(line, holder)
 	})
+}
+
+// skipDropped notes a key whose value was dropped. start is its line without that mark.
+func (e *exporter) skipDropped(start []byte) error {
+	e.last = slices.Concat(start, []byte(`,"value":""}`)) // ParseLine takes no line without a value
+	rec, err := keyfile.ParseLine(e.last)
+	if err != nil {
+		return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
+	}
+	e.dropped.note(rec.Key, errDropped)
+	e.keys++
+	return nil
 }

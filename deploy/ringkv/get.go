@@ -34,7 +34,8 @@ var getCommand = command{
 A pipe or a file gets exactly the bytes of the value. On a terminal, control
 characters and invalid UTF-8 are shown as escapes such as \x1b, and the output ends
 with a newline. The exit status is 1 if KEY doesn't exist, and after a failure:
--exit-if-no tells the two apart.`,
+-exit-if-no tells the two apart. If some values at the time of -at were erased or dropped
+from history, -r prints the other keys, names those, and exits with 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		recursive := flags.Bool("r", false, "print all keys of the folder KEY and its subfolders, as KEY:VALUE. As "+
 			"KEY, app means app/, and '' means all keys. Values may have several lines, so scripts should add -json")

@@ -15,7 +15,7 @@ import (
 
 // scan calls do with each key that begins with the argument and that the token may read, in order, and counts the
 // keys on bar. It holds one page of keys at most. If it returns nil, the scan was complete and has found a key, or
-// there is no argument.
+// there is no argument. A scan of the past goes on behind a value that was dropped from history, and fails at its end.
 func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(record.Record) error) error {
 	var remarks exportRemarks
 	readTable := sync.OnceFunc(func() { remarks.readTable(ctx, c.gateway) })
@@ -31,6 +31,10 @@ func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(re
 		}
 		return pass(rec)
 	}}
+	var dropped droppedKeys
+	if !c.at.IsZero() {
+		e.dropped = &dropped
+	}
 	err := e.run(ctx, c.exportPath())
 	// An export has all keys or none. A list is slower, but leaves out those that the token can't read.
 	f, failed := errors.AsType[*client.Failure](err)
@@ -50,7 +54,13 @@ func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(re
 	case errors.Is(err, client.ErrNoList):
 		return errors.New("this token can't read all keys there, and the gateway is too old to leave some out: name " +
 			"a folder that the token can read, or upgrade the gateway")
+	case isDropped(err):
+		return fmt.Errorf("the result is incomplete after %s, since the gateway is too old to go on behind a dropped value: "+
+			"upgrade it, or name narrower folders. It says: %w", count(e.keys, "key"), err)
+	case err == nil && dropped.err() != nil:
+		return fmt.Errorf("the result has all keys but %d, since %w", dropped.keys.N, dropped.err())
 	case err != nil && e.keys > 0:
+		dropped.remark()
 		return fmt.Errorf("the result is incomplete after %s: %w", count(e.keys, "key"), err)
 	case err == nil && isPartial && e.keys == 0:
 		return errNoneVisible

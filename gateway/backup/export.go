@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/jsonfield"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
@@ -20,13 +22,16 @@ const copies = 3
 
 // export serves a line for each key that has the requested prefix and sorts after the requested
 // key. An error in the middle aborts the connection, so that no client takes a partial export for a
-// complete one.
+// complete one. A past value that was dropped from history is such an error, unless the client asks
+// for a line that says so, by ?mark-dropped.
 func (s *server) export(w http.ResponseWriter, r *http.Request) error {
-	var withHolders bool
-	if err := httpapi.ParseFlag(r.URL.Query(), "locks", &withHolders); err != nil {
+	var withHolders, marksDropped bool
+	query := r.URL.Query()
+	err := cmp.Or(httpapi.ParseFlag(query, "locks", &withHolders), httpapi.ParseFlag(query, "mark-dropped", &marksDropped))
+	if err != nil {
 		return err
 	}
-	if r.URL.Query().Has("key") {
+	if query.Has("key") {
 		return s.exportKey(w, r)
 	}
 	release, err := s.exporting.Hold(r.Context())
@@ -34,7 +39,11 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer release()
-	e, err := s.newExporter(w, r)
+	var isLost func(error) bool
+	if marksDropped {
+		isLost = isDropped
+	}
+	e, err := s.newExporter(w, r, isLost)
 	if err != nil {
 		return err
 	}
@@ -44,7 +53,11 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 		appendLine = keyfile.AppendLineWithHolder
 	}
 	if err := e.eachRecord(r.Context(), func(rec record.Record) error {
-		_, err := out.Write(appendLine(out.AvailableBuffer(), rec))
+		format := appendLine
+		if guard.Lost(&rec) {
+			format = appendDropped
+		}
+		_, err := out.Write(format(out.AvailableBuffer(), rec))
 		return err
 	}); err != nil {
 		return err
@@ -52,9 +65,18 @@ func (s *server) export(w http.ResponseWriter, r *http.Request) error {
 	return out.Flush()
 }
 
+func isDropped(err error) bool { return httpapi.ProblemOf(err).Outcome == httpapi.ValueDropped }
+
+// appendDropped appends the line of a key whose value was dropped from history. It has no value, so imports reject it.
+func appendDropped(b []byte, rec record.Record) []byte {
+	b = jsonfield.Append(append(b, '{'), "key", []byte(rec.Key))
+	b = rec.Version.AppendText(append(b, `,"version":"`...))
+	return append(b, `","dropped":true}`+"\n"...)
+}
+
 // newExporter returns the exporter of the keys that a request asks for, if the client may read them all. It sets the
-// headers of the response.
-func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter, error) {
+// headers of the response. isLost is guard.FetchOptions.IsLost.
+func (s *server) newExporter(w http.ResponseWriter, r *http.Request, isLost func(error) bool) (*exporter, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
@@ -74,7 +96,7 @@ func (s *server) newExporter(w http.ResponseWriter, r *http.Request) (*exporter,
 		return nil, err
 	}
 	// maxExports bounds the pages that aren't charged after Shed.
-	e.fetcher = s.keys.NewFetcher(e.mem, guard.FetchOptions{Copies: copies, Shed: e.mem.Close})
+	e.fetcher = s.keys.NewFetcher(e.mem, guard.FetchOptions{Copies: copies, Shed: e.mem.Close, IsLost: isLost})
 	e.keys, err = s.keys.Whole(r.Context(), e.prefix.FailingWith(errHidden))
 	return e, err
 }
@@ -119,14 +141,21 @@ func (e *exporter) page(ctx context.Context, keys guard.List, add func(record.Re
 	if err := e.mem.Wait(ctx, e.mem.Cap(all+(copies-1)*largest)); err != nil {
 		return err
 	}
-	for found, err := range e.fetcher.Records(ctx, keys) {
+	for batch, err := range e.fetcher.Batches(ctx, keys) {
 		if err != nil {
 			return err
 		}
-		rec := *found
-		rec.Type = strings.TrimPrefix(rec.Type, wire.NoType)
-		if err := add(rec); err != nil {
-			return err
+		for _, k := range batch {
+			rec := *k.Record
+			if guard.Lost(&rec) {
+				rec.Version = k.Version
+			} else if !rec.Exists() { // it was deleted after the list
+				continue
+			}
+			rec.Type = strings.TrimPrefix(rec.Type, wire.NoType)
+			if err := add(rec); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

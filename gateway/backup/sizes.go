@@ -38,7 +38,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer release()
-	e, err := s.newExporter(w, r)
+	e, err := s.newExporter(w, r, nil)
 	if err != nil {
 		return err
 	}

@@ -148,7 +148,8 @@ func missingValue(l past.Line) error {
 	}
 	return httpapi.ValueDropped.WithDetail(fmt.Sprintf("the value of %.100q at that time was dropped from history: it "+
 		"was erased by ringkv erase, or it was a large, short-lived value of a key that filled the history. Name a time of a value "+
-		"that ringkv log still shows, or leave this key out", l.Key))
+		"that ringkv log still shows. For the other keys of its folder, use ringkv get -r -at, or /at/TIME/export?mark-dropped",
+		l.Key))
 }
 
 // queryAt returns the query for the record that a key had at a point in time.
