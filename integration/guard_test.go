@@ -40,7 +40,8 @@ var behindTheGuard = map[string]string{
 	"gateway/internal/staging/attempts.go":    "tells the author of a plan only which machines have had the same changes",
 	"gateway/internal/staging/notes.go":       "keeps which machines have read a plan's keys, by their positions in it",
 	"gateway/internal/mirrors/checkpoints.go": "reads the checkpoints, which GET /mirrors shows to the readers of their folders",
-	"gateway/internal/erase/request.go":       "settles an authorized key, and tells only the number of its versions",
+	"gateway/internal/erase/request.go":       "settles an authorized key, and tells only whether it has had values, and how many",
+	"gateway/internal/migration/oldcopy.go":   "deletes the old copy of a key whose erasure is authorized",
 	"gateway/internal/writers/":               "notes who writes, which the log shows to all readers of a key",
 	"gateway/internal/status/lastbackup.go":   "reads the time and name of the last backup, which the status shows to all",
 }

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/schollz/progressbar/v3"
@@ -13,6 +14,7 @@ import (
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/erasure"
+	"ringkv/gateway/keyname"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
 )
@@ -30,8 +32,11 @@ can undo an erasure, so it needs confirmation. With ACLs, it needs an operator's
 write the key. The gateway logs it with the token's accessor.
 
 The exit status is 0 only if no node has an old value, and none can get one back. If a node is
-down or a rebalance is running, it is 1: run the command again afterwards. Backups, exports,
-mirrors and Consul keep their copies.`,
+down or a rebalance is running, it is 1: run the command again afterwards. It is also 1 if KEY
+is a folder, or if neither the keys, their history nor a node's files have that exact name.
+
+If Consul owns the key, erase removes ringkv's history and old copy of it, and Consul's value
+stays. Backups, exports and mirrors keep their copies.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		ask := yesFlag(flags)
 		return func(ctx context.Context, c call) error {
@@ -46,46 +51,122 @@ mirrors and Consul keep their copies.`,
 func eraseKey(ctx context.Context, c call, ask askFunc) error {
 	key := printable(c.arg())
 	inform("erasing the old values of %s, through the gateway %s", key, c.gateway)
-	if strings.HasSuffix(c.arg(), "/") {
-		hint("this is only the key %s, and not the keys in that folder", key)
+	before, err := c.readErasable(ctx)
+	if err == nil && c.mayAsk {
+		err = c.checkNameBeforeErasure(ctx, before)
 	}
-	current, err := c.readRecord(ctx, c.arg())
 	if err != nil {
 		return fmt.Errorf("nothing was erased: %w", err)
 	}
-	if current.Exists() {
-		hint("%s has a current value, which stays. If that is the secret, first overwrite or delete the key", key)
-	}
+	before.explain(c.arg())
 	question := "Erase all old values of " + key + " for good? No undo or read of the past can bring them back. [y/N] "
-	if err := c.askAndRecheck(ctx, ask, question, func() error { return recheckErasure(ctx, c, current) }); err != nil {
+	if err := c.askAndRecheck(ctx, ask, question, func() error { return recheckErasure(ctx, c, before) }); err != nil {
 		return fmt.Errorf("nothing was erased: %w", err)
 	}
 	result, err := requestErasure(ctx, c)
-	if result.Done {
-		err = errors.Join(err, printErasure(c, result))
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusNotImplemented && before.isInConsul {
+		return fmt.Errorf("nothing was erased: %s is in Consul, and the gateway is too old to erase the old values that "+
+			"ringkv may still have of it: upgrade the gateway", key)
 	}
 	if err != nil {
+		if result.Done {
+			err = errors.Join(err, printErasure(c, result))
+		}
 		return err
 	}
-	// The new value may be from an earlier write with an unknown outcome, which the erasure has decided.
-	switch now, err := c.readRecord(ctx, c.arg()); {
-	case err != nil:
-		hint("the old values are erased, but check that the current one isn't the secret: %v", err)
-	case now.Exists() && now.Version != current.Version:
+	return concludeErasure(ctx, c, before, result)
+}
+
+// concludeErasure prints the result of an erasure that the gateway has completed, unless the secret may still be there.
+func concludeErasure(ctx context.Context, c call, before erasable, result erasure.Progress) error {
+	now, readErr := c.readErasable(ctx)
+	// A new value may be from an earlier write with an unknown outcome, which the erasure has decided.
+	hasNewValue := readErr == nil && now.current.Exists() && now.current.Version != before.current.Version
+	err := before.errIfShadowed(c)
+	if err == nil && !hasNewValue {
+		err = c.checkErasedName(ctx, before, result)
+	}
+	if err != nil {
+		result.Success = false
+		if c.json {
+			err = errors.Join(err, c.printJSON(result))
+		}
+		return err
+	}
+	if err := printErasure(c, result); err != nil {
+		return err
+	}
+	if readErr != nil {
+		hint("the old values are erased, but check that the current one isn't the secret: %v", readErr)
+	} else if hasNewValue {
 		hint("%s has got a new value during the erasure, which stays. If that is the secret, overwrite or delete the key, "+
-			"and erase again", key)
-	case result.Versions == 0:
-		hint("neither the cluster nor its history has a value of %s: check the spelling", key)
+			"and erase again", printable(c.arg()))
 	}
 	hint("this doesn't reach backups and exports, mirrors (erase the key in their target, too), Consul's copy and snapshots " +
 		"from before a migration, and the disks of nodes that have left")
 	return nil
 }
 
+// An erasable is the present state of the key that erase was given.
+type erasable struct {
+	current    record.Record // ringkv's record, which stays. It has no value if isInConsul is set
+	isInConsul bool          // Consul owns the key's folder
+	isShadowed bool          // current has a value, but -consul-keys leaves the name to Consul
+}
+
+func (c call) readErasable(ctx context.Context) (e erasable, err error) {
+	e.current, err = c.readRecord(ctx, c.arg())
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusNotImplemented {
+		// That is also the status if this gateway can't serve the key's folder, but Consul's API then fails, too.
+		err := c.gateway.CheckExists(ctx, c.arg())
+		if err != nil && !errors.Is(err, client.ErrNoKey) && client.IsConsulName(c.arg()) {
+			return e, fmt.Errorf("read %s: %w", printable(c.arg()), err)
+		}
+		return erasable{isInConsul: true}, nil
+	}
+	if err != nil || !e.current.Exists() {
+		return e, err
+	}
+	// Only a shadowed key gets a warning on this route.
+	resp, err := c.gateway.FetchWithRetry(ctx, client.Request{Path: "/export", Query: url.Values{"key": {c.arg()}, "prefix": {c.arg()}}})
+	if err != nil {
+		return e, fmt.Errorf("read %s: %w", printable(c.arg()), err)
+	}
+	defer resp.Body.Close()
+	e.isShadowed = resp.Header.Get(keyname.WarningHeader) != ""
+	return e, nil
+}
+
+// explain says what an erasure leaves.
+func (e erasable) explain(name string) {
+	key := printable(name)
+	if strings.HasSuffix(name, "/") {
+		hint("this is only the key %s, and not the keys in that folder", key)
+	}
+	switch {
+	case e.isInConsul:
+		hint("%s is in Consul, whose value stays. If that is the secret, overwrite or delete the key. This erases all that "+
+			"ringkv has of it, including the old copy from before a release", key)
+	case e.current.Exists():
+		hint("%s has a current value, which stays. If that is the secret, first overwrite or delete the key", key)
+	}
+}
+
+// errIfShadowed returns an error if a shadowed value is left. ringkv put and rm don't reach it, so it may well be the
+// secret. But the erasure can't delete it, since it is the current value for clients of /kv/.
+func (e erasable) errIfShadowed(c call) error {
+	if !e.isShadowed {
+		return nil
+	}
+	return fmt.Errorf("-consul-keys leaves %s to Consul, but ringkv has a shadowed value of that name, which /kv/ serves and "+
+		"which may be the secret. It stays, and only the values before it are erased. To erase it, too, send DELETE "+
+		"/kv/?key=%s to the gateway, and erase again", printable(c.arg()), url.QueryEscape(c.arg()))
+}
+
 // recheckErasure returns an error if the key has changed since the question, so that a further value may be old by now.
-func recheckErasure(ctx context.Context, c call, shown record.Record) error {
-	now, err := c.readRecord(ctx, c.arg())
-	if err == nil && now.Known() != shown.Known() {
+func recheckErasure(ctx context.Context, c call, shown erasable) error {
+	now, err := c.readErasable(ctx)
+	if err == nil && now.current.Known() != shown.current.Known() {
 		return fmt.Errorf("%s has changed while the question was open, so a value that was to stay may be an old one now. "+
 			"Run the command again, with -yes if the key keeps changing", printable(c.arg()))
 	}

@@ -128,7 +128,7 @@ func TestEraseRemovesOnlyOldValues(t *testing.T) {
 					t.Error("the gateway hasn't logged the erasure")
 				}
 				c.expect(0, "mirrors", "erase", "-yes", passwordKey)
-				c.expect(0, "check the spelling", "erase", "-yes", "app/pasword")
+				c.expect(1, "no key is known", "erase", "-yes", "app/pasword")
 				c.expect(1, "", "log", "app/pasword")
 			})
 		})

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"ringkv/gateway/record"
 )
@@ -24,6 +25,9 @@ const (
 	NodePath = "/erase-values"
 	// MaxTransactions is the largest number of Request.Transactions.
 	MaxTransactions = 20_000
+	// MinHistory is how far history must reach back to show that a name is wrong. A shorter history may already have
+	// forgotten a key that the previous request has erased.
+	MinHistory = 10 * time.Minute
 )
 
 // ErrClockInDoubt says that a node can't erase yet, since a wrong clock would move the beginning of its history. That is
@@ -150,9 +154,26 @@ type Progress struct {
 	// Done says that the gateway has finished. If Success isn't set too, some of Nodes have a Problem.
 	Done    bool `json:"done"`
 	Success bool `json:"success"`
-	// Versions is the number of the key's versions in history, including its current value. Zero may mean a mistyped key.
+	// Versions is the number of the key's versions in history, including its current value.
 	Versions int `json:"versions"`
+	// Found is set together with Success, except by gateways of 0.11.
+	Found Found `json:"found,omitempty"`
 }
+
+// Found says what the cluster has had under the exact name of an erasure. An erasure also succeeds for a name that was
+// never a key, so a client needs this to tell whether it has named the key that it meant.
+type Found string
+
+const (
+	// FoundValues means that the key has, or has had, a value that isn't empty. An earlier request may have erased it.
+	FoundValues Found = "values"
+	// FoundName means that the key has had only empty values, like the marker of a folder, or that a transaction has named it.
+	FoundName Found = "name"
+	// FoundNothing means that neither the keys, their history nor the nodes' files have the name.
+	FoundNothing Found = "nothing"
+	// FoundUnknown replaces FoundNothing if history is too short to tell a wrong name from a key that is already erased.
+	FoundUnknown Found = "unknown"
+)
 
 // NodeProgress says how far one node has come.
 type NodeProgress struct {

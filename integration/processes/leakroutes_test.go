@@ -204,9 +204,9 @@ var writeEntries = []routeEntry{
 	{request: `POST /syntax/{name} | | {"value":"{"}`, proof: scratchKey},
 	{request: "POST /undo/{name}?to={start} | If-Match: *", proof: scratchKey},
 	{request: `POST /undo/?to={start} | | {"keys":[{"key":{json},"version":"{version}"}]}`, proof: scratchKey},
-	// An erasure takes seconds, so the proof ends just after authorization, at a key that Consul owns. TestErase has the
-	// tokens of operators.
-	{request: "POST /erase/{name}", proof: consulsKey, status: 501},
+	// The proof is at a key that only Consul has, so it erases nothing that other entries need. TestErase has the tokens of
+	// operators.
+	{request: "POST /erase/{name}", proof: consulsKey, shows: `"success":true`},
 	{request: `POST /erase-values | | {"key":{json},"up_to":"{start}"}`, proof: scratchKey, shows: `"rewritten"`,
 		forPeers: true},
 	{request: `PUT /folders/restored | | {"format":1,"folders":{}}`},

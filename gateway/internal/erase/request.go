@@ -24,11 +24,20 @@ const (
 //
 // It first has a quorum store the key's record again, under a version of the present. That decides each write whose
 // outcome is unknown and each transaction under way, and replaces the old value of a replica that is behind. So no earlier
-// value can become current afterwards.
+// value can become current afterwards. If Consul owns the key, ringkv's record is an old value too, and is deleted.
 func (e *erasureRun) prepare(ctx context.Context, key string, now time.Time) error {
 	floor := record.Version{HLC: record.At(now).HLC}
 	if err := e.Store.Settle(ctx, key, floor); err != nil {
 		return err
+	}
+	if e.DeleteOldCopy != nil {
+		deletion, err := e.DeleteOldCopy(ctx, key)
+		if err == nil && !deletion.IsZero() {
+			err = e.Store.Settle(ctx, key, deletion)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	current, err := e.Store.Get(ctx, key, coordinator.ReadOptions{})
 	if err != nil {
@@ -38,7 +47,24 @@ func (e *erasureRun) prepare(ctx context.Context, key string, now time.Time) err
 	if current.Exists() {
 		e.request.Keep = current.Known()
 	}
+	e.traces.note(current, len(current.Value))
 	return nil
+}
+
+// markErased replaces the key's tombstone with one that traces.note recognizes. It changes no key that has a value.
+func (e *erasureRun) markErased(ctx context.Context) {
+	// Store the mark even if the client has gone, since it will repeat the request. The store has a timeout of its own.
+	ctx = record.AsCopy(context.WithoutCancel(ctx))
+	_, _, err := e.Store.Change(ctx, e.request.Key, func(held record.Record) *record.Record {
+		if held.Exists() {
+			return nil
+		}
+		return &record.Record{Deleted: true, Lock: held.Lock}
+	})
+	if err != nil {
+		e.Log.Warn("can't note that a key was erased, so a second erasure may not find its name", "key", e.request.Key,
+			"error", err)
+	}
 }
 
 // completeRequest adds the key's transactions to the request. That takes long if the key is busy, or a node hangs.
@@ -62,7 +88,11 @@ func (e *erasureRun) findTransactions(ctx context.Context) bool {
 			return len(ids) <= erasure.MaxTransactions
 		}
 		tooOld, isTooOld := errors.AsType[*past.TooOld](err)
-		if !isTooOld || tooOld.Since.IsZero() {
+		if !isTooOld {
+			e.traces.historyErr = err
+			return false
+		}
+		if tooOld.Since.IsZero() {
 			return false
 		}
 		since = record.At(tooOld.Since)
@@ -84,6 +114,7 @@ func (e *erasureRun) transactionsSince(ctx context.Context, since record.Version
 			return nil, err
 		}
 		for _, l := range lines {
+			e.traces.note(record.Record{Version: l.Version, Origin: l.Origin, Deleted: l.Deleted, Lock: l.Lock}, l.Size)
 			if !l.Deleted && l.Origin.IsZero() {
 				e.versions.Add(1)
 			}

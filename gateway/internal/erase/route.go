@@ -3,8 +3,9 @@
 //	settle the key ──► find its transactions ──► all nodes erase ──► all nodes search again, and find nothing
 //	(request.go)                                 (run.go)
 //
-// It succeeds only if no node has an old value, and none can get one. It stores nothing, so a second request finishes
-// what the first has left. Package erasure says which records hold an old value. Start reading at erasureRun.run.
+// It succeeds only if no node has an old value, and none can get one. It keeps no progress, so a second request
+// finishes what the first has left. Package erasure says which records hold an old value, and found.go whether the name is
+// that of a key. Start reading at erasureRun.run.
 package erase
 
 import (
@@ -31,6 +32,7 @@ const progressInterval = time.Second
 type Store interface {
 	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
 	Settle(ctx context.Context, key string, floor record.Version) error
+	Change(ctx context.Context, key string, f func(held record.Record) *record.Record) (before, after record.Record, err error)
 }
 
 // Options are the dependencies of the route.
@@ -38,15 +40,17 @@ type Options struct {
 	Store Store
 	// History returns the nodes' own lines, with those that are pending on a transaction.
 	History history.Source
+	// EmptyUntil is history.Nodes.EmptyUntil.
+	EmptyUntil func(ctx context.Context, since time.Time) bool
 	// View returns nil until a placement is known.
 	View func() *placement.View
 	// Ask is nodeclient.Client.Erase.
 	Ask func(context.Context, placement.Member, *erasure.Request) (erasure.Report, error)
 	// DeletePlan is staging.Server.DeletePlan.
 	DeletePlan func(ctx context.Context, key string) (isRunning bool, err error)
-	// CheckOwned returns an error if Consul owns a key. It may be nil.
-	CheckOwned func(ctx context.Context, keys []string) error
-	Log        *slog.Logger
+	// DeleteOldCopy is migration.Guarded.DeleteOldCopy. It is nil in a cluster without Consul.
+	DeleteOldCopy func(ctx context.Context, key string) (record.Version, error)
+	Log           *slog.Logger
 }
 
 type server struct {
@@ -69,40 +73,37 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, name string) erro
 	if _, err := client.Key(r.Context(), guard.Write, name); err != nil {
 		return err
 	}
-	if s.CheckOwned != nil {
-		if err := s.CheckOwned(r.Context(), []string{name}); err != nil {
-			return err
-		}
-	}
+	s.router.WarnIfShadowed(w, name)
 	audit := s.auditLog(r, name)
 	audit("erasing the old values of a key")
 	return httpapi.Stream(w, r, func(ctx context.Context, _ func(error)) error {
-		err := s.erase(ctx, w, name)
+		found, err := s.erase(ctx, w, name)
 		if err != nil { // Stream doesn't return the error of a client that has gone
 			audit("the erasure of a key is incomplete", "error", err)
 		} else {
-			audit("the old values of a key are erased")
+			audit("the old values of a key are erased", "found", found)
 		}
 		return err
 	})
 }
 
 // erase runs an erasure, and writes its progress.
-func (s *server) erase(ctx context.Context, w http.ResponseWriter, key string) error {
+func (s *server) erase(ctx context.Context, w http.ResponseWriter, key string) (erasure.Found, error) {
 	run := &erasureRun{Options: s.Options}
 	if err := run.prepare(ctx, key, s.router.Now()); err != nil {
-		return err
+		return "", err
 	}
 	send := func(p erasure.Progress) {
 		_ = json.NewEncoder(w).Encode(p) // if these fail, the client is gone, and ctx ends
 		_ = http.NewResponseController(w).Flush()
 	}
 	var running sync.WaitGroup
+	var found erasure.Found
 	var result error
 	done := make(chan struct{})
 	running.Go(func() {
 		defer close(done)
-		result = run.run(ctx)
+		found, result = run.runAndIdentify(ctx)
 	})
 	defer running.Wait()
 	ticker := time.NewTicker(progressInterval)
@@ -113,9 +114,9 @@ func (s *server) erase(ctx context.Context, w http.ResponseWriter, key string) e
 			send(run.progress())
 		case <-done:
 			last := run.progress()
-			last.Done, last.Success = true, result == nil
+			last.Done, last.Success, last.Found = true, result == nil, found
 			send(last)
-			return result
+			return found, result
 		}
 	}
 }

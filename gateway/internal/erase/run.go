@@ -48,6 +48,7 @@ const (
 type erasureRun struct {
 	Options
 	request  erasure.Request
+	traces   traces
 	versions atomic.Int64 // see erasure.Progress
 
 	mu    sync.Mutex // guards nodes

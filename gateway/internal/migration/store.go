@@ -26,7 +26,8 @@ type Guarded struct{ m *Migration }
 func (m *Migration) Guarded() Guarded { return Guarded{m} }
 
 var errInConsul = httpapi.NotSupported.WithDetail("this is still in Consul (-from-consul), where only " +
-	"/v1/kv/ and /v1/txn reach it, and no history is kept: use those, or move the folder with ringkv adopt")
+	"/v1/kv/ and /v1/txn reach it, and Consul keeps no history: use those, or move the folder with ringkv adopt. " +
+	"If ringkv had a key before a release, its old values stay on the nodes: ringkv erase removes them")
 
 // write runs an operation that writes one key, provided that ringkv owns the key.
 func (g Guarded) write(ctx context.Context, key string, operation func() error) error {

@@ -435,6 +435,13 @@ paths:
         - $ref: '#/components/parameters/locks'
         - &future {name: future, in: query, schema: &version {$ref: '#/components/schemas/Version'},
            description: The `future` that /cut has returned.}
+        - name: mark-dropped
+          in: query
+          allowEmptyValue: true
+          schema: {type: boolean}
+          description: >-
+            Go on behind a key whose value at that time was erased or dropped from history, and send a line with
+            `"dropped":true` for it. Otherwise the export fails there with `value_dropped`.
       responses: &exportResponses
         '200':
           description: A line for each key, in key order. If the export fails halfway, the connection is aborted.
@@ -452,6 +459,9 @@ paths:
         This needs the operators' permission, and key:write on the key. Nothing can undo it. The current value stays. The
         response has a line each second. Its last line has `"success":true` if no node has an old value, and none can get one
         back. Otherwise an error follows, and the gateway aborts the connection. A repeated request finishes the job.
+        A name that was never a key has no old value either, so check `found`, too. If Consul owns the key's folder, the
+        request also deletes ringkv's old copy, and Consul's value stays. That fails with 409 during an adoption of the folder.
+        Under -consul-keys, the shadowed value stays, and the response has a `Ringkv-Warning`.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
@@ -467,6 +477,13 @@ paths:
                   done: {type: boolean}
                   success: {type: boolean}
                   versions: {type: integer, description: "The number of the key's values in history, with the current one."}
+                  found:
+                    type: string
+                    enum: [values, name, nothing, unknown]
+                    description: >-
+                      What the cluster has had under the exact name; only with `success`. `values`: a value that isn't empty,
+                      also if it was erased before. `name`: only empty values, as a folder's marker has, or an aborted
+                      transaction. `nothing`: the name is probably wrong. `unknown`: nothing, but history is too short to tell.
                   nodes:
                     type: array
                     items:
@@ -1318,6 +1335,7 @@ components:
         version: *version
         <<: *metadata
         ends_with_session: &endsWithSession {type: boolean, description: The end of `session` deletes the key.}
+        dropped: {type: boolean, description: "Only with `mark-dropped`. The line has no value, and imports reject it."}
     Imported:
       type: object
       required: [success, stored, kept, expired]

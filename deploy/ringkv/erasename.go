@@ -1,0 +1,202 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/gateway/erasure"
+	"ringkv/gateway/record"
+)
+
+// This file keeps erase from reporting success for a name that isn't the key which the user meant. The nodes' files may
+// have a value that history doesn't show, so only the erasure itself proves that a name has nothing.
+
+// checkNameBeforeErasure spares the user the question if the name is that of a folder, and of no key in history.
+func (c call) checkNameBeforeErasure(ctx context.Context, now erasable) error {
+	if len(now.current.Value) > 0 {
+		return nil
+	}
+	if hasValues, err := c.logHasValues(ctx); err != nil || hasValues {
+		return nil // checkErasedName decides
+	}
+	if isFolder, _ := c.isFolder(ctx); isFolder {
+		return fmt.Errorf("%w. If a key had that very name before history begins, add -yes to search the nodes' files for it",
+			c.errFolder(now))
+	}
+	if !now.current.Exists() {
+		hint("history has no value of %s, so only the nodes' files may: check the name", printable(c.arg()))
+	}
+	return nil
+}
+
+// checkErasedName returns an error if an erasure has succeeded only because its name is wrong.
+func (c call) checkErasedName(ctx context.Context, before erasable, result erasure.Progress) (err error) {
+	found := result.Found
+	if found == "" {
+		found, err = c.foundByOldGateway(ctx, before, result)
+	}
+	if err == nil && found == erasure.FoundValues {
+		return nil
+	}
+	isFolder, folderErr := c.isFolder(ctx)
+	if isFolder && err == nil {
+		return fmt.Errorf("nothing was erased: %w", c.errFolder(before))
+	}
+	if found != erasure.FoundNothing { // then the name is wrong anyway
+		err = cmp.Or(err, folderErr)
+	}
+	if err != nil {
+		return fmt.Errorf("can't tell whether %q is the name of a key, so run the command again: %w", c.arg(), err)
+	}
+	if found == erasure.FoundName {
+		return nil
+	}
+	advice := c.wrongNameAdvice(ctx)
+	if found == erasure.FoundUnknown && advice == "" {
+		hint("no node has a value of %s, and history is too short to tell whether one ever had: check the spelling",
+			printable(c.arg()))
+		return nil
+	}
+	return fmt.Errorf("nothing was erased: no key is known at %q, now, in the history or in a node's files%s", c.arg(),
+		cmp.Or(advice, ". If you have checked the spelling, its values have already left the nodes"+c.logAdvice()))
+}
+
+// foundByOldGateway stands in for erasure.Progress.Found, which a gateway of 0.11 doesn't send.
+func (c call) foundByOldGateway(ctx context.Context, before erasable, result erasure.Progress) (erasure.Found, error) {
+	rewrote := slices.ContainsFunc(result.Nodes, func(n erasure.NodeProgress) bool { return n.Rewritten > 0 })
+	if rewrote || len(before.current.Value) > 0 {
+		return erasure.FoundValues, nil
+	}
+	if result.Versions > 0 {
+		switch hasValues, err := c.logHasValues(ctx); {
+		case hasValues:
+			return erasure.FoundValues, nil
+		case err == nil || hasNoLog(err):
+			return erasure.FoundName, nil
+		default:
+			return "", err
+		}
+	}
+	since := record.At(time.Now().Add(-erasure.MinHistory))
+	switch _, err := client.FirstLine(c.log(ctx, since, url.Values{orFounding: {""}})); {
+	case err == nil:
+		return erasure.FoundNothing, nil
+	case hasNoLog(err):
+		return erasure.FoundUnknown, nil
+	default:
+		return "", err
+	}
+}
+
+// logHasValues reports whether history has a value under the exact name that isn't empty. It may be an erased one.
+func (c call) logHasValues(ctx context.Context) (hasValues bool, _ error) {
+	resp, err := c.log(ctx, record.Version{}, url.Values{})
+	if err != nil {
+		return false, err
+	}
+	err = client.EachLine(resp, func(line []byte) error {
+		var e event
+		if err := client.Decode(line, &e); err != nil {
+			return err
+		}
+		isOwn := e.Key == c.arg() // the log of a folder begins with the key of that name
+		hasValues = isOwn && e.Size > 0
+		if hasValues || !isOwn {
+			return io.EOF
+		}
+		return nil
+	})
+	if err == io.EOF {
+		return hasValues, nil
+	}
+	return false, err
+}
+
+// isFolder reports whether the argument ends in a slash, or names a folder that has keys, now or in history. It goes by
+// the keys that the token may read.
+func (c call) isFolder(ctx context.Context) (bool, error) {
+	folder := asFolder(c.arg())
+	if folder == c.arg() {
+		return true, nil
+	}
+	if hasKeys, _ := c.gateway.HasFolder(ctx, folder); hasKeys { // this is cheaper than the log, and works without history
+		return true, nil
+	}
+	c.args = []string{folder}
+	line, err := client.FirstLine(c.log(ctx, record.Version{}, url.Values{}))
+	if hasNoLog(err) {
+		return false, nil
+	}
+	return line != nil, err
+}
+
+// hasNoLog reports whether a request for a log has failed for a lasting reason: history is too short, the token may not
+// read all keys, they are in Consul, or their name is too long.
+func hasNoLog(err error) bool {
+	if _, isTooOld := errors.AsType[*tooOldError](err); isTooOld {
+		return true
+	}
+	f, failed := errors.AsType[*client.Failure](err)
+	return failed && slices.Contains([]int{http.StatusGone, http.StatusForbidden, http.StatusNotImplemented,
+		http.StatusRequestURITooLong}, f.Status)
+}
+
+func (c call) errFolder(now erasable) error {
+	folder := strings.TrimLeft(asFolder(c.arg()), "/")
+	advice := "ringkv log " + shellOperand(folder) + " lists the keys that have history there"
+	if now.isInConsul {
+		advice = "ringkv ls -r " + shellOperand(folder) + " lists the keys that Consul has there"
+	}
+	return fmt.Errorf("%q names a folder, and erase takes one key. %s: erase each one that has held the secret", c.arg(), advice)
+}
+
+// wrongNameAdvice returns a sentence to append to a message if a name of which ringkv has nothing is recognizably wrong.
+func (c call) wrongNameAdvice(ctx context.Context) string {
+	name := c.arg()
+	switch lower := strings.ToLower(name); {
+	case c.leadingSlashAdvice() != "":
+		return c.leadingSlashAdvice()
+	case strings.TrimSpace(name) != name:
+		return ". Leave out the white space around the name"
+	case strings.ContainsAny(name, "*?["):
+		return ". erase takes the exact name of one key, and no pattern" + c.logAdvice()
+	case strings.Contains(name, "//"):
+		return ". Leave out the second slash"
+	case c.isOnlyInConsul(ctx):
+		return ". Only Consul has this key, and keeps no old values of it outside its snapshots: overwrite or delete it"
+	case lower != name && c.gateway.CheckExists(ctx, lower) == nil:
+		return ". Names are case-sensitive, and there is a key " + printable(lower)
+	}
+	return ""
+}
+
+// isOnlyInConsul reports whether Consul's API has a key of which ringkv has no value.
+func (c call) isOnlyInConsul(ctx context.Context) bool {
+	if c.gateway.CheckExists(ctx, c.arg()) != nil {
+		return false
+	}
+	now, err := c.readErasable(ctx)
+	return err == nil && !now.current.Exists()
+}
+
+// logAdvice returns a sentence to append to a message. It names the command that lists the history of the argument's folder.
+func (c call) logAdvice() string {
+	name := c.arg()
+	if i := strings.IndexAny(name, "*?["); i >= 0 {
+		name = name[:i]
+	}
+	command := "ringkv log"
+	if folder := name[:strings.LastIndex(name, "/")+1]; folder != "" {
+		command += " " + shellOperand(folder)
+	}
+	return ". To see which keys have history, run " + command
+}

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
+)
+
+// expectNoErasure checks that erase fails with advice, and prints nothing that looks like a success.
+func (c testCluster) expectNoErasure(advice string, args ...string) {
+	c.t.Helper()
+	out := c.expect(1, advice, append([]string{"erase", "-yes"}, args...)...)
+	if strings.Contains(out, "no old value") || strings.Contains(out, `"success":true`) {
+		c.t.Errorf("ringkv erase %q prints %s", args, out)
+	}
+}
+
+// asOldGateway makes the commands see a gateway of 0.11, which knows neither found nor mark-dropped.
+func (c testCluster) asOldGateway() {
+	proxy, found := c.proxy(), regexp.MustCompile(`,"found":"\w+"`)
+	c.t.Setenv("RINGKV_GATEWAY", c.listen(8011, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.RawQuery = strings.ReplaceAll(r.URL.RawQuery, "mark-dropped", "unknown")
+		if !strings.HasPrefix(r.URL.Path, "/erase/") {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+		response := httptest.NewRecorder()
+		proxy.ServeHTTP(response, r)
+		maps.Copy(w.Header(), response.Header())
+		w.WriteHeader(response.Code)
+		_, _ = w.Write(found.ReplaceAll(response.Body.Bytes(), nil))
+	})))
+}
+
+func TestEraseFailsForAWrongName(t *testing.T) {
+	for name, test := range map[string]struct {
+		nodeArgs []string
+		isOld    bool
+	}{
+		"history":                 {},
+		"no history":              {nodeArgs: []string{"-history", "0"}},
+		"old gateway":             {isOld: true},
+		"old gateway, no history": {nodeArgs: []string{"-history", "0"}, isOld: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if test.isOld || test.nodeArgs != nil {
+				tier.Long(t)
+			}
+			withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, NodeArgs: test.nodeArgs}, func(t *testing.T, c testCluster) {
+				c.outwaitSkew()
+				for key, value := range map[string]string{"app/tree/": "", "app/tree/pw": leaked, "app/live/pw": "x",
+					"app/odd/": leaked, "app/flag": "", "app/both": "", "app/both/a": "x"} {
+					c.put("/kv/"+key, "", []byte(value))
+				}
+				c.expect(0, "", "rm", "-r", "-yes", "app/tree/")
+				c.send("DELETE", "/kv/app/odd/", "", nil)
+				if test.isOld {
+					c.asOldGateway()
+				}
+				for name, advice := range map[string]string{
+					"app/tree/":    "ringkv log app/tree/ lists",
+					"app/live":     "ringkv log app/live/ lists",
+					"app/both":     "ringkv log app/both/ lists",
+					"/app/tree/pw": "leading slash",
+					"app/tree/pw ": "white space",
+					"app/tree/*":   "no pattern",
+					"app//tree/pw": "second slash",
+					"App/live/pw":  "there is a key app/live/pw",
+				} {
+					c.expectNoErasure(advice, name)
+				}
+				c.expectNoErasure("names a folder", "-json", "app/tree/")
+				rightNames := []string{"app/odd/", "app/tree/pw", "app/tree/pw", "app/flag"}
+				if test.nodeArgs == nil {
+					c.expectNoErasure("ringkv log app/tree/ lists", "-q", "app/tree")
+					c.expectNoErasure("run ringkv log app/tree/", "app/tree/wp")
+					c.expectNoErasure("no key is known", "app/tree/wp") // the first erasure has left a tombstone
+					c.expect(1, "add -yes to search", "erase", "app/tree")
+					c.expect(1, "there is no terminal", "erase", "app/odd/")
+				} else {
+					c.expect(0, "check the spelling", "erase", "-yes", "app/tree/wp")
+				}
+				if test.nodeArgs == nil || !test.isOld {
+					rightNames = append(rightNames, "app/odd/")
+				}
+				for _, name := range rightNames {
+					c.expect(0, "no old value is left", "erase", "-yes", name)
+				}
+			})
+		})
+	}
+}
+
+func TestEraseOfAKeyThatConsulOwns(t *testing.T) {
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/", "-consul-keys", "pinned/"}}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		c.expect(0, "", "adopt", "-yes", "app/")
+		c.expect(0, "", "put", passwordKey, leaked+"1")
+		c.expect(0, "", "put", passwordKey, leaked+"2")
+		c.expect(0, "", "release", "-yes", "app/")
+		c.expect(0, "", "put", passwordKey, "rotated")
+		c.expect(0, "", "put", "app/new", "Consul's")
+		c.expect(0, "is in Consul, whose value stays", "erase", "-yes", passwordKey)
+		c.expect(0, "", "erase", "-yes", passwordKey)
+		c.expectNoErasure("Only Consul has this key", "app/new")
+
+		c.put("/kv/pinned/password", "", []byte(leaked))
+		c.expect(0, "", "put", "pinned/password", "rotated")
+		c.expectNoErasure("DELETE /kv/?key=pinned%2Fpassword", "-json", "pinned/password")
+		if _, shadowed := c.fetch("g1", "/kv/pinned/password?raw"); shadowed != leaked {
+			t.Errorf("the shadowed value is %q", shadowed)
+		}
+		c.send("DELETE", "/kv/?key=pinned%2Fpassword", "", nil)
+		c.expect(0, "", "erase", "-yes", "pinned/password")
+		c.expect(0, "rotated", "get", "pinned/password")
+
+		if files := c.filesWithLeak(); len(files) > 0 {
+			t.Errorf("the password is still in %q", files)
+		}
+		c.expect(0, "rotated", "get", passwordKey)
+		c.expect(0, "", "adopt", "-yes", "app/")
+		c.expect(0, "rotated", "get", passwordKey)
+	})
+}
+
+func TestAnErasedValueTakesNothingFromOtherKeys(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		for _, key := range []string{"app/a", "app/only/p\"w", "app/z"} {
+			c.expect(0, "", "put", key, "old")
+		}
+		time.Sleep(time.Second)
+		then := time.Now().UTC().Format(time.RFC3339Nano)
+		time.Sleep(time.Second)
+		c.expect(0, "", "put", "app/only/p\"w", "rotated")
+		c.expect(0, "", "erase", "-yes", "app/only/p\"w")
+		if out := c.expect(1, "all keys but 1", "get", "-r", "-at", then, "app/"); out != "app/a:old\napp/z:old\n" {
+			t.Errorf("get -r -at prints %q", out)
+		}
+		c.expect(1, "dropped old values of", "get", "-r", "-exit-if-no", "0", "-at", then, "app/only/")
+		for path, want := range map[string]string{
+			"export?prefix=app/":                     "410 .*mark-dropped",
+			"export?prefix=app/&mark-dropped":        `200 {"key":"app/a".*\n{"key":"app/only/p\\"w","version":"[-\w]+","dropped":true}\n{"key":"app/z"`,
+			"export?key=app/only/p%22w&mark-dropped": "410 .*value_dropped",
+			"v1/kv/app/?recurse":                     "410 .*get -r -at",
+			"v1/kv/app/?keys":                        `(?s)200 .*app/a.*app/only/p.*app/z`,
+		} {
+			status, body := c.fetch("g1", "/at/"+then+"/"+path)
+			if got := fmt.Sprint(status, " ", body); !regexp.MustCompile("^" + want).MatchString(got) {
+				t.Errorf("%s = %s, want %s", path, got, want)
+			}
+		}
+		c.asOldGateway()
+		c.expect(1, "the gateway is too old", "get", "-r", "-at", then, "app/")
+	})
+}
