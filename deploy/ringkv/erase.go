@@ -147,6 +147,8 @@ func (e erasable) explain(name string) {
 	case e.isInConsul:
 		hint("%s is in Consul, whose value stays. If that is the secret, overwrite or delete the key. This erases all that "+
 			"ringkv has of it, including the old copy from before a release", key)
+	case e.isShadowed:
+		hint("ringkv's shadowed value of %s stays, and ringkv put and rm don't reach it", key)
 	case e.current.Exists():
 		hint("%s has a current value, which stays. If that is the secret, first overwrite or delete the key", key)
 	}

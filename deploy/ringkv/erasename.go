@@ -30,7 +30,7 @@ func (c call) checkNameBeforeErasure(ctx context.Context, now erasable) error {
 	}
 	if isFolder, _ := c.isFolder(ctx); isFolder {
 		return fmt.Errorf("%w. If a key had that very name before history begins, add -yes to search the nodes' files for it",
-			c.errFolder(now))
+			c.errFolder(ctx))
 	}
 	if !now.current.Exists() {
 		hint("history has no value of %s, so only the nodes' files may: check the name", printable(c.arg()))
@@ -49,7 +49,7 @@ func (c call) checkErasedName(ctx context.Context, before erasable, result erasu
 	}
 	isFolder, folderErr := c.isFolder(ctx)
 	if isFolder && err == nil {
-		return fmt.Errorf("nothing was erased: %w", c.errFolder(before))
+		return fmt.Errorf("nothing was erased: %w", c.errFolder(ctx))
 	}
 	if found != erasure.FoundNothing { // then the name is wrong anyway
 		err = cmp.Or(err, folderErr)
@@ -67,7 +67,7 @@ func (c call) checkErasedName(ctx context.Context, before erasable, result erasu
 		return nil
 	}
 	return fmt.Errorf("nothing was erased: no key is known at %q, now, in the history or in a node's files%s", c.arg(),
-		cmp.Or(advice, ". If you have checked the spelling, its values have already left the nodes"+c.logAdvice()))
+		cmp.Or(advice, ". Check the spelling and the case: if the name is right, no node has a value of it any more"+c.logAdvice()))
 }
 
 // foundByOldGateway stands in for erasure.Progress.Found, which a gateway of 0.11 doesn't send.
@@ -128,11 +128,11 @@ func (c call) isFolder(ctx context.Context) (bool, error) {
 	if folder == c.arg() {
 		return true, nil
 	}
+	defer c.gateway.ForgetLeftOut()                              // these requests aren't the command's result
 	if hasKeys, _ := c.gateway.HasFolder(ctx, folder); hasKeys { // this is cheaper than the log, and works without history
 		return true, nil
 	}
-	c.args = []string{folder}
-	line, err := client.FirstLine(c.log(ctx, record.Version{}, url.Values{}))
+	line, err := client.FirstLine(c.withName(folder).log(ctx, record.Version{}, url.Values{}))
 	if hasNoLog(err) {
 		return false, nil
 	}
@@ -150,10 +150,28 @@ func hasNoLog(err error) bool {
 		http.StatusRequestURITooLong}, f.Status)
 }
 
-func (c call) errFolder(now erasable) error {
+// withName returns the call with another argument.
+func (c call) withName(name string) call {
+	c.args = []string{name}
+	return c
+}
+
+// isKey reports whether the argument has a value, now or in history. It is only for advice, so a failure counts as no.
+func (c call) isKey(ctx context.Context) bool {
+	if c.arg() == "" || strings.HasSuffix(c.arg(), "/") {
+		return false
+	}
+	hasValues, _ := c.logHasValues(ctx)
+	return hasValues || c.gateway.CheckExists(ctx, c.arg()) == nil
+}
+
+func (c call) errFolder(ctx context.Context) error {
+	if key := strings.TrimSuffix(c.arg(), "/"); key != c.arg() && c.withName(key).isKey(ctx) {
+		return fmt.Errorf("%q names a folder, and erase takes one key. For the key %s, leave out the slash", c.arg(), printable(key))
+	}
 	folder := strings.TrimLeft(asFolder(c.arg()), "/")
 	advice := "ringkv log " + shellOperand(folder) + " lists the keys that have history there"
-	if now.isInConsul {
+	if now, _ := c.withName(folder).readErasable(ctx); now.isInConsul {
 		advice = "ringkv ls -r " + shellOperand(folder) + " lists the keys that Consul has there"
 	}
 	return fmt.Errorf("%q names a folder, and erase takes one key. %s: erase each one that has held the secret", c.arg(), advice)
@@ -173,7 +191,7 @@ func (c call) wrongNameAdvice(ctx context.Context) string {
 		return ". Leave out the second slash"
 	case c.isOnlyInConsul(ctx):
 		return ". Only Consul has this key, and keeps no old values of it outside its snapshots: overwrite or delete it"
-	case lower != name && c.gateway.CheckExists(ctx, lower) == nil:
+	case lower != name && c.withName(lower).isKey(ctx):
 		return ". Names are case-sensitive, and there is a key " + printable(lower)
 	}
 	return ""

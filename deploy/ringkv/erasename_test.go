@@ -1,10 +1,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -68,6 +71,7 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 				for name, advice := range map[string]string{
 					"app/tree/":    "ringkv log app/tree/ lists",
 					"app/live":     "ringkv log app/live/ lists",
+					"app/live/pw/": "leave out the slash",
 					"app/both":     "ringkv log app/both/ lists",
 					"/app/tree/pw": "leading slash",
 					"app/tree/pw ": "white space",
@@ -81,6 +85,7 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 				rightNames := []string{"app/odd/", "app/tree/pw", "app/tree/pw", "app/flag"}
 				if test.nodeArgs == nil {
 					c.expectNoErasure("ringkv log app/tree/ lists", "-q", "app/tree")
+					c.expectNoErasure("there is a key app/tree/pw", "app/tree/PW")
 					c.expectNoErasure("run ringkv log app/tree/", "app/tree/wp")
 					c.expectNoErasure("no key is known", "app/tree/wp") // the first erasure has left a tombstone
 					c.expect(1, "add -yes to search", "erase", "app/tree")
@@ -161,5 +166,28 @@ func TestAnErasedValueTakesNothingFromOtherKeys(t *testing.T) {
 		}
 		c.asOldGateway()
 		c.expect(1, "the gateway is too old", "get", "-r", "-at", then, "app/")
+	})
+}
+
+// History doesn't show this value, so the second erasure has only the mark of the first.
+func TestEraseTwiceWhatOnlyAPlanHas(t *testing.T) {
+	tier.Long(t)
+	withCluster(t, inprocess.Options{Static: true, Nodes: 3, Gateways: 2}, func(t *testing.T, c testCluster) {
+		f := newFleet(c)
+		if err := os.WriteFile(filepath.Join(f.dir, "password"), []byte(leaked), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if status, _ := f.rollOut(ctx, "new", "-hold=1m"); status == 0 {
+			t.Fatal("the rollout has ended")
+		}
+		c.expect(1, "no key is known", "log", passwordKey)
+		for range 2 {
+			c.expect(0, "no old value is left", "erase", "-yes", passwordKey)
+		}
+		if files := c.filesWithLeak(); len(files) > 0 {
+			t.Errorf("the password is still in %q", files)
+		}
 	})
 }

@@ -163,6 +163,7 @@ func (e *exporter) skipDropped(start []byte) error {
 		return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
 	}
 	e.dropped.note(rec.Key, errDropped)
+	hint("%s is left out: %s", printable(rec.Key), droppedReason) // the final error names only some keys
 	e.keys++
 	return nil
 }

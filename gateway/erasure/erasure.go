@@ -106,7 +106,7 @@ func (r *Request) Redact(rec *record.Record) Redaction {
 	if err != nil { // no read can use the value, and it may have any key
 		return Redaction{Drop: true}
 	}
-	if change, has := changes[r.Key]; !has || len(change.Value) == 0 || !r.isOld(&change) {
+	if change := changes[r.Key]; len(change.Value) == 0 || !r.isOld(&change) {
 		return Redaction{}
 	}
 	return Redaction{Value: record.EraseChange(rec.Value, r.Key)}

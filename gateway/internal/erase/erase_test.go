@@ -35,6 +35,8 @@ type cluster struct {
 	undecided record.Record // a write with an unknown outcome, which Settle decides
 	storeErr  error         // of Settle
 	getErr    error
+	// forgetsTombstones makes Get return no record for a deleted key.
+	forgetsTombstones bool
 
 	since      time.Time // where history begins; zero for no history
 	isFounding bool      // the cluster was empty until since
@@ -48,7 +50,7 @@ type cluster struct {
 
 	isPlanRunning bool
 	planErr       error
-	deleteOldCopy func(context.Context, string) (record.Version, error)
+	deleteOldCopy func(context.Context, string) error
 }
 
 func inCluster(t *testing.T, name string, test func(*testing.T, *cluster)) {
@@ -78,6 +80,9 @@ func ago(d time.Duration) record.Version {
 }
 
 func (c *cluster) Get(context.Context, string, coordinator.ReadOptions) (record.Record, error) {
+	if c.forgetsTombstones && c.held.Deleted {
+		return record.Record{}, nil
+	}
 	return c.held, c.getErr
 }
 
@@ -270,11 +275,19 @@ func TestWhatTheNodesAreAskedToKeep(t *testing.T) {
 			t.Errorf("the request is %+v, want it to reach %v", c.request, c.held.Version)
 		}
 	})
+	inCluster(t, "no record", func(t *testing.T, c *cluster) {
+		c.forgetsTombstones = true
+		began := ago(time.Second)
+		c.expect(t, "")
+		if began.After(c.request.UpTo) {
+			t.Errorf("the request reaches only %v", c.request.UpTo)
+		}
+	})
 	inCluster(t, "an old copy", func(t *testing.T, c *cluster) {
 		c.held = value(time.Hour)
-		c.deleteOldCopy = func(context.Context, string) (record.Version, error) {
+		c.deleteOldCopy = func(context.Context, string) error {
 			c.held = record.Record{Version: ago(-time.Second), Deleted: true}
-			return c.held.Version, nil
+			return nil
 		}
 		c.expect(t, "")
 		if c.request.UpTo != c.held.Version || !c.request.Keep.IsZero() {
@@ -286,7 +299,7 @@ func TestWhatTheNodesAreAskedToKeep(t *testing.T) {
 		"settling fails": func(c *cluster) { c.storeErr = failed },
 		"reading fails":  func(c *cluster) { c.getErr = failed },
 		"the old copy stays": func(c *cluster) {
-			c.deleteOldCopy = func(context.Context, string) (record.Version, error) { return record.Version{}, failed }
+			c.deleteOldCopy = func(context.Context, string) error { return failed }
 		},
 	} {
 		inCluster(t, name, func(t *testing.T, c *cluster) {

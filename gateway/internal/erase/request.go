@@ -31,11 +31,7 @@ func (e *erasureRun) prepare(ctx context.Context, key string, now time.Time) err
 		return err
 	}
 	if e.DeleteOldCopy != nil {
-		deletion, err := e.DeleteOldCopy(ctx, key)
-		if err == nil && !deletion.IsZero() {
-			err = e.Store.Settle(ctx, key, deletion)
-		}
-		if err != nil {
+		if err := e.DeleteOldCopy(ctx, key); err != nil {
 			return err
 		}
 	}

@@ -49,7 +49,7 @@ type Options struct {
 	// DeletePlan is staging.Server.DeletePlan.
 	DeletePlan func(ctx context.Context, key string) (isRunning bool, err error)
 	// DeleteOldCopy is migration.Guarded.DeleteOldCopy. It is nil in a cluster without Consul.
-	DeleteOldCopy func(ctx context.Context, key string) (record.Version, error)
+	DeleteOldCopy func(ctx context.Context, key string) error
 	Log           *slog.Logger
 }
 

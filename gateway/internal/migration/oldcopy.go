@@ -14,32 +14,33 @@ import (
 var errAdopting = httpapi.Conflict.WithDetail("ringkv adopt is copying this key's folder from Consul: erase again when " +
 	"ringkv folders shows no move")
 
-// DeleteOldCopy deletes ringkv's old copy or stray of a key in a folder that Consul owns, and returns the version of the
-// deletion. It returns zero if there is none, if ringkv owns the key, or if the key is pinned, since /kv/ then serves
-// ringkv's value. It fails during an adoption, and if the key's owner is unknown.
-func (g Guarded) DeleteOldCopy(ctx context.Context, key string) (record.Version, error) {
+// DeleteOldCopy deletes ringkv's old copy or stray of a key in a folder that Consul owns. It does nothing if ringkv
+// owns the key, or if the key is pinned, since /kv/ then serves ringkv's value. It fails during an adoption, and if the
+// key's owner is unknown.
+func (g Guarded) DeleteOldCopy(ctx context.Context, key string) error {
 	view, err := g.m.View(ctx)
 	if err != nil || !view.NeedsGuard(ownership.Key(key)) {
-		return record.Version{}, err
+		return err
 	}
 	isOld, err := g.isOldCopy(ctx, key)
 	if err != nil || !isOld {
-		return record.Version{}, err
+		return err
 	}
 	held, err := g.m.opt.Store.Get(ctx, key, coordinator.ReadOptions{})
 	if err != nil || !held.Exists() {
-		return record.Version{}, err
+		return err
 	}
 	// An adoption doesn't write a key whose old copy equals Consul's value, so a plain deletion that arrives late would
 	// delete the adopted key. A transaction checks the owner while its intent stands. An adoption that begins later meets
 	// that intent, and waits for the transaction or aborts it.
-	return g.m.opt.Store.Transact(ctx, coordinator.Transaction{Keys: []string{key}, MaxBytes: maxDeletionBytes,
+	_, err = g.m.opt.Store.Transact(ctx, coordinator.Transaction{Keys: []string{key}, MaxBytes: maxDeletionBytes,
 		Decide: func(map[string]record.Record) ([]record.Record, error) {
 			if isOld, err := g.isOldCopy(ctx, key); err != nil || !isOld {
 				return nil, err
 			}
 			return []record.Record{{Key: key, Deleted: true}}, nil
 		}})
+	return err
 }
 
 // maxDeletionBytes is enough for the decision of a transaction that deletes one key, even if JSON escapes all of its name.

@@ -17,8 +17,7 @@ func (w *world) withOldCopy() *gateway {
 }
 
 func (g *gateway) deleteOldCopy(key string) error {
-	_, err := g.Guarded().DeleteOldCopy(g.t.Context(), key)
-	return err
+	return g.Guarded().DeleteOldCopy(g.t.Context(), key)
 }
 
 func TestOnlyAnOldCopyIsDeleted(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/node/store"
+	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
 )
 
@@ -331,5 +332,46 @@ func TestEraseKeyCompactsNothingByAWrongClock(t *testing.T) {
 	l.Store.options.ClockInDoubt = func() bool { return true }
 	if report, err := l.eraseAll(l.Store); !errors.Is(err, erasure.ErrClockInDoubt) {
 		t.Errorf("EraseKey = %+v, %v", report, err)
+	}
+}
+
+// A failed compaction may leave a segment that no search covers.
+func TestEraseKeyDurablyDeletesLeftovers(t *testing.T) {
+	l := newLeak(t, nil)
+	l.finishIn(l.Store, l.files, "at first")
+	segs := l.segments.list()
+	l.files.Put(segs[0].name()+disk.TempSuffix, []byte(secret))
+	next := (&segment{number: segs[len(segs)-1].number + 1}).name() + disk.TempSuffix // a write is about to start this one
+	l.files.Put(next, nil)
+	if err := l.files.SyncDir(); err != nil {
+		t.Fatal(err)
+	}
+	l.finishIn(l.Store, l.files, "with a leftover")
+	if !slices.Contains(l.files.Names(), next) {
+		t.Errorf("the erasure has deleted %s", next)
+	}
+}
+
+// A current record that is damaged blocks the compaction of its segment.
+func TestEraseKeyFailsAtASegmentThatStays(t *testing.T) {
+	l := newLeak(t, nil)
+	l.finishIn(l.Store, l.files, "at first")
+	l.store(record.Record{Key: secretKey, Value: []byte(secret)})
+	l.store(record.Record{Key: "neighbor", Value: []byte("about to be damaged")})
+	l.request.Keep, l.request.UpTo = record.Version{}, l.store(record.Record{Key: secretKey, Deleted: true}).Version
+	name := filesWith(l.files, "about to be damaged")[0]
+	l.files.Flip(name, int64(bytes.Index(l.files.Bytes(name), []byte(`"neighbor"`))+1), 1)
+	if report, err := l.eraseAll(l.Store); !errors.Is(err, errDamagedSegment) {
+		t.Errorf("EraseKey = %+v, %v, and leaves the secret in %q", report, err, filesWithSecret(l.files))
+	}
+}
+
+// After a failed write, the store doesn't know what its files hold.
+func TestEraseKeyFailsInAFailedStore(t *testing.T) {
+	l := newLeak(t, nil)
+	l.finishIn(l.Store, l.files, "at first")
+	failure := l.fail("write", syscall.EIO)
+	if report, err := l.eraseAll(l.Store); err == nil {
+		t.Errorf("after %v, EraseKey = %+v", failure, report)
 	}
 }
