@@ -70,7 +70,7 @@ func (c call) checkErasedName(ctx context.Context, before erasable, result erasu
 		cmp.Or(advice, ". Check the spelling and the case: if the name is right, no node has a value of it any more"+c.logAdvice()))
 }
 
-// foundByOldGateway stands in for erasure.Progress.Found, which a gateway of 0.11 doesn't send.
+// foundByOldGateway stands in for erasure.Progress.Found, which older gateways don't send.
 func (c call) foundByOldGateway(ctx context.Context, before erasable, result erasure.Progress) (erasure.Found, error) {
 	rewrote := slices.ContainsFunc(result.Nodes, func(n erasure.NodeProgress) bool { return n.Rewritten > 0 })
 	if rewrote || len(before.current.Value) > 0 {

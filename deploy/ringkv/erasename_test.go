@@ -26,7 +26,7 @@ func (c testCluster) expectNoErasure(advice string, args ...string) {
 	}
 }
 
-// asOldGateway makes the commands see a gateway of 0.11, which knows neither found nor mark-dropped.
+// asOldGateway makes the commands see an older gateway, which knows neither found nor mark-dropped.
 func (c testCluster) asOldGateway() {
 	proxy, found := c.proxy(), regexp.MustCompile(`,"found":"\w+"`)
 	c.t.Setenv("RINGKV_GATEWAY", c.listen(8011, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
