@@ -4,6 +4,9 @@ package past
 // RFC 3339.
 const CapacityPath = "/history-capacity"
 
+// FreeShare divides the disk space that would be free without history. By default, history may always take one part.
+const FreeShare = 10
+
 // A Capacity says how much history a node can keep, and how much of that is spoken for.
 type Capacity struct {
 	// Disabled says that the node keeps no history. All sizes are then zero.
@@ -15,6 +18,8 @@ type Capacity struct {
 	// DiskBytes is the most that history may take on the disk now: its size, plus the free space that it may use. It
 	// is negative if the disk is too full even without history.
 	DiskBytes int64 `json:"disk_bytes"`
+	// ShareBytes is what history may take even if DiskBytes is less: see FreeShare. It is zero if that doesn't apply.
+	ShareBytes int64 `json:"share_bytes,omitempty"`
 	// RetainedBytes is the size of the retained files, with their indexes, that reads as of since or later need. It is
 	// zero without since.
 	RetainedBytes int64 `json:"retained_bytes"`

@@ -4,6 +4,7 @@ package processes
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -68,7 +69,7 @@ func importFile(t *testing.T, keys load.KeySet) string {
 	return path
 }
 
-// A sizedCluster has three nodes with default flags, each on a disk of its own, and a ledger of its writes.
+// A sizedCluster has nodes with default flags, each on a disk of its own, and a ledger of its writes.
 type sizedCluster struct {
 	*Cluster
 	ledger    *writeLedger
@@ -79,8 +80,14 @@ type sizedCluster struct {
 
 func newSizedCluster(t *testing.T, diskBytes int) *sizedCluster {
 	t.Helper()
-	_, data := smallDisks(t, fmt.Sprint(diskBytes), "n1", "n2", "n3")
-	c := NewCluster(t, Options{Data: data})
+	return newSizedClusterOf(t, 3, diskBytes)
+}
+
+// newSizedClusterOf starts so many nodes, and has disks for the nodes up to n6.
+func newSizedClusterOf(t *testing.T, nodes, diskBytes int) *sizedCluster {
+	t.Helper()
+	_, data := smallDisks(t, fmt.Sprint(diskBytes), "n1", "n2", "n3", "n4", "n5", "n6")
+	c := NewCluster(t, Options{Nodes: nodes, Data: data})
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
 	return &sizedCluster{Cluster: c, ledger: newWriteLedger(c), diskBytes: diskBytes, slotBytes: c.storeStatusOf(t, "n1").LiveBytes}
 }
@@ -225,13 +232,16 @@ type undoScenario struct {
 	// undoMayEvict is for an undo that replaces values. That is a second overwrite of all keys, and nodes promise
 	// history for only one.
 	undoMayEvict bool
+
+	nodes       int                             // at the start; 3 if zero
+	changeNodes func(*sizedCluster, *testing.T) // runs between the accident and its undo; may be nil
 }
 
 func (s undoScenario) run(t *testing.T) {
 	if planned := plannedDisk(s.keys); s.diskBytes < planned {
 		t.Fatalf("the disks have %d bytes, and the manual plans %d", s.diskBytes, planned)
 	}
-	c := newSizedCluster(t, s.diskBytes)
+	c := newSizedClusterOf(t, cmp.Or(s.nodes, 3), s.diskBytes)
 	c.ledger.put(t, load.KeySet{"other/setting": "earlier"})
 	earlier := c.ledger.snapshot("at the start")
 	c.ledger.put(t, load.KeySet{"other/setting": "later"})
@@ -242,11 +252,21 @@ func (s undoScenario) run(t *testing.T) {
 	undo := s.accident(t, c, s.keys, before)
 	c.ledger.snapshot("after the accident")
 	c.awaitCompaction(t)
+	if s.changeNodes != nil {
+		s.changeNodes(c, t)
+		c.awaitCompaction(t)
+	}
 	if s.restart {
 		c.killAndStartNodes(t)
 		c.awaitCompaction(t)
 	}
-	t.Logf("history of n1 before the undo: %d %% of its disk", 100*c.storeStatusOf(t, "n1").HistoryBytes/s.diskBytes)
+	for _, id := range c.Nodes() {
+		status := c.storeStatusOf(t, id)
+		t.Logf("history of %s before the undo: %d %% of its disk", id, 100*status.HistoryBytes/s.diskBytes)
+		if s.changeNodes != nil && status.HistorySince.After(c.ledger.began) {
+			t.Errorf("the history of %s begins at %v, after the first write", id, status.HistorySince)
+		}
+	}
 	c.ledger.expectCurrentKeys(t, "before the undo")
 	c.ledger.expectHistory(t, "before the undo")
 	if text, gone := c.download(t, "/at/"+earlier+"/kv/other/setting?raw"); text == "earlier" {

@@ -100,7 +100,13 @@ func (b *Backfill) Run(ctx context.Context) error {
 			return
 		}
 		log.Info("backfilling history from other nodes", "slots", len(slots), "since", since)
-		switch since, err := b.copy(ctx, slots, since, coverage); {
+		since, err := b.copy(ctx, slots, since, coverage)
+		switch retained := b.Replica.Store().Stats().PastSince; {
+		case err == nil && retained.After(since) && retained.After(b.Replica.Options().Now().Add(-b.History)):
+			log.Warn("history backfill has ended, but this node couldn't keep all of it: ringkv status names the cause. "+
+				"If another node is replaced like this, the earlier history is lost",
+				"slots", len(slots), "since", retained, "copied_since", since)
+			poll.Wake(copied)
 		case err == nil:
 			log.Info("history backfill is complete", "slots", len(slots), "since", since)
 			poll.Wake(copied)

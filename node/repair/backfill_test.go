@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -22,6 +23,7 @@ import (
 	"ringkv/integration/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
+	"ringkv/node/store/jsonstore"
 )
 
 var eraSeeds = flag.Uint64("era-seeds", 2, "`number` of seeds of TestThePastOutlivesReplicas")
@@ -363,4 +365,30 @@ func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
 			t.Errorf("d says that k was %+v, %v, want the first value", a, err)
 		}
 	})
+}
+
+func TestOnlyAWholeBackfillIsLoggedAsComplete(t *testing.T) {
+	for limit, want := range map[int64]string{1 << 30: "backfill is complete", 1: "couldn't keep all of it"} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEra(t, 0, false)
+			var log strings.Builder
+			e.stops["d"]()
+			e.Kill("d")
+			e.Log = slog.New(slog.NewTextHandler(&log, nil))
+			e.Nodes["d"].Data = jsonstore.InMemory(jsonstore.Options{Manual: true, History: time.Hour, HistoryBytes: limit})
+			e.Start("d")
+			e.copyPast("d")
+			for _, value := range []string{"old", "new"} {
+				time.Sleep(6 * time.Second) // fake time
+				e.Write("k", e.At(0), value, e.in...)
+			}
+			e.Move("a", "b", "d")
+			time.Sleep(10 * time.Second)
+			e.stops["d"]()
+			e.Kill("d")
+			if text := log.String(); !strings.Contains(text, want) || limit == 1 && strings.Contains(text, "backfill is complete") {
+				t.Errorf("with a limit of %d bytes, the log is\n%s", limit, text)
+			}
+		})
+	}
 }

@@ -43,7 +43,8 @@ func (a *age) Set(text string) error {
 }
 
 // Unless -history-size is given, history takes at most -history-disk-percent of the disk, plus what
-// jsonstore.Options.HistoryFollowsData adds. It leaves a twentieth of the disk free for current values and other programs.
+// jsonstore.Options.HistoryFollowsData adds. It leaves a twentieth of the disk free for current values and other programs,
+// unless it is small beside the free space: see jsonstore.Options.HistoryKeepsShare.
 const (
 	defaultHistoryPercent = 10
 	freeShare             = 20

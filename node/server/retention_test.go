@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring/membership/consultest"
 	"ringkv/node/store"
+	"ringkv/node/store/jsonstore"
 )
 
 // The value is deleted by the clock of a synctest bubble, which is in the year 2000.
@@ -44,4 +45,20 @@ func TestANodeErasesOnceItsClockIsChecked(t *testing.T) {
 	n := operate(t, "", addr, data, "-nodes", addr, "-replicas", "1", "-history", "1h", "-history-size", "1MiB")
 	defer n.end()
 	consultest.Await(t, "the value leaves the segments", func() bool { return !inSegments() })
+}
+
+func TestOnlyADefaultHistoryHasAShareOfTheFreeSpace(t *testing.T) {
+	for _, isGiven := range []bool{false, true} {
+		cfg := config{data: t.TempDir(), history: age(time.Hour), historySize: 1 << 20, historySizeGiven: isGiven,
+			historyPercent: defaultHistoryPercent}
+		s, err := openStorage(cfg, freeAddr(t), slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = s.Apply(store.Batch{Records: []record.Record{{Key: "k", Version: record.Version{HLC: 1}}}})
+		got := s.Store.(*jsonstore.Store).HistoryCapacity(time.Time{})
+		if err := errors.Join(err, s.Close()); err != nil || (got.ShareBytes == 0) != isGiven || (got.LimitBytes == 1<<20) != isGiven {
+			t.Errorf("the capacity is %+v (%v), and -history-size is given: %t", got, err, isGiven)
+		}
+	}
 }

@@ -78,7 +78,8 @@ func (s *storage) open(cfg config, log *slog.Logger) error {
 		NoLocks: cfg.noLocks(), ClockInDoubt: s.clockInDoubt, SegmentBytes: cmp.Or(cfg.segmentBytes, segmentBytesFor(cfg.memory)),
 		History: time.Duration(cfg.history), HistoryBegan: s.dir.Identity().History,
 		HistoryBytes:       historyLimit(cfg.historySize, cfg.historySizeGiven, cfg.historyPercent, cfg.data),
-		HistoryFollowsData: !cfg.historySizeGiven, HistoryRoom: historyRoom(cfg.historySizeGiven, cfg.data)})
+		HistoryFollowsData: !cfg.historySizeGiven, HistoryKeepsShare: !cfg.historySizeGiven,
+		HistoryRoom: historyRoom(cfg.historySizeGiven, cfg.data)})
 	if err != nil {
 		return err
 	}

@@ -127,9 +127,14 @@ func deficitOf(c past.Capacity, share room.HistoryBytes) (_ deficit, fits bool) 
 		return deficit{}, true
 	}
 	// The old values that an undo reads may still be in segments, and enter history while it runs.
-	overLimit := c.RetainedBytes + min(c.GarbageBytes, share.Read) + share.Replaced - c.LimitBytes
+	entering := min(c.GarbageBytes, share.Read) + share.Replaced
+	overLimit := c.RetainedBytes + entering - c.LimitBytes
 	// A line that moves from a segment into history takes no further disk space.
 	overDisk := c.RetainedBytes + share.Written - c.DiskBytes
+	if c.ShareBytes > 0 { // but such a line counts against history's share of the free space
+		shareAfterwards := c.ShareBytes + (entering-share.Written)/past.FreeShare
+		overDisk = min(overDisk, c.RetainedBytes+entering-shareAfterwards)
+	}
 	if overDisk > overLimit {
 		return deficit{bytes: overDisk}, overDisk <= 0
 	}

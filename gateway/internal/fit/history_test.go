@@ -25,6 +25,9 @@ func TestHistoryShortfall(t *testing.T) {
 	appendable := func(bytes int64) past.Capacity {
 		return past.Capacity{Flag: "-size", LimitBytes: 900, DiskBytes: -20, AppendableBytes: bytes}
 	}
+	withShare := func(disk, share, retained int64) past.Capacity {
+		return past.Capacity{Flag: "-size", LimitBytes: 900, DiskBytes: disk, ShareBytes: share, RetainedBytes: retained}
+	}
 	type nodes = map[string]past.Capacity
 	large, small, disabled := node(900, 900, 0, 0), node(90, 900, 0, 0), past.Capacity{Disabled: true, Flag: "-history 0"}
 	for name, tt := range map[string]struct {
@@ -45,7 +48,11 @@ func TestHistoryShortfall(t *testing.T) {
 		"no compaction starts": {nodes{"a": appendable(300), "b": appendable(300)}, ""},
 		"a compaction starts": {nodes{"a": appendable(299), "b": appendable(299)},
 			"the history of a and b would exceed the free disk space by up to 120 B"},
-		"no history": {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
+		"a share of the free space": {nodes{"a": withShare(-900, 190, 0), "b": withShare(-900, 200, 10)}, ""},
+		"replaced values exceed the share": {nodes{"a": withShare(-900, 189, 0), "b": withShare(-900, 190, 5)},
+			"the history of a and b would exceed the free disk space by up to 5 B"},
+		"a small share, and enough free space": {nodes{"a": withShare(100, 20, 0), "b": withShare(100, 20, 0)}, ""},
+		"no history":                           {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
 	} {
 		got := describeDeficits(historyDeficits(room.HistoryNeed{0: eachSlot, 1: eachSlot}, replicasOf, tt.reported))
 		if got != tt.want {
@@ -87,5 +94,32 @@ func TestASilentNodeIsAskedOnlyIfItDecides(t *testing.T) {
 				t.Errorf("without history on %q: %q, %v after %v of fake time", withoutHistory, shortfall, err, took)
 			}
 		})
+	}
+}
+
+func TestHalfOfTheReplicasAreNoMajority(t *testing.T) {
+	replicasOf := func(int) []placement.Replica { return []placement.Replica{{ID: "a"}, {ID: "b"}} }
+	if got := historyDeficits(room.HistoryNeed{0: {}}, replicasOf, map[string]past.Capacity{"a": {Disabled: true}}); len(got) != 1 {
+		t.Errorf("the deficits are %v, want that of a", got)
+	}
+}
+
+// A node that hasn't answered counts as fitting, so a check that was cut short must not succeed.
+func TestAnInterruptedHistoryCheckFails(t *testing.T) {
+	view := zonetest.View(t, "", 3)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, areSilent := range []bool{false, true} {
+		h := History{View: func() *placement.View { return view }, Silent: func(string) bool { return areSilent },
+			Ask: func(ctx context.Context, _ placement.Member, _ time.Time) (past.Capacity, error) {
+				return past.Capacity{}, ctx.Err()
+			}}
+		if _, err := h.check(ctx, time.Time{}, room.HistoryNeed{0: {Replaced: 100}}); err == nil {
+			t.Errorf("the check succeeds, and the nodes are silent: %t", areSilent)
+		}
+		h.View = func() *placement.View { return nil }
+		if _, err := h.check(t.Context(), time.Time{}, room.HistoryNeed{0: {Replaced: 100}}); err == nil {
+			t.Error("the check succeeds without a placement")
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -40,7 +41,8 @@ type Cluster struct {
 	Only  func(slot int) bool // selects the slots that the nodes maintain; nil for all
 	Nodes map[string]*Node    // by id
 
-	MoveRate int // replica.Options.MoveRate of the nodes that start from now on
+	MoveRate int          // replica.Options.MoveRate of the nodes that start from now on
+	Log      *slog.Logger // the same for replica.Options.Log
 
 	options  repair.Options
 	added    uint64 // how many nodes there have been
@@ -185,7 +187,7 @@ func (c *Cluster) Start(id string) {
 		h.Data = st
 	}
 	r, err := replica.New(h.Data, replica.Options{ID: id, Disk: "disk-" + id, View: c.View.Load,
-		Peers: c.Peers(id), Clock: h.Clock, Only: c.Only, MoveRate: c.MoveRate})
+		Peers: c.Peers(id), Clock: h.Clock, Only: c.Only, MoveRate: c.MoveRate, Log: c.Log})
 	if err != nil {
 		c.T.Fatal(err)
 	}

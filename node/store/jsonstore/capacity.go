@@ -18,8 +18,8 @@ func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
 		repeated += seg.repeated.size()
 		reclaimable += seg.reclaimableRepeats()
 	}
-	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskForHistory() + reclaimable,
-		GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes-repeated)}
+	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskWithinMargin() + reclaimable,
+		ShareBytes: s.historyShare(), GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes-repeated)}
 	if since.IsZero() {
 		return capacity
 	}

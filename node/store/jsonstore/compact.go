@@ -131,7 +131,7 @@ func (s *Store) releasable() map[uint32]int64 {
 // there is none. Garbage is compacted first, which makes room. If there still is too little, the
 // segment waits: no write must be refused because of a copy that only history needs.
 func (s *Store) nextToRewrite() []*segment {
-	room := s.options.HistoryRoom() + s.archive.Evictable()
+	room := s.historyRoom() + s.archive.Evictable()
 	for _, seg := range s.sealed() {
 		if !seg.blocked.Load() && s.predatesHistory(seg) && seg.size.Load() <= room {
 			return []*segment{seg}

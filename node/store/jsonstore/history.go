@@ -21,7 +21,7 @@ func (s *Store) newArchive() {
 	s.validity.slots = map[int]slotValidity{}
 	s.archive = retention.New(retention.Options{Disk: s.disk, Clock: s.clock, Log: s.log, Fail: s.fail,
 		Period: o.History, MaxBytes: o.HistoryBytes, FollowsData: o.HistoryFollowsData,
-		Room: o.HistoryRoom, Began: o.HistoryBegan})
+		Room: s.historyRoom, Began: o.HistoryBegan})
 	if o.History > 0 && !o.ReadOnly {
 		s.disk = s.archive.EvictingDisk()
 	}

@@ -43,11 +43,13 @@ type Options struct {
 	History      time.Duration
 	HistoryBytes int64
 	// HistoryFollowsData adds twice the recent peak size of the current keys to HistoryBytes, so that a deletion or an
-	// overwrite of all keys can be undone.
+	// overwrite of all keys can be undone. It also adds what backfilled history needs.
 	HistoryFollowsData bool
 	// HistoryRoom returns how many more bytes history may take and still leave other programs
 	// enough. If it stays negative, history is evicted. Without it, the disk may run full.
 	HistoryRoom func() int64
+	// HistoryKeepsShare lets history take a tenth of the space that would be free without it, whatever HistoryRoom says.
+	HistoryKeepsShare bool
 	// HistoryBegan is since when only programs that keep history have used the disk. Compaction
 	// rewrites older segments, and then history begins.
 	HistoryBegan time.Time

@@ -45,6 +45,43 @@ func (s *Store) maxHistoryBytes() int64 { return s.options.HistoryBytes + s.arch
 
 // diskForHistory returns the size that the disk allows history. It is negative if the disk is too full even without any.
 func (s *Store) diskForHistory() int64 {
+	if share := s.historyShare(); share > 0 {
+		return max(share, s.diskWithinMargin())
+	}
+	return s.diskWithinMargin()
+}
+
+// historyShare returns the size that history may have however full the disk is, or 0 without HistoryKeepsShare.
+func (s *Store) historyShare() int64 {
+	if !s.options.HistoryKeepsShare {
+		return 0
+	}
+	free, _ := s.space()
+	_, used := s.archive.Extent()
+	return (free + used) / past.FreeShare
+}
+
+// historyRoom returns how many more bytes history may take before it is evicted for other programs.
+func (s *Store) historyRoom() int64 {
+	room := s.options.HistoryRoom()
+	if share := s.historyShare(); share > 0 {
+		_, used := s.archive.Extent()
+		return max(room, share-used)
+	}
+	return room
+}
+
+// missingDiskBytes returns how much disk space has to be freed for history to reach a size.
+func (s *Store) missingDiskBytes(size int64) int64 {
+	missing := size - s.diskWithinMargin()
+	if share := s.historyShare(); share > 0 && size-share < missing/past.FreeShare {
+		missing = (size - share) * past.FreeShare
+	}
+	return max(0, missing)
+}
+
+// diskWithinMargin returns the size of history that leaves enough free space for other programs and for the log.
+func (s *Store) diskWithinMargin() int64 {
 	room := s.options.HistoryRoom()
 	if free, size := s.space(); size > 0 {
 		room = min(room, free-spareSegments*s.options.SegmentBytes)
@@ -53,9 +90,10 @@ func (s *Store) diskForHistory() int64 {
 	return used + room
 }
 
-func (s *Store) historyIsNearLimit() bool {
+func (s *Store) historyIsNearLimit() bool { return s.historyIsNear(s.historyLimit()) }
+
+func (s *Store) historyIsNear(limit int64) bool {
 	_, used := s.archive.Extent()
-	limit := s.historyLimit()
 	return used > limit-limit/spareShare
 }
 
@@ -150,7 +188,7 @@ func (s *Store) HistoryShortage() past.Shortage {
 		shortage.NeededBytes = s.neededHistoryBytes()
 	}
 	if shortage.NeededBytes > 0 {
-		shortage.MissingDiskBytes = max(0, shortage.NeededBytes-s.diskForHistory())
+		shortage.MissingDiskBytes = s.missingDiskBytes(shortage.NeededBytes)
 	}
 	if key != nil {
 		shortage.Key, shortage.KeyPercent = key.name, key.percent

@@ -175,7 +175,7 @@ type backfillThinner struct {
 }
 
 // thin drops the value of a line if it is short-lived and of a heavy key, and either history is near its limit, or such
-// values take half of it.
+// values take half of it. A size limit that grows with the backfill is no reason to drop a value.
 func (b *backfillThinner) thin(l *store.OldLine) {
 	written := cmp.Or(l.Origin, l.Version)
 	isShortLived := !l.Until.IsZero() && l.Until.Sub(written.Time()) < minLifetime
@@ -186,12 +186,15 @@ func (b *backfillThinner) thin(l *store.OldLine) {
 		b.key, b.keyBytes = l.Key, 0
 	}
 	limit, size := b.s.historyLimit(), int64(len(l.Value))
+	if b.s.options.HistoryFollowsData {
+		limit = b.s.diskForHistory()
+	}
 	b.keyBytes += size
 	if b.keyBytes <= limit/heavyShare {
 		return
 	}
 	b.allBytes += size
-	if b.allBytes > limit/2 || b.s.historyIsNearLimit() {
+	if b.allBytes > limit/2 || b.s.historyIsNear(limit) {
 		l.Size, l.Value, l.Damaged, l.Dropped = len(l.Value), nil, true, true
 		b.s.droppedBytes.Add(size)
 	}

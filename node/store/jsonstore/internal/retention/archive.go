@@ -23,7 +23,7 @@ type Options struct {
 	Period time.Duration
 	// MaxBytes limits the total size of the retained files and their version indexes.
 	MaxBytes int64
-	// FollowsData raises that limit with the size of the current keys: see limit.go.
+	// FollowsData raises that limit with the size of the current keys, and for backfills: see limit.go.
 	FollowsData bool
 	// Room returns how many more bytes they may take. If it stays negative, Trim evicts that much.
 	Room func() int64
@@ -72,6 +72,8 @@ type extent struct {
 	peak  int64     // the recent peak size of the current keys
 	sizes sizes     // is up to date only in a published extent
 
+	allowance int64 // what backfills have added to the size limit: see allowance.go
+
 	evicted Eviction
 	lost    Loss
 }
@@ -80,6 +82,11 @@ type extent struct {
 type sizes struct {
 	history        int64 // the retained files and their version indexes
 	segmentIndexes int64 // the version indexes of segments
+
+	// These are parts of history.
+	backfilled        int64 // the files of completed backfills
+	backfilledIndexes int64 // their version indexes
+	unfinished        int64 // the files of a backfill that is under way
 }
 
 func (a *Archive) sizesLocked() (s sizes) {
@@ -90,6 +97,13 @@ func (a *Archive) sizesLocked() (s sizes) {
 		index := a.indexes[f.ID()]
 		s.history += f.Size + index
 		s.segmentIndexes -= index
+		switch {
+		case f.isTemporary():
+			s.unfinished += f.Size
+		case f.IsBackfill():
+			s.backfilled += f.Size
+			s.backfilledIndexes += index
+		}
 	}
 	return s
 }

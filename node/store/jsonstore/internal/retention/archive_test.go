@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/time/rate"
+
+	"ringkv/gateway/past"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
@@ -27,10 +30,14 @@ type node struct {
 	wall     time.Time
 	uptime   time.Duration
 	segments int
+
+	configure func(*Options) // changes the options of each start
 }
 
-func newNode(t *testing.T) *node {
-	n := &node{t: t, disk: faulty.New(), wall: time.Date(2026, 12, 24, 14, 0, 0, 0, time.UTC)}
+func newNode(t *testing.T) *node { return newNodeWith(t, func(*Options) {}) }
+
+func newNodeWith(t *testing.T, configure func(*Options)) *node {
+	n := &node{t: t, configure: configure, disk: faulty.New(), wall: time.Date(2026, 12, 24, 14, 0, 0, 0, time.UTC)}
 	n.disk.Put("store.json", []byte("{}"))
 	n.restart(0)
 	return n
@@ -41,9 +48,11 @@ func (n *node) restart(after time.Duration) {
 	n.wall, n.uptime = n.wall.Add(after), 0
 	clock := NewClock(func() time.Time { return n.wall })
 	clock.uptime = func() time.Duration { return n.uptime }
-	n.Archive = New(Options{Disk: n.disk, Clock: clock, Log: slog.New(slog.DiscardHandler),
+	options := Options{Disk: n.disk, Clock: clock, Log: slog.New(slog.DiscardHandler),
 		Fail: func(_ string, err error) error { return err }, Period: period, MaxBytes: 1 << 30,
-		Room: func() int64 { return 1 << 30 }})
+		Room: func() int64 { return 1 << 30 }}
+	n.configure(&options)
+	n.Archive = New(options)
 	if err := n.Load(n.disk.Names()); err != nil {
 		panic(err) // the disk has no transient errors
 	}
@@ -162,6 +171,9 @@ func TestAFullDiskEvictsTheOldestFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.want("after the eviction", 2)
+	if got := n.LastLoss(); got != (Loss{files[0].Time, past.FullDisk}) {
+		t.Errorf("the loss is %+v", got)
+	}
 }
 
 func TestHistoryBeginsAfterALostFile(t *testing.T) {
@@ -174,5 +186,29 @@ func TestHistoryBeginsAfterALostFile(t *testing.T) {
 	n.restart(0)
 	if since, _ := n.Extent(); !since.Equal(files[1].Time) || len(n.Files()) != 1 {
 		t.Errorf("%d files since %v, want 1 since %v", len(n.Files()), since, files[1].Time)
+	}
+}
+
+func TestRemoveUnusedLeavesOnlyWhatReadsUse(t *testing.T) {
+	n := newNode(t)
+	n.retain(3)
+	n.disk.Put(fileName(n.wall, 9, "stray"), []byte("left by a failed removal"))
+	if err := errors.Join(n.MarkLost(n.Files()[0]), n.RemoveUnused()); err != nil {
+		t.Fatal(err)
+	}
+	n.want("after the removal", 2)
+}
+
+func TestAVersionIndexIsEvictableOnce(t *testing.T) {
+	n := newNode(t)
+	n.retain(1)
+	f := n.Files()[0]
+	for _, id := range []string{f.ID(), "segment"} {
+		if _, err := n.WriteIndex(t.Context(), id, make([]byte, 1000), rate.NewLimiter(rate.Inf, 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, history := n.Extent(); history != f.Size+1000 || n.Evictable() != history+1000 {
+		t.Errorf("with a file of %d bytes, history has %d, and %d are evictable", f.Size, history, n.Evictable())
 	}
 }

@@ -30,7 +30,7 @@ const (
 // which the backfill was made.
 //
 // Until Commit, the files have temporary names and reads ignore them. They already count towards the
-// size limit: if there is too little room, the oldest of all files are evicted.
+// limits: if the disk or a fixed size limit is too small, the oldest of all files are evicted.
 type Backfill struct {
 	archive     *Archive
 	since, made time.Time
@@ -38,6 +38,9 @@ type Backfill struct {
 	newHeader   func(made time.Time) jsonl.Header
 	trim        func()
 	files       []backfillFile // by range of age
+
+	values      *sizeTimeline
+	unusedLimit int64 // how far history was below its size limit when the backfill began
 }
 
 type backfillFile struct {
@@ -56,8 +59,10 @@ func (a *Archive) NewBackfill(since time.Time, fileBytes int64,
 	newHeader func(made time.Time) jsonl.Header, trim func()) *Backfill {
 	made := a.clock.Next()
 	buckets := min(max(made.Sub(since)/(a.options.Period/maxAgeBuckets+1)+1, minAgeBuckets), maxAgeBuckets)
+	_, used := a.Extent()
 	return &Backfill{archive: a, since: since, made: made, fileBytes: fileBytes,
-		newHeader: newHeader, trim: trim, files: make([]backfillFile, buckets)}
+		newHeader: newHeader, trim: trim, files: make([]backfillFile, buckets),
+		values: newSizeTimeline(since, made), unusedLimit: max(0, a.maxBytes()-used)}
 }
 
 // Made returns the time that identifies the backfill. It is in the header of each of its files.
@@ -82,7 +87,9 @@ func (b *Backfill) Add(l store.OldLine) error {
 		f.format, f.at = h.Format, b.since.Add(time.Duration(age+1)*span)
 		f.name, f.buf = fileName(f.at, 0, h.ID)+disk.TempSuffix, append(f.buf, jsonl.EncodeMeta(h)...)
 	}
+	start := len(f.buf)
 	f.buf = appendLine(f.buf, l)
+	b.values.add(l, int64(len(f.buf)-start))
 	share := backfillBuffer / len(b.files)
 	if int64(len(f.buf)) < min(b.fileBytes, int64(share)) {
 		return nil
@@ -166,6 +173,7 @@ func (b *Backfill) Commit() error {
 	a := b.archive
 	a.mu.Lock()
 	defer a.unlock()
+	a.raiseAllowanceLocked(b)
 	for i := range a.files {
 		if f := &a.files[i]; f.isTemporary() {
 			name := strings.TrimSuffix(f.Name, disk.TempSuffix)
@@ -193,13 +201,4 @@ func (b *Backfill) Abort() {
 }
 
 // UnfinishedBytes returns the size of the files of a backfill that is under way.
-func (a *Archive) UnfinishedBytes() (bytes int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, f := range a.files {
-		if f.isTemporary() {
-			bytes += f.Size
-		}
-	}
-	return bytes
-}
+func (a *Archive) UnfinishedBytes() int64 { return a.published.Load().sizes.unfinished }

@@ -13,5 +13,5 @@
 // version indexes as opaque bytes. Start reading at Archive.Retain, then Archive.Trim in expire.go.
 // manifest.go tracks since when history is complete, evict.go handles a full disk, and backfill.go
 // stores history that was copied from other replicas. replace.go swaps files for smaller ones.
-// limit.go has the size limit, and loss.go gives up files that can't be read.
+// limit.go and allowance.go have the size limit, and loss.go gives up files that can't be read.
 package retention

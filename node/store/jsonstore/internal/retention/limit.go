@@ -4,7 +4,8 @@ import "time"
 
 // This file computes the size beyond which Trim evicts history. That is the lower of two limits:
 //
-//	maxBytes      Options.MaxBytes, plus twice the recent peak size of the current keys if Options.FollowsData is set
+//	maxBytes      Options.MaxBytes. Options.FollowsData adds twice the recent peak size of the current keys, and an
+//	              allowance for backfilled history: see allowance.go
 //	the disk      what Options.Room has allowed at best during the last roomGrace
 
 const (
@@ -32,7 +33,8 @@ func (a *Archive) ExtraBytes() int64 {
 	if !a.options.FollowsData {
 		return 0
 	}
-	return peakMultiple * max(a.unsampledPeak.Load(), a.published.Load().peak)
+	e := a.published.Load()
+	return peakMultiple*max(a.unsampledPeak.Load(), e.peak) + e.backfillBytes()
 }
 
 func (a *Archive) maxBytes() int64 { return a.options.MaxBytes + a.ExtraBytes() }

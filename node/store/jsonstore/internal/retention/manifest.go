@@ -29,8 +29,9 @@ type manifest struct {
 	// Evicted and Lost only explain Since to operators. Earlier releases ignore them, and leave them out.
 	Evicted Eviction `json:"evicted,omitzero"`
 	Lost    Loss     `json:"lost,omitzero"`
-	// DataSizes raises the size limit: see limit.go. Earlier releases ignore it, and leave it out.
+	// DataSizes and Allowance raise the size limit: see limit.go. Earlier releases ignore them, and leave them out.
 	DataSizes recentMax `json:"data_sizes,omitempty"`
+	Allowance int64     `json:"backfill_allowance_bytes,omitempty"`
 }
 
 const (
@@ -64,7 +65,7 @@ func (a *Archive) applyManifestLocked(m *manifest, unreadable time.Time) {
 	a.since, a.savedSince, a.listed = m.Since, m.Since, m.Files
 	a.evicted, a.lost = m.Evicted, m.Lost
 	a.expiry, a.savedExpiry = m.Expiry, m.Expiry.Time
-	a.dataSizes = m.DataSizes
+	a.dataSizes, a.allowance = m.DataSizes, m.Allowance
 	a.peak, a.savedPeak = m.DataSizes.value(), m.DataSizes.value()
 	// The clock isn't saved while there are no files. It is stale if a crash came just after the first.
 	if n := len(a.files); len(m.Files) == 0 && n > 0 && a.files[n-1].Time.After(m.Since) {
@@ -188,7 +189,7 @@ func (a *Archive) writeManifestLocked() error {
 	a.advanceExpiryLocked()
 	a.samplePeakLocked()
 	m := manifest{Since: a.since, Began: a.options.Began, Files: map[string]int64{}, Expiry: a.expiry,
-		Evicted: a.evicted, Lost: a.lost, DataSizes: a.dataSizes}
+		Evicted: a.evicted, Lost: a.lost, DataSizes: a.dataSizes, Allowance: a.allowance}
 	for _, f := range a.files {
 		if f.Time.After(a.since) && !f.isTemporary() {
 			m.Files[f.Name] = f.Size
