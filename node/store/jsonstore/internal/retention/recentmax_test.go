@@ -26,3 +26,16 @@ func TestRecentMaxFollowsItsWindow(t *testing.T) {
 		}
 	}
 }
+
+func TestRecentMaxSurvivesGapsAndClockJumps(t *testing.T) {
+	start := time.Unix(0, 0)
+	var m recentMax
+	m.observe(9, start, time.Hour)
+	if m.observe(1, start.Add(day), time.Hour); m.value() != 9 {
+		t.Errorf("the first observation after a gap lowers the maximum to %d", m.value())
+	}
+	m.observe(1, start, time.Hour)
+	if m.observe(1, start.Add(2*time.Hour), time.Hour); m.value() != 1 {
+		t.Errorf("two windows after the clock has gone back, the maximum is still %d", m.value())
+	}
+}
