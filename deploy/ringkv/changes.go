@@ -67,7 +67,7 @@ func (c call) log(ctx context.Context, since record.Version, query url.Values) (
 	}
 	resp, err := c.gateway.FetchWithRetry(ctx, client.Request{Path: "/log/", Key: c.arg(), Query: query})
 	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
-		err = &tooOldError{f.Since, c.adoptedAt(ctx, f.Since)}
+		err = &tooOldError{f.Since, c.adoptedAt(ctx, f.Since), f.Partial}
 	}
 	return resp, err
 }
@@ -84,11 +84,26 @@ func (c call) adoptedAt(ctx context.Context, t time.Time) string {
 
 // A tooOldError says that the requested time lies before the retained history.
 type tooOldError struct {
-	known   time.Time // where the retained history begins
-	adopted string    // the folder whose adoption is the reason, if any
+	known     time.Time // where the retained history begins
+	adopted   string    // the folder whose adoption is the reason, if any
+	isPartial bool      // a node that hasn't answered may reach back far enough
+}
+
+// partialAdvice is the cause and the next step if history may reach further back than an answer shows.
+const partialAdvice = "A node that is slow, down or catching up may have earlier changes: see ringkv status, and try " +
+	"again once it has recovered"
+
+// hintPartialLog says where the last log begins, if earlier changes may be missing from it.
+func (c call) hintPartialLog() {
+	if since, isPartial := c.gateway.PartialSince(); isPartial {
+		hint("this log has only the changes since %s. %s", timeWithZone(record.At(since)), partialAdvice)
+	}
 }
 
 func (e *tooOldError) Error() string {
+	if e.isPartial {
+		return "the history of these keys can be read only from " + e.next() + " on at present. " + partialAdvice
+	}
 	text := "the history of these keys doesn't reach that far back: name " + e.next() + " or a later time"
 	if e.adopted != "" {
 		text += ". That is when " + e.adopted + " was adopted or restored; other folders may reach further"
@@ -138,6 +153,7 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, qu
 	if err != nil {
 		return err
 	}
+	c.hintPartialLog()
 	if query.Has("snapshot") && resp.Header.Get("Ringkv-At") == "" {
 		hint("the gateway is too old to read a snapshot: a transaction that commits during the read may show only " +
 			"in part")

@@ -50,8 +50,11 @@ to read both sides completely. They aren't read as a snapshot.`,
 			}
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))
 			if old, ok := errors.AsType[*tooOldError](err); ok {
-				hint("the history of these keys begins at %s: comparing with that time",
-					shortTime(old.known))
+				if old.isPartial {
+					hint("comparing with %s, since earlier history can't be read at present. %s", shortTime(old.known), partialAdvice)
+				} else {
+					hint("the history of these keys begins at %s: comparing with that time", shortTime(old.known))
+				}
 				err = diff(ctx, c, record.At(old.known))
 			}
 			return err

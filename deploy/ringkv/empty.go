@@ -36,15 +36,21 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 			return fmt.Errorf("find out whether %s exists: %w", printable(c.arg()), err)
 		} else if !known && c.gateway.LeftOut() != "" {
 			return allInConsul(c.gateway.LeftOut())
+		} else if from, isPartial := c.gateway.PartialSince(); !known && isPartial {
+			return noError{fmt.Errorf("no key is known at %s, now or since %s%s%s. %s", printable(c.arg()),
+				timeWithZone(record.At(from)), c.leadingSlashAdvice(), c.folderAdvice(), partialAdvice), true}
 		} else if !known {
 			return c.noSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
 				c.leadingSlashAdvice(), c.folderAdvice()))
 		}
 	}
-	if since.IsZero() {
-		inform("no changes are known there")
-	} else {
+	switch from, isPartial := c.gateway.PartialSince(); {
+	case !since.IsZero():
 		inform("%s", c.unchanged())
+	case isPartial:
+		inform("no changes are known there since %s", timeWithZone(record.At(from)))
+	default:
+		inform("no changes are known there")
 	}
 	return nil
 }

@@ -146,7 +146,7 @@ func (c call) predatesCluster(ctx context.Context, err error) bool {
 // explainTooOld returns err, with a time that would work if the history doesn't reach back to the requested one.
 func (c call) explainTooOld(ctx context.Context, err error) error {
 	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
-		return &tooOldError{f.Since, c.adoptedAt(ctx, f.Since)}
+		return &tooOldError{f.Since, c.adoptedAt(ctx, f.Since), f.Partial}
 	}
 	return err
 }

@@ -30,6 +30,7 @@ author is shown as the description of the client's token, if any, and the client
 or as - if unknown. Lines are grouped by key, oldest first: pipe them through sort for
 chronological order. The kind of change is lock if a session acquired the key, and unlock if
 the key was freed. A value that the nodes have dropped from history shows as (dropped).
+If a slow or failed node makes the log begin later, standard error says where it begins.
 
 To roll back the change of one line, run ringkv undo -change TIME KEY.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
@@ -54,6 +55,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 	if err != nil {
 		return err
 	}
+	c.hintPartialLog()
 	out, printed := bufio.NewWriter(c.out), 0
 	err = client.EachLine(resp, func(line []byte) error {
 		printed++

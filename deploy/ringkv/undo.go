@@ -185,7 +185,7 @@ func (u *undoRun) run(ctx context.Context, ask askFunc) error {
 func (u *undoRun) explainShortHistory(err error) error {
 	old, isTooOld := errors.AsType[*tooOldError](err)
 	switch {
-	case !isTooOld:
+	case !isTooOld, old.isPartial:
 		return err
 	case u.only.IsSet():
 		return fmt.Errorf("the history of these keys doesn't reach that far back, so what that change has replaced is "+

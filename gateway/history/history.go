@@ -196,6 +196,9 @@ func clientError(err error) error {
 		if !old.Since.IsZero() {
 			p.Members = httpapi.JSONMember("since", old.Since.UTC().Format(time.RFC3339Nano))
 		}
+		if old.Partial {
+			p.Members += httpapi.JSONMember("partial", true)
+		}
 		return &p
 	}
 	p := *httpapi.ProblemOf(err)

@@ -68,7 +68,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 			httpapi.ParseFlag(query, "first-and-last", &of.firstAndLast))
 	}
 	if err == nil {
-		q.From, err = s.logStart(r, of, q)
+		q.From, err = s.logStart(w, r, of, q)
 	}
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 		// The log begins where the history does. That can move between two queries: a node deletes an old file, or
 		// another quorum answers.
 		for try := 0; try < maxLogRestarts && isTooOld(); try++ {
-			covered, failure := s.coverage(ctx, of, q)
+			covered, failure := s.startOfWholeLog(ctx, w, of, q)
 			if failure != nil {
 				return failure
 			}
@@ -98,7 +98,7 @@ func (s *server) log(w http.ResponseWriter, r *http.Request, name string) error 
 	if !isTooOld() || !orFounding || s.EmptyUntil == nil {
 		return err
 	}
-	covered, failure := s.coverage(ctx, of, q)
+	covered, _, failure := s.coverage(ctx, of, q)
 	if failure != nil || !s.EmptyUntil(ctx, covered.Moment()) {
 		return err
 	}
@@ -215,27 +215,37 @@ func addValues(r *http.Request, q *past.Query) (err error) {
 }
 
 // logStart returns the time at which a log starts: ?since=TIME, or else the earliest time that a quorum covers.
-func (s *server) logStart(r *http.Request, of logSubject, q past.Query) (record.Version, error) {
+func (s *server) logStart(w http.ResponseWriter, r *http.Request, of logSubject, q past.Query) (record.Version, error) {
 	if asked := r.URL.Query(); asked.Has("since") {
 		return s.parsePointInTime(asked.Get("since"))
 	}
-	return s.coverage(r.Context(), of, q)
+	return s.startOfWholeLog(r.Context(), w, of, q)
+}
+
+// startOfWholeLog returns the start of a log without ?since, and sets partialHeader if that may be too late.
+func (s *server) startOfWholeLog(ctx context.Context, w http.ResponseWriter, of logSubject, q past.Query) (
+	record.Version, error,
+) {
+	from, isPartial, err := s.coverage(ctx, of, q)
+	if isPartial {
+		w.Header().Set(partialHeader, "true")
+	}
+	return from, err
 }
 
 // coverage returns the earliest time that a quorum covers for the keys of a log.
-func (s *server) coverage(ctx context.Context, of logSubject, q past.Query) (record.Version, error) {
+func (s *server) coverage(ctx context.Context, of logSubject, q past.Query) (_ record.Version, isPartial bool, err error) {
 	q.From, q.To = record.Version{}, record.Version{} // no node covers that, so the error reports the coverage
-	var err error
 	for _, err = range s.logPages(ctx, of, q, nil) {
 		break
 	}
 	if old, ok := errors.AsType[*past.TooOld](err); ok && !old.Since.IsZero() {
-		return record.At(old.Since), nil
+		return record.At(old.Since), old.Partial, nil
 	}
 	if err != nil {
 		err = clientError(err)
 	}
-	return q.From, err
+	return q.From, false, err
 }
 
 // errHidden names no key: Consul, too, keeps the names from those who can't read them.

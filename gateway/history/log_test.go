@@ -274,3 +274,19 @@ func TestRights(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyALogWithoutSinceIsMarkedAsPartial(t *testing.T) {
+	for _, isPartial := range []bool{false, true} {
+		f := &fake{since: noon, isPartial: isPartial, lines: []past.Line{{Key: "a", Version: minute(-9)}}}
+		r := serve(t, f)
+		for path, want := range map[string]bool{"a": isPartial, "x/": isPartial, "a?since=1740830640": false} {
+			if w := ask(r, "GET /log/"+path); w.Code != 200 || (w.Header().Get("Ringkv-Partial") == "true") != want {
+				t.Errorf("GET /log/%s = %d with the headers %v, want partial: %t", path, w.Code, w.Header(), want)
+			}
+		}
+		body := ask(r, "GET /log/a?since=1740830399").Body.String()
+		if strings.Contains(body, `"partial":true`) != isPartial || strings.Contains(body, "slow, down") != isPartial {
+			t.Errorf("the error is %s, want partial: %t", body, isPartial)
+		}
+	}
+}

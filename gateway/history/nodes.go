@@ -12,7 +12,6 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/poll"
@@ -133,8 +132,7 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		case last && !q.To.IsZero() && r.mayYetCover():
 			return page{}, errCatchingUp
 		case last, q.To.IsZero() && n.awaitsOnlySilentNodes(r) && !r.mayReachMuchFurther(time.Now()):
-			coveredFrom, _ := r.Known()
-			return page{}, tooOld(coveredFrom)
+			return page{}, r.tooOld()
 		}
 		if quorum && slow == nil && (covered || q.To.IsZero()) {
 			slow = time.After(stragglerWait)
@@ -187,13 +185,6 @@ func (n *Nodes) silentLast(nodes []placement.RingNode) []placement.RingNode {
 	return append(responsive, silent...)
 }
 
-func tooOld(coveredFrom record.Version) error {
-	if coveredFrom == past.Never {
-		return &TooOld{}
-	}
-	return &TooOld{Since: coveredFrom.Moment()}
-}
-
 // A reply is a node's answer, or its error.
 type reply struct {
 	node   placement.Member
@@ -233,6 +224,7 @@ func (n *Nodes) pollNode(
 // A round is the state of one query to the nodes of one placement.
 type round struct {
 	progress
+	view   *placement.View
 	doubts doubts // what remains of those of the last merge
 
 	nodes []placement.Member // the nodes to ask; those that fail their checks come last
@@ -263,7 +255,7 @@ func shuffled(nodes []placement.RingNode, random func() float64) []placement.Rin
 // newRound prepares a query. up has the nodes that pass their checks, in the order in which they are asked.
 func newRound(view *placement.View, q past.Query, self string, up []placement.RingNode) *round {
 	q.Placement, q.Former, q.Returned = view.Generation(), true, true
-	r := &round{pending: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
+	r := &round{view: view, pending: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
 	r.Union = past.NewUnion(view, q)
 	spare := len(view.Replicas(0)) - len(view.Replicas(0))/2 - 1
 	var reserve []placement.Member // nodes that help only while replicas have yet to backfill

@@ -329,3 +329,61 @@ func TestTheStartOfALogBesideASilentNode(t *testing.T) {
 		}
 	}
 }
+
+// The nodes a and b answer at once. A query without a time asks where a log begins.
+func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
+	const day = 24 * 3600
+	slow, down := fake{since: 6 * day, takes: hangs}, fake{err: errDown}
+	for name, row := range map[string]struct {
+		a, b    int    // seconds of history
+		c       fake   // with seconds of history in since
+		asOf    int    // seconds ago
+		failing string // a node that fails its check
+		moved   bool   // a, b and c have replaced nodes that are gone
+		want    bool
+	}{
+		"c is slow":                    {a: 6 * day, b: 5 * day, c: slow, want: true},
+		"c is down":                    {a: 6 * day, b: 5 * day, c: down, failing: "c", want: true},
+		"c is catching up":             {a: 6 * day, b: 5 * day, c: fake{since: day, syncs: hangs}, want: true},
+		"ten seconds are missing":      {a: 60, b: 50, c: slow, want: true},
+		"all answer":                   {a: 6 * day, b: 5 * day, c: fake{since: day}},
+		"a young cluster":              {a: 31, b: 30, c: slow},
+		"c can't make up a majority":   {a: 5 * day, b: 5 * day, c: slow},
+		"the former replicas are gone": {a: 60, b: 60, c: slow, moved: true},
+		"a read that c could serve":    {a: 7 * day, b: 5 * day, c: down, failing: "c", asOf: 6 * day, want: true},
+		"a read that nobody can serve": {a: 6 * day, b: 5 * day, c: down, failing: "c", asOf: 7 * day},
+	} {
+		doc := first(t, "abc")
+		if row.moved {
+			var err error
+			if doc, err = placement.Next(first(t, "xyz"), nodes("abc"), "test"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		v := view(t, doc, row.failing)
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			fakes := map[string]fake{"a": {since: row.a}, "b": {since: row.b}, "c": row.c}
+			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
+				Silent: func(node string) bool { return fakes[node].takes > 0 },
+				Ask: func(ctx context.Context, m placement.Member, _ past.Query) (*past.Answer, error) {
+					f := fakes[m.ID]
+					f.since = int(began.Unix()) - f.since
+					a, err := f.answer(ctx, began)
+					if err == nil && row.moved { // a new store claims its whole retention period
+						a.Since, a.Late = a.Since.AddDate(0, 0, -7), map[int]time.Time{hashring.SlotOf("x"): a.Since}
+					}
+					return a, err
+				}}
+			q := past.Query{Key: "x"}
+			if row.asOf > 0 {
+				q.From = record.At(began.Add(-time.Duration(row.asOf) * time.Second))
+				q.To = q.From
+			}
+			_, _, err := n.Changes(t.Context(), q)
+			if old, ok := errors.AsType[*past.TooOld](err); !ok || old.Partial != row.want {
+				t.Errorf("%s: %v, want partial: %t", name, err, row.want)
+			}
+		})
+	}
+}

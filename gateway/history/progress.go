@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
 )
 
@@ -87,13 +86,7 @@ func (p *progress) mayYetCover() bool {
 // mayReachMuchFurther reports whether the missing answers could make the history longer by over a quarter, and over a
 // minute. Nodes always differ a little, since they start and delete old files at different times.
 func (p *progress) mayReachMuchFurther(now time.Time) bool {
-	var from, best record.Version
-	for slot := range hashring.Slots {
-		if p.Query.Slots.Has(slot) && (p.Query.Key == "" || slot == hashring.SlotOf(p.Query.Key)) {
-			ofSlot, bestOfSlot, _ := p.KnownOf(slot)
-			from, best = record.Later(from, ofSlot), record.Later(best, bestOfSlot)
-		}
-	}
+	from, best := coverageOf(&p.Union)
 	if from == past.Never {
 		return best != past.Never
 	}

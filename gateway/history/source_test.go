@@ -45,6 +45,8 @@ type fake struct {
 	since time.Time // what was before isn't known
 	asked int       // questions so far
 	err   func(asked int) error
+
+	isPartial bool // see past.TooOld
 }
 
 // Changes implements Source. The lines come as JSON, as from nodes.
@@ -63,7 +65,7 @@ func (f *fake) changes(q past.Query) ([]past.Line, *past.Place, error) {
 		}
 	}
 	if record.At(f.since).After(q.From) {
-		return nil, nil, &past.TooOld{Since: f.since}
+		return nil, nil, &past.TooOld{Since: f.since, Partial: f.isPartial}
 	}
 	slices.SortFunc(f.lines, func(a, b past.Line) int {
 		return cmp.Or(cmp.Compare(a.Key, b.Key), a.Version.Compare(b.Version))

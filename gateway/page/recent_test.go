@@ -15,6 +15,7 @@ func TestRecentChanges(t *testing.T) {
 		"a deleted key":          findsDeletedKey,
 		"a transaction":          undoesTransaction,
 		"100,000 changes":        seesChangeAfterImport,
+		"a partial log":          seesPartialLog,
 		"a recursive delete":     undoesRecursiveDelete,
 		"a key twice in a burst": undoesWholeBurst,
 		"a burst of 1,025 keys":  getsUndoCommand,
@@ -174,4 +175,24 @@ func seesReadableChanges(o *operator) {
 	o.await(`all('.subject').join() === 'app/db/gone,3 keys in app/,a,db/gone,db/host'`)
 	o.shows("#timeline", "need another token")
 	o.check(`$('#token').hidden`)
+}
+
+// partialLog has the gateway say of each log without a start that a node may have earlier changes.
+const partialLog = `{
+	const send = fetch;
+	window.fetch = async (url, options) => {
+		const answer = await send(url, options);
+		if (!url.startsWith('log/') || url.includes('since=')) return answer;
+		return new Response(answer.body, { status: answer.status, headers: [...answer.headers, ['Ringkv-Partial', 'true']] });
+	};
+}`
+
+func seesPartialLog(o *operator) {
+	o.store.Fill("app/a")
+	o.onLoad(partialLog)
+	o.visit("")
+	o.shows("#timeline", "No other changes since")
+	o.shows("#timeline", "may have earlier changes")
+	o.open("app/a")
+	o.shows("#changes", "may have earlier changes")
 }

@@ -148,6 +148,8 @@ type Line struct {
 // TooOld is the error for a query that reaches back before the retained history.
 type TooOld struct {
 	Since time.Time // earliest time that can be read; zero if there is none
+	// Partial says that a node which hasn't answered, or is catching up, may have earlier history.
+	Partial bool
 }
 
 // Error implements error.
@@ -155,5 +157,9 @@ func (e *TooOld) Error() string {
 	if e.Since.IsZero() {
 		return "these keys have no history yet, or the nodes retain none (-history 0)"
 	}
-	return "the history of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
+	text := "the history of these keys is known since " + e.Since.UTC().Format(time.RFC3339Nano)
+	if e.Partial {
+		text += ". A node that is slow, down or catching up may have earlier history: try again once ringkv status is healthy"
+	}
+	return text
 }

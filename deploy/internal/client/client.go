@@ -47,8 +47,9 @@ type Client struct {
 	// readToken returns the token that the environment has now, for ReloadToken.
 	readToken func() (string, error)
 
-	leftOut  atomic.Pointer[string] // see LeftOut
-	lastDate atomic.Pointer[string] // the header Date of the last response
+	leftOut  atomic.Pointer[string]    // see LeftOut
+	partial  atomic.Pointer[time.Time] // see PartialSince
+	lastDate atomic.Pointer[string]    // the header Date of the last response
 	warnings warnings
 
 	fits      atomic.Bool // the last CheckRoom has found room

@@ -37,6 +37,7 @@ type Answer struct {
 	Outcome       string // "none", or "unknown" if a write may have happened
 	Retryable     bool
 	Since         time.Time // where the retained history begins, if the request went further back
+	Partial       bool      // a node that hasn't answered may have history from before Since
 
 	Key     string               // the key that the error is about, if any
 	Changed []changeset.Conflict // the keys that made a OneStep fail

@@ -76,6 +76,7 @@ func (c *Client) observe(resp *http.Response) {
 	}
 	c.lastDate.Store(new(resp.Header.Get("Date")))
 	c.noteLeftOut(resp)
+	c.notePartial(resp)
 	c.warnings.print(resp)
 }
 

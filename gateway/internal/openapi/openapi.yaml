@@ -399,6 +399,11 @@ paths:
           description: The changes, by key and oldest first. If the log fails halfway, the connection is aborted.
           headers:
             Ringkv-Since: {description: Where the log begins., schema: &time {type: string, format: date-time}}
+            Ringkv-Partial:
+              description: >-
+                Only without `since`. A node that is slow, down or catching up may have changes from before
+                Ringkv-Since.
+              schema: *boolean
           content: {application/x-ndjson: {schema: {$ref: '#/components/schemas/LogEntry'}}}
         '410': *error
         4XX: *error
@@ -1239,6 +1244,7 @@ components:
               deleted: *version
               expired: {type: boolean, description: The new value's expiry time has passed.}
         since: {type: string, format: date-time, description: With `gone`. Where the history begins.}
+        partial: {type: boolean, description: 'With `gone`. A node that is slow, down or catching up may have that history.'}
         line: {type: integer, description: From /import. The line that failed. The counts are of the earlier lines.}
         stored_later: {type: integer, description: From /import. Later lines that were under way and are stored.}
         <<: &importCounts

@@ -1,7 +1,7 @@
 // Shows the history of a key: a list of its changes, each of which can be restored.
 import { author, badge, changeRow, verbOf } from './change.js';
 import { button, explain, make, prose, size } from './dom.js';
-import { readKeyLog } from './log.js';
+import { partialRemark, readKeyLog } from './log.js';
 import { canUndo, restoreButton, undoButton } from './restore.js';
 import { age, local, timeOfVersion } from './time.js';
 import { notice, showWritten } from './value.js';
@@ -25,7 +25,7 @@ export function historyOf(key, container, byline) {
     more.hidden = older.length === 0;
   }
   async function update() {
-    const { changes, all, since } = await readKeyLog(key, newest.version);
+    const { changes, all, since, partial } = await readKeyLog(key, newest.version);
     section.classList.remove('unavailable');
     const found = changes.filter(({ version }) => version > newest.version);
     if (newest.version && all) {
@@ -36,7 +36,9 @@ export function historyOf(key, container, byline) {
       addPage();
       // A name that ends in a slash may have no history itself while the keys below it do.
       const none = key.endsWith('/') ? 'No key has had this name' : 'No changes';
-      message.replaceChildren(...prose(all ? `${changes.length > 0 ? 'Retained' : none} since ${local(since)}.`
+      const some = partial ? 'Shown' : 'Retained';
+      const remark = partial ? ` ${partialRemark}` : '';
+      message.replaceChildren(...prose(all ? `${changes.length > 0 ? some : none} since ${local(since)}.${remark}`
         : `There are too many changes to show those before ${local(since)}. Use \`ringkv log\`.`));
     }
     newest = found.at(-1) ?? newest;

@@ -9,6 +9,10 @@ import { gatewayTime } from './time.js';
 
 export const maxChanges = 10_000; // about 3 MB
 
+// partialRemark is for a log whose member partial is set.
+export const partialRemark = 'A node that is slow, down or catching up may have earlier changes. Reload this page once ' +
+  'it has recovered.';
+
 // readKeyLog returns the changes of a key, oldest first: those since a version, or all if it's empty.
 // If they are too many, it returns those of the last hour, and all is false.
 export async function readKeyLog(key, since) {
@@ -48,7 +52,8 @@ export async function readLog(name, parameters, options = {}, limit = maxChanges
     }
   }
   await reader.cancel();
-  return { changes, all, since, inConsul: answer.headers.has('Ringkv-In-Consul') };
+  return { changes, all, since, inConsul: answer.headers.has('Ringkv-In-Consul'),
+    partial: answer.headers.has('Ringkv-Partial') };
 }
 
 function changeOf(entry, last, start) {

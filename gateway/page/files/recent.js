@@ -6,6 +6,7 @@ import { button, changed, command, count, explain, find, gatewayFlag, make, setR
 import { folderOf, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
 import { maxKeys } from './kv.js';
+import { partialRemark } from './log.js';
 import { RecentLog } from './recentlog.js';
 import { canUndo, undoButton } from './restore.js';
 import { age, local } from './time.js';
@@ -122,12 +123,14 @@ function deletionsIn(burst) {
 // remarksOn says how far back the list reaches, and what it lacks.
 function remarksOn(folder, { complete, overflow, restricted }, entries, hasMore, capped) {
   const what = onlyDeleted ? 'deleted keys' : 'changes';
-  const reach = complete?.isOldest ? 'in the retained history' : `since ${local(complete?.from ?? 0)}`;
+  const reach = complete?.isOldest && !complete.partial ? 'in the retained history'
+    : `since ${local(complete?.from ?? 0)}`;
   return [
     overflow && make('p', { class: 'incomplete' }, 'There are too many changes to list them all',
       complete ? ` before ${local(complete.from)}` : '', '. Open a subfolder, or run ',
       command(['ringkv', 'log', ...gatewayFlag, '-since', new Date(overflow.from).toISOString()], folder), '.'),
     !overflow && !hasMore && !restricted && make('p', {}, `No ${entries > 0 ? 'other ' : ''}${what} ${reach}.`),
+    complete?.partial && make('p', { class: 'incomplete' }, partialRemark),
     capped && make('p', {}, `Only the last ${maxPerKey} changes of each key are listed. Its history has the others.`),
     restricted && make('p', { class: 'incomplete' }, 'Some changes here need another token, and others may be ' +
       'missing. The list is complete in a folder of which you may read every key. To open a deleted folder, search ' +

@@ -74,7 +74,7 @@ export class RecentLog {
   async #read(from) {
     const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(timeout)]);
     const found = { from: from ?? 0, changes: [], lines: 0, all: true, isOldest: true, inConsul: false,
-      readAt: new Date(gatewayTime()).toISOString() };
+      partial: false, readAt: new Date(gatewayTime()).toISOString() };
     for (let i = 0; i < this.#names.length && found.all;) {
       try {
         const log = await readSince(this.#names[i], from, signal, maxChanges - found.lines);
@@ -84,6 +84,7 @@ export class RecentLog {
         found.all = log.all;
         found.isOldest &&= log.isOldest;
         found.inConsul ||= log.inConsul;
+        found.partial ||= log.partial;
         i++;
       } catch (problem) {
         if (problem.status !== 403 && !(this.restricted && problem.status === 501)) { // 501: Consul stores it
