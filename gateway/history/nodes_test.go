@@ -339,7 +339,8 @@ func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
 		c       fake   // with seconds of history in since
 		asOf    int    // seconds ago
 		failing string // a node that fails its check
-		moved   bool   // a, b and c have replaced nodes that are gone
+		before  string // the nodes of the previous placement, if there was one
+		isGone  bool   // c isn't registered in Consul
 		want    bool
 	}{
 		"c is slow":                    {a: 6 * day, b: 5 * day, c: slow, want: true},
@@ -349,18 +350,26 @@ func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
 		"all answer":                   {a: 6 * day, b: 5 * day, c: fake{since: day}},
 		"a young cluster":              {a: 31, b: 30, c: slow},
 		"c can't make up a majority":   {a: 5 * day, b: 5 * day, c: slow},
-		"the former replicas are gone": {a: 60, b: 60, c: slow, moved: true},
+		"the former replicas are gone": {a: 60, b: 60, c: slow, before: "xyz"},
+		"c is no longer registered":    {a: 6 * day, b: 5 * day, c: down, before: "acz", isGone: true, want: true},
+		"c refuses connections":        {a: 7 * day, b: 5 * day, c: down, asOf: 6 * day, want: true},
 		"a read that c could serve":    {a: 7 * day, b: 5 * day, c: down, failing: "c", asOf: 6 * day, want: true},
 		"a read that nobody can serve": {a: 6 * day, b: 5 * day, c: down, failing: "c", asOf: 7 * day},
 	} {
 		doc := first(t, "abc")
-		if row.moved {
+		if row.before != "" {
 			var err error
-			if doc, err = placement.Next(first(t, "xyz"), nodes("abc"), "test"); err != nil {
+			if doc, err = placement.Next(first(t, row.before), nodes("abc"), "test"); err != nil {
 				t.Fatal(err)
 			}
 		}
 		v := view(t, doc, row.failing)
+		if row.isGone {
+			var err error
+			if v, err = placement.NewView(doc, &placement.Snapshot{Changed: at(1), Members: v.Members()[:2]}); err != nil {
+				t.Fatal(err)
+			}
+		}
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			fakes := map[string]fake{"a": {since: row.a}, "b": {since: row.b}, "c": row.c}
@@ -370,7 +379,7 @@ func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
 					f := fakes[m.ID]
 					f.since = int(began.Unix()) - f.since
 					a, err := f.answer(ctx, began)
-					if err == nil && row.moved { // a new store claims its whole retention period
+					if err == nil && row.before != "" { // a new store claims its whole retention period
 						a.Since, a.Late = a.Since.AddDate(0, 0, -7), map[int]time.Time{hashring.SlotOf("x"): a.Since}
 					}
 					return a, err

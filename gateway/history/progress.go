@@ -86,10 +86,7 @@ func (p *progress) mayYetCover() bool {
 // mayReachMuchFurther reports whether the missing answers could make the history longer by over a quarter, and over a
 // minute. Nodes always differ a little, since they start and delete old files at different times.
 func (p *progress) mayReachMuchFurther(now time.Time) bool {
-	from, best := coverageOf(&p.Union)
-	if from == past.Never {
-		return best != past.Never
-	}
+	from, best := coverageOf(&p.Union) // past.Never is a time in the far future
 	return from.Moment().Sub(best.Moment()) > max(now.Sub(from.Moment())/4, time.Minute)
 }
 

@@ -123,3 +123,10 @@ func TestAnInterruptedHistoryCheckFails(t *testing.T) {
 		}
 	}
 }
+
+// An earlier release reports no share, and no node reports appendable bytes without since.
+func TestCapacitiesThatAreNotReportedMakeNothingFit(t *testing.T) {
+	if _, fits := deficitOf(past.Capacity{LimitBytes: 900, DiskBytes: -20}, room.HistoryBytes{Read: 40}); fits {
+		t.Error("a read of old values fits on a full disk")
+	}
+}
