@@ -11,10 +11,13 @@ import (
 	"ringkv/node/store/disk/faulty"
 )
 
-// The values exceed the tenth of the disk that is the node's limit so far.
+// The node's own history has nearly reached its limit, and the backfill is twice as large.
 func TestABackfillDropsValuesOnlyForLackOfDiskSpace(t *testing.T) {
 	for name, free := range map[string]int64{"an empty disk": 0, "a nearly full disk": accidentDisk / 5} {
 		b := newBusyStore(t, defaultLimits)
+		for !b.historyIsNearLimit() {
+			b.write("own", maxKeptValue, time.Second)
+		}
 		if left, _ := b.files.Space(); free > 0 {
 			b.files.Occupy(left - free)
 		}
