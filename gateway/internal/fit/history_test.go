@@ -52,7 +52,8 @@ func TestHistoryShortfall(t *testing.T) {
 		"replaced values exceed the share": {nodes{"a": withShare(-900, 189, 0), "b": withShare(-900, 190, 5)},
 			"the history of a and b would exceed the free disk space by up to 5 B"},
 		"a small share, and enough free space": {nodes{"a": withShare(100, 20, 0), "b": withShare(100, 20, 0)}, ""},
-		"no history":                           {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
+
+		"no history": {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
 	} {
 		got := describeDeficits(historyDeficits(room.HistoryNeed{0: eachSlot, 1: eachSlot}, replicasOf, tt.reported))
 		if got != tt.want {
