@@ -13,8 +13,8 @@
 //
 // The table is a linearizable register. A key in ringkv is one acceptor with a promised ballot, which
 // decides by the real replica.Decide and replica.MayPromise: ringkv/integration/model shows that a replica
-// set behaves so. Consul's reads are consistent, and it is never restored from a snapshot. Nested folders,
-// and requests that span several keys, are not modelled.
+// set behaves so. Consul's reads are consistent, and it is never restored from a snapshot. Nested folders are
+// not modelled.
 //
 //	go test ./integration/model/moves
 //	go test ./integration/model/moves -runs 200000                  deeper
@@ -22,5 +22,6 @@
 //
 // mover_test.go has what a mover does, gateway_test.go how a gateway serves a request, stores_test.go the
 // table and both stores, locks_test.go sessions, leases_test.go the leases that spare reads of the table,
-// and world_test.go the scheduler and the faults.
+// tracking_test.go the journal, the change feed, TTLs and writes of several keys, and world_test.go the scheduler
+// and the faults.
 package moves

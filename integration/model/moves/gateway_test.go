@@ -13,17 +13,25 @@ func (a *actor) client() {
 		a.sleep(rng.IntN(a.w.duration / requests))
 		a.setClock()
 		key := rng.IntN(a.w.keys)
-		switch a.w.kinds[rng.IntN(len(a.w.kinds))] {
-		case oracle.Get:
+		switch kind := a.w.kinds[rng.IntN(len(a.w.kinds))]; {
+		case kind == oracle.Get:
 			a.get(key)
-		case oracle.Put:
-			a.write(oracle.Put, key, a.w.newValue())
-		case oracle.Delete:
-			a.write(oracle.Delete, key, "")
-		case oracle.Cas:
+		case kind == oracle.Put && a.w.together:
+			a.writeBoth(kind, a.w.newValue())
+		case a.w.together:
+			a.writeBoth(kind, "")
+		case kind == oracle.Put && a.w.ttls && rng.IntN(2) == 0:
+			a.write(kind, key, a.w.newValue()+"~")
+		case kind == oracle.Put:
+			a.write(kind, key, a.w.newValue())
+		case kind == oracle.Delete:
+			a.write(kind, key, "")
+		default:
 			seen := a.get(key)
 			a.sleep(rng.IntN(20))
-			if a.w.locks && holderOf(seen.value) == "" {
+			if seen.index < 0 {
+				continue
+			} else if a.w.locks && holderOf(seen.value) == "" {
 				a.acquire(key, seen)
 			} else { // this releases a lock
 				a.compareAndSet(key, seen, a.w.newValue())
@@ -71,7 +79,12 @@ func (a *actor) get(key int) entry {
 		a.pause()
 		e, ok := w.entriesIn(t.owner)[key], true
 		if w.without != confirmRead {
-			t, ok = a.confirm(t, closedHoldsReads)
+			routedBy := t
+			t, ok = a.confirmJournaled(t, closedHoldsReads, only(key), 0, w.shownIndex(e))
+			if !ok && t.turn == routedBy.turn && w.tracks { // the journal has failed
+				op.End(oracle.Failed, oracle.Answer{})
+				return entry{index: -1}
+			}
 		}
 		if ok {
 			w.logf("actor %d reads key %d: %v", a.id, key, e)
@@ -85,15 +98,16 @@ func (a *actor) get(key int) entry {
 }
 
 // route sends a write to the folder's owner, and reports whether the client may be given the answer.
-func (a *actor) route(send func(to store) outcome) bool {
+func (a *actor) route(keys keySet, send func(to store) outcome) bool {
 	t := a.awaitTable(true)
-	if send(t.owner) == unknown {
+	result, enteredFor := a.sendJournaled(t, keys, send)
+	if result == unknown {
 		return false
 	}
 	if a.w.without == confirmWrite {
 		return true
 	}
-	_, ok := a.confirm(t, closedHoldsWrites)
+	_, ok := a.confirmJournaled(t, closedHoldsWrites, keys, enteredFor, 0)
 	return ok
 }
 
@@ -101,8 +115,10 @@ func (a *actor) route(send func(to store) outcome) bool {
 func (a *actor) write(kind oracle.Kind, key int, value string) {
 	w := a.w
 	op := w.history.Begin(a.id, kind, strconv.Itoa(key), value)
-	if a.route(func(to store) outcome {
-		if to == consul {
+	if a.route(only(key), func(to store) outcome {
+		if to == consul && hasTTL(value) {
+			return unknown // Consul has no TTLs
+		} else if to == consul {
 			return a.send(func() bool { w.setInConsul(key, value); return true })
 		}
 		for {
@@ -121,7 +137,7 @@ func (a *actor) write(kind oracle.Kind, key int, value string) {
 func (a *actor) compareAndSet(key int, seen entry, value string) {
 	w, matched := a.w, false
 	op := w.history.BeginCas(a.id, strconv.Itoa(key), value, seen.value, seen.value == "")
-	if !a.route(func(to store) outcome {
+	if !a.route(only(key), func(to store) outcome {
 		if to == consul {
 			return a.send(func() bool {
 				if w.isOrphan(value) {

@@ -7,6 +7,12 @@ type mover struct {
 	*actor
 	to    store
 	fence int // the index of the mover key after this mover's last write of it
+
+	cursor  int    // a release's position in ringkv's change feed
+	held    keySet // the keys that had a holder when a pass last saw them
+	early   keySet // the changes before the folder was closed, if pollWhenClosed is left out
+	isFinal bool   // the folder is closed
+	copies  int    // the number of keys that the last pass has written
 }
 
 // move is the whole protocol. A failure of any step ends it, and the folder stays where it is.
@@ -15,10 +21,11 @@ func (a *actor) move() {
 	a.isMover = true
 	m := &mover{actor: a, to: a.readTable().owner.other()}
 	w.logf("actor %d is a mover to %s", m.id, m.to)
+	w.firstIndex[m.id] = w.lastIndex
 	hasClaim := m.claim()
 	claimed := w.now
-	if hasClaim && m.takeFence() && m.copy() && m.outlastLeases(claimed) && m.enter(draining) && m.enter(closed) &&
-		(w.without == copyAgain || m.copy()) && m.switchOwner() {
+	if hasClaim && m.takeFence() && m.copyWhileOpen() && m.outlastLeases(claimed) && m.enter(draining) && m.enter(closed) &&
+		(w.without == copyAgain || m.copyWhileClosed()) && m.switchOwner() {
 		if w.without == keepMoverKey {
 			m.send(func() bool {
 				if w.moverKey.index == m.fence {
@@ -110,11 +117,14 @@ type difference struct {
 	found entry // in the target
 }
 
-// copy lists both stores, and writes the keys that differ by value. Lists are not snapshots.
-func (m *mover) copy() bool {
+// copy reads some keys in both stores, and writes those that differ by value. Lists are not snapshots.
+func (m *mover) copy(keys keySet) bool {
 	w := m.w
 	var differences []difference
 	for key := range w.keys {
+		if !keys[key] {
+			continue
+		}
 		listed := map[store]entry{}
 		first := []store{consul, ringkv}[w.rng.IntN(2)]
 		for _, s := range []store{first, first.other()} {
@@ -122,6 +132,13 @@ func (m *mover) copy() bool {
 			listed[s] = w.entriesIn(s)[key]
 		}
 		value, target := listed[m.to.other()].value, listed[m.to].value
+		m.held[key] = holderOf(value) != "" || holderOf(target) != ""
+		if hasTTL(value) && w.without != refuseTTL {
+			return false
+		}
+		if w.tracks && !m.isFinal && holderOf(value) != "" {
+			continue // only the final pass writes held locks
+		}
 		if w.without == copyHolder {
 			value = withHolder(value, "")
 		}
@@ -129,6 +146,7 @@ func (m *mover) copy() bool {
 			differences = append(differences, difference{key, value, listed[m.to]})
 		}
 	}
+	m.copies = len(differences)
 	complete := true
 	for len(differences) > 0 && (complete || w.without == noteAfterSuccess && m.to == ringkv) {
 		batch := differences[:1+w.rng.IntN(len(differences))]

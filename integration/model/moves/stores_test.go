@@ -1,6 +1,8 @@
 package moves
 
 import (
+	"slices"
+
 	"ringkv/gateway/record"
 	"ringkv/node/replica"
 )
@@ -88,6 +90,10 @@ func (w *world) newEntry(value string) entry {
 func (w *world) setInConsul(key int, value string) int {
 	if w.consul[key].value != value {
 		w.consul[key] = w.newEntry(value)
+		w.lastIndex = w.consul[key].index
+		if value == "" && w.tracks {
+			w.lastIndex = w.unique()
+		}
 		w.logf("Consul: key %d is %v", key, w.consul[key])
 	}
 	return w.consul[key].index
@@ -117,6 +123,7 @@ func (a *actor) changeTable(f func(table) (next table, ok bool)) outcome {
 			w.logf("the table is %+v", next)
 			if w.table = next; next.turn == len(w.turns) {
 				w.turns = append(w.turns, next)
+				w.checkWhole()
 			}
 		}
 		return ok
@@ -145,7 +152,12 @@ func (a *actor) accept(key int, version record.Version, e entry) outcome {
 			return false
 		}
 		w.logf("ringkv: key %d is %v at version %d, by actor %d", key, e, version.HLC, a.id)
-		r.entry, r.version = e, version
+		if slices.Contains(w.expired, e) { // a ballot stores the value again, with its old expiry time
+			e = entry{}
+		} else if hasTTL(e.value) && r.entry != e {
+			w.expireLater(key, e)
+		}
+		r.entry, r.version, w.feed = e, version, append(w.feed, key)
 		if w.without != nodesFreeAnyCopy || !a.isMover {
 			w.startNode(key)
 		}

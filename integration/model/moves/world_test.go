@@ -65,6 +65,14 @@ type world struct {
 	sessions map[string]session
 	freeing  map[string]oracle.Running // ends of sessions, by the value that shows that they took effect
 
+	expired    []entry
+	journal    []*journalEntry
+	feed       []int       // the keys that ringkv has stored, in order
+	lastIndex  int         // the index of Consul's last write
+	firstIndex map[int]int // lastIndex before each mover's claim
+	// hasUnprotectedWrite says that the history has the one case for which there is no promise: see writeBoth.
+	hasUnprotectedWrite bool
+
 	now      int
 	duration int // ticks within which clients and movers begin
 	events   []event
@@ -80,6 +88,9 @@ type options struct {
 	equalClocks bool
 	locks       bool                             // clients acquire keys instead of a compare-and-set: see locks_test.go
 	leases      bool                             // gateways serve an adopted folder by a lease: see leases_test.go
+	tracks      bool                             // the final pass compares only changed keys: see tracking_test.go
+	together    bool                             // each write is a transaction or a recursive delete of both keys
+	ttls        bool                             // some values expire
 	log         func(format string, args ...any) // nil for none
 }
 
@@ -99,6 +110,9 @@ func play(seed int, opt options) (switches int, err error) {
 	if w.crowded {
 		movers += 8
 	}
+	if w.together { // so that moves last long enough for late writes
+		movers = 2
+	}
 	for range movers {
 		if w.rng.IntN(4) > 0 { // otherwise it races with the one before
 			at = w.rng.IntN(w.duration)
@@ -116,6 +130,9 @@ func play(seed int, opt options) (switches int, err error) {
 		a.readAll()
 	})
 	w.run()
+	if w.hasUnprotectedWrite {
+		return w.table.turn, nil
+	}
 	return w.table.turn, errors.Join(w.err, w.checkFreed(), oracle.CheckLinear(w.history.Ops(), time.Minute))
 }
 
@@ -128,13 +145,20 @@ func newWorld(seed int, opt options) *world {
 		w.sessions, w.freeing = map[string]session{}, map[string]oracle.Running{}
 		w.kinds, w.repeats = withLocks, false
 	}
+	if w.ttls { // a compare-and-set that arrives after an expiry has nothing to do with moves
+		w.kinds = noCas
+	}
+	if w.together {
+		w.kinds, w.keys, w.large, w.repeats = noCas, 2, false, false
+	}
+	w.firstIndex = map[int]int{}
 	if w.crowded {
 		first.owner, w.duration, w.lateWrites = consul, 400, 250
 	}
 	w.table, w.turns = first, []table{first}
 	w.history = oracle.NewHistory(func() time.Duration { return time.Duration(w.now) * time.Millisecond })
 	for key := range w.keys {
-		if rng.IntN(2) == 0 {
+		if w.together || rng.IntN(2) == 0 {
 			continue
 		}
 		value := w.newValue()
@@ -208,8 +232,11 @@ type actor struct {
 	id      int
 	isMover bool
 	ahead   int // ticks by which its clock is ahead
-	yield   func(struct{}) bool
-	resume  func()
+	// routedBy is the mover in the table by which the last write was routed, and entry is that write's entry, if any.
+	routedBy int
+	entry    *journalEntry
+	yield    func(struct{}) bool
+	resume   func()
 }
 
 // died is the panic that ends an actor.
