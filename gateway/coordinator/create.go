@@ -57,6 +57,13 @@ func (t *tally) isOpen() bool {
 // nil if it is stored, an error of Put, or ErrNotBatched. That is the result for a key that has a value, and in every
 // unusual case, such as contention, a slot that moves, or a node without capability.BulkRecovery.
 func (c *Coordinator) CreateBatch(ctx context.Context, recs []record.Record) []error {
+	return c.CreateBatchIf(ctx, recs, func(record.Version) bool { return true })
+}
+
+// CreateBatchIf is CreateBatch with a check between the prepares and the accepts, like that of the function of Change.
+// mayAccept gets the latest of the keys' ballots. If it returns false, each record gets ErrNotBatched.
+func (c *Coordinator) CreateBatchIf(ctx context.Context, recs []record.Record,
+	mayAccept func(latest record.Version) bool) []error {
 	errs := slices.Repeat([]error{ErrNotBatched}, len(recs))
 	began := time.Now()
 	keys := c.beginCreations(ctx, recs)
@@ -68,6 +75,9 @@ func (c *Coordinator) CreateBatch(ctx context.Context, recs []record.Record) []e
 	c.opt.Metrics.ballots.Add(float64(len(keys)))
 	c.collectVotes(ctx, wire.OpPrepareBatch, keys)
 	keys = slices.DeleteFunc(keys, func(k *creation) bool { return !k.mayAccept() })
+	if len(keys) > 0 && !mayAccept(keys[len(keys)-1].Record.Version) {
+		keys = nil
+	}
 	author := record.AuthorOf(ctx)
 	for _, k := range keys {
 		ballot := k.Record.Version

@@ -57,6 +57,9 @@ type FollowOptions struct {
 	// tombstones, and all that have Entry.Ordered set, as those of locks, semaphores and transactions do. Other
 	// tombstones may be left out. It may be nil.
 	Deleted func(Entry)
+	// Changed makes Scan read the change feeds after each page, and gets what Changes would return. So the Scan of a large
+	// folder doesn't lose its cursor to the writes that happen meanwhile. It may be nil.
+	Changed func([]Entry)
 }
 
 const (
@@ -85,6 +88,14 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 		}
 		if l.after == "" {
 			return &Cursor{trail: *l.follow.Trail}, nil
+		}
+		if opt.Changed != nil {
+			changed, next, err := c.Changes(ctx, prefix, &Cursor{trail: *l.follow.Trail}, opt)
+			if err != nil {
+				return nil, err
+			}
+			opt.Changed(changed)
+			l.follow.Trail = &next.trail
 		}
 	}
 }

@@ -414,3 +414,24 @@ func TestWatchesThatHaveNotArrivedCoverNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestALongScanKeepsUpWithTheChanges(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		m := newMirror(t, c, 2001) // three pages
+		var changed []coordinator.Entry
+		pages, opt := 0, coordinator.FollowOptions{Changed: func(keys []coordinator.Entry) { changed = append(changed, keys...) }}
+		cursor, err := m.co.Scan(t.Context(), "app/", opt, func([]coordinator.Entry, string) (bool, error) {
+			mustPut(t, m.co, fmt.Sprintf("app/%04d", pages), "new")
+			c.messages.Wait()
+			pages++
+			return false, nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		rest, _, err := m.co.Changes(t.Context(), "app/", cursor, coordinator.FollowOptions{})
+		if err != nil || len(changed) < 2 || len(rest) == 0 || len(rest) == 3 || rest[len(rest)-1].Key != "app/0002" {
+			t.Errorf("the scan has reported %d changes, and its cursor then gives %v (%v)", len(changed), rest, err)
+		}
+	})
+}
