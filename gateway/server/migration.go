@@ -23,6 +23,14 @@ import (
 // fromConsulMeta is the field of a gateway's registration in Consul that has its -from-consul.
 const fromConsulMeta = "from_consul"
 
+// journalMeta is the field of a gateway's registration in Consul that shows capability.MoveJournal.
+const journalMeta = "journal"
+
+// gatewaysWithoutJournal returns the running gateways of a datacenter that lack capability.MoveJournal.
+func (g *gateway) gatewaysWithoutJournal(ctx context.Context, datacenter string) ([]string, error) {
+	return g.GatewaysWithout(ctx, datacenter, journalMeta, "true")
+}
+
 // ownersHash is equal for gateways that leave the same keys to Consul.
 func (g *gateway) ownersHash() string { return program.OwnersHash(g.cfg.fromConsul, g.cfg.consulKeys) }
 
@@ -61,7 +69,7 @@ func (g *gateway) newMigration(requests *coordinator.Coordinator, changes *watch
 	opt.Datacenter, opt.Datacenters, opt.HasGateways = g.Datacenter, g.cfg.datacenters, g.hasGateways
 	opt.OtherGateways, opt.GatewaysWithOtherFlags = g.otherGateways, g.gatewaysWithOtherFlags
 	opt.UnseenSessions, opt.ConsulAddress, opt.Outdated = g.unseenSessions, g.cfg.consulAddress, g.Outdated()
-	opt.MoversOutlastLeases = g.watchForOldMovers()
+	opt.MoversOutlastLeases, opt.OlderGateways = g.watchForOldMovers(), g.gatewaysWithoutJournal
 	opt.Room = fit.New(g.Source.View, requests)
 	m := migration.New(opt)
 	changes.OnLockChange(m.ExpectAcquire)

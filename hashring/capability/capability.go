@@ -125,6 +125,13 @@ const (
 	SlownessNotes = 10
 )
 
+// Introduced by release 0.12.
+const (
+	// MoveJournal is a gateway's recording which keys clients write during an adoption, so that the final pass compares only
+	// those. Detected by the member "journal" of a gateway's registration.
+	MoveJournal = 11
+)
+
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as
 // 0.4.0-dev+9779ff6. It is false for a version without a release's number, as releases before 0.4 report.
 func Lacks(version string, capability int) bool {

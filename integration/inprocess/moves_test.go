@@ -97,6 +97,7 @@ func playMoves(t *testing.T, c *inprocess.Cluster, seed uint64) []oracle.Op {
 			m.keys = append(m.keys, &movedKey{folder: folder, name: fmt.Sprint(folder, i)})
 		}
 	}
+	m.makeLarge(movingFolders[seed%2])
 	m.holder, m.rival = m.newSession(), m.newSession()
 	if ok, _, err := m.kv("g1").Acquire(&api.KVPair{Key: heldLock, Session: m.holder}, nil); !ok {
 		t.Fatal("the lock can't be acquired:", err)
@@ -129,6 +130,19 @@ func playMoves(t *testing.T, c *inprocess.Cluster, seed uint64) []oracle.Op {
 	m.readAll()
 	m.handLockOver()
 	return m.history.Ops()
+}
+
+// makeLarge adds so many keys to a folder that its final passes compare only the keys that have changed.
+func (m *migration) makeLarge(folder string) {
+	for batch := range 16 {
+		var ops api.KVTxnOps
+		for i := range 64 {
+			ops = append(ops, &api.KVTxnOp{Verb: api.KVSet, Key: fmt.Sprint(folder, "filler/", batch, "/", i)})
+		}
+		if ok, _, _, err := m.kv("g1").Txn(ops, nil); !ok {
+			m.t.Fatal("the folder can't be filled:", err)
+		}
+	}
 }
 
 func pick[T any](random *rand.Rand, all []T) T { return all[random.IntN(len(all))] }

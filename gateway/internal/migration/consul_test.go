@@ -173,6 +173,7 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 		var ops consul.TxnOps
 		_ = json.Unmarshal(body, &ops)
 		result := c.txn(ops)
+		w.Header().Set(consulapi.IndexHeader, "1") // as Consul does if the transaction only reads
 		if len(result.Errors) > 0 {
 			w.WriteHeader(http.StatusConflict)
 		}
@@ -217,6 +218,9 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		switch {
 		case len(pairs) == 0:
+			if !query.Has("recurse") && !query.Has("keys") {
+				w.Header().Set(consulapi.IndexHeader, fmt.Sprint(c.index)) // as Consul does for a single key
+			}
 			w.WriteHeader(http.StatusNotFound)
 		case query.Has("keys"):
 			respond(slices.Compact(names))

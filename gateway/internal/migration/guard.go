@@ -32,7 +32,9 @@ type attempt struct {
 	ownership.Location // which stores own the request's keys, according to view
 	view               *ownership.View
 	spans              []ownership.Span
+	kind               kind
 	m                  *Migration
+	journal            journaling
 
 	requestCtx context.Context
 	ctx        context.Context    // for a blocking query, this also ends when the keys switch stores
@@ -62,7 +64,7 @@ func (m *Migration) guard(ctx context.Context, spans []ownership.Span, k kind, r
 		}
 	}
 	for range follower.MaxAttempts {
-		a := &attempt{Location: view.Locate(spans...), view: view, spans: spans, m: m, requestCtx: ctx, ctx: ctx}
+		a := &attempt{Location: view.Locate(spans...), view: view, spans: spans, kind: k, m: m, requestCtx: ctx, ctx: ctx}
 		err := a.run(k, run)
 		switch {
 		case k == writing && !a.checked && isRefusal(err), a.stillValid():
@@ -115,12 +117,30 @@ func (a *attempt) stillValid() bool {
 		if a.cancel != nil {
 			a.m.removeBlocked(a) // keep a later switch of stores from canceling the query during its response
 		}
-		a.latest, a.err = a.m.awaitOpen(a.requestCtx, a.spans, reading)
-		if a.err == nil && a.latest.Locate(a.spans...).Turn == a.Turn {
+		if a.awaitSameTurn() {
 			a.valid, a.err = a.restoreErr == nil, a.restoreErr
 		}
 	}
 	return a.valid
+}
+
+// awaitSameTurn sets a.latest and a.err, and reports whether the keys still have the turn that they had at first. If an
+// adoption has begun meanwhile, it enters the request into that move's journal, and reads the ownership table again,
+// because the final pass may have begun without that entry.
+func (a *attempt) awaitSameTurn() bool {
+	for range follower.MaxAttempts {
+		a.latest, a.err = a.m.awaitOpen(a.requestCtx, a.spans, reading)
+		if a.err != nil || a.latest.Locate(a.spans...).Turn != a.Turn {
+			return false
+		} else if !a.lacksEntry(a.latest) {
+			return true
+		}
+		if a.err = a.addEntry(a.requestCtx, a.latest.Table.Move); a.err != nil {
+			return false
+		}
+	}
+	a.err = follower.ErrKeepsMoving
+	return false
 }
 
 // awaitOpen waits until no move blocks requests of kind k for the keys in spans, and returns a current view.
@@ -244,7 +264,17 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ow
 			in = r.WithContext(a.ctx)
 		}
 		last = &guardedWriter{ResponseWriter: w, attempt: a, request: r, kind: k, header: http.Header{}}
-		return serve(a, last, in)
+		if k != writing {
+			return serve(a, last, in)
+		}
+		if err := a.openEntry(); err != nil {
+			return err
+		}
+		err := serve(a, last, in)
+		if err != nil && !last.begun {
+			a.noteFailure(err)
+		}
+		return err
 	})
 	// If the handler has set headers but written no response, pass the headers on. The router then writes the response.
 	if last != nil && last.attempt.valid && !last.begun {
@@ -275,6 +305,9 @@ func (g *guardedWriter) WriteHeader(status int) {
 	// client.
 	if a := g.attempt; !g.begun && a.Released && status < http.StatusTooManyRequests {
 		a.restoreErr = a.m.checkConsulNotRestored(a.requestCtx, g.request, g.kind)
+	}
+	if !g.begun {
+		g.attempt.noteResponse(g.request, status, g.header)
 	}
 	if !g.begun && g.attempt.stillValid() {
 		maps.Copy(g.ResponseWriter.Header(), g.header)

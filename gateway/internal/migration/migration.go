@@ -9,6 +9,7 @@
 //	ownership   decides who owns a key, from the table and the flags
 //	follower    keeps the current view of the table
 //	mover       copies a folder, and changes its owner
+//	journal     tells the mover of an adoption which keys have changed
 //
 // Package ownership defines terms such as adoption, release, turn and pin, and package follower explains leases.
 // README.md has the rules of requests and movers, and integration/model/moves shows that each is needed. Start reading
@@ -32,6 +33,7 @@ import (
 	"ringkv/gateway/internal/fit"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/migration/follower"
+	"ringkv/gateway/internal/migration/journal"
 	"ringkv/gateway/internal/migration/mover"
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/patience"
@@ -72,6 +74,7 @@ type Options struct {
 	Trusted        func(context.Context) (string, error)
 	Outdated       func(context.Context) (string, error)
 	Room           *fit.Nodes
+	OlderGateways  func(ctx context.Context, datacenter string) ([]string, error)
 }
 
 // A Migration routes requests to the store that owns their keys. Call Mount, and keep Run going while it serves. It is
@@ -83,6 +86,10 @@ type Migration struct {
 
 	blockedMu sync.Mutex
 	blocked   map[*attempt]struct{} // the waiting blocking queries, which are canceled if their keys switch stores
+
+	journal        *journal.Journal
+	journaledReads journaledReads
+	wroteJournal   chan struct{} // wakes tendJournals
 
 	waits sharedWaits // the blocking queries that are waiting in Consul
 
@@ -100,7 +107,8 @@ var (
 
 // New returns a Migration.
 func New(o Options) *Migration {
-	m := &Migration{opt: o, blocked: map[*attempt]struct{}{}}
+	m := &Migration{opt: o, blocked: map[*attempt]struct{}{}, journal: journal.New(o.Store),
+		wroteJournal: make(chan struct{}, 1)}
 	m.follower = follower.New(follower.Options{
 		Flags:  ownership.Flags{FromConsul: o.Folders, ConsulKeys: ownership.Patterns(o.ConsulKeys)},
 		IsNode: o.IsNode, MoverKey: o.MoverKey, Store: o.Store, Watcher: o.Watcher, Own: o.Own, Sessions: o.Sessions,
@@ -122,12 +130,19 @@ func Mount(r *httpapi.Router, m *Migration) {
 	} else {
 		mover.Mount(r, &mover.Options{Follower: m.follower, Consul: o.Consul, ConsulAddress: o.ConsulAddress,
 			OtherGateways: o.OtherGateways, UnseenSessions: o.UnseenSessions, Trusted: o.Trusted, Outdated: o.Outdated,
-			Room: o.Room})
+			Room: o.Room, OlderGateways: o.OlderGateways, Journal: m.journal})
 	}
 }
 
 // Run follows the ownership table until ctx is done.
-func (m *Migration) Run(ctx context.Context) error { return m.follower.Run(ctx) }
+func (m *Migration) Run(ctx context.Context) error {
+	var background sync.WaitGroup
+	defer background.Wait()
+	if len(m.opt.Folders) > 0 {
+		background.Go(func() { m.tendJournals(ctx) })
+	}
+	return m.follower.Run(ctx)
+}
 
 // View returns the view by which one request is served: see follower.Follower.View.
 func (m *Migration) View(ctx context.Context) (*ownership.View, error) { return m.follower.View(ctx) }

@@ -202,7 +202,8 @@ func TestAServerOfConsulThatIsBehindMakesNoFolderUnknown(t *testing.T) {
 func TestASnapshotThatIsRestoredDuringAReleaseFailsIt(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g := adoptAndChange(w)
-		first, last := g.trap("GET /v1/kv/app/", 0), g.trap("answered GET /v1/kv/app/", 1)
+		const list = "GET /v1/kv/app/?consistent=&recurse"
+		first, last := g.trap(list, 0), g.trap("answered "+list, 1)
 		move := g.startUntil(first, releaseApp)
 		restore := w.consul.snapshot()
 		first.resume()

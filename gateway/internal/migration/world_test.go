@@ -52,6 +52,8 @@ type world struct {
 	hasOldGateway bool                 // some gateway lacks capability.EnforcedOwners
 	hasOldNodes   bool                 // all nodes are of release 0.4
 	datacenters   consulkv.Datacenters // the -datacenters of the gateways that start from now on
+
+	hasGatewayOf011 atomic.Bool // some gateway lacks capability.MoveJournal
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -159,11 +161,19 @@ func (w *world) lazyGateway(flag string) *gateway {
 		OtherGateways:          g.otherGateways,
 		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return g.others, g.event("other flags") },
 		UnseenSessions:         func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
+		OlderGateways:          w.olderGateways,
 		Outdated:               func(context.Context) (string, error) { return g.outdated, nil }})
 	routes.Mount(router, routes.Options{Store: store, Watcher: watcher, View: nodes.View, Past: nodes.Past,
 		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,
 		Limits: httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20}})
 	return g
+}
+
+func (w *world) olderGateways(context.Context, string) ([]string, error) {
+	if w.hasOldGateway || w.hasGatewayOf011.Load() {
+		return []string{"old"}, nil
+	}
+	return nil, nil
 }
 
 func (g *gateway) otherGateways(context.Context) ([]string, error) {
@@ -310,13 +320,19 @@ func (g *gateway) start(line string) *call {
 func (g *gateway) startUntil(t *trap, line string) *call {
 	g.t.Helper()
 	c := g.start(line)
+	c.reaches(t)
+	return c
+}
+
+// reaches returns when the call has run into the trap.
+func (c *call) reaches(t *trap) {
+	c.t.Helper()
 	select {
 	case <-t.reached:
 	case <-c.done:
-		g.t.Fatalf("%.200s = %d %s without the event %q", line, c.Code, c.Body, t.event)
+		c.t.Fatalf("%.200s = %d %s without the event %q", c.line, c.Code, c.Body, t.event)
 	}
 	synctest.Wait()
-	return c
 }
 
 // want waits for the response, and checks its status and parts of its body.

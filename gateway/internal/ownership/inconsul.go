@@ -93,6 +93,8 @@ type MoverNote struct {
 	Folders Entries `json:"folders,omitempty"`
 	// Copied says that a release has written its last key to Consul.
 	Copied bool `json:"copied,omitempty"`
+	// Writes counts the mover's writes of this note, because Consul keeps a key's index if a write changes nothing.
+	Writes int `json:"writes,omitempty"`
 
 	Index uint64 `json:"-"` // the ModifyIndex of the mover key in Consul; 0 if Consul lacks that key
 }

@@ -40,6 +40,8 @@ import (
 // A Store reads and writes ringkv's keys. *coordinator.Coordinator implements it, and documents the methods.
 type Store interface {
 	kv.Store
+	kv.Follower
+	CreateBatchIf(ctx context.Context, recs []record.Record, mayAccept func(latest record.Version) bool) []error
 	Change(ctx context.Context, key string,
 		f func(held record.Record) *record.Record) (before, after record.Record, err error)
 }

@@ -83,6 +83,7 @@ func (m *mover) settle(ctx context.Context, keys []string) error {
 // that key since this mover last did. inFlight are the keys that this mover is about to write to ringkv.
 func (m *mover) writeNote(ctx context.Context, inFlight []string) error {
 	m.note.ID, m.note.InFlight = m.ID, inFlight
+	m.note.Writes++
 	value, err := json.Marshal(m.note)
 	if err != nil {
 		return err

@@ -50,7 +50,8 @@ var checkFinishParameters = httpapi.RefuseForeignParameters("for a dry run, add 
 // finishFolder serves POST /folders/finish.
 func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
 	query := r.URL.Query()
-	f := &finisher{mover: mover{Options: o, agent: consulapi.AgentFor(o.Consul, r), operator: operator}}
+	f := &finisher{mover: mover{Options: o, agent: consulapi.AgentFor(o.Consul, r), operator: operator,
+		progress: new(progress)}}
 	f.Folder, f.agent.Retries = query.Get("folder"), consulRetries
 	var planOnly bool
 	if err := cmp.Or(checkFinishParameters(w, r), httpapi.ParseFlag(query, "plan", &planOnly)); err != nil {
@@ -73,11 +74,7 @@ func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator 
 	if planOnly {
 		run = f.plan
 	}
-	res, err := runLong(r, run)
-	if err != nil {
-		return err
-	}
-	return httpapi.JSON(w, http.StatusOK, res)
+	return respondLong(w, r, f.progress, run)
 }
 
 // plan returns what run would do, and changes nothing.
@@ -86,8 +83,8 @@ func (f *finisher) plan(ctx context.Context) (finishResult, error) {
 		return finishResult{}, err
 	}
 	s, err := f.survey(ctx)
-	if index := s.WrittenIndex; err == nil && index > 0 && len(f.adoptedFolders()) > 1 {
-		// The folders are listed one after the other. Only lists that begin now have all writes up to that index.
+	if index := s.WrittenIndex; err == nil && index > 0 && (len(f.adoptedFolders()) > 1 || s.sawLaterWrite) {
+		// The keys are listed one piece after the other. Only lists that begin now have all writes up to that index.
 		s, err = f.survey(ctx)
 		s.WrittenIndex = index
 	}
@@ -143,12 +140,11 @@ func (f *finisher) deleteSurveyed(ctx context.Context, s survey) (deletes int, e
 		batch = nil
 		return err
 	}
+	scan := consulScan{agent: f.agent, progress: f.progress, phase: phaseDelete,
+		wanted: func(key string) bool { return !ownership.Reserved.Contain(key) && f.wasCopied(key) }}
 	for _, folder := range f.adoptedFolders() {
-		err := eachInConsul(ctx, f.agent, folder, func(p *consul.KVPair) error {
-			switch {
-			case ownership.Reserved.Contain(p.Key) || !f.wasCopied(p.Key):
-				return nil
-			case p.ModifyIndex > s.newest[folder]:
+		_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
+			if p.ModifyIndex > s.newest[folder] {
 				return refuseWritten(p.Key)
 			}
 			batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: p.ModifyIndex})

@@ -38,8 +38,10 @@ func (o *outdatedCopies) add(key string) {
 // A survey is what the adopted folders have in Consul.
 type survey struct {
 	finishResult
-	// newest has the highest ModifyIndex in each of the listed folders. A key with a higher one was written afterwards.
+	// newest has the index of each of the listed folders. The survey may have missed a write with a higher one.
 	newest map[string]uint64
+	// sawLaterWrite says that the survey has seen such a write, so it is no snapshot.
+	sawLaterWrite bool
 	// hasLiveKeys says that Consul owns some of the listed keys.
 	hasLiveKeys bool
 }
@@ -57,12 +59,11 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 		batch, valueBytes = nil, 0
 		return err
 	}
+	scan := consulScan{agent: f.agent, progress: f.progress, phase: phaseCompare,
+		wanted: func(key string) bool { return !ownership.Reserved.Contain(key) }}
 	for _, folder := range f.adoptedFolders() {
-		err := eachInConsul(ctx, f.agent, folder, func(p *consul.KVPair) error {
-			s.newest[folder] = max(s.newest[folder], p.ModifyIndex)
+		walk, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
 			switch {
-			case ownership.Reserved.Contain(p.Key):
-				return nil
 			case f.isLive(p.Key):
 				s.hasLiveKeys = true
 				return nil
@@ -84,6 +85,7 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 		if err != nil {
 			return s, err
 		}
+		s.newest[folder], s.sawLaterWrite = walk.Index, s.sawLaterWrite || walk.SawLaterWrite
 	}
 	err := flush()
 	return s, err

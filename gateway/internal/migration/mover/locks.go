@@ -109,13 +109,18 @@ func (m *mover) checkDelays(ctx context.Context, keys []string) error {
 // that it read at its start, and doesn't retry. It is recognized by the key STATE/.lockinfo, which exists while it holds
 // STATE/.lock. Call checkTerraform for each key of the old store, in order.
 func (m *mover) checkTerraform(key, holder string) error {
-	if holder != "" && strings.HasSuffix(key, "/.lock") {
-		m.locks.terraformInfoKey = key + "info"
+	if info, isLock := terraformInfoKey(key); isLock && holder != "" {
+		m.locks.terraformInfoKey = info
 	} else if key == m.locks.terraformInfoKey {
 		return refuseKey("Terraform holds the lock %s, and couldn't save its state after a move: start again when its "+
 			"run has ended", strings.TrimSuffix(key, "info"))
 	}
 	return nil
+}
+
+// terraformInfoKey returns the key that Terraform writes while it holds a lock. isLock says that the name may be Terraform's.
+func terraformInfoKey(lock string) (info string, isLock bool) {
+	return lock + "info", strings.HasSuffix(lock, "/.lock")
 }
 
 // checkOldHolder refuses a move back to Consul that would overwrite old, Consul's copy of rec, while a direct

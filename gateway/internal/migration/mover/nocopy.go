@@ -3,11 +3,8 @@ package mover
 import (
 	"cmp"
 	"context"
-	"net/url"
 	"slices"
 	"strings"
-
-	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
@@ -49,23 +46,25 @@ func (m *mover) planWithoutCopy(ctx context.Context) (result, error) {
 // will stop seeing, and refuses held locks, which could get a second holder in ringkv. For a release, it collects the
 // old copies that still have a holder, since clients will see them as held locks.
 func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
-	list, err := m.agent.List(ctx, m.Folder, url.Values{"recurse": {""}, "consistent": {""}})
+	m.progress.begin(phaseList, 0)
+	walk, err := m.agent.Walk(ctx, m.Folder, func(key string) bool {
+		return !m.Current().IsPinned(key) && m.declares(key, m.view.StoreOf(key))
+	})
 	if err != nil {
 		return res, err
 	}
-	defer list.Close()
-	m.consulIndex = list.Index()
-	for {
-		var p consul.KVPair
-		if more, err := list.Next(&p); err != nil {
+	defer walk.Close()
+	m.progress.begin(phaseCompare, walk.Keys)
+	for ; ; m.progress.add(1) {
+		p, err := walk.Next(ctx)
+		if err != nil {
 			return res, err
-		} else if !more {
+		} else if p == nil {
 			break
 		}
 		// A lock that is held in Consul prevents an adoption only if Consul owns the lock's folder. If the folder's
 		// owner is unknown, Consul's lock counts as an old copy, which prevents nothing.
 		switch in := m.view.StoreOf(p.Key); {
-		case m.Current().IsPinned(p.Key) || !m.declares(p.Key, in):
 		case m.isRelease():
 			res.revivedLocks.addIfHeld(p.Key, p.Session)
 		case in == ownership.Consul && p.Session != "" && !m.includeLocked:
@@ -74,13 +73,14 @@ func (m *mover) surveyConsul(ctx context.Context) (res result, _ error) {
 				return res, err
 			}
 		case in == ownership.Consul:
-			res.heldCopies.addIfHeld(&p)
+			res.heldCopies.addIfHeld(p)
 			res.LeftInConsul++
 		default:
 			res.LeftInConsul++
 		}
 	}
-	if list.IsFiltered() && m.isAdoption() && !m.includeLocked {
+	m.consulIndex = walk.Index
+	if walk.IsFiltered && m.isAdoption() && !m.includeLocked {
 		return res, m.obstacle(refuse("the token can't read all keys of this folder in Consul, so locks may be held " +
 			"there: use a token that can, or add -include-locked"))
 	}

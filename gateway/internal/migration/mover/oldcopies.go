@@ -103,8 +103,9 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair, replaced *replacedInCon
 // their writer, so that a later adoption can tell them from strays. Then it sets Entry.Marked in the ownership
 // table. It runs after the switch, so that clients don't see the new versions. Its writes change no value, so they
 // need no fence: one that arrives after the next adoption only gives its key a new version.
-func (m *mover) markOldCopies(ctx context.Context) error {
+func (m *mover) markOldCopies(ctx context.Context, keyCount int) error {
 	slices.SortFunc(m.unmarked, record.Version.Compare)
+	m.progress.begin(phaseMark, keyCount)
 	writes, running := errgroup.WithContext(ctx)
 	writes.SetLimit(concurrentWrites)
 	for keys, err := range m.Scan(running, m.view, m.Folder, m.moves, consistent) {
@@ -116,6 +117,7 @@ func (m *mover) markOldCopies(ctx context.Context) error {
 				writes.Go(func() error { return m.markOldCopy(running, k.Key, k.Version) })
 			}
 		}
+		m.progress.add(len(keys))
 	}
 	if err := writes.Wait(); err != nil {
 		return err

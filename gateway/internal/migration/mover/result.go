@@ -45,6 +45,9 @@ type result struct {
 	// an adoption reports them.
 	ReplicatedIn []string `json:"consul_replicate,omitempty"`
 	obstacles
+	waitEstimate
+	// Unverified is the error that has ended the search for direct writes in Consul after an adoption.
+	Unverified string `json:"unverified,omitempty"`
 }
 
 // add adds the writes of a later pass to r.

@@ -126,7 +126,8 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
-	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r), operator: operator}
+	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r), operator: operator,
+		progress: new(progress)}
 	var planOnly, listObstacles bool
 	if err := cmp.Or(checkMoveParameters(w, r),
 		httpapi.ParseFlag(query, "plan", &planOnly), httpapi.ParseFlag(query, "obstacles", &listObstacles),
@@ -152,26 +153,19 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 	if planOnly {
 		run = m.plan
 	}
-	res, err := runLong(r, run)
-	if err != nil {
-		return err
-	} else if res.ObstacleCount > 0 && !listObstacles {
-		// The dry run has found reasons to refuse the move. The request lacks ?obstacles, which asks for all of them,
-		// so fail with the first.
-		return httpapi.Conflict.WithDetail(res.Obstacles[0])
-	}
-	denied := func(key string) bool { return isHidden(r.Context(), operator, key) }
-	res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
-	return httpapi.JSON(w, http.StatusOK, res)
-}
-
-// runLong runs a job that may take minutes. Its connection counts against the limit for blocking queries, and not the
-// one for ordinary connections. The job's context ends when the operator disconnects, or when the gateway stops.
-func runLong[Result any](r *http.Request, run func(context.Context) (Result, error)) (res Result, err error) {
-	if !httpapi.Wait(r, func(ctx context.Context) { res, err = run(ctx) }) {
-		return res, httpapi.Overloaded.WithDetail("too many clients wait for changes here: ask another gateway")
-	}
-	return res, err
+	return respondLong(w, r, m.progress, func(ctx context.Context) (result, error) {
+		res, err := run(ctx)
+		if err != nil {
+			return res, err
+		} else if res.ObstacleCount > 0 && !listObstacles {
+			// The dry run has found reasons to refuse the move. The request lacks ?obstacles, which asks for all of them,
+			// so fail with the first.
+			return res, httpapi.Conflict.WithDetail(res.Obstacles[0])
+		}
+		denied := func(key string) bool { return isHidden(r.Context(), operator, key) }
+		res.Replaced, res.Revived = slices.DeleteFunc(res.Replaced, denied), slices.DeleteFunc(res.Revived, denied)
+		return res, nil
+	})
 }
 
 func parseMove(query url.Values) (m ownership.Move, err error) {
@@ -219,40 +213,47 @@ type report struct {
 
 // showFolders serves GET /folders.
 func (o *Options) showFolders(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
-	view, err := o.ReadForMove(r.Context())
+	p := new(progress)
+	return respondLong(w, r, p, func(ctx context.Context) (report, error) {
+		return o.report(ctx, consulapi.AgentFor(o.Consul, r), operator, p)
+	})
+}
+
+func (o *Options) report(ctx context.Context, agent consulapi.Agent, operator guard.Client, p *progress) (
+	rep report, _ error,
+) {
+	view, err := o.ReadForMove(ctx)
 	if err != nil {
 		// ReadForMove also needs Consul, which may be down. Read only the ownership table, so that there still is a
 		// report.
-		view, err = o.Read(r.Context())
+		view, err = o.Read(ctx)
 	}
 	if err != nil {
-		return err
+		return rep, err
 	}
-	rep := report{Folders: view.Entries(), Move: view.Table.Move}
+	rep = report{Folders: view.Entries(), Move: view.Table.Move}
 	maps.DeleteFunc(rep.Folders, func(folder string, _ ownership.Entry) bool {
 		return !o.Flags.FromConsul.Contain(folder) && !view.Table.Binding().Contain(folder) || ownership.Reserved.Contain(folder)
 	})
 	for _, folder := range o.Flags.FromConsul {
 		if rep.Stray == "" && rep.Move == nil {
-			if rep.Stray, err = o.FirstStray(r.Context(), view, folder); err != nil {
-				return err
+			if rep.Stray, err = o.FirstStray(ctx, view, folder); err != nil {
+				return rep, err
 			}
 		}
 	}
-	if rep.OtherGateways, err = o.OtherGateways(r.Context()); err == nil {
+	if rep.OtherGateways, err = o.OtherGateways(ctx); err == nil {
 		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),
 			func(folder string) bool { return rep.Folders[folder].In != ownership.Ringkv })
 		for _, folder := range ownership.Outermost(adopted) {
-			err = cmp.Or(err, o.findLostWrites(r, view, folder, &rep.lostWrites))
+			err = cmp.Or(err, rep.findLostWrites(ctx, agent, view, folder, p))
 		}
 	}
 	if err != nil {
 		rep.ConsulError = err.Error()
 	}
-	if err := rep.hideDenied(r.Context(), operator); err != nil {
-		return err
-	}
-	return httpapi.JSON(w, http.StatusOK, rep)
+	err = rep.hideDenied(ctx, operator)
+	return rep, err
 }
 
 // hideDenied removes the names that the operator may not read.
@@ -279,35 +280,18 @@ func (rep *report) hideDenied(ctx context.Context, operator guard.Client) error 
 }
 
 // findLostWrites adds the keys of an adopted folder that have been written directly in Consul since the adoption.
-func (o *Options) findLostWrites(r *http.Request, view *ownership.View, folder string, lost *lostWrites) error {
-	return eachInConsul(r.Context(), consulapi.AgentFor(o.Consul, r), folder, func(p *consul.KVPair) error {
-		if !view.IsPinned(p.Key) {
-			lost.addIfLost(view, p)
+func (w *lostWrites) findLostWrites(ctx context.Context, agent consulapi.Agent, view *ownership.View, folder string,
+	p *progress) error {
+	scan := consulScan{agent: agent, after: view.EntryOf(folder).ConsulIndex, progress: p, phase: phaseCompare,
+		wanted: func(key string) bool { return view.EntryOf(key).IsAdopted() && !view.IsPinned(key) }}
+	for _, inner := range view.FoldersBelow(folder) {
+		if entry := view.EntryOf(inner); entry.IsAdopted() {
+			scan.after = min(scan.after, entry.ConsulIndex)
 		}
+	}
+	_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
+		w.addIfLost(view, p)
 		return nil
 	})
-}
-
-// eachInConsul calls do for each of Consul's keys in a folder. If Consul has hidden some keys from the agent's token,
-// it returns an error after the others.
-func eachInConsul(ctx context.Context, agent consulapi.Agent, folder string, do func(*consul.KVPair) error) error {
-	list, err := agent.List(ctx, folder, url.Values{"recurse": {""}})
-	if err != nil {
-		return err
-	}
-	defer list.Close()
-	for {
-		var p consul.KVPair
-		if more, err := list.Next(&p); err != nil {
-			return err
-		} else if !more && list.IsFiltered() {
-			return httpapi.Forbidden.WithDetail(fmt.Sprintf("the token can't read all keys of %.150q in Consul",
-				cmp.Or(folder, "*")))
-		} else if !more {
-			return nil
-		}
-		if err := do(&p); err != nil {
-			return err
-		}
-	}
+	return err
 }

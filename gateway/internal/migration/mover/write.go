@@ -11,11 +11,13 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"sync"
 
 	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/bulk"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/internal/txnname"
@@ -28,6 +30,12 @@ import (
 const (
 	concurrentWrites = 128 // writes to ringkv that are in flight together, so that they share fsyncs
 	concurrentTxns   = 4   // transactions in Consul that are in flight together
+	// The sizes of createInBatches are those of a restore. Larger batches would delay the clients' writes.
+	minCreations      = 16
+	maxCreations      = 128
+	maxCreatedValue   = 16 << 10
+	maxCreatedBytes   = 128 << 10
+	concurrentBatches = 2
 	// MaxTxnBytes keeps the body of a transaction below 512 KB, the default of Consul's txn_max_req_len.
 	MaxTxnBytes = 500 << 10
 	// MaxConsulValue is the default of Consul's kv_max_value_size.
@@ -37,7 +45,12 @@ const (
 // write stores a batch of changes in the new store.
 func (m *mover) write(ctx context.Context, batch []record.Record) error {
 	if m.isRelease() {
-		return m.writeToConsul(ctx, batch)
+		if err := m.writeToConsul(ctx, batch); err != nil || m.tracker == nil {
+			return err
+		}
+		// No later pass looks at these keys again. So the mover key gets a new index, and the move fails if Consul is
+		// restored to a snapshot that lacks them.
+		return m.writeNote(ctx, nil)
 	}
 	return m.writeToRingkv(ctx, batch)
 }
@@ -51,6 +64,10 @@ func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 		keys[i] = rec.Key
 	}
 	if err := m.writeNote(ctx, keys); err != nil {
+		return err
+	}
+	batch, err := m.createInBatches(ctx, batch)
+	if err != nil {
 		return err
 	}
 	versions := make([]record.Version, len(batch))
@@ -73,11 +90,59 @@ func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 			return cmp.Or(err, refused)
 		})
 	}
-	err := writes.Wait()
+	err = writes.Wait()
 	for _, version := range versions {
 		m.noteVersion(version)
 	}
 	return err
+}
+
+// createInBatches writes the small records whose keys have no value in ringkv, with two messages to each node for many of
+// them. It returns the other records.
+func (m *mover) createInBatches(ctx context.Context, recs []record.Record) (rest []record.Record, _ error) {
+	var small []record.Record
+	for _, rec := range recs {
+		if len(recs) >= minCreations && len(rec.Value) <= maxCreatedValue {
+			small = append(small, rec)
+		} else {
+			rest = append(rest, rec)
+		}
+	}
+	var mu sync.Mutex // guards rest and m.newest
+	batches, ctx := errgroup.WithContext(bulk.With(record.AsCopy(ctx)))
+	batches.SetLimit(concurrentBatches)
+	for len(small) > 0 {
+		some := small[:batchLength(small)]
+		small = small[len(some):]
+		batches.Go(func() error {
+			var latest record.Version
+			var refused error
+			errs := m.Store.CreateBatchIf(ctx, some, func(ballot record.Version) bool {
+				latest, refused = ballot, m.confirm(ctx)
+				return refused == nil
+			})
+			mu.Lock()
+			defer mu.Unlock()
+			m.noteVersion(latest)
+			for i, err := range errs {
+				// A new ballot also supersedes one whose outcome is unknown.
+				if err != nil {
+					rest = append(rest, some[i])
+				}
+			}
+			return refused
+		})
+	}
+	err := batches.Wait()
+	return rest, err
+}
+
+// batchLength returns how many of the first records go into one call of CreateBatchIf.
+func batchLength(recs []record.Record) (n int) {
+	for size := 0; n < min(len(recs), maxCreations) && size < maxCreatedBytes; n++ {
+		size += len(recs[n].Key) + len(recs[n].Value)
+	}
+	return n
 }
 
 // writeToConsul splits a batch into transactions that are within Consul's limits, and runs them. Each transaction fails
