@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ringkv/deploy/internal/checkout"
+	"ringkv/deploy/internal/output"
 	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -145,7 +146,9 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 	}); err != nil {
 		return err
 	}
+	files.Progress = output.Begin(ctx, output.Phase{Name: "reading the files"})
 	steps, err := files.Plan(a.MaxBytes, a.scope)
+	files.Progress.Finish()
 	if err != nil {
 		return err
 	}
@@ -159,7 +162,10 @@ func (a *applyRun) propose(ctx context.Context, add func(proposal) error) error 
 		}
 	}
 	a.remarks = append(a.remarks, newlines.warnings()...)
+	progress := output.Begin(ctx, output.Phase{Name: "planning", Total: len(steps) + len(files.Locked)})
+	defer progress.Finish()
 	for _, s := range append(steps, files.Locked...) {
+		progress.Add(1)
 		a.Rest.LeaveToPlan(s.Key)
 		next := proposal{Change: s.Change, now: s.Now, optional: s.Delete}
 		if s.Delete {

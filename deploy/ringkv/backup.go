@@ -231,14 +231,14 @@ func (b *backupRun) cut(ctx context.Context, query url.Values) (cut past.Cut, er
 // export adds the keys as of one moment, which it notes. Where those can't be had, it takes the present
 // ones. Either way they have all writes that were acknowledged before.
 func (b *backupRun) export(ctx context.Context, draft *backups.Draft) error {
-	e := exporter{gateway: b.gateway, bar: output.NewKeyCounter(nil),
+	e := exporter{gateway: b.gateway, bar: output.BeginReading(ctx, "", nil),
 		write: func(line []byte, holder keyfile.Holder) error {
 			if b.remarks.addLine(line, holder); holder.EndsWithSession { // restored without it, the key would stay for ever
 				return nil
 			}
 			return draft.Add(line)
 		}}
-	defer func() { _ = e.bar.Finish() }()
+	defer e.bar.Finish()
 	b.gateway.SetHeaderTimeout(authorizeTimeout)
 	defer b.gateway.SetHeaderTimeout(client.IdleTimeout)
 	// The note has the time of the last backup, or of the last attempt. This one needs another name.

@@ -149,6 +149,8 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, qu
 	if mode != forUndo {
 		query.Set(orFounding, "")
 	}
+	progress := output.Begin(ctx, output.Phase{Name: "reading the history"})
+	defer progress.Finish()
 	resp, err := c.log(ctx, since, query)
 	if err != nil {
 		return err
@@ -176,6 +178,9 @@ func (c call) events(ctx context.Context, since record.Version, mode logMode, qu
 		var e event
 		if err := client.Decode(line, &e); err != nil {
 			return err
+		}
+		if e.Key != previous {
+			progress.Add(1)
 		}
 		if e.Shadowed && e.Key != previous {
 			shadowed.Add(1, e.Key)

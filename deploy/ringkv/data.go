@@ -29,7 +29,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 			"add -incomplete",
 			max(1, 100*slots/hashring.Slots), strings.Join(nodes, ", "))
 	}
-	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), output.NewKeyCounter(c.out), 0
+	out, bar, keys := bufio.NewWriterSize(c.out, 256<<10), output.BeginReading(ctx, c.arg(), c.out), 0
 	remarks := exportRemarks{table: storedTable(cluster)}
 	table, owners := remarks.table, remarks.table.owners()
 	var oldCopies output.SomeKeys
@@ -43,9 +43,8 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 		default: // programs that lack capability.EnforcedOwners and -from-consul serve such keys
 			remarks.shadowed.Add(1, rec.Key)
 		}
-		if keys++; keys%1000 == 0 {
-			_ = bar.Set(keys) // fails only if the terminal is gone
-		}
+		keys++
+		bar.Add(1)
 		if ctx.Err() != nil {
 			return errors.New("stopped before the end, so keys are missing: export them again")
 		}
@@ -60,7 +59,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 		err = fmt.Errorf("no key begins with %q. If you mean the directory, name it in -data, with a "+
 			"comma before it", c.arg())
 	}
-	_ = bar.Finish()
+	bar.Finish()
 	if remarks.print(); oldCopies.N > 0 {
 		hint("left out the old copies of keys that are in Consul: %s. -incomplete exports them", oldCopies)
 	}

@@ -32,11 +32,14 @@ func du(ctx context.Context, c call) error {
 	folders, isTerminal := 0, output.IsTerminal(c.out)
 	table := output.NewTable(c.out, fmt.Sprintf("%9s\t%13s\tFOLDER\n", "KEYS", "BYTES"))
 	r := client.Request{Path: "/du", Query: url.Values{"prefix": {c.arg()}}}
+	progress := output.BeginReading(ctx, c.arg(), nil)
+	defer progress.Finish()
 	err := c.gateway.FetchLines(ctx, r, func(line []byte) error {
 		var f usage.Folder
 		if err := client.Decode(line, &f); err != nil {
 			return err
 		}
+		progress.Add(int(f.Keys))
 		if folders++; c.json {
 			return c.printJSON(json.RawMessage(line))
 		}

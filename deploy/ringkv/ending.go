@@ -70,6 +70,7 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 			return nil
 		})
 	}
+	run = c.withProgress(run)
 	return func(ctx context.Context, in call) (err error) {
 		in.mayAsk = flags.Lookup("yes") != nil && !isSet(flags, "yes")
 		if in.quiet = isSet(flags, "q"); in.quiet {
@@ -86,6 +87,16 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 			return exitIfNo(*statusOfNo, err)
 		}
 		return err
+	}
+}
+
+// withProgress wraps the function that runs a command, so that its phases are shown. A mirror never ends, and has a log
+// of its own.
+func (c command) withProgress(run runFunc) runFunc {
+	return func(ctx context.Context, in call) error {
+		ctx, stop := output.WithProgress(ctx, c.name != "mirror")
+		defer stop()
+		return run(ctx, in)
 	}
 }
 

@@ -9,8 +9,6 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/erasure"
@@ -177,9 +175,8 @@ func recheckErasure(ctx context.Context, c call, shown erasable) error {
 
 // requestErasure shows the gateway's progress, and returns its last line. The error is nil only after a success.
 func requestErasure(ctx context.Context, c call) (last erasure.Progress, _ error) {
-	bar := output.NewProgress(100, nil)
-	progressbar.OptionThrottle(0)(bar) // each line changes both the description and the bar
-	defer func() { _ = bar.Finish() }()
+	bar := output.Begin(ctx, output.Phase{Name: "looking for old values", Unit: "file"})
+	defer bar.Finish()
 	var failure client.Answer
 	request := client.Request{Method: http.MethodPost, Path: erasure.Path, Key: c.arg()}
 	err := c.gateway.FetchLines(ctx, request, func(line []byte) error {
@@ -209,19 +206,13 @@ func requestErasure(ctx context.Context, c call) (last erasure.Progress, _ error
 	return last, fmt.Errorf("the erasure is incomplete, so run it again: %w", err)
 }
 
-// showErasure updates a progress bar that counts to 100.
-func showErasure(bar *progressbar.ProgressBar, p erasure.Progress) {
+// showErasure counts the files that the nodes have searched.
+func showErasure(bar *output.Progress, p erasure.Progress) {
 	files, searched := 0, 0
 	for _, n := range p.Nodes {
 		files, searched = files+n.Files, searched+n.Files-n.Left
 	}
-	if files == 0 {
-		bar.Describe("looking for old values")
-		return
-	}
-	bar.Describe(fmt.Sprintf("%d of %s searched", searched, count(files, "file")))
-	// A full bar would disappear, though another round may follow.
-	_ = bar.Set(99 * searched / files) // fails only if the terminal is gone
+	bar.Set(searched, files)
 }
 
 // printErasure prints one line for each node. Problems go to standard error, also in quiet mode.

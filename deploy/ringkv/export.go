@@ -11,8 +11,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
@@ -78,7 +76,7 @@ type exporter struct {
 	prefix  string
 	future  string // see past.Cut; empty for none
 	write   func(line []byte, holder keyfile.Holder) error
-	bar     *progressbar.ProgressBar
+	bar     *output.Progress
 	keys    int    // includes the dropped ones
 	last    []byte // the last line written, after which a retry resumes
 
@@ -90,7 +88,7 @@ func export(ctx context.Context, c call) error {
 	out := bufio.NewWriterSize(c.out, 256<<10)
 	var remarks exportRemarks
 	readTable := sync.OnceFunc(func() { remarks.readTable(ctx, c.gateway) })
-	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.NewKeyCounter(c.out),
+	e := exporter{gateway: c.gateway, prefix: c.arg(), bar: output.BeginReading(ctx, c.arg(), c.out),
 		write: func(line []byte, holder keyfile.Holder) error {
 			readTable()
 			remarks.addLine(line, holder)
@@ -101,7 +99,7 @@ func export(ctx context.Context, c call) error {
 	if err = c.explainEmptyList(e.keys, err); err != nil && e.keys > 0 {
 		err = fmt.Errorf("keys are missing behind the first %d, so export them again: %w", e.keys, err)
 	}
-	_ = e.bar.Finish()
+	e.bar.Finish()
 	remarks.print()
 	return errors.Join(err, flush(out, err))
 }
@@ -147,9 +145,8 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 		if err != nil {
 			return err
 		}
-		if e.last = line; e.keys%1000 == 0 {
-			_ = e.bar.Set(e.keys) // fails only if the terminal is gone
-		}
+		e.last = line
+		e.bar.Add(1)
 		e.keys++
 		return e.write(line, holder)
 	})

@@ -156,7 +156,7 @@ func getFolder(ctx context.Context, c call) error {
 		c.args = []string{c.arg() + "/"}
 	}
 	out, isTerminal := bufio.NewWriterSize(c.out, 64<<10), output.IsTerminal(c.out)
-	err := c.scan(ctx, output.NewKeyCounter(c.out), func(rec record.Record) error {
+	err := c.scan(ctx, output.BeginReading(ctx, c.arg(), c.out), func(rec record.Record) error {
 		if !c.json {
 			if isTerminal {
 				rec.Value, _ = valuetext.Decode(rec.Value)

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/record"
 	"ringkv/gateway/settings"
@@ -49,8 +47,7 @@ the search is incomplete, or if no key begins with PREFIX.`,
 				return &settings.UsageError{Problem: output.Line(err.Error()) + ". To search for plain text, add -F"}
 			}
 			c.args = c.args[1:] // messages about empty results take the first argument for the prefix
-			s := search{call: c, pattern: pattern, onlyKeys: *onlyKeys, bar: output.NewKeyCounter(nil,
-				progressbar.OptionSetSpinnerChangeInterval(0))} // a spinner's goroutine would draw between matches
+			s := search{call: c, pattern: pattern, onlyKeys: *onlyKeys, bar: output.BeginReading(ctx, c.arg(), nil)}
 			if s.numbered = *numbered; !*fixed {
 				s.typed, s.otherEscape = []byte(typed), findOtherEscape(typed, *extended)
 			}
@@ -93,7 +90,7 @@ type search struct {
 	call
 	pattern  *regexp.Regexp
 	onlyKeys bool
-	bar      *progressbar.ProgressBar
+	bar      *output.Progress
 	numbered bool
 	matched  bool
 
@@ -170,7 +167,7 @@ func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bo
 		}
 		if isFirst {
 			s.matched, isFirst = true, false
-			_ = s.bar.Clear() // fails only if the terminal is gone
+			output.HideProgress(s.out)
 			if s.onlyKeys || encoding == valuetext.Binary {
 				return s.printKey(rec.Key, out)
 			}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -13,7 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/deploy/internal/backups"
@@ -125,7 +125,9 @@ func (r *importRun) run(ctx context.Context, c call) error {
 	if err != nil {
 		return err
 	}
-	about := backups.ManifestOf(input.Track(ctx, in, in.Size(), nil), survey.Keys)
+	progress := output.Begin(ctx, output.Phase{Name: "checking the file", Size: in.Size()})
+	about := backups.ManifestOf(input.Track(ctx, in, in.Size(), progress), survey.Keys)
+	progress.Finish()
 	if r.replace.existing && extent.mayExceedHistory(ctx, c.gateway) {
 		dry := newImporter(c.gateway, *r.replace, fromFile, importAgain)
 		dry.describe(about)
@@ -136,12 +138,10 @@ func (r *importRun) run(ctx context.Context, c call) error {
 	if err := r.checkSyntax(ctx, c, file, survey); err != nil {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
-	bar := output.NewProgress(in.Size(), nil, progressbar.OptionShowBytes(true))
 	i := newImporter(c.gateway, *r.replace, fromFile, importAgain)
 	i.json, i.dryRun = c.json, r.dryRun
 	i.describe(about)
-	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), bar), input.MaxLine), survey)
-	_ = bar.Finish()
+	i.send(ctx, keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine), survey)
 	return i.report(ctx, c)
 }
 
@@ -158,9 +158,12 @@ func checkImportDryRun(ctx context.Context, gateway *client.Client, advice strin
 // would do harm: the next import skips those keys, though the corrected file may have other values
 // for them. It calls see with each key.
 func validate(ctx context.Context, in *input.File, asText bool, see func(record.Record)) (*keyfile.Survey, error) {
+	progress := output.Begin(ctx, output.Phase{Name: "checking the file", Size: in.Size()})
+	defer progress.Finish()
 	survey := keyfile.NewSurvey(func() *keyfile.Reader {
-		return keyfile.NewReader(input.Track(ctx, in, in.Size(), nil), input.MaxLine)
+		return keyfile.NewReader(input.Track(ctx, in, in.Size(), progress), input.MaxLine)
 	}, func(rec *record.Record) error {
+		progress.Add(1)
 		see(*rec)
 		return keyname.Check(rec.Key)
 	})
@@ -207,6 +210,7 @@ type importer struct {
 	query    url.Values
 	inflight *semaphore.Weighted   // limits the bytes in flight
 	selects  func(key string) bool // the keys to send
+	selected int                   // their number; 0 for all keys of the file
 	again    string                // what to do after an error
 	json     bool                  // report prints JSON
 
@@ -318,6 +322,12 @@ type batch struct {
 // send sends the keys of a file, up to the first that fails. All keys before that one are stored
 // when it returns.
 func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) {
+	phase := output.Phase{Name: "storing", Total: cmp.Or(i.selected, survey.Keys)}
+	if i.dryRun {
+		phase.Name = "comparing"
+	}
+	progress := output.Begin(ctx, phase)
+	defer progress.Finish()
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	replaces := i.query.Has("replace")
@@ -335,6 +345,7 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 		sending.Go(func() {
 			defer i.inflight.Release(weight)
 			i.post(ctx, b)
+			progress.Add(len(b.lines))
 		})
 	}
 	var b batch
@@ -346,6 +357,7 @@ func (i *importer) send(ctx context.Context, file *keyfile.Reader, survey *keyfi
 			continue
 		case err == nil && survey.Superseded(n, rec.Key):
 			i.superseded++
+			progress.Add(1)
 			continue
 		case err == io.EOF && n != survey.Keys:
 			err = errors.New("the file has changed during the import")

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/gateway/syntax"
@@ -29,6 +30,8 @@ func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reade
 	var broken atomic.Int64
 	reads, readCtx := errgroup.WithContext(ctx)
 	reads.SetLimit(client.Concurrency)
+	progress := output.Begin(ctx, output.Phase{Name: "checking the values", Total: survey.Keys})
+	defer progress.Finish()
 	for n, size := 0, 0; n < survey.Keys && readCtx.Err() == nil; n++ {
 		isPastLimit := n >= maxImportCheckKeys || size > maxImportCheckBytes
 		if isPastLimit && !r.guard.strict {
@@ -39,6 +42,7 @@ func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reade
 		if err != nil {
 			return cmp.Or(reads.Wait(), err)
 		}
+		progress.Add(1)
 		size += len(rec.Key) + len(rec.Value)
 		if survey.Superseded(n, rec.Key) || !r.mayBeBroken(rec) {
 			continue
@@ -61,6 +65,7 @@ func (r *importRun) checkSyntax(ctx context.Context, c call, file *keyfile.Reade
 	} else if err != nil {
 		hint("%v", err)
 	}
+	progress.Finish() // a question may follow
 	if r.dryRun {
 		return r.guard.admit(ctx, int(broken.Load()), nil)
 	}

@@ -51,6 +51,8 @@ To roll back the change of one line, run ringkv undo -change TIME KEY.`,
 }
 
 func logJSON(ctx context.Context, c call, since record.Version) error {
+	progress := output.Begin(ctx, output.Phase{Name: "reading the history", Unit: "line", Out: c.out})
+	defer progress.Finish()
 	resp, err := c.log(ctx, since, url.Values{orFounding: {""}})
 	if err != nil {
 		return err
@@ -59,6 +61,7 @@ func logJSON(ctx context.Context, c call, since record.Version) error {
 	out, printed := bufio.NewWriter(c.out), 0
 	err = client.EachLine(resp, func(line []byte) error {
 		printed++
+		progress.Add(1)
 		_, err := out.Write(output.EscapeJSON(line, c.out))
 		return err
 	})

@@ -55,8 +55,11 @@ const lsPageSize = 10_000
 func listNames(ctx context.Context, c call, recursive bool) error {
 	out, printed, sawFolder := bufio.NewWriterSize(c.out, 64<<10), 0, false
 	l := client.Lister{Gateway: c.gateway, Prefix: c.arg(), Recursive: recursive, PageSize: lsPageSize}
+	progress := output.BeginReading(ctx, c.arg(), c.out)
+	defer progress.Finish()
 	err := l.Each(ctx, func(name string) error {
 		printed++
+		progress.Add(1)
 		sawFolder = sawFolder || name == c.arg()+"/"
 		if c.json && !recursive && strings.HasSuffix(name, "/") && name != c.arg() {
 			return c.printJSON(listedFolder{name})
@@ -93,7 +96,10 @@ func listDetails(ctx context.Context, c call, recursive bool) (err error) {
 	l := client.EntryLister{Gateway: c.gateway, Prefix: c.arg(), Recursive: recursive}
 	printed, sawFolder := 0, false
 	if c.json {
+		progress := output.BeginReading(ctx, c.arg(), c.out)
+		defer progress.Finish()
 		err = l.Each(ctx, func(e client.Entry) error {
+			progress.Add(1)
 			if printed++; e.IsFolder {
 				return c.printJSON(listedFolder{e.Key})
 			}
@@ -102,7 +108,10 @@ func listDetails(ctx context.Context, c call, recursive bool) (err error) {
 	} else {
 		printed, err = output.PrintRows(ctx, c.out, "SIZE\tWRITTEN\tEXPIRES\tHOLDER\tKEY\n", 1,
 			func(add func(string) error) error {
+				progress := output.BeginReading(ctx, c.arg(), nil)
+				defer progress.Finish()
 				return l.Each(ctx, func(e client.Entry) error {
+					progress.Add(1)
 					sawFolder = sawFolder || e.IsFolder && e.Key == c.arg()+"/"
 					return add(describeEntry(e))
 				})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"strings"
 
@@ -22,7 +21,7 @@ func asFolder(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 
 // eachRecord calls do with each key that has a prefix, in order.
 func (c call) eachRecord(ctx context.Context, prefix string, do func(record.Record) error) error {
-	keys := exporter{gateway: c.gateway, prefix: prefix, bar: output.NewKeyCounter(io.Discard),
+	keys := exporter{gateway: c.gateway, prefix: prefix, bar: output.BeginReading(ctx, prefix, nil),
 		write: func(line []byte, holder keyfile.Holder) error {
 			now, err := keyfile.ParseLine(line)
 			if err != nil {
@@ -31,7 +30,7 @@ func (c call) eachRecord(ctx context.Context, prefix string, do func(record.Reco
 			now.Lock = holder.Lock()
 			return do(now)
 		}}
-	defer func() { _ = keys.bar.Finish() }()
+	defer keys.bar.Finish()
 	return keys.run(ctx, "/export")
 }
 

@@ -208,13 +208,12 @@ func (r *restoreRun) restore(ctx context.Context) error {
 	}
 	inform("%s %s of %s through the gateway %s", doing, count(r.selected, "key"), r.from.Name, r.gateway)
 	ownersLost := hasOwners && !r.dryRun && r.restoreOwners(ctx, backup.About.Folders)
-	records, done, err := backup.Records(ctx)
+	records, err := backup.Records(ctx)
 	if err != nil {
 		return err
 	}
 	i := r.newImporter(backup.About)
 	i.send(ctx, records, &keyfile.Survey{Keys: backup.Keys})
-	done()
 	if backup.About.Folders != nil && !r.dryRun {
 		r.checkOwners(ctx, backup.About)
 	} else if hasOwners && i.consul.N > 0 {
@@ -234,7 +233,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 func (r *restoreRun) newImporter(about backups.Manifest) *importer {
 	i := newImporter(r.gateway, *r.replace, fromBackup, "restore "+r.from.Name+" again")
 	i.describe(about)
-	i.selects, i.dryRun, i.json = r.selects, r.dryRun, r.json
+	i.selects, i.selected, i.dryRun, i.json = r.selects, r.selected, r.dryRun, r.json
 	return i
 }
 
@@ -245,11 +244,10 @@ func (r *restoreRun) checkRoom(ctx context.Context, backup *backups.Copy) error 
 		return err
 	}
 	inform("room is short: counting the keys that are new")
-	records, done, err := backup.Records(ctx)
+	records, err := backup.Records(ctx)
 	if err != nil {
 		return err
 	}
-	defer done()
 	i := r.newImporter(backup.About)
 	i.dryRun = true
 	i.query.Set("need", "")
@@ -265,11 +263,10 @@ func (r *restoreRun) warnOfNoUndo(ctx context.Context, backup *backups.Copy) err
 	if !r.replace.existing || !r.extent.mayExceedHistory(ctx, r.gateway) {
 		return nil
 	}
-	records, done, err := backup.Records(ctx)
+	records, err := backup.Records(ctx)
 	if err != nil {
 		return err
 	}
-	defer done()
 	r.newImporter(backup.About).warnOfNoUndo(ctx, records, &keyfile.Survey{Keys: backup.Keys})
 	return nil
 }

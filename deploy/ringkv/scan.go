@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 )
@@ -16,7 +15,7 @@ import (
 // scan calls do with each key that begins with the argument and that the token may read, in order, and counts the
 // keys on bar. It holds one page of keys at most. If it returns nil, the scan was complete and has found a key, or
 // there is no argument. A scan of the past goes on behind a value that was dropped from history, and fails at its end.
-func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(record.Record) error) error {
+func (c call) scan(ctx context.Context, bar *output.Progress, do func(record.Record) error) error {
 	var remarks exportRemarks
 	readTable := sync.OnceFunc(func() { remarks.readTable(ctx, c.gateway) })
 	pass := func(rec record.Record) error {
@@ -43,12 +42,12 @@ func (c call) scan(ctx context.Context, bar *progressbar.ProgressBar, do func(re
 		l := client.EntryLister{Gateway: c.gateway, Prefix: c.arg(), Recursive: true, Values: true}
 		err = l.Each(ctx, func(k client.Entry) error {
 			e.keys++
-			_ = bar.Add(1) // fails only if the terminal is gone
+			bar.Add(1)
 			return pass(record.Record{Key: k.Key, Value: k.Value, Version: k.Version, Type: k.Type, Flags: k.Flags,
 				Expires: k.Expires})
 		})
 	}
-	_ = bar.Finish()
+	bar.Finish()
 	remarks.printShadowed()
 	switch {
 	case errors.Is(err, client.ErrNoList):

@@ -104,11 +104,10 @@ func restore(t testing.TB, from Source, checked func()) (string, error) {
 	}
 	defer backup.Close()
 	checked()
-	records, done, err := backup.Records(t.Context())
+	records, err := backup.Records(t.Context())
 	if err != nil {
 		t.Fatalf("a checked backup can't be opened: %v", err)
 	}
-	defer done()
 	var lines []byte
 	for range backup.Keys {
 		rec, err := records.Next()

@@ -4,25 +4,22 @@ import (
 	"context"
 	"io"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/output"
 )
 
-// newBar returns the progress bar of a step that reads size bytes. Its errors can be ignored.
-func newBar(step string, size int64) *progressbar.ProgressBar {
-	return output.NewProgress(size, nil, progressbar.OptionShowBytes(true),
-		progressbar.OptionSetDescription(step))
+// beginCheck starts the phase that reads a backup of a size.
+func beginCheck(ctx context.Context, size int64) *output.Progress {
+	return output.Begin(ctx, output.Phase{Name: "checking the backup", Size: size})
 }
 
 // A trackedReader shows how much has been read, and fails once ctx is done. It keeps its first error,
 // which the decoders above it would report as damage.
 type trackedReader struct {
-	ctx  context.Context
-	in   io.Reader
-	bar  *progressbar.ProgressBar
-	err  error
-	read int64
+	ctx      context.Context
+	in       io.Reader
+	progress *output.Progress
+	err      error
+	read     int64
 }
 
 func (r *trackedReader) Read(b []byte) (int, error) {
@@ -37,6 +34,6 @@ func (r *trackedReader) Read(b []byte) (int, error) {
 		r.err = err
 	}
 	r.read += int64(n)
-	_ = r.bar.Add(n)
+	r.progress.SetOffset(r.read)
 	return n, err
 }

@@ -72,10 +72,15 @@ func check(ctx context.Context, from Source, seen func(record.Record), keep io.W
 		return Contents{}, &readError{from, err}
 	}
 	defer stored.Close()
-	bar, fileSum := newBar("checking", size), sha256.New()
-	file := &trackedReader{ctx: ctx, in: io.TeeReader(stored, io.MultiWriter(fileSum, keep)), bar: bar}
-	contents, err := parse(file, from.Identities, seen)
-	_ = bar.Finish()
+	progress, fileSum := beginCheck(ctx, size), sha256.New()
+	file := &trackedReader{ctx: ctx, in: io.TeeReader(stored, io.MultiWriter(fileSum, keep)), progress: progress}
+	contents, err := parse(file, from.Identities, func(rec record.Record) {
+		progress.Add(1)
+		if seen != nil {
+			seen(rec)
+		}
+	})
+	progress.Finish()
 	switch otherFormat, isOtherFormat := errors.AsType[keyfile.FormatError](err); {
 	case file.err != nil:
 		return Contents{}, &readError{from, file.err}
@@ -100,9 +105,10 @@ func checkEncrypted(ctx context.Context, from Source) error {
 		return &readError{from, err}
 	}
 	defer stored.Close()
-	file := &trackedReader{ctx: ctx, in: stored, bar: newBar("checking", size)}
+	file := &trackedReader{ctx: ctx, in: stored, progress: beginCheck(ctx, size)}
 	matches := matchesChecksum(file)
-	if _ = file.bar.Finish(); file.err != nil {
+	file.progress.Finish()
+	if file.err != nil {
 		return &readError{from, file.err}
 	} else if !matches {
 		return &damageError{from, errors.New("its checksum is wrong")}
@@ -196,20 +202,17 @@ func Fetch(ctx context.Context, from Source, seen func(record.Record)) (c Copy, 
 	return c, err
 }
 
-// Records reads the copy from its beginning. The caller calls done, which removes the progress bar.
-func (c *Copy) Records(ctx context.Context) (_ *keyfile.Reader, done func(), err error) {
+// Records reads the copy from its beginning.
+func (c *Copy) Records(ctx context.Context) (*keyfile.Reader, error) {
 	file, err := c.file.Reader()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	bar := newBar("restoring", c.size)
-	done = func() { _ = bar.Finish() }
-	text, err := unpack(input.Track(ctx, file, c.size, bar), c.keys)
+	text, err := unpack(input.Track(ctx, file, c.size, nil), c.keys)
 	if err != nil {
-		done()
-		return nil, nil, err
+		return nil, err
 	}
-	return keyfile.NewReader(text, input.MaxLine), done, nil
+	return keyfile.NewReader(text, input.MaxLine), nil
 }
 
 // Close removes the temporary file.

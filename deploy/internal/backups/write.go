@@ -106,7 +106,9 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 		err = d.setLabel(ctx, file, label{originOf(about), d.keys, size})
 	}
 	if err == nil {
-		_, err = io.Copy(d.fileSum, input.Track(ctx, file, size, nil))
+		summing := output.Begin(ctx, output.Phase{Name: "computing the checksum", Size: size})
+		_, err = io.Copy(d.fileSum, input.Track(ctx, file, size, summing))
+		summing.Finish()
 	}
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
@@ -114,9 +116,9 @@ func (d *Draft) Publish(ctx context.Context, in place.Place, about Manifest) (na
 		return "", err
 	}
 	name = nameAt(about.Time, d.ownKey != nil)
-	bar := newBar("storing", size)
-	err = in.Put(ctx, name, input.Track(ctx, file, size, bar))
-	_ = bar.Finish()
+	progress := output.Begin(ctx, output.Phase{Name: "storing the backup", Size: size})
+	err = in.Put(ctx, name, input.Track(ctx, file, size, progress))
+	progress.Finish()
 	if err != nil {
 		return "", fmt.Errorf("store %s in %s: %w", name, in, err)
 	}

@@ -22,11 +22,15 @@ import (
 	"strings"
 	"syscall"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/keyname"
 )
 
 // A Checkout is a directory, and what is known of its difference from a folder. Close it after use.
 type Checkout struct {
+	// Progress counts the files that Open lists, and then those that Plan reads. It may be nil.
+	Progress *output.Progress
+
 	root   *os.Root
 	dir    string          // absolute, without symbolic links
 	folder string          // the key prefix that the files are published under
@@ -81,6 +85,8 @@ func Open(ctx context.Context, dir, folder string) (_ *Checkout, err error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("open the directory %q: %w", dir, cause(err))
 	}
+	c.Progress = output.Begin(ctx, output.Phase{Name: "listing the directory", Unit: "file"})
+	defer c.Progress.Finish()
 	c.inspectAbove()
 	if err = c.walk(ctx, ".", "."); err == nil && len(c.files) == 0 {
 		err = fmt.Errorf("%q has no files other than dot files: is it the right directory, and checked out?",
@@ -150,6 +156,7 @@ func (c *Checkout) walk(ctx context.Context, dir, as string) error {
 			c.dirs[c.folder+name+"/"] = true
 			err = c.walk(ctx, at, name)
 		default:
+			c.Progress.Add(1)
 			if err = c.add(c.folder+name, at, kind); err != nil {
 				advice := "Replace, rename or remove it"
 				if kind == fs.ModeSymlink {

@@ -130,6 +130,7 @@ func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 	}
 	slices.SortFunc(c.steps, func(a, b Step) int { return strings.Compare(a.Key, b.Key) })
 	for i := range c.steps {
+		c.Progress.Set(i, len(c.steps))
 		if s := &c.steps[i]; !s.Delete {
 			if s.Value, err = c.valueOf(s.file, in); err == nil && !in.AsIs {
 				err = c.checkContent(*s)

@@ -11,8 +11,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/output"
 )
 
@@ -147,22 +145,22 @@ func (in *File) Close() {
 	in.copy.Close()
 }
 
-// Track returns a reader of a file that fails once ctx is done, and shows the position of each read on bar.
-func Track(ctx context.Context, file io.ReaderAt, size int64, bar *progressbar.ProgressBar) *io.SectionReader {
-	return io.NewSectionReader(trackedFile{ctx, file, bar}, 0, size)
+// Track returns a reader of a file that fails once ctx is done, and reports the offset of each read to progress, which
+// may be nil.
+func Track(ctx context.Context, file io.ReaderAt, size int64, progress *output.Progress) *io.SectionReader {
+	return io.NewSectionReader(trackedFile{ctx, file, progress}, 0, size)
 }
 
 type trackedFile struct {
-	ctx  context.Context
-	file io.ReaderAt
-	bar  *progressbar.ProgressBar // nil for none
+	ctx      context.Context
+	file     io.ReaderAt
+	progress *output.Progress
 }
 
 func (f trackedFile) ReadAt(b []byte, offset int64) (int, error) {
 	if err := context.Cause(f.ctx); err != nil {
 		return 0, err
-	} else if f.bar != nil {
-		_ = f.bar.Set64(offset) // fails only if the terminal is gone
 	}
+	f.progress.SetOffset(offset)
 	return f.file.ReadAt(b, offset)
 }

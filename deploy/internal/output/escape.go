@@ -1,4 +1,4 @@
-// Package output prints what ringkv has to say: tables, progress bars, and other people's text in a form
+// Package output prints what ringkv has to say: tables, progress, and other people's text in a form
 // that is safe for a terminal.
 package output
 

@@ -22,6 +22,7 @@ func (p Printer) PrintJSON(result any) error {
 	if err := encoder.Encode(result); err != nil {
 		return err
 	}
+	HideProgress(p.Out)
 	_, err := p.Out.Write(EscapeJSON(line.Bytes(), p.Out))
 	return err
 }

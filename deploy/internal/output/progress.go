@@ -1,35 +1,217 @@
 package output
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"os"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/schollz/progressbar/v3"
-	"golang.org/x/term"
+	"github.com/rivo/uniseg"
 )
 
-// IsTerminal reports whether f is a file that is connected to a terminal.
-func IsTerminal(f any) bool {
-	file, ok := f.(*os.File)
-	return ok && term.IsTerminal(int(file.Fd()))
+// This file follows the phases of a command whose time grows with a folder. progressview.go shows them.
+//
+//	ctx, stop := WithProgress(ctx, true)                       once for the command
+//	p := Begin(ctx, Phase{Name: "writing", Total: 1000000})    for each phase
+//	p.Add(1)                                                   writing: 250000 of 1000000 keys, 25%, about 3m0s left
+//	p.Finish()
+
+// A Phase describes a part of a command.
+type Phase struct {
+	Name  string // what the command is doing, such as "reading app/"
+	Unit  string // what it counts, in the singular; empty for keys
+	Total int    // how many of those there are; 0 if that is unknown
+	Size  int64  // the size of a file that the phase reads, which gives an estimate without a Total: see SetOffset
+	// Out gets results during the phase. If standard error leads to the same place, the phase isn't shown, since its
+	// lines would end up in the middle of those results.
+	Out io.Writer
 }
 
-// NewProgress returns a progress bar on standard error. It is visible only on a terminal, and not
-// if the keys are written to one as well. total is -1 if it is unknown. The bar's errors can be
-// ignored: they mean that the terminal is gone, or that total is 0.
-func NewProgress(total int64, keys any, options ...progressbar.Option) *progressbar.ProgressBar {
-	return progressbar.NewOptions64(total, append(options,
-		progressbar.OptionSetWriter(os.Stderr),
-		progressbar.OptionSetVisibility(IsTerminal(os.Stderr) && !IsTerminal(keys) && !quiet.Load()),
-		progressbar.OptionThrottle(100*time.Millisecond),
-		progressbar.OptionSetPredictTime(true),
-		progressbar.OptionClearOnFinish())...)
+// A Progress says how far a phase has come. It is safe for concurrent use. The methods of a nil Progress do nothing.
+type Progress struct {
+	job *job
+
+	mu sync.Mutex // guards what follows
+	Phase
+	done   int
+	offset int64
+	began  time.Time
+	// The estimate extrapolates from the work since baseTime, when the fraction baseFraction was done.
+	baseTime     time.Time
+	baseFraction float64
 }
 
-// NewKeyCounter returns a progress bar for an unknown number of keys that are written to out.
-func NewKeyCounter(out io.Writer, options ...progressbar.Option) *progressbar.ProgressBar {
-	return NewProgress(-1, out, append(options, progressbar.OptionShowCount(),
-		progressbar.OptionSetItsString("keys"),
-		progressbar.OptionShowIts())...)
+// A job is one run of a command.
+type job struct {
+	mu     sync.Mutex  // guards phases
+	phases []*Progress // those that haven't finished, in the order of their beginning
+}
+
+type jobKey struct{}
+
+// WithProgress returns a context whose phases are shown on standard error until stop is called, except in quiet mode.
+// Unless logs is set, only a terminal gets them.
+func WithProgress(ctx context.Context, logs bool) (_ context.Context, stop func()) {
+	screen := ScreenOf(os.Stderr)
+	if quiet.Load() || !screen.isTerminal() && !logs {
+		return ctx, func() {}
+	}
+	j, stopped, stderr := new(job), make(chan struct{}), os.Stderr
+	var showing sync.WaitGroup
+	if screen.isTerminal() {
+		showing.Go(func() { j.draw(stderr, stopped) })
+	} else {
+		showing.Go(func() { j.log(stderr, stopped) })
+	}
+	return context.WithValue(ctx, jobKey{}, j), func() {
+		close(stopped)
+		showing.Wait()
+	}
+}
+
+// Begin starts a phase, which is shown in place of any earlier one until it finishes. It returns nil if the phase isn't shown.
+func Begin(ctx context.Context, phase Phase) *Progress {
+	j, ok := ctx.Value(jobKey{}).(*job)
+	if !ok || isStderr(phase.Out) {
+		return nil
+	}
+	if phase.Unit == "" {
+		phase.Unit = "key"
+	}
+	p := &Progress{job: j, Phase: phase, began: time.Now(), baseTime: time.Now()}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.phases = append(j.phases, p)
+	return p
+}
+
+// BeginReading is Begin for a phase that reads the keys with a prefix, and writes results to out, which may be nil.
+func BeginReading(ctx context.Context, prefix string, out io.Writer) *Progress {
+	const maxWidth = 30 // leaves the rest of a terminal's line to the count
+	name := Printable(prefix)
+	if prefix == "" {
+		name = "all keys"
+	} else if uniseg.StringWidth(name) > maxWidth {
+		name = cutMiddle(name, maxWidth)
+	}
+	return Begin(ctx, Phase{Name: "reading " + name, Out: out})
+}
+
+// isStderr reports whether what is written to out goes to the same terminal, file or pipe as standard error.
+func isStderr(out io.Writer) bool {
+	file, isFile := fileOf(out)
+	if !isFile {
+		return false
+	}
+	ours, _ := file.Stat() // SameFile is false after an error
+	theirs, _ := os.Stderr.Stat()
+	return os.SameFile(ours, theirs) || IsTerminal(file) && IsTerminal(os.Stderr)
+}
+
+// fileOf returns the file that out writes to, also if out is a Report.
+func fileOf(out io.Writer) (_ *os.File, isFile bool) {
+	if r, isReport := out.(*report); isReport {
+		out = r.out
+	}
+	file, isFile := out.(*os.File)
+	return file, isFile
+}
+
+// Add counts n more keys.
+func (p *Progress) Add(n int) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done += n
+}
+
+// Set replaces the count and the total with those that a gateway reports. A lower count begins another round.
+func (p *Progress) Set(done, total int) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	isNewRound := done < p.done || p.Total == 0
+	p.done, p.Total = done, total
+	if isNewRound {
+		p.baseTime, p.baseFraction = time.Now(), p.fraction()
+	}
+}
+
+// SetOffset says how much of the phase's file has been read.
+func (p *Progress) SetOffset(offset int64) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if offset < p.offset { // the file is read again
+		p.baseTime = time.Now()
+	}
+	p.offset = offset
+}
+
+// Finish ends the phase, and removes its line from the terminal. It may be called more than once.
+func (p *Progress) Finish() {
+	if p == nil {
+		return
+	}
+	p.job.mu.Lock()
+	p.job.phases = slices.DeleteFunc(p.job.phases, func(other *Progress) bool { return other == p })
+	p.job.mu.Unlock()
+	statusLine.erase()
+}
+
+// current returns the phase to show, or nil.
+func (j *job) current() *Progress {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if len(j.phases) == 0 {
+		return nil
+	}
+	return j.phases[len(j.phases)-1]
+}
+
+func (p *Progress) count() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.done
+}
+
+// fraction returns how much of the phase is done, from 0 to 1. It is 0 if that is unknown. The caller holds p.mu.
+func (p *Progress) fraction() float64 {
+	switch {
+	case p.Total > 0:
+		return min(float64(p.done)/float64(p.Total), 1)
+	case p.Size > 0:
+		return min(float64(p.offset)/float64(p.Size), 1)
+	}
+	return 0
+}
+
+// describe returns the phase's name and count, with an estimate if there is one, and otherwise with the time so far.
+func (p *Progress) describe() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	text := p.Name + ": "
+	if p.Total > 0 {
+		text += fmt.Sprintf("%d of %s, ", p.done, Count(max(p.Total, p.done), p.Unit))
+	} else if p.done > 0 {
+		text += Count(p.done, p.Unit) + ", "
+	}
+	fraction, measured := p.fraction(), time.Since(p.baseTime)
+	if fraction > 0 {
+		text += fmt.Sprintf("%d%%, ", int(100*fraction))
+	}
+	if fraction <= p.baseFraction || fraction == 1 || measured < time.Second {
+		return text + time.Since(p.began).Round(time.Second).String() + " so far"
+	}
+	left := time.Duration(float64(measured) * (1 - fraction) / (fraction - p.baseFraction))
+	return text + "about " + max(left, time.Second).Round(time.Second).String() + " left"
 }

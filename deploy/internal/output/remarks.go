@@ -10,7 +10,7 @@ import (
 // quiet is global, as standard error is.
 var quiet atomic.Bool
 
-// BeQuiet hides progress bars and the remarks of Inform, until restore is called.
+// BeQuiet hides progress and the remarks of Inform, until restore is called.
 func BeQuiet() (restore func()) {
 	quiet.Store(true)
 	return func() { quiet.Store(false) }
@@ -25,12 +25,14 @@ func Inform(format string, args ...any) {
 
 // Hint prints a warning to standard error, so that it stays out of the output that scripts read. Quiet mode keeps it.
 func Hint(format string, args ...any) {
+	statusLine.hide()
 	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
 }
 
 // Insist is Hint for what the user must not miss. If standard error is closed, as in 2>&1 | head, it prints to the
 // terminal.
 func Insist(format string, args ...any) {
+	statusLine.hide()
 	line := fmt.Sprintf("ringkv: "+format+"\n", args...)
 	if _, err := os.Stderr.WriteString(line); err == nil {
 		return

@@ -17,6 +17,12 @@ type Screen struct {
 	Colour        bool
 }
 
+// IsTerminal reports whether f is a file that is connected to a terminal.
+func IsTerminal(f any) bool {
+	file, ok := f.(*os.File)
+	return ok && term.IsTerminal(int(file.Fd()))
+}
+
 // ScreenOf returns the present size of a terminal, and whether it gets colours.
 func ScreenOf(out io.Writer) Screen {
 	file, ok := out.(*os.File)

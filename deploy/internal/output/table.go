@@ -54,6 +54,7 @@ func (t *fittedTable) Flush() error {
 	if t.Len() == 0 {
 		return nil
 	}
+	HideProgress(t.to)
 	_, err := io.WriteString(t.to, t.layout.format(t.String()))
 	return err
 }
@@ -79,11 +80,17 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 	var out Table = bufio.NewWriter(to)
 	const flushEvery = 100 // rows that are aligned and printed together
 	batch := flushEvery
+	phase := Phase{Name: "printing", Unit: "row", Total: s.added, Out: to}
+	if to == io.Discard {
+		phase.Name, phase.Unit = "planning", "key"
+	}
 	if IsTerminal(to) {
-		out = NewTable(to, header)
+		out, phase.Out = NewTable(to, header), nil // the table makes way for its rows
 	} else if concurrency == 1 {
 		batch = 1
 	}
+	progress := Begin(ctx, phase)
+	defer progress.Finish()
 	in, err := s.decoder()
 	for left := s.added; left > 0 && err == nil; left -= batch {
 		lines := make([]string, min(left, batch))
@@ -95,6 +102,7 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 			group.Go(func() (err error) {
 				if err = cmp.Or(unreadable, context.Cause(ctx)); err == nil {
 					lines[i], err = row(ctx, item)
+					progress.Add(1)
 				}
 				return err
 			})

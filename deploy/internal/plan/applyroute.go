@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/schollz/progressbar/v3"
-
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
@@ -43,8 +41,8 @@ func (p applyRoute) tryKeyByKey(ctx context.Context) error { return p.try(ctx, f
 func (p applyRoute) try(ctx context.Context, atomic bool) error {
 	// JSON takes up to six times as many bytes, and nginx by default no more than 1 MiB.
 	maxTrial := min(p.MaxBytes, 160<<10)
-	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionSetDescription("checking"))
-	defer func() { _ = bar.Finish() }()
+	progress := output.Begin(ctx, output.Phase{Name: "checking the plan", Total: p.todo})
+	defer progress.Finish()
 	trial, size := p.Request, int64(0)
 	send := func() error {
 		if len(trial.Changes) == 0 {
@@ -69,7 +67,7 @@ func (p applyRoute) try(ctx context.Context, atomic bool) error {
 		}
 		if len(changes) > 0 {
 			trial.Changes, size = append(trial.Changes, changes...), size+more
-			_ = bar.Add(1) // fails only if the terminal is gone
+			progress.Add(1)
 		}
 	}
 	return send()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/schollz/progressbar/v3"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
@@ -70,7 +69,7 @@ func (p *Plan) eachStep(ctx context.Context, deferred bool, do func(context.Cont
 }
 
 func (p *Plan) commitKeyByKey(ctx context.Context) error {
-	bar := output.NewProgress(int64(p.todo), nil, progressbar.OptionShowCount())
+	progress := output.Begin(ctx, output.Phase{Name: "changing keys", Total: p.todo})
 	unknown := 0 // the steps whose outcome is unknown
 	write := func(ctx context.Context, s *Step) error {
 		whyNot, err := p.route.writeKey(ctx, s)
@@ -88,7 +87,7 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", output.Printable(s.Key), err)
 		}
-		_ = bar.Add(1) // fails only if the terminal is gone
+		progress.Add(1)
 		if whyNot == "" {
 			return nil
 		}
@@ -103,7 +102,8 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 	default:
 		err = p.eachStep(ctx, true, write)
 	}
-	if _ = bar.Finish(); err == nil {
+	progress.Finish()
+	if err == nil {
 		return p.printOutcome(ctx)
 	}
 	undo := p.Undo.checked(ctx, p.Gateway)

@@ -126,6 +126,7 @@ func (p *Plan) printStays(key, why string) (err error) {
 	case p.Quiet:
 		output.Hint("%s stays: %s", output.Printable(key), why)
 	default:
+		output.HideProgress(p.Out)
 		_, err = fmt.Fprintf(p.Out, "%s stays: %s\n", output.Printable(key), why)
 	}
 	return err
