@@ -26,6 +26,7 @@ Run it when no client uses Consul's KV directly any more: such a client would fi
 gone, and its locks free. It changes no key in ringkv, and ringkv release still works.
 Consul keeps the folders that aren't adopted, ringkv/, the keys of -consul-keys, and those
 that adopt -no-copy has left behind. The plan is printed first, and needs confirmation.
+A long run shows its progress on standard error.
 With ACLs, this needs an operator's token that may write the folder.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		all := flags.Bool("all", false, "finish all adopted folders; takes no FOLDER")
@@ -97,12 +98,11 @@ func recheckFinish(ctx context.Context, c call, shown finishResult) error {
 
 func requestFinish(ctx context.Context, c call, query url.Values) (result finishResult, err error) {
 	request := client.Request{Method: http.MethodPost, Path: "/folders/finish", Query: query}
-	result.answer, err = c.gateway.FetchJSON(ctx, request, &result)
+	result.answer, _, err = c.fetchFolderJob(ctx, request, &result)
 	return result, err
 }
 
 func finishFolder(ctx context.Context, c call, includeWritten, dryRun bool, ask askFunc) error {
-	c.gateway.SetHeaderTimeout(0) // the deletion takes as long as the folder is large
 	folder := printable(cmp.Or(c.arg(), "*"))
 	if dryRun {
 		c.quiet = false // the plan is the result

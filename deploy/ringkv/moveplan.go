@@ -2,11 +2,15 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
 )
 
 // This file has the consequences of ringkv adopt and release.
@@ -33,6 +37,58 @@ type moveResult struct {
 	strays
 	unseenHolders
 	replication
+	waitEstimate
+	Unverified string // the error that has ended the search for direct writes in Consul after an adoption
+}
+
+// A waitEstimate is the part of a plan that says how long requests will wait. It is zero with gateways before 0.12.
+type waitEstimate struct {
+	Seconds     float64 `json:"estimated_wait_seconds"`
+	ComparesAll string  `json:"compares_all_keys"` // why all keys have to be compared while requests wait
+}
+
+// explain says how long requests will wait, unless that is short.
+func (e waitEstimate) explain(hold time.Duration) {
+	if e.ComparesAll != "" {
+		inform("all keys have to be compared while requests wait: %s", output.Line(e.ComparesAll))
+	}
+	if e.Seconds > hold.Seconds() {
+		hint("requests will wait for about %.1f s, which is longer than -hold %v. The move will probably copy all keys, "+
+			"and then fail: raise -hold", e.Seconds, hold)
+	} else if e.Seconds > 1 {
+		inform("requests will wait for about %.1f s", e.Seconds)
+	}
+}
+
+// afterFailedVerification says what follows if an adoption has switched the folder, but its phaseVerify hasn't ended.
+const afterFailedVerification = "ringkv folders and ringkv finish will name all keys that were written during the move " +
+	"as changed in Consul, also those that were copied. ringkv finish -include-written deletes them"
+
+// warnOfMissedWrites is for the result of an adoption, not for its plan.
+func (r moveResult) warnOfMissedWrites() {
+	if r.Count > 0 {
+		hint("a client has written these keys directly in Consul during the move, and those values were NOT copied. " +
+			"Point that client at a gateway, and copy the values that you need from a Consul agent:")
+		hintKeys(r.Names, r.Count)
+	}
+	if r.Unverified != "" {
+		hint("the folder has moved, but the search for keys that were written directly in Consul has failed: %s. %s",
+			output.Line(r.Unverified), afterFailedVerification)
+	}
+}
+
+// explainFailedMove says where a folder is after the request for its move has failed in a phase.
+func explainFailedMove(err error, folder, phase string) error {
+	switch f, failed := errors.AsType[*client.Failure](err); {
+	case phase == phaseVerify:
+		return fmt.Errorf("%s has moved to ringkv, but the search for keys that were written directly in Consul was "+
+			"interrupted: %w. %s", folder, err, afterFailedVerification)
+	case phase == phaseMark:
+		return fmt.Errorf("%s has moved to Consul, but the marking of its old copies in ringkv was interrupted: %w", folder, err)
+	case failed && f.NoEffect:
+		return fmt.Errorf("%s was not moved: %w", folder, err)
+	}
+	return fmt.Errorf("%w. ringkv folders shows where %s is now", err, folder)
 }
 
 // warn prints the consequences of a plan that its summary doesn't show.
@@ -91,7 +147,7 @@ func (r moveResult) consequences() []consequence {
 func recheckMove(ctx context.Context, c call, query url.Values, shown moveResult) error {
 	var now moveResult
 	request := client.Request{Method: http.MethodPost, Path: "/folders", Query: query}
-	if _, err := c.gateway.FetchJSON(ctx, request, &now); err != nil {
+	if _, _, err := c.fetchFolderJob(ctx, request, &now); err != nil {
 		return err
 	}
 	return checkListed(shown.consequences(), now.consequences())

@@ -103,12 +103,21 @@ func (c *Client) FetchJSON(ctx context.Context, r Request, into any) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
+	text, err := readJSON(resp)
+	if err != nil {
+		return nil, err
+	}
+	return text, Decode(text, into)
+}
+
+// readJSON returns the body of a response, and closes it.
+func readJSON(resp *http.Response) ([]byte, error) {
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20)) // /cluster takes 400 bytes per node
 	if err != nil {
 		return nil, Truncated(err)
 	}
-	return text, Decode(text, into)
+	return text, nil
 }
 
 // FetchLines is Fetch and EachLine.

@@ -740,7 +740,9 @@ paths:
       responses:
         '200':
           description: The store of each folder, and what needs attention.
-          content: {application/json: {schema: {$ref: '#/components/schemas/Folders'}}}
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/Folders'}}
+            application/x-ndjson: &folderJob {schema: {$ref: '#/components/schemas/FolderJobLine'}}
         '409': *error
         default: *error
     post:
@@ -749,7 +751,8 @@ paths:
       summary: Move a folder between Consul and ringkv
       description: >-
         Returns when the move has ended. Closing the connection cancels it. A 409 says why the folder can't move. After
-        an error, the folder hasn't moved, unless the `outcome` is `unknown`.
+        an error, the folder hasn't moved, unless the `outcome` is `unknown`, or the gateway is shutting down. In the
+        phases `verify` and `mark`, it has moved.
       parameters:
         - {name: folder, in: query, required: true, allowEmptyValue: true, schema: *string,
            description: Empty for all keys.}
@@ -772,7 +775,9 @@ paths:
       responses:
         '200':
           description: What the move has done, or would do.
-          content: {application/json: {schema: {$ref: '#/components/schemas/FolderMoved'}}}
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/FolderMoved'}}
+            application/x-ndjson: *folderJob
         '409': *error
         default: *error
 
@@ -797,7 +802,9 @@ paths:
       responses:
         '200':
           description: What was deleted, or would be.
-          content: {application/json: {schema: {$ref: '#/components/schemas/FolderFinished'}}}
+          content:
+            application/json: {schema: {$ref: '#/components/schemas/FolderFinished'}}
+            application/x-ndjson: *folderJob
         '409': *error
         default: *error
 
@@ -1480,7 +1487,9 @@ components:
             type: array
             nullable: true
             items: *string
-            description: The first 100 keys that somebody wrote in Consul after their folder had moved to ringkv.
+            description: >-
+              The first 100 keys that somebody wrote in Consul after their folder had moved to ringkv. After an adoption,
+              those that were written directly in Consul during the move, and weren't copied.
           written_in_consul_count: *integer
         written_in_ringkv: {type: string, description: A key that ringkv stores although its folder is still in Consul.}
         other_gateways:
@@ -1489,6 +1498,26 @@ components:
           items: *string
           description: The gateways whose -from-consul is different or missing.
         consul_error: {type: string, description: Why `written_in_consul` and `other_gateways` may be incomplete.}
+    FolderJobLine:
+      type: object
+      additionalProperties: true
+      description: >-
+        With `Accept: application/x-ndjson`, the response has a line with `progress` each second. The last line is the
+        result, as for application/json, or an error, after which the gateway aborts the connection. A job that fails
+        before its first line gets an error status. A gateway that shuts down ends with `not_ready`, whatever the job has
+        done. Gateways before 0.12 ignore the header.
+      properties:
+        progress:
+          type: object
+          required: [phase, done]
+          properties:
+            phase:
+              type: string
+              description: >-
+                `list`, `compare`, `copy`, `catch-up`, `cutover` (requests wait), `verify` (after an adoption), `mark`
+                (after a release) or `delete`. Phases may repeat, and later releases may add others.
+            done: {type: integer, format: int64, description: The keys that the phase has gone through.}
+            total: {type: integer, format: int64, description: About how many it has in all. Missing if that is unknown.}
     FolderMoved:
       type: object
       required: [already, keys, copies, deletes]
@@ -1498,6 +1527,15 @@ components:
         copies: {type: integer, format: int64, description: The writes in the new store.}
         deletes: {type: integer, format: int64, description: The deletions in the new store.}
         held_seconds: {type: number, description: How long requests for the folder may have waited.}
+        estimated_wait_seconds: {type: number, description: In a plan. About how long requests will wait.}
+        compares_all_keys:
+          type: string
+          description: In a plan. Why all keys have to be compared while requests wait, so that the wait grows with the folder.
+        unverified:
+          type: string
+          description: >-
+            After an adoption. The error that has ended the search for direct writes in Consul. The folder has moved, but
+            /folders and /folders/finish will report all keys that were written during the move.
         left_in_consul:
           type: integer
           format: int64

@@ -1,0 +1,85 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// This file follows the jobs of /folders, which may take minutes. A gateway sends a line of progress each second, and then
+// the result or an error. Gateways before 0.12 ignore Accept, and send only the result, as ordinary JSON.
+
+const linesType = "application/x-ndjson"
+
+// A JobProgress says how far a gateway has come with a job.
+type JobProgress struct {
+	Phase       string
+	Done, Total int // numbers of keys; Total is 0 if it is unknown
+}
+
+// FetchJob is FetchJSON for a job, and calls report with each line of progress. No other request may be under way.
+func (c *Client) FetchJob(ctx context.Context, r Request, into any, report func(JobProgress)) ([]byte, error) {
+	c.SetHeaderTimeout(0) // an older gateway is silent until the end
+	defer c.SetHeaderTimeout(IdleTimeout)
+	r.Header = r.Header.Clone()
+	if r.Header == nil {
+		r.Header = http.Header{}
+	}
+	r.Header.Set("Accept", linesType+", application/json")
+	resp, err := c.Fetch(ctx, r)
+	var result []byte
+	switch {
+	case err != nil:
+	case strings.HasPrefix(resp.Header.Get("Content-Type"), linesType):
+		result, err = readJobLines(resp, report)
+	default:
+		result, err = readJSON(resp)
+	}
+	if f, failed := errors.AsType[*Failure](err); failed && f.Answer.Error == "not_ready" {
+		// A gateway that shuts down replaces the error of a job with its own, also within the first second.
+		f.NoEffect = f.NoEffect && !strings.Contains(f.Detail, "shutting down")
+	}
+	if err != nil && ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	} else if err != nil {
+		return nil, err
+	}
+	return result, Decode(result, into)
+}
+
+// readJobLines returns the last line of a job, unless that is an error.
+func readJobLines(resp *http.Response, report func(JobProgress)) (result []byte, _ error) {
+	hasProgress := false
+	err := EachLine(resp, func(text []byte) error {
+		var line struct {
+			Progress               *JobProgress
+			Error, Detail, Outcome string
+			Status                 int
+			Retryable              bool
+		}
+		switch err := Decode(text, &line); {
+		case err != nil:
+			return err
+		case line.Progress != nil:
+			hasProgress = true
+			report(*line.Progress)
+		case line.Error != "":
+			// A gateway that shuts down ends the stream with not_ready, whatever the job has done.
+			mayBeShutdown := line.Error == "not_ready" && hasProgress
+			return &Failure{Answer: Answer{Error: line.Error, Detail: line.Detail, Outcome: line.Outcome},
+				Status: line.Status, Transient: line.Retryable, NoEffect: line.Outcome == "none" && !mayBeShutdown}
+		default:
+			result = text
+		}
+		return nil
+	})
+	switch {
+	case result != nil: // the job has ended, even if the end marker is lost
+		return result, nil
+	case err == nil:
+		return nil, Truncated(io.ErrUnexpectedEOF)
+	}
+	return nil, err
+}

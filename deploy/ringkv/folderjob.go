@@ -1,0 +1,45 @@
+package main
+
+import (
+	"cmp"
+	"context"
+
+	"ringkv/deploy/internal/client"
+	"ringkv/deploy/internal/output"
+)
+
+// This file shows the progress of adopt, release, finish and folders, whose work a gateway does.
+
+// A move reaches these phases only after the folder has switched to its new store.
+const (
+	phaseVerify = "verify"
+	phaseMark   = "mark"
+)
+
+// folderPhases has the words for the gateway's phases.
+var folderPhases = map[string]string{
+	"list":      "listing the keys",
+	"compare":   "comparing",
+	"copy":      "copying",
+	"catch-up":  "copying recent writes",
+	"cutover":   "switching, while requests wait",
+	phaseVerify: "moved; looking for direct writes",
+	phaseMark:   "moved; marking the old copies",
+	"delete":    "deleting in Consul",
+}
+
+// fetchFolderJob is Client.FetchJob, and shows the progress. It also returns the last phase that the gateway has reported,
+// if any.
+func (c call) fetchFolderJob(ctx context.Context, r client.Request, into any) (answer []byte, phase string, err error) {
+	progress := output.Begin(ctx, output.Phase{Name: "waiting for the gateway"}) // an older one reports nothing
+	answer, err = c.gateway.FetchJob(ctx, r, into, func(now client.JobProgress) {
+		if now.Phase != phase {
+			progress.Finish()
+			phase = now.Phase
+			progress = output.Begin(ctx, output.Phase{Name: cmp.Or(folderPhases[phase], printable(phase))})
+		}
+		progress.Set(now.Done, now.Total)
+	})
+	progress.Finish()
+	return answer, phase, err
+}

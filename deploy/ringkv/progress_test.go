@@ -1,0 +1,141 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A slowBody sends a line each second. The line "cut" breaks the connection.
+type slowBody struct{ lines []string }
+
+func (b *slowBody) Read(p []byte) (int, error) {
+	if len(b.lines) == 0 {
+		return 0, io.EOF
+	}
+	time.Sleep(time.Second + time.Millisecond) // never at the moment of a sample
+	next := b.lines[0]
+	b.lines = b.lines[1:]
+	if next == "cut" {
+		return 0, io.ErrUnexpectedEOF
+	}
+	return copy(p, next+"\n"), nil
+}
+
+// A slowGateway responds to each request with the lines that it returns, if the client accepts those.
+type slowGateway func(*http.Request) []string
+
+func (g slowGateway) RoundTrip(r *http.Request) (*http.Response, error) {
+	header := http.Header{"Content-Type": {"application/json"}}
+	if strings.Contains(r.Header.Get("Accept"), "application/x-ndjson") {
+		header.Set("Content-Type", "application/x-ndjson")
+	}
+	return &http.Response{StatusCode: http.StatusOK, Header: header, Request: r, Body: io.NopCloser(&slowBody{g(r)})}, nil
+}
+
+func progressLines(phase string, seconds int) (lines []string) {
+	for i := range seconds {
+		lines = append(lines, fmt.Sprintf(`{"progress":{"phase":%q,"done":%d,"total":1000}}`, phase, 10*(i+1)))
+	}
+	return lines
+}
+
+func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
+	const (
+		plan     = `{"keys":3}`
+		moved    = `{"keys":3,"held_seconds":0.5}`
+		written  = `{"keys":3,"written_in_consul":["a/\n"],"written_in_consul_count":2}`
+		notReady = `{"success":false,"error":"not_ready","status":503,"detail":"stopped","outcome":"none","retryable":true}`
+		conflict = `{"success":false,"error":"conflict","status":409,"detail":"too slow","outcome":"none"}`
+		unknown  = "ringkv folders shows where a/ is now"
+	)
+	after := func(phase string, last ...string) []string { return append(progressLines(phase, 2), last...) }
+	said := hints(t)
+	for _, tt := range []struct {
+		command     command
+		plan        string
+		move        []string
+		fails       bool
+		says, never string
+	}{
+		{adoptCommand, plan, append(progressLines("copy", 12), moved), false, "copying: 80 of 1000 keys, 8%, about 1m", "wait for"},
+		{adoptCommand, plan, after("copy", moved, "cut"), false, "", "copying"},
+		{adoptCommand, plan, after("copy", conflict, "cut"), true, "a/ was not moved: too slow", unknown},
+		{adoptCommand, plan, after("cutover", notReady, "cut"), true, unknown, "not moved"},
+		{adoptCommand, plan, after("copy", "cut"), true, unknown, "not moved"},
+		{adoptCommand, plan, after("copy"), true, unknown, "not moved"},
+		{adoptCommand, plan, []string{strings.Replace(notReady, "stopped", "this gateway is shutting down", 1)}, true,
+			unknown, "not moved"},
+		{adoptCommand, plan, after("verify", notReady), true, "a/ has moved to ringkv", "not moved"},
+		{adoptCommand, plan, after("verify", "cut"), true, "-include-written deletes them", unknown},
+		{releaseCommand, plan, after("mark", "cut"), true, "a/ has moved to Consul", "-include-written"},
+		{adoptCommand, plan, []string{written}, false, "agent:\nringkv:   \"a/\\n\"\nringkv:   … and 1 more\n", "has failed"},
+		{adoptCommand, written, []string{moved}, false, "", "NOT copied"},
+		{releaseCommand, written, []string{written}, false, "", "NOT copied"},
+		{adoptCommand, plan, []string{`{"unverified":"down\u001b"}`}, false, `down\x1b. ringkv folders and`, "NOT copied"},
+		{adoptCommand, `{"estimated_wait_seconds":0.5}`, []string{moved}, false, "", "wait for"},
+		{adoptCommand, `{"estimated_wait_seconds":3,"compares_all_keys":"g is old"}`, []string{moved}, false,
+			"g is old\nringkv: requests will wait for about 3.0 s\n", "-hold"},
+		{releaseCommand, `{"estimated_wait_seconds":5.2}`, []string{moved}, false, "longer than -hold 5s", "compared"},
+	} {
+		_, _, err := playOver(t, slowGateway(func(r *http.Request) []string {
+			if r.URL.Query().Has("plan") {
+				return []string{tt.plan}
+			}
+			return tt.move
+		}), tt.command, "-yes", "a/")
+		got := fmt.Sprint(said(), err)
+		if (err != nil) != tt.fails || !strings.Contains(got, tt.says) || strings.Contains(got, tt.never) {
+			t.Errorf("%s with %s and %q says %q, want %q and not %q", tt.command.name, tt.plan, tt.move, got, tt.says, tt.never)
+		}
+	}
+}
+
+func TestLongCommandsLogTheirPhase(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "keys.jsonl")
+	if err := os.WriteFile(file, []byte(line(1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	gateway := slowGateway(func(r *http.Request) (lines []string) {
+		switch path := r.URL.Path; {
+		case strings.HasPrefix(path, "/folders"):
+			return append(progressLines("compare", 12), "{}")
+		case path == "/import":
+			return append(make([]string, 12), "{}")
+		case path != "/export" && path != "/du" && !strings.HasPrefix(path, "/log/"):
+			return []string{"{}"}
+		}
+		for i := range 15 {
+			lines = append(lines, fmt.Sprintf(`{"key":"a/%02d","value":""}`, i))
+		}
+		return lines
+	})
+	said := hints(t)
+	for _, tt := range []struct {
+		command    command
+		args, says string
+	}{
+		{foldersCommand, "", "comparing: 90 of 1000 keys"},
+		{finishCommand, "a/", "comparing: 90 of 1000 keys"},
+		{importCommand, file, "storing: 0 of 1 key"},
+		{exportCommand, "a/", "reading a/: "},
+		{getCommand, "-r a/", "reading a/: "},
+		{grepCommand, "x a/", "reading a/: "},
+		{duCommand, "a/", "reading a/: "},
+		{rmCommand, "-r -dry-run a/", "reading a/: "},
+		{logCommand, "a/", "reading the history: 9 keys"},
+		{logCommand, "-json a/", "reading the history: 9 lines"},
+	} {
+		out, _, err := playOver(t, gateway, tt.command, strings.Fields(tt.args)...)
+		if got := said(); !strings.Contains(got, "ringkv: "+tt.says) || strings.Contains(out, tt.says) {
+			t.Errorf("%s %s says %q and %v, want %q", tt.command.name, tt.args, got, err, tt.says)
+		}
+	}
+}
