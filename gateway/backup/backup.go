@@ -78,7 +78,7 @@ func MountWithUsage(r *httpapi.Router, store Store, inConsul func(key string) bo
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)
 	r.Handle(http.MethodPost, "/import/dry-run", s.dryRunOf(store))
-	r.Handle(http.MethodGet, "/du", s.sizes)
+	r.Handle(http.MethodGet, "/du", keptAlive(s.sizes))
 }
 
 // MountExport adds only /export. It is for a subrouter, such as that of point-in-time reads.
@@ -91,6 +91,6 @@ func mountExport(r *httpapi.Router, keys guard.Backend) *server {
 		exporting: r.Limits.Declare("exports", maxExports, "exports at a time",
 			"spread them over time, or over more gateways").
 			Queue(maxExports, maxWait, "too many exports are under way here: try again in a moment")}
-	r.Handle(http.MethodGet, "/export", s.export)
+	r.Handle(http.MethodGet, "/export", keptAlive(s.export))
 	return s
 }

@@ -120,9 +120,9 @@ func readJSON(resp *http.Response) ([]byte, error) {
 	return text, nil
 }
 
-// FetchLines is Fetch and EachLine.
+// FetchLines is Fetch and EachLine, and asks for keep-alives.
 func (c *Client) FetchLines(ctx context.Context, r Request, do func(line []byte) error) error {
-	resp, err := c.Fetch(ctx, r)
+	resp, err := c.Fetch(ctx, withHeader(r, keepAliveHeader, "true"))
 	if err != nil {
 		return err
 	}
@@ -149,6 +149,8 @@ func EachLine(resp *http.Response, do func(line []byte) error) error {
 			continue
 		case string(line) == "\n":
 			continue
+		case isErrorLine(resp, line):
+			return failureOfLine(line)
 		}
 		if err := do(line); err != nil {
 			return err

@@ -23,12 +23,7 @@ type JobProgress struct {
 func (c *Client) FetchJob(ctx context.Context, r Request, into any, report func(JobProgress)) ([]byte, error) {
 	c.SetHeaderTimeout(0) // an older gateway is silent until the end
 	defer c.SetHeaderTimeout(IdleTimeout)
-	r.Header = r.Header.Clone()
-	if r.Header == nil {
-		r.Header = http.Header{}
-	}
-	r.Header.Set("Accept", linesType+", application/json")
-	resp, err := c.Fetch(ctx, r)
+	resp, err := c.Fetch(ctx, withHeader(r, "Accept", linesType+", application/json"))
 	var result []byte
 	switch {
 	case err != nil:

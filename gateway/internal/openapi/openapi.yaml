@@ -20,6 +20,9 @@ info:
     header too, it is whole only if it ends with the additional line `{"end":true}`. Send the header behind any
     proxy, since some end a broken response cleanly.
 
+    With the header `Ringkv-Keep-Alive: true`, an export and `/du` send an empty line every 10 seconds, and repeat that
+    header. An error with a status below 500 that comes after the first line is then the last line.
+
     A boolean parameter without a value is true. A value that means neither true nor false gets 400.
   license: {name: Apache-2.0}
 servers:

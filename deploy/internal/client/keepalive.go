@@ -1,0 +1,36 @@
+package client
+
+import (
+	"bytes"
+	"maps"
+	"net/http"
+)
+
+// keepAliveHeader asks /export and /du for empty lines while they have nothing to send. A response with this header may
+// end with a line that has the error which would otherwise have been its status. Gateways before 0.12 ignore it.
+const keepAliveHeader = "Ringkv-Keep-Alive"
+
+// withHeader returns a copy of a request with one more header.
+func withHeader(r Request, name, value string) Request {
+	header := http.Header{name: {value}}
+	maps.Copy(header, r.Header)
+	r.Header = header
+	return r
+}
+
+// isErrorLine reports whether a line of a response is the error that ends it.
+func isErrorLine(resp *http.Response, line []byte) bool {
+	return bytes.HasPrefix(line, []byte(`{"success":false`)) && resp.Header.Get(keepAliveHeader) != ""
+}
+
+// failureOfLine returns the error of a line for which isErrorLine is true.
+func failureOfLine(line []byte) error {
+	var problem struct {
+		Answer
+		Status int
+	}
+	if err := Decode(line, &problem); err != nil {
+		return err
+	}
+	return &Failure{Answer: problem.Answer, Status: problem.Status, NoEffect: true}
+}
