@@ -65,7 +65,8 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		fails       bool
 		says, never string
 	}{
-		{adoptCommand, plan, append(progressLines("copy", 12), moved), false, "copying: 80 of 1000 keys, 8%, about 1m", "wait for"},
+		{adoptCommand, plan, append(progressLines("copy", 12), moved), false,
+			"copying: 80 of 1000 keys, 8%, about 1m", "wait for"},
 		{adoptCommand, plan, after("copy", moved, "cut"), false, "", "copying"},
 		{adoptCommand, plan, after("copy", conflict, "cut"), true, "a/ was not moved: too slow", unknown},
 		{adoptCommand, plan, after("cutover", notReady, "cut"), true, unknown, "not moved"},

@@ -27,7 +27,8 @@ func TestAnErrorAfterKeepAlivesIsAFailure(t *testing.T) {
 		t.Errorf("%q is taken for a key", line)
 		return nil
 	})
-	if f, ok := errors.AsType[*Failure](err); !ok || f.Status != http.StatusForbidden || f.Answer.Error != "forbidden" || f.Transient {
+	f, ok := errors.AsType[*Failure](err)
+	if !ok || f.Status != http.StatusForbidden || f.Answer.Error != "forbidden" || f.Transient {
 		t.Errorf("got %#v, want a final 403", err)
 	}
 }
