@@ -8,12 +8,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -49,6 +51,9 @@ type deployment struct {
 	addrs    []string // where the nodes listen, behind their relays
 	relays   []func() // stop them
 	stopped  bool
+
+	// programTokens has the ACL tokens of kvnode and kvgateway. Without an entry, a program has the management token.
+	programTokens map[string]string
 
 	containers containers // the servers' containers; empty unless they have a CPU quota
 
@@ -222,7 +227,8 @@ func (d *deployment) command(program string) (c process.Command, addr string, er
 	name, addr := fmt.Sprint(program, "-", ports[0]), process.Loopback(ports[0])
 	c = process.Command{Name: name, Path: filepath.Join(d.build, program),
 		Args: []string{"-addr=" + addr}, Log: filepath.Join(d.dir, name+".log"),
-		Env: []string{"CONSUL_HTTP_ADDR=" + d.consul.addr, "CONSUL_HTTP_TOKEN=" + d.consul.token}}
+		Env: []string{"CONSUL_HTTP_ADDR=" + d.consul.addr,
+			"CONSUL_HTTP_TOKEN=" + cmp.Or(d.programTokens[program], d.consul.token)}}
 	if d.tokens {
 		c.Args = append(c.Args, "-trust=none")
 	}
@@ -276,11 +282,7 @@ func (d *deployment) restartNode(ctx context.Context) error {
 	if err := process.Stop(ctx, d.nodes[0]); err != nil {
 		return err
 	}
-	p, err := process.Start(d.nodes[0].Command)
-	if err == nil {
-		d.nodes[0] = p
-	}
-	return err
+	return d.nodes.startAgain(0)
 }
 
 // addGateway starts a gateway with these further flags, and waits until it is ready.
@@ -381,15 +383,23 @@ func (d *deployment) sumMetric(ctx context.Context, name string) (sum float64, e
 }
 
 // ringkv runs the command-line client, and returns what it has printed.
-func (d *deployment) ringkv(ctx context.Context, command string, args ...string) (answer, error) {
+func (d *deployment) ringkv(ctx context.Context, command string, args ...string) (output answer, err error) {
+	err = d.ringkvInto(ctx, &output, command, args...)
+	return output, err
+}
+
+// ringkvInto runs the command-line client with the first gateway and its token. An error ends with the client's last
+// lines, since the earlier ones may be progress.
+func (d *deployment) ringkvInto(ctx context.Context, output io.Writer, command string, args ...string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(d.build, "ringkv"),
 		append([]string{command, "-gateway=" + d.addr}, args...)...)
-	var output, complaints answer
-	cmd.Stdout, cmd.Stderr = &output, &complaints
+	var complaints strings.Builder
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "CONSUL_HTTP_TOKEN="+d.token), output, &complaints
 	if err := cmd.Run(); err != nil {
-		return output, fmt.Errorf("ringkv %s: %w: %s", command, err, complaints.head)
+		lines := strings.Split(strings.TrimSpace(complaints.String()), "\n")
+		return fmt.Errorf("ringkv %s: %w: %s", command, err, strings.Join(lines[max(0, len(lines)-3):], "; "))
 	}
-	return output, nil
+	return nil
 }
 
 // stop kills all programs. It is an error if one of them has ended by itself.

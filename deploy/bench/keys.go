@@ -132,13 +132,19 @@ func preload(ctx context.Context, path string, set setup, at time.Time) (err err
 
 // fillConsul writes keys into Consul's KV, in transactions of 64.
 func fillConsul(ctx context.Context, consul endpoint, l layout) error {
+	return fillConsulWith(ctx, consul, l.total(), func(n int) (string, string) { return l.nth(n), encodedValue })
+}
+
+// fillConsulWith is fillConsul for any keys and values. It calls entry concurrently, with each number below total.
+func fillConsulWith(ctx context.Context, consul endpoint, total int, entry func(n int) (key, base64Value string)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(4)
-	for from := 0; from < l.total() && ctx.Err() == nil; from += 64 {
+	for from := 0; from < total && ctx.Err() == nil; from += 64 {
 		group.Go(func() error {
 			var sets []string
-			for n := from; n < min(from+64, l.total()); n++ {
-				sets = append(sets, fmt.Sprintf(`{"KV":{"Verb":"set","Key":%q,"Value":%q}}`, l.nth(n), encodedValue))
+			for n := from; n < min(from+64, total); n++ {
+				key, encoded := entry(n)
+				sets = append(sets, fmt.Sprintf(`{"KV":{"Verb":"set","Key":%q,"Value":"%s"}}`, key, encoded))
 			}
 			c := consul.client(ctx)
 			defer c.close()

@@ -30,6 +30,15 @@ func (m *meter) start(c process.Command) error {
 	return err
 }
 
+// startAgain replaces program i, which has ended, by a new process with the same command.
+func (m meter) startAgain(i int) error {
+	p, err := process.Start(m[i].Command)
+	if err == nil {
+		m[i] = p
+	}
+	return err
+}
+
 func (m *meter) startAll(commands []process.Command) error {
 	for _, c := range commands {
 		if err := m.start(c); err != nil {

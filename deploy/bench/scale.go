@@ -98,6 +98,13 @@ var scenarios = []scenario{
 			"and 3,000 disk reads a second. They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
+	{"large-vault", (*scale).largeVault, 2 * time.Hour,
+		"Consul holds a Vault of a million keys or -keys, with ACLs. ringkv adopt, finish and release run with default " +
+			"flags, beside 100 fenced writes a second, and all keys are compared after each move. It runs only if -only " +
+			"names it. Reference: Consul's memory before the adoption, and -against."},
+	{"large-vault-faults", (*scale).largeVaultFaults, time.Hour,
+		"as large-vault, with a tenth of the keys, and at least 20,000. During each move, a node and the mover's gateway " +
+			"are killed, and the command is run again. It runs only if -only names it. Reference: -against."},
 	{"recovery", (*scale).recovery, time.Hour,
 		"a node gets an empty disk, a fourth joins, and a backup is restored, each on a cold page cache and beside eight " +
 			"clients; three rounds in turns. The store has 48,000 values of 2 kB on nodes of 160 MB, and then 150,000 small " +
@@ -149,11 +156,11 @@ var scenarios = []scenario{
 
 // published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
 // rows of the others are only printed, apart from a summary. capacity, zones and slow-server have their own tables.
-var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "key-memory", "connections",
-	"fenced", "transactions"}
+var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "large-vault",
+	"large-vault-faults", "key-memory", "connections", "fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
-var onRequest = []string{"tombstones", "large-store", "recovery", "slow-server"}
+var onRequest = []string{"tombstones", "large-store", "large-vault", "large-vault-faults", "recovery", "slow-server"}
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -193,8 +200,8 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, fill and single. "+
-			"It must read this version's data directories")
+		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, fill, "+
+			"single and large-vault. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
 	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")

@@ -162,6 +162,14 @@ type VaultWrite struct {
 	Value []byte
 }
 
+// Write sends one write, in a transaction that checks Vault's lock. After an error, it may still take effect.
+func (v *Vault) Write(ctx context.Context, w VaultWrite) error {
+	return v.writeAll(ctx, []VaultWrite{w})
+}
+
+// Read returns the value of a key that is relative to Vault's path, or nil if the key doesn't exist.
+func (v *Vault) Read(ctx context.Context, key string) ([]byte, error) { return v.read(ctx, key) }
+
 // SecretWrites returns the writes of Vault.NewSecret.
 func SecretWrites(n int) []VaultWrite {
 	metadata, version := secretKeys(n)
