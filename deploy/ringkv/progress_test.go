@@ -72,8 +72,6 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		{adoptCommand, plan, after("cutover", notReady, "cut"), true, unknown, "not moved"},
 		{adoptCommand, plan, after("copy", "cut"), true, unknown, "not moved"},
 		{adoptCommand, plan, after("copy"), true, unknown, "not moved"},
-		{adoptCommand, plan, []string{strings.Replace(notReady, "stopped", "this gateway is shutting down", 1)}, true,
-			unknown, "not moved"},
 		{adoptCommand, plan, after("verify", notReady), true, "a/ has moved to ringkv", "not moved"},
 		{adoptCommand, plan, after("verify", "cut"), true, "-include-written deletes them", unknown},
 		{releaseCommand, plan, after("mark", "cut"), true, "a/ has moved to Consul", "-include-written"},

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -31,10 +30,6 @@ func (c *Client) FetchJob(ctx context.Context, r Request, into any, report func(
 		result, err = readJobLines(resp, report)
 	default:
 		result, err = readJSON(resp)
-	}
-	if f, failed := errors.AsType[*Failure](err); failed && f.Answer.Error == "not_ready" {
-		// A gateway that shuts down replaces the error of a job with its own, also within the first second.
-		f.NoEffect = f.NoEffect && !strings.Contains(f.Detail, "shutting down")
 	}
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)

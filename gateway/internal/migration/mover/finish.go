@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
@@ -131,34 +132,38 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 
 // deleteSurveyed deletes the old copies that a survey has seen. It stops at the first one that was written since.
 func (f *finisher) deleteSurveyed(ctx context.Context, s survey) (deletes int, err error) {
+	txns, running := errgroup.WithContext(ctx)
+	txns.SetLimit(concurrentTxns)
 	var batch []*consul.KVTxnOp
-	flush := func() (err error) {
-		if len(batch) > 0 {
-			_, err = f.fencedTxn(ctx, batch...)
+	flush := func() {
+		if ops := batch; len(ops) > 0 {
+			txns.Go(func() error {
+				_, err := f.fencedTxn(running, ops...)
+				return err
+			})
 		}
 		deletes += len(batch)
 		batch = nil
-		return err
 	}
 	scan := consulScan{agent: f.agent, progress: f.progress, phase: phaseDelete,
 		wanted: func(key string) bool { return !ownership.Reserved.Contain(key) && f.wasCopied(key) }}
 	for _, folder := range f.adoptedFolders() {
-		_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
+		_, err := scan.each(running, folder, func(p *consul.KVPair) error {
 			if p.ModifyIndex > s.newest[folder] {
 				return refuseWritten(p.Key)
 			}
 			batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: p.ModifyIndex})
 			if len(batch) == consulapi.MaxTxnOps-1 { // the fence takes one operation
-				return flush()
+				flush()
 			}
-			return nil
+			return running.Err()
 		})
 		if err != nil {
-			return 0, err
+			return 0, cmp.Or(txns.Wait(), err)
 		}
 	}
-	err = flush()
-	return deletes, err
+	flush()
+	return deletes, txns.Wait()
 }
 
 func refuseWritten(key string) error {

@@ -2,6 +2,7 @@ package mover
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -93,9 +94,9 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 
 // judge compares some of Consul's keys with ringkv's, and counts them in res.
 func (f *finisher) judge(ctx context.Context, values *kv.Fetcher, inConsul []*consul.KVPair, res *finishResult) error {
-	keys := make([]coordinator.Listed, len(inConsul))
-	for i, p := range inConsul {
-		keys[i].Key = p.Key
+	keys, err := f.listInRingkv(ctx, inConsul)
+	if err != nil {
+		return err
 	}
 	for fetched, err := range values.Batches(ctx, keys) {
 		if err != nil {
@@ -120,6 +121,43 @@ func (f *finisher) judge(ctx context.Context, values *kv.Fetcher, inConsul []*co
 	}
 	return nil
 }
+
+// maxSurveyPages bounds the pages for one batch of Consul's keys, between which ringkv may have any number of others.
+const maxSurveyPages = 8
+
+// listInRingkv returns an element for each of Consul's keys, which are sorted. A list provides most of their records,
+// which is far cheaper than a read of each.
+func (f *finisher) listInRingkv(ctx context.Context, inConsul []*consul.KVPair) ([]coordinator.Listed, error) {
+	if len(inConsul) == 0 {
+		return nil, nil
+	}
+	keys := make([]coordinator.Listed, len(inConsul))
+	for i, p := range inConsul {
+		keys[i].Key = p.Key
+	}
+	first, last := keys[0].Key, keys[len(keys)-1].Key
+	_, lastRune := utf8.DecodeLastRuneInString(first)
+	scan := kv.Scanner{From: f.Store, Prefix: f.Folder, After: first[:len(first)-lastRune], Limit: len(keys),
+		Options: coordinator.ReadOptions{Values: true}}
+	pages := 0
+	for page, err := range scan.Pages(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		for _, listed := range page.Keys {
+			if i, found := slices.BinarySearchFunc(keys, listed, compareKeys); found {
+				keys[i] = listed
+			}
+		}
+		pages++
+		if page.Next >= last || pages == maxSurveyPages {
+			break
+		}
+	}
+	return keys, nil
+}
+
+func compareKeys(a, b coordinator.Listed) int { return strings.Compare(a.Key, b.Key) }
 
 // mayBeFromNewConsul reports whether the index of p may be that of a Consul that was set up anew after the adoption, and
 // so proves nothing. ringkv has another value of the key, or none.
