@@ -26,7 +26,7 @@ const (
 	logSampling = time.Second      // the shortest time between two lines
 )
 
-// log writes lines until stopped is closed.
+// log writes lines until stopped is closed. A log that fails must not end the command.
 func (j *job) log(to io.Writer, stopped <-chan struct{}) {
 	lastName, due := "", time.Time{}
 	for timer := time.NewTimer(logDelay); ; timer.Reset(logSampling) {
@@ -39,10 +39,10 @@ func (j *job) log(to io.Writer, stopped <-chan struct{}) {
 		case p == nil:
 		case p.Name != lastName:
 			lastName, due = p.Name, time.Now().Add(logDelay)
-			fmt.Fprintln(to, "ringkv:", p.describe())
+			_, _ = fmt.Fprintln(to, "ringkv:", p.describe())
 		case !time.Now().Before(due):
 			due = time.Now().Add(logInterval)
-			fmt.Fprintln(to, "ringkv:", p.describe())
+			_, _ = fmt.Fprintln(to, "ringkv:", p.describe())
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (l *terminalLine) draw(terminal io.Writer, text func() string) {
 		return
 	}
 	width := uniseg.StringWidth(line)
-	fmt.Fprint(terminal, "\r"+line+strings.Repeat(" ", max(l.width-width, 0))+"\r")
+	_, _ = fmt.Fprint(terminal, "\r"+line+strings.Repeat(" ", max(l.width-width, 0))+"\r")
 	l.terminal, l.width = terminal, width
 }
 
@@ -120,7 +120,7 @@ func (l *terminalLine) erase() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.width > 0 {
-		fmt.Fprint(l.terminal, "\r"+strings.Repeat(" ", l.width)+"\r")
+		_, _ = fmt.Fprint(l.terminal, "\r"+strings.Repeat(" ", l.width)+"\r")
 		l.width = 0
 	}
 }
