@@ -67,7 +67,7 @@ func (c call) checkErasedName(ctx context.Context, before erasable, result erasu
 		return nil
 	}
 	return fmt.Errorf("nothing was erased: no key is known at %q, now, in the history or in a node's files%s", c.arg(),
-		cmp.Or(advice, ". Check the spelling and the case: if the name is right, no node has a value of it any more"+c.logAdvice()))
+		cmp.Or(advice, ". Check the spelling and the case: if the name is right, no node has a value of it any more"+c.logAdvice(ctx)))
 }
 
 // foundByOldGateway stands in for erasure.Progress.Found, which older gateways don't send.
@@ -186,7 +186,7 @@ func (c call) wrongNameAdvice(ctx context.Context) string {
 	case strings.TrimSpace(name) != name:
 		return ". Leave out the white space around the name"
 	case strings.ContainsAny(name, "*?["):
-		return ". erase takes the exact name of one key, and no pattern" + c.logAdvice()
+		return ". erase takes the exact name of one key, and no pattern" + c.logAdvice(ctx)
 	case strings.Contains(name, "//"):
 		return ". Leave out the second slash"
 	case c.isOnlyInConsul(ctx):
@@ -206,15 +206,18 @@ func (c call) isOnlyInConsul(ctx context.Context) bool {
 	return err == nil && !now.current.Exists()
 }
 
-// logAdvice returns a sentence to append to a message. It names the command that lists the history of the argument's folder.
-func (c call) logAdvice() string {
+// logAdvice returns a sentence to append to a message. It names the command that lists the keys of the argument's folder.
+func (c call) logAdvice(ctx context.Context) string {
 	name := c.arg()
 	if i := strings.IndexAny(name, "*?["); i >= 0 {
 		name = name[:i]
 	}
-	command := "ringkv log"
+	command, listed := "ringkv log", "have history"
+	if now, _ := c.readErasable(ctx); now.isInConsul {
+		command, listed = "ringkv ls -r", "Consul has"
+	}
 	if folder := name[:strings.LastIndex(name, "/")+1]; folder != "" {
 		command += " " + shellOperand(folder)
 	}
-	return ". To see which keys have history, run " + command
+	return ". To see which keys " + listed + ", run " + command
 }

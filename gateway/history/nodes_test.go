@@ -354,7 +354,8 @@ func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
 		"c is no longer registered":    {a: 6 * day, b: 5 * day, c: down, before: "acz", isGone: true, want: true},
 		"c refuses connections":        {a: 7 * day, b: 5 * day, c: down, asOf: 6 * day, want: true},
 		"a read that c could serve":    {a: 7 * day, b: 5 * day, c: down, failing: "c", asOf: 6 * day, want: true},
-		"a read that nobody can serve": {a: 6 * day, b: 5 * day, c: down, failing: "c", asOf: 7 * day},
+		"c could serve a later read":   {a: 6 * day, b: 5 * day, c: down, failing: "c", asOf: 7 * day, want: true},
+		"a read that nobody can serve": {a: 5 * day, b: 5 * day, c: down, failing: "c", asOf: 7 * day},
 	} {
 		doc := first(t, "abc")
 		if row.before != "" {

@@ -43,7 +43,8 @@ func (r *round) tooOld() error {
 	return &TooOld{Since: from.Moment(), Partial: r.isPartial()}
 }
 
-// isPartial reports whether the missing answers could extend the coverage, and as far as the query needs.
+// isPartial reports whether the missing answers could extend the coverage. That matters even if they can't cover the
+// query, since its error names the earliest time that can be read.
 func (r *round) isPartial() bool {
 	if len(r.notes) == 0 && len(r.pending) == 0 {
 		return false
@@ -68,8 +69,6 @@ func (r *round) isPartial() bool {
 		}
 	}
 	from, best := coverageOf(&u)
-	if !r.Query.To.IsZero() {
-		return !best.After(r.Query.From)
-	}
-	return from.Moment().Sub(best.Moment()) > startJitter
+	mayCoverQuery := !r.Query.To.IsZero() && !best.After(r.Query.From)
+	return mayCoverQuery || from.Moment().Sub(best.Moment()) > startJitter
 }

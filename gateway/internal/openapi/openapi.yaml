@@ -1254,7 +1254,7 @@ components:
               deleted: *version
               expired: {type: boolean, description: The new value's expiry time has passed.}
         since: {type: string, format: date-time, description: With `gone`. Where the history begins.}
-        partial: {type: boolean, description: 'With `gone`. A node that is slow, down or catching up may have that history.'}
+        partial: {type: boolean, description: 'With `gone`. A node that is slow, down or catching up may have earlier history.'}
         line: {type: integer, description: From /import. The line that failed. The counts are of the earlier lines.}
         stored_later: {type: integer, description: From /import. Later lines that were under way and are stored.}
         <<: &importCounts
