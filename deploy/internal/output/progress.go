@@ -61,10 +61,12 @@ func WithProgress(ctx context.Context, logs bool) (_ context.Context, stop func(
 	}
 	j, stopped, stderr := new(job), make(chan struct{}), os.Stderr
 	var showing sync.WaitGroup
-	if screen.isTerminal() {
+	// The next program of a pipeline may write to the terminal too, and a redrawn line would overwrite that.
+	sharesTerminal := screen.isTerminal() && isPipe(os.Stdout)
+	if screen.isTerminal() && !sharesTerminal {
 		showing.Go(func() { j.draw(stderr, stopped) })
 	} else {
-		showing.Go(func() { j.log(stderr, stopped) })
+		showing.Go(func() { j.log(stderr, sharesTerminal, stopped) })
 	}
 	return context.WithValue(ctx, jobKey{}, j), func() {
 		close(stopped)

@@ -128,3 +128,25 @@ func TestATerminalsLineMakesWayForOtherOutput(t *testing.T) {
 		t.Errorf("the terminal got %q, want %q", screen.String(), want)
 	}
 }
+
+func TestAPagerGetsNoLinesWhileItHoldsUpACommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lines strings.Builder
+		j, stopped, logged := new(job), make(chan struct{}), make(chan struct{})
+		p := Begin(context.WithValue(t.Context(), jobKey{}, j), Phase{Name: "reading"})
+		go func() {
+			defer close(logged)
+			j.log(&lines, true, stopped)
+		}()
+		for range 15 {
+			p.Add(1)
+			time.Sleep(time.Second + time.Millisecond)
+		}
+		time.Sleep(10 * time.Minute)
+		close(stopped)
+		<-logged
+		if n := strings.Count(lines.String(), "\n"); n != 1 {
+			t.Errorf("the terminal has %d lines, want one from while the keys were read:\n%s", n, &lines)
+		}
+	})
+}

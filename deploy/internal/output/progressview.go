@@ -26,17 +26,25 @@ const (
 	logSampling = time.Second      // the shortest time between two lines
 )
 
-// log writes lines until stopped is closed. A log that fails must not end the command.
-func (j *job) log(to io.Writer, stopped <-chan struct{}) {
-	lastName, due := "", time.Time{}
+// log writes lines until stopped is closed. A log that fails must not end the command. If onlyWhileCounting is set, a
+// count that has stopped gets no line, since a pager may be showing the results.
+func (j *job) log(to io.Writer, onlyWhileCounting bool, stopped <-chan struct{}) {
+	lastName, lastCount, due := "", 0, time.Time{}
 	for timer := time.NewTimer(logDelay); ; timer.Reset(logSampling) {
 		select {
 		case <-stopped:
 			return
 		case <-timer.C:
 		}
-		switch p := j.current(); {
-		case p == nil:
+		p := j.current()
+		if p == nil {
+			continue
+		}
+		count := p.count()
+		isCounting := count > lastCount && lastCount > 0
+		lastCount = count
+		switch {
+		case onlyWhileCounting && !isCounting:
 		case p.Name != lastName:
 			lastName, due = p.Name, time.Now().Add(logDelay)
 			_, _ = fmt.Fprintln(to, "ringkv:", p.describe())
@@ -51,17 +59,9 @@ func (j *job) log(to io.Writer, stopped <-chan struct{}) {
 func (j *job) draw(terminal io.Writer, stopped <-chan struct{}) {
 	statusLine.hide()
 	defer statusLine.erase()
-	lastCount := 0
 	text := func() string {
 		p := j.current()
 		if p == nil {
-			return ""
-		}
-		// If a phase's results have stopped, a pager may be showing them on this terminal.
-		count := p.count()
-		mayWaitForPager := isPipe(p.Out) && count > 0 && count == lastCount
-		lastCount = count
-		if mayWaitForPager {
 			return ""
 		}
 		line := p.describe()
@@ -82,11 +82,7 @@ func (j *job) draw(terminal io.Writer, stopped <-chan struct{}) {
 	}
 }
 
-func isPipe(out io.Writer) bool {
-	file, isFile := fileOf(out)
-	if !isFile {
-		return false
-	}
+func isPipe(file *os.File) bool {
 	info, err := file.Stat()
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
