@@ -41,7 +41,8 @@ type moveResult struct {
 	Unverified string // the error that has ended the search for direct writes in Consul after an adoption
 }
 
-// A waitEstimate is the part of a plan that says how long requests will wait. It is zero with gateways before 0.12.
+// A waitEstimate is the part of a plan that says how long requests will wait. It is zero with gateways without
+// capability.MoveJournal.
 type waitEstimate struct {
 	Seconds     float64 `json:"estimated_wait_seconds"`
 	ComparesAll string  `json:"compares_all_keys"` // why all keys have to be compared while requests wait

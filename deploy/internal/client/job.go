@@ -8,7 +8,7 @@ import (
 )
 
 // This file follows the jobs of /folders, which may take minutes. A gateway sends a line of progress each second, and then
-// the result or an error. Gateways before 0.12 ignore Accept, and send only the result, as ordinary JSON.
+// the result or an error. Older gateways ignore Accept, and send only the result, as ordinary JSON.
 
 const linesType = "application/x-ndjson"
 

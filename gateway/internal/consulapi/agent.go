@@ -249,6 +249,17 @@ func (a Agent) isDelayed(ctx context.Context, key string) (bool, error) {
 // Txn runs a transaction, and returns the ModifyIndex of its last result. If Consul rolls the transaction back, the
 // error is a *Rollback.
 func (a Agent) Txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, err error) {
+	result, _, err := a.sendTxn(ctx, nil, ops...)
+	if n := len(result.Results); err == nil && n > 0 && result.Results[n-1].KV != nil {
+		index = result.Results[n-1].KV.ModifyIndex
+	}
+	return index, err
+}
+
+// sendTxn is Txn, and returns the whole response.
+func (a Agent) sendTxn(ctx context.Context, query url.Values, ops ...*consul.KVTxnOp) (
+	result consul.TxnResponse, _ http.Header, _ error,
+) {
 	type wrapped struct{ KV *consul.KVTxnOp }
 	request := make([]wrapped, len(ops))
 	for i, op := range ops {
@@ -256,29 +267,25 @@ func (a Agent) Txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, e
 	}
 	body, err := json.Marshal(request)
 	if err != nil {
-		return 0, err
+		return result, nil, err
 	}
-	resp, err := a.Send(ctx, http.MethodPut, TxnURL, nil, body)
+	resp, err := a.Send(ctx, http.MethodPut, TxnURL, query, body)
 	if err != nil {
-		return 0, err
+		return result, nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusConflict {
-		return 0, ErrorOf(resp)
+		return result, nil, ErrorOf(resp)
 	}
-	var result consul.TxnResponse
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
-		return 0, Unreadable(err)
+		return result, nil, Unreadable(err)
 	}
 	if len(result.Errors) > 0 && result.Errors[0] != nil {
-		return 0, &Rollback{*result.Errors[0], result.Errors}
+		return result, nil, &Rollback{*result.Errors[0], result.Errors}
 	} else if resp.StatusCode != http.StatusOK {
-		return 0, Unreadable(errors.New("a rollback without a reason"))
+		return result, nil, Unreadable(errors.New("a rollback without a reason"))
 	}
-	if n := len(result.Results); n > 0 && result.Results[n-1].KV != nil {
-		index = result.Results[n-1].KV.ModifyIndex
-	}
-	return index, nil
+	return result, resp.Header, nil
 }
 
 // List requests the keys that begin with prefix. The caller must close the result.

@@ -1,7 +1,12 @@
 package consulapi
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
 	"net/url"
 	"strings"
 	"unicode"
@@ -9,6 +14,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/txnname"
 )
 
@@ -35,8 +41,8 @@ func (p piece) has(key string) bool {
 // A Walk reads keys with their values, in order. It returns every wanted key that has existed unchanged since the walk
 // began, and may miss those that were created since.
 type Walk struct {
-	// Keys is the number of wanted keys when the walk began.
-	Keys int
+	// Names is the number of keys with the prefix when the walk began, and Keys that of the wanted ones.
+	Names, Keys int
 	// Index is Consul's index of the prefix when the walk began. The walk shows all writes up to it.
 	Index uint64
 	// IsFiltered says that Consul has hidden keys from the token, in the responses so far.
@@ -68,6 +74,7 @@ func (a Agent) Walk(ctx context.Context, prefix string, wanted func(key string) 
 			return nil, err
 		} else if more && strings.HasPrefix(name, prefix) {
 			s.add(name)
+			w.Names++
 		}
 	}
 	w.pieces = s.finish()
@@ -118,9 +125,12 @@ func (w *Walk) Close() {
 	}
 }
 
+// ErrHidden says that Consul has a key, but hides it from the token.
+var ErrHidden = errors.New("the token can't read the key in Consul")
+
 // Get reads one key consistently. It returns nil if Consul doesn't have the key.
 func (a Agent) Get(ctx context.Context, key string) (*consul.KVPair, error) {
-	list, err := a.listPiece(ctx, piece{name: key, isKey: true}, "recurse")
+	list, err := a.listExactly(ctx, piece{name: key, isKey: true}, "recurse")
 	if err != nil {
 		return nil, err
 	}
@@ -128,29 +138,71 @@ func (a Agent) Get(ctx context.Context, key string) (*consul.KVPair, error) {
 	var found *consul.KVPair
 	for {
 		pair := new(consul.KVPair)
-		if more, err := list.Next(pair); !more {
+		switch more, err := list.Next(pair); {
+		case err == nil && !more && found == nil && list.IsFiltered():
+			return nil, ErrHidden
+		case !more:
 			return found, err
-		} else if pair.Key == key {
+		case pair.Key == string([]rune(key)): // as in Consul's JSON, each invalid byte becomes U+FFFD
 			found = pair
 		}
 	}
 }
 
-// listPiece requests a piece. kind is the parameter for a prefix: keys or recurse. If the piece's name can't be sent, the
-// response is that for a shorter prefix, and the caller has to leave out the other keys.
+// listPiece is listExactly for a name from a list. Consul's JSON has U+FFFD in place of each byte that isn't valid UTF-8, so
+// such a name is known only up to that rune.
 func (a Agent) listPiece(ctx context.Context, p piece, kind string) (*Listing, error) {
+	if known, _, isCut := strings.Cut(p.name, string(utf8.RuneError)); isCut {
+		p = piece{name: known}
+	}
+	return a.listExactly(ctx, p, kind)
+}
+
+// listExactly requests a piece. kind is the parameter for a prefix: keys or recurse. If Consul takes the piece's name in no
+// request, the response is that for a shorter prefix, and the caller has to leave out the other keys.
+func (a Agent) listExactly(ctx context.Context, p piece, kind string) (list *Listing, err error) {
 	query := url.Values{"consistent": {""}, kind: {""}}
-	// Consul's JSON has this rune in place of each byte that isn't valid UTF-8, so the real name is unknown from there on.
-	name, _, isCut := strings.Cut(p.name, string(utf8.RuneError))
-	if p.isKey && !isCut && name != "" {
+	if p.isKey && p.name != "" {
 		query.Del(kind)
 	}
-	list, err := a.List(ctx, name, query)
-	if accepted := txnname.AcceptedPrefix(name); RefusesName(err) && accepted != name {
-		query.Set(kind, "")
-		return a.List(ctx, accepted, query)
+	// Consul rejects a path with such a character, but stores the key if a transaction writes it.
+	isUnprintable := strings.ContainsFunc(p.name, func(r rune) bool { return !unicode.IsPrint(r) })
+	if !isUnprintable {
+		list, err = a.List(ctx, p.name, query)
+	}
+	// Unlike a GET, a transaction tells a key that is hidden from the token from one that doesn't exist.
+	if isUnprintable || p.isKey && err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
+		list, err = a.listByTxn(ctx, p, kind)
+	}
+	if accepted := txnname.AcceptedPrefix(p.name); RefusesName(err) && accepted != p.name {
+		return a.listExactly(ctx, piece{name: accepted}, kind)
 	}
 	return list, err
+}
+
+// listByTxn reads a piece by a transaction, and returns it as the list of that kind.
+func (a Agent) listByTxn(ctx context.Context, p piece, kind string) (*Listing, error) {
+	op := &consul.KVTxnOp{Verb: consul.KVGetTree, Key: p.name}
+	if p.isKey {
+		op.Verb = consul.KVGet
+	}
+	result, header, err := a.sendTxn(ctx, url.Values{"consistent": {""}}, op)
+	if refused, ok := errors.AsType[*Rollback](err); ok && strings.HasSuffix(refused.What, "doesn't exist") {
+		return NewListing(http.StatusNotFound, http.Header{}, http.NoBody), nil
+	} else if err != nil {
+		return nil, err
+	}
+	pairs, names := []*consul.KVPair{}, []string{}
+	for _, r := range result.Results {
+		if r.KV != nil {
+			pairs, names = append(pairs, r.KV), append(names, r.KV.Key)
+		}
+	}
+	body, err := json.Marshal(pairs)
+	if kind == "keys" {
+		body, err = json.Marshal(names)
+	}
+	return NewListing(http.StatusOK, header, io.NopCloser(bytes.NewReader(body))), err
 }
 
 // A splitter turns sorted names into pieces of at most limit keys each. It holds only limit + 1 names at a time.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -58,7 +59,27 @@ type folder struct {
 func (f *folder) Send(r *http.Request) (*http.Response, error) {
 	f.requests++
 	w, query, name := httptest.NewRecorder(), r.URL.Query(), strings.TrimPrefix(r.URL.Path, "/v1/kv/")
-	if txnname.MayBeRefused(name) {
+	isTxn := r.URL.Path == TxnURL.Path
+	if isTxn {
+		var ops consul.TxnOps
+		_ = json.NewDecoder(r.Body).Decode(&ops)
+		name = ops[0].KV.Key
+		if IsTree(ops[0].KV) {
+			query.Set("recurse", "")
+		}
+	}
+	switch isDenied := strings.HasPrefix(name, "secret/"); {
+	case !isTxn && strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }):
+		w.WriteHeader(http.StatusBadRequest)
+		return w.Result(), nil
+	case !isTxn && isDenied:
+		w.WriteHeader(http.StatusForbidden)
+		return w.Result(), nil
+	case isDenied && f.keys[name] != 0:
+		w.Header().Set(FilteredHeader, "true")
+		_, _ = w.WriteString("{}")
+		return w.Result(), nil
+	case txnname.MayBeRefused(name):
 		http.Error(w, "invalid key name", http.StatusInternalServerError)
 		return w.Result(), nil
 	}
@@ -70,7 +91,17 @@ func (f *folder) Send(r *http.Request) (*http.Response, error) {
 		}
 	}
 	w.Header().Set(IndexHeader, fmt.Sprint(slices.Max(slices.Collect(maps.Values(f.keys)))))
-	if len(names) == 0 {
+	if isTxn {
+		var result consul.TxnResponse
+		for i := range pairs {
+			result.Results = append(result.Results, &consul.TxnResult{KV: &pairs[i]})
+		}
+		if len(pairs) == 0 && !query.Has("recurse") {
+			w.WriteHeader(http.StatusConflict)
+			result.Errors = consul.TxnErrors{{What: fmt.Sprintf("key %q doesn't exist", name)}}
+		}
+		_ = json.NewEncoder(w).Encode(result)
+	} else if len(names) == 0 {
 		w.WriteHeader(http.StatusNotFound)
 	} else if query.Has("keys") {
 		_ = json.NewEncoder(w).Encode(names)
@@ -89,6 +120,7 @@ func TestAWalk(t *testing.T) {
 	}{
 		"plain names":                      {more: []string{"app/", "app/0", "app/0/"}},
 		"names that Consul may refuse":     {more: []string{"app/0/1 ", "app/0/../a", "app/0/.."}},
+		"names that no path may have":      {more: []string{"app/", "app/0/\u00a0a", "app/0/1\tb"}},
 		"a name that isn't valid UTF-8":    {more: []string{"app/0/\xff"}},
 		"a write of a key that is ahead":   {meanwhile: func(keys map[string]uint64) { keys["app/0/999"] = 2 }, sawLaterWrite: true},
 		"a deletion of one":                {meanwhile: func(keys map[string]uint64) { delete(keys, "app/0/999") }, sawLaterWrite: true},
@@ -131,11 +163,20 @@ func TestAWalk(t *testing.T) {
 				t.Errorf("%d requests have listed up to %d values", f.requests, f.largest)
 			}
 			for _, key := range c.more {
-				shown := strings.ToValidUTF8(key, "\uFFFD")
-				if p, err := agent.Get(t.Context(), shown); p == nil || p.Key != shown {
+				if p, err := agent.Get(t.Context(), key); p == nil || p.Key != strings.ToValidUTF8(key, "\uFFFD") {
 					t.Errorf("Get(%q) = %v, %v", key, p, err)
 				}
 			}
 		})
+	}
+}
+
+func TestGetTellsAnAbsentKeyFromAHiddenOne(t *testing.T) {
+	f := &folder{keys: map[string]uint64{"secret/a": 1, "app/a": 1}}
+	agent := AgentFor(f, httptest.NewRequest(http.MethodGet, "/", nil))
+	for key, want := range map[string]error{"secret/a": ErrHidden, "secret/b": nil, "app/\tb": nil, "app/\uFFFD": nil} {
+		if p, err := agent.Get(t.Context(), key); p != nil || err != want || f.largest > 0 {
+			t.Errorf("Get(%q) = %v, %v after a list of %d values, want the error %v", key, p, err, f.largest, want)
+		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/ownership"
-	"ringkv/gateway/record"
 	"ringkv/hashring/poll"
 )
 
@@ -23,6 +22,7 @@ const (
 
 // tendJournals cancels the adoptions whose mover has died, and deletes what is left of journals, until ctx is done.
 func (m *Migration) tendJournals(ctx context.Context) {
+	m.noteJournalWrite() // this gateway may have died before a sweep
 	for ctx.Err() == nil {
 		view := m.follower.Current()
 		if view.Table.Move.HasJournal() {
@@ -46,7 +46,7 @@ func (m *Migration) noteJournalWrite() { poll.Wake(m.wroteJournal) }
 func (m *Migration) watchMover(ctx context.Context, moveID string) {
 	checks := time.NewTicker(AbandonedAfter)
 	defer checks.Stop()
-	var last record.Version
+	var last time.Time
 	for view := m.follower.Current(); view.Table.Move.Is(moveID); view = m.follower.Current() {
 		select {
 		case <-ctx.Done():
@@ -60,7 +60,7 @@ func (m *Migration) watchMover(ctx context.Context, moveID string) {
 			continue
 		}
 		// From the drain on, the mover sends no heartbeat, and Move.Hold is the limit.
-		if beat == last && view.Table.Move.Step == ownership.Copying {
+		if beat.Equal(last) && view.Table.Move.Step == ownership.Copying {
 			m.cancelMove(ctx, moveID, "its mover has stopped")
 		}
 		last = beat

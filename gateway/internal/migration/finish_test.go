@@ -102,7 +102,11 @@ func TestFinishTakesManyKeysAndCanBeRepeated(t *testing.T) {
 		if finish.Code == http.StatusOK {
 			t.Errorf("a deletion of a part passes: %s", finish.Body)
 		}
-		g.ok(finishApp, `"deletes": 137,`)
+		left := strings.Count(w.consul.keys(), "app/")
+		if left == 0 || left == 200 {
+			t.Errorf("the interrupted deletion has left %d keys", left)
+		}
+		g.ok(finishApp, fmt.Sprintf(`"deletes": %d,`, left))
 		w.wantInConsul()
 		g.ok(releaseApp, `"copies": 200,`)
 	})
@@ -274,7 +278,7 @@ func TestFinishDeletesNothingIfItCannotReadRingkv(t *testing.T) {
 		w.inConsul("1", "app/a", "app/b")
 		g := w.gateway("*")
 		g.ok(adoptApp)
-		read := g.trap("got app/b", 0)
+		read := g.trap("list app/", 0)
 		finish := g.startUntil(read, finishApp)
 		read.result <- errors.New("the nodes are gone")
 		<-finish.done

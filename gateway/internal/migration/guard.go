@@ -248,8 +248,8 @@ func (a *attempt) endIfSwitched(view *ownership.View) {
 }
 
 // guardHTTP runs an HTTP handler under Migration.guard. The handler's response reaches the client only if the keys
-// haven't switched stores meanwhile.
-func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ownership.Span, k kind,
+// haven't switched stores meanwhile. writtenPrefixes are the prefixes among spans that the request may change.
+func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans, writtenPrefixes []ownership.Span, k kind,
 	serve func(*attempt, *guardedWriter, *http.Request) error) error {
 	if _, err := m.router.ValidGuard(r); err != nil {
 		return err
@@ -264,6 +264,9 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans []ow
 			in = r.WithContext(a.ctx)
 		}
 		last = &guardedWriter{ResponseWriter: w, attempt: a, request: r, kind: k, header: http.Header{}}
+		if a.isForwarded() {
+			a.journal.spans = append(singleKeys(spans), writtenPrefixes...)
+		}
 		if k != writing {
 			return serve(a, last, in)
 		}

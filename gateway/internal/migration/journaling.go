@@ -49,6 +49,9 @@ func effectOf(status int) effect {
 
 // A journaling is the state of one attempt in the journal.
 type journaling struct {
+	// spans are the prefixes that the request may change, and the single keys that it may change or show. The prefixes of
+	// lists are left out: clients that watch a large folder would otherwise make every pass compare all of it.
+	spans  []ownership.Span
 	moveID string         // the move whose journal has an entry for the attempt; "" if none has
 	open   *journal.Entry // that entry, until Consul has responded
 	// effect and shownIndex are known once the response has begun. shownIndex is the X-Consul-Index of a read, or 0.
@@ -56,21 +59,25 @@ type journaling struct {
 	shownIndex uint64
 }
 
+func singleKeys(spans []ownership.Span) []ownership.Span {
+	return slices.DeleteFunc(slices.Clone(spans), func(s ownership.Span) bool { return s.IsPrefix })
+}
+
 // isForwarded reports whether Consul serves some keys of the attempt.
 func (a *attempt) isForwarded() bool { return a.InConsul && !a.Refused }
 
 // openEntry enters a write into the journal before it is sent, if its keys are being adopted.
 func (a *attempt) openEntry() error {
-	moveID := a.view.JournalFor(a.spans)
+	moveID := a.view.JournalFor(a.journal.spans)
 	if moveID == "" || !a.isForwarded() {
 		return nil
 	}
-	entry, err := a.m.journal.Open(a.requestCtx, moveID, a.spans)
+	entry, err := a.m.journal.Open(a.requestCtx, moveID, a.journal.spans)
 	a.m.noteJournalWrite()
 	if err != nil {
 		return a.m.cancelUnjournaled(a.requestCtx, moveID, err)
 	}
-	a.journal = journaling{moveID: moveID, open: entry}
+	a.journal.moveID, a.journal.open = moveID, entry
 	return nil
 }
 
@@ -80,6 +87,9 @@ func (a *attempt) noteResponse(r *http.Request, status int, header http.Header) 
 	case !a.isForwarded():
 	case a.kind == writing:
 		a.journal.effect = effectOf(status)
+		if status == http.StatusConflict { // a transaction that was rolled back has only shown single keys
+			a.journal.spans = singleKeys(a.journal.spans)
+		}
 		a.closeEntry()
 	case effectOf(status) == settledEffect:
 		a.journal.effect = settledEffect
@@ -118,7 +128,7 @@ func (a *attempt) closeEntry() {
 	if a.journal.effect == noEffect {
 		_ = a.m.journal.Discard(ctx, entry)
 	} else {
-		_ = a.m.journal.End(ctx, entry)
+		_ = a.m.journal.End(ctx, entry, a.journal.spans)
 	}
 	a.m.noteJournalWrite()
 }
@@ -130,21 +140,12 @@ func (a *attempt) lacksEntry(view *ownership.View) bool {
 		return false
 	}
 	isOldValue := j.shownIndex != 0 && j.shownIndex <= move.FirstIndex()
-	return !isOldValue && view.JournalFor(a.journalSpans()) != ""
-}
-
-// journalSpans returns what the attempt's entry names. That leaves out the prefixes of lists: clients that watch a large
-// folder would otherwise make every pass compare all of it.
-func (a *attempt) journalSpans() []ownership.Span {
-	if a.kind == writing {
-		return a.spans
-	}
-	return slices.DeleteFunc(slices.Clone(a.spans), func(s ownership.Span) bool { return s.IsPrefix })
+	return !isOldValue && view.JournalFor(a.journal.spans) != ""
 }
 
 // addEntry enters a request that Consul has served into the journal of a move.
 func (a *attempt) addEntry(ctx context.Context, move *ownership.Move) (err error) {
-	spans := a.journalSpans()
+	spans := a.journal.spans
 	switch {
 	case a.journal.effect == openEffect:
 		_, err = a.m.journal.Open(ctx, move.ID, spans)

@@ -54,7 +54,11 @@ func (m *Migration) ServeKV(w http.ResponseWriter, r *http.Request, key string, 
 		return local(w, r)
 	}
 	began := time.Now()
-	return m.guardHTTP(w, r, []ownership.Span{s}, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
+	var writtenPrefixes []ownership.Span
+	if s.IsPrefix && k == writing {
+		writtenPrefixes = append(writtenPrefixes, s)
+	}
+	return m.guardHTTP(w, r, []ownership.Span{s}, writtenPrefixes, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
 		switch {
 		case !a.InConsul:
 			return local(w, r)

@@ -93,14 +93,7 @@ func TestTheFinalPassComparesOnlyWhatHasChanged(t *testing.T) {
 			if want := strings.Count(b.ok("GET /v1/kv/app/?keys").Body.String(), "app/"); res.Keys != want {
 				t.Errorf("%s counts %d keys, want %d", line, res.Keys, want)
 			}
-			events := slices.Clone(a.events)
-			switched := slices.Index(events, "changed "+record.FoldersKey)
-			for range switchStep - drainStep {
-				switched += 1 + slices.Index(events[switched+1:], "changed "+record.FoldersKey)
-			}
-			if i := slices.IndexFunc(events[:switched], func(e string) bool { return strings.HasPrefix(e, listOfValues) }); i >= 0 {
-				t.Errorf("during %s, requests have waited for %s", line, events[i])
-			}
+			a.wantNoListWhileClosed(listOfValues)
 			for key, want := range map[string]string{"a": value, "b": value, "new": value, "dir/a": "", "gone": ""} {
 				b.wantValue("app/"+key, want)
 			}
@@ -112,6 +105,43 @@ func TestTheFinalPassComparesOnlyWhatHasChanged(t *testing.T) {
 		// The release has marked the old copies that it didn't compare while requests waited.
 		w.inConsul("changed", "app/early")
 		a.ok(adoptApp)
+	})
+}
+
+// wantNoListWhileClosed checks the events of a move, which must have been counted last just before its drainStep.
+func (g *gateway) wantNoListWhileClosed(list string) {
+	g.t.Helper()
+	steps := 0
+	for _, event := range g.events {
+		if event == "changed "+record.FoldersKey {
+			steps++
+		} else if steps < switchStep && strings.HasPrefix(event, list) {
+			g.t.Errorf("requests have waited for %s", event)
+			return
+		}
+	}
+}
+
+func TestTheFinalPassListsNoLargePrefixThatIsUnchanged(t *testing.T) {
+	withLargeApp(t, func(w *world, a, b *gateway) {
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, "POST /folders?folder=app/z/&to=ringkv")
+		b.ok("GET /v1/kv/app/?keys")
+		b.ok(`PUT /v1/txn [{"KV":{"Verb":"get-tree","Key":"app/z/"}},{"KV":{"Verb":"set","Key":"app/z/new"}}]`)
+		b.want(`PUT /v1/txn [{"KV":{"Verb":"delete-tree","Key":"app/z/"}},{"KV":{"Verb":"check-index","Key":"app/a"}}]`,
+			http.StatusConflict)
+		a.count("")
+		drain.resume()
+		move.want(http.StatusOK)
+		a.wantNoListWhileClosed("GET /v1/kv/app/z/?")
+
+		// Few keys are left to move, but a list of app/ has the old copies, too.
+		drain = a.beforeStep(drainStep)
+		move = a.startUntil(drain, adoptApp)
+		a.count("")
+		drain.resume()
+		move.want(http.StatusOK)
+		a.wantNoListWhileClosed("GET /v1/kv/app/?")
 	})
 }
 

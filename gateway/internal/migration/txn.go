@@ -63,7 +63,7 @@ func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, view *owner
 	if view.IsIdle() {
 		return local(w, r)
 	}
-	var spans []ownership.Span
+	var spans, writtenPrefixes []ownership.Span
 	k, needsLoopback := reading, false
 	for _, op := range ops {
 		if op.KV == nil {
@@ -76,11 +76,14 @@ func (m *Migration) routeTxn(w http.ResponseWriter, r *http.Request, view *owner
 			continue
 		}
 		spans = append(spans, spanOf(op.KV))
+		if op.KV.Verb == consul.KVDeleteTree {
+			writtenPrefixes = append(writtenPrefixes, spanOf(op.KV))
+		}
 	}
 	if !slices.ContainsFunc(spans, view.NeedsGuard) {
 		return local(w, r)
 	}
-	return m.guardHTTP(w, r, spans, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
+	return m.guardHTTP(w, r, spans, writtenPrefixes, k, func(a *attempt, w *guardedWriter, r *http.Request) error {
 		defer func() {
 			if w.status == http.StatusOK {
 				m.noteTies(r.Context(), a.latest, ops)

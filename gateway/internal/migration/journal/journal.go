@@ -50,8 +50,9 @@ func New(store kv.Store) *Journal { return &Journal{store: store, writer: rand.T
 
 // An Entry names the keys of one request.
 type Entry struct {
-	Keys     []string `json:"keys,omitempty"`
-	Prefixes []string `json:"prefixes,omitempty"`
+	// These are bytes, because JSON would change a name that isn't valid UTF-8.
+	Keys     [][]byte `json:"keys,omitempty"`
+	Prefixes [][]byte `json:"prefixes,omitempty"`
 	// IsOpen says that the request may still change the keys.
 	IsOpen bool `json:"open,omitempty"`
 
@@ -62,10 +63,10 @@ type Entry struct {
 // Spans returns the entry's keys and prefixes.
 func (e *Entry) Spans() (spans []ownership.Span) {
 	for _, key := range e.Keys {
-		spans = append(spans, ownership.Key(key))
+		spans = append(spans, ownership.Key(string(key)))
 	}
 	for _, prefix := range e.Prefixes {
-		spans = append(spans, ownership.Prefix(prefix))
+		spans = append(spans, ownership.Prefix(string(prefix)))
 	}
 	return spans
 }
@@ -82,10 +83,11 @@ func (j *Journal) Add(ctx context.Context, moveID string, spans []ownership.Span
 	return j.put(ctx, j.newEntry(moveID, spans))
 }
 
-// End records that the write of an open entry has been applied, or never will be.
-func (j *Journal) End(ctx context.Context, e *Entry) error {
-	e.IsOpen = false
-	return j.put(ctx, e)
+// End records that the write of an open entry has been applied to spans, and will change nothing else.
+func (j *Journal) End(ctx context.Context, e *Entry, spans []ownership.Span) error {
+	ended := j.newEntry(e.moveID, spans)
+	ended.key = e.key
+	return j.put(ctx, ended)
 }
 
 // Discard deletes an entry whose write has had no effect, or whose keys the mover has taken over.
@@ -105,9 +107,9 @@ func (j *Journal) newEntry(moveID string, spans []ownership.Span) *Entry {
 			s = ownership.Prefix(s.Name[:httpapi.MaxKey])
 		}
 		if s.IsPrefix {
-			e.Prefixes = append(e.Prefixes, s.Name)
+			e.Prefixes = append(e.Prefixes, []byte(s.Name))
 		} else {
-			e.Keys = append(e.Keys, s.Name)
+			e.Keys = append(e.Keys, []byte(s.Name))
 		}
 	}
 	return e
@@ -164,10 +166,13 @@ func (j *Journal) Beat(ctx context.Context, moveID string) error {
 	return err
 }
 
-// LastBeat returns a version that changes with each Beat of a move.
-func (j *Journal) LastBeat(ctx context.Context, moveID string) (record.Version, error) {
+// LastBeat returns the time of a move's last Beat, by the mover's clock, or the zero time.
+func (j *Journal) LastBeat(ctx context.Context, moveID string) (time.Time, error) {
 	rec, err := j.store.Get(ctx, folderOf(moveID)+heartbeatName, coordinator.ReadOptions{})
-	return rec.Known(), err
+	if err != nil || !rec.Exists() {
+		return time.Time{}, err
+	}
+	return rec.Known().Moment(), nil
 }
 
 // Sweep deletes the entries and heartbeats of all moves that have ended. readTable must read the ownership table anew.

@@ -18,11 +18,12 @@ import (
 // If the changes aren't known, each of these passes compares all keys.
 
 const (
-	// A folder is small if it has at most smallKeys keys with smallBytes bytes in both stores. Its final pass compares all
+	// A folder is small if it has at most smallKeys keys, including those that don't move, and smallBytes bytes in both stores.
+	// Its final pass compares all
 	// keys, which takes little time, and also copies what direct clients of Consul have written.
 	smallKeys  = 1000
 	smallBytes = 8 << 20
-	// Catching up ends with a pass that has compared at most fewChanges keys, or after maxCatchUps passes.
+	// Catching up ends with a pass that has compared at most fewChanges keys and prefixes quickly, or after maxCatchUps passes.
 	fewChanges  = 100
 	maxCatchUps = 10
 )
@@ -120,13 +121,16 @@ func (m *mover) catchUp(ctx context.Context, res *result) error {
 			return err
 		}
 		m.progress.begin(phaseCatchUp, len(spans))
-		if _, err := m.passOver(ctx, spans, res); err != nil || len(spans) <= fewChanges {
+		if _, err := m.passOver(ctx, spans, res); err != nil {
 			return err
 		}
-		if passes < maxCatchUps {
+		took := time.Since(began)
+		if len(spans) <= fewChanges && took < m.Hold.Duration/2 {
+			return nil
+		} else if passes < maxCatchUps {
 			continue
 		}
-		if took := time.Since(began); took >= m.Hold.Duration {
+		if took >= m.Hold.Duration {
 			return refuse("clients change keys as fast as they are copied: the last %d took %v, which is longer than -hold. "+
 				"No request has waited. Start again when there are fewer writes, or with a longer -hold",
 				len(spans), took.Round(100*time.Millisecond))

@@ -29,11 +29,12 @@ const (
 // passStats describe a pass over all keys.
 type passStats struct {
 	keys, bytes   int           // the keys that either store has, and the sizes of their values in both
+	listed        int           // the names that Consul has listed, including those that don't move
 	compared      time.Duration // how long the pass took, without writes and authorization
 	sawLaterWrite bool          // Consul's keys may not be of one moment
 }
 
-func (s passStats) isSmall() bool { return s.keys <= smallKeys && s.bytes <= smallBytes }
+func (s passStats) isSmall() bool { return max(s.keys, s.listed) <= smallKeys && s.bytes <= smallBytes }
 
 // A comparison is the state of one pass.
 type comparison struct {

@@ -3,6 +3,7 @@ package mover
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -46,6 +47,7 @@ func (c *comparison) visitPrefix(ctx context.Context, prefix string, isFolder bo
 	defer walk.Close()
 	if isFolder {
 		c.beginFolder(walk.Keys)
+		c.stats.listed += walk.Names
 	}
 	var inConsul *consul.KVPair // the next of Consul's keys; nil after the last one
 	advance := func() (err error) {
@@ -134,11 +136,6 @@ func (c *comparison) visitKeys(ctx context.Context, keys []string) error {
 	values := kv.NewFetcher(c.Store, consistent, mem)
 	values.Most = concurrentReads
 	for names := range slices.Chunk(keys, kv.PageSize) {
-		if !c.finalPass {
-			if err := c.authorize(ctx, names); err != nil {
-				return err
-			}
-		}
 		page := make([]coordinator.Listed, len(names))
 		for i, name := range names {
 			page[i].Key = name
@@ -157,11 +154,20 @@ func (c *comparison) visitKeys(ctx context.Context, keys []string) error {
 
 // visitFetched reads the keys in Consul that have been read in ringkv, and visits them.
 func (c *comparison) visitFetched(ctx context.Context, keys []coordinator.Listed) error {
+	if !c.finalPass {
+		stored := slices.DeleteFunc(slices.Clone(keys), func(k coordinator.Listed) bool { return !k.Record.Exists() })
+		if err := c.authorize(ctx, coordinator.Keys(stored)); err != nil {
+			return err
+		}
+	}
 	inConsul := make([]*consul.KVPair, len(keys))
 	reads, running := errgroup.WithContext(ctx)
 	for i, k := range keys {
 		reads.Go(func() (err error) {
 			inConsul[i], err = c.agent.Get(running, k.Key)
+			if errors.Is(err, consulapi.ErrHidden) {
+				return errFiltered
+			}
 			return err
 		})
 	}

@@ -32,7 +32,7 @@ func (m *mover) estimateWait(res result) (estimate waitEstimate, _ error) {
 		return waitEstimate{Wait: wait.Seconds()}, nil
 	}
 	// The final pass also reads the keys that the new store doesn't have yet.
-	wait += stats.compared + stats.compared*time.Duration(res.Copies)/time.Duration(stats.keys)
+	wait += stats.compared + stats.compared*time.Duration(res.Copies)/time.Duration(max(stats.keys, 1))
 	estimate = waitEstimate{Wait: wait.Seconds(), ComparesAll: m.untracked.cause}
 	if stats.compared < m.Hold.Duration {
 		return estimate, nil
