@@ -70,6 +70,7 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		{adoptCommand, plan, after("copy", moved, "cut"), false, "", "copying"},
 		{adoptCommand, plan, after("copy", conflict, "cut"), true, "a/ was not moved: too slow", unknown},
 		{adoptCommand, plan, after("cutover", notReady, "cut"), true, unknown, "not moved"},
+		{adoptCommand, plan, after("copy", `{"progress":{"phase":"failed","done":0}}`, notReady, "cut"), true, "not moved", unknown},
 		{adoptCommand, plan, after("copy", "cut"), true, unknown, "not moved"},
 		{adoptCommand, plan, after("copy"), true, unknown, "not moved"},
 		{adoptCommand, plan, after("verify", notReady), true, "a/ has moved to ringkv", "not moved"},

@@ -41,7 +41,7 @@ func (c *Client) FetchJob(ctx context.Context, r Request, into any, report func(
 
 // readJobLines returns the last line of a job, unless that is an error.
 func readJobLines(resp *http.Response, report func(JobProgress)) (result []byte, _ error) {
-	hasProgress := false
+	mayHaveEffect := false
 	err := EachLine(resp, func(text []byte) error {
 		var line struct {
 			Progress               *JobProgress
@@ -52,12 +52,14 @@ func readJobLines(resp *http.Response, report func(JobProgress)) (result []byte,
 		switch err := Decode(text, &line); {
 		case err != nil:
 			return err
+		case line.Progress != nil && line.Progress.Phase == "failed":
+			mayHaveEffect = false
 		case line.Progress != nil:
-			hasProgress = true
+			mayHaveEffect = true
 			report(*line.Progress)
 		case line.Error != "":
 			// A gateway that shuts down ends the stream with not_ready, whatever the job has done.
-			mayBeShutdown := line.Error == "not_ready" && hasProgress
+			mayBeShutdown := line.Error == "not_ready" && mayHaveEffect
 			return &Failure{Answer: Answer{Error: line.Error, Detail: line.Detail, Outcome: line.Outcome},
 				Status: line.Status, Transient: line.Retryable, NoEffect: line.Outcome == "none" && !mayBeShutdown}
 		default:

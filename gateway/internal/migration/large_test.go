@@ -537,3 +537,24 @@ func TestLongJobsReportTheirProgress(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyAMoveThatHasChangedNoOwnerReportsThePhaseFailed(t *testing.T) {
+	for step, want := range map[int]bool{drainStep: true, switchStep: false} {
+		withApp(t, func(w *world, a, _ *gateway) {
+			r := httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, "http://localhost/folders?folder=app/&to=ringkv", nil)
+			r.Header.Set("Accept", "application/x-ndjson")
+			failing := a.beforeStep(step)
+			a.beforeStep(step + 1).result <- problem.NotReady("no quorum") // the cancellation
+			w.calls.Go(func() {
+				<-failing.reached
+				time.Sleep(1500 * time.Millisecond)
+				failing.result <- problem.NotReady("no quorum")
+			})
+			response := httptest.NewRecorder()
+			a.router.ServeHTTP(response, r)
+			if body := response.Body.String(); strings.Contains(body, `"phase":"failed"`) != want || !strings.Contains(body, "no quorum") {
+				t.Errorf("a failure at step %d responds %s", step, body)
+			}
+		})
+	}
+}

@@ -1518,7 +1518,7 @@ components:
               type: string
               description: >-
                 `list`, `compare`, `copy`, `catch-up`, `cutover` (requests wait), `verify` (after an adoption), `mark`
-                (after a release) or `delete`. Phases may repeat, and later releases may add others.
+                (after a release) or `delete`. `failed` precedes an error that has changed no owner. Phases may repeat, and later releases may add others.
             done: {type: integer, format: int64, description: The keys that the phase has gone through.}
             total: {type: integer, format: int64, description: About how many it has in all. Missing if that is unknown.}
     FolderMoved:

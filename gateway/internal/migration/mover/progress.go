@@ -30,6 +30,9 @@ const (
 	phaseVerify  phase = "verify"   // after an adoption: looking for direct writes in Consul
 	phaseMark    phase = "mark"     // after a release: marking the old copies in ringkv
 	phaseDelete  phase = "delete"   // deleting old copies in Consul
+	// phaseFailed precedes an error that has changed no owner. The error alone doesn't prove that, because a shutdown
+	// replaces it with its own.
+	phaseFailed phase = "failed"
 )
 
 // A progressReport says how far a job has come.
@@ -80,6 +83,9 @@ func respondLong[Result any](w http.ResponseWriter, r *http.Request, p *progress
 	if strings.Contains(r.Header.Get("Accept"), "application/x-ndjson") {
 		streamErr := httpapi.Stream(w, r, func(ctx context.Context, _ func(error)) error {
 			reportWhile(w, p, func() { res, err = job(ctx) })
+			if err != nil && httpapi.Begun(w) && !httpapi.ProblemOf(err).Unknown {
+				sendProgress(w, progressReport{Phase: phaseFailed})
+			}
 			if err != nil {
 				return err
 			}
@@ -114,9 +120,13 @@ func reportWhile(w http.ResponseWriter, p *progress, job func()) {
 		case <-done:
 			return
 		case <-ticker.C:
-			// If these fail, the client is gone, and the job's context ends.
-			_ = json.NewEncoder(w).Encode(map[string]progressReport{"progress": p.current()})
-			_ = http.NewResponseController(w).Flush()
+			sendProgress(w, p.current())
 		}
 	}
+}
+
+func sendProgress(w http.ResponseWriter, report progressReport) {
+	// If these fail, the client is gone, and the job's context ends.
+	_ = json.NewEncoder(w).Encode(map[string]progressReport{"progress": report})
+	_ = http.NewResponseController(w).Flush()
 }
