@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/past"
 )
 
@@ -12,13 +13,14 @@ import (
 // Every acknowledged write is on a majority, so the merged answers name every changed key, with all
 // of its lines after From. But a replica that missed the change leaves the key out, and it may be
 // the only one of the quorum that has the key's version at From. For such an unconfirmed key, that
-// version is looked up with a query of its own.
+// version is looked up with a further query.
+//
+// A replica that was down leaves thousands of keys unconfirmed. So one lookup names many keys, and the page doesn't wait
+// for the remaining replica, which may be slow.
 
+// A page ends early after this many lookups, or this many bytes of their values. The next page then repeats the query for
+// the rest, so an ordinary page must stay below both limits.
 const (
-	// With more unconfirmed keys than fewLookups, a replica is behind, and it is cheaper to ask the
-	// remaining ones. Writes that are under way explain a few.
-	fewLookups = 16
-	// A page ends early after this many lookups, or this many bytes of their values.
 	maxLookups     = 64
 	maxLookupBytes = 1 << 20
 )
@@ -67,22 +69,47 @@ func merge(u *past.Union) (p page) {
 func (n *Nodes) confirm(ctx context.Context, q past.Query, p page) (
 	[]past.Line, *past.Place, error,
 ) {
-	bytes := 0
-	for i, key := range p.unconfirmed {
-		if i == maxLookups || bytes >= maxLookupBytes {
-			end := afterKey(p.unconfirmed[i-1])
-			return p.lines[:p.index(&q, end)], &end, nil
-		}
-		base, err := n.queryPage(ctx, past.Query{Key: key, Slots: q.Slots, From: q.From, To: q.From,
-			Values: q.Values, Largest: q.Largest, Most: 1})
+	done, lookups, bytes := 0, 0, 0
+	for lines, err := range n.linesAtFrom(ctx, q, p.unconfirmed) {
 		if err != nil {
 			return nil, nil, err
 		}
-		at := p.index(&q, past.Place{Key: key, Version: q.From})
-		p.lines = slices.Insert(p.lines, at, base.lines...)
-		bytes += sizeOf(base.lines)
+		for _, l := range lines {
+			if !l.Version.IsZero() {
+				p.lines = slices.Insert(p.lines, p.index(&q, q.Place(l)), l)
+			}
+		}
+		done, lookups, bytes = done+len(lines), lookups+1, bytes+sizeOf(lines)
+		if done < len(p.unconfirmed) && (lookups == maxLookups || bytes >= maxLookupBytes) {
+			end := afterKey(p.unconfirmed[done-1])
+			return p.lines[:p.index(&q, end)], &end, nil
+		}
 	}
 	return p.lines, p.next, nil
+}
+
+// linesAtFrom yields the result of one lookup at a time. Together they have one line for each of the sorted keys: its
+// line at q.From, or a line without a version if it had no record.
+func (n *Nodes) linesAtFrom(ctx context.Context, q past.Query, keys []string) guard.Lines {
+	return func(yield func([]past.Line, error) bool) {
+		atFrom := past.Query{From: q.From, To: q.From, Values: q.Values, Largest: q.Largest, Most: 1}
+		together := atFrom
+		together.SetKeys(keys)
+		done := 0
+		for lines, err := range manyKeysPager(n)(ctx, together) {
+			if !yield(lines, err) || err != nil {
+				return
+			}
+			done += len(lines)
+		}
+		for _, key := range keys[done:] {
+			atFrom.Key = key
+			base, err := n.queryPage(ctx, atFrom)
+			if !yield(lineForEach([]string{key}, base.lines, nil), err) || err != nil {
+				return
+			}
+		}
+	}
 }
 
 // index returns how many lines come before a position.

@@ -20,7 +20,9 @@ import (
 // A stub is a node whose keys all have the same versions, given in seconds.
 type stub struct {
 	versions []int
-	old      bool // it ignores filters
+	old      bool // it ignores filters and lists of keys
+	noLists  bool // it ignores only lists of keys
+	size     int  // of each value
 	down     bool
 }
 
@@ -29,11 +31,15 @@ func (d stub) answer(keys int, q past.Query) (*past.Answer, error) {
 		return nil, errDown
 	}
 	a := &past.Answer{Same: true, Since: at(1)}
+	listed := q.Keys()
 	for i := range keys {
 		key := fmt.Sprintf("k%03d", i)
+		if q.HasKeys() && !d.old && !d.noLists && !slices.Contains(listed, key) {
+			continue
+		}
 		r := replica{}
 		for _, v := range d.versions {
-			r.log = append(r.log, logged{Line: past.Line{Key: key, Version: record.At(at(v))}})
+			r.log = append(r.log, logged{Line: past.Line{Key: key, Version: record.At(at(v)), Value: make([]byte, d.size)}})
 		}
 		lines := r.lines(q)
 		changed := len(lines) > 0 && lines[len(lines)-1].Version.After(q.From)
@@ -55,20 +61,22 @@ func TestChangedKeys(t *testing.T) {
 	all, before := stub{versions: []int{50, 60, 110}}, stub{versions: []int{50, 60}}
 	gap := stub{versions: []int{50, 110}}
 	old := func(d stub) stub { d.old = true; return d }
+	large := func(d stub) stub { d.size = 400 << 10; return d }
 	for name, row := range map[string]struct {
 		a, b, c    stub
 		keys, most int
 		want       string // the versions of each key
 		lookups    int    // queries to nodes about single keys, at most
 	}{
-		"all agree":                      {all, all, all, 3, 100, "60 110", 0},
-		"nothing changed":                {before, before, before, 3, 100, "", 0},
-		"old nodes send unchanged keys":  {old(before), old(before), before, 3, 100, "", 0},
-		"each missed another write":      {gap, before, down, 3, 100, "60 110", 9},
-		"the same with an old node":      {gap, old(before), down, 3, 100, "60 110", 0},
-		"a page ends before the change":  {gap, before, down, 3, 1, "60 110", 9},
-		"more lookups than a page takes": {gap, before, down, 150, 1000, "60 110", 450},
-		"the third node spares lookups":  {all, before, all, 150, 1000, "60 110", 0},
+		"all agree":                     {all, all, all, 3, 100, "60 110", 0},
+		"nothing changed":               {before, before, before, 3, 100, "", 0},
+		"old nodes send unchanged keys": {old(before), old(before), before, 3, 100, "", 0},
+		"each missed another write":     {gap, before, down, 3, 100, "60 110", 9},
+		"the same with an old node":     {gap, old(before), down, 3, 100, "60 110", 0},
+		"a page ends before the change": {gap, before, down, 3, 1, "60 110", 9},
+		"many keys need a lookup":       {gap, before, down, 150, 1000, "60 110", 0},
+		"the keys are new":              {stub{versions: []int{110}}, stub{}, down, 150, 1000, "110", 0},
+		"more bytes than a page takes":  {large(gap), large(before), down, 7, 1000, "60 110", 21},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var lookups atomic.Int64
@@ -99,6 +107,63 @@ func TestChangedKeys(t *testing.T) {
 			}
 			if lookups.Load() > int64(row.lookups) {
 				t.Errorf("%s: %d lookups, want %d at most", name, lookups.Load(), row.lookups)
+			}
+		})
+	}
+}
+
+// Node b has missed the changes of every second key. Node c passes its checks, but never finishes a history query.
+func TestAReplicaThatIsBehindCostsFewQueries(t *testing.T) {
+	const keys, every = 300, 2
+	v := view(t, first(t, "abc"))
+	for name, row := range map[string]struct {
+		noLists        bool
+		pages, lookups int // at most
+	}{
+		"nodes of this release":           {false, 1, 1},
+		"nodes that ignore lists of keys": {true, 3, keys / every},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var lookups atomic.Int64
+			n := history.Nodes{Timeout: time.Minute, View: func() *placement.View { return v },
+				Random: func() float64 { return 0 }} // a and b are asked first
+			n.Ask = func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+				switch m.ID {
+				case "b":
+					return stub{versions: []int{50, 60}, noLists: row.noLists}.answer(keys, q)
+				case "c":
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}
+				a, err := stub{versions: []int{50, 110}, noLists: row.noLists}.answer(keys, q)
+				if q.Filter == "" {
+					lookups.Add(1)
+					return a, err
+				}
+				a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool { return (l.Key[3]-'0')%every != 0 })
+				return a, err
+			}
+			q := past.Query{From: record.At(at(100)), To: past.Never, Most: 2 * keys, Filter: past.Changed}
+			began, pages := time.Now(), 0
+			var got, want []string
+			for lines, err := range history.Pages(t.Context(), &n, q) {
+				if err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+				pages++
+				for _, l := range lines {
+					got = append(got, fmt.Sprint(l.Key, "@", l.Version.Time().Unix()))
+				}
+			}
+			for i := 0; i < keys; i += every {
+				want = append(want, fmt.Sprintf("k%03d@60", i), fmt.Sprintf("k%03d@110", i))
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("%s: %d lines %.80s, want %d: %.80s", name, len(got), fmt.Sprint(got), len(want), fmt.Sprint(want))
+			}
+			if waited := time.Since(began); pages > row.pages || lookups.Load() > int64(row.lookups) || waited > 0 {
+				t.Errorf("%s: %d pages and %d lookups in %v of fake time, want at most %d and %d, and no wait",
+					name, pages, lookups.Load(), waited, row.pages, row.lookups)
 			}
 		})
 	}

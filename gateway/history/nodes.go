@@ -85,9 +85,8 @@ func (n *Nodes) queryPage(ctx context.Context, q past.Query) (page, error) {
 	}
 }
 
-// queryQuorum queries the nodes of one placement. The first quorum may not cover the query, have
-// damaged lines, or disagree on which keys changed. Then it waits for the other nodes, which may
-// make up for that: see stragglerWait.
+// queryQuorum queries the nodes of one placement. The first quorum may not cover the query, or have
+// damaged lines. Then it waits for the other nodes, which may make up for that: see stragglerWait.
 func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -123,10 +122,10 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			return page{}, r.failure()
 		case !quorum:
 		case senderOverdue != nil && len(r.silentSenders) > 0 && ctx.Err() == nil:
-		case covered && (last || !n.isWorthWaiting(r)):
+		case covered && (last || len(r.damaged) == 0):
 			p := merge(&r.Union)
-			r.doubts = doubtsOf(p)
-			if last || !n.isWorthWaiting(r) {
+			r.damaged = damagedKeysOf(p)
+			if last || len(r.damaged) == 0 {
 				return p, nil
 			}
 		case last && !q.To.IsZero() && r.mayYetCover():
@@ -152,12 +151,6 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		}
 	}
 	return page{}, errPlacementChanged
-}
-
-// isWorthWaiting reports whether a quorum that covers the query should wait for other nodes. Only those can make up for a
-// damaged line. But unconfirmed keys can be looked up instead, which is quicker than waiting for silent nodes.
-func (n *Nodes) isWorthWaiting(r *round) bool {
-	return r.doubts.worthWaiting() && (len(r.doubts.damaged) > 0 || !n.awaitsOnlySilentNodes(r))
 }
 
 // awaitsOnlySilentNodes reports whether all nodes that are still polled are known to be slow, or fail their checks.
@@ -224,8 +217,8 @@ func (n *Nodes) pollNode(
 // A round is the state of one query to the nodes of one placement.
 type round struct {
 	progress
-	view   *placement.View
-	doubts doubts // what remains of those of the last merge
+	view    *placement.View
+	damaged damagedKeys // what remains of those of the last merge
 
 	nodes []placement.Member // the nodes to ask; those that fail their checks come last
 	// initialFanout is the number of nodes asked before hedging. They are a majority of each slot.
@@ -324,9 +317,9 @@ func (r *round) take(reply reply) {
 		return
 	}
 	if old := r.Answers[identity]; old != nil {
-		r.doubts.drop(old)
+		r.damaged.drop(old)
 	}
-	r.doubts.drop(a)
+	r.damaged.drop(a)
 	r.add(identity, a)
 	switch {
 	case !a.Same:

@@ -107,30 +107,25 @@ func (s *sweep) all(slots *past.Slots, passes func(slot int) bool) bool {
 	return true
 }
 
-// doubts are the keys of a page for which further answers are wanted. They only decide when to merge again.
-type doubts struct {
-	damaged, unconfirmed []string
-}
+// damagedKeys are the keys of a page's damaged lines, for which further answers are wanted. They only decide when to
+// merge again.
+type damagedKeys []string
 
-func doubtsOf(p page) doubts {
-	d := doubts{unconfirmed: slices.Clone(p.unconfirmed)}
+func damagedKeysOf(p page) (keys damagedKeys) {
 	for _, l := range p.lines {
 		if l.Damaged {
-			d.damaged = append(d.damaged, l.Key)
+			keys = append(keys, l.Key)
 		}
 	}
-	return d
+	return keys
 }
 
-// worthWaiting reports whether a quorum should wait for other nodes.
-func (d *doubts) worthWaiting() bool { return len(d.damaged) > 0 || len(d.unconfirmed) > fewLookups }
-
 // drop forgets the keys that an answer may settle, or move to the next page.
-func (d *doubts) drop(a *past.Answer) {
+func (d *damagedKeys) drop(a *past.Answer) {
 	isAffected := func(key string) bool {
 		_, found := slices.BinarySearchFunc(a.Lines, key,
 			func(l past.Line, key string) int { return strings.Compare(l.Key, key) })
 		return found || a.Next != nil && a.Next.Key <= key
 	}
-	d.damaged, d.unconfirmed = slices.DeleteFunc(d.damaged, isAffected), slices.DeleteFunc(d.unconfirmed, isAffected)
+	*d = slices.DeleteFunc(*d, isAffected)
 }

@@ -54,7 +54,7 @@ func TestDoubtsLastNoLongerThanInAMerge(t *testing.T) {
 	for seed := range uint64(100) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		u := past.NewUnion(view, past.Query{From: record.At(time.Unix(100, 0)), Filter: past.Changed})
-		var d doubts
+		var d damagedKeys
 		for i, m := range view.Members() {
 			a := &past.Answer{Same: true, Since: time.Unix(10, 0)}
 			for k := 0; k < 60 && a.Next == nil; k++ {
@@ -67,11 +67,11 @@ func TestDoubtsLastNoLongerThanInAMerge(t *testing.T) {
 			}
 			u.Answers[m.ID] = a
 			d.drop(a)
-			want := doubtsOf(merge(&u))
-			if !containsAll(want.damaged, d.damaged) || !containsAll(want.unconfirmed, d.unconfirmed) {
+			want := damagedKeysOf(merge(&u))
+			if !containsAll(want, d) {
 				t.Fatalf("seed %d: the doubts are %v after %s, and %v in a merge", seed, d, m.ID, want)
 			}
-			if compared += len(d.damaged); i == 5 { // two zones are a quorum
+			if compared += len(d); i == 5 { // two zones are a quorum
 				d = want
 			}
 		}
