@@ -298,7 +298,11 @@ func (d *deployment) addGateway(ctx context.Context, flags ...string) (addr stri
 	if err := d.gateways.start(c); err != nil {
 		return "", err
 	}
-	return addr, process.Await(ctx, c.Name+" is ready", func(ctx context.Context) error {
+	return addr, d.awaitGateway(ctx, addr)
+}
+
+func (d *deployment) awaitGateway(ctx context.Context, addr string) error {
+	return process.Await(ctx, "the gateway at "+addr+" is ready", func(ctx context.Context) error {
 		return process.Ask(ctx, "GET", "http://"+addr+"/readyz", "", nil)
 	}, d.servers()...)
 }

@@ -29,6 +29,8 @@ type vaultStorage interface {
 type vaultClient struct {
 	storage vaultStorage
 	ledger  *vaultLedger
+	// afterWrite, unless nil, gets each acknowledged write. The key isn't written again until it returns.
+	afterWrite func(load.VaultWrite)
 }
 
 // vaultRequests are the outcomes of a vaultClient's requests during one step.
@@ -66,6 +68,9 @@ func (c vaultClient) during(ctx context.Context, work func()) *vaultRequests {
 func (c vaultClient) write(ctx context.Context, seen *vaultRequests) error {
 	n, w := c.ledger.beginWrite()
 	err := seen.send(ctx, func(ctx context.Context) error { return c.storage.Write(ctx, w) })
+	if err == nil && c.afterWrite != nil {
+		c.afterWrite(w)
+	}
 	c.ledger.endWrite(n, err == nil)
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -25,6 +26,7 @@ const (
 	vaultFolder = "vault/"
 	// vaultMount is the folder of all keys but the lock, relative to vaultFolder.
 	vaultMount      = "logical/5f1c2a9e-7b34-4d08-9c61-e2a07d3b8f45/versions/"
+	vaultNameBytes  = 104 // with vaultFolder
 	vaultValueBytes = 500
 	// recentWrites is how many of the last writes have their keys read and written again. A cutover is most likely to
 	// lose those.
@@ -42,7 +44,7 @@ type keyVersion int
 
 const (
 	absent  keyVersion = -1
-	initial keyVersion = 0 // what Consul was filled with
+	initial keyVersion = 0 // what the Vault began with
 )
 
 // vaultValue returns a version of key n, which is nil if that is absent.
@@ -56,6 +58,11 @@ func vaultValue(n int, version keyVersion) []byte {
 	random := make([]byte, vaultValueBytes)
 	_, _ = rand.NewChaCha8(seed).Read(random) // it never fails
 	return random
+}
+
+// initialVaultEntry returns the full name of key n, and its initial value.
+func initialVaultEntry(n int) (key, base64Value string) {
+	return vaultFolder + vaultKey(n), base64.StdEncoding.EncodeToString(vaultValue(n, initial))
 }
 
 // A keyState has the versions that a key may hold. They differ after a write with an unknown outcome. Such a write can
@@ -152,6 +159,25 @@ func (l *vaultLedger) counts() (keys, writes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.total, len(l.writes)
+}
+
+// changedSince returns how many distinct keys were written after the first so many writes, and the size of their names
+// and last values. A deleted key counts with its name.
+func (l *vaultLedger) changedSince(writes int) (keys, bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isCounted := map[int]bool{}
+	for _, n := range l.writes[writes:] {
+		if isCounted[n] {
+			continue
+		}
+		isCounted[n] = true
+		bytes += vaultNameBytes
+		if l.states[n].sent != absent {
+			bytes += vaultValueBytes
+		}
+	}
+	return len(isCounted), bytes
 }
 
 // check returns an error unless key n may hold a value. nil stands for a key that doesn't exist.

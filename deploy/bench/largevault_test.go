@@ -31,7 +31,7 @@ func newFakeVault(keys int, onWrite func() (bool, error)) (*fakeVault, vaultClie
 	for n := range keys {
 		f.values[vaultKey(n)] = vaultValue(n, initial)
 	}
-	return f, vaultClient{f, newVaultLedger(keys)}
+	return f, vaultClient{storage: f, ledger: newVaultLedger(keys)}
 }
 
 func (f *fakeVault) Write(_ context.Context, w load.VaultWrite) error {
@@ -74,8 +74,9 @@ func (f *fakeVault) serveList(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestVaultKeysHaveTheDocumentedSize(t *testing.T) {
-	if name, value := vaultFolder+vaultKey(largeVaultKeys), vaultValue(1, initial); len(name) != 104 || len(value) != 500 {
-		t.Errorf("%s has %d bytes, and a value %d, want 104 and 500", name, len(name), len(value))
+	name, value := vaultFolder+vaultKey(largeVaultKeys), vaultValue(1, initial)
+	if len(name) != vaultNameBytes || len(value) != 500 {
+		t.Errorf("%s has %d bytes, and a value %d, want %d and 500", name, len(name), len(value), vaultNameBytes)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // newLoopDisk mounts an empty ext4 file system of that size, and returns its directory. It is removed when the scenario
@@ -44,6 +46,15 @@ func (s *scale) newLoopDisk(ctx context.Context, bytes int64) (dir string, err e
 		return os.RemoveAll(dir)
 	})
 	return mounted, detachErr
+}
+
+// usedBytes returns how much of the file system at dir is in use.
+func usedBytes(dir string) (float64, error) {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(dir, &stat); err != nil {
+		return 0, fmt.Errorf("read the disk usage of %s: %w", dir, err)
+	}
+	return float64(stat.Blocks-stat.Bfree) * float64(stat.Bsize), nil
 }
 
 // runAsRoot runs a command that only root may, and returns its output.

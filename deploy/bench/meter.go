@@ -39,6 +39,44 @@ func (m meter) startAgain(i int) error {
 	return err
 }
 
+// killAndRestart sends SIGKILL to program i, and starts it again at once.
+func (m meter) killAndRestart(i int) error {
+	if err := m[i].Kill(); err != nil {
+		return err
+	}
+	return m.startAgain(i)
+}
+
+const longestPollPause = 500 * time.Millisecond
+
+// await is process.Await for conditions that may take as long as ctx allows. It pauses for a twentieth of the time so
+// far, but at least for shortestPause, so that a long wait adds little load and can still be timed.
+func (m meter) await(ctx context.Context, what string, shortestPause time.Duration, try func() error) error {
+	for began := time.Now(); ; {
+		err := try()
+		if err == nil {
+			return nil
+		}
+		for _, p := range m {
+			select {
+			case <-p.Ended():
+				return exitError(p)
+			default:
+			}
+		}
+		poll.Pause(ctx, min(max(time.Since(began)/20, shortestPause), longestPollPause))
+		if ctx.Err() != nil {
+			return fmt.Errorf("waited until %s: %w: %w", what, ctx.Err(), err)
+		}
+	}
+}
+
+// exitError describes a program that has ended, with the last line of its log.
+func exitError(p *process.Process) error {
+	log := strings.TrimSpace(p.Tail(2 << 10))
+	return fmt.Errorf("%s has ended: %v: %s", p.Name, p.State(), log[strings.LastIndex(log, "\n")+1:])
+}
+
 func (m *meter) startAll(commands []process.Command) error {
 	for _, c := range commands {
 		if err := m.start(c); err != nil {

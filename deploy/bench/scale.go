@@ -98,10 +98,16 @@ var scenarios = []scenario{
 			"and 3,000 disk reads a second. They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
-	{"large-vault", (*scale).largeVault, 2 * time.Hour,
-		"Consul holds a Vault of a million keys or -keys, with ACLs. ringkv adopt, finish and release run with default " +
-			"flags, beside 100 fenced writes a second, and all keys are compared after each move. It runs only if -only " +
-			"names it. Reference: Consul's memory before the adoption, and -against."},
+	{"large-vault", (*scale).largeVault, 3 * time.Hour,
+		"Consul holds a Vault of a million keys or -keys, with ACLs. ringkv adopt, finish, the steps of large-mirror and " +
+			"release run with default flags, beside 100 fenced writes a second, and all keys are compared after each move. " +
+			"It needs root, and runs only if -only names it. Reference: Consul's memory before the adoption, and -against."},
+	{"large-mirror", (*scale).largeMirror, 2 * time.Hour,
+		"a Vault of a million keys or -keys is imported, and mirrored at 80 ms a round trip to three nodes with the " +
+			"manual's disk size, beside 100 fenced writes a second. The mirror, gateways and nodes restart, and the link " +
+			"is down for ten minutes or -outage. All keys are compared after a failover and after a failback. It needs " +
+			"root, and runs only if -only names it. Reference: the client without a mirror, the size of the changed " +
+			"keys, and -against."},
 	{"large-vault-faults", (*scale).largeVaultFaults, time.Hour,
 		"as large-vault, with a tenth of the keys, and at least 20,000. During each move, a node and the mover's gateway " +
 			"are killed, and the command is run again. It runs only if -only names it. Reference: -against."},
@@ -160,7 +166,8 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 	"large-vault-faults", "key-memory", "connections", "fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
-var onRequest = []string{"tombstones", "large-store", "large-vault", "large-vault-faults", "recovery", "slow-server"}
+var onRequest = []string{"tombstones", "large-store", "large-vault", "large-mirror", "large-vault-faults", "recovery",
+	"slow-server"}
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -173,6 +180,7 @@ type scale struct {
 	large, huge       int
 	keys              int           // 0 unless -keys is given
 	age               time.Duration // 0 unless -age is given
+	outage            time.Duration // 0 unless -outage is given
 	agedDir           string
 	try, write, list  bool
 	capacityOptions
@@ -201,7 +209,7 @@ func (s *scale) addFlags() {
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
 		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, fill, "+
-			"single and large-vault. It must read this version's data directories")
+			"single, large-vault and large-mirror. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
 	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")
@@ -210,6 +218,9 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.during, "during", "",
 		"with -scale: `event` during each overload, join or restart")
 	flag.DurationVar(&s.age, "age", 0, "with -scale: `age` of the cluster in week, if not 168h")
+	flag.DurationVar(&s.outage, "outage", 0,
+		"with -scale: `duration` of the link's outage in large-vault and large-mirror, if not 10m, or 10s with -try. "+
+			"The measurements of the mirror's steady state shrink with it")
 	flag.StringVar(&s.agedDir, "aged", "",
 		"with -scale: `directory` in which week and large-store keep their files for the next run, on the file system of data/")
 	flag.IntVar(&s.large, "large", defaultLarge, "with -scale: `keys` in separator and diff")
@@ -270,6 +281,9 @@ func (s *scale) run(ctx context.Context) error {
 	}
 	if s.age != 0 && (s.age < 2*time.Hour || s.age%time.Second != 0) {
 		return errors.New("-age must be 2h or more, in whole seconds")
+	}
+	if s.outage != 0 && s.outage < time.Second {
+		return errors.New("-outage must be 1s or more")
 	}
 	if s.write && !s.isStandard() {
 		return errors.New("-write publishes only standard runs: leave out all options but -only")

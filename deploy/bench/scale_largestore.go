@@ -17,7 +17,6 @@ import (
 
 	"ringkv/deploy/process"
 	"ringkv/gateway/cluster"
-	"ringkv/hashring/poll"
 	"ringkv/integration/aged"
 )
 
@@ -31,9 +30,13 @@ const (
 
 func nodeMemoryLimit(keys int) int { return 300_000_000 + keys*250*4/3 }
 
-// nodeDiskSize is the advice of that page, too: twice 525 bytes for each key, and a tenth each of the disk for history and
-// the reserve. The rest is for what doesn't depend on the keys, such as the file system's journal.
-func nodeDiskSize(keys int) int64 { return (int64(keys)*2*525*10/8>>20 + 64) << 20 }
+// nodeDiskSize is the advice of that page, too: twice the size of each key on disk, and a tenth each of the disk for
+// history and the reserve. The rest is for what doesn't depend on the keys, such as the file system's journal.
+func nodeDiskSize(keys, nameBytes, storedValueBytes int) int64 {
+	const recordBytes, indexBytes = 130, 215
+	keyBytes := int64(recordBytes + nameBytes + storedValueBytes + indexBytes)
+	return (int64(keys)*2*keyBytes*10/8>>20 + 64) << 20
+}
 
 // A largeRun is one run of the scenario large-store.
 type largeRun struct {
@@ -44,6 +47,9 @@ type largeRun struct {
 	seen    observations
 	disks   []string // the nodes' disks, which each cluster finds empty
 }
+
+// diskSize is for the names and values of aged.Scattered.
+func (r *largeRun) diskSize() int64 { return nodeDiskSize(r.total, 80, 100) }
 
 // largeStore operates a cluster whose data doesn't fit into its memory. A step that fails doesn't stop the later ones.
 func (s *scale) largeStore(ctx context.Context) error {
@@ -74,7 +80,7 @@ func (r *largeRun) startCluster(ctx context.Context, files *agedStore) (err erro
 	}
 	d := r.d
 	for len(r.disks) < 3 {
-		disk, err := r.newLoopDisk(ctx, nodeDiskSize(r.total))
+		disk, err := r.newLoopDisk(ctx, r.diskSize())
 		if err != nil {
 			return err
 		}
@@ -139,23 +145,7 @@ func (r *largeRun) step(ctx context.Context, name string, work func(context.Cont
 
 // awaitLong is process.Await for conditions that may take as long as ctx allows.
 func (r *largeRun) awaitLong(ctx context.Context, what string, try func() error) error {
-	for {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		for _, p := range r.d.servers() {
-			select {
-			case <-p.Ended():
-				return fmt.Errorf("%s has ended: %v", p.Name, p.State())
-			default:
-			}
-		}
-		poll.Pause(ctx, 500*time.Millisecond)
-		if ctx.Err() != nil {
-			return fmt.Errorf("waited until %s: %w: %w", what, ctx.Err(), err)
-		}
-	}
+	return r.d.servers().await(ctx, what, longestPollPause, try)
 }
 
 func (r *largeRun) awaitRoute(ctx context.Context, node int, path string) error {
@@ -224,7 +214,7 @@ func (r *largeRun) noteFiles(what string) {
 // awaitSorting waits until the nodes have sorted the segments that they started on.
 func (r *largeRun) awaitSorting(ctx context.Context) error {
 	r.note("keys; memory limit of a node; its disk; its disk reads", number(r.total)+"; "+
-		size(float64(nodeMemoryLimit(r.total))).text+"; "+size(float64(nodeDiskSize(r.total))).text+"; "+perSecond(cloudDiskReads).text)
+		size(float64(nodeMemoryLimit(r.total))).text+"; "+size(float64(r.diskSize())).text+"; "+perSecond(cloudDiskReads).text)
 	err := r.awaitLong(ctx, "all segments are sorted", func() error {
 		return errors.Join(checkSorted(r.d.dataDir(0)), checkSorted(r.d.dataDir(1)), checkSorted(r.d.dataDir(2)))
 	})

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,7 +34,8 @@ const (
 type vaultPhase func(*vaultRun, context.Context) error
 
 func (s *scale) largeVault(ctx context.Context) error {
-	return s.runVault(ctx, s.vaultKeys(), (*vaultRun).adopt, (*vaultRun).finish, (*vaultRun).release)
+	return s.runVault(ctx, s.vaultKeys(), (*vaultRun).startInConsul,
+		(*vaultRun).adopt, (*vaultRun).finish, (*vaultRun).mirror, (*vaultRun).release)
 }
 
 func (s *scale) vaultKeys() int { return cmp.Or(s.keys, sized(s, largeVaultKeys, smallVaultKeys)) }
@@ -44,8 +44,9 @@ func (s *scale) vaultKeys() int { return cmp.Or(s.keys, sized(s, largeVaultKeys,
 type vaultRun struct {
 	*scale
 	d           *deployment
-	isReference bool // the programs are those of -against
-	keys        int  // the number of keys that Consul was filled with
+	isReference bool        // the programs are those of -against
+	keys        int         // the number of keys that the Vault began with
+	vault       *load.Vault // the storage of client; nil while it has no lock
 	client      vaultClient
 	gateway     endpoint // the client's gateway and token
 	consulLevel float64  // Consul's resident memory when it was filled and idle
@@ -56,33 +57,29 @@ type vaultRun struct {
 // A commandError says that a command of ringkv has failed. For the programs of -against, that is a result.
 type commandError struct{ error }
 
-// runVault runs the phases on a Vault with so many keys, and then again with the programs of -against.
-func (s *scale) runVault(ctx context.Context, keys int, phases ...vaultPhase) error {
-	err := (&vaultRun{scale: s, keys: keys}).runPhases(ctx, s.programs, phases)
+// runVault runs the phases on a Vault with so many keys, and then again with the programs of -against. start brings up
+// the cluster with these keys, and runs before the client exists.
+func (s *scale) runVault(ctx context.Context, keys int, start vaultPhase, phases ...vaultPhase) error {
+	err := (&vaultRun{scale: s, keys: keys}).runPhases(ctx, s.programs, start, phases)
 	if s.against == "" || ctx.Err() != nil {
 		return err
 	}
-	return errors.Join(err, (&vaultRun{scale: s, keys: keys, isReference: true}).runPhases(ctx, s.against, phases))
+	return errors.Join(err, (&vaultRun{scale: s, keys: keys, isReference: true}).runPhases(ctx, s.against, start, phases))
 }
 
-func (r *vaultRun) runPhases(ctx context.Context, build string, phases []vaultPhase) (err error) {
+func (r *vaultRun) runPhases(ctx context.Context, build string, start vaultPhase, phases []vaultPhase) (err error) {
 	if r.d, err = r.newDeployment(setup{build: build, tokens: true}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.d.stop()) }()
-	if err := r.startCluster(ctx); err != nil {
+	if err := start(r, ctx); err != nil {
 		return err
 	}
-	var vault *load.Vault
-	if err := process.Await(ctx, "Vault has its lock", func(ctx context.Context) (err error) {
-		vault, err = load.OpenVault(ctx, r.gateway.addr, r.gateway.token, vaultFolder)
-		return err
-	}, r.d.servers()...); err != nil {
+	r.client.ledger = newVaultLedger(r.keys)
+	if err := r.openVault(ctx, r.d, r.gateway); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, vault.Close(ctx)) }()
-	r.client = vaultClient{vault, newVaultLedger(r.keys)}
-	r.consulLevel = r.d.agent.steadyMemory(ctx)
+	defer func() { err = errors.Join(err, r.closeVault(ctx)) }()
 	for _, phase := range phases {
 		err := phase(r, ctx)
 		if _, ok := errors.AsType[commandError](err); ok && r.isReference {
@@ -95,43 +92,70 @@ func (r *vaultRun) runPhases(ctx context.Context, build string, phases []vaultPh
 	return r.failedRequests
 }
 
-// startCluster fills Consul, and starts the nodes and both gateways.
-func (r *vaultRun) startCluster(ctx context.Context) (err error) {
-	d := r.d
-	if err := d.startConsul(ctx, false); err != nil {
-		return err
-	}
-	if err := r.grantTokens(ctx); err != nil {
-		return err
-	}
-	if err := fillConsulWith(ctx, d.consul, r.keys, func(n int) (string, string) {
-		return vaultFolder + vaultKey(n), base64.StdEncoding.EncodeToString(vaultValue(n, initial))
-	}); err != nil {
-		return fmt.Errorf("fill Consul: %w", err)
-	}
-	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
-		return err
-	}
-	for _, addr := range []*string{&d.addr, &r.gateway.addr} {
-		if *addr, err = d.addGateway(ctx, "-from-consul="+vaultFolder); err != nil {
-			return err
-		}
-	}
-	if err := d.awaitHealthy(ctx); err != nil {
-		return err
-	}
-	return process.Await(ctx, "the gateways have recorded -from-consul", func(ctx context.Context) error {
-		_, err := d.ringkv(ctx, "folders")
+// openVault takes Vault's lock at a gateway of d, and points the client there.
+func (r *vaultRun) openVault(ctx context.Context, d *deployment, gateway endpoint) error {
+	return process.Await(ctx, "Vault has its lock", func(ctx context.Context) (err error) {
+		r.vault, err = load.OpenVault(ctx, gateway.addr, gateway.token, vaultFolder)
+		r.client.storage = r.vault
 		return err
 	}, d.servers()...)
 }
 
-// grantTokens gives the programs, the operator and Vault the rules that the manual asks for, and no others.
-func (r *vaultRun) grantTokens(ctx context.Context) error {
+// closeVault releases Vault's lock, if the client has it.
+func (r *vaultRun) closeVault(ctx context.Context) error {
+	if r.vault == nil {
+		return nil
+	}
+	vault := r.vault
+	r.vault = nil
+	return vault.Close(ctx)
+}
+
+// startInConsul fills Consul, and starts a cluster that can adopt the keys.
+func (r *vaultRun) startInConsul(ctx context.Context) (err error) {
 	d := r.d
+	if r.gateway.token, err = d.startVaultConsul(ctx); err != nil {
+		return err
+	}
+	if err := fillConsulWith(ctx, d.consul, r.keys, initialVaultEntry); err != nil {
+		return fmt.Errorf("fill Consul: %w", err)
+	}
+	if err := r.startServers(ctx, "-from-consul="+vaultFolder); err != nil {
+		return err
+	}
+	if err := process.Await(ctx, "the gateways have recorded -from-consul", func(ctx context.Context) error {
+		_, err := d.ringkv(ctx, "folders")
+		return err
+	}, d.servers()...); err != nil {
+		return err
+	}
+	r.consulLevel = d.agent.steadyMemory(ctx)
+	return nil
+}
+
+// startServers starts the nodes and both gateways, and waits until they are healthy.
+func (r *vaultRun) startServers(ctx context.Context, gatewayFlags ...string) (err error) {
+	d := r.d
+	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
+		return err
+	}
+	for _, addr := range []*string{&d.addr, &r.gateway.addr} {
+		if *addr, err = d.addGateway(ctx, gatewayFlags...); err != nil {
+			return err
+		}
+	}
+	return d.awaitHealthy(ctx)
+}
+
+// startVaultConsul starts Consul, and gives the programs, the operator and Vault the rules that the manual asks for, and
+// no others.
+func (d *deployment) startVaultConsul(ctx context.Context) (vaultToken string, err error) {
+	if err := d.startConsul(ctx, false); err != nil {
+		return "", err
+	}
 	nodeRules, nodeErr := os.ReadFile("deploy/package/policies/ringkv-node.hcl")
 	gatewayRules, gatewayErr := os.ReadFile("deploy/package/policies/ringkv-gateway.hcl")
-	err := errors.Join(nodeErr, gatewayErr)
+	err = errors.Join(nodeErr, gatewayErr)
 	grant := func(rules string) (token string) {
 		if err == nil {
 			token, err = d.grant(ctx, rules)
@@ -141,8 +165,8 @@ func (r *vaultRun) grantTokens(ctx context.Context) error {
 	d.programTokens = map[string]string{"kvnode": grant(string(nodeRules)),
 		"kvgateway": grant(string(gatewayRules) + `key "vault/core/lock" { policy = "read" }`)}
 	d.token = grant(`key_prefix "ringkv/ringkv-node/" { policy = "write" } key_prefix "vault/" { policy = "write" }`)
-	r.gateway.token = grant(load.VaultRules(vaultFolder))
-	return err
+	vaultToken = grant(load.VaultRules(vaultFolder))
+	return vaultToken, err
 }
 
 // steadyMemory returns the resident bytes once the programs are idle, and these have changed by less than 1 % in five
@@ -189,10 +213,15 @@ func (r *vaultRun) measure(ctx context.Context, command string) error {
 	r.compare(r.label("Consul's peak memory, from "+size(before).text), size(consul.Peak()), "before the adoption",
 		size(r.consulLevel))
 	r.note(r.label("peak memory of the mover's gateway"), size(mover.Peak()).text)
-	if failed := seen.err(); failed != nil && !r.isReference {
-		r.failedRequests = errors.Join(r.failedRequests, fmt.Errorf("requests during %s: %w", command, failed))
-	}
+	r.expectNoFailures(command, seen)
 	return err
+}
+
+// expectNoFailures makes the scenario fail after its last phase if a request of a step has failed.
+func (r *vaultRun) expectNoFailures(step string, seen *vaultRequests) {
+	if failed := seen.err(); failed != nil && !r.isReference {
+		r.failedRequests = errors.Join(r.failedRequests, fmt.Errorf("requests during %s: %w", step, failed))
+	}
 }
 
 // step runs work beside the client, and prints its time and what the client has seen. A stale read takes the place of
@@ -209,8 +238,12 @@ func (r *vaultRun) step(ctx context.Context, name string, work func() error) (se
 		outcome = ": time until it failed"
 	}
 	r.note(r.label(name+outcome), duration(took).text)
-	r.note(r.label("the longest request meanwhile; all requests"), duration(seen.longest).text+"; "+seen.summary())
+	r.noteRequests(seen)
 	return seen, cmp.Or(seen.stale, err)
+}
+
+func (r *vaultRun) noteRequests(seen *vaultRequests) {
+	r.note(r.label("the longest request meanwhile; all requests"), duration(seen.longest).text+"; "+seen.summary())
 }
 
 // moveCounts are the numbers of keys in the plan or the result of a move.

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/deploy/process"
 	"ringkv/hashring/poll"
 )
 
@@ -22,7 +21,7 @@ import (
 const killedNode = 2
 
 func (s *scale) largeVaultFaults(ctx context.Context) error {
-	return s.runVault(ctx, max(s.vaultKeys()/10, smallVaultKeys),
+	return s.runVault(ctx, max(s.vaultKeys()/10, smallVaultKeys), (*vaultRun).startInConsul,
 		(*vaultRun).adoptWithFaults, (*vaultRun).emptyConsul, (*vaultRun).releaseWithFaults)
 }
 
@@ -111,9 +110,7 @@ func (r *vaultRun) interrupt(ctx context.Context, command string, countKeys keyC
 	if errors.Is(context.Cause(moving), errNotInterrupted) {
 		return 0, errNotInterrupted
 	}
-	return copied, process.Await(ctx, "the mover's gateway is ready again", func(ctx context.Context) error {
-		return process.Ask(ctx, "GET", "http://"+d.addr+"/readyz", "", nil)
-	}, d.servers()...)
+	return copied, d.awaitGateway(ctx, d.addr)
 }
 
 // awaitCopies returns the number of keys in the new store once that is at least want.
