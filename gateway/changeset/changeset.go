@@ -60,7 +60,8 @@ type Conflict struct {
 	Key     string         `json:"key"`
 	Version record.Version `json:"version,omitzero"` // the present one; zero if the key has no value
 	Same    bool           `json:"same,omitzero"`    // the key holds what the request would store
-	// Deleted is the version of the deletion, if the key was to be deleted and already is. It may be unknown.
+	// Deleted is the version of the deletion, if the key was to be deleted and already is. It may be unknown. A
+	// mirror's step also gets it for a key that somebody else has deleted.
 	Deleted record.Version `json:"deleted,omitzero"`
 	Expired bool           `json:"expired,omitzero"` // the key has its version, but the new value's expiry time has passed
 }

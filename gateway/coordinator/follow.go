@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/merge"
+	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
@@ -47,6 +48,9 @@ type Cursor struct {
 //     through nodes that aren't watched, and the node that already has it won't report it again.
 func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 
+// OldestUnsettled returns the earliest version among the records of the second case of Recheck, or zero.
+func (c *Cursor) OldestUnsettled() record.Version { return c.trail.OldestUnsettled() }
+
 // FollowOptions are the options of Scan and Changes.
 type FollowOptions struct {
 	ReadOptions
@@ -60,6 +64,10 @@ type FollowOptions struct {
 	// Changed makes Scan read the change feeds after each page, and gets what Changes would return. So the Scan of a large
 	// folder doesn't lose its cursor to the writes that happen meanwhile. It may be nil.
 	Changed func([]Entry)
+	// After makes Scan begin behind this key. Its Cursor then says nothing of the earlier keys.
+	After string
+	// Answered is called by Changes with the identity of each node whose feed it has read. It may be nil.
+	Answered func(identity string)
 }
 
 const (
@@ -76,10 +84,10 @@ const (
 // If opt.Separator is set, the returned Cursor can be used only for Recheck, and not for Changes.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
-	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: &merge.Follower{Cached: opt.Cached},
+	l := &listing{prefix: prefix, after: opt.After, opt: opt.ReadOptions, follow: &merge.Follower{Cached: opt.Cached},
 		deleted: opt.Deleted}
 	for {
-		keys, err := c.scanRound(ctx, l)
+		keys, err := c.scanRound(ctx, l, scanPage)
 		if err == nil {
 			l.opt.Values, err = page(keys, l.after)
 		}
@@ -100,7 +108,18 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 	}
 }
 
-func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error) {
+// OpenFeeds returns a Cursor at the present end of the nodes' feeds, without a Scan. Changes names the keys that nodes
+// store from then on. The caller has to find the earlier ones itself, including those that only a minority has.
+func (c *Coordinator) OpenFeeds(ctx context.Context, prefix string, opt FollowOptions) (*Cursor, error) {
+	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: new(merge.Follower)}
+	l.opt.Values = false
+	if _, err := c.scanRound(ctx, l, 1); err != nil {
+		return nil, err
+	}
+	return &Cursor{trail: *l.follow.Trail}, nil
+}
+
+func (c *Coordinator) scanRound(ctx context.Context, l *listing, most int) ([]Entry, error) {
 	if err := c.admitList(ctx, c.scans, false); err != nil {
 		return nil, err
 	}
@@ -109,7 +128,7 @@ func (c *Coordinator) scanRound(ctx context.Context, l *listing) ([]Entry, error
 		return nil, err
 	}
 	defer c.lists.Release(1)
-	return l.next(ctx, c, scanPage)
+	return l.next(ctx, c, most)
 }
 
 // Changes returns the keys with prefix that may have changed since a Cursor, in order and including deleted keys,
@@ -144,6 +163,11 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		return nil, nil, err
 	}
 	r.next.Advance(r.s, keys)
+	if opt.Answered != nil {
+		for identity := range r.s.Parts {
+			opt.Answered(identity)
+		}
+	}
 	next := &Cursor{trail: *r.next}
 	if len(keys) == 0 && opt.From == nil { // a folder that has just changed would likely wait for a poll in vain
 		next.atRest, next.placement = r.next.AtRest(r.s), r.s.View.Document()

@@ -122,6 +122,7 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			return page{}, r.failure()
 		case !quorum:
 		case senderOverdue != nil && len(r.silentSenders) > 0 && ctx.Err() == nil:
+		case covered && q.AllNodes && !last && n.awaitsFirstReply(r):
 		case covered && (last || len(r.damaged) == 0):
 			p := merge(&r.Union)
 			r.damaged = damagedKeysOf(p)
@@ -161,6 +162,14 @@ func (n *Nodes) awaitsOnlySilentNodes(r *round) bool {
 		}
 	}
 	return true
+}
+
+// awaitsFirstReply reports whether one of the initial nodes has yet to reply, and isn't known to be slow or down.
+func (n *Nodes) awaitsFirstReply(r *round) bool {
+	return slices.ContainsFunc(r.nodes[:r.initialFanout], func(m placement.Member) bool {
+		_, hasReplied := r.overloaded[placement.Identity(m.ID, m.Disk)]
+		return !hasReplied && r.pending[m.ID] && !n.isSilent(m.ID)
+	})
 }
 
 func (n *Nodes) isSilent(node string) bool { return n.Silent != nil && n.Silent(node) }
@@ -276,6 +285,9 @@ func newRound(view *placement.View, q past.Query, self string, up []placement.Ri
 			r.pending[n.ID] = n.Since.IsZero()
 			r.down = r.down || !n.Since.IsZero()
 		}
+	}
+	if q.AllNodes {
+		spare = 0
 	}
 	r.initialFanout = len(r.nodes) - max(0, spare)
 	for _, m := range view.FormerMembers() {

@@ -15,8 +15,8 @@ import (
 // expects an effect. Parameters that only shape a read, such as ?raw and ?consistent, are not among them.
 var foreignParameters = strings.Fields(`
 	after changed compare cursor dryrun firstandlast folder future heartbeat here hold includelocked includeshadowed
-	includewritten key limit locks made markdropped mirror need nocopy node nootherkeys obstacles once orfounding plan prefix
-	recursive replace since single skipconsul snapshot split to token ttl values wasshadowed
+	includewritten key limit locks made markdropped mirror need nocopy node nootherkeys obstacles once orfounding paged plan
+	prefix recursive replace since single skipconsul snapshot split to token ttl values wasshadowed
 	check delete encoding expires session type value valuebase64 version
 	ifabsent ifmatch ifnonematch ifversion`)
 

@@ -65,6 +65,9 @@ type Query struct {
 	// Scan tells the gateway that the page continues a long read, for which the load on the disks matters more than
 	// latency. It isn't sent to the nodes.
 	Scan bool
+	// AllNodes makes the gateway ask every node, and wait briefly for those beyond a quorum. The result then also has the
+	// writes that only one node has stored. It isn't sent to the nodes.
+	AllNodes bool
 
 	keys keyList // see SetKeys
 

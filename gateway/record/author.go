@@ -42,11 +42,44 @@ func (copier) Writes(Version) {}
 // IsCopy reports whether v was made under AsCopy. That also holds for one in 2^32 of all other writers.
 func (v Version) IsCopy() bool { return v.Writer&^lowerHalf == copier{}.Tag() }
 
+// AsMirror returns the context for the steps of a mirror. Their versions say so, and still name their author: see
+// IsMirrored.
+func AsMirror(ctx context.Context) context.Context {
+	return context.WithValue(ctx, AuthorKey{}, mirrorer{AuthorOf(ctx)})
+}
+
+// A mirrorer is the Author of AsMirror. mirrorMark replaces the upper half of the Writer that client would get.
+type mirrorer struct {
+	client Author // may be nil
+}
+
+const mirrorMark = 0x312202ed << 32
+
+func (m mirrorer) Tag() uint64 {
+	if m.client == nil {
+		return 0
+	}
+	return m.client.Tag()
+}
+
+func (m mirrorer) Writes(v Version) {
+	if m.client != nil {
+		m.client.Writes(v)
+	}
+}
+
+// IsMirrored reports whether v was made under AsMirror. That also holds for one in 2^32 of all other writers.
+func (v Version) IsMirrored() bool { return v.Writer&^lowerHalf == mirrorMark }
+
 // By returns v with the tag of an author, or v itself for nil.
 func (v Version) By(author Author) Version {
-	if _, copies := author.(copier); copies {
+	switch author.(type) {
+	case nil:
+	case copier:
 		v.Writer = v.Writer&lowerHalf | author.Tag()
-	} else if author != nil {
+	case mirrorer:
+		v.Writer = (v.Writer^author.Tag())&lowerHalf | mirrorMark
+	default:
 		v.Writer ^= author.Tag()
 	}
 	return v

@@ -130,8 +130,12 @@ func (b *batch) writeKey(name string, cached []byte) error {
 	if cached != nil {
 		return b.write(cached)
 	}
-	line := jsonfield.Append(append(b.open().AvailableBuffer(), '{'), "key", []byte(name))
-	return b.write(append(line, `,"delete":true}`+"\n"...))
+	return b.write(appendDeletion(b.open().AvailableBuffer(), name))
+}
+
+func appendDeletion(line []byte, name string) []byte {
+	line = jsonfield.Append(append(line, '{'), "key", []byte(name))
+	return append(line, `,"delete":true}`+"\n"...)
 }
 
 // difference writes the keys that have changed in the step.

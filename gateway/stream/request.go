@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/tail"
 )
 
 // A request is what the parameters ask for.
@@ -20,6 +21,9 @@ type request struct {
 	once, snapshots bool
 	single          bool // the client means one key, and hasn't forgotten the slash of a folder
 	forMirror       bool // see mirror.go
+	isPaged         bool // see paged.go
+	// position is what a cursor of pagedFormat says.
+	position tail.Position
 }
 
 // defaultHeartbeat is well below 30 seconds, a common idle timeout of proxies.
@@ -52,6 +56,7 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	} else if req.single && !isKey {
 		return req, httpapi.BadRequest.WithDetail("single is for one key, whose name doesn't end in a slash")
 	}
+	req.forMirror = req.forMirror || req.isPaged
 	if req.forMirror && isKey {
 		return req, httpapi.BadRequest.WithDetail("mirror is for a folder, whose name ends in a slash")
 	}
@@ -68,7 +73,11 @@ func (req *request) set(query url.Values, name string) error {
 	switch value := query.Get(name); name {
 	case "cursor":
 		var ok bool
-		if req.cursor, ok = parseCursor(value); !ok {
+		req.cursor, ok = parseCursor(value)
+		if text, isPaged := strings.CutPrefix(value, pagedFormat); isPaged && query.Has("paged") {
+			req.position, ok = tail.ParsePosition(text)
+		}
+		if !ok {
 			return httpapi.BadRequest.WithDetail(
 				"cursor is the text from the last line of a batch: send it unchanged, or leave it out to get all keys")
 		}
@@ -83,11 +92,13 @@ func (req *request) set(query url.Values, name string) error {
 		return httpapi.ParseFlag(query, name, &req.snapshots)
 	case "mirror":
 		return httpapi.ParseFlag(query, name, &req.forMirror)
+	case "paged":
+		return httpapi.ParseFlag(query, name, &req.isPaged)
 	case "single":
 		return httpapi.ParseFlag(query, name, &req.single)
 	default:
 		return httpapi.BadRequest.WithDetail(fmt.Sprintf(
-			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot, mirror and single", name))
+			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot, mirror, paged and single", name))
 	}
 	return nil
 }
@@ -101,6 +112,11 @@ type cursor struct {
 }
 
 const cursorFormat = 1
+
+// pagedFormat begins the cursors of ?paged. Other streams take them for those of a later release, and send a reset.
+const pagedFormat = "2-"
+
+func pagedCursor(at tail.Position) string { return pagedFormat + at.String() }
 
 func (c cursor) appendText(b []byte) []byte {
 	return fmt.Appendf(b, "%d-%x-%016x", c.format, c.millis, c.digest)

@@ -8,7 +8,8 @@
 // deploy/docs/watch.md has the promise, and ../watch/README.md the rules that keep it.
 //
 // Start reading at stream.run. batch.go writes the lines, and resume.go finds out what a cursor's client has.
-// key.go serves GET /watch/KEY?single, which has the same lines and needs no cache.
+// key.go serves GET /watch/KEY?single, which has the same lines and needs no cache. paged.go serves mirrors, which
+// need none either.
 package stream
 
 import (
@@ -29,6 +30,7 @@ import (
 	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/tail"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/watch"
@@ -47,10 +49,14 @@ type Options struct {
 	Metrics prometheus.Registerer
 	// Checkpoints reads the checkpoints of the mirrors into this cluster.
 	Checkpoints func(context.Context) ([]checkpoint.Checkpoint, error)
+	// Tail serves ?paged, which is rejected if Tail.Store is nil.
+	Tail tail.Source
 }
 
 type server struct {
-	Options  // without Watcher and History, which are behind store and logs
+	Options                // without Watcher, History and Tail, which are behind store and logs
+	margin   time.Duration // Tail.Margin
+	hasTail  bool
 	store    *guard.Store
 	router   *httpapi.Router
 	logs     *logReader
@@ -72,13 +78,14 @@ func Mount(r *httpapi.Router, o Options) {
 	if o.Readers == nil {
 		o.Readers = new(readers.Readers)
 	}
-	s := &server{Options: o, store: guard.NewStore(guard.Backend{Streams: o.Watcher}), router: r,
+	s := &server{Options: o, store: guard.NewStore(guard.Backend{Streams: o.Watcher, Tail: o.Tail, List: o.Tail.Store}),
+		router: r, margin: o.Tail.Margin, hasTail: o.Tail.Store != nil,
 		logs:     newLogReader(o.History, r.Limits),
 		resuming: r.Values().Budget().Share(r.Values().MaxInflight/4, ""),
 		resets: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{Name: "ringkv_stream_resets_total",
 			Help: "Times that a /watch/ stream sent its whole folder, by reason. A client without a cursor has the " +
 				"reason \"new\"."}, []string{"reason"})}
-	s.Watcher, s.History = nil, nil
+	s.Watcher, s.History, s.Tail = nil, nil, tail.Source{}
 	for _, why := range []reason{isNew, laterFormat, noHistory, busy, tooManyChanges, noMatch, otherRights} {
 		s.resets.WithLabelValues(string(why))
 	}
@@ -105,6 +112,12 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 		return err
 	}
 	run := st.run
+	if st.isPaged {
+		if !s.hasTail {
+			return httpapi.BadRequest.WithDetail("this server has no paged streams")
+		}
+		run = st.runPaged
+	}
 	if st.isKey() {
 		run = st.runKey
 	} else if _, err := s.router.NoteLeftOut(w, r, st.folder); err != nil {

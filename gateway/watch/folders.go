@@ -68,6 +68,13 @@ func (w *Watcher) Keep(spec folders.Spec) (stop func()) {
 	return func() { w.leave(t) }
 }
 
+// Notify is for a caller that reads a folder's changes itself, and needs no cache. The channel that next returns is closed
+// when a node has reported a change since, or may have failed to. That lasts until stop is called.
+func (w *Watcher) Notify(prefix string) (next func() <-chan struct{}, stop func()) {
+	t := w.join(target{Spec: folders.Spec{Prefix: prefix}, folder: true, isUnread: true})
+	return func() <-chan struct{} { return t.last.Load().next }, func() { w.leave(t) }
+}
+
 // Follow is folders.Cache.Follow. The Follower hears of changes only while somebody has called Keep.
 func (w *Watcher) Follow(spec folders.Spec, evicted func()) *folders.Follower {
 	return w.cache.Follow(spec, evicted)

@@ -224,6 +224,8 @@ func (w *Watcher) readKey(ctx context.Context, key string, from func(node string
 type target struct {
 	folders.Spec
 	folder bool
+	// isUnread says that the topic of a folder only passes the nodes' reports on: see Watcher.Notify.
+	isUnread bool
 }
 
 func keyTarget(key string) target { return target{Spec: folders.Spec{Prefix: key}} }

@@ -7,6 +7,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/tail"
 	"ringkv/gateway/record"
 	"ringkv/gateway/usage"
 	"ringkv/gateway/watch"
@@ -46,6 +47,7 @@ type Backend struct {
 	}
 	Folders FolderCache
 	Streams *watch.Watcher
+	Tail    tail.Source
 	Usage   *usage.Nodes
 }
 

@@ -22,7 +22,8 @@ const (
 	maxMirrors = 1000
 )
 
-// step stores some keys of a folder and the folder's checkpoint in one transaction.
+// step stores some keys of a folder and the folder's checkpoint in one transaction. Its version is marked, so that a mirror
+// can tell its own writes from those of others without remembering them.
 func (h handlers) step(w http.ResponseWriter, r *http.Request) error {
 	route := apply.Route{Path: stepPath, HasCheckpoint: true}
 	folder, dryRun, err := apply.ParseURL(r, route)
@@ -43,7 +44,12 @@ func (h handlers) step(w http.ResponseWriter, r *http.Request) error {
 		}
 		return recordsOf(changes)
 	}
-	err = h.Changes.Serve(w, fit.Marked(r), route)
+	route.IsUnexpectedDeletion = func(c changeset.Change, tombstone record.Version) bool {
+		// A key with a TTL has probably expired.
+		return !next.Verified.IsZero() && tombstone.After(next.Verified) && !tombstone.IsMirrored() && c.Expires == 0 &&
+			c.Key != checkpoint.Key(folder)
+	}
+	err = h.Changes.Serve(w, fit.Marked(r.WithContext(record.AsMirror(r.Context()))), route)
 	if err == nil && !dryRun {
 		h.Checkpoints.noteStep(next)
 	}

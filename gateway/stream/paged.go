@@ -1,0 +1,239 @@
+package stream
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/tail"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
+	"ringkv/hashring/poll"
+)
+
+// This file serves ?paged, the stream of a mirror, which needs no cache: see package tail. A batch may have any size, so
+// it comes in parts, each with a cursor:
+//
+//	{"page":true}  a b c  {"partial":true,"up_to":"c",…}       all keys up to c
+//	b                     {"partial":true,…}                   b has changed meanwhile
+//	{"page":true,"after":"c"}  d e  {"partial":true,…}         all keys behind c
+//	{"time":…}                                                 the end of the batch
+
+// pollInterval is the time between two reads of a folder that may change without a report from the nodes.
+const pollInterval = time.Second
+
+// A pagedStream is the tail.Sink of a stream.
+type pagedStream struct {
+	*stream
+
+	mu     sync.Mutex // guards the fields below, which keepAlive uses too
+	out    *bufio.Writer
+	isIdle bool // nothing was sent since keepAlive last looked
+
+	hasRecords bool           // the client has got something since the last batch
+	unchecked  *guard.Scanner // see checkNextKeys
+}
+
+// A pageLine begins a page.
+type pageLine struct {
+	Page  bool   `json:"page"`
+	After []byte `json:"after,omitempty"`
+}
+
+// A partEnd ends a part, or a batch.
+type partEnd struct {
+	Cursor   string    `json:"cursor"`
+	Cluster  string    `json:"cluster"`
+	Time     time.Time `json:"time,omitzero"`
+	Partial  bool      `json:"partial,omitzero"`
+	UpTo     []byte    `json:"up_to,omitempty"`
+	Filtered bool      `json:"filtered,omitzero"`
+}
+
+// runPaged is run for ?paged.
+func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
+	folder, err := s.client.Prefix(ctx, guard.Read, s.folder)
+	if err != nil {
+		return err
+	}
+	p := &pagedStream{stream: s, out: bufio.NewWriterSize(s.body, 32<<10)}
+	from := s.positionOfCursor()
+	if from.Since.IsZero() && from.After == "" {
+		s.resets.WithLabelValues(string(isNew)).Inc()
+	}
+	mem := s.router.Values().OpenFor(ctx)
+	defer mem.Close()
+	reader := s.store.Tail(folder, from, p, mem)
+	nextChange, stop := s.store.Notify(folder)
+	defer stop()
+
+	if err := p.sendSource(ctx); err != nil {
+		return err
+	}
+	if err := p.EndPart(ctx, from, ""); err != nil { // it names the cluster before a catch-up of any length
+		return err
+	}
+	alive, endKeepAlive := context.WithCancel(ctx)
+	var keepingAlive sync.WaitGroup
+	defer keepingAlive.Wait()
+	defer endKeepAlive()
+	keepingAlive.Go(func() { poll.Every(alive, s.heartbeat, nil, p.keepAlive) })
+
+	err = p.follow(ctx, reader, nextChange)
+	if errors.Is(err, tail.ErrDenied) {
+		return p.sendEnd(partEnd{Cursor: pagedCursor(from), Partial: true, Filtered: true})
+	}
+	if err != nil {
+		_ = p.flush() // the line of the error must not begin in the middle of another one
+	}
+	return err
+}
+
+// follow sends a batch after each change, and at each heartbeat.
+func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange func() <-chan struct{}) error {
+	heartbeats := time.NewTicker(p.heartbeat)
+	defer heartbeats.Stop()
+	for isHeartbeat := true; ; {
+		changed := nextChange()
+		if isHeartbeat {
+			if err := p.checkNextKeys(ctx); err != nil {
+				return err
+			}
+		}
+		at, began, err := reader.Read(ctx)
+		if err == nil {
+			err = p.checkSource(ctx)
+		}
+		if err == nil && (p.hasRecords || isHeartbeat) {
+			p.hasRecords = false
+			err = p.sendEnd(partEnd{Cursor: pagedCursor(at), Time: began.UTC().Truncate(time.Millisecond)})
+		}
+		if err != nil || p.once {
+			return err
+		}
+		var polled <-chan time.Time
+		if reader.NeedsPolling() {
+			polled = time.After(pollInterval)
+		}
+		isHeartbeat = false
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-changed:
+		case <-polled:
+		case <-p.moved:
+		case <-heartbeats.C:
+			isHeartbeat = true
+			if err := p.authorize(ctx); err != nil {
+				return err
+			}
+			if err := p.sendSource(ctx); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// checkNextKeys authorizes the next page of the folder's names. So a client that has lost its rights to some keys learns
+// that even if those don't change, at a cost that doesn't depend on the folder's size.
+func (p *pagedStream) checkNextKeys(ctx context.Context) error {
+	if p.client.Unrestricted() {
+		return nil
+	}
+	if p.unchecked == nil {
+		p.unchecked = p.store.Scan(p.client, guard.Range{Prefix: p.folder})
+	}
+	for page, err := range p.unchecked.Pages(ctx) {
+		if !page.More {
+			p.unchecked = nil
+		}
+		if page.Filtered {
+			return tail.ErrDenied
+		}
+		return err
+	}
+	return nil
+}
+
+// positionOfCursor also takes the cursor of a cached stream, which has the time of its read.
+func (s *stream) positionOfCursor() tail.Position {
+	if s.cursor.format == cursorFormat {
+		return tail.Position{Since: time.UnixMilli(int64(s.cursor.millis)).Add(-s.margin)}
+	}
+	return s.position
+}
+
+// sendSource comes before a read of the folder, which therefore has all writes that the checkpoints vouch for.
+func (p *pagedStream) sendSource(ctx context.Context) error {
+	copies, err := p.readCopies(ctx)
+	if err != nil {
+		return err
+	}
+	return writeLine(p, map[string]checkpoint.Source{"source": {Copies: copies}})
+}
+
+// BeginPage implements tail.Sink.
+func (p *pagedStream) BeginPage(after string) error {
+	p.hasRecords = true
+	return writeLine(p, pageLine{Page: true, After: []byte(after)})
+}
+
+// Record implements tail.Sink.
+func (p *pagedStream) Record(rec record.Record) (err error) {
+	p.hasRecords = true
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if rec.Deleted {
+		_, err = p.out.Write(appendDeletion(p.out.AvailableBuffer(), rec.Key))
+	} else {
+		_, err = p.out.Write(keyfile.AppendLineWithHolder(p.out.AvailableBuffer(), rec))
+	}
+	return err
+}
+
+// EndPart implements tail.Sink.
+func (p *pagedStream) EndPart(ctx context.Context, at tail.Position, upTo string) error {
+	if err := p.checkSource(ctx); err != nil {
+		return err
+	}
+	p.hasRecords = true
+	return p.sendEnd(partEnd{Cursor: pagedCursor(at), Partial: true, UpTo: []byte(upTo)})
+}
+
+func (p *pagedStream) sendEnd(end partEnd) error {
+	end.Cluster = p.Cluster()
+	if err := writeLine(p, end); err != nil {
+		return err
+	}
+	return p.flush()
+}
+
+func writeLine[L pageLine | partEnd | map[string]checkpoint.Source](p *pagedStream, line L) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return json.NewEncoder(p.out).Encode(line)
+}
+
+func (p *pagedStream) flush() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isIdle = false
+	return p.out.Flush()
+}
+
+// keepAlive sends an empty line if nothing was sent since its last call, as during a long query of history.
+func (p *pagedStream) keepAlive(context.Context) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isIdle {
+		_, _ = io.WriteString(p.out, "\n") // the stream's next write gets the error
+		_ = p.out.Flush()
+	}
+	p.isIdle = true
+}
