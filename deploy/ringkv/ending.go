@@ -90,11 +90,10 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 	}
 }
 
-// withProgress wraps the function that runs a command, so that its phases are shown. A mirror never ends, and has a log
-// of its own.
+// withProgress wraps the function that runs a command, so that its phases are shown.
 func (c command) withProgress(run runFunc) runFunc {
 	return func(ctx context.Context, in call) error {
-		ctx, stop := output.WithProgress(ctx, c.name != "mirror")
+		ctx, stop := output.WithProgress(ctx)
 		defer stop()
 		return run(ctx, in)
 	}

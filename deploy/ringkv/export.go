@@ -74,6 +74,7 @@ earlier versions, and needs no gateway.`,
 type exporter struct {
 	gateway *client.Client
 	prefix  string
+	after   string // the export begins behind this key
 	future  string // see past.Cut; empty for none
 	write   func(line []byte, holder keyfile.Holder) error
 	bar     *output.Progress
@@ -136,6 +137,8 @@ func (e *exporter) copy(ctx context.Context, path string) error {
 			return err
 		}
 		query.Set("after", last.Key)
+	} else if e.after != "" {
+		query.Set("after", e.after)
 	}
 	return e.gateway.FetchLines(ctx, client.Request{Path: path, Query: query}, func(line []byte) error {
 		if start, isDropped := bytes.CutSuffix(line, []byte(`,"dropped":true}`+"\n")); isDropped && e.dropped != nil {

@@ -424,8 +424,8 @@ func TestAMirrorSparesASlowTarget(t *testing.T) {
 			t.Errorf("5 seconds of writes to an excluded key have caused %d steps", n)
 		}
 		time.Sleep(50 * time.Second)
-		if n := exports.Load(); n != 3 {
-			t.Errorf("the mirror has read the target %d times in 55 seconds, want at the start and after each 20", n)
+		if n := exports.Load(); n != 4 {
+			t.Errorf("the mirror has read the target %d times in 55 seconds, want twice at the start and after each 20", n)
 		}
 	})
 }

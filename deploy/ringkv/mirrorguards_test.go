@@ -197,7 +197,7 @@ func TestAMirrorErasesNothingForAWrongSource(t *testing.T) {
 		r.mirror(1, "it was rebuilt, or -from is wrong", "-from", rebuilt.url, "-max-delete", "100", "app/")
 
 		r.source.store(inprocess.Keys{"app/a": ""})
-		r.source.setInterceptor(rewriting(`,"snapshot":`, `,"filtered":true,"snapshot":`))
+		r.source.setInterceptor(rewriting(`,"cluster":`, `,"filtered":true,"cluster":`))
 		r.mirror(1, "the source: the token can't read all keys of app/", "-max-delete", "100", "app/")
 
 		r.source.store(inprocess.Keys{"app/b": ""})
@@ -373,7 +373,11 @@ func TestAMirrorEndsAtARefusal(t *testing.T) {
 	source.GatewayArgs = []string{"-folder-cache", "1MiB", "-from-consul", "old/"}
 	withRegionsOf(t, source, oneNode, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.NumberedKeys("large/", 40, strings.Repeat("v", 20_000)))
+		r.source.setInterceptor(asCachingSource)
 		r.mirror(1, "the source: this folder takes more than half of the gateway's -folder-cache", "large/")
+		r.mirror(1, "upgrade it, since later ones mirror a folder of any size", "large/")
+		r.source.setInterceptor(nil)
+		r.mirror(0, "Keys: 40", "-once", "large/")
 		r.mirror(1, "ringkv adopt", "old/")
 		r.source.store(inprocess.Keys{"app/a": "1"})
 		r.target.store(inprocess.Keys{"app/a": "1"})

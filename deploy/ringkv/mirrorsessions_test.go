@@ -21,6 +21,15 @@ func asOlderSource(w http.ResponseWriter, r *http.Request, gateway http.Handler)
 	}
 }
 
+// asCachingSource stands for a gateway of release 0.11, which streams a folder only from its cache.
+func asCachingSource(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
+	if r.URL.Query().Has("paged") {
+		refuse(w, http.StatusBadRequest, "bad_request")
+	} else {
+		gateway.ServeHTTP(w, r)
+	}
+}
+
 // addMembers has each of n keys in a folder acquired by a session whose end deletes it.
 func (r region) addMembers(folder string, n int) {
 	for key, value := range inprocess.NumberedKeys(folder, n, "up") {

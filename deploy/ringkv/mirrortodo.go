@@ -63,7 +63,8 @@ func todosOfMirror(c checkpoint.Checkpoint) (todos []cluster.Todo) {
 	}
 	if c.SizePercent >= largeFolderPercent {
 		add(fmt.Sprintf("has %d %% of the size that its source can stream, and stops at 100 %%",
-			c.SizePercent), "raise -folder-cache on the source's gateways, and give them and the mirror more memory")
+			c.SizePercent), "upgrade ringkv mirror and the source's gateways, which then have no such limit. Until then, raise "+
+			"-folder-cache on those gateways")
 	}
 	if mayHaveSessionKeys(c) {
 		add("may copy keys that end with their session, so a dead leader's key would outlast a failover",

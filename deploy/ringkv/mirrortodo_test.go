@@ -85,6 +85,7 @@ func TestStatusWarnsBeforeAFolderOutgrowsItsMirror(t *testing.T) {
 	source := oneNode
 	source.GatewayArgs = []string{"-folder-cache", "1MiB"}
 	withRegionsOf(t, source, oneNode, func(t *testing.T, r *regions) {
+		r.source.setInterceptor(asCachingSource)
 		tenth := strings.Repeat("v", 52_400)
 		r.source.store(inprocess.NumberedKeys("app/", 5, tenth))
 		service := r.startMirror("-exclude", "private/", "app/")

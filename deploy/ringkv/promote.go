@@ -70,7 +70,7 @@ func promote(ctx context.Context, c call, flags *flag.FlagSet) error {
 		}
 		promoted = append(promoted, last)
 	}
-	for _, last := range promoted { // a report reads the whole folder, so all are promoted first
+	for _, last := range promoted { // a report may read the whole folder, so all are promoted first
 		errs = append(errs, reportPromotion(ctx, c, flags, last, chosen[0].Promoted))
 	}
 	if hasOuter {
@@ -194,7 +194,7 @@ const comparisonTimeout = 10 * time.Second
 func warnOfOtherWriters(ctx context.Context, c call, last checkpoint.Checkpoint) bool {
 	ctx, cancel := context.WithTimeout(ctx, comparisonTimeout)
 	defer cancel()
-	isIntact, err := mirror.IsIntact(ctx, c.eachRecord, last)
+	isIntact, err := mirror.IsIntact(ctx, c.gateway, c.eachRecordAfter, last)
 	advice := "ringkv log shows who has written there"
 	if err != nil {
 		hint("%s wasn't checked for the writes of others (%v): %s", mirror.Name(last.Folder), err, advice)

@@ -21,7 +21,17 @@ func asFolder(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 
 // eachRecord calls do with each key that has a prefix, in order.
 func (c call) eachRecord(ctx context.Context, prefix string, do func(record.Record) error) error {
-	keys := exporter{gateway: c.gateway, prefix: prefix, bar: output.BeginReading(ctx, prefix, nil),
+	bar := output.BeginReading(ctx, prefix, nil)
+	defer bar.Finish()
+	return c.eachRecordAfter(ctx, prefix, "", func(rec record.Record) error {
+		bar.Add(1)
+		return do(rec)
+	})
+}
+
+// eachRecordAfter is eachRecord for the keys behind after. It shows no progress.
+func (c call) eachRecordAfter(ctx context.Context, prefix, after string, do func(record.Record) error) error {
+	keys := exporter{gateway: c.gateway, prefix: prefix, after: after,
 		write: func(line []byte, holder keyfile.Holder) error {
 			now, err := keyfile.ParseLine(line)
 			if err != nil {
@@ -30,7 +40,6 @@ func (c call) eachRecord(ctx context.Context, prefix string, do func(record.Reco
 			now.Lock = holder.Lock()
 			return do(now)
 		}}
-	defer keys.bar.Finish()
 	return keys.run(ctx, "/export")
 }
 

@@ -42,12 +42,7 @@ func (a Author) String() string {
 // reads a log that begins at the last response, so its cost doesn't depend on older history. It makes one attempt, and
 // prints none of the gateway's warnings.
 func (c *Client) EachAuthor(ctx context.Context, name string, do func(record.Version, Author) error) error {
-	since := time.Now()
-	if date := c.lastDate.Load(); date != nil { // this machine's clock may be wrong
-		if t, err := http.ParseTime(*date); err == nil {
-			since = t
-		}
-	}
+	since := c.LastResponseTime()
 	resp, err := c.do(ctx, Request{Path: "/log/", Key: name,
 		Query: url.Values{"since": {record.At(since).String()}, "or-founding": {""}, "first-and-last": {""}}})
 	if err != nil {
@@ -66,4 +61,15 @@ func (c *Client) EachAuthor(ctx context.Context, name string, do func(record.Ver
 		}
 		return do(entry.Version, entry.By)
 	})
+}
+
+// LastResponseTime returns the time of the last response by the gateway's clock, since this machine's may be wrong. It
+// is rounded down to a second.
+func (c *Client) LastResponseTime() time.Time {
+	if date := c.lastDate.Load(); date != nil {
+		if t, err := http.ParseTime(*date); err == nil {
+			return t
+		}
+	}
+	return time.Now()
 }

@@ -3,116 +3,175 @@ package mirror
 import (
 	"context"
 	"maps"
+	"slices"
+	"strings"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
-	"ringkv/gateway/checkpoint"
+	"ringkv/deploy/internal/output"
 )
 
-// A batch has the changes between two states of the source, under the names that the keys have in the target. It has
-// all of a transaction or nothing.
+// This file compares the parts of a batch with the target, and collects what differs.
+
+// A batch is the way from one complete state of the source to a later one.
 type batch struct {
-	changes map[string]*change
-	bytes   int  // the size of the lines that the changes came in
-	isReset bool // the changes are all keys of the folder
-	// usedExcludes has the prefixes of Options.Exclude that have matched a key.
+	// changes differ from the target, and have yet to be stored.
+	changes    map[string]*change
+	bytes      int    // about the memory of changes
+	highestKey string // no change has a later key
+	partEnd           // of the last part
+
+	began        time.Time
+	hasWindow    bool // advanceWindow has run
+	listing      listing
 	usedExcludes map[string]bool
+	target       targetKeys
+	progress     *output.Progress
 
-	batchEnd
+	large // see large.go
 }
 
-// A batchEnd describes the source at the end of a batch.
-type batchEnd struct {
-	cluster, cursor string
-	time            time.Time // when the source began to read the batch
-	// source is the latest one of the stream. It is nil if the gateway tells neither that nor the holders of locks.
-	source *checkpoint.Source
-	// noSessionKeys becomes checkpoint.Checkpoint.NoSessionKeys.
-	noSessionKeys bool
+// A listing is what the pages of a batch have shown.
+type listing struct {
+	isWhole      bool // the pages begin at the folder's first key
+	sourceKeys   int
+	hasCommonKey bool // some key of the source is in the target
+	// These say that the target has an old key, or a young one, that isn't about to expire.
+	hasLastingOld, hasLastingYoung bool
 }
 
-// needsReset reports whether the copy may still have keys that end with their session, and a reset would name them.
-func (e batchEnd) needsReset() bool { return e.source != nil && !e.noSessionKeys }
+func newBatch() *batch {
+	return &batch{changes: map[string]*change{}, began: time.Now(), usedExcludes: map[string]bool{}}
+}
 
-func newBatch() *batch { return &batch{changes: map[string]*change{}, usedExcludes: map[string]bool{}} }
+// pause ends what must not outlast the stream. The batch can go on with another one.
+func (b *batch) pause() {
+	if b != nil {
+		b.target.close()
+		b.progress.Finish()
+		b.progress = nil
+	}
+}
 
-// maxMergedBytes bounds the batches that become one step, so that the step stays quick.
-const maxMergedBytes = 1 << 20
+// add compares a part with the target.
+func (r *run) add(ctx context.Context, b *batch, p *part) (err error) {
+	maps.Copy(b.usedExcludes, p.usedExcludes)
+	if p.page != nil {
+		err = r.addPage(ctx, b, p)
+	} else {
+		err = r.addChanges(ctx, b, p)
+	}
+	b.partEnd = p.partEnd
+	return err
+}
 
-// merge returns the first n batches as one, for the largest n with which that is likely to fit into one step.
-func merge(batches []*batch) (merged *batch, n int) {
-	first := batches[0]
-	keys, bytes := len(first.changes), first.bytes
-	for n = 1; n < len(batches); n++ {
-		next := batches[n]
-		keys, bytes = keys+len(next.changes), bytes+next.bytes
-		isDifference := !first.isReset && !next.isReset && next.cluster == first.cluster
-		if !isDifference || keys > maxStepKeys || bytes > maxMergedBytes {
-			break
+// addPage merges a page with the same range of the target.
+func (r *run) addPage(ctx context.Context, b *batch, p *part) error {
+	if p.page.after == "" {
+		b.listing = listing{isWhole: true}
+	}
+	if p.page.after < b.highestKey { // the source lists these keys again
+		for key := range b.changes {
+			if p.page.has(key) {
+				b.drop(key)
+			}
 		}
 	}
-	if n == 1 {
-		return first, 1
+	b.listing.sourceKeys += len(p.changes)
+	soon := time.Now().Add(lossWindow).Unix()
+	for now, err := range b.target.in(ctx, r, *p.page) {
+		if err != nil {
+			return err
+		}
+		c, isCommon := p.changes[now.key]
+		if !isCommon {
+			c = &change{key: now.key}
+		}
+		delete(p.changes, now.key)
+		b.listing.note(now.entry, isCommon, r.young.has(now.key), soon)
+		if err := r.keep(b, c, now.entry); err != nil {
+			return err
+		}
+		if !isCommon { // the target may have any number of such keys in one range
+			if err := r.relieve(ctx, b); err != nil {
+				return err
+			}
+		}
 	}
-	merged = newBatch()
-	for _, b := range batches[:n] {
-		maps.Copy(merged.changes, b.changes)
-		merged.batchEnd = b.batchEnd
+	for _, c := range p.changes {
+		if err := r.keep(b, c, entry{}); err != nil {
+			return err
+		}
 	}
-	return merged, n
+	return nil
 }
 
-// While the queue is full, the stream isn't read. The source then merges the changes by itself.
-const (
-	maxQueuedBatches = 1024
-	maxQueuedBytes   = 16 << 20 // a larger batch is alone in the queue
-)
-
-// A queue passes batches from the goroutine that reads the source to the one that writes the target.
-type queue struct {
-	batches chan *batch
-	room    *semaphore.Weighted // in bytes
-	err     error               // is set before batches is closed
+func (l *listing) note(now entry, isCommon, isYoung bool, soon int64) {
+	l.hasCommonKey = l.hasCommonKey || isCommon
+	lasts := !now.hasTTL() || now.expires > soon
+	l.hasLastingOld = l.hasLastingOld || lasts && !isYoung
+	l.hasLastingYoung = l.hasLastingYoung || lasts && isYoung
 }
 
-func newQueue() *queue {
-	return &queue{batches: make(chan *batch, maxQueuedBatches), room: semaphore.NewWeighted(maxQueuedBytes)}
-}
-
-func (b *batch) weight() int64 { return int64(min(b.bytes, maxQueuedBytes)) }
-
-// add waits until the queue has room for a batch.
-func (q *queue) add(ctx context.Context, b *batch) error {
-	if err := q.room.Acquire(ctx, b.weight()); err != nil {
+// addChanges reads each changed key in the target.
+func (r *run) addChanges(ctx context.Context, b *batch, p *part) error {
+	var unknown []*change
+	for key, c := range p.changes {
+		b.target.invalidate(key)
+		if !c.isDeletion() {
+			b.listing.sourceKeys++
+		}
+		if earlier, isKnown := b.changes[key]; isKnown {
+			c.before = earlier.before
+		} else {
+			unknown = append(unknown, c)
+		}
+	}
+	if err := r.lookUp(ctx, unknown); err != nil {
 		return err
 	}
-	select {
-	case q.batches <- b:
+	for _, c := range p.changes {
+		if err := r.keep(b, c, c.before); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keep adds a change to a batch, unless the target's key is already like that.
+func (r *run) keep(b *batch, c *change, now entry) error {
+	b.drop(c.key)
+	c.before = now
+	if c.hash == now.hash {
 		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	}
+	if !r.writers.mayReplace(now, r.at.Verified) {
+		r.writers.needsScan = true
+		return errKeyChanged
+	}
+	b.changes[c.key] = c
+	b.bytes, b.highestKey = b.bytes+c.memory(), max(b.highestKey, c.key)
+	return nil
+}
+
+func (b *batch) drop(key string) {
+	if c, isKept := b.changes[key]; isKept {
+		b.bytes -= c.memory()
+		delete(b.changes, key)
 	}
 }
 
-// close says why no more batches come.
-func (q *queue) close(err error) {
-	q.err = err
-	close(q.batches)
-}
-
-// takeAll waits for a batch, and returns all that are queued. Behind the last one, it returns the error of close.
-func (q *queue) takeAll() ([]*batch, error) {
-	first, isOpen := <-q.batches
-	if !isOpen {
-		return nil, q.err
-	}
-	all := []*batch{first}
-	for range len(q.batches) {
-		all = append(all, <-q.batches)
-	}
-	for _, b := range all {
-		q.room.Release(b.weight())
-	}
-	return all, nil
+// take removes the changes from a batch, and returns them in the order of their steps. Deletions come last, so that a
+// renamed key is never missing between two steps. Only for a full target they come first, since they make room.
+func (b *batch) take(isTargetFull bool) []*change {
+	changes := slices.SortedFunc(maps.Values(b.changes), func(x, y *change) int {
+		switch {
+		case x.isDeletion() == y.isDeletion():
+			return strings.Compare(x.key, y.key)
+		case x.isDeletion() == isTargetFull:
+			return -1
+		}
+		return 1
+	})
+	b.changes, b.bytes, b.highestKey = map[string]*change{}, 0, ""
+	return changes
 }

@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"fmt"
-	"maps"
 	"time"
 
 	"ringkv/deploy/internal/output"
@@ -24,8 +23,6 @@ const (
 	// MaxDelete applies to a loss of at least minGuardedLoss keys within lossWindow.
 	minGuardedLoss = 10
 	lossWindow     = time.Minute
-	// A key that the running mirror has created after its first copy is young for youngAge. All other keys are old.
-	youngAge = time.Hour
 	// A mirror that has stopped goes on if the source lacks at most maxMissingPercent of the copy's keys, and fewer than
 	// minGuardedLoss. Clients may have deleted those meanwhile.
 	maxMissingPercent = 10
@@ -35,20 +32,31 @@ const (
 		"too, run ringkv mirror once with -once -max-delete 100. The mirror of a queue should always have -max-delete 100"
 )
 
-// checkDeletions returns an error if the copy would lose too many keys.
-func (r *run) checkDeletions(ctx context.Context, b *batch, changes []*change) error {
+// advanceWindow moves the window to the start of a batch, so that no batch can outlast it.
+func (r *run) advanceWindow(b *batch) {
+	if b.hasWindow {
+		return
+	}
+	b.hasWindow = true
 	if r.recent == nil { // the window starts only now, so that a slow start can't outwait it
 		r.recent = new(recentChanges)
 		r.recent.sizes.add(r.at.RecentKeys, time.Now())
 		r.recent.addLoss(r.at.RecentKeys-r.at.Keys, time.Now())
 	}
 	if r.Replace == nil {
-		r.recent.advance(r.at.Keys, time.Now())
+		r.recent.advance(r.at.Keys, b.began)
 	}
-	if r.looksWiped(b) { // nothing shows that a queue has drained, so young keys count, too
-		clear(r.created)
+}
+
+// checkDeletions returns an error if the copy would lose too many keys.
+func (r *run) checkDeletions(ctx context.Context, b *batch, e *effect) error {
+	r.advanceWindow(b)
+	if b.listing.looksWiped() { // nothing shows that a queue has drained, so young keys count, too
+		clear(r.young)
+		e.old.lost, e.old.leftOut = e.old.lost+e.young.lost, e.old.leftOut+e.young.leftOut
+		b.listing.hasLastingOld = b.listing.hasLastingOld || b.listing.hasLastingYoung
 	}
-	loss := r.describeMassDeletion(b, changes)
+	loss := r.describeMassDeletion(b.listing, e)
 	if loss == "" {
 		return nil
 	}
@@ -64,44 +72,35 @@ func (r *run) checkDeletions(ctx context.Context, b *batch, changes []*change) e
 }
 
 // describeMassDeletion says what the source has lost. It returns "" if the copy may follow.
-func (r *run) describeMassDeletion(b *batch, changes []*change) string {
+func (r *run) describeMassDeletion(l listing, e *effect) string {
 	// However small the copy is, an empty answer doesn't erase it. Deletions that the source names one by one do.
-	isEmptyAnswer := b.isReset && len(b.changes) == 0
-	if isEmptyAnswer && r.hasLastingKeys() && r.MaxDelete < 100 {
+	isEmptyAnswer := l.isWhole && l.sourceKeys == 0
+	if isEmptyAnswer && l.hasLastingOld && r.MaxDelete < 100 {
 		return fmt.Sprintf("the source has no key in %s any more", Name(r.From))
 	}
-	if r.awaitsLostKeys() && r.looksWiped(b) && r.hasLastingKeys() {
+	if r.awaitsLostKeys() && l.looksWiped() && l.hasLastingOld {
 		return fmt.Sprintf("the source has lost all keys that were copied from %s", Name(r.From))
 	}
-	lostOld := r.countOldLosses(changes)
+	lostOld := e.old.lost
 	if lostOld == 0 || r.Replace != nil { // with Replace, the user has agreed to the losses
 		return ""
 	}
 	const text = "the source has lost %d of the %d keys in %s"
-	most, left := r.recent.mostKeys(r.at.Keys, 0), r.after(r.at, changes).Keys
+	most, left := r.recent.mostKeys(r.at.Keys, 0), r.at.Keys+e.keys
+	oldKeys := max(r.at.Keys-len(r.young)-e.old.leftOut, lostOld)
 	shrinks := left < r.at.Keys && r.isTooMany(most-left, most)
-	if shrinks && r.isTooMany(r.recent.lost+lostOld, r.recent.lost+r.countOldKeys(b)) {
+	if shrinks && r.isTooMany(r.recent.lost+lostOld, r.recent.lost+oldKeys) {
 		return fmt.Sprintf(text, most-left, most, Name(r.From))
 	}
 	// The keys that clients have created since the mirror stopped don't make up for the deleted ones.
-	if r.at.DeletionRefused && r.stillLacksTooMany(lostOld, r.countOldKeys(b)) {
+	if r.at.DeletionRefused && r.stillLacksTooMany(lostOld, oldKeys) {
 		return fmt.Sprintf(text, lostOld, r.at.Keys, Name(r.From))
 	}
 	return ""
 }
 
 // looksWiped reports whether a batch lists the whole source, and has none of the copy's keys.
-func (r *run) looksWiped(b *batch) bool {
-	if !b.isReset {
-		return false
-	}
-	for key := range b.changes {
-		if r.keys[key].exists() {
-			return false
-		}
-	}
-	return true
-}
+func (l listing) looksWiped() bool { return l.isWhole && !l.hasCommonKey }
 
 // awaitsLostKeys reports whether the mirror has stopped at a mass deletion, and nobody has raised MaxDelete since.
 func (r *run) awaitsLostKeys() bool {
@@ -120,66 +119,15 @@ func (r *run) isTooMany(lost, of int) bool {
 	return lost >= minGuardedLoss && 100*lost > r.MaxDelete*of
 }
 
-// isGuarded reports whether the copy has a key, and its loss would count. next is its change, and may be nil.
-func (r *run) isGuarded(key string, next *change) bool {
-	now := r.keys[key]
-	isLeftOut := next != nil && next.endsWithSession()
-	return now.exists() && !now.hasTTL() && !isLeftOut && !r.isYoung(key)
-}
-
-// countOldLosses returns how many guarded keys the changes delete, or give a TTL.
-func (r *run) countOldLosses(changes []*change) (n int) {
+// countOldLosses returns how many old keys the changes delete, or give a TTL.
+func (r *run) countOldLosses(changes []*change) int {
+	var old guardedKeys
 	for _, c := range changes {
-		endsKey := c.isDeletion() || c.expires != 0
-		if endsKey && r.isGuarded(c.key, c) {
-			n++
+		if !r.young.has(c.key) {
+			old.add(c)
 		}
 	}
-	return n
-}
-
-// countOldKeys returns how many guarded keys the copy has before a batch.
-func (r *run) countOldKeys(b *batch) (n int) {
-	for key := range r.keys {
-		if r.isGuarded(key, b.changes[key]) {
-			n++
-		}
-	}
-	return n
-}
-
-// hasLastingKeys reports whether the copy has an old key that isn't about to expire anyway.
-func (r *run) hasLastingKeys() bool {
-	soon := time.Now().Add(lossWindow).Unix()
-	for key, e := range r.keys {
-		lasts := !e.hasTTL() || e.expires > soon
-		if lasts && !r.isYoung(key) {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *run) isYoung(key string) bool {
-	created, isNoted := r.created[key]
-	return isNoted && time.Since(created) < youngAge
-}
-
-// noteCreations comes before the step with these changes, whose response may get lost.
-func (r *run) noteCreations(changes []*change) {
-	if r.isFirstCopy() {
-		return
-	}
-	for _, c := range changes {
-		if !c.isDeletion() && !r.keys[c.key].exists() {
-			r.created[c.key] = time.Now()
-		}
-	}
-}
-
-// forgetCreations drops the notes of keys that are old or gone.
-func (r *run) forgetCreations() {
-	maps.DeleteFunc(r.created, func(key string, _ time.Time) bool { return !r.isYoung(key) || !r.keys[key].exists() })
+	return old.lost
 }
 
 // recentChanges is what has happened to the copy within lossWindow.

@@ -8,7 +8,6 @@ import (
 
 	"ringkv/deploy/internal/client"
 	"ringkv/gateway/checkpoint"
-	"ringkv/gateway/record"
 )
 
 // A busy mirror may take a step between Promote's read and its write, and always does if it is much nearer to the gateway.
@@ -49,18 +48,6 @@ func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint
 		}
 		c = list.Mirrors[i]
 	}
-}
-
-// IsIntact reports whether a copy still has exactly the keys that the mirror has stored with a checkpoint.
-func IsIntact(ctx context.Context, eachRecord RecordReader, c checkpoint.Checkpoint) (bool, error) {
-	var found checkpoint.Checkpoint
-	err := eachRecord(ctx, c.Folder, func(rec record.Record) error {
-		if c.Covers(rec.Key) {
-			account(&found, entry{}, entryOf(rec))
-		}
-		return nil
-	})
-	return found.Digest == c.Digest, err
 }
 
 // ListWithRetry is List with retries after transient failures.

@@ -18,7 +18,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-// This file turns the source's stream into batches.
+// This file turns the source's stream into parts.
 
 const (
 	heartbeat  = 5 * time.Second
@@ -47,49 +47,73 @@ func (e sourceError) Error() string {
 	return "the source: " + e.error.Error()
 }
 
-// readSource adds the batches behind a checkpoint to a queue, and returns why the stream has ended. It uses only those
+// readSource adds the parts behind a position to a queue, and returns why the stream has ended. It uses only those
 // options that never change, so it may run beside the other methods.
 //
-// It asks for snapshots, since only such a stream names its cluster. A batch that is no snapshot has whole transactions
-// too, and a busy folder may never have another kind.
-func (r *run) readSource(ctx context.Context, at checkpoint.Checkpoint, to *queue) error {
-	query := url.Values{"snapshot": {""}, "mirror": {""}, "heartbeat": {heartbeat.String()}, "cursor": {at.Cursor}}
-	err := r.readStream(ctx, query, at.NoSessionKeys, to)
-	if errors.Is(err, errNeedsReset) {
-		query.Del("cursor")
-		err = r.readStream(ctx, query, false, to)
+// A gateway rejects the parameters that it doesn't know. Without ?paged, it streams the folder from its cache. ?snapshot
+// makes such a stream name its cluster. A batch that is no snapshot has whole transactions too.
+func (r *run) readSource(ctx context.Context, from partEnd, to *queue) error {
+	query := url.Values{"snapshot": {""}, "mirror": {""}, "paged": {""}, "heartbeat": {heartbeat.String()}}
+	read := func() error {
+		err := r.readStream(ctx, query, from, to)
+		if errors.Is(err, errNeedsReset) {
+			from = partEnd{}
+			err = r.readStream(ctx, query, from, to)
+		}
+		return err
 	}
-	if hasStatus(err, http.StatusBadRequest) { // an older gateway refuses the parameter
-		query.Del("mirror")
-		err = r.readStream(ctx, query, false, to)
+	err := read()
+	for _, parameter := range []string{"paged", "mirror"} {
+		if hasStatus(err, http.StatusBadRequest) {
+			query.Del(parameter)
+			err = read()
+		}
+	}
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Answer.Error == "value_too_large" && !query.Has("paged") {
+		err = fmt.Errorf("%w. That gateway is of release 0.11 or earlier: upgrade it, since later ones mirror a folder of "+
+			"any size", err)
 	}
 	return sourceError{err}
 }
 
-// readStream is readSource for one request. noSessionKeys describes the copy of the request's cursor.
-func (r *run) readStream(ctx context.Context, query url.Values, noSessionKeys bool, to *queue) error {
-	b := newBatch()
-	b.noSessionKeys = noSessionKeys
+// readStream is readSource for one request.
+func (r *run) readStream(ctx context.Context, query url.Values, from partEnd, to *queue) error {
+	query.Set("cursor", from.cursor)
+	s := newSplitter(&r.Options, partEnd{isPaged: query.Has("paged"), noSessionKeys: from.noSessionKeys})
 	request := client.Request{Path: "/watch/", Key: r.From, Query: query}
 	return r.Source.FollowLines(ctx, request, maxSilence, func(line []byte) error {
-		isComplete, err := r.addLine(b, line)
-		if err != nil || !isComplete {
+		p, err := s.addLine(line)
+		if err != nil || p == nil {
 			return err
 		}
-		b.noSessionKeys = b.source != nil && (b.noSessionKeys || b.isReset)
-		end := b.batchEnd
-		switch err := to.add(ctx, b); {
-		case err != nil:
+		end := p.partEnd
+		switch err := to.add(ctx, p); {
+		case err != nil || !end.endsBatch:
 			return err
 		case end.needsReset():
 			return errNeedsReset
 		case r.Once:
 			return errEnough
 		}
-		b = newBatch()
-		b.batchEnd = end
 		return nil
 	})
+}
+
+// maxPartBytes is where the mirror cuts a batch of a stream that isn't paged.
+const maxPartBytes = 1 << 20
+
+// A splitter collects the lines of one stream into parts.
+type splitter struct {
+	*Options
+	part     *part
+	lastKey  string // the last one of a page, by its name in the target
+	hasReset bool   // the stream has listed the folder from its first key
+}
+
+func newSplitter(o *Options, start partEnd) *splitter {
+	s := &splitter{Options: o, part: newPart()}
+	s.part.partEnd, s.part.opensStream = start, start.isPaged
+	return s
 }
 
 // A streamLine is any line of /watch/ but that of a value.
@@ -99,73 +123,150 @@ type streamLine struct {
 	Error, Detail string
 	Retryable     bool
 	Source        *checkpoint.Source
+	Page, Partial bool
+	After         []byte
+	UpTo          []byte `json:"up_to"`
 }
 
-// addLine adds a line of the stream to a batch, and reports whether it was the last one.
-func (r *run) addLine(b *batch, text []byte) (isComplete bool, _ error) {
+// addLine takes a line of the stream, and returns the part that it completes, if any.
+func (s *splitter) addLine(text []byte) (*part, error) {
 	// Most lines are values, which keyfile reads faster than a JSON decoder.
 	if bytes.HasPrefix(text, []byte(`{"key"`)) && !bytes.HasSuffix(text, []byte(`"delete":true}`+"\n")) {
-		return false, r.addValue(b, text)
+		return s.addValue(text)
 	}
 	var line streamLine
 	if err := client.Decode(text, &line); err != nil {
-		return false, err
+		return nil, err
 	}
 	switch key := line.Key + string(line.KeyBase64); {
 	case line.Error != "":
-		return false, &client.Failure{Answer: client.Answer{Error: line.Error, Detail: line.Detail}, Transient: line.Retryable}
+		return nil, &client.Failure{Answer: client.Answer{Error: line.Error, Detail: line.Detail}, Transient: line.Retryable}
 	case line.Filtered:
-		return false, fmt.Errorf("the token can't read all keys of %s, and the others would look deleted, so the mirror "+
-			"stops. Set RINGKV_FROM_TOKEN to a token that can read them all", Name(r.From))
+		return nil, fmt.Errorf("the token can't read all keys of %s, and the others would look deleted, so the mirror "+
+			"stops. Set RINGKV_FROM_TOKEN to a token that can read them all", Name(s.From))
 	case line.Cursor != "" && line.Cluster == "":
-		return false, errNoClusterID
+		return nil, errNoClusterID
 	case line.Cursor != "":
-		b.cluster, b.cursor, b.time = line.Cluster, line.Cursor, line.Time
-		return true, nil
+		return s.endPart(line)
 	case line.Source != nil:
-		b.source = line.Source
-	case line.Reset:
-		b.isReset = true
+		s.part.source = line.Source
+	case line.Reset, line.Page:
+		return nil, s.beginPage(string(line.After))
 	case line.Delete:
-		return false, r.addChange(b, record.Record{Key: key, Deleted: true}, len(text))
+		return s.addChange(record.Record{Key: key, Deleted: true}, len(text))
 	case key != "":
-		return false, r.addValue(b, text)
+		return s.addValue(text)
 	}
-	return false, nil // later releases may add other kinds of lines
+	return nil, nil // later releases may add other kinds of lines
 }
 
-func (r *run) addValue(b *batch, line []byte) error {
+// nameInTarget returns the name of a key of the source in the target.
+func (s *splitter) nameInTarget(key string) (string, error) {
+	name, isInFolder := strings.CutPrefix(key, s.From)
+	if !isInFolder {
+		return "", fmt.Errorf("%w: the stream of %s has the key %s", client.ErrUnreadable, Name(s.From), output.Printable(key))
+	}
+	return s.Folder + name, nil
+}
+
+// boundInTarget is nameInTarget for an end of a range.
+func (s *splitter) boundInTarget(key string) (string, error) {
+	if key == "" {
+		return "", nil
+	}
+	return s.nameInTarget(key)
+}
+
+// errOutOfOrder protects the copy, since a key that is missing from a page is deleted.
+var errOutOfOrder = fmt.Errorf("%w: the keys of a page aren't in order", client.ErrUnreadable)
+
+func (s *splitter) beginPage(after string) (err error) {
+	if len(s.part.changes) > 0 {
+		return errOutOfOrder
+	}
+	s.lastKey, err = s.boundInTarget(after)
+	s.part.page, s.hasReset = &keyRange{after: s.lastKey}, s.hasReset || after == ""
+	return err
+}
+
+func (s *splitter) endPart(line streamLine) (_ *part, err error) {
+	p := s.part
+	if p.page != nil {
+		if p.page.upTo, err = s.boundInTarget(string(line.UpTo)); err != nil {
+			return nil, err
+		}
+		if p.page.upTo != "" && p.page.upTo < s.lastKey {
+			return nil, errOutOfOrder
+		}
+	}
+	p.noSessionKeys = p.source != nil && (p.noSessionKeys || s.hasReset)
+	s.cut()
+	p.cluster, p.cursor, p.time, p.endsBatch = line.Cluster, line.Cursor, line.Time, !line.Partial
+	return p, nil
+}
+
+// cut begins the next part, and returns the last one.
+func (s *splitter) cut() *part {
+	p := s.part
+	s.part = newPart()
+	s.part.partEnd = p.partEnd
+	return p
+}
+
+func parseValue(line []byte) (record.Record, error) {
 	plain, holder, err := keyfile.CutHolder(line)
 	if err != nil {
-		return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
+		return record.Record{}, fmt.Errorf("%w: %w", client.ErrUnreadable, err)
 	}
 	rec, err := keyfile.ParseLine(plain)
 	if err != nil {
-		return fmt.Errorf("%w: %w", client.ErrUnreadable, err)
+		return record.Record{}, fmt.Errorf("%w: %w", client.ErrUnreadable, err)
 	}
 	rec.Lock = holder.Lock()
-	return r.addChange(b, rec, len(line))
+	return rec, nil
 }
 
-// addChange adds a record of the source to a batch, unless its key is excluded.
-func (r *run) addChange(b *batch, rec record.Record, lineBytes int) error {
-	name, isInFolder := strings.CutPrefix(rec.Key, r.From)
-	if !isInFolder {
-		return fmt.Errorf("%w: the stream of %s has the key %s", client.ErrUnreadable, Name(r.From), output.Printable(rec.Key))
+func (s *splitter) addValue(line []byte) (*part, error) {
+	rec, err := parseValue(line)
+	if err != nil {
+		return nil, err
 	}
-	if hasAnyPrefix(name, r.Exclude) {
-		for _, prefix := range r.Exclude {
-			b.usedExcludes[prefix] = b.usedExcludes[prefix] || strings.HasPrefix(name, prefix)
+	return s.addChange(rec, len(line))
+}
+
+// addChange adds a record of the source to the part, unless its key is excluded.
+func (s *splitter) addChange(rec record.Record, lineBytes int) (*part, error) {
+	key, err := s.nameInTarget(rec.Key)
+	if err != nil {
+		return nil, err
+	}
+	p, name := s.part, key[len(s.Folder):]
+	if p.page != nil && key <= s.lastKey {
+		return nil, errOutOfOrder
+	}
+	s.lastKey = key
+	if hasAnyPrefix(name, s.Exclude) {
+		for _, prefix := range s.Exclude {
+			if strings.HasPrefix(name, prefix) {
+				p.usedExcludes[prefix] = true
+			}
 		}
-		return nil
+		return nil, nil
 	}
-	if err := keyname.Check(r.Folder + name); err != nil && !rec.Deleted && !rec.EndsWithSession() {
-		return fmt.Errorf("%s can't be copied into %s: %w. Rename or delete it", output.Printable(rec.Key), Name(r.Folder), err)
+	if err := keyname.Check(key); err != nil && !rec.Deleted && !rec.EndsWithSession() {
+		return nil, fmt.Errorf("%s can't be copied into %s: %w. Rename or delete it", output.Printable(rec.Key), Name(s.Folder), err)
 	}
-	rec.Key = r.Folder + name
-	b.changes[rec.Key] = changeOf(rec)
-	b.bytes += lineBytes
-	return nil
+	rec.Key = key
+	p.changes[key] = changeOf(rec)
+	p.bytes += lineBytes
+	if p.isPaged || p.bytes < maxPartBytes {
+		return nil, nil
+	}
+	s.cut()
+	if p.page != nil {
+		p.page.upTo, s.part.page = key, &keyRange{after: key}
+	}
+	return p, nil
 }
 
 func hasAnyPrefix(name string, prefixes []string) bool {

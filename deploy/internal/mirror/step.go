@@ -1,13 +1,13 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"ringkv/deploy/internal/client"
@@ -26,39 +26,90 @@ const (
 	minRenewal = time.Second
 )
 
-// applyAll brings the target to the state at the end of the last batch. It merges batches only into one step, so that
-// no step ends within a transaction unless one batch is too large.
-func (r *run) applyAll(ctx context.Context, batches []*batch) error {
-	for mayMerge := true; len(batches) > 0; {
-		b, n := batches[0], 1
-		if mayMerge {
-			b, n = merge(batches)
+// applyAll compares parts with the target, and stores the batches that they complete. It merges batches only into one
+// step, so that no step ends within a transaction unless one batch is too large. It returns the last complete batch.
+func (r *run) applyAll(ctx context.Context, parts []*part) (complete *batch, _ error) {
+	for mayMerge := true; len(parts) > 0; {
+		p, n := parts[0], 1
+		if mayMerge && r.batch == nil {
+			p, n = merge(parts)
 		}
-		err := r.apply(ctx, b, n == 1)
+		if r.batch == nil {
+			r.batch = newBatch()
+		}
+		b := r.batch
+		err := r.apply(ctx, b, p, n == 1)
+		if err != nil || p.endsBatch {
+			r.dropBatch()
+		}
 		if isTooLarge(err) && n > 1 {
 			mayMerge = false
 			continue
 		}
 		if err != nil {
 			r.wasFull = r.wasFull || client.IsFull(err)
-			return err
+			return nil, err
 		}
-		r.wasFull = false
-		batches = batches[n:]
+		if p.endsBatch {
+			complete, r.wasFull, r.approved = b, false, nil
+		}
+		clear(parts[:n])
+		parts = parts[n:]
 	}
-	return nil
+	return complete, nil
 }
 
-// apply brings the target to the state at the end of a batch. Without maySplit, it takes one step or none.
-func (r *run) apply(ctx context.Context, b *batch, maySplit bool) error {
-	changes := r.difference(b)
-	if err := r.checkBatch(ctx, b, changes); err != nil {
+func (r *run) dropBatch() {
+	if r.batch != nil {
+		r.batch.pause()
+		r.batch.survey.close()
+		r.batch = nil
+	}
+}
+
+// apply adds a part to its batch, and stores the batch if the part ends it. Without maySplit, that takes one step or none.
+func (r *run) apply(ctx context.Context, b *batch, p *part, maySplit bool) error {
+	if err := r.checkCluster(b, p); err != nil {
 		return err
 	}
+	if p.opensStream && b.cursor == "" {
+		// This cursor means the same as the stored one. But unlike one of a cached stream, it stays valid if the copy gets
+		// ahead of it.
+		r.at.Cursor = p.cursor
+	}
+	r.parts += min(len(p.changes), 1)
+	r.showProgress(ctx, b, p)
+	if err := r.add(ctx, b, p); err != nil {
+		return err
+	}
+	if !p.endsBatch {
+		return r.relieve(ctx, b)
+	}
+	b.pause()
+	changes := b.take(r.wasFull)
+	if b.survey != nil {
+		return r.endSurvey(ctx, b, changes)
+	}
+	var last effect
+	defer last.close()
+	if err := r.addEffect(&last, changes); err != nil {
+		return err
+	}
+	if err := r.checkBatch(ctx, b, &last); err != nil {
+		return err
+	}
+	if b.full != nil {
+		return cmp.Or(r.storeChunk(ctx, b, changes), b.full)
+	}
 	isRecent := !r.at.Partial && !r.at.DeletionRefused && b.time.Sub(r.at.LastRead()).Abs() < minRenewal
-	if len(changes) == 0 && isRecent && !b.isReset && !r.Once {
+	if len(changes) == 0 && isRecent && !b.listing.isWhole && !r.Once {
 		return nil
 	}
+	return r.storeAll(ctx, b, changes, maySplit)
+}
+
+// storeAll stores the changes that a batch has up to its last part.
+func (r *run) storeAll(ctx context.Context, b *batch, changes []*change, maySplit bool) error {
 	// A part of a batch leaves room for what the gateway adds to each key, which spares it a refusal.
 	partBytes := r.cluster.MaxBytes / 2
 	n := len(changes)
@@ -85,35 +136,6 @@ func (r *run) apply(ctx context.Context, b *batch, maySplit bool) error {
 
 func isTooLarge(err error) bool { return hasStatus(err, http.StatusRequestEntityTooLarge) }
 
-// difference returns the changes that the target needs for a batch. Deletions come last, so that a renamed key is never
-// missing between two steps. Only for a full target they come first, since they make room.
-func (r *run) difference(b *batch) []*change {
-	var puts, deletions []*change
-	for key, c := range b.changes {
-		switch {
-		case c.hash == r.keys[key].hash:
-		case c.isDeletion():
-			deletions = append(deletions, c)
-		default:
-			puts = append(puts, c)
-		}
-	}
-	if b.isReset {
-		for key := range r.keys {
-			if b.changes[key] == nil {
-				deletions = append(deletions, &change{key: key})
-			}
-		}
-	}
-	byKey := func(a, b *change) int { return strings.Compare(a.key, b.key) }
-	slices.SortFunc(puts, byKey)
-	slices.SortFunc(deletions, byKey)
-	if r.wasFull {
-		return append(deletions, puts...)
-	}
-	return append(puts, deletions...)
-}
-
 // countFitting returns how many of the changes go into a step of maxBytes. The first one always does.
 func countFitting(changes []*change, maxBytes int) int {
 	changes = changes[:min(len(changes), maxStepKeys)]
@@ -126,11 +148,13 @@ func countFitting(changes []*change, maxBytes int) int {
 	return len(changes)
 }
 
-// nextCheckpoint returns the checkpoint of the next step of a batch, without that step's keys.
+// nextCheckpoint returns the checkpoint of the next step of a batch, without that step's keys. isLast says that the step
+// has the last of the changes so far.
 func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 	next := r.at
-	next.Cluster, next.DeletionRefused, next.RefusedMaxDelete = b.cluster, false, 0
-	if isLast {
+	next.Cluster, next.DeletionRefused, next.RefusedMaxDelete = r.clusterOf(b), false, 0
+	reachesCursor := isLast && b.full == nil
+	if reachesCursor && b.endsBatch {
 		next.Partial, next.Undo, next.Cursor, next.Time = false, record.Version{}, b.cursor, b.time
 		r.noteSource(&next, b)
 		return next
@@ -138,8 +162,13 @@ func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 	if !r.at.Partial {
 		next.Undo = r.at.Version
 	}
-	// No cursor describes a copy that has a part of a batch.
-	next.Partial, next.Cursor = true, ""
+	next.Partial = true
+	switch {
+	case !b.isPaged: // no cursor of such a stream describes a copy that has a part of a batch
+		next.Cursor = ""
+	case reachesCursor:
+		next.Cursor, next.NoSessionKeys = b.cursor, b.noSessionKeys
+	}
 	return next
 }
 
@@ -166,15 +195,16 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 	var header http.Header
 	if r.isFirstCopy() {
 		header = r.Target.BulkHeader()
+	} else {
+		r.young.noteCreations(changes)
 	}
-	r.noteCreations(changes)
 	for {
-		stored, lostOld := r.after(next, changes), r.countOldLosses(changes)
+		stored, lostOld := after(next, changes), r.countOldLosses(changes)
 		stored.RecentKeys = r.recent.mostKeys(stored.Keys, lostOld)
 		if r.Once && !next.Partial { // what its -max-delete has allowed must not stop the service that runs next
 			stored.RecentKeys = 0
 		}
-		version, err := store(ctx, r.Target, stored, r.request(changes), header)
+		version, err := store(ctx, r.Target, stored, request(changes), header)
 		if conflicts := conflictsOf(err); len(conflicts) > 0 {
 			if err := r.resolve(conflicts, changes); err != nil {
 				return err
@@ -184,13 +214,7 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 		if err != nil {
 			return err
 		}
-		for _, c := range changes {
-			if c.isDeletion() {
-				delete(r.keys, c.key)
-			} else {
-				r.keys[c.key] = c.entry(version)
-			}
-		}
+		r.noteStep(changes, version)
 		r.recent.addLoss(lostOld, time.Now())
 		stored.Version = version
 		r.at = stored
@@ -199,11 +223,27 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 	}
 }
 
+// noteStep updates what the run knows of the copy besides the checkpoint.
+func (r *run) noteStep(changes []*change, version record.Version) {
+	r.young.noteDeletions(changes)
+	r.unverifiedKeys += len(changes)
+	r.writers.accept(version, r.at.Verified)
+	r.consent.firstStep = cmp.Or(r.consent.firstStep, version)
+	for _, c := range changes {
+		if c.before.hasTTL() {
+			r.expiringKeys = max(r.expiringKeys-1, 0)
+		}
+		if c.expires != 0 {
+			r.expiringKeys++
+		}
+	}
+}
+
 // request returns the changes with the versions that the mirror expects.
-func (r *run) request(changes []*change) []changeset.Change {
+func request(changes []*change) []changeset.Change {
 	all := make([]changeset.Change, len(changes), len(changes)+1)
 	for i, c := range changes {
-		all[i] = changeset.Change{Key: c.key, Version: r.keys[c.key].version, Delete: c.isDeletion()}
+		all[i] = changeset.Change{Key: c.key, Version: c.before.version, Delete: c.isDeletion()}
 		if c.isDeletion() {
 			continue
 		}
@@ -226,13 +266,16 @@ func (r *run) resolve(conflicts []changeset.Conflict, changes []*change) error {
 		i := slices.IndexFunc(changes, func(c *change) bool { return c.key == conflict.Key })
 		switch {
 		case conflict.Expired && i >= 0 && !changes[i].isDeletion(): // the new value has expired on its way
-			changes[i] = &change{key: conflict.Key}
-		case conflict.Version.IsZero() && r.keys[conflict.Key].hasTTL(): // the old value has expired in the target
-			delete(r.keys, conflict.Key)
+			changes[i] = &change{key: conflict.Key, before: changes[i].before}
+		case conflict.Version.IsZero() && i >= 0 && changes[i].before.hasTTL(): // the old value has expired in the target
+			changes[i].before = entry{}
 		default:
-			r.nextComparison = time.Time{}
-			return errKeyChanged
+			r.writers.needsScan = true
+			r.writers.tombstone = record.Later(r.writers.tombstone, conflict.Deleted)
 		}
+	}
+	if r.writers.needsScan {
+		return errKeyChanged
 	}
 	return nil
 }

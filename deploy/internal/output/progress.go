@@ -14,7 +14,7 @@ import (
 
 // This file follows the phases of a command whose time grows with a folder. progressview.go shows them.
 //
-//	ctx, stop := WithProgress(ctx, true)                       once for the command
+//	ctx, stop := WithProgress(ctx)                             once for the command
 //	p := Begin(ctx, Phase{Name: "writing", Total: 1000000})    for each phase
 //	p.Add(1)                                                   writing: 250000 of 1000000 keys, 25%, about 3m0s left
 //	p.Finish()
@@ -53,10 +53,9 @@ type job struct {
 type jobKey struct{}
 
 // WithProgress returns a context whose phases are shown on standard error until stop is called, except in quiet mode.
-// Unless logs is set, only a terminal gets them.
-func WithProgress(ctx context.Context, logs bool) (_ context.Context, stop func()) {
+func WithProgress(ctx context.Context) (_ context.Context, stop func()) {
 	screen := ScreenOf(os.Stderr)
-	if quiet.Load() || !screen.isTerminal() && !logs {
+	if quiet.Load() {
 		return ctx, func() {}
 	}
 	j, stopped, stderr := new(job), make(chan struct{}), os.Stderr

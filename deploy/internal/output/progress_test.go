@@ -11,7 +11,7 @@ import (
 )
 
 // logOf runs a command in fake time, and returns what it writes to a standard error that is a file.
-func logOf(t *testing.T, logs bool, command func(context.Context)) string {
+func logOf(t *testing.T, command func(context.Context)) string {
 	file, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
 	if err != nil {
 		t.Fatal(err)
@@ -20,7 +20,7 @@ func logOf(t *testing.T, logs bool, command func(context.Context)) string {
 	os.Stderr = file
 	defer func() { os.Stderr, _ = before, file.Close() }()
 	synctest.Test(t, func(t *testing.T) {
-		ctx, stop := WithProgress(t.Context(), logs)
+		ctx, stop := WithProgress(t.Context())
 		defer stop()
 		time.Sleep(time.Millisecond) // no sample coincides with a step of the command
 		command(ctx)
@@ -44,7 +44,7 @@ func work(ctx context.Context, phase Phase, seconds int) {
 }
 
 func TestALogGetsEachPhaseOfALongCommand(t *testing.T) {
-	got := logOf(t, true, func(ctx context.Context) {
+	got := logOf(t, func(ctx context.Context) {
 		work(ctx, Phase{Name: "listing"}, 9)
 		work(ctx, Phase{Name: "reading"}, 3)
 		work(ctx, Phase{Name: "writing", Total: 6000}, 60)
@@ -67,15 +67,14 @@ func TestALogGetsNoProgress(t *testing.T) {
 	long := func(ctx context.Context) { work(ctx, Phase{Name: "reading"}, 60) }
 	for name, log := range map[string]func() string{
 		"of a short command": func() string {
-			return logOf(t, true, func(ctx context.Context) { work(ctx, Phase{Name: "reading"}, 9) })
+			return logOf(t, func(ctx context.Context) { work(ctx, Phase{Name: "reading"}, 9) })
 		},
-		"if only terminals get it": func() string { return logOf(t, false, long) },
 		"in quiet mode": func() string {
 			defer BeQuiet()()
-			return logOf(t, true, long)
+			return logOf(t, long)
 		},
 		"among results, as with 2>&1": func() string {
-			return logOf(t, true, func(ctx context.Context) {
+			return logOf(t, func(ctx context.Context) {
 				work(ctx, Phase{Name: "reading", Out: os.Stderr}, 60)
 				work(ctx, Phase{Name: "printing", Out: &report{out: os.Stderr}}, 60)
 			})
@@ -88,7 +87,7 @@ func TestALogGetsNoProgress(t *testing.T) {
 }
 
 func TestAnEstimateIgnoresEarlierRounds(t *testing.T) {
-	got := logOf(t, true, func(ctx context.Context) {
+	got := logOf(t, func(ctx context.Context) {
 		p := Begin(ctx, Phase{Name: "copying"})
 		defer p.Finish()
 		p.Set(900, 1000)
@@ -105,7 +104,7 @@ func TestAnEstimateIgnoresEarlierRounds(t *testing.T) {
 
 func TestATerminalsLineMakesWayForOtherOutput(t *testing.T) {
 	var screen strings.Builder
-	logOf(t, false, func(ctx context.Context) {
+	logOf(t, func(ctx context.Context) {
 		j, stopped, ended := new(job), make(chan struct{}), make(chan struct{})
 		go func() {
 			defer close(ended)

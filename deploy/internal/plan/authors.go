@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -64,9 +65,9 @@ func (s *Step) lostValue() (key string, version record.Version) {
 }
 
 // FindAuthors looks up the authors for the rows of steps that are yet to be given to Add. Prepare does so by itself.
-func (p *Plan) FindAuthors(ctx context.Context, steps []*Step) {
+func (p *Plan) FindAuthors(ctx context.Context, steps iter.Seq[*Step]) {
 	var writers writerKeys
-	for _, s := range steps {
+	for s := range steps {
 		writers.add(s)
 	}
 	p.findAuthors(ctx, writers)
