@@ -288,7 +288,8 @@ paths:
 
         The request is as for /apply/, but keys may have any name, can't be only checked, and don't keep their type or
         flags. One key must be `.ringkv/writers/mirrors/HASH`, where HASH is the first 16 bytes of the SHA-256 of the
-        folder, in hexadecimal. Its value is the new Checkpoint, of at most 8 KiB.
+        folder, in hexadecimal. Its value is the new Checkpoint, of at most 8 KiB. If that has `verified`, the request
+        doesn't create a key without `expires` that another route has deleted after that version.
       parameters:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/dryRun'
@@ -337,6 +338,14 @@ paths:
           description: >-
             For `ringkv mirror`, and only for a folder. It implies `snapshot`, adds `session` and `ends_with_session` to
             locked keys, and a line with `source` to the first batch and to each heartbeat.
+        - name: paged
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            For `ringkv mirror`. It implies `mirror`, but needs no cache, so the folder may have any size. A batch may
+            have unchanged keys, and comes in parts, after each of which the stream can resume. In place of `reset` there
+            are pages. Empty lines keep the stream alive. It ends with `filtered` if the token may not read some key.
       responses:
         '200':
           description: Batches of lines, each up to an end line. A stream that fails ends with an error as a line.
@@ -349,6 +358,8 @@ paths:
                   - $ref: '#/components/schemas/WatchDelete'
                   - $ref: '#/components/schemas/WatchSource'
                   - $ref: '#/components/schemas/WatchEnd'
+                  - $ref: '#/components/schemas/WatchPage'
+                  - $ref: '#/components/schemas/WatchPartEnd'
                   - $ref: '#/components/schemas/Error'
         4XX: *error
         5XX: *error
@@ -1432,6 +1443,25 @@ components:
         filtered: {type: boolean, description: The token may not read some keys of the folder.}
         snapshot: {type: boolean, description: With `snapshot`. The copy is the folder as it was at one moment.}
         cluster: {type: string, description: With `snapshot`. The cluster's ID.}
+    WatchPage:
+      type: object
+      description: With `paged`. The rest of the part has all keys of a range, in order.
+      required: [page]
+      properties:
+        page: *boolean
+        after: {type: string, format: byte, description: The range begins behind this key, or else at the first one.}
+    WatchPartEnd:
+      type: object
+      description: With `paged`. The end of a part, and unless it is `partial`, of a batch.
+      required: [cursor, cluster]
+      additionalProperties: false
+      properties:
+        cursor: *string
+        cluster: {type: string, description: The cluster's ID.}
+        time: {type: string, format: date-time, description: The batch has all writes that were acknowledged before.}
+        partial: *boolean
+        up_to: {type: string, format: byte, description: The last key of a page's range, unless that has no end.}
+        filtered: {type: boolean, description: The token may not read some keys of the folder.}
 
     LogEntry:
       type: object
@@ -1839,6 +1869,7 @@ components:
         cursor: {type: string, description: The position in the source's stream.}
         keys: {type: integer, description: How many copied keys have no expiry time.}
         digest: {type: string, description: The decimal sum of the hashes of those keys.}
+        verified: {$ref: '#/components/schemas/Version'}
         recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
         refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}
