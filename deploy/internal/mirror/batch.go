@@ -48,7 +48,7 @@ func (b *batch) pause() {
 	if b != nil {
 		b.target.close()
 		b.progress.Finish()
-		b.progress = nil
+		b.progress, b.hasPages = nil, false
 	}
 }
 

@@ -32,6 +32,7 @@ var errReadAgain = errors.New("the batch is read again")
 // large is the state of a batch that has outgrown firstChunkBytes.
 type large struct {
 	hasChunks bool
+	hasPages  bool    // the progress counts the keys of a scan
 	survey    *effect // nil unless the chunks are only counted
 	hasRoom   bool    // checkRoom has passed the batch
 	// full is the error of a chunk that the target had no room for. From there on, only deletions are stored.
@@ -148,6 +149,10 @@ func (r *run) endSurvey(ctx context.Context, b *batch, changes []*change) error 
 
 // showProgress counts the keys of a batch that has several parts.
 func (r *run) showProgress(ctx context.Context, b *batch, p *part) {
+	if p.page != nil && !b.hasPages { // the keys that change meanwhile may come before the first page
+		b.progress.Finish()
+		b.progress, b.hasPages = nil, true
+	}
 	if b.progress == nil && !p.endsBatch && len(p.changes) > 0 {
 		phase, done := output.Phase{Name: "catching up with " + Name(r.From)}, 0
 		switch {

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"maps"
 	"net/url"
+	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
+	"ringkv/gateway/changeset"
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -26,6 +30,8 @@ import (
 const (
 	// smallCopy is the number of keys up to which a scan costs less than a query of history.
 	smallCopy = 2000
+	// logsAtOnce is how many queries for the history of single keys a gateway runs at a time.
+	logsAtOnce = 4
 	// writeMargin is by how much the timestamp of a write may be earlier than its arrival.
 	writeMargin = 3 * past.Skew
 )
@@ -77,8 +83,33 @@ var errSuspicious = errors.New("history has a suspicious version")
 
 // checkHistory returns nil if the target's history shows that only mirrors have changed a copy since it was verified.
 func (w *writers) checkHistory(ctx context.Context, target *client.Client, c checkpoint.Checkpoint) error {
-	query := url.Values{"changed": {""}, "since": {trustedUntil(c.Verified).String()}}
-	return target.FetchLines(ctx, client.Request{Path: "/log/", Key: c.Folder, Query: query}, func(text []byte) error {
+	return w.checkLog(ctx, target, c, c.Folder)
+}
+
+// withoutHarmlessTombstones removes the conflicts over tombstones, if history shows that nobody else has deleted a value
+// of those keys. It then also returns the latest of their versions. So an aborted step costs no scan of a large copy.
+func (r *run) withoutHarmlessTombstones(ctx context.Context, conflicts []changeset.Conflict) (
+	_ []changeset.Conflict, latest record.Version,
+) {
+	isTombstone := func(c changeset.Conflict) bool { return !c.Deleted.IsZero() && !c.Same }
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(logsAtOnce)
+	for _, c := range conflicts {
+		if isTombstone(c) {
+			latest = record.Later(latest, c.Deleted)
+			group.Go(func() error { return r.writers.checkLog(ctx, r.Target, r.at, c.Key) })
+		}
+	}
+	if group.Wait() != nil { // a scan decides
+		return conflicts, record.Version{}
+	}
+	return slices.DeleteFunc(conflicts, isTombstone), latest
+}
+
+// checkLog is checkHistory for one key or folder.
+func (w *writers) checkLog(ctx context.Context, target *client.Client, c checkpoint.Checkpoint, name string) error {
+	query := url.Values{"changed": {""}, "or-founding": {""}, "since": {trustedUntil(c.Verified).String()}}
+	return target.FetchLines(ctx, client.Request{Path: "/log/", Key: name, Query: query}, func(text []byte) error {
 		var line struct {
 			Key, Change string
 			Version     record.Version

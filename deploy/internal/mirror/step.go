@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -24,6 +25,8 @@ const (
 	// minRenewal is how much a batch without changes has to advance the checkpoint's time to be worth a step. A busy
 	// prefix that is excluded causes many such batches.
 	minRenewal = time.Second
+	// maxTombstoneChecks bounds the attempts of a step that meets new tombstones each time.
+	maxTombstoneChecks = 3
 )
 
 // applyAll compares parts with the target, and stores the batches that they complete. It merges batches only into one
@@ -192,13 +195,13 @@ func (r *run) noteSource(next *checkpoint.Checkpoint, b *batch) {
 
 // step stores some changes and a checkpoint in one transaction, provided that nobody else has changed any of them.
 func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Checkpoint) error {
-	var header http.Header
+	header := http.Header{}
 	if r.isFirstCopy() {
-		header = r.Target.BulkHeader()
+		maps.Copy(header, r.Target.BulkHeader())
 	} else {
 		r.young.noteCreations(changes)
 	}
-	for {
+	for tombstoneChecks := 0; ; {
 		stored, lostOld := after(next, changes), r.countOldLosses(changes)
 		stored.RecentKeys = r.recent.mostKeys(stored.Keys, lostOld)
 		if r.Once && !next.Partial { // what its -max-delete has allowed must not stop the service that runs next
@@ -206,6 +209,13 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 		}
 		version, err := store(ctx, r.Target, stored, request(changes), header)
 		if conflicts := conflictsOf(err); len(conflicts) > 0 {
+			if tombstoneChecks < maxTombstoneChecks {
+				var until record.Version
+				if conflicts, until = r.withoutHarmlessTombstones(ctx, conflicts); !until.IsZero() {
+					header.Set(checkpoint.DeletedUntilHeader, until.String())
+					tombstoneChecks++
+				}
+			}
 			if err := r.resolve(conflicts, changes); err != nil {
 				return err
 			}

@@ -44,10 +44,11 @@ func (h handlers) step(w http.ResponseWriter, r *http.Request) error {
 		}
 		return recordsOf(changes)
 	}
+	deletedUntil, _ := record.ParseVersion(r.Header.Get(checkpoint.DeletedUntilHeader)) // zero without one
 	route.IsUnexpectedDeletion = func(c changeset.Change, tombstone record.Version) bool {
+		isUnverified := !next.Verified.IsZero() && tombstone.After(record.Later(next.Verified, deletedUntil))
 		// A key with a TTL has probably expired.
-		return !next.Verified.IsZero() && tombstone.After(next.Verified) && !tombstone.IsMirrored() && c.Expires == 0 &&
-			c.Key != checkpoint.Key(folder)
+		return isUnverified && !tombstone.IsMirrored() && c.Expires == 0 && c.Key != checkpoint.Key(folder)
 	}
 	err = h.Changes.Serve(w, fit.Marked(r.WithContext(record.AsMirror(r.Context()))), route)
 	if err == nil && !dryRun {

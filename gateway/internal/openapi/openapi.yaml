@@ -289,7 +289,8 @@ paths:
         The request is as for /apply/, but keys may have any name, can't be only checked, and don't keep their type or
         flags. One key must be `.ringkv/writers/mirrors/HASH`, where HASH is the first 16 bytes of the SHA-256 of the
         folder, in hexadecimal. Its value is the new Checkpoint, of at most 8 KiB. If that has `verified`, the request
-        doesn't create a key without `expires` that another route has deleted after that version.
+        doesn't create a key without `expires` that another route has deleted after that version, and after the one
+        in the header `Ringkv-Deleted-Until`.
       parameters:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/dryRun'
