@@ -1,6 +1,7 @@
 package record_test
 
 import (
+	"context"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -30,5 +31,30 @@ func TestLeadingVersionsAreUnique(t *testing.T) {
 	}
 	if len(writers) != 3 {
 		t.Errorf("%d writers, want one before the clock was set back, one after, and one for all leads", len(writers))
+	}
+}
+
+type notingAuthor struct {
+	tag     uint64
+	written []record.Version
+}
+
+func (a *notingAuthor) Tag() uint64             { return a.tag }
+func (a *notingAuthor) Writes(v record.Version) { a.written = append(a.written, v) }
+
+func TestAMirrorsVersionsAreMarkedAndKeepTheirAuthor(t *testing.T) {
+	plain, client := record.Version{HLC: 1, Writer: 0x0123456789abcdef}, &notingAuthor{tag: 0x1111222233334444}
+	mirror := record.AuthorOf(record.AsMirror(context.WithValue(t.Context(), record.AuthorKey{}, client)))
+	marked, anonymous := plain.By(mirror), plain.By(record.AuthorOf(record.AsMirror(t.Context())))
+	if !marked.IsMirrored() || !anonymous.IsMirrored() || marked == anonymous || marked.IsCopy() {
+		t.Errorf("the versions are %v, and %v without a client", marked, anonymous)
+	}
+	if mirror.Writes(marked); len(client.written) != 1 || client.written[0] != marked {
+		t.Errorf("the client has noted %v, want %v", client.written, marked)
+	}
+	for _, v := range []record.Version{{}, plain, plain.By(client), plain.By(record.AuthorOf(record.AsCopy(t.Context())))} {
+		if v.IsMirrored() {
+			t.Errorf("%v has the mark", v)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -23,6 +24,7 @@ import (
 	"ringkv/gateway/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/tail"
 	"ringkv/gateway/past"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
@@ -64,6 +66,7 @@ func run(t *testing.T, test func(*testing.T, *gateway)) {
 
 func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 	g := &gateway{Store: c.NewStore(), t: t, conns: make(listener), metrics: prometheus.NewRegistry()}
+	g.checkpoints = func(context.Context) ([]checkpoint.Checkpoint, error) { return nil, nil }
 	log := slog.New(slog.DiscardHandler)
 	g.router = httpapi.NewRouter(g.metrics, log)
 	httpapi.MountKV(g.router, g.Store, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
@@ -73,6 +76,7 @@ func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 	Mount(g.router, Options{Watcher: watcher, History: hookedHistory{g}, Readers: &g.readers, Metrics: g.metrics,
 		Checkpoints: func(ctx context.Context) ([]checkpoint.Checkpoint, error) { return g.checkpoints(ctx) },
 		Cluster:     func() string { return "c1" },
+		Tail:        tail.Source{Store: g.Coordinator, History: g.historyPages, View: c.View, Now: time.Now, Margin: 5 * time.Second},
 		Owned:       func(context.Context, string) (int, <-chan struct{}, error) { return int(g.turn.Load()), nil, nil }})
 	g.server = httpapi.NewServer(g.router, log)
 	var serving sync.WaitGroup
@@ -89,6 +93,10 @@ func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 		}
 	})
 	return g
+}
+
+func (g *gateway) historyPages(ctx context.Context, q past.Query) iter.Seq2[[]past.Line, error] {
+	return history.Pages(ctx, hookedHistory{g}, q)
 }
 
 func (g *gateway) stop() {

@@ -303,3 +303,28 @@ func TestTheListSaysThatItHidesActiveMirrors(t *testing.T) {
 		}
 	})
 }
+
+func TestAStepCreatesNoKeyThatSomebodyElseHasDeleted(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		c := first("app/")
+		g.save(&c, put("app/early"), put("app/late"), put("app/own"), put("app/ttl"), put("app/unverified"))
+		if v := g.held("app/own").Known(); !v.IsMirrored() || v != c.Version {
+			t.Errorf("the step has the version %v, and its key %v", c.Version, v)
+		}
+		g.expect(200, "", "DELETE", "/kv/app/early", nil)
+		g.expect(200, "", "DELETE", "/kv/app/unverified", nil)
+		g.save(&c, put("app/unverified")) // an earlier release sets no Verified
+
+		c.Verified = c.Version
+		g.save(&c, changeset.Change{Key: "app/own", Version: g.held("app/own").Known(), Delete: true})
+		g.expect(200, "", "DELETE", "/kv/app/late", nil)
+		g.expect(200, "", "DELETE", "/kv/app/ttl", nil)
+		g.post(412, g.held("app/late").Known().String(), "app/", put("app/late"), changeOf(c))
+		if g.held("app/late").Exists() {
+			t.Error("the step has overwritten the deletion")
+		}
+		expiring := put("app/ttl")
+		expiring.Expires = time.Now().Add(time.Hour).Unix()
+		g.save(&c, put("app/early"), put("app/own"), put("app/new"), expiring)
+	})
+}
