@@ -284,3 +284,19 @@ func TestASurveyAllowsOnlyTheDeletionsThatItHasCounted(t *testing.T) {
 		r.target.expectKeys("app/", keys)
 	})
 }
+
+func TestOnceChecksAFirstCopyThatItResumes(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.NumberedKeys("app/", 2100, "v"))
+		r.target.setInterceptor(failingFromStep(3))
+		r.mirror(1, "interrupted", "-once", "app/")
+		// The key appears behind the comparison, like one that sorts before the cursor.
+		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if isStep(req) {
+				r.target.put("/kv/app/!own", "", []byte("own"))
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		r.mirror(1, "somebody else has changed app/", "-once", "app/")
+	})
+}
