@@ -300,3 +300,15 @@ func TestOnceChecksAFirstCopyThatItResumes(t *testing.T) {
 		r.mirror(1, "somebody else has changed app/", "-once", "app/")
 	})
 }
+
+func TestOnceGivesUpIfACachedStreamAlwaysBreaks(t *testing.T) {
+	tier.Long(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.storeBulk("app/", 4, "a")
+		breaking := breakingStreams(20, 3*bulkValueBytes)
+		r.source.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			asCachingSource(w, req, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) { breaking(w, req, gateway) }))
+		})
+		r.mirror(1, "after 8 attempts", "-once", "app/")
+	})
+}
