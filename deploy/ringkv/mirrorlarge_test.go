@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"ringkv/gateway/changeset"
+	"ringkv/gateway/keyfile"
+	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
 	"ringkv/integration/tier"
 )
@@ -310,5 +312,44 @@ func TestOnceGivesUpIfACachedStreamAlwaysBreaks(t *testing.T) {
 			asCachingSource(w, req, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) { breaking(w, req, gateway) }))
 		})
 		r.mirror(1, "after 8 attempts", "-once", "app/")
+	})
+}
+
+func TestAKeyThatAppearsBeforeTheFirstChunkStopsANewMirror(t *testing.T) {
+	tier.Long(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.storeBulk("app/", bulkKeys, "a")
+		r.source.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if req.URL.Path == "/du" {
+				r.target.put("/kv/app/000?ttl=1h", "", []byte("own"))
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		r.mirror(1, "differ from the source's, such as app/000", "-once", "app/")
+		r.target.expectKeys("app/", inprocess.Keys{"app/000": "own"})
+	})
+}
+
+func TestAnEmptyAnswerErasesNoLargeCopyOfKeysWithATTL(t *testing.T) {
+	tier.Long(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		const keys = 11_000 // with such long names, their deletions fill the first chunk
+		folder := "app/" + strings.Repeat("n", 1000)
+		var lines strings.Builder
+		expires := time.Now().Add(24 * time.Hour).Unix()
+		for i := range keys {
+			lines.Write(keyfile.AppendLine(nil, record.Record{Key: fmt.Sprint(folder, i), Value: []byte("v"), Expires: expires}))
+		}
+		pipeIn(t, lines.String())
+		r.target.expect(0, "keys stored", "import", "-gateway", r.source.url)
+		r.mirror(0, "Keys: 11000", "-once", "app/")
+		r.source.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			req.URL.Path = strings.Replace(req.URL.Path, "/watch/app/", "/watch/app/empty/", 1)
+			withoutHistory(w, req, gateway)
+		})
+		r.mirror(1, "has no key", "-once", "app/")
+		if got := len(r.target.keys("app/")); got != keys {
+			t.Errorf("the copy has %d keys, want %d", got, keys)
+		}
 	})
 }

@@ -112,6 +112,8 @@ func (l *listing) note(now entry, isCommon, isYoung bool, soon int64) {
 	l.hasLastingYoung = l.hasLastingYoung || lasts && isYoung
 }
 
+func (l *listing) hasLastingKey() bool { return l.hasLastingOld || l.hasLastingYoung }
+
 // addChanges reads each changed key in the target.
 func (r *run) addChanges(ctx context.Context, b *batch, p *part) error {
 	var unknown []*change

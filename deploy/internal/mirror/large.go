@@ -86,7 +86,9 @@ func (r *run) needsSurvey(b *batch, chunk *effect) bool {
 	case r.isFirstCopy() && r.size.isUnavailable:
 		return true
 	case r.at.Cluster == "":
-		return r.Replace != nil || r.at.Keys+r.expiringKeys > 0
+		return r.Replace != nil || r.at.Keys+r.expiringKeys > 0 || chunk.lossCount > 0
+	case r.MaxDelete < 100 && b.listing.looksWiped() && b.listing.hasLastingKey():
+		return true // then keys with a TTL and young ones count, too
 	}
 	return r.at.DeletionRefused || r.Replace == nil && r.MaxDelete < 100 && chunk.old.lost > 0 && r.shrinksNotably(chunk)
 }
