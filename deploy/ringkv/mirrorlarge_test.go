@@ -353,3 +353,17 @@ func TestAnEmptyAnswerErasesNoLargeCopyOfKeysWithATTL(t *testing.T) {
 		}
 	})
 }
+
+// A source without history lists all keys again after a scan that was resumed.
+func TestASurveyCountsARepeatedListOnce(t *testing.T) {
+	tier.Long(t)
+	withRegionsOf(t, noHistory, oneNode, func(t *testing.T, r *regions) {
+		r.copyOnce(inprocess.NumberedKeys("app/a/", 300, "v"))
+		r.source.store(inprocess.NumberedKeys("app/a/", 140, ""))
+		r.source.storeBulk("app/m/", bulkKeys, "a")
+		time.Sleep(time.Minute)
+		r.source.setInterceptor(breakingStreams(1, 30*bulkValueBytes))
+		r.mirror(0, "Keys: 194", "-once", "app/")
+		r.expectEqual()
+	})
+}

@@ -68,6 +68,7 @@ func (r *run) add(ctx context.Context, b *batch, p *part) (err error) {
 func (r *run) addPage(ctx context.Context, b *batch, p *part) error {
 	if p.page.after == "" {
 		b.listing = listing{isWhole: true}
+		b.restartSurvey()
 	}
 	if p.page.after < b.highestKey { // the source lists these keys again
 		for key := range b.changes {

@@ -136,6 +136,15 @@ func (r *run) storeChunk(ctx context.Context, b *batch, changes []*change) error
 	return err
 }
 
+// restartSurvey forgets what a survey has counted, since the source is about to list all keys again.
+func (b *batch) restartSurvey() {
+	if b.survey != nil {
+		b.survey.close()
+		b.survey = new(effect)
+		b.take(false)
+	}
+}
+
 // endSurvey passes a batch that has only been counted to the guards.
 func (r *run) endSurvey(ctx context.Context, b *batch, changes []*change) error {
 	if err := r.addEffect(b.survey, changes); err != nil {
