@@ -367,3 +367,31 @@ func TestASurveyCountsARepeatedListOnce(t *testing.T) {
 		r.expectEqual()
 	})
 }
+
+func TestNewKeysDoNotHideAMassDeletionFromTheSurvey(t *testing.T) {
+	withEachSource(t, "history", func(t *testing.T, r *regions) {
+		keys := inprocess.NumberedKeys("app/b/", 50, "v")
+		for key, value := range inprocess.NumberedKeys("app/z/", 150, "v") {
+			keys[key] = value
+		}
+		r.copyOnce(keys)
+		r.source.store(inprocess.NumberedKeys("app/a/", 30, "new"))
+		r.source.store(inprocess.NumberedKeys("app/b/", 50, ""))
+		r.source.storeBulk("app/m/", bulkKeys, "a")
+		r.source.store(inprocess.NumberedKeys("app/z/", 150, ""))
+		r.mirror(1, "the source has lost", "app/")
+		r.target.expectKeys("app/", keys)
+	})
+}
+
+func TestAnInterruptedRenameIsNoMassDeletion(t *testing.T) {
+	withEachSource(t, "", func(t *testing.T, r *regions) {
+		r.copyOnce(inprocess.NumberedKeys("app/green/", 40, "v"))
+		r.source.storeBulk("app/blue/", 40, "a")
+		r.source.store(inprocess.NumberedKeys("app/green/", 40, ""))
+		r.target.setInterceptor(failingFromStep(5))
+		r.mirror(1, "interrupted", "-once", "-max-delete", "20", "app/")
+		r.target.setInterceptor(nil)
+		r.mirror(0, "Keys: 40", "-once", "-max-delete", "20", "app/")
+	})
+}

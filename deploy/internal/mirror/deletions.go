@@ -43,9 +43,14 @@ func (r *run) advanceWindow(b *batch) {
 		r.recent.sizes.add(r.at.RecentKeys, time.Now())
 		r.recent.addLoss(r.at.RecentKeys-r.at.Keys, time.Now())
 	}
-	if r.Replace == nil {
-		r.recent.advance(r.at.Keys, b.began)
+	if r.Replace != nil {
+		return
 	}
+	keys := r.at.Keys
+	if most := r.recent.sizes.most(); r.at.Partial && !r.isFirstCopy() && most > 0 {
+		keys = min(keys, most) // in the middle of a rename, the copy has more keys than the source ever had
+	}
+	r.recent.advance(keys, b.began)
 }
 
 // checkDeletions returns an error if the copy would lose too many keys.

@@ -24,6 +24,8 @@ const (
 	chunkBytes      = 2 << 20
 	// unsurveyedPercent is how much of the copy a batch may delete without a survey.
 	unsurveyedPercent = 1
+	// unsurveyedTurnoverPercent takes its place if as many new keys have arrived, which is normal after an outage.
+	unsurveyedTurnoverPercent = 10
 )
 
 // errReadAgain ends a stream whose batch has to be read again, which is no failure.
@@ -80,7 +82,7 @@ func (r *run) needsSurvey(b *batch, chunk *effect) bool {
 	r.advanceWindow(b)
 	switch {
 	case r.approved != nil:
-		return r.Replace == nil && r.MaxDelete < 100 && chunk.old.lost > r.approved.mayLose && r.shrinksNotably(chunk)
+		return r.Replace == nil && r.MaxDelete < 100 && chunk.old.lost > r.approved.mayLose && r.losesNotably(chunk)
 	case !b.isPaged: // such a stream names its cluster, and hidden keys, only at the end
 		return true
 	case r.isFirstCopy() && r.size.isUnavailable:
@@ -90,12 +92,14 @@ func (r *run) needsSurvey(b *batch, chunk *effect) bool {
 	case r.MaxDelete < 100 && b.listing.looksWiped() && b.listing.hasLastingKey():
 		return true // then keys with a TTL and young ones count, too
 	}
-	return r.at.DeletionRefused || r.Replace == nil && r.MaxDelete < 100 && chunk.old.lost > 0 && r.shrinksNotably(chunk)
+	return r.at.DeletionRefused || r.Replace == nil && r.MaxDelete < 100 && chunk.old.lost > 0 && r.losesNotably(chunk)
 }
 
-func (r *run) shrinksNotably(chunk *effect) bool {
+func (r *run) losesNotably(chunk *effect) bool {
 	most := r.recent.mostKeys(r.at.Keys, 0)
-	return 100*(most-r.at.Keys-chunk.keys) > min(unsurveyedPercent, r.MaxDelete)*most
+	shrinks := 100*(most-r.at.Keys-chunk.keys) > min(unsurveyedPercent, r.MaxDelete)*most
+	turnsOver := 100*(r.recent.lost+chunk.old.lost) > unsurveyedTurnoverPercent*most
+	return shrinks || turnsOver
 }
 
 // checkChunk is checkBatch for a chunk that needs no survey.
