@@ -395,3 +395,28 @@ func TestAnInterruptedRenameIsNoMassDeletion(t *testing.T) {
 		r.mirror(0, "Keys: 40", "-once", "-max-delete", "20", "app/")
 	})
 }
+
+func TestASurveyDoesNotOutlastAnOutage(t *testing.T) {
+	tier.Long(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		keys := inprocess.NumberedKeys("app/blue/", 200, "v")
+		r.copyOnce(keys)
+		r.source.store(inprocess.NumberedKeys("app/blue/", 200, ""))
+		r.source.storeBulk("app/bulk/", bulkKeys, "a")
+		r.source.store(inprocess.NumberedKeys("app/green/", 200, "v"))
+		var streams atomic.Int64
+		r.source.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if strings.HasPrefix(req.URL.Path, "/watch/") && streams.Add(1) == 2 { // the survey has found a rename
+				r.source.store(inprocess.NumberedKeys("app/green/", 200, ""))
+				r.source.cut()
+				time.AfterFunc(2*time.Minute, r.source.heal)
+				panic(http.ErrAbortHandler)
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		service := r.startMirror("app/")
+		time.Sleep(2 * time.Minute)
+		service.expectEnd("the source has lost")
+		r.target.expectKeys("app/", keys)
+	})
+}
