@@ -420,3 +420,29 @@ func TestASurveyDoesNotOutlastAnOutage(t *testing.T) {
 		r.target.expectKeys("app/", keys)
 	})
 }
+
+func TestCopiedKeysWithATTLNeedNoFurtherRoom(t *testing.T) {
+	tier.Long(t)
+	withRegionsOf(t, oneNode, oneSmallNode(), func(t *testing.T, r *regions) {
+		keys := slices.Sorted(maps.Keys(r.target.keysFor(55, deepFolder)))
+		for i, key := range keys {
+			value := []byte("v")
+			if i >= len(keys)-2*bulkKeys { // for a first chunk before the interruption, and one after it
+				value = bytes.Repeat(value, bulkValueBytes)
+			}
+			r.source.put("/kv/"+key+"?ttl=24h", "", value)
+		}
+		time.Sleep(30 * time.Second)
+		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			isLate := func(c changeset.Change) bool { return c.Key == keys[len(keys)-bulkKeys] }
+			if slices.ContainsFunc(changesOf(t, req), isLate) {
+				refuse(w, http.StatusBadRequest, "interrupted")
+				return
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		r.mirror(1, "interrupted", "-once", deepFolder)
+		r.target.setInterceptor(nil)
+		r.mirror(0, "up to date", "-once", deepFolder)
+	})
+}

@@ -56,7 +56,7 @@ func (r *run) checkEstimatedRoom(ctx context.Context, chunk *effect) error {
 		sample = sample.Plus(need)
 	}
 	// The chunk tells what a key needs besides its value, and the source how large the values are.
-	keysLeft := int64(max(r.size.keys-r.at.Keys, chunk.changes))
+	keysLeft := int64(max(r.size.keys-r.at.Keys-r.expiringKeys, chunk.changes))
 	meanValue := r.size.valueBytes / int64(max(r.size.keys, 1))
 	perKey := room.Bytes{Memory: sample.Memory / int64(chunk.changes),
 		Disk: (sample.Disk-chunk.valueBytes)/int64(chunk.changes) + meanValue}
