@@ -446,3 +446,16 @@ func TestCopiedKeysWithATTLNeedNoFurtherRoom(t *testing.T) {
 		r.mirror(0, "up to date", "-once", deepFolder)
 	})
 }
+
+// A cached stream names its cluster only at the end of a batch.
+func TestALargeBatchOfAWrongSourceChangesNothing(t *testing.T) {
+	withEachSource(t, "", func(t *testing.T, r *regions) {
+		keys := inprocess.Keys{"app/000": "v"}
+		r.copyOnce(keys)
+		rebuilt := r.addRegion(9002, oneNode)
+		rebuilt.setInterceptor(r.source.intercept)
+		rebuilt.storeBulk("app/", bulkKeys, "a")
+		r.mirror(1, "it was rebuilt, or -from is wrong", "-from", rebuilt.url, "-once", "-max-delete", "100", "app/")
+		r.target.expectKeys("app/", keys)
+	})
+}
