@@ -7,81 +7,361 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
-var mirrorSeeds = flag.Uint64("mirror-seeds", 2, "how `many` seeds TestAMirrorUnderRandomFaults runs")
+var (
+	mirrorSeeds = flag.Uint64("mirror-seeds", 0, "how `many` seeds TestAMirrorUnderRandomFaults runs; 0 for a few")
+	mirrorFrom  = flag.Uint64("mirror-from", 0, "the first `seed` of TestAMirrorUnderRandomFaults")
+)
 
-// Each transaction gives all keys of one group its number, and replaces the group's marker by one with that number in its
-// name. Meanwhile, two mirrors, both links and the target's gateway fail. A seed decides the faults, but not the order of
+// Clients write the source in all ways, while its nodes, the gateways of both clusters, two mirrors and the links between
+// them fail. Each step of a mirror is checked against a mirrorModel. A seed decides the faults, but not the order of
 // goroutines.
 func TestAMirrorUnderRandomFaults(t *testing.T) {
-	for seed := range *mirrorSeeds {
+	seeds := *mirrorSeeds
+	if seeds == 0 {
+		seeds = 1
+		if tier.IncludesLong() {
+			seeds = 3
+		}
+	}
+	for i := range seeds {
+		seed := *mirrorFrom + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			withRegions(t, func(t *testing.T, r *regions) { playMirrorFaults(r, seed) })
+			withMirrorWorld(t, seed%3 != 2, func(w *mirrorWorld) { w.playFaults(seed) })
 		})
 	}
 }
 
-const mirrorGroups = 4
+const (
+	mirrorRounds = 30
+	// staticKeys are never deleted, so that the clients' deletions are no mass deletion.
+	staticKeys = 24
+	// antiEntropyTime is enough for the nodes to spread a write that only one of them has.
+	antiEntropyTime = 70 * time.Second
+)
 
-func playMirrorFaults(r *regions, seed uint64) {
-	random := rand.New(rand.NewPCG(seed, 0))
-	h := &mirrorHistory{r: r}
-	for group := range mirrorGroups {
-		h.write(group)
+// A mirrorWorld is a source of three nodes and two gateways, its clients, and a target whose steps are checked.
+type mirrorWorld struct {
+	*regions
+	model *mirrorModel
+
+	links         []*link // to the source's gateways
+	gateways      []gatewayClient
+	behind, ahead skewedClient
+	lone          skewedClient // see writeToOneNode
+
+	checking chan struct{} // held during a check. A mutex would stop fake time
+	services []*service
+	deadNode string
+}
+
+func withMirrorWorld(t *testing.T, hasHistory bool, body func(*mirrorWorld)) {
+	source := inprocess.Options{Gateways: 2}
+	if !hasHistory {
+		source.NodeArgs = []string{"-history", "0"}
 	}
-	services := []*service{r.startMirror("app/"), r.startMirror("app/")}
-	r.awaitEqual("app/")
-	r.target.setInterceptor(unreliable(rand.New(rand.NewPCG(seed, 1))))
-	for range 120 {
-		h.write(random.IntN(mirrorGroups))
-		switch fault := random.IntN(30); fault {
-		case 0, 1, 2, 3:
-			services[fault%2].stop()
-			services[fault%2] = r.startMirror("app/")
-		case 4, 5:
-			r.source.cut()
-		case 6:
-			r.target.cut()
-		case 7:
-			r.target.Restart(r.t, "g1")
-			r.target.WaitWhole(r.t)
-		case 8:
-			r.source.setInterceptor(withoutHistory)
-		case 9:
-			r.source.setInterceptor(nil)
-		case 10, 11, 12, 13, 14, 15, 16, 17:
-			r.source.heal()
-			r.target.heal()
+	withRegionsOf(t, source, oneNode, func(t *testing.T, r *regions) {
+		second := r.source.testCluster
+		second.addr = second.Address(t, "g2")
+		w := &mirrorWorld{regions: r, model: newMirrorModel(t), checking: make(chan struct{}, 1),
+			links:    []*link{r.source.link, newLink(r.target.testCluster, 9002, second)},
+			gateways: []gatewayClient{{second.Client, r.source.addr}, {second.Client, second.addr}},
+			behind:   skewedClient{second.SkewedCoordinator(t, "s1", -modelSkew)},
+			ahead:    skewedClient{second.SkewedCoordinator(t, "s2", modelSkew)},
+			lone:     skewedClient{second.SkewedCoordinator(t, "s3", 0)}}
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Logf("the mirrors have said:\n%s", r.target.hints())
+			}
+		})
+		r.target.setInterceptor(w.checkingSteps(nil))
+		for i := range staticKeys {
+			w.model.put(w.gateways[0], fmt.Sprint("app/static", i), w.model.newValue())
 		}
-		time.Sleep(time.Duration(random.IntN(400)) * time.Millisecond)
-		h.check()
+		time.Sleep(30 * time.Second) // otherwise history wouldn't reach back far enough for the first catch-ups
+		body(w)
+	})
+}
+
+// checkingSteps returns an interceptor that checks the copy after each step, and then passes the response to outer, if any.
+func (w *mirrorWorld) checkingSteps(outer interceptor) interceptor {
+	return func(rw http.ResponseWriter, r *http.Request, gateway http.Handler) {
+		checked := http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+			gateway.ServeHTTP(rw, r)
+			if r.Method == http.MethodPost {
+				w.check()
+			}
+		})
+		if outer == nil {
+			checked(rw, r)
+		} else {
+			outer(rw, r, checked)
+		}
 	}
-	r.source.heal()
-	r.target.heal()
-	r.awaitEqual("app/")
-	if h.advances < 5 {
-		r.t.Errorf("the copy has advanced only %d times during the faults", h.advances)
+}
+
+func (w *mirrorWorld) check() {
+	w.checking <- struct{}{}
+	defer func() { <-w.checking }()
+	if at, copied, ok := w.target.readCopy(); ok && !w.t.Failed() {
+		if err := w.model.checkCopy(at, copied); err != nil {
+			w.t.Errorf("%s: %v", time.Now().Format(time.StampMicro), err)
+		}
 	}
+}
+
+func (w *mirrorWorld) note(format string, args ...any) {
+	w.t.Helper()
+	w.t.Log(time.Now().Format(time.StampMilli), fmt.Sprintf(format, args...))
+}
+
+// addMirror starts a mirror that reads from one of the source's gateways.
+func (w *mirrorWorld) addMirror(gateway int) {
+	w.services = append(w.services, w.startMirror("-from", w.links[gateway].url, "app/"))
+}
+
+// killMirrors fails the test if a mirror has stopped by itself.
+func (w *mirrorWorld) killMirrors() {
+	w.t.Helper()
+	for _, s := range w.services {
+		s.stop()
+	}
+	w.services = nil
+}
+
+// setNodeLinks cuts or heals the links between one node of the source and some machines.
+func (w *mirrorWorld) setNodeLinks(set func(t testing.TB, from, to string), node string, machines ...string) {
+	for _, m := range machines {
+		if m != node {
+			set(w.t, m, node)
+			set(w.t, node, m)
+		}
+	}
+}
+
+// writeToOneNode makes writes that reach only one replica, so that their outcome is unknown.
+func (w *mirrorWorld) writeToOneNode(node string, keys ...string) {
+	for _, other := range w.source.Nodes() {
+		w.source.Heal(w.t, "s3", other)
+	}
+	time.Sleep(time.Second)
+	w.lone.get("app/none") // a write is sent only while a quorum seems to be connected
+	for _, other := range w.source.Nodes() {
+		if other != node {
+			w.source.Hold(w.t, "s3", other)
+		}
+	}
+	var writing sync.WaitGroup
+	for _, key := range keys {
+		writing.Go(func() { w.model.put(w.lone, key, w.model.newValue()) })
+	}
+	writing.Wait()
+	for _, other := range w.source.Nodes() {
+		w.source.Cut(w.t, "s3", other) // drops what was held
+	}
+}
+
+// startClients begins a burst of writes. Most keys are written seldom, since a later write would hide a lost one.
+func (w *mirrorWorld) startClients(clients *sync.WaitGroup, random *rand.Rand) {
+	m := w.model
+	for _, c := range []modelClient{w.gateways[0], w.gateways[1], w.behind, w.ahead} {
+		random := rand.New(rand.NewPCG(random.Uint64(), 0))
+		clients.Go(func() {
+			m.compareAndSwap(c, "app/contended")
+			for range 3 {
+				gateway := w.gateways[random.IntN(2)]
+				switch random.IntN(8) {
+				case 0, 1:
+					m.put(c, fmt.Sprint("app/static", random.IntN(staticKeys)), m.newValue())
+				case 2:
+					m.put(c, fmt.Sprint("app/transient", random.IntN(4)), m.newValue())
+				case 3:
+					m.put(c, fmt.Sprint("app/transient", random.IntN(4)), "")
+				case 4:
+					m.putWithTTL(gateway, fmt.Sprint("app/ttl", random.IntN(3)), time.Duration(10+random.IntN(50))*time.Second)
+				case 5:
+					m.get(c, fmt.Sprint("app/static", random.IntN(staticKeys)))
+				default:
+					m.transact(gateway, random, random.IntN(3))
+				}
+				time.Sleep(time.Duration(random.IntN(1<<random.IntN(20))) * time.Microsecond)
+			}
+		})
+	}
+}
+
+func (w *mirrorWorld) playFaults(seed uint64) {
+	random := rand.New(rand.NewPCG(seed, 0))
+	w.addMirror(0)
+	w.addMirror(1)
+	w.awaitEqual("app/")
+	w.target.setInterceptor(w.checkingSteps(unreliable(rand.New(rand.NewPCG(seed, 1)))))
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	for range mirrorRounds {
+		w.startClients(&clients, random)
+		time.Sleep(time.Duration(random.IntN(8000)) * time.Microsecond) // most faults hit writes that are in flight
+		w.injectFault(random)
+		time.Sleep(time.Duration(random.IntN(2500)) * time.Millisecond)
+		if random.IntN(3) == 0 {
+			w.heal()
+		}
+		if w.check(); w.t.Failed() {
+			return
+		}
+	}
+	clients.Wait()
+	w.heal()
+	w.target.setInterceptor(w.checkingSteps(nil))
+	time.Sleep(antiEntropyTime)
+	w.expectEqualCopy()
 
 	// A promote beside mirrors that still run freezes the copy.
-	r.target.setInterceptor(nil)
-	h.write(0)
-	r.target.expect(0, "is promoted", "promote", "app/")
-	promoted := r.target.keys("app/")
-	h.write(1)
-	for _, s := range services {
+	w.model.transact(w.gateways[0], random, 0)
+	w.target.expect(0, "is promoted", "promote", "app/")
+	promoted := w.target.keys("app/")
+	w.model.transact(w.gateways[0], random, 1)
+	for _, s := range w.services {
 		s.expectEnd("app/ is promoted")
 	}
-	h.check()
-	r.target.expectKeys("app/", promoted)
+	w.check()
+	w.target.expectKeys("app/", promoted)
+}
+
+func (w *mirrorWorld) injectFault(random *rand.Rand) {
+	nodes := w.source.Nodes()
+	node, side := nodes[random.IntN(3)], random.IntN(2)
+	gateway := fmt.Sprint("g", side+1)
+	outage := time.Duration(20+random.IntN(130)) * time.Second
+	fault := random.IntN(16)
+	w.note("fault %d, with %s, %s and %v", fault, node, gateway, outage)
+	switch fault {
+	case 0, 1: // of the active mirror, or of the standby
+		if len(w.services) > 0 {
+			w.services[side].stop()
+			w.services[side] = w.startMirror("-from", w.links[random.IntN(2)].url, "app/")
+		}
+	case 2:
+		w.killMirrors()
+	case 3:
+		w.links[side].cut()
+	case 4:
+		w.target.cut()
+	case 5:
+		w.target.Restart(w.t, "g1")
+		w.target.WaitWhole(w.t)
+	case 6:
+		w.source.Restart(w.t, gateway)
+	case 7:
+		w.killNode(node)
+	case 8: // a rolling restart
+		for _, id := range nodes {
+			w.killNode(id)
+			w.reviveNode()
+			w.awaitNode(id)
+		}
+	case 9:
+		w.source.Cut(w.t, gateway, node)
+	case 10: // loses responses
+		w.source.Hold(w.t, node, gateway)
+	case 11:
+		w.links[side].setInterceptor(withoutHistory)
+	case 12, 13: // writes that take effect once the node is back
+		w.reviveNode()
+		w.awaitNode(node)
+		w.setNodeLinks(w.source.Cut, node, nodes...)
+		if side == 0 {
+			w.setNodeLinks(w.source.Cut, node, "g1", "g2")
+		}
+		w.writeToOneNode(node, fmt.Sprint("app/static", random.IntN(staticKeys)), "app/late/"+w.model.newValue())
+		if fault == 12 {
+			w.killNode(node)
+		}
+		time.Sleep(outage)
+		if random.IntN(2) == 0 {
+			w.killMirrors()
+			w.healSource()
+			time.Sleep(antiEntropyTime)
+		}
+	case 14:
+		time.Sleep(outage)
+	}
+}
+
+// killNode leaves a quorum alive.
+func (w *mirrorWorld) killNode(node string) {
+	w.reviveNode()
+	w.source.Kill(w.t, node)
+	w.deadNode = node
+}
+
+func (w *mirrorWorld) reviveNode() {
+	if w.deadNode != "" {
+		w.source.Start(w.t, w.deadNode)
+		w.deadNode = ""
+	}
+}
+
+func (w *mirrorWorld) awaitNode(node string) {
+	w.await(node+" to serve", func() bool {
+		return w.source.Client.Do(w.t.Context(), http.MethodGet, w.source.Address(w.t, node), "/status", nil).Status == http.StatusOK
+	})
+}
+
+func (w *mirrorWorld) healSource() {
+	w.reviveNode()
+	for _, node := range w.source.Nodes() {
+		w.setNodeLinks(w.source.Heal, node, "g1", "g2", "n1", "n2", "n3")
+	}
+}
+
+func (w *mirrorWorld) heal() {
+	w.note("heal")
+	w.healSource()
+	w.target.heal()
+	for _, l := range w.links {
+		l.heal()
+		l.setInterceptor(nil)
+	}
+	for len(w.services) < 2 {
+		w.addMirror(len(w.services))
+	}
+}
+
+// expectEqualCopy waits until the copy has all that a mirror copies of the source's keys.
+func (w *mirrorWorld) expectEqualCopy() {
+	w.t.Helper()
+	isEqual := func(a, b record.Record) bool {
+		return string(a.Value) == string(b.Value) && a.Type == b.Type && a.Flags == b.Flags && a.Expires == b.Expires
+	}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(2 * time.Second) {
+		source, copied := w.source.records("app/"), w.target.records("app/")
+		if maps.EqualFunc(source, copied, isEqual) {
+			break
+		}
+		if time.Now().After(deadline) {
+			for key := range w.model.keys {
+				if !isEqual(source[key], copied[key]) {
+					w.t.Errorf("%s is %.20q in the source, but %.20q in the copy", key, source[key].Value, copied[key].Value)
+				}
+			}
+			w.killMirrors() // it shows why one has stopped
+			w.t.FailNow()
+		}
+	}
+	before := w.model.countChecks()
+	w.await("a check of the copy", func() bool {
+		w.check()
+		return w.model.countChecks() > before || w.t.Failed()
+	})
 }
 
 // unreliable returns an interceptor that delays requests and loses responses.
@@ -97,67 +377,5 @@ func unreliable(random *rand.Rand) interceptor {
 			panic(http.ErrAbortHandler)
 		}
 		gateway.ServeHTTP(w, r)
-	}
-}
-
-// A mirrorHistory writes transactions to the source, and checks the copy against them.
-type mirrorHistory struct {
-	r        *regions
-	writes   []groupWrite // a transaction's number is its index
-	written  [mirrorGroups]int
-	copied   [mirrorGroups]int // the numbers that the target had at the last check
-	advances int
-}
-
-type groupWrite struct {
-	group        int
-	acknowledged time.Time
-}
-
-func groupKeys(group, number int) inprocess.Keys {
-	keys := inprocess.NumberedKeys(fmt.Sprint("app/", group, "/key"), 3, strconv.Itoa(number))
-	keys[fmt.Sprint("app/", group, "/marker", number)] = strconv.Itoa(number)
-	return keys
-}
-
-func (h *mirrorHistory) write(group int) {
-	keys := groupKeys(group, len(h.writes))
-	if len(h.writes) >= mirrorGroups {
-		keys[fmt.Sprint("app/", group, "/marker", h.written[group])] = ""
-	}
-	h.r.source.store(keys)
-	h.written[group] = len(h.writes)
-	h.writes = append(h.writes, groupWrite{group, time.Now()})
-}
-
-// check fails the test unless the copy has whole transactions, no older ones than before, and all that its checkpoint claims.
-func (h *mirrorHistory) check() {
-	t := h.r.t
-	claimed := h.r.target.checkpoint("app/").Time
-	keys := h.r.target.keys("app/")
-	var numbers [mirrorGroups]int
-	for key, value := range keys {
-		if group, _, isMarker := strings.Cut(strings.TrimPrefix(key, "app/"), "/marker"); isMarker {
-			numbers[group[0]-'0'], _ = strconv.Atoi(value) // a wrong value fails below
-		}
-	}
-	want := inprocess.Keys{}
-	for group, number := range numbers {
-		maps.Copy(want, groupKeys(group, number))
-		if number < h.copied[group] {
-			t.Fatalf("group %d has gone back from %d to %d", group, h.copied[group], number)
-		}
-	}
-	if !maps.Equal(keys, want) {
-		t.Fatalf("the copy has a part of a transaction: %v", keys)
-	}
-	for number, w := range h.writes {
-		if w.acknowledged.Before(claimed) && numbers[w.group] < number {
-			t.Fatalf("the copy of %v lacks transaction %d of %v", claimed, number, w.acknowledged)
-		}
-	}
-	if numbers != h.copied {
-		h.copied = numbers
-		h.advances++
 	}
 }

@@ -1,0 +1,129 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringkv/integration/tier"
+)
+
+// This file has the orders of events that random faults seldom produce.
+
+// withRunningMirror calls body with one mirror, which reads from g1 and is up to date.
+func withRunningMirror(t *testing.T, body func(*mirrorWorld)) {
+	withMirrorWorld(t, true, func(w *mirrorWorld) {
+		w.addMirror(0)
+		w.awaitEqual("app/")
+		body(w)
+	})
+}
+
+func TestAMirrorFindsAWriteFromALateClock(t *testing.T) {
+	tier.Long(t)
+	withRunningMirror(t, func(w *mirrorWorld) {
+		time.Sleep(20 * time.Second)
+		w.model.put(w.gateways[0], "app/static0", w.model.newValue())
+		w.awaitEqual("app/")
+		w.killMirrors()
+		if w.model.put(w.behind, "app/late", w.model.newValue()) != outcomeCommitted {
+			w.t.Fatal("the write has failed")
+		}
+		time.Sleep(time.Second)
+		w.addMirror(0)
+		w.expectEqualCopy()
+	})
+}
+
+// In each case only n1 has some writes for a while. They reach a quorum while no mirror runs, long after their timestamps.
+func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
+	tier.Long(t)
+	var keys []string
+	for i := range 8 {
+		keys = append(keys, fmt.Sprint("app/late/", i))
+	}
+	for name, play := range map[string]func(*mirrorWorld){
+		"the node names them in its feed": func(w *mirrorWorld) { w.writeToOneNode("n1", keys...) },
+		"the node is unreachable": func(w *mirrorWorld) {
+			w.source.Cut(w.t, "g1", "n1")
+			w.writeToOneNode("n1", keys...)
+		},
+		"the node is dead": func(w *mirrorWorld) {
+			w.source.Cut(w.t, "g1", "n1")
+			w.writeToOneNode("n1", keys...)
+			w.killNode("n1")
+		},
+		"only history names them": func(w *mirrorWorld) {
+			w.killMirrors()
+			w.writeToOneNode("n1", keys...)
+			w.addMirror(0)
+		},
+		"the node is unreachable during the catch-up": func(w *mirrorWorld) {
+			w.killMirrors()
+			w.source.Cut(w.t, "g1", "n1")
+			w.writeToOneNode("n1", keys...)
+			w.addMirror(0)
+		},
+		"the node is slow during the catch-up": func(w *mirrorWorld) {
+			w.killMirrors()
+			w.writeToOneNode("n1", keys...)
+			w.source.Hold(w.t, "n1", "g1")
+			w.addMirror(0)
+			time.Sleep(3 * time.Second)
+			w.source.Heal(w.t, "n1", "g1")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRunningMirror(t, func(w *mirrorWorld) {
+				w.setNodeLinks(w.source.Cut, "n1", "n2", "n3", "g2")
+				play(w)
+				if r := w.source.Client.Local(w.t.Context(), w.source.Address(w.t, "n1"), keys[0]); r.Status == http.StatusNotFound {
+					w.t.Fatal("the write hasn't reached n1")
+				}
+				time.Sleep(time.Minute)
+				w.killMirrors()
+				w.healSource()
+				time.Sleep(antiEntropyTime)
+				w.addMirror(0)
+				w.expectEqualCopy()
+			})
+		})
+	}
+}
+
+// A key of the first page changes while the stream is broken. No feed names it to the stream that sends the other pages.
+func TestAResumedCatchUpFindsChangesOfEarlierPages(t *testing.T) {
+	tier.Long(t)
+	withMirrorWorld(t, true, func(w *mirrorWorld) {
+		for i := range 4 {
+			w.model.put(w.gateways[0], fmt.Sprint("app/large", i), strings.Repeat("x", 600<<10))
+		}
+		w.target.setInterceptor(nil) // the model's client reads no response of this size
+		var isBroken atomic.Bool
+		w.source.setInterceptor(func(rw http.ResponseWriter, r *http.Request, gateway http.Handler) {
+			if isBroken.Load() {
+				gateway.ServeHTTP(rw, r)
+				return
+			}
+			r.Header.Del("Accept-Encoding")
+			hasPage := false
+			gateway.ServeHTTP(editedResponse{rw, func(p []byte) []byte {
+				if hasPage {
+					time.Sleep(time.Second)
+					w.model.put(w.gateways[0], "app/large0", "changed")
+					isBroken.Store(true)
+					panic(http.ErrAbortHandler)
+				}
+				hasPage = bytes.Contains(p, []byte(`"up_to"`))
+				return p
+			}}, r)
+		})
+		w.addMirror(0)
+		w.await("the stream to break", isBroken.Load)
+		w.awaitEqual("app/")
+	})
+}
