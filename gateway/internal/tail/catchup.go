@@ -30,10 +30,8 @@ func (r *Reader) catchUp(ctx context.Context) (began time.Time, _ error) {
 	r.awaitCatchUp(ctx)
 	began, r.isUnstable = r.Now(), false
 	isResumed, isNodeDown := r.at.After != "", r.isNodeDown()
-	since := r.at.Since
-	if !isNodeDown { // otherwise the missed writes are likely still out of reach
-		since = earlier(since, r.nodes.missedSince)
-	}
+	// Even if a node is down now, the missed writes may have reached a quorum, and no feed would name them again.
+	since := earlier(r.at.Since, r.nodes.missedSince)
 	if !isResumed {
 		r.at.AfterSince = began.Add(-r.Margin)
 	}
