@@ -178,6 +178,8 @@ soak: consul ## run new seeds of the simulation and the models, then real faults
 	$(TEST) -timeout 0 ./integration/model/locks -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/moves -from $(FROM) -runs 50000
 	$(TEST) -timeout 0 ./integration/model/transactions -from $(FROM) -runs 500000
+	$(TEST) -count=1 -timeout 0 $(SMALL_RING) ./deploy/ringkv -run TestAMirrorUnderRandomFaults \
+		-mirror-from $(FROM) -mirror-seeds 200
 	$(TEST) -count=1 -timeout 0 -v $(TAGS) ./integration/processes \
 	-run TestAnyThreeFaultsLoseNothing -args -minutes $(MINUTES)
 	$(TEST) -count=1 -timeout 0 -v $(TAGS) ./integration/processes -run '^TestDrill$$' -args -minutes $(MINUTES)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -25,23 +26,19 @@ var (
 // them fail. Each step of a mirror is checked against a mirrorModel. A seed decides the faults, but not the order of
 // goroutines.
 func TestAMirrorUnderRandomFaults(t *testing.T) {
-	seeds := *mirrorSeeds
-	if seeds == 0 {
-		seeds = 1
-		if tier.IncludesLong() {
-			seeds = 3
-		}
+	seeds, rounds := cmp.Or(*mirrorSeeds, 3), 30
+	if *mirrorSeeds == 0 && !tier.IncludesLong() {
+		seeds, rounds = 1, 15
 	}
 	for i := range seeds {
 		seed := *mirrorFrom + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			withMirrorWorld(t, seed%3 != 2, func(w *mirrorWorld) { w.playFaults(seed) })
+			withMirrorWorld(t, seed%3 != 2, func(w *mirrorWorld) { w.playFaults(seed, rounds) })
 		})
 	}
 }
 
 const (
-	mirrorRounds = 30
 	// staticKeys are never deleted, so that the clients' deletions are no mass deletion.
 	staticKeys = 24
 	// antiEntropyTime is enough for the nodes to spread a write that only one of them has.
@@ -198,7 +195,7 @@ func (w *mirrorWorld) startClients(clients *sync.WaitGroup, random *rand.Rand) {
 	}
 }
 
-func (w *mirrorWorld) playFaults(seed uint64) {
+func (w *mirrorWorld) playFaults(seed uint64, rounds int) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	w.addMirror(0)
 	w.addMirror(1)
@@ -206,7 +203,7 @@ func (w *mirrorWorld) playFaults(seed uint64) {
 	w.target.setInterceptor(w.checkingSteps(unreliable(rand.New(rand.NewPCG(seed, 1)))))
 	var clients sync.WaitGroup
 	defer clients.Wait()
-	for range mirrorRounds {
+	for range rounds {
 		w.startClients(&clients, random)
 		time.Sleep(time.Duration(random.IntN(8000)) * time.Microsecond) // most faults hit writes that are in flight
 		w.injectFault(random)

@@ -3,8 +3,10 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -42,6 +44,7 @@ func TestAMirrorFindsAWriteFromALateClock(t *testing.T) {
 // In each case only n1 has some writes for a while. They reach a quorum while no mirror runs, long after their timestamps.
 func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
 	tier.Long(t)
+	const beyondMargin = 30 * time.Second // a catch-up reads younger writes in any case
 	var keys []string
 	for i := range 8 {
 		keys = append(keys, fmt.Sprint("app/late/", i))
@@ -57,20 +60,33 @@ func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
 			w.writeToOneNode("n1", keys...)
 			w.killNode("n1")
 		},
+		"the node is dead during a scan": func(w *mirrorWorld) {
+			w.killMirrors()
+			w.writeToOneNode("n1", keys...)
+			w.killNode("n1")
+			time.Sleep(beyondMargin)
+			w.source.setInterceptor(withoutHistory)
+			w.addMirror(0)
+			time.Sleep(5 * time.Second)
+			w.source.setInterceptor(nil)
+		},
 		"only history names them": func(w *mirrorWorld) {
 			w.killMirrors()
 			w.writeToOneNode("n1", keys...)
+			time.Sleep(beyondMargin)
 			w.addMirror(0)
 		},
 		"the node is unreachable during the catch-up": func(w *mirrorWorld) {
 			w.killMirrors()
 			w.source.Cut(w.t, "g1", "n1")
 			w.writeToOneNode("n1", keys...)
+			time.Sleep(beyondMargin)
 			w.addMirror(0)
 		},
 		"the node is slow during the catch-up": func(w *mirrorWorld) {
 			w.killMirrors()
 			w.writeToOneNode("n1", keys...)
+			time.Sleep(beyondMargin)
 			w.source.Hold(w.t, "n1", "g1")
 			w.addMirror(0)
 			time.Sleep(3 * time.Second)
@@ -93,6 +109,42 @@ func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The node that had the write is back, and has spread it. Another one is down when the mirror catches up.
+func TestAMirrorFindsALateWriteWhileAnotherNodeIsDown(t *testing.T) {
+	tier.Long(t)
+	withRunningMirror(t, func(w *mirrorWorld) {
+		w.setNodeLinks(w.source.Cut, "n1", "n2", "n3", "g1", "g2")
+		w.writeToOneNode("n1", "app/late")
+		time.Sleep(time.Minute)
+		w.killMirrors()
+		w.healSource()
+		time.Sleep(antiEntropyTime)
+		w.killNode("n2")
+		time.Sleep(20 * time.Second)
+		w.addMirror(0)
+		w.expectEqualCopy()
+	})
+}
+
+// A pass over the feeds reads its keys at different moments, and here a transaction often commits between them.
+func TestAMirrorCopiesWholeTransactionsUnderLoad(t *testing.T) {
+	tier.Long(t)
+	withRunningMirror(t, func(w *mirrorWorld) {
+		var clients sync.WaitGroup
+		for i := range 4 {
+			random := rand.New(rand.NewPCG(uint64(i), 0))
+			clients.Go(func() {
+				for range 60 {
+					w.model.transact(w.gateways[i%2], random, i)
+					time.Sleep(time.Duration(random.IntN(20_000)) * time.Microsecond)
+				}
+			})
+		}
+		clients.Wait()
+		w.expectEqualCopy()
+	})
 }
 
 // A key of the first page changes while the stream is broken. No feed names it to the stream that sends the other pages.

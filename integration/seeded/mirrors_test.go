@@ -6,28 +6,40 @@ const (
 	mirrorGuards = "deploy/internal/mirror/deletions.go"
 	mirrorSteps  = "deploy/internal/mirror/step.go"
 	mirrorTarget = "deploy/internal/mirror/target.go"
+	tailCatchUp  = "gateway/internal/tail/catchup.go"
 	mirrorTests  = "./deploy/ringkv -run "
 )
 
 // mirrorBugs lose keys of a copy, or leave it with a state that the source never had.
 var mirrorBugs = []testedBug{
-	{bug{"reset misses deletions", mirrorSteps, "if b.changes[key] == nil {", `if key == "" {`},
+	{bug{"reset misses deletions", "deploy/internal/mirror/batch.go", "c = &change{key: now.key}", "continue"},
 		mirrorTests + "TestAMirrorCatchesUp"},
 	{bug{"mirror splits transactions", mirrorSteps, "maxStepKeys = changeset.MaxKeys - 1", "maxStepKeys = 3"},
 		mirrorTests + "TestAMirrorUnderRandomFaults"},
-	{bug{"merged batches are split anywhere", mirrorSteps, "r.apply(ctx, b, n == 1)", "r.apply(ctx, b, true)"},
+	{bug{"merged batches are split anywhere", mirrorSteps, "r.apply(ctx, b, p, n == 1)", "r.apply(ctx, b, p, true)"},
 		mirrorTests + "TestAMirrorSplitsNoTransaction"},
-	{bug{"partial copy keeps its cursor", mirrorSteps, `next.Partial, next.Cursor = true, ""`, "next.Partial = true"},
+	{bug{"partial copy gets the cursor of its batch", mirrorSteps, "reachesCursor := isLast && b.full == nil",
+		"next.Cursor = b.cursor\n\treachesCursor := isLast && b.full == nil"},
 		mirrorTests + "TestPromoteBetweenTheSteps"},
 	{bug{"filtered batch is copied", "deploy/internal/mirror/source.go", "case line.Filtered:", "case false:"},
 		mirrorTests + "TestAMirrorErasesNothing"},
-	{bug{"empty answer erases a small copy", mirrorGuards, "isEmptyAnswer && r.hasLastingKeys()",
+	{bug{"empty answer erases a small copy", mirrorGuards, "isEmptyAnswer && l.hasLastingOld",
 		"isEmptyAnswer && r.at.Keys > 9"},
 		mirrorTests + "TestAMirrorErasesNothing"},
 	{bug{"restart gets past a mass deletion", mirrorGuards, "sizes.add(r.at.RecentKeys,", "sizes.add(r.at.Keys,"},
 		mirrorTests + "TestAMirrorStopsAtAMassDeletion"},
-	{bug{"another writer goes unnoticed", mirrorTarget, "found.Digest != own.Digest", "found.Keys != own.Keys"},
+	{bug{"another writer goes unnoticed", mirrorTarget, "found.Digest != c.Digest", "found.Keys != c.Keys"},
 		mirrorTests + "TestAMirrorStopsAtAnotherWriter"},
+	{bug{"catch-up allows for no clock skew", "gateway/internal/routes/routes.go", "Margin: margin}", "Margin: 0 * margin}"},
+		mirrorTests + "TestAMirrorFindsAWriteFromALateClock"},
+	{bug{"no second pass after a transaction", "gateway/internal/tail/tail.go", "r.isUnstable || rec.Ordered()", "false"},
+		mirrorTests + "TestAMirrorCopiesWholeTransactionsUnderLoad"},
+	{bug{"position passes an unsettled write", "gateway/internal/tail/position.go", "!oldest.IsZero() {", "false {"},
+		mirrorTests + "TestAMirrorFindsWritesThatTakeEffectLate/feed"},
+	{bug{"catch-up forgets a missed node", tailCatchUp, "earlier(r.at.Since, r.nodes.missedSince)", "r.at.Since"},
+		mirrorTests + "TestAMirrorFindsALateWriteWhileAnotherNodeIsDown"},
+	{bug{"resumed catch-up has no second round", tailCatchUp, "if isResumed {", "if isResumed && false {"},
+		mirrorTests + "TestAResumedCatchUpFindsChangesOfEarlierPages"},
 }
 
 func TestEachBugOfMirrorsIsNoticed(t *testing.T) {
