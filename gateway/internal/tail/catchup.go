@@ -48,7 +48,7 @@ func (r *Reader) catchUp(ctx context.Context) (began time.Time, _ error) {
 		r.feeds, r.isUnstable = nil, true
 	}
 	if isNodeDown {
-		r.nodes.miss(earlier(r.at.AfterSince, since), began)
+		r.nodes.miss(earlier(earlier(r.at.AfterSince, since), r.unspreadSince()), began)
 	} else if !r.hasUnsettledKey {
 		r.nodes = contacts{}
 	}

@@ -76,6 +76,18 @@ func (r *Reader) isNodeDown() bool {
 	return view == nil || len(view.Down()) > 0
 }
 
+// unspreadSince returns the time from which the nodes that are down may have writes that no other one has, or zero.
+func (r *Reader) unspreadSince() (since time.Time) {
+	if view := r.View(); view != nil {
+		for _, n := range view.Down() {
+			if !n.Since.IsZero() {
+				since = earlier(n.Since.Add(-repairTime-r.Margin), since)
+			}
+		}
+	}
+	return since
+}
+
 const (
 	// A node that hasn't answered a pass for maxUnanswered may have crashed.
 	maxUnanswered = 2 * time.Second
