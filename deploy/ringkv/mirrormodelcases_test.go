@@ -60,6 +60,13 @@ func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
 			w.writeToOneNode("n1", keys...)
 			w.killNode("n1")
 		},
+		"the node restarts, and stays cut off from the others": func(w *mirrorWorld) {
+			w.source.Cut(w.t, "g1", "n1")
+			w.writeToOneNode("n1", keys...)
+			w.source.Restart(w.t, "n1")
+			w.source.Heal(w.t, "g1", "n1")
+			time.Sleep(2 * time.Minute)
+		},
 		"the node is dead during a scan": func(w *mirrorWorld) {
 			w.killMirrors()
 			w.writeToOneNode("n1", keys...)
