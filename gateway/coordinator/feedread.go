@@ -78,7 +78,8 @@ func (r *feedRead) collect() result {
 	}
 	sendTo(first)
 	return r.fan.gather(func(stalled bool, waited time.Duration) result {
-		if !stalled {
+		awaitsLateNode := r.opt.Answered != nil && waited < r.c.timing.feedWait && !r.fan.awaitsOnlySilentNodes()
+		if !stalled || awaitsLateNode {
 			return keepWaiting
 		}
 		if answersChecked != len(r.s.Parts) && r.s.Covers(r.since.Generation, r.s.Answered) {

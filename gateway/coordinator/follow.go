@@ -51,6 +51,12 @@ func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
 // OldestUnsettled returns the earliest version among the records of the second case of Recheck, or zero.
 func (c *Cursor) OldestUnsettled() record.Version { return c.trail.OldestUnsettled() }
 
+// Follows reports whether the Cursor has a position in the feed of the node with this identity.
+func (c *Cursor) Follows(identity string) bool {
+	_, has := c.trail.Feeds[identity]
+	return has
+}
+
 // FollowOptions are the options of Scan and Changes.
 type FollowOptions struct {
 	ReadOptions
@@ -66,7 +72,8 @@ type FollowOptions struct {
 	Changed func([]Entry)
 	// After makes Scan begin behind this key. Its Cursor then says nothing of the earlier keys.
 	After string
-	// Answered is called by Changes with the identity of each node whose feed it has read. It may be nil.
+	// Answered is called by Changes with the identity of each node whose feed it has read. Unless it is nil, Changes
+	// also waits briefly for the nodes that no quorum needs.
 	Answered func(identity string)
 }
 

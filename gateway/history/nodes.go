@@ -123,6 +123,8 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 		case !quorum:
 		case senderOverdue != nil && len(r.silentSenders) > 0 && ctx.Err() == nil:
 		case covered && q.AllNodes && !last && n.awaitsFirstReply(r):
+		case covered && q.AllNodes && !r.hasAllAnswers():
+			return page{}, past.ErrUnanswered
 		case covered && (last || len(r.damaged) == 0):
 			p := merge(&r.Union)
 			r.damaged = damagedKeysOf(p)
@@ -299,6 +301,13 @@ func newRound(view *placement.View, q past.Query, self string, up []placement.Ri
 		r.nodes, r.pending[m.ID] = append(r.nodes, m), true
 	}
 	return r
+}
+
+// hasAllAnswers reports whether each node of the placement has answered.
+func (r *round) hasAllAnswers() bool {
+	return !slices.ContainsFunc(r.view.Document().Nodes, func(n placement.Node) bool {
+		return r.Answers[placement.Identity(n.ID, n.Disk)] == nil
+	})
 }
 
 // awaitsPassingNode reports whether a node that passes its checks is still polled.

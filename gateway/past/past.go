@@ -12,6 +12,7 @@
 package past
 
 import (
+	"errors"
 	"time"
 
 	"ringkv/gateway/record"
@@ -66,7 +67,7 @@ type Query struct {
 	// latency. It isn't sent to the nodes.
 	Scan bool
 	// AllNodes makes the gateway ask every node, and wait briefly for those beyond a quorum. The result then also has the
-	// writes that only one node has stored. It isn't sent to the nodes.
+	// writes that only one node has stored, or it is ErrUnanswered. It isn't sent to the nodes.
 	AllNodes bool
 
 	keys keyList // see SetKeys
@@ -147,6 +148,9 @@ type Line struct {
 	Flags uint64 `json:"flags,omitempty"`
 	Value []byte `json:"value,omitempty"`
 }
+
+// ErrUnanswered is the error for a query with AllNodes that only a quorum has answered.
+var ErrUnanswered = errors.New("a node hasn't answered the query of history")
 
 // TooOld is the error for a query that reaches back before the retained history.
 type TooOld struct {

@@ -14,7 +14,7 @@ import (
 )
 
 // This file has what ?mirror adds to a stream of snapshots: the holders of locks, and a line with a checkpoint.Source in
-// the first batch and in each heartbeat. Only mirrors up to release 0.11 ask for it without ?paged.
+// the first batch and in each heartbeat. Only mirrors that do not know ?paged ask for it alone.
 
 var mirrorLines = &folders.Format{Values: true, Stream: true, Quiet: true,
 	Append: func(b []byte, _ string, listed *record.Record) []byte {

@@ -68,7 +68,7 @@ func (r *run) checkEstimatedRoom(ctx context.Context, chunk *effect) error {
 }
 
 // errMeasure ends a stream, which would otherwise stand still while measure runs.
-var errMeasure = fmt.Errorf("%w, once the folder's size is known", errReadAgain)
+var errMeasure = fmt.Errorf("the folder's size is needed: %w", errReadAgain)
 
 // measure asks the source for the size of its folder.
 func (r *run) measure(ctx context.Context) error {

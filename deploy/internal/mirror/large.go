@@ -28,8 +28,8 @@ const (
 	unsurveyedTurnoverPercent = 10
 )
 
-// errReadAgain ends a stream whose batch has to be read again, which is no failure.
-var errReadAgain = errors.New("the batch is read again")
+// errReadAgain ends a stream whose batch has to be read again, which is no failure unless it repeats.
+var errReadAgain = errors.New("the folder has changed too much while it was compared: stop the clients that write to the copy")
 
 // large is the state of a batch that has outgrown firstChunkBytes.
 type large struct {

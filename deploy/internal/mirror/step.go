@@ -195,6 +195,9 @@ func (r *run) noteSource(next *checkpoint.Checkpoint, b *batch) {
 
 // step stores some changes and a checkpoint in one transaction, provided that nobody else has changed any of them.
 func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Checkpoint) error {
+	if err := r.checkCreations(ctx, changes); err != nil {
+		return err
+	}
 	header := http.Header{}
 	if r.isFirstCopy() {
 		maps.Copy(header, r.Target.BulkHeader())

@@ -28,32 +28,34 @@ const busyKeyLines = 64
 // name all later changes.
 func (r *Reader) catchUp(ctx context.Context) (began time.Time, _ error) {
 	r.awaitCatchUp(ctx)
-	began, r.isUnstable = r.Now(), false
-	isResumed, isNodeDown := r.at.After != "", r.isNodeDown()
-	// Even if a node is down now, the missed writes may have reached a quorum, and no feed would name them again.
+	began, r.isUnstable, r.hasMissed = r.Now(), false, false
+	isResumed := r.at.After != ""
 	since := earlier(r.at.Since, r.nodes.missedSince)
 	if !isResumed {
 		r.at.AfterSince = began.Add(-r.Margin)
 	}
-	r.nodes.lastMiss = began
 	err := r.sendHistory(ctx, since)
 	if _, isTooOld := errors.AsType[*past.TooOld](err); isTooOld {
 		isResumed = r.at.After != ""
-		err = r.scan(ctx)
+		err = r.scan(ctx, began)
 	}
 	if err != nil {
 		return began, err
 	}
 	if isResumed { // no feed has followed the keys that the client got before
 		r.feeds, r.isUnstable = nil, true
+	} else if !r.hasMissed {
+		r.nodes.missedSince = time.Time{}
 	}
-	if isNodeDown {
-		r.nodes.miss(earlier(earlier(r.at.AfterSince, since), r.unspreadSince()), began)
-	} else if !r.hasUnsettledKey {
-		r.nodes = contacts{}
-	}
-	r.at, r.hasUnsettledKey = Position{Since: r.at.AfterSince, MissedSince: r.nodes.missedSince}, false
+	clear(r.nodes.lastAnswer)
+	r.at = Position{Since: r.at.AfterSince, MissedSince: r.nodes.missedSince}
 	return began, nil
+}
+
+// noteMissed makes later catch-ups read history from since on, until one of them has heard all nodes.
+func (r *Reader) noteMissed(since time.Time) {
+	r.nodes.miss(since)
+	r.at.MissedSince, r.hasMissed = r.nodes.missedSince, true
 }
 
 // sendHistory sends the keys behind r.at.After that history names. It returns a *past.TooOld if that begins after since.
@@ -67,23 +69,24 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 	// Nodes accept no transaction below the start of a query, so a client must not move that into the future.
 	from := record.At(earlier(since, r.Now().Add(-r.Margin)))
 	q := past.Query{Prefix: r.Folder, From: from, To: past.Never, Filter: past.Changed, Most: kv.PageSize, AllNodes: true}
-	for isDone := false; !isDone; {
-		isDone = true
-		for lines, err := range r.History(ctx, q) {
-			if err == nil {
-				err = r.sendLines(ctx, lines, from)
-			}
-			if err != nil {
-				return err
-			}
-			if n := len(lines); n >= busyKeyLines && lines[n-busyKeyLines].Key == lines[n-1].Key {
-				q.After = past.Place{Key: lines[n-1].Key, Version: record.Version{HLC: math.MaxUint64, Writer: math.MaxUint64}}
-				isDone = false
-				break
-			}
+	for {
+		lines, next, err := r.History(ctx, q)
+		if q.AllNodes && errors.Is(err, past.ErrUnanswered) {
+			r.noteMissed(since)
+			q.AllNodes = false
+			continue
+		}
+		if err == nil {
+			err = r.sendLines(ctx, lines, from)
+		}
+		if err != nil || next == nil {
+			return err
+		}
+		q.After = *next
+		if n := len(lines); n >= busyKeyLines && lines[n-busyKeyLines].Key == next.Key {
+			q.After.Version = record.Version{HLC: math.MaxUint64, Writer: math.MaxUint64}
 		}
 	}
-	return nil
 }
 
 // sendLines sends the keys of one page of history, and then those that the feeds name.
@@ -142,8 +145,7 @@ func (r *Reader) settle(ctx context.Context, rec record.Record, newest past.Line
 		return rec, nil
 	}
 	if r.Store.Settle(ctx, rec.Key, newest.Version) != nil { // a full disk must not stop the mirror
-		r.nodes.miss(newest.Version.Time().Add(-time.Millisecond), r.Now())
-		r.hasUnsettledKey = true
+		r.noteMissed(newest.Version.Time().Add(-time.Millisecond))
 		return rec, nil
 	}
 	settled, err := r.Store.Get(ctx, rec.Key, coordinator.ReadOptions{})
@@ -152,7 +154,7 @@ func (r *Reader) settle(ctx context.Context, rec record.Record, newest past.Line
 }
 
 // scan sends all keys behind r.at.After, as pages. Like sendLines, it authorizes the earlier ones.
-func (r *Reader) scan(ctx context.Context) error {
+func (r *Reader) scan(ctx context.Context, began time.Time) error {
 	var failure error // of opt.Changed, which can't return one
 	opt := followOptions()
 	opt.Values = r.at.After == ""
@@ -174,7 +176,10 @@ func (r *Reader) scan(ctx context.Context) error {
 	r.feeds = feeds
 	if errors.Is(err, coordinator.ErrCursorLost) {
 		opt.After, opt.Changed, opt.Values = scanned, nil, true
-		_, err = r.Store.Scan(ctx, r.Folder, opt, page)
+		feeds, err = r.Store.Scan(ctx, r.Folder, opt, page)
+	}
+	if err == nil && !r.followsAllNodes(feeds) {
+		r.noteMissed(r.unspreadSince(began))
 	}
 	return err
 }

@@ -1,14 +1,17 @@
 package tail
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/wire"
+	"ringkv/hashring/placement"
 )
 
 // This file finds the time from which history has all writes that a client may be missing. History is ordered by
@@ -16,7 +19,7 @@ import (
 //
 //	it is in flight, or its clock is behind       Source.Margin covers that
 //	only one node has it, and has named it        Since stays before it, until it is on a quorum
-//	only one node has it, and that one is down    MissedSince stays, until anti-entropy has spread the node's records
+//	only one node has it, and that one is silent  MissedSince stays before it, until a catch-up has heard all nodes
 
 // A Position says what a client has. It means the same to every gateway. The zero Position stands for no keys.
 type Position struct {
@@ -62,74 +65,82 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
+const (
+	// A node that hasn't answered a pass for maxUnanswered is missed.
+	maxUnanswered = 2 * time.Second
+	// spreadTime is how long a write is likely to stay on only one node while all nodes run.
+	spreadTime = 2 * time.Minute
+	// probeInterval is the least time between two checks whether the missed nodes are back.
+	probeInterval = 10 * time.Second
+)
+
+// contacts knows since when some node hasn't been heard.
+type contacts struct {
+	lastAnswer  map[string]time.Time // when the last pass began that each node has answered, by identity
+	missedSince time.Time            // see Position
+	nextProbe   time.Time
+}
+
+// miss notes that some node may have writes that no other one has, with timestamps from since on.
+func (c *contacts) miss(since time.Time) {
+	if c.missedSince.IsZero() {
+		c.nextProbe = time.Now().Add(probeInterval)
+	}
+	c.missedSince = earlier(since, c.missedSince)
+}
+
 // positionAfterPass returns the Position of a client that has all keys of a pass over the feeds.
 func (r *Reader) positionAfterPass(began time.Time, feeds *coordinator.Cursor) Position {
-	since := r.nodes.endPass(began, r.isNodeDown(), r.Margin)
+	since := began.Add(-r.Margin)
+	for _, node := range r.identities() {
+		if last := r.nodes.lastAnswer[node]; began.Sub(last) > maxUnanswered {
+			r.nodes.miss(r.at.Since)
+		} else {
+			since = earlier(since, last.Add(-r.Margin))
+		}
+	}
 	if oldest := feeds.OldestUnsettled(); !oldest.IsZero() {
 		since = earlier(since, oldest.Time().Add(-time.Millisecond))
 	}
 	return Position{Since: since, MissedSince: r.nodes.missedSince}
 }
 
-func (r *Reader) isNodeDown() bool {
-	view := r.View()
-	return view == nil || len(view.Down()) > 0
+// identities returns the nodes of the placement.
+func (r *Reader) identities() (all []string) {
+	if view := r.View(); view != nil {
+		for _, n := range view.Document().Nodes {
+			all = append(all, placement.Identity(n.ID, n.Disk))
+		}
+	}
+	return all
 }
 
-// unspreadSince returns the time from which the nodes that are down may have writes that no other one has, or zero.
-func (r *Reader) unspreadSince() (since time.Time) {
+// followsAllNodes reports whether feeds has a position for each node. feeds may be nil.
+func (r *Reader) followsAllNodes(feeds *coordinator.Cursor) bool {
+	return feeds != nil && !slices.ContainsFunc(r.identities(), func(node string) bool { return !feeds.Follows(node) })
+}
+
+// areMissedNodesBack reports whether a catch-up is likely to end MissedSince. That keeps the next interruption cheap.
+func (r *Reader) areMissedNodesBack(ctx context.Context) bool {
+	if r.nodes.missedSince.IsZero() || time.Now().Before(r.nodes.nextProbe) {
+		return false
+	}
+	r.nodes.nextProbe = time.Now().Add(probeInterval)
+	feeds, err := r.Store.OpenFeeds(ctx, r.Folder, followOptions())
+	if err != nil || !r.followsAllNodes(feeds) {
+		return false
+	}
+	// If the catch-up misses a node all the same, the next one covers twice the time. So their sum stays small.
+	r.nodes.nextProbe = time.Now().Add(max(probeInterval, r.Now().Sub(r.nodes.missedSince)))
+	return true
+}
+
+// unspreadSince returns the time from which a node that a scan has missed may have writes that no other one has.
+func (r *Reader) unspreadSince(began time.Time) time.Time {
 	if view := r.View(); view != nil {
 		for _, n := range view.Down() {
-			if !n.Since.IsZero() {
-				since = earlier(n.Since.Add(-repairTime-r.Margin), since)
-			}
+			began = earlier(began, n.Since)
 		}
 	}
-	return since
-}
-
-const (
-	// A node that hasn't answered a pass for maxUnanswered may have crashed.
-	maxUnanswered = 2 * time.Second
-	// repairTime is how long anti-entropy may take to spread the records of a node that is back.
-	repairTime = 2 * time.Minute
-)
-
-// contacts knows since when some node hasn't been heard.
-type contacts struct {
-	lastAnswer  map[string]time.Time // when the last pass began that each node has answered
-	missedSince time.Time            // see Position
-	lastMiss    time.Time            // when a node was last found missing
-}
-
-func (c *contacts) answered(node string, began time.Time) {
-	if c.lastAnswer == nil {
-		c.lastAnswer = map[string]time.Time{}
-	}
-	c.lastAnswer[node] = began
-}
-
-// miss notes that some node may have writes that no other one has, with timestamps from since on.
-func (c *contacts) miss(since, now time.Time) {
-	c.missedSince, c.lastMiss = earlier(since, c.missedSince), now
-}
-
-// endPass returns the time up to which the nodes that aren't missed have named all of their writes.
-func (c *contacts) endPass(began time.Time, isNodeDown bool, margin time.Duration) (since time.Time) {
-	since = began.Add(-margin)
-	for node, last := range c.lastAnswer {
-		if began.Sub(last) > maxUnanswered {
-			c.miss(last.Add(-margin), began)
-			delete(c.lastAnswer, node)
-		} else {
-			since = earlier(since, last.Add(-margin))
-		}
-	}
-	if isNodeDown {
-		c.miss(since, began)
-	}
-	if began.Sub(c.lastMiss) > repairTime {
-		c.missedSince = time.Time{}
-	}
-	return since
+	return began.Add(-spreadTime - r.Margin)
 }

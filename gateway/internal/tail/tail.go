@@ -17,7 +17,6 @@ package tail
 import (
 	"context"
 	"errors"
-	"iter"
 	"strings"
 	"time"
 
@@ -42,8 +41,8 @@ type Store interface {
 // A Source is the cluster whose folders are followed.
 type Source struct {
 	Store Store
-	// History is history.Pages for the lines as the nodes have them.
-	History func(context.Context, past.Query) iter.Seq2[[]past.Line, error]
+	// History is history.Source.Changes for the lines as the nodes have them.
+	History func(context.Context, past.Query) ([]past.Line, *past.Place, error)
 	View    func() *placement.View
 	Now     func() time.Time
 	// Margin is by how much the timestamp of a write may be earlier than its arrival on a quorum.
@@ -98,14 +97,15 @@ type Reader struct {
 	unendedBytes int // what the Sink has got since the last EndPart
 	// isUnstable says that the present pass has sent a record that needs another pass: see record.Record.Ordered.
 	isUnstable bool
-	// hasUnsettledKey says that the present catch-up has failed to settle a key.
-	hasUnsettledKey bool
-	lastCatchUp     time.Time
+	// hasMissed says that the present catch-up may have missed a write that only one node has.
+	hasMissed   bool
+	lastCatchUp time.Time
 }
 
 // NewReader returns a Reader, which holds nothing that has to be closed.
 func NewReader(s Source, o Options) *Reader {
-	r := &Reader{Source: s, Options: o, at: o.From, nodes: contacts{missedSince: o.From.MissedSince},
+	r := &Reader{Source: s, Options: o, at: o.From,
+		nodes:  contacts{lastAnswer: map[string]time.Time{}, missedSince: o.From.MissedSince},
 		values: kv.NewFetcher(s.Store, coordinator.ReadOptions{}, o.Memory)}
 	r.values.Copies, r.values.Shed = valueCopies, o.Memory.Close
 	return r
@@ -117,6 +117,9 @@ func NewReader(s Source, o Options) *Reader {
 // One pass reads its keys at different moments, so it may find a part of a transaction. But the other keys were pending
 // by then, so the next pass names them. Read therefore ends with a pass that finds no new write of a transaction.
 func (r *Reader) Read(ctx context.Context) (at Position, began time.Time, _ error) {
+	if r.feeds != nil && r.areMissedNodesBack(ctx) {
+		r.feeds = nil
+	}
 	for {
 		var err error
 		if r.feeds == nil {
@@ -152,7 +155,7 @@ func (r *Reader) followFeeds(ctx context.Context) (began time.Time, _ error) {
 		began, r.isUnstable = r.Now(), false
 		opt := followOptions()
 		opt.Pause = pause
-		opt.Answered = func(node string) { r.nodes.answered(node, began) }
+		opt.Answered = func(node string) { r.nodes.lastAnswer[node] = began }
 		changed, next, err := r.Store.Changes(ctx, r.Folder, r.feeds, opt)
 		if err == nil {
 			err = r.sendChanged(ctx, listedOf(changed), nil)
