@@ -6,7 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"ringkv/hashring/poll"
@@ -78,34 +82,98 @@ func (m *mirrorRun) steadyState(ctx context.Context) error {
 	})
 }
 
+// A mirrorTurn says what runs beside the source's client.
+type mirrorTurn int
+
+const (
+	withoutMirror mirrorTurn = iota
+	withMirror
+	// withStream reads the mirror's stream, and stores nothing. That is all that a source notices if the mirror and its
+	// target have machines of their own.
+	withStream
+)
+
 // clientLatency compares the source's client with and without the mirror. The order of the turns is symmetric, so that a
-// drift of the machine's speed affects both alike.
+// drift of the machine's speed affects all alike.
 func (m *mirrorRun) clientLatency(ctx context.Context) error {
 	const name = "the turns with and without a mirror"
 	return m.withPeaks(ctx, name, func(ctx context.Context) error {
-		all := map[bool]*tally{true: {}, false: {}}
-		p99s := map[bool][]float64{}
-		for _, hasMirror := range []bool{true, false, false, true, true, false, false, true} {
-			if err := m.setService(ctx, hasMirror); err != nil {
-				return err
-			}
-			seen := m.client.during(ctx, func() { poll.Pause(ctx, m.outageTime()/50) })
-			if err := errors.Join(seen.stale, ctx.Err()); err != nil {
+		all := map[mirrorTurn]*tally{withoutMirror: {}, withMirror: {}, withStream: {}}
+		p99s := map[mirrorTurn][]float64{}
+		turns := []mirrorTurn{withMirror, withoutMirror, withStream, withStream, withoutMirror, withMirror}
+		for _, turn := range slices.Concat(turns, turns) {
+			seen, err := m.takeTurn(ctx, turn)
+			if err != nil {
 				return err
 			}
 			m.expectNoFailures(name, seen)
-			all[hasMirror].add(&seen.tally)
-			p99s[hasMirror] = append(p99s[hasMirror], seen.percentile(99).Seconds())
+			all[turn].add(&seen.tally)
+			p99s[turn] = append(p99s[turn], seen.percentile(99).Seconds())
 		}
-		p99 := func(hasMirror bool) quantity {
-			return withSpread(all[hasMirror].percentile(99).Seconds(), p99s[hasMirror], func(seconds float64) quantity {
+		p99 := func(turn mirrorTurn) quantity {
+			return withSpread(all[turn].percentile(99).Seconds(), p99s[turn], func(seconds float64) quantity {
 				return duration(time.Duration(seconds * float64(time.Second)))
 			})
 		}
-		m.compare(m.label(fmt.Sprintf("p99 of the source's client, of %s requests in four turns", number(all[true].answers()))),
-			p99(true), "without a mirror", p99(false))
+		m.compare(m.label(fmt.Sprintf("p99 of the source's client, of %s requests in four turns", number(all[withMirror].answers()))),
+			p99(withMirror), "without a mirror", p99(withoutMirror))
+		m.compare(m.label("the same with only the mirror's stream"), p99(withStream), "without a mirror", p99(withoutMirror))
 		return nil
 	})
+}
+
+func (m *mirrorRun) takeTurn(ctx context.Context, turn mirrorTurn) (*vaultRequests, error) {
+	if err := m.setService(ctx, turn == withMirror); err != nil {
+		return nil, err
+	}
+	if turn == withStream {
+		stop, err := m.openStream(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer stop()
+		m.runningPrograms().Settle(ctx)
+	}
+	seen := m.client.during(ctx, func() { poll.Pause(ctx, m.outageTime()/50) })
+	return seen, errors.Join(seen.stale, ctx.Err())
+}
+
+// openStream reads the source's stream from the checkpoint on, as the mirror would, until stop is called.
+func (m *mirrorRun) openStream(ctx context.Context) (stop func(), _ error) {
+	at, err := m.target.checkpoint(ctx)
+	if err != nil {
+		return nil, err
+	}
+	query := "?heartbeat=5s&mirror&cursor=" + at.Cursor
+	if !m.isReference {
+		query += "&paged"
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	req, err := http.NewRequestWithContext(ctx, "GET", "http://"+m.source.addr+"/watch/"+vaultFolder+query, nil)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	req.Header.Set("X-Consul-Token", m.source.readToken)
+	resp, err := new(http.Transport).RoundTrip(req)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		defer resp.Body.Close()
+		_, _ = io.Copy(io.Discard, resp.Body) // it ends with the context
+	})
+	stop = func() {
+		cancel()
+		reading.Wait()
+	}
+	if err := expect(resp.StatusCode, http.StatusOK); err != nil {
+		stop()
+		return nil, fmt.Errorf("the status of the mirror's stream: %w", err)
+	}
+	return stop, nil
 }
 
 // setService starts or stops the mirror, and waits for the end of the work that this causes.

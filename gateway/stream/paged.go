@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/tail"
@@ -25,8 +27,16 @@ import (
 //	{"page":true,"after":"c"}  d e  {"partial":true,…}         all keys behind c
 //	{"time":…}                                                 the end of the batch
 
-// pollInterval is the time between two reads of a folder that may change without a report from the nodes.
-const pollInterval = time.Second
+const (
+	// pollInterval is the time between two reads of a folder that may change without a report from the nodes.
+	pollInterval = time.Second
+	// Each batch costs a read of all nodes, a check of the token and a transaction in the target. So after burstBatches, a
+	// batch of fewer than smallBatch records waits for the rest of batchInterval. Larger ones don't, since the feeds
+	// could overflow.
+	batchInterval = 250 * time.Millisecond
+	burstBatches  = 4
+	smallBatch    = 100
+)
 
 // A pagedStream is the tail.Sink of a stream.
 type pagedStream struct {
@@ -37,6 +47,7 @@ type pagedStream struct {
 	isIdle bool // nothing was sent since keepAlive last looked
 
 	hasRecords bool           // the client has got something since the last batch
+	records    int            // how many the present batch has
 	unchecked  *guard.Scanner // see checkNextKeys
 }
 
@@ -99,8 +110,10 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange func() <-chan struct{}) error {
 	heartbeats := time.NewTicker(p.heartbeat)
 	defer heartbeats.Stop()
+	pace := rate.NewLimiter(rate.Every(batchInterval), burstBatches)
 	for isHeartbeat := true; ; {
 		changed := nextChange()
+		p.records = 0
 		if isHeartbeat {
 			if err := p.checkNextKeys(ctx); err != nil {
 				return err
@@ -116,6 +129,9 @@ func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange 
 		}
 		if err != nil || p.once {
 			return err
+		}
+		if p.records > 0 && p.records < smallBatch {
+			poll.Pause(ctx, pace.Reserve().Delay())
 		}
 		var polled <-chan time.Time
 		if reader.NeedsPolling() {
@@ -187,6 +203,7 @@ func (p *pagedStream) BeginPage(after string) error {
 // Record implements tail.Sink.
 func (p *pagedStream) Record(rec record.Record) (err error) {
 	p.hasRecords = true
+	p.records++
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if rec.Deleted {
