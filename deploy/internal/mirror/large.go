@@ -98,7 +98,7 @@ func (r *run) needsSurvey(b *batch, chunk *effect) bool {
 func (r *run) losesNotably(chunk *effect) bool {
 	most := r.recent.mostKeys(r.at.Keys, 0)
 	shrinks := 100*(most-r.at.Keys-chunk.keys) > min(unsurveyedPercent, r.MaxDelete)*most
-	turnsOver := 100*(r.recent.lost+chunk.old.lost) > unsurveyedTurnoverPercent*most
+	turnsOver := 100*(r.recent.lost+chunk.old.lost) > unsurveyedTurnoverPercent*max(most, r.at.Keys) // a first copy grows
 	return shrinks || turnsOver
 }
 
