@@ -140,6 +140,7 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 	})
 	switch verdict {
 	case replica.Accept:
+		n.dropBallot(q.value, w)
 		n.store(q.value, n.epoch, w)
 		if q.kind == accept && held.derived && q.value.text != "" {
 			n.reserved = record.Version{HLC: q.value.version.HLC + reservedSteps}

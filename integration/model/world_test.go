@@ -35,6 +35,9 @@ type world struct {
 	collect *coroutine // of tombstones; nil if none was
 	stop    func()     // ends it
 
+	dropsBallots bool // plain writes drop ballots, and raise the fence for that
+	dropped      int  // how many ballots they have dropped
+
 	anyDates bool   // gateways date ballots and writes ahead at will
 	redated  uint64 // how many they have dated so
 
