@@ -5,16 +5,19 @@ import "ringkv/gateway/record"
 // maxMarked bounds marked, to about 2 MB. Beyond it all are forgotten.
 const maxMarked = 8192
 
-// marked has the last records that the store has marked, without their values. Its index lacks
-// their ballots and locks, so each accept would read from the disk what its prepare has just written.
+// marked has the last records whose heads aren't plain, without their values. The store's index lacks
+// their ballots and locks, so each accept would read from the disk what its prepare has just written,
+// and each plain write the ballot that it carries along.
 // Only the committer may use it.
 type marked map[string]record.Record
 
 // stored notes the records of a batch that is durable.
 func (h *marked) stored(records []record.Record) {
 	for _, rec := range records {
-		if rec.Origin.IsZero() && rec.Lock == nil && !rec.Ballot.After(rec.Version) {
-			continue // the store doesn't mark it, so an earlier entry doesn't count
+		isMarked := !rec.Origin.IsZero() || rec.Lock != nil || rec.Ballot.After(rec.Version)
+		carriesBallot := !rec.Derived && !rec.Ballot.IsZero()
+		if !isMarked && !carriesBallot {
+			continue // its head is plain, so an earlier entry doesn't count
 		}
 		if *h == nil || len(*h)*nameWeight(rec.Key) >= maxMarked {
 			*h = marked{}
@@ -46,5 +49,5 @@ func (r *Replica) markedHead(key string) (record.Record, bool) {
 		return rec, false
 	}
 	h, found := r.store.Head(key)
-	return rec, found && h.Marked && !h.Damaged && h.Version == rec.Version
+	return rec, found && !h.Plain() && !h.Damaged && h.Version == rec.Version
 }

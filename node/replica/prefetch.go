@@ -65,7 +65,7 @@ func (r *Replica) probe(req *wire.Request) bool {
 		if _, known := r.markedHead(req.Key); known {
 			return true
 		}
-		if h, _ := r.store.Head(req.Key); h.Plain() {
+		if h, _ := r.store.Head(req.Key); r.headSuffices(req.Key, h) {
 			return true
 		}
 	}

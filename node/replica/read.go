@@ -61,7 +61,7 @@ func (r *Replica) readFrom(from store.Reader, slot int, req *wire.Request, respo
 
 // lookup answers a read in state s. The ballot stays behind as such: it is this replica's own.
 func (r *Replica) lookup(from store.Reader, s *State, req *wire.Request) (wire.Response, error) {
-	rec, err := r.storedIn(from, req.Key, !req.HeadOnly)
+	rec, err := r.storedForRead(from, req)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -75,6 +75,17 @@ func (r *Replica) lookup(from store.Reader, s *State, req *wire.Request) (wire.R
 	answer.InTransaction = !answer.Accepted && r.accepted.inTransaction(req.Key, answer.Version)
 	answer.Record.Ballot = record.Version{}
 	return answer, nil
+}
+
+// storedForRead is storedIn for a read, which has no use for a ballot up to the record's version: the record counts as
+// accepted, and the reader's next write is above both.
+func (r *Replica) storedForRead(from store.Reader, req *wire.Request) (record.Record, error) {
+	if req.HeadOnly {
+		if h, _ := r.store.Head(req.Key); !h.Damaged && !h.Marked {
+			return bare(req.Key, h), nil
+		}
+	}
+	return r.storedIn(from, req.Key, !req.HeadOnly)
 }
 
 // prepare promises a ballot, and answers with what is held: what is accepted under the ballot is

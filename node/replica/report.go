@@ -219,7 +219,7 @@ func (r *Replica) storedIn(from store.Reader, key string, whole bool) (record.Re
 		switch h, found := r.store.Head(key); {
 		case h.Damaged:
 			return record.Record{}, store.ErrCorrupt
-		case !found || h.Plain():
+		case !found || r.headSuffices(key, h):
 			return bare(key, h), nil
 		}
 	}

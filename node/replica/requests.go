@@ -74,11 +74,11 @@ func (b *batch) write(slot int, req *wire.Request) wire.Response {
 	case AlreadyStored, Overlapped: // there is nothing to store
 		return yes
 	case Accept:
-		rec.Ballot = own.Ballot // a write doesn't change this replica's promise
 		rec.Derived = rec.Derived || req.Op == wire.OpAccept
 		if plain {
 			rec.Derived, rec.Origin, rec.Lock = false, record.Version{}, nil
 		}
+		rec.Ballot = b.carriedBallot(slot, own, rec) // a write doesn't change what this replica rejects
 		b.forgetAccepted(req.Key)
 		b.r.recent.note(req.Key, own.Version, key.Version,
 			tenure{rec.Version, true, req.ReplicaSet.Epoch})

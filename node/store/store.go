@@ -77,6 +77,7 @@ type Place struct{ Segment, Offset, Size uint32 }
 
 // Plain reports whether nothing but a value is missing in h to know the whole record. A ballot up
 // to the version of a derived record isn't missing: the record refuses all that the ballot does.
+// Any other record lets an older write count as just before it, unless that write is below the ballot.
 func (h Head) Plain() bool { return !h.Damaged && !h.Marked && (h.Derived || !h.Promised) }
 
 // A Batch is what one Apply makes durable: all of it, or nothing that counts.
