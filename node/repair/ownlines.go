@@ -72,7 +72,11 @@ type ownLines struct {
 	isLast bool // no page follows
 }
 
-// seek returns the first line at or after a place, or a zero line. It never goes back.
+// seek returns the first line at or after a place, if that line is of the same key. Otherwise it returns a line of a
+// later key, or a zero line. It never goes back.
+//
+// It asks only for pages that may have the key. A new replica has few replaced records, so the search for the next one
+// could go through all of its keys. And each page scans the files that have no version index yet, as after a prefill.
 func (o *ownLines) seek(ctx context.Context, to past.Place) (past.Line, error) {
 	for {
 		for ; len(o.page) > 0; o.page = o.page[1:] {
@@ -80,8 +84,12 @@ func (o *ownLines) seek(ctx context.Context, to past.Place) (past.Line, error) {
 				return l, nil
 			}
 		}
-		if o.isLast {
+		if o.isLast || o.query.After.Key > to.Key {
 			return past.Line{}, nil
+		}
+		// A page selects the key at which it begins, whatever the filter says. So it has to begin at an earlier one.
+		if start := keyBefore(to.Key); start > o.query.After.Key {
+			o.query.After = past.Place{Key: start}
 		}
 		page, next, err := o.store.Past(ctx, o.query, o.counts)
 		if err != nil {
@@ -93,3 +101,6 @@ func (o *ownLines) seek(ctx context.Context, to past.Place) (past.Line, error) {
 		}
 	}
 }
+
+// keyBefore returns a name that sorts shortly before key, which must not be empty.
+func keyBefore(key string) string { return key[:len(key)-1] }
