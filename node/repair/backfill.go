@@ -33,7 +33,7 @@ import (
 //      asks all nodes for their coverage of these (nextBatch).
 //   2. It queries a quorum of the other replicas, as a gateway does for /log/, for every version
 //      since the start of their coverage (copy). Where its digest matches theirs, it skips keys
-//      that never changed, since it has their only version already (identicalSlots).
+//      that never changed, since it has their only version already (planCopy).
 //   3. The store writes the versions to history files (Store.KeepPast), which retention deletes
 //      like its own. What no read needs is left out (sieve).
 //   4. It durably moves the slots' coverage back (Replica.Recall). Only then do the files count, so
@@ -51,8 +51,6 @@ const (
 	backfillRate   = 8 << 20          // bandwidth limit in bytes a second, the same as compaction's
 	pageLines      = 1000             // lines requested per query, until resizePage raises that
 	maxInlineValue = 4 << 10          // larger values are fetched singly, and only if missing here
-	// digestRounds is how often digests are compared, since writes under way make some differ.
-	digestRounds = 4
 )
 
 // A Backfill copies the history of the slots that this node has taken over from other nodes.
@@ -99,8 +97,10 @@ func (b *Backfill) Run(ctx context.Context) error {
 			}
 			return
 		}
-		log.Info("backfilling history from other nodes", "slots", len(slots), "since", since)
-		since, err := b.copy(ctx, slots, since, coverage)
+		whole := b.planCopy(ctx, slots, since, coverage)
+		log.Info("backfilling history from other nodes", "slots", len(slots), "since", since,
+			"whole_slots", len(whole), "whole_because", whole.String())
+		since, err := b.copy(ctx, slots, since, whole)
 		switch retained := b.Replica.Store().Stats().PastSince; {
 		case err == nil && retained.After(since) && retained.After(b.Replica.Options().Now().Add(-b.History)):
 			log.Warn("history backfill has ended, but this node couldn't keep all of it: ringkv status names the cause. "+
@@ -244,17 +244,14 @@ func membersOf(view *placement.View) (nodes []placement.Member) {
 
 // copy backfills the slots from since on. It returns the coverage that it achieved, which starts
 // later if the others have deleted history meanwhile.
-func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time.Time, coverage *past.Union) (
-	time.Time, error,
-) {
-	same := b.identicalSlots(ctx, slots)
+func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time.Time, whole wholeSlots) (time.Time, error) {
 	opt := b.Replica.Options()
 	all := past.Query{From: record.At(since), To: record.At(opt.Now().Add(past.Margin(opt.MaxSkew))),
 		Values: true, Largest: maxInlineValue, Most: pageLines}
 	replaced := all
-	replaced.Filter, coverage.Query.Filter = past.Replaced, past.Replaced // previous replicas can't use the filter
+	replaced.Filter = past.Replaced
 	for slot := range slots {
-		if from, _, ok := coverage.KnownOf(slot); same[slot] && ok && !from.After(all.From) {
+		if whole[slot] == "" {
 			replaced.Slots.Add(slot)
 		} else {
 			all.Slots.Add(slot)
@@ -287,43 +284,6 @@ func (b *Backfill) copy(ctx context.Context, slots map[int]time.Time, since time
 	}
 	since = later(since, record.Later(all.From, replaced.From).Moment())
 	return since, b.Replica.Recall(ctx, slots, since, made)
-}
-
-// identicalSlots returns the slots in which every other replica was seen to have this node's digest.
-// There, a key of which a replica has only its current record needs no copy. Elsewhere that record
-// may be one that this node never had:
-//
-//	A: k at 5     B: k at 6     D: k at 6     B and D copied 6 from C, and never had 5
-func (b *Backfill) identicalSlots(ctx context.Context, slots map[int]time.Time) map[int]bool {
-	r, unseen := b.Replica, map[pair]bool{}
-	view := r.View()
-	for slot := range slots {
-		for _, other := range r.Others(view.ReplicaSet(slot)) {
-			unseen[pair{slot, other}] = true
-		}
-	}
-	for round := 0; round < digestRounds && len(unseen) > 0; round++ {
-		members := map[string]bool{}
-		for at := range unseen {
-			members[at.other] = true
-		}
-		told, err := sharedStatuses(ctx, r, members)
-		maps.DeleteFunc(unseen, func(at pair, _ bool) bool {
-			status, ok := told.of(at)
-			return ok && status.Current && status.Digest == r.Store().Digest(at.slot)
-		})
-		if err != nil { // the slots of a node that doesn't answer are copied whole
-			break
-		}
-	}
-	same := map[int]bool{}
-	for slot := range slots {
-		same[slot] = true
-	}
-	for at := range unseen {
-		same[at.slot] = false
-	}
-	return same
 }
 
 // queryQuorum gets one page of q from the other replicas. They may have evicted their oldest files

@@ -7,7 +7,7 @@
 //   - transactions.go finishes or aborts the transactions that gateways have left;
 //   - sweeper.go decides for these two which replica acts when;
 //   - damage.go replaces corrupt records, which reads or the store's scrub have found;
-//   - backfill.go and outdated.go copy the history of slots that this node has taken over;
+//   - backfill.go, wholeslots.go and outdated.go copy the history of slots that this node has taken over;
 //   - drop.go frees slots that have moved to other nodes.
 //
 // All of it can be stopped at any point: the next round begins with what is stored. Package handoff
