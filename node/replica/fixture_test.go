@@ -34,6 +34,24 @@ type troubledStore struct {
 	noMemory atomic.Bool // for new keys
 
 	readsAhead atomic.Int64 // counts the calls of ReadAhead
+	gets       atomic.Int64 // counts the calls of Get, also those of the Cache
+}
+
+type countingCache struct {
+	store.Cache
+	gets *atomic.Int64
+}
+
+func (c countingCache) Get(key string) (record.Record, bool, error) {
+	c.gets.Add(1)
+	return c.Cache.Get(key)
+}
+
+func (s *troubledStore) Cache() store.Cache {
+	if cache := s.Store.Cache(); cache != nil {
+		return countingCache{cache, &s.gets}
+	}
+	return nil
 }
 
 func (s *troubledStore) ReadAhead(context.Context) { s.readsAhead.Add(1) }
@@ -86,6 +104,7 @@ func (s *troubledStore) List(prefix, after string, fn func(store.Listed) bool) e
 }
 
 func (s *troubledStore) Get(key string) (record.Record, bool, error) {
+	s.gets.Add(1)
 	if s.isDamaged(key) {
 		return record.Record{}, false, fmt.Errorf("%w: %q", store.ErrCorrupt, key)
 	}

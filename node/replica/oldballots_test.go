@@ -21,19 +21,19 @@ func ago(d time.Duration) record.Version {
 
 // A putCost is what a PUT has cost a replica.
 type putCost struct {
-	reads  int64 // of files
+	reads  int64 // of records
 	bytes  int   // of the record's line
 	states int   // slot states that were written
 }
 
 // putAsConsul sends the two requests of a PUT to /v1/kv/.
-func (f *fixture) putAsConsul(d *seekingDisk, key string) putCost {
+func (f *fixture) putAsConsul(key string) putCost {
 	f.t.Helper()
 	time.Sleep(time.Millisecond) // fake time
-	reads := d.calls.Load()
+	reads := f.store.gets.Load()
 	f.want(&wire.Request{Op: wire.OpRead, ReplicaSet: f.replicas(key), Key: key, HeadOnly: true}, wire.OK)
 	f.want(f.request(wire.OpWrite, key, ago(0), "new"), wire.OK)
-	return putCost{d.calls.Load() - reads, f.store.Cache().Size(key) - len(key),
+	return putCost{f.store.gets.Load() - reads, f.store.Cache().Size(key) - len(key),
 		len(f.store.applies[len(f.store.applies)-1].Slots)}
 }
 
@@ -58,20 +58,19 @@ func TestOldBallotsCostAPutNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		keys := replicatest.Neighbours("k", 5)
 		first, imported, carried, plain := keys[1], keys[2], keys[3], keys[4]
-		d := new(seekingDisk)
 		// Releases up to 0.11 leave such a record after an import and a PUT.
-		f := startUncached(t, d, replica.Options{},
+		f := startUncached(t, new(seekingDisk), replica.Options{},
 			record.Record{Key: carried, Version: ago(time.Hour), Ballot: ago(2 * time.Hour), Value: []byte("v")})
 		f.acceptAt(first, ago(0))
 		f.acceptAt(imported, ago(0))
-		f.putAsConsul(d, plain)
+		f.putAsConsul(plain)
 		time.Sleep(61 * time.Second) // fake time
-		if got := f.putAsConsul(d, first); got.reads != 0 || got.states != 1 {
+		if got := f.putAsConsul(first); got.reads != 0 || got.states != 1 {
 			t.Errorf("the first PUT in the slot costs %+v, want no read and one state", got)
 		}
 		for _, key := range []string{first, imported, carried, first, imported, carried} {
-			want := putCost{bytes: f.putAsConsul(d, plain).bytes}
-			if got := f.putAsConsul(d, key); got != want {
+			want := putCost{bytes: f.putAsConsul(plain).bytes}
+			if got := f.putAsConsul(key); got != want {
 				t.Errorf("a PUT to %s costs %+v, want %+v", key, got, want)
 			}
 		}
@@ -80,15 +79,21 @@ func TestOldBallotsCostAPutNothing(t *testing.T) {
 
 func TestARecentBallotCostsAPutNoRead(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		d := new(seekingDisk)
-		f := startUncached(t, d, replica.Options{})
+		f := startUncached(t, new(seekingDisk), replica.Options{})
 		ballot := ago(0)
 		f.acceptAt("k", ballot)
 		for range 5 {
 			time.Sleep(10 * time.Second) // fake time
-			if got := f.putAsConsul(d, "k"); got.reads != 0 || got.states != 0 || f.storedBallot("k") != ballot {
+			if got := f.putAsConsul("k"); got.reads != 0 || got.states != 0 || f.storedBallot("k") != ballot {
 				t.Fatalf("a PUT costs %+v and leaves ballot %v, want no read, no state and %v", got, f.storedBallot("k"), ballot)
 			}
+		}
+		// If the ballot rose to the record's version, the fence would never catch up with it.
+		f.stop()
+		f = start(t, f.store, false)
+		f.putAsConsul("k")
+		if got := f.storedBallot("k"); got != ballot {
+			t.Errorf("after a restart, a PUT leaves ballot %v, want %v", got, ballot)
 		}
 	})
 }
