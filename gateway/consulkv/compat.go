@@ -19,6 +19,7 @@ type extras struct {
 	hasCache                    bool // point-in-time reads have none
 
 	stalls stallAware  // may be nil
+	disks  diskAware   // may be nil
 	owners pins.Checks // may be nil
 }
 
@@ -27,6 +28,7 @@ var (
 	_ guard.Intents      = (*coordinator.Coordinator)(nil)
 	_ guard.Transactions = (*coordinator.Coordinator)(nil)
 	_ stallAware         = (*coordinator.Coordinator)(nil)
+	_ diskAware          = (*coordinator.Coordinator)(nil)
 	_ guard.FolderCache  = (*watch.Watcher)(nil)
 )
 
@@ -38,6 +40,7 @@ func guarded(o Options) (_ *guard.Store, e extras) {
 	b.Transactions, e.hasTransactions = o.Store.(guard.Transactions)
 	b.Folders, e.hasCache = o.Watcher.(guard.FolderCache)
 	e.stalls, _ = o.Store.(stallAware)
+	e.disks, _ = o.Store.(diskAware)
 	e.owners, _ = o.Migration.(pins.Checks)
 	return guard.NewStore(b), e
 }
@@ -46,6 +49,12 @@ func guarded(o Options) (_ *guard.Store, e extras) {
 type stallAware interface {
 	AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) error
 }
+
+// A diskAware Store counts the nodes with full disks. *coordinator.Coordinator is one, and documents the method.
+type diskAware interface{ FullDisks() int }
+
+// hasFullDisks reports whether some node is known to have a full disk.
+func (e *extras) hasFullDisks() bool { return e.disks != nil && e.disks.FullDisks() > 0 }
 
 // checkWritten has to pass before a write is acknowledged.
 func (e *extras) checkWritten(ctx context.Context, key string, prefix bool) error {

@@ -30,6 +30,7 @@ import (
 	"ringkv/gateway/internal/holders"
 	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/limits"
+	"ringkv/gateway/past"
 	"ringkv/gateway/readers"
 	"ringkv/gateway/record"
 	"ringkv/gateway/watch"
@@ -101,6 +102,11 @@ type Options struct {
 	// intents, or "" if all do. Requests that need them are answered 501 until then. Once locks
 	// are in use, it must answer without Consul. It is called for each such request, and may be nil.
 	Outdated func(ctx context.Context) (string, error)
+	// Capacity is nodeclient.Client.Capacity. With View, it bounds the history that atomic recursive deletes add. If it
+	// is nil, there is no such bound.
+	Capacity func(ctx context.Context, node placement.Member, since time.Time) (past.Capacity, error)
+	// Silent is wire.Pool.Silent, or nil. Such nodes aren't asked for their Capacity.
+	Silent func(node string) bool
 	// ReadOnly, if it isn't empty, leaves out everything that writes, and /v1/txn. It tells clients
 	// why. Of a Store, Get and List are enough.
 	ReadOnly string
@@ -119,6 +125,7 @@ type server struct {
 
 	spare, heads *limits.Budget      // quotas for what streamed lists hold beyond their first page: see buffer
 	deleting     *semaphore.Weighted // bounds the concurrent deletions of all recursive deletes
+	allowance    *historyAllowance   // bounds the history that their transactions add
 
 	snapshots *limits.Queue // admits transactions that read several keys
 	streaks   streaks
@@ -146,7 +153,7 @@ func Mount(r *httpapi.Router, o Options) {
 
 func newServer(r *httpapi.Router, o Options) *server {
 	s := &server{Options: o, router: r, values: r.Values(),
-		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes)}
+		methods: []string{"GET", "PUT", "DELETE"}, deleting: semaphore.NewWeighted(maxDeletes), allowance: newHistoryAllowance(o)}
 	s.store, s.extras = guarded(o)
 	s.holders = holders.NewChecker(o.Sessions, o.Store, r.Now)
 	s.Store, s.Watcher, s.outage.view = nil, nil, o.View

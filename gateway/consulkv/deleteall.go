@@ -13,8 +13,8 @@ import (
 // trips, so fewer would make them slow over a network. More could fill the nodes' write queues.
 const maxDeletes = 512
 
-// deleteAll deletes all keys that have a common prefix. It does nothing if the client may not write
-// one of them. It spares ringkv's own keys: see guard.IsDeleted.
+// deleteAll deletes all keys that have a common prefix, atomically if they are few and small: see deleteatomic.go. It does
+// nothing if the client may not write one of them. It spares ringkv's own keys: see guard.IsDeleted.
 func (s *server) deleteAll(ctx context.Context, q *query) error {
 	prefix, err := q.client.Prefix(ctx, guard.Write, q.key)
 	if err != nil {
@@ -24,19 +24,41 @@ func (s *server) deleteAll(ctx context.Context, q *query) error {
 	if err != nil {
 		return err
 	}
-	for keys, err := range all.Pages(ctx) {
-		group, ctx := errgroup.WithContext(ctx)
-		for i := 0; i < keys.Len() && err == nil; i++ {
-			if err = s.deleting.Acquire(ctx, 1); err == nil {
-				group.Go(func() error {
-					defer s.deleting.Release(1)
-					return s.deleteKey(ctx, keys.Key(i))
-				})
-			}
-		}
-		if err := cmp.Or(group.Wait(), err); err != nil {
+	// The first pages wait until it is known whether the folder is small, so that a large one is listed only once.
+	var listed []guard.Key
+	isLarge := false
+	for page, err := range all.Pages(ctx) {
+		if err != nil {
 			return err
 		}
+		for i := range page.Len() {
+			listed = append(listed, page.Key(i))
+		}
+		isLarge = isLarge || len(listed) > guard.MaxTransactionKeys
+		if isLarge {
+			if err := s.deleteEach(ctx, listed, s.deleteKey); err != nil {
+				return err
+			}
+			listed = listed[:0]
+		}
 	}
-	return nil
+	if len(listed) <= 1 { // one key needs no transaction
+		return s.deleteEach(ctx, listed, s.deleteKey)
+	}
+	return s.deleteSmallFolder(ctx, &folderDeletion{client: q.client, prefix: q.key, all: all}, listed)
+}
+
+// deleteEach calls del for many keys at a time, and stops at the first error.
+func (s *server) deleteEach(ctx context.Context, keys []guard.Key, del func(context.Context, guard.Key) error) (err error) {
+	group, ctx := errgroup.WithContext(ctx)
+	for _, key := range keys {
+		if err = s.deleting.Acquire(ctx, 1); err != nil {
+			break
+		}
+		group.Go(func() error {
+			defer s.deleting.Release(1)
+			return del(ctx, key)
+		})
+	}
+	return cmp.Or(group.Wait(), err)
 }

@@ -194,7 +194,7 @@ func TestDeleteAllWithPrefix(t *testing.T) {
 		t.Errorf("%d keys are left, want x and y", len(left))
 	}
 	f.Before(func(op clustertest.Op, key string) error {
-		if op != clustertest.List && key == "y" {
+		if op != clustertest.List && strings.HasSuffix(key, "y") {
 			return errDown
 		}
 		return nil

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/kv"
@@ -78,7 +79,7 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		for _, folder := range []string{"a", "b", "c"} {
-			f.Fill(numbered(folder+"/%04d", kv.PageSize)...)
+			f.Fill(numbered(folder+"/%04d", coordinator.MaxTransactionKeys+1)...)
 		}
 		var mu sync.Mutex // guards open and most
 		open, most := 0, 0
