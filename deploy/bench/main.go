@@ -56,8 +56,8 @@ func main() {
 	flag.DurationVar(&b.each, "each", standardCapacity.each, "how long one measurement takes")
 	flag.IntVar(&b.nodes, "nodes", 3, "how many nodes ringkv has")
 	flag.IntVar(&b.keys, "keys", 10_000,
-		"how many keys there are. With -scale: the keys in backup, large-store, large-vault, large-mirror and "+
-			"key-memory, whose defaults -list shows")
+		"how many keys there are. With -scale: the keys in backup, large-store, large-vault, large-mirror, "+
+			"large-undo, large-plans and key-memory, whose defaults -list shows")
 	flag.StringVar(&b.wanted, "systems", standardCapacity.systems, "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,
 		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")

@@ -98,9 +98,9 @@ var scenarios = []scenario{
 			"and 3,000 disk reads a second. They sort their segments and are backed up, one restarts and then gets an empty disk, and the backup is " +
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
-	{"large-vault", (*scale).largeVault, 3 * time.Hour,
+	{"large-vault", (*scale).largeVault, 4 * time.Hour,
 		"Consul holds a Vault of a million keys or -keys, with ACLs. ringkv adopt, finish, the steps of large-mirror and " +
-			"release run with default flags, beside 100 fenced writes a second, and all keys are compared after each move. " +
+			"large-undo, and release run with default flags, beside 100 fenced writes a second, and all keys are compared after each move. " +
 			"It needs root, and runs only if -only names it. Reference: Consul's memory before the adoption, and -against."},
 	{"large-mirror", (*scale).largeMirror, 2 * time.Hour,
 		"a Vault of a million keys or -keys is imported, and mirrored at 80 ms a round trip to three nodes with the " +
@@ -108,6 +108,10 @@ var scenarios = []scenario{
 			"is down for ten minutes or -outage. All keys are compared after a failover and after a failback. It needs " +
 			"root, and runs only if -only names it. Reference: the client without a mirror, the size of the changed " +
 			"keys, and -against."},
+	{"large-undo", (*scale).largeUndo, 2 * time.Hour,
+		"a Vault of a million keys or -keys is imported, on disks of the manual's size for undoing a deletion of all keys. " +
+			"DELETE ?recurse deletes its mount, ringkv undo restores it, and all keys are compared. It needs root, and runs " +
+			"only if -only names it. Reference: -against."},
 	{"large-vault-faults", (*scale).largeVaultFaults, time.Hour,
 		"as large-vault, with a tenth of the keys, and at least 20,000. During each move, a node and the mover's gateway " +
 			"are killed, and the command is run again. It runs only if -only names it. Reference: -against."},
@@ -120,6 +124,10 @@ var scenarios = []scenario{
 			"Consul, and one of etcd."},
 	{"delete", (*scale).deleteFolder, 2 * time.Minute,
 		"DELETE ?recurse of 10,000 keys, at 4 ms a round trip. Reference: ringkv import of them."},
+	{"large-plans", (*scale).largePlans, 15 * time.Minute,
+		"ringkv rm -r of 20,000 keys or -keys and its undo run beside a light client; two rounds in turns. Then PUTs " +
+			"overwrite keys that an import and an undo have written, and folders of 1,000 keys are deleted while clients " +
+			"read them. Reference: DELETE ?recurse, keys that PUTs created, and -against."},
 	{"connections", (*scale).connections, 2 * time.Minute,
 		"5,000 gateways each watch and read a key at one node. Then a new gateway changes it. Reference: the node " +
 			"without them."},
@@ -166,8 +174,8 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 	"large-vault-faults", "key-memory", "connections", "fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
-var onRequest = []string{"tombstones", "large-store", "large-vault", "large-mirror", "large-vault-faults", "recovery",
-	"slow-server"}
+var onRequest = []string{"tombstones", "large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
+	"recovery", "slow-server"}
 
 const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
 
@@ -209,7 +217,7 @@ func (s *scale) addFlags() {
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
 		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, fill, "+
-			"single, large-vault and large-mirror. It must read this version's data directories")
+			"single, large-plans, large-vault, large-mirror and large-undo. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
 	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")

@@ -34,8 +34,10 @@ const (
 type vaultPhase func(*vaultRun, context.Context) error
 
 func (s *scale) largeVault(ctx context.Context) error {
-	return s.runVault(ctx, s.vaultKeys(), (*vaultRun).startInConsul,
-		(*vaultRun).adopt, (*vaultRun).finish, (*vaultRun).mirror, (*vaultRun).release)
+	// The client creates 40 keys a second, for a time that grows with the mirror's outage and with the number of keys.
+	newKeys := 40*int((cmp.Or(s.outage, sized(s, 10*time.Minute, 0))*2+5*time.Minute)/time.Second) + s.vaultKeys()/10
+	return s.runVault(ctx, s.vaultKeys(), onLoopDisks(newKeys, (*vaultRun).startInConsul),
+		(*vaultRun).adopt, (*vaultRun).finish, (*vaultRun).mirror, (*vaultRun).undoDeletion, (*vaultRun).release)
 }
 
 func (s *scale) vaultKeys() int { return cmp.Or(s.keys, sized(s, largeVaultKeys, smallVaultKeys)) }
@@ -82,7 +84,10 @@ func (r *vaultRun) runPhases(ctx context.Context, build string, start vaultPhase
 	defer func() { err = errors.Join(err, r.closeVault(ctx)) }()
 	for _, phase := range phases {
 		err := phase(r, ctx)
-		if _, ok := errors.AsType[commandError](err); ok && r.isReference {
+		if errors.Is(err, errNotRestored) && r.isReference {
+			r.note(r.label("**failed**"), err.Error())
+			return nil
+		} else if _, ok := errors.AsType[commandError](err); ok && r.isReference {
 			r.note(r.label("**failed**"), err.Error())
 			return r.verify(ctx, "the failure", r.gateway)
 		} else if err != nil {
