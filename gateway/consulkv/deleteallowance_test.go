@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
@@ -73,7 +74,7 @@ func TestTheRetriesOfATransactionSpendHistory(t *testing.T) {
 }
 
 func TestTheNodeWithTheLeastHistoryDecides(t *testing.T) {
-	ample := historyFor(100)
+	ample, view := historyFor(100), clustertest.New(t).View
 	for name, tt := range map[string]struct {
 		ofA      past.Capacity
 		hung     string // the nodes that never respond
@@ -90,21 +91,20 @@ func TestTheNodeWithTheLeastHistoryDecides(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSpiedStore(t, "f/a", "f/b")
-				s.expectDeleted(t, s.router(t, s.withCapacity(func(ctx context.Context, node string) (past.Capacity, error) {
-					switch {
-					case strings.Contains(tt.hung, node):
-						<-ctx.Done()
-						return past.Capacity{}, ctx.Err()
-					case node == "a":
-						return tt.ofA, nil
-					}
-					return ample, nil
-				})))
-				if tt.isAtomic {
-					s.expectCalls(t, 1, 0)
-				} else {
-					s.expectCalls(t, 0, 2)
+				a := newHistoryAllowance(Options{View: view,
+					Capacity: func(ctx context.Context, m placement.Member, _ time.Time) (past.Capacity, error) {
+						switch {
+						case strings.Contains(tt.hung, m.ID):
+							<-ctx.Done()
+							return past.Capacity{}, ctx.Err()
+						case m.ID == "a":
+							return tt.ofA, nil
+						}
+						return ample, nil
+					}})
+				began := time.Now()
+				if got := a.spend(t.Context(), 1000); got != tt.isAtomic || time.Since(began) > time.Second {
+					t.Errorf("spend = %v after %v, want %v within a second", got, time.Since(began), tt.isAtomic)
 				}
 			})
 		})
