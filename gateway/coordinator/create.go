@@ -64,7 +64,16 @@ func (c *Coordinator) CreateBatch(ctx context.Context, recs []record.Record) []e
 // mayAccept gets the latest of the keys' ballots. If it returns false, each record gets ErrNotBatched.
 func (c *Coordinator) CreateBatchIf(ctx context.Context, recs []record.Record,
 	mayAccept func(latest record.Version) bool) []error {
-	errs := slices.Repeat([]error{ErrNotBatched}, len(recs))
+	errs := make([]error, len(recs))
+	for i, res := range c.createBatch(ctx, recs, mayAccept) {
+		errs[i] = res.Err
+	}
+	return errs
+}
+
+func (c *Coordinator) createBatch(ctx context.Context, recs []record.Record,
+	mayAccept func(latest record.Version) bool) []BatchResult {
+	errs := slices.Repeat([]BatchResult{{Err: ErrNotBatched}}, len(recs))
 	began := time.Now()
 	keys := c.beginCreations(ctx, recs)
 	// Under overload, the keys wait for admission one by one, so that they get no more than their client's share.
@@ -94,9 +103,9 @@ func (c *Coordinator) CreateBatchIf(ctx context.Context, recs []record.Record,
 	var unfinished sync.WaitGroup
 	for _, k := range keys {
 		if k.hasQuorum() {
-			errs[k.index] = nil
+			errs[k.index] = BatchResult{Version: k.Record.Version}
 		} else {
-			unfinished.Go(func() { errs[k.index] = c.finishCreation(ctx, k) })
+			unfinished.Go(func() { errs[k.index] = BatchResult{k.Record.Version, c.finishCreation(ctx, k)} })
 		}
 		c.opt.Metrics.observeWrite(began)
 	}
