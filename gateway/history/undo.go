@@ -58,17 +58,25 @@ func (s *server) mountUndo() {
 	})
 }
 
-// undoFolder restores the keys that the body names, in one step.
+// undoFolder restores the keys that the body names, in one step or as a batch.
 func (s *server) undoFolder(w http.ResponseWriter, r *http.Request) error {
 	to, err := s.parseUndoTarget(r)
 	if err != nil {
 		return err
 	}
-	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, Parameters: []string{"to", includeShadowed}, TakesShadowed: true,
+	isBatch, err := apply.IsBatch(r)
+	if err != nil {
+		return err
+	}
+	return s.Folders.Serve(w, r, apply.Route{Path: undoPath, TakesShadowed: true,
+		Parameters: []string{"to", includeShadowed, changeset.Batch},
 		Records: func(keys guard.Set, changes []changeset.Change, reserve func(int) error) ([]record.Record, error) {
 			records, err := s.readAllAt(r.Context(), keys, changes, to, reserve)
 			if err != nil {
 				return nil, err
+			}
+			if isBatch { // like the undo of one key, it is part of a job whose client has checked the capacity for all keys
+				return records, nil
 			}
 			return records, s.Room.Check(r.Context(), needOfNewKeys(changes, records))
 		}})

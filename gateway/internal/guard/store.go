@@ -25,7 +25,8 @@ type Backend struct {
 	PutIf interface {
 		PutIf(context.Context, record.Record, coordinator.Condition) (record.Version, error)
 	}
-	Create  kv.Creator // if nil, no key is batched
+	Create  kv.Creator     // if nil, no key is batched
+	Batches kv.BatchWriter // if nil, no key is batched
 	Replace interface {
 		Replace(context.Context, record.Record, func(record.Record) bool) (record.Version, error)
 	}
@@ -126,7 +127,7 @@ func (s *Store) PutIf(ctx context.Context, k Key, rec record.Record, holds Condi
 	return s.backend.PutIf.PutIf(ctx, rec, holds)
 }
 
-// ErrNotBatched says that CreateBatch has left a key unchanged, and to a write of its own.
+// ErrNotBatched says that a batch has left a key unchanged, and to a write of its own.
 var ErrNotBatched = coordinator.ErrNotBatched
 
 // CreateBatch stores recs[i] under keys[i] if that has no value, and returns the error of each.
@@ -140,6 +141,19 @@ func (s *Store) CreateBatch(ctx context.Context, keys []Key, recs []record.Recor
 		named[i].Key = k.name
 	}
 	return s.backend.Create.CreateBatch(ctx, named)
+}
+
+// BatchWrite spares handlers the import of package coordinator.
+type BatchWrite = coordinator.BatchWrite
+
+// WriteBatch makes independent conditional writes, provided that keys has each of their keys as writable. It returns
+// the result of each.
+func (s *Store) WriteBatch(ctx context.Context, keys Set, writes []BatchWrite) []coordinator.BatchResult {
+	isDenied := func(w BatchWrite) bool { return keys[w.Record.Key].checkWrite() != nil }
+	if s.backend.Batches == nil || len(writes) == 0 || slices.ContainsFunc(writes, isDenied) {
+		return slices.Repeat([]coordinator.BatchResult{{Err: ErrNotBatched}}, len(writes))
+	}
+	return s.backend.Batches.WriteBatch(ctx, writes)
 }
 
 // Replace stores a record, unless keep is true of the present one.

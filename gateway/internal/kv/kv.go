@@ -54,3 +54,9 @@ type Store interface {
 type Creator interface {
 	CreateBatch(ctx context.Context, recs []record.Record) []error
 }
+
+// A BatchWriter makes many independent conditional writes at a time. *coordinator.Coordinator implements it, and
+// documents the method.
+type BatchWriter interface {
+	WriteBatch(ctx context.Context, writes []coordinator.BatchWrite) []coordinator.BatchResult
+}

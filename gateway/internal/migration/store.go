@@ -126,22 +126,51 @@ func (g Guarded) PutIf(ctx context.Context, rec record.Record, holds coordinator
 	return v, err
 }
 
-// CreateBatch implements kv.Store. It batches no key if one needs a guard, since those are refused one by one.
+// CreateBatch implements kv.Store.
 func (g Guarded) CreateBatch(ctx context.Context, recs []record.Record) []error {
+	keys := make([]string, len(recs))
+	for i, rec := range recs {
+		keys[i] = rec.Key
+	}
+	return g.runBatch(ctx, keys, func() []error { return g.m.opt.Store.CreateBatch(ctx, recs) })
+}
+
+// WriteBatch implements kv.BatchWriter.
+func (g Guarded) WriteBatch(ctx context.Context, writes []coordinator.BatchWrite) []coordinator.BatchResult {
+	keys, results := make([]string, len(writes)), make([]coordinator.BatchResult, len(writes))
+	for i, w := range writes {
+		keys[i] = w.Record.Key
+	}
+	errs := g.runBatch(ctx, keys, func() []error {
+		errs := make([]error, len(writes))
+		for i, result := range g.m.opt.Store.WriteBatch(ctx, writes) {
+			results[i].Version, errs[i] = result.Version, result.Err
+		}
+		return errs
+	})
+	for i, err := range errs {
+		results[i].Err = err
+	}
+	return results
+}
+
+// runBatch runs an operation that writes keys independently, and returns the error of each. It batches no key if one
+// needs a guard, since those are refused or journaled one by one.
+func (g Guarded) runBatch(ctx context.Context, keys []string, operation func() []error) []error {
 	view, err := g.m.View(ctx)
 	if err != nil {
-		return slices.Repeat([]error{err}, len(recs))
+		return slices.Repeat([]error{err}, len(keys))
 	}
-	needsGuard := func(rec record.Record) bool { return view.NeedsGuard(ownership.Key(rec.Key)) }
-	if !view.IsIdle() && slices.ContainsFunc(recs, needsGuard) {
-		return slices.Repeat([]error{coordinator.ErrNotBatched}, len(recs))
+	needsGuard := func(key string) bool { return view.NeedsGuard(ownership.Key(key)) }
+	if !view.IsIdle() && slices.ContainsFunc(keys, needsGuard) {
+		return slices.Repeat([]error{coordinator.ErrNotBatched}, len(keys))
 	}
 	g.m.follower.ExpectWrite()
-	errs := g.m.opt.Store.CreateBatch(ctx, recs)
+	errs := operation()
 	var unconfirmed error // the first failed check, which may have waited for a lease, stands for the later keys too
 	for i := range errs {
 		if errs[i] == nil && unconfirmed == nil {
-			unconfirmed = g.m.checkWritten(ctx, ownership.Key(recs[i].Key))
+			unconfirmed = g.m.checkWritten(ctx, ownership.Key(keys[i]))
 		}
 		errs[i] = cmp.Or(errs[i], unconfirmed)
 	}

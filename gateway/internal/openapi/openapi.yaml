@@ -144,6 +144,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/dryRun'
+        - $ref: '#/components/parameters/batch'
         - name: no-other-keys
           in: query
           allowEmptyValue: true
@@ -156,8 +157,13 @@ paths:
         content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}
       responses:
         '200':
-          description: All changes are committed.
-          content: {application/json: {schema: {$ref: '#/components/schemas/Applied'}}}
+          description: All changes are committed. With `batch`, each key has its own result.
+          content:
+            application/json:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/Applied'
+                  - $ref: '#/components/schemas/Batched'
         '412': *error
         default: *error
 
@@ -524,7 +530,7 @@ paths:
       summary: Restore a key, or keys of a folder, to a past time
       description: |
         The undo of one key needs If-Match or If-None-Match, with which even `app/` names one key. The undo of a folder
-        names its keys and their present versions in the body, is atomic, and takes `dry-run`.
+        names its keys and their present versions in the body, takes `dry-run`, and is atomic unless it has `batch`.
 
         An undo restores the value with its type, flags and expiry, and gets 409 if that value has expired. Unlike
         `ringkv undo`, it also changes locked keys, but it never restores a lock. If one key had no value then, and has
@@ -535,12 +541,13 @@ paths:
         - {name: to, in: query, required: true, schema: *pointInTime}
         - $ref: '#/components/parameters/includeShadowed'
         - $ref: '#/components/parameters/dryRun'
+        - $ref: '#/components/parameters/batch'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
       requestBody: {content: *changes}
       responses:
         '200':
-          description: The keys are as they were at that time.
+          description: The keys are as they were at that time. With `batch`, each key has its own result.
           content:
             application/json:
               schema:
@@ -548,6 +555,7 @@ paths:
                   - $ref: '#/components/schemas/Stored'
                   - $ref: '#/components/schemas/Deleted'
                   - $ref: '#/components/schemas/Applied'
+                  - $ref: '#/components/schemas/Batched'
         '412': *error
         default: *error
 
@@ -1180,6 +1188,16 @@ components:
       schema: *boolean
       description: >-
         Write nothing. Check permissions, sizes, and that the cluster supports transactions, but not the keys' versions.
+    batch:
+      name: batch
+      in: query
+      allowEmptyValue: true
+      schema: *boolean
+      description: >-
+        Write or check each key independently, and not in a transaction. A batch has up to 128 keys, and 256 KiB of new
+        keys and values, or -max-value if that is less. It may leave any key undone, and always leaves those with a
+        conflict or a lock: send each of them in a request of its own. It also writes a key that already holds its new
+        value. After an error with the outcome `none`, no key was written. Gateways before 0.12 respond with 400.
     includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
                       description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
@@ -1402,7 +1420,23 @@ components:
       properties:
         success: *success
         version: *version
-        max_bytes: {type: integer, description: After a dry run. The gateway's -max-value.}
+        max_bytes: {type: integer, description: After a dry run. The gateway's -max-value, or the limit of a batch.}
+    Batched:
+      type: object
+      required: [success, keys]
+      properties:
+        success: *success
+        keys:
+          type: array
+          description: One result for each key, sorted by key.
+          items:
+            type: object
+            required: [key, done]
+            properties:
+              key: *string
+              done: {type: boolean, description: 'The key was written, or has passed its check.'}
+              version: *version
+              unknown: {type: boolean, description: 'The key is not done, but its write may take effect all the same.'}
 
     WatchReset:
       type: object
