@@ -22,6 +22,7 @@ type OneStep struct {
 	Query   url.Values
 	Header  http.Header
 	Changes []changeset.Change
+	InDoubt bool // an earlier request may have made these changes, as if its response was lost
 }
 
 func (s OneStep) request() Request {
@@ -81,6 +82,7 @@ func (c *Client) Commit(ctx context.Context, s OneStep) (Outcome, error) {
 func (c *Client) Complete(ctx context.Context, s OneStep) (Outcome, error) {
 	var result changeset.Result
 	uncertain, err := c.RetryWrite(ctx, s.request(), &result, nil)
+	uncertain = uncertain || s.InDoubt
 	var conflicts []changeset.Conflict
 	if f, ok := errors.AsType[*Failure](err); ok {
 		conflicts = f.Changed

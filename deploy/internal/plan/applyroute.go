@@ -17,6 +17,7 @@ type applyRoute struct{ *Plan }
 func New() *Plan {
 	p := &Plan{Request: client.OneStep{Path: "/apply/"}}
 	p.route = applyRoute{p}
+	p.mayBatch.Store(true)
 	return p
 }
 
@@ -84,11 +85,11 @@ func (p applyRoute) writeKey(ctx context.Context, s *Step) (whyNot string, err e
 	if p.disksFull && s.Delete && s.Target == nil {
 		return p.deleteWithoutCopy(ctx, s)
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !s.batch.isBegun() {
 		return "", context.Cause(ctx)
 	}
 	if s.Target == nil || p.todo == 1 {
-		outcome, err := p.send(ctx, s.changes()...)
+		outcome, err := p.sendNext(ctx, s, s.changes()...)
 		return s.whyItStays(outcome), err
 	}
 	return p.copyOrMove(ctx, s)
@@ -97,10 +98,21 @@ func (p applyRoute) writeKey(ctx context.Context, s *Step) (whyNot string, err e
 // send commits some changes, and adds their writes to the undo command. It makes one attempt even if ctx has ended, so
 // that Ctrl-C doesn't stop a step halfway.
 func (p applyRoute) send(ctx context.Context, changes ...changeset.Change) (client.Outcome, error) {
-	outcome, err := p.Gateway.Complete(ctx, client.OneStep{Path: p.Request.Path, Changes: changes})
+	return p.complete(ctx, client.OneStep{Path: p.Request.Path, Changes: changes})
+}
+
+// sendNext is send for the next write of a step, which a batch may have made already.
+func (p applyRoute) sendNext(ctx context.Context, s *Step, changes ...changeset.Change) (client.Outcome, error) {
+	request := client.OneStep{Path: p.Request.Path, Changes: changes, InDoubt: s.batch.inDoubt}
+	s.batch.inDoubt = false
+	return p.complete(ctx, request)
+}
+
+func (p applyRoute) complete(ctx context.Context, request client.OneStep) (client.Outcome, error) {
+	outcome, err := p.Gateway.Complete(ctx, request)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.Undo.add(outcome.Version, changes)
+	p.Undo.add(outcome.Version, request.Changes)
 	return outcome, err
 }
 

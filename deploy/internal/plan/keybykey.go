@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
@@ -46,21 +48,32 @@ func (p *Plan) stepsOfPhase(deferred bool) iter.Seq2[*Step, error] {
 	}
 }
 
-// eachStep calls do concurrently with the steps of a phase, until one call fails.
+// eachStep calls do concurrently with the steps of a phase, until one call fails. Small steps go through a batch first,
+// and do gets them in whatever state that has left them.
 func (p *Plan) eachStep(ctx context.Context, deferred bool, do func(context.Context, *Step) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	inFlight := semaphore.NewWeighted(keyByKeyBytes)
-	for s, err := range p.stepsOfPhase(deferred) {
-		if err == nil && inFlight.Acquire(ctx, s.weight()) != nil {
+	for steps, err := range p.inBatches(p.stepsOfPhase(deferred)) {
+		weight := int64(keyByKeyBytes / batchesInFlight)
+		if len(steps) == 1 {
+			weight = steps[0].weight()
+		}
+		if err == nil && inFlight.Acquire(ctx, weight) != nil {
 			err = context.Cause(ctx)
 		}
 		if err != nil {
 			return cmp.Or(group.Wait(), err)
 		}
-		group.Go(func() error {
-			err := do(ctx, s)
-			if err == nil { // no further step may begin in the place of one that has failed
-				inFlight.Release(s.weight())
+		group.Go(func() (err error) {
+			failed := false
+			if len(steps) == 1 {
+				err = do(ctx, steps[0])
+			} else {
+				p.writeBatch(ctx, steps)
+				failed, err = finishBatch(ctx, group, steps, do)
+			}
+			if err == nil && !failed { // no further step may begin in the place of one that has failed
+				inFlight.Release(weight)
 			}
 			return err
 		})
@@ -68,11 +81,52 @@ func (p *Plan) eachStep(ctx context.Context, deferred bool, do func(context.Cont
 	return group.Wait()
 }
 
+// finishBatch calls do with the steps of a batch, and waits for the calls. Their errors go to group, so that they stop
+// the plan at once. After that, or after Ctrl-C, it leaves out the steps that haven't begun, and returns the cause.
+func finishBatch(ctx context.Context, group *errgroup.Group, steps []*Step, do func(context.Context, *Step) error) (
+	failed bool, leftOut error,
+) {
+	var calls sync.WaitGroup
+	var hasFailed atomic.Bool
+	turns := make(chan struct{}, keyByKeyConcurrency/batchesInFlight)
+	var undone []*Step
+	for _, s := range steps {
+		if s.batch.done {
+			_ = do(ctx, s) // only counts the step
+		} else {
+			undone = append(undone, s)
+		}
+	}
+	for _, s := range undone {
+		turns <- struct{}{}
+		if isStopped := ctx.Err() != nil || hasFailed.Load(); isStopped && !s.batch.isBegun() {
+			leftOut = context.Cause(ctx)
+			<-turns
+			continue
+		}
+		calls.Add(1)
+		group.Go(func() error {
+			defer calls.Done()
+			err := do(ctx, s)
+			if err != nil {
+				hasFailed.Store(true)
+			}
+			<-turns
+			return err
+		})
+	}
+	calls.Wait()
+	return hasFailed.Load(), leftOut
+}
+
 func (p *Plan) commitKeyByKey(ctx context.Context) error {
 	progress := output.Begin(ctx, output.Phase{Name: "changing keys", Total: p.todo})
 	unknown := 0 // the steps whose outcome is unknown
-	write := func(ctx context.Context, s *Step) error {
-		whyNot, err := p.route.writeKey(ctx, s)
+	write := func(ctx context.Context, s *Step) (err error) {
+		whyNot := ""
+		if !s.batch.done {
+			whyNot, err = p.route.writeKey(ctx, s)
+		}
 		p.mu.Lock()
 		switch {
 		case errors.Is(err, client.ErrUnknown):

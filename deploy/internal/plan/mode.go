@@ -31,6 +31,7 @@ type route interface {
 	tryKeyByKey(ctx context.Context) error
 	// writeKey carries out a step if the key is still what the plan saw. Otherwise it says why the key stays.
 	// After an error, the key is unchanged, unless that is client.ErrUnknown. A move may have left its copy.
+	// It continues a step that a batch has begun, even if ctx has ended.
 	writeKey(ctx context.Context, s *Step) (whyNot string, err error)
 }
 

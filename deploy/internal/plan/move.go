@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -23,21 +24,65 @@ import (
 // A move in the opposite direction also takes the two equal keys for a source and its copy, and deletes the other one.
 // Whichever move deletes last sees that its copy is gone. Only a transaction for each key would close the moment in between.
 
+// A moveStage is one of those requests.
+type moveStage int
+
+const (
+	checkingSource moveStage = iota
+	writingCopy
+	deletingSource
+	checkingCopy
+)
+
+// copyOrMoveBatch is copyOrMove for many steps, with one batch for each stage. A step drops out at the first stage that
+// doesn't simply succeed.
+func (p *Plan) copyOrMoveBatch(ctx context.Context, steps []*Step) {
+	steps = p.sendBatch(ctx, steps,
+		func(s *Step) changeset.Change { return changeset.Change{Key: s.Key, Version: s.Version, Check: true} },
+		func(s *Step, _ record.Version) { s.batch.stage = writingCopy })
+	steps = p.sendBatch(ctx, steps,
+		func(s *Step) changeset.Change { return *s.Target },
+		func(s *Step, copied record.Version) {
+			s.batch.stage, s.batch.copied, s.batch.done = deletingSource, copied, !s.Delete
+		})
+	steps = p.sendBatch(ctx, slices.DeleteFunc(steps, func(s *Step) bool { return s.batch.done }),
+		func(s *Step) changeset.Change { return s.Change },
+		func(s *Step, _ record.Version) { s.batch.stage = checkingCopy })
+	p.sendBatch(ctx, steps,
+		func(s *Step) changeset.Change {
+			return changeset.Change{Key: s.Target.Key, Version: cmp.Or(s.batch.copied, s.Target.Version), Check: true}
+		},
+		func(s *Step, _ record.Version) { s.batch.done = true })
+}
+
 // copyOrMove is writeKey for a step with a Target.
 func (p applyRoute) copyOrMove(ctx context.Context, s *Step) (whyNot string, err error) {
-	outcome, err := p.check(ctx, s.Change)
-	if err == nil && len(outcome.Conflicts) == 0 {
-		if s.Target.Check {
-			outcome, err = p.check(ctx, *s.Target)
-		} else {
-			outcome, err = p.send(ctx, *s.Target)
+	switch {
+	case !s.batch.isBegun():
+		outcome, err := p.check(ctx, s.Change)
+		if err != nil || len(outcome.Conflicts) > 0 {
+			return s.whyItStays(outcome), err
 		}
+	case s.batch.stage == deletingSource:
+		return p.deleteSource(ctx, s, s.batch.copied)
+	case s.batch.stage == checkingCopy:
+		return p.restoreIfCopyIsGone(ctx, s, cmp.Or(s.batch.copied, s.Target.Version))
+	}
+	var outcome client.Outcome
+	if s.Target.Check {
+		outcome, err = p.check(ctx, *s.Target)
+	} else {
+		outcome, err = p.sendNext(ctx, s, *s.Target)
 	}
 	if err != nil || len(outcome.Conflicts) > 0 || !s.Delete {
 		return s.whyItStays(outcome), err
 	}
-	copied := outcome.Version // zero unless this step has written the copy
-	outcome, err = p.send(ctx, s.Change)
+	return p.deleteSource(ctx, s, outcome.Version)
+}
+
+// deleteSource ends a move whose target has the value. copied is zero unless this step has written the copy.
+func (p applyRoute) deleteSource(ctx context.Context, s *Step, copied record.Version) (whyNot string, _ error) {
+	outcome, err := p.sendNext(ctx, s, s.Change)
 	if err != nil {
 		return "", fmt.Errorf("copied to %s, but the deletion of the source has failed: %w", output.Printable(s.Target.Key), err)
 	}

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -61,6 +62,8 @@ type Plan struct {
 	mode      mode
 	obstacle  error // why the plan goes key by key
 	disksFull bool  // the disks have no space for transactions: see deleteWithoutCopy
+
+	mayBatch atomic.Bool // the gateway hasn't refused a batch
 
 	rivals    []rollout.Status // see FindRivals
 	rivalsErr error            // why they are unknown

@@ -27,6 +27,8 @@ type Step struct {
 	// out only after all other steps have succeeded.
 	Deferred bool `json:",omitzero"`
 
+	batch batchState // set only while the plan is carried out
+
 	Writes []Write `json:"-"` // only the sums of a draft need them
 
 	Action, Reason, Values string // the columns of its row

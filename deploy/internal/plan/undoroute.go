@@ -40,6 +40,7 @@ func NewUndo(target UndoTarget) *Plan {
 		p.Request.Query.Set("include-shadowed", "")
 	}
 	p.route = undoRoute{p, target}
+	p.mayBatch.Store(true)
 	return p
 }
 
@@ -76,10 +77,14 @@ func (p undoRoute) writeKey(ctx context.Context, s *Step) (whyNot string, err er
 		r.Header = http.Header{"If-None-Match": {"*"}}
 	}
 	uncertain, err := p.Gateway.RetryWrite(ctx, r, new(client.Answer), nil)
+	uncertain = uncertain || s.batch.inDoubt
 	switch f, failed := errors.AsType[*client.Failure](err); {
 	case failed && f.Answer.Error == "precondition_failed":
 		if !f.Present.IsZero() && p.IsRestored(ctx, s.Key, f.Present) { // an earlier response may have been lost
 			return "", nil
+		}
+		if uncertain && ctx.Err() != nil { // IsRestored couldn't read the values
+			return "", client.Unknown(context.Cause(ctx))
 		}
 		return changedBySomebody(f.Present), nil
 	case failed && f.Answer.Error == "conflict":
