@@ -680,7 +680,8 @@ func TestUndoInTrouble(t *testing.T) {
 			var interrupt context.Context
 			interrupt, stop = context.WithCancel(t.Context())
 			defer stop()
-			out, _, err := c.playOver(badLink{c.http.Transport, tt.before, tt.after}, undoAnHour(interrupt, true, yes), "many/")
+			link := withoutBatches{badLink{c.http.Transport, tt.before, tt.after}} // the rows count requests as keys
+			out, _, err := c.playOver(link, undoAnHour(interrupt, true, yes), "many/")
 			if rows := strings.Count(out, "put back"); rows != tt.rows || (err == nil) != (tt.err == "") ||
 				err != nil && !strings.Contains(err.Error(), tt.err) {
 				t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)

@@ -89,14 +89,18 @@ func TestEachKeyIsAuthorized(t *testing.T) {
 		"t": {"d/": access.Read, "d/own": access.Write}}))
 	to := "&to=" + minute(1).String()
 	for request, want := range map[string]int{
-		"/undo/d/?token=t" + to + ` {"key":"d/own"}`:                               200,
-		"/undo/d/?token=t" + to + ` {"key":"d/own"},{"key":"d/x"}`:                 403,
-		"/undo/d/x?token=t" + to + " ":                                             403,
-		`/apply/d/?token=t {"key":"d/own","delete":true}`:                          200,
-		`/apply/d/?token=t {"key":"d/own","value":""},{"key":"d/x","delete":true}`: 403,
-		`/apply/d/?token=t&dry-run {"key":"d/x","value":""}`:                       403,
-		`/apply/d/?token=t&dry-run `:                                               200,
-		`/apply/d/?token=unknown&dry-run `:                                         403,
+		"/undo/d/?token=t" + to + ` {"key":"d/own"}`:                                     200,
+		"/undo/d/?token=t" + to + ` {"key":"d/own"},{"key":"d/x"}`:                       403,
+		"/undo/d/?batch&token=t" + to + ` {"key":"d/own"}`:                               200,
+		"/undo/d/?batch&token=t" + to + ` {"key":"d/own"},{"key":"d/x"}`:                 403,
+		`/apply/d/?batch&token=t {"key":"d/own","value":""},{"key":"d/x","delete":true}`: 403,
+		`/apply/?batch&token=t {"key":"secret","check":true}`:                            403,
+		"/undo/d/x?token=t" + to + " ":                                                   403,
+		`/apply/d/?token=t {"key":"d/own","delete":true}`:                                200,
+		`/apply/d/?token=t {"key":"d/own","value":""},{"key":"d/x","delete":true}`:       403,
+		`/apply/d/?token=t&dry-run {"key":"d/x","value":""}`:                             403,
+		`/apply/d/?token=t&dry-run `:                                                     200,
+		`/apply/d/?token=unknown&dry-run `:                                               403,
 	} {
 		path, keys, _ := strings.Cut(request, " ")
 		w := httptest.NewRecorder()

@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/access"
 	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/coordinator"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/internal/ownership"
@@ -225,10 +226,18 @@ func TestABatchWritesNoKeyThatWasNotAuthorized(t *testing.T) {
 		if err := s.CreateBatch(t.Context(), []Key{k}, make([]record.Record, 1))[0]; err != want {
 			t.Errorf("a batch of %+v: %v, want %v", k, err, want)
 		}
+		writes := []BatchWrite{{Record: record.Record{Key: k.name}}}
+		if err := NewStore(Backend{Batches: acceptsAll{}}).WriteBatch(t.Context(), Set{k.name: k}, writes)[0].Err; err != want {
+			t.Errorf("a batch of conditional writes of %+v: %v, want %v", k, err, want)
+		}
 	}
 }
 
 type acceptsAll struct{}
+
+func (acceptsAll) WriteBatch(_ context.Context, writes []BatchWrite) []coordinator.BatchResult {
+	return make([]coordinator.BatchResult, len(writes))
+}
 
 func (acceptsAll) CreateBatch(_ context.Context, recs []record.Record) []error {
 	return make([]error, len(recs))

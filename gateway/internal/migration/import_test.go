@@ -21,13 +21,43 @@ func (s tracedStore) CreateBatch(ctx context.Context, recs []record.Record) []er
 	return errs
 }
 
-const batchedKey = "app/batched"
+// WriteBatch is like CreateBatch, and takes only appliedKey.
+func (s tracedStore) WriteBatch(ctx context.Context, writes []coordinator.BatchWrite) []coordinator.BatchResult {
+	results := make([]coordinator.BatchResult, len(writes))
+	for i, w := range writes {
+		results[i].Err = coordinator.ErrNotBatched
+		if w.Record.Key == appliedKey {
+			results[i].Version, results[i].Err = s.Put(ctx, w.Record)
+		}
+	}
+	return results
+}
+
+const batchedKey, appliedKey = "app/batched", "app/applied"
+
+const applyBatch = `POST /apply/?batch {"keys":[{"key":"app/applied","value":"1"}]}`
+
+func TestASlowBatchEndsUnknownIfItsFolderHasBecomeConsuls(t *testing.T) {
+	inWorld(t, func(w *world) {
+		other := w.gateway("")
+		slow := other.trap("put "+appliedKey, 0)
+		write := other.startUntil(slow, applyBatch)
+		w.gateway("app/")
+		slow.resume()
+		write.want(http.StatusOK, `"done":false,"unknown":true`)
+	})
+}
 
 func TestNoBatchWritesAKeyOfConsul(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.gateway("app/").want(`POST /import {"key":"app/batched","value":"1"}`, http.StatusNotImplemented)
-		if held := w.nodes.Held(batchedKey); held.Exists() {
-			t.Errorf("ringkv has stored %+v", held)
+		g := w.gateway("app/")
+		g.want(applyBatch, http.StatusNotImplemented)
+		g.Guarded().WriteBatch(t.Context(), []coordinator.BatchWrite{{Record: record.Record{Key: appliedKey}}})
+		for _, key := range []string{batchedKey, appliedKey} {
+			if held := w.nodes.Held(key); held.Exists() {
+				t.Errorf("ringkv has stored %+v", held)
+			}
 		}
 	})
 }
