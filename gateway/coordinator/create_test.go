@@ -24,7 +24,7 @@ import (
 func inBatchingCluster(t *testing.T, test func(t *testing.T, c *cluster)) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, n := range c.nodes {
-			n.wire = capability.BulkRecovery
+			n.wire = capability.BatchedChanges
 		}
 		c.passing(c.ids...)
 		test(t, c)

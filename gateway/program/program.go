@@ -154,7 +154,7 @@ func newProgram(
 	p := &Program{Flags: flags, Log: log, Metrics: metrics, Limits: limits.New(metrics),
 		Started: time.Now(), Port: strconv.Itoa(listener.Addr().(*net.TCPAddr).Port),
 		Listener: listener, machine: machine.Of(ctx), certificate: cert, isNode: isNode,
-		WireVersion: capability.BulkRecovery}
+		WireVersion: capability.BatchedChanges}
 	pool := wire.PoolOptions{Replicas: flags.Replicas, Cluster: flags.Service,
 		MaxValue: int(flags.MaxValue), Dial: p.Dial, Logger: log, Registerer: metrics,
 		IsNode: isNode, Measure: true, Limits: p.Limits, ClusterID: p.ClusterID}

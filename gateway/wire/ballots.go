@@ -4,16 +4,17 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
 )
 
-// This file has the members of OpPrepareBatch and OpAcceptBatch. A batch only shares a message: each key has its own
-// replica set, ballot and vote, and nothing is atomic across keys.
+// This file has the members of OpPrepareBatch, OpPrepareBatchIf and OpAcceptBatch. A batch only shares a message: each
+// key has its own replica set, ballot and vote, and nothing is atomic across keys.
 
-// maxProposals is the largest number of keys in an OpPrepareBatch or OpAcceptBatch.
+// maxProposals is the largest number of keys in a batch.
 const maxProposals = 256
 
 // A Proposal is the prepare or the accept of one key in a batch.
@@ -21,8 +22,10 @@ type Proposal struct {
 	ReplicaSet *placement.ReplicaSet
 	// Record has the key, and the ballot as its version. Only an accept has the other members.
 	Record record.Record
-	// Parent, of an accept, is the newest tombstone that the prepare has found; zero if none.
+	// Parent, of an accept, is the newest record that the prepare has found; zero if none.
 	Parent lineage.Parent
+	// If, of an OpPrepareBatchIf, is what the key must hold.
+	If Precondition
 }
 
 // A Vote is a node's response to one Proposal.
@@ -32,15 +35,36 @@ type Vote struct {
 	Granted bool
 	// Tombstone, of a granted prepare, is the record that the node holds; zero if none.
 	Tombstone lineage.Parent
+
+	// The other members respond only to a Precondition that expects a value, so older gateways never get them.
+
+	// Behind, of a prepare that isn't granted, says that the node holds only something older than the expected value.
+	Behind bool
+	// Value, of a granted prepare, is the record that the node holds, in place of Tombstone.
+	Value lineage.Parent
+	// Type and Flags are those of Value, if the Precondition keeps them.
+	Type  string
+	Flags uint64
 }
+
+// ErrOlderNode accompanies ErrNotSent if the node's version of the protocol doesn't have the request.
+var ErrOlderNode = errors.New("the node runs an older release, which doesn't know this request")
 
 var (
 	errBatchSize   = fmt.Errorf("a batch must have 1 to %d keys", maxProposals)
 	errKeyOfBatch  = errors.New("a batch names a key or a replica set outside its proposals")
-	errBatchRecord = errors.New("a record of a batch has no ballot, or is a tombstone or a lock")
+	errBatchRecord = errors.New("a record of a batch has no ballot, or has a lock")
 )
 
-func (op Op) isBatch() bool { return op == OpPrepareBatch || op == OpAcceptBatch }
+func (op Op) isBatch() bool {
+	return op == OpPrepareBatch || op == OpPrepareBatchIf || op == OpAcceptBatch
+}
+
+// needsVersion11 reports whether a node without capability.BatchedChanges would reject req as malformed.
+func (req *Request) needsVersion11() bool {
+	return req.Op == OpPrepareBatchIf ||
+		req.Op == OpAcceptBatch && slices.ContainsFunc(req.Proposals, func(p Proposal) bool { return p.Record.Deleted })
+}
 
 func checkProposals(proposals []Proposal, maxValue int) error {
 	if len(proposals) == 0 || len(proposals) > maxProposals {
@@ -53,7 +77,7 @@ func checkProposals(proposals []Proposal, maxValue int) error {
 			return errKeyLength
 		case set == nil:
 			return errNoReplicaSet
-		case rec.Version.IsZero() || rec.Deleted || rec.Lock != nil:
+		case rec.Version.IsZero() || rec.Lock != nil:
 			return errBatchRecord
 		}
 		if err := cmp.Or(checkRecord(rec, maxValue), checkReplicaSet(set)); err != nil {
@@ -76,7 +100,10 @@ func (c *codec) proposals(op Op, proposals *[]Proposal) {
 	list(c, proposals, maxProposals, errBatchSize, func(p *Proposal) {
 		c.replicaSet(&p.ReplicaSet)
 		c.string(&p.Record.Key)
-		if op == OpPrepareBatch {
+		if op == OpPrepareBatchIf {
+			c.precondition(&p.If)
+		}
+		if op != OpAcceptBatch {
 			c.version(&p.Record.Version)
 			return
 		}
@@ -88,8 +115,17 @@ func (c *codec) proposals(op Op, proposals *[]Proposal) {
 
 func (c *codec) vote(v *Vote) {
 	hasTombstone := v.Tombstone != lineage.Parent{}
-	c.flags(&v.Granted, &hasTombstone)
+	hasValue := v.Value != lineage.Parent{} || v.Type != "" || v.Flags != 0
+	c.flags(&v.Granted, &hasTombstone, &v.Behind, &hasValue)
 	if hasTombstone {
 		c.parent(&v.Tombstone)
+	}
+	if hasValue {
+		c.parent(&v.Value)
+		c.string(&v.Type)
+		c.uint64(&v.Flags)
+	}
+	if len(v.Type) > MaxType && c.reading {
+		c.fail(errTypeTooLong)
 	}
 }

@@ -93,9 +93,13 @@ func randomProposals(r *rand.Rand, op Op) []Proposal {
 	for i := range proposals {
 		p := &proposals[i]
 		p.ReplicaSet, p.Record.Key, p.Record.Version = someSet, "k"+string(randomBytes(r, 100)), randomVersion(r)
+		if op == OpPrepareBatchIf {
+			p.If = Precondition{Expected: randomVersion(r), Unless: r.Uint64(), KeepsType: r.IntN(2) == 0,
+				KeepsFlags: r.IntN(2) == 0}
+		}
 		if op == OpAcceptBatch {
 			p.Record = randomRecord(r, p.Record.Key)
-			p.Record.Deleted, p.Record.Lock, p.Record.Value = false, nil, randomBytes(r, 1000)
+			p.Record.Lock, p.Record.Value = nil, randomBytes(r, 1000)
 			p.Parent = lineage.Parent{Version: randomVersion(r), Derived: r.IntN(2) == 0}
 		}
 	}
@@ -201,6 +205,10 @@ func TestResponseRoundTrip(t *testing.T) {
 			vote := Vote{Granted: r.IntN(2) == 0}
 			if tombstone := randomParent(r); tombstone != nil {
 				vote.Tombstone = *tombstone
+			} else if value := randomParent(r); value != nil {
+				vote.Value, vote.Type, vote.Flags = *value, string(randomBytes(r, MaxType)), r.Uint64()
+			} else {
+				vote.Behind = r.IntN(2) == 0
 			}
 			want.Status, want.Votes = OK, append(want.Votes, vote)
 		}
@@ -334,8 +342,6 @@ func TestDecodeRefuses(t *testing.T) {
 		"a proposal with many replicas": {batch(func(p *Proposal) { p.ReplicaSet = &placement.ReplicaSet{Nodes: nodes} }),
 			errTooManyReplicas},
 		"a proposal without a ballot": {batch(func(p *Proposal) { p.Record.Version = record.Version{} }), errBatchRecord},
-		"a proposal of a tombstone": {batch(func(p *Proposal) { p.Record.Deleted, p.Record.Value = true, nil }),
-			errBatchRecord},
 		"a proposal of a lock": {batch(func(p *Proposal) { p.Record.Lock = &record.Lock{Session: "s"} }),
 			errBatchRecord},
 		"a proposal of a large value": {batch(func(p *Proposal) { p.Record.Value = make([]byte, testMax+1) }),
@@ -496,11 +502,13 @@ func FuzzFrame(f *testing.F) {
 	f.Add(requestFrame(nil, 1, &Request{Op: OpScan, After: "a", Scan: &Scan{Slots: []int{1, 7}, UpTo: "k", Outline: true}}))
 	f.Add(responseFrame(nil, 1, &Response{Status: OK,
 		Report: &SlotReport{Node: "n1", Ranges: []Range{{Last: "k", Records: 2, Bytes: 300, Omitted: 1 << 20}, {}}}}))
-	for _, op := range []Op{OpPrepareBatch, OpAcceptBatch} {
+	for _, op := range []Op{OpPrepareBatch, OpPrepareBatchIf, OpAcceptBatch} {
 		f.Add(requestFrame(nil, 1, &Request{Op: op, Proposals: randomProposals(rand.New(rand.NewPCG(1, 2)), op)}))
 	}
 	f.Add(responseFrame(nil, 1, &Response{Status: OK,
 		Votes: []Vote{{}, {Granted: true, Tombstone: lineage.Parent{Version: record.Version{HLC: 8}}}}}))
+	f.Add(responseFrame(nil, 1, &Response{Status: OK,
+		Votes: []Vote{{Behind: true}, {Granted: true, Value: lineage.Parent{Derived: true}, Type: "text/plain", Flags: 1}}}))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		frames, known := newFrameReader(bytes.NewReader(stream), testMax+overhead), make(replicaSets)
 		for {

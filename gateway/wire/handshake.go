@@ -30,8 +30,8 @@ const ConditionVersion = capability.DiskCondition
 
 const (
 	oldestVersion  = 3  // oldest protocol version that this program speaks
-	version        = 10 // newest protocol version that this program speaks
-	versions       = "3-10"
+	version        = 11 // newest protocol version that this program speaks
+	versions       = "3-11"
 	upgradeToken   = "ringkv"
 	headerVersions = "Ringkv-Versions" // a range in the request, one version in the response
 	headerNode     = "Ringkv-Node"

@@ -77,12 +77,13 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		want          string
 	}{
 		"good":        {"", "", 101, "3"},
-		"later range": {headerVersions, "1-11", 101, "10"},
+		"later range": {headerVersions, "1-12", 101, "11"},
+		"last range":  {headerVersions, "3-10", 101, "10"},
 		"next range":  {headerVersions, "3-4", 101, "4"},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
-		"version too new": {headerVersions, "11-12", 426,
-			"this node speaks versions 3-10 of the protocol, and the caller speaks 11-12"},
+		"version too new": {headerVersions, "12-13", 426,
+			"this node speaks versions 3-11 of the protocol, and the caller speaks 12-13"},
 		"version turned":  {headerVersions, "3-1", 426, "the caller speaks 3-1"},
 		"no version":      {headerVersions, "", 426, "the caller speaks none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},

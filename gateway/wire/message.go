@@ -85,10 +85,14 @@ const (
 	// OpPrepareBatch is an OpPrepare for each of Proposals whose key has no value. The response has Votes. It needs
 	// version 10 of the protocol.
 	OpPrepareBatch
-	// OpAcceptBatch is an OpAccept for each of Proposals. The response has Votes. It needs version 10 of the protocol.
+	// OpAcceptBatch is an OpAccept for each of Proposals. The response has Votes. It needs version 10 of the protocol,
+	// and version 11 if a record is a tombstone.
 	OpAcceptBatch
+	// OpPrepareBatchIf is an OpPrepare for each of Proposals whose key meets its Proposal.If. The response has Votes. It
+	// needs version 11 of the protocol.
+	OpPrepareBatchIf
 
-	lastOp = OpAcceptBatch
+	lastOp = OpPrepareBatchIf
 )
 
 // A Request is about one key, or one slot, in one epoch. It is immutable once sent.
@@ -133,7 +137,7 @@ type Request struct {
 	// folder. Nodes without capability.BulkWrites don't get it.
 	Bulk bool
 
-	// Proposals, of OpPrepareBatch and OpAcceptBatch, take the place of Key and ReplicaSet.
+	// Proposals, of the batch operations, take the place of Key and ReplicaSet.
 	Proposals []Proposal
 
 	// Brief is set by a Server on requests whose answer shares a connection with small ones. If it

@@ -220,7 +220,7 @@ func (c *codec) request(req *Request) {
 		if extended {
 			c.version(&req.Since)
 		}
-	case OpPrepareBatch, OpAcceptBatch:
+	case OpPrepareBatch, OpPrepareBatchIf, OpAcceptBatch:
 		c.proposals(req.Op, &req.Proposals)
 	case OpFence, OpCollect, OpTrace:
 		c.version(&req.Ballot)

@@ -29,7 +29,7 @@ const (
 		"Ringkv-Versions: 3\r\nRingkv-Max-Value: 1048576\r\n\r\n"
 
 	refusalV3 = "HTTP/1.1 421 Misdirected Request\r\nCache-Control: no-store\r\n" +
-		"Connection: close\r\nContent-Type: application/problem+json\r\nRingkv-Versions: 3-10\r\n" +
+		"Connection: close\r\nContent-Type: application/problem+json\r\nRingkv-Versions: 3-11\r\n" +
 		"Date: Sat, 01 Jan 2000 00:00:00 GMT\r\nContent-Length: 160\r\n\r\n" +
 		`{"success":false,"error":"refused","title":"Not a connection for this node",` +
 		`"status":421,"detail":"this is node n2, not n1","outcome":"none","retryable":false}` + "\n"
@@ -259,7 +259,7 @@ func TestVersion3OfTheAsker(t *testing.T) {
 				p.Send("n1", "a:1", &req, time.Now().Add(time.Minute), to)
 				conn, _ := listener.Accept()
 				defer conn.Close()
-				expect(t, conn, strings.Replace(handshakeV3(x.request.Op == OpCopy), "3-3", "3-10", 1))
+				expect(t, conn, strings.Replace(handshakeV3(x.request.Op == OpCopy), "3-3", "3-11", 1))
 				say(t, conn, welcomeV3)
 				expect(t, conn, x.asked)
 				expect(t, conn, pingV3) // since the answer is late

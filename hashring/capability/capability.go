@@ -130,6 +130,9 @@ const (
 	// MoveJournal is a gateway's recording which keys clients write during an adoption, so that the final pass compares only
 	// those. Detected by the member "journal" of a gateway's registration.
 	MoveJournal = 11
+	// BatchedChanges are batched ballots that replace or delete values: wire.OpPrepareBatchIf, and tombstones in a
+	// wire.OpAcceptBatch. Detected by the wire version.
+	BatchedChanges = 11
 )
 
 // Lacks reports whether a program is known to lack a capability, given the version in its /status, such as

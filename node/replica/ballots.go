@@ -6,29 +6,55 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/hashring"
 	"ringkv/node/store"
 )
 
-// This file serves wire.OpPrepareBatch and wire.OpAcceptBatch. The committer takes such a request as one item, and
-// passes each key to batch.request as an ordinary prepare or accept. A key that would need more, such as a disk read
-// or a copy from earlier replicas, isn't granted. Its coordinator then sends it on its own.
+// This file serves batches of prepares and accepts. The committer takes such a request as one item, and passes each key
+// to batch.request as an ordinary prepare or accept. A key that would need more, such as a copy from earlier replicas,
+// isn't granted. Its coordinator then sends it on its own. For disk reads, see ballotreads.go.
 
-// enqueueProposals hands a batch of prepares or accepts to the committer.
-func (r *Replica) enqueueProposals(req *wire.Request, respond func(wire.Response)) {
+// maxReplacedValue is the length of the longest value that a batch replaces or deletes. A promise stores the value
+// again, so this keeps a batch of 256 keys within batchBytes. The limit is on each key, so that all replicas agree on it.
+const maxReplacedValue = 16 << 10
+
+// enqueueProposals hands a batch of prepares or accepts to the committer. Unless prefetched is set, the committer
+// returns the batch unjudged if it needs records that aren't cached. It is then enqueued again after a prefetch.
+func (r *Replica) enqueueProposals(req *wire.Request, prefetched bool, respond func(wire.Response)) {
+	var uncached []string
+	isProbed := false
 	it := &item{purpose: store.ForValues} // the reserve of a full disk is for single requests
-	it.command = func(b *batch) wire.Response { return b.voteOnAll(req) }
+	it.command = func(b *batch) wire.Response {
+		// After a failed commit, the item is judged again to see whether it was part of the failure. An eviction must
+		// not change that, or a record that may be stored would count as denied.
+		if !isProbed {
+			uncached, isProbed = r.probeProposals(req, prefetched), true
+		}
+		if len(uncached) > 0 && !prefetched {
+			return wire.Response{Status: prefetchFirst}
+		}
+		return b.voteOnAll(req, uncached)
+	}
 	it.respond = func(resp wire.Response) {
+		if resp.Status == prefetchFirst {
+			r.prefetchProposals(req, uncached, respond)
+			return
+		}
 		resp.Stop = r.stopOfAny(req.Proposals)
 		respond(resp)
 	}
 	for i := range req.Proposals {
-		it.size += len(req.Proposals[i].Record.Key) + len(req.Proposals[i].Record.Value)
+		p := &req.Proposals[i]
+		it.size += len(p.Record.Key) + len(p.Record.Value)
+		if !p.If.Expected.IsZero() && r.cache != nil {
+			it.size += min(r.cache.Size(p.Record.Key), maxReplacedValue)
+		}
 	}
 	r.enqueue(it)
 }
 
-// voteOnAll judges the proposals of req in order.
-func (b *batch) voteOnAll(req *wire.Request) wire.Response {
+// voteOnAll judges the proposals of req in order. It grants none whose key is uncached.
+func (b *batch) voteOnAll(req *wire.Request, uncached []string) wire.Response {
 	b.source = store.FromClient
 	if req.Bulk {
 		b.source = store.FromBulkJob
@@ -39,67 +65,76 @@ func (b *batch) voteOnAll(req *wire.Request) wire.Response {
 	b.out.Records = slices.Grow(b.out.Records, len(req.Proposals))
 	votes := make([]wire.Vote, len(req.Proposals))
 	for i := range req.Proposals {
-		if req.Op == wire.OpPrepareBatch {
-			votes[i] = b.voteOnPrepare(&req.Proposals[i])
-		} else {
-			votes[i] = b.voteOnAccept(&req.Proposals[i])
+		switch p := &req.Proposals[i]; {
+		case slices.Contains(uncached, p.Record.Key):
+		case req.Op == wire.OpAcceptBatch:
+			votes[i] = b.voteOnAccept(p)
+		default:
+			votes[i] = b.voteOnPrepare(p)
 		}
 	}
 	return wire.Response{Status: wire.OK, Votes: votes}
 }
 
-// voteOnPrepare promises a ballot if the key has no record, or a tombstone that says nothing but its version. It
-// leaves other keys as they are, since an open ballot would delay their readers.
+// voteOnPrepare promises a ballot if the key meets the precondition. It leaves other keys as they are, since an open
+// ballot would delay their readers.
 func (b *batch) voteOnPrepare(p *wire.Proposal) wire.Vote {
-	key := p.Record.Key
-	if b.r.DiskFull() || b.isStopped(key) {
+	key, creates := p.Record.Key, p.If.Expected.IsZero()
+	if b.r.DiskFull() || creates && b.isStopped(key) || b.r.isRuledOut(p) {
 		return wire.Vote{}
 	}
-	own, known := b.heldUnlessValue(key)
-	if !known || own.Exists() || own.Lock != nil {
+	own, err := b.held(key, true)
+	if err != nil {
 		return wire.Vote{}
+	}
+	if !meets(&own, p.If) || hasLockInForce(&own) {
+		return wire.Vote{Behind: p.If.Expected.After(own.Version) && b.hasCaughtUp(p)}
 	}
 	answer := b.request(&wire.Request{Op: wire.OpPrepare, ReplicaSet: p.ReplicaSet, Key: key, Ballot: p.Record.Version})
 	if answer.Status != wire.OK {
 		return wire.Vote{}
 	}
-	return wire.Vote{Granted: true, Tombstone: *lineage.ParentOf(answer.Record)}
+	if creates {
+		return wire.Vote{Granted: true, Tombstone: *lineage.ParentOf(answer.Record)}
+	}
+	vote := wire.Vote{Granted: true, Value: *lineage.ParentOf(answer.Record)}
+	if p.If.KeepsType {
+		vote.Type = own.Type
+	}
+	if p.If.KeepsFlags {
+		vote.Flags = own.Flags
+	}
+	return vote
 }
 
-// heldUnlessValue is batch.held without a disk read. known is false if the store has a value of the key, or a record
-// that is damaged or not cached.
-func (b *batch) heldUnlessValue(key string) (own record.Record, known bool) {
-	if place, staged := b.records[key]; staged {
-		return b.out.Records[place], true
+// hasCaughtUp reports whether this node can accept a record of the key without a copy from earlier replicas.
+func (b *batch) hasCaughtUp(p *wire.Proposal) bool {
+	slot := hashring.SlotOf(p.Record.Key)
+	return b.r.admit(slot, b.state(slot), p.ReplicaSet, p.Record.Key).Status == wire.OK
+}
+
+// meets reports whether a batch may replace own. A value that has collided needs a ballot of its own, which may give it
+// another version before the condition is checked.
+func meets(own *record.Record, cond wire.Precondition) bool {
+	if cond.Expected.IsZero() {
+		return !own.Exists()
 	}
-	h, found := b.r.store.Head(key)
-	if !found {
-		return own, true
-	}
-	if !h.Deleted && !h.Version.IsZero() {
-		return own, false
-	}
-	own, err := b.r.storedIn(b.r.noWait, key, true)
-	return own, err == nil
+	isExpected := own.Exists() && own.Known() == cond.Expected && !own.Collided()
+	return isExpected && len(own.Value) <= maxReplacedValue && cond.Digest(own) != cond.Unless
+}
+
+// hasLockInForce reports whether the successor of own may need a Lock, or depends on a transaction's outcome. The Lock
+// that a release or a finished transaction leaves behind ends with any write. A lock delay counts even if it seems to be
+// over, since the gateway's clock decides that.
+func hasLockInForce(own *record.Record) bool {
+	return own.Lock != nil && (own.Holder() != "" || own.Lock.Until != 0 || !own.Pending().IsZero())
 }
 
 func (b *batch) voteOnAccept(p *wire.Proposal) wire.Vote {
-	if b.needsDiskRead(p.Record.Key) {
-		return wire.Vote{}
-	}
 	// The lineage log keeps the parent, so a pointer into the request would keep all of its values in memory.
 	answer := b.request(&wire.Request{Op: wire.OpAccept, ReplicaSet: p.ReplicaSet, Key: p.Record.Key, Record: p.Record,
 		Base: p.Parent.Version, Parent: new(p.Parent)})
 	return wire.Vote{Granted: answer.Status == wire.OK}
-}
-
-// needsDiskRead reports whether the committer would wait for the disk in order to judge a write of key.
-func (b *batch) needsDiskRead(key string) bool {
-	if _, known := b.r.markedHead(key); known {
-		return false
-	}
-	_, err := b.r.storedIn(b.r.noWait, key, false)
-	return b.r.wouldWait(err)
 }
 
 // isStopped reports whether this node wants no new key of that name from the source of the item that is being judged.

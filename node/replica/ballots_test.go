@@ -10,7 +10,6 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
@@ -106,14 +105,58 @@ func TestABatchSeesTheWritesOfItsOwnCommit(t *testing.T) {
 	})
 }
 
-func TestABatchWaitsForNoDiskRead(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		f := startUncached(t, new(seekingDisk), replica.Options{})
-		began := time.Now()
-		for _, op := range []wire.Op{wire.OpPrepareBatch, wire.OpAcceptBatch} {
-			if vote := f.want(f.batchOf(op, ver(5), "marked"), wire.OK).Votes[0]; vote.Granted || time.Since(began) > 0 {
-				t.Errorf("operation %v: the vote is %+v after %v", op, vote, time.Since(began))
+// batchIf returns the prepares of keys that must meet a precondition.
+func (f *fixture) batchIf(cond wire.Precondition, ballot record.Version, keys ...string) *wire.Request {
+	req := f.batchOf(wire.OpPrepareBatchIf, ballot, keys...)
+	for i := range req.Proposals {
+		req.Proposals[i].If = cond
+	}
+	return req
+}
+
+func TestABatchIsPromisedOnlyOverTheExpectedValue(t *testing.T) {
+	granted := wire.Vote{Granted: true, Value: lineage.Parent{Version: ver(2)}}
+	unchanged := wire.Precondition{}.Digest(&record.Record{Value: []byte("same")})
+	for name, tt := range map[string]struct {
+		held record.Record
+		want wire.Vote
+	}{
+		"expected":          {record.Record{Version: ver(2)}, granted},
+		"stopped/expected":  {record.Record{Version: ver(2)}, granted},
+		"released":          {record.Record{Version: ver(2), Lock: &record.Lock{Index: 1}}, granted},
+		"stored again":      {record.Record{Version: ver(3), Origin: ver(2)}, wire.Vote{Granted: true, Value: lineage.Parent{Version: ver(3)}}},
+		"older":             {record.Record{Version: ver(1)}, wire.Vote{Behind: true}},
+		"newer":             {held: record.Record{Version: ver(3)}},
+		"deleted":           {held: record.Record{Version: ver(2), Deleted: true}},
+		"collided":          {held: record.Record{Version: ver(2)}.MarkCollided()},
+		"locked":            {held: record.Record{Version: ver(2), Lock: &record.Lock{Session: "s"}}},
+		"delayed":           {held: record.Record{Version: ver(2), Lock: &record.Lock{Until: 1 << 60}}},
+		"pending":           {held: record.Record{Version: ver(3), Origin: ver(2)}.WithPending(ver(4))},
+		"large":             {held: record.Record{Version: ver(2), Value: make([]byte, 16<<10+1)}},
+		"has the new value": {held: record.Record{Version: ver(2), Value: []byte("same")}},
+	} {
+		bubble(t, func(t *testing.T) {
+			st := newStore()
+			tt.held.Key = name
+			if err := st.Apply(store.Batch{Records: []record.Record{tt.held}}); err != nil {
+				t.Fatal(err)
 			}
+			f := start(t, st, true)
+			got := f.want(f.batchIf(wire.Precondition{Expected: ver(2), Unless: unchanged}, ver(5), name), wire.OK).Votes[0]
+			stored, _, _ := st.Get(name)
+			if got != tt.want || (stored.Ballot == ver(5)) != got.Granted {
+				t.Errorf("%s: the vote is %+v, want %+v, and the ballot is %v", name, got, tt.want, stored.Ballot)
+			}
+		})
+	}
+}
+
+// Such a replica couldn't accept the record either, so the key is better off with a write of its own.
+func TestAReplicaThatIsCopyingASlotDeniesABatch(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), false)
+		if got := f.want(f.batchIf(wire.Precondition{Expected: ver(2)}, ver(5), "k"), wire.OK).Votes[0]; got != (wire.Vote{}) {
+			t.Errorf("the vote is %+v", got)
 		}
 	})
 }

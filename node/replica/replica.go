@@ -297,8 +297,8 @@ func (r *Replica) Handle(req *wire.Request, respond func(wire.Response)) {
 		r.startCollect(req, respond)
 	case wire.OpPrepare:
 		r.enqueueAfterPause(req, respond)
-	case wire.OpPrepareBatch, wire.OpAcceptBatch:
-		r.enqueueProposals(req, respond)
+	case wire.OpPrepareBatch, wire.OpPrepareBatchIf, wire.OpAcceptBatch:
+		r.enqueueProposals(req, false, respond)
 	default:
 		r.enqueueRequest(req, respond)
 	}
@@ -312,8 +312,8 @@ func wrong(req *wire.Request) string {
 		return ""
 	case req.Op == wire.OpScan && req.Scan != nil:
 		return ""
-	case req.Op == wire.OpPrepareBatch || req.Op == wire.OpAcceptBatch: // package wire checks the proposals
-		return ""
+	case req.Op == wire.OpPrepareBatch || req.Op == wire.OpPrepareBatchIf || req.Op == wire.OpAcceptBatch:
+		return "" // package wire checks the proposals
 	case req.ReplicaSet == nil || req.Key == "" && !ofSlot || req.Slot < 0 ||
 		req.Slot >= hashring.Slots:
 		return "was asked about no key or in no replica set"

@@ -264,3 +264,11 @@ func (s *Store) CreateBatch(ctx context.Context, recs []record.Record) []error {
 	}
 	return s.Coordinator.CreateBatch(ctx, recs)
 }
+
+// WriteBatch batches no key while there is a hook, like CreateBatch.
+func (s *Store) WriteBatch(ctx context.Context, writes []coordinator.BatchWrite) []coordinator.BatchResult {
+	if hook := s.hook.Load(); hook != nil && *hook != nil {
+		return slices.Repeat([]coordinator.BatchResult{{Err: coordinator.ErrNotBatched}}, len(writes))
+	}
+	return s.Coordinator.WriteBatch(ctx, writes)
+}
