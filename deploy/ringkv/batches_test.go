@@ -171,22 +171,30 @@ func TestBatchesLoseAgainstOtherWriters(t *testing.T) {
 
 func TestLostBatchesAreCountedAndCanBeUndone(t *testing.T) {
 	withBatches(t, func(t *testing.T, s clusterShell) {
-		before := s.importKeys("a/", oneBatch)
+		// Each case has new keys, since batches leave out keys that have just been contended.
 		const remove, move = "ringkv rm -r -yes -key-by-key a/", "ringkv mv -r -yes -key-by-key a/ b/"
-		for _, tt := range []struct {
+		for i, tt := range []struct {
 			line string
 			lost int64
 		}{{remove, 1}, {move, 2}, {move, 3}, {move, 4}} {
-			out := s.losingBatch(tt.lost, true).run(0, "70 of 70 keys", tt.line)
-			s.expectKeys("a/", "")
-			s.run(0, "keys changed", undoLineIn(out))
-			s.expectKeys("a/", before)
-			s.expectKeys("b/", "")
+			from, to := fmt.Sprint("from", i, "/"), fmt.Sprint("to", i, "/")
+			before := s.importKeys(from, oneBatch)
+			out := s.losingBatch(tt.lost, true).run(0, "70 of 70 keys", strings.NewReplacer("a/", from, "b/", to).Replace(tt.line))
+			s.expectKeys(from, "")
+			s.run(0, "keys changed", undoKeyByKey(out))
+			s.expectKeys(from, before)
+			s.expectKeys(to, "")
 		}
-		s.losingBatch(1, false).run(0, "70 of 70 keys changed", undoKeyByKey(s.run(0, "70 of 70", remove)))
-		s.losingBatch(1, true).run(1, "0 of 70 keys were changed, and perhaps up to 70 more",
-			undoKeyByKey(s.run(0, "70 of 70", remove)))
-		s.expectKeys("a/", before)
+		for folder, ctrlC := range map[string]bool{"lost/": false, "interrupted/": true} {
+			before := s.importKeys(folder, oneBatch)
+			undo := undoKeyByKey(s.run(0, "70 of 70", "ringkv rm -r -yes -key-by-key "+folder))
+			if ctrlC {
+				s.losingBatch(1, true).run(1, "0 of 70 keys were changed, and perhaps up to 70 more", undo)
+			} else {
+				s.losingBatch(1, false).run(0, "70 of 70 keys changed", undo)
+			}
+			s.expectKeys(folder, before)
+		}
 
 		// The gateway is gone after a batch.
 		gone := s.through(func(w http.ResponseWriter, r *http.Request, _ string, forward http.Handler) {
@@ -200,6 +208,7 @@ func TestLostBatchesAreCountedAndCanBeUndone(t *testing.T) {
 				http.Error(w, `{"error":"not_ready","outcome":"none"}`, http.StatusServiceUnavailable)
 			}
 		})
+		s.importKeys("a/", oneBatch)
 		then := timeArgument()
 		time.Sleep(time.Second)
 		gone.run(1, "0 of 70 keys were deleted, and perhaps up to 70 more", remove)
