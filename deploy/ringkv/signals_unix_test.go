@@ -23,6 +23,7 @@ import (
 // sends at a time.
 func TestUndoCommandSurvivesSignals(t *testing.T) {
 	const version, keys = "000d162d6dcd290e-3f667a0e42feb466", client.Concurrency + 1
+	value := strings.Repeat("v", 17<<10) // too large for a batch, so each key has a request
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +38,7 @@ func TestUndoCommandSurvivesSignals(t *testing.T) {
 			w.Header().Set("Content-Type", "application/json")
 			if r.URL.Path == "/export" {
 				for i := range keys {
-					_, _ = fmt.Fprintf(w, `{"key":"old/%03d","value":"v","version":%q}`+"\n", i, version)
+					_, _ = fmt.Fprintf(w, `{"key":"old/%03d","value":%q,"version":%q}`+"\n", i, value, version)
 				}
 				return
 			} else if r.URL.Path == "/apply/" && !r.URL.Query().Has("dry-run") {
