@@ -135,7 +135,7 @@ func (b *bank) changeAccounts(t *target, rng *rand.Rand) {
 		func(key string) bool { return key == vault })
 	all := append(slices.Clone(others), vault)
 	rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	switch what := rng.IntN(12); {
+	switch what := rng.IntN(15); {
 	case len(all) < 3 || what < 2 && len(all) < mostAccounts:
 		name := fmt.Sprint(pick(rng, accounts, branch), tr.id, "-%d")
 		tr.add(keyInSlot(name, pick(rng, slots...)), amount)
@@ -156,6 +156,9 @@ func (b *bank) changeAccounts(t *target, rng *rand.Rand) {
 		}
 		tr.ops = append(tr.ops, &api.KVTxnOp{Verb: api.KVDeleteTree, Key: branch})
 		tr.add(vault, total)
+	case what >= 12:
+		b.rewriteInBatch(t, tr, all[0])
+		return
 	case what < 6:
 		tr.add(all[0], -2*amount)
 		tr.add(all[1], amount)

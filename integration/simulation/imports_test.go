@@ -54,6 +54,7 @@ func (w *world) sendingBatch(node string, req *wire.Request) {
 	if req.Proposals != nil && w.node(node).wireVersion() < capability.BulkRecovery {
 		w.fail("%s is sent a batch, which it doesn't know", node)
 	}
+	w.checkBatch(node, req)
 	l := &w.imports
 	l.mu.Lock()
 	defer l.mu.Unlock()

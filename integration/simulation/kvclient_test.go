@@ -71,6 +71,13 @@ func (b *requestBook) sendAfter(ctx context.Context, t *target, r oracle.Request
 	defer context.AfterFunc(ctx, cancel)()
 	r.Call, r.Return = b.w.history.Now(), oracle.Never
 	b.w.trace.note(t.by.m.name, "begins: %v", r)
+	// The time of the call serves as a coin, so that half of the compare-and-sets keep to the usual route.
+	if r.Call%2 == 0 && b.sendInBatch(t, &r) {
+		r.Return = b.w.history.Now()
+		b.w.trace.note(t.by.m.name, "ends: %v", r)
+		b.add(r)
+		return r, index
+	}
 	answer := httptest.NewRecorder()
 	t.api.ServeHTTP(answer, b.encode(waiting, r, index))
 	if ctx.Err() != nil { // this leaves no trace: clients that give up together end in any order

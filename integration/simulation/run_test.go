@@ -79,6 +79,7 @@ func (w *world) run() (o *outcome) {
 		}
 		if w.plan.imports {
 			running.Go(func() { w.useImports(stop) })
+			running.Go(func() { w.useBatches(stop) })
 		}
 		w.waiters = newWaiters(w)
 		for _, waiter := range w.waiters {

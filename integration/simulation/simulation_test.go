@@ -134,6 +134,9 @@ func (e *effort) wantEnough(t *testing.T) {
 		i.runs > 30 && i.repeated == 0 {
 		t.Fatal("no import took one of the ways through a batch, so the runs say nothing about it")
 	}
+	if b := e.batches; e.imports.runs > 7 && min(b.replaced, b.deleted, b.left) == 0 {
+		t.Fatal("no batch replaced, deleted or left a value, so the runs say nothing about that")
+	}
 	if e.distant > 1 && e.awaited == 0 {
 		t.Fatal("no read between zones waited for a large value, so the runs say nothing about that")
 	}
@@ -167,6 +170,7 @@ type effort struct {
 	streams                                  streamEffort
 	growth                                   growthEffort
 	imports                                  importEffort
+	batches                                  batchEffort
 }
 
 // counters returns all counters of e, those of nested structs included, in a fixed order.
@@ -194,6 +198,7 @@ func (e *effort) add(w *world) {
 		e.bank.add(w.bank)
 	}
 	e.imports.add(w)
+	e.batches.add(w)
 	e.placements += w.written
 	e.growth.runs += w.grown.runs
 	e.growth.joins += w.grown.joins
@@ -245,9 +250,9 @@ func (e *effort) String() string {
 		"%d runs between zones, where %d hedges waited for a large value; "+
 		"%d complete lists, %d answers with sums, waiting clients were told of %d changes; %d compactions; "+
 		"of the past: %d answers, %d refusals; statuses confirmed: %d served, %d not; locks: %+v; banks: %+v; "+
-		"%d records prefilled; streams: %+v; growth: %+v; imports: %+v",
+		"%d records prefilled; streams: %+v; growth: %+v; imports: %+v; batches: %+v",
 		e.runs, e.placements, e.acked, e.unknown, e.failed,
 		e.fast, e.twoPhase, e.retried, e.never, e.accepted, e.collided, e.distant, e.awaited,
 		e.lists, e.summed, e.told, e.compacted,
-		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.scanned, e.streams, e.growth, e.imports)
+		e.past, e.refused, e.served, e.unserved, e.locks, e.bank, e.scanned, e.streams, e.growth, e.imports, e.batches)
 }

@@ -111,6 +111,9 @@ func (w *world) operateThrough(t *target, rng *rand.Rand, user, n int, key strin
 	case what < mix.deletes:
 		w.remove(t, user, key)
 	case what < mix.deletes+mix.swaps:
+		if n%3 == 0 && w.swapInBatch(t, rng, key) {
+			return
+		}
 		w.swap(t, user, key, oracle.MakeValue(key, user, n, 0))
 	case what < mix.deletes+mix.swaps+mix.puts:
 		w.put(t, user, key, oracle.MakeValue(key, user, n, 0))

@@ -23,6 +23,7 @@ import (
 // A world is all of one run. It lives in a synctest bubble.
 type world struct {
 	imports importLog
+	batches batchLog
 
 	seed      uint64
 	plan      *plan

@@ -3,6 +3,8 @@ package replica_test
 import (
 	"fmt"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,6 +68,45 @@ func TestABatchIsNotGrantedOverARecordThatIsEvictedAgain(t *testing.T) {
 		votes := f.want(f.batchIf(wire.Precondition{Expected: ver(1)}, ver(5), "cold", "hot"), wire.OK).Votes
 		if votes[0].Granted || !votes[1].Granted {
 			t.Errorf("the votes are %+v, want only the second granted", votes)
+		}
+	})
+}
+
+// The key's record is evicted while the commit is under way.
+func TestAnAcceptOfAFailedCommitIsNotReportedAsDenied(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		d := new(seekingDisk)
+		f := startUncached(t, d, replica.Options{})
+		f.store.gate, f.store.fail = make(chan struct{}), syscall.EIO
+		response := f.send(f.batchOf(wire.OpAcceptBatch, ver(5), "marked"))
+		time.Sleep(2 * seekTime) // fake time
+		d.cached.Clear()
+		close(f.store.gate)
+		if resp := <-response; resp.Status != wire.Failed {
+			t.Errorf("the response is %+v", resp)
+		}
+	})
+}
+
+func TestTheOldValuesOfABatchCountTowardsTheSizeOfACommit(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var keys []string
+		var recs []record.Record
+		for i := range 256 {
+			keys = append(keys, fmt.Sprint("k", i))
+			recs = append(recs, record.Record{Key: keys[i], Version: ver(1), Value: []byte(strings.Repeat("v", 16<<10))})
+		}
+		f := startUncached(t, new(seekingDisk), replica.Options{}, recs...)
+		f.want(f.batchIf(wire.Precondition{Expected: ver(2)}, ver(5), keys...), wire.OK) // fills the cache
+		f.store.gate = make(chan struct{})
+		f.send(f.request(wire.OpWrite, "earlier", ver(5), "holds up the committer"))
+		synctest.Wait()
+		f.send(f.batchIf(wire.Precondition{Expected: ver(1)}, ver(5), keys...))
+		later := f.send(f.request(wire.OpWrite, "later", ver(5), "v"))
+		close(f.store.gate)
+		<-later
+		if n := len(f.store.applies[len(f.store.applies)-1].Records); n != 1 {
+			t.Errorf("the write behind a full batch is committed with %d records", n)
 		}
 	})
 }
