@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 // lockBatchSeeds runs the seeds of the simulation whose batches meet locks, until one fails.
-const lockBatchSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -locks -seeds 100"
+const lockBatchSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -locks -slips=false -seeds 100"
 
 // batchBugs are in the batched ballots that replace and delete values.
 var batchBugs = []testedBug{

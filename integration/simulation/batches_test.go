@@ -192,7 +192,8 @@ func (w *world) writeAlone(t *target, write coordinator.BatchWrite) (v record.Ve
 // sendInBatch sends r in a batch if it is a compare-and-set of an existing key. It reports whether that has settled r.
 func (b *requestBook) sendInBatch(t *target, r *oracle.Request) bool {
 	isCas := len(r.If) == 1 && r.If[0].Key == r.Key && r.If[0].Session == ""
-	if !isCas || b.indexOf(r.If[0].Entry) == 0 {
+	hasSlip := b.w.slips != nil // its judge relies on the routes of a gateway, which refuse requests during some slips
+	if !isCas || hasSlip || b.indexOf(r.If[0].Entry) == 0 {
 		return false
 	}
 	seen := r.If[0].Entry
