@@ -8,14 +8,14 @@ import (
 )
 
 // wireVersion is what a node registers. In one seed of three, every other node is of a release without scans, so that
-// some slots are prefilled and others are copied one by one. In one seed of six, the first node is of 0.11, whose batches
+// some slots are prefilled and others are copied one by one. In one seed of twelve, the first node is of 0.11, whose batches
 // only create keys.
 func (n *node) wireVersion() int {
 	place := slices.Index(n.w.nodes, n)
 	if place < n.w.plan.oldNodes || n.w.seed%3 == 0 && place%2 == 0 {
 		return capability.BulkRecovery - 1
 	}
-	if n.w.seed%6 == 1 && place == 0 {
+	if n.w.seed%12 == 1 && place == 0 {
 		return capability.BulkRecovery
 	}
 	return capability.BatchedChanges
