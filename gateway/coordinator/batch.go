@@ -137,8 +137,9 @@ func (c *Coordinator) beginBatch(ctx context.Context, writes []BatchWrite) []*ba
 			continue
 		}
 		all[i] = batchKey{index: i, replicas: o.replicas,
-			Proposal: wire.Proposal{ReplicaSet: o.set, Record: record.Record{Key: o.key, Version: ballot}, If: w.precondition()},
-			tally:    tally{need: majority(len(o.replicas)), granted: make([]string, 0, len(o.replicas))}}
+			Proposal: wire.Proposal{ReplicaSet: o.set, Record: record.Record{Key: o.key, Version: ballot},
+				If: w.precondition()},
+			tally: tally{need: majority(len(o.replicas)), granted: make([]string, 0, len(o.replicas))}}
 		keys = append(keys, &all[i])
 	}
 	return keys

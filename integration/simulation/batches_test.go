@@ -218,7 +218,8 @@ func (b *bank) rewriteInBatch(t *target, tr *transfer, key string) {
 	}
 	tr.replaces[key] = tr.from.values[key]
 	op := tr.set(api.KVCAS, key, tr.from.values[key].Balance, 0)
-	v, outcome, _ := b.w.writeAlone(t, coordinator.BatchWrite{Record: record.Record{Key: key, Value: op.Value}, Expected: expected})
+	rec := record.Record{Key: key, Value: op.Value}
+	v, outcome, _ := b.w.writeAlone(t, coordinator.BatchWrite{Record: rec, Expected: expected})
 	tr.outcome = outcome
 	if outcome == oracle.OK {
 		tr.ended, tr.index = b.w.history.Now(), v.Index()

@@ -22,7 +22,8 @@ func TestABatchReadsTheDiskInParallelAndOutsideTheCommitter(t *testing.T) {
 				var recs []record.Record
 				for i := range 16 {
 					keys = append(keys, fmt.Sprint("k", i))
-					recs = append(recs, record.Record{Key: keys[i], Version: ver(1), Ballot: ver(3), Deleted: op == wire.OpPrepareBatch})
+					recs = append(recs,
+						record.Record{Key: keys[i], Version: ver(1), Ballot: ver(3), Deleted: op == wire.OpPrepareBatch})
 				}
 				f := startUncached(t, &seekingDisk{lacksNoWait: lacksNoWait}, replica.Options{}, recs...)
 				req := f.batchOf(op, ver(5), keys...)
@@ -37,7 +38,8 @@ func TestABatchReadsTheDiskInParallelAndOutsideTheCommitter(t *testing.T) {
 				}
 				votes := (<-response).Votes
 				isDenied := func(v wire.Vote) bool { return !v.Granted }
-				if took := time.Since(began); len(votes) != len(keys) || slices.ContainsFunc(votes, isDenied) || took != 2*seekTime {
+				took := time.Since(began)
+				if len(votes) != len(keys) || slices.ContainsFunc(votes, isDenied) || took != 2*seekTime {
 					t.Errorf("operation %v: the votes are %+v after %v", op, votes, took)
 				}
 			})

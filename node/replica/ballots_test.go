@@ -116,6 +116,7 @@ func (f *fixture) batchIf(cond wire.Precondition, ballot record.Version, keys ..
 
 func TestABatchIsPromisedOnlyOverTheExpectedValue(t *testing.T) {
 	granted := wire.Vote{Granted: true, Value: lineage.Parent{Version: ver(2)}}
+	grantedOverCopy := wire.Vote{Granted: true, Value: lineage.Parent{Version: ver(3)}}
 	unchanged := wire.Precondition{}.Digest(&record.Record{Value: []byte("same")})
 	for name, tt := range map[string]struct {
 		held record.Record
@@ -124,7 +125,7 @@ func TestABatchIsPromisedOnlyOverTheExpectedValue(t *testing.T) {
 		"expected":          {record.Record{Version: ver(2)}, granted},
 		"stopped/expected":  {record.Record{Version: ver(2)}, granted},
 		"released":          {record.Record{Version: ver(2), Lock: &record.Lock{Index: 1}}, granted},
-		"stored again":      {record.Record{Version: ver(3), Origin: ver(2)}, wire.Vote{Granted: true, Value: lineage.Parent{Version: ver(3)}}},
+		"stored again":      {record.Record{Version: ver(3), Origin: ver(2)}, grantedOverCopy},
 		"older":             {record.Record{Version: ver(1)}, wire.Vote{Behind: true}},
 		"newer":             {held: record.Record{Version: ver(3)}},
 		"deleted":           {held: record.Record{Version: ver(2), Deleted: true}},
