@@ -158,12 +158,7 @@ paths:
       responses:
         '200':
           description: All changes are committed. With `batch`, each key has its own result.
-          content:
-            application/json:
-              schema:
-                anyOf:
-                  - $ref: '#/components/schemas/Applied'
-                  - $ref: '#/components/schemas/Batched'
+          content: {application/json: {schema: {$ref: '#/components/schemas/Applied'}}}
         '412': *error
         default: *error
 
@@ -555,7 +550,6 @@ paths:
                   - $ref: '#/components/schemas/Stored'
                   - $ref: '#/components/schemas/Deleted'
                   - $ref: '#/components/schemas/Applied'
-                  - $ref: '#/components/schemas/Batched'
         '412': *error
         default: *error
 
@@ -1415,20 +1409,15 @@ components:
               expires: *expires
     Applied:
       type: object
-      description: It has no `version` if nothing had to be written.
+      description: It has no `version` if nothing had to be written, or with `batch`.
       required: [success]
       properties:
         success: *success
         version: *version
         max_bytes: {type: integer, description: After a dry run. The gateway's -max-value, or the limit of a batch.}
-    Batched:
-      type: object
-      required: [success, keys]
-      properties:
-        success: *success
         keys:
           type: array
-          description: One result for each key, sorted by key.
+          description: Only with `batch`. One result for each key, sorted by key.
           items:
             type: object
             required: [key, done]
