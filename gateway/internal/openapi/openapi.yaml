@@ -1414,7 +1414,7 @@ components:
       properties:
         success: *success
         version: *version
-        max_bytes: {type: integer, description: After a dry run. The gateway's -max-value, or the limit of a batch.}
+        max_bytes: {type: integer, description: After a dry run. The gateway's -max-value or the limit of a batch.}
         keys:
           type: array
           description: Only with `batch`. One result for each key, sorted by key.
