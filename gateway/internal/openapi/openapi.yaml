@@ -1472,7 +1472,7 @@ components:
       required: [page]
       properties:
         page: *boolean
-        after: {type: string, format: byte, description: The range begins behind this key, or else at the first one.}
+        after: {type: string, format: byte, description: "The range begins behind this key, or else at the first one."}
     WatchPartEnd:
       type: object
       description: With `paged`. The end of a part, and unless it is `partial`, of a batch.
@@ -1483,7 +1483,7 @@ components:
         cluster: {type: string, description: The cluster's ID.}
         time: {type: string, format: date-time, description: The batch has all writes that were acknowledged before.}
         partial: *boolean
-        up_to: {type: string, format: byte, description: The last key of a page's range, unless that has no end.}
+        up_to: {type: string, format: byte, description: "The last key of a page's range, unless that has no end."}
         filtered: {type: boolean, description: The token may not read some keys of the folder.}
 
     LogEntry:
