@@ -144,6 +144,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/dryRun'
+        - $ref: '#/components/parameters/batch'
         - name: no-other-keys
           in: query
           allowEmptyValue: true
@@ -156,7 +157,7 @@ paths:
         content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}
       responses:
         '200':
-          description: All changes are committed.
+          description: All changes are committed. With `batch`, each key has its own result.
           content: {application/json: {schema: {$ref: '#/components/schemas/Applied'}}}
         '412': *error
         default: *error
@@ -525,7 +526,7 @@ paths:
       summary: Restore a key, or keys of a folder, to a past time
       description: |
         The undo of one key needs If-Match or If-None-Match, with which even `app/` names one key. The undo of a folder
-        names its keys and their present versions in the body, is atomic, and takes `dry-run`.
+        names its keys and their present versions in the body, takes `dry-run`, and is atomic unless it has `batch`.
 
         An undo restores the value with its type, flags and expiry, and gets 409 if that value has expired. Unlike
         `ringkv undo`, it also changes locked keys, but it never restores a lock. If one key had no value then, and has
@@ -536,12 +537,13 @@ paths:
         - {name: to, in: query, required: true, schema: *pointInTime}
         - $ref: '#/components/parameters/includeShadowed'
         - $ref: '#/components/parameters/dryRun'
+        - $ref: '#/components/parameters/batch'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
       requestBody: {content: *changes}
       responses:
         '200':
-          description: The keys are as they were at that time.
+          description: The keys are as they were at that time. With `batch`, each key has its own result.
           content:
             application/json:
               schema:
@@ -1181,6 +1183,16 @@ components:
       schema: *boolean
       description: >-
         Write nothing. Check permissions, sizes, and that the cluster supports transactions, but not the keys' versions.
+    batch:
+      name: batch
+      in: query
+      allowEmptyValue: true
+      schema: *boolean
+      description: >-
+        Write or check each key independently, and not in a transaction. A batch has up to 128 keys, and 256 KiB of new
+        keys and values, or -max-value if that is less. It may leave any key undone, and always leaves those with a
+        conflict or a lock: send each of them in a request of its own. It also writes a key that already holds its new
+        value. After an error with the outcome `none`, no key was written. Gateways before 0.12 respond with 400.
     includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
                       description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
@@ -1398,12 +1410,23 @@ components:
               expires: *expires
     Applied:
       type: object
-      description: It has no `version` if nothing had to be written.
+      description: It has no `version` if nothing had to be written, or with `batch`.
       required: [success]
       properties:
         success: *success
         version: *version
-        max_bytes: {type: integer, description: After a dry run. The gateway's -max-value.}
+        max_bytes: {type: integer, description: After a dry run. The gateway's -max-value or the limit of a batch.}
+        keys:
+          type: array
+          description: Only with `batch`. One result for each key, sorted by key.
+          items:
+            type: object
+            required: [key, done]
+            properties:
+              key: *string
+              done: {type: boolean, description: 'The key was written, or has passed its check.'}
+              version: *version
+              unknown: {type: boolean, description: 'The key is not done, but its write may take effect all the same.'}
 
     WatchReset:
       type: object
@@ -1450,7 +1473,7 @@ components:
       required: [page]
       properties:
         page: *boolean
-        after: {type: string, format: byte, description: The range begins behind this key, or else at the first one.}
+        after: {type: string, format: byte, description: "The range begins behind this key, or else at the first one."}
     WatchPartEnd:
       type: object
       description: With `paged`. The end of a part, and unless it is `partial`, of a batch.
@@ -1461,7 +1484,7 @@ components:
         cluster: {type: string, description: The cluster's ID.}
         time: {type: string, format: date-time, description: The batch has all writes that were acknowledged before.}
         partial: *boolean
-        up_to: {type: string, format: byte, description: The last key of a page's range, unless that has no end.}
+        up_to: {type: string, format: byte, description: "The last key of a page's range, unless that has no end."}
         filtered: {type: boolean, description: The token may not read some keys of the folder.}
 
     LogEntry:
