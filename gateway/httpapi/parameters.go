@@ -13,10 +13,12 @@ import (
 // foreignParameters are names that mean something elsewhere in ringkv: as a parameter of another route, as a field of
 // its JSON, or as a condition. They are in the form that foldName returns. A write refuses them, since their sender
 // expects an effect. Parameters that only shape a read, such as ?raw and ?consistent, are not among them.
+//
+// The list is closed: a write with a name that it didn't have in a release must keep working, and gets a warning.
 var foreignParameters = strings.Fields(`
-	after batch changed compare cursor dryrun firstandlast folder future heartbeat here hold includelocked
-	includeshadowed includewritten key limit locks made markdropped mirror need nocopy node nootherkeys obstacles once
-	orfounding paged plan prefix recursive replace since single skipconsul snapshot split to token ttl values wasshadowed
+	after changed compare cursor dryrun firstandlast folder future heartbeat here hold includelocked includeshadowed
+	includewritten key limit locks made mirror need nocopy node nootherkeys obstacles once orfounding plan prefix recursive
+	replace since single skipconsul snapshot split to token ttl values wasshadowed
 	check delete encoding expires session type value valuebase64 version
 	ifabsent ifmatch ifnonematch ifversion`)
 
