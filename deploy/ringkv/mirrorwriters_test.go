@@ -65,6 +65,24 @@ func TestAMirrorDoesNotScanALargeCopy(t *testing.T) {
 	})
 }
 
+// An expiry leaves a tombstone without a mark, and so does a step that a reader has aborted.
+func TestAHarmlessTombstoneCausesNoScan(t *testing.T) {
+	tier.Long(t)
+	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, scans *atomic.Int64) {
+		r.startMirror("app/")
+		for _, value := range []string{"1", "2", "3"} {
+			r.source.put("/kv/app/ttl?ttl=3s", "", []byte("brief"))
+			r.awaitValue("app/ttl", "brief")
+			r.await("the expiry", func() bool { return len(r.target.fetch("/export?key=app/ttl")) == 0 })
+			r.source.put("/kv/app/ttl", "", []byte(value))
+			r.awaitValue("app/ttl", value)
+		}
+		if said := r.target.hints(); scans.Load() != 0 || strings.Contains(said, "somebody else") {
+			t.Errorf("the copy was scanned %d times, and the mirror has said:\n%s", scans.Load(), said)
+		}
+	})
+}
+
 func TestAnotherWriterOfALargeCopy(t *testing.T) {
 	create := func(r region) { r.put("/kv/app/own", "", []byte("own")) }
 	change := func(r region) { r.put("/kv/app/a", "", []byte("own")) }
