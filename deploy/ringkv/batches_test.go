@@ -213,6 +213,21 @@ func TestLostBatchesAreCountedAndCanBeUndone(t *testing.T) {
 		time.Sleep(time.Second)
 		gone.run(1, "0 of 70 keys were deleted, and perhaps up to 70 more", remove)
 		gone.run(1, "0 of 70 keys were changed, and perhaps up to 70 more", "ringkv undo -yes -key-by-key -to "+then+" a/")
+
+		// The gateway is gone before a move's last check, when the keys have moved.
+		var batches atomic.Int64
+		gone = s.through(func(w http.ResponseWriter, r *http.Request, _ string, forward http.Handler) {
+			if isBatch(r) {
+				batches.Add(1)
+			}
+			if batches.Load() < 4 {
+				forward.ServeHTTP(w, r)
+			} else {
+				http.Error(w, `{"error":"not_ready","outcome":"none"}`, http.StatusServiceUnavailable)
+			}
+		})
+		s.importKeys("c/", oneBatch)
+		gone.run(1, "and perhaps up to 70 more", "ringkv mv -r -yes -key-by-key c/ d/")
 	})
 }
 

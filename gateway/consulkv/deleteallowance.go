@@ -50,7 +50,12 @@ func newHistoryAllowance(o Options) *historyAllowance {
 }
 
 // spend takes so many bytes, and reports whether they were left.
-func (a *historyAllowance) spend(ctx context.Context, bytes int64) bool {
+func (a *historyAllowance) spend(ctx context.Context, bytes int64) bool { return a.check(ctx, bytes, true) }
+
+// has reports whether so many bytes are left.
+func (a *historyAllowance) has(ctx context.Context, bytes int64) bool { return a.check(ctx, bytes, false) }
+
+func (a *historyAllowance) check(ctx context.Context, bytes int64, spends bool) bool {
 	if a == nil {
 		return true
 	}
@@ -70,7 +75,9 @@ func (a *historyAllowance) spend(ctx context.Context, bytes int64) bool {
 	if a.spent+float64(bytes) > a.size {
 		return false
 	}
-	a.spent += float64(bytes)
+	if spends {
+		a.spent += float64(bytes)
+	}
 	return true
 }
 

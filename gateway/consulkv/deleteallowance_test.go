@@ -45,6 +45,9 @@ func TestAScriptThatDeletesManyFoldersSpendsLittleHistory(t *testing.T) {
 		}
 		deleteTenFolders()
 		s.expectCalls(t, 4, 2*6)
+		if lists := s.listsWithValues.Load(); lists != 4 {
+			t.Errorf("%d folders were measured, want only the 4 that the allowance covers", lists)
+		}
 		if asked.Load() != 3 {
 			t.Errorf("the three nodes got %d requests for their capacity", asked.Load())
 		}

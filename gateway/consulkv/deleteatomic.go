@@ -56,7 +56,7 @@ type folderDeletion struct {
 
 // deleteSmallFolder deletes a folder atomically if it can, and otherwise its listed keys one by one.
 func (s *server) deleteSmallFolder(ctx context.Context, d *folderDeletion, listed []guard.Key) error {
-	err := s.deleteAtomically(ctx, d, len(listed))
+	err := s.deleteAtomically(ctx, d, listed)
 	if err == nil {
 		return nil
 	}
@@ -74,8 +74,8 @@ func (s *server) deleteSmallFolder(ctx context.Context, d *folderDeletion, liste
 	})
 }
 
-// deleteAtomically runs the transaction on a folder that has had so many keys, unless that would do harm.
-func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, keys int) error {
+// deleteAtomically runs the transaction on a folder that has had the listed keys, unless that would do harm.
+func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, listed []guard.Key) error {
 	// Only the deletion key by key waits out a stall of the nodes, or the client would wait twice.
 	ctx, cancel := context.WithTimeout(patience.With(ctx, 0), atomicTimeout)
 	defer cancel()
@@ -85,7 +85,14 @@ func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, keys i
 	if err := s.checkUpgraded(ctx); err != nil {
 		return err
 	}
-	permits := int64(min(keys, maxAtomicPermits))
+	var leastCost int64
+	for _, key := range listed {
+		leastCost += historyCost(&record.Record{Key: key.Name()})
+	}
+	if !s.allowance.has(ctx, leastCost) { // a client that deletes many folders is spared a second list of each
+		return errNotAtomic
+	}
+	permits := int64(min(len(listed), maxAtomicPermits))
 	if err := s.deleting.Acquire(ctx, permits); err != nil {
 		return err
 	}

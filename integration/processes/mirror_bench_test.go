@@ -34,7 +34,7 @@ var (
 //	written/s      the new keys that the source takes from 16 clients without pauses
 //	copied/s       those that reach the target meanwhile; if that is less, the mirror falls behind
 //
-// Then it copies 3 and 30 times as many keys with ringkv mirror -once, and a folder that is too large for a stream.
+// Then it copies 3 and 30 times as many keys with ringkv mirror -once.
 //
 //	go test -tags integration ./integration/processes -run '^$' -bench Mirror -benchtime 1x
 func BenchmarkMirror(b *testing.B) {
@@ -55,16 +55,6 @@ func BenchmarkMirror(b *testing.B) {
 			}
 		})
 	}
-	b.Run("refusal", func(b *testing.B) {
-		small := oneNode
-		small.GatewayEnv = []string{"RINGKV_FOLDER_CACHE=1MiB"}
-		p := newMirrorPair(b, NewCluster(b, small), oneNode)
-		p.source.fillApp(b, 3000)
-		mirror := startForTest(b, p.mirror(b, "g1"))
-		expectStop(b, mirror, "-folder-cache")
-		b.Log(lastLogLine(mirror))
-		b.ReportMetric(0, "ns/op")
-	})
 }
 
 // A mirroring is a source with keys in app/, an empty target, and the command that mirrors the folder.

@@ -72,7 +72,7 @@ func (r *Replica) compare(req *wire.Request) wire.Response {
 	if answer.Report == nil || walked > maxCompared {
 		return answer
 	}
-	answer.Report.Same = answer.Report.Same && r.standing() == before
+	answer.Report.Same = answer.Report.Same && r.standing().isUnchangedSince(before)
 	sums := tally.Sums(before.view.Document())
 	for _, i := range req.List.Compare.Indexes() {
 		if i < len(sums) {
@@ -132,6 +132,6 @@ func (r *Replica) changed(from store.Reader, req *wire.Request, before *standing
 		now = r.standing()
 	}
 	p.Cursor, p.Epoch = next, now.epoch
-	p.Same = now == before && now.knows(req.Generation) && len(now.others) == 0
+	p.Same = now.isUnchangedSince(before) && now.knows(req.Generation) && len(now.others) == 0
 	return wire.Response{Status: wire.OK, Report: p}
 }

@@ -45,7 +45,7 @@ func (r *Replica) Usage(q usage.Query) (*usage.Answer, error) {
 	if t.err != nil {
 		return nil, t.err
 	}
-	if r.standing() != before {
+	if !r.standing().isUnchangedSince(before) {
 		return nil, errNotAsPlaced
 	}
 	if t.own.Keys > 0 {

@@ -184,4 +184,8 @@ func (r *run) showProgress(ctx context.Context, b *batch, p *part) {
 		b.progress.Set(done, phase.Total)
 	}
 	b.progress.Add(len(p.changes))
+	if p.page != nil && p.page.upTo == "" { // further keys are changes, and don't count towards the total
+		b.progress.Finish()
+		b.progress, b.hasPages = nil, false
+	}
 }

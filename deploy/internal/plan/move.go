@@ -104,7 +104,7 @@ func (p applyRoute) restoreIfCopyIsGone(ctx context.Context, s *Step, seen recor
 	// Ctrl-C doesn't stop a step halfway.
 	outcome, err := p.check(context.WithoutCancel(ctx), changeset.Change{Key: s.Target.Key, Version: seen})
 	if err != nil {
-		return "", fmt.Errorf("moved to %s, but reading it there has failed: %w", target, err)
+		return "", fmt.Errorf("moved to %s, but reading it there has failed: %w", target, client.Unknown(err))
 	}
 	now := seen
 	if len(outcome.Conflicts) > 0 {

@@ -136,11 +136,13 @@ func (r *Reader) areMissedNodesBack(ctx context.Context) bool {
 }
 
 // unspreadSince returns the time from which a node that a scan has missed may have writes that no other one has.
+// If the node was only slow, anti-entropy has spread its earlier writes.
 func (r *Reader) unspreadSince(began time.Time) time.Time {
+	since := began
 	if view := r.View(); view != nil {
 		for _, n := range view.Down() {
-			began = earlier(began, n.Since)
+			since = earlier(since, earlier(began, n.Since).Add(-spreadTime))
 		}
 	}
-	return began.Add(-spreadTime - r.Margin)
+	return since.Add(-r.Margin)
 }
