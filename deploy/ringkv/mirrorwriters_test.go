@@ -71,7 +71,7 @@ func TestAHarmlessTombstoneCausesNoScan(t *testing.T) {
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, scans *atomic.Int64) {
 		r.startMirror("app/")
 		for _, value := range []string{"1", "2", "3"} {
-			r.source.put("/kv/app/ttl?ttl=3s", "", []byte("brief"))
+			r.source.put("/kv/app/ttl?ttl=10s", "", []byte("brief"))
 			r.awaitValue("app/ttl", "brief")
 			r.await("the expiry", func() bool { return len(r.target.fetch("/export?key=app/ttl")) == 0 })
 			r.source.put("/kv/app/ttl", "", []byte(value))

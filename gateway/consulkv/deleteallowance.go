@@ -50,10 +50,14 @@ func newHistoryAllowance(o Options) *historyAllowance {
 }
 
 // spend takes so many bytes, and reports whether they were left.
-func (a *historyAllowance) spend(ctx context.Context, bytes int64) bool { return a.check(ctx, bytes, true) }
+func (a *historyAllowance) spend(ctx context.Context, bytes int64) bool {
+	return a.check(ctx, bytes, true)
+}
 
 // has reports whether so many bytes are left.
-func (a *historyAllowance) has(ctx context.Context, bytes int64) bool { return a.check(ctx, bytes, false) }
+func (a *historyAllowance) has(ctx context.Context, bytes int64) bool {
+	return a.check(ctx, bytes, false)
+}
 
 func (a *historyAllowance) check(ctx context.Context, bytes int64, spends bool) bool {
 	if a == nil {
