@@ -30,6 +30,7 @@
 //	heldlocks_test.go clients hold locks and commit transactions meanwhile
 //	wayback_test.go   locks wait for the upgrade from 0.3, and -format 4 drops them for the way back
 //	folders_test.go   clients list and watch a folder meanwhile
+//	release011_test.go    mirrors and large plans work beside the programs of 0.11
 //	tutorial_test.go  the manual's tutorial is pasted into Bash, and prints what the page shows
 //	script_test.go    a script gets the output and the exit statuses of the last release
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
@@ -177,7 +178,8 @@ func downloadReleased() error {
 		defer os.RemoveAll(source)
 		for _, cmd := range []*exec.Cmd{
 			exec.Command("tar", "-xzf", archive, "-C", source),
-			exec.Command("go", "-C", source, "list", "-deps", "-tags", "nomsgpack", "./node", "./gateway"),
+			// The last pattern matches nothing in an archive without ringkv.
+			exec.Command("go", "-C", source, "list", "-deps", "-tags", "nomsgpack", "./node", "./gateway", "ringkv/deploy/..."),
 		} {
 			if out, err := cmd.CombinedOutput(); err != nil {
 				return fmt.Errorf("download the modules of %s: %w: %s", archive, err, out)

@@ -187,11 +187,15 @@ func TestARestartOfAMirrorCopiesNothingAgain(t *testing.T) {
 	const keys, maxBytes = 10_000, 10_000
 	p := newMirrorPair(t, NewCluster(t, oneNode), oneNode)
 	p.source.fillApp(t, keys)
+	filled := time.Now()
 	mirror := startForTest(t, p.mirror(t, "g1"))
 	awaitOutput(t, mirror, fmt.Sprint("Keys: ", keys))
 	if first := p.link.bytes.Load(); first < 10*maxBytes {
 		t.Fatalf("the link has counted only %d bytes for the first copy", first)
 	}
+	// The source repeats the keys that have changed within this time before the cursor, since writes can arrive late.
+	const repeatedTime = 15 * time.Second
+	p.awaitCheckpointAfter(t, filled.Add(repeatedTime))
 	for _, restartsGateway := range []bool{false, true} {
 		p.awaitCheckpoint(t)
 		killAndWait(t, mirror)

@@ -141,10 +141,15 @@ func (p mirrorPair) checkpoint(t testing.TB) (checkpoint.Checkpoint, error) {
 // awaitCheckpoint waits until the copy claims to have all writes from before the call.
 func (p mirrorPair) awaitCheckpoint(t testing.TB) {
 	t.Helper()
-	now := time.Now()
-	load.Eventually(t, patience, "the checkpoint passes "+now.Format(time.StampMilli), func() error {
+	p.awaitCheckpointAfter(t, time.Now())
+}
+
+// awaitCheckpointAfter waits until the copy claims to have all writes from before a time.
+func (p mirrorPair) awaitCheckpointAfter(t testing.TB, at time.Time) {
+	t.Helper()
+	load.Eventually(t, patience, "the checkpoint passes "+at.Format(time.StampMilli), func() error {
 		c, err := p.checkpoint(t)
-		if err == nil && !c.Time.After(now) {
+		if err == nil && !c.Time.After(at) {
 			err = fmt.Errorf("it is %+v", c)
 		}
 		return err

@@ -18,7 +18,8 @@ import (
 )
 
 // Released versions, by commit. testdata has the files that their programs are built from. In that
-// commit, with DIRS for the folders that `go list -deps ./node ./gateway` names:
+// commit, with DIRS for the folders that `go list -deps ./node ./gateway` names, and from 0.11 on
+// also those of ./deploy/ringkv:
 //
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
@@ -270,9 +271,17 @@ func (c *Cluster) expectClosing(t *testing.T, _ string) {
 // are those of `make build`, with which it shares the build cache.
 func buildReleased(t *testing.T, release string) string {
 	t.Helper()
-	source, dir := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	buildFromArchive(t, release, dir, map[string]string{"kvnode": "./node", "kvgateway": "./gateway"})
+	return dir
+}
+
+// buildFromArchive builds programs of a released version into dir. packages has the package of each program's name.
+func buildFromArchive(t *testing.T, release, dir string, packages map[string]string) {
+	t.Helper()
+	source := t.TempDir()
 	command(t, "tar", "-xzf", "testdata/"+release+".tar.gz", "-C", source)
-	for name, of := range map[string]string{"kvnode": "./node", "kvgateway": "./gateway"} {
+	for name, of := range packages {
 		build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w",
 			"-o", filepath.Join(dir, name), of)
 		build.Dir, build.Env = source, append(os.Environ(), "CGO_ENABLED=0")
@@ -280,7 +289,6 @@ func buildReleased(t *testing.T, release string) string {
 			t.Fatalf("build %s of %s: %v: %s", name, release, err, out)
 		}
 	}
-	return dir
 }
 
 // An upgradeLoad is clients of single keys, clients of a folder and the cluster's lasting client, at
