@@ -93,6 +93,7 @@ var readEntries = []routeEntry{
 
 	{request: "GET /watch/{name}?once&snapshot", proof: "app/", shows: markerValue},
 	{request: "GET /watch/{name}?once&mirror", proof: "app/", shows: markerValue},
+	{request: "GET /watch/{name}?once&paged", proof: "app/", shows: markerValue},
 	{request: "GET /watch/{name}?once&single", proof: deniedKey, shows: markerValue},
 	{request: "GET /watch/{name}?once&cursor={cursor}", proof: "app/", shows: markerValue},
 	{request: "GET /log/{name}?values=9999", proof: deniedKey, shows: markerValue},
@@ -200,9 +201,12 @@ var writeEntries = []routeEntry{
 	{request: `POST /import/dry-run?compare&need | | {"key":{json},"value":"changed"}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","value":"changed"}]}`, proof: scratchKey},
 	{request: `POST /apply/ | | {"keys":[{"key":{json},"version":"{version}","check":true}]}`, proof: scratchKey},
+	{request: `POST /apply/?batch | | {"keys":[{"key":{json},"version":"{version}","value":"changed"}]}`, proof: scratchKey},
+	{request: `POST /apply/?batch | | {"keys":[{"key":{json},"version":"{version}","check":true}]}`, proof: scratchKey},
 	{request: `POST /apply/{path}?dry-run | | {"keys":[{"key":"` + deniedKey + `","delete":true}]}`, proof: "app/"},
 	{request: `POST /syntax/{name} | | {"value":"{"}`, proof: scratchKey},
 	{request: "POST /undo/{name}?to={start} | If-Match: *", proof: scratchKey},
+	{request: `POST /undo/?batch&to={start} | | {"keys":[{"key":{json},"version":"{version}"}]}`, proof: scratchKey},
 	{request: `POST /undo/?to={start} | | {"keys":[{"key":{json},"version":"{version}"}]}`, proof: scratchKey},
 	// The proof is at a key that only Consul has, so it erases nothing that other entries need. TestErase has the tokens of
 	// operators.
