@@ -19,9 +19,9 @@ import (
 
 // mirrorPeaks are in bytes. Memory is the resident set.
 type mirrorPeaks struct {
-	command                      float64 // of ringkv mirror or ringkv promote
+	command                      float64 // the memory of ringkv mirror or ringkv promote
 	sourceGateway, targetGateway float64 // above their idle levels
-	disk                         float64 // of the target's fullest disk, with history and the reserve
+	disk                         float64 // the used bytes of the target's fullest disk, with history and the reserve
 }
 
 func (p *mirrorPeaks) include(other mirrorPeaks) {

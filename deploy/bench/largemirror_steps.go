@@ -50,7 +50,7 @@ func (m *mirrorRun) firstCopy(ctx context.Context) error {
 type mirrorMark struct {
 	at     time.Time
 	bytes  float64 // between the clusters
-	writes int     // of the client
+	writes int     // how many writes the client has made
 }
 
 func (m *mirrorRun) mark() mirrorMark {

@@ -36,7 +36,7 @@ type historyAllowance struct {
 	silent func(node string) bool // may be nil
 
 	turn     chan struct{} // held while the nodes are asked; guards the rest
-	size     float64       // of the bucket, by the nodes' last responses
+	size     float64       // the bucket's capacity, by the nodes' last responses
 	askedAt  time.Time
 	spent    float64
 	refilled time.Time

@@ -198,7 +198,7 @@ func historyCost(rec *record.Record) int64 {
 type oldCopies struct {
 	guard.OldValues
 	keys     int64
-	maxBytes int64       // of the old values together, which may have grown since they were measured
+	maxBytes int64       // bounds the old values together, which may have grown since they were measured
 	reserve  func() bool // reserves the history for one copy of the folder
 
 	takes, bytes atomic.Int64

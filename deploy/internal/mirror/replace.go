@@ -43,7 +43,7 @@ func lossOf(c *change) Loss {
 
 // A consent is what the user has agreed to lose.
 type consent struct {
-	hashes []uint64 // of the keys' names; sorted
+	hashes []uint64 // the sorted hashes of the keys' names
 	// firstStep is the version of the first step since. Later versions are the mirror's own.
 	firstStep record.Version
 }
