@@ -158,19 +158,35 @@ func (r *Reader) scan(ctx context.Context, began time.Time) error {
 	var failure error // of opt.Changed, which can't return one
 	opt := followOptions()
 	opt.Values = r.at.After == ""
+	// A page ends at its last key, but the scan may have passed tombstones behind that. A key that is created among those
+	// is in no page, and the next page would delete it. So it is sent once a page has covered it.
+	scanned, unlisted := "", map[string]bool{}
 	opt.Changed = func(changed []coordinator.Entry) {
+		for _, e := range changed {
+			if e.Key > r.at.After && e.Key <= scanned {
+				unlisted[e.Key] = true
+			}
+		}
 		// Later keys have yet to be listed.
 		changed = slices.DeleteFunc(changed, func(e coordinator.Entry) bool { return e.Key > r.at.After })
 		failure = r.sendChanged(ctx, listedOf(changed), nil)
 	}
-	scanned := ""
 	page := func(keys []coordinator.Entry, upTo string) (values bool, _ error) {
 		if failure != nil {
 			return false, failure
 		}
 		scanned = upTo
-		err := r.sendPage(ctx, keys, upTo == "")
-		return upTo >= r.at.After, err
+		if err := r.sendPage(ctx, keys, upTo == ""); err != nil {
+			return false, err
+		}
+		var covered []coordinator.Listed
+		for key := range unlisted {
+			if key <= r.at.After || upTo == "" {
+				covered = append(covered, coordinator.Listed{Key: key})
+				delete(unlisted, key)
+			}
+		}
+		return upTo >= r.at.After, r.sendChanged(ctx, covered, nil)
 	}
 	feeds, err := r.Store.Scan(ctx, r.Folder, opt, page)
 	r.feeds = feeds
