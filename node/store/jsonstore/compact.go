@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/keydir"
@@ -31,6 +33,7 @@ func (s *Store) compact(ctx context.Context) error {
 	s.rotateIfPreHistory()
 	s.sealIfDamaged(ctx)
 	var eraseErr error
+	var indexSpeed rate.Limit
 	for {
 		if err := s.mayWork(ctx); err != nil {
 			return err
@@ -61,6 +64,9 @@ func (s *Store) compact(ctx context.Context) error {
 		}
 		if run != nil && s.Full() {
 			s.refill()
+		}
+		if run != nil {
+			indexSpeed = s.writeWantedIndexes(ctx, indexSpeed)
 		}
 		// Erasure takes turns with that, so that neither starves. If it fails, freeing the disk goes on.
 		more := false

@@ -42,6 +42,30 @@ func (s *Store) writeVersionIndexes(ctx context.Context) {
 	}
 }
 
+// writeWantedIndexes stands in for writeVersionIndexes between two runs of compaction, which can hold maintenance for
+// minutes after a large deletion. Once a query has wanted an index, it indexes the new files after each run, since the
+// next page of that query would scan them. It returns the speed for the next call, which is 0 until then.
+func (s *Store) writeWantedIndexes(ctx context.Context, speed rate.Limit) rate.Limit {
+	select {
+	case wanted := <-s.background.indexWanted:
+		speed = max(speed, wanted)
+	default:
+	}
+	if speed == 0 {
+		return 0
+	}
+	for range s.unindexed() { // files that are sealed meanwhile must not hold up compaction for good
+		more, err := s.writeVersionIndexLocked(ctx, speed)
+		if err != nil && s.mayWork(ctx) == nil {
+			s.log.Warn("can't write a version index", "error", err)
+		}
+		if !more || err != nil {
+			break
+		}
+	}
+	return speed
+}
+
 // unindexed returns the sealed files that have no version index, or an outdated one.
 func (s *Store) unindexed() []*source {
 	return slices.DeleteFunc(s.sources(), func(src *source) bool {

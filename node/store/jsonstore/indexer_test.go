@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/node/store"
@@ -89,6 +91,36 @@ func TestVersionIndexesWait(t *testing.T) {
 			t.Errorf("%d files have no index, want %d at most", got, maxUnindexed)
 		}
 	})
+}
+
+// Compaction can hold maintenance for minutes after a large deletion, which is when its undo reads the history.
+func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
+	for _, isQueried := range []bool{true, false} {
+		var s *Store
+		var unindexed []int // at the start of each run
+		o := small()
+		o.HistoryBytes = 1 << 30
+		o.At = func(point string) {
+			if point == PointCompactCopied {
+				unindexed = append(unindexed, len(s.unindexed()))
+			}
+		}
+		s = mustOpen(t, faulty.New(), o)
+		s.background.indexWanted = make(chan rate.Limit, 1)
+		for i := range 40 { // a part of each segment stays live, so that a run takes only a few of them
+			mustApply(t, s, record.Record{Key: fmt.Sprint("live", i), Version: at(1), Value: bytes.Repeat([]byte("v"), 100)},
+				record.Record{Key: "k", Version: at(i + 1), Value: bytes.Repeat([]byte("v"), 2000)})
+		}
+		if isQueried {
+			pastOfK(t, s)
+		}
+		if err := s.compact(t.Context()); err != nil || len(unindexed) < 3 {
+			t.Fatalf("compaction took %d runs, and ended with %v", len(unindexed), err)
+		}
+		if hasAll := slices.Max(unindexed[1:]) == 0; hasAll != isQueried {
+			t.Errorf("after a query: %v. So many files had no index during each run: %v", isQueried, unindexed)
+		}
+	}
 }
 
 // A client's query scans files without a version index at full speed. A backfill's leaves the CPU to requests.

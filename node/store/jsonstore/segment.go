@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -42,6 +43,8 @@ type segment struct {
 	memIndex  memIndex
 	journal   journal
 	repeated  repeatedLines
+	// oldestHLC is a lower bound of the versions in the segment. It is 0 unless this process has appended all its lines.
+	oldestHLC atomic.Uint64
 	// clean is the latest time at which the segment is known to have had no old value.
 	clean atomic.Pointer[retention.Stamp]
 }
@@ -89,6 +92,9 @@ func (s *Store) createSegment(
 	seg := &segment{number: number, from: from, ident: h.ID, format: format, made: made,
 		compacted: compacted, sorted: h.Sorted, file: f}
 	seg.clean.Store(new(s.clock.Stamp(made)))
+	if !compacted {
+		seg.oldestHLC.Store(math.MaxUint64)
+	}
 	text := jsonl.EncodeMeta(h)
 	if err = s.reserve.Write(reserve.Compaction, f, text, 0); err == nil {
 		if err = f.Sync(); err != nil {

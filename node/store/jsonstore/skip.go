@@ -89,13 +89,28 @@ func (s *Store) maxVersionBefore(src *source) record.Version {
 	return h.MaxVersion
 }
 
+// lowerOldest makes oldestHLC cover a batch. The caller holds Store.commit, and hasn't appended the batch yet.
+func (s *segment) lowerOldest(batch []placed) {
+	oldest := s.oldestHLC.Load()
+	for i := range batch {
+		if batch[i].Kind == jsonl.KindRecord {
+			oldest = min(oldest, versionindex.OldestHLC(&batch[i].Line))
+		}
+	}
+	s.oldestHLC.Store(oldest)
+}
+
 // boundsOf returns the range of the versions in a file. It leaves an unusable index for the search to handle.
 func (s *Store) boundsOf(src *source) versionindex.Bounds {
 	if b, ok := s.bounds.get(src); ok {
 		return b
 	}
 	if !s.archive.HasCurrentIndex(src.ident) {
-		return versionindex.Unbounded
+		b := versionindex.Unbounded
+		if src.seg != nil { // otherwise each read of a large undo would scan all that the undo has just written
+			b.Oldest.HLC = src.seg.oldestHLC.Load()
+		}
+		return b
 	}
 	f, index, err := s.openIndex(src)
 	if err != nil {

@@ -354,3 +354,53 @@ func TestAnEndedFileStillDeletesABackfilledValue(t *testing.T) {
 		t.Errorf("got %+v, want the tombstone", lines)
 	}
 }
+
+// A large undo reads the past beside its own writes, which fill segments faster than these get an index.
+func TestAReadSkipsNewSegmentsWithoutAnIndex(t *testing.T) {
+	v := func(n uint64) record.Version { return record.Version{HLC: n, Writer: 9} }
+	for name, c := range map[string]struct {
+		last      record.Record
+		isSkipped bool
+	}{
+		"later versions":     {record.Record{Key: "k", Version: v(20)}, true},
+		"a later promise":    {record.Record{Key: "other", Ballot: v(20)}, true},
+		"an earlier version": {record.Record{Key: "k", Version: v(7)}, false},
+		"an earlier origin":  {record.Record{Key: "k", Version: v(20), Origin: v(7)}, false},
+		"an earlier promise": {record.Record{Key: "other", Ballot: v(7)}, false},
+	} {
+		d := faulty.New()
+		s := mustOpen(t, d, small())
+		mustApply(t, s, record.Record{Key: "k", Version: v(5), Value: make([]byte, s.options.SegmentBytes)})
+		mustApply(t, s, record.Record{Key: "later", Version: v(11)})
+		mustApply(t, s, c.last)
+		isSkipped, active := true, s.active.name()
+		d.Before(func(op faulty.Op) error {
+			isSkipped = isSkipped && (op.Kind != "read" || op.Name != active)
+			return nil
+		})
+		q := past.Query{From: at(10), To: at(10), Most: 10}
+		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
+		want := v(5)
+		if c.last.Key == "k" && !c.isSkipped {
+			want = v(7)
+		}
+		if err != nil || len(lines) != 1 || lines[0].Version != want || isSkipped != c.isSkipped {
+			t.Errorf("%s: got %+v, %v, want version %v. The segment was skipped: %v", name, lines, err, want, isSkipped)
+		}
+	}
+}
+
+// After a restart, nobody knows the versions of the lines that the active segment has already.
+func TestAReadSearchesTheSegmentOfAnEarlierProcess(t *testing.T) {
+	d := faulty.New()
+	s := mustOpen(t, d, small())
+	mustApply(t, s, record.Record{Key: "k", Version: at(5)})
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	s = mustOpen(t, d, small())
+	mustApply(t, s, record.Record{Key: "k", Version: at(100)})
+	if got := pastOfK(t, s); got != "5" {
+		t.Errorf("k had the versions %q, want 5", got)
+	}
+}

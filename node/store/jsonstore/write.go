@@ -45,6 +45,7 @@ func (s *Store) Apply(b store.Batch) error {
 		b.Date(s.active.made)
 	}
 	all := s.encodeLocked(b)
+	s.active.lowerOldest(all)
 	s.options.At(PointAppend)
 	if err := s.appendLocked(s.buf, floors[b.Purpose]); err != nil {
 		return err

@@ -83,3 +83,12 @@ func EntriesOf(p *jsonl.Piece, fn func(*Entry)) {
 		fn(&e)
 	}
 }
+
+// OldestHLC returns the lowest HLC among the entries that EntriesOf yields for the line of a record.
+func OldestHLC(l *jsonl.Line) uint64 {
+	oldest := cmp.Or(l.Version, l.Ballot).HLC
+	if !l.Origin.IsZero() {
+		oldest = min(oldest, l.Origin.HLC)
+	}
+	return oldest
+}
