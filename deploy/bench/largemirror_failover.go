@@ -19,6 +19,7 @@ import (
 // failOver lets the mirror catch up first, so that the copy must have every acknowledged write. The link is cut during
 // the promotion, as after the loss of the source.
 func (m *mirrorRun) failOver(ctx context.Context) error {
+	var took time.Duration
 	if err := m.withPeaks(ctx, "the failover", func(ctx context.Context) error {
 		if _, err := m.awaitCaughtUp(ctx); err != nil {
 			return err
@@ -27,10 +28,13 @@ func (m *mirrorRun) failOver(ctx context.Context) error {
 		if err := m.closeVault(ctx); err != nil {
 			return err
 		}
+		began := time.Now()
+		defer func() { took = time.Since(began) }()
 		return errors.Join(m.promote(ctx, "failover", m.target), m.stopService())
 	}); err != nil {
 		return err
 	}
+	m.endPhase(phaseSummary{name: "failover", time: took, command: m.stepPeaks.command})
 	if err := m.verify(ctx, "the failover", m.target.vaultGateway); err != nil {
 		return err
 	}
@@ -43,11 +47,12 @@ func (m *mirrorRun) failOver(ctx context.Context) error {
 }
 
 func (m *mirrorRun) failBack(ctx context.Context) error {
-	if err := m.besideClient(ctx, "the copy of the failback", func(ctx context.Context) error {
+	if err := m.asPhase(ctx, "the copy of the failback", func(ctx context.Context) error {
 		return m.copyBack(ctx, "-replace", "-yes")
 	}); err != nil {
 		return err
 	}
+	began := time.Now()
 	if err := m.withPeaks(ctx, "the failback", func(ctx context.Context) error {
 		if err := m.closeVault(ctx); err != nil {
 			return err
@@ -59,6 +64,7 @@ func (m *mirrorRun) failBack(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+	m.endPhase(phaseSummary{name: "the switch of the failback", time: time.Since(began), command: m.stepPeaks.command})
 	m.reportPeaks("of all steps", m.allPeaks)
 	return m.verify(ctx, "the failback", m.source.vaultGateway)
 }

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -34,7 +33,7 @@ func (p *mirrorPeaks) include(other mirrorPeaks) {
 // measurePeaks runs work, and records its peaks in m.stepPeaks and m.allPeaks.
 func (m *mirrorRun) measurePeaks(ctx context.Context, work func() error) error {
 	m.stepPeaks = mirrorPeaks{}
-	if err := slices.Concat(m.service, m.source.gateways[:1], m.target.gateways).ResetPeak(); err != nil {
+	if err := errors.Join(m.service.ResetPeak(), m.beginPhase()); err != nil {
 		return err
 	}
 	sampling, stop := context.WithCancel(ctx)

@@ -21,7 +21,7 @@ import (
 func (m *mirrorRun) firstCopy(ctx context.Context) error {
 	m.report("before the mirror: memory of the source's gateway; of the target's; size of each disk of the target",
 		size(m.source.idleGatewayMemory).text+"; "+size(m.target.idleGatewayMemory).text+"; "+size(float64(m.diskBytes)).text)
-	return m.besideClient(ctx, "the first copy", func(ctx context.Context) error {
+	return m.asPhase(ctx, "the first copy", func(ctx context.Context) error {
 		start := m.mark()
 		if err := m.startService(); err != nil {
 			return err

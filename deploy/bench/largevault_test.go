@@ -149,6 +149,24 @@ func TestTheComparisonOfAVaultFindsEachDifference(t *testing.T) {
 	}
 }
 
+func TestALostWriteInTheOtherMountIsFound(t *testing.T) {
+	for _, isLost := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			store, _ := newFakeVault(3, func() (bool, error) { return true, nil })
+			other := vaultClient{storage: otherMount{store}, ledger: newEmptyLedger()}
+			if seen := other.during(t.Context(), func() {}); seen.stale != nil {
+				t.Fatal(seen.stale)
+			}
+			if isLost {
+				maps.DeleteFunc(store.values, func(key string, _ []byte) bool { return strings.Contains(key, "other") })
+			}
+			if err := other.checkAndEmpty(t.Context()); (err != nil) != isLost || len(store.values) != 4 {
+				t.Errorf("lost: %v. The check returns %v, and leaves %d keys, want 4", isLost, err, len(store.values))
+			}
+		})
+	}
+}
+
 func TestAResumedMoveMustKeepItsCopies(t *testing.T) {
 	for name, c := range map[string]struct {
 		planned, copied int

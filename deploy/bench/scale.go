@@ -99,8 +99,9 @@ var scenarios = []scenario{
 			"restored. Meanwhile a client holds a lock, and the status is checked. It needs root, and runs only if " +
 			"-only names it."},
 	{"large-vault", (*scale).largeVault, 4 * time.Hour,
-		"Consul holds a Vault of a million keys or -keys, with ACLs. ringkv adopt, finish, the steps of large-mirror and " +
-			"large-undo, and release run with default flags, beside 100 fenced writes a second, and all keys are compared after each move. " +
+		"Consul holds a Vault of a million keys or -keys, with ACLs. It is adopted, mirrored, deleted and restored by undo, " +
+			"fails over and back, and is released. Flags are the defaults, a client makes 100 fenced writes a second, and all " +
+			"keys are compared after each move. " +
 			"It needs root, and runs only if -only names it. Reference: Consul's memory before the adoption, and -against."},
 	{"large-mirror", (*scale).largeMirror, 2 * time.Hour,
 		"a Vault of a million keys or -keys is imported, and mirrored at 80 ms a round trip to three nodes with the " +
@@ -113,7 +114,7 @@ var scenarios = []scenario{
 			"DELETE ?recurse deletes its mount, ringkv undo restores it, and all keys are compared. It needs root, and runs " +
 			"only if -only names it. Reference: -against."},
 	{"large-vault-faults", (*scale).largeVaultFaults, time.Hour,
-		"as large-vault, with a tenth of the keys, and at least 20,000. During each move, a node and the mover's gateway " +
+		"the moves of large-vault, with a tenth of the keys, and at least 20,000. During each move, a node and the mover's gateway " +
 			"are killed, and the command is run again. It runs only if -only names it. Reference: -against."},
 	{"recovery", (*scale).recovery, time.Hour,
 		"a node gets an empty disk, a fourth joins, and a backup is restored, each on a cold page cache and beside eight " +
@@ -227,7 +228,7 @@ func (s *scale) addFlags() {
 		"with -scale: `event` during each overload, join or restart")
 	flag.DurationVar(&s.age, "age", 0, "with -scale: `age` of the cluster in week, if not 168h")
 	flag.DurationVar(&s.outage, "outage", 0,
-		"with -scale: `duration` of the link's outage in large-vault and large-mirror, if not 10m, or 10s with -try. "+
+		"with -scale: `duration` of the link's outage in large-mirror, if not 10m, or 10s with -try. "+
 			"The measurements of the mirror's steady state shrink with it")
 	flag.StringVar(&s.agedDir, "aged", "",
 		"with -scale: `directory` in which week and large-store keep their files for the next run, on the file system of data/")

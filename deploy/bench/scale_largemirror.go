@@ -15,8 +15,7 @@ import (
 	"time"
 )
 
-// This file sets up the mirror of a large Vault, and has the order of its steps. They are one phase of large-vault, and
-// the only phase of large-mirror.
+// This file sets up the mirror of a large Vault, and has the order of its steps in large-mirror.
 //
 //	vaultClient ──► second gateway ──► source's nodes ◄── first gateway
 //	                                                            │ a link that counts bytes
@@ -24,7 +23,8 @@ import (
 //	                target's nodes, on loop disks ◄── gateway ◄── ringkv mirror
 
 func (s *scale) largeMirror(ctx context.Context) error {
-	return s.runVault(ctx, s.vaultKeys(), (*vaultRun).startImported, (*vaultRun).mirror)
+	return s.runVault(ctx, s.vaultKeys(), (*vaultRun).startImported,
+		mirrored((*mirrorRun).steadyState, (*mirrorRun).clientLatency, (*mirrorRun).restarts, (*mirrorRun).linkOutage))
 }
 
 // startImported starts a cluster and imports the keys, which is faster than to fill Consul and adopt them.
@@ -66,9 +66,18 @@ type mirrorRun struct {
 	stepPeaks, allPeaks mirrorPeaks
 }
 
-// mirror copies the folder to a second cluster, disturbs the mirror, and fails over and back. It leaves the client where
-// it was, and stops the second cluster.
-func (r *vaultRun) mirror(ctx context.Context) (err error) {
+// A mirrorStep is something that happens while the folder is mirrored.
+type mirrorStep func(*mirrorRun, context.Context) error
+
+// mirrored returns a phase that copies the folder to a second cluster, runs some steps, and fails over and back. It leaves
+// the client where it was, and stops the second cluster.
+func mirrored(steps ...mirrorStep) vaultPhase {
+	return func(r *vaultRun, ctx context.Context) error {
+		return r.mirror(ctx, slices.Concat(steps, []mirrorStep{(*mirrorRun).failOver, (*mirrorRun).failBack}))
+	}
+}
+
+func (r *vaultRun) mirror(ctx context.Context, steps []mirrorStep) (err error) {
 	m := &mirrorRun{vaultRun: r}
 	// A move leaves garbage in its gateway, which would hide the memory that the mirror adds.
 	if err := r.d.gateways.killAndRestart(0); err != nil {
@@ -84,7 +93,9 @@ func (r *vaultRun) mirror(ctx context.Context) (err error) {
 	if err := m.startTarget(ctx); err != nil {
 		return fmt.Errorf("start the mirror's target: %w", err)
 	}
+	r.mirrorTarget = m.target.deployment
 	defer func() {
+		r.mirrorTarget = nil
 		m.target.link.cut()
 		if err != nil { // the client may be at the target, and can release its lock only while that runs
 			err = errors.Join(err, r.closeVault(ctx))
@@ -98,10 +109,8 @@ func (r *vaultRun) mirror(ctx context.Context) (err error) {
 		}
 		return err
 	}
-	for _, step := range []func(context.Context) error{
-		m.steadyState, m.clientLatency, m.restarts, m.linkOutage, m.failOver, m.failBack,
-	} {
-		if err := step(ctx); err != nil {
+	for _, step := range steps {
+		if err := step(m, ctx); err != nil {
 			return err
 		}
 	}

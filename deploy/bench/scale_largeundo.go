@@ -17,8 +17,8 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file deletes the mount of a large Vault by accident, and restores it as deploy/docs/vault.md says. That is one
-// phase of large-vault, and the only phase of large-undo.
+// This file deletes the mount of a large Vault by accident, and restores it as deploy/docs/vault.md says. That happens
+// beside a mirror in large-vault, and alone in large-undo.
 
 // errNotRestored says that the mount is gone, so that no further phase can run.
 var errNotRestored = errors.New("the mount isn't restored")
@@ -91,11 +91,13 @@ func (d *deployment) trimDisks(bytes int64) (left int64, undo func() error, err 
 	return left, undo, nil
 }
 
-// undoDeletion stops the client, deletes and restores its mount, and starts it again.
-func (r *vaultRun) undoDeletion(ctx context.Context) (err error) {
-	if err := r.closeVault(ctx); err != nil {
-		return err
-	}
+func (r *vaultRun) undoDeletion(ctx context.Context) error {
+	return r.deleteAndRestore(ctx, func(context.Context) error { return nil })
+}
+
+// deleteAndRestore deletes the client's mount, while the client writes to another one. It then stops the client, calls
+// beforeUndo, restores the mount, and starts the client again.
+func (r *vaultRun) deleteAndRestore(ctx context.Context, beforeUndo func(context.Context) error) (err error) {
 	keys, err := r.gateway.countKeys(ctx, vaultFolder+vaultMount)
 	if err != nil {
 		return err
@@ -108,7 +110,14 @@ func (r *vaultRun) undoDeletion(ctx context.Context) (err error) {
 	r.compare(r.label("each node's disk for the undo"), size(float64(diskBytes)), "the manual",
 		size(float64(undoDiskSize(keys))))
 	before := pointInTime(ctx)
-	if err := r.deleteMount(ctx, keys); err != nil {
+	other := vaultClient{storage: otherMount{r.client.storage}, ledger: newEmptyLedger()}
+	if err := r.deleteMount(ctx, keys, other); err != nil {
+		return err
+	}
+	if err := r.closeVault(ctx); err != nil {
+		return err
+	}
+	if err := beforeUndo(ctx); err != nil {
 		return err
 	}
 	if err := r.restoreMount(ctx, keys, before); err != nil {
@@ -116,6 +125,10 @@ func (r *vaultRun) undoDeletion(ctx context.Context) (err error) {
 	}
 	if err := r.openVault(ctx, r.d, r.gateway); err != nil {
 		return err
+	}
+	other.storage = otherMount{r.client.storage}
+	if err := other.checkAndEmpty(ctx); err != nil {
+		return fmt.Errorf("the other mount after the undo: %w", err)
 	}
 	return r.verify(ctx, "`undo`", r.gateway)
 }
@@ -128,15 +141,23 @@ func pointInTime(ctx context.Context) string {
 	return time.Now().UTC().Format(time.RFC3339Nano)
 }
 
-func (r *vaultRun) deleteMount(ctx context.Context, keys int) error {
+func (r *vaultRun) deleteMount(ctx context.Context, keys int, beside vaultClient) error {
 	c := r.d.client(ctx)
 	defer c.close()
-	if err := r.withGatewayPeak(ctx, func() error {
-		began := time.Now()
-		if _, err := c.do("DELETE", "/v1/kv/"+vaultFolder+vaultMount+"?recurse", ""); err != nil {
+	if err := r.withGatewayPeak(ctx, func() (err error) {
+		var took time.Duration
+		seen := beside.during(ctx, func() {
+			began := time.Now()
+			_, err = c.do("DELETE", "/v1/kv/"+vaultFolder+vaultMount+"?recurse", "")
+			took = time.Since(began)
+		})
+		if err := errors.Join(err, seen.stale); err != nil {
 			return fmt.Errorf("delete the mount: %w", err)
 		}
-		r.note(r.label(fmt.Sprintf("`DELETE ?recurse` of %s keys: time", number(keys))), duration(time.Since(began)).text)
+		r.note(r.label(fmt.Sprintf("`DELETE ?recurse` of %s keys: time", number(keys))), duration(took).text)
+		r.noteRequests(seen)
+		r.expectNoFailures("the deletion", seen)
+		r.endPhase(phaseSummary{name: "`DELETE ?recurse`", time: took, seen: seen})
 		return nil
 	}); err != nil {
 		return err
@@ -159,6 +180,7 @@ func (r *vaultRun) restoreMount(ctx context.Context, keys int, before string) er
 		}
 		r.note(r.label(fmt.Sprintf("`undo` of %s keys: time; peak memory of the command", number(keys))),
 			duration(cost.time).text+"; "+size(cost.peakMemory).text)
+		r.endPhase(phaseSummary{name: "`undo`", time: cost.time, command: cost.peakMemory})
 		return nil
 	})
 }
@@ -167,7 +189,7 @@ func (r *vaultRun) restoreMount(ctx context.Context, keys int, before string) er
 func (r *vaultRun) withGatewayPeak(ctx context.Context, work func() error) error {
 	gateway := r.d.gateways[:1]
 	r.d.servers().Settle(ctx)
-	if err := gateway.ResetPeak(); err != nil {
+	if err := r.beginPhase(); err != nil {
 		return err
 	}
 	before := gateway.Memory()

@@ -34,10 +34,10 @@ const (
 type vaultPhase func(*vaultRun, context.Context) error
 
 func (s *scale) largeVault(ctx context.Context) error {
-	// The client creates 40 keys a second, for a time that grows with the mirror's outage and with the number of keys.
-	newKeys := 40*int((cmp.Or(s.outage, sized(s, 10*time.Minute, 0))*2+5*time.Minute)/time.Second) + s.vaultKeys()/10
+	// The client creates 40 keys a second, for some minutes and a time that grows with the number of keys.
+	newKeys := 12_000 + s.vaultKeys()/10
 	return s.runVault(ctx, s.vaultKeys(), onLoopDisks(newKeys, (*vaultRun).startInConsul),
-		(*vaultRun).adopt, (*vaultRun).finish, (*vaultRun).mirror, (*vaultRun).undoDeletion, (*vaultRun).release)
+		(*vaultRun).adopt, (*vaultRun).finish, mirrored((*mirrorRun).accident), (*vaultRun).release)
 }
 
 func (s *scale) vaultKeys() int { return cmp.Or(s.keys, sized(s, largeVaultKeys, smallVaultKeys)) }
@@ -54,6 +54,8 @@ type vaultRun struct {
 	consulLevel float64  // Consul's resident memory when it was filled and idle
 	// failedRequests fails the scenario after its last phase.
 	failedRequests error
+	mirrorTarget   *deployment // nil unless the Vault is being mirrored
+	phases         []phaseSummary
 }
 
 // A commandError says that a command of ringkv has failed. For the programs of -against, that is a result.
@@ -82,6 +84,7 @@ func (r *vaultRun) runPhases(ctx context.Context, build string, start vaultPhase
 		return err
 	}
 	defer func() { err = errors.Join(err, r.closeVault(ctx)) }()
+	defer r.noteSummary()
 	for _, phase := range phases {
 		err := phase(r, ctx)
 		if errors.Is(err, errNotRestored) && r.isReference {
@@ -208,13 +211,19 @@ func (r *vaultRun) release(ctx context.Context) error {
 func (r *vaultRun) measure(ctx context.Context, command string) error {
 	consul, mover := r.d.agent, r.d.gateways[:1]
 	before := consul.Memory()
-	if err := errors.Join(consul.ResetPeak(), mover.ResetPeak()); err != nil {
+	if err := errors.Join(consul.ResetPeak(), r.beginPhase()); err != nil {
 		return err
 	}
+	var took time.Duration
 	seen, err := r.step(ctx, fmt.Sprintf("`%s` of %s keys", command, number(r.keys)), func() error {
+		began := time.Now()
 		_, err := r.command(ctx, command, "-yes")
+		took = time.Since(began)
 		return err
 	})
+	if err == nil {
+		r.endPhase(phaseSummary{name: "`" + command + "`", time: took, seen: seen})
+	}
 	r.compare(r.label("Consul's peak memory, from "+size(before).text), size(consul.Peak()), "before the adoption",
 		size(r.consulLevel))
 	r.note(r.label("peak memory of the mover's gateway"), size(mover.Peak()).text)
