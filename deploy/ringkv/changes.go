@@ -15,29 +15,29 @@ import (
 	"ringkv/gateway/record"
 )
 
-// An event is a line of /log/.
+// An event is a line of /log/. A plan keeps three for each key in a temporary file, so empty fields are left out.
 type event struct {
 	Key     string
-	Change  string // put, lock, unlock, delete or expire
-	Size    int64
-	Version record.Version
-	At      record.Version // a time at which /at/ has the value: Version may precede the retention
-	By      client.Author  // zero if the gateway doesn't know
+	Change  string         `json:",omitzero"` // put, lock, unlock, delete or expire
+	Size    int64          `json:",omitzero"`
+	Version record.Version `json:",omitzero"`
+	At      record.Version `json:",omitzero"` // a time at which /at/ has the value: Version may precede the retention
+	By      client.Author  `json:",omitzero"` // zero if the gateway doesn't know
 	keyfile.Holder
-	Shadowed    bool // -consul-keys leaves the name to Consul
-	WasShadowed bool `json:"was_shadowed"` // it may have done so at the start of the log, and has ceased to since
+	Shadowed    bool `json:",omitzero"`             // -consul-keys leaves the name to Consul
+	WasShadowed bool `json:"was_shadowed,omitzero"` // it may have done so at the start of the log, and has ceased to since
 
-	Dropped bool // the nodes no longer have the value
+	Dropped bool `json:",omitzero"` // the nodes no longer have the value
 
 	// The gateway sends these only with small values.
-	Value       *string
-	ValueBase64 []byte `json:"value_base64"`
-	Type        string
-	Flags       uint64
-	Expires     int64
-	Known       record.Version // the version in the ETag; zero if that is Version
+	Value       *string        `json:",omitzero"`
+	ValueBase64 []byte         `json:"value_base64,omitzero"`
+	Type        string         `json:",omitzero"`
+	Flags       uint64         `json:",omitzero"`
+	Expires     int64          `json:",omitzero"`
+	Known       record.Version `json:",omitzero"` // the version in the ETag; zero if that is Version
 
-	Expired bool // the value's TTL has run out
+	Expired bool `json:",omitzero"` // the value's TTL has run out
 }
 
 // eventOf returns an event that has a whole record, so that compare needs no request for it.

@@ -203,11 +203,13 @@ func (v *value) quote(part []byte, from int64, common int) {
 		part, from = part[common:], from+int64(common)
 	}
 	end := 0
-	for v.text = `""`; end < len(part) && len(v.text) < previewWidth; {
+	var quoted [len(`"\U0010ffff"`)]byte
+	for width := len(`""`); end < len(part) && width < previewWidth; {
 		_, n := utf8.DecodeRune(part[end:])
+		width += len(strconv.AppendQuote(quoted[:0], string(part[end:end+n]))) - len(`""`)
 		end += n
-		v.text = strconv.Quote(string(part[:end]))
 	}
+	v.text = strconv.Quote(string(part[:end]))
 	v.part = int64(end) < v.size || !utf8.Valid(part)
 	if from > 0 {
 		v.text = "…" + v.text
