@@ -76,7 +76,7 @@ func (d *droppedKeys) remark() {
 
 // skipDropped returns the step for a key that can't go back, since a value that undo needs was dropped.
 func skipDropped(ch change) *plan.Step {
-	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Skip: true, Action: "leave alone",
+	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Skip: true, Action: skipKey.String(),
 		Reason: droppedReason, Values: droppedPreview}
 }
 

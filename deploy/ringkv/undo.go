@@ -314,13 +314,28 @@ func (u *undoRun) mentionFolder(ctx context.Context) {
 	}
 }
 
+// An undoAction is what undo does to one key.
+type undoAction int
+
+const (
+	skipKey undoAction = iota
+	overwriteKey
+	recreateKey
+	deleteKey
+)
+
+// String returns the action's label in a plan. Scripts match these labels, also in JSON.
+func (a undoAction) String() string {
+	return [...]string{skipKey: "leave alone", overwriteKey: "put back", recreateKey: "bring back", deleteKey: "delete"}[a]
+}
+
 // revert returns the step that reverts a change, nil if none is needed.
 func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 	whyLocked := u.WhyLocked(ch.Is.lockState(), ch.Was.lockState())
 	spare := func(values string) *plan.Step {
 		// A leader that has changed is no reason for the undo of its folder to fail.
 		return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
-			Skip: u.folderAdvice() != "" || u.only.IsSet(), Action: "leave alone", Reason: whyLocked, Values: values}
+			Skip: u.folderAdvice() != "" || u.only.IsSet(), Action: skipKey.String(), Reason: whyLocked, Values: values}
 	}
 	was, is, same, err := compare(ctx, u.gateway, ch.Was, ch.Is)
 	if isDropped(err) && whyLocked != "" {
@@ -331,7 +346,7 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 	}
 	at := shortTime(ch.Is.Version.Time())
 	previews := func() string { return fmt.Sprint(was, ", is ", is, " now") }
-	do, why, text, diff := "put back", "changed "+at, previews(), ""
+	do, why, text, diff := overwriteKey, "changed "+at, previews(), ""
 	asWritten := true // the key holds what the change has stored
 	if u.only.IsSet() && ch.Is.Version != ch.First.Version {
 		_, _, asWritten, err = compare(ctx, u.gateway, ch.First, ch.Is)
@@ -345,34 +360,34 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 	case whyLocked != "":
 		return spare(text), nil
 	case !asWritten:
-		do, why = "leave alone", "changed again "+at
+		do, why = skipKey, "changed again "+at
 	case record.Protected(ch.Is.Key):
-		do, why, text = "leave alone", "only gateways write it", was.String()
+		do, why, text = skipKey, "only gateways write it", was.String()
 	case ch.Is.WasShadowed && !u.includeShadowed:
-		do, why = "leave alone", "Consul may have had it"
+		do, why = skipKey, "Consul may have had it"
 		u.sawShadowed.Store(true)
 	case was.expired:
-		do, why, text = "leave alone", "its ttl is over", was.String()
+		do, why, text = skipKey, "its ttl is over", was.String()
 	case is.tag == "":
-		do, why, text = "bring back", ch.Is.Change+"d "+at, was.String() // deleted, or expired
+		do, why, text = recreateKey, ch.Is.Change+"d "+at, was.String() // deleted, or expired
 	case was.tag == "":
-		do, why, text = "delete", "created "+shortTime(ch.First.Version.Time()), is.String()
+		do, why, text = deleteKey, "created "+shortTime(ch.First.Version.Time()), is.String()
 	}
-	if do != "leave alone" {
+	if do != skipKey {
 		diff, err = u.diffs.of(ctx, u.call, u.ShowsDiffs(), comparison{change{Was: ch.Is, Is: ch.Was}, is, was})
 		if err != nil {
 			return nil, err
 		}
 	}
-	if do == "put back" { // the diff may have taken the place of the previews
+	if do == overwriteKey { // the diff may have taken the place of the previews
 		text = previews()
 	}
-	if do == "put back" || do == "bring back" { // the room of a deleted key may be free only after the last write
+	if do == overwriteKey || do == recreateKey { // the room of a deleted key may be free only after the last write
 		u.needMu.Lock()
 		u.need.Add(ch.Is.Key, is.room(), was.room())
 		u.needMu.Unlock()
 	}
-	endsLock, changedLock := do == "delete" && ch.Is.Session != "", ""
+	endsLock, changedLock := do == deleteKey && ch.Is.Session != "", ""
 	if !endsLock && changeset.Spared(ch.Is.lockState(), ch.Was.lockState()) != "" {
 		changedLock = ch.Is.Key
 	}
@@ -380,8 +395,8 @@ func (u *undoRun) revert(ctx context.Context, ch change) (*plan.Step, error) {
 	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key, Version: version},
 		Tag: is.tag, Replaces: is.size, Restores: was.size,
 		Writes: []plan.Write{{Key: ch.Is.Key, Replaced: is.room(), Written: was.room(), Read: was.room()}},
-		Skip:   do == "leave alone", EndsLock: endsLock, ChangedLock: changedLock,
-		NewTTL: was.hidesTTL, Action: do, Reason: why, Values: text, Diff: diff, By: ch.Is.By}, nil
+		Skip:   do == skipKey, EndsLock: endsLock, ChangedLock: changedLock,
+		NewTTL: was.hidesTTL, Action: do.String(), Reason: why, Values: text, Diff: diff, By: ch.Is.By}, nil
 }
 
 // isRestored reports whether the version now of a key has the value that the key had at u.to.
