@@ -23,13 +23,13 @@ func TestRmDeletesWithoutCopiesOnFullDisks(t *testing.T) {
 				c.put("/kv/"+key, "", []byte("v"))
 			}
 		}
-		node, proxy := cluster.Node{Slots: 1, Report: &cluster.Report{Free: new(int64(1 << 30))}}, c.proxy()
-		full := false
+		node, proxy := cluster.Node{ID: "n1", Slots: 1, Report: &cluster.Report{Free: new(int64(1 << 30))}}, c.proxy()
+		full, fullDisks := false, []string{}
 		gateway := c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case r.URL.Path == "/cluster":
 				w.Header().Set("Content-Type", "application/json")
-				_ = json.NewEncoder(w).Encode(cluster.Status{Wanted: 3, Nodes: []cluster.Node{node}})
+				_ = json.NewEncoder(w).Encode(cluster.Status{Wanted: 3, Nodes: []cluster.Node{node}, FullDisks: fullDisks})
 				if full { // the plan has its versions by now
 					c.put("/kv/junk/large-changed", "", []byte("new"))
 					c.put("/kv/junk/small-changed", "", []byte("new"))
@@ -43,13 +43,15 @@ func TestRmDeletesWithoutCopiesOnFullDisks(t *testing.T) {
 		}))
 		rm := []string{"rm", "-r", "-yes", "-gateway", gateway}
 		fill()
+		node.Reason = "is not full"
 		c.expect(0, "atomically", append(rm, "junk")...)
 		for _, disk := range []struct {
+			listed []string // nil from an older gateway
 			reason string
 			free   int64
-		}{{"disk is full", 1 << 30}, {"", maxCopiedPlan}} {
+		}{{[]string{"n1"}, "", 1 << 30}, {nil, "disk is full", 1 << 30}, {[]string{}, "", maxCopiedPlan}} {
 			fill()
-			node.Reason, *node.Free, full = disk.reason, disk.free, false
+			fullDisks, node.Reason, *node.Free, full = disk.listed, disk.reason, disk.free, false
 			c.expect(0, "atomically", append(rm, "few")...)
 			full = true
 			out := c.expect(1, "this will go key by key, and clients may see each state in between: the disks are full",

@@ -246,6 +246,10 @@ func TestGetPutLsRm(t *testing.T) {
 				http.Error(w, answer[4:], status)
 			}))
 		}
+		c.expectExactly(1, "", "the outcome is unknown", "put", "k", "v", through(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Ringkv-Outcome", "unknown")
+			http.Error(w, "other words (internal)", http.StatusInternalServerError)
+		}))
 	})
 }
 

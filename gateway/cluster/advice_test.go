@@ -148,6 +148,15 @@ func TestAMoveThatAFullDiskBlocksSaysSo(t *testing.T) {
 	}
 }
 
+func TestFullDisksAreListed(t *testing.T) {
+	for _, full := range []string{"", "a"} {
+		s := scene{generations: []string{"a b c"}, running: "a:0 b:0 c:0", full: full}.judge(t)
+		if s.FullDisks == nil || strings.Join(s.FullDisks, " ") != full {
+			t.Errorf("the full disks are %#v, want %q", s.FullDisks, full)
+		}
+	}
+}
+
 func TestANodeThatRunsTwiceHidesNoMissingCopy(t *testing.T) {
 	sc := scene{generations: []string{"a b c"}, running: "a:0 b:0", facts: func(_ *Facts, snap *placement.Snapshot) {
 		snap.Doubles = []placement.Double{{ID: "a", Addr: "a:5000", Other: "copy:5000"}}

@@ -52,6 +52,8 @@ type Status struct {
 	Awaited []string `json:"awaited"`
 	// AwaitedRoom has the ids of the nodes with a full disk that have yet to complete a move.
 	AwaitedRoom []string `json:"awaited_room"`
+	// FullDisks has the ids of all nodes with a full disk. It is nil only in the status of an older gateway.
+	FullDisks []string `json:"full_disks"`
 	// RoomLacking is how many bytes the other nodes lack to replace the nodes that are down, or else the largest.
 	RoomLacking int64 `json:"room_lacking_bytes"`
 	// Backup is the last successful backup, and null if none is known.
@@ -204,7 +206,7 @@ func Judge(f Facts) Status {
 	s := Status{Wanted: doc.Replicas, Copies: slices.Min(f.Copies.Slots[:]), MayFail: f.Copies.Spare,
 		State: Well, Nodes: []Node{}, Move: f.Move, Todo: []Todo{}, Limits: []Limit{},
 		Unavailable: f.Copies.Silent + f.Copies.ReadOnly, Awaited: []string{}, AwaitedRoom: []string{},
-		Open: []Opening{}}
+		FullDisks: append([]string{}, f.Copies.FullDisks...), Open: []Opening{}}
 	short := 0 // slots that lack copies, and have the fewest
 	for _, copies := range f.Copies.Slots {
 		if copies == s.Copies && copies < s.Wanted {

@@ -154,7 +154,7 @@ func TestAListIsCompleteOrAnError(t *testing.T) {
 				tt.op, tt.after, resp.StatusCode, len(body))
 		}
 		if !tt.broken && (err != nil || resp.StatusCode != http.StatusInternalServerError ||
-			string(body) != want) {
+			string(body) != want || resp.Header.Get("Ringkv-Outcome") != "none") {
 			t.Errorf("%s fails after %d: %d %s, %v, want 500 %s",
 				tt.op, tt.after, resp.StatusCode, body, err, want)
 		}

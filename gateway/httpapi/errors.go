@@ -88,6 +88,7 @@ func respondError(w gin.ResponseWriter, r *http.Request, err error) *Outcome {
 		if p.Outcome.Status >= 500 && p.Outcome.retryable || p.Outcome == FolderStopped { // operators look errors up by name
 			text += " (" + p.Outcome.name + ")"
 		}
+		w.Header().Set("Ringkv-Outcome", p.effect())
 		FailText(w, r, status, text)
 		return p.Outcome
 	}
@@ -201,17 +202,21 @@ func sendError(w http.ResponseWriter, r *http.Request, status int, body []byte) 
 	Send(w, status, body)
 }
 
+// effect returns "unknown" if the request may have changed something, and otherwise "none".
+func (p Problem) effect() string {
+	if p.Unknown {
+		return "unknown"
+	}
+	return "none"
+}
+
 // body returns the JSON of p. A key that would make it too long is left out: half a key would be
 // another key.
 func (p Problem) body() []byte {
-	outcome := "none"
-	if p.Unknown {
-		outcome = "unknown"
-	}
 	const start = `{"success":false`
 	rest := JSONMember("error", p.Outcome.name) + JSONMember("title", p.Outcome.title) +
 		JSONMember("status", p.Outcome.Status) + JSONMember("detail", clip(p.Detail, maxDetail)) +
-		JSONMember("outcome", outcome) + JSONMember("retryable", p.Outcome.retryable) + p.Members + "}"
+		JSONMember("outcome", p.effect()) + JSONMember("retryable", p.Outcome.retryable) + p.Members + "}"
 	key := ""
 	if p.Key != "" && len(p.Key) < maxProblem {
 		key = JSONMember("key", p.Key)

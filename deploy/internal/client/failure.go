@@ -67,6 +67,9 @@ const maxErrorBody = 8 << 20
 // errorName finds the name with which a gateway ends a transient error, or folder_stopped, in Consul's API.
 var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
 
+// outcomeHeader has Answer.Outcome for the errors of Consul's API, whose body is plain text.
+const outcomeHeader = "Ringkv-Outcome"
+
 // failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
 func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 	f, status := &Failure{Status: resp.StatusCode}, resp.StatusCode
@@ -92,8 +95,12 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 		f.Detail = strings.TrimSpace(string(output.ForTerminal(body[:min(len(body), 1000)])))
 		isNamed := errorName.MatchString(f.Detail)
 		f.Transient = isNamed && !strings.HasSuffix(f.Detail, " (folder_stopped)")
-		f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
-			isNamed && !strings.Contains(f.Detail, "a write may have happened")
+		if outcome := resp.Header.Get(outcomeHeader); outcome != "" {
+			f.NoEffect = outcome == "none"
+		} else { // the error of an older gateway, or one that Consul has sent
+			f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
+				isNamed && !strings.Contains(f.Detail, "a write may have happened")
+		}
 		if strings.Contains(f.Detail, "ACL not found") || strings.Contains(f.Detail, "Permission denied") {
 			f.Detail = strings.TrimSuffix(f.Detail, ".") +
 				". Set CONSUL_HTTP_TOKEN to a valid token that may do this"

@@ -1755,6 +1755,7 @@ components:
           nullable: true
           items: *string
           description: The nodes with a full disk that have yet to complete a rebalance.
+        full_disks: {type: array, nullable: true, items: *string, description: The nodes with a full disk.}
         room_lacking_bytes:
           type: integer
           format: int64
