@@ -84,9 +84,14 @@ func (s *testScreen) run(ctx context.Context, line string) (string, error) {
 	if err == nil {
 		err = run(ctx)
 	}
-	_, werr := s.device.Write([]byte{0})
-	s.check(werr)
-	return strings.ReplaceAll(<-s.pages, "\x1b[H\x1b[J", ""), err
+	return s.page(), err
+}
+
+// page returns what was printed on the terminal since the last call.
+func (s *testScreen) page() string {
+	_, err := s.device.Write([]byte{0})
+	s.check(err)
+	return strings.ReplaceAll(<-s.pages, "\x1b[H\x1b[J", "")
 }
 
 // show is run for a command that must succeed. It interrupts top after some seconds.
@@ -111,6 +116,7 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 	without := strings.Fields("get grep watch put rollouts backup restore export import adopt finish release promote " +
 		"erase completion version")
 	colour, sentence := regexp.MustCompile("\x1b\\[(1|3[1236])?m"), regexp.MustCompile(`copy\.|requests a second`)
+	wholeKey := regexp.MustCompile(`^(    [A-Z]+: |    to )?\S+/\S*$`) // the terminal wraps it, so it can be copied
 	s := newTestScreen(t)
 	fromConsul := []string{"-from-consul", strings.Repeat("legacy/", 10)}
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: fromConsul}, func(t *testing.T, c testCluster) {
@@ -137,8 +143,9 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 						t.Errorf("%s with NO_COLOR=%s prints %q", cmd.name, noColour, text)
 					}
 					for line := range strings.SplitSeq(colour.ReplaceAllString(text, ""), "\n") {
-						if uniseg.StringWidth(line) > width && !sentence.MatchString(line) ||
-							strings.ContainsFunc(line, output.IsInvisible) {
+						isTooWide := uniseg.StringWidth(line) > width && !sentence.MatchString(line) && !wholeKey.MatchString(line)
+						hasPartOfKey := cmd.name != "top" && strings.Contains(line, "config/p") && !strings.Contains(line, folder)
+						if isTooWide || hasPartOfKey || strings.ContainsFunc(line, output.IsInvisible) {
 							t.Errorf("%s prints on %d columns: %q", cmd.name, width, line)
 						}
 					}

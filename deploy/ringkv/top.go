@@ -135,7 +135,7 @@ func (r topReport) text(s output.Screen, rows int) string {
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	table := func(header, body string) {
 		if body != "" {
-			b.WriteString("\n" + s.Align(header+"\n"+body))
+			b.WriteString("\n" + s.AlignCompact(header+"\n"+body))
 		}
 	}
 	gateways := "1 gateway"

@@ -76,3 +76,16 @@ func TestTopFitsTheScreen(t *testing.T) {
 		t.Errorf("want all tables in 23 lines:\n%s", screen)
 	}
 }
+
+func TestTopKeepsARowOnOneLine(t *testing.T) {
+	long := strings.NewReplacer("app/flags", strings.Repeat("app/", 30), "10.0.4.", "2001:db8:aaaa:bbbb:cccc:dddd:eeee:",
+		`"token":""`, `"token":"the token of the payments team"`, `leak\n`, "consul-template/0.41 (linux)")
+	var report topReport
+	if err := json.Unmarshal([]byte(long.Replace(busyReport)), &report); err != nil {
+		t.Fatal(err)
+	}
+	screen := output.Screen{Width: 80}
+	if text := report.text(screen, 10); screen.Lines(text) != strings.Count(report.text(output.Screen{}, 10), "\n") {
+		t.Errorf("a row takes more than a line:\n%s", text)
+	}
+}

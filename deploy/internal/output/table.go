@@ -20,23 +20,28 @@ type Table interface {
 }
 
 // NewTable returns an empty table. Only a terminal gets the header.
-func NewTable(to io.Writer, header string) Table { return ScreenOf(to).newTable(to, header) }
+func NewTable(to io.Writer, header string) Table { return ScreenOf(to).newTable(to, header, false) }
 
-func (s Screen) newTable(to io.Writer, header string) Table {
+func (s Screen) newTable(to io.Writer, header string, compact bool) Table {
 	if !s.isTerminal() {
 		return tabwriter.NewWriter(to, 0, 0, len(gap), ' ', 0)
 	}
-	return &fittedTable{to: to, layout: layout{screen: s, titles: cellsOf(header)}}
+	return &fittedTable{to: to, layout: layout{screen: s, titles: cellsOf(header), compact: compact}}
 }
 
 // Align returns a whole Table. The first line of rows is the header, which pipes get, too.
-func (s Screen) Align(rows string) string {
+func (s Screen) Align(rows string) string { return s.align(rows, false) }
+
+// AlignCompact is Align for a screen that is redrawn. It also shortens keys, so that a row takes one line.
+func (s Screen) AlignCompact(rows string) string { return s.align(rows, true) }
+
+func (s Screen) align(rows string, compact bool) string {
 	header := ""
 	if s.isTerminal() {
 		header, rows, _ = strings.Cut(rows, "\n")
 	}
 	var b strings.Builder
-	table := s.newTable(&b, header)
+	table := s.newTable(&b, header, compact)
 	_, _ = io.WriteString(table, rows) // a Builder takes everything
 	_ = table.Flush()
 	return b.String()
