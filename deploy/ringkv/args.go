@@ -39,10 +39,10 @@ func (c command) parse(flags *flag.FlagSet, given settings.FlagValues, args []st
 			return nil, err
 		case err != nil && wantsValue && (isUnknown || strings.HasPrefix(err.Error(), "bad flag")):
 			// The flag package would repeat the argument, which may be a secret such as a PEM key.
-			return nil, errors.New("the argument after KEY is no flag: see ringkv put -h. If it is " +
-				"the value, write -- before it")
+			return nil, fmt.Errorf("the argument after KEY is no flag. If it is the value, write -- before it. "+
+				"Otherwise, %s", c.adviceOnTypo(flags, unknown))
 		case isUnknown:
-			return nil, fmt.Errorf("%w: see ringkv %s -h", err, c.name)
+			return nil, fmt.Errorf("%w: %s", err, c.adviceOnTypo(flags, unknown))
 		case err != nil:
 			return nil, errors.New(settings.Explain(flags, err.Error()))
 		case len(rest) == 0:
@@ -54,6 +54,16 @@ func (c command) parse(flags *flag.FlagSet, given settings.FlagValues, args []st
 		}
 		positional, args = append(positional, rest[:n]...), rest[n:]
 	}
+}
+
+// adviceOnTypo names the flag that an unknown one resembles, or else points to the help.
+func (c command) adviceOnTypo(flags *flag.FlagSet, unknown string) string {
+	known := []string{"help"}
+	flags.VisitAll(func(f *flag.Flag) { known = append(known, f.Name) })
+	if meant := settings.ClosestName(unknown, known); meant != "" {
+		return "did you mean -" + meant + "?"
+	}
+	return "see ringkv " + c.name + " -h"
 }
 
 // checkRepeats refuses, or warns of, a flag whose repetition has dropped a value.

@@ -27,10 +27,9 @@ func printOverview(out io.Writer) error {
 			text += fmt.Sprintf("  ringkv %-21s  %s\n", c.name+" "+c.args, c.about)
 		}
 	}
-	_, err := io.WriteString(out, text+"\nringkv help COMMAND describes a command, with examples. -gateway or "+
+	return settings.PrintHelp(out, text+"\nringkv help COMMAND describes a command, with examples. -gateway or "+
 		"RINGKV_GATEWAY names the\ngateway, and CONSUL_HTTP_TOKEN has the ACL token.\n"+
 		"For scripts, see -json, -q and -exit-if-no.\n")
-	return err
 }
 
 // printHelp prints the description of a command, and its flags.
@@ -39,8 +38,8 @@ func (c command) printHelp(flags *flag.FlagSet, out io.Writer) error {
 	if c.offline && c.json == "" {
 		usage, heading = c.name+" "+c.args, ""
 	}
-	if _, err := fmt.Fprintf(out, "ringkv %s\n\n%s %s.\n%s\n%s", strings.TrimSpace(usage), c.name, c.about, c.more,
-		heading); err != nil {
+	text := fmt.Sprintf("ringkv %s\n\n%s %s.\n%s\n%s", strings.TrimSpace(usage), c.name, c.about, c.more, heading)
+	if err := settings.PrintHelp(out, text); err != nil {
 		return err
 	}
 	return settings.PrintFlags(flags, out)

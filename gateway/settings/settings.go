@@ -91,12 +91,12 @@ func (f *Flags) ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out 
 	}
 	switch {
 	case errors.Is(err, flag.ErrHelp):
-		if _, err := fmt.Fprintf(out, "%s\n\n%s\n\nFlags:\n", about, aboutFlags); err != nil {
+		if err := PrintHelp(out, about+"\n\n"+aboutFlags+"\n\nFlags:\n"); err != nil {
 			return err
 		}
 		return cmp.Or(PrintFlags(fs, out), flag.ErrHelp)
 	case err != nil:
-		return errors.New(Explain(fs, err.Error()))
+		return errors.New(withClosestFlag(fs, explainValue(fs, err.Error()), "help", "version"))
 	case fs.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q: all settings are flags, see -h", fs.Arg(0))
 	}
@@ -105,39 +105,14 @@ func (f *Flags) ParseOn(m machine.Machine, fs *flag.FlagSet, args []string, out 
 	return err
 }
 
-// PrintFlags is fs.PrintDefaults with lines that fit 80 columns.
-func PrintFlags(fs *flag.FlagSet, out io.Writer) error {
-	var plain, wrapped strings.Builder
-	defer fs.SetOutput(fs.Output())
-	fs.SetOutput(&plain)
-	fs.PrintDefaults()
-	for line := range strings.Lines(plain.String()) {
-		if start, help, found := strings.Cut(line, "\t"); found {
-			line = start + "\t" + wrap(help) + "\n"
-		}
-		wrapped.WriteString(line)
-	}
-	_, err := io.WriteString(out, wrapped.String())
-	return err
-}
-
-// wrap breaks a flag's help into lines, and indents the further ones as package flag does the first.
-func wrap(help string) string {
-	const width = 72
-	var lines []string
-	for _, word := range strings.Fields(help) {
-		if last := len(lines) - 1; last >= 0 && len(lines[last])+1+len(word) <= width {
-			lines[last] += " " + word
-		} else {
-			lines = append(lines, word)
-		}
-	}
-	return strings.Join(lines, "\n    \t")
-}
-
 // Explain rewrites an error message of package flag, so that it says which values the flag accepts
-// instead of "parse error".
+// instead of "parse error", and which flag an unknown one resembles.
 func Explain(fs *flag.FlagSet, what string) string {
+	return withClosestFlag(fs, explainValue(fs, what), "help")
+}
+
+// explainValue is the part of Explain for invalid values.
+func explainValue(fs *flag.FlagSet, what string) string {
 	if before, _, found := strings.Cut(what, "slog: "); found {
 		return before + "want debug, info, warn or error"
 	}

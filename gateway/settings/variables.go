@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -78,7 +79,7 @@ func EnvironmentWarnings(m machine.Machine, fs *flag.FlagSet) (warnings []string
 			}
 		} else if value == "" || slices.Contains(commandVariables, name) || notASetting.MatchString(name+"="+value) {
 			continue
-		} else if meant := closestName(name, unset); meant != "" {
+		} else if meant := closestVariable(name, unset); meant != "" {
 			warnings = append(warnings, fmt.Sprintf("the variable %s has no effect: did you mean %s?", name, meant))
 		} else if fs != nil && strings.HasPrefix(name, variablePrefix) {
 			warnings = append(warnings,
@@ -103,34 +104,13 @@ func variableNames(m machine.Machine) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !variableForm.MatchString(name) })
 }
 
-// closestName returns the candidate from which name differs by one or two typos, or by further words, or else "".
-func closestName(name string, candidates []string) (closest string) {
-	name, fewest := strings.ToUpper(name), 3
+// closestVariable returns the candidate from which name differs by typos, or by further words, or else "".
+func closestVariable(name string, candidates []string) (closest string) {
+	name = strings.ToUpper(name)
 	for _, candidate := range candidates {
-		if typos := editDistance(name, candidate); typos < fewest {
-			closest, fewest = candidate, typos
-		} else if fewest == 3 && strings.HasPrefix(name, variablePrefix) && strings.HasPrefix(name, candidate+"_") {
+		if strings.HasPrefix(name, variablePrefix) && strings.HasPrefix(name, candidate+"_") {
 			closest = candidate
 		}
 	}
-	return closest
-}
-
-// editDistance returns the Levenshtein distance of two texts, in bytes.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		replaced := row[0]
-		row[0]++
-		for j := range len(b) {
-			if a[i] != b[j] {
-				replaced++
-			}
-			replaced, row[j+1] = row[j+1], min(replaced, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
+	return cmp.Or(ClosestName(name, candidates), closest)
 }

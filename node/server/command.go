@@ -59,6 +59,9 @@ type operatorResponse struct {
 // parseOperatorCall parses the arguments of the commands of kvnode, which are clients of a running node.
 func parseOperatorCall(m machine.Machine, args []string, out io.Writer) (*operatorCall, error) {
 	if args[0] != "leave" && args[0] != "remove" && args[0] != "stop-now" {
+		if meant := settings.ClosestName(args[0], []string{"leave", "remove", "stop-now"}); meant != "" {
+			return nil, fmt.Errorf("unexpected argument %q: did you mean kvnode %s?", args[0], meant)
+		}
 		return nil, fmt.Errorf("unexpected argument %q: want flags (see -h), leave, remove NODE, or stop-now",
 			args[0])
 	}
@@ -80,14 +83,14 @@ func parseOperatorCall(m machine.Machine, args []string, out io.Writer) (*operat
 	var err error
 	given := settings.FlagValues{}
 	if c.nodes, err = parseAnywhere(fs, given, args[1:]); err == flag.ErrHelp {
-		if _, err := fmt.Fprintf(out, "%s\n\nFlags:\n", commandUsage); err != nil {
+		if err := settings.PrintHelp(out, commandUsage+"\n\nFlags:\n"); err != nil {
 			return nil, err
 		}
-		err = cmp.Or(settings.PrintFlags(fs, out), err)
+		return nil, cmp.Or(settings.PrintFlags(fs, out), err)
 	}
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, errors.New(settings.Explain(fs, err.Error()))
 	case args[0] == "remove" && len(c.nodes) == 0:
 		return nil, errors.New("remove: name the nodes to remove, by their ids in Consul")
 	case args[0] == "remove" && c.plan && c.yes:
@@ -220,7 +223,7 @@ const stateLeft = "left"
 
 func describeProgress(at *controller.Leaving) string {
 	text := "Leaving: " + at.Detail
-	if len(at.Waiting) > 0 {
+	if len(at.Waiting) > 0 && !strings.Contains(at.Detail, ": "+at.Waiting[0]) { // some details list the nodes already
 		text += ": " + strings.Join(at.Waiting, ", ")
 	}
 	if !strings.HasSuffix(text, "?") {

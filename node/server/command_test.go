@@ -31,6 +31,10 @@ func TestCommandsAreChecked(t *testing.T) {
 	for line, want := range map[string]string{
 		"stop":                   `unexpected argument "stop"`,
 		"start -data x":          `unexpected argument "start"`,
+		"laeve":                  "did you mean kvnode leave?",
+		"leave -wiat":            "did you mean -wait?",
+		"-dat x":                 "did you mean -data?",
+		"-verison":               "did you mean -version?",
 		"leave now":              `unexpected argument "now"`,
 		"stop-now n1":            "stop-now applies only to the node on this machine",
 		"stop-now -plan":         "not defined",
@@ -122,6 +126,9 @@ func TestCommandsPrintSentencesOrTheNodesJSON(t *testing.T) {
 			"If this node leaves, 3 other nodes copy 1MiB. There is no room.\nThis was a dry run: nothing has changed.\n"},
 		{"leave", `{"leaving":{"state":"handing over","waiting":["a","b"],"detail":"2 nodes have to catch up"}}`,
 			"Leaving: 2 nodes have to catch up: a, b.\nDon't switch the machine off yet: the node stops by itself when " +
+				"it has handed off its data.\nTo wait for that, run the same command with -wait.\n"},
+		{"leave", `{"leaving":{"state":"handing over","waiting":["a","b"],"detail":"these have to backfill: a, b"}}`,
+			"Leaving: these have to backfill: a, b.\nDon't switch the machine off yet: the node stops by itself when " +
 				"it has handed off its data.\nTo wait for that, run the same command with -wait.\n"},
 		{"remove a b", `{"loss":{"detail":"no slot loses anything"}}`,
 			"Without a, b, no slot loses anything.\nThis was a dry run: nothing has changed. " +
