@@ -132,7 +132,7 @@ func (b *backupRun) run(ctx context.Context) error {
 		return fmt.Errorf("the backup has failed: %w", err)
 	}
 	if last.Time.After(b.note.Time) {
-		hint("the earlier backup %s is dated later than this one, so the cluster's clock is or was wrong. "+
+		hint("the earlier backup %s has a later timestamp than this one, so the cluster's clock is or was wrong. "+
 			"restore PLACE takes the latest name", printable(last.Name))
 	}
 	if b.remarks.printShadowed(); b.remarks.ephemeral.N > 0 {

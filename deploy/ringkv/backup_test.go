@@ -420,7 +420,7 @@ func TestRestoreOfAReleasedBackup(t *testing.T) {
 		whole := readFile(t, plain+"/"+name)
 		writeFile(t, filepath.Join(dir, name), whole)
 		writeFile(t, filepath.Join(dir, newest), whole[:len(whole)-1]) // all keys are there
-		c.expectExactly(1, "", "nothing was stored: "+newest+" in "+dir+" is damaged", "restore", dir)
+		c.expectExactly(1, "", "nothing was stored: "+newest+" in "+dir+" is corrupt", "restore", dir)
 		c.expectExactly(1, "", newest, "restore", "-check", dir)
 		c.expectExactly(1, "", "-identity", "restore", encrypted)
 		c.expectExactly(1, "", "there is no backup", "restore", t.TempDir())

@@ -42,7 +42,7 @@ func TestABackupSaysThatItIsNotTheLastByItsName(t *testing.T) {
 	dir, said, cluster := t.TempDir(), hints(t), rebuiltCluster("id")
 	for i, ahead := range []time.Duration{-time.Hour, 0, -time.Minute} {
 		_, _, err := playOver(t, clockedGateway{cluster, ahead}, backupCommand, dir)
-		if text := said(); err != nil || strings.Contains(text, noonBackup+" is dated later") != (i == 2) {
+		if text := said(); err != nil || strings.Contains(text, noonBackup+" has a later timestamp") != (i == 2) {
 			t.Errorf("backup %d says %q (%v)", i+1, text, err)
 		}
 	}

@@ -306,7 +306,7 @@ func (s clusterShell) undoLines() {
 		s.with("RINGKV_GATEWAY=").run(0, "4 of 4 keys changed", undoLineIn(out))
 		s.expectKeys(name, before)
 		s.expectKeys("moved/", `{"key":"moved/theirs","value":"3"}`+"\n")
-		s.run(0, "nothing to take back", undoLineIn(out))
+		s.run(0, "nothing to roll back", undoLineIn(out))
 	}
 	s.put("u/a", "1")
 	copied, moved := s.run(0, "", "ringkv cp u/a u/b"), s.run(0, "", "ringkv mv u/b u/c")

@@ -35,7 +35,7 @@ func undoATTL(c testCluster) {
 	c.expect(0, `"v" (no ttl)`, "diff", "-since", then, "ttl/")
 	withTTL := timeArgument()
 	c.expect(0, "1 of 1 key changed", "undo", "-yes", "-to", then, "ttl/")
-	c.expect(0, "is what it was then", "diff", "-since", then, "ttl/")
+	c.expect(0, "no changes to ttl/ since", "diff", "-since", then, "ttl/")
 	c.expect(0, "1 of 1 key changed", "undo", "-yes", "-to", withTTL, "ttl/")
 	c.sendToGateway("PUT", "/v1/kv/ttl/k", "v")
 	c.expect(0, `"v" (no ttl)`, "diff", "-since", withTTL, "ttl/")

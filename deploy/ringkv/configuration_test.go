@@ -300,7 +300,7 @@ func TestExportToADirectory(t *testing.T) {
 		s.put("app/../up", "x")
 		s.put("app/db", "x")
 		s.run(0, "", "ringkv put -ttl 1h app/lease x")
-		s.run(1, `(?s)app/\.\./up can't be a file.*app/db/host can't.*permanent: app/lease.*lacks the 2 keys`,
+		s.run(1, `(?s)app/\.\./up can't be a file.*app/db/host can't.*permanent: app/lease.*is missing the 2 keys`,
 			"ringkv export -exit-if-no 0 -dir "+t.TempDir()+" app/")
 	})
 }

@@ -52,7 +52,7 @@ func exportData(ctx context.Context, c call, dirs []string, incomplete bool) (er
 		return err
 	})
 	if len(damaged) > 0 {
-		err = errors.Join(err, fmt.Errorf("these values are damaged on all disks that have them, and "+
+		err = errors.Join(err, fmt.Errorf("these values are corrupt on all disks that have them, and "+
 			"left out: %q", damaged))
 	}
 	if info, serr := os.Stat(c.arg()); err == nil && keys == 0 && serr == nil && info.IsDir() {

@@ -46,7 +46,7 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 	}
 	switch from, isPartial := c.gateway.PartialSince(); {
 	case !since.IsZero():
-		inform("%s", c.unchanged())
+		inform("%s", c.unchanged(since))
 	case isPartial:
 		inform("no changes are known there since %s", timeWithZone(record.At(from)))
 	default:
@@ -121,11 +121,11 @@ func allInConsul(names string) error {
 }
 
 // unchanged returns the message that nothing has changed since the requested time.
-func (c call) unchanged() string {
+func (c call) unchanged(since record.Version) string {
 	if c.arg() == "" {
-		return "all keys are what they were then"
+		return "no changes since " + timeWithZone(since)
 	}
-	return printable(c.arg()) + " is what it was then" + c.folderAdvice()
+	return "no changes to " + printable(c.arg()) + " since " + timeWithZone(since) + c.folderAdvice()
 }
 
 // folderAdvice returns a sentence to append to a message if the argument lacks the slash that a

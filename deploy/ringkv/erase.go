@@ -57,7 +57,7 @@ func eraseKey(ctx context.Context, c call, ask askFunc) error {
 		return fmt.Errorf("nothing was erased: %w", err)
 	}
 	before.explain(c.arg())
-	question := "Erase all old values of " + key + " for good? No undo or read of the past can bring them back. [y/N] "
+	question := "Erase all old values of " + key + " for good? No undo or read of the past can restore them. [y/N] "
 	if err := c.askAndRecheck(ctx, ask, question, func() error { return recheckErasure(ctx, c, before) }); err != nil {
 		return fmt.Errorf("nothing was erased: %w", err)
 	}

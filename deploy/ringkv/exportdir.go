@@ -41,7 +41,7 @@ func exportDir(ctx context.Context, c call, dir string) error {
 	case err != nil:
 		return err
 	case e.refused > 0:
-		return fmt.Errorf("%s has %s, and lacks the %s named above. Rename or delete such keys, and export again, or "+
+		return fmt.Errorf("%s has %s, and is missing the %s named above. Rename or delete such keys, and export again, or "+
 			"else apply the directory only without -delete", printable(dir), count(e.files, "file"), count(e.refused, "key"))
 	case e.files == 0:
 		hint("%s has only empty folders, and apply needs at least one file", printable(folder))

@@ -95,7 +95,7 @@ func readBody(body io.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, client.Truncated(err)
 	} else if len(value) > input.MaxValue {
-		return nil, errors.New("the answer is larger than any value: is this a gateway of ringkv?")
+		return nil, errors.New("the response is larger than any value: is this a gateway of ringkv?")
 	}
 	return value, nil
 }

@@ -263,7 +263,7 @@ func TestAMirrorWaitsForAFullTarget(t *testing.T) {
 		})
 		r.source.store(inprocess.Keys{"app/new": "1"})
 		r.startMirror("-max-delete", "100", "app/")
-		r.awaitHint("waiting for room in the target")
+		r.awaitHint("waiting for capacity in the target")
 		time.Sleep(2 * time.Minute)
 		r.target.expect(0, "complete as of 2m", "status")
 

@@ -208,7 +208,7 @@ func TestAMirrorErasesNothingForAWrongSource(t *testing.T) {
 			w.Header().Set("Content-Type", "application/x-ndjson")
 			_, _ = fmt.Fprintln(w, `{"reset":true}`)
 		})
-		r.mirror(1, "the answer breaks off", "-once", "-max-delete", "100", "app/")
+		r.mirror(1, "the response breaks off", "-once", "-max-delete", "100", "app/")
 		r.target.expectKeys("app/", keys)
 
 		r.source.setInterceptor(withoutHistory)

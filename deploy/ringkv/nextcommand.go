@@ -64,7 +64,7 @@ func (c call) undoOfDelete(ctx context.Context, flags *flag.FlagSet) string {
 		err = find(nil)
 	}
 	if f, failed := errors.AsType[*client.Failure](err); ctx.Err() != nil || failed && f.Transient {
-		hint("the history doesn't answer. To take this back, give ringkv undo -change its TIME from ringkv log %s",
+		hint("the history can't be read. To undo this, give ringkv undo -change its TIME from ringkv log %s",
 			shellOperand(c.arg()))
 	}
 	if err != nil {

@@ -610,12 +610,13 @@ func TestTheOtherFlag(t *testing.T) {
 }
 
 func TestNothingHasChanged(t *testing.T) {
+	since := record.At(time.Now())
 	for name, want := range map[string]string{
-		"":     "all keys are what they were then",
-		"app/": "app/ is what it was then",
-		"app":  "app is what it was then. If it is a folder, add a slash: app/",
+		"":     "no changes since " + timeWithZone(since),
+		"app/": "no changes to app/ since " + timeWithZone(since),
+		"app":  "no changes to app since " + timeWithZone(since) + ". If it is a folder, add a slash: app/",
 	} {
-		if got := (call{args: []string{name}}).unchanged(); got != want {
+		if got := (call{args: []string{name}}).unchanged(since); got != want {
 			t.Errorf("%q: %s, want %s", name, got, want)
 		}
 	}
@@ -650,7 +651,7 @@ func TestUndoInTrouble(t *testing.T) {
 				return io.ErrUnexpectedEOF
 			}
 			return nil
-		}, err: "nothing was changed: the answer breaks off: unexpected EOF"},
+		}, err: "nothing was changed: the response breaks off: unexpected EOF"},
 		{name: "answers are lost", after: func(r *http.Request) error {
 			if isUndo(r) && asked.Add(1)%100 == 1 {
 				return io.ErrUnexpectedEOF

@@ -143,7 +143,7 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 	var incomplete, printErr error
 	switch {
 	case last.Time.IsZero():
-		incomplete = fmt.Errorf("%s, but lacks keys: its first copy never ended. Restore a backup, or copy the folder "+
+		incomplete = fmt.Errorf("%s, but is missing keys: its first copy never ended. Restore a backup, or copy the folder "+
 			"again with ringkv mirror -replace", promoted)
 	case last.Partial && len(last.Exclude) > 0: // an undo of the whole folder would take back this cluster's own writes
 		incomplete = fmt.Errorf("%s in the middle of a change, so it may have a part of a transaction. For its complete "+
@@ -155,7 +155,7 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 			"state of %s, run this before clients write: %s", promoted, utcTime(last.Time), result.Undo)
 	case last.Chain.Partial:
 		incomplete = fmt.Errorf("%s, but its source was a copy in the middle of a change, so it may have a part of a "+
-			"transaction. It has all writes until %s: ringkv log shows the later ones, and ringkv undo takes them back",
+			"transaction. It has all writes until %s: ringkv log shows the later ones, and ringkv undo rolls them back",
 			promoted, utcTime(last.Time))
 	case !wasPromoted: // afterwards, changes are to be expected
 		result.Changed = warnOfOtherWriters(ctx, c, last)
@@ -177,7 +177,7 @@ func reportPromotion(ctx context.Context, c call, flags *flag.FlagSet, last chec
 // warnOfFlaws names what may be wrong with a copy although it has all writes until its time.
 func warnOfFlaws(last checkpoint.Checkpoint) {
 	if last.DeletionRefused {
-		hint("the mirror in %s had stopped at %s. ringkv log shows what was deleted here, and ringkv undo brings it back",
+		hint("the mirror in %s had stopped at %s. ringkv log shows what was deleted here, and ringkv undo restores it",
 			mirror.Name(last.Folder), describeRefusedDeletion(last))
 	}
 	if mayHaveSessionKeys(last) {

@@ -154,7 +154,7 @@ func (r *restoreRun) remark(ctx context.Context, found backups.Contents) {
 		}
 	}
 	if about.InConsul != "" && slices.ContainsFunc(strings.Split(about.InConsul, ", "), r.mayOverlap) {
-		hint("%s lacks the keys that were in Consul: %s", r.from.Name, output.Line(about.InConsul))
+		hint("%s doesn't have the keys that were in Consul: %s", r.from.Name, output.Line(about.InConsul))
 	}
 	if about.NotOneMoment != "" {
 		hint("the keys of %s are not of one moment: %s", r.from.Name, output.Line(about.NotOneMoment))
@@ -243,7 +243,7 @@ func (r *restoreRun) checkRoom(ctx context.Context, backup *backups.Copy) error 
 	if err := r.gateway.CheckRoom(ctx, r.most); !client.IsFull(err) {
 		return err
 	}
-	inform("room is short: counting the keys that are new")
+	inform("disk space or memory is low: counting the keys that are new")
 	records, err := backup.Records(ctx)
 	if err != nil {
 		return err

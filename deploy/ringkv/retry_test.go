@@ -142,7 +142,7 @@ func TestNobodyAnswers(t *testing.T) {
 		return 404, strings.NewReader("Not Found")
 	})
 	if err == nil || !strings.Contains(err.Error(),
-		`gw:8001 answers 404 to /export, and is no gateway`) {
+		`gw:8001 responds with 404 to /export, and is no gateway`) {
 		t.Errorf("another server: %v", err)
 	}
 	out, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {

@@ -31,7 +31,7 @@ With -r, app means the folder app/, and neither the key app nor apple. The plan 
 first, and needs confirmation. Up to 1024 keys are deleted atomically. If someone else has
 changed one of those keys since the plan, nothing is deleted. Larger folders are deleted key
 by key, as are all but small ones on full disks, and those whose undo needs that. The plan says
-so. At the end, rm prints the ringkv undo command that brings the keys back. If the disks are
+so. At the end, rm prints the ringkv undo command that restores the keys. If the disks are
 full or the values don't fit into history, it warns before it asks, and prints none. rm -r skips
 locked keys, and the plan names them. The plan shows values: -q keeps them out of a log.
 

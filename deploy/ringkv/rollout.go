@@ -115,7 +115,7 @@ func (r *rolloutRun) run(ctx context.Context) error {
 		r.judge.Confirm(rollout.Progress{Reached: r.shown})
 		r.end(ctx)
 		r.awaitRecovery(ctx)
-		return &settings.Exit{Status: takenBackStatus, Err: fmt.Errorf("taken back in wave %d, from %d of %s: %w. No "+
+		return &settings.Exit{Status: takenBackStatus, Err: fmt.Errorf("rolled back in wave %d, on %d of %s: %w. No "+
 			"key was changed", r.judge.Wave, r.shown, count(len(r.plan.Machines), "machine"), err)}
 	}
 }
@@ -141,7 +141,7 @@ func (r *rolloutRun) drive(ctx context.Context) error {
 	}
 }
 
-var errNoAnswer = errors.New("the gateway or Consul doesn't answer in time")
+var errNoAnswer = errors.New("the gateway or Consul doesn't respond in time")
 
 // poll renews the lease, looks at the keys and the machines, and makes the progress that they allow. So a wave only ever
 // begins right after such a look. A verdict takes the rollout back.

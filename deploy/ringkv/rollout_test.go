@@ -36,7 +36,7 @@ func TestABadValueStopsItself(t *testing.T) {
 			t.Errorf("the keys have changed from\n%sto\n%s", before, after)
 		}
 		f.reset()
-		f.expectRollout(3, "taken back in wave 1, from 1 of 3 machines: all machines", "bad", "-tolerate=3")
+		f.expectRollout(3, "rolled back in wave 1, on 1 of 3 machines: all machines", "bad", "-tolerate=3")
 		f.reset()
 		f.expectRollout(0, "2 of 2 keys changed", "new", "-hold=40s") // longer than a lease
 		f.expectHad(allChanged)
@@ -64,7 +64,7 @@ func TestARunningRolloutIsShownAndAborted(t *testing.T) {
 		}
 		f.expectRollout(1, "another rollout is running", "newer")
 		c.expect(2, "name the rollout's folder", "rollouts", "-abort")
-		c.expect(0, "taken back from 1 of 3", "rollouts", "-abort", "app")
+		c.expect(0, "rolled back on 1 of 3", "rollouts", "-abort", "app")
 		if f.expectHad(takenBack[1]); <-ended != 3 {
 			t.Error("an aborted apply doesn't exit with status 3")
 		}

@@ -101,7 +101,7 @@ func TestRolloutWithAllDefaults(t *testing.T) {
 	tier.SkipUnderRace(t)
 	withFleet(t, func(f *fleet) {
 		f.settings = nil
-		f.expectRollout(3, "taken back in wave 1, from 1 of 3 machines", "bad")
+		f.expectRollout(3, "rolled back in wave 1, on 1 of 3 machines", "bad")
 		f.expectHad("[[old bad old] [old] [old]]")
 		f.reset()
 		f.expectRollout(0, "each held for 1m0s", "new")
@@ -135,7 +135,7 @@ func TestRetriesOfARolloutThatWasTakenBack(t *testing.T) {
 					}
 				})
 				f.expectRollout(3, "still failing without the change: web-1", "bad")
-				const again = "taken back before, and these machines have failed since: web-1"
+				const again = "rolled back before, and these machines have failed since: web-1"
 				f.expectRollout(1, again, "bad")
 				f.expectRollout(0, "left out until the keys change: web-1", "new")
 				f.expectRollout(1, again, "bad")

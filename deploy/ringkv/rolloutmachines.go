@@ -40,7 +40,7 @@ func (r *rolloutRun) prepare(ctx context.Context, p *guardedPlan, folder string)
 	}
 	const repair = "Repair them first. If the cause is another one, put them into maintenance mode, or raise -tolerate"
 	if same := r.brokenEarlier(nodes, true); len(same) > r.Tolerate {
-		return fmt.Errorf("this change was taken back before, and these machines have failed since: %s. %s",
+		return fmt.Errorf("this change was rolled back before, and these machines have failed since: %s. %s",
 			firstFew(same), repair)
 	} else if len(r.plan.Machines)-r.plan.Waves[0] < len(broken)-r.Tolerate {
 		return fmt.Errorf("too little of the service is left for another attempt, since these machines still fail "+

@@ -50,7 +50,7 @@ func abortRollout(ctx context.Context, c call) error {
 	} else if c.json {
 		return c.printJSON(ended)
 	}
-	inform("taken back from %d of %s", ended.Reached, count(ended.Machines, "machine"))
+	inform("rolled back on %d of %s", ended.Reached, count(ended.Machines, "machine"))
 	return nil
 }
 

@@ -99,7 +99,7 @@ value the nodes have dropped from history. The exit status is then 1.`,
 	writes: true, hasDiffs: true, noMeans: "neither the cluster nor its history has KEY",
 }
 
-const undoOneLine = "take back a line of ringkv log, give its TIME to -change, in place of -to"
+const undoOneLine = "roll back a line of ringkv log, give its TIME to -change, in place of -to"
 
 // An undoRun is one invocation of undo.
 type undoRun struct {
@@ -189,7 +189,7 @@ func (u *undoRun) explainShortHistory(err error) error {
 		return err
 	case u.only.IsSet():
 		return fmt.Errorf("the history of these keys doesn't reach that far back, so what that change has replaced is "+
-			"unknown. Only changes since %s can be taken back", old.next())
+			"unknown. Only changes since %s can be rolled back", old.next())
 	}
 	return fmt.Errorf("%w. To %s", err, undoOneLine)
 }
@@ -283,9 +283,9 @@ func (u *undoRun) prepareChange(ctx context.Context, printed int) error {
 		return errors.New("no key there was written at exactly that time or version: copy the TIME from ringkv log" +
 			u.leadingSlashAdvice() + u.folderAdvice())
 	case printed == 0:
-		inform("there is nothing to take back: those keys are as they were before that change")
+		inform("there is nothing to roll back: those keys are as they were before that change")
 	case len(u.args) > 1 && u.Skipped() > 0: // a moved value could be deleted at its new place, and not return to its old one
-		return fmt.Errorf("not all keys can go back, so a moved value would be left in neither place. To bring back the "+
+		return fmt.Errorf("not all keys can go back, so a moved value would be left in neither place. To restore the "+
 			"others and keep %s as it is, name only %s", printable(u.args[1]), printable(u.args[0]))
 	case u.Todo() > 0:
 		u.mentionLocks(ctx)

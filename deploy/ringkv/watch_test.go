@@ -76,7 +76,7 @@ func TestWatchEndsAtAPermanentError(t *testing.T) {
 		body, want string
 	}{
 		{"app", 400, `{"error":"bad_request","detail":"the name of a folder ends in a slash, as in"}`, "too old to watch one key"},
-		{"app/", 0, "", "no gateway answers"},
+		{"app/", 0, "", "no gateway responds"},
 		{"app/", 200, "<html>\n", "can't be read"},
 		{"app/", 400, `{"error":"bad_key","detail":"why"}`, "why"},
 		{"app/", 403, revokedLine, "CONSUL_HTTP_TOKEN"},

@@ -33,7 +33,7 @@ func TestOwnersOfFolders(t *testing.T) {
 	}
 	const leftOut = "leaves out the keys that are in Consul"
 	m.run(t, "backup "+place, 0, "2 keys", leftOut)
-	m.run(t, "restore -check "+place, 0, "lacks the keys that were in Consul")
+	m.run(t, "restore -check "+place, 0, "doesn't have the keys that were in Consul")
 	for _, command := range []string{"export", "du", "log"} {
 		m.run(t, command, 0, "app/", leftOut)
 	}

@@ -158,7 +158,7 @@ func TestBehindProxies(t *testing.T) {
 	browsing.Wait()
 	c.Kill(t, "g1")
 	together("a stopped gateway", func(t *testing.T, p reverseProxy) {
-		shellAt(t, addrs[p.name]).run(1, `the proxy at \S+ answers "50[23] .*can't reach a gateway`, "ringkv get a")
+		shellAt(t, addrs[p.name]).run(1, `the proxy at \S+ responds with "50[23] .*can't reach a gateway`, "ringkv get a")
 	})
 }
 
@@ -193,7 +193,7 @@ func (s shell) runAllCommands(folder string) {
 
 // sendLargeRequests needs a shell whose proxy takes 1 MiB. The proxy at roomy takes more.
 func (s shell) sendLargeRequests(roomy string) {
-	const refusal = `the proxy at \S+ answers "413 .*client_max_body_size`
+	const refusal = `the proxy at \S+ responds with "413 .*client_max_body_size`
 	s = s.with("D=" + s.TempDir())
 	s.run(0, "", "mkdir $D/files; for i in {1..12}; do head -c 100000 /dev/urandom >$D/files/$i; done")
 	s.run(1, "(?s)"+refusal+".*-key-by-key", "ringkv apply -yes $D/files large/")

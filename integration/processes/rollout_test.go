@@ -72,7 +72,7 @@ func awaitEqual(t *testing.T, what string, get func() string, want string) {
 	})
 }
 
-var takenBackInWaveOne = regexp.MustCompile(`(?s)exit status 3.*fails with the change.*taken back in wave 1, from 1 of`)
+var takenBackInWaveOne = regexp.MustCompile(`(?s)exit status 3.*fails with the change.*rolled back in wave 1, on 1 of`)
 
 func TestRolloutToTemplates(t *testing.T) {
 	tier.Long(t)

@@ -161,13 +161,13 @@ func TestNoFlippedBitAndNoCutGoesUnnoticed(t *testing.T) {
 		}
 		for i := range whole {
 			_, err := try(whole[:i])
-			wantError(t, fmt.Sprintf("%s cut at %d", name, i), err, name+" in memory is damaged")
+			wantError(t, fmt.Sprintf("%s cut at %d", name, i), err, name+" in memory is corrupt")
 
 			flipped := slices.Clone(whole)
 			flipped[i] ^= 1 << (i % 8)
 			// Some bits of gzip mean nothing, such as the time in its header.
 			if got, err := try(flipped); err != nil || to != nil || got != twoKeys {
-				wantError(t, fmt.Sprintf("%s flipped at %d", name, i), err, "damaged")
+				wantError(t, fmt.Sprintf("%s flipped at %d", name, i), err, "corrupt")
 			}
 		}
 		_, err = try(append(whole, 0))

@@ -94,8 +94,8 @@ func Doubts(ctx context.Context, from Source, now time.Time) (doubts []string) {
 	defer cancel()
 	ahead := slices.IndexFunc(inv.all, func(b *backup) bool { return b.time.After(now.Add(maxDateAhead)) })
 	if 0 < ahead && ahead <= at {
-		doubts = append(doubts, fmt.Sprintf("%s is dated in the future, so a clock is or was wrong, and %s may be newer",
-			from.Name, inv.all[ahead-1].name))
+		doubts = append(doubts, fmt.Sprintf("%s has a timestamp in the future, so a clock is or was wrong, and %s may "+
+			"be newer", from.Name, inv.all[ahead-1].name))
 	}
 	taken := inv.all[at]
 	losses := inv.larger(ctx, taken)

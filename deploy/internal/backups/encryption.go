@@ -185,7 +185,7 @@ func (to Recipients) encrypt(out io.Writer, first *labelStanza) (io.WriteCloser,
 
 var (
 	errNoIdentity    = errors.New("is encrypted: name the file with its private key in -identity")
-	errWrongIdentity = errors.New("is not encrypted for the key in -identity, or its header is damaged: " +
+	errWrongIdentity = errors.New("is not encrypted for the key in -identity, or its header is corrupt: " +
 		"name the private key of one of its -encrypt-to keys")
 )
 

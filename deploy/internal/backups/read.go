@@ -50,7 +50,7 @@ type damageError struct {
 }
 
 func (e *damageError) Error() string {
-	return fmt.Sprintf("%s in %s is damaged: %s. To take another backup, name it as PLACE/NAME",
+	return fmt.Sprintf("%s in %s is corrupt: %s. To take another backup, name it as PLACE/NAME",
 		e.Name, e.Place, e.cause())
 }
 

@@ -72,7 +72,7 @@ func NewDraft(to Recipients) (*Draft, error) {
 func (d *Draft) Add(line []byte) error {
 	rec, err := keyfile.ParseLine(line)
 	if err != nil {
-		return fmt.Errorf("the gateway's answer can't be read: %w", err)
+		return fmt.Errorf("the gateway's response can't be read: %w", err)
 	} else if record.Reserved(rec.Key) {
 		return nil
 	}

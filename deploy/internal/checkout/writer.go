@@ -140,7 +140,7 @@ func explainCreation(name string, err error) error {
 	case errors.Is(err, fs.ErrExist):
 		return NameError(fmt.Sprintf("another key has taken the name %q, or one that this file system treats as the same", name))
 	case errors.Is(err, syscall.ENAMETOOLONG), errors.Is(err, syscall.EILSEQ), errors.Is(err, syscall.EINVAL):
-		return NameError("the file system refuses its name: " + cause(err).Error())
+		return NameError("the file system rejects its name: " + cause(err).Error())
 	}
 	return fmt.Errorf("create %q: %w", name, cause(err))
 }

@@ -82,7 +82,7 @@ func (c *Client) do(ctx context.Context, r Request) (*http.Response, error) {
 }
 
 // ErrUnreadable is the error of Decode.
-var ErrUnreadable = errors.New("the gateway's answer can't be read")
+var ErrUnreadable = errors.New("the gateway's response can't be read")
 
 // Decode decodes JSON that a gateway has sent.
 func Decode(text []byte, into any) error {
@@ -94,7 +94,7 @@ func Decode(text []byte, into any) error {
 
 // Truncated returns the error for a response body that ended early. A retry may succeed.
 func Truncated(err error) error {
-	return &Failure{Answer: Answer{Detail: "the answer breaks off: " + err.Error()}, Transient: true}
+	return &Failure{Answer: Answer{Detail: "the response breaks off: " + err.Error()}, Transient: true}
 }
 
 // FetchJSON decodes the body of a response, and also returns it as it came.

@@ -109,7 +109,7 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 		f.Missing = status == http.StatusNotFound &&
 			(isJSON && strings.HasPrefix(r.Path, "/kv/") || resp.Header.Get("X-Consul-Index") != "")
 		f.NoEffect = status >= 400 && status < 500
-		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
+		f.Detail = fmt.Sprintf("%s responds with %q to %s: is this a gateway of ringkv, and no older than "+
 			"this program?", c.url.Host+c.origin, resp.Status, output.Printable(r.Path+r.Key))
 		if isJSON && (strings.HasPrefix(r.Path, "/log/") || strings.HasPrefix(r.Path, "/at/")) {
 			f.Detail += " Only gateways serve the history, and kvnode -dev keeps none"

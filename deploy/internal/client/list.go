@@ -117,7 +117,7 @@ func eachString(array io.Reader, do func(string) error) error {
 	if token, err := in.Token(); err != nil {
 		return Truncated(err)
 	} else if token != json.Delim('[') {
-		return errors.New("the gateway's answer is no list of names")
+		return errors.New("the gateway's response is no list of names")
 	}
 	for in.More() {
 		var s string

@@ -48,7 +48,7 @@ func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
 	default:
 		return nil
 	}
-	f.Detail = fmt.Sprintf("the proxy at %s answers %q: %s", c.url.Host+c.origin, resp.Status, cause)
+	f.Detail = fmt.Sprintf("the proxy at %s responds with %q: %s", c.url.Host+c.origin, resp.Status, cause)
 	return f
 }
 
@@ -56,7 +56,7 @@ func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
 // proxies drop their route while no gateway is healthy.
 func (c *Client) foreignNotFound(r Request) *Failure {
 	return &Failure{Status: http.StatusNotFound, FromProxy: true, NoEffect: true, Transient: c.reached.Load(),
-		Answer: Answer{Detail: fmt.Sprintf("%s answers 404 to %s, and is no gateway of ringkv, but perhaps a Consul "+
+		Answer: Answer{Detail: fmt.Sprintf("%s responds with 404 to %s, and is no gateway of ringkv, but perhaps a Consul "+
 			"agent, or a proxy without a healthy gateway: check the proxy's gateways, or name a gateway with "+
 			"-gateway or RINGKV_GATEWAY", c.url.Host+c.origin, output.Printable(r.Path+r.Key))}}
 }

@@ -48,7 +48,8 @@ func (c *Client) awaitRoom(ctx context.Context, write func() error) (err error) 
 		err = write()
 		waits := IsFull(err) && c.fits.Load()
 		if waits && !c.hasWaited.Swap(true) {
-			output.Hint("waiting up to %v for the nodes to free the room of deleted keys", room.Patience)
+			output.Hint("waiting up to %v for the nodes to free the disk space and memory of deleted keys",
+				room.Patience)
 		}
 		return waits
 	})

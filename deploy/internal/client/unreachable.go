@@ -31,11 +31,11 @@ func (c *Client) unreachable(err error, mayHaveWritten bool) error {
 		format = "%s doesn't speak TLS: start it with -tls-cert-file, or ask without https:// and " +
 			api.HTTPSSLEnvName
 	case isOp && op.Op == "remote error": // a TLS alert
-		format = "%s refuses the TLS connection. If it wants a client certificate, name one in " +
+		format = "%s rejects the TLS connection. If it wants a client certificate, name one in " +
 			api.HTTPClientCert + " and " + api.HTTPClientKey
 		f.Transient = c.reached.Load()
 	default:
-		format = "no gateway answers at %s: start it, or name another one with -gateway or RINGKV_GATEWAY"
+		format = "no gateway responds at %s: start it, or name another one with -gateway or RINGKV_GATEWAY"
 		f.Transient, f.NoGateway = c.reached.Load(), true
 	}
 	f.Detail = fmt.Sprintf(format+" (%v)", c.url.Host+c.origin, errors.Unwrap(err))

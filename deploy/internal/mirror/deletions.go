@@ -28,7 +28,7 @@ const (
 	maxMissingPercent = 10
 
 	// DeleteAdvice says how to go on after a stop at a mass deletion.
-	DeleteAdvice = "If that is a mistake, bring the keys back in the source, as with ringkv undo. To delete them here " +
+	DeleteAdvice = "If that is a mistake, restore the keys in the source, as with ringkv undo. To delete them here " +
 		"too, run ringkv mirror once with -once -max-delete 100. The mirror of a queue should always have -max-delete 100"
 )
 

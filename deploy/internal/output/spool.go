@@ -92,7 +92,7 @@ func ExplainTempFile(err error) error {
 		return nil
 	}
 	return fmt.Errorf("this command needs a temporary file for its data: %w. Set TMPDIR to a writable directory "+
-		"with enough room", err)
+		"with enough disk space", err)
 }
 
 // A Spool collects items in a TempBuffer. The zero value is empty. It is not safe for concurrent use.

@@ -231,7 +231,7 @@ func (b bucket) explain(err error, needs string) error {
 	response := minio.ToErrorResponse(err)
 	client, _ := b.client.current()
 	with := func(advice string) error {
-		return fmt.Errorf("%s answers %d, %.300q%s", client.EndpointURL().Host, response.StatusCode,
+		return fmt.Errorf("%s responds with %d, %.300q%s", client.EndpointURL().Host, response.StatusCode,
 			response.Code+": "+response.Message, advice)
 	}
 	switch _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); {

@@ -120,7 +120,7 @@ func (p applyRoute) restoreIfCopyIsGone(ctx context.Context, s *Step, seen recor
 	source.Key, source.Version = s.Key, record.Version{}
 	outcome, err = p.send(ctx, source)
 	if err != nil {
-		return "", fmt.Errorf("somebody has deleted %s during the move, and the source can't be restored. Bring it back "+
+		return "", fmt.Errorf("somebody has deleted %s during the move, and the source can't be written again. Restore it "+
 			"with ringkv undo: %w", target, err)
 	}
 	if len(outcome.Conflicts) > 0 && outcome.Conflicts[0].Expired { // nobody has deleted the copy

@@ -60,7 +60,7 @@ func (p *Plan) checkRivals() error {
 			ends = ends || isPlanned(s.Change) && !s.Skip && !s.Spared
 		}
 		if !ends {
-			return fmt.Errorf("the keys won't stay as they are, since a change of %s is rolling out. Take it back with "+
+			return fmt.Errorf("the keys won't stay as they are, since a change of %s is rolling out. Roll it back with "+
 				"ringkv rollouts -abort %[1]s, and run this command again", output.Printable(rival.Folder))
 		}
 	}

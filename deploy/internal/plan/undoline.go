@@ -57,7 +57,7 @@ func (l *UndoLine) placeOf(key string) (longest string) {
 func (l *UndoLine) checked(ctx context.Context, gateway *client.Client) string {
 	line := l.Command()
 	if line != "" && l.lacksHistory(ctx, gateway) {
-		output.Hint("ringkv undo can't take this back, since the cluster has no history of these keys from before the change")
+		output.Hint("ringkv undo can't roll this back, since the cluster has no history of these keys from before the change")
 		return ""
 	}
 	return line
@@ -93,7 +93,7 @@ func PrintUndo(to output.Printer, line string, err error) error {
 
 func insistOnUndo(line string) {
 	if line != "" {
-		output.Insist("to take this back, run:\n  %s", line)
+		output.Insist("to undo this, run:\n  %s", line)
 	}
 }
 
