@@ -143,9 +143,10 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 						t.Errorf("%s with NO_COLOR=%s prints %q", cmd.name, noColour, text)
 					}
 					for line := range strings.SplitSeq(colour.ReplaceAllString(text, ""), "\n") {
-						isTooWide := uniseg.StringWidth(line) > width && !sentence.MatchString(line) && !wholeKey.MatchString(line)
-						hasPartOfKey := cmd.name != "top" && strings.Contains(line, "config/p") && !strings.Contains(line, folder)
-						if isTooWide || hasPartOfKey || strings.ContainsFunc(line, output.IsInvisible) {
+						mayWrap := sentence.MatchString(line) || wholeKey.MatchString(line)
+						isTooWide := uniseg.StringWidth(line) > width && !mayWrap
+						hasCutKey := strings.Contains(line, "config/p") && !strings.Contains(line, folder)
+						if isTooWide || hasCutKey && cmd.name != "top" || strings.ContainsFunc(line, output.IsInvisible) {
 							t.Errorf("%s prints on %d columns: %q", cmd.name, width, line)
 						}
 					}

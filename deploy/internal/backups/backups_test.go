@@ -171,7 +171,7 @@ func TestNoFlippedBitAndNoCutGoesUnnoticed(t *testing.T) {
 			}
 		}
 		_, err = try(append(whole, 0))
-		wantError(t, name+" with one more byte", err, "damaged")
+		wantError(t, name+" with one more byte", err, "corrupt")
 	}
 }
 

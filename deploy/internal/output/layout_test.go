@@ -31,7 +31,8 @@ config/payments-service/production/database/pool-size
     IN: Consul
 東京  ringkv
 `},
-		{"CHANGE\tBY\n" + strings.Repeat("x", 28) + "\tdeploy token of payments, 10.0.0.7\ny\tdeploy token of payments, 10.0.0.8\n", `
+		{"CHANGE\tBY\n" + strings.Repeat("x", 28) + "\tdeploy token of payments, 10.0.0.7\n" +
+			"y\tdeploy token of payments, 10.0.0.8\n", `
 CHANGE                        BY
 xxxxxxxxxxxxxxxxxxxxxxxxxxxx  … payments, 10.0.0.7
 y                             … payments, 10.0.0.8

@@ -57,7 +57,8 @@ func (l *UndoLine) placeOf(key string) (longest string) {
 func (l *UndoLine) checked(ctx context.Context, gateway *client.Client) string {
 	line := l.Command()
 	if line != "" && l.lacksHistory(ctx, gateway) {
-		output.Hint("ringkv undo can't roll this back, since the cluster has no history of these keys from before the change")
+		output.Hint("ringkv undo can't roll this back, since the cluster has no history of these keys from before " +
+			"the change")
 		return ""
 	}
 	return line
