@@ -150,8 +150,8 @@ func TestAMoveThatAFullDiskBlocksSaysSo(t *testing.T) {
 
 func TestFullDisksAreListed(t *testing.T) {
 	for _, full := range []string{"", "a"} {
-		s := scene{generations: []string{"a b c"}, running: "a:0 b:0 c:0", full: full}.judge(t)
-		if s.FullDisks == nil || strings.Join(s.FullDisks, " ") != full {
+		sc := scene{generations: []string{"a b c"}, running: "a:0 b:0 c:0", full: full}
+		if s := sc.judge(t); s.FullDisks == nil || strings.Join(s.FullDisks, " ") != full {
 			t.Errorf("the full disks are %#v, want %q", s.FullDisks, full)
 		}
 	}
