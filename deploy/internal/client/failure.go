@@ -67,6 +67,9 @@ const maxErrorBody = 8 << 20
 // errorName finds the name with which a gateway ends a transient error, or folder_stopped, in Consul's API.
 var errorName = regexp.MustCompile(` \([a-z_]+\)$`)
 
+// outcomeHeader has Answer.Outcome for the errors of Consul's API, whose body is plain text.
+const outcomeHeader = "Ringkv-Outcome"
+
 // failureOf reads an error response. It is JSON, except for Consul's API, which has plain text.
 func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 	f, status := &Failure{Status: resp.StatusCode}, resp.StatusCode
@@ -92,8 +95,12 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 		f.Detail = strings.TrimSpace(string(output.ForTerminal(body[:min(len(body), 1000)])))
 		isNamed := errorName.MatchString(f.Detail)
 		f.Transient = isNamed && !strings.HasSuffix(f.Detail, " (folder_stopped)")
-		f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
-			isNamed && !strings.Contains(f.Detail, "a write may have happened")
+		if outcome := resp.Header.Get(outcomeHeader); outcome != "" {
+			f.NoEffect = outcome == "none"
+		} else { // the error of an older gateway, or one that Consul has sent
+			f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
+				isNamed && !strings.Contains(f.Detail, "a write may have happened")
+		}
 		if strings.Contains(f.Detail, "ACL not found") || strings.Contains(f.Detail, "Permission denied") {
 			f.Detail = strings.TrimSuffix(f.Detail, ".") +
 				". Set CONSUL_HTTP_TOKEN to a valid token that may do this"
@@ -102,7 +109,7 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 		f.Missing = status == http.StatusNotFound &&
 			(isJSON && strings.HasPrefix(r.Path, "/kv/") || resp.Header.Get("X-Consul-Index") != "")
 		f.NoEffect = status >= 400 && status < 500
-		f.Detail = fmt.Sprintf("%s answers %q to %s: is this a gateway of ringkv, and no older than "+
+		f.Detail = fmt.Sprintf("%s responds with %q to %s: is this a gateway of ringkv, and no older than "+
 			"this program?", c.url.Host+c.origin, resp.Status, output.Printable(r.Path+r.Key))
 		if isJSON && (strings.HasPrefix(r.Path, "/log/") || strings.HasPrefix(r.Path, "/at/")) {
 			f.Detail += " Only gateways serve the history, and kvnode -dev keeps none"
