@@ -47,6 +47,9 @@ type Status struct {
 
 	// Keys is only in the response to a GET. It has the planned keys that the client may read.
 	Keys []string `json:"keys,omitempty"`
+	// ReachedMachines is only in the response to a GET with ?machines. It names the machines that have the change, in the
+	// order in which they got it, as far as the client has service:read and node:read on them.
+	ReachedMachines []string `json:"reached_machines,omitempty"`
 	// Earlier is only in the response to a POST with ?dry-run.
 	Earlier []Attempt `json:"earlier,omitempty"`
 

@@ -50,7 +50,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	fill := strings.NewReplacer("VERSION", version, "LONG", strings.Repeat("k", 1025),
 		"LARGE", strings.Repeat("v", 1<<20+1), "EXPIRES", fmt.Sprint(time.Now().Add(time.Hour).Unix()))
 	for _, line := range []string{
-		"200 PUT /rollouts/app/?id=" + rollout + ` | | {"reached":1}`, "200 GET /rollouts", "200 DELETE /rollouts/app/",
+		"200 PUT /rollouts/app/?id=" + rollout + ` | | {"reached":1}`, "200 GET /rollouts", "200 GET /rollouts?machines",
+		"409 DELETE /rollouts/app/?abort=another", "200 DELETE /rollouts/app/",
 		"409 DELETE /rollouts/app/", "200 POST /rollouts/app/?dry-run | | " + rolloutPlan("app/b"),
 		"200 POST /mirrors/copy/ | | " + firstStep("copy/", `,"exclude":["a"],"time":"2027-01-01T12:00:00Z",`+
 			`"undo":"VERSION","cursor":"c"`),

@@ -197,6 +197,12 @@ paths:
       operationId: listRollouts
       tags: [keys]
       summary: List the running rollouts of which the token may read the folder or a planned key
+      parameters:
+        - name: machines
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: Adds `reached_machines`. With ACLs, the request then fails if Consul's catalog can't be read.
       responses:
         '200':
           description: The rollouts, in the order of their folders.
@@ -255,7 +261,12 @@ paths:
       operationId: endRollout
       tags: [keys]
       summary: End a rollout, so that all machines see the stored keys
-      parameters: [{name: id, in: query, schema: {type: string}, description: The driver sends this. An abort doesn't.}]
+      parameters:
+        - {name: id, in: query, schema: {type: string}, description: The driver sends this. An abort doesn't.}
+        - name: abort
+          in: query
+          schema: {type: string}
+          description: The ID of the rollout to abort. If the folder has another rollout by now, the response is 409.
       responses: *rollout
 
   /mirrors:
@@ -1865,6 +1876,12 @@ components:
           items: {type: string, format: byte}
           description: After a PUT, a bitmap for each machine of the planned keys that it has read, lowest bit first.
         keys: {type: array, items: *string, description: 'In a list, the planned keys that the token may read.'}
+        reached_machines:
+          type: array
+          items: *string
+          description: >-
+            In a list with `?machines`, the machines that have the change, in the order in which they got it. With ACLs,
+            it has only those that Consul's catalog lists for the token, which takes `service:read` and `node:read`.
         earlier:
           type: array
           description: After a dry run, the last rollouts of this folder to this service that haven't passed.

@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/apply"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/overlay"
 	"ringkv/gateway/internal/reqnotes"
@@ -43,11 +44,12 @@ type handlers struct {
 	router *httpapi.Router
 	apply  *apply.Server
 	owned  OwnerCheck
+	consul consulapi.Sender
 }
 
-// Mount adds /rollouts to r. owned is nil in a cluster without Consul.
-func (s *Server) Mount(r *httpapi.Router, changes *apply.Server, owned OwnerCheck) {
-	h := handlers{s, r, changes, owned}
+// Mount adds /rollouts to r. owned and consul are nil in a cluster without Consul.
+func (s *Server) Mount(r *httpapi.Router, changes *apply.Server, owned OwnerCheck, consul consulapi.Sender) {
+	h := handlers{s, r, changes, owned, consul}
 	r.Get(strings.TrimSuffix(route, "/"), h.list)
 	r.Handle(http.MethodPost, route, h.begin)
 	r.Handle(http.MethodPut, route, h.renew)
@@ -174,6 +176,10 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	var withMachines bool // only on request, so that the list doesn't depend on Consul's catalog
+	if err := httpapi.ParseFlag(r.URL.Query(), "machines", &withMachines); err != nil {
+		return err
+	}
 	all := []rollout.Status{}
 	for _, e := range table {
 		status := e.status(e.entry)
@@ -182,6 +188,12 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 		status.Keys = slices.Sorted(maps.Keys(readable))
+		if withMachines {
+			status.ReachedMachines, err = h.reachedMachines(r, client, e)
+			if err != nil {
+				return err
+			}
+		}
 		all = append(all, status)
 	}
 	return httpapi.JSON(w, http.StatusOK, all)
@@ -242,9 +254,10 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 }
 
 // end ends a rollout. Its driver sends ?id. Any other request is an abort, which must not succeed before a commit.
+// With ?abort=ID, it can't hit a later rollout of the same folder.
 func (h handlers) end(w http.ResponseWriter, r *http.Request) error {
 	id := r.URL.Query().Get("id")
-	e, err := h.find(r, id)
+	e, err := h.find(r, cmp.Or(id, r.URL.Query().Get("abort")))
 	if err != nil {
 		return err
 	}
