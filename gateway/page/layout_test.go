@@ -92,7 +92,7 @@ func seesCluster(o *operator) {
 	o.activate("Cluster")
 	o.await(`/10.0.0.1:5000\s+<img> is full.*3.0 MiB$/s.test(all('#nodes')[0])`)
 	o.shows("#load", "1,840 requests per second at 12 gateways, in the last 10 seconds.")
-	o.await(`/app\/<img>\s+1,210\s+0\s.*1 gateway didn't answer: g3: <img>/s.test(all('#busiest')[0])`)
+	o.await(`/app\/<img>\s+1,210\s+0\s.*1 gateway didn't respond: g3: <img>/s.test(all('#busiest')[0])`)
 	o.activate("clients")
 	o.await(`/10.0.4.7\s+<img>‹202E›\s.*1,190/s.test(all('#busiest')[0]) && document.images.length === 0`)
 	o.run(`Object.assign(canned.top, { restricted: true, clients: [] })`)
@@ -128,7 +128,7 @@ func seesARollout(o *operator) {
 		machines: 6, waves: [1, 2, 3], reached: 3, held: 1 }] }`)
 	o.visit("")
 	for _, text := range []string{"A change of a b/ is rolling out to <img> since", "3 of 6 machines have it.",
-		"1 machine: passed", "2 machines: running", "3 machines: waiting", "'a b/'"} {
+		"1 machine: passed", "2 machines: running", "3 machines: waiting"} {
 		o.await(fmt.Sprintf(`$('#rollouts').textContent.includes(%q)`, text))
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/fit"
+	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/list"
 	"ringkv/gateway/past"
 	"ringkv/hashring/placement"
@@ -52,31 +53,36 @@ const observed = `{
 type operator struct {
 	*user
 	store    *clustertest.Store
+	router   *httpapi.Router
 	capacity *atomic.Pointer[past.Capacity] // what each node reports about its history
 }
 
 // newOperator returns an operator who needs no token, unless withACLs is set. The tokens are then "reader" and
-// "writer", which have that right to app/, except for app/secret.
+// "writer", which have that right to app/, except for app/secret, and "driver", which may write all of it.
 func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	t.Helper()
 	s, r := clustertest.NewStore(t), httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	if withACLs {
 		r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"": {},
-			"reader": {"app/": access.Read, "app/secret": ""}, "writer": {"app/": access.Write, "app/secret": ""}}))
+			"reader": {"app/": access.Read, "app/secret": ""}, "writer": {"app/": access.Write, "app/secret": ""},
+			"driver": {"app/": access.Write}}))
 	}
 	httpapi.MountKV(r, s, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	consulkv.Mount(r, consulkv.Options{Store: s})
 	list.Mount(r, s)
 	nodes := &history.Nodes{View: s.Cluster.View, Ask: s.Cluster.Past, Timeout: time.Minute, Random: rand.Float64,
 		MaxSkew: time.Nanosecond}
+	folders := apply.Mount(r, apply.Options{Store: s, Reader: s})
 	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,
-		Folders: apply.Mount(r, apply.Options{Store: s})})
+		Folders: folders})
+	began := time.Now() // no lease ends
+	staging.New(s, nil, func() time.Time { return began }).Mount(r, folders, nil, catalog{})
 	capacity := new(atomic.Pointer[past.Capacity])
 	capacity.Store(&past.Capacity{LimitBytes: 1 << 30, DiskBytes: 1 << 30})
 	fit.History{View: s.Cluster.View, Ask: func(context.Context, placement.Member, time.Time) (past.Capacity, error) {
 		return *capacity.Load(), nil
 	}}.Mount(r)
-	o := &operator{userOf(t, b, r), s, capacity}
+	o := &operator{userOf(t, b, r), s, r, capacity}
 	o.onLoad(observed)
 	return o
 }
@@ -119,10 +125,10 @@ func (o *operator) write(text string) {
 	o.must(o.tab.Type(o.ctx, text))
 }
 
-// activate presses Tab until the control with a text has the focus, and then Enter.
+// activate presses Tab until the control with a text has the focus, and then Enter. In a list, it uses the arrow keys.
 func (o *operator) activate(text string) {
 	o.t.Helper()
-	o.await(fmt.Sprintf(`all('a, button:enabled').includes(%q)`, text))
+	o.await(fmt.Sprintf(`all('a, button:not([aria-disabled])').includes(%q)`, text))
 	for range 40 {
 		var focused string
 		o.must(o.tab.Run(o.ctx, `document.activeElement.innerText`, &focused))
@@ -130,7 +136,13 @@ func (o *operator) activate(text string) {
 			o.press("Enter")
 			return
 		}
-		o.press("Tab")
+		var key string
+		o.must(o.tab.Run(o.ctx, fmt.Sprintf(`{
+			const rows = [...document.activeElement.closest('.list ul')?.querySelectorAll('a, button') ?? []];
+			const [at, wanted] = [rows.indexOf(document.activeElement), rows.findIndex((row) => row.innerText === %q)];
+			at < 0 || wanted < 0 ? 'Tab' : wanted > at ? 'ArrowDown' : 'ArrowUp';
+		}`, text), &key))
+		o.press(key)
 	}
 	o.must(fmt.Errorf("the keyboard doesn't reach %q", text))
 }
@@ -143,7 +155,8 @@ func (o *operator) shows(selector, text string) {
 
 func (o *operator) useToken(token string) {
 	o.t.Helper()
-	o.activate("Token")
+	o.run(`$('#change-token').focus()`)
+	o.press("Enter")
 	o.write(token)
 	o.press("Enter")
 }

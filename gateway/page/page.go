@@ -2,11 +2,13 @@
 // with search, editing and history, and the cluster, with its nodes and its load. It has no API of its own. The
 // scripts use the gateway's, and Go only serves the files. Start reading at files/main.js:
 //
-//	files/main.js          startup and navigation; keyboard.js has the shortcuts
+//	files/main.js          startup and navigation; title.js names the tab
+//	files/keyboard.js      shortcuts; focus.js keeps the focus on the page
+//	files/dom.js           buttons, confirmations, and text with invisible characters
 //	files/api.js           requests and errors; token.js keeps the ACL token
-//	files/follow.js        polling for the open folder and key
+//	files/follow.js        polling for the open folder and key; pause.js stops all updates
 //	files/cluster.js       status summary, problems, nodes             /cluster
-//	files/rollouts.js      running rollouts and their waves            /rollouts
+//	files/rollouts.js      running rollouts; abort.js aborts one       /rollouts
 //	files/mirrors.js       mirrored folders and their lag              /mirrors
 //	files/ring.js          the drawing of the ring
 //	files/traffic.js       request rate, p50 and p99 latency           /traffic

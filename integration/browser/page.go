@@ -158,7 +158,7 @@ func (p *Page) Type(ctx context.Context, text string) error {
 
 // Press presses a key, such as Enter, Tab, ArrowDown or /.
 func (p *Page) Press(ctx context.Context, key string) error {
-	codes := map[string]int{"Enter": 13, "Tab": 9, "Escape": 27, "ArrowUp": 38, "ArrowDown": 40}
+	codes := map[string]int{"Enter": 13, "Tab": 9, "Escape": 27, "ArrowUp": 38, "ArrowDown": 40, "Home": 36, "End": 35}
 	text := map[string]string{"Enter": "\r", "/": "/"}[key]
 	for _, event := range []string{"keyDown", "keyUp"} {
 		if err := p.Do(ctx, "Input.dispatchKeyEvent", Object{"type": event, "key": key, "code": key,

@@ -41,7 +41,7 @@ func TestPage(t *testing.T) {
 
 	home := openTab(t, b, "http://"+gateway+"/?view=cluster")
 	home.await(`all('#summary') === 'All keys have three copies. One node may fail.'`)
-	home.await(`all('#label') === 'Staging' && document.title === 'ringkv Staging'`)
+	home.await(`all('#label') === 'Staging' && document.title === 'Cluster – ringkv Staging'`)
 	home.await(`all('tbody').match(/up/g).length === 4`)
 	home.await(`all('#consul') === 'Consul UI'`)
 	_, port, _ := strings.Cut(c.Address(t, "n1"), ":") // the node advertises another host than loopback

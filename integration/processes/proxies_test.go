@@ -286,7 +286,7 @@ func (c *Cluster) usePageThrough(t *testing.T, nginx, cutting string) {
 		{ style: 'display: none', value: 'v'.repeat(1100000) }))`) // its layout would take seconds
 	tab.click(".review")
 	tab.click(".save")
-	tab.await(`all('#value').includes('Nothing was written: the proxy answers HTTP 413')`)
+	tab.await(`all('#value').includes('Nothing was written: the proxy responds with HTTP 413')`)
 
 	html := strings.Repeat("\xff", 4<<20) // nginx compresses this type, and drops its length
 	c.client.Do(t.Context(), "PUT", c.Address(t, "g1"), "/kv/page/html", &html, "Content-Type: text/html")

@@ -25,7 +25,7 @@ export class Problem extends Error {
     const status = `HTTP ${response.status} ${response.statusText}`.trim();
     const isMissing = response.status === 404 && response.headers.has('X-Consul-Index');
     const cause = !problem.outcome && !isMissing && proxyCauses[response.status];
-    super(cause ? `the proxy answers ${status}: ${cause}` : problem.detail || plain || status);
+    super(cause ? `the proxy responds with ${status}: ${cause}` : problem.detail || plain || status);
     this.fromProxy = Boolean(cause);
     this.status = response.status;
     this.notFound = response.status === 404 && !cause; // a proxy's 404 says nothing about keys

@@ -3,8 +3,8 @@ import { request } from './api.js';
 import { changed, count, find, make, prose, size, visible, integer } from './dom.js';
 import { drawRing } from './ring.js';
 import { ago } from './time.js';
+import { warnInTitle } from './title.js';
 
-const title = document.title;
 let lastResponse = new Date(); // when the gateway last returned the status
 
 export async function refreshCluster() {
@@ -17,14 +17,14 @@ export async function refreshCluster() {
   } catch (error) {
     // An error without an outcome comes from a proxy or the network, not from the gateway.
     const since = lastResponse.toLocaleTimeString();
-    const words = error.outcome ? `The gateway refused the status request: ${error.message}.`
+    const words = error.outcome ? `The gateway rejected the status request: ${error.message}.`
       : `The gateway has been unreachable since ${since}. The status is stale.`;
-    const text = `${words}${error.fromProxy ? ` The proxy answers HTTP ${error.status}.` : ''} Retrying.`;
+    const text = `${words}${error.fromProxy ? ` The proxy responds with HTTP ${error.status}.` : ''} Retrying.`;
     if (changed(silent, text)) {
       silent.textContent = text;
     }
     silent.hidden = false;
-    document.title = `⚠ ${title}`;
+    warnInTitle(true);
   }
   find('#cluster').classList.remove('pending'); // shown earlier, the charts would shift
 }
@@ -33,7 +33,7 @@ function showCluster(cluster) {
   const slow = describeSlow(cluster.slow ?? []); // the view of the keys has only the summary
   const warnings = (cluster.open?.length ? ' The cluster is open to clients without a token.' : '') + slow;
   document.body.dataset.state = cluster.state;
-  document.title = cluster.state === 'well' && !warnings ? title : `⚠ ${title}`;
+  warnInTitle(cluster.state !== 'well' || warnings !== '');
   find('#summary').classList.toggle('slow', warnings !== ''); // the class turns the dot yellow
   if (changed(find('#summary'), cluster.summary + warnings)) {
     find('#summary').replaceChildren(...prose(cluster.summary + warnings));
@@ -71,7 +71,7 @@ function showBackup(backup) {
   line.hidden = !backup;
   if (backup) {
     const text = `Last backup: ${ago(backup.time)}, ${count(backup.keys, 'key')}.` +
-      (backup.in_consul ? ' It lacks the keys that were in Consul.' : '');
+      (backup.in_consul ? ' It doesn\'t have the keys that were in Consul.' : '');
     line.title = backup.name;
     if (changed(line, text)) {
       line.textContent = text;
@@ -102,7 +102,7 @@ function showNodes(nodes) {
       make('td', {}, make('span', { class: `state ${node.state}` }, node.state)),
       make('th', { scope: 'row' }, ...visible(node.id),
         ...detail('address', node.address !== node.id && node.address), ...detail('reason', node.reason)),
-      make('td', { title: node.zone }, ...visible(node.zone || '–')),
+      make('td', {}, ...visible(node.zone || '–')),
       ...Array.from({ length: 4 }, () => make('td', { class: 'number' })))));
   }
   sorted.forEach((node, i) => {

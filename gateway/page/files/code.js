@@ -1,7 +1,7 @@
 // Numbers and colours the lines of a value, for reading and in the editor. The colours need no parser: they mark the
 // name of a setting and a comment line, which look alike in JSON, YAML, TOML, HCL and properties.
 import { linesOf } from './diff.js';
-import { make, visible } from './dom.js';
+import { changed, make, visible } from './dom.js';
 import { handleIndentation } from './indent.js';
 import { lineHeight } from './place.js';
 
@@ -27,17 +27,18 @@ export function numberedLines(text) {
 }
 
 // editorKeys returns the hint for the row of actions below an editor.
-export const editorKeys = () => make('span', { class: 'keys' }, make('kbd', {}, 'Tab'), ' indents at the start of a line, ',
-  make('kbd', {}, 'Esc'), make('kbd', {}, 'Tab'), ' leaves');
+export const editorKeys = () => make('span', { id: 'editor-keys', class: 'keys' },
+  make('kbd', {}, 'Tab'), ' indents at the start of a line, ', make('kbd', {}, 'Esc'), make('kbd', {}, 'Tab'), ' leaves');
 
 // editorFor returns a frame around a textarea, with line numbers and colours. These are drawn behind the textarea, and
 // only for the lines in view. check returns the verdict of checkSyntax on the present text.
 export function editorFor(area, check) {
   const [numbers, colours] = ['numbers', 'colours'].map((name) => make('div', { class: name, 'aria-hidden': 'true' }));
-  const mistake = make('p', { class: 'mistake' });
+  const mistake = make('p', { id: 'mistake', class: 'mistake', role: 'status' });
   const frame = make('div', { class: 'editor' }, numbers, make('div', { class: 'sheet' }, colours, area), mistake);
   let lines, faultyLine, timer;
   area.wrap = 'off';
+  area.setAttribute('aria-describedby', 'mistake editor-keys');
 
   function draw() {
     const height = lineHeight(area);
@@ -59,7 +60,11 @@ export function editorFor(area, check) {
     const checked = area.value;
     const { broken, format, line, reason } = await check();
     if (area.value === checked) {
-      mistake.replaceChildren(...visible(broken ? `Not valid ${format}, at line ${line}: ${reason}` : ''));
+      const text = broken ? `Not valid ${format}, at line ${line}: ${reason}` : '';
+      if (changed(mistake, text)) {
+        mistake.replaceChildren(...visible(text));
+      }
+      area.ariaInvalid = broken ? 'true' : null;
       faultyLine = line;
       draw();
     }

@@ -23,6 +23,7 @@ export function comparisonOf(key, other, chosen) {
   });
   form.addEventListener('keydown', (event) => {
     if (event.key === 'Escape' && !event.isComposing) {
+      event.preventDefault();
       close.click();
     }
   });

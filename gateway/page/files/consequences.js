@@ -46,8 +46,8 @@ export function ttlOnDelete(values) {
     : `${count(expiring.length, 'key has', 'keys have')} a TTL, and can't be restored after that has ended.`)];
 }
 
-// rolloutWarning returns a paragraph for each running rollout that a write of some keys may abort. The gateway doesn't
-// say which keys of its folder a rollout covers.
+// rolloutWarning returns a paragraph for each running rollout that a write of some keys may abort. A rollout also depends
+// on keys of its folder that it doesn't change, and the gateway doesn't list those.
 export const rolloutWarning = (values) => rolloutsOf(values.map(({ key }) => key)).map(({ folder }) => warning(
   'A change of ', make('strong', {}, ...visibleName(folder || 'all keys')),
   ' is rolling out. Writing or deleting one of its keys aborts that rollout, and rolls it back.'));
@@ -71,7 +71,7 @@ export async function historyWarning(writes) {
       headers: fromPage, optional: true, signal: AbortSignal.timeout(10_000) });
     const { fits, shortfall } = await answer.json();
     return fits ? [] : [warning(make('strong', {}, 'This can\'t be undone'), ...prose(`, since ${shortfall}. ` +
-      'To keep the present values, first save them with `ringkv export`.'))];
+      'To keep the current values, first save them with `ringkv export`.'))];
   } catch (problem) {
     return [warning(explain('Can\'t check whether this can be undone', problem))];
   }

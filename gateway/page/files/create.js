@@ -1,10 +1,11 @@
 // Creates a key. The write has If-None-Match: *, so it never overwrites an existing key.
 import { editorFor, editorKeys } from './code.js';
-import { button, explain, make, visible } from './dom.js';
-import { failure, withLabel } from './edit.js';
+import { button, explain, make, setDisabled, visible } from './dom.js';
+import { failure } from './edit.js';
 import { linkTo } from './folder.js';
 import { checkName } from './keyname.js';
 import { write } from './kv.js';
+import { withLabel } from './label.js';
 import { checkSyntax, syntaxWarning } from './syntax.js';
 
 // createForm returns the form for a new key, whose name starts out as initial. It calls created with
@@ -24,11 +25,15 @@ export function createForm(initial, back, created) {
   let acceptedValue; // the name and the text that the user wants despite their syntax
   const offerAnyway = (accept) => message.append(make('p', {}, button(withLabel('Create anyway'), () => {
     accept();
+    create.focus(); // the next message replaces this button
     form.requestSubmit();
   })));
 
   form.addEventListener('submit', async (event) => {
     event.preventDefault();
+    if (create.ariaDisabled) { // the last submission is under way
+      return;
+    }
     const key = name.value;
     const text = value.value;
     const mistake = key !== accepted && checkName(key, text !== '');
@@ -39,7 +44,7 @@ export function createForm(initial, back, created) {
       }
       return;
     }
-    create.disabled = true;
+    setDisabled(create, true);
     const isAccepted = acceptedValue?.key === key && acceptedValue.text === text;
     const verdict = isAccepted ? {} : await checkSyntax(key, '', text);
     const isRefused = [400, 403, 414].includes(verdict.problem?.status); // as the write would be
@@ -51,7 +56,7 @@ export function createForm(initial, back, created) {
     } else if (form.isConnected) { // the user may have cancelled meanwhile
       await store(key, text);
     }
-    create.disabled = false;
+    setDisabled(create, false);
   });
 
   async function store(key, text) {

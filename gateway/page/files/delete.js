@@ -1,9 +1,10 @@
 // Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
 // the user has seen.
 import { rolloutWarning, ttlOnDelete } from './consequences.js';
-import { button, find, make, visibleName } from './dom.js';
-import { failure, withLabel } from './edit.js';
+import { button, cancelButton, confirmation, find, make, visibleName } from './dom.js';
+import { failure } from './edit.js';
 import { remove } from './kv.js';
+import { withLabel } from './label.js';
 import { lockWarning } from './lock.js';
 
 // deleteButton returns a button that replaces the row of actions with the confirmation. It calls done
@@ -25,17 +26,18 @@ export function deleteButton(value, actions, done) {
       }
     }
   }, 'save');
-  const cancel = button('Cancel', () => {
-    confirmation.remove();
+  const cancel = cancelButton('Cancel', () => {
+    panel.remove();
     actions.hidden = false;
     start.focus();
   });
-  const confirmation = make('div', { id: 'confirm' });
+  const panel = confirmation('Delete the key');
+  panel.id = 'confirm';
   const start = button('Delete', () => {
     actions.hidden = true;
-    confirmation.replaceChildren(...lockWarning(value, 'delete'), message, ...ttlOnDelete([value]),
+    panel.replaceChildren(...lockWarning(value, 'delete'), message, ...ttlOnDelete([value]),
       ...rolloutWarning([value]), make('p', { class: 'actions' }, confirm, cancel));
-    actions.after(confirmation);
+    actions.after(panel);
     message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? ',
       make('span', { class: 'with-history' },
         'You can restore its value under History within the retention period (up to seven days by default).'),

@@ -1,9 +1,12 @@
 // Deletes a folder atomically, and undoes that. The request names the version of each key that was counted, so
 // it deletes nothing if one has changed since.
 import { historyWarning, rolloutWarning, ttlOnDelete } from './consequences.js';
-import { button, command, count, explain, find, gatewayFlag, integer, make, names, visibleName } from './dom.js';
-import { failure, withLabel } from './edit.js';
+import {
+  button, command, count, explain, find, gatewayFlag, integer, make, names, scrollBox, setDisabled, visibleName,
+} from './dom.js';
+import { failure } from './edit.js';
 import { changeFolder, maxKeys } from './kv.js';
+import { withLabel } from './label.js';
 import { listKeys } from './list.js';
 import { holder, spared } from './lock.js';
 import { justBefore } from './log.js';
@@ -31,7 +34,8 @@ const strong = (name) => make('strong', {}, ...visibleName(name));
 
 // deleteFolder asks whether to delete a folder. It calls changed whenever keys may have been deleted or restored.
 export function deleteFolder(folder, changed) {
-  const content = make('div', { id: 'plan', 'aria-live': 'polite' }, paragraph('Counting the keys …'));
+  const content = make('div', { id: 'plan', tabindex: 0, role: 'group', 'aria-label': 'Plan', 'aria-live': 'polite' },
+    paragraph('Counting the keys …'));
   const message = make('p', { role: 'alert' });
   const cancel = button('Cancel', () => dialog.close());
   const actions = make('p', { class: 'actions' }, cancel);
@@ -71,7 +75,7 @@ export function deleteFolder(folder, changed) {
   }
 
   async function commit(keys, plan) {
-    cancel.disabled = true; // it can't take back a request that is under way
+    setDisabled(cancel, true); // it can't stop a request that is under way
     try {
       const { version } = await changeFolder('apply/', folder, keys);
       dialog.close();
@@ -81,7 +85,7 @@ export function deleteFolder(folder, changed) {
         document.body.append(dialog);
         dialog.showModal();
       }
-      cancel.disabled = false;
+      setDisabled(cancel, false);
       cancel.focus();
       message.replaceChildren(problem.status !== 412 ? failure(problem) : 'This request deleted nothing, since ' +
         `${count(problem.changed.length, 'key')} changed after the count. This is the folder as it is now.`);
@@ -98,7 +102,7 @@ function refusal(folder, { going, complete }) {
   return [paragraph(going.length <= maxKeys ? 'This folder has too many keys to count them here.'
     : `This folder has ${keys}, and the page deletes at most ${integer.format(maxKeys)} at once.`),
   paragraph('This command shows its plan, asks, and deletes them:'),
-  make('pre', { tabindex: 0 }, command(['ringkv', 'rm', '-r', ...gatewayFlag], folder))];
+  scrollBox('Command', command(['ringkv', 'rm', '-r', ...gatewayFlag], folder))];
 }
 
 function describe(folder, { going, staying, filtered, inConsul, undoWarnings }) {
@@ -126,7 +130,7 @@ function offerUndo(folder, { going, staying }, version, changed) {
     toast.focus();
   };
   const undo = button('Undo', async () => {
-    close.disabled = true; // the user has to learn the outcome
+    setDisabled(close, true); // the user has to learn the outcome
     report(paragraph(`Restoring ${count(keys.length, 'key')} …`));
     try {
       await changeFolder('undo/', folder, keys, `?to=${justBefore(version)}`);
@@ -135,7 +139,7 @@ function offerUndo(folder, { going, staying }, version, changed) {
     } catch (problem) {
       leaveOut(problem);
     }
-    close.disabled = false;
+    setDisabled(close, false);
     changed();
   });
 
@@ -158,7 +162,7 @@ function offerUndo(folder, { going, staying }, version, changed) {
 
   const close = button('Close', () => {
     toast.remove();
-    find('#key').focus();
+    (find('#key').checkVisibility() ? find('#key') : find('main')).focus();
   });
   const toast = make('div', { class: 'toast', tabindex: -1 }, message, undo, close);
   find('#dock').prepend(toast);

@@ -1,6 +1,7 @@
 // DOM helpers. Keys and values only ever become text nodes: nothing here, or elsewhere in the page,
 // parses a string as HTML.
 import { byteOf } from './encoding.js';
+import { isFocusLost } from './focus.js';
 
 const svgSpace = 'http://www.w3.org/2000/svg';
 const svgTags = ['g', 'path', 'text', 'title', 'tspan', 'polyline', 'polygon'];
@@ -20,24 +21,55 @@ export function make(tag, attributes = {}, ...children) {
   return element;
 }
 
+// setDisabled disables or enables a button. Unlike the attribute disabled, it lets the button keep the focus.
+export function setDisabled(control, disabled) {
+  control.ariaDisabled = disabled ? 'true' : null;
+}
+
 // button returns a button of a class. It is disabled while its action runs, and shows the error if that fails.
 export function button(text, action, kind) {
   const b = make('button', { type: 'button', class: kind }, text);
+  let error;
   b.addEventListener('click', async (event) => {
-    if (kind === 'save' && event.detail > 1) { // a double click on the button that this one replaced confirms nothing
+    const isDoubleClick = kind === 'save' && event.detail > 1; // on the button that this one replaced: it confirms nothing
+    if (b.ariaDisabled || isDoubleClick) {
       return;
     }
-    b.disabled = true;
+    setDisabled(b, true);
+    error?.remove();
     try {
       await action();
     } catch (problem) {
-      b.after(make('span', { role: 'alert' }, problem.status === 412
-        ? 'The value has changed: open the key again.' : explain('Failed', problem)));
+      error = make('span', { role: 'alert' }, problem.status === 412
+        ? 'The value has changed: open the key again.' : explain('Failed', problem));
+      b.after(error);
     }
-    b.disabled = false;
+    setDisabled(b, false);
   });
   return b;
 }
+
+// cancelButton returns a button that Escape also presses: see keyboard.js.
+export const cancelButton = (text, action) => button(text, action, 'cancel');
+
+// moreButton returns a button that adds rows to a list. If addRows hides or removes the button, the first new row gets
+// the focus.
+export function moreButton(text, list, addRows) {
+  const more = button(text, async () => {
+    const oldRows = new Set(list.children);
+    await addRows();
+    if (!more.checkVisibility() && isFocusLost()) {
+      [...list.children].find((row) => !oldRows.has(row))?.querySelector('a, summary')?.focus();
+    }
+  });
+  return more;
+}
+
+// confirmation returns an empty panel for a question and its buttons, one of which must be a cancelButton.
+export const confirmation = (label) => make('div', { class: 'confirm', role: 'group', 'aria-label': label });
+
+// scrollBox returns a <pre> that the keyboard can scroll.
+export const scrollBox = (label, ...content) => make('pre', { tabindex: 0, role: 'group', 'aria-label': label }, ...content);
 
 // setRows is replaceChildren that doesn't touch the rows that stay, so they keep focus and selection.
 export function setRows(list, rows) {
@@ -97,11 +129,12 @@ export const explain = (what, problem) => make('span', {}, `${what}: `, ...prose
 const maxNames = 1024; // as many as one request changes, so that a confirmation names them all
 
 // names lists keys without their folder, each with what note returns for it.
-export function names(folder, entries, note = () => '') {
+export function names(folder, entries, note = () => '', label = 'Keys') {
   const rest = entries.length - maxNames;
-  return make('ul', { class: 'names' }, ...entries.slice(0, maxNames).map((entry) => make('li', {},
-    ...visibleName(entry.key.slice(folder.length) || entry.key), ' ', make('span', { class: 'note' }, note(entry)))),
-  ...(rest > 0 ? [make('li', { class: 'note' }, `and ${integer.format(rest)} more`)] : []));
+  return make('ul', { class: 'names', tabindex: 0, 'aria-label': label },
+    ...entries.slice(0, maxNames).map((entry) => make('li', {},
+      ...visibleName(entry.key.slice(folder.length) || entry.key), ' ', make('span', { class: 'note' }, note(entry)))),
+    ...(rest > 0 ? [make('li', { class: 'note' }, `and ${integer.format(rest)} more`)] : []));
 }
 
 // gatewayFlag points a command to this gateway: the user's shell may be set up for another cluster.

@@ -3,18 +3,14 @@
 import { editorFor, editorKeys } from './code.js';
 import { rolloutWarning, ttlOnSave } from './consequences.js';
 import { diffView } from './diffview.js';
-import { button, command, explain, gatewayFlag, make } from './dom.js';
+import { button, cancelButton, command, explain, gatewayFlag, make, setDisabled } from './dom.js';
 import { textOf } from './encoding.js';
 import { indented, isCompactJSON } from './json.js';
 import { isLineWithNewline, maxComparedBytes, readCurrent, sameBytes, withText, write } from './kv.js';
+import { withLabel } from './label.js';
 import { lockWarning } from './lock.js';
 import { placeInEditor, showInEditor } from './place.js';
 import { checkSyntax, syntaxWarning } from './syntax.js';
-
-const label = document.querySelector('#label')?.textContent;
-
-// withLabel adds the cluster's -label to a button's text, so that nobody writes to the wrong cluster.
-export const withLabel = (what) => (label ? `${what} in ${label}` : what);
 
 // editCommand returns the command that edits a value which the page can't edit.
 export const editCommand = (key) => command(['ringkv', 'edit', ...gatewayFlag], key);
@@ -44,7 +40,7 @@ export function edit(value, original, place, container, done) {
     editorFor(area, () => check({ optional: true })),
     make('p', { class: 'actions' }, button('Review changes', startReview, 'review'),
       button('Cancel', () => done('', placeInEditor(area))), indent, editorKeys()));
-  const reviewing = make('div', { class: 'step', tabindex: -1, hidden: true });
+  const reviewing = make('div', { class: 'step', role: 'group', 'aria-label': 'Review', tabindex: -1, hidden: true });
   const message = make('div', { role: 'alert' });
   container.replaceChildren(make('form', { id: 'edit' }, editing, reviewing));
   showInEditor(area, place);
@@ -64,7 +60,7 @@ export function edit(value, original, place, container, done) {
   function review(verdict) {
     const next = withText(value, text());
     const doubts = [...doubtsAbout(textOf(value) ?? '', text()), ...syntaxWarning(value.key, verdict)];
-    const back = button('Keep editing', () => {
+    const back = cancelButton('Keep editing', () => {
       [editing.hidden, reviewing.hidden] = [false, true];
       reviewing.replaceChildren();
       area.focus();
@@ -75,14 +71,14 @@ export function edit(value, original, place, container, done) {
     const overwrite = value.version ? 'Overwrite their change' : 'Recreate the key';
     const action = hasConflict ? overwrite : doubts.length > 0 ? 'Save anyway' : 'Save';
     const confirm = button(withLabel(action), async () => {
-      back.disabled = true; // the end of the write would discard what is typed meanwhile
+      setDisabled(back, true); // the end of the write would discard what is typed meanwhile
       const latest = verdict.problem ? await check() : verdict; // the user may have entered a token by now
       if (latest.broken && !verdict.broken) {
         review(latest);
       } else {
         await save(next, latest);
       }
-      back.disabled = false;
+      setDisabled(back, false);
     }, 'save');
     message.replaceChildren(...(hasConflict ? [conflictWarning(value)] : []), ...doubts);
     reviewing.replaceChildren(...lockWarning(value, 'write'), ...ttlOnSave(value), ...rolloutWarning([value]),
@@ -113,7 +109,7 @@ export function edit(value, original, place, container, done) {
 }
 
 const conflictWarning = ({ version }) => make('p', {}, `Somebody else has ${version ? 'changed' : 'deleted'} this key ` +
-  'since you opened it. Nothing was written. Your text would take back what they did, as shown below.');
+  'since you opened it. Nothing was written. Your text would undo what they did, as shown below.');
 
 // doubtsAbout returns paragraphs that say why a text may be a slip.
 function doubtsAbout(old, text) {

@@ -1,5 +1,6 @@
 // Lists the keys under a prefix (a folder), a page at a time: there may be a hundred thousand.
-import { changed, explain, find, make, setRows, visibleName } from './dom.js';
+import { changed, explain, find, make, moreButton, setRows, visibleName } from './dom.js';
+import { isFocusLost } from './focus.js';
 import { follow } from './follow.js';
 import { readCurrent } from './kv.js';
 import { listNames, needsToken } from './list.js';
@@ -22,12 +23,12 @@ export async function showFolder(folder, key, reload) {
     const list = make('ul', { tabindex: -1 });
     find('#path').replaceChildren(...breadcrumbs(folder));
     find('#path').scrollLeft = find('#path').scrollWidth; // the end of a long path
-    find('#key').placeholder = folder ? `Find keys in ${folder}` : 'Find keys in all folders';
+    find('#key').ariaLabel = find('#key').placeholder = folder ? `Find keys in ${folder}` : 'Find keys in all folders';
     container.replaceChildren(list);
     markOpenKey();
     await fill(folder, list);
     list.scrollTop = (list.querySelector('[aria-current]')?.offsetTop ?? 0) - list.clientHeight / 2;
-    if (hadFocus && document.activeElement === document.body) { // the link that had the focus is gone
+    if (hadFocus && isFocusLost()) { // the link that had the focus is gone
       (list.querySelector('a') ?? list).focus({ preventScroll: true });
     }
   }
@@ -71,7 +72,7 @@ async function fill(folder, list) {
   let limit = 0;
   let items = new Map(); // by name
   let remarks = [];
-  const more = row(make('button', { type: 'button' }, 'Show more'));
+  const more = row(moreButton('Show more', list, addPage));
   const failure = row();
 
   async function refresh() {
@@ -88,14 +89,12 @@ async function fill(folder, list) {
   }
   function addPage() {
     limit += pageSize;
-    more.remove();
     return refresh().catch((problem) => {
       stale = true;
-      failure.replaceChildren(explain('Can\'t list the keys', problem));
+      failure.replaceChildren(make('span', { role: 'alert' }, explain('Can\'t list the keys', problem)));
       list.append(failure);
     });
   }
-  more.firstChild.addEventListener('click', addPage);
   await addPage();
   follow(list, refresh);
 }

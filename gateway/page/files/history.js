@@ -1,6 +1,6 @@
 // Shows the history of a key: a list of its changes, each of which can be restored.
 import { author, badge, changeRow, verbOf } from './change.js';
-import { button, explain, make, prose, size } from './dom.js';
+import { explain, make, moreButton, prose, size } from './dom.js';
 import { partialRemark, readKeyLog } from './log.js';
 import { canUndo, restoreButton, undoButton } from './restore.js';
 import { age, local, timeOfVersion } from './time.js';
@@ -16,7 +16,7 @@ export function historyOf(key, container, byline) {
   let newest = { version: '' };
   let older = []; // changes that aren't in the list yet
   const rows = (changes) => changes.toReversed().map((change) => row(change, container, () => change === newest));
-  const more = button('Show earlier changes', addPage);
+  const more = moreButton('Show earlier changes', list, addPage);
   more.hidden = true;
   const section = make('section', { id: 'changes' }, make('h3', {}, 'History'), message, list, more);
 

@@ -25,7 +25,7 @@ export function showKey(key, what) {
   changes.hidden = true; // until the value above it has its height
   container.replaceChildren(title, make('div', { class: 'about' }, byline, notice), value, changes);
   title.focus({ preventScroll: true });
-  title.scrollTop = title.scrollHeight; // the end of a long name
+  showEndOf(title);
   scrollTo(0, 0);
   showReplicas(key, where);
   showValue(key, value, what).then(() => {
@@ -40,7 +40,7 @@ export function showComparison(key, other, chosen) {
   const wasTyping = document.activeElement.id === 'other';
   container.hidden = false;
   container.replaceChildren(title, ...comparisonOf(key, other, chosen));
-  title.scrollTop = title.scrollHeight; // the end of a long name
+  showEndOf(title);
   scrollTo(0, 0);
   if (other === '' || wasTyping) {
     container.querySelector('input').focus();
@@ -57,6 +57,12 @@ export function showCreateForm(initial, back, created) {
   const name = container.querySelector('input');
   name.focus();
   name.setSelectionRange(initial.length, initial.length);
+}
+
+// showEndOf scrolls to the end of a long name, and lets the keyboard scroll back.
+function showEndOf(title) {
+  title.scrollTop = title.scrollHeight;
+  title.tabIndex = title.scrollTop > 0 ? 0 : -1;
 }
 
 async function showReplicas(key, where) {

@@ -26,7 +26,7 @@ export function checkName(name, hasValue) {
     [/ (\/|$)/.test(name), `the name or a part of it ends with a space, ${lookalike}`],
     [invisible.test(name), `the name has an invisible character, ${lookalike}`],
     [name !== name.normalize(), `the name has a decomposed letter (it isn't in Unicode's form NFC), ${lookalike}`],
-    [hidesFromProxy(name), 'Consul\'s API decodes the percent signs again, and then refuses the name'],
+    [hidesFromProxy(name), 'Consul\'s API decodes the percent signs again, and then rejects the name'],
     [name.endsWith('/') && hasValue, 'a name that ends in a slash is a folder, so add the key\'s name'],
   ].find(([applies]) => applies);
   return refusal || warning ? { reason: (refusal ?? warning)[1], refused: Boolean(refusal) } : null;

@@ -9,19 +9,23 @@ import { folderOf, linkTo, reloadFolder, showFolder } from './folder.js';
 import { showComparison, showCreateForm, showKey } from './key.js';
 import './keyboard.js';
 import { refreshMirrors } from './mirrors.js';
+import { isPaused } from './pause.js';
 import { showRecent } from './recent.js';
 import { refreshRollouts } from './rollouts.js';
 import { bestMatch, endSearch, searchedFolder } from './search.js';
 import { refreshAges } from './time.js';
+import { setTitle } from './title.js';
 import { onToken } from './token.js';
 import { refreshTop } from './top.js';
 import { refreshTraffic } from './traffic.js';
 
-// repeat calls work every few seconds, also after it has failed.
-async function repeat(seconds, work) {
+// repeat calls work every few seconds, also after it has failed, but not while skips returns true.
+async function repeat(seconds, work, skips = isPaused) {
   for (;;) {
     await new Promise((resolve) => setTimeout(resolve, seconds * 1000));
-    await work()?.catch(console.warn);
+    if (!skips()) {
+      await work()?.catch(console.warn);
+    }
   }
 }
 
@@ -50,7 +54,23 @@ function open() {
   if (!keeps) {
     openKeys(location.search);
   }
+  setTitle(titleOf(location.search));
   refreshLoad();
+}
+
+function titleOf(query) {
+  const address = new URLSearchParams(query);
+  const [key, other, folder] = ['key', 'compare', 'folder'].map((name) => address.get(name));
+  if (isCluster(query)) {
+    return 'Cluster';
+  }
+  if (address.has('new')) {
+    return 'New key';
+  }
+  if (key && other !== null) {
+    return `${key} compared with ${other || 'another key'}`;
+  }
+  return key || withSlash(folder ?? '') || 'All keys';
 }
 
 // openKeys fills the keys' view. After a write, what is the notice, and the key list is reloaded.
@@ -89,6 +109,7 @@ function openCreated(key) {
   if (!find('#keys').hidden) {
     history.replaceState(null, '', linkTo('key', key));
     opened = location.href;
+    setTitle(key);
   }
   openKeys(linkTo('key', key), 'Created.');
 }
@@ -141,12 +162,16 @@ onToken(() => {
 
 open();
 refreshCluster().then(() => repeat(2, refreshCluster));
-refreshRollouts().then(() => repeat(2, refreshRollouts));
+refreshRollouts().then(() => repeat(2, refreshRollouts, () => false));
 refreshMirrors().then(() => repeat(5, refreshMirrors));
 repeat(5, refreshLoad);
 repeat(20, refreshAges);
-document.addEventListener('visibilitychange', refreshLoad);
-document.addEventListener('visibilitychange', refreshMirrors);
+document.addEventListener('visibilitychange', () => {
+  if (!isPaused()) {
+    refreshLoad();
+    refreshMirrors();
+  }
+});
 
 // Without Consul, and for other machines, the gateway doesn't show Consul's UI.
 fetch('ui/', { method: 'HEAD' }).then((answer) => { find('#consul').hidden = !answer.ok; });

@@ -2,7 +2,7 @@
 // burst are one entry, and can be undone together.
 import { burstsOf, maxGap, netChanges } from './bursts.js';
 import { author, badge, changeRow, expandable, verbOf } from './change.js';
-import { button, changed, command, count, explain, find, gatewayFlag, make, setRows, visibleName } from './dom.js';
+import { changed, command, count, explain, find, gatewayFlag, make, moreButton, setRows, visibleName } from './dom.js';
 import { folderOf, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
 import { maxKeys } from './kv.js';
@@ -42,14 +42,14 @@ function timeline(folder, signal) {
   const list = make('div', { class: 'entries' });
   const gaps = make('div', { class: 'where' });
   const remarks = make('div', { class: 'where' }, make('p', {}, 'Loading …'));
-  const more = button('Show earlier changes', addPage);
+  const more = moreButton('Show earlier changes', list, addPage);
   more.hidden = true;
   let rows = new Map(); // by the ID of their entry
   let limit = 0;
   let queue = Promise.resolve(); // the last use of log
   const inTurn = (work) => (queue = queue.then(work).catch((problem) => {
     changed(remarks, null);
-    remarks.replaceChildren(make('p', {}, explain('Can\'t load the changes', problem)));
+    remarks.replaceChildren(make('p', { role: 'alert' }, explain('Can\'t load the changes', problem)));
   }));
 
   // render reports whether the list is full, and has the beginning of each burst.
@@ -173,7 +173,7 @@ function entryRow(folder, { burst, isWhole }) {
     count(changes.length, 'key'), ...(common === folder ? [] : [' in ', ...visibleName(common.slice(folder.length))])),
   meta(burst.at(-1))], async () => {
     const list = make('div', { class: 'entries' });
-    const more = button('Show more keys', () => {
+    const more = moreButton('Show more keys', list, () => {
       const listed = list.children.length;
       list.append(...changes.slice(listed, 2 * listed + pageSize).map((change) => keyRow(common, change)));
       more.hidden = list.children.length === changes.length;

@@ -89,7 +89,7 @@ export class RecentLog {
       } catch (problem) {
         if (problem.status !== 403 && !(this.restricted && problem.status === 501)) { // 501: Consul stores it
           throw signal.reason?.name === 'TimeoutError'
-            ? new Error(`no answer within ${timeout / 1000} seconds. Try again, or open a subfolder`) : problem;
+            ? new Error(`no response within ${timeout / 1000} seconds. Try again, or open a subfolder`) : problem;
         }
         this.restricted = true;
         this.#names.splice(i, 1, ...await this.#readableIn(this.#names[i], signal));

@@ -2,9 +2,10 @@
 // that difference.
 import { hasExpired, rolloutWarning, ttlOnDelete, ttlOnRestore } from './consequences.js';
 import { diffView } from './diffview.js';
-import { button, make } from './dom.js';
-import { failure, mayLeave, withLabel } from './edit.js';
+import { button, cancelButton, confirmation, make, setDisabled } from './dom.js';
+import { failure, mayLeave } from './edit.js';
 import { maxComparedBytes, readAt, readCurrent, sameBytes, undo } from './kv.js';
+import { withLabel } from './label.js';
 import { lockWarning } from './lock.js';
 
 // canUndo reports whether an undo takes a change back. It neither restores a lock nor a value that has expired.
@@ -21,8 +22,8 @@ const isSame = (a, b) => a.version === b.version ||
 
 function startButton(text, change, target, done) {
   const start = button(text, () => mayLeave() && propose(false));
-  const panel = make('div', { class: 'confirm' });
-  const cancel = button('Cancel', () => {
+  const panel = confirmation(text);
+  const cancel = cancelButton('Cancel', () => {
     panel.remove();
     start.focus();
   });
@@ -37,9 +38,9 @@ function startButton(text, change, target, done) {
     const message = make('p', { role: 'alert' }, conflict
       ? 'Somebody else has changed this key meanwhile. Nothing was written. ' : '', effect(change, target, then, now));
     const confirm = button(withLabel(then.version ? 'Restore' : 'Delete'), async () => {
-      cancel.disabled = true; // it can't take back a request that is under way
+      setDisabled(cancel, true); // it can't stop a request that is under way
       const problem = await undo(now, target.at).then(() => null, (error) => error);
-      cancel.disabled = false;
+      setDisabled(cancel, false);
       if (!problem) {
         await finish();
       } else if (problem.status === 412) {

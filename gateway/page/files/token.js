@@ -2,12 +2,14 @@
 const form = document.querySelector('#token');
 const secret = form.querySelector('#secret');
 const remember = form.querySelector('#remember');
+const opener = document.querySelector('#change-token');
 const forget = form.querySelector('#forget-token');
 
 // One proxy may serve several clusters below different paths, and none of them must be sent another's token.
 const item = `token ${location.pathname}`;
 
 let dismissed = false; // the user has closed the form, so polling must not open it again
+let cameFrom = null; // the element that had the focus before the form
 
 export const token = () => sessionStorage.getItem(item) ?? localStorage.getItem(item);
 
@@ -19,6 +21,7 @@ export function showTokenForm(isOwnRequest = false) {
 
 function showState() {
   forget.hidden = !token();
+  opener.textContent = token() ? 'Token in use' : 'Token';
   form.querySelector('#token-state').textContent = localStorage.getItem(item) ? '(this browser remembers one)' : '';
 }
 
@@ -33,24 +36,37 @@ function store(text) {
   }
 }
 
+// returnFocus leads from the form back to where the user has come from.
+function returnFocus() {
+  if (form.contains(document.activeElement)) {
+    (cameFrom?.checkVisibility() ? cameFrom : opener).focus();
+  }
+}
+
+form.addEventListener('focusin', ({ relatedTarget }) => {
+  if (relatedTarget && !form.contains(relatedTarget)) {
+    cameFrom = relatedTarget;
+  }
+});
+
 // onToken calls use whenever the token has changed.
 export function onToken(use) {
   function change(text) {
     store(text);
     form.reset();
+    returnFocus();
     form.hidden = true; // until the gateway responds with 403
     dismissed = false;
     showState();
     use();
   }
-  const opener = document.querySelector('#change-token');
   opener.addEventListener('click', () => {
     form.hidden = false;
     secret.focus();
   });
   form.querySelector('#close-token').addEventListener('click', () => {
+    returnFocus();
     form.hidden = dismissed = true;
-    opener.focus();
   });
   form.addEventListener('submit', (event) => {
     event.preventDefault();

@@ -4,20 +4,19 @@ import { changed, count, explain, find, make, rate, size, visible, visibleName }
 import { folderOf, linkTo } from './folder.js';
 
 // A column has a heading, a class, and a function that returns the content of its cell in a row.
-const number = (heading, field, format = rate, kind = '') => [heading, `number ${kind}`,
-  (row) => [format(row[field] ?? 0)]];
+const number = (heading, field, format = rate) => [heading, 'number', (row) => [format(row[field] ?? 0)]];
 const text = (heading, field, kind = '') => [heading, kind, (row) => visible(row[field] || '–')];
 const load = (heading, field, target) => [
   [heading, '', (row) => [make('a', { href: linkTo(field, target(row[field])) },
     ...visibleName(row[field] || 'All keys'))]],
   number('Reads/s', 'reads_per_second'), number('Writes/s', 'writes_per_second'),
-  number('Bytes/s', 'bytes_per_second', (bytes) => size(Math.round(bytes)), 'wide'),
-  text('Busiest client', 'client', 'client wide')];
+  number('Bytes/s', 'bytes_per_second', (bytes) => size(Math.round(bytes))),
+  text('Busiest client', 'client', 'client')];
 
 const tables = {
   keys: load('Key', 'key', (key) => key),
   folders: load('Folder', 'folder', folderOf), // a client may list any prefix, such as app/d
-  clients: [text('Client', 'address'), text('User agent', 'user_agent'), text('Token', 'token', 'wide'),
+  clients: [text('Client', 'address'), text('User agent', 'user_agent'), text('Token', 'token'),
     number('Requests/s', 'requests_per_second')],
 };
 
@@ -35,7 +34,7 @@ export async function refreshTop() {
     top = null;
     find('#load').replaceChildren(explain('Can\'t load them', problem));
   }
-  if (!top || !container.contains(document.activeElement)) { // the rows stay while the keyboard is on a link
+  if (!top || !container.querySelector(':focus')) { // the rows stay while the keyboard is on a link
     showTable();
   }
 }
@@ -43,7 +42,7 @@ export async function refreshTop() {
 function showTable() {
   const rows = top?.[chosen] ?? [];
   const remarks = [
-    top?.silent?.length > 0 && `${count(top.silent.length, 'gateway')} didn't answer: ${top.silent.join('; ')}.`,
+    top?.silent?.length > 0 && `${count(top.silent.length, 'gateway')} didn't respond: ${top.silent.join('; ')}.`,
     top?.restricted && (chosen === 'clients' ? 'The list of clients needs a token that may read all keys.'
       : `Only ${chosen} that your token may read are shown.`),
   ].filter(Boolean);
@@ -62,11 +61,7 @@ for (const choice of choices) {
 }
 
 function table(columns, rows) {
-  const cell = (row, [, kind, content]) => {
-    const td = make('td', { class: kind }, ...content(row));
-    td.title = td.textContent; // long names are cut off
-    return td;
-  };
+  const cell = (row, [, kind, content]) => make('td', { class: kind }, ...content(row));
   return make('table', {},
     make('thead', {}, make('tr', {},
       ...columns.map(([heading, kind]) => make('th', { scope: 'col', class: kind }, heading)))),

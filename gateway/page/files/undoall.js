@@ -1,9 +1,12 @@
 // Undoes the changes of one burst atomically. Each key must still be as the burst has left it.
 import { maxGap, netChanges, writerOf } from './bursts.js';
 import { hasExpired, historyWarning, rolloutWarning, ttlChange, ttlOnDelete } from './consequences.js';
-import { button, command, count, gatewayFlag, make, names } from './dom.js';
-import { failure, withLabel } from './edit.js';
+import {
+  button, cancelButton, command, confirmation, count, gatewayFlag, make, names, scrollBox, setDisabled,
+} from './dom.js';
+import { failure } from './edit.js';
 import { changeFolder } from './kv.js';
+import { withLabel } from './label.js';
 import { spared } from './lock.js';
 import { justBefore } from './log.js';
 import { canUndo } from './restore.js';
@@ -32,12 +35,13 @@ export function undoCommand(folder, burst, isWhole) {
   const isExact = isWhole && burst.every((change) => writerOf(change) === writerOf(first));
   const before = isWhole ? justBefore(first.version) : new Date(Date.parse(first.time) - maxGap).toISOString();
   const flags = isExact ? ['-change', `${first.version}..${last.version}`] : ['-to', before];
+  const box = scrollBox('Command', command(['ringkv', 'undo', ...gatewayFlag, ...flags, folder === '' && '-all'], folder));
+  box.className = 'command';
   return make('div', {}, make('p', {},
     isWhole ? 'These are more changes than the page can undo at once. '
       : 'The page has read only a part of these changes: they may begin earlier, and reach other folders. ',
     'This command shows its plan, asks, and undoes them', isExact ? ':' : ', along with all later changes in the folder:'),
-  make('pre', { class: 'command', tabindex: 0 },
-    command(['ringkv', 'undo', ...gatewayFlag, ...flags, folder === '' && '-all'], folder)));
+  box);
 }
 
 // undoAllButton returns a button for a row of actions. It asks, undoes a burst, and calls done with a message. If the
@@ -48,8 +52,8 @@ export function undoAllButton(folder, burst, byCommand, done) {
     spared(change, change.before) || (canUndo(change) ? '' : 'its lock or its TTL has ended') ||
     (hasExpired(change.before) ? 'its old value has expired' : '')]));
   const start = button('Undo all', () => propose(''));
-  const panel = make('div', { class: 'confirm' });
-  const cancel = button('Cancel', () => {
+  const panel = confirmation('Undo all');
+  const cancel = cancelButton('Cancel', () => {
     panel.remove();
     start.focus();
   });
@@ -74,10 +78,10 @@ export function undoAllButton(folder, burst, byCommand, done) {
 
   async function commit(going, message) {
     const keys = going.map(({ key, version, hasValue }) => (hasValue ? { key, version } : { key }));
-    cancel.disabled = true; // it can't take back a request that is under way
+    setDisabled(cancel, true); // it can't stop a request that is under way
     const problem = await changeFolder('undo/', folder, keys, `?to=${justBefore(burst[0].version)}`)
       .then(() => null, (error) => error);
-    cancel.disabled = false;
+    setDisabled(cancel, false);
     if (!problem) {
       done(`Undid ${count(keys.length, 'change')}.`);
     } else if (problem.status === 413) {

@@ -2,7 +2,7 @@
 import { numberedLines } from './code.js';
 import { linkToComparison } from './compare.js';
 import { deleteButton } from './delete.js';
-import { button, explain, make, size, visible } from './dom.js';
+import { button, explain, make, scrollBox, size, visible } from './dom.js';
 import { edit, editCommand } from './edit.js';
 import { encodingOf, isUTF16, textOf } from './encoding.js';
 import { isFolder, linkTo, reloadFolder } from './folder.js';
@@ -34,7 +34,7 @@ export async function showValue(key, container, what = '', place = null) {
     show({ ...value, folder: value.version === null && await isFolder(folder) && folder }, container, place);
   } catch (problem) {
     displayed.delete(container);
-    container.replaceChildren(make('p', {}, explain('Can\'t load the value', problem)));
+    container.replaceChildren(make('p', { role: 'alert' }, explain('Can\'t load the value', problem)));
   }
   loading.delete(container);
 }
@@ -68,7 +68,7 @@ function show(value, container, place) {
   const text = textOf(value, encoding);
   const actions = make('p', { class: 'actions' });
   const done = (reloadList) => (what, at) => showWritten(value.key, container, what, reloadList, at);
-  const shown = box();
+  const shown = scrollBox('Value');
   container.replaceChildren(...lockWarning(value, 'read'), shown, actions);
   if (text === null) {
     shown.append(hexOf(value));
@@ -99,7 +99,7 @@ export const followValue = (key, container) => follow(container, async () => {
   const now = await readCurrent(key, maxEditBytes, old?.version ? { 'If-None-Match': old.version } : {})
     .catch((problem) => (problem.status === 304 ? old : Promise.reject(problem)));
   // The user's own write shows its result itself. Meanwhile its button is disabled, or the value is loading.
-  const superseded = displayed.get(container) !== old || container.querySelector(':disabled') ||
+  const superseded = displayed.get(container) !== old || container.querySelector('[aria-disabled]') ||
     loading.has(container);
   if (now.version !== old?.version && container.isConnected && !superseded) {
     showChanged(now, container);
@@ -129,8 +129,6 @@ function showChanged(value, container) {
   [...container.querySelectorAll('pre, button, .button')].find((control) => nameOf(control) === focused)
     ?.focus({ preventScroll: true });
 }
-
-const box = () => make('pre', { tabindex: 0, 'aria-label': 'Value' });
 
 // matchIn returns the place of what the user has searched the values for, if a text has it.
 function matchIn(text) {
