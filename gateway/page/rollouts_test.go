@@ -76,6 +76,13 @@ func seesLargeRollout(o *operator) {
 	o.await(`requests.filter((url) => url === 'rollouts').length > 3`)
 	o.check(`requests.filter((url) => url === 'rollouts?machines').length === 1`)
 
+	o.run(`window.canned = { rollouts: [] }`) // as after a failed poll
+	o.await(`$('#rollouts').children.length === 0`)
+	o.run(`window.canned = { 'rollouts?machines': 'no list' }`)
+	o.shows("#rollouts", "Machines with the change: can't load them")
+	o.run(`delete window.canned`)
+	o.shows("#rollouts", "web-0004 and 995 more")
+
 	o.activate("Abort rollout")
 	o.drive("PUT", query, rollout.Progress{Reached: 1001, Held: 1001, Passed: true})
 	o.shows("#rollouts", "web-0004 and 996 more")

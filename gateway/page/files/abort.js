@@ -1,6 +1,7 @@
 // Aborts a rollout after a confirmation. The request names the rollout's ID, so it can't hit a later one of the same folder.
 import { pathOf, requestWithToken } from './api.js';
 import { button, cancelButton, confirmation, count, explain, find, make, setDisabled, visibleName } from './dom.js';
+import { focusContainer } from './focus.js';
 import { fromPage } from './kv.js';
 import { withLabel } from './label.js';
 
@@ -50,7 +51,7 @@ function report(...content) {
   const toast = make('div', { class: 'toast', tabindex: -1 }, make('div', { role: 'status' }, ...content),
     cancelButton('Close', () => {
       toast.remove();
-      find('main').focus();
+      focusContainer(find('main'));
     }));
   find('#dock').prepend(toast);
   toast.focus();

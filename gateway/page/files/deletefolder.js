@@ -5,6 +5,7 @@ import {
   button, command, count, explain, find, gatewayFlag, integer, make, names, scrollBox, setDisabled, visibleName,
 } from './dom.js';
 import { failure } from './edit.js';
+import { focusContainer } from './focus.js';
 import { changeFolder, maxKeys } from './kv.js';
 import { withLabel } from './label.js';
 import { listKeys } from './list.js';
@@ -162,7 +163,8 @@ function offerUndo(folder, { going, staying }, version, changed) {
 
   const close = button('Close', () => {
     toast.remove();
-    (find('#key').checkVisibility() ? find('#key') : find('main')).focus();
+    focusContainer(find('main')); // in case the search field is hidden
+    find('#key').focus();
   });
   const toast = make('div', { class: 'toast', tabindex: -1 }, message, undo, close);
   find('#dock').prepend(toast);

@@ -17,17 +17,21 @@ function rememberFocus() {
   }
 }
 
-function recoverFocus() {
-  if (ancestors.length === 0 || ancestors[0].checkVisibility() || !isFocusLost()) {
-    return;
-  }
-  const container = ancestors.find((element) => element.checkVisibility()) ?? document.querySelector('main');
+// focusContainer focuses an element that is no control. It stays focusable only for that long, so that a click into it
+// still sets the place from which Tab goes on.
+export function focusContainer(container) {
   if (!container.hasAttribute('tabindex')) {
     container.tabIndex = -1;
     container.addEventListener('blur', () => container.removeAttribute('tabindex'), { once: true });
   }
   fallback = container;
   container.focus({ preventScroll: true });
+}
+
+function recoverFocus() {
+  if (ancestors.length > 0 && !ancestors[0].checkVisibility() && isFocusLost()) {
+    focusContainer(ancestors.find((element) => element.checkVisibility()) ?? document.querySelector('main'));
+  }
 }
 
 addEventListener('focusin', rememberFocus);

@@ -1,7 +1,7 @@
 // Shows the running rollouts below the status, each with its waves, its keys and the machines that have the change.
 import { abortButton } from './abort.js';
 import { requestWithToken } from './api.js';
-import { button, changed, count, explain, find, integer, make, names, setRows, visible, visibleName } from './dom.js';
+import { button, changed, count, find, integer, make, names, setRows, visible, visibleName } from './dom.js';
 import { isPaused } from './pause.js';
 import { token } from './token.js';
 
@@ -33,17 +33,21 @@ let isReadingMachines = false;
 
 // refreshMachines reads the names of the machines once for each wave and token, since the gateway has to ask Consul.
 async function refreshMachines() {
-  const container = find('#rollouts');
-  const state = [token(), rollouts.map(({ id, reached }) => [id, reached])];
-  if (isReadingMachines || rollouts.length === 0 || !changed(container, state)) {
+  if (isReadingMachines) {
+    return;
+  }
+  const outdated = rollouts.filter(({ id, reached }) => changed(cards.get(id), [token(), reached]));
+  if (outdated.length === 0) {
     return;
   }
   isReadingMachines = true;
   try {
     (await readRollouts('?machines', 10_000)).forEach((rollout) => cards.get(rollout.id)?.showMachines(rollout));
   } catch (problem) {
-    changed(container, null); // the next poll tries again
-    cards.forEach((card) => card.showMachinesFailure(problem));
+    for (const card of cards.values()) {
+      changed(card, null); // the next poll tries again
+      card.showMachinesFailure(problem);
+    }
   }
   isReadingMachines = false;
 }
@@ -72,7 +76,7 @@ function newCard(first) {
         'list for your token. Names need service:read and node:read';
       machines.show(known, reached === 0 ? 'none yet' : known.length < reached ? unnamed : '');
     },
-    showMachinesFailure: (problem) => machines.show([], explain('can\'t load them', problem).textContent),
+    showMachinesFailure: (problem) => machines.show([], `can't load them: ${problem.message}`),
   };
 }
 

@@ -73,9 +73,11 @@ export function onToken(use) {
     change(secret.value.trim() || (remember.checked ? token() : ''));
   });
   forget.addEventListener('click', () => change(''));
-  addEventListener('storage', () => { // another tab has remembered or forgotten a token
-    showState();
-    use();
+  addEventListener('storage', ({ key }) => {
+    if (key === item || key === null) { // another tab has remembered or forgotten a token
+      showState();
+      use();
+    }
   });
   showState();
 }
