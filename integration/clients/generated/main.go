@@ -62,7 +62,7 @@ func main() {
 	plan := BeginRolloutJSONRequestBody{Service: "web", Machines: []string{"m1"}, Waves: []int{1}, Change: changes}
 	renewal := &RenewRolloutParams{Id: ok(c.BeginRolloutWithResponse(ctx, "app/", nil, plan)).JSON200.Id}
 	ok(c.RenewRolloutWithResponse(ctx, "app/", renewal, RenewRolloutJSONRequestBody{Reached: new(1)}))
-	expect(len(*ok(c.ListRolloutsWithResponse(ctx)).JSON200) == 1)
+	expect(len(*ok(c.ListRolloutsWithResponse(ctx, nil)).JSON200) == 1)
 	expect(ok(c.EndRolloutWithResponse(ctx, "app/", nil)).JSON200.Reached == 1)
 
 	changes.Keys[0].Key = fmt.Sprintf(".ringkv/writers/mirrors/%.16x", sha256.Sum256([]byte("copy/")))
