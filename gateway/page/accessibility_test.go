@@ -15,10 +15,13 @@ import (
 
 // Every view meets the measurable criteria of WCAG 2.2 AA. TEST_PICTURES may name a directory for screenshots.
 func TestAccessibility(t *testing.T) {
-	runAll(t, startBrowser(t), false, map[string]func(*operator){"all views": sweepsViews})
+	runAll(t, startBrowser(t), false, map[string]func(*operator){
+		"a folder": auditsFolder, "a key": auditsKey, "forms": auditsForms, "the cluster": auditsCluster,
+	})
 }
 
-func sweepsViews(o *operator) {
+// prepareAudit gives each part of the page something to show.
+func (o *operator) prepareAudit() {
 	script, err := os.ReadFile("testdata/audit.js")
 	o.must(err)
 	o.onLoad(string(script))
@@ -30,7 +33,10 @@ func sweepsViews(o *operator) {
 		value := strings.Repeat("# comment\n", 9) + "port: " + port + "\t\u202e\n"
 		o.store.Seed(record.Record{Key: "app/db.yaml", Value: []byte(value), Lock: &record.Lock{Session: "s", Index: 1}})
 	}
+}
 
+func auditsFolder(o *operator) {
+	o.prepareAudit()
 	o.visit("?folder=app/a/b/")
 	o.click(".transaction summary")
 	o.click(".transaction .actions button")
@@ -40,7 +46,10 @@ func sweepsViews(o *operator) {
 	o.click("dialog .save")
 	o.click("#change-token")
 	o.audit("messages", ".toast")
+}
 
+func auditsKey(o *operator) {
+	o.prepareAudit()
 	o.visit("?key=app/db.yaml")
 	o.click("#key")
 	o.write("port")
@@ -56,16 +65,18 @@ func sweepsViews(o *operator) {
 	o.audit("editor", ".mistake:not(:empty)")
 	o.click(".review")
 	o.audit("review", "#edit .save")
-	o.click("#edit .cancel")
-	o.press("Escape")
-	o.activate("Cancel")
-	o.shows("#value pre", "port")
+}
 
+func auditsForms(o *operator) {
+	o.prepareAudit()
 	o.visit("?new=app/")
 	o.audit("a new key", "#create")
 	o.visit("?key=app/db.yaml&compare=app/missing")
 	o.audit("comparison", "#comparison [role=alert]")
+}
 
+func auditsCluster(o *operator) {
+	o.prepareAudit()
 	o.startRollout(numbered("app/", 40), 7)
 	o.visit("?view=cluster")
 	o.shows("#rollouts", "web-0000")

@@ -155,7 +155,7 @@ func (o *operator) shows(selector, text string) {
 
 func (o *operator) useToken(token string) {
 	o.t.Helper()
-	o.run(`$('#change-token').focus()`)
+	o.run(`document.querySelector('#change-token').focus()`)
 	o.press("Enter")
 	o.write(token)
 	o.press("Enter")
