@@ -92,7 +92,7 @@ groups:
           page: deploy/docs/troubleshooting.md
           line: A certificate expires
 
-      # The program judges by the certificate's lifetime, so short-lived ones that are renewed in time never fire.
+      # The program judges by the certificate's lifetime, so one that is renewed on time doesn't fire.
       - alert: RingkvCertificateExpiring
         expr: ringkv_certificate_expiry_timestamp_seconds - time() >= 0 and ringkv_certificate_expiring == 1
         for: 5m

@@ -28,11 +28,11 @@ type Report struct {
 
 const (
 	day = 24 * time.Hour
-	// A certificate that lasts for longLived or more may be renewed by hand, so its warning comes longNotice ahead.
-	longLived, longNotice = 80 * day, 21 * day
-	// Shorter ones are renewed automatically, some only when a tenth of their lifetime is left. Their warning comes
-	// later than that, so that it means that the renewal has failed.
-	shortNoticeDivisor = 20
+	// The warning begins when a fifteenth of the lifetime is left. Some tools renew only when a tenth is left, and the
+	// warning comes later than that, so that it means that the renewal has failed.
+	noticeDivisor = 15
+	// maxNotice is enough to renew a long-lived certificate by hand.
+	maxNotice = 21 * day
 )
 
 // Of returns the report on a chain, which begins with its leaf.
@@ -55,9 +55,7 @@ func Of(use Use, chain []*x509.Certificate, now time.Time) Report {
 
 // IsOverdue reports whether a certificate has expired, or should have been renewed by now.
 func IsOverdue(cert *x509.Certificate, now time.Time) bool {
-	notice := longNotice
-	if lifetime := cert.NotAfter.Sub(cert.NotBefore); lifetime < longLived {
-		notice = lifetime / shortNoticeDivisor
-	}
+	lifetime := cert.NotAfter.Sub(cert.NotBefore)
+	notice := min(lifetime/noticeDivisor, maxNotice)
 	return cert.NotAfter.Sub(now) <= notice
 }
