@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +16,8 @@ import (
 
 // Describe returns the accessor and the description of a token. Both are empty if there is no such
 // token, no Consul, or a Consul without ACLs. After an error, a later call may succeed. Describe is
-// independent of -trust, and authorizes nothing. A token from a login is described by its accessor, its roles or
-// identities, and its auth method.
+// independent of -trust, and authorizes nothing. A token from a login is described by its accessor, its name, its
+// roles, policies or identities, and its auth method.
 func (ac *Control) Describe(ctx context.Context, token string) (accessor, description string, err error) {
 	consul, ok := ac.Consul.(agent)
 	token = strings.TrimSpace(token)
@@ -42,12 +43,25 @@ func (ac *Control) Describe(ctx context.Context, token string) (accessor, descri
 // the login may follow.
 var loginDescription = regexp.MustCompile(`^token created via (OIDC )?login(: |$)`)
 
-// descriptionOf returns a name that tells a token from others. That of a login is like "1a2b3c4d team-a via ci". Its
-// most specific parts come first, because tables cut long names off.
+// randomSuffix matches the number that Consul appends to the name of a token from an auth method. It would fill half of
+// a table's column, and the accessor tells tokens apart already.
+var randomSuffix = regexp.MustCompile(`-\d{10,}$`)
+
+// descriptionOf returns a name that tells a token from others. That of a login is like
+// "1a2b3c4d jwt-ci-anna team-a via ci". Its most specific parts come first, because tables cut long names off.
 func descriptionOf(token *api.ACLToken) string {
-	if token.AuthMethod == "" {
-		return token.Description
+	parts := []string{token.Name, token.Description}
+	if token.AuthMethod != "" {
+		parts = []string{fmt.Sprintf("%.8s", token.AccessorID), randomSuffix.ReplaceAllString(token.Name, ""),
+			strings.Join(grantsOf(token), "+"), "via", token.AuthMethod,
+			loginDescription.ReplaceAllString(token.Description, "")}
 	}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), " ")
+}
+
+// grantsOf returns the sorted names of a token's roles, policies and identities. A templated policy goes by the service
+// or node that it is for, if it has one.
+func grantsOf(token *api.ACLToken) []string {
 	var grants []string
 	for _, link := range slices.Concat(token.Roles, token.Policies) {
 		grants = append(grants, link.Name)
@@ -58,8 +72,13 @@ func descriptionOf(token *api.ACLToken) string {
 	for _, node := range token.NodeIdentities {
 		grants = append(grants, node.NodeName)
 	}
+	for _, policy := range token.TemplatedPolicies {
+		name := policy.TemplateName
+		if policy.TemplateVariables != nil {
+			name = cmp.Or(policy.TemplateVariables.Name, name)
+		}
+		grants = append(grants, name)
+	}
 	slices.Sort(grants)
-	parts := []string{fmt.Sprintf("%.8s", token.AccessorID), strings.Join(slices.Compact(grants), "+"),
-		"via", token.AuthMethod, loginDescription.ReplaceAllString(token.Description, "")}
-	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), " ")
+	return slices.Compact(grants)
 }
