@@ -11,7 +11,8 @@ import (
 )
 
 // This file remembers the accessor of each token, by which logs name it. An accessor never changes, so it is kept
-// after its token is deleted, and during a Consul outage.
+// after its token is deleted, and during a Consul outage. The first authorization of a new token with the same secret
+// replaces it.
 
 const (
 	maxAccessors = 16_384 // one more evicts another, about which Consul is then asked again

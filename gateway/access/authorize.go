@@ -156,6 +156,7 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	calling, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
 	if b.err == nil {
+		ac.forgetExpired(c.id, t)
 		c.renewProofs(calling, t, b)
 	}
 	questions := ac.sealBatch(c.id, t, b)
@@ -236,7 +237,7 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Ti
 	}
 	ac.answered = time.Now()
 	if a.Unknown {
-		ac.markUnknownLocked(id, t)
+		ac.markUnknownLocked(id, t, time.Now())
 	} else {
 		t.valid = true
 		delete(ac.unknownTokens, id)

@@ -44,6 +44,8 @@ type token struct {
 	batches int                 // number of queued and in-flight batches
 }
 
+func (t *token) isExpired(now time.Time) bool { return !t.expires.IsZero() && !now.Before(t.expires) }
+
 // A decision is Consul's answer to a set of questions.
 type decision struct {
 	allowed allowed
@@ -82,7 +84,7 @@ func (a *allowed) count() (n int) {
 
 // lookUp returns the cached decision on a set of questions about keys, and whether it is within its
 // TTL. That is the set's own, unless it has expired and newer proofs cover the keys. A token past its
-// expiry time counts as unknown, whatever is cached.
+// expiry time counts as unknown since that time, whatever is cached.
 func (ac *Control) lookUp(id, set hash, keys []string) (r decision, fresh bool) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
@@ -94,8 +96,8 @@ func (ac *Control) lookUpLocked(id, set hash, keys []string) (r decision, fresh 
 	if at, ok := ac.unknownTokens[id]; ok {
 		r = decision{at: at, unknown: true}
 	} else if t := ac.tokens[id]; t != nil {
-		if !t.expires.IsZero() && !now.Before(t.expires) {
-			return decision{at: t.expires, unknown: true}, true
+		if t.isExpired(now) {
+			return decision{at: t.expires, unknown: true}, now.Sub(t.expires) < unknownTokenTTL
 		}
 		if r = t.decisions[set]; now.Sub(r.at) >= r.ttl() && t.proofs.at.After(r.at) && t.proofs.use(keys, now) {
 			return decision{allowed: everything, at: t.proofs.at, expiryKnown: t.expiryKnown}, t.proofs.fresh(now)
@@ -145,20 +147,30 @@ func (ac *Control) evictLocked() {
 	}
 }
 
-// markUnknownLocked drops the decisions of a token that Consul doesn't know, and adds the token to
-// the negative cache.
-func (ac *Control) markUnknownLocked(id hash, t *token) {
+// forgetExpired moves a token that is past its expiry time to the negative cache. The caller holds t.turn.
+func (ac *Control) forgetExpired(id hash, t *token) {
+	ac.mu.Lock()
+	defer ac.mu.Unlock()
+	if t.isExpired(time.Now()) {
+		ac.markUnknownLocked(id, t, t.expires)
+	}
+}
+
+// markUnknownLocked adds a token to the negative cache, as of a time. It drops all that is cached about the token,
+// because an operator may create another one with the same secret. The caller holds t.turn.
+func (ac *Control) markUnknownLocked(id hash, t *token, at time.Time) {
 	ac.decisions -= len(t.decisions)
 	clear(t.decisions)
 	ac.setProofsLocked(t, nil)
-	t.valid = false
+	t.valid, t.name = false, ""
+	t.expires, t.expiryKnown = time.Time{}, false
 	if len(ac.unknownTokens) >= maxUnknownTokens {
 		for victim := range ac.unknownTokens {
 			delete(ac.unknownTokens, victim)
 			break
 		}
 	}
-	ac.unknownTokens[id] = time.Now()
+	ac.unknownTokens[id] = at
 }
 
 // releaseLocked drops the entry of a token that has no decisions, no proofs and no pending batch.

@@ -92,6 +92,22 @@ func TestNoTokenOutlastsItsExpiry(t *testing.T) {
 	}
 }
 
+func TestAnExpiredTokenStaysRejectedThroughAnOutage(t *testing.T) {
+	inOutages(t, func(t *testing.T, f *fake, begin func()) {
+		f.expiry = map[string]time.Time{"app": time.Now().Add(time.Second)}
+		c := with(t, start(t, f, "none"), "app")
+		want(t, c, "app/a", "read write")
+		time.Sleep(time.Second + unknownTokenTTL)
+		begin()
+		for range 30 { // before and after the outage is noticed
+			if err := c.May(t.Context(), Read, "app/a"); err != error(errUnknownToken) {
+				t.Fatalf("a token that has expired gets %v", err)
+			}
+			time.Sleep(10 * time.Second)
+		}
+	})
+}
+
 func TestATokenOfUnknownExpiryWorksOnlyWithConsul(t *testing.T) {
 	inOutages(t, func(t *testing.T, f *fake, begin func()) {
 		f.vague = errors.New("502 from a proxy")
