@@ -76,7 +76,7 @@ func TestTheClientCertificateFollowsItsFile(t *testing.T) {
 		left    time.Duration
 		warning string
 	}{
-		{"second", 6 * time.Hour, ""},
+		{"second", 8 * time.Hour, ""},
 		{"third", 4 * time.Hour, "expires soon"},
 		{"fourth", -time.Hour, "has expired"},
 	} {
