@@ -122,6 +122,10 @@ func (n *node) registerMetrics() {
 		func() float64 { return float64(n.storage.Stats().LiveBytes) })
 	gauge("store_disk_bytes", "Size of the segment files, including records that await compaction.",
 		func() float64 { return float64(n.storage.Stats().DiskBytes) })
+	n.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "ringkv_store_write_delay_seconds_total",
+		Help: "Time for which commits were delayed, so that compaction catches up while disk space is low.",
+	}, func() float64 { return n.storage.Stats().WriteDelay.Seconds() }))
 	gauge("store_disk_free_bytes",
 		"Free space on the data directory's disk. Space taken by history counts as free.",
 		func() float64 { free, _ := n.diskSpace(); return float64(free) })

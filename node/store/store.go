@@ -191,6 +191,8 @@ type Stats struct {
 	PastDropped int64
 	// WriteError is why the disk has refused the last write, unless it is full. Check tries again.
 	WriteError string
+	// WriteDelay is how long commits have been delayed for compaction to catch up, in total since the store was opened.
+	WriteDelay time.Duration
 	// DeletedMemory is the part of Budgeted.Memory that tombstones take.
 	DeletedMemory int64
 	// MemoryExceeded says that the keys haven't fitted into their memory since the start, or since its limit changed.

@@ -17,7 +17,25 @@ const (
 	minDelayedBytes = 64 << 10
 	// maxWriteDelay is far below the timeout of a write, since other writes wait behind a delayed batch.
 	maxWriteDelay = 250 * time.Millisecond
+	// delayWarningInterval is the least time between two log lines about delayed writes.
+	delayWarningInterval = time.Minute
 )
+
+// delayWrite waits for as long as writeDelay says, and reports that in the log and in Stats.
+func (s *Store) delayWrite(b store.Batch) {
+	delay := s.writeDelay(b)
+	if delay == 0 {
+		return
+	}
+	s.delayWarnings.Do(func() {
+		st := s.Stats()
+		s.log.Warn("writes are delayed until compaction catches up, because disk space is low and most of the log is "+
+			"overwritten or deleted values: find the client that writes large values with ringkv top, or enlarge the disk",
+			"delay", delay, "disk_bytes", st.DiskBytes, "live_bytes", st.LiveBytes)
+	})
+	s.writesDelayed.Add(int64(delay))
+	time.Sleep(delay)
+}
 
 // writeDelay returns how long a batch must wait. That is 0 unless space is low, and most of the log is garbage. A full
 // disk delays nothing, since it rejects new values anyway.

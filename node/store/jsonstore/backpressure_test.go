@@ -3,7 +3,9 @@ package jsonstore
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,6 +52,33 @@ func TestOnlyAWriterThatOutrunsCompactionIsDelayed(t *testing.T) {
 			expect("a write after compaction", store.ForValues, size, 0)
 		})
 	}
+}
+
+func TestDelayedWritesAreCountedAndLoggedOnceAMinute(t *testing.T) {
+	const size = 2 * minDelayedBytes
+	const delay = size * time.Second / delayedWriteRate
+	synctest.Test(t, func(t *testing.T) {
+		f := &filling{t: t, disk: faulty.New()}
+		f.disk.Resize(16 << 20)
+		f.open()
+		var log strings.Builder
+		f.log = slog.New(slog.NewTextHandler(&log, nil))
+		write := func(wantDelay time.Duration, wantLines int) {
+			t.Helper()
+			err := f.write(store.ForValues, "key", size)
+			got, lines := f.Stats().WriteDelay, strings.Count(log.String(), "writes are delayed")
+			if err != nil || got != wantDelay || lines != wantLines {
+				t.Fatalf("the total delay is %v, want %v and %d warnings (%v):\n%s", got, wantDelay, wantLines, err, &log)
+			}
+		}
+		for f.garbageWanted() == 0 {
+			write(0, 0)
+		}
+		write(delay, 1)
+		write(2*delay, 1)
+		time.Sleep(delayWarningInterval)
+		write(3*delay, 2)
+	})
 }
 
 // The writes that a full disk still takes, such as deletions, would wait behind a delayed one.

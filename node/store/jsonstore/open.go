@@ -33,6 +33,7 @@ const madeFile = "store.json"
 func Open(d disk.Disk, options Options) (*Store, error) {
 	s := &Store{disk: d, options: options.withDefaults(), segments: newSegments(), maintenance: semaphore.NewWeighted(1)}
 	s.log, s.clock = s.options.Log, retention.NewClock(s.options.Now)
+	s.delayWarnings.Interval = delayWarningInterval
 	s.measure(d)
 	s.newArchive()
 	s.reserve = reserve.New(s.disk)

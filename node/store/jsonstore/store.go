@@ -43,6 +43,9 @@ type Store struct {
 	writeError atomic.Pointer[string]    // see store.Stats
 	loggedFull atomic.Bool               // the log last said that the disk is full
 
+	writesDelayed atomic.Int64   // see store.Stats.WriteDelay
+	delayWarnings rate.Sometimes // throttles the warning about delayed writes
+
 	probing sync.Mutex // held while a Check waits for the disk
 	probe   disk.File  // the file that Check writes
 	probes  uint64     // what Check last wrote there
@@ -172,6 +175,7 @@ func (s *Store) Stats() store.Stats {
 	st.PastSince, st.PastBytes = s.archive.Extent()
 	st.DeletedMemory, st.MemoryExceeded = s.index.DeletedMemory(), s.index.Memory.Exceeded()
 	st.PastDropped = s.droppedBytes.Load()
+	st.WriteDelay = time.Duration(s.writesDelayed.Load())
 	for _, seg := range s.segments.list() {
 		st.Segments++
 		st.LiveBytes += seg.live.Load()

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"ringkv/gateway/record"
 	"ringkv/hashring"
@@ -21,7 +20,7 @@ func (s *Store) Apply(b store.Batch) error {
 	if err := s.checkBatch(b); err != nil {
 		return err
 	}
-	time.Sleep(s.writeDelay(b)) // outside of the lock, which compaction needs
+	s.delayWrite(b) // outside of the lock, which compaction needs
 	s.commit.Lock()
 	defer s.commit.Unlock()
 	format, empty := s.formatFor(b), len(b.Records)+len(b.Drop)+len(b.Slots) == 0
