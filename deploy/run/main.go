@@ -1,8 +1,8 @@
 //go:build unix
 
-// Program run starts a local cluster, prints what to try, and stops the cluster at Ctrl-C. For
-// `make run` that is Consul, some nodes and a gateway. For `make demo` (-demo) it is the same without
-// Consul: see demo.go. It is not for production. Start reading at run.
+// Program run starts a local cluster, prints what to try, and stops the cluster at Ctrl-C, or when
+// its terminal is closed. For `make run` that is Consul, some nodes and a gateway. For `make demo` (-demo)
+// it is the same without Consul: see demo.go. It is not for production. Start reading at run.
 package main
 
 import (
@@ -23,6 +23,7 @@ import (
 	"syscall"
 	"time"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/deploy/process"
 )
 
@@ -66,6 +67,11 @@ func main() {
 	}
 	interrupted, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	// Only Linux kills the children with their parent, so run has to outlive its terminal to stop them. The reader of
+	// its output, such as tee, may have gone with the terminal.
+	interrupted, stopOnHangup := output.UntilHangup(interrupted)
+	defer stopOnHangup()
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	self, err := os.Executable()
 	cfg.bin = filepath.Dir(self)
 	switch {
