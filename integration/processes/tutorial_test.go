@@ -92,6 +92,9 @@ func TestTheGuideForTeamsIsRight(t *testing.T) {
 		if err := step.compare(out); err != nil {
 			t.Error(err)
 		}
+		if strings.Contains(step.commands, "apply -q -yes") { // the retry of a deployment must keep its undo command
+			runJob(token, step.commands)
+		}
 		for key, want := range ownKeys {
 			if got := runJob(reader, "ringkv get -q -exit-if-no 0 "+key+"\n"); got != want {
 				t.Fatalf("after\n%s%s is %q, want %q", step.commands, key, got, want)
