@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -33,9 +34,9 @@ func TestLicensesOfLinkedModulesAreCollected(t *testing.T) {
 	if err := os.CopyFS(dir, tree); err != nil {
 		t.Fatal(err)
 	}
-	collect := func() (string, error) {
+	collect := func(env ...string) (string, error) {
 		cmd := exec.Command(script, ".")
-		cmd.Dir = dir
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
@@ -48,6 +49,20 @@ func TestLicensesOfLinkedModulesAreCollected(t *testing.T) {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is missing:\n%s", want, out)
 		}
+	}
+
+	// Homebrew's Go has no LICENSE in GOROOT.
+	realGo, err := exec.LookPath("go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	bin := t.TempDir()
+	wrapper := fmt.Sprintf("#!/bin/sh\n[ \"$*\" != 'env GOROOT' ] || exec echo '%s'\nexec '%s' \"$@\"\n", bin, realGo)
+	if err := os.WriteFile(filepath.Join(bin, "go"), []byte(wrapper), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := collect("PATH=" + bin + ":" + os.Getenv("PATH")); err != nil || !strings.Contains(out, "The Go Authors") {
+		t.Errorf("without a LICENSE in GOROOT: %v:\n%s", err, out)
 	}
 
 	if err := os.Remove(filepath.Join(dir, "lib/LICENSE.md")); err != nil {

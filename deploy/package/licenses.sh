@@ -32,8 +32,9 @@ echo "available under its name and version, with: go mod download NAME@VERSION"
 
 heading "Go $(go env GOVERSION): the runtime and the standard library"
 root=$(go env GOROOT)
-# Distributions may move Go's license elsewhere. The Go project's modules have the same text.
-[ -f "$root/LICENSE" ] || root=$(go list -f '{{.Dir}}/..' golang.org/x/sys/unix)
+# Distributions such as Homebrew move Go's license elsewhere. The Go project's modules have the same text, and this
+# script's repository requires one of them.
+[ -f "$root/LICENSE" ] || root=$(go -C "$(dirname "$0")/../.." list -f '{{.Dir}}/..' golang.org/x/sys/unix)
 [ -f "$root/LICENSE" ] || { echo "licenses.sh: Go's LICENSE is missing: use a Go from https://go.dev/dl" >&2; exit 1; }
 texts "$root" | show "$root"
 
