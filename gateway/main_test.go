@@ -43,8 +43,8 @@ func TestLinkerReachesTheRuntime(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	build := exec.Command("make", "-C", "..", "--eval=probe: ; cd '"+dir+"' && $(call SHIP,probe,.)", "probe",
-		"AWAKE=schedtrace=1")
+	build := exec.Command("make", "-C", "..", "-f", "Makefile", "-f", "-", "probe", "AWAKE=schedtrace=1")
+	build.Stdin = strings.NewReader("probe: ; cd '" + dir + "' && $(call SHIP,probe,.)\n") // make 3.81 has no --eval
 	build.Env = append(os.Environ(), "MAKEFLAGS=")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v: %s", build, err, out)

@@ -78,7 +78,7 @@ func TestVersionsOfBuildsGrow(t *testing.T) {
 	} {
 		shell(step.do)
 		version, debian, _ := strings.Cut(
-			shell(`make -s --eval='show: ; @echo "$(VERSION) $(DEBIAN)"' show `+step.args), " ")
+			shell(`echo 'show: ; @echo "$(VERSION) $(DEBIAN)"' | make -s -f Makefile -f - show `+step.args), " ")
 		want := strings.ReplaceAll(step.want, "COMMIT", shell("git rev-parse --short=7 HEAD"))
 		if version != want {
 			t.Errorf("the version is %q, want %q", version, want)

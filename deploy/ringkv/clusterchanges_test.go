@@ -389,7 +389,7 @@ func (s clusterShell) edits() {
 		return fmt.Sprintf(`{"key":"e/a.json","value":%q,"type":"application/json","flags":7,"expires":9000000000}`+"\n", value)
 	}
 	s.sendToGateway("POST", "/import", line(`{"a":1}`))
-	s.with("EDITOR=false", "VISUAL=stat -c %a:%n").run(0, `600:.*/a.json\n.*unchanged`, "ringkv edit e/a.json")
+	s.with("EDITOR=false", "VISUAL=ls -l").run(0, `-rw-------.*/a.json\n.*unchanged`, "ringkv edit e/a.json")
 	s.with("EDITOR=false").run(1, "nothing was stored: the editor", "ringkv edit e/a.json")
 	s.with("EDITOR=echo >>").run(0, "unchanged", "ringkv edit e/a.json")
 	// edit runs the command with an editor, and wants the file that it leaves behind to have a text, or no file.
@@ -410,8 +410,8 @@ func (s clusterShell) edits() {
 	edit(s, "echo '[2]' >", 0, "1 of 1", "")
 	edit(s, "echo '[3,' >", 1, "(?s)your edit is in .*not valid JSON", "[3,\n")
 	huge := s.t.TempDir() // for a sparse file
-	s.with("EDITOR=truncate -s 100M", "TMPDIR="+huge).run(1, "(?s)your edit is in .*the file has more than .*-max-value",
-		"ringkv edit e/a.json")
+	s.with("EDITOR=echo | dd bs=1048576 seek=100 2>/dev/null >", "TMPDIR="+huge).run(1,
+		"(?s)your edit is in .*the file has more than .*-max-value", "ringkv edit e/a.json")
 	if kept, _ := filepath.Glob(filepath.Join(huge, "*", "a.json")); len(kept) != 1 {
 		s.t.Errorf("an edit that is too large leaves the files %q, want one", kept)
 	}

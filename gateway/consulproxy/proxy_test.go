@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -176,7 +175,8 @@ func TestAgentAtAUnixSocketOrBehindAPrefix(t *testing.T) {
 	show := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, r.URL.EscapedPath()+"?"+r.URL.RawQuery)
 	})
-	socket := filepath.Join(t.TempDir(), "consul.sock")
+	t.Chdir(t.TempDir()) // the path of a socket must be short
+	const socket = "./consul.sock"
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)

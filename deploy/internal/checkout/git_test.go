@@ -67,7 +67,7 @@ func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
 			`"link" is a symbolic link that Git has written as text`},
 		"a replaced link": {all + "rm config/link; printf 22 >config/link", `app/link@1="22" spared 0`},
 		"a conflict": {all + "printf 2 >config/dir/b; git stash; printf 3 >config/dir/b; git commit -am 3; " +
-			"! git stash pop", `"dir/b" is in a merge conflict`},
+			"! (git stash pop)", `"dir/b" is in a merge conflict`}, // Bash 3.2 would exit inside the function
 		"LFS": {all + `printf 'version https://git-lfs.github.com/spec/v1\noid sha256:4d\nsize 1\n' >config/new`,
 			`"new" is a pointer of Git LFS`},
 		"git-annex": {all + `echo /annex/objects/SHA256E-s1--4d >config/a`, `"a" is a pointer of git-annex`},
