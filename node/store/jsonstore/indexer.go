@@ -51,8 +51,8 @@ func (s *Store) writeWantedIndexes(ctx context.Context, speed rate.Limit) rate.L
 		speed = max(speed, wanted)
 	default:
 	}
-	if speed == 0 {
-		return 0
+	if speed == 0 || s.garbageWanted() > 0 { // disk space matters more than the speed of queries
+		return speed
 	}
 	for range s.unindexed() { // files that are sealed meanwhile must not hold up compaction for good
 		more, err := s.writeVersionIndexLocked(ctx, speed)

@@ -95,7 +95,7 @@ func TestVersionIndexesWait(t *testing.T) {
 
 // Compaction can hold maintenance for minutes after a large deletion, which is when its undo reads the history.
 func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
-	for _, isQueried := range []bool{true, false} {
+	for _, c := range []struct{ isQueried, isSpaceLow bool }{{true, false}, {false, false}, {true, true}} {
 		var s *Store
 		var unindexed []int // at the start of each run
 		o := small()
@@ -111,14 +111,17 @@ func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
 			mustApply(t, s, record.Record{Key: fmt.Sprint("live", i), Version: at(1), Value: bytes.Repeat([]byte("v"), 100)},
 				record.Record{Key: "k", Version: at(i + 1), Value: bytes.Repeat([]byte("v"), 2000)})
 		}
-		if isQueried {
+		if c.isQueried {
 			pastOfK(t, s)
+		}
+		if c.isSpaceLow {
+			s.space = func() (free, size int64) { return s.Stats().DiskBytes / (lowShare + 1), 1 << 30 }
 		}
 		if err := s.compact(t.Context()); err != nil || len(unindexed) < 3 {
 			t.Fatalf("compaction took %d runs, and ended with %v", len(unindexed), err)
 		}
-		if hasAll := slices.Max(unindexed[1:]) == 0; hasAll != isQueried {
-			t.Errorf("after a query: %v. So many files had no index during each run: %v", isQueried, unindexed)
+		if want := c.isQueried && !c.isSpaceLow; want && slices.Max(unindexed[1:]) > 0 || !want && unindexed[1] == 0 {
+			t.Errorf("%+v: so many files had no index during each run: %v", c, unindexed)
 		}
 	}
 }
