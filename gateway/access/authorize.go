@@ -236,6 +236,7 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Ti
 		return
 	}
 	ac.answered = time.Now()
+	a.Unknown = a.Unknown || t.isExpired(ac.answered) // Consul's clock may be behind
 	if a.Unknown {
 		ac.markUnknownLocked(id, t, time.Now())
 	} else {

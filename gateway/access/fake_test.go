@@ -26,6 +26,7 @@ type fake struct {
 	mu       sync.Mutex // guards what follows
 	tokens   map[string]map[string]Permission
 	expiry   map[string]time.Time // of some tokens
+	lag      time.Duration        // how far its clock is behind
 	vague    error                // in place of each expiry time
 	down     error                // in place of each answer
 	stalled  time.Time            // no answer comes before this
@@ -76,7 +77,7 @@ func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Ans
 		return Answer{}, err
 	}
 	rules, known := f.tokens[token]
-	if end, ends := f.expiry[token]; ends && !time.Now().Before(end) {
+	if end, ends := f.expiry[token]; ends && !time.Now().Add(-f.lag).Before(end) {
 		known = false
 	}
 	if !known && len(f.tokens) > 0 { // without any, it has no ACLs

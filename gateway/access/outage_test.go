@@ -108,6 +108,21 @@ func TestAnExpiredTokenStaysRejectedThroughAnOutage(t *testing.T) {
 	})
 }
 
+func TestAnExpiredTokenStaysRejectedIfConsulsClockIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		f.expiry, f.lag = map[string]time.Time{"app": time.Now().Add(time.Second)}, time.Hour
+		c := with(t, start(t, f, "none"), "app")
+		want(t, c, "app/a", "read write")
+		for range 3 {
+			time.Sleep(time.Second + unknownTokenTTL)
+			if err := c.May(t.Context(), Read, "app/a"); err != error(errUnknownToken) {
+				t.Fatalf("a token that has expired gets %v", err)
+			}
+		}
+	})
+}
+
 func TestATokenOfUnknownExpiryWorksOnlyWithConsul(t *testing.T) {
 	inOutages(t, func(t *testing.T, f *fake, begin func()) {
 		f.vague = errors.New("502 from a proxy")
