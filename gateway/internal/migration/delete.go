@@ -115,7 +115,8 @@ func deleteInConsul(ctx context.Context, a consulapi.Agent, view *ownership.View
 				p = *httpapi.BadKey.WithDetail("Consul refuses the name " + problem.Quote(odd, problem.LongName) +
 					" in a transaction: first delete it by itself, which needs disable_kv_key_validation in Consul")
 			}
-			p.Unknown = p.Unknown || deleted
+			mayHaveCommitted := p.Outcome == httpapi.NotReady // as when Consul loses its leader during the commit
+			p.Unknown = p.Unknown || deleted || mayHaveCommitted
 			return &p
 		}
 		deleted = true
