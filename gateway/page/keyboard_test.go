@@ -60,6 +60,13 @@ func cancelsWithEscape(o *operator) {
 		escapes(start, ".confirm")
 		o.hasFocusOn(start)
 	}
+	o.run(`window.held = /^kv/; requests = []`)
+	o.activate("Delete")
+	o.click("#confirm .save")
+	o.await(`requests.some((url) => held.test(url))`)
+	o.press("Escape") // it can't stop the request
+	o.check(`$('#confirm') !== null`)
+	o.visit("?key=app/a")
 	o.activate("Edit")
 	o.write("unsaved ")
 	escapes("Review changes", "#edit .save")
@@ -133,7 +140,7 @@ func keepsFocusAfterRejection(o *operator) {
 	o.press("Enter", "Enter", "Escape") // neither the second Enter nor Escape acts during the request
 	o.await(`requests.some((url) => held.test(url))`)
 	o.run(`release()`)
-	o.shows("#edit [role=alert]", "key:write")
+	o.shows("#edit [role=alert]", "Nothing was written") // the warning before it names the missing permission, too
 	o.check(`document.activeElement === $('#edit .save') && requests.filter((url) => url === 'kv/app/a').length === 1`)
 	o.click("#secret")
 	o.write("writer")

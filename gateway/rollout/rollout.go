@@ -49,7 +49,7 @@ type Status struct {
 	Keys []string `json:"keys,omitempty"`
 	// ReachedMachines is only in the response to a GET with ?machines. It names the machines that have the change, in the
 	// order in which they got it, as far as the client has service:read and node:read on them.
-	ReachedMachines []string `json:"reached_machines,omitempty"`
+	ReachedMachines []string `json:"reached_machines,omitzero"`
 	// Earlier is only in the response to a POST with ?dry-run.
 	Earlier []Attempt `json:"earlier,omitempty"`
 

@@ -189,10 +189,11 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 		}
 		status.Keys = slices.Sorted(maps.Keys(readable))
 		if withMachines {
-			status.ReachedMachines, err = h.reachedMachines(r, client, e)
+			reached, err := h.reachedMachines(r, client, e)
 			if err != nil {
 				return err
 			}
+			status.ReachedMachines = append([]string{}, reached...) // an absent list stands for an older gateway
 		}
 		all = append(all, status)
 	}

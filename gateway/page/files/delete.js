@@ -1,7 +1,7 @@
 // Deletes a key after a confirmation. The request has If-Match, so it only deletes the version that
 // the user has seen.
 import { rolloutWarning, ttlOnDelete } from './consequences.js';
-import { button, cancelButton, confirmation, find, make, visibleName } from './dom.js';
+import { button, cancelButton, confirmation, find, make, setDisabled, visibleName } from './dom.js';
 import { failure } from './edit.js';
 import { remove } from './kv.js';
 import { withLabel } from './label.js';
@@ -12,6 +12,7 @@ import { lockWarning } from './lock.js';
 export function deleteButton(value, actions, done) {
   const message = make('p', { role: 'alert' });
   const confirm = button(withLabel('Delete'), async () => {
+    setDisabled(cancel, true); // it can't stop a request that is under way
     try {
       await remove(value);
       await done(find('#changes.unavailable') ? 'Deleted.'
@@ -25,6 +26,7 @@ export function deleteButton(value, actions, done) {
         message.replaceChildren(failure(problem));
       }
     }
+    setDisabled(cancel, false);
   }, 'save');
   const cancel = cancelButton('Cancel', () => {
     panel.remove();

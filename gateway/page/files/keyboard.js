@@ -17,7 +17,7 @@ document.addEventListener('keydown', (event) => {
   if (hasModifier || event.isComposing || event.defaultPrevented || find('dialog[open]')) {
     return;
   }
-  if (event.key === 'Escape') {
+  if (event.key === 'Escape' && !event.repeat) { // a held key would also close the next message
     escapeFrom(event.target);
   } else if (event.key === '/' && shortcut.checked && field.checkVisibility() && !event.target.matches('input, textarea')) {
     event.preventDefault();
