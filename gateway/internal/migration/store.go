@@ -48,12 +48,7 @@ func (g Guarded) runBy(ctx context.Context, view *ownership.View, keys []string,
 	if k == writing {
 		g.m.follower.ExpectWrite()
 	}
-	var spans []ownership.Span
-	for _, key := range keys {
-		if s := ownership.Key(key); !view.IsIdle() && view.NeedsGuard(s) {
-			spans = append(spans, s)
-		}
-	}
+	spans := guardedSpans(view, keys)
 	checked := func() error {
 		err := operation()
 		for i := 0; i < len(keys) && err == nil && k == writing; i++ {
@@ -154,27 +149,50 @@ func (g Guarded) WriteBatch(ctx context.Context, writes []coordinator.BatchWrite
 	return results
 }
 
-// runBatch runs an operation that writes keys independently, and returns the error of each. It batches no key if one
-// needs a guard, since those are refused or journaled one by one.
+// runBatch runs an operation that writes keys independently, and returns the error of each. It batches no key if one is
+// Consul's or is moving, since those are refused or journaled one by one.
 func (g Guarded) runBatch(ctx context.Context, keys []string, operation func() []error) []error {
 	view, err := g.m.View(ctx)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(keys))
 	}
-	needsGuard := func(key string) bool { return view.NeedsGuard(ownership.Key(key)) }
-	if !view.IsIdle() && slices.ContainsFunc(keys, needsGuard) {
-		return slices.Repeat([]error{coordinator.ErrNotBatched}, len(keys))
-	}
 	g.m.follower.ExpectWrite()
-	errs := operation()
-	var unconfirmed error // the first failed check, which may have waited for a lease, stands for the later keys too
-	for i := range errs {
-		if errs[i] == nil && unconfirmed == nil {
-			unconfirmed = g.m.checkWritten(ctx, ownership.Key(keys[i]))
+	errs := slices.Repeat([]error{coordinator.ErrNotBatched}, len(keys))
+	checked := func() {
+		errs = operation()
+		var unconfirmed error // the first failed check, which may have waited for a lease, stands for the later keys too
+		for i := range errs {
+			if errs[i] == nil && unconfirmed == nil {
+				unconfirmed = g.m.checkWritten(ctx, ownership.Key(keys[i]))
+			}
+			errs[i] = cmp.Or(errs[i], unconfirmed)
 		}
-		errs[i] = cmp.Or(errs[i], unconfirmed)
+	}
+	spans := guardedSpans(view, keys)
+	if len(spans) == 0 {
+		checked()
+		return errs
+	}
+	err = g.m.guard(ctx, spans, writing, func(a *attempt) error {
+		if !a.InConsul && !a.Moving {
+			checked()
+		}
+		return nil
+	})
+	for i := range errs { // if the keys have moved meanwhile, each stored one has an unknown outcome
+		errs[i] = cmp.Or(errs[i], err)
 	}
 	return errs
+}
+
+// guardedSpans returns the spans of those keys that need Migration.guard.
+func guardedSpans(view *ownership.View, keys []string) (spans []ownership.Span) {
+	for _, key := range keys {
+		if s := ownership.Key(key); !view.IsIdle() && view.NeedsGuard(s) {
+			spans = append(spans, s)
+		}
+	}
+	return spans
 }
 
 // Delete implements kv.Store.
