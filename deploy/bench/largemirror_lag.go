@@ -79,12 +79,7 @@ func (m *mirrorRun) awaitCaughtUp(ctx context.Context) (arrived time.Time, err e
 		return arrived, err
 	}
 	arrived = time.Now()
-	return arrived, m.awaitCheckpoint(ctx, began)
-}
-
-// awaitCheckpoint waits until the mirror's checkpoint has reached a time.
-func (m *mirrorRun) awaitCheckpoint(ctx context.Context, began time.Time) error {
-	return m.runningPrograms().await(ctx, "the mirror has caught up", 50*time.Millisecond, func() error {
+	return arrived, m.runningPrograms().await(ctx, "the mirror has caught up", 50*time.Millisecond, func() error {
 		c, err := m.target.checkpoint(ctx)
 		if err == nil && c.Time.Before(began) {
 			return fmt.Errorf("its checkpoint is %v too old", began.Sub(c.Time))

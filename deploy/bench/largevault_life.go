@@ -5,10 +5,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
+	"ringkv/hashring/poll"
 	"ringkv/integration/load"
 )
 
@@ -68,35 +68,43 @@ func (r *vaultRun) noteSummary() {
 	}
 }
 
-// accident deletes the mount, waits until the mirror has copied that, and restores it. The mirror is stopped during the
-// undo, whose time would otherwise be that of two clusters on the same CPUs.
+// accident deletes the mount, which must stop the mirror, and restores it. The mirror then wouldn't resume by itself,
+// since the client has deleted other keys meanwhile.
 func (m *mirrorRun) accident(ctx context.Context) error {
-	awaitDeletion := func(ctx context.Context) error {
-		if err := m.awaitCheckpoint(ctx, time.Now()); err != nil {
-			return err
-		}
-		left, err := m.target.vaultGateway.countKeys(ctx, vaultFolder+vaultMount)
-		if err == nil && left > 0 {
-			err = fmt.Errorf("the mirror's copy of the mount has %d keys after its deletion", left)
-		}
-		return err
-	}
-	stopMirror := func(ctx context.Context) error {
-		began := time.Now()
-		err := m.withPeaks(ctx, "the mirror of the deletion", awaitDeletion)
-		m.endPhase(phaseSummary{name: "the mirror has the deletion", time: time.Since(began), command: m.stepPeaks.command})
-		return errors.Join(err, m.stopService())
-	}
-	if err := m.deleteAndRestore(ctx, stopMirror); err != nil {
+	if err := m.deleteAndRestore(ctx, m.awaitStopAtMassDeletion); err != nil {
 		return err
 	}
 	return m.asPhase(ctx, "the mirror catches up", func(ctx context.Context) error {
+		cost, err := runCommand(ctx, m.target.mirrorCommand(m.source, "-once", "-max-delete=100"))
+		m.stepPeaks.include(mirrorPeaks{command: cost.peakMemory})
+		if err != nil {
+			return err
+		}
 		if err := m.startService(); err != nil {
 			return err
 		}
-		_, err := m.awaitCaughtUp(ctx)
+		_, err = m.awaitCaughtUp(ctx)
 		return err
 	})
+}
+
+func (m *mirrorRun) awaitStopAtMassDeletion(ctx context.Context) error {
+	service := m.service[0]
+	poll.Await(ctx, sized(m.scale, 15*time.Minute, time.Minute), service.Ended())
+	select {
+	case <-service.Ended():
+		m.service = nil
+	default:
+		return errors.New("the mirror hasn't stopped at the deletion of the mount")
+	}
+	if !strings.Contains(service.Tail(2<<10), "so the mirror stops") {
+		return exitError(service)
+	}
+	left, err := m.target.vaultGateway.countKeys(ctx, vaultFolder+vaultMount)
+	if err == nil {
+		m.report("keys left in the copy when the mirror has stopped", number(left))
+	}
+	return err
 }
 
 // asPhase is besideClient for work that gets a row in the summary.
