@@ -332,4 +332,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 02db672b9ef44eb5
+# Rendered from deploy/chart by `make chart`. Hash: ee7f26bc9d706f18

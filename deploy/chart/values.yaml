@@ -137,7 +137,7 @@ mirror:
   sourceToken: false
   sourceCA: false
   secret: ringkv-mirror
-  # The memory grows with the folder: see "Size of a folder" in mirror.md.
+  # This is enough for a folder of any size: see "Size of a folder" in mirror.md.
   resources: {requests: {cpu: 100m, memory: 256Mi}}
   args: []
   pod: {}

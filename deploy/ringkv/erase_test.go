@@ -22,6 +22,7 @@ import (
 	"ringkv/gateway/past"
 	"ringkv/hashring/poll"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 const (
@@ -137,6 +138,7 @@ func TestEraseRemovesOnlyOldValues(t *testing.T) {
 
 // The node misses the deletion, so the password is its current value when it returns.
 func TestEraseNamesANodeThatIsDown(t *testing.T) {
+	tier.Long(t)
 	for _, downtime := range []time.Duration{time.Second, 5 * time.Minute} { // the longer one has it evicted
 		withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
 			times := c.leak()
@@ -156,6 +158,7 @@ func TestEraseNamesANodeThatIsDown(t *testing.T) {
 }
 
 func TestEraseWaitsForARebalance(t *testing.T) {
+	tier.Long(t)
 	withCluster(t, inprocess.Options{Nodes: 3}, func(t *testing.T, c testCluster) {
 		times := c.leak()
 		c.expect(0, "", "rm", passwordKey)

@@ -323,4 +323,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 6f1af06f51e9eacd
+# Rendered from deploy/chart by `make chart`. Hash: 7dd4d1c4637f4ee6

@@ -536,4 +536,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 98d672ac0beaf296
+# Rendered from deploy/chart by `make chart`. Hash: b5dbd6787a939eb1

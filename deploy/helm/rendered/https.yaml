@@ -358,4 +358,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 48b78745a145e3be
+# Rendered from deploy/chart by `make chart`. Hash: 7a3dc868a864bb18

@@ -529,4 +529,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 1d752ee32731b5bf
+# Rendered from deploy/chart by `make chart`. Hash: 05dd714dc6e3dd7e

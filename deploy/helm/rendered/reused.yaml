@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 41651760ddfec2e2
+# Rendered from deploy/chart by `make chart`. Hash: 679f8b3b98061674

@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 4aca55a9d1779218
+# Rendered from deploy/chart by `make chart`. Hash: 9976795159532397

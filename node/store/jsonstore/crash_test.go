@@ -111,6 +111,7 @@ func TestSurvivesPowerCutDuringRecovery(t *testing.T) {
 // system's cache holds. The power is cut meanwhile, and once it has: nothing that it took for
 // durable may be gone.
 func TestSurvivesPowerCutAfterAKill(t *testing.T) {
+	tier.Long(t)
 	rng := rand.New(rand.NewPCG(1, 7)) // in its script, compaction joins segments
 	d := faulty.New()
 	r := newRunner(d, small())

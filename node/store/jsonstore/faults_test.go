@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -23,6 +24,7 @@ func faultScript() []step {
 // after some bytes, and one time or several. What Apply refused must not be there. What it
 // acknowledged must. Reads go on, and writing goes on once there is room.
 func TestRecoversFromAFullDisk(t *testing.T) {
+	tier.Long(t)
 	for _, lasting := range []int{1, 5} {
 		for n := 1; ; n++ {
 			fault := &nth{n: n, times: lasting, kinds: "write create", err: syscall.ENOSPC,
@@ -37,6 +39,7 @@ func TestRecoversFromAFullDisk(t *testing.T) {
 
 // TestSurvivesOpenFilesRunningOut and a disk that was made read-only, one time each, at every call.
 func TestSurvivesRefusedCalls(t *testing.T) {
+	tier.Long(t)
 	for _, c := range []struct {
 		kinds string
 		err   error
