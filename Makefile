@@ -80,7 +80,8 @@ TEST := $(LIST_SKIPPED) $(SETTINGS:%=-u %) $(GO_TEST) -vet=off
 # CI adds up the time of each target: see integration/timed.
 export TEST_TARGET = $@
 # A ring of 128 slots. In GOFLAGS, the tag would also reach the programs that tests build.
-SMALL_RING := -tags smallring,nomsgpack
+# These builds are only for tests, which need no tables for a debugger.
+SMALL_RING := -tags smallring,nomsgpack -gcflags=ringkv/...=-dwarf=false
 # Real clusters wait for much of the time, so three run at once. Some of these tests run make themselves.
 CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
 CLUSTER_DIRS := ./integration/containers ./integration/processes
@@ -93,8 +94,9 @@ LAST_RELEASE := a0ec7cda
 FROM := $(shell date +%s)
 
 .PHONY: test ci verify test-long ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters race
+# With Go's default GOGC, the compiler, the linker and the tests spend much of their time collecting garbage.
 test: ## while you work: test each guarantee with Go alone; 5 minutes
-	$(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
+	GOGC=400 $(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
