@@ -86,7 +86,7 @@ SMALL_RING := -tags smallring,nomsgpack -gcflags=ringkv/...=-dwarf=false
 CLUSTERS := MAKEFLAGS= $(TEST) -count=1 -p 1 -parallel 3 -timeout 60m $(TAGS)
 CLUSTER_DIRS := ./integration/containers ./integration/processes
 # The slowest packages start first. Otherwise the last one would run alone for a minute.
-SLOWEST := ./node/store/jsonstore ./node/server ./gateway/coordinator ./node/repair
+SLOWEST := ./deploy/ringkv ./integration/inprocess ./node/store/jsonstore ./gateway/coordinator ./node/repair
 # $(call CALLERS,FUNCTION PACKAGES) selects the tests that call a function, such as tier.Long.
 CALLERS = $$(go run ./integration/tier/callers $(1))
 LAST_RELEASE := a0ec7cda
@@ -94,9 +94,10 @@ LAST_RELEASE := a0ec7cda
 FROM := $(shell date +%s)
 
 .PHONY: test ci verify test-long ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters race
-# With Go's default GOGC, the compiler, the linker and the tests spend much of their time collecting garbage.
+# With Go's default GOGC, the compiler, the linker and the tests spend much of their time collecting garbage. Three
+# packages run at once, and on one thread each they need a fifth less CPU time. verify-packages uses all threads.
 test: ## while you work: test each guarantee with Go alone; 5 minutes
-	GOGC=400 $(TEST) -short $(SMALL_RING) -p 3 $(SLOWEST) ./...
+	GOGC=400 $(TEST) -short $(SMALL_RING) -p 3 -cpu 1 $(SLOWEST) ./...
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
@@ -127,9 +128,10 @@ CI_RACED := ./gateway/coordinator ./node/server ./node/replica ./node/handoff ./
 ci-race: consul
 	$(RACE) $(CI_RACED)
 
+# The page's tests spend minutes in a browser, whatever the ring and the seed. So only ci-packages runs them.
 verify-race: consul
-	$(RACE) ./integration/inprocess \
-		$$(go list $(SMALL_RING) ./... | grep -vEx -e 'ringkv/integration(/.*)?' $(CI_RACED:./%=-e ringkv/%))
+	$(RACE) ./integration/inprocess $$(go list $(SMALL_RING) ./... | \
+		grep -vEx -e 'ringkv/integration(/.*)?' -e ringkv/gateway/page $(CI_RACED:./%=-e ringkv/%))
 
 # CI runs these long tests of real clusters. TestCIHasATestOfEachPromise compares them with integration/README.md.
 CI_CLUSTER_TESTS := TestAFailedFsyncIsFinal TestAnAutoscalingGroupReplacesAllMachines TestAnEvictionFillsNoDisk \
@@ -144,8 +146,8 @@ ci-clusters: consul
 # These look for new bugs: on the real ring, on Go's stock runtime, and with a new seed. That seed also decides which
 # twentieth of the known bugs is planted.
 verify-packages: consul
-	TEST_LONG=1 TEST_SEED=$(FROM) $(TEST) -timeout 60m -p 3 ./integration/inprocess $(SLOWEST) \
-		$$(go list ./... | grep -vx -e ringkv/integration/simulation -e ringkv/integration/released)
+	TEST_LONG=1 TEST_SEED=$(FROM) $(TEST) -timeout 60m -p 3 $(SLOWEST) \
+		$$(go list ./... | grep -vx -e ringkv/integration/simulation -e ringkv/integration/released -e ringkv/gateway/page)
 	TEST_LONG=1 $(TEST) -timeout 60m ./integration/simulation -runtime stock -seeds 0 -regressions -stuck 30m
 	$(TEST) -timeout 60m $(SMALL_RING) ./integration/inprocess -run TestOneNodeMayDie -death-stride 7
 	$(TEST) -count=1 -timeout 60m -parallel 2 ./integration/seeded -planted 20 -offset $(FROM)

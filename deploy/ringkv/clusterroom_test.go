@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/room"
 	"ringkv/hashring/placement"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 const (
@@ -134,6 +135,7 @@ func TestAJobWaitsForTheRoomOfDeletedKeys(t *testing.T) {
 }
 
 func TestAnUndoMayUseAllTheRoom(t *testing.T) {
+	tier.Long(t)
 	withRegionsOf(t, oneNode, oneSmallNode(), func(t *testing.T, r *regions) {
 		c, keys := r.target, r.target.keysFor(88, deepFolder)
 		c.expect(0, "", "restore", r.backUp(keys))

@@ -22,6 +22,7 @@ import (
 	"ringkv/deploy/internal/plan"
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 // noon is now in the tests that play a gateway.
@@ -633,6 +634,7 @@ func (c testCluster) storeMany(step int, value string) {
 }
 
 func TestUndoInTrouble(t *testing.T) {
+	tier.Long(t)
 	isUndo := func(r *http.Request) bool {
 		return strings.HasPrefix(r.URL.Path, "/undo/") && !r.URL.Query().Has("dry-run")
 	}

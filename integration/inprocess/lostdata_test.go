@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 // n1 misses a write, and its other two copies get damaged.
@@ -62,6 +63,7 @@ func damage(t *testing.T, data, from, to string) {
 }
 
 func TestTheStatusNamesTheSuccessorOfALostDisk(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	for _, how := range []string{"killed", "stopped"} {
 		t.Run(how, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring/membership"
 	"ringkv/integration/inprocess"
 	"ringkv/integration/load"
+	"ringkv/integration/tier"
 )
 
 // A secondInstallation has the nodes x1 to x3, with the IDs n1 to n3, and the gateway g2.
@@ -127,6 +128,7 @@ func (s secondInstallation) expectNoRemoval(gateway string) {
 }
 
 func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
+	tier.Long(t)
 	withSecondInstallation(t, func(t *testing.T, s secondInstallation, reaches bool) {
 		generation := s.Generation(t)
 		for _, name := range namesakes {
@@ -173,6 +175,7 @@ func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
 }
 
 func TestTheFirstInstallationTakesItsIDsBack(t *testing.T) {
+	tier.Long(t)
 	withSecondInstallation(t, func(t *testing.T, s secondInstallation, _ bool) {
 		first := s.Nodes()
 		s.Kill(t, first...)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 func TestCallersAreFoundThroughHelpers(t *testing.T) {
@@ -29,6 +31,7 @@ func TestCallersAreFoundThroughHelpers(t *testing.T) {
 
 // This test calls only consultest.Start, which calls tier.Need.
 func TestCallersAreFoundThroughFixtures(t *testing.T) {
+	tier.Long(t)
 	args, err := goTestArguments([]string{"tier.Need"}, []string{"ringkv/integration/fakeconsul", "ringkv/hashring"})
 	if err != nil || len(args) != 3 || args[0] != "ringkv/integration/fakeconsul" || !strings.Contains(args[2], "TestContract") {
 		t.Errorf("the arguments are %q (%v), want the package fakeconsul with TestContract", args, err)

@@ -73,6 +73,7 @@ func cutPower(t *testing.T, seed uint64) (states int) {
 // TestSurvivesPowerCutDuringRecovery cuts the power again while what a first cut has left is
 // opened.
 func TestSurvivesPowerCutDuringRecovery(t *testing.T) {
+	tier.Long(t)
 	rng := rand.New(rand.NewPCG(1, 5))
 	d := faulty.New()
 	r := newRunner(d, small())

@@ -115,6 +115,7 @@ func runWithRefusals(t *testing.T, fault *nth) bool {
 // one time or for ever. Nothing may be acknowledged afterwards, no file be synced again that failed
 // once, and what was acknowledged must survive a power cut.
 func TestNeverTrustsAFailedSync(t *testing.T) {
+	tier.Long(t)
 	rng := rand.New(rand.NewPCG(4, 4))
 	for _, times := range []int{1, 1 << 30} {
 		for n := 1; ; n++ {

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/integration/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -165,6 +166,7 @@ func (d *datedStore) thinAny(rng *rand.Rand) (dropped int64) {
 }
 
 func TestSkippingFilesChangesNoAnswer(t *testing.T) {
+	tier.Long(t)
 	var asked, skipping int
 	var dropped int64
 	for seed := range uint64(12) {
