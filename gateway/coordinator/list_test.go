@@ -291,5 +291,8 @@ func TestAListCountsANewReplicaThatHasSkippedAnEpoch(t *testing.T) {
 		if got := listAll(t, co, "", 15); !slices.Equal(got, []string{"k"}) || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("List = %q after %v, want k without a wait for the handoff", got, time.Since(began))
 		}
+		if c.nodes["d"].real.State(slot).Ready() {
+			t.Error("the list has ended only after the handoff")
+		}
 	})
 }
