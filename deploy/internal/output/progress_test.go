@@ -104,6 +104,11 @@ func TestAnEstimateIgnoresEarlierRounds(t *testing.T) {
 
 func TestATerminalsLineMakesWayForOtherOutput(t *testing.T) {
 	var screen strings.Builder
+	mark := func() {
+		statusLine.mu.Lock() // it guards the writes to the terminal
+		defer statusLine.mu.Unlock()
+		screen.WriteString("|")
+	}
 	logOf(t, func(ctx context.Context) {
 		j, stopped, ended := new(job), make(chan struct{}), make(chan struct{})
 		go func() {
@@ -114,10 +119,10 @@ func TestATerminalsLineMakesWayForOtherOutput(t *testing.T) {
 		p := Begin(context.WithValue(ctx, jobKey{}, j), Phase{Name: "a"})
 		time.Sleep(time.Second)
 		Hint("a warning")
-		screen.WriteString("|")
+		mark()
 		time.Sleep(time.Second)
 		p.Finish()
-		screen.WriteString("|")
+		mark()
 		time.Sleep(time.Second)
 		close(stopped)
 		<-ended
