@@ -122,6 +122,22 @@ func TestANewMirrorOnlyAddsKeys(t *testing.T) {
 	})
 }
 
+// A script empties the target's folder, and starts a mirror in the same second.
+func TestANewMirrorBlamesNobodyForAnEarlierDeletion(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		source := inprocess.Keys{"app/a": "1"}
+		r.source.store(source)
+		r.target.expect(0, "", "put", "app/a", "2")
+		time.Sleep(time.Until(time.Now().Add(time.Minute).Truncate(time.Second)) + time.Millisecond)
+		r.target.expect(0, "", "rm", "app/a")
+		status, _, said := r.target.ringkv("mirror", "-from", r.source.url, "-q", "-replace", "app/")
+		if status != 0 || said != "" {
+			t.Errorf("the mirror exits with %d, and says %q", status, said)
+		}
+		r.target.expectKeys("", source)
+	})
+}
+
 func TestMirrorReplaceNamesItsLossesAndAsks(t *testing.T) {
 	withRegions(t, func(t *testing.T, r *regions) {
 		source := inprocess.Keys{"app/changed": "1", "app/new": "1", "app/same": "1"}
