@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/keyname"
+	"ringkv/integration/tier"
 )
 
 type nameCase struct {
@@ -41,6 +42,7 @@ func TestVerdictsOnNewNames(t *testing.T) {
 }
 
 func TestAllCommandsCheckNewNames(t *testing.T) {
+	tier.Long(t)
 	cases := readNameCases(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		for _, tt := range cases {

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/integration/tier"
 )
 
 // A meter counts the records in the nodes' answers to lists.
@@ -151,6 +152,7 @@ func TestPagesEndWithTheirValues(t *testing.T) {
 // Usually one replica sends a key's value. If that one can't, the others do, so that the caller doesn't
 // have to read a quarter of the keys one by one.
 func TestValuesComeAlongWhileANodeIsInTrouble(t *testing.T) {
+	tier.Long(t)
 	troubles := map[string]func(c *cluster){
 		"fails its check": func(c *cluster) {
 			c.kill("b")

@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
+	"ringkv/integration/tier"
 )
 
 // deleteAtomically deletes keys, which are sorted, in one transaction.
@@ -29,6 +30,7 @@ func deleteAtomically(t *testing.T, co *coordinator.Coordinator, keys ...string)
 // The reserves of 1.6 MiB can't hold the copies that an atomic delete makes. Its refusal must leave the keys so that
 // they can be listed and deleted, also if the gateway learns of the full disks only on the way.
 func TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable(t *testing.T) {
+	tier.Long(t)
 	for name, tt := range map[string]struct {
 		keys, size int
 		knows      bool

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/integration/tier"
 )
 
 // An example has the numbers of the lines that a diff must mark, counted from 1.
@@ -157,6 +159,7 @@ func largePairs() map[string][2]string {
 }
 
 func TestLargeValuesAreBounded(t *testing.T) {
+	tier.Long(t)
 	for name, pair := range largePairs() {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
