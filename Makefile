@@ -96,8 +96,11 @@ FROM := $(shell date +%s)
 .PHONY: test ci verify test-long ci-packages ci-race ci-clusters verify-packages verify-race verify-clusters race
 # With Go's default GOGC, the compiler, the linker and the tests spend much of their time collecting garbage. Three
 # packages run at once, and on one thread each they need a fifth less CPU time. verify-packages uses all threads.
+# The tests of the documents and of the benchmark take long to build, and ci-packages runs them.
+test: export GOGC = 400
 test: ## while you work: test each guarantee with Go alone; 5 minutes
-	GOGC=400 $(TEST) -short $(SMALL_RING) -p 3 -cpu 1 $(SLOWEST) ./...
+	$(TEST) -short $(SMALL_RING) -p 3 -cpu 1 $(SLOWEST) \
+		$$(go list $(SMALL_RING) ./... | grep -vx -e ringkv/integration -e ringkv/deploy/bench)
 	$(TEST) -short ./hashring
 	$(TEST) -count=1 ./deploy/run -run '^TestQuickStart$$' -skip /consul
 
@@ -110,7 +113,7 @@ test-long: ci-packages ci-race ci-clusters verify-packages verify-race verify-cl
 
 # Each seed of the simulation is another history of a whole cluster, in fake time. On the repeating runtime, a seed that
 # fails does so again. make test has the first 24.
-ON_REAL_RING := ./integration ./integration/released ./integration/fakeconsul
+ON_REAL_RING := ./integration ./integration/released ./integration/fakeconsul ./deploy/bench
 ci-packages: consul
 	$(TEST) -timeout 30m $(SMALL_RING) -p 3 $(call CALLERS,tier.Long+tier.Need \
 		$$(go list $(SMALL_RING) $(SLOWEST) ./... | grep -vx $(ON_REAL_RING:./%=-e ringkv/%)))

@@ -18,6 +18,7 @@ import (
 
 	"ringkv/gateway/changeset"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 // filesOf parses words such as "a=0 b=1".
@@ -74,6 +75,7 @@ func refuseParameter(w http.ResponseWriter) {
 }
 
 func TestPairsOfApplyNeverMixTheirDirectories(t *testing.T) {
+	tier.Long(t)
 	withCluster(t, inprocess.Options{Static: true, Gateways: 2}, applyInPairs)
 }
 

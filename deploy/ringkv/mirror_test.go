@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/keyfile"
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 func TestAMirrorFailsOverAndBack(t *testing.T) {
@@ -249,6 +250,7 @@ func TestAMirrorOutlastsOutages(t *testing.T) {
 
 // The target stands for one whose folder takes no new keys as long as it has more than 1,000.
 func TestAMirrorWaitsForAFullTarget(t *testing.T) {
+	tier.Long(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		runaway := inprocess.NumberedKeys("app/runaway/", 1030, "v")
 		r.source.store(runaway)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 // copyNumbered sets n keys of a subfolder of app/ in the source, and waits for the mirror. The empty value deletes them.
@@ -17,6 +18,7 @@ func (r *regions) copyNumbered(subfolder string, n int, value string) {
 }
 
 func TestAMirrorOfAQueue(t *testing.T) {
+	tier.Long(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"app/setting": "1"})
 		service := r.startMirror("app/")

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/record"
 	"ringkv/integration/inprocess"
+	"ringkv/integration/tier"
 )
 
 func (r region) expectNoMirrorTodo() {
@@ -20,6 +21,7 @@ func (r region) expectNoMirrorTodo() {
 }
 
 func TestAChainOfMirrorsShowsItsWholeLag(t *testing.T) {
+	tier.Long(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		origin := r.addRegion(9002, oneNode)
 		origin.store(inprocess.Keys{"app/db/a": "1"})

@@ -25,6 +25,7 @@ import (
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
+	"ringkv/integration/tier"
 )
 
 func newRouter(t *testing.T, store kv.Reader) *httpapi.Router {
@@ -326,6 +327,7 @@ func TestWorkOfAPage(t *testing.T) {
 }
 
 func TestLargeValuesEndAPage(t *testing.T) {
+	tier.Long(t)
 	store, value := clustertest.NewStore(t), bytes.Repeat([]byte{'v'}, 1<<20)
 	var want []string
 	for _, key := range numbered("%02d", maxRead>>20+1) {

@@ -15,6 +15,7 @@ import (
 
 // n1 misses a write, and its other two copies get damaged.
 func TestARemovalWarnsOfUnrepairedRecords(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"k": "the first value"})

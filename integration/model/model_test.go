@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"ringkv/integration/model/runner"
+	"ringkv/integration/tier"
 )
 
 var seeds = runner.New(20_000, len(scenes))
@@ -19,6 +20,7 @@ func TestHistories(t *testing.T) {
 // A gateway in a far zone dates ballots and writes ahead. No date makes a history wrong, although nobody here waits
 // for one, and gateways give up at any step.
 func TestHistoriesWithArbitraryDates(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error { return playWithAnyDates(seed, "", log) }

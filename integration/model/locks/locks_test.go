@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"ringkv/integration/model/runner"
+	"ringkv/integration/tier"
 )
 
 var seeds = runner.New(8_000, len(scenes))
@@ -18,6 +19,7 @@ func TestHistories(t *testing.T) {
 
 // A gateway in a far zone dates ballots and writes ahead. No date lets a write pass a lock.
 func TestHistoriesWithArbitraryDates(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error {
