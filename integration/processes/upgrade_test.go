@@ -24,7 +24,7 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "a0ec7cda"
+	lastRelease   = "d3cb8ad0"
 	beforeErase   = "67988f56" // the last one without ringkv erase, prefill and batched imports
 	beforeBulk    = "1d4ffb03" // the last one without bulk writes, large pages of history and sorted segments
 	beforeStops   = "3e82f80d" // the last one without stopped folders and mirrors

@@ -49,11 +49,12 @@ var gatewayRequests = []string{
 	`POST /apply/config/?no-other-keys {"keys":[{"key":"config/only","value":"v"}]}`,
 	`POST /room {"17":{"memory":240,"disk":300}}`, "POST /room nonsense",
 	`POST /syntax/a.json {"old":"{}","value":"{"}`, "POST /syntax/a.json nonsense",
-	`POST /import Ringkv-Bulk: true {"key":"bulk","value":"v"}`, "GET /watch/config/?once&mirror",
+	`POST /import Ringkv-Bulk: true {"key":"bulk","value":"v"}`, "GET /watch/config/?once&paged",
 	"POST /folders/finish?folder=app/&plan", "POST /folders/finish",
 	`POST /history-room {"17":{"replaced":300,"written":300}}`, "POST /history-room nonsense",
 	`POST /history-room?since=0000000000000001-0000000000000001 {"17":{"read":300}}`,
 	`POST /history-room {"17":{"replaced":1000000000000}}`, `POST /import/dry-run?replace&need {"key":"bulk","value":"w"}`,
+	`POST /apply/batch/?batch {"keys":[{"key":"batch/a","value":"v"}]}`, "GET /at/NOW/export?mark-dropped&prefix=batch/",
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
@@ -74,13 +75,12 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		t.Fatal(err)
 	}
 	for _, name := range servers {
-		// Each program first has to learn that all others know locks.
 		c.await(t, name, "PUT /v1/kv/first?acquire=SESSION value", "true")
 		c.askAll(t, name, lockRequests)
 	}
 	c.askAll(t, "kvgateway", gatewayRequests)
 	c.await(t, "kvgateway", "GET /log/leader", `"by"`)
-	c.await(t, "kvnode", "GET /status", `"locks_used": true`)
+	c.askAll(t, "kvnode", []string{"GET /status"})
 
 	work := t.TempDir()
 	key, err := age.GenerateX25519Identity()

@@ -26,7 +26,8 @@ func (c *cluster) rollout(t *testing.T) {
 	send("PUT /rollouts/staged/?id=ID PROGRESS", "PUT /rollouts/staged/?id="+begun.ID+` {"reached":1}`)
 	c.askAll(t, "kvgateway", []string{
 		"GET /rollouts", "GET /as/m1/v1/kv/staged/a", "GET /as/m2/v1/kv/staged/a", "GET /as/m1/kv/staged/a",
-		"POST /rollouts/staged/ nonsense", "DELETE /rollouts/nothing/",
+		"POST /rollouts/staged/ nonsense", "DELETE /rollouts/nothing/", "GET /rollouts?machines",
+		"DELETE /rollouts/staged/?abort=other",
 	})
 	for _, line := range []string{"rollouts", "rollouts -json", "rollouts -abort -json staged/", "rollouts -abort nothing/"} {
 		c.ringkv(t, t.TempDir(), line, line)
