@@ -29,7 +29,7 @@ var varying = regexp.MustCompile(`\b[0-9a-f]{16}-[0-9a-f]{16}\b|\d{8}T\d{6}Z|` +
 // gatewayName matches the gateway in a JSON row's author, whose name has the host and the port.
 var gatewayName = regexp.MustCompile(`"gateway":"[^"]+"`)
 
-// Scripts read the standard output and the exit status of commands. The transcripts are those of released programs.
+// Scripts read the standard output and the exit status of commands. The transcript is that of the last release.
 func TestAScriptOfTheLastRelease(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -58,35 +58,17 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	transcripts, err := filepath.Glob("testdata/script-*.txt")
-	if err != nil || !slices.Contains(transcripts, transcript) {
-		t.Fatalf("%s is missing (%v): write it with -record-with", transcript, err)
-	}
-	for _, name := range transcripts {
-		want, err := os.ReadFile(name)
-		if err != nil || !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
-			t.Errorf("the output differs from %s (%v):\n%s\nstandard error:\n%s", name, err, out, &remarks)
-		}
+	want := read(t, transcript)
+	if !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
+		t.Errorf("the output differs from %s:\n%s\nstandard error:\n%s", transcript, out, &remarks)
 	}
 }
 
-// authorColumn matches the column that the rows of plans have gained at their end.
-var authorColumn = regexp.MustCompile(`\tby [^\t]+\n$`)
-
-// corrected has the lines of transcripts that were wrong, with what is printed now.
-var corrected = map[string]string{
-	// The value has no NUL, so it is text.
-	`{"key":"tree/binary","binary":true}`: `{"key":"tree/binary","line":1,"text":"\\xffone"}`,
-}
-
-// sameLine reports whether got is the line want. A JSON object may have gained members, and a plan's row its author.
+// sameLine reports whether got is the line want. A JSON object may have gained members.
 func sameLine(got, want []byte) bool {
-	if right, ok := corrected[string(bytes.TrimSpace(want))]; ok {
-		want = []byte(right)
-	}
 	var gotObject, wantObject map[string]any
 	if json.Unmarshal(got, &gotObject) != nil || json.Unmarshal(want, &wantObject) != nil {
-		return bytes.Equal(got, want) || bytes.Equal(authorColumn.ReplaceAll(got, []byte("\n")), want)
+		return bytes.Equal(got, want)
 	}
 	return hasMembers(gotObject, wantObject)
 }

@@ -69,9 +69,6 @@ func (f facts) commands(t *testing.T, dir string) {
 		if cmd.ProcessState == nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(out), "unexpected argument") {
-			continue // there may be such a command in a later version
-		}
 		f.add(line, fmt.Sprint("status=", cmd.ProcessState.ExitCode()))
 		if strings.HasSuffix(line, " -h") {
 			for _, m := range flags.FindAllSubmatch(out, -1) {

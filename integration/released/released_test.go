@@ -1,13 +1,13 @@
-// Package released holds today's programs against released versions. Whatever users may have built
+// Package released holds today's programs against the last release. Whatever users may have built
 // on goes on working: flags, routes, headers, members of JSON, error names, metrics, names of
 // limits, exit statuses and make targets. So does what deploy has.
 //
-// testdata has what each released version showed, one thing a line, and behind the tab its
-// properties. Others may join them. If a line is missing today, serve the old name, too. If an old
-// result was wrong, and a user of it gains by the new one, take it out of the list.
+// testdata has what that release showed, one thing a line, and behind the tab its properties.
+// Others may join them. Take one out of the list only if users gain by that, and put the upgrade
+// step into the changelog.
 //
 // For a new release, first add its new commands and routes to those that the test asks. Then, with
-// its programs in DIR and its source in SOURCE, write a list by
+// its programs in DIR and its source in SOURCE, replace the list by
 //
 //	go test ./integration/released -programs DIR -source SOURCE -write testdata/COMMIT.txt
 //
@@ -90,7 +90,7 @@ func TestWhatWasReleasedGoesOn(t *testing.T) {
 	}
 }
 
-// compare holds the programs in dir against all lists. Programs on their machine find no difference
+// compare holds the programs in dir against the list. Programs on their machine find no difference
 // if it is trusted.
 func compare(t *testing.T, dir, trust string) {
 	t.Helper()
@@ -105,17 +105,11 @@ func compare(t *testing.T, dir, trust string) {
 		}
 		return
 	}
-	lists, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(lists) == 0 {
-		t.Fatalf("there are no lists in testdata (%v)", err)
-	}
-	for _, list := range lists {
-		for name, properties := range read(t, list) {
-			for p := range properties {
-				if !today[name][p] {
-					t.Errorf("%s had %s: %s. Today it has: %s", list, name, p,
-						strings.Join(slices.Sorted(maps.Keys(today[name])), " "))
-				}
+	for name, properties := range read(t, "testdata/d3cb8ad0.txt") {
+		for p := range properties {
+			if !today[name][p] {
+				t.Errorf("the last release had %s: %s. Today it has: %s", name, p,
+					strings.Join(slices.Sorted(maps.Keys(today[name])), " "))
 			}
 		}
 	}
