@@ -156,11 +156,6 @@ func TestASmallFolderIsDeletedKeyByKeyIfItsTransactionCannotRun(t *testing.T) {
 			return s.router(t, Options{})
 		}
 	}
-	outdated := func(why string, err error) func(*testing.T, *spiedStore) http.Handler {
-		return func(t *testing.T, s *spiedStore) http.Handler {
-			return s.router(t, Options{Outdated: func(context.Context) (string, error) { return why, err }})
-		}
-	}
 	for name, tt := range map[string]struct {
 		transactions int
 		setUp        func(*testing.T, *spiedStore) http.Handler
@@ -169,8 +164,6 @@ func TestASmallFolderIsDeletedKeyByKeyIfItsTransactionCannotRun(t *testing.T) {
 			s.fullDisks = 1
 			return s.router(t, Options{})
 		}},
-		"an older node":   {0, outdated("node a is too old", nil)},
-		"Consul is stuck": {0, outdated("", context.DeadlineExceeded)},
 		"a store without transactions": {0, func(t *testing.T, s *spiedStore) http.Handler {
 			return newRouter(t, s.Store, Options{Store: struct{ Store }{s}})
 		}},

@@ -63,10 +63,10 @@ func TestApply(t *testing.T) {
 	}
 	checks := func(n int) string { return strings.NewReplacer("app", "src", "delete", "check").Replace(many(n)) }
 	for _, tt := range []struct {
-		path, keys, outdated string
-		err                  error
-		code                 int
-		says, written        string
+		path, keys    string
+		err           error
+		code          int
+		says, written string
 	}{
 		{path: "app/", keys: c + `,{"key":"app/b","version":V,"delete":true},` + a, code: 200,
 			written: `app/a="new",text/plain,7,0,false app/b="",,0,0,true app/c="",,0,0,false`},
@@ -111,7 +111,6 @@ func TestApply(t *testing.T) {
 		{keys: many(1025), code: 413, says: "1024 keys"},
 		{keys: `{"key":"c","value":"` + strings.Repeat("v", 64<<10) + `"}`, code: 413, says: "65536 bytes"},
 		{keys: `{"key":"c","value":"` + strings.Repeat("v", 1<<20) + `"}`, code: 413, says: "65536 bytes"},
-		{path: "?dry-run", keys: a, outdated: "node n1 is too old", code: 501, says: "n1"},
 		{keys: c, err: &coordinator.Error{Err: coordinator.ErrOutcomeUnknown}, code: 504,
 			says: `"outcome":"unknown"`, written: `app/c="",,0,0,false`},
 	} {
@@ -119,8 +118,7 @@ func TestApply(t *testing.T) {
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
 		router.Owners = pinnedKey{key: "locks/a"}
-		Mount(router, Options{Store: s, Reader: source{},
-			Outdated: func(context.Context) (string, error) { return tt.outdated, nil }})
+		Mount(router, Options{Store: s, Reader: source{}})
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/"+tt.path,
 			strings.NewReader(`{"keys":[`+versions.Replace(tt.keys)+"]}")))

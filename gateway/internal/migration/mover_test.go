@@ -145,10 +145,6 @@ func TestRefusals(t *testing.T) {
 		status  int
 		want    string
 	}{
-		{adoptApp, func(w *world, g *gateway) {
-			g.outdated = "upgrade n1"
-			w.consul.put(consul.KVPair{Key: key, Session: session})
-		}, 409, "upgrade n1"},
 		{adoptApp, func(w *world, _ *gateway) {
 			w.consul.put(consul.KVPair{Key: key, LockIndex: 1})
 			w.consul.delayed[key] = true
