@@ -372,11 +372,8 @@ func (r *reference) metrics(all map[string]*exportedMetric) {
 		"Metrics\nthat are marked *Consul* are absent with `-nodes`. `ringkv_wire_client_*` describe " +
 		"connections\nto nodes, and `ringkv_wire_server_*` the connections that a node has accepted.\n")
 	names := slices.Sorted(maps.Keys(all))
-	for _, section := range []string{ofBoth, "Metrics of kvnode", "Metrics of kvgateway", deprecated} {
+	for _, section := range []string{ofBoth, "Metrics of kvnode", "Metrics of kvgateway"} {
 		r.printf("\n### %s\n", section)
-		if section == deprecated {
-			r.printf("\nThese remain for existing alerts and dashboards.\n")
-		}
 		r.table("Metric and labels", "Type", "Description")
 		for _, name := range names {
 			m := all[name]
@@ -395,14 +392,11 @@ func (r *reference) metrics(all map[string]*exportedMetric) {
 	}
 }
 
-const ofBoth, deprecated = "Metrics of both programs", "Deprecated metrics"
+const ofBoth = "Metrics of both programs"
 
 // section returns the heading below which the page has the metric.
 func (m *exportedMetric) section() string {
-	switch {
-	case strings.HasPrefix(m.help, "Deprecated"):
-		return deprecated
-	case len(m.programs) == 1:
+	if len(m.programs) == 1 {
 		return "Metrics of " + slices.Collect(maps.Keys(m.programs))[0]
 	}
 	return ofBoth

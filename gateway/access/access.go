@@ -46,8 +46,8 @@ type Options struct {
 	Metrics prometheus.Registerer
 	Limits  *limits.Set // may be nil
 
-	// Agent is a client of the same agent as Consul, with the program's own token. It reads the agent's
-	// settings. If it is nil, no prefix is proven, and tokens are checked key by key.
+	// Agent is a client of the same agent as Consul, which must then be from NewConsul. It has the program's own
+	// token, and reads the agent's settings. If it is nil, no prefix is proven, and tokens are checked key by key.
 	Agent *api.Client
 
 	// Placement is the key in Consul's KV that holds the placement. Write permission on it authorizes
@@ -113,8 +113,8 @@ func New(o Options) *Control {
 			Name: "ringkv_http_requests_without_token_total",
 			Help: "Requests without a Consul ACL token, which a stricter -trust may reject."})}
 	o.Metrics.MustRegister(ac.tokenless)
-	if consul, ok := o.Consul.(agent); ok && o.Agent != nil {
-		ac.prover = agentProver{consul, o.Agent}
+	if o.Agent != nil {
+		ac.prover = agentProver{o.Consul.(agent), o.Agent}
 	}
 	ac.probed.Store(new(make(chan struct{})))
 	const advice = "add a gateway, or add clients that read many keys to -trust"

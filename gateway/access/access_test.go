@@ -393,7 +393,7 @@ func TestLists(t *testing.T) {
 		keys = slices.Insert(keys, 7, "app/00000a")
 		check(len(keys) / 200)
 		for prefix, ok := range map[string]bool{"app/": true, "app/secret": false, "": false} {
-			if err := c.MayAll(t.Context(), Write, prefix); errors.Is(err, ErrDenied) == ok {
+			if _, err := c.AuthorizePrefix(t.Context(), Write, prefix, nil); errors.Is(err, ErrDenied) == ok {
 				t.Errorf("all keys that begin with %q may be written: %v, want %v", prefix, err, ok)
 			}
 		}

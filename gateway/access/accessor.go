@@ -51,16 +51,15 @@ func (ac *Control) Accessor(ctx context.Context, token string) string {
 	if accessor := a.get(id); accessor != "" {
 		return accessor
 	}
-	consul, ok := ac.Consul.(selfReader)
-	if !ok || strings.ContainsFunc(token, unicode.IsControl) || !ac.mayFindToken(id) {
+	if ac.Consul == nil || strings.ContainsFunc(token, unicode.IsControl) || !ac.mayFindToken(id) {
 		return ""
 	}
 	switch ended, isOwn := a.beginLookup(id); {
 	case isOwn:
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), accessorTimeout)
 		defer cancel()
-		self, _ := consul.ReadSelf(ctx, token) // after an error, the accessor is empty
-		a.endLookup(id, self.accessor)
+		self, _ := ac.Consul.ReadSelf(ctx, token) // after an error, the accessor is empty
+		a.endLookup(id, self.Accessor)
 	case ended != nil:
 		<-ended // within accessorTimeout
 	}

@@ -46,6 +46,12 @@ type Answer struct {
 type Consul interface {
 	// Ask evaluates at most AtOnce questions about a token, which must not be empty.
 	Ask(ctx context.Context, token string, questions []Question) (Answer, error)
+	// ReadSelf returns what Consul says about a token, which must not be empty. Every token may read itself.
+	ReadSelf(ctx context.Context, token string) (Self, error)
+	// MayRegister reports whether a token has service:write on one of the services. It is false if Consul doesn't tell.
+	MayRegister(ctx context.Context, token string, services []string) bool
+	// Scope returns the namespace and partition of the cluster's keys and tokens.
+	Scope() Scope
 }
 
 type agent struct {
@@ -75,7 +81,7 @@ func NewConsul(config *api.Config) (Consul, error) {
 // partition, where it may well write all keys. Other editions ignore both fields.
 func (a agent) Ask(ctx context.Context, token string, questions []Question) (Answer, error) {
 	verbs := map[Permission]api.KVOp{Read: api.KVCheckIndex, Write: api.KVCheckNotExists}
-	ops, scope := make(api.TxnOps, len(questions)), a.scope()
+	ops, scope := make(api.TxnOps, len(questions)), a.Scope()
 	for i, q := range questions {
 		ops[i] = &api.TxnOp{KV: &api.KVTxnOp{Verb: verbs[q.Permission], Key: q.Key,
 			Namespace: scope.Namespace, Partition: scope.Partition}}
@@ -140,15 +146,15 @@ func (a agent) askInHalves(ctx context.Context, token string, questions []Questi
 		Name: cmp.Or(first.Name, second.Name), Strange: cmp.Or(first.Strange, second.Strange)}, nil
 }
 
-// ReadSelf implements selfReader. Every token may read itself.
-func (a agent) ReadSelf(ctx context.Context, token string) (tokenSelf, error) {
+// ReadSelf implements Consul.
+func (a agent) ReadSelf(ctx context.Context, token string) (Self, error) {
 	self, _, err := a.client.ACL().TokenReadSelf((&api.QueryOptions{Token: token}).WithContext(ctx))
 	if err != nil {
-		return tokenSelf{}, err
+		return Self{}, err
 	}
-	found := tokenSelf{accessor: self.AccessorID}
+	found := Self{Accessor: self.AccessorID, Description: descriptionOf(self)}
 	if self.ExpirationTime != nil {
-		found.expires = *self.ExpirationTime
+		found.Expires = *self.ExpirationTime
 	}
 	return found, nil
 }

@@ -101,7 +101,7 @@ func TestWhatARealConsulSays(t *testing.T) {
 	}
 	for token, want := range map[string]time.Time{app.SecretID: {},
 		brief.SecretID: *brief.ExpirationTime} {
-		if got, err := consul.(selfReader).ReadSelf(t.Context(), token); err != nil || !got.expires.Equal(want) {
+		if got, err := consul.ReadSelf(t.Context(), token); err != nil || !got.Expires.Equal(want) {
 			t.Errorf("ReadSelf = %v, %v, want %v", got, err, want)
 		}
 	}

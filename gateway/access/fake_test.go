@@ -173,16 +173,16 @@ func (f *fake) askedAgent() (n int) {
 	return n
 }
 
-func (f *fake) ReadSelf(ctx context.Context, token string) (tokenSelf, error) {
+func (f *fake) ReadSelf(ctx context.Context, token string) (Self, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.selfReads++
 	if err := errors.Join(f.vague, f.down, ctx.Err()); err != nil {
-		return tokenSelf{}, err
+		return Self{}, err
 	} else if f.tokens[token] == nil {
-		return tokenSelf{}, forbiddenError(errUnknownToken.Consul)
+		return Self{}, forbiddenError(errUnknownToken.Consul)
 	}
-	return tokenSelf{"accessor of " + token, f.expiry[token]}, nil
+	return Self{Accessor: "accessor of " + token, Expires: f.expiry[token]}, nil
 }
 
 // change does something to what the fake knows.
@@ -241,3 +241,7 @@ func with(t testing.TB, ac *Control, token string) Client {
 	}
 	return c
 }
+
+func (*fake) MayRegister(context.Context, string, []string) bool { return false }
+
+func (*fake) Scope() Scope { return defaultScope }

@@ -6,8 +6,8 @@ import "cmp"
 // ringkv has no namespaces of its own, so a cluster serves exactly one.
 type Scope struct{ Namespace, Partition string }
 
-// scope returns the Scope that CONSUL_NAMESPACE and CONSUL_PARTITION name.
-func (a agent) scope() Scope {
+// Scope implements Consul. It returns the Scope that CONSUL_NAMESPACE and CONSUL_PARTITION name.
+func (a agent) Scope() Scope {
 	return Scope{cmp.Or(a.config.Namespace, defaultScope.Namespace), cmp.Or(a.config.Partition, defaultScope.Partition)}
 }
 
@@ -15,10 +15,8 @@ var defaultScope = Scope{"default", "default"}
 
 // Scope returns the cluster's Scope. A nil Control has the default namespace and partition.
 func (ac *Control) Scope() Scope {
-	if ac != nil {
-		if consul, ok := ac.Consul.(agent); ok {
-			return consul.scope()
-		}
+	if ac != nil && ac.Consul != nil {
+		return ac.Consul.Scope()
 	}
 	return defaultScope
 }

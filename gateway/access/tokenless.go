@@ -33,16 +33,13 @@ func (ac *Control) AskTokenless(ctx context.Context, services ...string) (Tokenl
 			return Tokenless{}, err
 		}
 	}
-	if agent, ok := ac.Consul.(agent); ok {
-		// Given no token, an agent uses its default token if it has one.
-		found.Register = agent.mayRegister(ctx, "", services) || agent.mayRegister(ctx, anonymous, services)
-	}
+	// Given no token, an agent uses its default token if it has one.
+	found.Register = ac.Consul.MayRegister(ctx, "", services) || ac.Consul.MayRegister(ctx, anonymous, services)
 	return found, ctx.Err()
 }
 
-// mayRegister reports whether a token has service:write on one of the services. It is false if the agent doesn't tell,
-// since authorizePath isn't part of Consul's stable API.
-func (a agent) mayRegister(ctx context.Context, token string, services []string) bool {
+// MayRegister implements Consul. The agent may not tell, since authorizePath isn't part of Consul's stable API.
+func (a agent) MayRegister(ctx context.Context, token string, services []string) bool {
 	type question struct {
 		Resource, Segment, Access string
 		Allow                     bool `json:",omitempty"`

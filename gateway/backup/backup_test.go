@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,9 +23,10 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
-	"ringkv/hashring/capability"
+	"ringkv/gateway/usage"
 )
 
 var _ Store = (*coordinator.Coordinator)(nil)
@@ -35,7 +35,7 @@ func newStore(t *testing.T, records ...record.Record) *clustertest.Store {
 	s := clustertest.NewStore(t)
 	members := slices.Clone(s.Cluster.View().Members())
 	for i := range members {
-		members[i].Wire = capability.BulkRecovery
+		members[i].Wire = 11
 	}
 	s.Cluster.SetView(s.Cluster.View().Document(), members)
 	s.Seed(records...)
@@ -51,21 +51,6 @@ func numbered(format string, n int, rec record.Record) (records []record.Record)
 	return records
 }
 
-// typeless has the lists of older nodes, which leave out types.
-type typeless struct{ *clustertest.Store }
-
-func (s typeless) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
-	coordinator.Page, error,
-) {
-	page, err := s.Store.List(ctx, prefix, after, limit, opt)
-	for _, k := range page.Keys {
-		if k.Record != nil {
-			k.Record.Type = ""
-		}
-	}
-	return page, err
-}
-
 // newRouter serves f with values of up to 1 MB. Keys below locks/ are in Consul.
 // The test has to reach the named limits.
 func newRouter(t *testing.T, f Store, reached ...string) http.Handler {
@@ -73,7 +58,8 @@ func newRouter(t *testing.T, f Store, reached ...string) http.Handler {
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
-	Mount(r, f, func(key string) bool { return strings.HasPrefix(key, "locks/") })
+	r.Owners = pinstest.Pinned("locks/")
+	Mount(r, f, nil)
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	t.Cleanup(func() {
 		if _, text := serve(r, "GET /metrics", ""); !strings.Contains(text, "inflight_bytes 0\n") {
@@ -111,9 +97,6 @@ func TestExportAndImport(t *testing.T) {
 	code, lines := serve(newRouter(t, from), "GET /export", "")
 	if n := strings.Count(lines, "\n"); code != http.StatusOK || n != len(records) {
 		t.Fatalf("GET /export = %d with %d lines, want %d", code, n, len(records))
-	}
-	if _, again := serve(newRouter(t, typeless{from}), "GET /export", ""); again != lines {
-		t.Error("older nodes make another list")
 	}
 	h := newRouter(t, to)
 	for line := range strings.Lines(lines) {
@@ -166,7 +149,7 @@ func TestSizesOfALargeStore(t *testing.T) {
 		w := &listener{ResponseRecorder: httptest.NewRecorder(), heard: time.Now()}
 		h.ServeHTTP(w, httptest.NewRequest("GET", "/du", nil))
 		w.Flush()
-		var a Folder
+		var a usage.Folder
 		if err := json.Unmarshal(w.Body.Bytes(), &a); err != nil || a.Keys != 500 {
 			t.Errorf("GET /du = %q, %v", w.Body, err)
 		}

@@ -12,6 +12,8 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/record"
 )
 
@@ -81,20 +83,11 @@ func TestAnImportBatchesItsNewKeys(t *testing.T) {
 	}
 }
 
-// formerPins says that all keys have left -consul-keys just now.
-type formerPins struct{ httpapi.Owners }
-
-func (formerPins) Await(context.Context) error        { return nil }
-func (formerPins) IsPinned(string) bool               { return false }
-func (formerPins) PinnedUntil(string, bool) time.Time { return time.Now() }
-
-func (formerPins) InConsul(context.Context, string) (moving, pinned []string, err error) {
-	return nil, nil, nil
-}
-
 func TestAnImportWarnsOfANewKeyThatMayBeAnOldCopy(t *testing.T) {
 	r := newRouter(t, newStore(t)).(*httpapi.Router)
-	r.Owners = formerPins{}
+	table := ownership.EmptyTable()
+	table.PinsUntil = map[string]time.Time{"a": time.Now()}
+	r.Owners = pinstest.Owners{Fixed: ownership.NewView(table, ownership.Flags{})}
 	w := httptest.NewRecorder()
 	r.ServeHTTP(w, httptest.NewRequest("POST", "/import?made=2001-01-01T00:00:00Z", strings.NewReader(linesOf("a"))))
 	if headers := fmt.Sprint(w.Header()); !strings.Contains(headers, "before it left -consul-keys") {

@@ -62,7 +62,7 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	}
 	h := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	httpapi.MountKV(h, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
-	MountWithUsage(h, f, nil, usage.NewNodes(func() *placement.View { return view }, node))
+	Mount(h, f, usage.NewNodes(func() *placement.View { return view }, node))
 	const request = "GET /du?prefix=app/&after=app/00-5"
 	_, want := serve(newRouter(t, f), request, "")
 	all := reads.Load()
@@ -87,8 +87,8 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 		return nil
 	}
 	check("replicas differ in the second range", request, 1, all-1, 9)
-	spoil = func(usage.Query, *usage.Answer) error { return errors.New("it is too old") }
-	check("an old node", request, all, all+2, 1)
+	spoil = func(usage.Query, *usage.Answer) error { return errors.New("it is overloaded") }
+	check("a node that fails", request, all, all+2, 1)
 
 	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"app": {"app/": access.Read, keys[len(keys)-1]: ""}}))

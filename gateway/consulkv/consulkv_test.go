@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/keyname"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/watch"
@@ -58,6 +59,28 @@ func newRouterWith(t testing.TB, s *clustertest.Store, o Options, c config) *htt
 	return r
 }
 
+// pinsOnly is the Migration of a gateway that has -consul-keys, and no folder in Consul.
+type pinsOnly struct{ pinstest.Owners }
+
+func pinned(entries ...string) pinsOnly { return pinsOnly{pinstest.Pinned(entries...)} }
+
+func (pinsOnly) ServeKV(w http.ResponseWriter, r *http.Request, _ string, local httpapi.Handler) error {
+	return local(w, r)
+}
+
+func (pinsOnly) ServeTxn(w http.ResponseWriter, r *http.Request, _ []byte, _ api.TxnOps, local httpapi.Handler) error {
+	return local(w, r)
+}
+
+func (pinsOnly) ServePinned(w http.ResponseWriter, r *http.Request, _ string, forward httpapi.Handler) error {
+	return forward(w, r)
+}
+
+func (pinsOnly) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction { return t }
+func (pinsOnly) CheckAcquire(*http.Request, string, string) error                           { return nil }
+func (pinsOnly) CheckWritten(context.Context, string, bool) error                           { return nil }
+func (pinsOnly) CheckPins(context.Context, string) error                                    { return nil }
+
 func newWatcher(t testing.TB, s *clustertest.Store, cacheBytes int64) *watch.Watcher {
 	w := watch.New(watch.Options{Store: s, View: s.Cluster.View, Peers: s.Cluster, CacheBytes: cacheBytes})
 	t.Cleanup(w.Close)
@@ -73,7 +96,9 @@ func serve(t *testing.T, h http.Handler) string {
 	}
 	server := httpapi.NewServer(h, slog.New(slog.DiscardHandler))
 	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(httpapi.NewListener(l, 1000)) }()
+	go func() {
+		ended <- httpapi.ServeWithin(server, l, httpapi.Capacity{Conns: 1000, Files: limits.MaxFiles()})
+	}()
 	t.Cleanup(func() {
 		if err := server.Close(); err != nil {
 			t.Error(err)

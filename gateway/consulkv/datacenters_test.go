@@ -6,8 +6,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 )
+
+// servesNothing is a Migration that fails each request for a key or a transaction.
+type servesNothing struct{ pinsOnly }
+
+func (servesNothing) ServeKV(http.ResponseWriter, *http.Request, string, httpapi.Handler) error {
+	return httpapi.NotReady
+}
+
+func (servesNothing) ServeTxn(http.ResponseWriter, *http.Request, []byte, api.TxnOps, httpapi.Handler) error {
+	return httpapi.NotReady
+}
 
 func TestRedirectsToDatacenters(t *testing.T) {
 	all, err := ParseDatacenters([]string{"dc1=http://near", "dc2=https://far:8001/", "dc3=http://[::1]/a%2Fb",
@@ -17,8 +31,8 @@ func TestRedirectsToDatacenters(t *testing.T) {
 	}
 	own := "dc1"
 	o := Options{Datacenters: all, Datacenter: func() string { return own },
-		InConsul: func(key string) bool { return key == "pinned" },
-		Consul:   http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })}
+		Migration: pinned("pinned"),
+		Consul:    http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })}
 	store := clustertest.NewStore(t)
 	h := newRouter(t, store, o)
 	expect := func(method, target, body string, status int, want string) {
@@ -48,7 +62,7 @@ func TestRedirectsToDatacenters(t *testing.T) {
 	expect("PUT", "/v1/kv/pinned?dc=dc2", "v", http.StatusTeapot, "")
 	expect("PUT", "/v1/txn?dc=dc2", "["+catalog+"]", http.StatusTeapot, "")
 
-	o.Migration = struct{ Migration }{} // panics if it is asked
+	o.Migration = servesNothing{pinned()}
 	h = newRouter(t, store, o)
 	redirects()
 	own = ""

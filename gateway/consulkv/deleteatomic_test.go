@@ -138,11 +138,7 @@ func TestALargeFolderIsListedOnceAndNotRead(t *testing.T) {
 }
 
 // A closedMigration serves all keys from ringkv, and lets no transaction commit.
-type closedMigration struct{ Migration }
-
-func (closedMigration) ServeKV(w http.ResponseWriter, r *http.Request, _ string, local httpapi.Handler) error {
-	return local(w, r)
-}
+type closedMigration struct{ pinsOnly }
 
 func (closedMigration) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction {
 	t.Decide = func(map[string]record.Record) ([]record.Record, error) { return nil, errors.New("the keys are moving") }
@@ -164,11 +160,8 @@ func TestASmallFolderIsDeletedKeyByKeyIfItsTransactionCannotRun(t *testing.T) {
 			s.fullDisks = 1
 			return s.router(t, Options{})
 		}},
-		"a store without transactions": {0, func(t *testing.T, s *spiedStore) http.Handler {
-			return newRouter(t, s.Store, Options{Store: struct{ Store }{s}})
-		}},
 		"a move": {1, func(t *testing.T, s *spiedStore) http.Handler {
-			return s.router(t, Options{Migration: closedMigration{}})
+			return s.router(t, Options{Migration: closedMigration{pinned()}})
 		}},
 		"no quorum":         {1, fails(&coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true})},
 		"an undecided loss": {1, fails(&coordinator.Error{Err: coordinator.ErrOutcomeUnknown})},

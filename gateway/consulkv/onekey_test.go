@@ -180,9 +180,8 @@ func TestKeysThatAreKeptInConsul(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, "Consul "+r.Method+" "+r.URL.String()+" "+string(body))
 	})
-	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }
-	with := newRouter(t, clustertest.NewStore(t), Options{Consul: consul, InConsul: inConsul})
-	without := newRouter(t, clustertest.NewStore(t), Options{InConsul: inConsul})
+	with := newRouter(t, clustertest.NewStore(t), Options{Consul: consul, Migration: pinned("locks/")})
+	without := newRouter(t, clustertest.NewStore(t), Options{Migration: pinned("locks/")})
 	tests := []struct {
 		method, path, body string
 		to                 bool

@@ -18,20 +18,13 @@ func newSnapshotQueue(set *limits.Set) *limits.Queue {
 		Queue(maxSnapshotReads, 5*time.Second, "too many transactions are under way here: try again in a moment")
 }
 
-func (s *server) admitSnapshot(ctx context.Context, reads int) error {
-	if s.stalls == nil {
-		return s.snapshots.Acquire(ctx, reads)
-	}
-	return s.stalls.AcquireThroughStall(ctx, s.snapshots, reads)
-}
-
 // snapshot returns what some keys held at one moment, and charges t.mem with it.
 func (s *server) snapshot(ctx context.Context, t *transaction, set kv.ReadSet, opt guard.ReadOptions) (
 	held guard.Snapshot, err error,
 ) {
 	// Under an intent it doesn't queue: those that are admitted may all be waiting for that intent.
 	if reads := set.Reads(); reads > 1 && !opt.UnderIntent {
-		if err := s.admitSnapshot(ctx, reads); err != nil {
+		if err := s.nodes.AcquireThroughStall(ctx, s.snapshots, reads); err != nil {
 			return held, err
 		}
 		defer s.snapshots.Release(reads)

@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
@@ -128,8 +129,8 @@ func serveFrom(t *testing.T, source Source, store undoStore, reached ...string) 
 	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
-	inConsul := func(key string) bool { return strings.HasPrefix(key, "locks/") }
-	Mount(r, Options{Source: source, Store: store, InConsul: inConsul,
+	r.Owners = pinstest.Pinned("locks/")
+	Mount(r, Options{Source: source, Store: store,
 		Folders: apply.Mount(r, apply.Options{Store: store})})
 	t.Cleanup(func() {
 		if w := ask(r, "GET /metrics"); !strings.Contains(w.Body.String(), "inflight_bytes 0\n") {

@@ -108,7 +108,7 @@ func FuzzServer(f *testing.F) {
 	}), quiet())
 	done := make(chan error, 1)
 	go func() {
-		done <- srv.Serve(NewListener(&pipeListener{conns: conns,
+		done <- srv.Serve(limitedTo(&pipeListener{conns: conns,
 			closed: make(chan struct{})}, 100))
 	}()
 	f.Cleanup(func() {

@@ -37,7 +37,7 @@ func TestAHeadAllocatesASmallMultipleOfItsSize(t *testing.T) {
 	}), quiet())
 	conns, ended := make(chan net.Conn), make(chan error)
 	go func() {
-		ended <- Serve(server, &pipeListener{conns: conns, closed: make(chan struct{})}, 10)
+		ended <- ServeWithin(server, &pipeListener{conns: conns, closed: make(chan struct{})}, Capacity{Conns: 10, Files: 100})
 	}()
 	defer func() { server.Close(); <-ended }()
 	send := func(target, headers string) func() {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/limits/limitstest"
 )
 
@@ -32,7 +33,7 @@ func serve(t testing.TB, h http.Handler, maxConns int, change func(*http.Server)
 	if change != nil {
 		change(srv)
 	}
-	return serveOn(t, srv, func(l net.Listener) net.Listener { return NewListener(l, maxConns) })
+	return serveOn(t, srv, func(l net.Listener) net.Listener { return limitedTo(l, maxConns) })
 }
 
 // serveOn serves until the test ends, on what wrap makes of a listener.
@@ -80,7 +81,7 @@ func (unclosed) Close() error { return nil }
 func servePipes(t testing.TB, srv *http.Server, maxConns int) (connect func() net.Conn) {
 	conns, done := make(chan net.Conn), make(chan error, 1)
 	l := &pipeListener{conns: conns, closed: make(chan struct{})}
-	go func() { done <- Serve(srv, l, maxConns) }()
+	go func() { done <- ServeWithin(srv, l, Capacity{Conns: maxConns, Files: limits.MaxFiles()}) }()
 	t.Cleanup(func() {
 		if err := errors.Join(srv.Close(), <-done); err != nil {
 			t.Error(err)
@@ -144,7 +145,7 @@ func TestIdleConnectionsLockNobodyOut(t *testing.T) {
 }
 
 func TestOldestIdleConnectionMakesRoom(t *testing.T) {
-	l := NewListener(&pipeListener{closed: make(chan struct{})}, 3).(*listener)
+	l := limitedTo(&pipeListener{closed: make(chan struct{})}, 3)
 	add := func(idleSince int64) *conn {
 		c := &conn{Conn: newPipe(nil), of: l, sender: l.clients.Connect("")}
 		c.idleSince.Store(idleSince)
@@ -476,7 +477,7 @@ func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
 // Whoever doesn't send the body, and reads until the connection ends, isn't left waiting.
 func TestRefusalsEndTheConnection(t *testing.T) {
 	srv := NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet())
-	addr := serveOn(t, srv, func(l net.Listener) net.Listener { return NewListener(lateCloser{l, t}, 8) })
+	addr := serveOn(t, srv, func(l net.Listener) net.Listener { return limitedTo(lateCloser{l, t}, 8) })
 	for _, head := range []string{"PUT /kv/.. HTTP/1.1\r\nExpect: 100-continue\r\n",
 		"PUT /kv/a?cas=1 HTTP/1.1\r\n", "POST /kv/a HTTP/1.1\r\n", "DELETE /kv/a HTTP/1.1\r\n"} {
 		c := dial(t, addr)
@@ -489,4 +490,9 @@ func TestRefusalsEndTheConnection(t *testing.T) {
 			t.Errorf("%.40q = %q, %v, want a whole answer and its end", head, all, err)
 		}
 	}
+}
+
+// limitedTo returns l with at most maxConns connections at once, not counting those in blocking queries.
+func limitedTo(l net.Listener, maxConns int) *listener {
+	return newListener(l, Capacity{Conns: maxConns, Files: limits.MaxFiles()})
 }

@@ -163,7 +163,7 @@ func TestAnAskerThatReadsSlowlyOverTLS(t *testing.T) {
 		server.TLSConfig = identity.Server(own, nil)
 		conns := make(chan net.Conn)
 		go func() { // ends with the bubble
-			_ = server.Serve(NewListener(&pipeListener{conns: conns, closed: make(chan struct{})}, 8))
+			_ = server.Serve(limitedTo(&pipeListener{conns: conns, closed: make(chan struct{})}, 8))
 		}()
 		p := wire.NewPool(wire.PoolOptions{Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			here, there := net.Pipe()

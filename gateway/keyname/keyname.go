@@ -26,8 +26,8 @@ const MaxLen = 1024
 const (
 	// WarningHeader is the header of a response that has a Warning about a key which the request stores.
 	WarningHeader = "Ringkv-Warning"
-	// EchoHeader is the header of a response that repeats the request's ?key=. Earlier releases ignore that
-	// parameter, and would answer for all keys.
+	// EchoHeader is the header of a response that repeats the request's ?key=. If it is missing, a
+	// proxy may have dropped that parameter, and the response is about other keys.
 	EchoHeader = "Ringkv-Key"
 )
 

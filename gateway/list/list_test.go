@@ -23,6 +23,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/limits/limitstest"
 	"ringkv/gateway/record"
 	"ringkv/integration/tier"
@@ -274,7 +275,7 @@ func (m *meter) List(ctx context.Context, prefix, after string, limit int, opt c
 
 // inConsul is an httpapi.Owners for which Consul has one prefix.
 type inConsul struct {
-	httpapi.Owners
+	pinstest.Owners
 	prefix string
 }
 
@@ -305,7 +306,7 @@ func TestWorkOfAPage(t *testing.T) {
 	})
 	t.Run("an old copy doesn't hide its subfolder", func(t *testing.T) {
 		h := newRouter(t, &meter{Reader: store, drop: "b/0"})
-		h.Owners = inConsul{prefix: "b/0"}
+		h.Owners = inConsul{pinstest.Pinned(), "b/0"}
 		if names, _ := walk(t, h, "/list/?"); !slices.Equal(names, []string{"a/", "b/", "c/"}) {
 			t.Errorf("got %v", names)
 		}
@@ -343,7 +344,7 @@ func TestLargeValuesEndAPage(t *testing.T) {
 	}
 	expect("/list/?values", maxBody>>20)
 	expect("/list/?", len(want)/2)
-	store.OmitValues() // older nodes send no sizes, so the values are read
+	store.OmitValues() // no sizes come along, so the values are read
 	expect("/list/?", maxRead>>20)
 }
 

@@ -17,8 +17,7 @@ import (
 // A page ends with the name that takes it beyond one of these sizes.
 const (
 	maxBody = 2 << 20
-	// maxRead bounds the values that are read without ?values: a node without capability.ListSizes tells a key's size,
-	// type, flags and expiry only together with its value.
+	// maxRead bounds the values that are read without ?values, for the keys whose size no node has sent.
 	maxRead = 32 << 20
 )
 
@@ -40,7 +39,6 @@ func (p *page) isLarge() bool { return p.size() >= maxBody || p.read >= maxRead 
 
 // add adds keys and folders in the order of their names, until the page is large. Both lists are sorted.
 func (p *page) add(ctx context.Context, keys guard.List, folders []string) error {
-	keys.DropUntyped()
 	names, records := keys.Size()
 	held := p.mem.Cap(names + records)
 	if err := p.mem.Wait(ctx, held); err != nil {

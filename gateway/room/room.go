@@ -17,8 +17,7 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// BulkHeader marks a request of a job whose room has been checked. It is no parameter, since older gateways refuse
-// unknown parameters on some routes.
+// BulkHeader marks a request of a job whose room has been checked.
 const BulkHeader = "Ringkv-Bulk"
 
 // Bytes is an amount of a node's memory for keys, and of its disk.

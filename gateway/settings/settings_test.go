@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/settings"
+	"ringkv/hashring/machine"
 )
 
 func flags() (*flag.FlagSet, *settings.Bytes, *settings.List) {
@@ -22,14 +23,14 @@ func TestFlagWinsOverEnvironment(t *testing.T) {
 	t.Setenv("RINGKV_MAX_VALUE", "2MiB")
 	t.Setenv("RINGKV_NODES", "a:1, b:2,")
 	fs, size, list := flags()
-	if err := settings.Parse(fs, nil, nil, ""); err != nil {
+	if err := new(settings.Flags).ParseOn(machine.Machine{}, fs, nil, nil, ""); err != nil {
 		t.Fatal(err)
 	}
 	if *size != 2<<20 || list.String() != "a:1,b:2" {
 		t.Errorf("from the environment: %v, %v, want 2MiB and a:1,b:2", size, list)
 	}
 	fs, size, _ = flags()
-	if err := settings.Parse(fs, []string{"-max-value", "512KiB"}, nil, ""); err != nil ||
+	if err := new(settings.Flags).ParseOn(machine.Machine{}, fs, []string{"-max-value", "512KiB"}, nil, ""); err != nil ||
 		*size != 512<<10 {
 		t.Errorf("given as a flag: %v, %v, want 512KiB", size, err)
 	}
@@ -65,7 +66,7 @@ func TestParseErrorsAreOneLine(t *testing.T) {
 				t.Setenv("RINGKV_MAX_VALUE", tt.env)
 			}
 			fs, _, _ := flags()
-			err := settings.Parse(fs, tt.args, nil, "")
+			err := new(settings.Flags).ParseOn(machine.Machine{}, fs, tt.args, nil, "")
 			if err == nil || !strings.Contains(err.Error(), tt.want) ||
 				strings.Contains(err.Error(), "\n") {
 				t.Errorf("Parse(%q) = %v, want one line with %q", tt.args, err, tt.want)
@@ -77,7 +78,7 @@ func TestParseErrorsAreOneLine(t *testing.T) {
 func TestHelpNamesEachFlagAndDefault(t *testing.T) {
 	fs, _, _ := flags()
 	var out strings.Builder
-	if err := settings.Parse(fs, []string{"-h"}, &out, "about it"); !errors.Is(err, flag.ErrHelp) {
+	if err := new(settings.Flags).ParseOn(machine.Machine{}, fs, []string{"-h"}, &out, "about it"); !errors.Is(err, flag.ErrHelp) {
 		t.Fatalf("Parse(-h) = %v, want flag.ErrHelp", err)
 	}
 	for _, want := range []string{"about it", "-max-value bytes", "default 1MiB", "RINGKV_MAX_"} {
@@ -91,7 +92,7 @@ func TestHelpWrapsLongLines(t *testing.T) {
 	fs, help := flag.NewFlagSet("prog", flag.ContinueOnError), strings.Repeat("many words ", 30)
 	fs.Bool("long", false, help)
 	var out strings.Builder
-	_ = settings.Parse(fs, []string{"-h"}, &out, "") // flag.ErrHelp
+	_ = new(settings.Flags).ParseOn(machine.Machine{}, fs, []string{"-h"}, &out, "") // flag.ErrHelp
 	for line := range strings.SplitSeq(strings.ReplaceAll(out.String(), "\t", "    "), "\n") {
 		if len(line) > 80 {
 			t.Errorf("a line has %d columns, want at most 80: %s", len(line), line)

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"ringkv/hashring/machine"
 )
 
 func TestClosestName(t *testing.T) {
@@ -27,7 +29,7 @@ func TestAMistypedFlagGetsASuggestion(t *testing.T) {
 	} {
 		fs := flag.NewFlagSet("kvnode", flag.ContinueOnError)
 		fs.Int("weight", 1, "")
-		if err := Parse(fs, strings.Fields(line), io.Discard, ""); err == nil || !strings.HasSuffix(err.Error(), want) {
+		if err := new(Flags).ParseOn(machine.Machine{}, fs, strings.Fields(line), io.Discard, ""); err == nil || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", line, err, want)
 		}
 	}

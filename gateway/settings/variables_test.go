@@ -59,13 +59,13 @@ func TestEnvironmentWarnings(t *testing.T) {
 func TestEachVariableExplainsABadValue(t *testing.T) {
 	serverFlags().VisitAll(func(f *flag.Flag) {
 		name := "RINGKV_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-		err := settings.ParseOn(machineWith(name+"=no"), serverFlags(), nil, nil, "")
+		err := new(settings.Flags).ParseOn(machineWith(name+"=no"), serverFlags(), nil, nil, "")
 		if err != nil && !strings.Contains(err.Error(), "want ") {
 			t.Errorf("%s=no: %v, which doesn't say what is valid", name, err)
 		}
 		m, fs := machineWith(name+"="+f.DefValue+" # as before"), serverFlags()
 		said := strings.Join(settings.EnvironmentWarnings(m, fs), "\n")
-		if err := settings.ParseOn(m, fs, nil, nil, ""); err != nil {
+		if err := new(settings.Flags).ParseOn(m, fs, nil, nil, ""); err != nil {
 			said = err.Error()
 		}
 		if !strings.Contains(said, name+" seems to end in a comment") {

@@ -45,7 +45,7 @@ type Scan struct {
 	nodes    *Nodes
 	prefix   string
 	silent   func(node string) bool // may be nil
-	failed   map[string]bool        // ids of nodes that are too old, out of reach or moving data
+	failed   map[string]bool        // ids of nodes that are out of reach or moving data
 	rotation int                    // selects the healthy nodes to leave out; advances after a failure
 }
 

@@ -8,17 +8,9 @@ import "ringkv/gateway/wire"
 // forgetBatch is the number of ended topics whose watches are freed together.
 const forgetBatch = 256
 
-// A forgetter is Options.Peers if that can free watches.
-type forgetter interface {
-	ForgetWatches(to map[chan<- wire.Reply]bool)
-}
-
-var _ forgetter = (*wire.Pool)(nil)
-
 // forgetWatches is called when the goroutine of t ends.
 func (w *Watcher) forgetWatches(t *topic) {
-	peers, canForget := w.opt.Peers.(forgetter)
-	if !canForget || len(t.armed) == 0 {
+	if w.opt.ForgetWatches == nil || len(t.armed) == 0 {
 		return
 	}
 	w.mu.Lock()
@@ -30,6 +22,6 @@ func (w *Watcher) forgetWatches(t *topic) {
 	}
 	w.mu.Unlock()
 	if isFull {
-		peers.ForgetWatches(batch)
+		w.opt.ForgetWatches(batch)
 	}
 }

@@ -7,29 +7,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/coordinator"
 	"ringkv/gateway/wire"
 )
-
-type forgettingPeers struct {
-	coordinator.Peers
-	forgotten atomic.Int64
-}
-
-func (p *forgettingPeers) ForgetWatches(to map[chan<- wire.Reply]bool) {
-	p.forgotten.Add(int64(len(to)))
-}
 
 func TestTheWatchesOfEndedTopicsAreFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t).w
-		peers := &forgettingPeers{Peers: w.opt.Peers}
-		w.opt.Peers = peers
+		var forgotten atomic.Int64
+		w.opt.ForgetWatches = func(to map[chan<- wire.Reply]bool) { forgotten.Add(int64(len(to))) }
 		for i := range 2 * forgetBatch {
 			w.leave(w.join(keyTarget(fmt.Sprint(i))))
 		}
 		time.Sleep(3 * linger)
-		if got := peers.forgotten.Load(); got != 2*forgetBatch {
+		if got := forgotten.Load(); got != 2*forgetBatch {
 			t.Errorf("the watches of %d topics are freed, want %d", got, 2*forgetBatch)
 		}
 	})

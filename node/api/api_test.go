@@ -17,6 +17,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
@@ -69,13 +70,13 @@ func serve(t *testing.T, h http.Handler) string {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- srv.Serve(httpapi.NewListener(l, 1000)) }()
+	go func() { done <- httpapi.ServeWithin(srv, l, httpapi.Capacity{Conns: 1000, Files: limits.MaxFiles()}) }()
 	t.Cleanup(func() {
 		if err := srv.Close(); err != nil {
 			t.Errorf("close: %v", err)
 		}
-		if err := <-done; err != http.ErrServerClosed {
-			t.Errorf("Serve = %v, want %v", err, http.ErrServerClosed)
+		if err := <-done; err != nil {
+			t.Error(err)
 		}
 	})
 	return l.Addr().String()

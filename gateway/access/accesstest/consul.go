@@ -47,6 +47,17 @@ func (c *Consul) End() {
 	c.down = true
 }
 
+// ReadSelf implements access.Consul. The tokens have no accessor, and never expire.
+func (c *Consul) ReadSelf(context.Context, string) (access.Self, error) { return access.Self{}, nil }
+
+// MayRegister implements access.Consul. The tokens have rules only for keys.
+func (c *Consul) MayRegister(context.Context, string, []string) bool { return false }
+
+// Scope implements access.Consul.
+func (c *Consul) Scope() access.Scope {
+	return access.Scope{Namespace: "default", Partition: "default"}
+}
+
 // Ask implements access.Consul.
 func (c *Consul) Ask(_ context.Context, token string, questions []access.Question) (
 	a access.Answer, err error,

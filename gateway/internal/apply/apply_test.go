@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/kv"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/record"
 )
 
@@ -117,7 +118,7 @@ func TestApply(t *testing.T) {
 		s := &store{err: tt.err}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
-		router.Owners = pinnedKey{key: "locks/a"}
+		router.Owners = pinstest.Pinned("locks/a")
 		Mount(router, Options{Store: s, Reader: source{}})
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/"+tt.path,
@@ -135,12 +136,3 @@ func TestApply(t *testing.T) {
 		}
 	}
 }
-
-// pinnedKey is an httpapi.Owners for which one key is in -consul-keys.
-type pinnedKey struct {
-	httpapi.Owners
-	key string
-}
-
-func (pinnedKey) Await(context.Context) error { return nil }
-func (o pinnedKey) IsPinned(key string) bool  { return key == o.key }

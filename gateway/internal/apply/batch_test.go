@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/pins/pinstest"
 	"ringkv/gateway/record"
 )
 
@@ -66,7 +67,7 @@ func TestBatch(t *testing.T) {
 		s := &batchStore{}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 4 << 20})
-		router.Owners = pinnedKey{key: "locks/a"}
+		router.Owners = pinstest.Pinned("locks/a")
 		Mount(router, Options{Batches: s, Reader: source{}}) // without a Store, since a batch is no transaction
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/?batch"+tt.query,

@@ -41,7 +41,7 @@ type Copies struct {
 	// They succeed only while its reserve pays for read repair.
 	Unrepairable int
 
-	// These are by the id of nodes that have answered. Nodes without capability.DiskCondition have no condition.
+	// These are by the id of nodes that have answered.
 	Conditions  map[string]*wire.Condition
 	Impediments map[string]wire.Impediment
 	Behind      map[string]int // the number of slots of which the node isn't a copy, although it is in sync

@@ -73,7 +73,7 @@ func newestAtStandIns(parts []part, nodes []string) (newest *record.Record, sett
 func (s *Round) Record(key string) (rec record.Record, settled bool) {
 	var parts []part
 	for _, a := range s.answers {
-		if len(a.Records) > 0 && a.Records[0].Key == key { // an older node sends any first key
+		if len(a.Records) > 0 && a.Records[0].Key == key {
 			parts = append(parts, part{a.Node, &a.Records[0]})
 		}
 	}

@@ -44,7 +44,7 @@ func (s *Round) SumsAgree() bool {
 }
 
 // sumsByNode returns the sums of each answer, by the node's index in the placement. They include the summable
-// tombstones that a node has sent, as one of an older release does with all. ok is false if the sums prove
+// tombstones that a node has sent. ok is false if the sums prove
 // nothing, because the replicas that have answered may not be a quorum that is in sync.
 func (s *Round) sumsByNode() (sums map[int][]uint64, ok bool) {
 	if !s.asPlaced() {

@@ -695,7 +695,7 @@ paths:
       summary: Check whether a change fits into the history of the nodes
       description: >-
         A change fits if a majority of the replicas of each of its slots can keep the values that it replaces, and
-        those that it reads. A node that doesn't respond, or is too old, counts as able to. The check needs a valid
+        those that it reads. A node that doesn't respond counts as able to. The check needs a valid
         token, and reserves nothing.
       parameters:
         - {name: since, in: query, schema: {type: string},
@@ -1203,7 +1203,7 @@ components:
         Write or check each key independently, and not in a transaction. A batch has up to 128 keys, and 256 KiB of new
         keys and values, or -max-value if that is less. It may leave any key undone, and always leaves those with a
         conflict or a lock: send each of them in a request of its own. It also writes a key that already holds its new
-        value. After an error with the outcome `none`, no key was written. Gateways before 0.12 respond with 400.
+        value. After an error with the outcome `none`, no key was written.
     includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
                       description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
@@ -1573,7 +1573,7 @@ components:
         With `Accept: application/x-ndjson`, the response has a line with `progress` each second. The last line is the
         result, as for application/json, or an error, after which the gateway aborts the connection. A job that fails
         before its first line gets an error status. A gateway that shuts down ends with `not_ready`, whatever the job has
-        done. Gateways before 0.12 ignore the header.
+        done.
       properties:
         progress:
           type: object

@@ -20,8 +20,8 @@ import (
 )
 
 // This file brings the evidence of all gateways to the one that the driver asks. Each gateway stores what is new to it
-// in batches. Then it stores an empty marker for each machine and phase. Gateways of earlier releases write and read
-// only those, so a marker without a note stands for all keys.
+// in batches. Then it stores an empty marker for each machine and phase. A marker without a note, as
+// earlier releases have stored them, stands for all keys.
 
 const (
 	flushEvery = 200 * time.Millisecond // the least time between two batches
