@@ -111,7 +111,7 @@ func (all requestCounters) read() (requests []float64, err error) {
 	return requests, nil
 }
 
-// localNodes are the nodes by their id. They implement coordinator.Peers and coordinator.Hearer, as a wire.Pool does,
+// localNodes are the nodes by their id. They implement coordinator.Peers, as a wire.Pool does,
 // but serve no watches.
 type localNodes map[string]localNode
 

@@ -5,11 +5,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"ringkv/gateway/wire"
 )
 
 // This file has the nodes that run, and that the gateway which is asked can't use.
 
-// unlistedKey is in every version's refusal of a caller whose key Consul doesn't list.
+// unlistedKey is in the refusal of a caller whose key Consul doesn't list.
 const unlistedKey = "Consul lists no node and no gateway with the caller's key"
 
 // isOwnFault reports whether a node runs, although this gateway can't use it.
@@ -31,19 +33,26 @@ func (f *Facts) withOwnFaults(summary string) string {
 	return summary
 }
 
-// adviseOnLinks adds a Todo for each of the gateway's own faults.
+// adviseOnLinks adds a Todo for each of the gateway's own faults, and one for the programs that are too old.
 func (f *Facts) adviseOnLinks(s *Status) {
 	for _, id := range f.Refusing {
 		s.add("use another gateway, and see the limit \"gateways\" in the manual",
 			"%s refuses this gateway, since it serves as many as it can", id)
 	}
+	tooOld := slices.Clone(f.TooOld)
 	for _, id := range slices.Sorted(maps.Keys(f.Refusals)) {
-		if words := printable(f.Refusals[id]); strings.Contains(words, unlistedKey) {
+		if words := printable(f.Refusals[id]); words == wire.TooOldNode {
+			tooOld = append(tooOld, "node "+id)
+		} else if strings.Contains(words, unlistedKey) {
 			s.add("start the Consul agent of this gateway, and check its CONSUL_HTTP_ADDR and its token. The "+
 				"gateway then registers again by itself", "%s refuses this gateway, since Consul doesn't list it", id)
 		} else {
 			s.add("correct what the node names, or use another gateway", "%s refuses this gateway (%s)", id, words)
 		}
+	}
+	if len(tooOld) > 0 {
+		slices.Sort(tooOld)
+		s.add(wire.UpgradePaths, "%s", wire.TooOld(names(slices.Compact(tooOld))))
 	}
 	open := "open the firewall and the routes from this gateway to the node, or use another gateway"
 	if f.isCutOff() {

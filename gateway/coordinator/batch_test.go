@@ -10,7 +10,6 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring/capability"
 )
 
 // putEverywhere stores rec, and lets the write reach the third replica too.
@@ -63,7 +62,7 @@ func TestABatchReplacesAndDeletesWithTwoMessagesToEachNode(t *testing.T) {
 		{write{Record: with("new", "", 0), Expected: record.Version{HLC: 1}}, old, false},
 		{write{Record: record.Record{Deleted: true}, Expected: record.Version{HLC: 1 << 62}}, old, false},
 	}
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, 0, coordinator.Options{})
 		var writes []write
 		for i, tt := range tests {
@@ -95,45 +94,9 @@ func TestABatchReplacesAndDeletesWithTwoMessagesToEachNode(t *testing.T) {
 	})
 }
 
-func TestANodeOf011GetsOnlyCreationsInBatches(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
-		c.nodes["c"].wire = capability.BulkRecovery
-		c.passing(c.ids...)
-		v := putEverywhere(t, c.coordinator(1, 0, coordinator.Options{}), valued("k", "old"))
-		co := c.intercepted(2, coordinator.Options{}, func(m message) {
-			if m.Op == wire.OpPrepareBatchIf {
-				t.Errorf("%s is sent %v", m.node, m.Op)
-			}
-			c.deliver(m)
-		})
-		got := co.WriteBatch(t.Context(),
-			[]coordinator.BatchWrite{{Record: valued("k", "v"), Expected: v}, {Record: valued("new", "v")}})
-		if got[0].Err != coordinator.ErrNotBatched || got[1].Err != nil {
-			t.Errorf("the batch returns %v", got)
-		}
-	})
-}
-
-func TestANodeThatWasJustDowngradedGetsTheDeletionsOfABatchOneByOne(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
-		v := putEverywhere(t, c.coordinator(1, 0, coordinator.Options{}), valued("k", "old"))
-		co := c.intercepted(2, coordinator.Options{}, func(m message) {
-			if m.node == "c" && m.Proposals != nil {
-				m.fail(fmt.Errorf("%w: %w", wire.ErrNotSent, wire.ErrOlderNode))
-			} else {
-				c.deliver(m)
-			}
-		})
-		if err := deleteInBatch(t, co, v); err != nil {
-			t.Errorf("the batch returns %v", err)
-		}
-		c.wantDeletedEverywhere("k")
-	})
-}
-
 // Node a has missed the last write, and is the first to respond.
 func TestABatchBesideAReplicaThatIsBehind(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, 0, coordinator.Options{})
 		first := putEverywhere(t, client, valued("k", "first"))
 		c.set("a", func(n *testNode) { n.down = true })
@@ -154,7 +117,7 @@ func TestABatchBesideAReplicaThatIsBehind(t *testing.T) {
 }
 
 func TestAWriteBetweenTheRoundsOfABatchIsNotDeleted(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, 0, coordinator.Options{})
 		v := putEverywhere(t, client, valued("k", "old"))
 		var once sync.Once
@@ -172,7 +135,7 @@ func TestAWriteBetweenTheRoundsOfABatchIsNotDeleted(t *testing.T) {
 }
 
 func TestABatchBuildsOnTheNewestCopyOfAValue(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		original := lineage.Parent{Version: versionIn(-time.Hour, 7)}
 		newest := lineage.Parent{Version: versionIn(-time.Second, 7), Derived: true}
 		votes := []wire.Vote{{Value: newest, Flags: 2}, {Value: original, Flags: 1}, {Value: original, Flags: 1}}
@@ -194,7 +157,7 @@ func TestABatchBuildsOnTheNewestCopyOfAValue(t *testing.T) {
 }
 
 func TestABatchDeletesInAStoppedFolder(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.intercepted(1, coordinator.Options{}, func(m message) {
 			resp := wire.Response{Status: wire.OK, Votes: []wire.Vote{{Granted: true}}, Stop: &wire.Stop{All: true}}
 			m.replies <- wire.Reply{Node: m.node, Response: resp}
@@ -208,7 +171,7 @@ func TestABatchDeletesInAStoppedFolder(t *testing.T) {
 }
 
 func TestABatchCountsNoReplicaThatIsBehind(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.intercepted(1, coordinator.Options{}, func(m message) {
 			vote := wire.Vote{Granted: m.node == "a", Behind: m.node != "a"}
 			m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.OK, Votes: []wire.Vote{vote}}}

@@ -49,7 +49,6 @@ type testNode struct {
 	wake  chan struct{}                  // has Settle look at the view
 
 	store store.Store // changed while the node is down
-	wire  int         // the version that it registers with
 	disk  int         // so many were wiped before this one
 
 	mu      sync.Mutex // guards the rest
@@ -137,7 +136,6 @@ func (c *cluster) viewOf(ids []string) *placement.View {
 	for _, id := range slices.Sorted(slices.Values(c.ids)) {
 		snap.Members = append(snap.Members,
 			placement.Member{Member: hashring.Member{ID: id, Weight: 1},
-				Wire: c.nodes[id].wire,
 				Disk: c.nodes[id].diskName(), Addr: id + ":1", Failing: !slices.Contains(ids, id)})
 	}
 	view, err := placement.NewView(c.doc, snap)
@@ -288,7 +286,7 @@ func (*cluster) RoundTrip(string) time.Duration { return 0 }
 func (*cluster) AwaitsLarge(string) bool        { return false }
 func (*cluster) OnStop(func(string, wire.Stop)) {}
 
-// Unheard implements coordinator.Hearer, as wire.Pool does. A node that is merely slow answers pings.
+// Unheard implements coordinator.Peers, as wire.Pool does. A node that is merely slow answers pings.
 func (c *cluster) Unheard(id string) time.Duration {
 	n := c.nodes[id]
 	n.mu.Lock()

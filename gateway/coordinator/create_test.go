@@ -16,27 +16,15 @@ import (
 	"ringkv/gateway/lineage"
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 )
-
-// inBatchingCluster is inCluster with nodes that know batches.
-func inBatchingCluster(t *testing.T, test func(t *testing.T, c *cluster)) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		for _, n := range c.nodes {
-			n.wire = capability.BatchedChanges
-		}
-		c.passing(c.ids...)
-		test(t, c)
-	})
-}
 
 func createOne(t *testing.T, co *coordinator.Coordinator) error {
 	return co.CreateBatch(t.Context(), []record.Record{valued("k", "imported")})[0]
 }
 
 func TestABatchCreatesOnlyNewKeysWithTwoMessagesToEachNode(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, 0, coordinator.Options{})
 		mustPut(t, client, "existing", "old")
 		mustPut(t, client, "deleted", "old")
@@ -60,20 +48,9 @@ func TestABatchCreatesOnlyNewKeysWithTwoMessagesToEachNode(t *testing.T) {
 	})
 }
 
-func TestAnOlderNodeGetsNoBatch(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
-		c.nodes["c"].wire = capability.BulkWrites
-		c.passing(c.ids...)
-		importer := c.intercepted(1, coordinator.Options{}, func(m message) { t.Errorf("%s is sent %v", m.node, m.Op) })
-		if err := createOne(t, importer); err != coordinator.ErrNotBatched {
-			t.Errorf("the batch returns %v", err)
-		}
-	})
-}
-
 // The first node to respond has missed the client's write.
 func TestOnePromiseDoesNotShowThatAKeyIsNew(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, 0, coordinator.Options{})
 		c.set("a", func(n *testNode) { n.down = true })
 		mustPut(t, client, "k", "client's")
@@ -94,7 +71,7 @@ func TestOnePromiseDoesNotShowThatAKeyIsNew(t *testing.T) {
 }
 
 func TestAWriteBetweenTheRoundsOfABatchWins(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, time.Second, coordinator.Options{})
 		var once sync.Once
 		importer := c.intercepted(2, coordinator.Options{}, func(m message) {
@@ -113,7 +90,7 @@ func TestAWriteBetweenTheRoundsOfABatchWins(t *testing.T) {
 func TestABatchWhoseVotesAreLost(t *testing.T) {
 	for _, staysCutOff := range []bool{false, true} {
 		t.Run(fmt.Sprint("stays cut off: ", staysCutOff), func(t *testing.T) {
-			inBatchingCluster(t, func(t *testing.T, c *cluster) {
+			inCluster(t, func(t *testing.T, c *cluster) {
 				importer := c.intercepted(2, coordinator.Options{}, func(m message) {
 					switch {
 					case m.Op == wire.OpAcceptBatch:
@@ -138,7 +115,7 @@ func TestABatchWhoseVotesAreLost(t *testing.T) {
 
 func TestABatchWaitsBrieflyForTheThirdReplica(t *testing.T) {
 	for delay, wantWait := range map[time.Duration]bool{10 * time.Millisecond: true, time.Second: false} {
-		inBatchingCluster(t, func(t *testing.T, c *cluster) {
+		inCluster(t, func(t *testing.T, c *cluster) {
 			importer := c.intercepted(1, coordinator.Options{HedgeAfter: 100 * time.Millisecond}, func(m message) {
 				if m.node == "c" {
 					c.deliverAfter(delay, m)
@@ -156,7 +133,7 @@ func TestABatchWaitsBrieflyForTheThirdReplica(t *testing.T) {
 }
 
 func TestNoBatchFollowsAStopOrAFullDisk(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, resp := range []wire.Response{{Stop: &wire.Stop{All: true}}, {DiskFull: true}} {
 			resp.Status, resp.Votes = wire.OK, make([]wire.Vote, 1)
 			batches := 0
@@ -182,7 +159,7 @@ func (m message) grant(tombstone lineage.Parent) {
 func (m message) fail(err error) { m.replies <- wire.Reply{Node: m.node, Err: err} }
 
 func TestWhatABatchLeavesToSingleWrites(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		wantLeft := func(ctx context.Context, what string, opt coordinator.Options, rec record.Record) {
 			t.Helper()
 			importer := c.intercepted(1, opt, func(m message) { t.Fatalf("with %s, %s is sent %v", what, m.node, m.Op) })
@@ -209,7 +186,7 @@ func TestWhatABatchLeavesToSingleWrites(t *testing.T) {
 }
 
 func TestABatchSendsNoAcceptUnlessTheKeyIsKnownToBeNew(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		for name, respond := range map[string]func(m message){
 			"one promise": func(m message) {
 				if m.node == "a" {
@@ -235,7 +212,7 @@ func TestABatchSendsNoAcceptUnlessTheKeyIsKnownToBeNew(t *testing.T) {
 
 // A cluster that is meant to have five replicas has only three nodes so far. Its majority is below its write quorum.
 func TestABatchNeedsTheWriteQuorum(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, opt := range []coordinator.Options{{WriteQuorum: 3}, {Replicas: 5, WriteQuorum: 3}} {
 			importer := c.intercepted(1, opt, func(m message) {
 				if m.node == "c" {
@@ -251,7 +228,7 @@ func TestABatchNeedsTheWriteQuorum(t *testing.T) {
 
 // Only the first replica gets the accept, and all are cut off afterwards.
 func TestTheOutcomeOfABatchWithoutAQuorum(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		for name, tt := range map[string]struct {
 			respond  func(m message)
 			want     error
@@ -308,7 +285,7 @@ func (c *cluster) viewAfterRemoving(id string) *placement.View {
 
 // Replicas need the parent to tell the outcome of other writes, and history needs the author.
 func TestTheAcceptOfABatchHasItsParentAndAuthor(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		newest, older := lineage.Parent{Version: versionIn(-time.Second, 7)}, lineage.Parent{Version: versionIn(-time.Hour, 7)}
 		tombstones := []lineage.Parent{newest, older, older}
 		a := &author{tag: 0xf0f0}
@@ -341,7 +318,7 @@ func TestTheAcceptOfABatchHasItsParentAndAuthor(t *testing.T) {
 
 // There are 1024 write permits, and each of these batches takes 64.
 func TestABatchHoldsWritePermits(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		var recs []record.Record
 		for i := range 64 {
 			recs = append(recs, valued(fmt.Sprint(i), "v"))
@@ -365,9 +342,6 @@ func TestABatchHoldsWritePermits(t *testing.T) {
 func TestEachKeyOfABatchHasItsOwnReplicaSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 3, "a", "b", "c", "d")
-		for _, n := range c.nodes {
-			n.wire = capability.BulkRecovery
-		}
 		view := c.viewAfterRemoving("d")
 		var recs []record.Record
 		for i := range 64 {
@@ -396,7 +370,7 @@ func (farNetwork) RoundTrip(string) time.Duration { return 100 * time.Millisecon
 
 // The clock is set back, so new versions lie ahead. Across far zones, a single write waits until its version's time.
 func TestNoBatchHasAVersionThatItWouldHaveToWaitFor(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		var wall testClock
 		clock := record.NewClock(wall.now, 1, 5*time.Second)
 		clock.Stamp(record.Version{})
@@ -410,7 +384,7 @@ func TestNoBatchHasAVersionThatItWouldHaveToWaitFor(t *testing.T) {
 }
 
 func TestABatchLeavesAContendedKeyToItsOwnWrite(t *testing.T) {
-	inBatchingCluster(t, func(t *testing.T, c *cluster) {
+	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.intercepted(1, coordinator.Options{}, func(m message) {
 			if m.Op == wire.OpPrepareBatch {
 				t.Errorf("%s is sent a batch", m.node)

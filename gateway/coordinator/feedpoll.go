@@ -20,7 +20,7 @@ import (
 const (
 	// pollFrom is the number of concurrent reads from which they share polls. Fewer would save too little for the wait.
 	pollFrom = 4
-	// pollRest is how long reads go without polls after one has failed, as with nodes that lack capability.FeedPolls.
+	// pollRest is how long reads go without polls after one has failed.
 	pollRest = time.Second
 )
 

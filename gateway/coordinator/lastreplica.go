@@ -60,9 +60,8 @@ func (c *Coordinator) getFromLastReplica(ctx context.Context, key string, bound 
 		return record.Record{}, err
 	}
 	if len(open) == 0 {
-		// An older node answers as it does a list, and may leave out the value or mark the type.
 		rec, settled := s.Record(key)
-		if settled && len(rec.Value) > 0 && rec.Type != wire.NoType && rec.Pending().IsZero() {
+		if settled && rec.Exists() && rec.Pending().IsZero() {
 			return rec, nil
 		}
 		// This read fails if the key is pending on a transaction whose decision has no quorum.

@@ -88,7 +88,7 @@ func TestSumsOfMoreTombstonesThanOnePageHolds(t *testing.T) {
 	})
 }
 
-// withoutSums returns a coordinator for which some nodes are of release 0.4.
+// withoutSums returns a coordinator for which some nodes send all tombstones in place of sums, as a node may.
 func (c *cluster) withoutSums(writer uint64, skew time.Duration, old ...string) *coordinator.Coordinator {
 	clock := record.NewClock(func() time.Time { return time.Now().Add(skew) }, writer, 5*time.Second)
 	return c.newCoordinator(c.view.Load, interceptor{c, func(m message) {
@@ -121,7 +121,7 @@ func TestSumsCostLittleWhereTheyDoNotHelp(t *testing.T) {
 		}
 		half := records[3000].Key
 		if got, plain := requests(half, "a", "b"), requests(half, c.ids...); got > plain+len(c.ids) {
-			t.Errorf("beside older nodes: %d requests, want one round more than %d at most", got, plain)
+			t.Errorf("beside nodes that send no sums: %d requests, want one round more than %d at most", got, plain)
 		}
 	})
 }

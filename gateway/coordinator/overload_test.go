@@ -68,7 +68,7 @@ func (o *ordered) Send(id, _ string, req *wire.Request, deadline time.Time, to c
 	}()
 }
 
-// Unheard implements coordinator.Hearer.
+// Unheard implements coordinator.Peers.
 func (o *ordered) Unheard(id string) time.Duration {
 	n := o.nodes[id]
 	n.mu.Lock()

@@ -29,7 +29,7 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	var links *wire.Server
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == wire.Path && full.Load() { // as released nodes say it
-			w.Header().Set("Ringkv-Versions", "3-3")
+			w.Header().Set("Ringkv-Versions", "3-11")
 			w.WriteHeader(http.StatusServiceUnavailable)
 			_, _ = io.WriteString(w, `{"detail": "node n1 has 512 connections already"}`)
 		} else if r.URL.Path == wire.Path {

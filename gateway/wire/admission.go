@@ -19,7 +19,6 @@ const (
 	maxNodes    = 1024
 
 	// headerRole is "node" in a node's handshake. It only selects the quota, and grants no rights.
-	// Nodes of earlier versions don't send it, and count as gateways.
 	headerRole = "Ringkv-Role"
 )
 

@@ -24,7 +24,7 @@ type Condition struct {
 	// Known has the identities of the nodes that this one has heard of. It refuses replica sets with others.
 	// Known is left out if SlotReport.Same is set.
 	Known []string
-	// Growth is nil for a node without capability.StoppedFolders.
+	// Growth says how much of the memory for keys is used, and which folders are stopped.
 	Growth *Growth
 }
 

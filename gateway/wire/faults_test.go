@@ -54,7 +54,7 @@ func TestConnectionsThatDoNotLast(t *testing.T) {
 		w := newNetwork()
 		n := w.startNode(t, "n1", "a:1", ServerOptions{}, newMemory())
 		p := w.startPool(t, PoolOptions{})
-		w.cutNextAfterReceiving(len(n.opts.accept(version)))
+		w.cutNextAfterReceiving(len(n.opts.accept(Version)))
 		ask(t, p, "n1", "a:1", readOf("key"), time.Second)
 		time.Sleep(time.Minute)
 		if got := w.dialled(); got < 60 || got > 130 {
@@ -256,7 +256,7 @@ func TestCutWhileReceiving(t *testing.T) {
 			n := w.startNode(t, "n1", "a:1", ServerOptions{},
 				handlerFunc(func(_ *Request, respond func(Response)) { respond(answer) }))
 			p := w.startPool(t, PoolOptions{})
-			w.cutNextAfterReceiving(len(n.opts.accept(version)) + cut)
+			w.cutNextAfterReceiving(len(n.opts.accept(Version)) + cut)
 			got := ask(t, p, "n1", "a:1", readOf("key"), time.Hour)
 			if cut < whole && !errors.Is(got.Err, ErrNoAnswer) {
 				t.Errorf("cut after %d of %d bytes: %v, want ErrNoAnswer", cut, whole, got.Err)

@@ -69,21 +69,21 @@ func TestTheHandshakeComparesClusterIDs(t *testing.T) {
 func TestHandshakeOverRawHTTP(t *testing.T) {
 	n := startNode(t, "127.0.0.1:0", ServerOptions{}, newMemory())
 	good := http.Header{"Connection": {"keep-alive, Upgrade"}, "Upgrade": {"ringkv"},
-		headerVersions: {"3-3"}, headerNode: {"n1"},
+		headerVersions: {"11-11"}, headerNode: {"n1"},
 		headerReplicas: {"3"}, headerCluster: {"ringkv-node"}, headerMaxValue: {"1048576"}}
 	for name, c := range map[string]struct {
 		header, value string
 		status        int
 		want          string
 	}{
-		"good":        {"", "", 101, "3"},
+		"good":        {"", "", 101, "11"},
 		"later range": {headerVersions, "1-12", 101, "11"},
-		"last range":  {headerVersions, "3-10", 101, "10"},
-		"next range":  {headerVersions, "3-4", 101, "4"},
+		"last range":  {headerVersions, "3-11", 101, "11"},
+		"too old":     {headerVersions, "3-10", 426, "a release before 0.12 runs on the caller: " + UpgradePaths},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"version too new": {headerVersions, "12-13", 426,
-			"this node speaks versions 3-11 of the protocol, and the caller speaks 12-13"},
+			"this node speaks versions 11-11 of the protocol, and the caller speaks 12-13"},
 		"version turned":  {headerVersions, "3-1", 426, "the caller speaks 3-1"},
 		"no version":      {headerVersions, "", 426, "the caller speaks none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},
@@ -200,9 +200,12 @@ func TestAddressOfSomethingElse(t *testing.T) {
 			w.WriteHeader(101)
 		}, "upgraded to something else"},
 		"later node": {func(w http.ResponseWriter, _ *http.Request) {
-			(&Server{}).refuse(w, newRefusal(http.StatusUpgradeRequired,
-				"this node speaks versions 4-5 of the protocol, the asker 3-3: update the older one"))
-		}, "versions 4-5 of the protocol, the asker 3-3"},
+			(&Server{}).refuse(w, newRefusal(http.StatusUpgradeRequired, "this node speaks versions 12-13"))
+		}, "this node speaks versions 12-13"},
+		"node of 0.11": {func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(headerVersions, "3-10")
+			http.Error(w, `{"detail":"upgrade the older one"}`, http.StatusUpgradeRequired)
+		}, "a release before 0.12 runs on the node: " + UpgradePaths},
 		"endless": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(headerVersions, "9")
 			w.WriteHeader(500)

@@ -1,34 +1,12 @@
 package wire
 
 import (
-	"bytes"
 	"reflect"
 	"testing"
 	"time"
 
 	"ringkv/gateway/record"
 )
-
-// An older node ends the connection at an unknown flag. It sends nothing of version 7, since nobody has asked for it.
-func TestOlderNodesGetNothingOfVersion7(t *testing.T) {
-	encode := func(o ListOptions, version int) []byte {
-		var c codec
-		c.request((&Request{Op: OpList, Key: "a", Limit: 1, List: o}).inVersion(version))
-		return c.buf
-	}
-	for _, o := range []ListOptions{{Proofs: true}, {OneKey: true}, {Sizes: true}} {
-		o.ShortPage, o.UpTo = true, "a"
-		for v := oldestVersion; v <= version; v++ {
-			if same := bytes.Equal(encode(o, v), encode(ListOptions{ShortPage: true, UpTo: "a"}, v)); same != (v < 7) {
-				t.Errorf("%+v has the bytes of version 6 in version %d: %v", o, v, same)
-			}
-		}
-		var got Request
-		if err := decodeRequest(encode(o, version), false, 1, nil, &got); err != nil || got.List != o {
-			t.Errorf("%+v arrives as %+v, %v", o, got.List, err)
-		}
-	}
-}
 
 func TestProofsAndSizesArrive(t *testing.T) {
 	sent := &SlotReport{Proofs: []Proof{{time.Second, []int{1, 4095}}, {time.Hour, []int{2}}},

@@ -11,9 +11,9 @@ func TestReplicasMayDifferOnlyIfBothSidesFollowThePlacement(t *testing.T) {
 	}{
 		"both follow": {
 			ServerOptions{Replicas: 5, FollowsPlacement: true}, PoolOptions{PlacedReplicas: placed(3)}, true},
-		"an older caller":  {ServerOptions{Replicas: 5, FollowsPlacement: true}, PoolOptions{Replicas: 3}, false},
-		"a node of a list": {ServerOptions{Replicas: 5}, PoolOptions{PlacedReplicas: placed(3)}, false},
-		"an older node, and another flag at the caller": {
+		"a caller with a list": {ServerOptions{Replicas: 5, FollowsPlacement: true}, PoolOptions{Replicas: 3}, false},
+		"a node of a list":     {ServerOptions{Replicas: 5}, PoolOptions{PlacedReplicas: placed(3)}, false},
+		"a node of a list, and another flag at the caller": {
 			ServerOptions{Replicas: 5}, PoolOptions{Replicas: 3, PlacedReplicas: placed(5)}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

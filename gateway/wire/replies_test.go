@@ -73,7 +73,7 @@ func exactlyOneReply(t *testing.T, seed uint64) {
 		case 0, 1:
 			w.last().cutAfterSending(r.IntN(60000))
 		case 2:
-			w.cutNextAfterReceiving(len(n.opts.accept(version)) + r.IntN(1000))
+			w.cutNextAfterReceiving(len(n.opts.accept(Version)) + r.IntN(1000))
 		case 3:
 			w.setLost(r.IntN(2) == 0)
 		case 4:

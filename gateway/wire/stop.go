@@ -10,15 +10,15 @@ type Stop struct {
 	Disk   bool   // the folder lacks room on the disk, and not in memory
 	Locks  bool   // the folder has also used up its allowance for new keys that are locks
 	// Spared says that the key in question may be created all the same: its subfolder has hardly grown, or its top-level
-	// folder isn't new. A caller without capability.BulkWrites gets no such Stop.
+	// folder isn't new.
 	Spared bool
 }
 
-// Growth is the part of a Condition that needs capability.StoppedFolders.
+// Growth is the part of a Condition that is about new keys.
 type Growth struct {
 	Memory placement.Room // what the keys take of their memory; zero if the node knows no limit
 	Stops  []Stop         // some of the stopped folders
-	// Deleted is the part of Memory.Used that deleted keys take. It needs capability.BulkWrites.
+	// Deleted is the part of Memory.Used that deleted keys take.
 	Deleted int64
 }
 

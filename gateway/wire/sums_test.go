@@ -8,19 +8,6 @@ import (
 	"ringkv/hashring/placement"
 )
 
-// A node of version 4 refuses flags that it doesn't know, so it gets the bytes of a list without sums.
-func TestVersion4GetsNoSums(t *testing.T) {
-	plain := Request{Op: OpList, Limit: 9, List: ListOptions{Separator: "/"}}
-	summed := plain
-	summed.List.SumBefore, summed.List.UpTo = record.Version{HLC: 1}, "k"
-	for version, same := range map[int]bool{3: true, 4: true, 5: false} {
-		got, want := requestFrame(nil, 1, summed.inVersion(version)), requestFrame(nil, 1, plain.inVersion(version))
-		if slices.Equal(got, want) != same {
-			t.Errorf("version %d: %q with sums, and %q without", version, got, want)
-		}
-	}
-}
-
 func TestATallyHasOneSumForEachNode(t *testing.T) {
 	tally, alone := Tally{}, [2]uint64{}
 	for i, set := range []*placement.ReplicaSet{{Nodes: []string{"a", "b"}}, {Nodes: []string{"b", "c"}}} {
@@ -33,17 +20,8 @@ func TestATallyHasOneSumForEachNode(t *testing.T) {
 	}
 }
 
-func TestOnlyVersion6IsAskedToCompare(t *testing.T) {
-	plain := Request{Op: OpList, Limit: 9, List: ListOptions{Follow: true}}
-	compared := plain
-	compared.List.Compare = NodeSet("").With(9).With(0)
-	if got := compared.List.Compare.Indexes(); !slices.Equal(got, []int{0, 9}) {
+func TestANodeSetHasItsIndexesInOrder(t *testing.T) {
+	if got := NodeSet("").With(9).With(0).Indexes(); !slices.Equal(got, []int{0, 9}) {
 		t.Errorf("Indexes() = %v, want 0 and 9", got)
-	}
-	for version, same := range map[int]bool{3: true, 4: true, 5: true, 6: false} {
-		got, want := requestFrame(nil, 1, compared.inVersion(version)), requestFrame(nil, 1, plain.inVersion(version))
-		if slices.Equal(got, want) != same {
-			t.Errorf("version %d: %q with Compare, and %q without", version, got, want)
-		}
 	}
 }

@@ -31,7 +31,7 @@ const DoubleMeta = "double"
 // The rank of a process is the Unix time in nanoseconds at which it was cleared to register. Until then it is
 // unclearedRank plus the time of its start, so that a process which waits for its agent never displaces a registered one.
 const (
-	unclearedRank = 1 << 62 // also the rank of a process without capability.Roster, which names none
+	unclearedRank = 1 << 62
 	stoppedRank   = math.MaxUint64
 )
 

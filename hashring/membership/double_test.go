@@ -319,8 +319,7 @@ func TestRankOverHTTP(t *testing.T) {
 		{"a node that serves", "d", "7", http.StatusOK, 7},
 		{"one that fails its check", "d", "7", http.StatusServiceUnavailable, 7},
 		{"another disk", "e", "7", http.StatusOK, 0},
-		{"release 0.5", "d", "", http.StatusOK, unclearedRank},
-		{"another node of release 0.4", "", "", http.StatusServiceUnavailable, 0},
+		{"no node", "", "", http.StatusOK, 0},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(DiskHeader, tt.disk)

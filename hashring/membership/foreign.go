@@ -36,7 +36,7 @@ func (s *Source) Cluster() (id string, known bool) {
 }
 
 // RegisteredCluster returns what this program says of its cluster in Consul: see placement.Member. The ID
-// is "" for a node that any cluster may take in, and during an upgrade.
+// is "" for a node that any cluster may take in, and while a placement from 0.4 or earlier has yet to get an ID.
 func (s *Source) RegisteredCluster() (id string, nodes int) {
 	switch doc := s.Documents.Snapshot(); {
 	case doc == nil && s.o.HasData:
@@ -181,7 +181,7 @@ func ofClusters(nodes, others []placement.Member) []placement.Member {
 	})
 }
 
-// inherit gives d what an earlier release has dropped from held, a placement of the same cluster.
+// inherit gives d the ID of held, a placement of the same cluster. A placement that 0.4 or earlier wrote has none.
 func inherit(d, held *placement.Document) {
 	if d.Cluster == "" {
 		d.Cluster, d.Founded = held.Cluster, cmp.Or(d.Founded, held.Founded)

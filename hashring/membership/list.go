@@ -80,8 +80,8 @@ func recall(doc *placement.Document, o Options) (unproven bool, err error) {
 type fixedList struct {
 	*Source
 	nodes *Nodes
-	// unproven says that the local node has data, and no record of its cluster: a node without capability.ClusterID
-	// keeps none. It takes only an ID that was computed from its own disk.
+	// unproven says that the local node has data, and no record of its cluster: a directory from 0.4 or earlier
+	// has none. It takes only an ID that was computed from its own disk.
 	unproven bool
 
 	mu   sync.Mutex      // guards told
@@ -114,7 +114,7 @@ func (l *fixedList) identify() {
 		if t.cluster != "" && t.cluster != placement.UnknownCluster {
 			clusters[t.cluster] = append(clusters[t.cluster], n.ID)
 		}
-		if t.disk != "" { // nodes without capability.ClusterID name none
+		if t.disk != "" { // a node names none with -store memory, or before it has answered
 			disks = append(disks, placement.Node{ID: n.ID, Disk: t.disk})
 		}
 		if t.wire != 0 && (wire == 0 || t.wire < wire) {

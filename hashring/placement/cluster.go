@@ -12,8 +12,8 @@ import (
 // This file says which cluster a document or a node belongs to. Generations and epochs count within one
 // cluster, so those of another one must never be compared with them.
 //
-// A cluster's ID is Document.Cluster. Programs without capability.ClusterID write none, and drop one that they find.
-// Their documents are told apart by their logs, in which the random IDs of disks stand.
+// A cluster's ID is Document.Cluster. Documents that 0.4 or earlier wrote have none.
+// They are told apart by their logs, in which the random IDs of disks stand.
 
 // UnknownCluster is the cluster of a node that has data, and has lost its copy of the placement.
 const UnknownCluster = "unknown"
@@ -64,8 +64,8 @@ func (d *Document) SameCluster(o *Document) bool {
 	if ours[0].Generation < theirs[0].Generation {
 		d, o = o, d
 	}
-	// The log of d begins later. A node that joined it since proves nothing: a controller without capability.ClusterID
-	// takes in any.
+	// The log of d begins later. A node that joined it since proves nothing: a log from 0.4 or earlier
+	// may have nodes of any cluster.
 	return slices.ContainsFunc(d.generations()[0].Nodes,
 		func(n Node) bool { return o.Knows(Identity(n.ID, n.Disk)) }) ||
 		slices.ContainsFunc(slices.Concat(d.Lost, d.Left), o.Knows)
@@ -83,7 +83,7 @@ func (d *Document) Excludes(m Member) bool {
 }
 
 // Provisional reports whether d may have taken the place of the real cluster's placement in Consul: its
-// cluster is new or has fewer nodes than copies, or comes from another -service, or an earlier release
+// cluster is new or has fewer nodes than copies, or comes from another -service, or 0.4 or earlier
 // wrote it.
 func (d *Document) Provisional(service string, now time.Time) bool {
 	return d.Cluster == "" || OfOtherService(d.Cluster, service) || len(d.Nodes) < d.Replicas ||

@@ -54,9 +54,9 @@ type Entry struct {
 // A Document says which nodes should hold the data. It is immutable once made; use Next for the one
 // that follows.
 type Document struct {
-	// Cluster is the ID of the cluster: see cluster.go. Founded is when that began, zero if it was before
-	// capability.ClusterID. Wire is the lowest version of the wire protocol that a node was last seen to offer, 0 if
-	// that isn't known. Programs without that capability drop these three, and the controller writes them again.
+	// Cluster is the ID of the cluster: see cluster.go. Founded is when that began, zero if 0.4 or earlier
+	// founded it. Wire is the lowest version of the wire protocol that a node was last seen to offer, 0 if that isn't
+	// known. A document that 0.4 or earlier wrote has none of the three, and the controller adds them.
 	Cluster string    `json:"cluster,omitempty"`
 	Founded time.Time `json:"founded,omitzero"`
 	Wire    int       `json:"wire,omitempty"`

@@ -16,7 +16,7 @@ type Member struct {
 	Key      string // hash of its key for TLS, empty if it has none: see package identity
 	Replicas int    // copies of each key it was started with, 0 where it is not known
 	Wire     int    // newest version of the wire protocol that it offers, 0 where it is not known
-	Cluster  string // ID of its cluster; empty for a new node, and for one without capability.ClusterID
+	Cluster  string // ID of its cluster; empty for a new node, and while its placement has none
 	// ClusterNodes is the size of its placement, if Consul has that of another cluster; otherwise 0.
 	ClusterNodes int
 	// BootstrapExpect is how many empty nodes it takes to found a cluster with this one; 0 where it is not known.

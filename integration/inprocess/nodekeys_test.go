@@ -113,7 +113,7 @@ func expectWireNeedsKey(t *testing.T, c *inprocess.Cluster, id string) {
 	conn := tls.Client(plain, &tls.Config{InsecureSkipVerify: true})
 	defer conn.Close()
 	if _, err := fmt.Fprintf(conn, "GET /wire HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\n"+
-		"Upgrade: ringkv\r\nRingkv-Versions: 3-3\r\nRingkv-Node: %s\r\nRingkv-Replicas: 3\r\n"+
+		"Upgrade: ringkv\r\nRingkv-Versions: 3-11\r\nRingkv-Node: %s\r\nRingkv-Replicas: 3\r\n"+
 		"Ringkv-Cluster: ringkv-node\r\nRingkv-Max-Value: 1\r\n\r\n", id); err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,6 @@ var importBugs = []testedBug{
 		"wire.Vote{Granted: answer.Status == wire.OK}", "wire.Vote{Granted: answer.Status != wire.Failed}"}, importSeeds},
 	{bug{"accept of a batch in doubt left to a new ballot", "gateway/coordinator/batch.go",
 		"k.result(c.finishAccept(ctx, k))", "k.result(ErrNotBatched)"}, importSeeds},
-	{bug{"batch sent to an older node", "gateway/coordinator/batch.go",
-		"needs = capability.BulkRecovery", "needs = capability.BulkWrites"}, importSeeds},
 	{bug{"one promise of a batch taken for a majority", "gateway/coordinator/batch.go",
 		"need: majority(len(o.replicas))", "need: 1"},
 		"./gateway/coordinator -run TestOnePromiseDoesNotShowThatAKeyIsNew"},

@@ -13,8 +13,6 @@ import (
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
-	"ringkv/hashring/capability"
 	"ringkv/integration/oracle"
 )
 
@@ -33,14 +31,6 @@ type batchLog struct {
 func (e *batchEffort) add(w *world) {
 	did := w.batches.effort
 	e.replaced, e.deleted, e.left = e.replaced+did.replaced, e.deleted+did.deleted, e.left+did.left
-}
-
-// checkBatch fails the run if a node of 0.11 is sent a batch that it couldn't parse.
-func (w *world) checkBatch(node string, req *wire.Request) {
-	deletes := slices.ContainsFunc(req.Proposals, func(p wire.Proposal) bool { return p.Record.Deleted })
-	if (deletes || req.Op == wire.OpPrepareBatchIf) && w.node(node).wireVersion() < capability.BatchedChanges {
-		w.fail("%s is sent a batch that changes values, which it doesn't know", node)
-	}
 }
 
 // writeBatch is WriteBatch through a target, and counts the results.

@@ -101,12 +101,3 @@ func (p *plan) isSkipped(key string, listed []coordinator.Listed) bool {
 		return strings.HasPrefix(k.Key, name) && k.Key < key
 	})
 }
-
-// inVersion3 returns req as a node of an older release gets it.
-func inVersion3(req *wire.Request) *wire.Request {
-	old := *req
-	if old.List = (wire.ListOptions{}); req.Op == wire.OpWatch {
-		old.Generation = 0
-	}
-	return &old
-}

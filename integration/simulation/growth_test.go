@@ -46,7 +46,7 @@ func (w *world) planGrowth() {
 	if chosen(growByRaise) {
 		p.growth.replicas = pick(rng, 4, 5, 5)
 		p.nodes = max(p.nodes, p.growth.replicas+rng.IntN(2))
-		p.first, p.oldNodes = p.nodes, 0 // all programs are upgraded before a raise
+		p.first, p.shortNodes = p.nodes, 0
 	}
 	if p.growth.joins = chosen(growByJoins); p.growth.joins {
 		p.nodes, p.first = grownNodes, replicas+rng.IntN(2)

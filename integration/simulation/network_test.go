@@ -3,12 +3,10 @@ package simulation
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/membership"
 )
@@ -239,22 +237,14 @@ func (p *peers) hear(node string, silent bool) {
 // Send implements coordinator.Peers and replica.Peers.
 func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to chan<- wire.Reply) {
 	p.by.m.w.sending(&req.Record)
-	p.by.m.w.sendingBatch(node, req)
+	p.by.m.w.sendingBatch(req)
 	if p.here != nil && node == p.by.m.name {
 		p.here.Handle(req, func(resp wire.Response) {
 			to <- wire.Reply{Node: node, Response: resp}
 		})
 		return
 	}
-	if w := p.by.m.w; slices.Contains(w.nodes[:w.plan.oldNodes], w.node(node)) {
-		req = inVersion3(req)
-	}
-	if w := p.by.m.w; w.seed%3 == 0 && w.node(node) == w.nodes[0] && !req.Since.IsZero() { // it lacks capability.NewestFirst
-		old := *req
-		old.Since = record.Version{}
-		req = &old
-	}
-	p.by.m.w.checkScan(p.by.m.name, node, req)
+	req = p.by.m.w.node(node).withinCapacity(req)
 	if p.by.m.w.seed%2 == 0 {
 		req = summingAll(req)
 	}
@@ -382,6 +372,10 @@ func (c *call) arrive() {
 		}
 		h.by.m.w.trace.message("asks", c.p.by.m.name, c.node, c.req, nil)
 		h.by.m.w.overhear(c.p.by.m.name, c.req)
+		if h.by.m.w.node(c.node).rejects(c.req) {
+			c.answer(h, wire.Response{Status: wire.Overloaded})
+			return
+		}
 		h.handler.Handle(c.req, func(resp wire.Response) {
 			h.by.m.whenAwake(func() { c.answer(h, resp) })
 		})

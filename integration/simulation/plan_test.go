@@ -48,7 +48,7 @@ type plan struct {
 	ahead     time.Duration // of the first gateway's clock, besides
 	behind    time.Duration // of the last gateway's clock, besides
 
-	oldNodes   int   // so many of the nodes speak only version 3 of the wire protocol
+	shortNodes int   // so many of the nodes have no capacity for scans and change feeds
 	cacheBytes int64 // of the first gateway's folder cache; 0 for enough
 	locks      bool  // users use locks instead of plain keys: see lockRun
 	bank       bool  // users write several keys in one step instead: see bank
@@ -117,14 +117,14 @@ func newPlan(rng *rand.Rand) *plan {
 			p.slots[hashring.SlotOf(key)] = true
 		}
 	}
-	p.oldNodes, p.cacheBytes = pick(rng, 0, 0, 0, 0, 1, 3), pick[int64](rng, 0, 0, 0, 1, 6<<10)
+	p.shortNodes, p.cacheBytes = pick(rng, 0, 0, 0, 0, 1, 3), pick[int64](rng, 0, 0, 0, 1, 6<<10)
 	if p.locks = p.slots != nil && rng.IntN(3) == 0; p.locks {
-		p.oldNodes, p.cacheBytes = 0, 0 // locks need new nodes, and their lists room in the cache
+		p.shortNodes, p.cacheBytes = 0, 0 // the lists of locks need feeds, and space in the cache
 		p.kinds = append(p.kinds, kind{"hide sessions", hideSessions},
 			kind{"ambush", ambushOne}, kind{"ambush", ambushOne})
 	}
 	if p.bank = p.slots != nil && !p.locks && rng.IntN(4) == 0; p.bank {
-		p.oldNodes, p.cacheBytes = 0, 0
+		p.shortNodes, p.cacheBytes = 0, 0
 	}
 	return p
 }

@@ -124,7 +124,7 @@ func newSlipRun(w *world) *slipRun {
 	p, rng := w.plan, w.random("slip plan")
 	p.first, p.early, p.kinds = p.nodes, false, nil
 	p.skew, p.ahead, p.behind = 0, 0, 0
-	p.oldNodes, p.cacheBytes = 0, 0         // as for all users of locks
+	p.shortNodes, p.cacheBytes = 0, 0       // as for all users of locks
 	p.history = max(p.history, muchHistory) // so that backups succeed
 	p.lag = min(p.lag, 50*time.Millisecond) // see newsTravel
 	slots := p.slotsOfKeys()

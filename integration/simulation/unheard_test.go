@@ -10,7 +10,7 @@ import (
 // This file tells a coordinator whether a node is alive, as wire.Pool does in both programs. The answer
 // decides retries, the hedging of lists, and the names of errors.
 
-var _ coordinator.Hearer = (*peers)(nil)
+var _ coordinator.Peers = (*peers)(nil)
 
 // A contact is what a process knows of a node that it has sent a request to.
 type contact struct {
@@ -35,7 +35,7 @@ func (p *peers) heardFrom(node string) {
 	p.contacts[node] = contact{addr: p.contacts[node].addr}
 }
 
-// Unheard implements coordinator.Hearer. A pool pings a node whose answers are late. Pings are no
+// Unheard implements coordinator.Peers. A pool pings a node whose answers are late. Pings are no
 // messages here: a node that is awake behind links without loss counts as answering them.
 func (p *peers) Unheard(node string) time.Duration {
 	p.mu.Lock()

@@ -142,7 +142,7 @@ func deficitOf(c past.Capacity, share room.HistoryBytes) (_ deficit, fits bool) 
 }
 
 // historyDeficits returns, by node, the deficits that leave some slot of a change without a majority of replicas on
-// which it fits. A node that has reported no capacity, since it is down or too old, counts as fitting.
+// which it fits. A node that has reported no capacity, since it is down, counts as fitting.
 func historyDeficits(need room.HistoryNeed, replicasOf func(slot int) []placement.Replica,
 	capacities map[string]past.Capacity) map[string]deficit {
 	shares := map[string]room.HistoryBytes{}

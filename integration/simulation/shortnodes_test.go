@@ -1,0 +1,34 @@
+package simulation
+
+import (
+	"slices"
+
+	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
+)
+
+// This file makes scans and change feeds fail, so that the paths which stand in for them run, too.
+
+func (n *node) isShort() bool { return slices.Contains(n.w.nodes[:n.w.plan.shortNodes], n) }
+
+// rejects reports whether the node fails a request. In one seed of three, every other node fails all scans, so that
+// some slots are prefilled and others are copied one by one.
+func (n *node) rejects(req *wire.Request) bool {
+	failsScans := n.w.seed%3 == 0 && slices.Index(n.w.nodes, n)%2 == 0
+	return req.Op == wire.OpScan && (failsScans || n.isShort()) || req.Op == wire.OpFeeds && n.isShort()
+}
+
+// withinCapacity returns req so that the node has lost its change feed, or sends more than its newest records.
+func (n *node) withinCapacity(req *wire.Request) *wire.Request {
+	if n == nil {
+		return req
+	}
+	less := *req
+	if n.isShort() && less.List.Since != (wire.Cursor{}) {
+		less.List.Since.Feed = 2 // the IDs of feeds are odd
+	}
+	if n.w.seed%3 == 0 && n == n.w.nodes[0] {
+		less.Since = record.Version{}
+	}
+	return &less
+}
