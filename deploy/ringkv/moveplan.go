@@ -41,18 +41,13 @@ type moveResult struct {
 	Unverified string // the error that has ended the search for direct writes in Consul after an adoption
 }
 
-// A waitEstimate is the part of a plan that says how long requests will wait. It is zero with gateways without
-// capability.MoveJournal.
+// A waitEstimate is the part of a plan that says how long requests will wait.
 type waitEstimate struct {
-	Seconds     float64 `json:"estimated_wait_seconds"`
-	ComparesAll string  `json:"compares_all_keys"` // why all keys have to be compared while requests wait
+	Seconds float64 `json:"estimated_wait_seconds"`
 }
 
 // explain says how long requests will wait, unless that is short.
 func (e waitEstimate) explain(hold time.Duration) {
-	if e.ComparesAll != "" {
-		inform("all keys have to be compared while requests wait: %s", output.Line(e.ComparesAll))
-	}
 	if e.Seconds > hold.Seconds() {
 		hint("requests will wait for about %.1f s, which is longer than -hold %v. The move will probably copy all keys, "+
 			"and then fail: raise -hold", e.Seconds, hold)

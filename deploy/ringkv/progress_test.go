@@ -81,8 +81,8 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		{releaseCommand, written, []string{written}, false, "", "NOT copied"},
 		{adoptCommand, plan, []string{`{"unverified":"down\u001b"}`}, false, `down\x1b. ringkv folders and`, "NOT copied"},
 		{adoptCommand, `{"estimated_wait_seconds":0.5}`, []string{moved}, false, "", "wait for"},
-		{adoptCommand, `{"estimated_wait_seconds":3,"compares_all_keys":"g is old"}`, []string{moved}, false,
-			"g is old\nringkv: requests will wait for about 3.0 s\n", "-hold"},
+		{adoptCommand, `{"estimated_wait_seconds":3}`, []string{moved}, false,
+			"ringkv: requests will wait for about 3.0 s\n", "-hold"},
 		{releaseCommand, `{"estimated_wait_seconds":5.2}`, []string{moved}, false, "longer than -hold 5s", "compared"},
 	} {
 		_, _, err := playOver(t, slowGateway(func(r *http.Request) []string {

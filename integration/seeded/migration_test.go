@@ -104,7 +104,7 @@ var migrationBugs = []testedBug{
 		"if !writes {", "if !writes || err == nil {"},
 		migrationTests + "TestAnAdoptionInAnotherDatacenter"},
 	{bug{"adopted folder served by an expired lease", migration + "follower/lease.go",
-		"f.readLease.validAt(time.Now()) && ", ""},
+		" && f.readLease.validAt(time.Now())", ""},
 		migrationTests + "TestALeaseForAnAdoptedFolder"},
 	{bug{"adopted folder served by a lease from during its release", migration + "follower/lease.go",
 		" && !at.Moving {", " {"},

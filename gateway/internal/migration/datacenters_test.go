@@ -28,6 +28,24 @@ func withDatacenters(t *testing.T, named bool, test func(near *gateway, far *wor
 	})
 }
 
+func TestAnAdoptionIsRejectedBesideAnotherDatacentersGatewayWithoutAJournal(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.consul.far, w.withoutJournal = newFakeConsul(), map[string][]string{"dc2": {"far-1"}}
+		w.inConsul("old", "app/a")
+		g := w.gateway("app/")
+		for _, line := range []string{adoptApp + "&plan", adoptApp} {
+			g.want(line, http.StatusConflict, "far-1", "dc2", "through 0.12", "stop all its programs")
+		}
+		if w.nodes.Held("app/a").Exists() {
+			t.Error("the rejected adoption has copied a key")
+		}
+		w.withoutJournal = nil
+		g.ok(adoptApp)
+		w.withoutJournal = map[string][]string{"dc2": {"far-1"}}
+		g.ok(releaseApp) // it needs no journal
+	})
+}
+
 // inDC2 returns requests of all kinds for a key of dc2.
 func inDC2(key string) []string {
 	return []string{"GET /v1/kv/" + key + "?dc=dc2", "PUT /v1/kv/" + key + "?datacenter=dc2 1",
@@ -42,7 +60,7 @@ func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
 		setUp  func(far *world)
 		status int
 	}{
-		{"no cluster, or one of release 0.4", true, func(*world) {}, http.StatusOK},
+		{"no cluster", true, func(*world) {}, http.StatusOK},
 		{"a cluster without the pin", true, func(far *world) { far.consul.hasGateways = true }, http.StatusNotImplemented},
 		{"an unrelated cluster", false, func(far *world) { far.consul.hasGateways = true }, http.StatusOK},
 		{"the same pin", true, func(far *world) {
@@ -54,7 +72,7 @@ func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
 			far.consul.hasGateways, far.pins = true, nil
 			far.gateway("*")
 		}, http.StatusOK},
-		{"an adoption by release 0.4", false, func(far *world) {
+		{"an adoption in a table of release 0.4", false, func(far *world) {
 			far.inRingkv(`{"format":1,"folders":{"":{"in":"ringkv","turn":1,"since":"1999-01-01T00:00:00Z"}}}`, record.FoldersKey)
 			far.node()
 		}, http.StatusNotImplemented},

@@ -22,7 +22,6 @@ import (
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
-	"ringkv/hashring/capability"
 )
 
 // This file tests moves of a folder whose final pass compares only the keys that have changed.
@@ -41,7 +40,7 @@ func withLargeApp(t *testing.T, test func(w *world, a, b *gateway)) {
 		nodes := w.nodes.Cluster
 		members := slices.Clone(nodes.View().Members())
 		for i := range members {
-			members[i].Wire = capability.BulkRecovery
+			members[i].Wire = 11
 		}
 		nodes.SetView(nodes.View().Document(), members)
 		w.inConsul("old", "app/b", "app/dir/a", "app/dir/b")
@@ -231,9 +230,10 @@ func TestALateTransactionIsCopiedWhole(t *testing.T) {
 
 func TestAWholeFinalPassInPiecesCopiesATransactionWhole(t *testing.T) {
 	withLargeApp(t, func(w *world, a, b *gateway) {
-		w.hasGatewayOf011.Store(true)
 		drain := a.beforeStep(drainStep)
 		move := a.startUntil(drain, adoptApp)
+		// The end of a pin makes the mover compare all keys.
+		w.editTable(b, func(t *ownership.Table) { t.PinsUntil = map[string]time.Time{"app/b": time.Now()} })
 		between := a.trap(listOfValues, 0)
 		drain.resume()
 		move.reaches(between)
@@ -280,18 +280,6 @@ func TestAllKeysAreComparedIfChangesMayBeUnknown(t *testing.T) {
 		line         string
 		before, then func(w *world, b *gateway)
 	}{
-		"an older gateway": {line: adoptApp, before: func(w *world, _ *gateway) { w.hasGatewayOf011.Store(true) },
-			then: func(w *world, _ *gateway) { w.inConsul("new", "app/a") }},
-		"one that starts late": {line: adoptApp, then: func(w *world, _ *gateway) {
-			w.hasGatewayOf011.Store(true)
-			w.inConsul("new", "app/a")
-		}},
-		"one that runs briefly": {line: adoptApp + "&hold=1m", then: func(w *world, _ *gateway) {
-			w.hasGatewayOf011.Store(true)
-			w.inConsul("new", "app/a")
-			time.Sleep(10 * time.Second)
-			w.hasGatewayOf011.Store(false)
-		}},
 		"a pin that ends": {line: adoptApp,
 			then: func(w *world, b *gateway) {
 				w.inConsul("new", "app/a") // as a gateway writes a pinned key
@@ -331,30 +319,25 @@ func (w *world) editTable(g *gateway, edit func(*ownership.Table)) {
 }
 
 func TestAMoveThatCannotMeetItsHoldBlocksNoRequest(t *testing.T) {
-	withLargeApp(t, func(w *world, a, _ *gateway) {
-		slowly := func(line string, passes int) *call {
-			var pauses []*trap
-			for skip := range passes {
-				pauses = append(pauses, a.trap("GET /v1/kv/app/?consistent=&keys", skip))
-			}
-			c := a.start(line)
-			for _, pause := range pauses {
-				c.reaches(pause)
-				time.Sleep(6 * time.Second)
-				pause.resume()
-			}
-			return c
+	withLargeApp(t, func(w *world, a, b *gateway) {
+		a.ok(adoptApp+"&plan", `"estimated_wait_seconds": 0.5`)
+		// Each comparison of all keys takes longer than -hold, and a pin ends meanwhile, so another has to follow.
+		var pauses []*trap
+		for skip := range 4 {
+			pauses = append(pauses, a.trap("GET /v1/kv/app/?consistent=&keys", skip))
 		}
-		slowly(adoptApp+"&plan", 1).want(http.StatusOK, `"estimated_wait_seconds": 0.5`)
-		w.hasGatewayOf011.Store(true)
-		slowly(adoptApp+"&plan", 1).want(http.StatusConflict, "about 13s", "-hold 5s", `\"old\" is older`)
-		slowly(adoptApp+"&plan&hold=10s", 1).want(http.StatusOK, `"estimated_wait_seconds": 12.5`, "compares_all_keys")
 		a.count("")
-		slowly(adoptApp, 2).want(http.StatusConflict, "keeps the keys")
+		move := a.start(adoptApp)
+		for _, pause := range pauses {
+			move.reaches(pause)
+			w.editTable(b, func(t *ownership.Table) { t.PinsUntil = map[string]time.Time{"app/a": time.Now()} })
+			time.Sleep(6 * time.Second)
+			pause.resume()
+		}
+		move.want(http.StatusConflict, "keeps the keys")
 		if n := a.count("changed " + record.FoldersKey); n != 2 {
 			t.Errorf("the table has changed %d times, want only the claim and the cancellation", n)
 		}
-		w.hasGatewayOf011.Store(false)
 		a.ok(adoptApp, `"copies": 0`)
 	})
 }

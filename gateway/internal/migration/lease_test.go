@@ -69,25 +69,21 @@ func TestALateWatchLosesNoWriteInARelease(t *testing.T) {
 }
 
 func TestAdoptedFoldersReadTheTableOnceASecond(t *testing.T) {
-	for _, hasOldGateway := range []bool{false, true} {
-		inWorld(t, func(w *world) {
-			w.hasOldGateway = hasOldGateway
-			g := w.gateway("app/")
-			g.ok(adoptApp)
-			time.Sleep(time.Minute)
-			g.count("")
-			for range 10 {
-				g.ok("PUT /v1/kv/app/a 1")
-				g.ok("GET /v1/kv/app/a")
-				g.ok(`PUT /v1/txn [{"KV":{"Verb":"set","Key":"app/a"}},{"KV":{"Verb":"set","Key":"app/b"}}]`)
-				g.ok("GET /export?prefix=app/")
-			}
-			// An older gateway's release wouldn't wait for the lease.
-			if reads := g.count("get " + record.FoldersKey); hasOldGateway && reads < 40 || !hasOldGateway && reads > 1 {
-				t.Errorf("40 requests took %d reads of the table; some gateway is old: %t", reads, hasOldGateway)
-			}
-		})
-	}
+	inWorld(t, func(w *world) {
+		g := w.gateway("app/")
+		g.ok(adoptApp)
+		time.Sleep(time.Minute)
+		g.count("")
+		for range 10 {
+			g.ok("PUT /v1/kv/app/a 1")
+			g.ok("GET /v1/kv/app/a")
+			g.ok(`PUT /v1/txn [{"KV":{"Verb":"set","Key":"app/a"}},{"KV":{"Verb":"set","Key":"app/b"}}]`)
+			g.ok("GET /export?prefix=app/")
+		}
+		if reads := g.count("get " + record.FoldersKey); reads > 1 {
+			t.Errorf("40 requests took %d reads of the table", reads)
+		}
+	})
 }
 
 func TestALeaseForAnAdoptedFolderOutlivesNoRelease(t *testing.T) {
@@ -313,19 +309,6 @@ func TestAFlagThatCannotBeEnteredAgainFailsNoOtherWrites(t *testing.T) {
 		w.inRingkv("restored", "app/a")
 		time.Sleep(follower.LeaseTime)
 		g.ok("PUT /v1/kv/x 2")
-	})
-}
-
-func TestAmongOldNodesALeaseAlsoNeedsGatewaysThatAgree(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.consul.readOnly, w.hasOldNodes, w.pins = true, true, nil
-		g := w.deafGateway()
-		g.loseTable()
-		time.Sleep(follower.LeaseTime)
-		g.ok("PUT /v1/kv/web/a 1")
-		g.others = []string{"g1"}
-		w.gateway("app/")
-		g.start("PUT /v1/kv/app/a mine").wantUnknown()
 	})
 }
 

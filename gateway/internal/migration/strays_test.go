@@ -56,7 +56,7 @@ func TestTheCopiesOfAFailedAdoptionAreNoObstacle(t *testing.T) {
 	})
 }
 
-// A program of release 0.4 may write at any moment of an adoption, or after one that has failed.
+// A stray may be written at any moment of an adoption, or after one that has failed.
 func TestAStrayAmongTheCopiesIsProtected(t *testing.T) {
 	for _, key := range []string{"app/a", "app/s"} {
 		for _, event := range []string{"change app/a", "change " + record.FoldersKey} {
@@ -178,7 +178,7 @@ func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 	})
 }
 
-// backdate stores a key as a program of release 0.4 would whose clock is a minute behind.
+// backdate stores a key as a program would whose clock is a minute behind.
 func (w *world) backdate(key string) {
 	w.nodes.Seed(record.Record{Key: key, Value: []byte("only copy"), Origin: record.At(time.Now().Add(-time.Minute))})
 }

@@ -29,7 +29,7 @@ func (w *world) wantCopy() {
 // losses are the ways in which a table loses its pins. Each returns the world afterwards.
 var losses = map[string]func(*world) *world{
 	"all nodes": (*world).afterLoss,
-	"a move by release 0.4": func(w *world) *world {
+	"a table of release 0.4": func(w *world) *world {
 		w.inRingkv(`{"format":1,"folders":{}}`, record.FoldersKey)
 		return w
 	},
@@ -145,13 +145,6 @@ func TestAGatewayThatMayNotWriteTheCopy(t *testing.T) {
 		w.node()
 		g.ok("PUT /v1/kv/app/a 1")
 	})
-	inWorld(t, func(w *world) {
-		w.consul.readOnly, w.hasOldNodes = true, true
-		g := w.gateway("app/")
-		g.local = true
-		g.ok("PUT /v1/kv/locks/a?acquire="+first, "true")
-		g.ok(adoptApp)
-	})
 }
 
 func TestAGatewayThatStartsWithoutNodesKnowsThatItsPinsAreClear(t *testing.T) {
@@ -205,18 +198,25 @@ func TestAMoveThatLacksTheCopySaysSo(t *testing.T) {
 	})
 }
 
+func (w *world) loseMirror() {
+	w.consul.mu.Lock()
+	defer w.consul.mu.Unlock()
+	delete(w.consul.pairs, copyKey)
+}
+
 func TestWithoutACopyARunningGatewayPutsLostPinsBack(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.consul.readOnly, w.hasOldNodes = true, true
 		w.gateway("").stop()
 		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
 		w.pins = nil
 		g, acquire := w.gateway(""), "PUT /v1/kv/locks/a?acquire="+second
-		losses["a move by release 0.4"](w)
+		w.loseMirror()
+		losses["a table of release 0.4"](w)
 		synctest.Wait()
 		g.want(acquire, http.StatusInternalServerError, "another session holds")
 
-		losses["a move by release 0.4"](w)
+		w.loseMirror()
+		losses["a table of release 0.4"](w)
 		time.Sleep(2 * follower.RetryInterval)
 		g.stop()
 		w.gateway("").want(acquire, http.StatusInternalServerError, "another session holds")

@@ -1596,9 +1596,6 @@ components:
         deletes: {type: integer, format: int64, description: The deletions in the new store.}
         held_seconds: {type: number, description: How long requests for the folder may have waited.}
         estimated_wait_seconds: {type: number, description: In a plan. About how long requests will wait.}
-        compares_all_keys:
-          type: string
-          description: In a plan. Why all keys have to be compared while requests wait, so that the wait grows with the folder.
         unverified:
           type: string
           description: >-

@@ -64,8 +64,8 @@ func (v *View) LeftInRingkv(key string) bool {
 
 // HasLostPinsOf reports whether t has lost a pin of an earlier ownership table. A former pin is lost if it isn't among
 // t's former pins, and a present pin is lost if it is among neither t's present nor its former pins. A pin that ends
-// stays a former pin for good, so pins are lost only if all nodes were lost, or if a gateway without
-// capability.EnforcedOwners has written the table.
+// stays a former pin for good, so pins are lost only if all nodes were lost, or in a table that
+// release 0.4 wrote, which has no pins.
 func (t *Table) HasLostPinsOf(earlier *Table) bool {
 	for pin := range earlier.FormerPins {
 		if !t.isFormerPin(pin) {

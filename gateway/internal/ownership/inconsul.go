@@ -88,8 +88,8 @@ type MoverNote struct {
 	ID string `json:"id"` // the ID of the move whose mover wrote this MoverNote
 	// InFlight are the keys whose writes to ringkv may still be on their way.
 	InFlight []string `json:"doubt,omitempty"`
-	// Folders is a copy of the folders' owners, from which a lost ownership table is rebuilt. A mover without
-	// capability.EnforcedOwners leaves it out.
+	// Folders is a copy of the folders' owners, from which a lost ownership table is rebuilt. The notes of
+	// release 0.4 don't have it.
 	Folders Entries `json:"folders,omitempty"`
 	// Copied says that a release has written its last key to Consul.
 	Copied bool `json:"copied,omitempty"`
@@ -121,7 +121,7 @@ func (n MoverNote) precedesRelease(folder string, present Entry) bool {
 		return noted.Turn < present.Turn
 	case present.Release == "":
 		// The ownership table doesn't name the move that released the folder, so the mover note proves no restore.
-		// Either the release had -no-copy, or an older gateway has dropped Entry.Release.
+		// Either the release had -no-copy, or release 0.4 wrote the table.
 		return false
 	case n.ID == present.Release:
 		return !n.Copied

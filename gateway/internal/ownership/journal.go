@@ -6,7 +6,7 @@ import (
 )
 
 // This file says which moves have a journal (see package migration/journal). The ownership table gets no new fields, so
-// a mover asks for a journal through the move's ID, which older programs treat as opaque.
+// a mover asks for a journal through the move's ID.
 
 const journalMark = "-journal-"
 

@@ -14,9 +14,9 @@ import (
 // that some client has put there since. A later move may overwrite an old copy, but must not silently destroy what a
 // client has written or locked.
 
-// IsStray reports whether rec is a stray: a record that a client has written in ringkv while Consul owned its key. A
-// node or gateway that has neither -from-consul nor capability.EnforcedOwners acknowledges such writes, and so does the
-// route /kv/ for a pinned key. The writer's clock may be wrong, so the record's time alone can't tell a stray from an
+// IsStray reports whether rec is a stray: a record that a client has written in ringkv while Consul owned its key. The
+// route /kv/ acknowledges such writes for a pinned key, and data of release 0.4 may have them in any folder.
+// The writer's clock may be wrong, so the record's time alone can't tell a stray from an
 // old copy that a move has left. Therefore movers write old copies under versions that identify a mover as the writer
 // (record.AsCopy).
 func (v *View) IsStray(rec record.Record) bool {

@@ -27,8 +27,7 @@ type Table struct {
 	Folders Entries `json:"folders"`
 	Move    *Move   `json:"move,omitempty"`
 
-	// A gateway without capability.EnforcedOwners ignores the following fields, and drops them when it writes the
-	// ownership table.
+	// The tables that release 0.4 wrote have none of the following fields.
 
 	// Enforced are the folders whose entries bind all nodes and gateways, and not only gateways with -from-consul.
 	Enforced Folders `json:"enforced,omitempty"`
@@ -119,8 +118,8 @@ type Entry struct {
 	ConsulIndex uint64 `json:"consul_index,omitempty"`
 	// NoCopy says that the folder was adopted without copying its keys, so Consul has values that ringkv lacks.
 	NoCopy bool `json:"no_copy,omitempty"`
-	// Release is the ID of the move that copied the folder into Consul. A gateway without capability.EnforcedOwners
-	// drops this field, and Marked, when it writes the ownership table.
+	// Release is the ID of the move that copied the folder into Consul. The tables that release 0.4 wrote
+	// have neither this field nor Marked.
 	Release string `json:"release,omitempty"`
 	// Marked says that the mover has rewritten all old copies that the release left in ringkv, under versions that
 	// identify a mover as the writer. So a record whose version doesn't identify a mover is a stray, written by a

@@ -174,8 +174,8 @@ func (h *HiddenKeyError) text(example string) string {
 }
 
 // enforce adds the folders of -from-consul to Table.Enforced, so that nodes and gateways without that flag obey the
-// folders' owners too. Table.Enforced may lack a folder because addEntries has left it out, or because an older
-// gateway, without capability.EnforcedOwners, drops that field when it writes the ownership table. enforce skips a
+// folders' owners too. Table.Enforced may lack a folder because addEntries has left it out, or because release 0.4
+// wrote the ownership table, which had no such field. enforce skips a
 // folder with strays (see FirstStray): gateways without -from-consul have stored those keys, and must go on serving
 // them.
 func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {

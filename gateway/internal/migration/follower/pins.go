@@ -107,3 +107,11 @@ func (f *Follower) AwaitOwnPins(ctx context.Context) (*ownership.View, error) {
 	}
 	return view, f.OutlastLeases(ctx, view.Table)
 }
+
+// gatewaysHaveSameFlags reports whether all running gateways have this gateway's -from-consul and -consul-keys.
+func (f *Follower) gatewaysHaveSameFlags(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
+	defer cancel()
+	others, err := f.GatewaysWithOtherFlags(ctx)
+	return err == nil && len(others) == 0
+}

@@ -45,8 +45,8 @@ func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirr
 	case mirroredAt > note.Index && len(mirrored) > 0:
 		return maps.Clone(mirrored), mirroredAt, nil
 	case note.Index > 0 && note.Folders == nil:
-		// A mover has run, but its note in Consul lists no owners, as with a mover without
-		// capability.EnforcedOwners. Any folder may have moved, so the owner of the root folder, and with it of all
+		// A mover has run, but its note in Consul lists no owners, as in
+		// the notes of release 0.4. Any folder may have moved, so the owner of the root folder, and with it of all
 		// keys, is unknown.
 		return ownership.Entries{"": {In: ownership.Unknown}}, note.Index, nil
 	}
