@@ -24,7 +24,6 @@ type fleet struct {
 	skews  map[string]*atomic.Int64
 	delay  time.Duration // of each answer
 	down   sync.Map      // ids of nodes that can't be reached
-	old    bool          // the nodes don't know wire.OpTime
 	silent string        // id of a node that never answers
 	asked  atomic.Int64
 }
@@ -37,8 +36,6 @@ func (f *fleet) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- w
 	}
 	if _, down := f.down.Load(node); down {
 		to <- wire.Reply{Node: node, Err: wire.ErrNotSent}
-	} else if f.old {
-		to <- wire.Reply{Node: node, Response: wire.Response{Status: wire.BadRequest}}
 	} else {
 		f.clocks[node].Handler(nil).Handle(req, func(resp wire.Response) {
 			time.AfterFunc(f.delay, func() { to <- wire.Reply{Node: node, Response: resp} })
@@ -273,13 +270,6 @@ func TestNobodyWaitsForAClockThatHasStopped(t *testing.T) {
 		if _ = c.Await(ctx); ctx.Err() != nil {
 			t.Error("the request waits until its deadline")
 		}
-	})
-}
-
-func TestAmongOlderNodesTheSystemClockCounts(t *testing.T) {
-	f, skews := &fleet{old: true}, map[string]time.Duration{"a": time.Minute}
-	f.run(t, skews, func(t *testing.T) {
-		_ = f.clocks["a"].WhenChecked(func(context.Context) error { f.wantTimes(t, skews); return nil })(t.Context())
 	})
 }
 

@@ -110,20 +110,16 @@ func (c *Clock) compare(ctx context.Context) bool {
 	timeout := time.NewTimer(answerWait)
 	defer timeout.Stop()
 	var earliest, latest []int64
-	answered, older, last := false, false, ""
+	answered, last := false, ""
 	for waiting := len(nodes); waiting > 0; waiting-- {
 		select {
 		case reply := <-replies:
-			if reply.Err != nil || reply.Response.Status == wire.Overloaded {
+			if reply.Err != nil || reply.Response.Status != wire.OK {
 				continue
 			}
 			if !answered {
 				answered = true
 				timeout.Reset(stragglerWait + time.Since(began))
-			}
-			if reply.Response.Status != wire.OK { // nodes without capability.ClockChecks don't know the request
-				older = true
-				continue
 			}
 			told := reply.Response.Version.Moment().UnixNano()
 			earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told)
@@ -141,8 +137,6 @@ func (c *Clock) compare(ctx context.Context) bool {
 	switch n := len(earliest); {
 	case n > 1:
 		c.reference.Store(newReference(began, earliest, latest))
-	case older: // one wrong clock must not take this program along while the others can't object
-		c.reference.Store(nil)
 	case n == 1 && !c.outweighs(old, latest[0]):
 		r := newReference(began, earliest, latest)
 		r.witness = last

@@ -34,7 +34,7 @@ type page struct {
 }
 
 // merge merges the answers of a quorum that covers the query. For past.Changed it drops the
-// unchanged keys that nodes of earlier releases send.
+// lines at From that the quorum doesn't confirm.
 func merge(u *past.Union) (p page) {
 	p.lines, p.next = u.Merge()
 	q := &u.Query

@@ -20,9 +20,7 @@ import (
 // A stub is a node whose keys all have the same versions, given in seconds.
 type stub struct {
 	versions []int
-	old      bool // it ignores filters and lists of keys
-	noLists  bool // it ignores only lists of keys
-	size     int  // of each value
+	size     int // of each value
 	down     bool
 }
 
@@ -34,7 +32,7 @@ func (d stub) answer(keys int, q past.Query) (*past.Answer, error) {
 	listed := q.Keys()
 	for i := range keys {
 		key := fmt.Sprintf("k%03d", i)
-		if q.HasKeys() && !d.old && !d.noLists && !slices.Contains(listed, key) {
+		if q.HasKeys() && !slices.Contains(listed, key) {
 			continue
 		}
 		r := replica{}
@@ -43,7 +41,7 @@ func (d stub) answer(keys int, q past.Query) (*past.Answer, error) {
 		}
 		lines := r.lines(q)
 		changed := len(lines) > 0 && lines[len(lines)-1].Version.After(q.From)
-		if (q.Key == "" || q.Key == key) && (changed || d.old || q.Filter == "") {
+		if (q.Key == "" || q.Key == key) && (changed || q.Filter == "") {
 			a.Lines = append(a.Lines, lines...)
 		}
 	}
@@ -60,7 +58,6 @@ func TestChangedKeys(t *testing.T) {
 	v, down := view(t, first(t, "abc")), stub{down: true}
 	all, before := stub{versions: []int{50, 60, 110}}, stub{versions: []int{50, 60}}
 	gap := stub{versions: []int{50, 110}}
-	old := func(d stub) stub { d.old = true; return d }
 	large := func(d stub) stub { d.size = 400 << 10; return d }
 	for name, row := range map[string]struct {
 		a, b, c    stub
@@ -70,9 +67,7 @@ func TestChangedKeys(t *testing.T) {
 	}{
 		"all agree":                     {all, all, all, 3, 100, "60 110", 0},
 		"nothing changed":               {before, before, before, 3, 100, "", 0},
-		"old nodes send unchanged keys": {old(before), old(before), before, 3, 100, "", 0},
 		"each missed another write":     {gap, before, down, 3, 100, "60 110", 9},
-		"the same with an old node":     {gap, old(before), down, 3, 100, "60 110", 0},
 		"a page ends before the change": {gap, before, down, 3, 1, "60 110", 9},
 		"many keys need a lookup":       {gap, before, down, 150, 1000, "60 110", 0},
 		"the keys are new":              {stub{versions: []int{110}}, stub{}, down, 150, 1000, "110", 0},
@@ -116,57 +111,48 @@ func TestChangedKeys(t *testing.T) {
 func TestAReplicaThatIsBehindCostsFewQueries(t *testing.T) {
 	const keys, every = 300, 2
 	v := view(t, first(t, "abc"))
-	for name, row := range map[string]struct {
-		noLists        bool
-		pages, lookups int // at most
-	}{
-		"nodes of this release":           {false, 1, 1},
-		"nodes that ignore lists of keys": {true, 3, keys / every},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			var lookups atomic.Int64
-			n := history.Nodes{Timeout: time.Minute, View: func() *placement.View { return v },
-				Random: func() float64 { return 0 }} // a and b are asked first
-			n.Ask = func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
-				switch m.ID {
-				case "b":
-					return stub{versions: []int{50, 60}, noLists: row.noLists}.answer(keys, q)
-				case "c":
-					<-ctx.Done()
-					return nil, ctx.Err()
-				}
-				a, err := stub{versions: []int{50, 110}, noLists: row.noLists}.answer(keys, q)
-				if q.Filter == "" {
-					lookups.Add(1)
-					return a, err
-				}
-				a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool { return (l.Key[3]-'0')%every != 0 })
+	synctest.Test(t, func(t *testing.T) {
+		var lookups atomic.Int64
+		n := history.Nodes{Timeout: time.Minute, View: func() *placement.View { return v },
+			Random: func() float64 { return 0 }} // a and b are asked first
+		n.Ask = func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+			switch m.ID {
+			case "b":
+				return stub{versions: []int{50, 60}}.answer(keys, q)
+			case "c":
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			a, err := stub{versions: []int{50, 110}}.answer(keys, q)
+			if q.Filter == "" {
+				lookups.Add(1)
 				return a, err
 			}
-			q := past.Query{From: record.At(at(100)), To: past.Never, Most: 2 * keys, Filter: past.Changed}
-			began, pages := time.Now(), 0
-			var got, want []string
-			for lines, err := range history.Pages(t.Context(), &n, q) {
-				if err != nil {
-					t.Fatalf("%s: %v", name, err)
-				}
-				pages++
-				for _, l := range lines {
-					got = append(got, fmt.Sprint(l.Key, "@", l.Version.Time().Unix()))
-				}
+			a.Lines = slices.DeleteFunc(a.Lines, func(l past.Line) bool { return (l.Key[3]-'0')%every != 0 })
+			return a, err
+		}
+		q := past.Query{From: record.At(at(100)), To: past.Never, Most: 2 * keys, Filter: past.Changed}
+		began, pages := time.Now(), 0
+		var got, want []string
+		for lines, err := range history.Pages(t.Context(), &n, q) {
+			if err != nil {
+				t.Fatal(err)
 			}
-			for i := 0; i < keys; i += every {
-				want = append(want, fmt.Sprintf("k%03d@60", i), fmt.Sprintf("k%03d@110", i))
+			pages++
+			for _, l := range lines {
+				got = append(got, fmt.Sprint(l.Key, "@", l.Version.Time().Unix()))
 			}
-			if !slices.Equal(got, want) {
-				t.Errorf("%s: %d lines %.80s, want %d: %.80s", name, len(got), fmt.Sprint(got), len(want), fmt.Sprint(want))
-			}
-			if waited := time.Since(began); pages > row.pages || lookups.Load() > int64(row.lookups) || waited > 0 {
-				t.Errorf("%s: %d pages and %d lookups in %v of fake time, want at most %d and %d, and no wait",
-					name, pages, lookups.Load(), waited, row.pages, row.lookups)
-			}
-		})
-	}
+		}
+		for i := 0; i < keys; i += every {
+			want = append(want, fmt.Sprintf("k%03d@60", i), fmt.Sprintf("k%03d@110", i))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%d lines %.80s, want %d: %.80s", len(got), fmt.Sprint(got), len(want), fmt.Sprint(want))
+		}
+		if waited := time.Since(began); pages > 1 || lookups.Load() > 1 || waited > 0 {
+			t.Errorf("%d pages and %d lookups in %v of fake time, want one of each, and no wait", pages, lookups.Load(), waited)
+		}
+	})
 }
 
 func TestNoQueryWaitsForASilentNode(t *testing.T) {

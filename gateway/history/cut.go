@@ -16,21 +16,16 @@ import (
 	"ringkv/hashring/poll"
 )
 
-// This file chooses what a backup reads. A version is not the time of its write: clocks differ, and a
-// wrong clock of a program without capability.ClockChecks may have dated a key years ahead. So the versions themselves
-// decide.
+// This file chooses what a backup reads. A version is not the time of its write: clocks differ, and the
+// data of 0.4 or earlier may have keys that a wrong clock has dated years ahead. So the versions themselves decide.
 //
 //	now 14:05:00    a at 14:04:10    b at 14:05:02    c tomorrow
 //
 // The backup waits until 14:05:03, and reads a and b as of then. It can't wait for c, so it takes the
 // newest value of that.
 
-// FindCut returns a cut that has every write which was acknowledged before the call. The error is
+// findCut returns a cut that has every write which was acknowledged before the call. The error is
 // past.TooOld if the nodes have no history of the present time.
-func FindCut(ctx context.Context, source Source, now time.Time, maxSkew time.Duration) (past.Cut, error) {
-	return findCut(ctx, pagerOf(source), now, maxSkew)
-}
-
 func findCut(ctx context.Context, pages pager, now time.Time, maxSkew time.Duration) (past.Cut, error) {
 	newest, future, err := findVersions(ctx, pages, now, maxSkew)
 	cut := past.Cut{Time: newest.Time().UTC().Truncate(time.Second).Add(time.Second)}
@@ -70,15 +65,10 @@ func findVersions(ctx context.Context, pages pager, now time.Time, maxSkew time.
 	return newest, future, err
 }
 
-// FutureDigest returns a digest of the changes that are dated after a version. If it is the same
-// before and after a backup, the keys that have such changes were at rest.
-func FutureDigest(ctx context.Context, source Source, future record.Version) (string, error) {
-	return digestAfter(ctx, pagerOf(source), future, anyLine)
-}
-
 func anyLine(past.Line) bool { return true }
 
-// digestAfter is FutureDigest for some of the lines.
+// digestAfter returns a digest of the changes that count and are dated after a version. If it is the same before and
+// after a backup, the keys that have such changes were at rest.
 func digestAfter(ctx context.Context, pages pager, future record.Version, counts func(past.Line) bool) (string, error) {
 	digest := fnv.New64a()
 	err := eachLineAfter(ctx, pages, future, func(l past.Line) {

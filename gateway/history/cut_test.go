@@ -110,13 +110,13 @@ func TestACutWaitsForTheNextSecondOnlyIfItHasTo(t *testing.T) {
 		previous                 string
 		written, historyOf, want time.Duration // relative to the start of the present second
 	}{
-		"no change":                  {"1999-12-31T23:59:59Z", -ms, -time.Hour, 0},
-		"the first backup":           {"0001-01-01T00:00:00Z", -ms, -time.Hour, 0},
-		"a change in this second":    {"1999-12-31T23:59:59Z", ms, -time.Hour, time.Second},
-		"a clock that is ahead":      {"1999-12-31T23:59:59Z", 1500 * ms, -time.Hour, 2 * time.Second},
-		"a backup of this second":    {"2000-01-01T00:00:00Z", -ms, -time.Hour, time.Second},
-		"history has only begun":     {"1999-12-31T23:59:59Z", -ms, 100 * ms, time.Second},
-		"a client of an old release": {"", -ms, -time.Hour, time.Second},
+		"no change":                   {"1999-12-31T23:59:59Z", -ms, -time.Hour, 0},
+		"the first backup":            {"0001-01-01T00:00:00Z", -ms, -time.Hour, 0},
+		"a change in this second":     {"1999-12-31T23:59:59Z", ms, -time.Hour, time.Second},
+		"a clock that is ahead":       {"1999-12-31T23:59:59Z", 1500 * ms, -time.Hour, 2 * time.Second},
+		"a backup of this second":     {"2000-01-01T00:00:00Z", -ms, -time.Hour, time.Second},
+		"history has only begun":      {"1999-12-31T23:59:59Z", -ms, 100 * ms, time.Second},
+		"no previous backup is named": {"", -ms, -time.Hour, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			second := time.Now()

@@ -17,7 +17,7 @@ import (
 //	versions of x   1  2  3 … 1,000 │ 1,001 … 999,998 │ 999,999  1,000,000    y …
 //	                first page      │ never read      │ second page
 //
-// Only the cursor moves, so each page is the answer of a quorum as usual, also of nodes of earlier releases.
+// Only the cursor moves, so each page is the answer of a quorum as usual.
 
 const (
 	// busyLines is how many lines of one key must end a page. With fewer, reading on is cheaper than the two queries

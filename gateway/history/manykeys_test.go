@@ -11,10 +11,9 @@ import (
 	"ringkv/gateway/past"
 )
 
-// A keyedSource is a fake that gets its queries as a URL, and knows past.Query.SetKeys unless it is old.
+// A keyedSource is a fake that gets its queries as a URL, and knows past.Query.SetKeys.
 type keyedSource struct {
 	lockedSource
-	isOld            bool
 	queries, sent    int
 	longestParameter int
 }
@@ -28,7 +27,7 @@ func (s *keyedSource) Changes(_ context.Context, q past.Query) ([]past.Line, *pa
 		return nil, nil, err
 	}
 	f := &fake{since: s.since, most: s.most, lines: s.lines}
-	if keys := q.Keys(); keys != nil && !s.isOld {
+	if keys := q.Keys(); keys != nil {
 		f.lines = slices.DeleteFunc(slices.Clone(f.lines), func(l past.Line) bool { return !slices.Contains(keys, l.Key) })
 	}
 	lines, next, err := f.changes(q)
@@ -43,17 +42,14 @@ func TestUndoReadsManyKeysAtOnce(t *testing.T) {
 	const keys = 60
 	for name, tt := range map[string]struct {
 		step, padding, page int
-		isOld               bool
 		queries, lines      int
 	}{
-		"adjacent":            {step: 1, queries: 1, lines: keys},
-		"scattered":           {step: 20, queries: 1, lines: keys},
-		"long names":          {step: 1, padding: 40, queries: 3, lines: keys},
-		"short pages":         {step: 1, page: 20, queries: 3, lines: keys},
-		"old nodes":           {step: 1, isOld: true, queries: 1, lines: keys},
-		"scattered, old ones": {step: 20, isOld: true, queries: keys, lines: 2 * keys},
+		"adjacent":    {step: 1, queries: 1, lines: keys},
+		"scattered":   {step: 20, queries: 1, lines: keys},
+		"long names":  {step: 1, padding: 40, queries: 3, lines: keys},
+		"short pages": {step: 1, page: 20, queries: 3, lines: keys},
 	} {
-		source := &keyedSource{isOld: tt.isOld}
+		source := new(keyedSource)
 		source.fake = &fake{since: noon, most: tt.page}
 		var changes []string
 		want := map[string]string{}

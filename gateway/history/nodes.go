@@ -42,7 +42,7 @@ const (
 	// hedgeAfter is how long the initial nodes have before the remaining ones are asked.
 	hedgeAfter = 100 * time.Millisecond
 	// stragglerWait is how long a quorum waits for other nodes that may have a better answer. It
-	// doesn't apply if the quorum fails to cover a read: the others may still be reading, and TooOld
+	// doesn't apply if the quorum fails to cover a read: the others may still be reading, and past.TooOld
 	// would be wrong.
 	stragglerWait = time.Second
 )

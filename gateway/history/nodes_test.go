@@ -168,7 +168,7 @@ func TestNodes(t *testing.T) {
 
 // tell says in words what Changes returned.
 func tell(lines []past.Line, _ *past.Place, err error) string {
-	var old *history.TooOld
+	var old *past.TooOld
 	switch {
 	case errors.As(err, &old) && old.Since.IsZero():
 		return "known since never"

@@ -38,9 +38,9 @@ func coverageOf(u *past.Union) (from, best record.Version) {
 func (r *round) tooOld() error {
 	from, _ := r.Known()
 	if from == past.Never {
-		return &TooOld{}
+		return &past.TooOld{}
 	}
-	return &TooOld{Since: from.Moment(), Partial: r.isPartial()}
+	return &past.TooOld{Since: from.Moment(), Partial: r.isPartial()}
 }
 
 // isPartial reports whether the missing answers could extend the coverage. That matters even if they can't cover the

@@ -23,7 +23,6 @@ const scanPages, scanPageKeys = 20, 50
 type scanned struct {
 	fake
 	outdated bool // it has missed the last write of each key
-	sendsAll bool // it doesn't know past.Query.ShareValues
 }
 
 func scanKey(i int) string { return fmt.Sprintf("k%04d", i) }
@@ -50,7 +49,7 @@ func (s scanned) page(v *placement.View, m placement.Member, q past.Query) (a *p
 		}
 		l := past.Line{Key: scanKey(i), Version: record.At(at(written)), Size: len(value)}
 		switch {
-		case !s.sendsAll && q.LeavesValueToOthers(&l):
+		case q.LeavesValueToOthers(&l):
 		case s.damaged:
 			l.Damaged = true
 		default:
@@ -77,7 +76,6 @@ func TestAScanReadsEachValueOnce(t *testing.T) {
 		"one is behind":  {odd: scanned{outdated: true}, reads: 1.2},
 		"one is damaged": {odd: scanned{fake: fake{damaged: true}}, reads: 1.2},
 		"one is new":     {odd: scanned{fake: fake{since: 200}}, reads: 1.2},
-		"one sends all":  {odd: scanned{sendsAll: true}, reads: 2},
 	} {
 		for _, ids := range []string{"abc", "abcde"} {
 			v := view(t, first(t, ids))

@@ -3,7 +3,6 @@ package nodeclient
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -129,17 +128,11 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// A node that is too old to know the past must not pass for one that knows of no changes.
+// No failure may pass for a node that knows of no changes. A node of 0.12 sends JSON unless the query has binary=1.
 func TestPast(t *testing.T) {
 	q := past.Query{Key: "a b", Most: 7}
 	value := bytes.Repeat([]byte{0xff}, 8<<20) // the largest by default
-	large, err := json.Marshal(past.Answer{Same: true, Lines: []past.Line{{Key: "a b", Value: value}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	sent := q
-	sent.Binary = true
-	binary, err := sent.EncodeAnswer(&past.Answer{Same: true, Lines: []past.Line{{Key: "a b", Value: value}}})
+	binary, err := past.EncodeAnswer(&past.Answer{Same: true, Lines: []past.Line{{Key: "a b", Value: value}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,17 +141,16 @@ func TestPast(t *testing.T) {
 		body   string
 		want   string // empty for the large value
 	}{
-		"a large value": {200, string(large), ""},
-		"in binary":     {200, string(binary), ""},
+		"a large value": {200, string(binary), ""},
 		"cut short":     {200, string(binary[:100]), "cut short"},
-		"an old node":   {404, `{"success":false,"error":"not_found"}`, "upgrade"},
+		"not a node":    {404, `{"success":false,"error":"not_found"}`, "404"},
 		"a busy one":    {503, `{"success":false,"error":"overloaded"}`, "/past/: overloaded"},
 		"not ready":     {503, `{"success":false,"error":"not_ready"}`, "503"},
-		"junk":          {200, "<html>", "invalid"},
+		"junk":          {200, "<html>", "unknown encoding"},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			got, err := past.ParseQuery(r.URL.RawQuery)
-			if got != sent || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
+			if got != q || r.URL.Query().Get("binary") != "1" || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
 				t.Errorf("%s: asked for %s", name, r.URL)
 			}
 			w.WriteHeader(tt.status)

@@ -2,9 +2,9 @@ package past
 
 import (
 	"bytes"
-	"encoding/json"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,32 +25,27 @@ var answers = map[string]*Answer{
 		Lines: []Line{fullLine, {Key: "b", Deleted: true}, {Key: "c", Damaged: true}, {Key: "d", Lock: &record.Lock{}}}},
 }
 
-func encode(t testing.TB, a *Answer, binary bool) []byte {
+func encode(t testing.TB, a *Answer) []byte {
 	t.Helper()
-	body, err := (&Query{Binary: binary}).EncodeAnswer(a)
+	body, err := EncodeAnswer(a)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return body
 }
 
-func TestAnswersSurviveBothEncodings(t *testing.T) {
+func TestAnswersSurviveTheirEncoding(t *testing.T) {
 	for field, value := range reflect.ValueOf(fullLine).Fields() {
 		if value.IsZero() {
 			t.Errorf("fullLine lacks %s, so the binary encoding may lack it, too", field.Name)
 		}
 	}
 	for name, want := range answers {
-		for _, binary := range []bool{false, true} {
-			body := encode(t, want, binary)
-			if json.Valid(body) == binary {
-				t.Errorf("%s, binary %v: the body is %q", name, binary, body)
-			}
-			got, err := ParseAnswer(body)
-			clear(body) // the answer must not depend on it
-			if err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%s, binary %v: got %+v, %v, want %+v", name, binary, got, err, want)
-			}
+		body := encode(t, want)
+		got, err := ParseAnswer(body)
+		clear(body) // the answer must not depend on it
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %+v, %v, want %+v", name, got, err, want)
 		}
 	}
 }
@@ -64,23 +59,18 @@ func TestBinaryAnswerKeepsItsFormat(t *testing.T) {
 	const want = "ringkv past 1\n\x39" + `{"lines":null,"since":"0001-01-01T00:00:00Z","same":true}` + "\x01" +
 		"\x0e\x01k\x01" + zeros + "\x02" + zeros + "\x03" + zeros + "\x04" + zeros + "\x05\x06\x0b" + `{"index":1}` +
 		"\x01t\x07\x01v"
-	if got := encode(t, a, true); string(got) != want {
+	if got := encode(t, a); string(got) != want {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
-}
-
-// Earlier releases ignore the head's member, and must find the bytes of a damaged line.
-func TestADroppedLineIsSentAsADamagedOne(t *testing.T) {
-	damaged := encode(t, &Answer{Lines: []Line{{Key: "k", Size: 6, Damaged: true}}}, true)
-	dropped := encode(t, &Answer{Lines: []Line{{Key: "k", Size: 6, Damaged: true, Dropped: true}}}, true)
-	_, want, _ := bytes.Cut(damaged, []byte("}"))
-	if _, got, _ := bytes.Cut(dropped, []byte(`,"dropped":[0]}`)); !bytes.Equal(got, want) {
-		t.Errorf("the answer is %q, and with a damaged line %q", dropped, damaged)
+	a.Lines[0].Dropped = true
+	wantDropped := strings.Replace(strings.Replace(want, "\x39", "\x47", 1), "true}", `true,"dropped":[0]}`, 1)
+	if got := encode(t, a); string(got) != wantDropped {
+		t.Errorf("with a dropped value, got %q\nwant %q", got, wantDropped)
 	}
 }
 
 func TestMalformedAnswersAreRefused(t *testing.T) {
-	body := encode(t, answers["full"], true)
+	body := encode(t, answers["full"])
 	for n := range body {
 		if _, err := ParseAnswer(body[:n]); err == nil {
 			t.Errorf("the first %d of %d bytes pass for an answer", n, len(body))
@@ -108,7 +98,7 @@ func TestMalformedAnswersAreRefused(t *testing.T) {
 
 func FuzzParseAnswer(f *testing.F) {
 	for _, a := range answers {
-		f.Add(bytes.TrimPrefix(encode(f, a, true), []byte(binaryMagic)))
+		f.Add(bytes.TrimPrefix(encode(f, a), []byte(binaryMagic)))
 	}
 	f.Fuzz(func(t *testing.T, rest []byte) {
 		a, err := ParseAnswer(append([]byte(binaryMagic), rest...))
@@ -118,12 +108,12 @@ func FuzzParseAnswer(f *testing.F) {
 		if len(a.Lines)*minLineBytes > len(rest) {
 			t.Errorf("%d bytes make %d lines", len(rest), len(a.Lines))
 		}
-		body, err := (&Query{Binary: true}).EncodeAnswer(a)
+		body, err := EncodeAnswer(a)
 		if err != nil { // encoding/json reads some time zones that it doesn't write
 			return
 		}
 		again, err := ParseAnswer(body)
-		if err != nil || !reflect.DeepEqual(again.Lines, a.Lines) || !bytes.Equal(encode(t, again, true), body) {
+		if err != nil || !reflect.DeepEqual(again.Lines, a.Lines) || !bytes.Equal(encode(t, again), body) {
 			t.Errorf("ParseAnswer(%q) = %+v, and then %+v, %v", rest, a, again, err)
 		}
 	})

@@ -21,7 +21,7 @@ func (l keyList) decode() (names []string, err error) {
 }
 
 // SetKeys lets a node leave out all keys but these, which are sorted, valid UTF-8, and begin with Prefix. No keys stand
-// for all. Nodes of earlier releases ignore the list, so the caller must accept additional keys.
+// for all.
 func (q *Query) SetKeys(keys []string) {
 	q.keys = ""
 	if len(keys) == 0 {

@@ -11,7 +11,7 @@ import (
 var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, hashring.Slots/8 - 1: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
-	Filter: Changed, Ceiling: record.Version{HLC: 4}, Binary: true, PageBytes: 8}
+	Filter: Changed, Ceiling: record.Version{HLC: 4}, PageBytes: 8}
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()
@@ -27,18 +27,6 @@ func TestParseQuery(t *testing.T) {
 		if _, err := ParseQuery(bad.Encode()); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("with %s=%s: error %v, want one that names it", name, value, err)
 		}
-	}
-	earlier := whole.Parameters()
-	earlier.Del("ceiling")
-	earlier.Del("binary")
-	earlier.Del("page_bytes")
-	if q, err := ParseQuery(earlier.Encode()); err != nil || q.Binary {
-		t.Errorf("the query of an earlier release: %+v, %v", q, err)
-	}
-	later := whole.Parameters()
-	later.Set("binary", "2")
-	if q, err := ParseQuery(later.Encode()); err != nil || q.Binary {
-		t.Errorf("a query for an unknown encoding: %+v, %v, want one for JSON", q, err)
 	}
 	if _, err := ParseQuery(text + "&prefix=%zz"); err == nil {
 		t.Error("a prefix that can't be decoded stands for all keys")

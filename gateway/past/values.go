@@ -3,7 +3,7 @@ package past
 import "ringkv/hashring"
 
 // ShareValues lets a node leave out all values but those of these slots, since other nodes send them. Here, the zero Slots
-// stands for none. The page ends where it would with all values. Nodes of earlier releases send all values.
+// stands for none. The page ends where it would with all values.
 func (q *Query) ShareValues(slots Slots) { q.sharesValues, q.valueSlots = true, slots }
 
 // LeavesValueToOthers reports whether a node leaves out the value of a line, with its type and flags. It never leaves out

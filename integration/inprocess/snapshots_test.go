@@ -353,13 +353,6 @@ func TestNoFalseAlarmOfASnapshot(t *testing.T) {
 				r.Restart(t, "n1")
 			}},
 			{"an empty Consul", func() { r.Consul.Empty(); r.Restart(t, "n1") }},
-			{"a downgrade of the format, and back", func() {
-				r.Stop(t, "n1")
-				r.Start(t, "n1", "-format", "4")
-				time.Sleep(markInterval)
-				r.Stop(t, "n1")
-				r.Start(t, "n1")
-			}},
 			{"corrupt data that is set aside", func() {
 				r.Stop(t, "n1")
 				first := filepath.Join(n1, "segment-00000001.jsonl")

@@ -12,9 +12,9 @@ var lockBugs = []testedBug{
 		`if b.forgetAccepted(req.Key); req.Transaction {
 			b.noteAccepted(req.Key, req.Ballot, ofTransaction)
 		}
-		b.out.Upgrade = true
+		b.hasLockOrIntent = true
 	} else if key.Accepted {`,
-		`b.out.Upgrade = true
+		`b.hasLockOrIntent = true
 	}
 	if key.Accepted {`},
 		"./gateway/coordinator -run TestNoReadPassesAnIntent"},

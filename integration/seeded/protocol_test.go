@@ -79,8 +79,6 @@ var protocolBugs = []testedBug{
 		"./node/replica -run TestPrefillRevivesNoCollectedKey"},
 	{bug{"collision hidden by a prefill", "node/replica/upkeep.go", " || collidesWithPrefilled)", " || false && collidesWithPrefilled)"},
 		"./node/replica -run TestPrefilledValueIsMarkedForACollision"},
-	{bug{"scan sent to an older release", "node/replica/prefill.go", "m.Wire >= capability.BulkRecovery", "m.Wire >= capability.Locks"},
-		"./node/replica -run TestOlderSourcesAreNotScanned"},
 	{bug{"later ballot of a derived value left behind", "node/replica/copy.go",
 		"case !newest.Derived || newest.Ballot.After(newest.Version):", "case !newest.Derived:"},
 		"./node/replica -run TestOnlyBallotsThatAddSomethingMove"},

@@ -196,7 +196,7 @@ func (s *statusRun) cannotStandIn(err error) bool {
 	return len(s.impaired) > 0 && strings.Contains(err.Error(), "has a full disk") &&
 		slices.ContainsFunc(s.w.nodes, func(n *node) bool {
 			parts := n.look()
-			return parts != nil && !parts.store.(store.Bounded).Admits(store.ForRepair, int(s.diskSize/128))
+			return parts != nil && !parts.store.Admits(store.ForRepair, int(s.diskSize/128))
 		})
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -18,8 +19,8 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/limits"
-	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/record"
+	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 )
 
@@ -54,10 +55,9 @@ func testNode() Node {
 
 func TestHealthCheckNamesTheWireVersion(t *testing.T) {
 	n, w := testNode(), httptest.NewRecorder()
-	n.WireVersion = 4
 	New(n).ServeHTTP(w, httptest.NewRequest("GET", "/health-check", nil))
-	if got := w.Header().Get("Ringkv-Wire"); got != "4" {
-		t.Errorf("the header names the version %q, want 4", got)
+	if got := w.Header().Get("Ringkv-Wire"); got != strconv.Itoa(wire.Version) {
+		t.Errorf("the header names the version %q, want %d", got, wire.Version)
 	}
 }
 
@@ -216,33 +216,6 @@ func TestPlacementOfOneNode(t *testing.T) {
 	} {
 		if w := do(h, "GET", "/placement"+query); w.Code != code {
 			t.Errorf("GET /placement%s = %d %s, want %d", query, w.Code, w.Body, code)
-		}
-	}
-}
-
-// A controller of an earlier release gets the placement only if it may be of the node's own cluster.
-func TestPlacementForAnEarlierRelease(t *testing.T) {
-	known, err := placement.First([]placement.Node{{ID: "n1", Weight: 1}}, 1, "test")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		name, query, header string
-		olderPeer           bool
-		code                int
-	}{
-		{"an operator", "", "", false, 200},
-		{"this release", "?node=n1&disk=d1", "yes", false, 200},
-		{"an earlier release, during an upgrade", "?node=n1&disk=d1", "", true, 200},
-		{"an earlier release, of another cluster", "?node=n1&disk=d1", "", false, 503},
-	} {
-		n, w, r := testNode(), httptest.NewRecorder(), httptest.NewRequest("GET", "/placement"+c.query, nil)
-		n.Placement = func() *placement.Document { return known }
-		n.Is = func(string, string) bool { return true }
-		n.HasOlderPeer = func() bool { return c.olderPeer }
-		r.Header.Set(nodeclient.ClustersHeader, c.header)
-		if New(n).ServeHTTP(w, r); w.Code != c.code {
-			t.Errorf("%s gets %d %s, want %d", c.name, w.Code, w.Body, c.code)
 		}
 	}
 }

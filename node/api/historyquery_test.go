@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -158,23 +157,6 @@ func nodeWithHistory(t *testing.T, keys ...string) Node {
 		return a, nil
 	}
 	return n
-}
-
-// Callers without capability.BinaryHistory don't ask for the binary encoding, and must get JSON.
-func TestPastIsBinaryOnlyOnRequest(t *testing.T) {
-	n := testNode()
-	n.Past = func(context.Context, past.Query) (*past.Answer, error) {
-		return &past.Answer{Lines: []past.Line{{Key: "k", Value: []byte("v")}}}, nil
-	}
-	h := New(n)
-	for _, binary := range []bool{false, true} {
-		w := askPast(t.Context(), h, past.Query{Binary: binary}, "")
-		a, err := past.ParseAnswer(w.Body.Bytes())
-		if err != nil || len(a.Lines) != 1 || string(a.Lines[0].Value) != "v" || json.Valid(w.Body.Bytes()) == binary ||
-			strings.Contains(w.Header().Get("Content-Type"), "json") == binary {
-			t.Errorf("binary %v: %d %v %q, %v", binary, w.Code, w.Header(), w.Body, err)
-		}
-	}
 }
 
 func TestPastThatCanNotBeTold(t *testing.T) {

@@ -89,7 +89,7 @@ func (s *state) rival(d *placement.Document) string {
 }
 
 // described returns d with the cluster's ID and the nodes' wire version, or d itself if it has them.
-// Neither places any data, so they need no new generation, and earlier releases see no change.
+// Neither places any data, so they need no new generation.
 func (s *state) described(d *placement.Document) *placement.Document {
 	if d == nil || s.service == "" {
 		return d

@@ -97,7 +97,7 @@ func TestNoPlacementIsRestoredOverAnotherClusters(t *testing.T) {
 	})
 }
 
-// Nodes of release 0.4 register with no cluster.
+// A node on the data of 0.4 registers with no cluster.
 func TestNoNodeOfAnotherClusterIsTakenIn(t *testing.T) {
 	for id, why := range map[string]string{"x": "it belongs to the cluster", "full": "it has keys of another cluster"} {
 		inBubble(t, func(w *world) {

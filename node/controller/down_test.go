@@ -67,7 +67,7 @@ func TestANodeThatPassesIsDownIfNobodyReachesIt(t *testing.T) {
 		"nobody was asked": {nil, "1: a b c d"},
 		"nobody reaches it": {map[string][]string{"a": {"e"}, "b": {"e"}, "c": {"d", "e"}},
 			"1: a b c d"},
-		"one may, or is too old": {map[string][]string{"a": {"e"}, "b": nil}, "nothing"},
+		"one may reach it": {map[string][]string{"a": {"e"}, "b": nil}, "nothing"},
 	} {
 		s := seen(t, doc(t, "a b c d e"), "a b c d")
 		s.rebalanceAfter, s.disputed = time.Minute, []string{"e/1"}

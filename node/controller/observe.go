@@ -97,7 +97,7 @@ func (c *Controller) pollNodes(ctx context.Context, snap *placement.Snapshot, s 
 			if _, answered := s.loads[m.ID]; !answered {
 				s.roomUnknown = append(s.roomUnknown, m.ID)
 			}
-			// A node without capability.ClusterID follows any placement, whatever it stores.
+			// The data of 0.4 or earlier names no cluster, so only its keys show that such a node belongs to another one.
 			if m.Cluster != "" || s.stored.Knows(placement.Identity(m.ID, m.Disk)) {
 				delete(s.loads, m.ID)
 			}

@@ -16,7 +16,7 @@ func TestPlan(t *testing.T) {
 	loads := map[string]Load{
 		"a": {Bytes: int64(slots) << 20, Free: free(1 << 40), Rate: 10 << 20},
 		"b": {Bytes: int64(slots) << 20, Free: free(1 << 10), Rate: 20 << 20},
-		"c": {}, // an older node
+		"c": {}, // a node that hasn't answered
 		"d": {Bytes: int64(slots) << 20, Slots: slots},
 	}
 	p := newPlan("d", now, next, loads)

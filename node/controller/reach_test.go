@@ -7,19 +7,15 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
 
 // rosters returns an Options.Roster for nodes that all reach each other, but for the words of links: "a>d" is cut,
-// "a?d" is not probed yet, "a-d" says that a has never heard of d, and "a=old" that a is of release 0.5.
+// "a?d" is not probed yet, and "a-d" says that a has never heard of d.
 func rosters(t *testing.T, nodes, links string) func(context.Context, placement.Member) (membership.Roster, error) {
 	has := func(word string) bool { return slices.Contains(strings.Fields(links), word) }
 	return func(_ context.Context, from placement.Member) (r membership.Roster, _ error) {
-		if has(from.ID + "=old") {
-			return r, nodeclient.ErrOutdated
-		}
 		for _, to := range candidates(t, nodes) {
 			if cut := has(from.ID + ">" + to.ID); !has(from.ID + "-" + to.ID) {
 				r.Nodes = append(r.Nodes, membership.RosterNode{ID: to.ID, Disk: to.Disk, Silent: cut,
@@ -45,7 +41,6 @@ func TestANodeJoinsOnlyIfItAndTheOthersReachEachOther(t *testing.T) {
 		{"nobody has heard of it", "d", "a-d b-d c-d", false, ""},
 		{"one has no agent", "d", "a-d", true, ""},
 		{"one is cut off from all", "a", "c>a c>b c>d d>c", true, ""},
-		{"the others are of release 0.5", "d", "a=old b=old c=old", true, ""},
 	} {
 		for _, history := range [][]string{{"a b c"}, {"a b c d", "a b c"}} { // a new node, and an evicted one
 			t.Run(tt.name, func(t *testing.T) {

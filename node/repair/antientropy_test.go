@@ -149,21 +149,3 @@ func TestANodeThatWasRemovedByForceFreesNothing(t *testing.T) {
 		s.WantWhole("k", "last copy", "a")
 	})
 }
-
-// Nodes up to 0.7 ignore the digest in OpStatus, and send none.
-func TestReplicasConvergeBesideNodesThatSendTheirWholeStatus(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := replicatest.New(t, repair.Options{}, "a", "b", "c")
-		time.Sleep(10 * time.Second) // fake time
-		s.Interfere(func(from, to string, req *wire.Request) *wire.Response {
-			if req.Op != wire.OpStatus || from != "b" && to != "b" {
-				return nil
-			}
-			resp := s.Do(to, &wire.Request{Op: wire.OpStatus})
-			return &resp
-		})
-		s.Write("k", s.At(0), "value", "b")
-		time.Sleep(70 * time.Second)
-		s.WantHeld("k", "value", "a", "b", "c")
-	})
-}

@@ -2,7 +2,6 @@ package repair
 
 import (
 	"context"
-	"slices"
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
@@ -19,10 +18,7 @@ var newestDepths = []int{2, 16, 128}
 // the difference.
 func levelNewestFirst(ctx context.Context, r *replica.Replica, s slot, other string) error {
 	for _, depth := range newestDepths {
-		since := r.BeforeNewest(s.number, depth)
-		if since.IsZero() {
-			break
-		}
+		since := r.Store().BeforeNewest(s.number, depth)
 		same, ok := levelSince(ctx, r, s, other, since)
 		if ok && !same {
 			same, ok = levelSince(ctx, r, s, other, since) // as a rule, this only finds that the digests agree now
@@ -56,8 +52,7 @@ func levelSince(ctx context.Context, r *replica.Replica, s slot, other string, s
 	}
 	pages[r.Self()] = own[r.Self()]
 	for node, p := range pages {
-		ignoresSince := slices.ContainsFunc(p.Records, func(rec record.Record) bool { return !rec.Version.After(since) })
-		if p.More || ignoresSince {
+		if p.More {
 			return false, false
 		}
 		// In a whole page, a key that is left out counts as deleted at the watermark. Here it may only be older.

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/node/internal/replicatest"
@@ -20,18 +19,14 @@ func newOneSlot(t *testing.T) *replicatest.Cluster {
 	return s
 }
 
-// countNames counts the records in the pages that nodes send. The node old lacks capability.NewestFirst.
-func countNames(s *replicatest.Cluster, old string) *atomic.Int64 {
+// countNames counts the records in the pages that nodes send.
+func countNames(s *replicatest.Cluster) *atomic.Int64 {
 	names := new(atomic.Int64)
 	s.Interfere(func(_, to string, req *wire.Request) *wire.Response {
 		if req.Op != wire.OpHandoff {
 			return nil
 		}
-		sent := *req
-		if to == old {
-			sent.Since = record.Version{}
-		}
-		resp := s.Do(to, &sent)
+		resp := s.Do(to, req)
 		if resp.Report != nil {
 			names.Add(int64(len(resp.Report.Records)))
 		}
@@ -52,7 +47,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 				s.Write(key, s.At(0), "new", "a", "b")
 			}
 			s.Start("c")
-			sent := countNames(s, "")
+			sent := countNames(s)
 			time.Sleep(time.Minute)
 			s.WantHeld(keys[0], "new", "c")
 			s.WantSame("a", "b", "c")
@@ -67,30 +62,27 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 
 // The GC watermark is above all keys but one, so a key that a page leaves out must not count as deleted.
 func TestAPageOfTheNewestRecordsDeletesNoKey(t *testing.T) {
-	for _, old := range []string{"", "a", "c"} {
-		for _, laterWrites := range []int{0, 5, 150} {
-			t.Run(fmt.Sprintf("old=%s,later=%d", old, laterWrites), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					s, keys := newOneSlot(t), replicatest.Neighbours("k", 20+laterWrites)
-					for _, key := range keys[:20] {
-						s.Write(key, s.At(0), "v", "a", "b", "c")
-					}
-					s.Write("k", s.At(0), "", "a", "b", "c")
-					time.Sleep(30 * time.Minute)
-					if s.Running("a").State(hashring.SlotOf("k")).Watermark.IsZero() {
-						t.Fatal("the tombstone wasn't collected")
-					}
-					countNames(s, old)
-					s.Write("k", s.At(0), "v", "a", "b")
-					for _, key := range keys[20:] {
-						s.Write(key, s.At(0), "v", "a", "b", "c")
-					}
-					time.Sleep(2 * time.Minute)
-					for _, key := range append(keys, "k") {
-						s.WantHeld(key, "v", "a", "b", "c")
-					}
-				})
+	for _, laterWrites := range []int{0, 5, 150} {
+		t.Run(fmt.Sprintf("later=%d", laterWrites), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, keys := newOneSlot(t), replicatest.Neighbours("k", 20+laterWrites)
+				for _, key := range keys[:20] {
+					s.Write(key, s.At(0), "v", "a", "b", "c")
+				}
+				s.Write("k", s.At(0), "", "a", "b", "c")
+				time.Sleep(30 * time.Minute)
+				if s.Running("a").State(hashring.SlotOf("k")).Watermark.IsZero() {
+					t.Fatal("the tombstone wasn't collected")
+				}
+				s.Write("k", s.At(0), "v", "a", "b")
+				for _, key := range keys[20:] {
+					s.Write(key, s.At(0), "v", "a", "b", "c")
+				}
+				time.Sleep(2 * time.Minute)
+				for _, key := range append(keys, "k") {
+					s.WantHeld(key, "v", "a", "b", "c")
+				}
 			})
-		}
+		})
 	}
 }

@@ -283,41 +283,34 @@ func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
 // soon collects a tombstone within three minutes.
 var soon = repair.Options{Every: 30 * time.Second, CollectAfter: time.Minute}
 
-// The keys of a slot are sent only for nodes of earlier releases, which ignore the digest of a fence.
 // Every other key has a lock, as those have that a transaction wrote.
 func TestCollectionSendsNoLiveKeys(t *testing.T) {
-	for _, older := range []bool{false, true} {
-		withTransactions(t, soon, func(c *txnCluster) {
-			keys := replicatest.Neighbours("k", 60)
-			for i, key := range keys {
-				rec := c.Record(key, c.begin(), "value")
-				if i%2 == 0 {
-					rec.Lock = new(record.Lock)
-				}
-				c.accept(rec, c.all...)
+	withTransactions(t, soon, func(c *txnCluster) {
+		keys := replicatest.Neighbours("k", 60)
+		for i, key := range keys {
+			rec := c.Record(key, c.begin(), "value")
+			if i%2 == 0 {
+				rec.Lock = new(record.Lock)
 			}
-			c.Write("k", c.begin(), "", c.all...)
-			var sent atomic.Int64
-			c.Interfere(func(_, to string, req *wire.Request) *wire.Response {
-				asked := *req
-				if older && req.Op == wire.OpFence {
-					asked.Digest = 0
-				}
-				resp := c.Do(to, &asked)
-				if resp.Report != nil {
-					sent.Add(int64(len(resp.Report.Records)))
-				}
-				return &resp
-			})
-			time.Sleep(3 * time.Minute)
-			wantNoTombstones(c.Cluster, c.all...)
-			wantDeleted(c.Cluster, "k", c.all...)
-			c.WantHeld(keys[0], "value", c.all...)
-			if (sent.Load() > 0) != older {
-				t.Errorf("%d keys were sent to collect one tombstone; older nodes: %v", sent.Load(), older)
+			c.accept(rec, c.all...)
+		}
+		c.Write("k", c.begin(), "", c.all...)
+		var sent atomic.Int64
+		c.Interfere(func(_, to string, req *wire.Request) *wire.Response {
+			resp := c.Do(to, req)
+			if resp.Report != nil {
+				sent.Add(int64(len(resp.Report.Records)))
 			}
+			return &resp
 		})
-	}
+		time.Sleep(3 * time.Minute)
+		wantNoTombstones(c.Cluster, c.all...)
+		wantDeleted(c.Cluster, "k", c.all...)
+		c.WantHeld(keys[0], "value", c.all...)
+		if sent.Load() > 0 {
+			t.Errorf("%d keys were sent to collect one tombstone", sent.Load())
+		}
+	})
 }
 
 // In each case, all replicas have the same digest.

@@ -100,8 +100,8 @@ func TestLaterPlacementDoesNotWaitForAMove(t *testing.T) {
 	tier.RealRing(t) // on the small ring, no move lasts long enough
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
-		withoutScans(s, "a", "b", "c") // so that the slots get in sync one by one
-		time.Sleep(10 * time.Second)   // fake time
+		s.FailScans()                // so that the slots get in sync one by one
+		time.Sleep(10 * time.Second) // fake time
 		for i := range 300 {
 			s.Write(fmt.Sprint("key", i), s.At(0), "value", "a", "b", "c")
 		}

@@ -45,17 +45,13 @@ func TestACeilingTooFarAheadIsRefused(t *testing.T) {
 	})
 }
 
-func TestAnIntentUpgradesTheNodeAndWakesNoWatch(t *testing.T) {
+func TestAnIntentWakesNoWatch(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		st := newStore()
-		f := start(t, st, true)
+		f := start(t, newStore(), true)
 		told, _ := f.watch("k", false)
-		if f.Upgraded() {
-			t.Error("a new node is upgraded")
-		}
 		f.want(f.acquiring("k", ver(5)), wire.OK)
-		if len(told) > 0 || !f.Upgraded() || !st.Upgraded() {
-			t.Errorf("%d watches are told; upgraded: %v, on disk: %v", len(told), f.Upgraded(), st.Upgraded())
+		if len(told) > 0 {
+			t.Errorf("%d watches are told", len(told))
 		}
 		f.want(f.request(wire.OpAccept, "k", ver(5), "v"), wire.OK)
 		if len(told) != 1 {
@@ -85,7 +81,7 @@ func TestAListPausesAcquisitionsAndThenLetsThemRun(t *testing.T) {
 	})
 }
 
-// Release 0.4 takes ceilings up to the allowed skew ahead.
+// The data of 0.4 may have ceilings up to the allowed skew ahead.
 func TestAfterAnOlderReleaseARestartAssumesItsCeilings(t *testing.T) {
 	for older, want := range map[bool]wire.Status{false: wire.OK, true: wire.BelowCeiling} {
 		bubble(t, func(t *testing.T) {

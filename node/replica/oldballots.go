@@ -16,7 +16,7 @@ import (
 //
 // A plain record at 9 doesn't make ballot 7 redundant. Without the ballot, a late write at 5 would count as just before
 // 9, or be told that it was never held, although the owner of the ballot may have built on it or passed it over. But
-// a write fence rejects all that a lower ballot does. Every release stores the fence and hands it over with the slot. So
+// a write fence rejects all that a lower ballot does. The fence is stored, and handed over with the slot. So
 // a plain write drops a ballot that the fence covers, and raises the fence if it has to carry an old one along.
 //
 // A replica may raise its fence at any time, since it only promises more. Clocks merely choose a fence that no request

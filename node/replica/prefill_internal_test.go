@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"ringkv/gateway/wire"
-	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 	"ringkv/node/store"
 )
@@ -44,7 +43,7 @@ func TestWhenAPrefillCountsForNoProgress(t *testing.T) {
 func TestPrefillSourcesAreTheOtherNodesThatWereNamed(t *testing.T) {
 	view, snap := chain(t, "a b c"), new(placement.Snapshot)
 	for _, id := range []string{"a", "b", "c"} {
-		m := placement.Member{Disk: "disk", Wire: capability.BulkRecovery}
+		m := placement.Member{Disk: "disk"}
 		m.ID = id
 		snap.Members = append(snap.Members, m)
 	}

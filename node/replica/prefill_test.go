@@ -13,7 +13,6 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/hashring/capability"
 	"ringkv/hashring/placement"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
@@ -22,13 +21,6 @@ import (
 )
 
 // All sleeps in this file are in fake time.
-
-func withoutScans(s *replicatest.Cluster, ids ...string) {
-	for _, id := range ids {
-		s.Nodes[id].Wire = capability.BulkRecovery - 1
-	}
-	s.PublishView()
-}
 
 // slotStride is the distance between the slots that a prefillCluster uses.
 const slotStride = hashring.Slots / 128
@@ -162,25 +154,6 @@ func TestPrefillLeavesNothingToCopy(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestOlderSourcesAreNotScanned(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newPrefillCluster(t, 100, 10)
-		withoutScans(c.Cluster, "a", "b")
-		c.setIntercept(func(to string, req *wire.Request) *wire.Response {
-			if req.Op == wire.OpScan {
-				t.Errorf("%s was sent a scan", to)
-			}
-			if to == "c" {
-				return &unreachable
-			}
-			return nil
-		})
-		c.Move("a", "b", "d")
-		c.awaitInSync()
-		c.WantSame("a", "b", "d")
-	})
 }
 
 func TestSlotsAreCopiedIfScansKeepFailing(t *testing.T) {
@@ -419,7 +392,7 @@ func TestPrefilledValueIsMarkedForACollision(t *testing.T) {
 func TestOnlyBallotsThatAddSomethingMove(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newPrefillCluster(t, 2, 10)
-		withoutScans(c.Cluster, "a", "b", "c")
+		c.FailScans()
 		version, later := c.At(time.Millisecond), c.At(0)
 		settled := record.Record{Key: c.keys[0], Version: version, Ballot: version, Derived: true, Value: []byte("v")}
 		open := record.Record{Key: c.keys[1], Version: version, Ballot: later, Derived: true, Value: []byte("v")}
@@ -581,7 +554,7 @@ func TestWhatAPageReadsFromTheDisk(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			f := start(t, newStore(), true)
 			tt.rec.Key, tt.rec.Version, tt.rec.Ballot = "k", ver(5), ver(4)
-			if err := f.store.Apply(store.Batch{Records: []record.Record{tt.rec}, Upgrade: true}); err != nil {
+			if err := f.store.Apply(store.Batch{Records: []record.Record{tt.rec}}); err != nil {
 				t.Fatal(err)
 			}
 			got := f.want(f.toSlotOf(tt.op, "k", ver(1)), wire.OK).Report.Records

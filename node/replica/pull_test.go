@@ -64,6 +64,7 @@ type joining struct {
 	old, now *placement.ReplicaSet // of key "k"
 	snap     *placement.Snapshot
 	views    atomic.Pointer[placement.View]
+	hasMoved atomic.Bool // moveFor has been called
 }
 
 // An answerer answers in the place of another node, or returns nil if the node is down.
@@ -92,6 +93,12 @@ func join(t *testing.T, st *troubledStore, answer answerer, more ...string) *joi
 	j := &joining{others: new(others), snap: snap}
 	j.views.Store(view)
 	j.others.answer = func(node string, req *wire.Request) *wire.Response {
+		switch { // a prefill in the background fails, and leaves all to the handoff
+		case req.Op == wire.OpHandoff && req.After == wire.Behind(""):
+			return pulled(node+"/disk-"+node, j.old, []*placement.ReplicaSet{j.old, req.ReplicaSet})
+		case req.Op == wire.OpScan && j.hasMoved.Load():
+			return &wire.Response{Status: wire.NotReady}
+		}
 		return answer(j, node, req)
 	}
 	r, err := replica.New(st, replica.Options{ID: "a", Disk: "disk-a",
@@ -138,7 +145,13 @@ func inOrderForK(t *testing.T, ids ...string) []placement.Node {
 func (j *joining) moveFor(d time.Duration) {
 	ctx, cancel := context.WithCancel(j.t.Context())
 	var moving sync.WaitGroup
-	moving.Go(func() { j.moves.Run(ctx, nil) })
+	const prefillTries = 5
+	retries := make(chan struct{}, prefillTries) // so that the prefill gives up at once
+	for range prefillTries {
+		retries <- struct{}{}
+	}
+	j.hasMoved.Store(true)
+	moving.Go(func() { j.moves.Run(ctx, retries) })
 	time.Sleep(d) // fake time
 	cancel()
 	moving.Wait()

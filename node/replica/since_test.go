@@ -67,7 +67,7 @@ func TestSinceIsWhenAReplicaGotInSync(t *testing.T) {
 	})
 }
 
-// An older program leaves out the times when it stores a state. They begin with the next start.
+// The states of 0.2 have no times. They begin with the next start.
 func TestSinceBeginsAfterAnUpdate(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c")

@@ -10,8 +10,6 @@ import (
 
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
-	"ringkv/hashring"
-	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
@@ -39,30 +37,6 @@ func TestReadsLearnOfATransactionsIntent(t *testing.T) {
 		prepare(5, true, true)
 		f.want(f.request(wire.OpAccept, "k", ver(5), "v"), wire.OK)
 		want("its accept", false)
-	})
-}
-
-func TestFormat4RefusesUnfinishedTransactions(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		f, id := startWith(t, newStore(), true, replica.Options{NoLocks: true}), ver(8)
-		for _, rec := range []record.Record{
-			record.Record{Key: "k", Version: record.BallotOf(id), Deleted: true}.WithPending(id),
-			{Key: record.DecisionKey(id), Version: id, Value: []byte("[]\n"), Lock: new(record.Lock)},
-		} {
-			set := f.replicas(rec.Key)
-			for _, op := range []wire.Op{wire.OpAccept, wire.OpWriteBack, wire.OpRepair} {
-				r := f.want(&wire.Request{Op: op, ReplicaSet: set, Key: rec.Key, Record: rec}, wire.BadRequest)
-				if !strings.Contains(r.Detail, "-format 4") {
-					t.Errorf("op %d is refused because the node %s", op, r.Detail)
-				}
-			}
-			err := f.Merge(t.Context(), hashring.SlotOf(rec.Key), set, record.Version{}, []record.Record{rec})
-			if _, stored := f.store.Head(rec.Key); err == nil || stored {
-				t.Errorf("a handoff of %q ends with %v", rec.Key, err)
-			}
-			end := record.Record{Key: rec.Key, Version: ver(9), Deleted: true, Lock: new(record.Lock)}
-			f.want(&wire.Request{Op: wire.OpAccept, ReplicaSet: set, Key: rec.Key, Record: end}, wire.OK)
-		}
 	})
 }
 

@@ -144,7 +144,7 @@ func TestUsageIsRightOrRefused(t *testing.T) {
 	})
 }
 
-// unsized is a store that knows no sizes, as after an upgrade.
+// unsized is a store that knows no sizes, as with the hint files of early releases.
 type unsized struct{ store.Store }
 
 func (s unsized) List(prefix, after string, fn func(store.Listed) bool) error {

@@ -67,7 +67,7 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			s := replicatest.NewWithSlots(t, repair.Options{},
 				func(slot int) bool { return slot == hashring.SlotOf("k") }, "a", "b", "c", "d")
-			withoutScans(s, "a", "b", "c")
+			s.FailScans()
 			time.Sleep(10 * time.Second) // fake time
 			fill(s, replicatest.Neighbours("k", c.keys), bytes.Repeat([]byte("v"), c.bytes), "a", "b", "c")
 			var mu sync.Mutex
@@ -104,7 +104,7 @@ func TestLargeValuesMoveAtTheRate(t *testing.T) {
 func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, copies int) {
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
-		withoutScans(s, "a", "b", "c")
+		s.FailScans()
 		time.Sleep(10 * time.Second) // fake time
 		for i := range 300 {
 			s.Write(fmt.Sprint("key", i), s.At(0), "value", "a", "b", "c")

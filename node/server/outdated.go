@@ -14,7 +14,7 @@ import (
 
 // This file keeps a data directory from serving if it is behind its high-water mark: see package highwater.
 
-// outdatedNote begins the text of copyName in such a directory. A node that ignores the text refuses it as a copy.
+// outdatedNote begins the text of copyName in such a directory.
 const outdatedNote = "This directory is outdated: "
 
 // keepMark returns an error if the data directory is behind its mark, and otherwise keeps the mark up to date. Call it

@@ -71,7 +71,6 @@ var questions = []struct {
 	{"DoesMaxVersionNeverGoBack", doesMaxVersionNeverGoBack},
 	{"AreMarksKept", areMarksKept},
 	{"AreLocksKept", areLocksKept},
-	{"IsAnUpgradeForGood", isAnUpgradeForGood},
 	{"AreExpiredKeysKnown", areExpiredKeysKnown},
 	{"DoesDropForget", doesDropForget},
 	{"IsADropOneWithItsBatch", isADropOneWithItsBatch},

@@ -8,7 +8,6 @@ import (
 	"ringkv/gateway/past"
 	"ringkv/gateway/record"
 	"ringkv/hashring"
-	"ringkv/node/store"
 )
 
 func areLocksKept(s *subject) {
@@ -56,40 +55,5 @@ func (s *subject) wantsInThePast(records []record.Record) {
 		if err != nil || len(lines) != 1 || !reflect.DeepEqual(lines[0].Lock, r.Lock) {
 			s.Fatalf("Past(%+v) = %+v, %v, want the lock %+v", q, lines, err, r.Lock)
 		}
-	}
-}
-
-func isAnUpgradeForGood(s *subject) {
-	locked := put("k", "v", 2)
-	locked.Lock = &record.Lock{}
-	for _, b := range []store.Batch{
-		{Upgrade: true}, {Upgrade: true, Records: []record.Record{put("k", "v", 2)}},
-		{Records: []record.Record{locked}},
-	} {
-		s := &subject{T: s.T, opener: s.again(s.T)}
-		s.open()
-		wants := func(upgraded bool) {
-			s.Helper()
-			for range 2 {
-				if got := s.store.(store.Upgradable).Upgraded(); got != upgraded {
-					s.Fatalf("with the batch %+v: Upgraded() = %v, want %v", b, got, upgraded)
-				}
-				s.reopen()
-			}
-		}
-		s.apply(put("k", "v", 1))
-		wants(false)
-		if err := s.store.Apply(b); err != nil {
-			s.Fatalf("Apply: %v", err)
-		}
-		wants(true)
-		// Nothing is left of the batch after this.
-		if err := s.store.Apply(store.Batch{Drop: []int{hashring.SlotOf("k")}}); err != nil {
-			s.Fatalf("Apply: %v", err)
-		}
-		if err := s.store.Compact(context.Background()); err != nil {
-			s.Fatalf("Compact: %v", err)
-		}
-		wants(true)
 	}
 }

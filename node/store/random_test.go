@@ -88,7 +88,7 @@ func mark(rng *rand.Rand, r record.Record) record.Record {
 	if rng.IntN(6) == 0 {
 		r.Origin = record.Version{HLC: r.Version.HLC / 2, Writer: 3}
 	}
-	if r.Version.HLC > 200 && rng.IntN(6) == 0 { // the store is upgraded on the way
+	if r.Version.HLC > 200 && rng.IntN(6) == 0 {
 		r.Lock = &record.Lock{Session: randomValue(rng), Index: rng.Uint64N(3)}
 	}
 	switch rng.IntN(8) {

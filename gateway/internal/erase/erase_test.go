@@ -183,7 +183,6 @@ func TestAnErasureSucceedsOnlyIfNoNodeCanHaveAnOldValue(t *testing.T) {
 		"a plan that can't be deleted": {respond: always(plan, nil), planErr: errors.New("no quorum"), failure: "no quorum"},
 		"a running rollout":            {respond: reports(plan), isPlanRunning: true, failure: "running rollout"},
 		"no response":                  {respond: always(report{}, errors.New("refused")), failure: "it is down"},
-		"an older release":             {respond: always(report{}, nodeclient.ErrOutdated), failure: "upgrade it"},
 		"an error":                     {respond: always(report{}, &nodeclient.EraseError{Detail: "disk full"}), failure: "disk full"},
 		"a temporary error": {respond: func(n int) (report, error) {
 			if n == 0 {

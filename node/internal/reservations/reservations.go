@@ -8,7 +8,7 @@
 //
 // An accept is written anyway, so its record takes along a ballot that lies Reach ahead. Up to that
 // ballot, promises are made in memory. A replica that restarts takes the ballot on disk for its
-// promise, and so refuses all that it has promised to refuse. To everybody else, and to older releases,
+// promise, and so refuses all that it has promised to refuse. To everybody else,
 // that looks like a prepare whose gateway has died. Such a ballot makes reads wait, so the replica
 // writes an idle key once more, with its actual promise.
 //

@@ -99,7 +99,7 @@ const oldValues = "past-"
 // Identity returns who the directory belongs to.
 func (d *Dir) Identity() Identity { return d.identity }
 
-// AfterOlderRelease reports whether the last program to open the directory lacked capability.ClockChecks.
+// AfterOlderRelease reports whether node.json had no short_ceilings, as in the directories of 0.4 or earlier.
 func (d *Dir) AfterOlderRelease() bool { return d.afterOlder }
 
 // Disk returns the directory for an engine that keeps files in it. Don't use it after Close.

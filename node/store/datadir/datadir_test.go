@@ -270,7 +270,7 @@ func TestOnlyAKnownNodeStartsOnAFullDisk(t *testing.T) {
 	}
 }
 
-// An older program leaves out what it doesn't know. So it shows that one has run.
+// The node.json of 0.2 has neither history nor short_ceilings.
 func TestNoticesThatAnOlderProgramHasRun(t *testing.T) {
 	d := faulty.New()
 	first := mustOpen(t, d, "n1").Identity()

@@ -26,8 +26,8 @@ type Identity struct {
 	Disk     string    `json:"disk"`
 	Created  time.Time `json:"created"`
 	SetAside string    `json:"set_aside,omitempty"` // see Dir.SetAside; empty once that is done
-	// History is since when only programs that keep old values have opened the directory. An older
-	// program leaves it out when it starts. Then it is when the next newer one started.
+	// History is since when only programs that keep old values have opened the directory. The
+	// node.json of 0.2 doesn't have it. Then it is the time of the next start.
 	History time.Time `json:"history,omitzero"`
 }
 
@@ -46,8 +46,9 @@ type stored struct {
 	Format int `json:"format"`
 	Identity
 	CRC        string `json:"crc"`
-	HistoryCRC string `json:"history_crc"` // checksum of History, which older programs don't know
-	// ShortCeilings says that the last program kept to record.MaxCeilingLead. Older ones leave it out.
+	HistoryCRC string `json:"history_crc"` // checksum of History, which CRC doesn't cover
+	// ShortCeilings says that the last program kept to record.MaxCeilingLead. The node.json of 0.4 or earlier
+	// doesn't have it.
 	ShortCeilings bool `json:"short_ceilings,omitempty"`
 }
 

@@ -197,7 +197,7 @@ func TestReleasedLocksLetNoRunawayPass(t *testing.T) {
 	setHolder := func(session string) {
 		f.version++
 		rec := record.Record{Key: lock, Version: record.Version{HLC: f.version}, Lock: &record.Lock{Session: session}}
-		if err := f.Apply(store.Batch{Records: []record.Record{rec}, Upgrade: true}); err != nil {
+		if err := f.Apply(store.Batch{Records: []record.Record{rec}}); err != nil {
 			t.Fatal(err)
 		}
 	}

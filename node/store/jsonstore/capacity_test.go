@@ -50,7 +50,7 @@ func TestHistoryCapacityTellsWhatStartsNoCompaction(t *testing.T) {
 	}
 
 	b.commit.Lock()
-	err := b.rotateLocked(b.format())
+	err := b.rotateLocked()
 	b.commit.Unlock()
 	if got := b.HistoryCapacity(since).AppendableBytes; err != nil || got != 0 {
 		t.Errorf("%d bytes are appendable while a compaction is due (%v)", got, err)

@@ -99,7 +99,7 @@ func TestDropGivesDiskAndMemoryBack(t *testing.T) {
 		t.Errorf("Stats() = %+v, want one key", st)
 	}
 	s.commit.Lock()
-	err := s.rotateLocked(s.format())
+	err := s.rotateLocked()
 	s.commit.Unlock()
 	if err != nil {
 		t.Fatal(err)

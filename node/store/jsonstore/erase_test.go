@@ -180,22 +180,6 @@ func testErasure(t *testing.T, history, restartEvery time.Duration) {
 	}
 }
 
-// A downgrade rewrites the segments with their old values, and must not postpone the deadline.
-func TestADowngradeKeepsTheDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		q := newQuietStore(t, func(o *Options) { o.History = 0 })
-		q.apply(store.Batch{Upgrade: true})
-		q.put("k", "secret")
-		q.put("k", "")
-		q.pass(11 * time.Hour)
-		o := q.options
-		o.NoLocks = true
-		q.crash(o)
-		q.pass(2 * time.Hour)
-		q.wantErased("secret")
-	})
-}
-
 // Obsolete tombstones, ballots and states of slots hold no value.
 func TestAStoreWithNothingToEraseRewritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

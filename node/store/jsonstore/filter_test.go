@@ -147,7 +147,7 @@ func TestOneChangeCostsTheSameAmongMoreKeys(t *testing.T) {
 	}
 }
 
-// An index of an earlier release doesn't name the newest versions of its blocks. It gives the same
+// An index of 0.3 doesn't name the newest versions of its blocks. It gives the same
 // answer, and is written again.
 func TestOutdatedVersionIndexesAreRewritten(t *testing.T) {
 	d := faulty.New()

@@ -58,7 +58,7 @@ func TestAHeaderOfAnotherVersionIsNoDamage(t *testing.T) {
 	name := segmentName(1)
 	raw, rest, _ := bytes.Cut(whole.Bytes(name), []byte{'\n'})
 	for old, other := range map[string]string{
-		`"format":4`: `"format":"five"`, `"ringkv":"segment"`: `"ringkv":"part"`,
+		`"format":5`: `"format":"five"`, `"ringkv":"segment"`: `"ringkv":"part"`,
 	} {
 		d := whole.Clone()
 		header := resealed(append(bytes.Replace(raw, []byte(old), []byte(other), 1), '\n'))
@@ -78,7 +78,7 @@ func TestDamageBesideAnotherVersion(t *testing.T) {
 	line := jsonl.EncodeMeta(map[string]int{"lease": 1})
 	for what, text := range map[string][]byte{
 		"a line":   slices.Concat(firstLine, []byte{'\n'}, line, lines),
-		"a header": withHeader(t, known, func(h *jsonl.Header) { h.Format = jsonl.LocksFormat + 1 }),
+		"a header": withHeader(t, known, func(h *jsonl.Header) { h.Format = jsonl.Format + 1 }),
 	} {
 		d := whole.Clone()
 		d.Put(last, text)

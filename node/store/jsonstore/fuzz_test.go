@@ -127,7 +127,6 @@ func FuzzOperationsWithCrashes(f *testing.F) {
 				s.slot = hashring.SlotOf(scriptKey(rng.IntN(scriptKeys)))
 			case b == 209:
 				version += firstLock
-				s.batch.Upgrade = true
 			case b >= 210:
 				s.batch.Drop = []int{hashring.SlotOf(scriptKey(rng.IntN(scriptKeys)))}
 			default:

@@ -81,7 +81,7 @@ func (c content) digests() map[int]uint64 {
 const (
 	scriptKeys  = 25
 	scriptSlots = 3
-	firstLock   = 100 // the version from which on records may have a lock, which upgrades the store
+	firstLock   = 100 // the version from which on records may have a lock
 )
 
 func scriptKey(i int) string { return fmt.Sprintf("key-%d", i) }

@@ -46,7 +46,7 @@ func TestThePastIsRight(t *testing.T) {
 		}
 	}
 	t.Logf("%d questions, %d answers were wrong, after %v", asked, wrong, did)
-	if asked < 10000 || did["return"] < 100 || did["older program"] < 20 || did["power cut"] < 100 {
+	if asked < 10000 || did["return"] < 100 || did["program without history"] < 20 || did["power cut"] < 100 {
 		t.Error("so little was tried that it shows nothing")
 	}
 }
@@ -94,7 +94,7 @@ func (h *historian) time(minute int) time.Time {
 // keys returns the keys that were ever written. They are sorted, so that a seed always gives the same run.
 func (h *historian) keys() []string { return slices.Sorted(maps.Keys(h.truth)) }
 
-// hidden are the files that an older program knows: it leaves the others alone.
+// hidden are the files that a program without history knows: it leaves the others alone.
 type hidden struct{ *faulty.Disk }
 
 func (d hidden) List() ([]string, error) {
@@ -239,7 +239,7 @@ func (h *historian) restart() string {
 	case h.off:
 		h.off = false
 	case h.rng.IntN(10) == 0:
-		h.old, did = true, "older program"
+		h.old, did = true, "program without history"
 	case h.rng.IntN(10) == 0:
 		h.off, did = true, "history off"
 	}

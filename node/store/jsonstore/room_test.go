@@ -232,7 +232,7 @@ func TestRefusedWritesShowUntilTheirCauseEnds(t *testing.T) {
 	}
 }
 
-// A low memory limit makes new segments smaller, but those of the last release or of a higher limit stay.
+// A low memory limit makes new segments smaller, but those from the time of a higher limit stay.
 func TestAFullDiskCompactsTheLargerSegmentsOfAnEarlierStart(t *testing.T) {
 	const value = 256 << 10
 	f := &filling{t: t, disk: faulty.New()}

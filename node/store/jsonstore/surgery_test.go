@@ -57,13 +57,13 @@ func TestRefusesFilesThatAreNotItsOwn(t *testing.T) {
 				d.Put(s[len(s)-1], last[:bytes.LastIndexByte(last[:len(last)-1], '\n')+1])
 			}, ErrMissing},
 		{"an earlier format", func(t *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format-- }))
+			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format = jsonl.OldestFormat - 1 }))
 		}, store.ErrFormat},
 		{"a later format", func(t *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format += 2 }))
+			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format++ }))
 		}, store.ErrFormat},
 		{"a bit flipped in the format", func(_ *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], bytes.Replace(d.Bytes(s[0]), []byte(`"format":4`), []byte(`"format":5`), 1))
+			d.Put(s[0], bytes.Replace(d.Bytes(s[0]), []byte(`"format":5`), []byte(`"format":4`), 1))
 		}, store.ErrLost},
 	} {
 		t.Run(c.what, func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestStateWithLineEndsInItIsCompactedOnce(t *testing.T) {
 	}
 	s := r.store
 	s.commit.Lock()
-	err := s.rotateLocked(s.format())
+	err := s.rotateLocked()
 	s.commit.Unlock()
 	if err != nil {
 		t.Fatal(err)

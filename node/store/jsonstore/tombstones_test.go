@@ -76,7 +76,7 @@ func (f *forgetful) rotate() {
 	f.Helper()
 	f.store.commit.Lock()
 	defer f.store.commit.Unlock()
-	if err := f.store.rotateLocked(f.store.format()); err != nil {
+	if err := f.store.rotateLocked(); err != nil {
 		f.Fatal(err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // These tests are about the first start of a program that keeps old values, on the files of one
 // that didn't. All segments have to be written again.
 
-// written returns a disk on which an older program has written keys once, and then one of them
+// written returns a disk on which a program without history, like 0.2, has written keys once, and then one of them
 // again and again.
 func written(t *testing.T, keys, again int) (*faulty.Disk, Options) {
 	t.Helper()

@@ -22,8 +22,7 @@ import (
 	"ringkv/node/store/disk"
 )
 
-// Name is the name of the file. Releases without a reserve take it for an unfinished hint file, and
-// delete it when they start. So a downgrade gets the room back.
+// Name is the name of the file. It looks like that of an unfinished hint file, but the store keeps it at a start.
 const Name = "hint-reserve" + disk.TempSuffix
 
 // A Floor is how many quarters of the reserve a write has to leave.

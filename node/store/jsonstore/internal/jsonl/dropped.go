@@ -7,8 +7,7 @@ import "hash/crc32"
 //
 //	{"key":"a","version":"…","batch":[1,1,1],"head_crc":"…","dropped_size":200000,"dropped_crc":"…"}
 //
-// Such a line has no member crc. So releases that don't know it take it for a line with a damaged value: they answer
-// a read with an error, and never with an earlier value. That is why it needs no new format.
+// Such a line has no member crc, which tells it from a line of another format.
 const (
 	droppedSize = `,"dropped_size":`
 	droppedSum  = `,"dropped_crc":"`

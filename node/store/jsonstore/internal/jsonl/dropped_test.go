@@ -24,7 +24,7 @@ func TestADroppedLineKeepsItsHeadAndItsSize(t *testing.T) {
 		l.Type != want.Type || *l.Lock != *want.Lock {
 		t.Errorf("%s is read as %+v", raw, l)
 	}
-	// An earlier release would take a line whose checksum holds for one of another format.
+	// An unknown line whose checksum holds counts as one of another format.
 	if ChecksumHolds(raw) || !json.Valid(raw) {
 		t.Errorf("%s has the checksum of a whole line, or is no JSON", raw)
 	}

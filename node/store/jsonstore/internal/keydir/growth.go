@@ -267,8 +267,8 @@ func (x *Index) StopOf(b *Budget, key string) *store.Stop {
 	return &store.Stop{Folder: strings.Clone(stop.Folder), Locks: stop.Locks, Spared: stop.Spared}
 }
 
-// HasMemoryFor implements store.Budgeted. It is the last defence, against what gateways haven't refused: writes through
-// older gateways, and the repair of a small node that was down while a folder grew. Beyond the margin, the index takes
+// HasMemoryFor implements store.Store. It is the last defence, against what gateways haven't refused: writes that
+// precede their news of a stop, and the repair of a small node that was down while a folder grew. Beyond the margin, the index takes
 // no new key of a client. It still takes decisions, without which no transaction could change or delete the keys that
 // exist.
 func (x *Index) HasMemoryFor(key string, staged int, urgent bool) bool {

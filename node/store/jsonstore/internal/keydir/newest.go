@@ -6,7 +6,7 @@ import (
 	"ringkv/gateway/record"
 )
 
-// BeforeNewest implements store.Dated.
+// BeforeNewest implements store.Store.
 func (x *Index) BeforeNewest(slot, n int) record.Version {
 	t := x.table(slot)
 	t.mu.RLock()

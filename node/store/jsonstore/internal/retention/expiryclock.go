@@ -59,7 +59,7 @@ func (a *Archive) Age(s Stamp) time.Duration {
 // advanceExpiryLocked brings the expiry clock up to date.
 func (a *Archive) advanceExpiryLocked() {
 	uptime, wall := a.clock.uptime(), a.clock.steady().UTC()
-	if a.expiry.Time.IsZero() { // the manifest is missing or stale, or an earlier release wrote it
+	if a.expiry.Time.IsZero() { // the manifest is missing or stale, or has no expiry_clock
 		a.expiry.Time = a.clock.latest()
 	}
 	if len(a.files) == 0 { // there is nothing that a wrong clock could expire

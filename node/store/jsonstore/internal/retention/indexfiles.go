@@ -101,7 +101,7 @@ func (a *Archive) HasCurrentIndex(id string) bool {
 	return a.indexes[id] > 0 && !a.outdated[id]
 }
 
-// MarkIndexOutdated marks an index for rewriting: an earlier release wrote it, or a read has failed.
+// MarkIndexOutdated marks an index for rewriting: its blocks name no newest versions, or a read has failed.
 // It stays in use until then.
 func (a *Archive) MarkIndexOutdated(id string) {
 	a.mu.Lock()

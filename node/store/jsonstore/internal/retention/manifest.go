@@ -24,12 +24,12 @@ type manifest struct {
 	Began time.Time `json:"began,omitzero"` // Options.Began when the manifest was written
 	// Files has the sizes of the files after Since, by name.
 	Files map[string]int64 `json:"files,omitempty"`
-	// Expiry is missing if an earlier release wrote the manifest. Those releases ignore it.
+	// Expiry is missing in the manifests of early releases.
 	Expiry expiryClock `json:"expiry_clock,omitzero"`
-	// Evicted and Lost only explain Since to operators. Earlier releases ignore them, and leave them out.
+	// Evicted and Lost only explain Since to operators. Manifests of early releases have neither.
 	Evicted Eviction `json:"evicted,omitzero"`
 	Lost    Loss     `json:"lost,omitzero"`
-	// DataSizes and Allowance raise the size limit: see limit.go. Earlier releases ignore them, and leave them out.
+	// DataSizes and Allowance raise the size limit: see limit.go. Manifests of early releases have neither.
 	DataSizes recentMax `json:"data_sizes,omitempty"`
 	Allowance int64     `json:"backfill_allowance_bytes,omitempty"`
 }

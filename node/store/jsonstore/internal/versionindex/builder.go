@@ -40,8 +40,7 @@ type Builder struct {
 	all  []span
 	// fileBytes is the size of what is being indexed, if known, and addedBytes that of the lines so far.
 	fileBytes, addedBytes int64
-	// Legacy has Finish write index blocks without newest versions, as releases before segment format 5 did. It is
-	// for tests.
+	// Legacy has Finish write index blocks without newest versions, as the indexes of 0.3 have them. It is for tests.
 	Legacy bool
 	// pointsToBlocks says that the entries are those of index blocks.
 	pointsToBlocks bool

@@ -25,12 +25,12 @@
 // Numbers of 4 bytes are little-endian, v is a uvarint, and versions are big-endian so that their
 // bytes sort. Keys are prefix-compressed: shared counts the bytes in common with the previous key
 // of the block. The last four fields are present only if the flags say so. Only the index of a
-// segment of format 5 has locks, and a program without capability.Locks never opens that.
+// segment of format 5 has locks.
 //
 // In an index block, the origin field holds the newest version in the block that the entry points
-// to, so that a search for recent changes can skip that block. Releases before segment format 5
-// ignore this field, and leave it out of the indexes that they write. Likewise, the expires field holds
-// the HLC of the oldest version, for searches of an earlier time. Earlier releases ignore and omit that.
+// to, so that a search for recent changes can skip that block. Indexes of 0.3 don't have that.
+// Likewise, the expires field holds the HLC of the oldest version, for searches of an earlier time.
+// Indexes of 0.9 or earlier don't have that.
 //
 // The package opens no files and reads no values. Start reading at Builder.Finish and
 // Reader.Search. A Collector merges the entries of several files into one page of results.

@@ -54,7 +54,7 @@ func NewReader(in io.ReaderAt, size int64) (*Reader, error) {
 // Size returns the size of all blocks.
 func (r *Reader) Size() int64 { return r.end }
 
-// Outdated reports whether a search has found that an earlier release wrote the index. Such an
+// Outdated reports whether a search has found that the index names no newest versions. Such an
 // index gives the same results, but a search for changed keys reads all of it.
 func (r *Reader) Outdated() bool { return r.outdated }
 
