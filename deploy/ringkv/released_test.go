@@ -16,18 +16,20 @@ import (
 
 // Each folder has backups that a release made of a cluster with held locks, a table of folders and notes
 // about authors, none of which belongs in a backup. export.jsonl is what that cluster exported at the
-// same time. Those of 0.5 and 0.6 have a manifest, and those of 0.5 a key that -consul-keys shadowed. Never
-// replace them: every later version restores them.
+// same time. They have a manifest from 0.5 on, and those of 0.5 a key that -consul-keys shadowed. The
+// cluster of 0.11 had no table. Never replace them: every later version restores them.
 const (
-	backupsOf04 = "testdata/backups/9779ff6d"
-	backupsOf05 = "testdata/backups/262088aa"
-	backupsOf06 = "testdata/backups/33f96a0e"
+	backupsOf04  = "testdata/backups/9779ff6d"
+	backupsOf05  = "testdata/backups/262088aa"
+	backupsOf06  = "testdata/backups/33f96a0e"
+	backupsOf011 = "testdata/backups/a0ec7cda"
 )
 
 func TestRestoreOfAReleasedCluster(t *testing.T) {
 	t.Run("0.4", func(t *testing.T) { restoreReleased(t, backupsOf04) })
 	t.Run("0.5", func(t *testing.T) { restoreReleased(t, backupsOf05, "-include-shadowed") })
 	t.Run("0.6", func(t *testing.T) { restoreReleased(t, backupsOf06) })
+	t.Run("0.11", func(t *testing.T) { restoreReleased(t, backupsOf011) })
 }
 
 func restoreReleased(t *testing.T, dir string, flags ...string) {

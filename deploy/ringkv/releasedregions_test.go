@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -51,36 +52,48 @@ func withReleasedRegions(t *testing.T, file string, body func(t *testing.T, r *r
 	withRegions(t, func(t *testing.T, r *regions) {
 		both := map[string]region{"source": r.source, "target": r.target}
 		for name, c := range both {
-			c.Stop(t, "g1")
-			c.Stop(t, "n1")
+			c.stopAll()
 			c.replaceState(archive, name)
 		}
 		time.Sleep(time.Until(want.Stopped))
 		for _, c := range both {
-			c.Start(t, "n1")
-			c.Start(t, "g1")
-			c.WaitWhole(t)
+			c.startAll()
 		}
 		body(t, r, want)
 	})
 }
 
+func (r region) stopAll() {
+	for _, name := range slices.Concat(r.Gateways(), r.Nodes()) {
+		r.Stop(r.t, name)
+	}
+}
+
+func (r region) startAll() {
+	for _, name := range slices.Concat(r.Nodes(), r.Gateways()) {
+		r.Start(r.t, name)
+	}
+	r.WaitWhole(r.t)
+}
+
 // replaceState gives a stopped cluster the data and the keys in Consul that a folder of the archive has.
 func (r region) replaceState(archive fs.FS, folder string) {
-	r.Wipe(r.t, "n1")
-	data, err := fs.Sub(archive, folder+"/n1")
-	if err == nil {
-		err = os.CopyFS(r.NodeData("n1"), data)
-	}
-	if err != nil {
-		r.t.Fatal(err)
+	for _, id := range r.Nodes() {
+		r.Wipe(r.t, id)
+		data, err := fs.Sub(archive, path.Join(folder, id))
+		if err == nil {
+			err = os.CopyFS(r.NodeData(id), data)
+		}
+		if err != nil {
+			r.t.Fatal(err)
+		}
 	}
 	consul := r.ConsulClient(r.t, inprocess.ConsulAddress).KV()
 	if _, err := consul.DeleteTree("ringkv/", nil); err != nil {
 		r.t.Fatal(err)
 	}
 	var pairs api.KVPairs
-	decodeArchived(r.t, archive, folder+"/consul.json", &pairs)
+	decodeArchived(r.t, archive, path.Join(folder, "consul.json"), &pairs)
 	slices.SortFunc(pairs, func(a, b *api.KVPair) int { return cmp.Compare(a.ModifyIndex, b.ModifyIndex) })
 	put := func(pair *api.KVPair) (index uint64) {
 		if _, err := consul.Put(pair, nil); err != nil {

@@ -57,6 +57,7 @@ type releasedCluster struct {
 		History map[string]string          // responses to point-in-time reads, by path
 		Dropped []string                   // the paths of those reads that failed with value_dropped
 		Reads   map[string]json.RawMessage // responses during the rollout, by path
+		Session string                     // the holder of a lock
 		Rollout rollout.Status             // the response to the last renewal of the lease
 	}
 }

@@ -29,11 +29,11 @@ func agedData(t *testing.T, w *aged.Workload, end time.Time) func(id string) str
 	return func(id string) string { return filepath.Join(dir, id) }
 }
 
-// The new disk backfills from a node of 0.9 and one of today, and only one of them sends large pages.
-func TestAnAgedDiskIsReplacedBesideANodeWithSmallPages(t *testing.T) {
+// The new disk backfills from a node of the last release and one of today.
+func TestAnAgedDiskIsReplacedBesideTheLastRelease(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	old := buildReleased(t, beforeBulk)
+	old := buildReleased(t)
 	w, end := aged.Small(), time.Now().Truncate(time.Second)
 	w.LoginEvery, w.SegmentBytes = 2*time.Minute, 1<<20
 	c := NewCluster(t, Options{Data: agedData(t, w, end)})

@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	beforeThinning = "3e82f80d" // the last release that knows no dropped values
-
 	heartbeatKey  = "jobs/heartbeat"
 	heartbeatSize = 200_000 // bytes
 	tightHistory  = 8 << 20 // bytes
@@ -37,17 +35,14 @@ func (h *heartbeat) write(t *testing.T, bytes int) {
 	}
 }
 
-// expectNoWrongAnswer reads some old values through a gateway. The first must fail with that error, and each other one
-// either does so too, or is right.
-func (h *heartbeat) expectNoWrongAnswer(t *testing.T, gateway string, errors ...string) {
+// expectNoWrongAnswer reads some old values through a gateway. The first must be dropped, and each other one
+// either is too, or is right.
+func (h *heartbeat) expectNoWrongAnswer(t *testing.T, gateway string) {
 	t.Helper()
 	for i := 0; i < len(h.versions); i += 10 {
 		r := h.client.Do(t.Context(), "GET", h.Address(t, gateway), "/at/"+h.versions[i]+"/kv/"+heartbeatKey, nil)
 		isRight := r.Status == http.StatusOK && r.Value == heartbeatValue(i)
-		isRefused := false
-		for _, text := range errors {
-			isRefused = isRefused || r.Status >= 400 && strings.Contains(r.Text, text)
-		}
+		isRefused := r.Status >= 400 && strings.Contains(r.Text, "was dropped from history")
 		if !isRefused && (i == 0 || !isRight) {
 			t.Fatalf("at %s, value %d was %.200s", gateway, i, r)
 		}
@@ -58,13 +53,11 @@ func (h *heartbeat) expectNoWrongAnswer(t *testing.T, gateway string, errors ...
 	}
 }
 
-// TestABusyKeyAndTheWayBack lets one key write ten times -history-size. Then programs of release 0.8 take over,
-// which find values missing that they know nothing about.
+// TestABusyKeyAndTheWayBack lets one key write ten times -history-size. Then programs of the last release take over.
 func TestABusyKeyAndTheWayBack(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	const dropped, damaged = "was dropped from history", "is damaged on all nodes"
-	old, today := buildReleased(t, beforeThinning), program("")
+	old, today := buildReleased(t), program("")
 	command(t, "cp", filepath.Join(old, "kvnode"), filepath.Join(old, "kvnode-faults"))
 	c := NewCluster(t, Options{Gateways: 2, NodeProgram: "kvnode-faults",
 		NodeArgs: []string{"-history-size", fmt.Sprint(tightHistory)},
@@ -96,20 +89,17 @@ func TestABusyKeyAndTheWayBack(t *testing.T) {
 			}
 		}
 	}
-	expect := func(atNew ...string) func(*testing.T) {
-		return func(t *testing.T) {
-			h.expectNoWrongAnswer(t, "g1", atNew...)
-			h.expectNoWrongAnswer(t, "g2", damaged)
-			if status, err := c.ringkv(t, "g1", "status"); err != nil || strings.Contains(status, "damaged") {
-				t.Errorf("the status is:\n%s%v", status, err)
-			}
+	expect := func(t *testing.T) {
+		for _, gateway := range c.Gateways() {
+			h.expectNoWrongAnswer(t, gateway)
+		}
+		if status, err := c.ringkv(t, "g1", "status"); err != nil || strings.Contains(status, "damaged") {
+			t.Errorf("the status is:\n%s%v", status, err)
 		}
 	}
 	c.runSteps(t, []upgradeStep{
 		{"an old gateway", "", func(*testing.T, string) {}},
 		{"and an old node", "", restart(old, "n1")},
-	}, otherKeysAreWhole, expect(dropped))
-	c.runSteps(t, []upgradeStep{
 		{"all nodes back", "", restart(old, "n2", "n3")},
 		{"they rebuild the version indexes", "", func(t *testing.T, _ string) {
 			for _, id := range c.Nodes() {
@@ -128,5 +118,5 @@ func TestABusyKeyAndTheWayBack(t *testing.T) {
 			c.WaitWhole(t)
 			c.awaitInSync(t)
 		}},
-	}, otherKeysAreWhole, expect(dropped, damaged))
+	}, otherKeysAreWhole, expect)
 }

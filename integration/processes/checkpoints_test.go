@@ -31,14 +31,11 @@ func (c *Cluster) expectCheckpoint(t *testing.T, version string) {
 	}
 }
 
-// Only one gateway is of today. The others keep the checkpoint from their clients all the same, and so do the commands
-// that work on all keys.
-func TestACheckpointOnNodesWithoutMirrors(t *testing.T) {
+// Gateways and nodes keep a checkpoint from their clients, and so do the commands that work on all keys.
+func TestACheckpointIsHiddenFromClientsAndCommands(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeStops)})
-	c.replace(t, "g1", program(""))
-	c.WaitWhole(t)
+	c := NewCluster(t, Options{Gateways: 2})
 	var before string
 	load.Eventually(t, patience, "history has begun", func() error {
 		before = c.awaitOK(t, "PUT", "g1", "/kv/other", "v").Version
@@ -50,14 +47,14 @@ func TestACheckpointOnNodesWithoutMirrors(t *testing.T) {
 	version = c.awaitOK(t, "POST", "g1", "/mirrors/app/", nextStep(version)).Version
 	c.expectCheckpoint(t, version)
 
-	for _, old := range []string{"g2", "n1"} {
-		r := c.client.Do(t.Context(), "DELETE", c.Address(t, old), "/kv/"+checkpoint.Key("app/"), nil)
+	for _, name := range []string{"g2", "n1"} {
+		r := c.client.Do(t.Context(), "DELETE", c.Address(t, name), "/kv/"+checkpoint.Key("app/"), nil)
 		if r.Status != http.StatusForbidden {
-			t.Errorf("deleting the checkpoint at %s gets %v", old, r)
+			t.Errorf("deleting the checkpoint at %s gets %v", name, r)
 		}
-		keys := c.awaitOK(t, "GET", old, "/export", "").Text
+		keys := c.awaitOK(t, "GET", name, "/export", "").Text
 		if !strings.Contains(keys, "app/a") || strings.Contains(keys, checkpoint.Prefix) {
-			t.Errorf("%s exports %s", old, keys)
+			t.Errorf("%s exports %s", name, keys)
 		}
 	}
 

@@ -69,6 +69,8 @@ type Cluster struct {
 	token   string         // the secret of the ACL token that download sends; may be empty
 	static  []string       // the addresses of n1, n2 and so on, if Options.Static is set
 
+	clientToken string // see useToken
+
 	mu       sync.Mutex // guards what follows
 	programs map[string]process.Command
 	addrs    map[string]string
@@ -328,6 +330,15 @@ func (c *Cluster) Away(t testing.TB, name string) string {
 	t.Helper()
 	return away + ":" + port(t, c.Address(t, name))
 }
+
+// useToken has client, keysAt and all loads send the secret of an ACL token.
+func (c *Cluster) useToken(t testing.TB, secret string) {
+	c.clientToken = secret
+	c.client = load.NewClientOf(t, c)
+}
+
+// ClientToken is for load.NewClientOf.
+func (c *Cluster) ClientToken() string { return c.clientToken }
 
 // Replicas implements load.Target.
 func (c *Cluster) Replicas() int { return c.options.Replicas }

@@ -36,7 +36,7 @@ const (
 func TestErase(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	released := buildReleased(t, beforeErase)
+	released := buildReleased(t)
 	e := newEraseTest(t)
 	const writeKeys, operate = `key_prefix "app/" { policy = "write" }`, ` key_prefix "ringkv/" { policy = "write" }`
 	operator := e.Consul.Grant(writeKeys + operate)
@@ -66,11 +66,15 @@ func TestErase(t *testing.T) {
 		e.replace(t, name, released)
 	}
 	e.WaitWhole(t)
-	e.expectErased(t, "on a release that can't erase")
-	e.expectExit(t, e.command(t, operator.SecretID, "erase", "-yes", deletedKey), 1, "the gateway is too old")
+	e.expectErased(t, "on the last release")
 	e.replace(t, "g1", e.options.Programs)
 	e.WaitWhole(t)
-	e.expectExit(t, e.command(t, operator.SecretID, "erase", "-yes", deletedKey), 1, "n1: its version can't erase")
+	e.must(t, "PUT", "/kv/"+rotatedKey, leakedPassword)
+	e.must(t, "PUT", "/kv/"+rotatedKey, "new")
+	e.expectExit(t, e.command(t, operator.SecretID, "erase", "-yes", rotatedKey), 0, "no old value is left")
+	if files := e.filesWithPassword(t); len(files) > 0 {
+		t.Errorf("after an erasure on nodes of the last release, the password is in %q", files)
+	}
 }
 
 // An eraseTest is the state of TestErase.

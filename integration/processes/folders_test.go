@@ -62,16 +62,10 @@ func (c *Cluster) startFolderLoad(t *testing.T, gateways ...string) *folderLoad 
 	f := &folderLoad{prefix: "folders/" + strings.ReplaceAll(t.Name(), "/", "_") + "/",
 		content: map[string]string{}, cancel: cancel, ended: make(chan struct{})}
 	for _, name := range gateways {
-		config := api.DefaultConfig()
-		config.Address = c.Address(t, name)
-		client, err := api.NewClient(config)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(config.Transport.CloseIdleConnections)
-		f.gateways = append(f.gateways, client.KV())
+		kv := c.keysAt(t, name)
+		f.gateways = append(f.gateways, kv)
 		for _, query := range []string{withValues, allNames, topNames} {
-			f.clients = append(f.clients, &folderClient{gateway: name, kv: client.KV(), query: query})
+			f.clients = append(f.clients, &folderClient{gateway: name, kv: kv, query: query})
 		}
 	}
 	for i := range 40 { // enough for every node to hold some

@@ -19,6 +19,14 @@ import (
 // The clients of TestUpgrade that hold locks and commit transactions from before its first step until
 // after its last. Unlike its other clients, they keep their keys from one step to the next.
 
+// lockedKeys is enough for every node to store a lock.
+const lockedKeys = 20
+
+func lockedKey(i int) string { return fmt.Sprint("leaders/", i) }
+
+// transactedKeys are written by one transaction.
+var transactedKeys = []string{"accounts/a", "accounts/b"}
+
 // A lastingClient knows what its keys hold. Only one goroutine uses it at a time.
 type lastingClient interface {
 	// use makes one round of requests, and checks their answers.
@@ -148,7 +156,7 @@ func (c *Cluster) holdLocks(t *testing.T) *heldLocks {
 			session = c.lastingSession(t)
 		}
 		pair := api.KVPair{Key: lockedKey(i), Value: []byte(lockedKey(i)), Session: session, LockIndex: 1}
-		awaitLock(t, kv, pair) // the gateway may have yet to learn that all programs know locks
+		awaitLock(t, kv, pair)
 		h.locks = append(h.locks, pair)
 	}
 	if err := h.fenced.replace(kv); err != nil {
@@ -218,7 +226,7 @@ func (h *heldLocks) checkLock(kv *api.KV, want api.KVPair) error {
 func (h *heldLocks) handOver(t *testing.T, c *Cluster) {
 	t.Helper()
 	kv, lock := c.keysAt(t, "g1"), &h.locks[len(h.locks)-1]
-	if _, err := apiAt(t, c.Consul.Addr).Session().Destroy(lock.Session, nil); err != nil {
+	if _, err := c.Consul.Client.Session().Destroy(lock.Session, nil); err != nil {
 		t.Fatal(err)
 	}
 	load.Eventually(t, patience, "nodes free "+lock.Key, func() error {

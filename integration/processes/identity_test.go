@@ -20,15 +20,12 @@ import (
 // nodeService is the default of -service.
 const nodeService = "ringkv-node"
 
-// beforeClusterIDs is the commit of release 0.4, for buildReleased.
-const beforeClusterIDs = "9779ff6d"
-
-// A node that has strayed into a cluster of release 0.4 doesn't give it its placement, also once it is
-// back in its own. That release goes on asking a node for as long as its address answers.
+// A node that has strayed into a cluster of the last release doesn't give it its placement, also once it is
+// back in its own.
 func TestStrayNodeLeavesAReleaseAlone(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	production := NewCluster(t, Options{Programs: buildReleased(t, beforeClusterIDs)})
+	production := NewCluster(t, Options{Programs: buildReleased(t)})
 	staging := newStaging(t, production.Consul)
 	live := load.NumberedKeys("app/", 20, "production")
 	production.store(t, "g1", live)

@@ -190,27 +190,22 @@ func TestAnEvictionStopsNoRealFolder(t *testing.T) {
 	}
 }
 
-// One cluster goes from 0.8 to today's programs, back to 0.9, which refuses its new keys, and forward again.
+// A cluster that the last release has nearly filled still takes new keys after the upgrade.
 func TestAnUpgradeKeepsTheRoomForKeys(t *testing.T) {
 	tier.Long(t)
 	o := limitedNodes(t, 3, 400e6)
-	o.Programs = buildReleased(t, beforeStops)
+	o.Programs = buildReleased(t)
 	c := NewCluster(t, o)
 	c.grow(t, waysToGrow["transactions"], hashedNames("app/", 80), 280_000)
-	for step, programs := range []string{program(""), buildReleased(t, beforeBulk), program("")} {
-		for _, name := range append(c.Nodes(), c.Gateways()...) {
-			c.replace(t, name, programs)
-			c.WaitWhole(t)
-		}
-		r, percent := c.reportOf(t, "n1")
-		t.Logf("%s counts %d keys as %d %% of their memory", r.Version, r.Keys, percent)
-		if programs != program("") {
-			continue
-		}
-		if c.grow(t, waysToGrow["PUT"], hashedNames(fmt.Sprint("app/", step), 80), 1000) {
-			t.Error("new keys are refused")
-		}
-		c.electLeaders(t, "service/")
-		c.logPeakMemory(t)
+	for _, name := range append(c.Nodes(), c.Gateways()...) {
+		c.replace(t, name, program(""))
+		c.WaitWhole(t)
 	}
+	r, percent := c.reportOf(t, "n1")
+	t.Logf("n1 counts %d keys as %d %% of their memory", r.Keys, percent)
+	if c.grow(t, waysToGrow["PUT"], hashedNames("app/new", 80), 1000) {
+		t.Error("new keys are refused")
+	}
+	c.electLeaders(t, "service/")
+	c.logPeakMemory(t)
 }

@@ -6,8 +6,8 @@
 //
 //	survive_test.go   one node, a gateway, all nodes or Consul are killed, frozen or emptied
 //	ring_test.go      a node joins, and Consul is restored from before that
-//	identity_test.go  a node strays into a cluster of release 0.4
-//	clocks_test.go    the clock of a node or gateway is wrong, or was under release 0.4
+//	identity_test.go  a node strays into a cluster of the last release
+//	clocks_test.go    the clock of a node or gateway is wrong
 //	links_test.go     single links are cut, one way too
 //	disk_test.go      system calls of a disk fail or wait; a disk is full
 //	slow_test.go      the status names a slow disk, process, link or Consul, and nothing under load
@@ -26,19 +26,17 @@
 //	datacenters_test.go   Consul's clients follow ?dc to another cluster
 //	mirror*_test.go   a copy in a far cluster outlasts kills, and the loss of its source
 //	fleet_test.go     nodes have as many gateways as they accept
-//	upgrade_test.go   a released version gives way to today's under load, and comes back
+//	upgrade_test.go   the last release gives way to today's under load, and comes back
 //	heldlocks_test.go clients hold locks and commit transactions meanwhile
-//	wayback_test.go   locks wait for the upgrade from 0.3, and -format 4 drops them for the way back
 //	folders_test.go   clients list and watch a folder meanwhile
-//	release011_test.go    mirrors and large plans work beside the programs of 0.11
 //	tutorial_test.go  the manual's tutorial is pasted into Bash, and prints what the page shows
 //	script_test.go    a script gets the output and the exit statuses of the last release
 //	page_test.go      a browser shows a gateway's page while a node dies, and edits a key
 //	alarms_test.go    Prometheus raises and clears alarms while nodes and gateways die
 //	template_test.go  consul-template renders a file while a node dies and another joins
 //	rollout_test.go   a change reaches consul-template and nginx in waves, or is taken back
-//	past_test.go      old values are the same in every mix of releases
-//	busykey_test.go   a key that is rewritten without end costs no other key its history, also back on 0.8
+//	past_test.go      old values are the same beside the last release
+//	busykey_test.go   a key that is rewritten without end costs no other key its history
 //	accidents_test.go with default flags and small disks, bulk deletes and overwrites can be undone
 //	erase_test.go     a leaked password leaves all disks and responses, also if a node dies halfway
 //	backupreads_test.go a backup reads its data about once, and read errors cost no history
@@ -166,24 +164,17 @@ func build() error {
 
 // downloadReleased downloads the modules that buildReleased needs. The tests' own network reaches no proxy.
 func downloadReleased() error {
-	archives, err := filepath.Glob("testdata/*.tar.gz")
+	source, err := os.MkdirTemp("", "ringkv-released")
 	if err != nil {
 		return err
 	}
-	for _, archive := range archives {
-		source, err := os.MkdirTemp("", "ringkv-released")
-		if err != nil {
-			return err
-		}
-		defer os.RemoveAll(source)
-		for _, cmd := range []*exec.Cmd{
-			exec.Command("tar", "-xzf", archive, "-C", source),
-			// The last pattern matches nothing in an archive without ringkv.
-			exec.Command("go", "-C", source, "list", "-deps", "-tags", "nomsgpack", "./node", "./gateway", "ringkv/deploy/..."),
-		} {
-			if out, err := cmd.CombinedOutput(); err != nil {
-				return fmt.Errorf("download the modules of %s: %w: %s", archive, err, out)
-			}
+	defer os.RemoveAll(source)
+	for _, cmd := range []*exec.Cmd{
+		exec.Command("tar", "-xzf", releaseSource, "-C", source),
+		exec.Command("go", "-C", source, "list", "-deps", "-tags", "nomsgpack", "./node", "./gateway"),
+	} {
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("download the modules of %s: %w: %s", releaseSource, err, out)
 		}
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -16,12 +15,11 @@ import (
 	"ringkv/integration/tier"
 )
 
-// Programs of release 0.5 exchange history as JSON, and today's in binary. Every mix of them gives the same
-// export of a time, and the same log.
+// Every mix of today's programs and those of the last release gives the same export of a time, and the same log.
 func TestThePastIsTheSameAcrossReleases(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeReserve)})
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t)})
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
 	send := func(gateway, method, path string, body *string, headers ...string) string {
 		t.Helper()
@@ -45,14 +43,11 @@ func TestThePastIsTheSameAcrossReleases(t *testing.T) {
 	if strings.Count(wantExport, "\n") != 5 || strings.Count(wantLog, "\n") < 7 {
 		t.Fatalf("want five keys and seven changes:\n%s\n%s", wantExport, wantLog)
 	}
-	// Today's gateway adds a value's expiry time to the log. The last line is that of mix/typed.
-	expires := regexp.MustCompile(`,"expires":\d+`).FindString(wantExport)
-	wantLogs := map[string]string{"g1": wantLog, "g2": strings.TrimSuffix(wantLog, "}\n") + expires + "}\n"}
 	for _, name := range append([]string{"g2"}, c.Nodes()...) {
 		c.replace(t, name, program(""))
 		c.WaitWhole(t)
 		for _, gateway := range c.Gateways() {
-			for path, want := range map[string]string{export: wantExport, "/log/mix/": wantLogs[gateway]} {
+			for path, want := range map[string]string{export: wantExport, "/log/mix/": wantLog} {
 				if got := send(gateway, "GET", path, nil); got != want {
 					t.Errorf("after the upgrade of %s, %s answers %s with\n%swant\n%s", name, gateway, path, got, want)
 				}

@@ -13,8 +13,6 @@ import (
 	"ringkv/integration/tier"
 )
 
-const beforePurging = "1d4ffb03" // the last release that retains the records of dropped slots
-
 func (c *Cluster) retainedBytes(id string) (bytes int64) {
 	names, _ := filepath.Glob(filepath.Join(c.NodeData(id), "past-*.jsonl")) // the pattern is valid
 	for _, name := range names {
@@ -25,14 +23,14 @@ func (c *Cluster) retainedBytes(id string) (bytes int64) {
 	return bytes
 }
 
-// Release 0.9 hands over half of its slots, and retains their records. The upgraded node has too little room for that
-// file. Later, 0.9 gets purged files, extracts and a backfill. With one replica, no node can answer for another.
+// The last release hands over half of its slots, and then today's programs a third. Neither retains their records, and each
+// gets the other's purged files, extracts and backfills. With one replica, no node can answer for another.
 func TestPurgedHistoryAndTheWayBack(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	const keys, rounds, size = 40, 4, 20_000
 	const written = keys * rounds * size
-	old, today := buildReleased(t, beforePurging), program("")
+	old, today := buildReleased(t), program("")
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Programs: old})
 	values := map[string]string{} // by the path of a read of the past
 	write := func(size int) {
@@ -61,16 +59,9 @@ func TestPurgedHistoryAndTheWayBack(t *testing.T) {
 	}
 	write(size)
 	c.Start(t, "n2")
-	awaitRetained("n1", written, 10*written)
-
-	c.mu.Lock()
-	n1 := c.programs["n1"]
-	n1.Args = append(n1.Args, "-history-size", fmt.Sprint(written))
-	c.programs["n1"] = n1
-	c.mu.Unlock()
+	awaitRetained("n1", 1, written)
 	c.replace(t, "n1", today)
 	c.replace(t, "n2", today)
-	awaitRetained("n1", 1, written)
 	check()
 
 	write(size / 10)

@@ -5,6 +5,7 @@ package processes
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,53 +13,37 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/gateway/wire"
+	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
 )
 
-// Released versions, by commit. testdata has the files that their programs are built from. In that
-// commit, with DIRS for the folders that `go list -deps ./node ./gateway` names, and from 0.11 on
-// also those of ./deploy/ringkv:
+// lastRelease is the commit of the only release whose programs run beside today's. releaseSource has the files that its
+// nodes and gateways are built from. In that commit, with DIRS for the folders that `go list -deps ./node ./gateway` names:
 //
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
 	lastRelease   = "d3cb8ad0"
-	beforeErase   = "67988f56" // the last one without ringkv erase, prefill and batched imports
-	beforeBulk    = "1d4ffb03" // the last one without bulk writes, large pages of history and sorted segments
-	beforeStops   = "3e82f80d" // the last one without stopped folders and mirrors
-	beforeTerms   = "acfa3fe3" // the last one without earlier terms in the states of slots
-	beforeMarks   = "33f96a0e" // the last one without high-water marks and polls of change feeds
-	beforeReserve = "262088aa" // the last one without the reserve of disk space, and with history only in JSON
-	beforeLocks   = "3b7a25c"  // the last one without locks and transactions
-	beforeTrust   = "f621583"  // the last one without -trust
+	releaseSource = "testdata/" + lastRelease + ".tar.gz"
 )
 
-// TestUpgrade replaces the programs of a released version by today's, one by one, and goes back.
+// TestUpgrade replaces the programs of the last release by today's, one by one, and goes back.
 // Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same
 // moment.
 func TestUpgrade(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	for _, variant := range []struct {
-		name string
-		run  func(*testing.T)
-	}{
-		{lastRelease, func(t *testing.T) { upgradeWithLocksHeld(t, lastRelease) }},
-		{beforeErase, func(t *testing.T) { upgradeWithLocksHeld(t, beforeErase) }},
-		{beforeBulk, func(t *testing.T) { upgradeWithLocksHeld(t, beforeBulk) }},
-		{beforeStops, func(t *testing.T) { upgradeWithLocksHeld(t, beforeStops) }},
-		{"during a join", upgradeDuringAJoin},
-		{"static", upgradeWithoutConsul},
-		{beforeReserve, upgradeOnNearlyFullDisks},
-		{beforeClusterIDs, upgradeToClusterIDs},
-		{beforeLocks, upgradeToLocks},
+	for name, run := range map[string]func(*testing.T){
+		"acls":       upgradeWithACLs,
+		"join":       upgradeDuringAJoin,
+		"static":     upgradeWithoutConsul,
+		"full-disks": upgradeOnFullDisks,
 	} {
-		t.Run(variant.name, func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
 			tier.Long(t) // CI chooses one variant
 			t.Parallel()
-			variant.run(t)
+			run(t)
 		})
 	}
 }
@@ -100,12 +85,21 @@ func (c *Cluster) historyCheck(t *testing.T) func(*testing.T) {
 	return check
 }
 
-// upgradeWithLocksHeld acquires locks on a release. They stay with their sessions, and the history
+// upgradeWithACLs acquires locks on the last release. They stay with their sessions, and the history
 // stays whole, through each upgrade and each way back, which are plain restarts.
 // Nodes go first one time, and gateways the other.
-func upgradeWithLocksHeld(t *testing.T, release string) {
-	old, today := buildReleased(t, release), program("")
-	c := NewCluster(t, Options{Gateways: 2, Programs: old})
+func upgradeWithACLs(t *testing.T) {
+	old, today := buildReleased(t), program("")
+	c := newGuarded(t, "auto", Options{Gateways: 2, Programs: old})
+	c.useToken(t, c.Consul.Grant(`key_prefix "" { policy = "write" } session_prefix "" { policy = "write" }`).SecretID)
+	anonymous := load.NewClient(t)
+	isClosed := func(t *testing.T) {
+		for _, name := range slices.Concat(c.Gateways(), c.Nodes()) {
+			if r := anonymous.Get(t.Context(), c.Address(t, name), lockedKey(0)); r.Status != http.StatusForbidden {
+				t.Errorf("without a token, %s responds with %v", name, r)
+			}
+		}
+	}
 	locks := c.holdLocks(t)
 	c.lasting = locks
 	handOver := func(t *testing.T, _ string) { locks.handOver(t, c) }
@@ -113,21 +107,21 @@ func upgradeWithLocksHeld(t *testing.T, release string) {
 		{"nodes", today, c.replaceNodes},
 		{"then gateways", today, c.replaceGateways},
 		{"a session of the old version ends", "", handOver},
-		{"nodes back", old, c.replaceNodesInARace},
+		{"nodes back", old, c.replaceNodes},
 		{"then gateways back", old, c.replaceGateways},
 		{"a session of the new version ends", "", handOver},
 		{"a new node joins", today, c.join},
 		{"gateways", today, c.replaceGateways},
 		{"then nodes", today, c.replaceNodesInARace},
 		{"an old node joins", old, c.join},
-		{"only nodes back", old, c.replaceNodes},
-	}, c.historyCheck(t))
+		{"only nodes back", old, c.replaceNodesInARace},
+	}, c.historyCheck(t), isClosed)
 }
 
-// upgradeOnNearlyFullDisks upgrades the last release without the reserve, with locks held, while the disks have little
-// more room than the reserve takes. Then another program takes the rest, and the way back is a restart all the same.
-func upgradeOnNearlyFullDisks(t *testing.T) {
-	old, today := buildReleased(t, beforeReserve), program("")
+// upgradeOnFullDisks upgrades the last release, with locks held, while the disks are nearly full. Then another program
+// takes the rest, and the way back is a restart all the same.
+func upgradeOnFullDisks(t *testing.T) {
+	old, today := buildReleased(t), program("")
 	mounts, data := smallDisks(t, "128m", "n1", "n2", "n3")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old, Data: data})
 	c.lasting = c.holdLocks(t)
@@ -145,29 +139,20 @@ func upgradeOnNearlyFullDisks(t *testing.T) {
 				c.WaitWhole(t)
 			}
 		}},
+		{"the disks get room", "", func(t *testing.T, _ string) {
+			for _, dir := range mounts {
+				command(t, "rm", filepath.Join(dir, "ballast"))
+			}
+			c.awaitState(t, cluster.Well)
+		}},
 		{"then gateways back", old, c.replaceGateways},
-	})
-}
-
-// upgradeToClusterIDs upgrades the last release without cluster IDs with locks held, and goes back.
-func upgradeToClusterIDs(t *testing.T) {
-	old, today := buildReleased(t, beforeClusterIDs), program("")
-	c := NewCluster(t, Options{Gateways: 2, Programs: old})
-	locks := c.holdLocks(t)
-	c.lasting = locks
-	c.runSteps(t, []upgradeStep{
-		{"nodes", today, c.replaceNodes},
-		{"then gateways", today, c.replaceGateways},
-		{"a session of the old version ends", "", func(t *testing.T, _ string) { locks.handOver(t, c) }},
-		{"gateways back", old, c.replaceGateways},
-		{"then nodes back", old, c.replaceNodes},
 	})
 }
 
 // upgradeWithoutConsul upgrades a cluster of the last release that runs with -nodes. Such a cluster
 // has no sessions, and so no locks. Its transactions store the same format, and go on throughout.
 func upgradeWithoutConsul(t *testing.T) {
-	old, today := buildReleased(t, beforeMarks), program("")
+	old, today := buildReleased(t), program("")
 	c := NewCluster(t, Options{Gateways: 2, Programs: old, Static: true})
 	c.lasting = new(transactor)
 	load.Eventually(t, patience, "the first transaction", func() error {
@@ -181,114 +166,21 @@ func upgradeWithoutConsul(t *testing.T) {
 	})
 }
 
-// upgradeToLocks upgrades the last release without locks, uses them, and goes back by -format 4.
-func upgradeToLocks(t *testing.T) {
-	old, today := buildReleased(t, beforeLocks), program("")
-	c := NewCluster(t, Options{Gateways: 2, Programs: old})
-	c.runSteps(t, append(c.stepsWithoutLocks(old, today), []upgradeStep{
-		{"gateways", today, c.replaceGateways},
-		{"then nodes", today, c.replaceNodesInARace},
-		{"the first locks", "", c.lockKeys},
-		{"an old gateway is refused", old, c.refuseOldGateway},
-		{"an old node refuses the data", old, c.refuseOldNode},
-		{"nodes with format 4", today, c.dropLocks},
-		{"only nodes back", old, c.replaceNodes},
-		{"values are there", "", c.expectValuesWithoutLocks},
-	}...))
-}
-
-// stepsWithoutLocks upgrade a release without locks, and go back but for one new node. Old and new
-// nodes meet both old and new gateways on the way.
-func (c *Cluster) stepsWithoutLocks(old, today string) []upgradeStep {
-	noLocks := func(at, reason string) func(*testing.T, string) {
-		return func(t *testing.T, _ string) {
-			l := load.Start(t, c, load.Steady, c.Gateways()...)
-			l.Fault("a lock is refused")
-			c.expectNoLocks(t, at, reason)
-			l.Continue(t, load.Rate/4)
-			l.Judge(t, load.Promise{OnlyRaces: true})
-		}
-	}
-	return []upgradeStep{
-		{"nodes", today, c.replaceNodes},
-		{"old gateways prevent locks", "", noLocks("n1", "gateway ")},
-		{"an old node joins", old, c.join},
-		{"then gateways", today, c.replaceGateways},
-		{"the old node prevents locks", "", noLocks("g1", "node n4 is too old")},
-		{"nodes back", old, c.replaceNodesInARace},
-		{"a new node joins", today, c.join},
-		{"then gateways back", old, c.replaceGateways},
-	}
-}
-
-// TestTurningOn replaces the programs of a released version by today's with -trust, one by one, and
-// goes back once nothing plain is taken any more. Nobody who uses the cluster notices.
-func TestTurningOn(t *testing.T) {
-	tier.Long(t)
-	t.Parallel()
-	old, today := buildReleased(t, beforeTrust), program("")
-	c := newGuarded(t, "loopback", Options{Gateways: 2, Programs: old})
-	c.changeRules(t, c.environment(t, "n1", "CONSUL_HTTP_TOKEN"), newRule, oldRule)
-	for _, step := range []struct {
-		name, programs string
-		end            syscall.Signal
-		replace        func(t *testing.T, programs string)
-	}{
-		{"nodes", today, syscall.SIGTERM, c.replaceNodes},
-		{"then gateways", today, syscall.SIGTERM, c.replaceGateways},
-		{"all are on", "", 0, c.expectClosing},
-		{"gateways killed, and back", old, syscall.SIGKILL, c.replaceGateways},
-		{"then nodes", old, syscall.SIGKILL, c.replaceNodes},
-	} {
-		c.end = step.end
-		t.Run(step.name, func(t *testing.T) { step.replace(t, step.programs) })
-	}
-}
-
-// Nodes of the released version didn't need newRule. As long as they lack it, they hear everybody.
-const (
-	newRule = `service "ringkv-gateway" { policy = "read" }`
-	oldRule = `service "ringkv-gateway" { policy = "deny" }`
-)
-
-// expectClosing gives nodes the right to know all programs. Then it waits under load until they
-// don't hear plain requests any more.
-func (c *Cluster) expectClosing(t *testing.T, _ string) {
-	l := c.startUpgradeLoad(t, load.Steady, c.Gateways()...)
-	if r := c.speak(t, "n1", nil, wire.OpStatus); r.Err != nil {
-		t.Errorf("a node that can't know all programs refuses one: %v", r.Err)
-	}
-	l.Fault("no plain requests")
-	c.changeRules(t, c.environment(t, "n1", "CONSUL_HTTP_TOKEN"), oldRule, newRule)
-	for _, id := range c.Nodes() {
-		c.expectClosed(t, id)
-	}
-	l.Continue(t, load.Rate)
-	l.Judge(t, load.Promise{})
-}
-
-// buildReleased builds the programs of a released version, and returns where they are. The flags
+// buildReleased builds the kvnode and kvgateway of the last release, and returns where they are. The flags
 // are those of `make build`, with which it shares the build cache.
-func buildReleased(t *testing.T, release string) string {
+func buildReleased(t *testing.T) string {
 	t.Helper()
-	dir := t.TempDir()
-	buildFromArchive(t, release, dir, map[string]string{"kvnode": "./node", "kvgateway": "./gateway"})
-	return dir
-}
-
-// buildFromArchive builds programs of a released version into dir. packages has the package of each program's name.
-func buildFromArchive(t *testing.T, release, dir string, packages map[string]string) {
-	t.Helper()
-	source := t.TempDir()
-	command(t, "tar", "-xzf", "testdata/"+release+".tar.gz", "-C", source)
-	for name, of := range packages {
+	dir, source := t.TempDir(), t.TempDir()
+	command(t, "tar", "-xzf", releaseSource, "-C", source)
+	for name, of := range map[string]string{"kvnode": "./node", "kvgateway": "./gateway"} {
 		build := exec.Command("go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w",
 			"-o", filepath.Join(dir, name), of)
 		build.Dir, build.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s of %s: %v: %s", name, release, err, out)
+			t.Fatalf("build %s of %s: %v: %s", name, lastRelease, err, out)
 		}
 	}
+	return dir
 }
 
 // An upgradeLoad is clients of single keys, clients of a folder and the cluster's lasting client, at
@@ -330,8 +222,7 @@ func (l upgradeLoad) Judge(t *testing.T, p load.Promise) {
 // replaceNodes restarts one node after the other with another program, while clients use the
 // cluster. It leaves out the nodes that run that program already.
 func (c *Cluster) replaceNodes(t *testing.T, programs string) {
-	c.restartNodes(t, c.nodesWithout(programs), programs, load.Steady,
-		load.Promise{OnlyRaces: c.end != syscall.SIGKILL})
+	c.restartNodes(t, c.nodesWithout(programs), programs, load.Steady, load.Promise{OnlyRaces: true})
 }
 
 // replaceNodesInARace does so while all clients write the same key. Some of these writes fail while
@@ -386,7 +277,7 @@ func (c *Cluster) replaceGateways(t *testing.T, programs string) {
 			c.replace(t, name, programs)
 			c.WaitWhole(t)
 			l.Continue(t, load.Rate)
-			l.Judge(t, load.Promise{Linear: true})
+			l.Judge(t, load.Promise{Linear: true, OnlyRaces: true})
 		})
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"ringkv/integration/tier"
 )
 
-// A node asks the others whether they can use it before it is ready. Those of release 0.8 answer well enough.
+// A node asks the others whether they can use it before it is ready. Those of the last release answer, too.
 func TestEachNodeOfARollingUpgradeBecomesReady(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t, beforeStops)})
+	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t)})
 	for _, id := range c.Nodes() {
 		c.replace(t, id, program(""))
 		c.awaitOK(t, "GET", id, "/in-sync", "")
