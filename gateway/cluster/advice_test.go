@@ -178,3 +178,12 @@ func TestRefusalsOfTheGatewayItselfCountForAllSlots(t *testing.T) {
 		}
 	}
 }
+
+func TestProgramsThatAreTooOldShareOneTodo(t *testing.T) {
+	f := factsOf(t, 3)
+	f.TooOld, f.Refusals = []string{"node b", "gateway g"}, map[string]string{"a": wire.TooOldNode, "b": wire.TooOldNode}
+	want := []Todo{{"a release before 0.12 runs on gateway g, node a, node b", wire.UpgradePaths}}
+	if got := Judge(f).Todo; !slices.Equal(got, want) {
+		t.Errorf("Todo = %q, want %q", got, want)
+	}
+}

@@ -223,6 +223,9 @@ func TestAddressOfSomethingElse(t *testing.T) {
 				len(got.Err.Error()) > 1024 || strings.Contains(got.Err.Error(), "\x1b") {
 				t.Errorf("reply %q, want ErrNotSent with %q, short and printable", got.Err, c.want)
 			}
+			if problem := p.TooOldPeer(); strings.Contains(problem, "runs on node n1") != (name == "node of 0.11") {
+				t.Errorf("TooOldPeer() = %q", problem)
+			}
 		})
 	}
 }

@@ -3,6 +3,7 @@ package wire
 import (
 	"net"
 	"net/http"
+	"sync"
 	"time"
 )
 
@@ -19,7 +20,7 @@ const (
 	UpgradePaths = "upgrade all nodes and gateways to 0.12 first, and install 0.12 on those that are past it. Or stop " +
 		"them all, upgrade them, and start them again"
 
-	// tooOldMemory is how long a rejected caller counts as running. It dials again every second.
+	// tooOldMemory is how long such a program counts as running after a handshake. Both sides dial again every second.
 	tooOldMemory = 5 * time.Second
 )
 
@@ -29,28 +30,42 @@ func TooOld(programs string) string { return "a release before 0.12 runs on " + 
 // TooOldNode is the Outage.Refusal of such a node.
 var TooOldNode = TooOld("the node") + ": " + UpgradePaths
 
-// A tooOldCaller is the latest program of this cluster that a Server has rejected for its version.
-type tooOldCaller struct {
-	problem string
-	at      time.Time
+// tooOldPeer remembers the latest handshake with a program that is too old. Unlike a registration in Consul, a
+// handshake proves that the program runs.
+type tooOldPeer struct {
+	mu   sync.Mutex // guards name and at
+	name string
+	at   time.Time
 }
 
-// TooOldCaller returns "cause: what to do" while a program of this cluster keeps dialing with a version below
-// OldestVersion, and otherwise "". Unlike a registration in Consul, a handshake proves that the program runs.
-func (s *Server) TooOldCaller() string {
-	if c := s.tooOld.Load(); c != nil && time.Since(c.at) < tooOldMemory {
-		return c.problem
+func (p *tooOldPeer) note(name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.name, p.at = name, time.Now()
+}
+
+func (p *tooOldPeer) problem() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.at) >= tooOldMemory {
+		return ""
 	}
-	return ""
+	return TooOld(p.name) + ": " + UpgradePaths
 }
 
-// refuseTooOld notes a caller for TooOldCaller, and returns its refusal.
+// TooOldPeer returns "cause: what to do" while a node that is too old keeps refusing the pool, and otherwise "".
+func (p *Pool) TooOldPeer() string { return p.tooOld.problem() }
+
+// TooOldPeer returns "cause: what to do" while a program of this cluster that is too old keeps dialing, and otherwise "".
+func (s *Server) TooOldPeer() string { return s.tooOld.problem() }
+
+// refuseTooOld notes a caller for TooOldPeer, and returns its refusal.
 func (s *Server) refuseTooOld(r *http.Request) *refusal {
+	isFirst := s.TooOldPeer() == ""
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	problem := TooOld("a node or gateway at "+host) + ": " + UpgradePaths
-	if s.TooOldCaller() == "" {
-		s.opts.Logger.Warn("rejected a program of an unsupported release", "error", problem)
+	s.tooOld.note("a node or gateway at " + host)
+	if isFirst {
+		s.opts.Logger.Warn("rejected a program of an unsupported release", "error", s.TooOldPeer())
 	}
-	s.tooOld.Store(&tooOldCaller{problem, time.Now()})
 	return newRefusal(http.StatusUpgradeRequired, "%s: %s", TooOld("the caller"), UpgradePaths)
 }

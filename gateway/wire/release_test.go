@@ -17,7 +17,7 @@ func TestTheOfferedRangeIsThatOfTheConstants(t *testing.T) {
 	}
 }
 
-func TestOnlyARunningProgramOfTheClusterIsATooOldCaller(t *testing.T) {
+func TestOnlyARunningProgramOfTheClusterCountsAsTooOld(t *testing.T) {
 	of011 := strings.Replace(handshakeV11(false), "3-11", "3-10", 1)
 	for name, c := range map[string]struct {
 		hello    string
@@ -45,13 +45,13 @@ func TestOnlyARunningProgramOfTheClusterIsATooOldCaller(t *testing.T) {
 					t.Fatal(err)
 				}
 				response, _ := io.ReadAll(conn) // an accepted connection ends at the deadline
-				told, noted := strings.Contains(string(response), UpgradePaths), strings.Contains(n.TooOldCaller(), UpgradePaths)
+				told, noted := strings.Contains(string(response), UpgradePaths), strings.Contains(n.TooOldPeer(), UpgradePaths)
 				if told != c.isTooOld || noted != c.isTooOld {
-					t.Errorf("the caller gets %q, and TooOldCaller() = %q", response, n.TooOldCaller())
+					t.Errorf("the caller gets %q, and TooOldPeer() = %q", response, n.TooOldPeer())
 				}
 				time.Sleep(tooOldMemory)
-				if got := n.TooOldCaller(); got != "" {
-					t.Errorf("after the caller has stopped, TooOldCaller() = %q", got)
+				if got := n.TooOldPeer(); got != "" {
+					t.Errorf("after the caller has stopped, TooOldPeer() = %q", got)
 				}
 			})
 		})
