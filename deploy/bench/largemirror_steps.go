@@ -144,10 +144,7 @@ func (m *mirrorRun) openStream(ctx context.Context) (stop func(), _ error) {
 	if err != nil {
 		return nil, err
 	}
-	query := "?heartbeat=5s&mirror&cursor=" + at.Cursor
-	if !m.isReference {
-		query += "&paged"
-	}
+	query := "?heartbeat=5s&paged&cursor=" + at.Cursor
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, "GET", "http://"+m.source.addr+"/watch/"+vaultFolder+query, nil)
 	if err != nil {

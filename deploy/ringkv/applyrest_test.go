@@ -67,7 +67,7 @@ func (c testCluster) beforeCommits(port int, gateway string,
 	}))
 }
 
-// refuseParameter answers as a gateway that is too old for a parameter.
+// refuseParameter responds as a proxy that rejects a parameter.
 func refuseParameter(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusBadRequest)
@@ -196,9 +196,9 @@ func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
 
 func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
 	for _, tt := range []struct {
-		theirs, says string
-		status       int
-		oldGateway   bool
+		theirs, says  string
+		status        int
+		refusesOthers bool
 	}{
 		{"same=1", "same: somebody changed it", takenBackStatus, false},
 		{"same=1", "same: somebody changed it", takenBackStatus, true},
@@ -217,7 +217,7 @@ func TestARolloutDoesNotMixWithAnApply(t *testing.T) {
 				}
 			})
 			gateway := f.beforeCommits(9100, "g1", func(w http.ResponseWriter, r *http.Request) bool {
-				isRefused := tt.oldGateway && r.URL.Query().Has(changeset.NoOtherKeys)
+				isRefused := tt.refusesOthers && r.URL.Query().Has(changeset.NoOtherKeys)
 				if isRefused {
 					refuseParameter(w)
 				}

@@ -89,7 +89,6 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 		at   = "/at/2000-01-01T12:00:01Z/export"
 		note = ` /kv/.ringkv/backup{"time":"2000-01-01T12:00:01Z","name":"` + noonBackup + `","keys":2,` +
 			`"first":"2000-01-01T12:00:01Z"}`
-		own = `{"key":".ringkv/backup","value":"{}"}` + "\n"
 		cut = `{"time":"2000-01-01T12:00:01Z"}`
 	)
 	both := line(1) + line(2)
@@ -108,7 +107,7 @@ func TestBackupOverAScriptedGateway(t *testing.T) {
 			"/cut " + at + " " + at + "1 /export1" + note, "2 keys, not of one moment", []string{noonBackup}},
 		"no history": {[]reply{ok(`{"time":"2000-01-01T12:00:01Z","no_history":true}`), ok(both), ok("{}")},
 			"/cut /export" + note, "2 keys, not of one moment", []string{noonBackup}},
-		"an older gateway": {[]reply{refuse(404, "not_found"), ok(own + both), ok("{}")},
+		"a node": {[]reply{refuse(404, "not_found"), ok(both), ok("{}")},
 			"/cut /export" + note, "2 keys, not of one moment", []string{noonBackup}},
 		"keys in the future": {[]reply{ok(ahead), ok(both), ok(`{"digest":"1"}`), ok("{}")},
 			"/cut " + at + future + " /cut" + future + note, "2 keys of one moment", []string{noonBackup}},

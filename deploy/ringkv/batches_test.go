@@ -21,7 +21,7 @@ const oneBatch = 70
 
 func isBatch(r *http.Request) bool { return r.URL.Query().Has(changeset.Batch) }
 
-// withoutBatches is the link to a gateway that doesn't know batches.
+// withoutBatches is the link to a proxy that rejects batches.
 type withoutBatches struct{ http.RoundTripper }
 
 func (l withoutBatches) RoundTrip(r *http.Request) (*http.Response, error) {

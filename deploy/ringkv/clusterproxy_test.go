@@ -11,7 +11,7 @@ import (
 )
 
 // A proxy may lose its route before any request of a command. Its 404 must never pass for a missing key, an empty
-// folder or an old gateway.
+// folder or a node.
 func TestNoCommandBelievesThe404OfAProxy(t *testing.T) {
 	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
 		c.expect(0, "", "put", "app/a", "1")
@@ -48,7 +48,7 @@ func TestNoCommandBelievesThe404OfAProxy(t *testing.T) {
 					right = strings.Contains(out, "2 of 2 keys") || strings.Contains(out, "1 of 1 key") ||
 						right && (words[0] == "backup" || words[0] == "status") || words[0] == "status" && passed == 1
 				}
-				if !right || strings.Contains(said, "too old") || strings.Contains(said, "can't export") {
+				if !right || strings.Contains(said, "this is a node") || strings.Contains(said, "can't export") {
 					t.Errorf("ringkv %s, with 404 after %d requests: exit status %d\n%s%s",
 						line, passed, status, out, errs)
 				}

@@ -41,10 +41,9 @@ func TestDifferencesOfSeveralBatches(t *testing.T) {
 	for n := range 30 {
 		d.add(client.Answer{Kept: 5, Different: new(2), DifferentKeys: []string{fmt.Sprintf("k%02d\n", n)}})
 	}
-	d.add(client.Answer{Kept: 3}) // from an older gateway
 	d.warn(fromBackup, false)
 	text := said()
-	for _, want := range []string{"60 keys have", `"k19\n"` + "\nringkv:   … and 40 more\n", "can't tell whether 3 keys"} {
+	for _, want := range []string{"60 keys have", `"k19\n"` + "\nringkv:   … and 40 more\n"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("restore says %q, want %q", text, want)
 		}

@@ -3,9 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"maps"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -26,38 +23,13 @@ func (c testCluster) expectNoErasure(advice string, args ...string) {
 	}
 }
 
-// asOldGateway makes the commands see an older gateway, which knows neither found nor mark-dropped.
-func (c testCluster) asOldGateway() {
-	proxy, found := c.proxy(), regexp.MustCompile(`,"found":"\w+"`)
-	c.t.Setenv("RINGKV_GATEWAY", c.listen(8011, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.URL.RawQuery = strings.ReplaceAll(r.URL.RawQuery, "mark-dropped", "unknown")
-		if !strings.HasPrefix(r.URL.Path, "/erase/") {
-			proxy.ServeHTTP(w, r)
-			return
-		}
-		response := httptest.NewRecorder()
-		proxy.ServeHTTP(response, r)
-		maps.Copy(w.Header(), response.Header())
-		w.WriteHeader(response.Code)
-		_, _ = w.Write(found.ReplaceAll(response.Body.Bytes(), nil))
-	})))
-}
-
 func TestEraseFailsForAWrongName(t *testing.T) {
-	for name, test := range map[string]struct {
-		nodeArgs []string
-		isOld    bool
-	}{
-		"history":                 {},
-		"no history":              {nodeArgs: []string{"-history", "0"}},
-		"old gateway":             {isOld: true},
-		"old gateway, no history": {nodeArgs: []string{"-history", "0"}, isOld: true},
-	} {
+	for name, nodeArgs := range map[string][]string{"history": nil, "no history": {"-history", "0"}} {
 		t.Run(name, func(t *testing.T) {
-			if test.isOld || test.nodeArgs != nil {
+			if nodeArgs != nil {
 				tier.Long(t)
 			}
-			withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, NodeArgs: test.nodeArgs}, func(t *testing.T, c testCluster) {
+			withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, NodeArgs: nodeArgs}, func(t *testing.T, c testCluster) {
 				c.outwaitSkew()
 				for key, value := range map[string]string{"app/tree/": "", "app/tree/pw": leaked, "app/live/pw": "x",
 					"app/odd/": leaked, "app/flag": "", "app/both": "", "app/both/a": "x"} {
@@ -65,9 +37,6 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 				}
 				c.expect(0, "", "rm", "-r", "-yes", "app/tree/")
 				c.send("DELETE", "/kv/app/odd/", "", nil)
-				if test.isOld {
-					c.asOldGateway()
-				}
 				for name, advice := range map[string]string{
 					"app/tree/":    "ringkv log app/tree/ lists",
 					"app/live":     "ringkv log app/live/ lists",
@@ -82,8 +51,8 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 					c.expectNoErasure(advice, name)
 				}
 				c.expectNoErasure("names a folder", "-json", "app/tree/")
-				rightNames := []string{"app/odd/", "app/tree/pw", "app/tree/pw", "app/flag"}
-				if test.nodeArgs == nil {
+				rightNames := []string{"app/odd/", "app/tree/pw", "app/tree/pw", "app/flag", "app/odd/"}
+				if nodeArgs == nil {
 					c.expectNoErasure("ringkv log app/tree/ lists", "-q", "app/tree")
 					c.expectNoErasure("there is a key app/tree/pw", "app/tree/PW")
 					c.expectNoErasure("run ringkv log app/tree/", "app/tree/wp")
@@ -92,9 +61,6 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 					c.expect(1, "there is no terminal", "erase", "app/odd/")
 				} else {
 					c.expect(0, "check the spelling", "erase", "-yes", "app/tree/wp")
-				}
-				if test.nodeArgs == nil || !test.isOld {
-					rightNames = append(rightNames, "app/odd/")
 				}
 				for _, name := range rightNames {
 					c.expect(0, "no old value is left", "erase", "-yes", name)
@@ -164,8 +130,6 @@ func TestAnErasedValueTakesNothingFromOtherKeys(t *testing.T) {
 				t.Errorf("%s = %s, want %s", path, got, want)
 			}
 		}
-		c.asOldGateway()
-		c.expect(1, "the gateway is too old", "get", "-r", "-at", then, "app/")
 	})
 }
 

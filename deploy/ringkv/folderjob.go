@@ -31,7 +31,7 @@ var folderPhases = map[string]string{
 // fetchFolderJob is Client.FetchJob, and shows the progress. It also returns the last phase that the gateway has reported,
 // if any.
 func (c call) fetchFolderJob(ctx context.Context, r client.Request, into any) (answer []byte, phase string, err error) {
-	progress := output.Begin(ctx, output.Phase{Name: "waiting for the gateway"}) // an older one reports nothing
+	progress := output.Begin(ctx, output.Phase{Name: "waiting for the gateway"})
 	answer, err = c.gateway.FetchJob(ctx, r, into, func(now client.JobProgress) {
 		if now.Phase != phase {
 			progress.Finish()

@@ -20,6 +20,10 @@ func scriptedFolders(t *testing.T, responses ...string) func() []string {
 	var mu sync.Mutex
 	var requests []string
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/status" {
+			refuse(w, http.StatusForbidden, "forbidden")
+			return
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		requests = append(requests, r.Method+" "+r.RequestURI)
@@ -30,7 +34,7 @@ func scriptedFolders(t *testing.T, responses ...string) func() []string {
 		_, _ = fmt.Sscan(text, &status)
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(status)
-		fmt.Fprint(w, text[4:])
+		fmt.Fprintln(w, strings.ReplaceAll(text[4:], "\n", ""))
 	}))
 	t.Cleanup(gateway.Close)
 	t.Setenv("RINGKV_GATEWAY", gateway.URL)

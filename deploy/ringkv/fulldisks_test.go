@@ -43,15 +43,13 @@ func TestRmDeletesWithoutCopiesOnFullDisks(t *testing.T) {
 		}))
 		rm := []string{"rm", "-r", "-yes", "-gateway", gateway}
 		fill()
-		node.Reason = "is not full"
 		c.expect(0, "atomically", append(rm, "junk")...)
 		for _, disk := range []struct {
-			listed []string // nil from an older gateway
-			reason string
+			listed []string
 			free   int64
-		}{{[]string{"n1"}, "", 1 << 30}, {nil, "disk is full", 1 << 30}, {[]string{}, "", maxCopiedPlan}} {
+		}{{[]string{"n1"}, 1 << 30}, {[]string{}, maxCopiedPlan}} {
 			fill()
-			fullDisks, node.Reason, *node.Free, full = disk.listed, disk.reason, disk.free, false
+			fullDisks, *node.Free, full = disk.listed, disk.free, false
 			c.expect(0, "atomically", append(rm, "few")...)
 			full = true
 			out := c.expect(1, "this will go key by key, and clients may see each state in between: the disks are full",

@@ -278,6 +278,7 @@ func TestAWriteWithoutEffectIsRetried(t *testing.T) {
 			if body, _ := io.ReadAll(r.Body); r.Method != "PUT" {
 				return
 			} else if sent++; sent == 1 {
+				w.Header().Set("Ringkv-Outcome", "none")
 				http.Error(w, refusal, 500)
 			} else if r.URL.Path == path && string(body) == "v" {
 				w.Header().Set("Content-Type", "application/json")

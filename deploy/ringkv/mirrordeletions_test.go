@@ -94,7 +94,7 @@ func TestASlowStartOfAMirrorErasesNoFurtherKeys(t *testing.T) {
 
 		r.source.cut()
 		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
-			if req.URL.Path != "/mirrors" {
+			if req.URL.Path != "/mirrors" && req.URL.Path != "/status" {
 				t.Errorf("a restart after promote sends %s %s", req.Method, req.URL)
 			}
 			gateway.ServeHTTP(w, req)

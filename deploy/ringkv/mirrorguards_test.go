@@ -109,12 +109,10 @@ func TestANewMirrorOnlyAddsKeys(t *testing.T) {
 
 		r.target.store(inprocess.Keys{"app/own": ""})
 		before := r.target.records("app/")["app/a"].Version
-		r.source.setInterceptor(refusing("/mirrors", http.StatusNotFound, "not_found")) // as release 0.8 does
 		r.mirror(0, "Keys: 2", "-once", "app/")
 		if after := r.target.records("app/")["app/a"].Version; after != before {
 			t.Errorf("an equal key has got the version %v in place of %v", after, before)
 		}
-		r.source.setInterceptor(nil)
 		r.target.expect(1, "is a mirror of the target", "mirror", "-gateway", r.source.url, "-from", r.target.url, "-replace",
 			"-yes", "app/")
 		r.mirror(1, "is a mirror of app/, and not of other/", "other/", "app/")
@@ -389,10 +387,6 @@ func TestAMirrorEndsAtARefusal(t *testing.T) {
 	source.GatewayArgs = []string{"-folder-cache", "1MiB", "-from-consul", "old/"}
 	withRegionsOf(t, source, oneNode, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.NumberedKeys("large/", 40, strings.Repeat("v", 20_000)))
-		r.source.setInterceptor(asCachingSource)
-		r.mirror(1, "the source: this folder takes more than half of the gateway's -folder-cache", "large/")
-		r.mirror(1, "upgrade it, since later ones mirror a folder of any size", "large/")
-		r.source.setInterceptor(nil)
 		r.mirror(0, "Keys: 40", "-once", "large/")
 		r.mirror(1, "ringkv adopt", "old/")
 		r.source.store(inprocess.Keys{"app/a": "1"})
@@ -402,7 +396,7 @@ func TestAMirrorEndsAtARefusal(t *testing.T) {
 			"proxy's gateways, or name a gateway with -from", "-from", r.target.listen(9002, http.NotFoundHandler()), "app/")
 
 		r.target.setInterceptor(refusing("/mirrors", http.StatusNotFound, "not_found"))
-		r.mirror(1, "upgrade its gateways", "app/")
+		r.mirror(1, "keeps no mirrors", "app/")
 		r.target.expect(1, "keeps no mirrors", "promote", "app/")
 		r.target.expect(0, "", "status")
 		r.target.setInterceptor(refusing("/mirrors/", http.StatusNotImplemented, "not_supported"))

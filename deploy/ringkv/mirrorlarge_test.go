@@ -41,7 +41,7 @@ func isStep(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/mirro
 // withEachSource runs a test for each way in which the mirror can learn of a batch. All but the one named by short
 // are long tests.
 func withEachSource(t *testing.T, short string, body func(t *testing.T, r *regions)) {
-	for name, source := range map[string]interceptor{"history": nil, "scan": withoutHistory, "cache": asCachingSource} {
+	for name, source := range map[string]interceptor{"history": nil, "scan": withoutHistory} {
 		t.Run(name, func(t *testing.T) {
 			if name != short {
 				tier.Long(t)
@@ -301,18 +301,6 @@ func TestOnceChecksAFirstCopyThatItResumes(t *testing.T) {
 			gateway.ServeHTTP(w, req)
 		})
 		r.mirror(1, "somebody else has changed app/", "-once", "app/")
-	})
-}
-
-func TestOnceGivesUpIfACachedStreamAlwaysBreaks(t *testing.T) {
-	tier.Long(t)
-	withRegions(t, func(t *testing.T, r *regions) {
-		r.source.storeBulk("app/", 4, "a")
-		breaking := breakingStreams(20, 3*bulkValueBytes)
-		r.source.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
-			asCachingSource(w, req, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) { breaking(w, req, gateway) }))
-		})
-		r.mirror(1, "after 8 attempts", "-once", "app/")
 	})
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -9,25 +10,35 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/changeset"
+	"ringkv/gateway/checkpoint"
 	"ringkv/integration/inprocess"
 )
 
-// asOlderSource stands for a gateway whose streams don't tell the holders of locks.
-func asOlderSource(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
-	if r.URL.Query().Has("mirror") {
-		refuse(w, http.StatusBadRequest, "bad_request")
-	} else {
-		gateway.ServeHTTP(w, r)
+// ageCheckpoint leaves a checkpoint as release 0.11 stored it, or without noSessionKeys as 0.9 did: with the cursor of a
+// cached stream that has read the source just now, and without Verified.
+func (r region) ageCheckpoint(folder string, noSessionKeys bool) {
+	r.t.Helper()
+	now := r.checkpoint(folder)
+	old := checkpoint.Checkpoint{Format: 1, Folder: now.Folder, Cluster: now.Cluster, From: now.From, Time: time.Now(),
+		Cursor: fmt.Sprintf("1-%x-%016x", time.Now().UnixMilli(), 1), Keys: now.Keys, Digest: now.Digest, Version: now.Version,
+		NoSessionKeys: noSessionKeys}
+	value, err := json.Marshal(old)
+	if err != nil {
+		r.t.Fatal(err)
 	}
+	r.send(http.MethodPost, "/mirrors/"+folder, "application/json",
+		changeset.Encode([]changeset.Change{{Key: checkpoint.Key(folder), Version: now.Version, Value: value}}))
 }
 
-// asCachingSource stands for a gateway of release 0.11, which streams a folder only from its cache.
-func asCachingSource(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
-	if r.URL.Query().Has("paged") {
-		refuse(w, http.StatusBadRequest, "bad_request")
-	} else {
-		gateway.ServeHTTP(w, r)
-	}
+// copyWithMembers makes a copy that has n keys in folder/members/ which end with their session, as release 0.9 did.
+func (r *regions) copyWithMembers(folder string, n int) {
+	r.t.Helper()
+	r.source.store(inprocess.NumberedKeys(folder+"members/", n, "up"))
+	r.mirror(0, "up to date", "-once", folder)
+	r.source.addMembers(folder+"members/", n)
+	time.Sleep(2 * time.Minute) // so that the locks are older than the margin of the cursor
+	r.target.ageCheckpoint(folder, false)
 }
 
 // addMembers has each of n keys in a folder acquired by a session whose end deletes it.
@@ -87,28 +98,23 @@ func TestAMirrorRemovesTheSessionKeysOfAnOlderCopy(t *testing.T) {
 	withRegions(t, func(t *testing.T, r *regions) {
 		settings := inprocess.NumberedKeys("app/settings/", 12, "v")
 		r.source.store(settings)
-		r.source.store(inprocess.Keys{"few/a": "1", "web/a": "1"})
-		r.source.addMembers("app/members/", 30)
+		r.source.store(inprocess.NumberedKeys("db/settings/", 12, "v"))
+		r.source.store(inprocess.Keys{"few/a": "1"})
 		time.Sleep(30 * time.Second) // the history begins some seconds after a cluster's start
-		for range 2 {                // the second round follows a downgrade
-			r.source.setInterceptor(asOlderSource)
-			r.mirror(0, "upgrade the source's gateways", "-once", "app/")
-			r.target.expect(0, "may copy keys that end with their session", "status")
-			r.source.setInterceptor(nil)
-			r.mirror(0, "Keys: 12", "-once", "app/")
-			r.target.expectNoMirrorTodo()
-			r.source.addMembers(fmt.Sprint("app/", time.Now().UnixNano(), "/"), 1)
-		}
 
-		r.source.setInterceptor(asOlderSource)
-		r.mirror(0, "Keys: 44", "-replace", "app/")
-		r.mirror(0, "Keys: 1", "-once", "few/")
-		r.mirror(0, "Keys: 1", "-once", "web/")
+		r.copyWithMembers("db/", 30)
+		r.target.expect(0, "may have keys that end with their session", "status")
+		r.mirror(0, "Keys: 12", "-once", "db/")
+		r.target.expectNoMirrorTodo()
+
+		r.copyWithMembers("web/", 1)
 		r.target.expect(0, "Delete those of dead leaders", "promote", "web/")
+
+		r.copyWithMembers("few/", 0)
 		r.source.store(inprocess.Keys{"few/a": ""})
-		r.source.setInterceptor(nil)
 		r.mirror(0, "Keys: 0", "-once", "few/") // the upgrade doesn't turn a deletion into an empty answer
 
+		r.copyWithMembers("app/", 30)
 		r.source.store(inprocess.NumberedKeys("app/settings/", 12, ""))
 		r.source.setInterceptor(withoutHistory)
 		r.mirror(1, "the source has lost", "-once", "app/") // the members don't hide the loss of the settings

@@ -83,24 +83,6 @@ func TestADeadMirrorIsBehindWhateverItsTime(t *testing.T) {
 	}
 }
 
-func TestStatusWarnsBeforeAFolderOutgrowsItsMirror(t *testing.T) {
-	source := oneNode
-	source.GatewayArgs = []string{"-folder-cache", "1MiB"}
-	withRegionsOf(t, source, oneNode, func(t *testing.T, r *regions) {
-		r.source.setInterceptor(asCachingSource)
-		tenth := strings.Repeat("v", 52_400)
-		r.source.store(inprocess.NumberedKeys("app/", 5, tenth))
-		service := r.startMirror("-exclude", "private/", "app/")
-		r.awaitEqual("app/")
-		r.target.expectNoMirrorTodo()
-		r.source.store(inprocess.NumberedKeys("app/private/", 2, tenth))
-		time.Sleep(11 * time.Second)
-		r.target.expect(0, "70 % of the size", "status")
-		r.source.store(inprocess.NumberedKeys("app/more/", 3, tenth))
-		service.expectEnd("-folder-cache")
-	})
-}
-
 func TestAMirrorNamesMisleadingArguments(t *testing.T) {
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"config/a": "1", "config/tmp/b": "1", "secrets/a": "2"})

@@ -2,8 +2,6 @@ package main
 
 import (
 	"net/http"
-	"net/http/httptest"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -88,28 +86,24 @@ func TestAnotherWriterOfALargeCopy(t *testing.T) {
 	change := func(r region) { r.put("/kv/app/a", "", []byte("own")) }
 	remove := func(r region) { r.send(http.MethodDelete, "/kv/app/a", "", nil) }
 	for name, test := range map[string]struct {
-		write            func(region)
-		sourceWrites     bool
-		target           inprocess.Options
-		isShort, isAsOld bool
+		write        func(region)
+		sourceWrites bool
+		target       inprocess.Options
+		isShort      bool
 	}{
-		"creation":                  {write: create, target: oneNode, isShort: true},
-		"change":                    {write: change, target: oneNode},
-		"deletion":                  {write: remove, target: oneNode},
-		"change in both":            {write: change, target: oneNode, sourceWrites: true},
-		"deletion and a change":     {write: remove, target: oneNode, sourceWrites: true},
-		"creation without history":  {write: create, target: noHistory},
-		"deletion without history":  {write: remove, target: noHistory, sourceWrites: true},
-		"change through an old one": {write: change, target: oneNode, sourceWrites: true, isAsOld: true},
+		"creation":                 {write: create, target: oneNode, isShort: true},
+		"change":                   {write: change, target: oneNode},
+		"deletion":                 {write: remove, target: oneNode},
+		"change in both":           {write: change, target: oneNode, sourceWrites: true},
+		"deletion and a change":    {write: remove, target: oneNode, sourceWrites: true},
+		"creation without history": {write: create, target: noHistory},
+		"deletion without history": {write: remove, target: noHistory, sourceWrites: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if !test.isShort {
 				tier.Long(t)
 			}
 			withManyKeys(t, oneNode, test.target, func(t *testing.T, r *regions, _ *atomic.Int64) {
-				if test.isAsOld {
-					r.target.setInterceptor(withoutVerified)
-				}
 				service := r.startMirror("app/")
 				r.awaitHint("up to date")
 				test.write(r.target)
@@ -141,21 +135,6 @@ func TestAnotherWritersTTLIsNoticedAfterItHasEnded(t *testing.T) {
 	})
 }
 
-var verifiedMember = regexp.MustCompile(`"verified": *"[^"]*",`)
-
-// withoutVerified lists the checkpoints as a gateway of 0.11 does.
-func withoutVerified(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
-	if r.URL.Path != "/mirrors" {
-		gateway.ServeHTTP(w, r)
-		return
-	}
-	list := httptest.NewRecorder()
-	gateway.ServeHTTP(list, r)
-	w.Header().Set("Content-Type", list.Header().Get("Content-Type"))
-	w.WriteHeader(list.Code)
-	_, _ = w.Write(verifiedMember.ReplaceAll(list.Body.Bytes(), nil))
-}
-
 // The checkpoint has no Verified and the cursor of a cached stream, and the keys have versions without a mark.
 func TestAMirrorResumesALargeCopyOfAnEarlierRelease(t *testing.T) {
 	tier.Long(t)
@@ -163,11 +142,9 @@ func TestAMirrorResumesALargeCopyOfAnEarlierRelease(t *testing.T) {
 		keys := inprocess.NumberedKeys("app/many/", 2010, "v")
 		keys["app/a"] = "1"
 		r.target.store(keys)
-		r.source.setInterceptor(asCachingSource)
 		r.copyOnce(keys)
-		r.source.setInterceptor(nil)
+		r.target.ageCheckpoint("app/", true)
 		r.source.bytes.Store(0)
-		r.target.setInterceptor(withoutVerified)
 		r.source.put("/kv/app/a", "", []byte("2"))
 		r.mirror(0, "Keys: 2011", "-once", "app/")
 		if got := r.source.bytes.Load(); got > 5000 {

@@ -23,7 +23,6 @@ type stepper struct {
 	dryRun  string
 	commits []string // the last one repeats
 	body    string   // of the last commit
-	version string
 }
 
 func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -34,9 +33,6 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 		for _, key := range []string{"app/a", "app/b"} {
 			_, _ = w.Write(keyfile.AppendLine(nil, record.Record{Key: key, Value: []byte("1"), Version: ago(5)}))
 		}
-		return w.Result(), nil
-	case r.URL.Path == "/status":
-		fmt.Fprintf(w, `{"version":%q}`, s.version)
 		return w.Result(), nil
 	case r.URL.Path == "/rollouts":
 		fmt.Fprint(w, `[]`)
@@ -128,8 +124,6 @@ func TestUndoInOneStep(t *testing.T) {
 		{commit: `412 "changed":[{"key":"app/db/port","version":"` + record.At(clusterNoon).String() + `"}]`, err: "undo again",
 			end: "app/db/port stays: somebody changed it at 12:00:00\n0 of 2 keys changed\n"},
 		{flags: "-key-by-key", keyByKey: true, end: done},
-		{dryRun: "400", keyByKey: true, end: done},
-		{dryRun: `403 "key":"app/db/"`, keyByKey: true, end: done},
 		{dryRun: "413", keyByKey: true, end: done},
 		{dryRun: "501", keyByKey: true, end: done},
 		{dryRun: `403 "key":"app/db/port"`, err: "nothing was changed: app/db/port"},

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"maps"
 	"os"
 	"slices"
 	"testing"
@@ -23,11 +22,10 @@ func TestOwnerTableReadsWhatGatewaysHaveStored(t *testing.T) {
 	for _, tt := range []struct {
 		release, adoptedAt, inConsul string
 		enforced, pinned             bool
-		formerPins                   []string
 	}{
-		{"9779ff6d", "2026-12-27T11:51:10.506564977Z", "returned/, stays/", false, false, nil},
-		{"262088aa", "2026-12-30T03:20:25.804205734Z", "returned/, stays/, pinned/", true, true, []string{"former/"}},
-		{"33f96a0e", "2026-12-31T06:51:10.50488244Z", "returned/, stays/, pinned/", true, true, nil},
+		{"9779ff6d", "2026-12-27T11:51:10.506564977Z", "returned/, stays/", false, false},
+		{"262088aa", "2026-12-30T03:20:25.804205734Z", "returned/, stays/, pinned/", true, true},
+		{"33f96a0e", "2026-12-31T06:51:10.50488244Z", "returned/, stays/, pinned/", true, true},
 	} {
 		t.Run(tt.release, func(t *testing.T) {
 			table := releasedTable(t, tt.release)
@@ -53,9 +51,6 @@ func TestOwnerTableReadsWhatGatewaysHaveStored(t *testing.T) {
 			}
 			if table.isPinned("pinned/a") != tt.pinned || table.isPinned("former/a") {
 				t.Errorf("the pins are %q", table.Pins)
-			}
-			if got := slices.Sorted(maps.Keys(table.PinsUntil)); !slices.Equal(got, tt.formerPins) {
-				t.Errorf("the former pins are %q, want %q", got, tt.formerPins)
 			}
 		})
 	}

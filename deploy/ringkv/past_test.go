@@ -182,20 +182,6 @@ func (l badLink) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// An oldGateway ignores a query parameter, as earlier releases do.
-type oldGateway struct {
-	http.RoundTripper
-	ignores string
-}
-
-func (g oldGateway) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(r.Context())
-	query := r.URL.Query()
-	query.Del(g.ignores)
-	r.URL.RawQuery = query.Encode()
-	return g.RoundTripper.RoundTrip(r)
-}
-
 // aLog is a gateway whose log has these lines, for what a cluster without ACLs or faults doesn't record.
 func aLog(t *testing.T, lines ...map[string]any) script {
 	return func(r *http.Request, _ string) (int, io.Reader) {
@@ -319,11 +305,9 @@ func TestLogAndDiff(t *testing.T) {
 				"2027-01-02T11:55:00.0000000Z	put	1	odd//a b	127.0.0.2	\"1\"\n"},
 	}
 	check := func(c testCluster, tt example) {
-		for _, gateway := range []http.RoundTripper{c.http.Transport, oldGateway{c.http.Transport, "changed"}} {
-			out, _, err := c.playOver(gateway, tt.c, strings.Fields(tt.args)...)
-			if err != nil || onTheSecond(out) != tt.want {
-				c.t.Errorf("%s, by %T:\n%s%v\nwant\n%s", tt.name, gateway, out, err, tt.want)
-			}
+		out, err := c.play(tt.c, strings.Fields(tt.args)...)
+		if err != nil || onTheSecond(out) != tt.want {
+			c.t.Errorf("%s:\n%s%v\nwant\n%s", tt.name, out, err, tt.want)
 		}
 	}
 	withPast(t, aDay(), func(_ *testing.T, c testCluster) {
@@ -395,16 +379,6 @@ func TestLogNamesAuthors(t *testing.T) {
 	if err != nil || out != want {
 		t.Errorf("log prints\n%s%v\nwant\n%s", out, err, want)
 	}
-}
-
-// A gateway that ignores ?key= answers with the log of all keys.
-func TestAnOddNameAtAnOldGateway(t *testing.T) {
-	withPast(t, aDayOf("food"), func(t *testing.T, c testCluster) {
-		out, _, err := c.playOver(oldGateway{c.http.Transport, "key"}, undoCommand, "-yes", "-to", "1h", "app/./")
-		if out != "" || err == nil || !strings.Contains(err.Error(), "too old") {
-			t.Errorf("undo prints %q, and ends with %v", out, err)
-		}
-	})
 }
 
 func TestAValueCannotBeRead(t *testing.T) {

@@ -181,8 +181,8 @@ func warnOfFlaws(last checkpoint.Checkpoint) {
 			mirror.Name(last.Folder), describeRefusedDeletion(last))
 	}
 	if mayHaveSessionKeys(last) {
-		hint("%s may have keys that should have ended with their session, since its mirror or a gateway is of an older "+
-			"release. Delete those of dead leaders and members with ringkv rm", mirror.Name(last.Folder))
+		hint("%s may have keys that should have ended with their session, since release 0.9 copied those, too. "+
+			"Delete those of dead leaders and members with ringkv rm", mirror.Name(last.Folder))
 	}
 }
 

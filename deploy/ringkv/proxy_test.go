@@ -47,12 +47,11 @@ func TestExportOutlastsARestartBehindAProxy(t *testing.T) {
 	}
 }
 
-// Release 0.5 knows no end marker.
-func TestOldGatewayBehindHTTP10(t *testing.T) {
+func TestAProxyWithHTTP10DropsTheEndMarker(t *testing.T) {
 	_, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
 		return http.StatusHTTPVersionNotSupported, strings.NewReader(`{"error":"not_supported","detail":"speak HTTP/1.1"}`)
 	})
-	for _, want := range []string{"too old", "proxy_http_version 1.1", "X-Forwarded-For", "-trust-loopback=false"} {
+	for _, want := range []string{"drops the header", "proxy_http_version 1.1", "X-Forwarded-For", "-trust-loopback=false"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q in it", err, want)
 		}

@@ -133,7 +133,6 @@ func TestGrepWithATokenForAPartOfTheKeys(t *testing.T) {
 		page, out, says string
 	}{
 		{200, `{"keys":[{"key":"b","value":"eAo=","encoding":"base64"}],"filtered":true}`, "a:x\nb:x\n", "left out"},
-		{404, `{"error":"not_found"}`, "a:x\n", "too old"},
 		{400, `{"error":"bad_request","detail":"why"}`, "a:x\n", "incomplete after 1 key: why"},
 	} {
 		said := hints(t)
@@ -201,11 +200,11 @@ func TestJSONAboutTheCluster(t *testing.T) {
 	}{
 		{whereCommand, "k", `{"owners":[` + owner + "," + owner + "]}", owner + "\n" + owner},
 		{readersCommand, "k", `{"readers":[` + reader + "]}", reader},
-		{foldersCommand, "", "{\n\"folders\": {}}\n", `{"folders":{}}`},
+		{foldersCommand, "", `{"folders": {}}`, `{"folders":{}}`},
 		{adoptCommand, "-yes app/", `{"keys":1}`, `{"keys":1}`},
 	} {
 		out, _, err := play(t, tt.command, strings.Fields("-json "+tt.args), func(*http.Request, string) (int, io.Reader) {
-			return 200, strings.NewReader(tt.answer)
+			return 200, strings.NewReader(tt.answer + "\n")
 		})
 		if out != tt.want+"\n" || err != nil {
 			t.Errorf("%s -json ends with %v, and prints %s", tt.command.name, err, out)

@@ -14,24 +14,15 @@ import (
 	"ringkv/deploy/internal/client"
 )
 
-func TestCommandsWarnOfWhatRelease04DoesNotSayOfLocks(t *testing.T) {
-	t.Chdir(t.TempDir())
-	writeFile(t, "a", []byte("1"))
+func TestRestoreWarnsOfTheSessionKeysInABackupOf04(t *testing.T) {
 	backup, said := filepath.Join(t.TempDir(), lastGood), hints(t)
 	writeFile(t, backup, backupOf04(1))
-	for version, isOld := range map[string]bool{"0.4.0": true, "0.5.0": false} {
-		_, _, err := playOver(t, &stepper{commits: []string{"200"}, version: version}, applyCommand, "-yes", "-delete", ".", "app")
-		if text := said(); err != nil || strings.Contains(text, "ends any lock") != isOld {
-			t.Errorf("through %s, apply says %q (%v)", version, text, err)
-		}
-		for stored, replace := range []string{"-replace=false", "-replace"} {
-			_, _, err = play(t, restoreCommand, []string{replace, backup}, func(*http.Request, string) (int, io.Reader) {
-				return 200, strings.NewReader(fmt.Sprintf(`{"version":%q,"stored":%d}`, version, stored))
-			})
-			if text := said(); err != nil || strings.Contains(text, "ends any lock") != (isOld && stored > 0) ||
-				strings.Contains(text, "back for good") != (stored > 0) {
-				t.Errorf("through %s, restore %s says %q (%v)", version, replace, text, err)
-			}
+	for stored := range 2 {
+		_, _, err := play(t, restoreCommand, []string{backup}, func(*http.Request, string) (int, io.Reader) {
+			return 200, strings.NewReader(fmt.Sprintf(`{"stored":%d}`, stored))
+		})
+		if text := said(); err != nil || strings.Contains(text, "back for good") != (stored > 0) {
+			t.Errorf("after %d stored keys, restore says %q (%v)", stored, text, err)
 		}
 	}
 }
@@ -86,21 +77,6 @@ func TestExportWarnsOfShadowedKeysWithATokenForOneFolder(t *testing.T) {
 		gateway.Close()
 		if text := said(); err != nil || strings.Contains(text, "may be old") != warns {
 			t.Errorf("with %s in Consul, export says %q (%v)", leftOut, text, err)
-		}
-	}
-}
-
-func TestRelease04ReplacesNoKeyOnceAnEntryHasLeftConsulKeys(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "keys")
-	writeFile(t, file, []byte(line(1)))
-	for flag, stores := range map[string]bool{"-include-shadowed": true, "-include-shadowed=false": false} {
-		stored := false
-		_, _, err := play(t, importCommand, []string{"-replace", flag, file}, func(r *http.Request, _ string) (int, io.Reader) {
-			stored = stored || r.URL.Path == "/import"
-			return 200, strings.NewReader(`{"version":"0.4.0","consul_keys_until":{"locks/":"2000-01-01T00:00:00Z"}}`)
-		})
-		if stored != stores || (err == nil) != stores {
-			t.Errorf("with %s, import has stored: %t (%v)", flag, stored, err)
 		}
 	}
 }

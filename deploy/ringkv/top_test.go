@@ -60,8 +60,8 @@ CONNECTIONS  WAITING    MEMORY  CLIENT    USER AGENT  TOKEN
 		t.Errorf("with a silent gateway: exit status %d\n%s%s", status, out, errs)
 	}
 	code, body = http.StatusNotFound, `{"success":false,"error":"not_found","detail":"there is nothing at this path"}`
-	if status, out, errs := ringkv("top"); status != 1 || out != "" || !strings.Contains(errs, "too old for top") {
-		t.Errorf("with an old gateway: exit status %d\n%s%s", status, out, errs)
+	if status, out, errs := ringkv("top"); status != 1 || out != "" || !strings.Contains(errs, "this is a node") {
+		t.Errorf("with a node: exit status %d\n%s%s", status, out, errs)
 	}
 }
 

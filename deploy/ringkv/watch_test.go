@@ -75,7 +75,6 @@ func TestWatchEndsAtAPermanentError(t *testing.T) {
 		status     int
 		body, want string
 	}{
-		{"app", 400, `{"error":"bad_request","detail":"the name of a folder ends in a slash, as in"}`, "too old to watch one key"},
 		{"app/", 0, "", "no gateway responds"},
 		{"app/", 200, "<html>\n", "can't be read"},
 		{"app/", 400, `{"error":"bad_key","detail":"why"}`, "why"},

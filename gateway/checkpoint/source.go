@@ -2,11 +2,8 @@ package checkpoint
 
 import "time"
 
-// A Source is what GET /watch/FOLDER/?mirror tells about the folder as a whole.
+// A Source is what GET /watch/FOLDER/?paged tells about the folder as a whole.
 type Source struct {
-	// SizePercent is the folder's size, as a percentage of the largest one that the gateway can stream. It is 0
-	// in a paged stream, which has no such limit.
-	SizePercent int `json:"size_percent"`
 	// Copies are the parts of the folder that are mirrors themselves, and aren't promoted.
 	Copies []Copy `json:"copies,omitempty"`
 }

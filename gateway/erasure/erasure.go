@@ -156,7 +156,7 @@ type Progress struct {
 	Success bool `json:"success"`
 	// Versions is the number of the key's versions in history, including its current value.
 	Versions int `json:"versions"`
-	// Found is set together with Success. Older gateways leave it out.
+	// Found is set together with Success.
 	Found Found `json:"found,omitempty"`
 }
 

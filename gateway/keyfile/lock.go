@@ -9,7 +9,7 @@ import (
 )
 
 // A Holder has the members that /export?locks adds to the line of a key whose lock is held. A Reader refuses
-// them, as those of released versions do, since no import can bring a session back.
+// them, since no import can bring a session back.
 type Holder struct {
 	Session         string `json:"session"`
 	EndsWithSession bool   `json:"ends_with_session,omitzero"`

@@ -95,7 +95,7 @@ func followsKey(u *user, s *clustertest.Store) {
 func followsDuringEdit(u *user, s *clustertest.Store) {
 	s.Seed(tall("one"))
 	u.open("app/x")
-	u.awaitText("too old to serve history")
+	u.awaitText("t load the history")
 	u.click("#value .actions button")
 	u.must(u.tab.Type(u.ctx, "mine "))
 	u.run(`const area = $('textarea');

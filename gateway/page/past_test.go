@@ -281,7 +281,6 @@ func readsMessages(u *user) {
 	u.await(`all('#changes').join().includes('No key has had this name since')`)
 	u.await(`!document.querySelector('#token').checkVisibility()`)
 	for want, err := range map[string]error{
-		"too old to serve history":                        &httpapi.Problem{Outcome: httpapi.NotFound},
 		"t load the history: " + new(past.TooOld).Error(): &past.TooOld{},
 		"t load the history: too few replicas": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable,
 			Detail: "too few replicas answer"},

@@ -103,14 +103,6 @@ func abortsNoLaterRollout(o *operator) {
 	o.click("#rollouts .save")
 	o.shows("#rollouts .confirm", "Nothing was aborted: no such rollout")
 	o.drive("PUT", second, rollout.Progress{Reached: 1})
-
-	o.run(`const send = fetch; // like an older gateway, which ignores both parameters
-		window.fetch = (url, options) => send(url.replace(/\?(abort=.*|machines)$/, ''), options)`)
-	o.click("#rollouts .save")
-	o.shows(".toast", "The gateway has aborted a later rollout of app/.")
-	o.startRollout([]string{"app/c"}, 1)
-	o.click("#pause")
-	o.shows("#rollouts", "Machines with the change: an older gateway has responded")
 }
 
 func abortsRollout(o *operator) {

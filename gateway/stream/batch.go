@@ -88,9 +88,6 @@ func (b *batch) write(line []byte) error {
 // send sends the lines that fill writes, and the end line. It sends nothing if the client would learn nothing.
 func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) error) error {
 	err := fill(b, ctx)
-	if err == nil {
-		err = b.writeSource()
-	}
 	if err == nil && (b.out != nil || b.Quiet && !b.isQuiet) {
 		b.isQuiet, err = b.Quiet, b.write(b.appendEnd(b.open().AvailableBuffer()))
 	}

@@ -16,13 +16,13 @@ import (
 func TestWhatAMirrorIsTold(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
 		g.router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-			"all": {"a/": access.Read, "a/hidden/": ""}, "some": {"a/": access.Read, "a/leader": ""}}))
+			"all": {"a/": access.Read, "a/hidden/": ""}}))
 		g.Seed(record.Record{Key: "a/leader", Value: []byte("1"), Lock: &record.Lock{Session: "s", Delete: true}})
 		g.checkpoints = func(context.Context) ([]checkpoint.Checkpoint, error) {
 			return []checkpoint.Checkpoint{{Exclude: []string{"a/"}}, {Folder: "a/hidden/", Partial: true}, {Folder: "a/in/"},
 				{Folder: "a/old/", Promoted: true}, {Folder: "b/"}}, nil
 		}
-		for query, isTold := range map[string]bool{"mirror&token=all": true, "mirror&token=some": false,
+		for query, isTold := range map[string]bool{"paged&token=all": true, "paged&mirror&snapshot&token=all": true,
 			"snapshot&token=all": false} {
 			body, err := io.ReadAll(g.watch("a/?once&" + query).body)
 			for _, text := range []string{`"ends_with_session":true`, `"source"`,
@@ -32,7 +32,8 @@ func TestWhatAMirrorIsTold(t *testing.T) {
 				}
 			}
 		}
-		g.watch("a/leader?single&mirror&token=all").wantRefusal(400, "mirror is for a folder")
+		g.watch("a/leader?single&paged&token=all").wantRefusal(400, "paged is for a folder")
+		g.watch("a/?snapshot&mirror&token=all").wantRefusal(501, "upgrade all programs to 0.12 first")
 	})
 }
 
@@ -44,18 +45,21 @@ func TestABatchHasAllThatItsCopiesVouchFor(t *testing.T) {
 			g.put("a/time", now.Format(time.RFC3339Nano))
 			return []checkpoint.Checkpoint{{Folder: "a/", Time: now}}, nil
 		}
-		c, value := g.watch("a/?mirror&heartbeat=1s"), "none"
+		c, value, source := g.watch("a/?paged&heartbeat=1s"), "none", ""
 		for told := 0; told < 3; {
 			line, err := c.body.ReadString('\n')
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, rest, isValue := strings.Cut(line, `"value":"`); isValue {
+			switch _, rest, isValue := strings.Cut(line, `"value":"`); {
+			case isValue:
 				value, _, _ = strings.Cut(rest, `"`)
-			} else if strings.HasPrefix(line, `{"source"`) {
+			case strings.HasPrefix(line, `{"source"`):
+				source = line
+			case strings.HasPrefix(line, `{"cursor"`) && !strings.Contains(line, `"partial"`):
 				told++
-				if !strings.Contains(line, value) {
-					t.Errorf("the copy has the step of %s, and gets %s", value, line)
+				if !strings.Contains(source, value) {
+					t.Errorf("the copy has the step of %s, and gets %s", value, source)
 				}
 			}
 		}

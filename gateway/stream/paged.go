@@ -177,7 +177,7 @@ func (p *pagedStream) checkNextKeys(ctx context.Context) error {
 	return nil
 }
 
-// positionOfCursor also takes the cursor of a cached stream, which has the time of its read.
+// positionOfCursor also takes the cursor of a cached stream, as mirrors' checkpoints from before release 0.12 have it.
 func (s *stream) positionOfCursor() tail.Position {
 	if s.cursor.format == cursorFormat {
 		return tail.Position{Since: time.UnixMilli(int64(s.cursor.millis)).Add(-s.margin)}

@@ -20,7 +20,6 @@ type request struct {
 	heartbeat       time.Duration
 	once, snapshots bool
 	single          bool // the client means one key, and hasn't forgotten the slash of a folder
-	forMirror       bool // see mirror.go
 	isPaged         bool // see paged.go
 	// position is what a cursor of pagedFormat says.
 	position tail.Position
@@ -31,6 +30,10 @@ const defaultHeartbeat = 20 * time.Second
 
 var errBrowser = httpapi.BadRequest.WithDetail("this stream is lines of JSON without an end, which neither " +
 	"EventSource nor a browser's address bar can show: read the body of fetch(), or use curl -N or ringkv watch")
+
+// errOldMirror isn't a 400, after which that mirror would go on with an ordinary stream, and copy the keys of sessions.
+var errOldMirror = httpapi.NotSupported.WithDetail("this mirror is of release 0.11 or earlier, and the gateway needs " +
+	"0.12 or later: upgrade all programs to 0.12 first, or stop all programs, upgrade them, and start them")
 
 func parseRequest(r *http.Request, isKey bool) (request, error) {
 	req := request{heartbeat: defaultHeartbeat}
@@ -56,11 +59,12 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	} else if req.single && !isKey {
 		return req, httpapi.BadRequest.WithDetail("single is for one key, whose name doesn't end in a slash")
 	}
-	req.forMirror = req.forMirror || req.isPaged
-	if req.forMirror && isKey {
-		return req, httpapi.BadRequest.WithDetail("mirror is for a folder, whose name ends in a slash")
+	if query.Has("mirror") && !query.Has("paged") {
+		return req, errOldMirror
 	}
-	req.snapshots = req.snapshots || req.forMirror
+	if req.isPaged && isKey {
+		return req, httpapi.BadRequest.WithDetail("paged is for a folder, whose name ends in a slash")
+	}
 	isNavigation := r.Header.Get("Upgrade-Insecure-Requests") != "" || r.Header.Get("Sec-Fetch-Mode") == "navigate"
 	if r.Header.Get("Accept") == "text/event-stream" || isNavigation && !req.once {
 		return req, errBrowser
@@ -90,15 +94,14 @@ func (req *request) set(query url.Values, name string) error {
 		return httpapi.ParseFlag(query, name, &req.once)
 	case "snapshot":
 		return httpapi.ParseFlag(query, name, &req.snapshots)
-	case "mirror":
-		return httpapi.ParseFlag(query, name, &req.forMirror)
+	case "mirror": // the mirrors of the last release send it along with paged
 	case "paged":
 		return httpapi.ParseFlag(query, name, &req.isPaged)
 	case "single":
 		return httpapi.ParseFlag(query, name, &req.single)
 	default:
 		return httpapi.BadRequest.WithDetail(fmt.Sprintf(
-			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot, mirror, paged and single", name))
+			"there is no parameter %.40q: /watch/ takes cursor, once, heartbeat, snapshot, paged and single", name))
 	}
 	return nil
 }

@@ -148,9 +148,6 @@ type stream struct {
 	copied  contents // what the client has after the last batch
 	isQuiet bool     // that batch was a snapshot
 
-	// unsentSource is what the next batch tells a mirror, or nil.
-	unsentSource *checkpoint.Source
-
 	changed, moved <-chan struct{} // closed when the folder, or its owner, may be another than in the last step
 }
 
@@ -172,15 +169,13 @@ var (
 // run sends batches until ctx is done, or the promise can't be kept.
 func (s *stream) run(ctx context.Context, stop func(error)) error {
 	spec := folders.Spec{Prefix: s.folder, Format: lines}
-	if s.forMirror {
-		spec.Format = mirrorLines
-	} else if s.snapshots {
+	if s.snapshots {
 		spec.Format = quietLines
 	}
 	s.follower = s.store.Follow(spec, func() { stop(errTooSlow) })
 	defer s.follower.Close()
 	// The client may know something newer than any earlier read, from another gateway.
-	if err := s.refresh(ctx, 0); err != nil {
+	if err := s.follower.Refresh(ctx, 0); err != nil {
 		return err
 	}
 	if err := s.step(ctx, (*batch).first); err != nil || s.once {
@@ -199,7 +194,7 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 		case <-s.moved:
 		case <-due:
 			heartbeat.Reset(s.heartbeat)
-			if err := s.refresh(ctx, heartbeatAge); err != nil {
+			if err := s.follower.Refresh(ctx, heartbeatAge); err != nil {
 				return err
 			}
 			fill = (*batch).audited

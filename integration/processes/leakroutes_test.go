@@ -92,7 +92,6 @@ var readEntries = []routeEntry{
 	{request: "DELETE /v1/txn", status: 405},
 
 	{request: "GET /watch/{name}?once&snapshot", proof: "app/", shows: markerValue},
-	{request: "GET /watch/{name}?once&mirror", proof: "app/", shows: markerValue},
 	{request: "GET /watch/{name}?once&paged", proof: "app/", shows: markerValue},
 	{request: "GET /watch/{name}?once&single", proof: deniedKey, shows: markerValue},
 	{request: "GET /watch/{name}?once&cursor={cursor}", proof: "app/", shows: markerValue},

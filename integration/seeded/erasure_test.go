@@ -17,7 +17,7 @@ var erasureBugs = []testedBug{
 	{bug{"second leak skips the files that were clean", "node/store/jsonstore/erasekey.go",
 		"erasureID{r.Key, r.UpTo, r.KnownSince}", "erasureID{key: r.Key}"},
 		"./node/store/jsonstore -run TestEraseKeySearchesAgainForAnotherRequest"},
-	{bug{"erasure of a folder's name succeeds", "deploy/ringkv/erasename.go", "if isFolder && err == nil {", "if isFolder && false {"},
+	{bug{"erasure of a folder's name succeeds", "deploy/ringkv/erasename.go", "(ctx)\n\tif isFolder {", "(ctx)\n\tif isFolder && false {"},
 		"./deploy/ringkv -run TestEraseFailsForAWrongName"},
 	{bug{"old copy deleted during an adoption", "gateway/internal/migration/oldcopy.go", "if at.Moving {", "if false {"},
 		"./gateway/internal/migration -run TestNoOldCopyIsDeletedDuringAnAdoption"},

@@ -14,7 +14,7 @@ var streamBugs = []testedBug{
 		"len(u.tombstones) == tombstones", "tombstones >= 0"},
 		"./gateway/stream -run TestASnapshotNeedsAQuietPass"},
 	{bug{"first batch from an earlier read", "gateway/stream/stream.go",
-		"refresh(ctx, 0)", "refresh(ctx, time.Hour)"},
+		"Refresh(ctx, 0)", "Refresh(ctx, time.Hour)"},
 		"./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 30"},
 	{bug{"digest without the expiry time", "gateway/internal/folders/diff.go", "uint64(expires)", "0"},
 		"./gateway/stream -run TestARenewedTTL"},

@@ -238,7 +238,6 @@ func TestPublishFails(t *testing.T) {
 		filesLeft   int
 	}{
 		{memory{}, "", "no keys", 0},
-		{memory{}, `{"key":".ringkv/backup","value":"{}"}`, "no keys", 0},
 		{memory{putErr: errors.New("no space left")}, twoKeys, "no space left", 0},
 		{memory{alter: func(b []byte) []byte { return b[:len(b)-1] }}, twoKeys, "It was removed", 0},
 		{memory{alter: func(b []byte) []byte { b[4] ^= 1; return b }}, twoKeys, "It was removed", 0},

@@ -95,7 +95,7 @@ func (inv *inventory) parse(ctx context.Context, b *backup) {
 }
 
 // lastGood returns the newest whole backup among those that match, preceded by all newer ones that can't be verified, such
-// as encrypted ones without capability.BackupManifest. If all that match are damaged, it returns the newest of them.
+// as encrypted ones of release 0.4. If all that match are damaged, it returns the newest of them.
 func (inv *inventory) lastGood(ctx context.Context, among []*backup, matches func(*backup) bool) (found []*backup) {
 	var newest *backup
 	for _, b := range slices.Backward(among) {

@@ -12,16 +12,15 @@ import (
 )
 
 // A label is what retention has to know of a backup. It stands in the header of gzip or age, whose readers skip it. So
-// it takes neither a private key nor more than the file's first bytes. Backups from before capability.BackupManifest
-// have none.
+// it takes neither a private key nor more than the file's first bytes. Backups of release 0.4 have none.
 type label struct {
 	origin
 	keys int
 	size int64 // bytes of the whole file
 }
 
-// An origin tells clusters apart. Its cluster is 0 if the gateway lacked capability.ClusterID, and its time is 0 once a
-// ringkv backup without capability.BackupManifest has made the cluster forget it.
+// An origin tells clusters apart. Its cluster is 0 if the gateway didn't tell its ID. Its time is 0 if the cluster's
+// note of its last backup was once written by release 0.4, which doesn't have that time.
 type origin struct {
 	cluster     uint32 // a hash of Manifest.Cluster
 	firstBackup int64  // Manifest.FirstBackup in Unix seconds

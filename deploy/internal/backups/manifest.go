@@ -12,9 +12,9 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// A Manifest is what a backup knows about itself. Backups from before capability.BackupManifest have none.
+// A Manifest is what a backup knows about itself. Backups of release 0.4 have none.
 //
-// It follows the keys, in the Extra fields of empty gzip members. So zcat and earlier releases see only the keys.
+// It follows the keys, in the Extra fields of empty gzip members. So zcat sees only the keys.
 type Manifest struct {
 	Cluster      string    `json:"cluster,omitempty"`
 	Time         time.Time `json:"time"`
@@ -25,15 +25,14 @@ type Manifest struct {
 	Folders json.RawMessage `json:"folders,omitempty"`
 	// ConsulKeys has the entries of -consul-keys. The backup's keys under them were shadowed by Consul's.
 	ConsulKeys []string `json:"consul_keys,omitempty"`
-	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if that backup was made without
-	// capability.BackupManifest.
+	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if release 0.4 made that backup.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
 }
 
 const (
 	// hasManifest is the comment of the first member, so that a file can't lose its last members unnoticed.
 	hasManifest = "ringkv backup with manifest"
-	// headerWithoutManifest begins each backup from before capability.BackupManifest. Other programs add a name, a
+	// headerWithoutManifest begins each backup of release 0.4. Other programs add a name, a
 	// time, their level or their system.
 	headerWithoutManifest = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
 	// A subfield of Extra has two letters, a length of two bytes, and its data.

@@ -26,7 +26,7 @@ type Source struct {
 // Contents describe a backup that is whole.
 type Contents struct {
 	Keys  int
-	About Manifest // zero for a backup from before capability.BackupManifest
+	About Manifest // zero for a backup of release 0.4
 	// Foreign says that another program has compressed the file. It may be an export that has broken off.
 	Foreign          bool
 	size             int64 // bytes of the stored file

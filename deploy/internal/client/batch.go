@@ -9,8 +9,7 @@ import (
 	"ringkv/gateway/changeset"
 )
 
-// batchRefusals are the statuses with which a gateway or proxy would reject the next batch, too. A gateway that doesn't
-// know batches responds with 400, or with 403 if it takes the folder of an undo for a key.
+// batchRefusals are the statuses with which a gateway or proxy would reject the next batch, too.
 var batchRefusals = []int{http.StatusBadRequest, http.StatusForbidden, http.StatusRequestEntityTooLarge,
 	http.StatusNotImplemented}
 

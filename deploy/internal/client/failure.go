@@ -57,7 +57,7 @@ type Answer struct {
 	DifferentKeys []string `json:"different_keys"` // the first of them
 
 	Need room.Need // the room that an import would take, if its dry run was asked for that
-	// HistoryNeed goes with Need, and has what the import would add to history. Older gateways leave it out.
+	// HistoryNeed goes with Need, and has what the import would add to history.
 	HistoryNeed room.HistoryNeed `json:"history_need"`
 }
 
@@ -93,13 +93,11 @@ func (c *Client) failureOf(r Request, resp *http.Response) *Failure {
 		f.Transient, f.NoEffect = f.Retryable, f.Outcome == "none"
 	case isConsulText && status != http.StatusNotFound:
 		f.Detail = strings.TrimSpace(string(output.ForTerminal(body[:min(len(body), 1000)])))
-		isNamed := errorName.MatchString(f.Detail)
-		f.Transient = isNamed && !strings.HasSuffix(f.Detail, " (folder_stopped)")
+		f.Transient = errorName.MatchString(f.Detail) && !strings.HasSuffix(f.Detail, " (folder_stopped)")
 		if outcome := resp.Header.Get(outcomeHeader); outcome != "" {
 			f.NoEffect = outcome == "none"
-		} else { // the error of an older gateway, or one that Consul has sent
-			f.NoEffect = status < 500 || status == http.StatusNotImplemented ||
-				isNamed && !strings.Contains(f.Detail, "a write may have happened")
+		} else { // Consul has sent the error
+			f.NoEffect = status < 500 || status == http.StatusNotImplemented
 		}
 		if strings.Contains(f.Detail, "ACL not found") || strings.Contains(f.Detail, "Permission denied") {
 			f.Detail = strings.TrimSuffix(f.Detail, ".") +

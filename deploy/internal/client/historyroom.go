@@ -16,8 +16,7 @@ import (
 // it reads old values, and otherwise zero. shortfall is a clause that names the nodes, the cause and the missing size,
 // such as "the history of n1 would exceed -history-size by 3.0 MiB". It is safe to print.
 //
-// shortfall is empty if the change fits, and also if the gateway is too old to tell, or a proxy rejects the route. The
-// check has a route of its own, and is no parameter of a write, which an older gateway would carry out.
+// shortfall is empty if the change fits, and also if a node or a proxy rejects the route.
 func (c *Client) CheckHistory(ctx context.Context, since record.Version, need room.HistoryNeed) (shortfall string, err error) {
 	if len(need) == 0 {
 		return "", nil

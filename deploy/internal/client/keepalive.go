@@ -7,7 +7,7 @@ import (
 )
 
 // keepAliveHeader asks /export and /du for empty lines while they have nothing to send. A response with this header may
-// end with a line that has the error which would otherwise have been its status. Older gateways ignore it.
+// end with a line that has the error which would otherwise have been its status.
 const keepAliveHeader = "Ringkv-Keep-Alive"
 
 // withHeader returns a copy of a request with one more header.

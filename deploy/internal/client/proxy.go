@@ -61,15 +61,13 @@ func (c *Client) foreignNotFound(r Request) *Failure {
 			"-gateway or RINGKV_GATEWAY", c.url.Host+c.origin, output.Printable(r.Path+r.Key))}}
 }
 
-// LacksRoute reports whether err is a gateway's own 404, as for a route that it is too old for.
+// LacksRoute reports whether err is ringkv's own 404, such as a node's for a route that only gateways have.
 func LacksRoute(err error) bool {
 	f, failed := errors.AsType[*Failure](err)
 	return failed && f.Status == http.StatusNotFound && !f.FromProxy
 }
 
-// adviceOnHTTP10 replaces the 505 of a gateway that hasn't seen or understood endMarkerHeader. Gateways without
-// capability.StreamOptions advise HTTP/1.1, which this client speaks anyway.
-const adviceOnHTTP10 = "a proxy speaks HTTP/1.0 to the gateway, which is too old for that, or doesn't get the header " +
-	endMarkerHeader + ". Upgrade the gateway, or have the proxy use HTTP/1.1 (nginx: proxy_http_version 1.1). Every " +
-	"proxy on the gateway's machine must also add X-Forwarded-For, or else the gateway needs -trust-loopback=false, " +
-	"since the proxy's clients would count as local"
+// adviceOnHTTP10 replaces the 505 of a gateway that hasn't seen endMarkerHeader.
+const adviceOnHTTP10 = "a proxy speaks HTTP/1.0 to the gateway, and drops the header " + endMarkerHeader + ". Have the " +
+	"proxy pass that header, or use HTTP/1.1 (nginx: proxy_http_version 1.1). Every proxy on the gateway's machine must " +
+	"also add X-Forwarded-For, or else the gateway needs -trust-loopback=false, since the proxy's clients would count as local"

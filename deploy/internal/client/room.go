@@ -15,7 +15,7 @@ import (
 // CheckRoom returns an error for which IsFull holds if the nodes lack the room for a job. If they have it, BulkHeader
 // marks the job's writes from then on, and Retry waits while the nodes are full.
 //
-// Older gateways and nodes lack the route, and a proxy may refuse it. The job then goes on with ordinary writes.
+// Nodes don't have the route, and a proxy may reject it. The job then goes on with ordinary writes.
 func (c *Client) CheckRoom(ctx context.Context, need room.Need) error {
 	c.fits.Store(false)
 	body, _ := json.Marshal(need) // never fails for this type

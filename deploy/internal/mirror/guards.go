@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
 	"ringkv/gateway/checkpoint"
 )
@@ -71,7 +70,7 @@ func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPr
 // checkCluster returns an error if a part comes from another cluster than the copy does.
 func (r *run) checkCluster(b *batch, p *part) error {
 	switch known := r.clusterOf(b); {
-	case p.cluster == "" || known == "" || p.cluster == known:
+	case known == "" || p.cluster == known:
 		return nil
 	case r.at.Cluster == "":
 		return fmt.Errorf("-from has led to the cluster %s, and now leads to %s: name the gateways of one cluster",
@@ -111,7 +110,7 @@ func (r *run) checkSource(ctx context.Context, b *batch) error {
 		return errors.New("the source and the target are the same cluster: check -from and -gateway")
 	}
 	source, err := List(ctx, r.Source)
-	if err != nil && !client.LacksRoute(err) { // a release without mirrors lacks the route
+	if err != nil {
 		return sourceError{err}
 	}
 	r.copiesOfTarget = slices.DeleteFunc(source.Mirrors, func(c checkpoint.Checkpoint) bool { return !r.isCopyOfTarget(c) })

@@ -68,7 +68,7 @@ func TestTheQueueIsBoundedInBytes(t *testing.T) {
 // Whatever the source sends, a part has no key outside of the copy, and a page none outside of its range.
 func FuzzAddLine(f *testing.F) {
 	const end = "\n" + `{"cursor":"1","cluster":"c","up_to":"ZnJvbS9i"}`
-	for _, lines := range []string{`{"key":"from/a","value":"1"}`, `{"key":"from/private/a","value":"1"}`, `{"reset":true}`,
+	for _, lines := range []string{`{"key":"from/a","value":"1"}`, `{"key":"from/private/a","value":"1"}`, `{"page":true}`,
 		`{"key":"other/a","delete":true}`, `{"key_base64":"ZnJvbS9h","value_base64":"/w=="}`,
 		`{"page":true,"after":"ZnJvbS9h"}` + "\n" + `{"key":"from/a","value":"1"}`,
 		`{"page":true}` + "\n" + `{"key":"from/c","value":"1"}`,
@@ -76,7 +76,7 @@ func FuzzAddLine(f *testing.F) {
 		f.Add(lines + end)
 	}
 	f.Fuzz(func(t *testing.T, lines string) {
-		s := newSplitter(&Options{From: "from/", Folder: "to/", Exclude: []string{"private/"}}, partEnd{isPaged: true})
+		s := newSplitter(&Options{From: "from/", Folder: "to/", Exclude: []string{"private/"}}, partEnd{})
 		for line := range strings.Lines(lines + "\n") {
 			p, err := s.addLine([]byte(line))
 			if err != nil {

@@ -9,7 +9,6 @@ import (
 // In a folder that is in use, some keys are deleted after the first copy has stored them.
 func TestAFewDeletionsDuringTheFirstCopyCauseNoSurvey(t *testing.T) {
 	r, b := &run{Options: Options{MaxDelete: 50}}, newBatch()
-	b.isPaged = true
 	r.advanceWindow(b) // the copy is still empty
 	r.at = checkpoint.Checkpoint{Cluster: "source", Keys: 10_000, Partial: true}
 	for lost, want := range map[int]bool{1: false, 2000: true} {

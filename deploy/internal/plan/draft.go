@@ -125,9 +125,6 @@ func (p *Plan) Prepare(ctx context.Context, source Source) (err error) {
 	return err
 }
 
-// Deletes reports whether the plan has a step that is a Delete.
-func (p *Plan) Deletes() bool { return p.deletes }
-
 // settle makes a draft that has all of any other client's transaction or nothing, if it is going to be atomic.
 func (p *Plan) settle(ctx context.Context, source Source) error {
 	for earlier := passes(nil); ; p.Reset() {

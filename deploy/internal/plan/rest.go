@@ -137,8 +137,8 @@ func AsChecks(changes []changeset.Change) []changeset.Change {
 	return checks
 }
 
-// MayBeRefusedCondition reports whether a transaction has changed nothing, and may succeed with fewer conditions. The
-// gateway may be too old for them, a part of the folder may be in Consul, or they may take too much room or time.
+// MayBeRefusedCondition reports whether a transaction has changed nothing, and may succeed with fewer conditions. A
+// proxy may reject them, a part of the folder may be in Consul, or they may take too much room or time.
 func MayBeRefusedCondition(err error, checks int) bool {
 	f, failed := errors.AsType[*client.Failure](err)
 	if !failed || errors.Is(err, client.ErrUnknown) {

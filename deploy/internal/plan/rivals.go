@@ -28,7 +28,7 @@ func RolloutsAround(ctx context.Context, gateway *client.Client, prefix string) 
 }
 
 // FindRivals notes the rollouts that would change a key that the command is about. Call it before the keys are read,
-// since a rollout may commit in between. Nodes and older gateways don't have the route.
+// since a rollout may commit in between. Nodes don't have the route.
 func (p *Plan) FindRivals(ctx context.Context, prefix string, isAbout func(key string) bool) {
 	ctx, cancel := context.WithTimeout(ctx, rivalsTimeout)
 	defer cancel()

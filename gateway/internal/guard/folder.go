@@ -54,9 +54,6 @@ func (f Folder) HasKeys() bool { return f.Exists() && !f.snapshot.Oversized }
 // Summary sums up all keys, as Page.Summary does.
 func (f Folder) Summary() watch.Summary { return watch.Summary(f.snapshot.Summary) }
 
-// SizePercent is folders.Snapshot.SizePercent. It counts hidden keys, too.
-func (f Folder) SizePercent() int { return f.snapshot.SizePercent() }
-
 // Unordered reports whether the folder may have a part of a transaction.
 func (f Folder) Unordered() bool { return f.snapshot.Unordered }
 

@@ -349,14 +349,14 @@ paths:
           allowEmptyValue: true
           schema: *boolean
           description: >-
-            For `ringkv mirror`, and only for a folder. It implies `snapshot`, adds `session` and `ends_with_session` to
-            locked keys, and a line with `source` to the first batch and to each heartbeat.
+            Ignored with `paged`. Without it, the response is 501.
         - name: paged
           in: query
           allowEmptyValue: true
           schema: *boolean
           description: >-
-            For `ringkv mirror`. It implies `mirror`, but needs no cache, so the folder may have any size. A batch may
+            For `ringkv mirror`, and only for a folder. It adds `session` and `ends_with_session` to locked keys, and a line
+            with `source` to the first batch and to each heartbeat. It needs no cache, so the folder may have any size. A batch may
             have unchanged keys, and comes in parts, after each of which the stream can resume. In place of `reset` there
             are pages. Empty lines keep the stream alive. It ends with `filtered` if the token may not read some key.
       responses:
@@ -1062,6 +1062,7 @@ paths:
                 properties:
                   id: *string
                   version: *string
+                  wire: {type: integer, description: The newest version of the wire protocol that the gateway speaks.}
                   cluster: *string
                   uptime_seconds: *number
                   ring:
@@ -1450,14 +1451,12 @@ components:
       properties: {key: *string, key_base64: *base64, delete: *boolean}
     WatchSource:
       type: object
-      description: With `mirror`, if the token may read all keys of the folder.
+      description: With `paged`.
       required: [source]
       properties:
         source:
           type: object
-          required: [size_percent]
           properties:
-            size_percent: {type: integer, description: The folder's size. Above 100 the gateway can't stream it.}
             copies:
               type: array
               description: The active mirrors that write to the folder. The batch has all that their checkpoints vouch for.
@@ -1913,7 +1912,6 @@ components:
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
         refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}
         no_session_keys: {type: boolean, description: The copy lacks all keys that end with their session.}
-        size_percent: {type: integer, description: The folder's size. Above 100 the source can't stream it.}
         chain:
           type: object
           description: The source is itself a copy, and `time` is no later than that of its checkpoint.

@@ -15,11 +15,9 @@ export function abortButton({ id, folder }, actions, aborted) {
     try {
       const answer = await requestWithToken(`${pathOf('rollouts/', folder)}?${new URLSearchParams({ abort: id })}`,
         { method: 'DELETE', headers: fromPage });
-      const { id: ended, reached, machines } = await answer.json();
+      const { reached, machines } = await answer.json();
       aborted();
-      const which = ended === id ? 'Aborted the rollout of ' // an older gateway ignores the ID
-        : 'That rollout had ended already. The gateway has aborted a later rollout of ';
-      report(which, name(), `. The change is rolled back on ${reached} of ${count(machines, 'machine')}.`);
+      report('Aborted the rollout of ', name(), `. The change is rolled back on ${reached} of ${count(machines, 'machine')}.`);
     } catch (problem) {
       const isRejected = problem.outcome === 'none' || [403, 409].includes(problem.status);
       const failure = explain(isRejected ? 'Nothing was aborted' : 'The rollout may or may not have been aborted', problem);

@@ -52,8 +52,7 @@ export function historyOf(key, container, byline) {
   container.addEventListener('shown', ({ detail: { version } }) => update().catch((problem) => {
     section.classList.toggle('unavailable', [410, 501].includes(problem.status)); // 501: Consul stores the key
     byline.replaceChildren(...(version ? ['written ', age(timeOfVersion(version))] : []));
-    message.replaceChildren(problem.notFound ? 'This gateway is too old to serve history.'
-      : explain('Can\'t load the history', problem));
+    message.replaceChildren(explain('Can\'t load the history', problem));
   }));
   return section;
 }
