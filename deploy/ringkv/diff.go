@@ -74,6 +74,9 @@ func diff(ctx context.Context, c call, since record.Version) error {
 	rows, err := output.PrintRows(ctx, c.out, head, concurrency, func(add func(change) error) error {
 		return c.changes(ctx, since, asSnapshot, add)
 	}, func(ctx context.Context, ch change) (string, error) {
+		if ch.isWithheld() && !c.json {
+			return dropped.diffRow(ctx, c.gateway, ch)
+		}
 		was, is, same, err := compare(ctx, c.gateway, ch.Was, ch.Is)
 		if dropped.note(ch.Is.Key, err) {
 			if c.json { // null would say that the key had no value

@@ -29,7 +29,8 @@ of change, the size, the key, who made the change, and the beginning of the valu
 author is shown as the description of the client's token, if any, and the client's address,
 or as - if unknown. Lines are grouped by key, oldest first: pipe them through sort for
 chronological order. The kind of change is lock if a session acquired the key, and unlock if
-the key was freed. A value that the nodes have dropped from history shows as (dropped).
+the key was freed. A value that the nodes have dropped from history shows as (dropped),
+and as (withheld) if the token has only key:read on its key.
 If a slow or failed node makes the log begin later, standard error says where it begins.
 
 To roll back the change of one line, run ringkv undo -change TIME KEY.`,
@@ -106,7 +107,9 @@ func logPatches(ctx context.Context, c call, since record.Version) error {
 		diff := func(format func(a, b string) iter.Seq[linediff.Line]) iter.Seq[linediff.Line] {
 			return diffRecords(before, after, format)
 		}
-		if dropped.note(ch.Is.Key, err) {
+		if ch.isWithheld() {
+			diff, err = withheldDiff, nil
+		} else if dropped.note(ch.Is.Key, err) {
 			diff, err = droppedDiff, nil
 		}
 		if err != nil {

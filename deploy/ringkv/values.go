@@ -103,6 +103,8 @@ func openEvent(ctx context.Context, c *client.Client, e event) (*value, error) {
 		return v, nil
 	case e.Dropped:
 		return nil, errDropped
+	case e.Withheld:
+		return nil, errWithheld
 	case e.Value != nil:
 		v.body = io.NopCloser(strings.NewReader(*e.Value))
 	case e.ValueBase64 != nil:

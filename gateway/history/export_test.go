@@ -49,7 +49,7 @@ func TestExportAt(t *testing.T) {
 		}
 	}
 	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read, "app/b/d": ""}}))
+		"app": {"app/": access.Write, "app/b/d": ""}}))
 	for query, want := range map[string]int{"": 403, "app/": 403, "app/a": 200} {
 		if w := ask(r, "GET /at/2025-03-01T12:02:00Z/export?token=app&prefix="+query); w.Code != want {
 			t.Errorf("with a token, prefix %q = %d %s, want %d", query, w.Code, w.Body, want)

@@ -229,8 +229,10 @@ func TestRights(t *testing.T) {
 		past.Line{Key: "app/b/secret", Version: minute(3), Deleted: true})
 	r := serveFrom(t, f, storeOf(t, f, "app/a"))
 	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"all": {"": access.Read},
-		"app": {"app/": access.Write, "app/b/secret": ""}}))
+		"all":    {"": access.Read, record.BackupKey: access.Write},
+		"reader": {"app/": access.Read},
+		"mixed":  {"app/": access.Write, "app/b/": access.Read},
+		"app":    {"app/": access.Write, "app/b/secret": ""}}))
 	const at = "/at/1740830520"
 	for _, tt := range []struct {
 		line string
@@ -245,6 +247,13 @@ func TestRights(t *testing.T) {
 		{"GET " + at + "/v1/kv/app/?keys&token=app", 200, `["app/a","app/b/c","app/b/d"]`},
 		{"GET " + at + "/v1/kv/app/?keys&token=all", 200, `secret`},
 		{"GET " + at + "/v1/kv/?keys", 200, "[]"}, // as in Consul
+		{"GET " + at + "/kv/app/a?token=reader", 403, "only the current value"},
+		{"GET " + at + "/v1/kv/app/none/?keys&token=reader", 403, "only the current value"},
+		{"GET " + at + "/v1/kv/app/?recurse&token=mixed", 403, "only the current value"},
+		{"GET /log/app/a?values=9&token=reader", 200, `"withheld":true}`},
+		{"GET /log/app/a?values=9&token=all", 200, `"value":"one"`},
+		{"GET /log/app/?values=9&token=mixed", 200, `"value":"one"`},
+		{"GET /log/app/?values=9&token=mixed", 200, `"withheld":true}`},
 		{"GET /log/app/a?token=app", 200, `"size":3`},
 		{"GET /log/app/b/secret?token=app", 403, ""},
 		{"GET /log/food?token=app", 403, ""},

@@ -38,3 +38,21 @@ func TestTokenIsRememberedOnlyOnRequest(t *testing.T) {
 		tab.await(nothingStored)
 	}
 }
+
+func TestAReaderSeesChangesWithoutTheirValues(t *testing.T) {
+	o := newOperator(t, startBrowser(t), true)
+	o.seed("app/a", "old secret")
+	o.seed("app/a", "the value")
+	o.visit("?key=app/a")
+	o.useToken("reader")
+	o.shows("#changes", "changed")
+	o.click("#changes summary")
+	o.shows("#changes", "The values aren't shown: key:read shows only the current value")
+	o.check(`$('#token').hidden && !$('#changes details[open] button') && errors.length === 0`)
+
+	o.click("#change-token")
+	o.useToken("writer")
+	o.visit("?key=app/a")
+	o.click("#changes summary")
+	o.shows("#changes", "old secret")
+}

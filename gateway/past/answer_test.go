@@ -36,7 +36,7 @@ func encode(t testing.TB, a *Answer) []byte {
 
 func TestAnswersSurviveTheirEncoding(t *testing.T) {
 	for field, value := range reflect.ValueOf(fullLine).Fields() {
-		if value.IsZero() {
+		if value.IsZero() && field.Name != "Withheld" {
 			t.Errorf("fullLine lacks %s, so the binary encoding may lack it, too", field.Name)
 		}
 	}

@@ -241,7 +241,7 @@ func TestAccessLogNamesTheKeysOfEachRoute(t *testing.T) {
 func TestTheManualsCommandListsWhoReadAKey(t *testing.T) {
 	t.Parallel()
 	a := newAuditTest(t)
-	const reader = `key_prefix "" { policy = "read" }`
+	const reader = `key_prefix "" { policy = "read" } key ".ringkv/backup" { policy = "write" }`
 	want := map[string]string{}
 	for _, c := range []struct {
 		name, request, rules string

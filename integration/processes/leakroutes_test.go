@@ -43,6 +43,7 @@ type routeEntry struct {
 
 // pastQuery has the parameters that /past/ requires, for the whole history.
 const pastQuery = "&after_version=0000000000000000-0000000000000000&from={start}" +
+	"&ceiling=0000000000000000-0000000000000000" +
 	"&to=ffffffffffffffff-0000000000000000&values=true&largest=9999&placement=0"
 
 // readEntries change nothing.

@@ -31,36 +31,48 @@ func (n Narrow) apply(lines []past.Line) []past.Line {
 	return n(lines)
 }
 
-// OfKey returns the history of one key.
+// OfKey returns the history of one key. Its values are withheld unless the Key is writable, or of ForOldValues.
 func (h History) OfKey(ctx context.Context, k Key, q past.Query, narrow Narrow) Lines {
 	if err := k.checkRead(); err != nil {
 		return func(yield func([]past.Line, error) bool) { yield(nil, err) }
 	}
 	q.Key, q.Prefix = k.name, ""
-	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) { return narrow.apply(lines), nil })
+	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) {
+		lines = narrow.apply(lines)
+		if q.Values && !k.writable && !k.hasOldValues {
+			for i := range lines {
+				withhold(&lines[i])
+			}
+		}
+		return lines, nil
+	})
 }
 
-// OfKeys returns the history of several keys, without those that a list would hide.
+// OfKeys returns the history of several writable keys, without those that a list would hide.
 func (h History) OfKeys(ctx context.Context, keys Set, q past.Query) Lines {
 	q.Key, q.Prefix = "", ""
 	q.SetKeys(slices.DeleteFunc(slices.Sorted(maps.Keys(keys)), record.Reserved))
 	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) {
-		return lines, keys.check(keysOf(lines), Key.checkRead)
+		return lines, keys.check(keysOf(lines), Key.checkWritable)
 	})
 }
 
-// Whole returns the history of all keys with a prefix. It fails at a page in which narrow leaves a denied key.
+// Whole returns the history of all keys with a prefix. It fails at a page in which narrow leaves a denied key, and
+// withholds the values of the keys whose old values the client doesn't get.
 func (h History) Whole(ctx context.Context, p Prefix, q past.Query, narrow Narrow) Lines {
 	q.Key, q.Prefix = "", p.name
 	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) {
 		lines = narrow.apply(lines)
-		return lines, p.check(ctx, keysOf(lines))
+		if err := p.check(ctx, keysOf(lines)); err != nil || !q.Values {
+			return lines, err
+		}
+		return lines, p.client.withholdOldValues(ctx, lines)
 	})
 }
 
-// Readable returns the history of those keys with a prefix that the client may read.
+// Readable returns the history of those keys with a prefix that the client may read, without values.
 func (h History) Readable(ctx context.Context, p Prefix, q past.Query) Lines {
-	q.Key, q.Prefix = "", p.name
+	q.Key, q.Prefix, q.Values = "", p.name, false
 	return eachPage(h.pages(ctx, q), func(lines []past.Line) ([]past.Line, error) {
 		readable, err := p.client.Readable(ctx, keysOf(lines))
 		return slices.DeleteFunc(lines, func(l past.Line) bool { return readable[l.Key].Denied() }), err
@@ -112,7 +124,11 @@ func (c Client) Past(ctx context.Context, q past.Query, read func(past.Query) (*
 ) {
 	if c.Unrestricted() {
 		return read(q)
-	} else if q.Key != "" {
+	}
+	if q.Values {
+		c = c.ForOldValues()
+	}
+	if q.Key != "" {
 		if err := c.May(ctx, Read, q.Key); err != nil {
 			return nil, err
 		}

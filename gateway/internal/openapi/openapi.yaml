@@ -420,7 +420,7 @@ paths:
             acknowledged before the request, and only whole transactions, so use it to choose keys for /undo/. It fails
             if a transaction meanwhile changes keys that are dated in the future.
         - {name: values, in: query, schema: {type: integer, minimum: 1},
-           description: Add the values that have up to so many bytes.}
+           description: "Add the values that have up to so many bytes, if the token may read old values."}
       responses:
         '200':
           description: The changes, by key and oldest first. If the log fails halfway, the connection is aborted.
@@ -1516,6 +1516,7 @@ components:
         <<: *metadata
         ends_with_session: *endsWithSession
         dropped: {type: boolean, description: The nodes have dropped the value. A read fails with `value_dropped`.}
+        withheld: {type: boolean, description: "With `values`. The token may read only the key's current value."}
         shadowed: {type: boolean, description: The value is ringkv's but -consul-keys leaves the key to Consul.}
         was_shadowed: {type: boolean, description: The value is an old copy from before its prefix left -consul-keys.}
         by:

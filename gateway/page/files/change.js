@@ -42,13 +42,25 @@ export function expandable(kind, summary, load) {
 // changeRow returns a row that expands to the difference that a change made, and to the controls that actions returns.
 export const changeRow = (change, summary, actions) => expandable(change.change, summary, async () => {
   const { key, before, session, time } = change;
-  const [was, is] = await Promise.all([before ? readAt(key, before) : absent(key), readAt(key, change)]);
   const remark = (...content) => [make('p', { class: 'where' }, ...content)];
-  return [
+  const remarks = [
     ...(before ? [] : remark('What the key held before this is no longer retained.')),
     ...(change.change === 'lock' ? remark('Acquired by ', holder(session), '.') : []),
     ...(before?.session && before.session !== session
       ? remark('This ended the lock of ', holder(before.session), '.') : []),
+  ];
+  let was, is;
+  try {
+    [was, is] = await Promise.all([before ? readAt(key, before) : absent(key), readAt(key, change)]);
+  } catch (problem) {
+    if (problem.status !== 403) {
+      throw problem;
+    }
+    return [...remarks, ...remark(`The values aren't shown: ${problem.message}.`),
+      make('p', { class: 'actions' }, make('time', {}, time))];
+  }
+  return [
+    ...remarks,
     ...(was.version || is.version ? [diffView(was, is)] : []),
     make('p', { class: 'actions' }, ...actions(), ...(is.version ? [button('Download', () => download(is))] : []),
       make('time', {}, time)),
