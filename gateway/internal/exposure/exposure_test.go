@@ -1,7 +1,6 @@
 package exposure
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -15,22 +14,13 @@ import (
 const chartTrust = "auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"
 
 // registered returns the Settings that others read from the registration of a program with this -trust and token.
-// With the prefix "old ", the program doesn't know MetaKey.
 func registered(t *testing.T, value, token string) Settings {
 	t.Helper()
-	value, isOld := strings.CutPrefix(value, "old ")
 	var trust settings.Trust
 	if err := trust.Set(value); err != nil {
 		t.Fatal(err)
 	}
-	meta := map[string]string{"trust": fmt.Sprintf("%.400s", trust.WithACLs().String())}
-	if trust.On() {
-		meta["key"] = "hash"
-	}
-	if !isOld {
-		meta[MetaKey] = Of(&trust, token).Meta()
-	}
-	return FromMeta(meta)
+	return ParseMeta(Of(&trust, token).Meta())
 }
 
 func summary(openings []cluster.Opening) string {
@@ -43,7 +33,6 @@ func summary(openings []cluster.Opening) string {
 
 func TestFind(t *testing.T) {
 	acls, noACLs := &access.Tokenless{ACLs: true}, &access.Tokenless{}
-	cutOff := "old " + strings.Repeat("10.0.0.1,", 42) + "10.0.0.10,10.10.10.0/24" // ends in /2 after 400 bytes
 	for _, tt := range []struct {
 		name   string
 		consul *access.Tokenless
@@ -56,27 +45,26 @@ func TestFind(t *testing.T) {
 		{name: "the package without ACLs", consul: noACLs, a: "auto", b: "auto,10.0.0.0/8"},
 		{name: "the chart with ACLs", consul: acls, a: chartTrust, b: "none", token: true},
 		{name: "the chart without ACLs", consul: noACLs, a: chartTrust, b: "auto"},
-		{name: "the tutorial", consul: noACLs, a: "any", b: "old any"},
+		{name: "the tutorial", consul: noACLs, a: "any", b: "any"},
 		{name: "nothing secured", consul: &access.Tokenless{ACLs: true, Write: true}, a: "any", b: "any", token: true},
 		{name: "no Consul", a: "loopback", b: "loopback", token: true},
 		{name: "trusted hosts", consul: acls, a: "auto", b: "10.0.0.5,10.1.0.0/24,127.0.0.0/8,fd00::/64", token: true},
-		{name: "a network that all trust", consul: acls, a: "10.0.0.0/8", b: "old 10.0.0.0/8", token: true},
-		{name: "only mutual TLS", consul: noACLs, a: "auto,0.0.0.0/0", b: "old auto,0.0.0.0/0"},
+		{name: "a network that all trust", consul: acls, a: "10.0.0.0/8", b: "10.0.0.0/8", token: true},
+		{name: "only mutual TLS", consul: noACLs, a: "auto,0.0.0.0/0", b: "auto,0.0.0.0/0"},
 		{name: "auto overrides a range", consul: acls, a: "auto", b: "auto,0.0.0.0/0", token: true},
-		{name: "a value that was cut off", consul: acls, a: "auto", b: cutOff, token: true},
 
 		{name: "no -trust", consul: noACLs, a: "auto", b: "any", want: "no_trust b"},
-		{name: "older programs", consul: acls, a: "old auto", b: "old any", want: "no_trust b"},
+		{name: "-trust any beside ACLs", consul: acls, a: "auto", b: "any", token: true, want: "no_trust b"},
 		{name: "all addresses", consul: noACLs, a: "auto", b: "auto,0.0.0.0/0", want: "trusts_all b"},
-		{name: "all addresses everywhere", consul: acls, a: "2000::/3", b: "old 0.0.0.0/1, 128.0.0.0/1", token: true,
+		{name: "all addresses everywhere", consul: acls, a: "2000::/3", b: "0.0.0.0/1, 128.0.0.0/1", token: true,
 			want: "trusts_all a b"},
-		{name: "a large network", consul: acls, a: "old auto", b: "10.0.0.0/16", token: true, want: "trusts_networks b"},
-		{name: "ACLs were disabled", consul: noACLs, a: chartTrust, b: "old auto", token: true, want: "acls_disabled a"},
+		{name: "a large network", consul: acls, a: "auto", b: "10.0.0.0/16", token: true, want: "trusts_networks b"},
+		{name: "ACLs were disabled", consul: noACLs, a: chartTrust, b: "auto", token: true, want: "acls_disabled a b"},
 		{name: "default policy allow", consul: &access.Tokenless{ACLs: true, Read: true, Write: true, Register: true},
 			a: "auto", b: "auto", want: "anonymous_write"},
 		{name: "anonymous reads", consul: &access.Tokenless{ACLs: true, Read: true}, a: "auto", b: "auto", token: true,
 			want: "anonymous_read"},
-		{name: "registered without a token", consul: acls, a: "old auto", b: "auto", want: "default_token b"},
+		{name: "registered without a token", consul: acls, a: "auto", b: "auto", want: "default_token a b"},
 		{name: "the agent's default token", consul: &access.Tokenless{ACLs: true, Register: true}, a: "auto", b: "auto",
 			token: true, want: "default_token a"},
 		{name: "no list of peers", a: "auto", b: "auto", peers: callers.Report{Everybody: true}, want: "no_mutual_tls a"},

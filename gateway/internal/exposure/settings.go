@@ -1,7 +1,6 @@
 package exposure
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -94,25 +93,13 @@ func (s Settings) Meta() string {
 	return strings.Join(words, ",")
 }
 
-// maxTrustMeta is the length at which programs cut off the member "trust" of their registration.
-const maxTrustMeta = 400
-
-// FromMeta returns the Settings of a registered program. An older one has no MetaKey. It has a key if it has -trust,
-// and may have the value of -trust that applies with ACLs.
-func FromMeta(meta map[string]string) Settings {
-	words := strings.Split(meta[MetaKey], ",")
+// ParseMeta is the inverse of Settings.Meta. The Reach of any other text is Unknown.
+func ParseMeta(text string) Settings {
+	words := strings.Split(text, ",")
 	reach := Reach(slices.Index(reachNames, words[0]))
-	trust := cmp.Or(meta["trust"], "none")
-	switch {
-	case meta["key"] == "":
-		return Settings{Reach: Off}
-	case reach > Unknown:
-		hasToken := slices.Contains(words, "token")
-		return Settings{Reach: reach, Auto: slices.Contains(words, "auto"), HasToken: hasToken, NoToken: !hasToken}
-	case trust == "none": // that stands for auto too, with any networks
-		return Settings{Reach: Unknown, Auto: true}
-	case len(trust) >= maxTrustMeta: // the last entry may be 10.0.0.0/2 of 10.0.0.0/24
-		trust = trust[:max(strings.LastIndexByte(trust, ','), 0)]
+	if reach <= Unknown {
+		return Settings{}
 	}
-	return Settings{Reach: ReachOf(trust)}
+	hasToken := slices.Contains(words, "token")
+	return Settings{Reach: reach, Auto: slices.Contains(words, "auto"), HasToken: hasToken, NoToken: !hasToken}
 }

@@ -29,9 +29,6 @@ import (
 func TestOpeningsFromRegistrations(t *testing.T) {
 	entry := func(id, access string, checks ...*api.HealthCheck) *api.ServiceEntry {
 		meta := map[string]string{"node_id": id, exposure.MetaKey: access}
-		if access != "off" {
-			meta["key"] = id
-		}
 		return &api.ServiceEntry{Service: &api.AgentService{ID: id, Meta: meta}, Checks: checks}
 	}
 	services := map[string][]*api.ServiceEntry{
