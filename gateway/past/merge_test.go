@@ -131,6 +131,16 @@ func TestKnown(t *testing.T) {
 	}
 }
 
+// The node c has a new disk, and backfills.
+func TestAnAnswerThatDoesNotCountEndsNoPage(t *testing.T) {
+	source := &Answer{Same: true, Since: at(1), Lines: lines("x11 y12"), Next: place("y12")}
+	u := Union{Query: Query{From: version(10)}, Replicas: abc, Answers: map[string]*Answer{"a": source, "b": source,
+		"c": {Same: true, Since: at(20), Lines: lines("x11"), Next: place("x11")}}}
+	if got, next := u.Merge(); fmt.Sprint(got, next) != fmt.Sprint(source.Lines, source.Next) {
+		t.Errorf("Merge = %v, %v, want the whole page of the sources", got, next)
+	}
+}
+
 // What a node says of a slot counts only if the node speaks for it.
 func TestMergeLeavesOutWhoDoesNotSpeak(t *testing.T) {
 	slot := hashring.SlotOf("x")

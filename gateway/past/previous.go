@@ -116,12 +116,18 @@ func (u *Union) neededDepth(slot int) int {
 	return 0
 }
 
+// mayContribute reports whether any line of a node can count in a chain of the slot.
+func (u *Union) mayContribute(node string, slot int) bool {
+	a := u.Answers[node]
+	return a.inSync(slot) && !u.retainedFrom(a).After(u.Query.From)
+}
+
 // contributes reports whether a line of a node counts in a chain.
 func (u *Union) contributes(node string, slot, depth int, l *Line) bool {
-	a := u.Answers[node]
-	if !a.inSync(slot) || u.retainedFrom(a).After(u.Query.From) {
+	if !u.mayContribute(node, slot) {
 		return false
 	}
+	a := u.Answers[node]
 	if _, kept := a.Former[slot]; kept && u.endedTerms(node, slot, depth) > 0 {
 		return true
 	}

@@ -59,6 +59,12 @@ func TestPreviousReplicasStandInForNewOnes(t *testing.T) {
 			if got, _ := u.Merge(); row.want != refused && !reflect.DeepEqual(got, lines(row.want)) {
 				t.Errorf("the lines are %v, want %s", got, row.want)
 			}
+			if former := row.answers["b"]; row.want != refused && row.want != "" {
+				former.Next = place("x55")
+				if _, next := u.Merge(); next != former.Next {
+					t.Errorf("the page ends at %v, want where that of the former replica does", next)
+				}
+			}
 		})
 	}
 }
