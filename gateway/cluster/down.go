@@ -35,14 +35,14 @@ func (f *Facts) adviseOnDown(s *Status) {
 			return
 		}
 		if f.Copies.Answered[n.ID] {
-			if i := slices.IndexFunc(f.View.Members(), func(m placement.Member) bool {
-				return m.ID == n.ID && m.CheckUnanswered
-			}); i >= 0 {
-				s.addUnansweredCheck(f.View.Members()[i])
+			if m := f.member(n.ID); m.CheckUnanswered {
+				s.addUnansweredCheck(m)
 				return
 			}
-			s.Todo = append(s.Todo,
-				Todo{n.ID + " answers, and fails a check", checks})
+			s.Todo = append(s.Todo, Todo{n.ID + " answers, and " + failsCheck(f.member(n.ID)), checks})
+			return
+		}
+		if m := f.member(n.ID); m.Disk != n.Disk && f.isKeptOutByCheck(m) && !noQuorum { // adviseOnOutsiders names the check
 			return
 		}
 		if addr := f.Namesakes[n.ID]; addr != "" {
@@ -121,6 +121,28 @@ func (f *Facts) isCutOff() bool {
 		passes = passes || !m.Failing && doc.Has(m.ID, m.Disk)
 	}
 	return passes
+}
+
+// member returns the member with an ID, or the zero Member.
+func (f *Facts) member(id string) placement.Member {
+	if i := slices.IndexFunc(f.View.Members(), func(m placement.Member) bool { return m.ID == id }); i >= 0 {
+		return f.View.Members()[i]
+	}
+	return placement.Member{}
+}
+
+// failsCheck names the check that a node fails, unless that is one of ringkv's own.
+func failsCheck(m placement.Member) string {
+	if m.ForeignCheck == "" {
+		return "fails a check"
+	}
+	return fmt.Sprintf("fails the check %.60q", m.ForeignCheck)
+}
+
+// isKeptOutByCheck reports whether a node outside the placement runs, and fails an operator's check.
+func (f *Facts) isKeptOutByCheck(m placement.Member) bool {
+	row, listed := f.outsider(m)
+	return listed && row.State == stateJoining && m.ForeignCheck != ""
 }
 
 // addUnansweredCheck adds that Consul can't reach a node that runs.

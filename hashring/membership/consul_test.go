@@ -119,7 +119,7 @@ func instance(id string, edit ...func(*api.ServiceEntry)) *api.ServiceEntry {
 				"zone": "z"},
 			Weights: api.AgentWeights{Passing: 4, Warning: 1},
 		},
-		Checks: api.HealthChecks{{CheckID: "c", Status: api.HealthPassing}},
+		Checks: api.HealthChecks{{CheckID: "ringkv-node-" + id + ":http", Status: api.HealthPassing}},
 	}
 	for _, f := range edit {
 		f(e)
@@ -157,9 +157,12 @@ func TestConsulQueryReadsEntries(t *testing.T) {
 			Entry{Member: failing, Created: 3}, ""},
 		{"maintenance", func(e *api.ServiceEntry) {
 			e.Checks = append(e.Checks, &api.HealthCheck{
-				CheckID: "_service_maintenance:ringkv-node-n1", Status: api.HealthCritical,
+				CheckID: "_service_maintenance:ringkv-node-n1", Name: "Maintenance", Status: api.HealthCritical,
 			})
-		}, Entry{Member: failing, Created: 3}, ""},
+		}, Entry{Member: with(func(m *placement.Member) { m.Failing, m.ForeignCheck = true, "Maintenance" }), Created: 3}, ""},
+		{"a warning of the machine", func(e *api.ServiceEntry) {
+			e.Checks = append(e.Checks, &api.HealthCheck{CheckID: "updates", Status: api.HealthWarning})
+		}, Entry{Member: whole, Created: 3}, ""},
 		{"a wire version", meta("wire", "4"),
 			Entry{Member: with(func(m *placement.Member) { m.Wire = 4 }), Created: 3}, ""},
 		{"no id", meta("node_id", ""), Entry{}, "node_id is missing"},

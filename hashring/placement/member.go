@@ -24,9 +24,10 @@ type Member struct {
 
 	// Unlisted says that the node isn't registered in the Consul that this program asks.
 	Unlisted bool
-	// Failing says that Consul doesn't recommend the node: one of its checks fails, whoever made
-	// that check, or the node isn't registered any more.
+	// Failing says that Consul doesn't recommend the node: it has a registry.FailedCheck, or isn't registered any more.
 	Failing bool
+	// ForeignCheck is the name of the failed check if an operator has added it, as for maintenance mode. It is any text.
+	ForeignCheck string
 	// CheckUnanswered says that Consul gets the node's heartbeats, and no response to its own HTTP check. That is also so
 	// for a moment after the node has registered, and for some seconds after it has died.
 	CheckUnanswered bool

@@ -64,9 +64,11 @@ func (d Desired) ttlCheckID() string  { return d.ServiceID() + ":ttl" }
 // shared reports whether others have attached checks to a service of ringkv, such as an operator's
 // maintenance. Then it isn't ours to remove.
 func shared(serviceID string, checks []string) bool {
-	return slices.ContainsFunc(checks, func(id string) bool {
-		return id != serviceID+":http" && id != serviceID+":ttl"
-	})
+	return slices.ContainsFunc(checks, func(id string) bool { return !isOwnCheck(serviceID, id) })
+}
+
+func isOwnCheck(serviceID, checkID string) bool {
+	return checkID == serviceID+":http" || checkID == serviceID+":ttl"
 }
 
 // complete sets the defaults, and takes Addr apart. Whoever reads the flags has checked the rest.

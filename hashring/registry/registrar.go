@@ -147,13 +147,34 @@ func (r *Registrar) Drain(ctx context.Context, forGood bool) error {
 // endedText is the last output of the TTL check, in every release.
 const endedText = "The process has ended."
 
+// FailedCheck returns a check for which Consul doesn't recommend a registration, or nil. It prefers the checks of others,
+// such as maintenance mode. Their warnings don't count, as in Consul's DNS: they are mostly about the machine, such as
+// its pending updates.
+func FailedCheck(e *api.ServiceEntry) (failed *api.HealthCheck, isOwn bool) {
+	for _, check := range e.Checks {
+		switch own := isOwnCheck(e.Service.ID, check.CheckID); {
+		case check.Status == api.HealthPassing:
+		case own:
+			failed = check
+		case check.Status != api.HealthWarning:
+			return check, false
+		}
+	}
+	return failed, failed != nil
+}
+
+// Passes reports whether a registration has no FailedCheck.
+func Passes(e *api.ServiceEntry) bool {
+	failed, _ := FailedCheck(e)
+	return failed == nil
+}
+
 // HasEnded reports whether the program of a registration has said that it ends, or fails both of its
 // checks. Such a registration may stay for good, if the agent's token can't deregister it.
 func HasEnded(e *api.ServiceEntry) bool {
 	failing := 0
 	for _, check := range e.Checks {
-		own := check.CheckID == e.Service.ID+":http" || check.CheckID == e.Service.ID+":ttl"
-		if own && check.Status == api.HealthCritical {
+		if isOwnCheck(e.Service.ID, check.CheckID) && check.Status == api.HealthCritical {
 			if failing++; failing == 2 || check.Output == endedText {
 				return true
 			}

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/program"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/registry"
 )
 
 // This file tells a gateway that hangs from one that has lost Consul. Both keep their connections to the other nodes, and
@@ -55,7 +56,7 @@ func (n *node) surveyGateways(ctx context.Context, probe membership.Probe) (s ga
 	for _, e := range entries {
 		m := placement.Member{Addr: net.JoinHostPort(e.Service.Address, strconv.Itoa(e.Service.Port))}
 		m.ID = m.Addr
-		passes[m.Addr] = passes[m.Addr] || e.Checks.AggregatedStatus() == api.HealthPassing
+		passes[m.Addr] = passes[m.Addr] || registry.Passes(e)
 		failsHTTP := slices.ContainsFunc(e.Checks, func(c *api.HealthCheck) bool {
 			return c.CheckID == e.Service.ID+":http" && c.Status == api.HealthCritical
 		})
