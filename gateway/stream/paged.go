@@ -42,13 +42,14 @@ const (
 type pagedStream struct {
 	*stream
 
-	mu     sync.Mutex // guards the fields below, which keepAlive uses too
-	out    *bufio.Writer
-	isIdle bool // nothing was sent since keepAlive last looked
+	mu     sync.Mutex    // guards the fields below, which keepAlive uses too
+	out    *bufio.Writer // see bufferLocked
+	isIdle bool          // nothing was sent since keepAlive last looked
 
-	hasRecords bool           // the client has got something since the last batch
-	records    int            // how many the present batch has
-	unchecked  *guard.Scanner // see checkNextKeys
+	releaseTurn func()         // nil between turns
+	hasRecords  bool           // the client has got something since the last batch
+	records     int            // how many the present batch has
+	unchecked   *guard.Scanner // see checkNextKeys
 }
 
 // A pageLine begins a page.
@@ -73,7 +74,7 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	if err != nil {
 		return err
 	}
-	p := &pagedStream{stream: s, out: bufio.NewWriterSize(s.body, 32<<10)}
+	p := &pagedStream{stream: s}
 	from := s.positionOfCursor()
 	if from.Since.IsZero() && from.After == "" {
 		s.resets.WithLabelValues(string(isNew)).Inc()
@@ -81,6 +82,7 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
 	reader := s.store.Tail(folder, from, p, mem)
+	defer reader.Close()
 	nextChange, stop := s.store.Notify(folder)
 	defer stop()
 
@@ -114,12 +116,7 @@ func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange 
 	for isHeartbeat := true; ; {
 		changed := nextChange()
 		p.records = 0
-		if isHeartbeat {
-			if err := p.checkNextKeys(ctx); err != nil {
-				return err
-			}
-		}
-		at, began, err := reader.Read(ctx)
+		at, began, err := p.readBatch(ctx, reader, isHeartbeat)
 		if err == nil {
 			err = p.checkSource(ctx)
 		}
@@ -154,6 +151,21 @@ func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange 
 			}
 		}
 	}
+}
+
+// readBatch sends a batch, but for its last line.
+func (p *pagedStream) readBatch(ctx context.Context, reader guard.Tail, isHeartbeat bool) (
+	_ tail.Position, began time.Time, _ error,
+) {
+	defer p.endTurn()
+	err := p.beginTurn(ctx)
+	if err == nil && isHeartbeat {
+		err = p.checkNextKeys(ctx)
+	}
+	if err != nil {
+		return tail.Position{}, time.Time{}, err
+	}
+	return reader.Read(ctx)
 }
 
 // checkNextKeys authorizes the next page of the folder's names. So a client that has lost its rights to some keys learns
@@ -206,10 +218,11 @@ func (p *pagedStream) Record(rec record.Record) (err error) {
 	p.records++
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	out := p.bufferLocked()
 	if rec.Deleted {
-		_, err = p.out.Write(appendDeletion(p.out.AvailableBuffer(), rec.Key))
+		_, err = out.Write(appendDeletion(out.AvailableBuffer(), rec.Key))
 	} else {
-		_, err = p.out.Write(keyfile.AppendLineWithHolder(p.out.AvailableBuffer(), rec))
+		_, err = out.Write(keyfile.AppendLineWithHolder(out.AvailableBuffer(), rec))
 	}
 	return err
 }
@@ -234,14 +247,7 @@ func (p *pagedStream) sendEnd(end partEnd) error {
 func writeLine[L pageLine | partEnd | map[string]checkpoint.Source](p *pagedStream, line L) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return json.NewEncoder(p.out).Encode(line)
-}
-
-func (p *pagedStream) flush() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.isIdle = false
-	return p.out.Flush()
+	return json.NewEncoder(p.bufferLocked()).Encode(line)
 }
 
 // keepAlive sends an empty line if nothing was sent since its last call, as during a long query of history.
@@ -249,8 +255,8 @@ func (p *pagedStream) keepAlive(context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isIdle {
-		_, _ = io.WriteString(p.out, "\n") // the stream's next write gets the error
-		_ = p.out.Flush()
+		_, _ = io.WriteString(p.bufferLocked(), "\n") // the stream's next write gets the error
+		_ = p.flushLocked()
 	}
 	p.isIdle = true
 }

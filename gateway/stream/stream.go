@@ -22,6 +22,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/consulkv"
@@ -61,6 +62,7 @@ type server struct {
 	router   *httpapi.Router
 	logs     *logReader
 	resuming *limits.Budget // for the names that resumed streams have yet to send
+	turns    *limits.Queue  // of paged streams
 	resets   *prometheus.CounterVec
 	lastEnd  atomic.Pointer[endLine] // the latest one of any stream
 }
@@ -78,9 +80,11 @@ func Mount(r *httpapi.Router, o Options) {
 	if o.Readers == nil {
 		o.Readers = new(readers.Readers)
 	}
+	o.Tail.Recent = semaphore.NewWeighted(maxRecentRecords)
 	s := &server{Options: o, store: guard.NewStore(guard.Backend{Streams: o.Watcher, Tail: o.Tail, List: o.Tail.Store}),
 		router: r, margin: o.Tail.Margin, hasTail: o.Tail.Store != nil,
 		logs:     newLogReader(o.History, r.Limits),
+		turns:    newTurns(r.Limits),
 		resuming: r.Values().Budget().Share(r.Values().MaxInflight/4, ""),
 		resets: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{Name: "ringkv_stream_resets_total",
 			Help: "Times that a /watch/ stream sent its whole folder, by reason. A client without a cursor has the " +

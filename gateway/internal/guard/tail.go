@@ -20,6 +20,9 @@ func (s *Store) Tail(folder Prefix, from tail.Position, sink tail.Sink, mem *lim
 // Read is tail.Reader.Read.
 func (t Tail) Read(ctx context.Context) (tail.Position, time.Time, error) { return t.reader.Read(ctx) }
 
+// Close is tail.Reader.Close.
+func (t Tail) Close() { t.reader.Close() }
+
 // NeedsPolling is tail.Reader.NeedsPolling.
 func (t Tail) NeedsPolling() bool { return t.reader.NeedsPolling() }
 

@@ -27,7 +27,9 @@ const busyKeyLines = 64
 // catchUp is one pass over all keys that may have changed, and returns when it began. It leaves r.feeds nil unless they
 // name all later changes.
 func (r *Reader) catchUp(ctx context.Context) (began time.Time, _ error) {
-	r.awaitCatchUp(ctx)
+	if err := r.awaitCatchUp(ctx); err != nil {
+		return began, err
+	}
 	began, r.isUnstable, r.hasMissed = r.Now(), false, false
 	isResumed := r.at.After != ""
 	since := earlier(r.at.Since, r.nodes.missedSince)
@@ -85,6 +87,9 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 		q.After = *next
 		if n := len(lines); n >= busyKeyLines && lines[n-busyKeyLines].Key == next.Key {
 			q.After.Version = record.Version{HLC: math.MaxUint64, Writer: math.MaxUint64}
+		}
+		if err := r.Sink.Yield(ctx, 0); err != nil {
+			return err
 		}
 	}
 }
@@ -186,7 +191,10 @@ func (r *Reader) scan(ctx context.Context, began time.Time) error {
 				delete(unlisted, key)
 			}
 		}
-		return upTo >= r.at.After, r.sendChanged(ctx, covered, nil)
+		if err := r.sendChanged(ctx, covered, nil); err != nil {
+			return false, err
+		}
+		return upTo >= r.at.After, r.Sink.Yield(ctx, 0)
 	}
 	feeds, err := r.Store.Scan(ctx, r.Folder, opt, page)
 	r.feeds = feeds

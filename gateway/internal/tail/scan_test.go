@@ -69,6 +69,8 @@ func (c *copyOfKeys) EndPart(_ context.Context, _ Position, upTo string) error {
 	return nil
 }
 
+func (*copyOfKeys) Yield(context.Context, time.Duration) error { return nil }
+
 // The first page's range ends in tombstones, up to m. Then k is created, which no later page lists.
 func TestAScanSendsAKeyThatIsCreatedAmongTombstonesItHasPassed(t *testing.T) {
 	for name, rest := range map[string]func(page func(string, ...string)){
