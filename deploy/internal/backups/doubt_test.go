@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"filippo.io/age"
@@ -23,6 +24,7 @@ type timeline struct {
 	in      *memory
 	to      Recipients
 	newest  Source
+	draft   *Draft // of the last call of add
 	padding int    // bytes of the large value in the next backups, besides the usual ones
 	cluster string // the ID in the next backups; empty as from a gateway of release 0.4
 }
@@ -58,7 +60,8 @@ func (l *timeline) add(ago, firstAgo, keys int) (name string) {
 	if err == nil {
 		name, err = draft.Publish(l.t.Context(), l.in, about)
 	}
-	if err != nil {
+	l.draft = draft
+	if err != nil && l.in.putErr == nil {
 		l.t.Fatal(err)
 	}
 	l.newest = Source{Place: l.in, Name: name}
@@ -273,4 +276,40 @@ func TestABackupThatKnowsNothingOfItsClusterDisplacesNoPredecessor(t *testing.T)
 	last := l.add(9, 9, 300)
 	l.cluster = ""
 	l.wantKept(last, l.add(0, forgotten, 200))
+}
+
+func TestFreeSpaceKeepsWhatMayBeTheLastGoodBackup(t *testing.T) {
+	for name, c := range map[string]struct {
+		ago, keys []int // of the stored backups
+		damaged   int   // the index of one that is cut short, or -1
+		newKeys   int
+		kept      []int
+	}{
+		"expired ones go":                  {[]int{22, 21, 20, 1}, []int{90, 90, 90, 90}, -1, 90, []int{3}},
+		"the newest stays at any age":      {[]int{22, 21, 20}, []int{90, 90, 90}, -1, 90, []int{2}},
+		"the newest whole one stays":       {[]int{22, 21, 1}, []int{90, 90, 90}, 2, 90, []int{1, 2}},
+		"much larger than the new one":     {[]int{22, 21, 1}, []int{250, 250, 150}, -1, 100, []int{1, 2}},
+		"much larger than the last stored": {[]int{22, 21, 1}, []int{250, 250, 100}, -1, 250, []int{1, 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachTimeline(t, func(t *testing.T, l *timeline) {
+				var want []string
+				for i, ago := range c.ago {
+					stored := l.add(ago, 30, c.keys[i])
+					if i == c.damaged {
+						l.in.files[stored] = l.in.files[stored][:1000]
+					}
+					if slices.Contains(c.kept, i) {
+						want = append(want, stored)
+					}
+				}
+				l.in.putErr = syscall.ENOSPC
+				l.add(0, 30, c.newKeys)
+				_, err := FreeSpace(t.Context(), l.in, l.draft, noon, 7)
+				if got := slices.Sorted(maps.Keys(l.in.files)); err != nil || !slices.Equal(got, want) {
+					t.Errorf("the place has %q (%v), want %q", got, err, want)
+				}
+			})
+		})
+	}
 }

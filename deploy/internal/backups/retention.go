@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"ringkv/deploy/internal/place"
 )
 
 // Pruned is what Prune has done.
@@ -43,9 +45,41 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 		b := &backup{stored: stored{name: newest.Name, time: now}}
 		b.size, at, inv.all = inv.labelOf(ctx, b).size, len(inv.all), append(inv.all, b)
 	}
-	// As a rule, only the new backup and the old ones have to be opened.
-	made := inv.all[at]
 	spared := map[*backup]bool{}
+	p = inv.spareBeside(ctx, inv.all[at], old, spared)
+	p.Deleted, err = inv.remove(ctx, old, spared)
+	if err != nil {
+		return Pruned{Deleted: p.Deleted}, err
+	}
+	return p, nil
+}
+
+// FreeSpace is Prune for a place that has had no space for a draft, which may be nil or unfinished. It keeps what Prune
+// would keep beside that draft. Since the next attempt may fail too, it also keeps the newest whole backup at any age,
+// and what Prune keeps beside that.
+func FreeSpace(ctx context.Context, in place.Place, failed *Draft, now time.Time, keepDays int) (deleted int, _ error) {
+	inv, err := newInventory(ctx, Source{Place: in})
+	old := expired(inv.all, now, keepDays)
+	if err != nil || len(old) == 0 {
+		return 0, err
+	}
+	spared := map[*backup]bool{}
+	for _, b := range inv.lastGood(ctx, inv.all, func(*backup) bool { return true }) {
+		spared[b] = true
+		inv.spareBeside(ctx, b, old, spared)
+	}
+	if failed != nil && failed.label.keys > 0 {
+		b := &backup{stored: stored{time: now, size: failed.label.size}, label: failed.label, keys: failed.keys,
+			isOpened: true, isParsed: true}
+		inv.all = append(inv.all, b)
+		inv.spareBeside(ctx, b, old, spared)
+	}
+	return inv.remove(ctx, old, spared)
+}
+
+// spareBeside adds to spared the backups that have to stay if made is the newest, and names those that are old. As a
+// rule, only made and the old ones have to be opened.
+func (inv *inventory) spareBeside(ctx context.Context, made *backup, old []*backup, spared map[*backup]bool) (p Pruned) {
 	spare := func(lastGood [][]*backup) (named []Spared) {
 		for _, found := range lastGood {
 			if !spared[found[0]] && slices.Contains(old, found[0]) { // a fallback for an unexpired one needs no remark
@@ -69,18 +103,23 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 			p.Predecessors = append(p.Predecessors, spare(inv.lastOf(ctx, s))...)
 		}
 	}
+	return p
+}
+
+// remove deletes the old backups that aren't spared.
+func (inv *inventory) remove(ctx context.Context, old []*backup, spared map[*backup]bool) (deleted int, _ error) {
 	if err := cmp.Or(ctx.Err(), inv.err); err != nil {
-		return Pruned{}, fmt.Errorf("%w. No backup was deleted, since it might be the last good one", err)
+		return 0, fmt.Errorf("%w. No backup was deleted, since it might be the last good one", err)
 	}
 	for _, b := range old {
 		if spared[b] {
 			continue
-		} else if err := newest.Place.Remove(ctx, b.name); err != nil {
-			return p, fmt.Errorf("delete %s in %s: %w", b.name, newest.Place, err)
+		} else if err := inv.from.Place.Remove(ctx, b.name); err != nil {
+			return deleted, fmt.Errorf("delete %s in %s: %w", b.name, inv.from.Place, err)
 		}
-		p.Deleted++
+		deleted++
 	}
-	return p, nil
+	return deleted, nil
 }
 
 // expired returns the backups that are too old to keep.

@@ -25,7 +25,7 @@ func (f folder) String() string { return string(f) }
 
 func (f folder) path(name string) string { return filepath.Join(string(f), name) }
 
-// Put also removes the parts that killed programs have left, once it has succeeded.
+// Put also removes the parts that killed programs have left, once it has succeeded or has run out of space.
 func (f folder) Put(ctx context.Context, name string, content *io.SectionReader) error {
 	if err := makeDir(filepath.Clean(string(f))); err != nil {
 		return err
@@ -41,10 +41,12 @@ func (f folder) Put(ctx context.Context, name string, content *io.SectionReader)
 		err = renameToNew(part.Name(), f.path(name))
 	}
 	_ = os.Remove(part.Name()) // if it stays, a later Put removes it
+	if err == nil || IsFull(err) {
+		f.removeAbandoned(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	f.removeAbandoned(ctx)
 	return syncDir(string(f))
 }
 

@@ -4,7 +4,9 @@ package place
 
 import (
 	"context"
+	"errors"
 	"io"
+	"syscall"
 	"time"
 )
 
@@ -28,4 +30,12 @@ type File struct {
 	Name     string
 	Size     int64
 	Modified time.Time // when the file was stored, by the clock of the place
+}
+
+// errBucketFull says that a bucket has reached its quota, or that the service's disks are full.
+var errBucketFull = errors.New("delete files, or raise the quota")
+
+// IsFull reports whether an error is for lack of space or quota.
+func IsFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, errBucketFull)
 }

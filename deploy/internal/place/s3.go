@@ -244,6 +244,8 @@ func (b bucket) explain(err error, needs string) error {
 		return fs.ErrNotExist
 	case response.Code == minio.PreconditionFailed || response.Code == "ConditionalRequestConflict":
 		return fs.ErrExist
+	case response.StatusCode == http.StatusInsufficientStorage || strings.HasSuffix(response.Code, "QuotaExceeded"):
+		return fmt.Errorf("%w: %w", with(""), errBucketFull)
 	case response.Code == minio.NoSuchBucket:
 		return with(". Create the bucket, or check its name and " + b.endpointVariable)
 	case response.Code == "AuthorizationHeaderMalformed" || response.StatusCode == http.StatusMovedPermanently:
