@@ -3,6 +3,7 @@
 package processes
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,38 @@ import (
 
 	"ringkv/hashring/membership/consultest"
 )
+
+// Names that mean something else in a path move in both directions, also in a folder that is read in pieces.
+func TestOddNamesMove(t *testing.T) {
+	t.Parallel()
+	m := newMigration(t, consultest.StartDurable(t))
+	want := []string{"app/plain", "app/./a", "app/100%", "app/a?b#c", "app/a b"}
+	for i := range 1100 {
+		want = append(want, fmt.Sprintf("app//k%04d", i))
+	}
+	slices.Sort(want)
+	for some := range slices.Chunk(want, 64) {
+		var ops api.KVTxnOps
+		for _, key := range some {
+			ops = append(ops, &api.KVTxnOp{Verb: api.KVSet, Key: key, Value: []byte(key)})
+		}
+		if ok, _, _, err := m.Consul.Client.KV().Txn(ops, nil); !ok {
+			t.Fatal(err)
+		}
+	}
+	expect := func(when string, keys *api.KV, want []string) {
+		t.Helper()
+		if got, _, err := keys.Keys("app/", "", nil); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("%s has %d keys, want %d: %v", when, len(got), len(want), err)
+		}
+	}
+	m.move(t, "adopt", "app/", "g1")
+	expect("after adopt, ringkv", apiAt(t, m.Address(t, "g1")).KV(), want)
+	m.run(t, "finish -yes app/", 0)
+	expect("after finish, Consul", m.Consul.Client.KV(), nil)
+	m.move(t, "release", "app/", "g1")
+	expect("after release, Consul", m.Consul.Client.KV(), want)
+}
 
 // Consul has ACLs, and refuses some names in transactions, as it does after 1.22.3.
 func TestNamesThatANewerConsulRefuses(t *testing.T) {

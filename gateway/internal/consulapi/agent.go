@@ -152,15 +152,6 @@ func Unreadable(err error) error {
 // TxnURL is the path of transactions.
 var TxnURL = url.URL{Path: "/v1/txn"}
 
-// KeyURL returns the path of a key. A name such as a//b is escaped, because Consul would redirect it to the clean path.
-func KeyURL(key string) url.URL {
-	u := url.URL{Path: "/v1/kv/" + key}
-	if httpapi.CleanPath(u.Path) != u.Path {
-		u.RawPath = "/v1/kv/" + strings.ReplaceAll(url.PathEscape(key), ".", "%2E")
-	}
-	return u
-}
-
 // GetAll returns the elements of the JSON array that a consistent GET responds with. After a 404 there are none.
 func GetAll[T any](ctx context.Context, a Agent, from url.URL) (found []T, _ error) {
 	resp, err := a.Send(ctx, http.MethodGet, from, url.Values{"consistent": {""}}, nil)
@@ -230,9 +221,18 @@ func (a Agent) DelayedKeys(ctx context.Context, keys []string) (found []string, 
 	return found, nil
 }
 
-// isDelayed is DelayedKeys for one key, without a transaction. If Consul refuses the name in a path too, no client can
+// isDelayed is DelayedKeys for one key. If Consul takes the name neither in a transaction nor in a path, no client can
 // lock the key there.
 func (a Agent) isDelayed(ctx context.Context, key string) (bool, error) {
+	if !FitsPath(key) {
+		_, err := a.Txn(ctx, &consul.KVTxnOp{Verb: consul.KVLock, Key: key})
+		if refused, ok := errors.AsType[*Rollback](err); ok {
+			return len(refused.DelayedOps()) > 0, nil
+		} else if RefusesName(err) {
+			return false, nil
+		}
+		return false, err
+	}
 	resp, err := a.Send(ctx, http.MethodPut, KeyURL(key), url.Values{"acquire": {""}}, nil)
 	if err != nil {
 		return false, err
@@ -249,17 +249,21 @@ func (a Agent) isDelayed(ctx context.Context, key string) (bool, error) {
 // Txn runs a transaction, and returns the ModifyIndex of its last result. If Consul rolls the transaction back, the
 // error is a *Rollback.
 func (a Agent) Txn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, err error) {
-	result, _, err := a.sendTxn(ctx, nil, ops...)
+	result, err := a.sendTxn(ctx, nil, ops...)
 	if n := len(result.Results); err == nil && n > 0 && result.Results[n-1].KV != nil {
 		index = result.Results[n-1].KV.ModifyIndex
 	}
 	return index, err
 }
 
+// A txnResponse is the body of the response to a transaction.
+type txnResponse struct {
+	consul.TxnResponse
+	ResultsFilteredByACLs bool // Consul sends no FilteredHeader for a transaction
+}
+
 // sendTxn is Txn, and returns the whole response.
-func (a Agent) sendTxn(ctx context.Context, query url.Values, ops ...*consul.KVTxnOp) (
-	result consul.TxnResponse, _ http.Header, _ error,
-) {
+func (a Agent) sendTxn(ctx context.Context, query url.Values, ops ...*consul.KVTxnOp) (result txnResponse, _ error) {
 	type wrapped struct{ KV *consul.KVTxnOp }
 	request := make([]wrapped, len(ops))
 	for i, op := range ops {
@@ -267,25 +271,25 @@ func (a Agent) sendTxn(ctx context.Context, query url.Values, ops ...*consul.KVT
 	}
 	body, err := json.Marshal(request)
 	if err != nil {
-		return result, nil, err
+		return result, err
 	}
 	resp, err := a.Send(ctx, http.MethodPut, TxnURL, query, body)
 	if err != nil {
-		return result, nil, err
+		return result, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusConflict {
-		return result, nil, ErrorOf(resp)
+		return result, ErrorOf(resp)
 	}
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
-		return result, nil, Unreadable(err)
+		return result, Unreadable(err)
 	}
 	if len(result.Errors) > 0 && result.Errors[0] != nil {
-		return result, nil, &Rollback{*result.Errors[0], result.Errors}
+		return result, &Rollback{*result.Errors[0], result.Errors}
 	} else if resp.StatusCode != http.StatusOK {
-		return result, nil, Unreadable(errors.New("a rollback without a reason"))
+		return result, Unreadable(errors.New("a rollback without a reason"))
 	}
-	return result, resp.Header, nil
+	return result, nil
 }
 
 // List requests the keys that begin with prefix. The caller must close the result.

@@ -14,7 +14,10 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/txnname"
+	"ringkv/gateway/keyname"
+	"ringkv/hashring/membership/consultest"
 )
 
 // FuzzSplitter takes names that are separated by commas.
@@ -38,7 +41,7 @@ func FuzzSplitter(f *testing.F) {
 		var listed []string
 		for _, p := range s.finish() {
 			some := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !p.has(name) })
-			if len(some) > s.limit || len(some) != p.wanted || !strings.HasPrefix(p.name, s.prefix) {
+			if len(some) > s.limit || len(some) != len(p.wanted) || !strings.HasPrefix(p.name, s.prefix) {
 				t.Errorf("the piece %+v has %q, and the limit is %d", p, some, s.limit)
 			}
 			listed = append(listed, some...)
@@ -49,12 +52,26 @@ func FuzzSplitter(f *testing.F) {
 	})
 }
 
-// A folder is Consul's KV with the optional validation of names. It maps each key to its ModifyIndex.
+// A release says what some versions of Consul do with odd names.
+type release string
+
+const (
+	redirects     release = "1.14"
+	cleansPaths   release = "1.22"
+	validatesTxns release = "after 1.22.3"
+)
+
+// A folder is Consul's KV. It maps each key to the index of its creation, which is also its ModifyIndex.
 type folder struct {
+	release  release
 	keys     map[string]uint64
-	largest  int // the most values in one response
+	leftOut  string               // a key that lists of values don't have
+	onList   func(names []string) // is called after each list of values, unless it is nil
+	largest  int                  // the most values in one response
 	requests int
 }
+
+func (f *folder) agent() Agent { return AgentFor(f, httptest.NewRequest(http.MethodGet, "/", nil)) }
 
 func (f *folder) Send(r *http.Request) (*http.Response, error) {
 	f.requests++
@@ -68,29 +85,45 @@ func (f *folder) Send(r *http.Request) (*http.Response, error) {
 			query.Set("recurse", "")
 		}
 	}
+	if !isTxn && name != "" && f.release != redirects {
+		name = httpapi.CleanPath(name)
+	}
 	switch isDenied := strings.HasPrefix(name, "secret/"); {
 	case !isTxn && strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }):
 		w.WriteHeader(http.StatusBadRequest)
+		return w.Result(), nil
+	case f.release == redirects && httpapi.CleanPath(r.URL.Path) != r.URL.Path:
+		w.WriteHeader(http.StatusMovedPermanently)
 		return w.Result(), nil
 	case !isTxn && isDenied:
 		w.WriteHeader(http.StatusForbidden)
 		return w.Result(), nil
 	case isDenied && f.keys[name] != 0:
-		w.Header().Set(FilteredHeader, "true")
 		_, _ = w.WriteString("{}")
 		return w.Result(), nil
-	case txnname.MayBeRefused(name):
+	case isTxn && f.release == validatesTxns && txnname.MayBeRefused(name):
+		http.Error(w, "Invalid key in transaction", http.StatusBadRequest)
+		return w.Result(), nil
+	case !isTxn && f.release != redirects && keyname.ValidateAsConsul(name) != nil:
 		http.Error(w, "invalid key name", http.StatusInternalServerError)
 		return w.Result(), nil
 	}
 	var names []string
 	var pairs []consul.KVPair
 	for _, key := range slices.Sorted(maps.Keys(f.keys)) {
+		if key == f.leftOut && query.Has("recurse") {
+			continue
+		}
 		if key == name || (query.Has("keys") || query.Has("recurse")) && strings.HasPrefix(key, name) {
-			names, pairs = append(names, key), append(pairs, consul.KVPair{Key: key, ModifyIndex: f.keys[key]})
+			names, pairs = append(names, key), append(pairs, consul.KVPair{Key: key, CreateIndex: f.keys[key], ModifyIndex: f.keys[key]})
 		}
 	}
-	w.Header().Set(IndexHeader, fmt.Sprint(slices.Max(slices.Collect(maps.Values(f.keys)))))
+	if !isTxn {
+		w.Header().Set(IndexHeader, fmt.Sprint(slices.Max(slices.Collect(maps.Values(f.keys)))))
+	}
+	if f.onList != nil && query.Has("recurse") {
+		defer f.onList(names)
+	}
 	if isTxn {
 		var result consul.TxnResponse
 		for i := range pairs {
@@ -127,7 +160,7 @@ func TestAWalk(t *testing.T) {
 		"a write of a key that's unwanted": {meanwhile: func(keys map[string]uint64) { keys["app/0/9-pinned"] = 2 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &folder{keys: map[string]uint64{"app/0/9-pinned": 1, "apple": 1}}
+			f := &folder{release: validatesTxns, keys: map[string]uint64{"app/0/9-pinned": 1, "apple": 1}}
 			for i := range 2 * PieceKeys {
 				f.keys[fmt.Sprint("app/0/", i)] = 1
 			}
@@ -135,7 +168,7 @@ func TestAWalk(t *testing.T) {
 				f.keys[key] = 1
 			}
 			wanted := func(key string) bool { return strings.HasPrefix(key, "app/") && !strings.HasSuffix(key, "pinned") }
-			agent := AgentFor(f, httptest.NewRequest(http.MethodGet, "/", nil))
+			agent := f.agent()
 			walk, err := agent.Walk(t.Context(), "app/", wanted)
 			if err != nil {
 				t.Fatal(err)
@@ -171,9 +204,155 @@ func TestAWalk(t *testing.T) {
 	}
 }
 
+// walkAll returns a walk over all keys with a prefix, and the keys that it has had until its end.
+func walkAll(t *testing.T, a Agent, prefix string) (walk *Walk, keys []string, err error) {
+	t.Helper()
+	if walk, err = a.Walk(t.Context(), prefix, func(string) bool { return true }); err != nil {
+		t.Fatal(err)
+	}
+	defer walk.Close()
+	for {
+		p, err := walk.Next(t.Context())
+		if p == nil {
+			return walk, keys, err
+		}
+		keys = append(keys, p.Key)
+	}
+}
+
+// oddPrefixes mean something else in a path, or are rejected there.
+var oddPrefixes = []string{"app//", "app/./", "app/../", "app/http://host/", "/", "//", "./", "../", " app/", "app/a ", "app/a%20b/",
+	"app/%2E%2E/", "app/%2F", "app/100%/", "app/?raw#", "app/\t/"}
+
+// keysBelow returns more keys than a piece has, sorted.
+func keysBelow(prefix string) []string {
+	keys := []string{prefix}
+	for i := range PieceKeys + 100 {
+		keys = append(keys, fmt.Sprintf("%sk%04d", prefix, i))
+	}
+	return keys
+}
+
+// checkOddNames reads keysBelow(odd) from a Consul whose only other key is app/plain.
+func checkOddNames(t *testing.T, a Agent, odd string) {
+	t.Helper()
+	below := keysBelow(odd)
+	for prefix, want := range map[string][]string{odd: below, "": slices.Sorted(slices.Values(append(below, "app/plain")))} {
+		walk, got, err := walkAll(t, a, prefix)
+		if err != nil || !slices.Equal(got, want) || walk.SawLaterWrite || walk.Index == 0 {
+			t.Errorf("with keys in %q, the walk over %q has %d of %d keys, the index %d, SawLaterWrite %t, and the error %v",
+				odd, prefix, len(got), len(want), walk.Index, walk.SawLaterWrite, err)
+		}
+	}
+	for _, key := range below[:2] {
+		if p, err := a.Get(t.Context(), key); p == nil || p.Key != key {
+			t.Errorf("Get(%q) = %v, %v", key, p, err)
+		}
+	}
+}
+
+func TestNoNameIsSpecial(t *testing.T) {
+	for _, r := range []release{redirects, cleansPaths, validatesTxns} {
+		t.Run(string(r), func(t *testing.T) {
+			for _, odd := range oddPrefixes {
+				f := &folder{release: r, keys: map[string]uint64{"app/plain": 1}}
+				for _, key := range keysBelow(odd) {
+					f.keys[key] = 1
+				}
+				checkOddNames(t, f.agent(), odd)
+			}
+		})
+	}
+}
+
+// A realAgent sends requests to a Consul, and follows no redirect.
+type realAgent string
+
+func (addr realAgent) Send(r *http.Request) (*http.Response, error) {
+	r.URL.Scheme, r.URL.Host = "http", string(addr)
+	return http.DefaultTransport.RoundTrip(r)
+}
+
+func agentWithToken(c *consultest.Agent, token string) Agent {
+	return AgentFor(realAgent(c.Addr), httptest.NewRequest(http.MethodGet, "/?token="+token, nil))
+}
+
+func TestOddNamesInARealConsul(t *testing.T) {
+	c := consultest.StartACL(t)
+	root := agentWithToken(c, consultest.Root)
+	store := func(keys ...string) error {
+		for some := range slices.Chunk(keys, MaxTxnOps) {
+			var ops []*consul.KVTxnOp
+			for _, key := range some {
+				ops = append(ops, &consul.KVTxnOp{Verb: consul.KVSet, Key: key})
+			}
+			if _, err := root.Txn(t.Context(), ops...); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, odd := range []string{"app/../", "/", "app/a%20b/", "app//"} {
+		if _, err := c.Client.KV().DeleteTree("", nil); err != nil {
+			t.Fatal(err)
+		}
+		if err := store(append(keysBelow(odd), "app/plain")...); err == nil {
+			checkOddNames(t, root, odd)
+		} else if !RefusesName(err) {
+			t.Fatal(err)
+		}
+	}
+	limited := agentWithToken(c, c.Grant(`key_prefix "app/" { policy = "read" } key "app//k0001" { policy = "deny" }`).SecretID)
+	if walk, _, err := walkAll(t, limited, "app//"); err != nil || !walk.IsFiltered {
+		t.Errorf("a walk by transactions doesn't tell that a key is hidden: %v", err)
+	}
+	if p, err := limited.Get(t.Context(), "app//k0001"); err != ErrHidden {
+		t.Errorf("Get of a hidden key = %v, %v", p, err)
+	}
+}
+
+func TestAWalkAccountsForEveryName(t *testing.T) {
+	const key = "app/k0007"
+	for name, c := range map[string]struct {
+		leftOut           string
+		before, afterList func(keys map[string]uint64) // before the first piece, and after the list that should have key
+	}{
+		"a key is left out":                     {leftOut: key},
+		"a key is left out, and another is new": {leftOut: key, before: func(keys map[string]uint64) { keys[key+"a"] = 2 }},
+		"a key is deleted":                      {before: func(keys map[string]uint64) { delete(keys, key) }},
+		"a key is deleted, and created again": {before: func(keys map[string]uint64) { delete(keys, key) },
+			afterList: func(keys map[string]uint64) { keys[key] = 2 }},
+	} {
+		for _, size := range []int{10, PieceKeys + 100} {
+			f := &folder{release: cleansPaths, keys: map[string]uint64{}, leftOut: c.leftOut}
+			for _, key := range keysBelow("app/")[:size] {
+				f.keys[key] = 1
+			}
+			f.onList = func(names []string) {
+				if c.afterList != nil && slices.Contains(names, "app/k0006") {
+					c.afterList(f.keys)
+				}
+			}
+			walk, err := f.agent().Walk(t.Context(), "app/", func(string) bool { return true })
+			if err != nil {
+				t.Fatal(err)
+			}
+			if c.before != nil {
+				c.before(f.keys)
+			}
+			for p := new(consul.KVPair); p != nil; {
+				p, err = walk.Next(t.Context())
+			}
+			if isLost := c.leftOut != ""; (err != nil) != isLost || isLost && !strings.Contains(err.Error(), key) {
+				t.Errorf("%s: the walk over %d keys ends with %v", name, size, err)
+			}
+		}
+	}
+}
+
 func TestGetTellsAnAbsentKeyFromAHiddenOne(t *testing.T) {
-	f := &folder{keys: map[string]uint64{"secret/a": 1, "app/a": 1}}
-	agent := AgentFor(f, httptest.NewRequest(http.MethodGet, "/", nil))
+	f := &folder{release: validatesTxns, keys: map[string]uint64{"secret/a": 1, "app/a": 1}}
+	agent := f.agent()
 	for key, want := range map[string]error{"secret/a": ErrHidden, "secret/b": nil, "app/\tb": nil, "app/\uFFFD": nil} {
 		if p, err := agent.Get(t.Context(), key); p != nil || err != want || f.largest > 0 {
 			t.Errorf("Get(%q) = %v, %v after a list of %d values, want the error %v", key, p, err, f.largest, want)

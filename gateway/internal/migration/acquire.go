@@ -3,6 +3,7 @@ package migration
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 
@@ -158,16 +159,24 @@ func (m *Migration) checkFreeInConsul(r *http.Request, key, session string) erro
 // readLeftInConsul reads a key from Consul with the client's token. If Consul denies that, it tries this process's own
 // token, because a client that -trust admits may have no token.
 func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair, error) {
-	found, err := consulapi.GetAll[consul.KVPair](r.Context(), m.agentFor(r), consulapi.KeyURL(key))
-	if len(found) > 0 {
-		return found[0], err
-	} else if err == nil || httpapi.ProblemOf(err).Outcome != httpapi.Forbidden {
-		return consul.KVPair{}, err
-	}
 	var pair *consul.KVPair
-	// Use this process's own token only if the key needs no special encoding in a URL. Consul redirects a name such as
-	// a/../b to its clean path, which may be another API route, and the token must not be sent there.
-	if consulapi.KeyURL(key).RawPath == "" {
+	var err error
+	if consulapi.FitsPath(key) {
+		var found []*consul.KVPair
+		found, err = consulapi.GetAll[*consul.KVPair](r.Context(), m.agentFor(r), consulapi.KeyURL(key))
+		if len(found) > 0 {
+			pair = found[0]
+		}
+	} else {
+		pair, err = m.agentFor(r).Get(r.Context(), key)
+	}
+	isDenied := errors.Is(err, consulapi.ErrHidden) || err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden
+	if !isDenied {
+		return *cmp.Or(pair, new(consul.KVPair)), err
+	}
+	// Use this process's own token only if the key can stand in a path. Consul redirects a name such as a/../b to its
+	// clean path, which may be another API route, and the token must not be sent there.
+	if consulapi.FitsPath(key) {
 		pair, err = m.opt.Own.Get(r.Context(), key, consul.QueryOptions{})
 	}
 	if err != nil {

@@ -67,6 +67,18 @@ func setBoth(value string) string {
 		`{"KV":{"Verb":"set","Key":"app/b","Value":%[1]s}}]`, encoded)
 }
 
+func TestAFolderWhoseNameFitsNoPathMoves(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.inConsul("1", "app/a\u00a0b/k")
+		g := w.gateway("app/")
+		g.ok("POST /folders?folder=app/a%C2%A0b/&to=ringkv", `"copies": 1`)
+		g.ok("POST /folders/finish?folder=app/a%C2%A0b/", `"deletes": 1`)
+		if g.count("GET /v1/kv/app/a%C2%A0") > 0 {
+			t.Error("the mover has sent a path that Consul rejects")
+		}
+	})
+}
+
 func TestTheFinalPassComparesOnlyWhatHasChanged(t *testing.T) {
 	withLargeApp(t, func(w *world, a, b *gateway) {
 		b.ok("PUT /v1/kv/app/held?acquire=" + first + " 1")

@@ -297,8 +297,14 @@ func TestAClientThatCannotReadInConsulBecomesNoSecondHolder(t *testing.T) {
 		acquire("locks/b").want(http.StatusInternalServerError, "send a token")
 		acquire("locks/b").want(http.StatusOK, "true")
 
-		g.trap("GET /v1/kv/locks", 0).result <- httpapi.Forbidden.WithDetail("Permission denied")
+		g.trap("PUT /v1/txn", 0).result <- httpapi.Forbidden.WithDetail("Permission denied")
 		g.want(acquisitions("locks/../../agent/self", second)[1], http.StatusInternalServerError, "send a token")
+
+		w.consul.put(consul.KVPair{Key: "locks//a", Session: first})
+		g.want(acquisitions("locks//a", second)[1], http.StatusInternalServerError, "another session holds")
+		if g.count("GET /v1/kv/locks%2F") > 0 {
+			t.Error("a lock was looked up by a path, in which its name means another key")
+		}
 	})
 }
 
