@@ -8,7 +8,15 @@ set -eu
 image=${CONSUL_IMAGE:-hashicorp/consul:1.22.3}
 mkdir -p "$1"
 target=$(cd "$1" && pwd)/consul
-if command -v consul >/dev/null || [ -x "$target" ]; then
+
+# is_installed fails for a build from source that doesn't have the router which go.mod asks for.
+is_installed() {
+	[ -x "$target" ] || return 1
+	built=$(go version -m "$target" 2>/dev/null) || return 0
+	! echo "$built" | grep -q 'mod.github.com/hashicorp/consul.v1\.14\.' || echo "$built" | grep -q httpmuxgo121=1
+}
+
+if is_installed || { [ ! -x "$target" ] && command -v consul >/dev/null; }; then
 	exit 0
 fi
 
@@ -21,7 +29,7 @@ give_up() {
 exec 9>"$target.lock"
 if command -v flock >/dev/null && ! flock -n 9; then
 	flock 9
-	[ -x "$target" ] || give_up
+	is_installed || give_up
 	exit 0
 fi
 
@@ -34,7 +42,7 @@ from_image() {
 	"$target.new" version && mv "$target.new" "$target"
 }
 
-echo "there is no consul on PATH: looking for it in the image $image"
+echo "there is no consul on PATH, or $target is outdated: looking for it in the image $image"
 if from_image >/dev/null 2>&1; then
 	echo "copied consul out of the image"
 else

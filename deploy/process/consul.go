@@ -3,6 +3,7 @@
 package process
 
 import (
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 )
 
 // A Consul is one Consul server that listens on the loopback interface.
@@ -46,9 +48,13 @@ func (c Consul) Command() (Command, error) {
 		args = append(args, "-server", "-bootstrap-expect=1",
 			"-data-dir="+filepath.Join(c.Dir, c.Name), "-hcl=performance { raft_multiplier = 1 }")
 	}
+	env := []string{"CHECKPOINT_DISABLE=1"} // disables the online check for updates
+	// A build of 1.14 from source that is on PATH gets the router of the releases, as one by make consul has.
+	if built, err := buildinfo.ReadFile(path); err == nil && strings.HasPrefix(built.Main.Version, "v1.14.") {
+		env = append(env, "GODEBUG=httpmuxgo121=1")
+	}
 	return Command{
-		Name: c.Name, Path: path, Args: append(args, c.Args...),
-		Env: []string{"CHECKPOINT_DISABLE=1"}, // disables the online check for updates
+		Name: c.Name, Path: path, Args: append(args, c.Args...), Env: env,
 		Log: filepath.Join(c.Dir, c.Name+".log"),
 	}, nil
 }

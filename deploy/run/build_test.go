@@ -21,8 +21,9 @@ done
 [ "$1" = list ] || eval "$THEN"
 `
 
-func TestConsulBuildShowsProgress(t *testing.T) {
-	path := t.TempDir() // has neither consul nor docker
+// pathWithGo returns a PATH with a script as go, and with neither consul nor docker.
+func pathWithGo(t *testing.T, script string) string {
+	path := t.TempDir()
 	for _, tool := range []string{"date", "dirname", "grep", "mkdir", "rm", "sleep", "timeout", "uname"} {
 		found, err := exec.LookPath(tool)
 		tier.NeedTools(t, err)
@@ -30,9 +31,38 @@ func TestConsulBuildShowsProgress(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.WriteFile(filepath.Join(path, "go"), []byte(fakeGo), 0o700); err != nil {
+	if err := os.WriteFile(filepath.Join(path, "go"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
+	return path
+}
+
+func TestAConsulWithAnotherRouterIsBuiltAgain(t *testing.T) {
+	// The consul of this test is a text, which stands for its build information.
+	path := pathWithGo(t, "#!/bin/sh\ncase $1 in version) grep . \"$3\" ;; build) echo rebuilt >\"$4\" ;; esac\n")
+	const fromSource = "\tmod\tgithub.com/hashicorp/consul\tv1.14.11\th1:x\n"
+	for before, isOutdated := range map[string]bool{
+		fromSource: true,
+		fromSource + "\tbuild\tDefaultGODEBUG=httpmuxgo121=1\n": false,
+		"\tmod\tgithub.com/hashicorp/consul\t(devel)\n":         false,
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "consul"), []byte(before), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		cmd := exec.CommandContext(t.Context(), "../consul/install.sh", dir)
+		cmd.Env = []string{"PATH=" + path + ":" + dir}
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		if after, err := os.ReadFile(filepath.Join(dir, "consul")); err != nil || (string(after) != before) != isOutdated {
+			t.Errorf("a consul with %q has %q afterwards, %v", before, after, err)
+		}
+	}
+}
+
+func TestConsulBuildShowsProgress(t *testing.T) {
+	path := pathWithGo(t, fakeGo)
 	for _, c := range []struct {
 		then, seconds string
 		status        int

@@ -99,6 +99,19 @@ func TestContractWhereVersionsDiffer(t *testing.T) {
 	})
 }
 
+// The tests would miss each request that a release of 1.14 redirects, if its build from source had a later router.
+func TestConsul114HasTheRouterOfItsReleases(t *testing.T) {
+	agent := consultest.Start(t)
+	if consultest.AtLeast(t, agent.Client, 1, 15) {
+		t.Skip("this is a later Consul")
+	}
+	client := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	tr := &transcript{t: t, client: client, url: "http://" + agent.Addr}
+	if got := tr.roundTrip("GET /v1/kv/a%2F%2Fb"); got.status != http.StatusMovedPermanently {
+		t.Errorf("an escaped a//b gets %d, want a redirect", got.status)
+	}
+}
+
 func agentRequests(tr *transcript) {
 	tr.send(
 		"GET /v1/agent/self",
