@@ -61,9 +61,13 @@ func runBlock(t *testing.T, b block, consul, ringkv store) {
 		}
 		got.send(r)
 	}
+	valuesDiffer := false // ringkv has served a path that Consul 1.14 redirects
 	for i, r := range b.rows {
 		if want != nil && want.answers[i].refusesTxnKey() {
 			want = nil
+		}
+		if want != nil && want.answers[i].status == http.StatusMovedPermanently && got.answers[i].status == http.StatusOK {
+			valuesDiffer = true
 		}
 		answers := recorded[r.line]
 		if len(answers) > 0 {
@@ -71,6 +75,7 @@ func runBlock(t *testing.T, b block, consul, ringkv store) {
 		}
 		switch {
 		case ringkv.forwards && (want == nil || ringkv.except.MatchString(r.line)):
+		case ringkv.forwards && valuesDiffer && r.line == "GET ?recurse":
 		case r.differs != nil:
 			if !ringkv.forwards || got.answers[i].status != want.answers[i].status {
 				r.differs.check(t, r.line, got.answers[i])
