@@ -125,7 +125,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingkvNodeDown",severity="warning"}', value: 1}
 
-  - name: two nodes are down, and the gateway is too old to judge
+  - name: two nodes are down, and no gateway judges
     interval: 1m
     input_series:
       - {series: 'ringkv_ring_passing_nodes{instance="g"}', values: '3x30'}

@@ -23,6 +23,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/replica"
 	"ringkv/node/store/jsonstore"
 )
@@ -86,7 +87,7 @@ func firstView(nodes int) (*placement.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	return placement.NewView(doc, &registered)
+	return placementtest.NewView(doc, &registered)
 }
 
 func askHandler(ctx context.Context, handler http.Handler) asker {

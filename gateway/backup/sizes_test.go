@@ -38,7 +38,7 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	slices.Sort(keys)
 	var reads, asked atomic.Int64
 	f.Before(func(clustertest.Op, string) error { reads.Add(1); return nil })
-	view, err := placement.NewView(placementtest.Chain(t, 1, "a"), &placement.Snapshot{
+	view, err := placementtest.NewView(placementtest.Chain(t, 1, "a"), &placement.Snapshot{
 		Members: []placement.Member{{Member: hashring.Member{ID: "a", Weight: 1}, Addr: "a:1"}}})
 	if err != nil {
 		t.Fatal(err)

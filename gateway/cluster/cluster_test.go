@@ -9,6 +9,7 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // factsOf returns what is known of a cluster that is well. Its nodes have 4 GiB each.
@@ -31,7 +32,7 @@ func factsOf(t *testing.T, replicas int) Facts {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.View, err = placement.NewView(doc, snap); err != nil {
+	if f.View, err = placementtest.NewView(doc, snap); err != nil {
 		t.Fatal(err)
 	}
 	for slot := range f.Copies.Slots {

@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // A scene is a cluster in words. A node is a letter, and "b2" is b with its second disk.
@@ -109,7 +110,7 @@ func (sc *scene) judge(t *testing.T) Status {
 	if sc.facts != nil {
 		sc.facts(&f, snap)
 	}
-	if sc.view, err = placement.NewView(doc, snap); err != nil {
+	if sc.view, err = placementtest.NewView(doc, snap); err != nil {
 		t.Fatal(err)
 	}
 	co, err := coordinator.New(nil, sc, record.NewClock(time.Now, 1, time.Second), coordinator.Options{WriteQuorum: sc.writeQuorum})

@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // inZones returns the facts of a cluster with a node n1, n2 and so on for each letter, which is its zone. A dash is a
@@ -30,7 +31,7 @@ func inZones(t *testing.T, zones string, replicas int) Facts {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.View, err = placement.NewView(doc, snap); err != nil {
+	if f.View, err = placementtest.NewView(doc, snap); err != nil {
 		t.Fatal(err)
 	}
 	return f

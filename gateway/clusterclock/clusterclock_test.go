@@ -49,7 +49,7 @@ func (f *fleet) run(t *testing.T, skews map[string]time.Duration, test func(t *t
 		for _, id := range []string{"a", "b", "c"} {
 			snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
 		}
-		view, err := placement.NewView(placementtest.Chain(t, 3, "a b c"), snap)
+		view, err := placementtest.NewView(placementtest.Chain(t, 3, "a b c"), snap)
 		if err != nil {
 			t.Fatal(err)
 		}

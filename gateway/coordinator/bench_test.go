@@ -9,6 +9,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // instant answers at once, so that a benchmark measures the coordinator alone.
@@ -42,7 +43,7 @@ func benchmark(b *testing.B, operate func(*coordinator.Coordinator) error) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	view, err := placement.NewView(doc, snap)
+	view, err := placementtest.NewView(doc, snap)
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/handoff"
 	"ringkv/node/replica"
 	"ringkv/node/store"
@@ -138,7 +139,7 @@ func (c *cluster) viewOf(ids []string) *placement.View {
 			placement.Member{Member: hashring.Member{ID: id, Weight: 1},
 				Disk: c.nodes[id].diskName(), Addr: id + ":1", Failing: !slices.Contains(ids, id)})
 	}
-	view, err := placement.NewView(c.doc, snap)
+	view, err := placementtest.NewView(c.doc, snap)
 	if err != nil {
 		c.t.Fatal(err)
 	}

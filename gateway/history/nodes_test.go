@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/poll"
 )
 
@@ -33,7 +34,7 @@ func view(t *testing.T, doc *placement.Document, failing ...string) *placement.V
 		snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: n.ID},
 			Addr: n.ID + ":1", Disk: n.Disk, Failing: slices.Contains(failing, n.ID)})
 	}
-	v, err := placement.NewView(doc, snap)
+	v, err := placementtest.NewView(doc, snap)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -367,7 +368,7 @@ func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
 		v := view(t, doc, row.failing)
 		if row.isGone {
 			var err error
-			if v, err = placement.NewView(doc, &placement.Snapshot{Changed: at(1), Members: v.Members()[:2]}); err != nil {
+			if v, err = placementtest.NewView(doc, &placement.Snapshot{Changed: at(1), Members: v.Members()[:2]}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -86,7 +86,7 @@ func (w watched) View() *placement.View {
 	for _, id := range strings.Fields(w.listed) {
 		seen.Members = append(seen.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
 	}
-	view, err := placement.NewView(placementtest.Chain(w.t, 3, "a b c"), seen)
+	view, err := placementtest.NewView(placementtest.Chain(w.t, 3, "a b c"), seen)
 	if err != nil {
 		w.t.Fatal(err)
 	}

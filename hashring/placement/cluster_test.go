@@ -89,7 +89,7 @@ func TestWhichConsulIsTheOwn(t *testing.T) {
 			}
 			return all
 		}
-		view, err := placement.NewView(logged(t, "p", 0, tt.nodes), &placement.Snapshot{
+		view, err := placementtest.NewView(logged(t, "p", 0, tt.nodes), &placement.Snapshot{
 			Members: members(tt.answering + " " + tt.silent)})
 		if err != nil || view.IsOwnConsul(members(tt.listed)) != tt.own {
 			t.Errorf("%+v doesn't hold: %v", tt, err)

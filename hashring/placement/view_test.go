@@ -50,10 +50,7 @@ func show(v *View) string {
 
 func TestViewTellsWhoIsAsked(t *testing.T) {
 	d := chain(t, 3, "a/1 b/1 c/1")
-	v, err := NewView(d, passing(0, "a/1 c/1"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	v := (*View)(nil).Next(d, passing(0, "a/1 c/1"))
 	for _, tt := range []struct {
 		doc  *Document
 		snap *Snapshot

@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // SkewedCoordinator returns the part of a gateway that reads and writes keys, with a clock that is ahead by offset. The
@@ -50,7 +51,7 @@ func (c *Cluster) healthyView(t testing.TB) *placement.View {
 		m.ID, m.Weight = n.ID, n.Weight
 		snapshot.Members = append(snapshot.Members, m)
 	}
-	view, err := placement.NewView(doc, snapshot)
+	view, err := placementtest.NewView(doc, snapshot)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
@@ -43,7 +44,7 @@ func placed(t *testing.T) (views [2]*placement.View) {
 	doc, err := placement.First(replicatest.NodesOf("a", "b", "c", "d"), 3, "test")
 	for i := range views {
 		if err == nil {
-			views[i], err = placement.NewView(doc, &placement.Snapshot{})
+			views[i], err = placementtest.NewView(doc, &placement.Snapshot{})
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -17,7 +17,7 @@ func TestPastLooksOnlyAtTheSlotsOfTheNode(t *testing.T) {
 	for i := range 30 {
 		ids = append(ids, fmt.Sprint("n", i))
 	}
-	v, err := placement.NewView(placementtest.Chain(t, 3, strings.Join(ids, " ")), new(placement.Snapshot))
+	v, err := placementtest.NewView(placementtest.Chain(t, 3, strings.Join(ids, " ")), new(placement.Snapshot))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
@@ -64,7 +65,7 @@ func setWithoutA(t *testing.T, slot int) *placement.ReplicaSet {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := placement.NewView(doc, &placement.Snapshot{})
+	v, err := placementtest.NewView(doc, &placement.Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}

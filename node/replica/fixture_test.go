@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/handoff"
 	"ringkv/node/replica"
 	"ringkv/node/store"
@@ -148,7 +149,7 @@ func view(t *testing.T, disk string) *placement.View {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := placement.NewView(doc, &placement.Snapshot{})
+	v, err := placementtest.NewView(doc, &placement.Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/handoff"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
@@ -86,7 +87,7 @@ func join(t *testing.T, st *troubledStore, answer answerer, more ...string) *joi
 		snap.Members = append(snap.Members, placement.Member{
 			Member: hashring.Member{ID: n.ID, Weight: 1}, Disk: n.Disk, Addr: n.ID + ":1"})
 	}
-	view, err := placement.NewView(doc, snap)
+	view, err := placementtest.NewView(doc, snap)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +130,7 @@ func inOrderForK(t *testing.T, ids ...string) []placement.Node {
 		if err != nil {
 			t.Fatal(err)
 		}
-		view, err := placement.NewView(doc, &placement.Snapshot{})
+		view, err := placementtest.NewView(doc, &placement.Snapshot{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -380,7 +381,7 @@ func TestFullDiskHoldsUpAMoveAndNotItsRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		view, err := placement.NewView(next, j.snap)
+		view, err := placementtest.NewView(next, j.snap)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,6 +6,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // Node b wants to stop. Node a stays and is in sync, unless a case says otherwise.
@@ -20,7 +21,7 @@ func TestObstacleToStopping(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	view, err := placement.NewView(doc, &snap)
+	view, err := placementtest.NewView(doc, &snap)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 	"ringkv/node/replica"
 	"ringkv/node/store/datadir"
 	"ringkv/node/store/jsonstore"
@@ -169,7 +170,7 @@ func viewOf(t *testing.T, dir string) *placement.View {
 		healthy.Members = append(healthy.Members, placement.Member{
 			Member: hashring.Member{ID: n.ID, Weight: n.Weight}, Addr: n.ID, Disk: n.Disk})
 	}
-	view, err := placement.NewView(doc, &healthy)
+	view, err := placementtest.NewView(doc, &healthy)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 const (
@@ -248,7 +249,7 @@ func TestAnErasureAsksEachNodeThatMayHaveData(t *testing.T) {
 				m.Member, m.Addr = hashring.Member{ID: oddNode, Weight: 1}, "odd:1"
 				snap.Members = slices.Insert(snap.Members, 1, *m)
 			}
-			if c.view, err = placement.NewView(doc, snap); err != nil {
+			if c.view, err = placementtest.NewView(doc, snap); err != nil {
 				t.Fatal(err)
 			}
 			c.respond = always(erasure.Report{SetAside: true}, nil)

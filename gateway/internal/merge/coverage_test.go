@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // testSlot is the only slot that these tests look at.
@@ -42,7 +43,7 @@ func viewOf(t *testing.T, history string, lost ...string) *placement.View {
 			t.Fatal(err)
 		}
 	}
-	view, err := placement.NewView(doc, &placement.Snapshot{})
+	view, err := placementtest.NewView(doc, &placement.Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // All slots move from a, b, c in epoch 0 to d, e, f in epoch 1. Who has to name the keys of a slot,
@@ -26,7 +27,7 @@ func TestNamesOfAMovingSlot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	view, err := placement.NewView(next, &placement.Snapshot{})
+	view, err := placementtest.NewView(next, &placement.Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +101,7 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	view, err := placement.NewView(doc, snap)
+	view, err := placementtest.NewView(doc, snap)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +135,7 @@ func TestKeysOfAMovingSlotAreSettledByBothEpochs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	view, err := placement.NewView(next, &placement.Snapshot{})
+	view, err := placementtest.NewView(next, &placement.Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,12 +7,13 @@ import (
 	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // Node a has a proof in each case. It held the slot in epoch 0, and the placement has moved on to epoch 1.
 func TestOnlyAWholeReplicaOfTheLatestEpochStandsIn(t *testing.T) {
 	doc := viewOf(t, "abc ade").Document()
-	view, err := placement.NewView(doc, &placement.Snapshot{Members: []placement.Member{
+	view, err := placementtest.NewView(doc, &placement.Snapshot{Members: []placement.Member{
 		{Member: hashring.Member{ID: "a", Weight: 1}, Addr: "a:1"}}})
 	if err != nil {
 		t.Fatal(err)

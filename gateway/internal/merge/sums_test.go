@@ -5,6 +5,7 @@ import (
 
 	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // Equal sums prove nothing unless those who sent them are a quorum that is in sync.
@@ -14,7 +15,7 @@ func TestSumsCountOnlyFromNodesThatHoldWhatThePlacementSays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	view, err := placement.NewView(doc, &placement.Snapshot{})
+	view, err := placementtest.NewView(doc, &placement.Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // moving returns a view of a chain of generations, each a list of nodes, of which passing pass.
@@ -39,7 +40,7 @@ func moving(t *testing.T, passing string, lists ...string) *placement.View {
 			Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":1", Disk: "1", Replicas: 3,
 		})
 	}
-	view, err := placement.NewView(doc, snap)
+	view, err := placementtest.NewView(doc, snap)
 	if err != nil {
 		t.Fatal(err)
 	}

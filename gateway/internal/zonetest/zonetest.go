@@ -9,6 +9,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/placement/placementtest"
 )
 
 // View returns the view of a cluster that has had these numbers of nodes, one in each generation. The nodes are called
@@ -37,7 +38,7 @@ func View(t testing.TB, down string, sizes ...int) *placement.View {
 		snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: n.ID, Zone: n.Zone, Weight: 1},
 			Addr: n.ID + ":1", Failing: strings.Contains(down, n.Zone)})
 	}
-	view, err := placement.NewView(doc, snap)
+	view, err := placementtest.NewView(doc, snap)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,3 +30,11 @@ func Chain(t testing.TB, replicas int, lists ...string) *placement.Document {
 	}
 	return d
 }
+
+// NewView joins doc and snap. The error says what is wrong with doc.
+func NewView(doc *placement.Document, snap *placement.Snapshot) (*placement.View, error) {
+	if err := doc.Validate(); err != nil {
+		return nil, err
+	}
+	return (*placement.View)(nil).Next(doc, snap), nil
+}

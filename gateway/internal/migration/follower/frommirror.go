@@ -61,7 +61,8 @@ func (f *Follower) ReconciledView(ctx context.Context) (*ownership.View, error) 
 		}
 		mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
 		// The mirror, Consul's copy of the ownership table, shows whether the table has lost entries of -consul-keys
-		// (pins). But old nodes write no mirror, so also add the pins of the table that this process checked last.
+		// (pins). But a table from 0.4 has no mirror at first, so also add the pins of the table that this process
+		// checked last.
 		if last := f.mirror.reconciled.Load(); err == nil && last != nil {
 			mirror.Table.TakePinsOf(last)
 		}
