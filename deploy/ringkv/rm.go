@@ -90,6 +90,7 @@ func runRm(ctx context.Context, c call, flags *flag.FlagSet) error {
 	if errors.Is(readErr, client.ErrNoKey) || readErr == nil && strings.HasSuffix(c.arg(), "/") {
 		err = c.refuseFolder(ctx, readErr == nil)
 	}
+	run := c.gateway.BeginRun()
 	switch {
 	case err != nil:
 	case c.needsTransaction(ctx, readErr):
@@ -109,7 +110,7 @@ func runRm(ctx context.Context, c call, flags *flag.FlagSet) error {
 		return fmt.Errorf("rm %s through the gateway %s: %w", printable(c.arg()), c.gateway, err)
 	}
 	inform("deleted %s, through the gateway %s", printable(c.arg()), c.gateway)
-	undo := c.undoOfDelete(ctx, flags)
+	undo := c.undoOfDelete(ctx, flags, run)
 	if c.json {
 		err = c.printJSON(rmResult{Deleted: true, Key: c.arg(), Undo: undo})
 	}

@@ -1,6 +1,10 @@
 package record
 
-import "context"
+import (
+	"context"
+	"fmt"
+	"strconv"
+)
 
 // An Author is the client for which a gateway writes. Its tag is mixed into the Writer of each
 // version, so that history can name the client, and records need no field for that. Versions stay
@@ -71,14 +75,55 @@ func (m mirrorer) Writes(v Version) {
 // IsMirrored reports whether v was made under AsMirror. That also holds for one in 2^32 of all other writers.
 func (v Version) IsMirrored() bool { return v.Writer&^lowerHalf == mirrorMark }
 
+// A Run is a random number by which a client tells the writes of one job from all others, also from those of clients with
+// the same address and token. It replaces the lower half of their Writer, at any gateway. 0 stands for no run.
+type Run uint32
+
+// RunHeader has the Run of a request, as Run.String writes it.
+const RunHeader = "Ringkv-Run"
+
+// String returns eight hexadecimal digits.
+func (r Run) String() string { return fmt.Sprintf("%08x", uint32(r)) }
+
+// ParseRun reads the text of Run.String. It returns 0 for any other text.
+func ParseRun(text string) Run {
+	if len(text) != 8 {
+		return 0
+	}
+	number, _ := strconv.ParseUint(text, 16, 32) // 0 after an error
+	return Run(number)
+}
+
+// Made reports whether v was made under InRun with r. That also holds for one in 2^32 of all other writers.
+func (r Run) Made(v Version) bool { return r != 0 && Run(v.Writer&lowerHalf) == r }
+
+// InRun returns the context for the writes of a run. Its Author learns their versions as WithoutRun returns them, so all
+// runs of a client count as one writer there.
+func InRun(ctx context.Context, client Author, r Run) context.Context {
+	return context.WithValue(ctx, AuthorKey{}, runner{client, r})
+}
+
+// WithoutRun returns the part of a Writer that doesn't depend on its Run.
+func WithoutRun(writer uint64) uint64 { return writer &^ lowerHalf }
+
+// A runner is the Author of InRun.
+type runner struct {
+	Author
+	run Run
+}
+
+func (r runner) Writes(v Version) { r.Author.Writes(Version{v.HLC, WithoutRun(v.Writer)}) }
+
 // By returns v with the tag of an author, or v itself for nil.
 func (v Version) By(author Author) Version {
-	switch author.(type) {
+	switch author := author.(type) {
 	case nil:
 	case copier:
 		v.Writer = v.Writer&lowerHalf | author.Tag()
 	case mirrorer:
 		v.Writer = (v.Writer^author.Tag())&lowerHalf | mirrorMark
+	case runner:
+		v.Writer = WithoutRun(v.Writer^author.Tag()) | uint64(author.run)
 	default:
 		v.Writer ^= author.Tag()
 	}

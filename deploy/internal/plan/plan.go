@@ -151,6 +151,9 @@ func (p *Plan) commit(ctx context.Context) (err error) {
 	case p.mode == transaction:
 		err = p.commitAtomically(ctx)
 	default:
+		p.mu.Lock()
+		p.Undo.Writes.run = p.Gateway.BeginRun()
+		p.mu.Unlock()
 		err = p.commitKeyByKey(ctx)
 	}
 	if err == nil && !p.DryRun && p.todo > 0 {
@@ -212,6 +215,7 @@ func (p *Plan) reportSecondInterrupt() (stop func()) {
 		p.mu.Lock()
 		output.Insist("interrupted when %d of %s were %s. The outcome of the writes in flight is unknown: look at "+
 			"ringkv log", p.done, output.Count(p.todo, "key"), p.Verb.orChange().Outcome)
+		p.Undo.Writes.expectMore()
 		insistOnUndo(p.Undo.Command())
 		os.Exit(130) // as a shell reports death by SIGINT
 	})

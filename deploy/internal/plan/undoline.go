@@ -34,10 +34,13 @@ func (l *UndoLine) add(version record.Version, changes []changeset.Change) {
 	if version.IsZero() {
 		return
 	}
-	l.Writes.extend(version)
 	for _, c := range changes {
+		if c.Check {
+			continue
+		}
+		l.Writes.extend(version, c.Delete)
 		isSampled := func(key string) bool { return l.placeOf(key) == l.placeOf(c.Key) }
-		if !c.Check && len(l.samples) < len(l.Places) && !slices.ContainsFunc(l.samples, isSampled) {
+		if len(l.samples) < len(l.Places) && !slices.ContainsFunc(l.samples, isSampled) {
 			l.samples = append(l.samples, c.Key)
 		}
 	}

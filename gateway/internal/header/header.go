@@ -16,6 +16,7 @@ var (
 	ConsulNamespace = named("X-Consul-Namespace")
 	ConsulPartition = named("X-Consul-Partition")
 	ConsulToken     = named("X-Consul-Token")
+	Run             = named("Ringkv-Run")
 	UserAgent       = named("User-Agent")
 )
 

@@ -20,6 +20,9 @@ info:
     header too, it is whole only if it ends with the additional line `{"end":true}`. Send the header behind any
     proxy, since some end a broken response cleanly.
 
+    A write may have the header `Ringkv-Run`, with eight random hexadecimal digits. Its version then ends in those, so a job
+    can find its own writes in `/log/`.
+
     With the header `Ringkv-Keep-Alive: true`, an export and `/du` send an empty line every 10 seconds, and repeat that
     header. An error with a status below 500 that comes after the first line is then the last line.
 

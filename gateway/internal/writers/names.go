@@ -56,10 +56,7 @@ func (n *Names) Load(ctx context.Context, numbers []uint64) {
 	reads.SetLimit(readsAtOnce)
 	for i := 0; i < len(missing) && ctx.Err() == nil; i++ {
 		reads.Go(func() error {
-			rec, err := n.from.Get(ctx, keyOf(missing[i]), coordinator.ReadOptions{})
-			if who, ok := parse(rec.Value); ok && err == nil {
-				found[i] = string(who.encode())
-			}
+			found[i] = n.read(ctx, missing[i])
 			return nil
 		})
 	}
@@ -71,6 +68,20 @@ func (n *Names) Load(ctx context.Context, numbers []uint64) {
 	if ctx.Err() != nil {
 		n.from = nil
 	}
+}
+
+// read returns the note of a number, or else that of its client's runs, as JSON. It returns "" if there is none.
+func (n *Names) read(ctx context.Context, number uint64) string {
+	for _, number := range []uint64{number, record.WithoutRun(number)} {
+		rec, err := n.from.Get(ctx, keyOf(number), coordinator.ReadOptions{})
+		if err != nil {
+			return ""
+		}
+		if who, ok := parse(rec.Value); ok {
+			return string(who.encode())
+		}
+	}
+	return ""
 }
 
 // JSON returns the note of a number that the last Load was given, as a JSON object. It is empty if

@@ -29,6 +29,7 @@ type world struct {
 	tokens                map[string]string // descriptions
 	storeDown, consulDown bool
 	hangs                 bool
+	run                   record.Run // that of the next requests
 	puts, gets, asked     int
 }
 
@@ -99,6 +100,7 @@ func (w *world) send(request, from, token string) (number uint64) {
 	r := httptest.NewRequest(method, path, nil)
 	r.RemoteAddr = from
 	r.Header.Set("X-Consul-Token", token)
+	r.Header.Set(record.RunHeader, w.run.String())
 	w.Tag(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if author := record.AuthorOf(r.Context()); author != nil {
 			v := record.Version{Writer: 7}.By(author)
@@ -248,8 +250,8 @@ func TestLookupsOfALog(t *testing.T) {
 		names := NewNames(w)
 		names.Load(t.Context(), []uint64{1, 2, 1})
 		names.Load(t.Context(), []uint64{2, 3})
-		if w.gets != 3 {
-			t.Errorf("%d reads for three numbers", w.gets)
+		if w.gets != 6 {
+			t.Errorf("%d reads for three numbers without a note, want two each", w.gets)
 		}
 		page := make([]uint64, 1000)
 		for first := range uint64(40) {
@@ -308,4 +310,24 @@ func BenchmarkWrite(b *testing.B) {
 	for write := knownWrite(); b.Loop(); {
 		write()
 	}
+}
+
+func TestAllRunsOfAClientShareOneNote(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		var number uint64
+		for w.run = 1; w.run <= 2*maxClients; w.run++ {
+			number = w.write("secret")
+			if !w.run.Made(record.Version{Writer: number}) {
+				t.Fatalf("the run %v has written as %016x", w.run, number)
+			}
+		}
+		w.want(t, number, withToken)
+		if len(w.records) != 1 {
+			t.Errorf("the runs have taken %d notes, want 1", len(w.records))
+		}
+		w.want(t, w.send("PUT /kv/a", "10.0.0.8:1", ""), `{"client":"10.0.0.8","gateway":"gw"}`)
+		if step := w.send("POST /mirrors/a/", "10.0.0.7:1", ""); w.run.Made(record.Version{Writer: step}) {
+			t.Error("a mirror's step belongs to a run")
+		}
+	})
 }
