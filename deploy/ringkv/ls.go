@@ -38,6 +38,7 @@ Consul are left out.`,
 		long := flags.Bool("l", false, "also show each key's size in bytes, when it was written, when it expires, and "+
 			"the session that holds its lock")
 		return func(ctx context.Context, c call) error {
+			c.gateway.ReadAsMachine()
 			if err := c.gateway.CheckIsGateway(ctx); err != nil {
 				return err
 			} else if *long {

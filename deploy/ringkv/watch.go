@@ -32,6 +32,7 @@ CONSUL_HTTP_TOKEN_FILE again. Ctrl-C or a closed pipe ends watch with status 0.`
 }
 
 func runWatch(ctx context.Context, c call) error {
+	c.gateway.ReadAsMachine()
 	ctx, stop := output.UntilClosed(ctx, c.out)
 	defer stop()
 	out, filtered, isFirst := bufio.NewWriter(c.out), false, true

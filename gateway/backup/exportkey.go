@@ -24,7 +24,11 @@ func (s *server) exportKey(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	rec, err := s.keys.Get(r.Context(), key, guard.ReadOptions{})
+	store, err := s.router.StoreFor(r, s.keys, httpapi.Read{Name: name})
+	if err != nil {
+		return err
+	}
+	rec, err := store.Get(r.Context(), key, guard.ReadOptions{})
 	if err != nil {
 		return err
 	}

@@ -50,10 +50,11 @@ func (c *Client) Update(ctx context.Context, key string, change func(*Entry) err
 	}
 }
 
-// readEntry returns a key with its exact type and expiry time, which /kv/ doesn't tell.
+// readEntry returns a key with its exact type and expiry time, which /kv/ doesn't tell. No write can replace the version
+// that a rollout shows, so it reads the stored one.
 func (c *Client) readEntry(ctx context.Context, key string) (Entry, error) {
 	var line jsonEntry
-	r := Request{Path: "/export", Query: url.Values{"key": {key}, "prefix": {key}}}
+	r := Request{Path: "/export", Query: url.Values{"key": {key}, "prefix": {key}}, stored: true}
 	if err := c.call(ctx, r, true, func(_ http.Header, body []byte) error {
 		if len(body) == 0 {
 			return nil

@@ -51,12 +51,18 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
+	store, err := s.router.StoreFor(r, s.store,
+		httpapi.Read{Name: req.folder, IsPrefix: true, OneLevel: !req.recursive, NamesOnly: !req.values})
+	if err != nil {
+		return err
+	}
+
 	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
-	p := &page{withValues: req.values, mem: mem, fetcher: s.store.NewFetcher(mem, guard.FetchOptions{})}
-	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}
+	p := &page{withValues: req.values, mem: mem, fetcher: store.NewFetcher(mem, guard.FetchOptions{})}
+	l := &lister{request: req, client: client, page: p, dropsKeys: hasOldCopies || store != s.store}
 	if err := s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
-		err = l.fill(ctx, s.store)
+		err = l.fill(ctx, store)
 		return p.names, p.size(), err
 	}); err != nil {
 		return err

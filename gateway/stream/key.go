@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -18,21 +19,34 @@ func (s *stream) isKey() bool { return s.folder != "" && !strings.HasSuffix(s.fo
 
 // runKey is run for one key.
 func (s *stream) runKey(ctx context.Context, _ func(error)) error {
-	hasChanged := func(rec record.Record) bool { return digestOf(rec) != s.copied.digest }
-	// The first read doesn't wait. Each read begins after the one before has ended, so the key never goes back.
-	for wait := time.Duration(0); ; wait = s.heartbeat {
-		waiting, cancel := context.WithTimeout(ctx, wait)
-		rec, began, err := s.store.AwaitDated(waiting, s.key, hasChanged)
-		cancel()
-		if ctx.Err() != nil {
-			return ctx.Err()
-		} else if err != nil {
+	// Each read begins after the one before has ended, so the key never goes back.
+	for isFirst := true; ; isFirst = false {
+		if err := s.openView(ctx); err != nil {
 			return err
 		}
-		if err := s.sendKey(ctx, rec, began, wait == 0); err != nil || s.once {
+		if err := s.stepKey(ctx, 0, isFirst); err != nil || s.once {
 			return err
+		}
+		s.noteWatch(ctx)
+		for s.outdated.Err() == nil {
+			if err := s.stepKey(ctx, s.heartbeat, false); err != nil {
+				return err
+			}
 		}
 	}
+}
+
+// stepKey sends a batch once the key has changed, or after a wait.
+func (s *stream) stepKey(ctx context.Context, wait time.Duration, isFirst bool) error {
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	defer context.AfterFunc(s.outdated, cancel)()
+	rec, began, err := s.shown.AwaitDated(waiting, s.key,
+		func(rec record.Record) bool { return digestOf(rec) != s.copied.digest })
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return err
+	}
+	return s.sendKey(ctx, rec, began, isFirst)
 }
 
 // digestOf returns the digest of a copy that has only this record's key.

@@ -9,7 +9,7 @@
 //
 // Start reading at stream.run. batch.go writes the lines, and resume.go finds out what a cursor's client has.
 // key.go serves GET /watch/KEY?single, which has the same lines and needs no cache. paged.go serves mirrors, which
-// need none either.
+// need none either. machine.go shows rollouts.
 package stream
 
 import (
@@ -31,6 +31,7 @@ import (
 	"ringkv/gateway/internal/accesslog"
 	"ringkv/gateway/internal/folders"
 	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/internal/staging"
 	"ringkv/gateway/internal/tail"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/readers"
@@ -97,7 +98,7 @@ func Mount(r *httpapi.Router, o Options) {
 }
 
 func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
-	st := &stream{server: s, w: w, body: httpapi.Unbuffered(w, r)}
+	st := &stream{server: s, w: w, body: httpapi.Unbuffered(w, r), shown: s.store, outdated: context.Background()}
 	if r.URL.Path != route || httpapi.HasKeyInQuery(r, route) {
 		if st.folder, err = httpapi.PathKey(r, route); err != nil {
 			return err
@@ -132,6 +133,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) (err error) {
 	}
 	st.noteSent = s.Readers.Stream(r.RemoteAddr, st.folder)
 	defer st.noteSent(0)
+	defer st.closeView()
 	accesslog.StreamStarts(r, "/watch")
 	return httpapi.Stream(w, r, run)
 }
@@ -147,7 +149,12 @@ type stream struct {
 	key      guard.Key // is set if isKey
 	turn     int       // see Options.Owned; from before the first read
 	noteSent func(index uint64)
-	follower guard.Follower
+	follower *guard.Follower
+
+	// These differ from nil, store and a context without an end only below /as/: see machine.go.
+	view     *staging.View
+	shown    *guard.Store
+	outdated context.Context
 
 	copied  contents // what the client has after the last batch
 	isQuiet bool     // that batch was a snapshot
@@ -178,11 +185,7 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 	}
 	s.follower = s.store.Follow(spec, func() { stop(errTooSlow) })
 	defer s.follower.Close()
-	// The client may know something newer than any earlier read, from another gateway.
-	if err := s.follower.Refresh(ctx, 0); err != nil {
-		return err
-	}
-	if err := s.step(ctx, (*batch).first); err != nil || s.once {
+	if err := s.catchUp(ctx, (*batch).first); err != nil || s.once {
 		return err
 	}
 	defer s.store.Keep(spec)()
@@ -196,6 +199,11 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 			return ctx.Err()
 		case <-s.changed:
 		case <-s.moved:
+		case <-s.outdated.Done():
+			if err := s.catchUp(ctx, fill); err != nil {
+				return err
+			}
+			continue
 		case <-due:
 			heartbeat.Reset(s.heartbeat)
 			if err := s.follower.Refresh(ctx, heartbeatAge); err != nil {
@@ -209,9 +217,25 @@ func (s *stream) run(ctx context.Context, stop func(error)) error {
 	}
 }
 
+// catchUp is step with a new read, and with the rollouts as they are now.
+func (s *stream) catchUp(ctx context.Context, fill func(*batch, context.Context) error) error {
+	if err := s.openView(ctx); err != nil {
+		return err
+	}
+	// The client may know something newer than any earlier read, from another gateway.
+	if err := s.follower.Refresh(ctx, 0); err != nil {
+		return err
+	}
+	if err := s.step(ctx, fill); err != nil || s.once {
+		return err
+	}
+	s.noteWatch(ctx)
+	return nil
+}
+
 // step brings the client to the newest snapshot, with the lines that fill writes.
 func (s *stream) step(ctx context.Context, fill func(*batch, context.Context) error) error {
-	step, err := s.follower.Advance()
+	step, err := s.follower.Advance(s.shown)
 	switch {
 	case errors.Is(err, folders.ErrTooLarge):
 		return errTooLarge

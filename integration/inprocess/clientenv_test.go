@@ -37,7 +37,7 @@ func TestClientTakesItsAddressFromTheEnvironment(t *testing.T) {
 	for env, want := range map[string]string{
 		"":                                      "http://localhost:8001",
 		"CONSUL_HTTP_SSL=true":                  "https://localhost:8001",
-		"CONSUL_HTTP_ADDR=a:1/as/web-01":        "http://a:1",
+		"CONSUL_HTTP_ADDR=a:1/as/web-01":        "http://a:1/as/web-01",
 		"CONSUL_HTTP_ADDR=a:1 RINGKV_GATEWAY=b": "http://b:8001",
 	} {
 		if got := clientFromEnv(t, strings.Fields(env)...).Address; got != want {

@@ -238,7 +238,7 @@ func TestRolloutRoutes(t *testing.T) {
 			for _, folder := range []string{"pins/", "old/", "old/a/", ""} {
 				d.expect(501, "POST", "/rollouts/"+folder, planOf(d.change(folder+"b", "new")))
 			}
-			for _, path := range []string{"/as/m1/kv/a", "/as/m1//v1/kv/a", "/as//v1/kv/a", "/as/v1/kv/a", "/as/m1"} {
+			for _, path := range []string{"/as/m1//kv/a", "/as/m1//v1/kv/a", "/as//v1/kv/a", "/as/v1/kv/a", "/as/m1"} {
 				d.expect(501, "GET", path, "")
 			}
 			if r := c.Client.Do(t.Context(), "GET", c.Address(t, "n1"), "/as/m1/v1/kv/?keys", nil); r.Status != 501 {

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"ringkv/gateway/client"
 	"ringkv/gateway/cluster"
 	"ringkv/integration/load"
 	"ringkv/integration/tier"
@@ -100,6 +101,14 @@ func upgradeWithACLs(t *testing.T) {
 			}
 		}
 	}
+	readAsMachine := func(t *testing.T) {
+		for _, name := range c.Gateways() {
+			kv := &client.Client{Address: c.Address(t, name) + "/as/web-01", Token: c.clientToken}
+			if _, _, err := kv.Get(t.Context(), lockedKey(0)); err != nil {
+				t.Errorf("the Go client of a machine at %s: %v", name, err)
+			}
+		}
+	}
 	locks := c.holdLocks(t)
 	c.lasting = locks
 	handOver := func(t *testing.T, _ string) { locks.handOver(t, c) }
@@ -115,7 +124,7 @@ func upgradeWithACLs(t *testing.T) {
 		{"then nodes", today, c.replaceNodesInARace},
 		{"an old node joins", old, c.join},
 		{"only nodes back", old, c.replaceNodesInARace},
-	}, c.historyCheck(t), isClosed)
+	}, c.historyCheck(t), isClosed, readAsMachine)
 }
 
 // upgradeOnFullDisks upgrades the last release, with locks held, while the disks are nearly full. Then another program
@@ -126,8 +135,12 @@ func upgradeOnFullDisks(t *testing.T) {
 	c := NewCluster(t, Options{Gateways: 2, Programs: old, Data: data})
 	c.lasting = c.holdLocks(t)
 	for _, dir := range mounts {
-		fill(t, dir)
-		command(t, "truncate", "-s", "-18M", filepath.Join(dir, "ballast"))
+		var disk syscall.Statfs_t
+		if err := syscall.Statfs(dir, &disk); err != nil {
+			t.Fatal(err)
+		}
+		// Unlike fill, this never leaves a node without room, not even for a moment.
+		command(t, "fallocate", "-l", fmt.Sprint(int64(disk.Bavail)*disk.Bsize-18<<20), filepath.Join(dir, "logs"))
 	}
 	c.runSteps(t, []upgradeStep{
 		{"nodes", today, c.replaceNodes},
@@ -141,7 +154,7 @@ func upgradeOnFullDisks(t *testing.T) {
 		}},
 		{"the disks get room", "", func(t *testing.T, _ string) {
 			for _, dir := range mounts {
-				command(t, "rm", filepath.Join(dir, "ballast"))
+				command(t, "rm", filepath.Join(dir, "ballast"), filepath.Join(dir, "logs"))
 			}
 			c.awaitState(t, cluster.Well)
 		}},

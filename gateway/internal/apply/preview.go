@@ -9,10 +9,16 @@ import (
 	"ringkv/gateway/internal/kv"
 )
 
-// Preview returns the flags that each key would have if a client applied some changes without metadata. It refuses the
+// Metadata is what a key keeps when its value changes.
+type Metadata struct {
+	Type  string
+	Flags uint64
+}
+
+// Preview returns the Metadata that each key would have if a client applied some changes without any. It refuses the
 // keys that POST /apply/ refuses, and locked keys. It changes nothing, and compares no versions.
 func (s *Server) Preview(ctx context.Context, client guard.Client, folder string, changes []changeset.Change) (
-	flags []uint64, _ error,
+	kept []Metadata, _ error,
 ) {
 	keys := guard.Set{}
 	written, checked, err := s.checkKeys(ctx, Route{}, folder, changes)
@@ -31,7 +37,7 @@ func (s *Server) Preview(ctx context.Context, client guard.Client, folder string
 		if why := changeset.Spared(held[next.Key], next); why != "" {
 			return nil, About(next.Key, httpapi.Conflict.WithDetail("this key belongs to a lock: "+why))
 		}
-		flags = append(flags, held[next.Key].Flags)
+		kept = append(kept, Metadata{held[next.Key].Type, held[next.Key].Flags})
 	}
-	return flags, err
+	return kept, err
 }

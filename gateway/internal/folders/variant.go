@@ -39,6 +39,9 @@ func (s *Snapshot) Variant(name string, records iter.Seq2[record.Version, record
 			it.entry = entry{version: rec.Known(), hash: Hash(rec.Key, rec.Known())}
 			if format != nil {
 				it.encoded = format.Append(nil, rec.Key, &rec)
+				if format.Stream {
+					it.digest = Digest(rec.Key, rec.Known(), rec.Expires)
+				}
 			}
 		}
 		items = append(items, it)

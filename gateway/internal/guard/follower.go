@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -9,32 +10,53 @@ import (
 )
 
 // A Follower is a folders.Follower whose snapshots are Folders.
-type Follower struct{ follower *folders.Follower }
+type Follower struct {
+	follower *folders.Follower
+	spec     folders.Spec
+	from, to *folders.Snapshot // the last step's snapshots with planned records; nil for one without
+}
 
 // Follow is watch.Watcher.Follow.
-func (s *Store) Follow(spec folders.Spec, evicted func()) Follower {
-	return Follower{s.backend.Streams.Follow(spec, evicted)}
+func (s *Store) Follow(spec folders.Spec, evicted func()) *Follower {
+	return &Follower{follower: s.backend.Streams.Follow(spec, evicted), spec: spec}
 }
 
 // Keep is watch.Watcher.Keep.
 func (s *Store) Keep(spec folders.Spec) (stop func()) { return s.backend.Streams.Keep(spec) }
 
 // Refresh is folders.Follower.Refresh.
-func (f Follower) Refresh(ctx context.Context, maxAge time.Duration) error {
+func (f *Follower) Refresh(ctx context.Context, maxAge time.Duration) error {
 	return f.follower.Refresh(ctx, maxAge)
 }
 
-// Advance is folders.Follower.Advance.
-func (f Follower) Advance() (Step, error) {
+// Advance is folders.Follower.Advance. The step leads to what shown has of the folder: see Store.With.
+func (f *Follower) Advance(shown *Store) (Step, error) {
 	s, err := f.follower.Advance()
-	return Step{Folder{s.From}, Folder{s.To}, s.Began, s.Quiet, s.Changed}, err
+	if err != nil {
+		return Step{}, err
+	}
+	f.from, f.to = f.to, nil
+	if len(shown.layers) > 0 {
+		if f.to = shown.layers.VariantOf(s.To, f.spec); f.to == nil {
+			return Step{}, folders.ErrNoRoom
+		}
+	}
+	return Step{Folder{cmp.Or(f.from, s.From)}, Folder{cmp.Or(f.to, s.To)}, s.Began, s.Quiet, s.Changed}, nil
 }
 
 // Done is folders.Follower.Done.
-func (f Follower) Done() { f.follower.Done() }
+func (f *Follower) Done() {
+	f.from.Release()
+	f.from = nil
+	f.follower.Done()
+}
 
 // Close is folders.Follower.Close.
-func (f Follower) Close() { f.follower.Close() }
+func (f *Follower) Close() {
+	f.from.Release()
+	f.to.Release()
+	f.follower.Close()
+}
 
 // A Step is a folders.Step. The Follower releases its Folders.
 type Step struct {

@@ -10,8 +10,8 @@ info:
     [KV](https://developer.hashicorp.com/consul/api-docs/kv),
     [transactions](https://developer.hashicorp.com/consul/api-docs/txn) and
     [sessions](https://developer.hashicorp.com/consul/api-docs/session). `/at/{time}/v1/kv/` is Consul's KV API as of a
-    past time. All routes below `/at/` take only GET and HEAD. `/as/{machine}/v1/` is Consul's API as one machine sees
-    it during a rollout.
+    past time. All routes below `/at/` take only GET and HEAD. All routes are also served below `/as/{machine}`, where
+    `/v1/kv/`, `/kv/`, `/list/`, `/export` and `/watch/` read the keys as that machine sees them during a rollout.
 
     A `{key}` or `{folder}` may contain slashes, which may be sent as they are or as `%2F`. For the type
     `application/x-ndjson`, the schema describes each line. Later releases may add fields to any object.

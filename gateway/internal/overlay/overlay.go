@@ -23,6 +23,7 @@ type Change struct {
 	Replaces record.Version `json:"replaces,omitzero"` // zero for a key without a value
 	Key      string         `json:"key"`
 	Value    []byte         `json:"value,omitzero"`
+	Type     []byte         `json:"type,omitempty"` // bytes, because JSON would change one that isn't valid UTF-8
 	Flags    uint64         `json:"flags,omitzero"`
 	Deleted  bool           `json:"deleted,omitzero"`
 }
@@ -48,8 +49,8 @@ func (ls Layers) below(prefix string) iter.Seq2[record.Version, record.Record] {
 			})
 			for ; i < len(l.changes) && strings.HasPrefix(l.changes[i].Key, prefix); i++ {
 				c := l.changes[i]
-				if !yield(c.Replaces,
-					record.Record{Key: c.Key, Version: l.version, Value: c.Value, Flags: c.Flags, Deleted: c.Deleted}) {
+				if !yield(c.Replaces, record.Record{Key: c.Key, Version: l.version, Value: c.Value, Type: string(c.Type),
+					Flags: c.Flags, Deleted: c.Deleted}) {
 					return
 				}
 			}
@@ -57,8 +58,8 @@ func (ls Layers) below(prefix string) iter.Seq2[record.Version, record.Record] {
 	}
 }
 
-// over returns what shows of a key that holds stored.
-func (ls Layers) over(key string, stored record.Record) record.Record {
+// Over returns what shows of a key that holds stored.
+func (ls Layers) Over(key string, stored record.Record) record.Record {
 	var version record.Version
 	if stored.Exists() {
 		version = stored.Known()
@@ -69,6 +70,15 @@ func (ls Layers) over(key string, stored record.Record) record.Record {
 		}
 	}
 	return stored
+}
+
+// VariantOf returns what shows of a cached folder, or nil if the cache has no room. The caller releases both.
+func (ls Layers) VariantOf(stored *folders.Snapshot, spec folders.Spec) *folders.Snapshot {
+	name := ""
+	for _, l := range ls {
+		name += l.version.String()
+	}
+	return stored.Variant(name, ls.below(spec.Prefix), spec.Format)
 }
 
 // A Store has the methods for reading of *coordinator.Coordinator, which documents them.
@@ -83,7 +93,7 @@ func (s Store) Get(ctx context.Context, key string, opt coordinator.ReadOptions)
 	if err != nil {
 		return record.Record{}, err
 	}
-	return s.Layers.over(key, stored), nil
+	return s.Layers.Over(key, stored), nil
 }
 
 // List implements kv.Lister. A page may exceed limit by the keys that a plan creates.
@@ -125,11 +135,11 @@ type Watcher struct {
 
 // Key waits for a change of what shows of a key.
 func (w Watcher) Key(ctx context.Context, key string, done func(record.Record) bool) (record.Record, error) {
-	stored, err := w.Stored.Key(ctx, key, func(r record.Record) bool { return done(w.Store.Layers.over(key, r)) })
+	stored, err := w.Stored.Key(ctx, key, func(r record.Record) bool { return done(w.Store.Layers.Over(key, r)) })
 	if err != nil {
 		return record.Record{}, err
 	}
-	return w.Store.Layers.over(key, stored), nil
+	return w.Store.Layers.Over(key, stored), nil
 }
 
 // List is Folder without the keys.
@@ -184,11 +194,7 @@ func (w Watcher) variantOf(stored *folders.Snapshot, spec folders.Spec) *folders
 		return nil
 	}
 	defer stored.Release()
-	name := ""
-	for _, l := range w.Store.Layers {
-		name += l.version.String()
-	}
-	return stored.Variant(name, w.Store.Layers.below(spec.Prefix), spec.Format)
+	return w.Store.Layers.VariantOf(stored, spec)
 }
 
 // summarize lists a folder that doesn't fit into the cache.

@@ -16,8 +16,8 @@ const (
 
 var phaseNames = [...]string{"listed", "reached", "held"}
 
-// reads are what a machine has asked for in one phase. A watch is a blocking query. In the phase held, it counts only
-// once it has stayed open for a while, since a client that crashes at each start reads, too.
+// reads are what a machine has asked for in one phase. A watch is a blocking query or a stream. In the phase held, it
+// counts only once it has stayed open for a while, since a client that crashes at each start reads, too.
 type reads struct {
 	Any           bool           `json:"any,omitzero"`     // there was a request for some key of the folder
 	Watches       bool           `json:"watches,omitzero"` // there was a watch of some key of the folder

@@ -161,7 +161,7 @@ func (r running) describeReads(status *rollout.Status) {
 		st := r.stageAt(i)
 		e := st.evidence()
 		if status.Read[i] = e.keys(st.phase); !e[st.phase].Any && r.notes.isStored(st.markerKey()) {
-			status.Read[i] = r.keysBetween(0, len(r.keys))
+			status.Read[i] = r.allKeys()
 		} else if key, lacks := e.lacks(st.phase, r.deleted); lacks {
 			if status.Silent = append(status.Silent, i); key != noKey {
 				status.Owed[i] = key

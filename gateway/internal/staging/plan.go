@@ -117,9 +117,9 @@ func (p *plan) isKnownTo(ctx context.Context, c guard.Client) (bool, error) {
 	return len(readable) > 0, err
 }
 
-// keysBetween returns the planned keys from one position up to another.
-func (p *plan) keysBetween(first, end int) (keys rollout.KeySet) {
-	for i := first; i < end; i++ {
+// allKeys returns the positions of all planned keys.
+func (p *plan) allKeys() (keys rollout.KeySet) {
+	for i := range p.keys {
 		keys.Add(i)
 	}
 	return keys
