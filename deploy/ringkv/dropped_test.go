@@ -203,7 +203,7 @@ func TestDroppedValuesStayDroppedOnNewNodes(t *testing.T) {
 			c.beat(heartbeatSize, tightHistory) // beside the handoff and the backfill
 			c.WaitWhole(t)
 			old := fmt.Sprint("n", i)
-			if text, err := c.Operate(t, old, "leave"); err != nil {
+			if text, err := c.Operate(t, old, "leave", "-wait=false"); err != nil {
 				t.Fatalf("kvnode leave = %s (%v)", text, err)
 			}
 			if err := c.AwaitExit(t, old); err != nil {

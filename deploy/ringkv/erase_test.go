@@ -294,7 +294,7 @@ func TestEraseAfterNodesHaveGone(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c testCluster) {
 		times := c.leak()
 		c.expect(0, "", "rm", passwordKey)
-		if out, err := c.Operate(t, "n5", "leave"); err != nil {
+		if out, err := c.Operate(t, "n5", "leave", "-wait=false"); err != nil {
 			t.Fatal(out, err)
 		}
 		if err := c.AwaitExit(t, "n5"); err != nil {

@@ -22,7 +22,7 @@ import (
 const provenAfter = 2 * time.Minute
 
 // The further nodes of a larger second installation have IDs that are free, so they may have joined, and hold keys.
-const adviceForSecondInstallation = "If this is a second installation, run `kvnode leave -wait` on those of its nodes " +
+const adviceForSecondInstallation = "If this is a second installation, run `kvnode leave` on those of its nodes " +
 	"that have joined the first. Then give it its own -service and an empty -data"
 
 // NamesakeKey returns the key in Consul at which a namesake says that it waits for an ID, since it can't register. The

@@ -67,7 +67,7 @@ func (d *deletedKeys) expectUndone(t *testing.T) {
 func (d *deletedKeys) leave(t *testing.T, ids ...string) {
 	t.Helper()
 	for _, id := range ids {
-		if text, err := d.Operate(t, id, "leave"); err != nil {
+		if text, err := d.Operate(t, id, "leave", "-wait=false"); err != nil {
 			t.Fatalf("kvnode leave = %s (%v)", text, err)
 		}
 	}

@@ -112,7 +112,7 @@ func (s secondInstallation) expectConflict() {
 	s.t.Helper()
 	for _, name := range namesakes {
 		conflict := "another node has the ID n" + name[1:]
-		expectPage(s.t, s.Cluster, name, "/in-sync", 503, conflict, "kvnode leave -wait", "give it its own -service",
+		expectPage(s.t, s.Cluster, name, "/in-sync", 503, conflict, "kvnode leave", "give it its own -service",
 			"127.0.1.")
 		if !strings.Contains(s.Log(s.t, name), conflict) {
 			s.t.Errorf("the log of %s lacks %q", name, conflict)

@@ -159,7 +159,7 @@ func (o *ordeal) restart(id string, flags ...string) {
 }
 
 func (o *ordeal) askToLeave(id string) {
-	if text, err := o.Operate(o.t, id, "leave"); err != nil {
+	if text, err := o.Operate(o.t, id, "leave", "-wait=false"); err != nil {
 		o.t.Fatalf("kvnode leave = %s (%v)", text, err)
 	}
 	o.leaving = id

@@ -205,7 +205,7 @@ func replaceNodesUnderThePast(t *testing.T, c *inprocess.Cluster) {
 	for i, id := range c.Nodes() {
 		c.Start(t, fmt.Sprintf("n%d", i+4))
 		waitForPastSince(t, c, then)
-		if text, err := c.Operate(t, id, "leave"); err != nil {
+		if text, err := c.Operate(t, id, "leave", "-wait=false"); err != nil {
 			t.Fatalf("kvnode leave = %s (%v)", text, err)
 		}
 		if err := c.AwaitExit(t, id); err != nil {

@@ -152,7 +152,7 @@ func TestSmallClustersLoseNothing(t *testing.T) {
 // leave has a node leave for good. It ends by itself, and doesn't start again.
 func leave(t *testing.T, c *inprocess.Cluster, id string) {
 	t.Helper()
-	if text, err := c.Operate(t, id, "leave"); err != nil {
+	if text, err := c.Operate(t, id, "leave", "-wait=false"); err != nil {
 		t.Fatalf("kvnode leave = %s (%v)", text, err)
 	}
 	if err := c.AwaitExit(t, id); err != nil {

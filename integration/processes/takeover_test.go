@@ -53,12 +53,12 @@ func (c *sizedCluster) replaceDisks(t *testing.T, ids ...string) {
 	}
 }
 
-// decommission runs kvnode leave -wait for one node after another.
+// decommission runs kvnode leave for one node after another.
 func (c *sizedCluster) decommission(t *testing.T, ids ...string) {
 	t.Helper()
 	for _, id := range ids {
-		if out, err := c.Operate(t, id, "leave", "-wait"); err != nil {
-			t.Fatalf("kvnode leave -wait on %s: %v\n%s", id, err, out)
+		if out, err := c.Operate(t, id, "leave"); err != nil {
+			t.Fatalf("kvnode leave on %s: %v\n%s", id, err, out)
 		}
 		c.AwaitExit(t, id)
 		c.Forget(id)

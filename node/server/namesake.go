@@ -96,7 +96,7 @@ func (n *node) refuseBeside(other placement.Member) error {
 	serves := fmt.Sprintf("another process serves as node %s at %s", n.storage.id, other.Addr)
 	if other.Disk != n.storage.diskID && !n.Node.HasData {
 		return fmt.Errorf("%s, in the service %s. To replace that node, stop it, and start this one with an empty -data. To "+
-			"add a node, give this one its own -id and -data. If this is a second installation, run `kvnode leave -wait` on "+
+			"add a node, give this one its own -id and -data. If this is a second installation, run `kvnode leave` on "+
 			"those of its nodes that have joined the first. Then give it its own -service", serves, n.Service)
 	}
 	advice := "stop that one first, or give this one its own -id and -data (a copied -data has this id)"
