@@ -12,6 +12,7 @@ func TestFinish(t *testing.T) {
 		plan    = `200 {"deletes":2,"stays":1}`
 		ended   = `200 {"deletes":0,"ended_locks":["app/leader"],"ended_locks_count":1,"written_index":7}`
 		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1,"written_index":7}`
+		deleted = `200 {"deletes":0,"deleted_in_consul":["app/gone"],"deleted_in_consul_count":1}`
 		held    = `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":2,"outdated":["app/a"],"outdated_count":1}`
 	)
 	said := hints(t)
@@ -38,6 +39,8 @@ func TestFinish(t *testing.T) {
 		{"-dry-run -include-written app/", []string{written}, 0, "3 keys to delete in Consul.\n", ""},
 		{"app/", []string{`200 {"deletes":1}`}, 1, "1 key to delete in Consul.\n", "Add -yes"},
 		{"-yes app/", []string{written}, 1, "", "add -include-written"},
+		{"-yes app/", []string{deleted}, 1, "", "ringkv still has them:\nringkv:   app/gone"},
+		{"-yes -q -include-written app/", []string{deleted, deleted}, 0, "", "app/gone"},
 		{"-yes app/", []string{ended}, 1, "", "if the holders of those locks used a gateway"},
 		{"-yes -q -include-written app/", []string{ended, plan}, 0, "", "app/leader"},
 		{"-yes -q -include-written app/", []string{written, written}, 0, "", `app/\x1b`},
@@ -57,6 +60,9 @@ func TestFinish(t *testing.T) {
 		}
 		for i, request := range got {
 			isPlan, includesWritten := strings.Contains(request, "plan="), strings.Contains(request, "include-written=7")
+			if tt.responses[0] == deleted {
+				includesWritten = strings.Contains(request, "include-deleted=1")
+			}
 			if isPlan != (i == 0) || includesWritten != (i == 1 && strings.Contains(tt.args, "-include-written")) {
 				t.Errorf("request %d of finish %s is %s", i+1, tt.args, request)
 			}

@@ -20,6 +20,7 @@ type moveResult struct {
 	Already               bool
 	Keys, Copies, Deletes int
 	lostWrites
+	lostDeletions
 	endedLocks
 	heldLocks
 	Held                  float64 `json:"held_seconds"`
@@ -60,17 +61,23 @@ func (e waitEstimate) explain(hold time.Duration) {
 const afterFailedVerification = "ringkv folders and ringkv finish will name all keys that were written during the move " +
 	"as changed in Consul, also those that were copied. ringkv finish -include-written deletes them"
 
-// warnOfMissedWrites is for the result of an adoption, not for its plan.
-func (r moveResult) warnOfMissedWrites() {
+// reportMissed names the direct changes in Consul that an adoption has missed, and returns an error if there are any, or may
+// be. It is for the result of an adoption, not for its plan.
+func (r moveResult) reportMissed(folder string) error {
 	if r.Count > 0 {
-		hint("a client has written these keys directly in Consul during the move, and those values were NOT copied. " +
-			"Point that client at a gateway, and copy the values that you need from a Consul agent:")
+		hint("a client has written these keys directly in Consul during the move, and those values were NOT copied:")
 		hintKeys(r.Names, r.Count)
 	}
-	if r.Unverified != "" {
-		hint("the folder has moved, but the search for keys that were written directly in Consul has failed: %s. %s",
-			output.Line(r.Unverified), afterFailedVerification)
+	r.lostDeletions.warn()
+	switch {
+	case r.Unverified != "":
+		return fmt.Errorf("%s has moved, but the search for keys that were written directly in Consul has failed: %s. %s",
+			folder, output.Line(r.Unverified), afterFailedVerification)
+	case r.Count+r.DeletedCount > 0:
+		return fmt.Errorf("%s has moved, but without these changes. Point their client at a gateway, and repeat them "+
+			"there: a Consul agent has the values", folder)
 	}
+	return nil
 }
 
 // explainFailedMove says where a folder is after the request for its move has failed in a phase.

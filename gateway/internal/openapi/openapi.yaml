@@ -818,7 +818,7 @@ paths:
       tags: [migration]
       summary: Delete the old copies of an adopted folder in Consul
       description: >-
-        Changes no key in ringkv. A 409 says why the copies can't be deleted. After an error, some may be gone, and the
+        Changes no client's key in ringkv. A 409 says why the copies can't be deleted. After an error, some may be gone, and the
         request can be repeated.
       parameters:
         - {name: folder, in: query, required: true, allowEmptyValue: true, schema: *string,
@@ -830,6 +830,12 @@ paths:
           description: >-
             The `written_index` of a plan. Also delete the keys that have changed in Consul since the adoption, up to that
             index. Any other such key gets 409, except in a plan.
+        - name: include-deleted
+          in: query
+          schema: {type: integer, format: int64}
+          description: >-
+            The `deleted_in_consul_count` of a plan. Go on although so many keys were deleted in Consul since the adoption.
+            They stay in ringkv. A higher number of such keys gets 409, except in a plan.
       responses:
         '200':
           description: What was deleted, or would be.
@@ -1562,6 +1568,11 @@ components:
               The first 100 keys that somebody wrote in Consul after their folder had moved to ringkv. After an adoption,
               those that were written directly in Consul during the move, and weren't copied.
           written_in_consul_count: *integer
+          deleted_in_consul:
+            type: array
+            items: *string
+            description: Up to 100 keys of adopted folders that a client has deleted directly in Consul, and that ringkv still has.
+          deleted_in_consul_count: *integer
         written_in_ringkv: {type: string, description: A key that ringkv stores although its folder is still in Consul.}
         other_gateways:
           type: array

@@ -18,7 +18,7 @@ import (
 )
 
 // This file finishes a migration: it deletes the old copies that adoptions have left in Consul. It changes neither the
-// ownership table nor ringkv's keys, so it can be interrupted and repeated at any point. finishsurvey.go decides which
+// ownership table nor clients' keys in ringkv, so it can be interrupted and repeated at any point. finishsurvey.go decides which
 // keys are old copies.
 
 // A finisher deletes the old copies below one folder. It uses a mover's access to Consul, but claims no move.
@@ -27,6 +27,8 @@ type finisher struct {
 	// includeWritten is the WrittenIndex of a plan that the operator has accepted, or 0. Keys that were written directly
 	// in Consul after their adoption are deleted only up to that index.
 	includeWritten uint64
+	// includeDeleted is the DeletedCount of a plan that the operator has accepted, or 0.
+	includeDeleted uint64
 }
 
 // A finishResult is the response to POST /folders/finish.
@@ -39,6 +41,7 @@ type finishResult struct {
 	lostWrites
 	endedLocks
 	WrittenIndex uint64 `json:"written_index,omitempty"`
+	lostDeletions
 	outdatedCopies
 	heldCopies
 	// ReplicatedIn is set only in a dry run: see result.ReplicatedIn.
@@ -46,7 +49,7 @@ type finishResult struct {
 }
 
 var checkFinishParameters = httpapi.RefuseForeignParameters("for a dry run, add &plan",
-	"folder", "plan", "include-written")
+	"folder", "plan", "include-written", "include-deleted")
 
 // finishFolder serves POST /folders/finish.
 func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
@@ -64,6 +67,13 @@ func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator 
 			return httpapi.BadRequest.WithDetail("include-written is the written_index of a plan")
 		}
 		f.includeWritten = index
+	}
+	if query.Has("include-deleted") {
+		count, err := strconv.ParseUint(query.Get("include-deleted"), 10, 64)
+		if err != nil {
+			return httpapi.BadRequest.WithDetail("include-deleted is the deleted_in_consul_count of a plan")
+		}
+		f.includeDeleted = count
 	}
 	if !query.Has("folder") {
 		return httpapi.BadRequest.WithDetail("want " + finishPath + "?folder=app/. An empty folder means all keys")
@@ -122,6 +132,13 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 	}
 	if spared := slices.Concat(s.Names, s.Ended); len(spared) > 0 {
 		return finishResult{}, refuseWritten(spared[0])
+	}
+	if uint64(s.DeletedCount) > f.includeDeleted {
+		return finishResult{}, refuseKey("%s was deleted in Consul since its adoption, and ringkv still has it. A client may "+
+			"still use Consul: point it at a gateway", s.Deleted[0])
+	}
+	if err := f.logFinish(ctx); err != nil {
+		return finishResult{}, err
 	}
 	if s.Deletes, err = f.deleteSurveyed(ctx, s); err != nil {
 		return finishResult{}, err

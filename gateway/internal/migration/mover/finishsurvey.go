@@ -22,6 +22,7 @@ import (
 //	has ringkv's value                                  deleted
 //	has another value, and its index may hide a write   named, and spared unless the operator includes it
 //	has another value, since ringkv's has changed       deleted, and named unless it is empty
+//	is gone, and ringkv still has the adoption's copy   named, and an obstacle unless the operator includes it
 
 // outdatedCopies are the old copies of keys that ringkv has changed or deleted since their adoption.
 type outdatedCopies struct {
@@ -63,6 +64,8 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 	scan := consulScan{agent: f.agent, progress: f.progress, phase: phaseCompare,
 		wanted: func(key string) bool { return !ownership.Reserved.Contain(key) }}
 	for _, folder := range f.adoptedFolders() {
+		deletions := f.newDeletionSearch(f.view, folder, scan.wanted)
+		scan.onName = deletions.noteInConsul
 		walk, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
 			switch {
 			case f.isLive(p.Key):
@@ -83,6 +86,9 @@ func (f *finisher) survey(ctx context.Context) (survey, error) {
 			}
 			return err
 		})
+		if err == nil {
+			err = deletions.run(ctx, &s.lostDeletions)
+		}
 		if err != nil {
 			return s, err
 		}

@@ -197,13 +197,23 @@ type consulScan struct {
 	after    uint64
 	progress *progress
 	phase    phase
+	// onName, unless it is nil, is called for the wanted keys that a folder has when its walk begins.
+	onName func(key string)
 }
 
 // each calls do for the wanted keys of a folder, and returns the walk, which has ended. If Consul has hidden some keys
 // from the agent's token, it returns both the walk and an error after the others.
 func (s consulScan) each(ctx context.Context, folder string, do func(*consul.KVPair) error) (*consulapi.Walk, error) {
 	s.progress.begin(s.phase, 0)
-	walk, err := s.agent.Walk(ctx, folder, s.wanted)
+	isListing := s.onName != nil
+	walk, err := s.agent.Walk(ctx, folder, func(key string) bool {
+		isWanted := s.wanted(key)
+		if isWanted && isListing {
+			s.onName(key)
+		}
+		return isWanted
+	})
+	isListing = false
 	if err != nil {
 		return nil, err
 	}

@@ -202,12 +202,13 @@ type report struct {
 	Folders ownership.Entries `json:"folders"`
 	Move    *ownership.Move   `json:"move"`
 	lostWrites
+	lostDeletions
 	// OtherGateways are the running gateways whose -from-consul differs from this gateway's.
 	OtherGateways []string `json:"other_gateways"`
 	// Stray is one key that a client has written in ringkv while Consul owns its folder.
 	Stray string `json:"written_in_ringkv,omitempty"`
 	// ConsulError is the error of a failed query to Consul. If it is set, the report may lack some of OtherGateways,
-	// and some of the keys that were written directly in Consul after their adoption.
+	// and some of the keys that were written or deleted directly in Consul after their adoption.
 	ConsulError string `json:"consul_error,omitempty"`
 }
 
@@ -245,8 +246,9 @@ func (o *Options) report(ctx context.Context, agent consulapi.Agent, operator gu
 	if rep.OtherGateways, err = o.OtherGateways(ctx); err == nil {
 		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),
 			func(folder string) bool { return rep.Folders[folder].In != ownership.Ringkv })
+		m := &mover{Options: o, agent: agent, operator: operator, progress: p, view: view}
 		for _, folder := range ownership.Outermost(adopted) {
-			err = cmp.Or(err, rep.findLostWrites(ctx, agent, view, folder, p))
+			err = cmp.Or(err, m.findDirectChanges(ctx, folder, &rep))
 		}
 	}
 	if err != nil {
@@ -279,19 +281,24 @@ func (rep *report) hideDenied(ctx context.Context, operator guard.Client) error 
 	return nil
 }
 
-// findLostWrites adds the keys of an adopted folder that have been written directly in Consul since the adoption.
-func (w *lostWrites) findLostWrites(ctx context.Context, agent consulapi.Agent, view *ownership.View, folder string,
-	p *progress) error {
-	scan := consulScan{agent: agent, after: view.EntryOf(folder).ConsulIndex, progress: p, phase: phaseCompare,
+// findDirectChanges adds the keys of an adopted folder that were written or deleted directly in Consul since the adoption.
+func (m *mover) findDirectChanges(ctx context.Context, folder string, rep *report) error {
+	view := m.view
+	scan := consulScan{agent: m.agent, after: view.EntryOf(folder).ConsulIndex, progress: m.progress, phase: phaseCompare,
 		wanted: func(key string) bool { return view.EntryOf(key).IsAdopted() && !view.IsPinned(key) }}
+	deletions := m.newDeletionSearch(view, folder, scan.wanted)
+	scan.onName = deletions.noteInConsul
 	for _, inner := range view.FoldersBelow(folder) {
 		if entry := view.EntryOf(inner); entry.IsAdopted() {
 			scan.after = min(scan.after, entry.ConsulIndex)
 		}
 	}
 	_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
-		w.addIfLost(view, p)
+		rep.addIfLost(view, p)
 		return nil
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	return deletions.run(ctx, &rep.lostDeletions)
 }

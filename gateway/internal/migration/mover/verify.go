@@ -30,24 +30,36 @@ func (m *mover) noteCopiedIndex(p *consul.KVPair) {
 	}
 }
 
-// verify raises the ConsulIndex of the folders that an adoption has switched, and adds the keys that it has missed to res.
+// verify raises the ConsulIndex of the folders that an adoption has switched, and adds the writes and deletions that it
+// has missed to res.
 func (m *mover) verify(ctx context.Context, res *result) error {
+	switched, err := m.Read(ctx)
+	if err != nil {
+		return err
+	}
 	for _, folder := range ownership.Outermost(m.movingFolders()) {
-		scan := consulScan{agent: m.agent, wanted: m.concerns, after: m.copied.first, progress: m.progress, phase: phaseVerify}
+		deletions := m.newDeletionSearch(switched, folder, m.concerns)
+		scan := consulScan{agent: m.agent, wanted: m.concerns, after: m.copied.first, progress: m.progress, phase: phaseVerify,
+			onName: deletions.noteInConsul}
 		_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
-			wasMissed := p.ModifyIndex > m.copied.first && p.ModifyIndex <= m.consulIndex &&
-				p.ModifyIndex != m.copied.later[p.Key]
-			if !wasMissed {
+			if p.ModifyIndex <= m.copied.first || p.ModifyIndex == m.copied.later[p.Key] {
+				return nil
+			}
+			if p.ModifyIndex > m.consulIndex { // its index shows it later, too
+				res.addIfLost(switched, p)
 				return nil
 			}
 			res.lostWrites.add(p.Key)
 			return m.raiseIndex(ctx, p)
 		})
+		if err == nil {
+			err = deletions.run(ctx, &res.lostDeletions)
+		}
 		if err != nil {
 			return err
 		}
 	}
-	_, err := m.Edit(ctx, func(t *ownership.Table) (changed bool) {
+	_, err = m.Edit(ctx, func(t *ownership.Table) (changed bool) {
 		for folder, entry := range t.Folders {
 			if entry.Turn == m.nextTurn() && entry.IsAdopted() && entry.ConsulIndex == m.copied.first {
 				entry.ConsulIndex, changed = m.consulIndex, true
