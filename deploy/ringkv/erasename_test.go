@@ -50,6 +50,7 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 				} {
 					c.expectNoErasure(advice, name)
 				}
+				c.expectNoErasure("is its current one", "app/live/pw")
 				c.expectNoErasure("names a folder", "-json", "app/tree/")
 				rightNames := []string{"app/odd/", "app/tree/pw", "app/tree/pw", "app/flag", "app/odd/"}
 				if nodeArgs == nil {
@@ -60,7 +61,7 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 					c.expect(1, "add -yes to search", "erase", "app/tree")
 					c.expect(1, "there is no terminal", "erase", "app/odd/")
 				} else {
-					c.expect(0, "check the spelling", "erase", "-yes", "app/tree/wp")
+					c.expectNoErasure("no key is known", "app/tree/wp")
 				}
 				for _, name := range rightNames {
 					c.expect(0, "no old value is left", "erase", "-yes", name)
@@ -68,6 +69,44 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEraseFailsWhileTheSecretIsTheCurrentValue(t *testing.T) {
+	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		c.commit("app/committed", "secret", "app/other", "x")
+		c.expectNoErasure("is its current one", "-json", "app/committed")
+		c.put("/kv/app/twice", "", []byte("secret"))
+		c.put("/kv/app/twice", "", []byte("secret"))
+		c.expectNoErasure("is its current one", "app/twice")
+
+		c.put("/kv/app/committed", "", []byte("sEcret")) // a rotation keeps the size
+		for range 2 {
+			c.expect(0, "no old value is left", "erase", "-yes", "app/committed")
+		}
+	})
+}
+
+func TestEraseFailsWhileConsulHasAnOldCopy(t *testing.T) {
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/"}}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		c.outwaitSkew()
+		c.expect(0, "", "put", passwordKey, leaked)
+		c.expect(0, "", "adopt", "-yes", "app/")
+		c.expectNoErasure("is its current one", passwordKey)
+		c.expect(0, "", "put", passwordKey, "rotated")
+		c.expect(1, "Consul still has one", "erase", "-yes", passwordKey)
+		if files := c.filesWithLeak(); len(files) > 0 {
+			t.Errorf("the password is still in %q", files)
+		}
+
+		c.expect(0, "", "put", "app/new", "first") // Consul has never had this key
+		c.expect(0, "", "rm", "app/new")
+		c.expect(0, "no old value is left", "erase", "-yes", "app/new")
+
+		c.expect(0, "", "finish", "-yes", "app/")
+		c.expect(0, "no old value is left", "erase", "-yes", passwordKey)
+	})
 }
 
 func TestEraseOfAKeyThatConsulOwns(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"ringkv/gateway/record"
 )
@@ -25,9 +24,6 @@ const (
 	NodePath = "/erase-values"
 	// MaxTransactions is the largest number of Request.Transactions.
 	MaxTransactions = 20_000
-	// MinHistory is how far history must reach back to show that a name is wrong. A shorter history may already have
-	// forgotten a key that the previous request has erased.
-	MinHistory = 10 * time.Minute
 )
 
 // ErrClockInDoubt says that a node can't erase yet, since a wrong clock would move the beginning of its history. That is
@@ -165,14 +161,14 @@ type Progress struct {
 type Found string
 
 const (
-	// FoundValues means that the key has, or has had, a value that isn't empty. An earlier request may have erased it.
+	// FoundValues means that the key has had an old value that isn't empty. An earlier request may have erased it.
 	FoundValues Found = "values"
+	// FoundCurrent means that the key's only known value is its current one, which no erasure removes.
+	FoundCurrent Found = "current"
 	// FoundName means that the key has had only empty values, like the marker of a folder, or that a transaction has named it.
 	FoundName Found = "name"
 	// FoundNothing means that neither the keys, their history nor the nodes' files have the name.
 	FoundNothing Found = "nothing"
-	// FoundUnknown replaces FoundNothing if history is too short to tell a wrong name from a key that is already erased.
-	FoundUnknown Found = "unknown"
 )
 
 // NodeProgress says how far one node has come.

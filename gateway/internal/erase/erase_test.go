@@ -40,7 +40,6 @@ type cluster struct {
 	forgetsTombstones bool
 
 	since      time.Time // where history begins; zero for no history
-	isFounding bool      // the cluster was empty until since
 	lines      []past.Line
 	historyErr error
 
@@ -118,7 +117,6 @@ func (c *cluster) Changes(_ context.Context, q past.Query) ([]past.Line, *past.P
 func (c *cluster) erase(ctx context.Context) (erasure.Found, string) {
 	run := &erasureRun{Options: Options{Store: c, History: c, DeleteOldCopy: c.deleteOldCopy, Log: slog.New(slog.DiscardHandler),
 		View:       func() *placement.View { return c.view },
-		EmptyUntil: func(context.Context, time.Time) bool { return c.isFounding },
 		DeletePlan: func(context.Context, string) (bool, error) { return c.isPlanRunning, c.planErr },
 		Ask: func(_ context.Context, m placement.Member, r *erasure.Request) (erasure.Report, error) {
 			if m.ID != oddNode {
@@ -334,6 +332,7 @@ func TestTheNodesSearchAllTransactionsOfTheKey(t *testing.T) {
 	} {
 		inCluster(t, name, func(t *testing.T, c *cluster) {
 			c.held = record.Record{Version: ago(time.Hour), Value: []byte("rotated")}
+			c.respond = reports(erasure.Report{Rewritten: 1})
 			change(c)
 			c.expect(t, "")
 			if len(c.request.Transactions) > 0 || c.request.KnownSince != c.request.UpTo {
@@ -355,23 +354,36 @@ func TestAnErasureSaysWhatTheNameHasHad(t *testing.T) {
 			}
 		}
 	}
+	holding := func(current string, earlier ...string) func(*cluster) {
+		return func(c *cluster) {
+			c.held = record.Record{Version: ago(time.Minute), Value: []byte(current)}
+			for _, value := range earlier {
+				lines(past.Line{Size: len(value), Value: []byte(value)})(c)
+			}
+			lines(past.Line{Version: c.held.Version, Size: len(current), Value: c.held.Value})(c)
+		}
+	}
 	byAdoption := record.Version{HLC: 2}.By(record.AuthorOf(record.AsCopy(t.Context())))
 	for name, test := range map[string]struct {
 		change func(*cluster)
 		want   erasure.Found
 	}{
-		"a typo":                  {lines(), erasure.FoundNothing},
-		"only a tombstone":        {lines(past.Line{Deleted: true}), erasure.FoundNothing},
-		"an erased value":         {lines(past.Line{Size: 7, Damaged: true, Dropped: true}), erasure.FoundValues},
-		"an empty value":          {lines(past.Line{}), erasure.FoundName},
-		"an adoption deletes it":  {lines(past.Line{}, past.Line{Deleted: true, Version: byAdoption}), erasure.FoundName},
-		"an aborted transaction":  {lines(past.Line{Deleted: true, Lock: new(record.Lock)}), erasure.FoundName},
-		"only in a node's files":  {func(c *cluster) { c.respond = inFiles }, erasure.FoundValues},
-		"no history":              {func(c *cluster) { c.since, c.isFounding = time.Time{}, true }, erasure.FoundUnknown},
-		"a short history":         {func(c *cluster) { c.since = time.Now().Add(-time.Minute) }, erasure.FoundUnknown},
-		"a new cluster":           {func(c *cluster) { c.since, c.isFounding = time.Now().Add(-time.Minute), true }, erasure.FoundNothing},
-		"history that fails":      {func(c *cluster) { c.historyErr = errors.New("timeout") }, fails},
-		"a value without history": {func(c *cluster) { c.since, c.held = time.Time{}, record.Record{Version: ago(0), Value: []byte("x")} }, erasure.FoundValues},
+		"a typo":                   {lines(), erasure.FoundNothing},
+		"only a tombstone":         {lines(past.Line{Deleted: true}), erasure.FoundNothing},
+		"an erased value":          {lines(past.Line{Size: 7, Damaged: true, Dropped: true}), erasure.FoundValues},
+		"an empty value":           {lines(past.Line{}), erasure.FoundName},
+		"an adoption deletes it":   {lines(past.Line{}, past.Line{Deleted: true, Version: byAdoption}), erasure.FoundName},
+		"an aborted transaction":   {lines(past.Line{Deleted: true, Lock: new(record.Lock)}), erasure.FoundName},
+		"only in a node's files":   {func(c *cluster) { c.respond = inFiles }, erasure.FoundValues},
+		"no history":               {func(c *cluster) { c.since = time.Time{} }, erasure.FoundNothing},
+		"a short history":          {func(c *cluster) { c.since = time.Now().Add(-time.Minute) }, erasure.FoundNothing},
+		"history that fails":       {func(c *cluster) { c.historyErr = errors.New("timeout") }, fails},
+		"a value without history":  {func(c *cluster) { c.since, c.held = time.Time{}, record.Record{Version: ago(0), Value: []byte("x")} }, erasure.FoundCurrent},
+		"only the current value":   {holding("new"), erasure.FoundCurrent},
+		"it was written twice":     {holding("new", "new"), erasure.FoundCurrent},
+		"it was empty before":      {holding("new", ""), erasure.FoundCurrent},
+		"a value of the same size": {holding("new", "old"), erasure.FoundValues},
+		"a longer value":           {holding("new", "older"), erasure.FoundValues},
 	} {
 		inCluster(t, name, func(t *testing.T, c *cluster) {
 			test.change(c)

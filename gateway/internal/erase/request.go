@@ -1,6 +1,7 @@
 package erase
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -41,7 +42,7 @@ func (e *erasureRun) prepare(ctx context.Context, key string, now time.Time) err
 	}
 	e.request = erasure.Request{Key: key, UpTo: record.Later(floor, current.Version)}
 	if current.Exists() {
-		e.request.Keep = current.Known()
+		e.request.Keep, e.traces.current = current.Known(), current.Value
 	}
 	e.traces.note(current, len(current.Value))
 	return nil
@@ -67,6 +68,10 @@ func (e *erasureRun) markErased(ctx context.Context) {
 func (e *erasureRun) completeRequest(ctx context.Context) {
 	if !e.findTransactions(ctx) { // the nodes have to read all decisions
 		e.request.Transactions, e.request.KnownSince = nil, e.request.UpTo
+		e.traces.value = e.traces.value || e.traces.sameSize
+	}
+	if e.traces.sameSize && !e.traces.value {
+		e.traces.value = e.historyHasOtherValue(ctx)
 	}
 	if !e.request.Keep.IsZero() {
 		e.versions.CompareAndSwap(0, 1)
@@ -110,7 +115,11 @@ func (e *erasureRun) transactionsSince(ctx context.Context, since record.Version
 			return nil, err
 		}
 		for _, l := range lines {
-			e.traces.note(record.Record{Version: l.Version, Origin: l.Origin, Deleted: l.Deleted, Lock: l.Lock}, l.Size)
+			rec := record.Record{Version: l.Version, Origin: l.Origin, Deleted: l.Deleted, Lock: l.Lock}
+			e.traces.note(rec, l.Size)
+			if rec.Known() != e.request.Keep {
+				e.traces.noteOld(l)
+			}
 			if !l.Deleted && l.Origin.IsZero() {
 				e.versions.Add(1)
 			}
@@ -127,4 +136,17 @@ func (e *erasureRun) transactionsSince(ctx context.Context, since record.Version
 		}
 	}
 	return ids, nil
+}
+
+// historyHasOtherValue reports whether history has, or may have, a value that differs from the current one. A client that
+// has only written the secret again has not rotated it.
+func (e *erasureRun) historyHasOtherValue(ctx context.Context) bool {
+	query := past.Query{Key: e.request.Key, From: e.request.KnownSince, To: e.request.UpTo, Values: true, Most: pageLines}
+	isOther := func(l past.Line) bool { return l.Size > 0 && !bytes.Equal(l.Value, e.traces.current) }
+	for lines, err := range history.Pages(ctx, e.History, query) {
+		if err != nil || slices.ContainsFunc(lines, isOther) {
+			return true
+		}
+	}
+	return false
 }

@@ -1,15 +1,20 @@
 package migration
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"fmt"
 
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/ownership"
+	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
 
-// This file deletes what ringkv has of a key in one of Consul's folders, for an erasure.
+// This file deals with the old copy of a key, in either store, for an erasure.
 
 var errAdopting = httpapi.Conflict.WithDetail("ringkv adopt is copying this key's folder from Consul: erase again when " +
 	"ringkv folders shows no move")
@@ -60,4 +65,33 @@ func (g Guarded) isOldCopy(ctx context.Context, key string) (bool, error) {
 		return false, errAdopting
 	}
 	return true, nil
+}
+
+// CheckErasedInConsul returns an error if Consul still has an old value of a key that ringkv has taken over, by an adoption
+// or by the end of a pin. current is the key's value in ringkv. The old copy isn't deleted, since a direct client of Consul
+// may still use it.
+func (g Guarded) CheckErasedInConsul(ctx context.Context, agent consulapi.Agent, key string, current []byte) error {
+	view, err := g.m.View(ctx)
+	if err != nil {
+		return err
+	}
+	_, entry, _ := view.Table.Folders.Of(key)
+	if view.IsPinned(key) || !entry.IsAdopted() && !view.LeftInConsul(key) {
+		return nil
+	}
+	old, err := agent.Get(ctx, key)
+	if err != nil {
+		return problem.NotReady("no node has an old value, but Consul may still have one from before the migration: erase "+
+			"again when Consul responds, with a token that may read the key there. The error: %v", err)
+	}
+	if old == nil || len(old.Value) == 0 || bytes.Equal(old.Value, current) {
+		return nil
+	}
+	advice := "ringkv finish deletes the old copies of its folder. To delete only this one, run"
+	if entry.NoCopy || view.LeftInConsul(key) {
+		advice = "To delete it, run"
+	}
+	return httpapi.Conflict.WithDetail(fmt.Sprintf("no node has an old value, but Consul still has one from before the "+
+		"migration, which its agents serve. %s consul kv delete with -http-addr=%s, or that of another agent. Then erase again",
+		advice, cmp.Or(g.m.opt.ConsulAddress, "AGENT")))
 }

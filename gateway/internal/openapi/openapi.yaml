@@ -514,11 +514,12 @@ paths:
                   versions: {type: integer, description: "The number of the key's values in history, with the current one."}
                   found:
                     type: string
-                    enum: [values, name, nothing, unknown]
+                    enum: [values, current, name, nothing]
                     description: >-
-                      What the cluster has had under the exact name; only with `success`. `values`: a value that isn't empty,
+                      What the cluster has had under the exact name; only with `success`. `values`: an old value that isn't empty,
                       also if it was erased before. `name`: only empty values, as a folder's marker has, or an aborted
-                      transaction. `nothing`: the name is probably wrong. `unknown`: nothing, but history is too short to tell.
+                      transaction. `nothing`: the name is probably wrong.
+                      `current`: the key's only known value is its current one, which stays.
                   nodes:
                     type: array
                     items:
