@@ -432,7 +432,7 @@ func TestRestoreOfAReleasedBackup(t *testing.T) {
 		}
 
 		c.put("/kv/app/flags", "", []byte("newer"))
-		c.expectExactly(0, "2 keys stored, 1 left alone since they were there, 0 expired\n", "",
+		c.expectExactly(1, "2 keys stored, 1 left alone since they were there, 0 expired\n", "again with -replace",
 			"restore", "-only", "app/", filepath.Join(dir, name))
 		c.expectExactly(0, "newer", "", "get", "app/flags")
 		c.expectExactly(0, "1 keys stored, 0 left alone since they were there, 0 expired\n", "",

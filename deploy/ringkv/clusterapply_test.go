@@ -107,15 +107,16 @@ func changeAroundLocks(t *testing.T, c testCluster) {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
-		says string
-		args []string
+		status int
+		says   string
+		args   []string
 	}{
-		{"leaving 4 keys alone", []string{"undo", "-yes", "-to", then, "app/"}},
-		{"leaving 2 keys alone", []string{"apply", "-yes", "-delete", files, "app/"}},
-		{"a lock: 2 keys, such as app/leader", []string{"restore", "-replace", backups}},
+		{0, "leaving 4 keys alone", []string{"undo", "-yes", "-to", then, "app/"}},
+		{0, "leaving 2 keys alone", []string{"apply", "-yes", "-delete", files, "app/"}},
+		{1, "a lock: 2 keys, such as app/leader", []string{"restore", "-replace", backups}},
 	} {
 		kv.put("app/setting", "new")
-		c.expect(0, tt.says, tt.args...)
+		c.expect(tt.status, tt.says, tt.args...)
 		kv.expect("app/setting", "old")
 		kv.expect("app/member", "")
 		kv.expect("app/slots/.lock", "two holders")

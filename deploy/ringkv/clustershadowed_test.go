@@ -109,7 +109,7 @@ func leaveTheFlag(t *testing.T, c testCluster, place, old string) {
 		t.Errorf("POST /undo/ = %v", r)
 	}
 	files, _ := filepath.Glob(filepath.Join(place, "*"))
-	c.expectTexts("restore "+place, 0, "0 keys stored, 2 left alone")
+	c.expectTexts("restore "+place, 1, "0 keys stored, 2 left alone")
 	c.expectTexts("restore -replace "+place, 1, "1 keys stored, 0 left alone", "not stored: locks/a", "-include-shadowed")
 	c.expectTexts("import -replace "+files[0], 1, "1 keys stored, 0 left alone", "not stored: locks/a")
 	for _, program := range []string{"g1", "n1"} { // locks/b has the value of the file

@@ -105,7 +105,7 @@ func TestEveryCommandNamesABrokenValue(t *testing.T) {
 		s.with("EDITOR=cp "+dir+"/data").run(1, "not valid YAML, at line 4", "ringkv edit app/data")
 		s.with("EDITOR=cp "+dir+"/data").run(1, "not valid YAML, at line 4", "ringkv edit app/repair")
 		s.run(1, "not valid YAML, at line 5", "ringkv cp -check app/repair app/copy")
-		s.run(0, "1 left alone", "ringkv import -check "+exportFile(t, "app/data", brokenYAML))
+		s.run(1, "1 left alone", "ringkv import -check "+exportFile(t, "app/data", brokenYAML))
 
 		large := exportFile(t, "a", strings.Repeat("x", maxImportCheckBytes), "app/data", brokenYAML)
 		s.run(0, "only the first 1 value", "ringkv import -replace -dry-run "+large)
@@ -152,7 +152,7 @@ func TestASecondImport(t *testing.T) {
 		s.run(0, "would be left alone:\nringkv:   app/db\n.*-replace\n1 keys would be stored", "ringkv import -dry-run "+file)
 		s.run(0, "3 keys would be stored", "ringkv import -dry-run -replace "+file)
 		s.expectKeys("", before)
-		s.run(0, "than in the file, and was left alone:\nringkv:   app/db\n.*-replace\n$", "ringkv import -q "+file)
+		s.run(1, "than in the file, and was left alone:\nringkv:   app/db\n.*-replace\n$", "ringkv import -q "+file)
 		s.run(0, "3 keys stored, 0 left alone", "ringkv import -replace "+file)
 		s.expectValue("app/db", "new")
 		s.run(0, regexp.QuoteMeta(same), "ringkv get -json app/same")

@@ -4,10 +4,12 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"ringkv/deploy/internal/client"
+	"ringkv/integration/inprocess"
 )
 
 func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
@@ -16,7 +18,11 @@ func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
 		restore := func(wantOut, wantSaid string, flags ...string) {
 			t.Helper()
 			status, out, text := c.ringkv(append(append([]string{"restore"}, flags...), backup)...)
-			if status != 0 || out != wantOut || !strings.Contains(text, wantSaid) ||
+			wantStatus := 0
+			if strings.Contains(wantSaid, "left alone") && !slices.Contains(flags, "-dry-run") {
+				wantStatus = 1
+			}
+			if status != wantStatus || out != wantOut || !strings.Contains(text, wantSaid) ||
 				strings.Contains(text, "-replace") != (wantSaid != "") {
 				t.Errorf("restore %q ends with %d, prints %q, and says %q", flags, status, out, text)
 			}
@@ -32,6 +38,15 @@ func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
 		restore(strings.Replace(kept, "stored", "would be stored", 1), "would be"+named, "-dry-run")
 		restore(`{"different":1,"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
 		restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "", "-replace")
+	})
+}
+
+func TestExitIfNoHidesNoFailureOfAnImport(t *testing.T) {
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-consul-keys", "pinned/"}}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		c.expect(0, "", "put", "a", "mine")
+		c.expect(0, "1 keys stored, 1 left alone", "import", "-exit-if-no", "0", exportFile(t, "a", "default", "b", "default"))
+		c.expect(1, "doesn't own them", "import", "-exit-if-no", "0", exportFile(t, "a", "default", "pinned/b", "default"))
 	})
 }
 

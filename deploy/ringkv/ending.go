@@ -73,6 +73,7 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 	run = c.withProgress(run)
 	return func(ctx context.Context, in call) (err error) {
 		in.mayAsk = flags.Lookup("yes") != nil && !isSet(flags, "yes")
+		in.expectsNo = statusOfNo != nil
 		if in.quiet = isSet(flags, "q"); in.quiet {
 			defer output.BeQuiet()()
 		}

@@ -61,10 +61,11 @@ var samples = map[string]sample{
 	"where":    {succeeds: "app/a"},
 	"readers":  {succeeds: "app/a", no: []string{"none"}},
 	"backup":   {succeeds: "backups", proof: "restore -check backups"},
-	"restore":  {first: "backup backups; rm app/a", succeeds: "backups", proof: "get app/a"},
-	"export":   {succeeds: "app/", no: []string{"none/"}},
-	"import":   {succeeds: "keys.jsonl", proof: "get app/c"},
-	"adopt":    {first: "release -yes m/", succeeds: "-yes m/", proof: "export m/"},
+	"restore": {first: "backup earlier; put app/b other; backup backups; rm app/a", succeeds: "backups", proof: "get app/a",
+		no: []string{"-only app/b earlier"}},
+	"export": {succeeds: "app/", no: []string{"none/"}},
+	"import": {succeeds: "keys.jsonl", proof: "get app/c", no: []string{"other.jsonl"}},
+	"adopt":  {first: "release -yes m/", succeeds: "-yes m/", proof: "export m/"},
 	"finish": {first: "release -yes m/; adopt -yes m/", succeeds: "-yes m/",
 		proof: "finish m/"}, // without -yes, it fails if there is something to delete
 	"release": {first: "adopt -yes m/", succeeds: "-yes m/", proof: "! export m/"},
@@ -93,7 +94,8 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{"files/c": secret,
-		"keys.jsonl": `{"key":"app/c","value":"` + secret + `"}`} {
+		"other.jsonl": `{"key":"app/a","value":"other"}`,
+		"keys.jsonl":  `{"key":"app/c","value":"` + secret + `"}`} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

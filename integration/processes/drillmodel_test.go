@@ -128,6 +128,7 @@ const (
 	// These make the exit status 1.
 	countForeign drillCount = `doesn't own them: (\d+) keys`
 	countRefused drillCount = "has no number"
+	countDiffers drillCount = "is in the number of kept keys"
 )
 
 func (c drillCount) in(output string) (n int) {
@@ -236,7 +237,7 @@ func (m *drillModel) countRange(r drillResult, effect drillEffect, as ...drillCo
 // judge returns an error unless the keys are what a command has said. A command has finished if it has done
 // all that it can, which may be with exit status 1.
 func (m *drillModel) judge(c drillCommand, r drillResult) (finished bool, err error) {
-	leastRefused, mostRefused := m.countRange(r, c.effect, countForeign, countRefused)
+	leastRefused, mostRefused := m.countRange(r, c.effect, countForeign, countRefused, countDiffers)
 	switch {
 	case r.status == 0 && leastRefused > 0:
 		return false, fmt.Errorf("there are %d keys that it can't have changed as it was asked to", leastRefused)
@@ -271,9 +272,9 @@ func (m *drillModel) checkFinished(c drillCommand, r drillResult) error {
 	if err := m.explain(r, c.effect); err != nil {
 		return err
 	}
-	groups := [][]drillCount{{countChanged}, {countMoved}, {countStored, countKept, countExpired, countForeign}}
+	groups := [][]drillCount{{countChanged}, {countMoved}, {countStored, countKept, countDiffers, countExpired, countForeign}}
 	if !r.retried() { // a repeated request finds the keys that the first one has stored
-		groups = append(groups, [][]drillCount{{countStored}, {countKept}, {countExpired}, {countForeign}}...)
+		groups = append(groups, [][]drillCount{{countStored}, {countKept, countDiffers}, {countExpired}, {countForeign}}...)
 	}
 	for _, group := range groups {
 		said := 0

@@ -221,10 +221,14 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 				return found, countExpired
 			case d.inConsul[folderOf(key)], d.lost[folderOf(key)]:
 				return found, countForeign
-			case found.Session != "", found.exists() && !replace:
-				return found, countKept
-			default:
+			case !found.exists(), replace && found.Session == "":
 				return v, countStored
+			case found.Value != v.Value || found.Flags != v.Flags || found.Expires != v.Expires:
+				return found, countDiffers
+			case replace:
+				return found, countStored
+			default:
+				return found, countKept
 			}
 		}}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {

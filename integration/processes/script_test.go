@@ -58,7 +58,9 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := read(t, transcript)
+	// The changelog names this difference: a restore fails if it leaves a key with another value.
+	const differs = `{"different":1,"expired":0,"kept":8,"stored":0}` + "\nstatus "
+	want := bytes.Replace(read(t, transcript), []byte(differs+"0"), []byte(differs+"1"), 1)
 	if !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
 		t.Errorf("the output differs from %s:\n%s\nstandard error:\n%s", transcript, out, &remarks)
 	}

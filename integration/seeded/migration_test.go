@@ -137,7 +137,7 @@ var migrationBugs = []testedBug{
 		"return nil, explainLostCursor(err)\n\t}\n\tf.cursor", "return nil, nil\n\t}\n\tf.cursor"},
 		migrationTests + "TestAllKeysAreComparedIfChangesMayBeUnknown"},
 	{bug{"direct write taken for copied", migration + "mover/verify.go",
-		"if !wasMissed {", "if true || !wasMissed {"},
+		"if p.ModifyIndex <= m.copied.first ||", "if true ||"},
 		migrationTests + "TestADirectWriteThatWasNotCopiedIsReported"},
 	{bug{"move not confirmed within a batch", migration + "mover/write.go",
 		"return refused == nil", "return true"},
