@@ -16,8 +16,8 @@ import (
 //
 // The list is closed: a write with a name that it didn't have in a release must keep working, and gets a warning.
 var foreignParameters = strings.Fields(`
-	after changed compare cursor dryrun firstandlast folder future heartbeat here hold includelocked includeshadowed
-	includewritten key limit locks made mirror need nocopy node nootherkeys obstacles once orfounding plan prefix recursive
+	after changed compare cursor dryrun firstandlast folder future heartbeat here hold includedeleted includelocked
+	includeshadowed includewritten key limit locks made mirror need nocopy node nootherkeys obstacles once orfounding plan prefix recursive
 	replace since single skipconsul snapshot split to token ttl values wasshadowed
 	check delete encoding expires session type value valuebase64 version
 	ifabsent ifmatch ifnonematch ifversion`)
