@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -33,11 +32,6 @@ var _ Store = (*coordinator.Coordinator)(nil)
 
 func newStore(t *testing.T, records ...record.Record) *clustertest.Store {
 	s := clustertest.NewStore(t)
-	members := slices.Clone(s.Cluster.View().Members())
-	for i := range members {
-		members[i].Wire = 11
-	}
-	s.Cluster.SetView(s.Cluster.View().Document(), members)
 	s.Seed(records...)
 	return s
 }

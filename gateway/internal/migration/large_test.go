@@ -37,12 +37,6 @@ const (
 func withLargeApp(t *testing.T, test func(w *world, a, b *gateway)) {
 	t.Helper()
 	withApp(t, func(w *world, a, b *gateway) {
-		nodes := w.nodes.Cluster
-		members := slices.Clone(nodes.View().Members())
-		for i := range members {
-			members[i].Wire = 11
-		}
-		nodes.SetView(nodes.View().Document(), members)
 		w.inConsul("old", "app/b", "app/dir/a", "app/dir/b")
 		for i := range fillers {
 			w.inConsul("", fmt.Sprint("app/z/", i))
