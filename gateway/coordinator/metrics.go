@@ -40,9 +40,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		lastReplica: counter("last_replica_reads",
 			"Requests with ?stale that were read from the last replica of a slot, because it had no quorum."),
 
-		fast: counter("fast_writes", "Unconditional PUTs to /kv/ on the fast path, which takes one round trip."),
+		fast: counter("fast_writes", "Writes of ringkv's own keys on the fast path, which takes one round trip."),
 		twoPhase: counter("two_phase_writes",
-			"Unconditional PUTs to /kv/ that read the current version first, because a replica was unhealthy or far away."),
+			"Writes of ringkv's own keys that read the current version first, because a replica was unhealthy."),
 		retried: counter("retried_writes", "Writes retried with a higher version."),
 	}
 }

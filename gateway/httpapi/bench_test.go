@@ -22,7 +22,7 @@ func (f *fixed) Get(context.Context, string, coordinator.ReadOptions) (record.Re
 	return f.r, nil
 }
 
-func (f *fixed) Put(context.Context, record.Record) (record.Version, error) {
+func (f *fixed) Replace(context.Context, record.Record, func(record.Record) bool) (record.Version, error) {
 	return f.r.Version, nil
 }
 

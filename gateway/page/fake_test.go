@@ -54,8 +54,8 @@ func (f *fake) newest(key string) record.Record {
 		Flags: l.Flags, Value: l.Value}
 }
 
-// Put implements httpapi.Coordinator.
-func (f *fake) Put(ctx context.Context, rec record.Record) (record.Version, error) {
+// Replace implements httpapi.Coordinator, whose handlers keep no record.
+func (f *fake) Replace(ctx context.Context, rec record.Record, _ func(record.Record) bool) (record.Version, error) {
 	return f.PutIf(ctx, rec, always)
 }
 

@@ -408,7 +408,7 @@ func (u *user) await(condition string) {
 
 func (u *user) put(key, value string) {
 	u.t.Helper()
-	_, err := u.Put(u.ctx, record.Record{Key: key, Type: "text/plain", Value: []byte(value)})
+	_, err := u.PutIf(u.ctx, record.Record{Key: key, Type: "text/plain", Value: []byte(value)}, always)
 	u.must(err)
 }
 

@@ -88,7 +88,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 	}{
 		{"GET of 100 kB", large, request("GET", "/kv/NAME", ""), 1, 1, false},
 		{"GET ?stale", large, request("GET", "/kv/NAME?stale", ""), 0, 0, false},
-		{"PUT /kv/", small, small, 1, 1, false},
+		{"PUT /kv/", large, small, 2, 2, false},
 		{"PUT /v1/kv/", large, request("PUT", "/v1/kv/NAME", "w"), 2, 2, false},
 		{"?cas", small, request("PUT", "/v1/kv/NAME/new?cas=0", "w"), 2, 2, false},
 		{"DELETE", small, request("DELETE", "/v1/kv/NAME", ""), 2, 2, false},
@@ -202,8 +202,8 @@ func TestAFarNodeDoesNotCountAsSilent(t *testing.T) {
 	const apart = 150 * time.Millisecond
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		for i := range 20 {
-			if took := r.do("PUT", fmt.Sprint("/kv/key", i), "value"); i > 0 && took > apart*13/10 {
-				r.t.Errorf("write %d takes %v, want one round trip", i, took)
+			if took := r.do("PUT", fmt.Sprint("/kv/key", i), "value"); i > 0 && took > apart*23/10 {
+				r.t.Errorf("write %d takes %v, want two round trips", i, took)
 			}
 		}
 	})

@@ -1,6 +1,7 @@
 package inprocess_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -59,6 +60,69 @@ func TestHoldersHearThatTheirSessionHasEnded(t *testing.T) {
 				case <-time.After(limit):
 					t.Errorf("a %s that was held for %v is still held %v after its session has ended", kind, held, limit)
 				}
+			}
+		}
+	})
+}
+
+// lockedKey has a new session acquire a key, and returns the session.
+func lockedKey(t *testing.T, client *api.Client, key string, session api.SessionEntry) string {
+	t.Helper()
+	id, _, err := client.Session().CreateNoChecks(&session, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ok, _, err := client.KV().Acquire(&api.KVPair{Key: key, Value: []byte("held"), Session: id}, nil); !ok {
+		t.Fatalf("the lock of %s is refused: %v", key, err)
+	}
+	return id
+}
+
+// The nodes would delete such a value once they hear that the session has ended.
+func TestWithoutConsulNoWriteKeepsAHolderThatDeletes(t *testing.T) {
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		client, deletes := c.ConsulClient(t, c.Address(t, "g1")), api.SessionEntry{Behavior: api.SessionBehaviorDelete}
+		lockedKey(t, client, "ends", deletes)
+		lockedKey(t, client, "stays", api.SessionEntry{})
+		session := lockedKey(t, client, "released", deletes)
+		c.Cut(t, "g1", "consul")
+		c.Cut(t, "n1", "consul")
+		value := "new"
+		for _, r := range []struct {
+			program, path string
+			status        int
+		}{
+			{"g1", "/kv/ends", 503}, {"n1", "/kv/ends", 503}, {"g1", "/v1/kv/ends", 500},
+			{"g1", "/kv/stays", 200}, {"g1", "/kv/other", 200}, {"g1", "/v1/kv/released?release=" + session, 200},
+		} {
+			got := c.Client.Do(t.Context(), "PUT", c.Address(t, r.program), r.path, &value)
+			if got.Status != r.status || r.status != 200 && !strings.Contains(got.Text, "nothing was written") {
+				t.Errorf("PUT %s at %s = %v, want %d", r.path, r.program, got, r.status)
+			}
+		}
+		for key, want := range map[string]string{"ends": "held", "stays": "new", "released": "new"} {
+			if pair, _, err := client.KV().Get(key, nil); pair == nil || string(pair.Value) != want {
+				t.Errorf("%s is %+v (%v), want %q", key, pair, err, want)
+			}
+		}
+		if r := c.Client.Do(t.Context(), "DELETE", c.Address(t, "g1"), "/kv/ends", nil); r.Status != 200 {
+			t.Errorf("DELETE = %v", r)
+		}
+	})
+}
+
+func TestALockDelayOutlastsWritesAndDeletions(t *testing.T) {
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		client := c.ConsulClient(t, c.Address(t, "g1"))
+		next := lockedKey(t, client, "other", api.SessionEntry{})
+		if _, err := client.Session().Destroy(lockedKey(t, client, "k", api.SessionEntry{LockDelay: time.Minute}), nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second) // fake time
+		for _, method := range []string{"PUT", "DELETE"} {
+			r := c.Client.Do(t.Context(), method, c.Address(t, "g1"), "/kv/k", nil)
+			if ok, _, err := client.KV().Acquire(&api.KVPair{Key: "k", Session: next}, nil); r.Status != 200 || ok || err != nil {
+				t.Fatalf("%s = %v, and the next acquisition is %v, %v", method, r, ok, err)
 			}
 		}
 	})

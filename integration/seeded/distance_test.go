@@ -31,8 +31,6 @@ var distanceBugs = []testedBug{
 	{bug{"transaction is answered before its date", "gateway/coordinator/early.go",
 		"!r.members[0].leadingBallot.Moment().After(r.c.clock.Now())", "true"},
 		"./gateway/coordinator -run TestAWriteAfterAFarDate"},
-	{bug{"near write doesn't ask first", "gateway/coordinator/write.go", " && !o.outrunsFarZone() {", " {"},
-		inProcessTests + "TestAFarClientIsServed/transaction_beside_PUTs"},
 	{bug{"pause ends before a far list", "node/replica/pauses.go", "min(length, maxFarPause)", "min(length, wire.MaxPause)"},
 		inProcessTests + "TestAFarClientIsServed/busy_semaphore"},
 	{bug{"waiter loses to a session that has ended", "gateway/consulkv/sessions.go",

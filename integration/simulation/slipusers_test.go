@@ -107,7 +107,7 @@ func (s *slipRun) set(t *target, key string, conditions ...oracle.Condition) ora
 	return s.book.send(t, oracle.Request{Verb: oracle.Set, Key: key, Value: s.newValue(), If: conditions})
 }
 
-// put writes through /kv/, which unlike /v1/kv/ doesn't read the key first. Any error counts as unknown.
+// put writes through /kv/. Any error counts as unknown.
 func (s *slipRun) put(t *target, key string) {
 	if t == nil {
 		return

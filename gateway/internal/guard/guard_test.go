@@ -46,7 +46,7 @@ var allButSecrets = accesstest.Rules{"": Write, "secret/": "deny", "app/secret/"
 func storeWith(t *testing.T, keys ...string) (*Store, *clustertest.Store) {
 	b := clustertest.NewStore(t)
 	b.Fill(keys...)
-	return NewStore(Backend{Get: b, List: b, Snapshots: b, Put: b, PutIf: b, Replace: b, Delete: b, DeleteIf: b,
+	return NewStore(Backend{Get: b, List: b, Snapshots: b, PutIf: b, Replace: b, Delete: b, DeleteIf: b,
 		Change: b, Intents: b, Transactions: b}), b
 }
 

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
@@ -63,11 +63,10 @@ func (f *fixture) want(key, holder string) {
 
 func newValue(key string) record.Record { return record.Record{Key: key, Value: []byte("new")} }
 
-// replace writes the key k, and returns how long that took.
-func (f *fixture) replace(ctx context.Context) (time.Duration, error) {
-	began := time.Now()
-	_, err := f.checked.Replace(ctx, newValue("k"), func(record.Record) bool { return false })
-	return time.Since(began), err
+// replace writes the key k.
+func (f *fixture) replace() error {
+	_, err := f.checked.Replace(f.t.Context(), newValue("k"), func(record.Record) bool { return false })
+	return err
 }
 
 func (f *fixture) transact(keys ...string) error {
@@ -83,10 +82,7 @@ func (f *fixture) transact(keys ...string) error {
 
 // writes are the ways to store a new value in the key k.
 var writes = map[string]func(f *fixture) error{
-	"Replace": func(f *fixture) error {
-		_, err := f.replace(f.t.Context())
-		return err
-	},
+	"Replace": (*fixture).replace,
 	"PutIf": func(f *fixture) error {
 		_, err := f.checked.PutIf(f.t.Context(), newValue("k"), func(record.Record) bool { return true })
 		return err
@@ -149,7 +145,7 @@ func TestTheNextHolderKeepsItsLock(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.lock("k", "ended")
 		f.during = func() { f.lock("k", "live") }
-		if _, err := f.replace(f.t.Context()); err != nil {
+		if err := f.replace(); err != nil {
 			f.t.Error(err)
 		}
 		f.want("k", "live")
@@ -165,7 +161,7 @@ func TestAWriteFailsIfItCannotFreeItsKey(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := f.replace(f.t.Context()); !errors.Is(err, coordinator.ErrOverloaded) {
+		if err := f.replace(); !errors.Is(err, coordinator.ErrOverloaded) {
 			f.t.Errorf("Replace = %v, though the nodes will delete its value", err)
 		}
 	})
@@ -200,54 +196,46 @@ func TestATransactionLooksUpEachSessionOnce(t *testing.T) {
 	})
 }
 
-func TestAnOutageOfConsulDelaysFewWritesForLong(t *testing.T) {
+func TestAWriteFailsIfConsulCannotSay(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		var slowWrites atomic.Int32
-		write := func() {
-			took, err := f.replace(f.t.Context())
-			if err != nil || took > time.Second {
-				f.t.Errorf("a write takes %v, with the error %v", took, err)
-			}
-			if took >= lookupTimeout {
-				slowWrites.Add(1)
-			}
-		}
-		f.lock("k", "ended")
-		f.latency = time.Hour
-		for range 3 {
-			write()
-		}
-		time.Sleep(probeInterval)
-		var writers sync.WaitGroup
-		for range 3 {
-			writers.Go(write)
-		}
-		writers.Wait()
-		f.want("k", "ended")
-		if slowWrites.Load() != 2 {
-			f.t.Errorf("%d writes were slow, want the first and one probe", slowWrites.Load())
-		}
-
-		f.latency = 4 * outageTimeout // Consul is back, and far away
-		time.Sleep(probeInterval)
-		for range 2 {
+		f.err = errors.New("connection refused")
+		for name, write := range writes {
 			f.lock("k", "ended")
-			write()
-			f.want("k", "")
+			err := write(f)
+			if err == nil || httpapi.ProblemOf(err).Unknown || string(f.Held("k").Value) != "old" || f.Held("a").Exists() {
+				f.t.Errorf("%s = %v, and leaves %+v", name, err, f.Held("k"))
+			}
 		}
 	})
 }
 
-func TestAClientThatHangsUpIsNoOutage(t *testing.T) {
+func TestAWriteOutlastsAnElectionInConsul(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.lock("k", "ended")
-		f.latency = 4 * outageTimeout
-		ctx, cancel := context.WithCancel(f.t.Context())
-		f.during = cancel
-		_, _ = f.replace(ctx)
-		if _, err := f.replace(f.t.Context()); err != nil {
+		f.lock("k", "live")
+		f.latency = 7 * time.Second
+		if err := f.replace(); err != nil {
 			f.t.Error(err)
 		}
-		f.want("k", "")
+		f.want("k", "live")
+	})
+}
+
+func TestOnlyAReleaseGoesOnWithoutConsul(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.latency, f.err = 10*time.Second, context.DeadlineExceeded
+		f.lock("k", "live")
+		held := map[string]record.Record{"k": f.Held("k"), "other": f.Held("k")}
+		for _, keys := range [][]string{{"k"}, {"k", "other"}} {
+			began, isWritten := time.Now(), false
+			err := NewChecker(f, f.Store, time.Now).Write(f.t.Context(), func(a *Attempt) error {
+				a.Releases([]string{"k"})
+				isWritten = !a.StopsAtAny(keys, held)
+				return nil
+			})
+			onlyReleases := len(keys) == 1
+			if isWritten != onlyReleases || (err == nil) != onlyReleases || onlyReleases && time.Since(began) > releaseTimeout {
+				f.t.Errorf("a write of %q that releases k ends with %v after %v of fake time", keys, err, time.Since(began))
+			}
+		}
 	})
 }

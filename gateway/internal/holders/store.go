@@ -9,8 +9,8 @@ import (
 	"ringkv/gateway/record"
 )
 
-// Wrap returns a store whose writes go through Write, for the routes that only ringkv has. Put and the deletions of
-// single keys need no check, since they end the lock.
+// Wrap returns a store whose writes go through Write, for the routes that only ringkv has. The deletions of single keys
+// need no check, since they end the lock. Put is only for ringkv's own keys, which have none.
 func (c *Checker) Wrap(store kv.Store) kv.Store { return checkedStore{store, c} }
 
 type checkedStore struct {

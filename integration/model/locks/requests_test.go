@@ -14,7 +14,7 @@ const (
 	get        kind = "get"
 	put        kind = "put"       // PUT /v1/kv/
 	remove     kind = "delete"    // DELETE /v1/kv/
-	blindPut   kind = "blind put" // PUT /kv/, which ends a lock
+	blindPut   kind = "blind put" // Coordinator.Put, which ends a lock
 	acquire    kind = "acquire"
 	release    kind = "release"
 	fencedPut  kind = "fenced put"  // a transaction: check-session on lockKey, and set
