@@ -26,7 +26,6 @@ type moveResult struct {
 	Held                  float64 `json:"held_seconds"`
 	LeftInConsul          int     `json:"left_in_consul"`
 	Unprotected           string
-	IgnoresKeyListPolicy  bool `json:"ignores_key_list_policy"`
 	Obstacles             []string
 	ObstacleCount         int      `json:"obstacle_count"`
 	Revived               []string `json:"revived_locks"`
@@ -121,10 +120,6 @@ func (r moveResult) warn(store string) {
 		hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
 			"without a token. To prevent that, first start all gateways and nodes with -trust none",
 			printable(r.Unprotected))
-	}
-	if r.IgnoresKeyListPolicy {
-		hint("Consul has acl.enable_key_list_policy, which ringkv doesn't enforce. Afterwards, a token that may " +
-			"read these keys can also list them, without key:list")
 	}
 }
 

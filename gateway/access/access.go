@@ -13,6 +13,7 @@
 // may answer those. names.go asks such an agent about the keys whose names Consul's servers refuse.
 // probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
 // may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
+// list.go enforces key:list.
 // accessor.go names tokens for logs, and tokenless.go tells the status what Consul allows without one.
 package access
 
@@ -74,7 +75,7 @@ type Control struct {
 	failed  chan struct{}                 // makes Run probe Consul after a failed call
 	warning atomic.Pointer[string]        // the current Status.Warning
 
-	keyListPolicy atomic.Bool // the agent has acl.enable_key_list_policy
+	needsList atomic.Pointer[bool] // whether Consul has acl.enable_key_list_policy; nil until that is known
 
 	prover         prover                       // nil if no prefix is ever proven
 	verdict        atomic.Pointer[agentVerdict] // nil if the agent's settings have to be read

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"ringkv/hashring/membership/consultest"
 )
 
 // One program with -trust auto sees Consul down, without ACLs, down again, and with ACLs.
@@ -91,14 +89,4 @@ func TestWhoIsOpenToProxies(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestTheKeyListPolicyOfARealConsulIsReported(t *testing.T) {
-	agent := consultest.StartWith(t, `acl { enabled = true, default_policy = "deny", enable_key_list_policy = true, `+
-		`tokens { initial_management = "`+consultest.Root+`", default = "`+consultest.Root+`" } }`)
-	ac := startControl(t, agent.Addr, consultest.Root)
-	consultest.Await(t, "the warning", func() bool {
-		s := ac.Status()
-		return s.IgnoresKeyListPolicy && strings.Contains(s.Warning, "enable_key_list_policy")
-	})
 }

@@ -19,9 +19,10 @@ import (
 // A Permission is a level of access that a Consul ACL policy grants on a key.
 type Permission string
 
-// The permissions. Write implies Read.
+// The permissions. Each implies those before it.
 const (
 	Read  Permission = "read"
+	List  Permission = "list" // only for a prefix: see list.go
 	Write Permission = "write"
 )
 
@@ -50,6 +51,8 @@ type Consul interface {
 	ReadSelf(ctx context.Context, token string) (Self, error)
 	// MayRegister reports whether a token has service:write on one of the services. It is false if Consul doesn't tell.
 	MayRegister(ctx context.Context, token string, services []string) bool
+	// DeniesList reports whether the servers deny a token a list of a prefix, which should have few keys.
+	DeniesList(ctx context.Context, token, prefix string) (bool, error)
 	// Scope returns the namespace and partition of the cluster's keys and tokens.
 	Scope() Scope
 }
@@ -80,6 +83,9 @@ func NewConsul(config *api.Config) (Consul, error) {
 // Each operation names the cluster's Scope. Consul Enterprise would otherwise take the token's own namespace and
 // partition, where it may well write all keys. Other editions ignore both fields.
 func (a agent) Ask(ctx context.Context, token string, questions []Question) (Answer, error) {
+	if slices.ContainsFunc(questions, func(q Question) bool { return q.Permission == List }) {
+		return a.askAboutLists(ctx, token, questions)
+	}
 	verbs := map[Permission]api.KVOp{Read: api.KVCheckIndex, Write: api.KVCheckNotExists}
 	ops, scope := make(api.TxnOps, len(questions)), a.Scope()
 	for i, q := range questions {

@@ -245,3 +245,6 @@ func with(t testing.TB, ac *Control, token string) Client {
 func (*fake) MayRegister(context.Context, string, []string) bool { return false }
 
 func (*fake) Scope() Scope { return defaultScope }
+
+// DeniesList implements Consul, without acl.enable_key_list_policy.
+func (*fake) DeniesList(context.Context, string, string) (bool, error) { return false, nil }

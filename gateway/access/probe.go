@@ -59,21 +59,19 @@ func (ac *Control) probe(ctx context.Context) bool {
 	}
 	ac.verdict.Store(nil)
 	ac.outage.Store(nil)
+	knowsListPolicy := ac.readListPolicy(ctx, has)
 	ac.acls.Store(&has)
 	ac.announceProbe()
-	ac.readKeyListPolicy(ctx, has)
 	switch {
 	case has && !ac.Trust.On():
 		ac.warnAuthOff()
 	case has && open:
 		ac.warn("Consul's ACLs allow anonymous writes, so everybody can write ringkv's keys as well: " +
 			`set default_policy = "deny" in Consul's acl block, or restrict its anonymous token`)
-	case ac.keyListPolicy.Load():
-		ac.warn(keyListWarning)
 	default:
 		ac.warn("")
 	}
-	return true
+	return knowsListPolicy
 }
 
 // noteOutage records that a probe has failed with err, and warns of it unless the last one has failed likewise.
@@ -85,19 +83,6 @@ func (ac *Control) noteOutage(err error) {
 	}
 	if ac.Trust.On() {
 		ac.warn(cause+", an ACL token can only do what Consul authorized for it in the two minutes before", "error", err)
-	}
-}
-
-const keyListWarning = "Consul has acl.enable_key_list_policy, which ringkv doesn't enforce: a token that may read " +
-	"keys in ringkv can also list them, without key:list"
-
-// readKeyListPolicy notes whether the agent has acl.enable_key_list_policy. If the agent doesn't tell, the last
-// answer stands.
-func (ac *Control) readKeyListPolicy(ctx context.Context, hasACLs bool) {
-	if !hasACLs || ac.prover == nil {
-		ac.keyListPolicy.Store(false)
-	} else if s, err := ac.prover.settings(ctx); err == nil {
-		ac.keyListPolicy.Store(s.DebugConfig.ACLEnableKeyListPolicy)
 	}
 }
 
@@ -149,8 +134,6 @@ type Status struct {
 	// OpenToProxies says that Consul has ACLs, but a reverse proxy on this machine that adds no header would let its
 	// clients bypass them, and that the operator hasn't confirmed that setting. With -trust any, Warning says more.
 	OpenToProxies bool `json:"open_to_proxies,omitempty"`
-	// IgnoresKeyListPolicy says that the agent has acl.enable_key_list_policy, which ringkv doesn't enforce.
-	IgnoresKeyListPolicy bool `json:"ignores_key_list_policy,omitempty"`
 }
 
 // Status returns the current Status. A nil Control has the zero Status.
@@ -158,7 +141,7 @@ func (ac *Control) Status() Status {
 	if ac == nil {
 		return Status{}
 	}
-	s := Status{On: ac.Trust.On(), OpenToProxies: ac.isOpenToProxies(), IgnoresKeyListPolicy: ac.keyListPolicy.Load()}
+	s := Status{On: ac.Trust.On(), OpenToProxies: ac.isOpenToProxies()}
 	if text := ac.warning.Load(); text != nil {
 		s.Warning = *text
 	}

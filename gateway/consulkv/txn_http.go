@@ -94,7 +94,7 @@ func (s *server) serveTxn(w http.ResponseWriter, r *http.Request, q *query, mem 
 	}
 	for i := 0; i < len(ops) && err == nil; i++ {
 		if t.hidden[i] || ops[i].KV.Verb == consul.KVGetTree {
-			err = q.client.CheckList(r.Context(), ops[i].KV.Key)
+			err = q.client.CheckTree(r.Context(), ops[i].KV.Key)
 		}
 	}
 	if err != nil {

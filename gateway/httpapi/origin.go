@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/access"
 )
 
 // This file classifies where a request comes from: a local program, a reverse proxy on this
@@ -74,12 +73,6 @@ func (r *Router) mayBeRebinding(req *http.Request) bool {
 // rebindingDoubt tells a client in a trusted network why it isn't trusted.
 const rebindingDoubt = "Your network is in -trust, but this has Accept-Language, as from a web page or Node.js, " +
 	"and an unknown name in Host: add that name to the server's -host-names, or ask for its address"
-
-// CheckList is for a route that leaves out the keys which a client may not read. It refuses a client that would
-// see them all if it weren't taken for a web page, and so would take the folder for empty.
-func (r *Router) CheckList(req *http.Request, client access.Client, prefix string) error {
-	return r.guardOf(req, client).CheckList(req.Context(), prefix)
-}
 
 // hostOf returns the host in a Host header, which may have a port.
 func hostOf(header string) string {

@@ -4,14 +4,10 @@ package processes
 
 import (
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
-	"ringkv/hashring/membership/consultest"
 	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // expectProxyAdvice is for a cluster with ACLs and -trust loopback. Its status warns of local proxies, and both of
@@ -39,26 +35,4 @@ func (c *Cluster) expectProxyAdvice(t *testing.T, app string) {
 		{"", "GET /readyz", 200},
 	}...)
 	c.expect(t, c.Address(t, "g4"), question{"", "PUT /kv/app/x", 200})
-}
-
-// An adoption ends enable_key_list_policy for its folder, and adopt says so. With -trust auto, it ends no other protection.
-func TestAdoptWarnsOfTheKeyListPolicy(t *testing.T) {
-	tier.Long(t)
-	t.Parallel()
-	consul := consultest.StartWith(t, fmt.Sprintf(`acl { enabled = true, default_policy = "deny", `+
-		`enable_key_list_policy = true, tokens { initial_management = %q, default = %[1]q } }`, consultest.Root))
-	const auto = "RINGKV_TRUST=auto"
-	c := NewCluster(t, Options{Consul: consul, NodeEnv: []string{auto}, GatewayEnv: []string{auto, "RINGKV_FROM_CONSUL=app/"}})
-	load.Eventually(t, patience, "/status warns", func() error {
-		if r := c.ask(t, c.Address(t, "g1"), "", "GET /status"); !strings.Contains(r.Text, "enable_key_list_policy") {
-			return fmt.Errorf("it is %s", r.Text)
-		}
-		return nil
-	})
-	adopt := exec.CommandContext(t.Context(), program("ringkv"), "adopt", "-gateway", c.Address(t, "g1"), "app/")
-	adopt.Env = append(os.Environ(), "CONSUL_HTTP_TOKEN="+consultest.Root)
-	out, err := adopt.CombinedOutput()
-	if strings.Count(string(out), "enable_key_list_policy") != 1 || strings.Contains(string(out), "-trust") {
-		t.Errorf("adopt prints %s (%v), want one warning of the policy, and none of -trust", out, err)
-	}
 }

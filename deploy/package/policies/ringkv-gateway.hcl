@@ -1,7 +1,7 @@
 # Consul ACL policy for the gateways of ringkv, with the default -service ringkv-node.
 service "ringkv-gateway" { policy = "write" }
 service "ringkv-node" { policy = "read" }
-# For reading the settings of the agent, on which proven prefixes and the warning of enable_key_list_policy depend.
+# For reading the settings of the agent, on which proven prefixes depend, and its enable_key_list_policy.
 agent_prefix "" { policy = "read" }
 node_prefix "" { policy = "read" }
 # Only locks need this. Without it, none can be acquired, and a held lock may outlast its session.

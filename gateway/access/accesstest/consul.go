@@ -96,3 +96,6 @@ func Start(t testing.TB, trust string, c access.Consul) *access.Control {
 	t.Cleanup(func() { stop(); <-ended })
 	return control
 }
+
+// DeniesList implements access.Consul, without acl.enable_key_list_policy.
+func (*Consul) DeniesList(context.Context, string, string) (bool, error) { return false, nil }

@@ -23,6 +23,22 @@ func (c Client) Readable(ctx context.Context, names []string) (Set, error) {
 	return readable, err
 }
 
+// Listable is Readable for a report that enumerates names. If Consul requires key:list, it leaves out the names that no
+// list would show to the client.
+func (c Client) Listable(ctx context.Context, names []string) (Set, error) {
+	may, err := c.rights.WhichListable(ctx, names)
+	if err != nil {
+		return Set{}, err
+	}
+	readable, err := c.Readable(ctx, names)
+	for i, name := range names {
+		if !may.Has(i) {
+			delete(readable, name)
+		}
+	}
+	return readable, err
+}
+
 // LeftOutHeader is httpapi.InConsulHeader.
 const LeftOutHeader = "Ringkv-In-Consul"
 

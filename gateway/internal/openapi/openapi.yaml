@@ -1625,9 +1625,6 @@ components:
           description: >-
             In the plan of an adoption. The -trust settings whose clients need a token for the folder in Consul, but
             won't need one after the move.
-        ignores_key_list_policy:
-          type: boolean
-          description: In the plan of an adoption. Consul has acl.enable_key_list_policy, which ringkv doesn't enforce.
         <<: *writtenInConsul
         replaced_in_ringkv:
           type: array
@@ -1742,11 +1739,6 @@ components:
         open_to_proxies:
           type: boolean
           description: Consul has ACLs, -trust includes a loopback address, and -trust-loopback wasn't given.
-        ignores_key_list_policy:
-          type: boolean
-          description: >-
-            This program's agent has acl.enable_key_list_policy, which ringkv doesn't enforce. To detect that, the
-            program's token needs agent:read.
 
     Cluster:
       type: object

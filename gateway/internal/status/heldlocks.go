@@ -41,7 +41,7 @@ func (o *overview) showLocks(w http.ResponseWriter, r *http.Request) error {
 		return httpapi.NotReady.WithDetail(o.WhyNotServing())
 	}
 	holders := o.heldLocks(r.Context(), view, r.URL.Query().Get("prefix"), nil)
-	readable, err := client.Readable(r.Context(), slices.Sorted(maps.Keys(holders)))
+	readable, err := client.Listable(r.Context(), slices.Sorted(maps.Keys(holders)))
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func readableLocks(router *httpapi.Router, r *http.Request, holders map[string]s
 	ctx, cancel := context.WithTimeout(r.Context(), nodeQueryTimeout)
 	defer cancel()
 	client, _ := router.Guard(r.WithContext(ctx)) // after an error, the zero Client may read nothing
-	readable, _ := client.Readable(ctx, slices.Sorted(maps.Keys(holders)))
+	readable, _ := client.Listable(ctx, slices.Sorted(maps.Keys(holders)))
 	return slices.Sorted(maps.Keys(readable))
 }
 

@@ -27,7 +27,7 @@ func (r Report) Readable(ctx context.Context, caller guard.Client) (Report, erro
 		}
 	}
 	slices.Sort(names)
-	readable, err := caller.Readable(ctx, names)
+	readable, err := caller.Listable(ctx, names)
 	if err != nil {
 		return Report{}, err
 	}
