@@ -35,6 +35,8 @@ type cluster struct {
 	view   atomic.Pointer[placement.View] // the newest, for all who have none of their own
 	moves  moves
 
+	scansFail atomic.Bool // delays a new replica, which tries again before it copies slot by slot
+
 	mu          sync.Mutex // guards rng and fixedRandom
 	rng         *rand.Rand
 	fixedRandom float64 // if it isn't 0, coordinators get it in place of random numbers
@@ -316,7 +318,7 @@ func (c *cluster) Send(
 	}
 	down := n.down
 	n.mu.Unlock()
-	if down {
+	if down || req.Op == wire.OpScan && c.scansFail.Load() {
 		to <- wire.Reply{Node: id, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}
 		return
 	}

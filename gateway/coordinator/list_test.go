@@ -282,6 +282,7 @@ func TestAListCountsANewReplicaThatHasSkippedAnEpoch(t *testing.T) {
 		c.add("d")
 		c.moveTo("a", "b", "d")
 		c.moveTo("b", "c", "d")
+		c.scansFail.Store(true)
 		c.start("d")
 		c.passing("b", "c", "d")
 		for _, id := range []string{"b", "c", "d"} {

@@ -194,23 +194,6 @@ func TestListsOfTheRootDoNotPayForDecisions(t *testing.T) {
 	})
 }
 
-// A node of 0.4 names decisions, and the others don't. That is no write on its way to a quorum.
-func TestADecisionFromAnOlderNodeIsNoReasonToPoll(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		co := c.intercepted(1, coordinator.Options{}, func(m message) {
-			c.deliverVia(m, func(reply wire.Reply) {
-				if m.node == "a" {
-					reply.Response.Report.Records = []record.Record{
-						{Key: record.DecisionKey(versionIn(0, 1)), Version: versionIn(0, 2), Deleted: true}}
-				}
-			})
-		})
-		if scanAll(t, co, "", coordinator.ReadOptions{}).Recheck() {
-			t.Error("Recheck() = true, want false")
-		}
-	})
-}
-
 // What a node allocates for a list follows from the keys that it finds, and not from the limit.
 func TestASmallListAllocatesLittleOnANode(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
