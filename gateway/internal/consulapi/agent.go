@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -20,7 +19,6 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/internal/txnname"
-	"ringkv/hashring/poll"
 )
 
 // Headers of Consul's API.
@@ -46,8 +44,10 @@ type Sender interface {
 type Agent struct {
 	sender Sender
 	header http.Header
-	// Retries is how often a request is repeated if Consul refuses it because of a rate or connection limit.
-	Retries int
+	// RetryTime is how long a request is repeated while Consul rejects it because of a rate or connection limit.
+	RetryTime time.Duration
+	// Pacer spaces the requests of a bulk job. It is nil for a client's requests.
+	Pacer *Pacer
 }
 
 // forwardedHeaders are the headers of a client's request that Consul gets, besides the token.
@@ -87,7 +87,7 @@ func (a Agent) Send(ctx context.Context, method string, to url.URL, query url.Va
 	sent.Del("token")
 	sent.Set("via", "ringkv")
 	target := url.URL{Path: to.Path, RawPath: to.RawPath, RawQuery: sent.Encode()}
-	return RetryOverloaded(ctx, a.Retries, func(ctx context.Context) (*http.Response, error) {
+	return Call(ctx, a, func(ctx context.Context) (*http.Response, error) {
 		req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
 		if err != nil {
 			return nil, err
@@ -95,18 +95,6 @@ func (a Agent) Send(ctx context.Context, method string, to url.URL, query url.Va
 		req.Header = a.header
 		return a.sender.Send(req)
 	})
-}
-
-// RetryOverloaded repeats a call, up to retries times, while Consul refuses it because of a rate or connection limit.
-func RetryOverloaded[T any](ctx context.Context, retries int, call func(context.Context) (T, error)) (T, error) {
-	backoff := poll.Backoff{First: 100 * time.Millisecond, Last: 2 * time.Second, Random: rand.Float64}
-	for left := retries; ; left-- {
-		result, err := call(ctx)
-		if err == nil || left == 0 || !IsOverloaded(err) && httpapi.ProblemOf(err).Outcome != httpapi.Overloaded {
-			return result, err
-		}
-		poll.Pause(ctx, backoff.Next())
-	}
 }
 
 // IsDenied reports whether an error of Consul's Go client says that the token lacks a permission.

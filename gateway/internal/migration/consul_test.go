@@ -18,7 +18,9 @@ import (
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
+	"golang.org/x/time/rate"
 
+	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/consulapi"
 	"ringkv/gateway/internal/migration/mover"
 	"ringkv/gateway/internal/problem"
@@ -43,6 +45,9 @@ type fakeConsul struct {
 	delayed       map[string]bool // keys with a lock delay
 	latency       atomic.Int64    // how long the next request takes to arrive, in nanoseconds
 	busy          atomic.Int64    // responses that are neither closed nor read to their end
+
+	limiter    atomic.Pointer[rate.Limiter] // the agent's rate limit, if it has one
+	knownLimit consulapi.RateLimit          // what the agent says of that
 
 	far         *fakeConsul // that of the datacenter dc2
 	hasGateways bool        // it lists some
@@ -113,6 +118,9 @@ func (a fakeAgent) Send(r *http.Request) (*http.Response, error) {
 	if err := a.event(line); err != nil {
 		return nil, err
 	}
+	if !a.admits() {
+		return nil, httpapi.Overloaded.WithDetail("rate limit exceeded")
+	}
 	w := httptest.NewRecorder()
 	a.ServeHTTP(w, r)
 	if err := a.event("answered " + line); err != nil {
@@ -124,6 +132,12 @@ func (a fakeAgent) Send(r *http.Request) (*http.Response, error) {
 	a.busy.Add(1)
 	resp.Body = &connection{resp.Body, sync.OnceFunc(func() { a.busy.Add(-1) })}
 	return resp, nil
+}
+
+// admits reports whether the rate limit lets a request pass.
+func (c *fakeConsul) admits() bool {
+	limiter := c.limiter.Load()
+	return limiter == nil || limiter.Allow()
 }
 
 type connection struct {

@@ -154,7 +154,9 @@ func TestMergedListWaitsOnBothStores(t *testing.T) {
 		}
 
 		// A client that got its list at once would ask again at once.
-		a.trap("GET /v1/kv/app?index=", 0).result <- httpapi.Overloaded.WithDetail("too many connections")
+		for skip := range 20 { // more than the gateway's retries
+			a.trap("GET /v1/kv/app?index=", skip).result <- httpapi.Overloaded.WithDetail("too many connections")
+		}
 		a.want(list+index, http.StatusInternalServerError, "too many connections")
 
 		w.consul.filters = true

@@ -21,7 +21,7 @@ func (m *mover) checkDatacenters(ctx context.Context) error {
 	checks.SetLimit(datacentersAtOnce)
 	for _, datacenter := range datacenters {
 		checks.Go(func() error {
-			found, _ := consulapi.RetryOverloaded(ctx, consulRetries,
+			found, _ := consulapi.Call(ctx, m.agent,
 				func(ctx context.Context) ([]string, error) { return m.GatewaysWithoutJournal(ctx, datacenter) })
 			if len(found) == 0 {
 				return nil

@@ -54,9 +54,9 @@ var checkFinishParameters = httpapi.RefuseForeignParameters("for a dry run, add 
 // finishFolder serves POST /folders/finish.
 func (o *Options) finishFolder(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
 	query := r.URL.Query()
-	f := &finisher{mover: mover{Options: o, agent: consulapi.AgentFor(o.Consul, r), operator: operator,
+	f := &finisher{mover: mover{Options: o, agent: o.agentFor(r, consulRetryTime), operator: operator,
 		progress: new(progress)}}
-	f.Folder, f.agent.Retries = query.Get("folder"), consulRetries
+	f.Folder = query.Get("folder")
 	var planOnly bool
 	if err := cmp.Or(checkFinishParameters(w, r), httpapi.ParseFlag(query, "plan", &planOnly)); err != nil {
 		return err
@@ -199,7 +199,7 @@ func (f *finisher) readOwners(ctx context.Context) error {
 	if err != nil {
 		return f.moverKeyError(err)
 	}
-	f.view, err = consulapi.RetryOverloaded(ctx, consulRetries, f.ReadForMove)
+	f.view, err = consulapi.Call(ctx, f.agent, f.ReadForMove)
 	if err != nil {
 		return err
 	}

@@ -126,7 +126,7 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())
 	}
-	m := &mover{Options: o, Move: requested, agent: consulapi.AgentFor(o.Consul, r), operator: operator,
+	m := &mover{Options: o, Move: requested, agent: o.agentFor(r, consulRetryTime), operator: operator,
 		progress: new(progress)}
 	var planOnly, listObstacles bool
 	if err := cmp.Or(checkMoveParameters(w, r),
@@ -147,7 +147,6 @@ func (o *Options) moveFolder(w http.ResponseWriter, r *http.Request, operator gu
 			"to that flag on all gateways, if it is in Consul", problem.Quote(requested.Folder, 2*problem.ShortName),
 			m.fromConsul(r.Context()))
 	}
-	m.agent.Retries = consulRetries
 	m.isPlanned = r.Header.Get(room.BulkHeader) != ""
 	run := m.run
 	if planOnly {
@@ -216,7 +215,7 @@ type report struct {
 func (o *Options) showFolders(w http.ResponseWriter, r *http.Request, operator guard.Client) error {
 	p := new(progress)
 	return respondLong(w, r, p, func(ctx context.Context) (report, error) {
-		return o.report(ctx, consulapi.AgentFor(o.Consul, r), operator, p)
+		return o.report(ctx, o.agentFor(r, reportRetryTime), operator, p)
 	})
 }
 

@@ -307,7 +307,7 @@ func (m *mover) checkACLs(ctx context.Context) error {
 	case resp.StatusCode >= http.StatusInternalServerError:
 		return consulapi.ErrorOf(resp)
 	case !m.agent.IsAnonymous():
-		if m.unprotected, err = consulapi.RetryOverloaded(ctx, consulRetries, m.Trusted); err != nil {
+		if m.unprotected, err = consulapi.Call(ctx, m.agent, m.Trusted); err != nil {
 			return problem.NotReady("%v", err)
 		}
 		return nil
