@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 
 	"ringkv/deploy/internal/client"
 	"ringkv/deploy/internal/output"
@@ -47,11 +46,8 @@ type waitEstimate struct {
 }
 
 // explain says how long requests will wait, unless that is short.
-func (e waitEstimate) explain(hold time.Duration) {
-	if e.Seconds > hold.Seconds() {
-		hint("requests will wait for about %.1f s, which is longer than -hold %v. The move will probably copy all keys, "+
-			"and then fail: raise -hold", e.Seconds, hold)
-	} else if e.Seconds > 1 {
+func (e waitEstimate) explain() {
+	if e.Seconds > 1 {
 		inform("requests will wait for about %.1f s", e.Seconds)
 	}
 }

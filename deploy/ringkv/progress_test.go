@@ -85,7 +85,8 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		{adoptCommand, `{"estimated_wait_seconds":0.5}`, []string{moved}, false, "", "wait for"},
 		{adoptCommand, `{"estimated_wait_seconds":3}`, []string{moved}, false,
 			"ringkv: requests will wait for about 3.0 s\n", "-hold"},
-		{releaseCommand, `{"estimated_wait_seconds":5.2}`, []string{moved}, false, "longer than -hold 5s", "compared"},
+		{releaseCommand, `{"estimated_wait_seconds":5.2,"obstacles":["longer than -hold 5s"],"obstacle_count":1}`, []string{moved}, true,
+			"longer than -hold 5s", "is in Consul"},
 	} {
 		_, _, err := playOver(t, slowGateway(func(r *http.Request) []string {
 			if r.URL.Query().Has("plan") {

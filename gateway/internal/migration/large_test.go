@@ -348,6 +348,60 @@ func TestAMoveThatCannotMeetItsHoldBlocksNoRequest(t *testing.T) {
 	})
 }
 
+// holdLocks gives app/ held locks in Consul.
+func (w *world) holdLocks(n int) {
+	for i := range n {
+		w.consul.put(consul.KVPair{Key: fmt.Sprint("app/l/", i), Session: first, LockIndex: 1})
+	}
+}
+
+// wantNoDrain checks that a move has failed before it has blocked requests.
+func wantNoDrain(g *gateway, move func()) {
+	g.t.Helper()
+	g.count("")
+	move()
+	if n := g.count("changed " + record.FoldersKey); n > 2 {
+		g.t.Errorf("the table has changed %d times, want only the claim and the cancellation", n)
+	}
+}
+
+func TestTooManyHeldLocksStopAMoveBeforeItBlocksRequests(t *testing.T) {
+	withLargeApp(t, func(w *world, a, _ *gateway) {
+		w.holdLocks(600)
+		for _, line := range []string{adoptApp, releaseApp} {
+			a.want(line+"&hold=1s&plan", http.StatusConflict, "600 held locks", "use -hold 3s")
+			a.ok(line+"&hold=1s&plan&obstacles", `"obstacle_count": 1`)
+			wantNoDrain(a, func() { a.want(line+"&hold=1s", http.StatusConflict, "600 held locks") })
+			a.ok(line + "&plan")
+			a.ok(line+"&hold=3s", `"already": false`)
+		}
+	})
+}
+
+func TestLocksThatAreSlowToReadStopAMoveBeforeItBlocksRequests(t *testing.T) {
+	withLargeApp(t, func(w *world, a, _ *gateway) {
+		w.holdLocks(200)
+		wantNoDrain(a, func() {
+			slow := a.trap("GET /v1/kv/app/l/7?", 0)
+			move := a.startUntil(slow, adoptApp)
+			time.Sleep(5 * time.Second)
+			slow.resume()
+			move.want(http.StatusConflict, "200 held locks")
+		})
+		w.consul.knownLimit = consulapi.RateLimit{PerSecond: 50, Burst: 50}
+		a.want(adoptApp+"&plan", http.StatusConflict, "about 8.5 s")
+		a.ok(adoptApp + "&hold=17s")
+	})
+}
+
+func TestAKnownLockDelayStopsAMoveBeforeItBlocksRequests(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		w.consul.put(consul.KVPair{Key: "app/l", LockIndex: 1})
+		w.consul.delayed["app/l"] = true
+		wantNoDrain(a, func() { a.want(adoptApp, http.StatusConflict, "lock delay") })
+	})
+}
+
 func TestARequestGoesOnIfTheJournalFails(t *testing.T) {
 	withLargeApp(t, func(w *world, a, b *gateway) {
 		copying := a.trap(listOfValues, 0)
