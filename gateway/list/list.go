@@ -60,7 +60,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
 	p := &page{withValues: req.values, mem: mem, fetcher: store.NewFetcher(mem, guard.FetchOptions{})}
-	l := &lister{request: req, client: client, page: p, dropsKeys: hasOldCopies || store != s.store}
+	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}
 	if err := s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
 		err = l.fill(ctx, store)
 		return p.names, p.size(), err

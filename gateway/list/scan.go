@@ -16,9 +16,8 @@ type lister struct {
 	request
 	client guard.Client
 	page   *page
-	// dropsKeys says that the store drops keys which are Consul's, or which a rollout deletes. The first key of a subfolder
-	// may be one of them.
-	dropsKeys bool
+	// hasOldCopies says that the store drops keys which are Consul's. The first key of a subfolder may be one of them.
+	hasOldCopies bool
 	// filtered says that the page leaves out a key that the client may not read: see guard.Scanner.
 	filtered bool
 }
@@ -51,7 +50,7 @@ func (l *lister) fill(ctx context.Context, store *guard.Store) error {
 			l.page.more = true
 			return nil
 		}
-		scan.FirstOnly = found.Skipped && !l.dropsKeys
+		scan.FirstOnly = found.Skipped && !l.hasOldCopies
 		scan.Values = scan.Sizes || !scan.FirstOnly
 	}
 	return nil

@@ -126,6 +126,7 @@ func TestAPlainStreamOfAMachine(t *testing.T) {
 				var line struct {
 					Key, Value, Cursor string
 					Reset              bool
+					Keys               int
 				}
 				if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
 					t.Fatal(err)
@@ -134,6 +135,8 @@ func TestAPlainStreamOfAMachine(t *testing.T) {
 					got = append(got, "reset")
 				} else if cursor == "" {
 					got = append(got, strings.TrimPrefix(line.Key, "app/")+"="+line.Value)
+				} else if line.Keys != 3 {
+					t.Errorf("the batch ends with %s, want 3 keys", lines.Bytes())
 				}
 			}
 			if strings.Join(got, " ") != want || cursor == "" {
