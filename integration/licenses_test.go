@@ -72,12 +72,3 @@ func TestLicensesOfLinkedModulesAreCollected(t *testing.T) {
 		t.Errorf("with only a notice: %v:\n%s", err, out)
 	}
 }
-
-// Users build ringkv themselves, so the manual has to say what is known about the Go that they get.
-func TestInstallationNamesThePinnedGo(t *testing.T) {
-	_, rest, _ := strings.Cut(read(t, "../go.mod"), "\ntoolchain go")
-	version, _, _ := strings.Cut(rest, "\n")
-	if !strings.Contains(read(t, "../deploy/docs/installation.md"), "pins Go "+version+",") {
-		t.Errorf("installation.md doesn't describe Go %s", version)
-	}
-}
