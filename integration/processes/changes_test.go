@@ -112,7 +112,9 @@ func (s shell) changeWithFewRights() {
 	s.put("back/from/b", "2")
 	undo := undoIn(s.run(0, "2 of 2 keys moved", "ringkv mv -r -yes back/from back/to"))
 	moved := s.keys("back/to/")
-	limited := s.withToken(s.c.Consul.Grant(`key_prefix "back/" { policy = "write" }  key "back/from/a" { policy = "read" }`).SecretID)
+	const rules = `key_prefix "back/" { policy = "write" }  key "back/from/a" { policy = "read" }`
+	s.withToken(s.c.Consul.Grant(rules).SecretID).run(1, "nothing was changed.*only the current value", undo+" -key-by-key")
+	limited := s.withToken(s.c.Consul.Grant(rules + ` key ".ringkv/backup" { policy = "write" }`).SecretID) // it gets old values
 	limited.run(1, "(?s)nothing was changed.*key:write.*add -key-by-key", undo)
 	limited.run(1, "(?s)stopped when [01] of 4.*key:write", undo+" -key-by-key")
 	s.expectKeys("back/to/", moved)
