@@ -120,7 +120,7 @@ func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	case r.Todo() == 0:
 		inform("%s is up to date", printable(r.to))
 	case r.moves && !r.Single && !r.DryRun:
-		r.mentionNewKeys(ctx, r.from)
+		return r.checkEmptied(ctx, r.from)
 	}
 	return nil
 }

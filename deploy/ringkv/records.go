@@ -118,10 +118,23 @@ func (c call) mentionNamesake(ctx context.Context) {
 	}
 }
 
-// mentionNewKeys says so if a folder that a plan has emptied has keys all the same.
-func (c call) mentionNewKeys(ctx context.Context, folder string) {
+// checkEmptied looks at a folder that a plan has emptied. New keys get a remark. It is an error if clients still see keys
+// that Consul has there.
+func (c call) checkEmptied(ctx context.Context, folder string) error {
 	found := errors.New("found")
 	if c.eachRecord(ctx, folder, func(record.Record) error { return found }) == found {
 		hint("%s isn't empty: somebody has created keys there since the plan, and those stay", printable(folder))
+		return nil
 	}
+	if c.gateway.LeftOut() == "" {
+		return nil
+	}
+	hasKeys, err := c.gateway.HasFolder(ctx, folder)
+	if err != nil {
+		return fmt.Errorf("ringkv has no key left in %s, but can't tell whether Consul has: %w", printable(folder), err)
+	}
+	if hasKeys {
+		return fmt.Errorf("ringkv has no key left in %s, but those in Consul stay: ringkv ls -r lists them", printable(folder))
+	}
+	return nil
 }

@@ -35,8 +35,8 @@ so. At the end, rm prints the ringkv undo command that restores the keys. If the
 full or the values don't fit into history, it warns before it asks, and prints none. rm -r skips
 locked keys, and the plan names them. The plan shows values: -q keeps them out of a log.
 
-The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, or if the
-outcome is unknown: the message says which.`,
+The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, if a
+subfolder in Consul keeps its keys, or if the outcome is unknown: the message says which.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		p, ask := newGuardedPlan(flags, deletionEndsLock), yesFlag(flags)
 		recursive := flags.Bool("r", false, "delete all keys in the folder KEY, and in its subfolders")
@@ -74,7 +74,7 @@ func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
 		})
 	})
 	if err == nil && !p.DryRun {
-		p.mentionNewKeys(ctx, folder)
+		err = p.checkEmptied(ctx, folder)
 	}
 	if err == nil {
 		p.mentionNamesake(ctx)
