@@ -10,7 +10,10 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/coordinator"
+	"ringkv/gateway/internal/migration/follower"
 	"ringkv/gateway/internal/migration/mover"
+	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/internal/problem"
 	"ringkv/gateway/record"
 )
@@ -178,6 +181,9 @@ func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 	})
 }
 
+// putMarks begins the events by which a release stores its marks.
+const putMarks = "put " + follower.MarksPrefix
+
 // backdate stores a key as a program would whose clock is a minute behind.
 func (w *world) backdate(key string) {
 	w.nodes.Seed(record.Record{Key: key, Value: []byte("only copy"), Origin: record.At(time.Now().Add(-time.Minute))})
@@ -188,7 +194,7 @@ func TestAStrayIsProtectedWhateverItsDate(t *testing.T) {
 		for _, stop := range []struct {
 			event string
 			skip  int
-		}{{"change " + record.FoldersKey, switchStep}, {"change app/b", 0}, {"change " + record.FoldersKey, switchStep + 1}} {
+		}{{"change " + record.FoldersKey, switchStep}, {putMarks, 0}, {"list " + follower.MarksPrefix, 0}} {
 			withApp(t, func(w *world, a, b *gateway) {
 				a.ok(adoptApp)
 				b.ok("PUT /v1/kv/app/b left behind")
@@ -204,19 +210,21 @@ func TestAStrayIsProtectedWhateverItsDate(t *testing.T) {
 			})
 		}
 	}
-	withApp(t, func(w *world, a, _ *gateway) {
-		a.ok(adoptApp + "&no-copy")
-		a.ok(releaseApp + "&no-copy")
-		w.backdate("app/s")
-		a.want(adoptApp, http.StatusConflict, "app/s")
-	})
+	for _, flag := range []string{"", "&no-copy"} { // these releases need no list of marks
+		withApp(t, func(w *world, a, _ *gateway) {
+			a.ok(adoptApp + flag)
+			a.ok(releaseApp + flag)
+			w.backdate("app/s")
+			a.want(adoptApp, http.StatusConflict, "app/s")
+		})
+	}
 }
 
 func TestAfterAReleaseThatCouldNotMarkAnAdoptionNamesWhatItCannotTell(t *testing.T) {
 	withApp(t, func(w *world, a, b *gateway) {
 		a.ok(adoptApp)
 		b.ok("PUT /v1/kv/app/b left behind")
-		a.trap("change app/b", 0).result <- errNoQuorum
+		a.trap(putMarks, 0).result <- errNoQuorum
 		a.ok(releaseApp)
 		w.backdate("app/s")
 		b.ok("PUT /v1/kv/app/b new")
@@ -228,7 +236,7 @@ func TestALateMarkChangesNoAdoptedKey(t *testing.T) {
 	withApp(t, func(_ *world, a, b *gateway) {
 		a.ok(adoptApp)
 		b.ok("PUT /v1/kv/app/b left behind")
-		late := a.trap("change app/b", 0)
+		late := a.trap(putMarks, 0)
 		move := a.startUntil(late, releaseApp)
 		b.ok(adoptApp)
 		index := b.ok("GET /v1/kv/app/b").index()
@@ -238,15 +246,129 @@ func TestALateMarkChangesNoAdoptedKey(t *testing.T) {
 	})
 }
 
-func TestAMarkKeepsAllOfARecord(t *testing.T) {
+// storedMarks returns the keys that have marks, and the size of their values.
+func (w *world) storedMarks() (keys []string, size int) {
+	page, err := w.nodes.List(w.t.Context(), follower.MarksPrefix, "", 100, coordinator.ReadOptions{})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for _, k := range page.Keys {
+		keys, size = append(keys, k.Key), size+len(w.nodes.Held(k.Key).Value)
+	}
+	return keys, size
+}
+
+func TestAReleaseRewritesNoKey(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
-		lock := record.Lock{Session: first, Index: 3, Delete: true, Delay: time.Second}
-		w.nodes.Seed(record.Record{Key: "app/l", Type: "text/csv", Flags: 7, Value: []byte("leader"), Lock: &lock})
-		a.ok(releaseApp)
-		if got := w.nodes.Held("app/l"); !got.Known().IsCopy() || got.Type != "text/csv" || got.Flags != 7 ||
-			string(got.Value) != "leader" || *got.Lock != lock {
-			t.Errorf("the old copy is %+v, with the lock %+v", got, got.Lock)
+		const written = 1200
+		for i := range written {
+			w.inRingkv("a client's", fmt.Sprint("app/k", i))
 		}
+		before := w.nodes.Held("app/k7").Version
+		a.ok(releaseApp)
+		if _, size := w.storedMarks(); w.nodes.Held("app/k7").Version != before || size != 8*written {
+			w.t.Errorf("the release has rewritten a key, or stored %d bytes of marks", size)
+		}
+		a.ok("DELETE /v1/kv/app/k?recurse")
+		for _, line := range []string{"GET /folders", adoptApp + "&plan", adoptApp} {
+			if got := a.ok(line).Body.String(); strings.Contains(got, "_in_ringkv") {
+				w.t.Errorf("%s takes old copies for a client's writes: %.300s", line, got)
+			}
+		}
+		a.wantValue("app/k7", "")
+	})
+}
+
+func TestAListOfMarksCountsAsCompleteOnlyWithAllItsParts(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		var want []ownership.Mark
+		for i := range 100_000 {
+			want = append(want, ownership.Mark(i))
+		}
+		if err := a.Follower().StoreMarks(w.t.Context(), "id", 1, slices.Clone(want)); err != nil {
+			w.t.Fatal(err)
+		}
+		read := func() ownership.MarkList {
+			marks, err := a.Follower().ReadMarks(w.t.Context(), ownership.NewView(w.table(), ownership.Flags{}))
+			if err != nil {
+				w.t.Fatal(err)
+			}
+			return marks[ownership.ListName("id")]
+		}
+		if got := read(); !got.IsComplete || !slices.Equal(got.Sorted, want) {
+			w.t.Errorf("the list has %d marks, and IsComplete is %t", len(got.Sorted), got.IsComplete)
+		}
+		keys, _ := w.storedMarks()
+		if _, _, err := a.store.Delete(w.t.Context(), keys[1]); err != nil || read().IsComplete {
+			w.t.Errorf("a list is complete without one of its parts: %v", err)
+		}
+	})
+}
+
+// Later releases have to read what this one stores.
+func TestTheFormatOfMarks(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		mark := ownership.MarkOf(record.Version{HLC: 1, Writer: 2})
+		if err := a.Follower().StoreMarks(w.t.Context(), "id", 3, []ownership.Mark{mark, mark}); err != nil {
+			w.t.Fatal(err)
+		}
+		keys, _ := w.storedMarks()
+		const want = "[.ringkv/writers/marks/3/9a076fa5e0d62c02/1/0] b69418d39c51424f"
+		if got := fmt.Sprintf("%s %x", keys, w.nodes.Held(keys[0]).Value); got != want {
+			w.t.Errorf("the marks are stored as %s, want %s", got, want)
+		}
+	})
+}
+
+func TestMarksStayOnlyWhileAFolderNeedsThem(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		const adoptInner, releaseInner = "POST /folders?folder=app/x/&to=ringkv", "POST /folders?folder=app/x/&to=consul"
+		wantLists := func(n int) {
+			w.t.Helper()
+			if keys, _ := w.storedMarks(); len(keys) != n {
+				w.t.Fatalf("the lists of marks are %q, want %d", keys, n)
+			}
+		}
+		for range 3 {
+			a.ok(adoptApp)
+			a.ok("PUT /v1/kv/app/b 1")
+			a.ok("PUT /v1/kv/app/x/b 1")
+			a.ok(releaseApp)
+			wantLists(1)
+		}
+		a.ok(adoptInner)
+		a.ok(releaseApp)
+		wantLists(2)
+		a.ok("DELETE /v1/kv/app/?recurse")
+		if got := a.ok(adoptApp).Body.String(); strings.Contains(got, "replaced") {
+			w.t.Errorf("old copies count as a client's writes: %s", got)
+		}
+		a.ok(releaseInner)
+		wantLists(2) // app/ was adopted after both
+	})
+}
+
+func TestTheDirectDeletionOfAKeyThatWasAdoptedUnchangedIsReported(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		a.ok("PUT /v1/kv/app/b 1")
+		a.ok(releaseApp)
+		a.ok(adoptApp, `"copies": 0`)
+		delete(w.consul.pairs, "app/b")
+		a.ok("GET /folders", `"deleted_in_consul_count": 1`)
+		a.want("POST /folders/finish?folder=app/", http.StatusConflict, "app/b")
+	})
+}
+
+func TestAMarkedCopyIsNoStrayAfterAPinHasEnded(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		a.ok(adoptApp)
+		a.ok("PUT /v1/kv/app/p/a 1")
+		a.ok(releaseApp)
+		w.editTable(a, func(t *ownership.Table) { t.FormerPins = map[string]int{"app/p/": t.Folders.LastTurn()} })
+		a.ok("PUT /v1/kv/app/p/a 2")
+		a.ok(adoptApp)
 	})
 }

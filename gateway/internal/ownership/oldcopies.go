@@ -17,12 +17,13 @@ import (
 // IsStray reports whether rec is a stray: a record that a client has written in ringkv while Consul owned its key. The
 // route /kv/ acknowledges such writes for a pinned key, and data of release 0.4 may have them in any folder.
 // The writer's clock may be wrong, so the record's time alone can't tell a stray from an
-// old copy that a move has left. Therefore movers write old copies under versions that identify a mover as the writer
-// (record.AsCopy).
-func (v *View) IsStray(rec record.Record) bool {
+// old copy that a move has left. Therefore an adoption writes under versions that identify a mover as the writer
+// (record.AsCopy), and a release stores marks for all other versions that it leaves.
+func (v *View) IsStray(rec record.Record, marks Marks) bool {
 	entry := v.EntryOf(rec.Key)
 	sinceSwitch := entry.Turn == 0 || rec.Known().Moment().After(entry.Since)
-	if sinceSwitch && rec.Known().IsCopy() {
+	list := marks.of(entry)
+	if sinceSwitch && rec.Known().IsCopy() || list.has(rec.Known()) {
 		return false
 	}
 	for pin, turn := range v.Table.FormerPins {
@@ -30,14 +31,14 @@ func (v *View) IsStray(rec record.Record) bool {
 			return true // a release skips pinned keys, so Consul may never have got this value
 		}
 	}
-	return (sinceSwitch || entry.Marked) && !entry.isKnownCopy(rec)
+	return (sinceSwitch || entry.Marked || list.IsComplete) && !entry.isKnownCopy(rec)
 }
 
 // MayBeStray is like IsStray, but is also true where a stray can't be told from an old copy. That is the case if the
-// mover of a release ended before it had rewritten the old copies under versions that identify them.
-func (v *View) MayBeStray(rec record.Record) bool {
+// mover of a release ended before it had stored its marks.
+func (v *View) MayBeStray(rec record.Record, marks Marks) bool {
 	entry := v.EntryOf(rec.Key)
-	return v.IsStray(rec) || entry.Release != "" && !entry.isKnownCopy(rec)
+	return v.IsStray(rec, marks) || entry.Release != "" && !entry.isKnownCopy(rec) && !marks.of(entry).has(rec.Known())
 }
 
 // isKnownCopy reports whether rec counts as an old copy: either its version identifies a mover as its writer, or it is

@@ -121,9 +121,9 @@ type Entry struct {
 	// Release is the ID of the move that copied the folder into Consul. The tables that release 0.4 wrote
 	// have neither this field nor Marked.
 	Release string `json:"release,omitempty"`
-	// Marked says that the mover has rewritten all old copies that the release left in ringkv, under versions that
-	// identify a mover as the writer. So a record whose version doesn't identify a mover is a stray, written by a
-	// client: see View.IsStray.
+	// Marked says that all old copies that the release left in ringkv have versions that identify a mover as the writer.
+	// So any other record is a stray, written by a client: see View.IsStray. A release that leaves clients' versions
+	// has a MarkList instead. In data of release 0.12 and earlier, it has rewritten those records, and is Marked.
 	Marked bool `json:"marked,omitempty"`
 	// Locks is a Bloom filter of the locks that were held when the folder last switched stores.
 	Locks LockFilter `json:"locks,omitempty"`

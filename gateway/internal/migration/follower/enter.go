@@ -184,7 +184,11 @@ func (f *Follower) enforce(ctx context.Context, view *ownership.View) error {
 		if view.Table.Enforced.Contain(folder) {
 			continue
 		}
-		key, err := f.FirstStray(ctx, view, folder)
+		marks, err := f.ReadMarks(ctx, view)
+		if err != nil {
+			return tableError(err)
+		}
+		key, err := f.FirstStray(ctx, view, marks, folder)
 		if err != nil {
 			return err
 		} else if key == "" {

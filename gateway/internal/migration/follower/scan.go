@@ -41,14 +41,14 @@ func (f *Follower) FirstKey(ctx context.Context, view *ownership.View, folder st
 
 // FirstStray returns the first key in a folder that a client has written in ringkv while Consul owned it, or "" if there
 // is none. A key that can't be read counts as a stray.
-func (f *Follower) FirstStray(ctx context.Context, view *ownership.View, folder string) (string, error) {
+func (f *Follower) FirstStray(ctx context.Context, view *ownership.View, marks ownership.Marks, folder string) (string, error) {
 	return f.firstMatch(ctx, view, folder, func(key string) bool { return view.StoreOf(key) == ownership.Consul },
 		func(k coordinator.Listed) bool {
-			if !view.IsStray(record.Record{Key: k.Key, Version: k.Version}) {
+			if !view.IsStray(record.Record{Key: k.Key, Version: k.Version}, marks) {
 				return false // the version alone proves that the key is no stray, so its record needn't be read
 			}
 			rec, err := f.Store.Get(ctx, k.Key, consistent)
-			return err != nil || view.IsStray(rec)
+			return err != nil || view.IsStray(rec, marks)
 		})
 }
 

@@ -79,7 +79,7 @@ func (s *deletionSearch) run(ctx context.Context, found *lostDeletions) error {
 	slices.Sort(s.inConsul)
 	isMissing := func(k coordinator.Listed) bool {
 		_, isInConsul := slices.BinarySearch(s.inConsul, maphash.String(s.seed, k.Key))
-		return k.Version.IsCopy() && !isInConsul && s.covers(k.Key) && expectsCopy(k.Key)
+		return !isInConsul && s.marks.WasInBothStores(k.Version) && s.covers(k.Key) && expectsCopy(k.Key)
 	}
 	isAdopted := func(name string) bool { return s.owners.EntryOf(name).IsAdopted() }
 	for keys, err := range s.Scan(ctx, s.owners, s.folder, isAdopted, consistent) {

@@ -219,7 +219,8 @@ func (f *finisher) readOwners(ctx context.Context) error {
 			`If they are, see "Deleting keys by hand" in the manual`, f.MoverKey)
 	}
 	f.fence = notes[0].ModifyIndex
-	return nil
+	f.marks, err = f.ReadMarks(ctx, f.view)
+	return err
 }
 
 // adoptedFolders returns the prefixes that have to be listed in Consul to find all old copies.

@@ -169,7 +169,7 @@ func compareKeys(a, b coordinator.Listed) int { return strings.Compare(a.Key, b.
 // so proves nothing. ringkv has another value of the key, or none.
 func (f *finisher) mayBeFromNewConsul(p *consul.KVPair, inRingkv *record.Record) bool {
 	indexWentBack := f.fence < f.view.EntryOf(p.Key).ConsulIndex // an adoption writes the mover key at its end
-	isUnchangedInRingkv := inRingkv.Exists() && inRingkv.Known().IsCopy()
+	isUnchangedInRingkv := inRingkv.Exists() && f.marks.WasInBothStores(inRingkv.Known())
 	return indexWentBack || isUnchangedInRingkv
 }
 

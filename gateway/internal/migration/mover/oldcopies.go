@@ -1,12 +1,10 @@
 package mover
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
 	consul "github.com/hashicorp/consul/api"
-	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/internal/ownership"
 	"ringkv/gateway/record"
@@ -36,7 +34,7 @@ func losesValue(held, next record.Record) bool {
 
 // checkReplaced refuses to overwrite a stray with another value, unless the operator has allowed that.
 func (m *mover) checkReplaced(held, next record.Record) error {
-	if !m.isAdoption() || m.replace || !losesValue(held, next) || !m.view.IsStray(held) {
+	if !m.isAdoption() || m.replace || !losesValue(held, next) || !m.view.IsStray(held, m.marks) {
 		return nil
 	}
 	return refuseKey("%s was written in ringkv while Consul had its folder, by a node or gateway without "+
@@ -49,7 +47,7 @@ func (m *mover) checkStrays(ctx context.Context) error {
 	if m.noCopy || !m.isAdoption() || m.replace {
 		return nil
 	}
-	key, err := m.FirstStray(ctx, m.view, m.Folder)
+	key, err := m.FirstStray(ctx, m.view, m.marks, m.Folder)
 	if key != "" {
 		_, err = m.pass(ctx, nil) // compare the stores, since a stray with the same value as Consul's is no obstacle
 	}
@@ -99,28 +97,12 @@ func (m *mover) checkLeftBehind(inConsul *consul.KVPair, replaced *replacedInCon
 		"it, or add -replace to drop it", inConsul.Key)
 }
 
-// markOldCopies stores the values that a release has left in ringkv again, under versions that identify a mover as
-// their writer, so that a later adoption can tell them from strays. Then it sets Entry.Marked in the ownership
-// table. It runs after the switch, so that clients don't see the new versions. Its writes change no value, so they
-// need no fence: one that arrives after the next adoption only gives its key a new version.
-func (m *mover) markOldCopies(ctx context.Context, keyCount int) error {
-	slices.SortFunc(m.unmarked, record.Version.Compare)
-	m.progress.begin(phaseMark, keyCount)
-	writes, running := errgroup.WithContext(ctx)
-	writes.SetLimit(concurrentWrites)
-	for keys, err := range m.Scan(running, m.view, m.Folder, m.moves, consistent) {
-		if err != nil {
-			return cmp.Or(writes.Wait(), err)
-		}
-		for _, k := range keys {
-			if _, seen := slices.BinarySearchFunc(m.unmarked, k.Version, record.Version.Compare); seen {
-				writes.Go(func() error { return m.markOldCopy(running, k.Key, k.Version) })
-			}
-		}
-		m.progress.add(len(keys))
-	}
-	if err := writes.Wait(); err != nil {
-		return err
+// markOldCopies records which values a release has left in ringkv, so that a later adoption can tell them from strays. It runs
+// after the switch, so that no request waits for it. It changes no key of the folder, so it needs no fence.
+func (m *mover) markOldCopies(ctx context.Context) error {
+	m.progress.begin(phaseMark, 0)
+	if len(m.newMarks) > 0 {
+		return m.StoreMarks(ctx, m.ID, m.nextTurn(), m.newMarks)
 	}
 	_, err := m.Edit(ctx, func(t *ownership.Table) (changed bool) {
 		for folder, entry := range t.Folders {
@@ -134,18 +116,12 @@ func (m *mover) markOldCopies(ctx context.Context, keyCount int) error {
 	return err
 }
 
-// markOldCopy stores a key's value again, under a version that identifies a mover as its writer. It does nothing if the
-// key's version differs from the given one, or if Consul doesn't own the key.
-func (m *mover) markOldCopy(ctx context.Context, key string, version record.Version) error {
-	var readErr error
-	_, _, err := m.Store.Change(record.AsCopy(ctx), key, func(held record.Record) *record.Record {
-		var view *ownership.View
-		if view, readErr = m.Read(ctx); readErr != nil || view.StoreOf(key) != ownership.Consul || held.Known() != version {
-			return nil
-		}
-		return &record.Record{Key: key, Type: held.Type, Flags: held.Flags, Value: held.Value, Lock: held.Lock}
-	})
-	return cmp.Or(err, readErr)
+// readMarks sets m.marks for an adoption. Call it whenever m.view is set.
+func (m *mover) readMarks(ctx context.Context) (err error) {
+	if m.isAdoption() && !m.noCopy {
+		m.marks, err = m.ReadMarks(ctx, m.view)
+	}
+	return err
 }
 
 // oldKeys tells the operator how to delete the old copies that an adoption has left in Consul.

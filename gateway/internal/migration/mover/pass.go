@@ -150,7 +150,7 @@ func (c *comparison) visit(ctx context.Context, inConsul *consul.KVPair, inRingk
 	} else if change.Holder() != "" && c.write != nil && !c.finalPass {
 		return nil // only the final pass writes held locks
 	}
-	if c.isAdoption() && inRingkv != nil && losesValue(*inRingkv, *change) && c.view.MayBeStray(*inRingkv) {
+	if c.isAdoption() && inRingkv != nil && losesValue(*inRingkv, *change) && c.view.MayBeStray(*inRingkv, c.marks) {
 		c.res.strays.add([]string{inRingkv.Key}, 1)
 	}
 	if change.Deleted {

@@ -235,9 +235,13 @@ func (o *Options) report(ctx context.Context, agent consulapi.Agent, operator gu
 	maps.DeleteFunc(rep.Folders, func(folder string, _ ownership.Entry) bool {
 		return !o.Flags.FromConsul.Contain(folder) && !view.Table.Binding().Contain(folder) || ownership.Reserved.Contain(folder)
 	})
+	marks, err := o.ReadMarks(ctx, view)
+	if err != nil {
+		return rep, err
+	}
 	for _, folder := range o.Flags.FromConsul {
 		if rep.Stray == "" && rep.Move == nil {
-			if rep.Stray, err = o.FirstStray(ctx, view, folder); err != nil {
+			if rep.Stray, err = o.FirstStray(ctx, view, marks, folder); err != nil {
 				return rep, err
 			}
 		}
@@ -245,7 +249,7 @@ func (o *Options) report(ctx context.Context, agent consulapi.Agent, operator gu
 	if rep.OtherGateways, err = o.OtherGateways(ctx); err == nil {
 		adopted := slices.DeleteFunc(slices.Collect(maps.Keys(rep.Folders)),
 			func(folder string) bool { return rep.Folders[folder].In != ownership.Ringkv })
-		m := &mover{Options: o, agent: agent, operator: operator, progress: p, view: view}
+		m := &mover{Options: o, agent: agent, operator: operator, progress: p, view: view, marks: marks}
 		for _, folder := range ownership.Outermost(adopted) {
 			err = cmp.Or(err, m.findDirectChanges(ctx, folder, &rep))
 		}

@@ -118,6 +118,9 @@ func (m *mover) claim(ctx context.Context) error {
 	if err := m.takeFence(ctx); err != nil {
 		return err
 	}
+	if err := m.readMarks(ctx); err != nil {
+		return err
+	}
 	if m.isAdoption() && !m.noCopy {
 		if err := m.logAdoption(ctx); err != nil {
 			return err
