@@ -2,7 +2,7 @@
 # `make images REGISTRY=...` writes this file to bin/ with the names of your images. Edit and apply a copy of that.
 # UPGRADING: carry over your edits, above all `replicas`, RINGKV_SERVICE and RINGKV_TRUST. If your manifest has no
 # RINGKV_SERVICE, set both of its values to ringkv-node. See deploy/docs/versions.md#rolling-upgrade.
-# Without ACLs, the networks in RINGKV_TRUST may read and write all keys: name those of your pods.
+# Without ACLs, add your clients' network to both values of RINGKV_TRUST, as in auto,10.42.0.0/16.
 # With TLS, set CONSUL_HTTP_ADDR to https://$(HOST):8501 and CONSUL_CACERT to /consul/ca.pem, for nodes and gateways.
 # Backups: name a place in the CronJob's `args`, and set `suspend` to false. With ACLs, the Secret ringkv-backup needs
 # CONSUL_HTTP_TOKEN. Before Kubernetes 1.30, delete the gateways' preStop hook.
@@ -80,7 +80,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8
+          value: auto
         - name: HOST
           valueFrom:
             fieldRef:
@@ -193,7 +193,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8
+          value: auto
         - name: HOST
           valueFrom:
             fieldRef:
@@ -332,4 +332,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: ee7f26bc9d706f18
+# Rendered from deploy/chart by `make chart`. Hash: 3a0915da7f81886e

@@ -67,7 +67,7 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		p, err := process.Start(process.Command{Name: run.program, Path: programPath(t, run.program),
 			Args: []string{"-addr", addr, "-advertise", addr}, Log: filepath.Join(dir, "log"),
 			Env: []string{run.env, "RINGKV_TLS_CERT_FILE=" + certificate, "RINGKV_TLS_KEY_FILE=" + certificate,
-				"RINGKV_REPLICAS=2", "RINGKV_DATA=" + filepath.Join(dir, "data")}})
+				"RINGKV_REPLICAS=2", "RINGKV_BOOTSTRAP_EXPECT=1", "RINGKV_DATA=" + filepath.Join(dir, "data")}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -212,6 +212,8 @@ func briefConsul() http.Handler {
 			w.WriteHeader(http.StatusNotFound)
 		case r.URL.Path == "/v1/health/service/ringkv-node":
 			answer = entries
+		case r.URL.Path == "/v1/health/service/ringkv-gateway":
+			answer = []api.ServiceEntry{}
 		case r.URL.Path == "/v1/agent/service/register":
 			service := new(api.AgentService)
 			if json.NewDecoder(r.Body).Decode(service) == nil && service.Meta["disk"] != "" {

@@ -79,7 +79,7 @@ var scenarios = []scenario{
 		"ten times the saturating clients, for each of 12 kinds of request. These rates can vary by nearly a half " +
 			"between runs. Reference: the peak rate of that kind."},
 	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute,
-		"as overload, with -trust none: Consul's ACL tokens, and mutual TLS. Reference: the peak rate of each kind."},
+		"as overload, with Consul's ACL tokens. Reference: the peak rate of each kind."},
 	{"diff", (*scale).diff, 3 * time.Minute,
 		"ringkv diff of a million keys, of which one has changed. The CPU time is a small difference from the idle " +
 			"work, and varies widely. Reference: a tenth of the keys."},
@@ -133,7 +133,7 @@ var scenarios = []scenario{
 		"5,000 gateways each watch and read a key at one node. Then a new gateway changes it. Reference: the node " +
 			"without them."},
 	{"idle-fleet", (*scale).idleFleet, 4 * time.Minute,
-		"a node with -trust and a gateway are idle, each behind a client agent of its own, among 300 copies of a " +
+		"a node and a gateway are idle, each behind a client agent of its own, among 300 copies of a " +
 			"real registration. A relay counts the bytes from Consul's server for 72 s, without gossip. The full read " +
 			"of every ten minutes falls outside that time, so a tenth of one list is added for each minute. Probes are " +
 			"counted at stand-ins for a failing and a passing node. Reference: one full list."},

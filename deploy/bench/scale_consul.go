@@ -71,7 +71,7 @@ func (s *scale) idleFleet(ctx context.Context) error {
 		agent  string // the HTTP address of the Consul agent
 		before int64  // bytes before the window
 	}{
-		{what: "node with `-trust`", host: nodeAgentHost, program: "kvnode", service: "fleet", listed: "gateway"},
+		{what: "node", host: nodeAgentHost, program: "kvnode", service: "fleet", listed: "gateway"},
 		{what: "gateway", host: gatewayAgentHost, program: "kvgateway", service: "ringkv", listed: "node"},
 	}
 	for i, sub := range subjects {

@@ -4,7 +4,7 @@ set -eu
 
 # Each line has a wrong value, and what the error must name.
 while read -r value name; do
-	if output=$("$1" template ringkv chart -f helm/values/images.yaml --set "$value" 2>&1); then
+	if output=$("$1" template ringkv chart -f helm/values/images.yaml -f helm/values/no-acls.yaml --set "$value" 2>&1); then
 		echo "the chart accepts $value" >&2
 		exit 1
 	elif ! echo "$output" | grep -qF "'$name'"; then
@@ -20,7 +20,7 @@ image.tag=1.0+abc                /image/tag
 consul.acl=true                  acl
 consul.tls=yes                   /consul/tls
 consul.host=consul:8500          /consul/host
-trust=                           /trust
+trust=                           trust
 trust=null                       trust
 trust=all                        /trust
 node.replica=5                   replica

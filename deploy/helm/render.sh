@@ -21,7 +21,7 @@ render() {
 
 images=helm/values/images.yaml
 render kubernetes.yaml helm/header.txt chart -f $images -f helm/values/host-agents.yaml
-render helm/rendered/defaults.yaml /dev/null chart -f $images
+render helm/rendered/defaults.yaml /dev/null chart -f $images -f helm/values/no-acls.yaml
 render helm/rendered/secured.yaml /dev/null chart -f $images -f helm/values/secured.yaml
 render helm/rendered/https.yaml /dev/null chart -f $images -f helm/values/secured.yaml -f helm/values/https.yaml
 mirrors="-f helm/values/secured.yaml -f helm/values/https.yaml -f helm/values/mirrors.yaml"

@@ -20,7 +20,7 @@ import (
 // `make chart` renders these files.
 const (
 	hostAgentsFile = "../kubernetes.yaml"
-	defaultsFile   = "../helm/rendered/defaults.yaml"
+	defaultsFile   = "../helm/rendered/defaults.yaml" // with a value of `trust`, which the chart needs without ACLs
 	securedFile    = "../helm/rendered/secured.yaml"
 	httpsFile      = "../helm/rendered/https.yaml"
 	reusedFile     = "../helm/rendered/reused.yaml"     // secured.yaml with the values of 0.8 as its defaults
@@ -33,12 +33,6 @@ const (
 var renderings = []string{
 	hostAgentsFile, defaultsFile, securedFile, httpsFile, reusedFile, dependencyFile, mirrorsFile, reusedMirrorsFile,
 }
-
-// The default of `trust` has gained IPv6's private networks since 0.8.
-const (
-	releasedTrust = "auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10"
-	privateIPv6   = "fc00::/7"
-)
 
 // The last line of a rendering has a hash of its sources and of its other lines: see ../helm/render.sh.
 func TestRenderingsAreUpToDate(t *testing.T) {
@@ -111,7 +105,7 @@ func checkNodePod(t *testing.T, pod core.PodSpec) {
 	}
 }
 
-// Applying a rendering over the released one keeps the cluster, its data, its Consul, and whom it trusts.
+// Applying a rendering over the released one keeps the cluster, its data and its Consul, and trusts no network by default.
 func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 	for released, today := range map[string]string{
 		"testdata/acfa3fe3.yaml":            hostAgentsFile,
@@ -121,9 +115,6 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 	} {
 		t.Run(released, func(t *testing.T) {
 			old := readManifest(t, released)
-			if today != hostAgentsFile {
-				trustPrivateIPv6(old)
-			}
 			addChangesOf09(&old)
 			checkUpgrade(t, old, readManifest(t, today))
 		})
@@ -154,36 +145,25 @@ func TestUpgradeWithReusedValues(t *testing.T) {
 	checkUpgrade(t, old, readManifest(t, reusedFile))
 
 	reused := readManifest(t, reusedFile)
-	trustPrivateIPv6(reused)
-	wantEqual(t, "objects", reused, readManifest(t, securedFile))
-}
-
-// trustPrivateIPv6 gives the pods that have the released default of `trust` today's default.
-func trustPrivateIPv6(m manifest) {
-	for _, pod := range m.pods() {
-		for i, variable := range pod.Containers[0].Env {
-			if variable.Name == "RINGKV_TRUST" && variable.Value == releasedTrust {
-				pod.Containers[0].Env[i].Value += "," + privateIPv6
-			}
-		}
+	for _, app := range []string{"ringkv-node", "ringkv-gateway"} {
+		env := reused.pods()[app].Containers[0].Env
+		trust := &env[slices.IndexFunc(env, func(v core.EnvVar) bool { return v.Name == "RINGKV_TRUST" })].Value
+		wantEqual(t, "RINGKV_TRUST of "+app, *trust,
+			environmentOf(readManifest(t, "testdata/3e82f80d/secured.yaml").pods()[app])["RINGKV_TRUST"])
+		*trust = "auto"
 	}
+	wantEqual(t, "objects", reused, readManifest(t, securedFile))
 }
 
 // An upgrade with --reset-then-reuse-values takes today's defaults for all values that the user hasn't set.
 func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 	today := flatValues(t, "../chart/values.yaml")
-	released := flatValues(t, "testdata/3e82f80d/values.yaml")
-	released[".trust"] = strings.Replace(released[".trust"], releasedTrust, releasedTrust+","+privateIPv6, 1)
-	for name, want := range released {
-		wantEqual(t, "default of "+name, today[name], want)
-	}
-	for _, commit := range []string{"1d4ffb03", "67988f56", "a0ec7cda"} {
-		for name, want := range flatValues(t, "testdata/"+commit+"/values.yaml") {
+	for _, commit := range []string{"3e82f80d", "1d4ffb03", "67988f56", "a0ec7cda"} {
+		released := flatValues(t, "testdata/"+commit+"/values.yaml")
+		released[".trust"] = `""` // the chart then rejects the upgrade, unless Consul has ACLs
+		for name, want := range released {
 			wantEqual(t, "default of "+name, today[name], want)
 		}
-	}
-	if !bytes.Contains(readFile(t, "../CHANGELOG.md"), []byte(privateIPv6)) {
-		t.Errorf("CHANGELOG.md doesn't say that an upgrade trusts %s", privateIPv6)
 	}
 }
 
@@ -257,6 +237,10 @@ func checkUpgrade(t *testing.T, released, m manifest) {
 		}
 		if app == "ringkv-node" && oldEnv["RINGKV_HISTORY_DISK_PERCENT"] == "" {
 			oldEnv["RINGKV_HISTORY_DISK_PERCENT"] = "50" // new since 0.9
+		}
+		// Today's defaults name no network. Otherwise the value is that of ../helm/values/no-acls.yaml.
+		if trust := env["RINGKV_TRUST"]; trust == "auto" || trust == oldEnv["RINGKV_TRUST"]+",fc00::/7" {
+			oldEnv["RINGKV_TRUST"] = trust
 		}
 		wantEqual(t, "variables of "+app, env, oldEnv)
 		wantEqual(t, "volumes of "+app, pod.Volumes, old.Volumes)

@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Where Consul asks for a token, a new installation does, too. A node or gateway without RINGKV_TRUST trusts everyone.
+// Where Consul asks for a token, a new installation does, too.
 func TestManifestsTrustNobodyWhereConsulHasACLs(t *testing.T) {
 	for file, parse := range map[string]func(*testing.T, []byte) []workload{
 		hostAgentsFile:    kubernetesWorkloads,
@@ -34,6 +34,14 @@ func TestManifestsTrustNobodyWhereConsulHasACLs(t *testing.T) {
 					t.Errorf("RINGKV_TRUST of %s in %s is %q, want it to begin with auto", w.name, file, w.trust)
 				}
 			}
+		}
+	}
+}
+
+func TestTheDefaultsOfKubernetesTrustNoNetwork(t *testing.T) {
+	for _, file := range []string{hostAgentsFile, securedFile} {
+		for _, app := range []string{"ringkv-node", "ringkv-gateway"} {
+			wantEqual(t, "RINGKV_TRUST of "+app+" in "+file, environmentOf(readManifest(t, file).pods()[app])["RINGKV_TRUST"], "auto")
 		}
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -57,8 +55,7 @@ func (c testCluster) folder(name string) map[string]string {
 // the response to allow if that returns false.
 func (c testCluster) beforeCommits(port int, gateway string,
 	allow func(http.ResponseWriter, *http.Request) bool) string {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Address(c.t, gateway)})
-	proxy.Transport = c.http.Transport
+	proxy := c.proxyTo(c.Address(c.t, gateway))
 	return c.listen(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isCommit := strings.HasPrefix(r.URL.Path, "/apply/") && !r.URL.Query().Has("dry-run")
 		if !isCommit || allow(w, r) {
@@ -179,8 +176,7 @@ func TestApplyComparesAfterwardsWhatItCannotCheck(t *testing.T) {
 func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		c.put("/kv/app/obsolete", "", []byte("0"))
-		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Address(t, "g1")})
-		proxy.Transport = c.http.Transport
+		proxy := c.proxyTo(c.Address(t, "g1"))
 		var created atomic.Int64
 		busy := c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c.put(fmt.Sprint("/kv/app/job-", created.Add(1)), "", []byte("theirs"))

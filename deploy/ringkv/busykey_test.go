@@ -3,8 +3,6 @@ package main
 import (
 	"fmt"
 	"net/http"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -37,8 +35,7 @@ func TestDiffAndUndoSkipTheVersionsOfABusyKey(t *testing.T) {
 		c.put("/kv/app/quiet", "", []byte("new"))
 
 		var lines atomic.Int64
-		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.addr})
-		proxy.Transport = c.http.Transport
+		proxy := c.proxyTo(c.addr)
 		t.Setenv("RINGKV_GATEWAY", c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			proxy.ServeHTTP(logCounter{w, &lines}, r)
 		})))

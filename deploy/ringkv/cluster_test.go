@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
-	"net/url"
 	"os/exec"
 	"strings"
 	"testing"
@@ -179,10 +178,13 @@ func (b *bridge) run(c testCluster, cmd *exec.Cmd) error {
 }
 
 // proxy passes requests on to the gateway.
-func (c testCluster) proxy() http.Handler {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.addr})
-	proxy.Transport = c.http.Transport
-	return proxy
+func (c testCluster) proxy() http.Handler { return c.proxyTo(c.addr) }
+
+// proxyTo passes requests on to an address. It adds no X-Forwarded-For, so its clients count as local.
+func (c testCluster) proxyTo(addr string) *httputil.ReverseProxy {
+	return &httputil.ReverseProxy{Transport: c.http.Transport, Rewrite: func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme, r.Out.URL.Host, r.Out.URL.RawQuery = "http", addr, r.In.URL.RawQuery
+	}}
 }
 
 // With the default flags, a dead node is evicted after a minute, and misses no delete when it returns.

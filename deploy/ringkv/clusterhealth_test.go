@@ -88,7 +88,7 @@ func behindAgent(c testCluster, broken *atomic.Bool) {
 			consul.ServeHTTP(w, r)
 		}
 	}))
-	c.Restart(c.t, "g1", "-trust", "auto", "CONSUL_HTTP_ADDR="+agent)
+	c.Restart(c.t, "g1", "CONSUL_HTTP_ADDR="+agent)
 }
 
 // loseTable kills two replicas of the table of folders.
@@ -100,13 +100,12 @@ func loseTable(c testCluster) {
 var (
 	fixedList = inprocess.Options{Static: true}
 	fourNodes = inprocess.Options{Nodes: 4, NodeArgs: []string{"-rebalance-after", "1h"}}
-	mutualTLS = inprocess.Options{NodeArgs: []string{"-trust", "loopback"}, GatewayArgs: []string{"-trust", "loopback"}}
 
 	wrongAdvice = []string{"kvnode remove", "its disk and its links", "requests go on"}
 )
 
 var ownFaults = []healthCase{
-	{name: "revoked key", options: mutualTLS, fault: func(c testCluster) {
+	{name: "revoked key", fault: func(c testCluster) {
 		c.Cut(c.t, "g1", "consul")
 		agent := c.ConsulClient(c.t, inprocess.ConsulAddress).Agent()
 		services, err := agent.Services()
@@ -121,11 +120,11 @@ var ownFaults = []healthCase{
 		time.Sleep(5*time.Minute + 15*time.Second)
 	}, repair: healG1("consul"), fails: allFail, unready: "nodes refuse this gateway", exit: 2,
 		says: []string{"refused by three nodes", "start the Consul agent of this gateway"}, mustLack: wrongAdvice},
-	{name: "no key for mutual TLS", options: mutualTLS, fault: func(c testCluster) {
+	{name: "a key that the nodes can't look up", fault: func(c testCluster) {
 		c.Cut(c.t, "n1", "consul") // the nodes would admit it as soon as Consul lists it
 		c.Cut(c.t, "n2", "consul")
-		c.Restart(c.t, "g1", "-trust", "any")
-	}, fails: allFail, unready: "mutual TLS is required", exit: 2, says: []string{"the same -trust"}},
+		c.Restart(c.t, "g1")
+	}, fails: allFail, unready: "the call to Consul failed", exit: 2, says: []string{"the call to Consul failed"}},
 	{name: "too many gateways", options: fixedList, fault: refuseG1(503, "node n has 512 connections already"),
 		fails: allFail, unready: "limit of gateways", exit: 2, says: []string{`the limit "gateways"`},
 		mustLack: wrongAdvice},

@@ -57,7 +57,7 @@ func TestFromOneReplicaToThree(t *testing.T) {
 
 // TestFromThreeReplicasToOne takes the steps of "Lowering the number of replicas" in deploy/docs/backup.md.
 func TestFromThreeReplicasToOne(t *testing.T) {
-	withCluster(t, inprocess.Options{Nodes: 1}, func(t *testing.T, c testCluster) {
+	withCluster(t, inprocess.Options{Nodes: 1, NodeArgs: []string{"-bootstrap-expect", "1"}}, func(t *testing.T, c testCluster) {
 		c.expect(0, "", "put", "a", "1")
 		c.Start(t, "n2", "-replicas", "1")
 		time.Sleep(2 * time.Second)

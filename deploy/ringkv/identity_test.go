@@ -75,8 +75,9 @@ func TestStrayNodeStaysOut(t *testing.T) {
 func newStaging(t *testing.T, production testCluster) testCluster {
 	t.Helper()
 	own := []string{"RINGKV_SERVICE=staging"}
+	alone := []string{own[0], "-bootstrap-expect", "1"}
 	staging := production
-	staging.Cluster = production.Neighbor(t, inprocess.Options{NodeArgs: own, GatewayArgs: own})
+	staging.Cluster = production.Neighbor(t, inprocess.Options{NodeArgs: alone, GatewayArgs: own})
 	staging.Start(t, "n9")
 	staging.Start(t, "g9")
 	staging.WaitWhole(t)
@@ -136,7 +137,7 @@ func TestClusterFoundedByMistake(t *testing.T) {
 		survivor := c.WatchFolder(t, "g2", "app/")
 		c.Consul.Empty()
 		c.Wipe(t, "n5")
-		c.Start(t, "n5")
+		c.Start(t, "n5", "-bootstrap-expect", "1")
 		c.Start(t, "g1")
 		newID := c.clusterOf(t, "n5")
 		c.WaitReady(t, "g1")

@@ -8,8 +8,6 @@ import (
 	"log"
 	"maps"
 	"net/http"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -80,8 +78,8 @@ type interceptor func(w http.ResponseWriter, r *http.Request, gateway http.Handl
 func newLink(at testCluster, port int, to testCluster) *link {
 	l := &link{}
 	l.heal()
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: to.addr})
-	proxy.Transport, proxy.ErrorLog = to.http.Transport, log.New(io.Discard, "", 0)
+	proxy := to.proxyTo(to.addr)
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
 	l.url = at.listen(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()
 		up, intercept := l.up, l.intercept

@@ -31,7 +31,9 @@ func (s clusterShell) besideOthers(dropsRun string, write func(gateway string, n
 		if name == dropsRun {
 			r.Header.Del(record.RunHeader)
 		}
-		proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.Address(s.t, name)})
+		proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { // its clients count as local
+			r.SetURL(&url.URL{Scheme: "http", Host: s.Address(s.t, name)})
+		}}
 		proxy.Transport = s.http.Transport
 		response := httptest.NewRecorder()
 		proxy.ServeHTTP(response, r)

@@ -97,7 +97,7 @@ func (c *cluster) command(program string, port int, args ...string) process.Comm
 	name := fmt.Sprintf("%s-%d", program, port)
 	command := process.Command{
 		Name: name, Path: filepath.Join(c.bin, program),
-		Args: append([]string{"-addr=" + process.Loopback(port), "-trust=loopback",
+		Args: append([]string{"-addr=" + process.Loopback(port),
 			fmt.Sprintf("-replicas=%d", min(3, c.nodes))}, args...),
 		Log: filepath.Join(c.logs(), name+".log"),
 	}

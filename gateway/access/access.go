@@ -13,7 +13,7 @@
 // may answer those. names.go asks such an agent about the keys whose names Consul's servers refuse.
 // probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
 // may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
-// list.go enforces key:list.
+// list.go enforces key:list, and noacls.go tells when a time without ACLs ends.
 // accessor.go names tokens for logs, and tokenless.go tells the status what Consul allows without one.
 package access
 
@@ -69,6 +69,7 @@ type Control struct {
 	probeToken string // a random token that no Consul knows
 
 	acls    atomic.Pointer[bool]          // whether Consul has ACLs; nil before the first probe
+	noACLs  atomic.Pointer[period]        // the latest time without ACLs; set before acls
 	probed  atomic.Pointer[chan struct{}] // closed and replaced whenever Consul answers a probe
 	outage  atomic.Pointer[time.Time]     // start of the current Consul outage; nil if there is none
 	refusal atomic.Pointer[Error]         // set if Consul has refused the last probe, which counts as an outage
@@ -118,6 +119,7 @@ func New(o Options) *Control {
 		ac.prover = agentProver{o.Consul.(agent), o.Agent}
 	}
 	ac.probed.Store(new(make(chan struct{})))
+	ac.noACLs.Store(newPeriod())
 	const advice = "add a gateway, or add clients that read many keys to -trust"
 	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)
 	ac.cacheLimit = o.Limits.Declare("acl_cache", maxDecisions, "cached answers about tokens", advice)
@@ -138,13 +140,16 @@ type Request struct {
 }
 
 // A Client is the sender of a request, whose permissions can be checked. The zero Client is
-// unrestricted.
+// unrestricted. Each check goes by whether Consul has ACLs at that time, so a stream or a blocking query
+// doesn't outlast the rule that admitted it.
 type Client struct {
 	control *Control
 	token   string // never empty unless control is nil
 	id      hash   // hash of the token
 	doubt   string // Request.Doubt, for error messages
 	patient bool   // Request.Patient
+	plain   bool   // Request.Plain
+	byAuto  bool   // -trust auto exempts the client while Consul has no ACLs
 }
 
 // Client identifies the sender of a request, or returns an *Error if it can't be served at all. The
@@ -168,30 +173,44 @@ const anonymous = "anonymous"
 // that is unknown.
 func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	token := strings.TrimSpace(r.Token) // as HTTP does to header values
-	if ac.Trust.Auto() && ac.Consul != nil {
-		if acls == nil {
-			return Client{}, cmp.Or(ac.refusal.Load(), errACLsNotKnown)
-		} else if *acls {
-			r.Trusted, r.Doubt = false, ""
-		}
-	}
-	switch {
-	case !ac.Trust.On(), r.Trusted:
+	dependsOnACLs := ac.Trust.Auto() && ac.Consul != nil
+	if !ac.Trust.On() || r.Trusted && !dependsOnACLs {
 		return Client{}, nil
-	case r.Plain:
-		return Client{}, errPlain
-	case ac.Consul == nil:
-		return Client{}, denied("this node or gateway runs without Consul (-nodes)"+ac.onlyTrusted(r), "")
-	case acls == nil:
-		return Client{}, cmp.Or(ac.refusal.Load(), errNotKnown)
-	case !*acls:
-		return Client{}, denied("Consul has no ACLs"+ac.onlyTrusted(r)+", or enable ACLs", "")
-	case strings.ContainsFunc(token, unicode.IsControl):
-		return Client{}, &Error{Err: ErrBadToken, Detail: "the token has a character that no token has"}
-	case token == "":
-		token = anonymous
 	}
-	return Client{ac, token, hashOf(token), r.Doubt, r.Patient}, nil
+	if dependsOnACLs && acls == nil {
+		return Client{}, cmp.Or(ac.refusal.Load(), errACLsNotKnown)
+	}
+	token = cmp.Or(token, anonymous)
+	c := Client{control: ac, token: token, id: hashOf(token), doubt: r.Doubt, patient: r.Patient, plain: r.Plain,
+		byAuto: r.Trusted}
+	if c.byAuto && !*acls {
+		return c, nil
+	}
+	if err := c.checkToken(acls); err != nil {
+		return Client{}, err
+	}
+	if dependsOnACLs {
+		c.doubt = "" // with ACLs, no address is trusted anyway
+	}
+	return c, nil
+}
+
+// checkToken returns an error if the client's token can't be used at all. acls is as for classify.
+func (c Client) checkToken(acls *bool) error {
+	ac := c.control
+	switch {
+	case c.plain:
+		return errPlain
+	case ac.Consul == nil:
+		return denied("this node or gateway runs without Consul (-nodes)"+ac.onlyTrusted(c.doubt), "")
+	case acls == nil:
+		return cmp.Or(ac.refusal.Load(), errNotKnown)
+	case !*acls: // Consul would allow everything
+		return denied("Consul has no ACLs"+ac.onlyTrusted(c.doubt)+", or enable ACLs", "")
+	case strings.ContainsFunc(c.token, unicode.IsControl):
+		return &Error{Err: ErrBadToken, Detail: "the token has a character that no token has"}
+	}
+	return nil
 }
 
 // RejectsPlain reports whether Client rejects r for not using TLS, or may do so once Consul has said whether it has
@@ -209,10 +228,10 @@ var errPlain = denied("ask with https: over plain HTTP, others can read the requ
 
 // onlyTrusted returns the end of an error message for when tokens can't be checked: who is served
 // then, and what to do about it.
-func (ac *Control) onlyTrusted(r Request) string {
+func (ac *Control) onlyTrusted(doubt string) string {
 	text := ", so only callers from -trust are served (now " + ac.Trust.String() + ")"
-	if r.Doubt != "" {
-		return text + ". " + r.Doubt
+	if doubt != "" {
+		return text + ". " + doubt
 	}
 	if ac.Trust.Auto() {
 		return text + ": add the client's network, as in -trust auto,10.0.0.0/8"

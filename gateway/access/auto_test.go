@@ -51,6 +51,48 @@ func TestAutoTrustsOnlyWhileConsulHasNoACLs(t *testing.T) {
 	})
 }
 
+// A stream or a blocking query keeps its Client, and checks its permission again and again.
+func TestAClientIsIdentifiedAgainAtEachCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		tokens := f.tokens
+		f.tokens = nil
+		ac := start(t, f, "auto")
+		identify := func(r Request) Client {
+			t.Helper()
+			c, err := ac.Client(t.Context(), r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		expect := func(who string, c Client, want error) {
+			t.Helper()
+			_, ofPrefix := c.AuthorizePrefix(t.Context(), Read, "app/", nil)
+			if ofKey := c.May(t.Context(), Read, "app/a"); !errors.Is(ofKey, want) || !errors.Is(ofPrefix, want) {
+				t.Errorf("%s gets %v and %v, want %v", who, ofKey, ofPrefix, want)
+			}
+		}
+		local, withToken := identify(Request{Trusted: true}), identify(Request{Trusted: true, Token: "app"})
+		overheard := identify(Request{Trusted: true, Token: "app", Plain: true})
+		expect("without ACLs, a local client", local, nil)
+
+		f.change(func() { f.tokens = tokens })
+		time.Sleep(2 * probeInterval)
+		expect("with ACLs, a local client", local, ErrDenied)
+		expect("with ACLs, a local client with a token", withToken, nil)
+		expect("with ACLs, a client that should use HTTPS", overheard, errPlain)
+		remote := identify(Request{Token: "app"})
+
+		f.change(func() { f.tokens = nil })
+		time.Sleep(2 * probeInterval)
+		expect("without ACLs again, a remote client", remote, ErrDenied)
+		if err := remote.Valid(t.Context()); !errors.Is(err, ErrDenied) {
+			t.Errorf("without ACLs again, Valid = %v for a remote client", err)
+		}
+	})
+}
+
 func TestAutoWithoutConsulIsLoopback(t *testing.T) {
 	o := Options{Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}
 	if err := o.Trust.Set("auto"); err != nil {

@@ -9,18 +9,26 @@ import (
 )
 
 // Free reports whether the client is unrestricted: authentication is off, or the client is trusted.
-func (c Client) Free() bool { return c.control == nil }
+func (c Client) Free() bool { return c.control == nil || c.byAuto && !*c.control.acls.Load() }
 
 // Anonymous reports whether the client is subject to ACLs and sent no token.
-func (c Client) Anonymous() bool { return c.token == anonymous }
+func (c Client) Anonymous() bool { return c.token == anonymous && !c.Free() }
+
+// standing identifies the client again, since Consul's ACLs may have been enabled or disabled after its request began.
+func (c Client) standing() (isFree bool, _ error) {
+	if c.Free() {
+		return true, nil
+	}
+	return false, c.checkToken(c.control.acls.Load())
+}
 
 // May authorizes access to one key. It returns nil if the client has the permission, and an *Error
 // otherwise. No client has a permission on a transaction's decision, which holds the names and values of other keys.
 func (c Client) May(ctx context.Context, p Permission, key string) error {
 	if record.IsDecisionKey(key) {
 		return errDecision
-	} else if c.Free() {
-		return nil
+	} else if isFree, err := c.standing(); isFree || err != nil {
+		return err
 	}
 	of := hashOf(key)
 	r, fresh := c.control.lookUp(c.id, of, []string{key})
@@ -78,8 +86,8 @@ func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Ver
 
 // allowedByACLs returns Consul's verdicts on a list of keys.
 func (c Client) allowedByACLs(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
-	if c.Free() {
-		return nil, nil
+	if isFree, err := c.standing(); isFree || err != nil {
+		return nil, err
 	}
 	for done := 0; done < len(keys); {
 		n, of := nextSet(p, keys[done:])
@@ -110,8 +118,8 @@ func (c Client) allowedByACLs(ctx context.Context, p Permission, keys []string) 
 
 // Valid authenticates the client: it returns an *Error if Consul doesn't know its token.
 func (c Client) Valid(ctx context.Context) error {
-	if c.Free() {
-		return nil
+	if isFree, err := c.standing(); isFree || err != nil {
+		return err
 	}
 	r, fresh := c.control.lookUp(c.id, validity.hash, nil)
 	if !fresh {

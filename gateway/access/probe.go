@@ -60,7 +60,7 @@ func (ac *Control) probe(ctx context.Context) bool {
 	ac.verdict.Store(nil)
 	ac.outage.Store(nil)
 	knowsListPolicy := ac.readListPolicy(ctx, has)
-	ac.acls.Store(&has)
+	ac.noteACLs(has)
 	ac.announceProbe()
 	switch {
 	case has && !ac.Trust.On():

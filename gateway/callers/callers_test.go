@@ -70,10 +70,10 @@ func run(t *testing.T, c *catalog, m Memory) *Callers {
 }
 
 var (
-	self    = Entry{ID: "ringkv-node-self", Key: "self", Passing: true}
-	node    = Entry{ID: "ringkv-node-n", Key: "node", Passing: true}
-	gateway = Entry{ID: "ringkv-gateway-g", Key: "gateway", Gateway: true, Passing: true}
-	old     = Entry{ID: "ringkv-gateway-old", Gateway: true, Passing: true}
+	self    = Entry{Key: "self"}
+	node    = Entry{Key: "node"}
+	gateway = Entry{Key: "gateway", Gateway: true}
+	keyless = Entry{Gateway: true}
 )
 
 // may says who gets a connection: "all" may ask for everything, "some" for what gateways need.
@@ -98,44 +98,26 @@ func expect(t *testing.T, c *Callers, when string, want map[string]string) {
 }
 
 var (
-	everybody = map[string]string{"": "all", "node": "all", "gateway": "all", "unknown": "all"}
-	mixed     = map[string]string{"": "all", "node": "all", "gateway": "some", "unknown": "all"}
-	allHave   = map[string]string{"": "none", "node": "all", "gateway": "some", "unknown": "none"}
+	nobody  = map[string]string{"": "none", "node": "none", "gateway": "none", "unknown": "none"}
+	allHave = map[string]string{"": "none", "node": "all", "gateway": "some", "unknown": "none"}
 )
 
-// TestProgramsAreTurnedOn goes from old programs to new ones, and back.
-func TestProgramsAreTurnedOn(t *testing.T) {
+func TestOnlyListedKeysAreAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		consul := &catalog{err: errors.New("no answer")}
 		c := run(t, consul, nil)
-		expect(t, c, "without Consul", everybody)
-		if s := c.Report(); !s.Everybody {
-			t.Errorf("status %+v, want that everybody may call", s)
-		}
-		consul.set(func() { consul.err, consul.all = nil, []Entry{gateway, old, node, self} })
-		pass(2 * time.Minute)
-		expect(t, c, "with an old program", mixed)
-		if s := c.Report(); s.Everybody || !slices.Equal(s.WithoutKey, []string{old.ID}) {
-			t.Errorf("status %+v, want the old program", s)
-		}
-		plain, err := c.admit(t.Context(), "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		consul.set(func() { consul.all[1].Passing = false }) // it was killed; Consul lists it on
-		pass(keylessTTL - pollInterval)
-		if expect(t, c, "just after its end", mixed); plain.Gone.Err() != nil {
-			t.Error("the connection of the old program ends within a minute")
-		}
-		pass(2 * pollInterval)
-		if expect(t, c, "a minute later", allHave); plain.Gone.Err() == nil {
-			t.Error("the connection of a program that is gone doesn't end")
-		}
-		if s := c.Report(); len(s.WithoutKey) > 0 {
-			t.Errorf("status %+v, want no program without a key", s)
-		}
-		consul.set(func() { consul.all[1].Passing = true })
-		expect(t, c, "when it is back", mixed)
+		expect(t, c, "without Consul", nobody)
+		consul.set(func() { consul.err, consul.all = nil, []Entry{gateway, keyless, node, self} })
+		pass(2 * time.Second)
+		expect(t, c, "beside a program without a key", allHave)
+	})
+}
+
+// The saved allowlists of 0.12 and earlier have the member without_key.
+func TestASavedAllowlistAdmitsNobodyWithoutAKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		saved := &file{text: []byte(`{"nodes":["node","self"],"gateways":["gateway"],"without_key":true}`)}
+		expect(t, run(t, &catalog{err: errors.New("no answer")}, saved), "after a restart", allHave)
 	})
 }
 
@@ -168,7 +150,7 @@ func TestANewKeyIsLookedUp(t *testing.T) {
 // TestANewGatewayAsksAnother: they ask each other who reads a key, and may do so from their start.
 func TestANewGatewayAsksAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		consul := &catalog{all: []Entry{old, self}}
+		consul := &catalog{all: []Entry{keyless, self}}
 		c := run(t, consul, nil)
 		pass(time.Second)
 		r := httptest.NewRequestWithContext(t.Context(), "GET", "/readers", nil)
@@ -180,7 +162,7 @@ func TestANewGatewayAsksAnother(t *testing.T) {
 			t.Error("a program that Consul doesn't list is known")
 		}
 		consul.set(func() {
-			consul.all = append(consul.all, Entry{ID: "new", Key: identity.KeyOf(r.TLS), Gateway: true})
+			consul.all = append(consul.all, Entry{Key: identity.KeyOf(r.TLS), Gateway: true})
 		})
 		if !c.Knows(r) {
 			t.Error("a gateway that Consul lists isn't known")
@@ -217,7 +199,7 @@ func TestListsThatDoNotCount(t *testing.T) {
 	for name, change := range map[string]func(*catalog){
 		"without the right to see gateways": func(c *catalog) { c.all, c.partial = []Entry{self}, true },
 		"of an empty Consul":                func(c *catalog) { c.all = nil },
-		"without this node":                 func(c *catalog) { c.all = []Entry{old} },
+		"without this node":                 func(c *catalog) { c.all = []Entry{keyless} },
 		"with an error":                     func(c *catalog) { c.err = errors.New("no leader") },
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -239,7 +221,7 @@ func TestListsThatDoNotCount(t *testing.T) {
 			change(consul)
 			c := run(t, consul, nil)
 			pass(time.Hour)
-			expect(t, c, "with no other list than one "+name, everybody)
+			expect(t, c, "with no other list than one "+name, nobody)
 			consul.set(func() { consul.all, consul.partial, consul.err = []Entry{self}, true, nil })
 			pass(time.Hour)
 			if got := strings.Count(consul.log.String(), "service:read"); got != 1 {
@@ -249,24 +231,20 @@ func TestListsThatDoNotCount(t *testing.T) {
 	}
 }
 
-// TestTheFirstGatewayIsHidden: with a token that may see nodes only, the lists look whole until there is
-// a gateway.
-func TestTheFirstGatewayIsHidden(t *testing.T) {
+// With a token that may see only nodes, the lists look whole until there is a gateway.
+func TestAFilteredListAdmitsOnlyItsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		consul, kept := &catalog{all: []Entry{node, self}}, new(file)
-		c := run(t, consul, kept)
+		consul := &catalog{all: []Entry{self}}
+		c := run(t, consul, nil)
 		pass(time.Hour)
-		expect(t, c, "without a gateway", map[string]string{"node": "all", "": "none", "unknown": "none"})
-		consul.set(func() { consul.partial = true })
+		consul.set(func() { consul.all, consul.partial = []Entry{node, self}, true })
 		pass(pollInterval)
-		expect(t, c, "with a hidden one", everybody)
-		if s := c.Report(); !s.Everybody {
-			t.Errorf("status %+v, want that everybody may call", s)
+		expect(t, c, "with a hidden gateway", map[string]string{"node": "all", "gateway": "none", "": "none", "unknown": "none"})
+		if _, err := c.admit(t.Context(), "gateway"); err == nil || !strings.Contains(err.Error(), "service:read") {
+			t.Errorf("the hidden gateway is told %v, want what the node's token is missing", err)
 		}
-		again := run(t, consul, &file{kept.text}) // the first one goes on, and saves
-		expect(t, again, "after a restart", everybody)
 		consul.set(func() { consul.all, consul.partial = []Entry{gateway, node, self}, false })
-		pass(2 * time.Minute)
+		pass(time.Second)
 		expect(t, c, "with the right to see it", allHave)
 	})
 }
@@ -284,7 +262,7 @@ func TestARestartWithoutConsul(t *testing.T) {
 			t.Errorf("the others know this node, and yet: %v", err)
 		}
 		kept.text = []byte("{")
-		expect(t, run(t, away, kept), "with a damaged file", everybody)
+		expect(t, run(t, away, kept), "with a damaged file", nobody)
 		expect(t, c, "meanwhile", allHave)
 	})
 }
@@ -359,26 +337,6 @@ func TestLearnedKeysCountOnlyWhileConsulIsAway(t *testing.T) {
 			if got := may(t, callers, "node"); got != tt.want {
 				t.Errorf("with Consul's error %v, the node may ask for %s, want %s", tt.err, got, tt.want)
 			}
-		}
-	})
-}
-
-// Only a list from Consul ends the admission of peers without a key, so an outage prolongs it.
-func TestReportTellsThatPeersWithoutAKeyAreStillAdmitted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		consul := &catalog{all: []Entry{gateway, old, node, self}}
-		c := run(t, consul, nil)
-		consul.set(func() { consul.err, consul.all = errors.New("no answer"), []Entry{gateway, node, self} })
-		pass(2 * keylessTTL)
-		expect(t, c, "during the outage", mixed)
-		if s := c.Report(); !s.Everybody {
-			t.Errorf("during the outage, the report is %+v", s)
-		}
-		consul.set(func() { consul.err = nil })
-		pass(2 * pollInterval)
-		expect(t, c, "after the outage", allHave)
-		if s := c.Report(); s.Everybody {
-			t.Errorf("after the outage, the report is %+v", s)
 		}
 	})
 }

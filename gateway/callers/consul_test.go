@@ -46,7 +46,7 @@ func TestRightsThatAListNeeds(t *testing.T) {
 		if err != nil || len(all) != want.programs || whole != want.whole {
 			t.Errorf("with %s: %+v, whole: %v, %v, want %+v", rules, all, whole, err, want)
 		}
-		if last := all[len(all)-1]; last != (callers.Entry{ID: "n", Key: "key of n", Passing: true}) {
+		if last := all[len(all)-1]; last != (callers.Entry{Key: "key of n"}) {
 			t.Errorf("the node is %+v", last)
 		}
 	}

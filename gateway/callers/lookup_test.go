@@ -13,7 +13,7 @@ import (
 
 func TestAGatewayDoesNotFollowTheList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		consul := &catalog{all: []Entry{node, gateway, old}}
+		consul := &catalog{all: []Entry{node, gateway, keyless}}
 		var lookups atomic.Int64
 		c := New(Options{Own: "self", List: consul.list, Log: slog.New(slog.DiscardHandler),
 			Find: func(_ context.Context, key string) (found bool, _ error) {
@@ -40,20 +40,12 @@ func TestAGatewayDoesNotFollowTheList(t *testing.T) {
 		if !knows("gateway") || knows("unknown") || !knows("gateway") || lookups.Load() != 2 {
 			t.Errorf("it should know the listed gateway alone, by 2 lookups: %d", lookups.Load())
 		}
-		consul.set(func() { consul.all = []Entry{self, node, old} })
+		consul.set(func() { consul.all = []Entry{self, node, keyless} })
 		if pass(pollInterval); knows("gateway") {
 			t.Error("it still knows a gateway that has left")
 		}
 		if _, err := c.Admit(httptest.NewRequest("GET", "/wire", nil)); err == nil {
 			t.Error("a gateway admits a caller")
-		}
-
-		for range 10 {
-			c.Refresh(t.Context())
-		}
-		r := c.Report()
-		if consul.asked != 1 || r.Everybody || !slices.Equal(r.WithoutKey, []string{old.ID}) {
-			t.Errorf("after %d lists it reports %+v", consul.asked, r)
 		}
 	})
 }

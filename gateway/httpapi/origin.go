@@ -121,6 +121,9 @@ func isRemote(r *http.Request) bool {
 // loopback.
 var CommandIP = net.IPv4(127, 82, 75, 86)
 
+// UntrustedLoopback is what TrustLoopback puts before the RemoteAddr of a request that doesn't count as local.
+const UntrustedLoopback = "proxy or "
+
 // TrustLoopback implements -trust-loopback. If trusted is false, it wraps h so that no request
 // counts as local, except from CommandIP. That is for a program behind a reverse proxy that adds
 // no X-Forwarded-For, such as a TCP proxy.
@@ -132,7 +135,7 @@ func TrustLoopback(h http.Handler, trusted bool) http.Handler {
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
 		if overLoopback(r) && host != CommandIP.String() {
 			r = r.WithContext(r.Context()) // a shallow copy, whose RemoteAddr may be changed
-			r.RemoteAddr = "proxy or " + r.RemoteAddr
+			r.RemoteAddr = UntrustedLoopback + r.RemoteAddr
 		}
 		h.ServeHTTP(w, r)
 	})

@@ -29,26 +29,6 @@ import (
 	"ringkv/hashring/registry"
 )
 
-// With a fixed list of nodes there are no keys: only the address counts.
-func TestWhoMayConnectWithoutConsul(t *testing.T) {
-	for trust, want := range map[string]map[string]bool{
-		"any":                 {"127.0.0.1:1": true, "10.0.0.7:1": true},
-		"loopback":            {"127.0.0.1:1": true, "10.0.0.7:1": false},
-		"loopback,10.0.0.0/8": {"127.0.0.1:1": true, "10.0.0.7:1": true},
-	} {
-		p := new(Program)
-		if err := p.Trust.Set(trust); err != nil {
-			t.Fatal(err)
-		}
-		for from, may := range want {
-			_, err := p.Admit(&http.Request{RemoteAddr: from})
-			if (err == nil) != may || err != nil && !strings.Contains(err.Error(), "-trust") {
-				t.Errorf("-trust %s, a node from %s: %v, want it let in: %v", trust, from, err, may)
-			}
-		}
-	}
-}
-
 // Only nodes that Consul has named are asked, with the key that it named last. So whoever has the
 // address of a node that is gone doesn't get its requests.
 func TestOnlyRegisteredNodesAreAsked(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 )
 
 // Trust is the value of -trust: the clients that are exempt from authentication. The zero value is
-// "any", under which every client may do everything and traffic between programs is not encrypted.
-// Every other value enables access control.
+// "any", under which every client may do everything. Every other value enables access control, and
+// Flags.Add sets the default, "auto".
 type Trust struct {
 	on   bool
 	auto bool

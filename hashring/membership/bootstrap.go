@@ -34,7 +34,8 @@ func (s *Source) waitsForPlacement() string {
 		return fmt.Sprintf("Consul's health check can't reach %s: %s", few(unreached), placement.CheckAdvice)
 	case answered && len(running) < expected:
 		return fmt.Sprintf("Consul has no placement, and -bootstrap-expect waits for %d nodes, of which %d can be "+
-			"reached: start the nodes that have data or, for a new cluster, more empty ones", expected, len(running))
+			"reached: start the nodes that have data or, for a new cluster, more empty ones. A cluster of one node "+
+			"needs -replicas 1", expected, len(running))
 	}
 	return "waiting for the first nodes to pass their checks"
 }

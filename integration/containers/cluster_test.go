@@ -102,7 +102,9 @@ func (c *Cluster) start(name, image, port string, args ...string) {
 	c.t.Helper()
 	c.run(name, image,
 		testcontainers.WithCmd(args...),
-		testcontainers.WithEnv(map[string]string{"CONSUL_HTTP_ADDR": "consul:8500"}),
+		// The test's requests come from Docker's networks, as in deploy/compose.yaml.
+		testcontainers.WithEnv(map[string]string{"CONSUL_HTTP_ADDR": "consul:8500",
+			"RINGKV_TRUST": "auto,172.16.0.0/12,192.168.0.0/16"}),
 		testcontainers.WithExposedPorts(port),
 		testcontainers.WithHostConfigModifier(func(host *container.HostConfig) {
 			host.PortBindings = onLoopback(port)

@@ -204,12 +204,14 @@ func (m machine) installAndPurge() {
 	wantTrust := func(when, want string) {
 		t.Helper()
 		for _, unit := range []string{"ringkv-node", "ringkv-gateway"} {
-			if got := run("grep -z ^RINGKV_TRUST= /proc/" + m.pid(unit) + "/environ | tr -d '\\0'"); got != "RINGKV_TRUST="+want {
-				t.Errorf("%s, %s has %s, want %s", when, unit, got, want)
+			if got := run("sed -zn 's/^RINGKV_TRUST=//p' /proc/" + m.pid(unit) + "/environ | tr -d '\\0'"); got != want {
+				t.Errorf("%s, %s has RINGKV_TRUST=%q, want %q", when, unit, got, want)
 			}
 		}
 	}
-	wantTrust("after the first installation", "auto")
+	wantTrust("after the first installation", "")
+	m.wantGuarded(5000)
+	m.wantGuarded(8001)
 
 	run(`printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d
 		dpkg -i ringkv_*.deb; rm /usr/sbin/policy-rc.d`)
@@ -224,10 +226,11 @@ func (m machine) installAndPurge() {
 		t.Errorf("after the upgrade, the keys are %q, want %q", got, before)
 	}
 
-	wantTrust("after an upgrade", "auto")
+	wantTrust("after an upgrade", "")
 
-	// An installation that began with 0.5 lacks this file, and keeps its setting.
-	run("mv " + trustDropIn + " /root/; dpkg -i ringkv_*.deb")
+	// An installation that began with 0.6 to 0.12 has this file, which its user may have edited.
+	run("mkdir -p $(dirname " + trustDropIn + `); printf '[Service]\nEnvironment=RINGKV_TRUST=loopback\n' >` + trustDropIn)
+	run("dpkg -i ringkv_*.deb")
 	wantTrust("after an upgrade of an older installation", "loopback")
 
 	run("dpkg --remove ringkv")
@@ -239,7 +242,6 @@ func (m machine) installAndPurge() {
 		t.Errorf("after the removal and another installation, the keys are %q, want %q", got, before)
 	}
 	wantTrust("after the removal of an older installation, and another installation", "loopback")
-	run("mv /root/00-trust.conf " + trustDropIn + "; systemctl daemon-reload")
 	run("echo RINGKV_TRUST=127.0.0.1 | tee -a /etc/default/ringkv-{node,gateway}; systemctl restart ringkv-node ringkv-gateway")
 	wantTrust("with a setting in /etc/default", "127.0.0.1")
 	m.keys()

@@ -138,7 +138,7 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
-// wantGuarded checks that the program at a port authenticates clients and peers, and that Consul refuses it nothing.
+// wantGuarded checks that the program at a port authenticates clients, and that Consul refuses it nothing.
 func (m machine) wantGuarded(port int) {
 	m.t.Helper()
 	response := m.run(fmt.Sprintf(
@@ -146,15 +146,13 @@ func (m machine) wantGuarded(port int) {
 	_, body, _ := strings.Cut(response, "\r\n\r\n")
 	var status struct {
 		Access struct {
-			On, Everybody bool
-			Warning       string
-			WithoutKey    []string `json:"without_key"`
+			On      bool
+			Warning string
 		}
 		Refusals []string `json:"consul_refuses"`
 	}
 	err := json.Unmarshal([]byte(body), &status)
-	if a := status.Access; err != nil || !a.On || a.Everybody || a.Warning != "" ||
-		len(a.WithoutKey)+len(status.Refusals) > 0 {
+	if a := status.Access; err != nil || !a.On || a.Warning != "" || len(status.Refusals) > 0 {
 		m.t.Errorf("port %d of %s isn't guarded (%v): %s", port, m.name, err, response)
 	}
 }

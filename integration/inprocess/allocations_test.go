@@ -18,20 +18,31 @@ import (
 func TestAllocationsOfGetAndPut(t *testing.T) {
 	tier.SkipUnderRace(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that pools behave alike on all machines
+	t.Run("plaintext", func(t *testing.T) {
+		expectAllocations(t, inprocess.Options{Static: true}, allocations{182, 18_300}, allocations{74, 8_600})
+	})
+	t.Run("mutual TLS", func(t *testing.T) { // crypto/tls allocates an object for each read
+		expectAllocations(t, inprocess.Options{}, allocations{193, 19_000}, allocations{78, 8_900})
+	})
+}
+
+type allocations struct{ objects, bytes uint64 }
+
+func expectAllocations(t *testing.T, o inprocess.Options, ofPut, ofGet allocations) {
 	const (
 		put = "PUT /v1/kv/app/%d HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n%0100d"
 		get = "GET /v1/kv/app/%[1]d?raw HTTP/1.1\r\nHost: localhost\r\n\r\n"
 	)
-	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
 		conn, err := c.DialContext(t.Context(), "tcp", c.Address(t, "g1"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
 		for _, limit := range []struct {
-			format         string
-			objects, bytes uint64
-		}{{put, 182, 18_300}, {get, 74, 8_600}} {
+			format string
+			allocations
+		}{{put, ofPut}, {get, ofGet}} {
 			objects, size := allocationsPerRequest(t, conn, limit.format)
 			t.Logf("%.3s allocates %d objects and %d bytes", limit.format, objects, size)
 			if objects > limit.objects || size > limit.bytes {

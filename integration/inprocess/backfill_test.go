@@ -98,11 +98,11 @@ func TestHistoryOutlastsChangesOfMembers(t *testing.T) {
 			inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
 				start := func(first, last int) {
 					for i := first; i <= last; i++ {
-						var zone []string
+						args := []string{"-bootstrap-expect", "1"}
 						if tc.zones {
-							zone = []string{"-zone", fmt.Sprint("zone", i%3)}
+							args = append(args, "-zone", fmt.Sprint("zone", i%3))
 						}
-						c.Start(t, fmt.Sprint("n", i), zone...)
+						c.Start(t, fmt.Sprint("n", i), args...)
 					}
 				}
 				start(1, tc.before)

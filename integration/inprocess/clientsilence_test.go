@@ -38,7 +38,9 @@ func TestClientWatchLeavesASilentConnection(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: direct.Address})
+			forward := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { // its clients count as local
+				r.SetURL(&url.URL{Scheme: "http", Host: direct.Address})
+			}}
 			forward.Transport, forward.ErrorLog = direct.HTTP.Transport, log.New(io.Discard, "", 0)
 			proxy := &httptest.Server{Listener: listener, Config: &http.Server{Handler: forward}, EnableHTTP2: http2}
 			proxy.StartTLS()

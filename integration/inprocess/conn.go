@@ -1,7 +1,6 @@
 package inprocess
 
 import (
-	"bytes"
 	"io"
 	"net"
 	"net/netip"
@@ -23,6 +22,7 @@ type conn struct {
 	in, out       *pipe
 
 	closed                      bool
+	asksHistory                 bool // the next write is a node's query for history: see traceBackfills
 	readDeadline, writeDeadline time.Time
 	busyUntil                   time.Time // when the last byte that was written leaves
 }
@@ -86,11 +86,6 @@ func (c *conn) isHeldLocked() bool {
 	return c.host.isHeldLocked(c.link()) || c.host.isHeldLocked(link{c.remote.Addr(), c.local.Addr()})
 }
 
-// isStalledLocked reports whether b is a node's query for history, and has to wait.
-func (c *conn) isStalledLocked(b []byte) bool {
-	return c.host.backfillsStall && nodeAddresses.Contains(c.local.Addr()) && bytes.HasPrefix(b, []byte("GET /past/"))
-}
-
 func (c *conn) fail(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
 }
@@ -123,6 +118,8 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) Write(b []byte) (n int, err error) {
 	c.host.mu.Lock()
 	defer c.host.mu.Unlock()
+	asksHistory := c.asksHistory
+	c.asksHistory = false
 	for n < len(b) {
 		switch {
 		case c.closed:
@@ -134,7 +131,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 		case c.out.abandoned && !c.isHeldLocked(): // as with TCP, only the next write learns of it
 			c.out.reset = true
 			return len(b), nil
-		case c.out.size >= window, c.isStalledLocked(b):
+		case c.out.size >= window, c.host.backfillsStall && asksHistory:
 			c.out.wait(c.writeDeadline)
 		default:
 			part := b[n:min(len(b), n+window-c.out.size)]

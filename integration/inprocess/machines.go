@@ -41,8 +41,6 @@ func serve(t testing.TB, h *host, addr string, handler http.Handler) {
 	})
 }
 
-var nodeAddresses = netip.MustParsePrefix("127.0.1.0/24")
-
 // ip returns the address of a machine: 127.0.1.4 for n4, 127.0.2.1 for g1. All are on loopback, which programs trust.
 func ip(t testing.TB, name string) netip.Addr {
 	t.Helper()
@@ -93,18 +91,6 @@ func (c *Cluster) Isolate(t testing.TB, name string) (reconnect func()) {
 	addr := ip(t, name)
 	c.network.setIsolated(addr, true)
 	return func() { c.network.setIsolated(addr, false) }
-}
-
-// StallBackfills holds the nodes' queries for history until the test calls resume. It stands for a large history.
-func (c *Cluster) StallBackfills() (resume func()) {
-	set := func(stall bool) {
-		c.network.mu.Lock()
-		defer c.network.mu.Unlock()
-		c.network.backfillsStall = stall
-		c.network.wakeLocked()
-	}
-	set(true)
-	return func() { set(false) }
 }
 
 // DialContext connects from the machine of the clients.

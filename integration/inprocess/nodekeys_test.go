@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,9 +17,9 @@ import (
 	"ringkv/node/stopped"
 )
 
-// Nodes with and without a key work together, whatever the order. Once all have one, /wire takes no others. A node
-// that restarts without Consul knows the others.
-func TestNodesAreTurnedOnOneByOne(t *testing.T) {
+// Nodes with and without -trust any work together, and all have keys. A node that restarts without Consul knows the
+// others.
+func TestNodesAreSecuredOneByOne(t *testing.T) {
 	options := inprocess.Options{Gateways: inprocess.None, NodeArgs: []string{"-trust", "any"}}
 	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
 		ids := c.Nodes()
@@ -43,24 +42,27 @@ func TestNodesAreTurnedOnOneByOne(t *testing.T) {
 				}
 			}
 		}
-		restartWithKey := func(id string) {
+		restartWith := func(id, trust string) {
 			t.Helper()
 			c.Stop(t, id)
-			c.Start(t, id, "-trust", "loopback")
+			c.Start(t, id, "-trust", trust)
 		}
-		work("all-off")
-		for i, id := range ids {
-			restartWithKey(id)
-			work(id + "-is-on")
-			awaitPeersWithoutKey(t, c, id, ids[i+1:])
+		work("all-open")
+		for _, id := range ids {
+			restartWith(id, "auto")
+			work(id + "-is-secured")
 		}
-		expectWireNeedsKey(t, c, "n3") // it was the last one without, and knows it
+		restartWith("n3", "none")
+		c.WaitWhole(t)
+		restartWith("n2", "any")
+		c.WaitWhole(t)
+		expectWireNeedsKey(t, c, "n3") // whatever n2 has registered
 
 		for _, id := range ids {
 			c.Cut(t, id, "consul")
 		}
 		c.Stop(t, "n2")
-		restartWithKey("n3")
+		restartWith("n3", "none")
 		await200("PUT", "n1", "needs-n3", new("without Consul"))
 		expectWireNeedsKey(t, c, "n3")
 
@@ -78,28 +80,6 @@ func TestNodesAreTurnedOnOneByOne(t *testing.T) {
 		if err := kept.Close(); err != nil {
 			t.Error(err)
 		}
-	})
-}
-
-// awaitPeersWithoutKey waits until a node authenticates its peers, and its status names these as having no key.
-func awaitPeersWithoutKey(t *testing.T, c *inprocess.Cluster, id string, others []string) {
-	t.Helper()
-	var want []string
-	for _, other := range others {
-		want = append(want, "ringkv-node-"+other)
-	}
-	load.Eventually(t, time.Minute, fmt.Sprintf("%s names %v", id, want), func() error {
-		var status struct {
-			Access struct {
-				WithoutKey []string `json:"without_key"`
-				Everybody  bool
-			}
-		}
-		err := c.Client.Ask(t, c.Address(t, id), "/status", &status)
-		if err == nil && (status.Access.Everybody || !slices.Equal(status.Access.WithoutKey, want)) {
-			err = fmt.Errorf("it says %+v", status.Access)
-		}
-		return err
 	})
 }
 
@@ -123,7 +103,7 @@ func expectWireNeedsKey(t *testing.T, c *inprocess.Cluster, id string) {
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusForbidden || !strings.Contains(string(text), "have a key") {
+	if err != nil || resp.StatusCode != http.StatusForbidden || !strings.Contains(string(text), "no key for mutual TLS") {
 		t.Errorf("/wire responds to a program without a key: %s %s (%v), want 403 and why", resp.Status, text, err)
 	}
 }

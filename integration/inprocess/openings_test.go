@@ -15,8 +15,7 @@ import (
 // The status and the metric name an open program for as long as it leaves the cluster open, and the state stays well.
 func TestTheStatusNamesOpenPrograms(t *testing.T) {
 	tier.Long(t)
-	secured := []string{"-trust", "auto"}
-	inprocess.Test(t, inprocess.Options{NodeArgs: secured, GatewayArgs: secured}, func(t *testing.T, c *inprocess.Cluster) {
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		expectMetric := func(value string) {
 			t.Helper()
 			r := c.Client.Do(t.Context(), "GET", c.Address(t, "g1"), "/metrics", nil)
@@ -43,8 +42,7 @@ func TestTheStatusNamesOpenPrograms(t *testing.T) {
 		expectMetric("1") // before anybody has asked for the status
 		await("[{no_trust [node n4]}]", "systemctl restart ringkv-node")
 
-		c.Restart(t, "n4", secured...)
-		await("[{no_mutual_tls [node n1", "wait two minutes")
+		c.Restart(t, "n4")
 		await("[]", "")
 		expectMetric("0")
 

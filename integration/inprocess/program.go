@@ -43,6 +43,9 @@ func (p *program) start(start starter, name string, args []string, env map[strin
 		return err
 	}
 	ctx, stop := context.WithCancel(context.Background())
+	if p.data != "" {
+		ctx = traceBackfills(ctx)
+	}
 	p.stop = stop
 	returned := make(chan struct{})
 	go func() {

@@ -271,7 +271,9 @@ func TestSnapshotJustBeforeAStop(t *testing.T) {
 func TestSnapshotThatIsNoticedLate(t *testing.T) {
 	withRollback(t, nil, func(r *rollback) {
 		r.Cut(r.t, "n1", "consul")
-		r.restoreAndStart("n1")
+		r.Kill(r.t, "n1")
+		r.restore("n1", "n1")
+		r.Start(r.t, "n1", "-trust", "loopback") // with the default, it would serve no client before Consul answers
 		time.Sleep(markInterval)
 		load.Eventually(r.t, inprocess.Patience, "n1 takes a write", func() error {
 			time.Sleep(time.Second)

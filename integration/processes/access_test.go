@@ -30,7 +30,7 @@ const appRules = `
 	key_prefix "app/secret" { policy = "deny" }
 	key_prefix "doc/" { policy = "read" }`
 
-// newGuarded starts a cluster with -trust, and with a Consul that denies whatever isn't allowed.
+// newGuarded starts a cluster with a -trust, or the default if that is empty. Its Consul denies whatever isn't allowed.
 // All programs have the tokens that deploy/docs/security.md describes.
 func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 	t.Helper()
@@ -44,8 +44,11 @@ func newGuarded(t *testing.T, trust string, o Options) *Cluster {
 		addr = newConsulLink(t, addr, fakeconsul.ValidatingTxns).addr
 	}
 	env := func(programs string) []string {
-		return []string{"RINGKV_TRUST=" + trust, "CONSUL_HTTP_ADDR=" + addr,
-			"CONSUL_HTTP_TOKEN=" + consul.Grant(documentedRules(t, programs)).SecretID}
+		env := []string{"CONSUL_HTTP_ADDR=" + addr, "CONSUL_HTTP_TOKEN=" + consul.Grant(documentedRules(t, programs)).SecretID}
+		if trust != "" {
+			env = append(env, "RINGKV_TRUST="+trust)
+		}
+		return env
 	}
 	o.Consul, o.Away, o.NodeEnv = consul, true, env("nodes")
 	o.GatewayEnv = append(o.GatewayEnv, env("gateways")...)
@@ -487,8 +490,7 @@ func (c *Cluster) registerByNomad(t *testing.T) {
 func TestAccessWithoutACLs(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	const trust = "RINGKV_TRUST=auto"
-	c := NewCluster(t, Options{Away: true, NodeEnv: []string{trust}, GatewayEnv: []string{trust}})
+	c := NewCluster(t, Options{Away: true})
 	c.Start(t, "g2", "RINGKV_TRUST=loopback,192.0.2.0/24")
 	c.Start(t, "g3", "RINGKV_TRUST=any")
 	c.WaitWhole(t)
@@ -520,19 +522,7 @@ func TestAccessWithoutACLs(t *testing.T) {
 	c.expectWarning(t, "g1", false)
 	c.expectWarning(t, "g2", false)
 	c.expectWarning(t, "g3", true)
-	load.Eventually(t, patience, "n1 names the program without a key", func() error {
-		var status struct {
-			Access struct {
-				WithoutKey []string `json:"without_key"`
-			}
-		}
-		err := c.client.Ask(t, c.Away(t, "n1"), "/status", &status)
-		if all := status.Access.WithoutKey; err == nil &&
-			(len(all) != 1 || !strings.Contains(all[0], port(t, c.Address(t, "g3")))) {
-			err = fmt.Errorf("it names %v", all)
-		}
-		return err
-	})
+	c.expectClosed(t, "n1") // although g3 has -trust any
 	if r := c.ask(t, c.Away(t, "g3"), "", "GET /metrics"); !regexp.MustCompile(
 		`(?m)^ringkv_http_requests_without_token_total 2$`).MatchString(r.Text) {
 		t.Errorf("a gateway that is off doesn't count two requests without a token")

@@ -98,8 +98,12 @@ func NewCluster(t testing.TB, o Options) *Cluster {
 			t.Fatal(err)
 		}
 		for i, port := range ports {
-			c.static = append(c.static, process.Loopback(port))
-			c.addrs[fmt.Sprintf("n%d", i+1)] = c.static[i]
+			id := fmt.Sprintf("n%d", i+1)
+			c.addrs[id] = process.Loopback(port)
+			c.static = append(c.static, c.addrs[id])
+			if o.Away {
+				c.static[i] = c.Away(t, id)
+			}
 		}
 	}
 	for i := range o.Nodes {
@@ -138,14 +142,14 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 		t.Fatal(err)
 	}
 	addr := process.Loopback(ports[0])
-	if slices.Contains(c.static, c.addrs[name]) {
+	if c.options.Static && c.addrs[name] != "" {
 		addr = c.addrs[name]
 	}
 	c.addrs[name] = addr
 	advertised := addr
 	if c.options.Away {
 		needApart(t)
-		addr, advertised = fmt.Sprint(":", ports[0]), fmt.Sprint(away, ":", ports[0])
+		addr, advertised = ":"+port(t, addr), away+":"+port(t, addr)
 	}
 	if c.options.Advertise != nil && strings.HasPrefix(name, "n") {
 		advertised = c.options.Advertise(addr)

@@ -3,8 +3,10 @@
 package processes
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +23,7 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/identity"
 	"ringkv/integration/load"
 )
 
@@ -28,8 +31,10 @@ import (
 func TestLocksAndCounters(t *testing.T) {
 	t.Parallel()
 	var links []*delayingLink
-	c := NewCluster(t, Options{Gateways: 3, Advertise: func(addr string) string {
-		links = append(links, newDelayingLink(t, addr))
+	dir := t.TempDir()
+	data := func(id string) string { return filepath.Join(dir, id) }
+	c := NewCluster(t, Options{Gateways: 3, Data: data, Advertise: func(addr string) string {
+		links = append(links, newDelayingLink(t, addr, data(fmt.Sprint("n", len(links)+1))))
 		return links[len(links)-1].Addr().String()
 	}})
 	for delayed := 3; delayed >= 2; delayed-- {
@@ -48,7 +53,9 @@ func TestLocksAndCounters(t *testing.T) {
 
 // holdEndlessLock checks that any gateway names the lock of a remote client's session without a TTL, and no other.
 func holdEndlessLock(t *testing.T, c *Cluster) {
-	local, remote := c.consulClient(t, "g1"), c.consulClient(t, "g1")
+	c.Start(t, "g4", "RINGKV_TRUST=any") // it serves a proxy's clients without ACLs
+	c.WaitWhole(t)
+	local, remote := c.consulClient(t, "g4"), c.consulClient(t, "g4")
 	remote.AddHeader("X-Forwarded-For", "10.0.0.7")
 	acquire := func(client *api.Client, key, ttl string) string {
 		session, _, err := client.Session().Create(&api.SessionEntry{TTL: ttl}, nil)
@@ -250,7 +257,8 @@ type delay struct {
 	until      <-chan struct{}
 }
 
-func newDelayingLink(t *testing.T, node string) *delayingLink {
+// newDelayingLink returns a link to the node that has this address and data directory.
+func newDelayingLink(t *testing.T, node, data string) *delayingLink {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -270,11 +278,39 @@ func newDelayingLink(t *testing.T, node string) *delayingLink {
 				continue
 			}
 			context.AfterFunc(t.Context(), func() { _, _ = caller.Close(), callee.Close() })
-			all.Go(func() { _, _ = io.Copy(caller, callee); _ = caller.Close() })
-			all.Go(func() { link.forward(callee, caller); _ = callee.Close() })
+			all.Go(func() {
+				plain := decrypted(caller, data)
+				all.Go(func() { _, _ = io.Copy(plain, callee); _ = caller.Close() })
+				link.forward(callee, plain)
+				_ = callee.Close()
+			})
 		}
 	})
 	return link
+}
+
+// A peekedConn is a connection whose first bytes have been looked at.
+type peekedConn struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c peekedConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
+
+// decrypted ends a caller's TLS with the key in a node's data directory, so that the link can read the messages. The node
+// admits the link without a key, since it is local.
+func decrypted(caller net.Conn, data string) net.Conn {
+	const tlsHandshake = 22
+	conn := peekedConn{caller, bufio.NewReader(caller)}
+	if first, err := conn.reader.Peek(1); err != nil || first[0] != tlsHandshake {
+		return conn
+	}
+	text, _ := os.ReadFile(filepath.Join(data, "tls.key")) // Parse fails too
+	key, err := identity.Parse(text)
+	if err != nil {
+		return conn // the caller's handshake fails, and the cluster never gets whole
+	}
+	return tls.Server(conn, identity.Server(key, nil))
 }
 
 func (l *delayingLink) forward(to, from net.Conn) {

@@ -44,6 +44,8 @@
 //	movers_test.go    clients count meanwhile, and movers or Consul's leader are killed
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
+//	strangers_test.go with default flags, another machine gets no key from any route
+//	openupgrade_test.go   a cluster without -trust is upgraded, with the changelog's step and without it
 //	leak*_test.go     no route shows or changes a key that the token may not read or write
 //	oddnames_test.go  names that a newer Consul refuses stop no list, backup or move
 //	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul

@@ -108,12 +108,11 @@ func (c *Cluster) expectClosed(t *testing.T, id string) {
 	})
 }
 
-// Programs that are on know each other by their keys, and nobody reads what they say.
+// Programs know each other by their keys, and nobody reads what they say.
 func TestOnlyPeersSpeakToNodes(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	const trust = "RINGKV_TRUST=loopback"
-	c := NewCluster(t, Options{Away: true, NodeEnv: []string{trust}, GatewayEnv: []string{trust}})
+	c := NewCluster(t, Options{Away: true})
 	c.expectClosed(t, "n1")
 	t.Run("a program that Consul doesn't list", func(t *testing.T) {
 		stranger := newCertificate(t)
@@ -132,7 +131,6 @@ func TestOnlyPeersSpeakToNodes(t *testing.T) {
 	t.Run("nobody reads along", func(t *testing.T) { c.expectEncrypted(t) })
 	t.Run("an impostor at a node's address", func(t *testing.T) { c.expectImpostorFound(t) })
 	t.Run("all nodes start without Consul", func(t *testing.T) {
-		c.expectClosed(t, "n1") // a minute after the gateway that is off has gone
 		c.Consul.Kill()
 		c.Kill(t, c.Nodes()...)
 		for _, id := range c.Nodes() {
@@ -185,12 +183,12 @@ func (c *Cluster) expectRoles(t *testing.T) {
 	}
 }
 
-// expectEncrypted looks at all packets while values are written. One gateway is off: what it says
-// to nodes is seen.
+// expectEncrypted looks at all packets while values are written. One gateway has -trust any, and
+// its traffic to nodes is encrypted too.
 func (c *Cluster) expectEncrypted(t *testing.T) {
 	c.Start(t, "g2", "RINGKV_TRUST=any")
 	c.WaitWhole(t)
-	for gateway, want := range map[string]bool{"g1": false, "g2": true} {
+	for _, gateway := range c.Gateways() {
 		text := "find-" + gateway
 		ports := listenIn(t, text, func() {
 			for i := range 10 {
@@ -204,11 +202,11 @@ func (c *Cluster) expectEncrypted(t *testing.T) {
 		for _, id := range c.Nodes() {
 			seen = seen || ports[port(t, c.Address(t, id))]
 		}
-		if !ports[port(t, c.Address(t, gateway))] || seen != want {
-			t.Errorf("%s is seen at the ports %v, want the gateway's, and one of a node: %v",
-				text, ports, want)
+		if !ports[port(t, c.Address(t, gateway))] || seen {
+			t.Errorf("%s is seen at the ports %v, want the gateway's, and none of a node", text, ports)
 		}
 	}
+	c.expectClosed(t, "n1")
 	c.Stop(t, "g2")
 	c.Forget("g2")
 }

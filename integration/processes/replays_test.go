@@ -279,10 +279,12 @@ func replayAt(t *testing.T, client string, replay func(*testing.T, kvServer), se
 	}
 }
 
+// trustAway is the environment of a program that serves remote clients without ACLs.
+var trustAway = []string{"RINGKV_TRUST=auto," + away}
+
 func TestReplayedClients(t *testing.T) {
 	t.Parallel()
-	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Away: true,
-		NodeEnv: []string{"RINGKV_TRUST=auto"}, GatewayEnv: []string{"RINGKV_TRUST=auto," + away}})
+	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Away: true, GatewayEnv: trustAway})
 	c.Start(t, "g2", "RINGKV_SHORT_INDEXES=true")
 	c.WaitWhole(t)
 	consul := namedServer{"Consul", kvServer{addr: c.Consul.Addr}}
@@ -314,7 +316,7 @@ func (s kvServer) pastNow(t *testing.T) string {
 
 func TestAShortWaitIsNoError(t *testing.T) {
 	tier.Long(t)
-	c := NewCluster(t, Options{Away: true})
+	c := NewCluster(t, Options{Away: true, NodeEnv: trustAway, GatewayEnv: trustAway})
 	paths := []string{"/v1/kv/waits/a?raw", "/v1/kv/waits/a?stale", "/v1/kv/waits/none?raw", "/v1/kv/waits/?recurse",
 		"/v1/kv/waits/?keys&separator=/", "/v1/kv/none/?recurse"}
 	consul, gateway := kvServer{addr: c.Consul.Addr}, kvServer{addr: c.Away(t, "g1")}
@@ -381,7 +383,7 @@ func TestRemoteClientsSeeWhatConsulShowsTheirToken(t *testing.T) {
 // Spring has its defaults, and three of its four folders are absent.
 func TestSpringSeesAChange(t *testing.T) {
 	tier.Long(t)
-	c := NewCluster(t, Options{Away: true})
+	c := NewCluster(t, Options{Away: true, GatewayEnv: trustAway})
 	for i, s := range []namedServer{{"Consul", kvServer{addr: c.Consul.Addr}},
 		{"a local gateway", kvServer{addr: c.Address(t, "g1")}}, {"a remote gateway", kvServer{addr: c.Away(t, "g1")}}} {
 		t.Run(s.name, func(t *testing.T) { replaySpring(t, s.kvServer, replay.SpringFolders[i+1]+"colour") })

@@ -66,7 +66,7 @@ func TestReadsAndWritesSurvive(t *testing.T) {
 		}},
 		{"Consul stopped", load.Promise{}, func(t *testing.T, l *load.Load) {
 			c.Consul.Kill()
-			c.expectNoRing(t, "g3")
+			c.expectNotReady(t, "g3")
 			l.Continue(t, 3*load.Rate)
 			c.Consul.Restart()
 			c.waitChecked(t, all...)
@@ -155,8 +155,8 @@ func (c *Cluster) maintain(t *testing.T, id string, on bool) {
 	}
 }
 
-// expectNoRing starts a gateway while Consul is down. It lives, and says what it lacks.
-func (c *Cluster) expectNoRing(t *testing.T, name string) {
+// expectNotReady starts a gateway while Consul is down. It lives, and says what it lacks.
+func (c *Cluster) expectNotReady(t *testing.T, name string) {
 	t.Helper()
 	c.Start(t, name)
 	addr := c.Address(t, name)
@@ -167,8 +167,8 @@ func (c *Cluster) expectNoRing(t *testing.T, name string) {
 		return nil
 	})
 	r := c.client.Put(t.Context(), addr, "some", "value")
-	if r.Status != 503 || r.Error != "no_ring" || r.Outcome != "none" {
-		t.Errorf("PUT without a ring = %v, want 503 no_ring, outcome none", r)
+	if r.Status != 503 || r.Error != "not_ready" || r.Outcome != "none" || !strings.Contains(r.Text, "Consul hasn't answered") {
+		t.Errorf("PUT without Consul = %v, want 503 not_ready, outcome none, and the cause", r)
 	}
 }
 

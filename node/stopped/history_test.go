@@ -145,9 +145,8 @@ func checkTLSKeys(t *testing.T, dir string, publicKeys map[string]string) {
 	}
 	saved := savedCallers(readFile(t, filepath.Join(dir, "callers.json")))
 	for key := range maps.Values(publicKeys) {
-		if c := callers.New(callers.Options{Own: key, Memory: saved}); !c.IsListed() ||
-			c.Report().Everybody {
-			t.Errorf("callers.json in %s doesn't list %s, or admits everybody", dir, key)
+		if c := callers.New(callers.Options{Own: key, Memory: saved}); !c.IsListed() {
+			t.Errorf("callers.json in %s doesn't list %s", dir, key)
 		}
 	}
 }

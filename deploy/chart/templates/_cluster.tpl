@@ -10,7 +10,7 @@ Kubernetes expands $(NAMESPACE), so one rendering fits every namespace.
 - name: RINGKV_SERVICE
   value: {{ quote .Values.service }}
 - name: RINGKV_TRUST
-  value: {{ quote .Values.trust }}
+  value: {{ .Values.trust | default "auto" | quote }}
 {{- if $consul.hostAgents }}
 {{- $host = "$(HOST)" }}
 - name: HOST

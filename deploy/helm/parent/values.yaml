@@ -12,6 +12,7 @@ ringkv:
     digests: {cli: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
     pullPolicy: Always
   consul: {hostAgents: true}
+  trust: auto,10.42.0.0/16
   podAnnotations: {team: storage}
   podLabels: {team: storage}
   podSecurityContext: {fsGroupChangePolicy: OnRootMismatch}

@@ -323,4 +323,4 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 7dd4d1c4637f4ee6
+# Rendered from deploy/chart by `make chart`. Hash: b63aaf8c020d5408

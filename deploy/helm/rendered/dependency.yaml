@@ -105,7 +105,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto,10.42.0.0/16
         - name: HOST
           valueFrom:
             fieldRef:
@@ -344,7 +344,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto,10.42.0.0/16
         - name: HOST
           valueFrom:
             fieldRef:
@@ -536,4 +536,4 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: b5dbd6787a939eb1
+# Rendered from deploy/chart by `make chart`. Hash: 6471ee253817331d

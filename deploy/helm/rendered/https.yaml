@@ -73,7 +73,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto
         - name: CONSUL_HTTP_ADDR
           value: https://consul-server.consul.svc:443
         - name: CONSUL_CACERT
@@ -197,7 +197,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto
         - name: CONSUL_HTTP_ADDR
           value: https://consul-server.consul.svc:443
         - name: CONSUL_CACERT
@@ -358,4 +358,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 7a3dc868a864bb18
+# Rendered from deploy/chart by `make chart`. Hash: ec3af1fca6c0eb06

@@ -73,7 +73,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto
         - name: CONSUL_HTTP_ADDR
           value: https://consul-server.consul.svc:443
         - name: CONSUL_CACERT
@@ -368,7 +368,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto
         - name: CONSUL_HTTP_ADDR
           value: https://consul-server.consul.svc:443
         - name: CONSUL_CACERT
@@ -529,4 +529,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 05dd714dc6e3dd7e
+# Rendered from deploy/chart by `make chart`. Hash: 35173713ef111c41

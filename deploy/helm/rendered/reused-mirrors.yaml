@@ -529,4 +529,4 @@ spec:
               - key: ca.crt
                 path: ca.crt
               secretName: ringkv-tls
-# Rendered from deploy/chart by `make chart`. Hash: 267639b2e75a7f09
+# Rendered from deploy/chart by `make chart`. Hash: f4a0486456587232

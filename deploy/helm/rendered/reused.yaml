@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 679f8b3b98061674
+# Rendered from deploy/chart by `make chart`. Hash: 186eb3c8d9e69c31

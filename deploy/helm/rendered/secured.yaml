@@ -73,7 +73,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto
         - name: CONSUL_HTTP_ADDR
           value: https://consul-server.consul.svc:8501
         - name: CONSUL_CACERT
@@ -183,7 +183,7 @@ spec:
         - name: RINGKV_SERVICE
           value: ringkv-$(NAMESPACE)-node
         - name: RINGKV_TRUST
-          value: auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7
+          value: auto
         - name: CONSUL_HTTP_ADDR
           value: https://consul-server.consul.svc:8501
         - name: CONSUL_CACERT
@@ -334,4 +334,4 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 9976795159532397
+# Rendered from deploy/chart by `make chart`. Hash: 757c2695c2075d67

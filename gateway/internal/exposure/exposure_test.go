@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"ringkv/gateway/access"
-	"ringkv/gateway/callers"
 	"ringkv/gateway/cluster"
 	"ringkv/gateway/settings"
 )
@@ -38,7 +37,6 @@ func TestFind(t *testing.T) {
 		consul *access.Tokenless
 		a, b   string // the -trust of two programs
 		token  bool
-		peers  callers.Report // of a
 		want   string
 	}{
 		{name: "the package with ACLs", consul: acls, a: "auto", b: "loopback", token: true},
@@ -67,15 +65,10 @@ func TestFind(t *testing.T) {
 		{name: "registered without a token", consul: acls, a: "auto", b: "auto", want: "default_token a b"},
 		{name: "the agent's default token", consul: &access.Tokenless{ACLs: true, Register: true}, a: "auto", b: "auto",
 			token: true, want: "default_token a"},
-		{name: "no list of peers", a: "auto", b: "auto", peers: callers.Report{Everybody: true}, want: "no_mutual_tls a"},
-		{name: "an unseen program", a: "auto", b: "auto", peers: callers.Report{WithoutKey: []string{"c"}},
-			want: "no_mutual_tls a"},
-		{name: "one cause", a: "auto", b: "any", peers: callers.Report{WithoutKey: []string{"b"}}, want: "no_trust b"},
 	} {
 		token := map[bool]string{true: "secret"}[tt.token]
 		a, b := Program{"a", registered(t, tt.a, token)}, Program{"b", registered(t, tt.b, token)}
-		found := Find(Facts{Programs: []Program{b, a, b}, Consul: tt.consul, Asker: "a",
-			Peers: map[string]callers.Report{"a": tt.peers}})
+		found := Find(Facts{Programs: []Program{b, a, b}, Consul: tt.consul, Asker: "a"})
 		if got := summary(found); got != tt.want || found == nil {
 			t.Errorf("%s: found %q, want %q", tt.name, got, tt.want)
 		}

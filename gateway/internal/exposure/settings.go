@@ -15,11 +15,11 @@ type Reach int
 
 // The reaches.
 const (
-	Unknown  Reach = iota // -trust is set, and the program doesn't say to what
+	Unknown  Reach = iota // the program doesn't say, or only that it isn't Off
 	Narrow                // at most loopback, hosts and small subnets
 	Networks              // a network larger than a /24, or than a /64 in IPv6
 	All                   // a range larger than any private network, such as 0.0.0.0/0
-	Off                   // -trust any: everybody, and there is no mutual TLS
+	Off                   // -trust any: everybody
 )
 
 var reachNames = []string{Unknown: "unknown", Narrow: "narrow", Networks: "networks", All: "all", Off: "off"}

@@ -1720,19 +1720,6 @@ components:
       properties:
         'on': {type: boolean, description: Authentication is enabled.}
         warning: {type: string, description: An unsafe configuration or an outage of Consul. The log has it too.}
-        without_key:
-          type: array
-          nullable: true
-          items: *string
-          description: >-
-            The nodes and gateways that have no key for mutual TLS, because they lack -trust. Until this list is empty,
-            anybody can pose as a node.
-        everybody:
-          type: boolean
-          description: >-
-            Anybody may connect as a node or gateway. Either -trust is `any`, or this program has not read a complete
-            list of nodes and gateways since its first start, or since the last one without a key has gone. If that lasts,
-            check Consul and the policy of its token.
         trusts_all:
           type: boolean
           description: Only with -nodes. -trust is `any`, or has a range such as 0.0.0.0/0.
@@ -1806,8 +1793,8 @@ components:
               seen_by: {type: array, items: *string, description: The nodes and gateways that have found this.}
         open:
           description: >-
-            The settings that let clients without a token into a cluster of which some node or gateway has -trust. `todo`
-            has the remedies.
+            The settings that let clients without a token into the cluster. It is empty if all nodes and gateways have
+            -trust any. `todo` has the remedies.
           type: array
           nullable: true
           items:
@@ -1816,7 +1803,7 @@ components:
               cause:
                 type: string
                 description: >-
-                  no_trust, no_mutual_tls, acls_disabled, anonymous_write, anonymous_read, trusts_all, trusts_networks or
+                  no_trust, acls_disabled, anonymous_write, anonymous_read, trusts_all, trusts_networks or
                   default_token. A client that isn't trusted and has no valid token gets one entry `hidden` in place of the
                   last four.
               programs: {type: array, items: *string, description: 'Such as "node n4". Empty if the setting is Consul''s.'}

@@ -87,12 +87,12 @@ func TestOpeningsFromTheNodesAnswers(t *testing.T) {
 	answers := map[string]nodeStatus{}
 	if err := json.Unmarshal([]byte(`{
 		"n1": {"access": {"on": true, "trusts_all": false}},
-		"n2": {"access": {"on": false, "everybody": true}},
+		"n2": {"access": {"on": false}},
 		"n3": {"access": {"on": true, "trusts_all": true}},
-		"n4": {"access": {"on": true, "everybody": true}}}`), &answers); err != nil {
+		"n4": {"access": {"on": true}}}`), &answers); err != nil {
 		t.Fatal(err)
 	}
-	const want = "[{no_trust [node n2]} {trusts_all [node n3]} {no_mutual_tls [node n4]}]"
+	const want = "[{no_trust [node n2]} {trusts_all [node n3]}]"
 	if got := fmt.Sprint(exposure.Find(withNodeAnswers(exposure.Facts{}, answers))); got != want {
 		t.Errorf("found %s, want %s", got, want)
 	}
