@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
 )
 
 // This file classifies where a request comes from: a local program, a reverse proxy on this
