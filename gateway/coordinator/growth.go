@@ -118,6 +118,14 @@ func (o *register) currentStops() (stops []knownStop) {
 	return stops
 }
 
+// ageStops is for a write of an existing key, which no stop refuses. It asks nobody: the answers to the write confirm the
+// stops that last, and the others are forgotten. Otherwise the next new key would wait for the farthest replica.
+func (o *register) ageStops() {
+	for _, last := range o.knownStops() {
+		o.updateStop(last, &stopAnswers{late: []string{last.node}, exists: true})
+	}
+}
+
 // updateStop forgets a known stop if it has ended. It returns the stop that its node has for the key, or is taken to have.
 func (o *register) updateStop(last knownStop, a *stopAnswers) *wire.Stop {
 	current, hasAnswered := a.stops[last.node]
