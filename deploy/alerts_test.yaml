@@ -212,6 +212,25 @@ tests:
               line: A mirror is behind
       - {eval_time: 51m, alertname: RingkvMirrorIncomplete, exp_alerts: []}
 
+  # The mirror of app/ repairs three keys after 10 minutes. That of web/ did so long ago, and the gateway h is new.
+  - name: a mirror repairs keys
+    interval: 1m
+    input_series:
+      - {series: 'ringkv_mirror_repaired_keys_total{job="dc2",instance="g",folder="app/"}', values: '0x9 3x80'}
+      - {series: 'ringkv_mirror_repaired_keys_total{job="dc2",instance="g",folder="web/"}', values: '5x90'}
+      - {series: 'ringkv_mirror_repaired_keys_total{job="dc2",instance="h",folder="web/"}', values: '_x5 5x85'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RingkvMirrorRepaired, exp_alerts: []}
+      - eval_time: 12m
+        alertname: RingkvMirrorRepaired
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dc2, folder: app/}
+            exp_annotations:
+              summary: 'The mirror of app/ has repaired keys that differed from its source'
+              page: deploy/docs/troubleshooting.md
+              line: A mirror has repaired keys
+      - {eval_time: 75m, alertname: RingkvMirrorRepaired, exp_alerts: []}
+
   # prod has every trouble that is counted over a cluster, and staging has none. The two share addresses.
   - name: a healthy cluster hides nothing of another job
     interval: 5m

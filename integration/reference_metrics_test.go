@@ -138,10 +138,12 @@ func scrapeMirror(t *testing.T) (family string) {
 		}
 		defer resp.Body.Close()
 		for _, found := range metricFamily.FindAllStringSubmatch(scrape(gateway), -1) {
-			if found[1] == "ringkv_mirror_timestamp_seconds" {
-				family = found[0]
-				return nil
+			if strings.HasPrefix(found[1], "ringkv_mirror_") {
+				family += found[0]
 			}
+		}
+		if family != "" {
+			return nil
 		}
 		return fmt.Errorf("it has no metric of mirrors, and a step gets %s", resp.Status)
 	}, started...); err != nil {

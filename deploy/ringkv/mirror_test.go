@@ -281,7 +281,7 @@ func TestAMirrorWaitsForAFullTarget(t *testing.T) {
 func changesOf(t *testing.T, r *http.Request) []changeset.Change {
 	body, err := io.ReadAll(r.Body)
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	if err != nil || !strings.HasPrefix(r.URL.Path, "/mirrors/") {
+	if err != nil || !isStep(r) {
 		return nil
 	}
 	changes, err := changeset.Decode(body)

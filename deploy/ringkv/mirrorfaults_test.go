@@ -8,7 +8,9 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -58,6 +60,7 @@ type mirrorWorld struct {
 	checking chan struct{} // held during a check. A mutex would stop fake time
 	services []*service
 	deadNode string
+	args     []string // of each mirror, behind -from
 }
 
 func withMirrorWorld(t *testing.T, hasHistory bool, body func(*mirrorWorld)) {
@@ -68,7 +71,7 @@ func withMirrorWorld(t *testing.T, hasHistory bool, body func(*mirrorWorld)) {
 	withRegionsOf(t, source, oneNode, func(t *testing.T, r *regions) {
 		second := r.source.testCluster
 		second.addr = second.Address(t, "g2")
-		w := &mirrorWorld{regions: r, model: newMirrorModel(t), checking: make(chan struct{}, 1),
+		w := &mirrorWorld{regions: r, model: newMirrorModel(t), args: []string{"app/"}, checking: make(chan struct{}, 1),
 			links:    []*link{r.source.link, newLink(r.target.testCluster, 9002, second)},
 			gateways: []gatewayClient{{second.Client, r.source.addr}, {second.Client, second.addr}},
 			behind:   skewedClient{second.SkewedCoordinator(t, "s1", -modelSkew)},
@@ -122,8 +125,23 @@ func (w *mirrorWorld) note(format string, args ...any) {
 
 // addMirror starts a mirror that reads from one of the source's gateways.
 func (w *mirrorWorld) addMirror(gateway int) {
-	w.services = append(w.services, w.startMirror("-from", w.links[gateway].url, "app/"))
+	w.services = append(w.services, w.mirrorFrom(gateway))
 }
+
+func (w *mirrorWorld) mirrorFrom(gateway int) *service {
+	return w.startMirror(append([]string{"-from", w.links[gateway].url}, w.args...)...)
+}
+
+// addPadding makes a scan take three pages, each with keys of the model. The mirrors exclude the other keys, which keeps the
+// check of each step quick.
+func (w *mirrorWorld) addPadding() {
+	for _, prefix := range []string{"group1/2-pad/", "static1-pad/"} {
+		w.source.store(inprocess.NumberedKeys("app/"+prefix, 1000, "v"))
+		w.args = append([]string{"-exclude", prefix}, w.args...)
+	}
+}
+
+func isPadding(key string, _ record.Record) bool { return strings.Contains(key, "-pad/") }
 
 // killMirrors fails the test if a mirror has stopped by itself.
 func (w *mirrorWorld) killMirrors() {
@@ -166,6 +184,32 @@ func (w *mirrorWorld) writeToOneNode(node string, keys ...string) {
 	}
 }
 
+// delayWrites makes writes whose packets stay on their way to the nodes, so that their outcome is unknown. After release, the
+// source's clients read what has become of them.
+func (w *mirrorWorld) delayWrites(keys ...string) (release func()) {
+	setLinks := func(set func(t testing.TB, from, to string)) {
+		for _, node := range w.source.Nodes() {
+			set(w.t, "s3", node)
+		}
+	}
+	setLinks(w.source.Heal)
+	time.Sleep(time.Second)
+	w.lone.get("app/none")
+	setLinks(w.source.Hold)
+	var writing sync.WaitGroup
+	for _, key := range keys {
+		writing.Go(func() { w.model.put(w.lone, key, w.model.newValue()) })
+	}
+	writing.Wait()
+	return func() {
+		setLinks(w.source.Heal)
+		time.Sleep(time.Second)
+		for _, key := range keys {
+			w.model.get(w.gateways[0], key)
+		}
+	}
+}
+
 // startClients begins a burst of writes. Most keys are written seldom, since a later write would hide a lost one.
 func (w *mirrorWorld) startClients(clients *sync.WaitGroup, random *rand.Rand) {
 	m := w.model
@@ -197,9 +241,10 @@ func (w *mirrorWorld) startClients(clients *sync.WaitGroup, random *rand.Rand) {
 
 func (w *mirrorWorld) playFaults(seed uint64, rounds int) {
 	random := rand.New(rand.NewPCG(seed, 0))
+	w.addPadding()
 	w.addMirror(0)
 	w.addMirror(1)
-	w.awaitEqual("app/")
+	w.expectEqualCopy()
 	w.target.setInterceptor(w.checkingSteps(unreliable(rand.New(rand.NewPCG(seed, 1)))))
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -238,13 +283,13 @@ func (w *mirrorWorld) injectFault(random *rand.Rand) {
 	node, side := nodes[random.IntN(3)], random.IntN(2)
 	gateway := fmt.Sprint("g", side+1)
 	outage := time.Duration(20+random.IntN(130)) * time.Second
-	fault := random.IntN(16)
+	fault := random.IntN(19)
 	w.note("fault %d, with %s, %s and %v", fault, node, gateway, outage)
 	switch fault {
 	case 0, 1: // of the active mirror, or of the standby
 		if len(w.services) > 0 {
 			w.services[side].stop()
-			w.services[side] = w.startMirror("-from", w.links[random.IntN(2)].url, "app/")
+			w.services[side] = w.mirrorFrom(random.IntN(2))
 		}
 	case 2:
 		w.killMirrors()
@@ -290,6 +335,27 @@ func (w *mirrorWorld) injectFault(random *rand.Rand) {
 		}
 	case 14:
 		time.Sleep(outage)
+	case 15, 16: // writes that arrive when no stream is there to see them
+		release := w.delayWrites(fmt.Sprint("app/static", random.IntN(staticKeys)), "app/late/"+w.model.newValue())
+		time.Sleep(outage)
+		if fault == 15 {
+			w.killMirrors()
+		} else {
+			w.links[side].cut()
+		}
+		release()
+	case 17: // a scan that breaks after its first page, and goes on in the next stream
+		breaking, isFirst := breakingStreams(1, 100<<10), new(atomic.Bool)
+		isFirst.Store(true)
+		w.links[side].setInterceptor(func(rw http.ResponseWriter, r *http.Request, gateway http.Handler) {
+			if isFirst.Swap(false) {
+				withoutHistory(rw, r, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { breaking(rw, r, gateway) }))
+			} else {
+				gateway.ServeHTTP(rw, r)
+			}
+		})
+		w.links[side].cut()
+		w.links[side].heal()
 	}
 }
 
@@ -341,6 +407,7 @@ func (w *mirrorWorld) expectEqualCopy() {
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(2 * time.Second) {
 		source, copied := w.source.records("app/"), w.target.records("app/")
+		maps.DeleteFunc(source, isPadding)
 		if maps.EqualFunc(source, copied, isEqual) {
 			break
 		}

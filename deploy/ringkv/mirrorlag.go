@@ -26,6 +26,9 @@ type mirrorLag struct {
 	Lag     *float64   `json:"lag_seconds"`
 	Partial bool       `json:"partial"`
 	Keys    int        `json:"keys"`
+	// Equal is when a comparison has last found the copy equal to the source. It is null if none has.
+	Equal    *time.Time `json:"equal"`
+	Repaired int        `json:"repaired_keys"`
 
 	checkpoint checkpoint.Checkpoint
 }
@@ -51,9 +54,12 @@ func readLags(ctx context.Context, c call) []mirrorLag {
 			continue
 		}
 		lag := mirrorLag{Folder: m.Folder, Cluster: m.Cluster, From: m.From, Partial: m.Partial || m.Chain.Partial,
-			Keys: m.Keys, checkpoint: m}
+			Keys: m.Keys, Repaired: m.Repaired, checkpoint: m}
 		if !m.Time.IsZero() {
 			lag.Time, lag.Lag = &m.Time, new(max(time.Since(m.Time), 0).Round(time.Millisecond).Seconds())
+		}
+		if !m.Equal.IsZero() {
+			lag.Equal = &m.Equal
 		}
 		lags = append(lags, lag)
 	}
@@ -77,6 +83,14 @@ func printLags(c call, lags []mirrorLag) error {
 		}
 		if m.From != m.Folder {
 			state += ". Its keys come from " + mirror.Name(m.From)
+		}
+		if m.Equal != nil {
+			state += fmt.Sprintf(". It was last found equal %v ago", ageOf(*m.Equal))
+		} else if m.Time != nil {
+			state += ". No comparison has found it equal yet"
+		}
+		if m.Repaired > 0 {
+			state += ". Comparisons have repaired " + count(m.Repaired, "key")
 		}
 		if _, err := fmt.Fprintf(c.out, "%s mirrors %s: %s.\n", mirror.Name(m.Folder), printable(m.Cluster), state); err != nil {
 			return err

@@ -36,7 +36,9 @@ func (r region) storeBulk(folder string, n int, letter string) {
 	}
 }
 
-func isStep(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/mirrors/") }
+func isStep(r *http.Request) bool {
+	return r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/mirrors/")
+}
 
 // withEachSource runs a test for each way in which the mirror can learn of a batch. All but the one named by short
 // are long tests.

@@ -25,6 +25,12 @@ import (
 //	a  ├────┤              once the copy has had b, or its checkpoint is later than the end of b,
 //	b          ├────┤      it may have b or c, but not a
 //	c     ├─ ─ ─ ─ ─ ─ ─   c has an unknown outcome, so it may take effect at any time
+//
+// A checkpoint's time vouches for each write that was acknowledged, or took effect soon after it began. A comparison
+// brings the others.
+
+// timelyEffect is how soon that is: -timeout, and what a transaction may add.
+const timelyEffect = 5 * time.Second
 
 // A modelWrite is one attempt to write a key.
 type modelWrite struct {
@@ -32,9 +38,10 @@ type modelWrite struct {
 	ttl   time.Duration
 	began time.Time
 	// effective is when the write was acknowledged, or a read returned its value. It is zero until then.
-	effective time.Time
-	hasFailed bool // its client was told that it has no effect
-	wasCopied bool
+	effective      time.Time
+	isAcknowledged bool
+	hasFailed      bool // its client was told that it has no effect
+	wasCopied      bool
 }
 
 // A modelKey has the writes of one key.
@@ -109,7 +116,7 @@ func (m *mirrorModel) end(outcome writeOutcome, writes ...*modelWrite) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, w := range writes {
-		w.hasFailed = outcome == outcomeNone
+		w.hasFailed, w.isAcknowledged = outcome == outcomeNone, outcome == outcomeCommitted
 		if outcome == outcomeCommitted {
 			w.noteEffect()
 		}
@@ -155,6 +162,16 @@ func (k *modelKey) lastBeginBefore(t time.Time) (last time.Time) {
 	return last
 }
 
+// lastTimelyBeginBefore is lastBeginBefore for the writes that a checkpoint vouches for.
+func (k *modelKey) lastTimelyBeginBefore(t time.Time) time.Time {
+	timely := modelKey{writes: slices.DeleteFunc(slices.Clone(k.writes), (*modelWrite).mayBeLate)}
+	return timely.lastBeginBefore(t)
+}
+
+func (w *modelWrite) mayBeLate() bool {
+	return !w.began.IsZero() && !w.isAcknowledged && !w.hasFailed && !w.endedBefore(w.began.Add(timelyEffect))
+}
+
 // explain returns the earliest write that can have left a key with this value at floor or later, or nil.
 func (k *modelKey) explain(value string, floor time.Time) *modelWrite {
 	for _, w := range k.writes {
@@ -196,10 +213,24 @@ func (m *mirrorModel) checkCopy(at checkpoint.Checkpoint, copied map[string]reco
 			return fmt.Errorf("%s: %w:%s", key, err, k)
 		}
 	}
+	if late := m.countLateWritesLocked(); at.Repaired > late { // otherwise repairs would hide the faults of a catch-up
+		return fmt.Errorf("comparisons have repaired %d keys, but only %d writes may have been late", at.Repaired, late)
+	}
 	if keys, digest := digestOfCopy(copied); keys != at.Keys || digest != at.Digest {
 		return fmt.Errorf("the copy has %d keys and the digest %d, but its checkpoint %d and %d", keys, digest, at.Keys, at.Digest)
 	}
 	return nil
+}
+
+func (m *mirrorModel) countLateWritesLocked() (late int) {
+	for _, k := range m.keys {
+		for _, w := range k.writes {
+			if w.mayBeLate() {
+				late++
+			}
+		}
+	}
+	return late
 }
 
 func (k *modelKey) checkCopy(value string, claimed time.Time) error {
@@ -210,7 +241,7 @@ func (k *modelKey) checkCopy(value string, claimed time.Time) error {
 	if w == nil || value != "" && w.wasCopied && w != k.copied {
 		return fmt.Errorf("the copy has gone back to %q", value)
 	}
-	floor := slices.MaxFunc([]time.Time{k.floor, k.lastBeginBefore(claimed)}, time.Time.Compare)
+	floor := slices.MaxFunc([]time.Time{k.floor, k.lastTimelyBeginBefore(claimed)}, time.Time.Compare)
 	if w = k.explain(value, floor); w == nil {
 		return fmt.Errorf("the copy has %q, but its checkpoint claims all writes before %s", value, claimed.Format(time.StampMicro))
 	}

@@ -41,6 +41,24 @@ func TestAMirrorFindsAWriteFromALateClock(t *testing.T) {
 	})
 }
 
+func TestAMirrorFindsWritesThatArriveLate(t *testing.T) {
+	withRunningMirror(t, func(w *mirrorWorld) {
+		before := w.source.keys("app/")
+		release := w.delayWrites("app/new", "app/static0")
+		time.Sleep(23 * time.Second)
+		w.killMirrors()
+		release()
+		time.Sleep(antiEntropyTime) // otherwise the feed of a node that gets them later might name them
+		after := w.source.keys("app/")
+		if after["app/new"] == "" || after["app/static0"] == before["app/static0"] {
+			w.t.Fatal("the writes haven't arrived")
+		}
+		w.mirror(0, "up to date", "-once", "app/")
+		w.target.expectKeys("app/", after)
+		w.expectRepaired("app/", 2)
+	})
+}
+
 // In each case only n1 has some writes for a while. They reach a quorum while no mirror runs, long after their timestamps.
 func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
 	tier.Long(t)
@@ -184,5 +202,6 @@ func TestAResumedCatchUpFindsChangesOfEarlierPages(t *testing.T) {
 		w.addMirror(0)
 		w.await("the stream to break", isBroken.Load)
 		w.awaitEqual("app/")
+		w.expectRepaired("app/", 0)
 	})
 }

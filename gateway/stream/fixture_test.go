@@ -75,7 +75,7 @@ func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 	Mount(g.router, Options{Watcher: watcher, History: hookedHistory{g}, Readers: &g.readers, Metrics: g.metrics,
 		Checkpoints: func(ctx context.Context) ([]checkpoint.Checkpoint, error) { return g.checkpoints(ctx) },
 		Cluster:     func() string { return "c1" },
-		Tail:        tail.Source{Store: g.Coordinator, History: hookedHistory{g}.Changes, View: c.View, Now: time.Now, Margin: 5 * time.Second},
+		Tail:        tail.Source{Store: g.Coordinator, History: hookedHistory{g}.Changes, Now: time.Now, Margin: 5 * time.Second},
 		Owned:       func(context.Context, string) (int, <-chan struct{}, error) { return int(g.turn.Load()), nil, nil }})
 	g.server = httpapi.NewServer(g.router, log)
 	var serving sync.WaitGroup

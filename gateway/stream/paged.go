@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/tail"
 	"ringkv/gateway/keyfile"
+	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
 	"ringkv/hashring/poll"
 )
@@ -46,6 +47,8 @@ type pagedStream struct {
 	out    *bufio.Writer // see bufferLocked
 	isIdle bool          // nothing was sent since keepAlive last looked
 
+	memory      *limits.Account
+	comparison  comparison
 	releaseTurn func()         // nil between turns
 	hasRecords  bool           // the client has got something since the last batch
 	records     int            // how many the present batch has
@@ -54,8 +57,9 @@ type pagedStream struct {
 
 // A pageLine begins a page.
 type pageLine struct {
-	Page  bool   `json:"page"`
-	After []byte `json:"after,omitempty"`
+	Page   bool   `json:"page"`
+	After  []byte `json:"after,omitempty"`
+	Resent bool   `json:"resent,omitzero"` // the page belongs to a range of ?resend
 }
 
 // A partEnd ends a part, or a batch.
@@ -66,6 +70,8 @@ type partEnd struct {
 	Partial  bool      `json:"partial,omitzero"`
 	UpTo     []byte    `json:"up_to,omitempty"`
 	Filtered bool      `json:"filtered,omitzero"`
+
+	Digest *checkpoint.Digest `json:"digest,omitempty"`
 }
 
 // runPaged is run for ?paged.
@@ -74,14 +80,13 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	if err != nil {
 		return err
 	}
-	p := &pagedStream{stream: s}
+	p := &pagedStream{stream: s, memory: s.router.Values().OpenFor(ctx), comparison: comparison{after: s.compareAfter}}
+	defer p.memory.Close()
 	from := s.positionOfCursor()
 	if from.Since.IsZero() && from.After == "" {
 		s.resets.WithLabelValues(string(isNew)).Inc()
 	}
-	mem := s.router.Values().OpenFor(ctx)
-	defer mem.Close()
-	reader := s.store.Tail(folder, from, p, mem)
+	reader := s.store.Tail(folder, from, p, p.memory)
 	defer reader.Close()
 	nextChange, stop := s.store.Notify(folder)
 	defer stop()
@@ -98,7 +103,10 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	defer endKeepAlive()
 	keepingAlive.Go(func() { poll.Every(alive, s.heartbeat, nil, p.keepAlive) })
 
-	err = p.follow(ctx, reader, nextChange)
+	err = p.resendRanges(ctx, folder, from)
+	if err == nil {
+		err = p.follow(ctx, reader, nextChange)
+	}
 	if errors.Is(err, tail.ErrDenied) {
 		return p.sendEnd(partEnd{Cursor: pagedCursor(from), Partial: true, Filtered: true})
 	}
@@ -117,12 +125,13 @@ func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange 
 		changed := nextChange()
 		p.records = 0
 		at, began, err := p.readBatch(ctx, reader, isHeartbeat)
+		digest := p.comparison.closeRange()
 		if err == nil {
 			err = p.checkSource(ctx)
 		}
-		if err == nil && (p.hasRecords || isHeartbeat) {
+		if err == nil && (p.hasRecords || isHeartbeat || digest != nil) {
 			p.hasRecords = false
-			err = p.sendEnd(partEnd{Cursor: pagedCursor(at), Time: began.UTC().Truncate(time.Millisecond)})
+			err = p.sendEnd(partEnd{Cursor: pagedCursor(at), Time: began.UTC().Truncate(time.Millisecond), Digest: digest})
 		}
 		if err != nil || p.once {
 			return err
@@ -130,7 +139,10 @@ func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange 
 		if p.records > 0 && p.records < smallBatch {
 			poll.Pause(ctx, pace.Reserve().Delay())
 		}
-		var polled <-chan time.Time
+		var polled, rangeDue <-chan time.Time
+		if p.compares {
+			rangeDue = time.After(time.Until(p.comparison.due))
+		}
 		if reader.NeedsPolling() {
 			polled = time.After(pollInterval)
 		}
@@ -140,6 +152,7 @@ func (p *pagedStream) follow(ctx context.Context, reader guard.Tail, nextChange 
 			return ctx.Err()
 		case <-changed:
 		case <-polled:
+		case <-rangeDue:
 		case <-p.moved:
 		case <-heartbeats.C:
 			isHeartbeat = true
@@ -161,6 +174,9 @@ func (p *pagedStream) readBatch(ctx context.Context, reader guard.Tail, isHeartb
 	err := p.beginTurn(ctx)
 	if err == nil && isHeartbeat {
 		err = p.checkNextKeys(ctx)
+	}
+	if err == nil {
+		err = p.openRangeIfDue(ctx)
 	}
 	if err != nil {
 		return tail.Position{}, time.Time{}, err
@@ -216,6 +232,7 @@ func (p *pagedStream) BeginPage(after string) error {
 func (p *pagedStream) Record(rec record.Record) (err error) {
 	p.hasRecords = true
 	p.records++
+	p.comparison.noteRecord(rec)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	out := p.bufferLocked()

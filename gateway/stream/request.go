@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/gateway/checkpoint"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/tail"
+	"ringkv/gateway/wire"
 )
 
 // A request is what the parameters ask for.
@@ -23,6 +25,12 @@ type request struct {
 	isPaged         bool // see paged.go
 	// position is what a cursor of pagedFormat says.
 	position tail.Position
+
+	// See compare.go for these.
+	compares     bool
+	compareAfter []byte
+	exclude      []string
+	resend       []checkpoint.Range
 }
 
 // defaultHeartbeat is well below 30 seconds, a common idle timeout of proxies.
@@ -49,7 +57,7 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 		if err := req.set(query, name); err != nil {
 			return req, err
 		}
-		if len(query[name]) > 1 {
+		if len(query[name]) > 1 && name != "exclude" && name != "resend" {
 			return req, httpapi.BadRequest.WithDetail(name + " is given more than once: leave out all but one")
 		}
 	}
@@ -61,6 +69,9 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	}
 	if query.Has("mirror") && !query.Has("paged") {
 		return req, errOldMirror
+	}
+	if !req.isPaged && (req.compares || req.exclude != nil || req.resend != nil) {
+		return req, httpapi.BadRequest.WithDetail("compare, exclude and resend are for ringkv mirror, and go with paged")
 	}
 	if req.isPaged && isKey {
 		return req, httpapi.BadRequest.WithDetail("paged is for a folder, whose name ends in a slash")
@@ -97,6 +108,21 @@ func (req *request) set(query url.Values, name string) error {
 	case "mirror": // the mirrors of the last release send it along with paged
 	case "paged":
 		return httpapi.ParseFlag(query, name, &req.isPaged)
+	case "compare":
+		req.compares, req.compareAfter = true, []byte(value)
+		if len(value) > wire.MaxKey {
+			return httpapi.BadRequest.WithDetail("compare is empty, or the key behind which a comparison goes on")
+		}
+	case "exclude":
+		req.exclude = query[name]
+	case "resend":
+		for _, text := range query[name] {
+			keys, ok := checkpoint.ParseRange(text)
+			if !ok {
+				return httpapi.BadRequest.WithDetail("resend is the after and up_to of a digest in base64url, with a dot between them")
+			}
+			req.resend = append(req.resend, keys)
+		}
 	case "single":
 		return httpapi.ParseFlag(query, name, &req.single)
 	default:

@@ -82,7 +82,8 @@ func Mount(r *httpapi.Router, o Options) {
 		o.Readers = new(readers.Readers)
 	}
 	o.Tail.Recent = semaphore.NewWeighted(maxRecentRecords)
-	s := &server{Options: o, store: guard.NewStore(guard.Backend{Streams: o.Watcher, Tail: o.Tail, List: o.Tail.Store}),
+	s := &server{Options: o, store: guard.NewStore(guard.Backend{Streams: o.Watcher, Tail: o.Tail, Get: o.Tail.Store,
+		List: o.Tail.Store}),
 		router: r, margin: o.Tail.Margin, hasTail: o.Tail.Store != nil,
 		logs:     newLogReader(o.History, r.Limits),
 		turns:    newTurns(r.Limits),

@@ -39,6 +39,7 @@ func (p *pagedStream) endTurn() {
 
 // Yield implements tail.Sink.
 func (p *pagedStream) Yield(ctx context.Context, pause time.Duration) error {
+	p.comparison.noteCatchUp()
 	if err := p.flush(); err != nil {
 		return err
 	}

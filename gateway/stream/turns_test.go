@@ -1,8 +1,8 @@
 package stream
 
 import (
+	"io"
 	"runtime"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,28 +16,23 @@ func liveHeap() int {
 }
 
 func TestPagedStreamsThatAreNotReadHoldNoPages(t *testing.T) {
-	const streams, mostPerStream = 4 * maxTurns, 64 << 10
+	const streams, mostPerStream, mostPerPage = 4 * maxTurns, 64 << 10, 1 << 20
 	run(t, func(t *testing.T, g *gateway) {
 		g.fill("a/%d", 2500, 500)
 		// Each client reads its first page, as the buffers of a real connection do, and then no more.
-		open := func() {
-			var clients sync.WaitGroup
-			for range streams {
-				clients.Go(func() {
-					c := g.watch("a/?paged")
-					for line, err := "", error(nil); err == nil && !strings.Contains(line, `"up_to"`); {
-						line, err = c.body.ReadString('\n')
-					}
-				})
-			}
-			t.Cleanup(clients.Wait)
-			time.Sleep(5 * time.Second)
-		}
-		open()
 		before := liveHeap()
-		open()
-		if got := (liveHeap() - before) / streams; got > mostPerStream {
-			t.Errorf("each further stream takes %d bytes, want at most %d", got, mostPerStream)
+		var clients sync.WaitGroup
+		t.Cleanup(clients.Wait)
+		for range streams {
+			clients.Go(func() {
+				c := g.watch("a/?paged")
+				time.Sleep(time.Second)
+				_, _ = io.CopyN(io.Discard, c.body, 700<<10) // it ends with the test, unless the stream gets a second turn
+			})
+		}
+		time.Sleep(5 * time.Second)
+		if got, most := liveHeap()-before, maxTurns*mostPerPage+streams*mostPerStream; got > most {
+			t.Errorf("%d streams take %d bytes, want at most %d", streams, got, most)
 		}
 		other := (&client{t: t}).send(g, "GET /watch/a/?paged HTTP/1.1\r\nUser-Agent: other")
 		began := time.Now()

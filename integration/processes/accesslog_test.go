@@ -39,7 +39,7 @@ var routesWithoutKeys = strings.Fields(`/ /cluster /debug/pprof /destroy /health
 	/room /sessions/seen /status /stop-now /top /traffic /at/TIME/v1 consul none page`)
 
 // listsWithoutKeys are like routesWithoutKeys, but another method of their path has keys.
-var listsWithoutKeys = []string{"GET /folders", "GET /mirrors", "GET /rollouts", "GET /v1/txn", "DELETE /v1/txn"}
+var listsWithoutKeys = []string{"GET /folders", "GET /rollouts", "GET /v1/txn", "DELETE /v1/txn"}
 
 // loggedRequests has requests in the form of routeEntry.request, and a part of the line of each.
 var loggedRequests = []struct{ request, want string }{
@@ -63,6 +63,7 @@ var loggedRequests = []struct{ request, want string }{
 		`"action":"write","read_keys":["app/a"],"write_keys":["{key}"]`},
 	{`POST /undo/?to={time} | | {"keys":[{"key":"{key}"}]}`, `"write_keys":["{key}"]`},
 	{"POST /undo/{key}?to={time} | If-Match: *", `"key":"{key}"`},
+	{"GET /mirrors/app/?range=.&expires-after=0&max-bytes=9", `"prefix":"app/"`},
 	{"POST /mirrors/app/?dry-run | | " + `{"keys":[{"key":"{key}","value":"{value}"}]}`, `"write_keys":["{key}"]`},
 	{"POST /rollouts/app/?dry-run | | " + rolloutPlan(auditedKey), `"action":"dry-run","write_keys":["{key}"]`},
 	{"PUT /rollouts/app/?id=1 | | {}", `"prefix":"app/"`},

@@ -141,6 +141,7 @@ var readEntries = []routeEntry{
 	{request: "POST /rollouts/{path}?dry-run | | " + rolloutPlan("app/secret/new"), proof: "app/secret/"},
 
 	{request: "GET /mirrors", shows: "app/secret/"},
+	{request: "GET /mirrors/{path}?range=.&expires-after=0&max-bytes=99999", proof: deniedFolder},
 	{request: "POST /mirrors/{path}?dry-run | | " + firstStep(deniedFolder, ""), proof: deniedFolder},
 
 	{request: "GET /locks?prefix={query}", only: "gateway", proof: "app/", shows: markerLock},

@@ -56,7 +56,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		"200 POST /mirrors/copy/ | | " + firstStep("copy/", `,"exclude":["a"],"time":"2027-01-01T12:00:00Z",`+
 			`"undo":"VERSION","cursor":"c"`),
 		"412 POST /mirrors/copy/ | | " + firstStep("copy/", ""), "200 POST /mirrors/?dry-run | | " + firstStep("", ""),
-		"200 GET /mirrors",
+		"200 GET /mirrors", "200 GET /mirrors/copy/?range=.&exclude=a&expires-after=0&max-bytes=99",
 
 		"200 PUT /kv/app/db/ttl?ttl=1h | Content-Type: text/csv | a,b",
 		"200 PUT /kv/app/bytes | If-None-Match: * | \xff",
@@ -130,7 +130,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	})
 	t.Run("a write refuses the parameters of other routes", func(t *testing.T) {
 		accepted := []string{"raw", "stale", "consistent", "ttl",
-			"id", "previous", "mark-dropped", "paged", "batch", "abort", "machines"} // released versions ignore these
+			"id", "previous", "mark-dropped", "paged", "batch", "abort", "machines", // released versions ignore these
+			"exclude", "resend", "range", "expires-after", "max-bytes"}
 		for _, name := range d.queryParameters() {
 			r := c.client.Do(t.Context(), "PUT", d.addr, "/kv/a?"+name+"=30s", new("v"))
 			if (r.Status == http.StatusOK) != slices.Contains(accepted, name) {

@@ -3,11 +3,12 @@ package seeded
 import "testing"
 
 const (
-	mirrorGuards = "deploy/internal/mirror/deletions.go"
-	mirrorSteps  = "deploy/internal/mirror/step.go"
-	mirrorTarget = "deploy/internal/mirror/target.go"
-	tailCatchUp  = "gateway/internal/tail/catchup.go"
-	mirrorTests  = "./deploy/ringkv -run "
+	mirrorGuards     = "deploy/internal/mirror/deletions.go"
+	mirrorSteps      = "deploy/internal/mirror/step.go"
+	mirrorTarget     = "deploy/internal/mirror/target.go"
+	mirrorComparison = "deploy/internal/mirror/comparison.go"
+	tailCatchUp      = "gateway/internal/tail/catchup.go"
+	mirrorTests      = "./deploy/ringkv -run "
 )
 
 // mirrorBugs lose keys of a copy, or leave it with a state that the source never had.
@@ -31,11 +32,11 @@ var mirrorBugs = []testedBug{
 		mirrorTests + "TestAMirrorFindsAWriteFromALateClock"},
 	{bug{"no second pass after a transaction", "gateway/internal/tail/tail.go", "r.isUnstable || rec.Ordered()", "false"},
 		mirrorTests + "TestAMirrorCopiesWholeTransactionsUnderLoad"},
-	{bug{"position passes an unsettled write", "gateway/internal/tail/position.go", "!oldest.IsZero() {", "false {"},
-		mirrorTests + "TestAMirrorFindsWritesThatTakeEffectLate/feed"},
-	{bug{"catch-up forgets a missed node", tailCatchUp, "earlier(r.at.Since, r.nodes.missedSince)", "r.at.Since"},
-		mirrorTests + "TestAMirrorFindsALateWriteWhileAnotherNodeIsDown"},
-	{bug{"resumed catch-up has no second round", tailCatchUp, "if isResumed {", "if isResumed && false {"},
+	{bug{"comparison misses a difference", mirrorComparison, "case sum != digest.Sum:", "case sum.Bytes < 0:"},
+		mirrorTests + "TestAMirrorFindsWritesThatArriveLate"},
+	{bug{"repair overwrites another writer", mirrorComparison, "r.writers.needsScan = true", "r.writers.needsScan = false"},
+		mirrorTests + "TestARepairOverwritesNoWriteOfSomebodyElse"},
+	{bug{"resumed catch-up has no second round", tailCatchUp, "if isResumed { //", "if isResumed && false { //"},
 		mirrorTests + "TestAResumedCatchUpFindsChangesOfEarlierPages"},
 }
 

@@ -66,7 +66,7 @@ func (r *run) add(ctx context.Context, b *batch, p *part) (err error) {
 
 // addPage merges a page with the same range of the target.
 func (r *run) addPage(ctx context.Context, b *batch, p *part) error {
-	if p.page.after == "" {
+	if p.page.after == "" && (!p.isResent || r.comparison.repair.hasAllKeys()) {
 		b.listing = listing{isWhole: true}
 		b.restartSurvey()
 	}
@@ -88,6 +88,7 @@ func (r *run) addPage(ctx context.Context, b *batch, p *part) error {
 			c = &change{key: now.key}
 		}
 		delete(p.changes, now.key)
+		c.isRepair = p.isResent
 		b.listing.note(now.entry, isCommon, r.young.has(now.key), soon)
 		if err := r.keep(b, c, now.entry); err != nil {
 			return err
@@ -99,6 +100,7 @@ func (r *run) addPage(ctx context.Context, b *batch, p *part) error {
 		}
 	}
 	for _, c := range p.changes {
+		c.isRepair = p.isResent
 		if err := r.keep(b, c, entry{}); err != nil {
 			return err
 		}

@@ -42,6 +42,7 @@ type change struct {
 	// leftOutHash is the hash of a record that ends with its session, or else 0. For the copy, such a record is a deletion.
 	leftOutHash uint64
 	before      entry // what the target has
+	isRepair    bool  // only a repair has brought the change, and no catch-up
 }
 
 // changeBytes is about what a change takes in memory besides its texts.

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -17,6 +18,9 @@ import (
 )
 
 // This file reads the keys of the copy, of which the mirror keeps nothing.
+
+// errEnough ends a read of which no more keys are needed.
+var errEnough = errors.New("no more keys are needed")
 
 // lookUpsAtOnce bounds the reads of single keys.
 const lookUpsAtOnce = 16

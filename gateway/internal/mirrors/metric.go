@@ -26,12 +26,25 @@ var timestampDesc = prometheus.NewDesc("ringkv_mirror_timestamp_seconds",
 	"Unix time until which a mirrored folder has all writes of its source, or 0 during the first copy. The folder is "+
 		"empty for a mirror of all keys. Promoted folders are left out.", []string{"folder"}, nil)
 
-// byFolder has the part of each folder's checkpoint that the metric needs.
+var equalDesc = prometheus.NewDesc("ringkv_mirror_equal_timestamp_seconds",
+	"Unix time at which a comparison has last found a mirrored folder equal to its source, or 0 if none has.",
+	[]string{"folder"}, nil)
+
+var repairedDesc = prometheus.NewDesc("ringkv_mirror_repaired_keys_total",
+	"Keys of a mirrored folder that have differed from the source in a comparison, and that the mirror has repaired.",
+	[]string{"folder"}, nil)
+
+// byFolder has the part of each folder's checkpoint that the metrics need.
 type byFolder map[string]progress
 
 type progress struct {
-	time     time.Time
-	promoted bool
+	time, equal time.Time
+	repaired    int
+	promoted    bool
+}
+
+func progressOf(c checkpoint.Checkpoint) progress {
+	return progress{c.Time, c.Equal, c.Repaired, c.Promoted}
 }
 
 // Run reads the checkpoints after scrapes, until ctx is done.
@@ -44,13 +57,13 @@ func (s *Checkpoints) Run(ctx context.Context) error {
 			return nil
 		case <-s.scraped:
 		}
-		hasNewMirror := isIdle && len(s.timestamps()) > 0
+		hasNewMirror := isIdle && len(s.running()) > 0
 		if time.Now().Before(next) && !hasNewMirror {
 			continue
 		}
 		began := time.Now()
 		err := s.refresh(ctx)
-		isIdle = err == nil && len(s.timestamps()) == 0
+		isIdle = err == nil && len(s.running()) == 0
 		next = began.Add(maxAge)
 		if isIdle {
 			next = began.Add(maxIdleAge)
@@ -73,7 +86,7 @@ func (s *Checkpoints) refresh(ctx context.Context) error {
 	defer s.mu.Unlock()
 	s.known = byFolder{}
 	for _, c := range all {
-		s.known[c.Folder] = progress{c.Time, c.Promoted}
+		s.known[c.Folder] = progressOf(c)
 	}
 	maps.Copy(s.known, s.stepped)
 	return nil
@@ -83,30 +96,34 @@ func (s *Checkpoints) refresh(ctx context.Context) error {
 func (s *Checkpoints) noteStep(c checkpoint.Checkpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.known[c.Folder] = progress{c.Time, c.Promoted}
+	s.known[c.Folder] = progressOf(c)
 	s.stepped[c.Folder] = s.known[c.Folder]
 }
 
-// timestamps returns the metric's value for each folder that isn't promoted.
-func (s *Checkpoints) timestamps() map[string]float64 {
+// running returns the folders that aren't promoted.
+func (s *Checkpoints) running() byFolder {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	seconds := map[string]float64{}
-	for folder, p := range s.known {
-		if !p.promoted {
-			seconds[folder] = float64(max(p.time.UnixMilli(), 0)) / 1000
-		}
-	}
-	return seconds
+	folders := maps.Clone(s.known)
+	maps.DeleteFunc(folders, func(_ string, p progress) bool { return p.promoted })
+	return folders
 }
 
+func secondsOf(t time.Time) float64 { return float64(max(t.UnixMilli(), 0)) / 1000 }
+
 // Describe implements prometheus.Collector.
-func (s *Checkpoints) Describe(to chan<- *prometheus.Desc) { to <- timestampDesc }
+func (s *Checkpoints) Describe(to chan<- *prometheus.Desc) {
+	to <- timestampDesc
+	to <- equalDesc
+	to <- repairedDesc
+}
 
 // Collect implements prometheus.Collector. Each folder is a valid label, since decoded JSON is always UTF-8.
 func (s *Checkpoints) Collect(to chan<- prometheus.Metric) {
-	for folder, seconds := range s.timestamps() {
-		to <- prometheus.MustNewConstMetric(timestampDesc, prometheus.GaugeValue, seconds, folder)
+	for folder, p := range s.running() {
+		to <- prometheus.MustNewConstMetric(timestampDesc, prometheus.GaugeValue, secondsOf(p.time), folder)
+		to <- prometheus.MustNewConstMetric(equalDesc, prometheus.GaugeValue, secondsOf(p.equal), folder)
+		to <- prometheus.MustNewConstMetric(repairedDesc, prometheus.CounterValue, float64(max(p.repaired, 0)), folder)
 	}
 	select {
 	case s.scraped <- struct{}{}:

@@ -30,6 +30,9 @@ func (g *gateway) scrape() map[string]float64 {
 	}
 	seconds := map[string]float64{}
 	for _, family := range families {
+		if family.GetName() != "ringkv_mirror_timestamp_seconds" {
+			continue
+		}
 		for _, m := range family.GetMetric() {
 			seconds[m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
 		}

@@ -23,6 +23,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/apply"
 	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/internal/guard"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
 )
@@ -54,6 +55,7 @@ func newGateway(t *testing.T, store *clustertest.Store) *gateway {
 	}))
 	httpapi.MountKV(g.router, store, httpapi.Limits{MaxValue: maxValue, MaxInflight: 8 << 20})
 	Mount(g.router, Options{Checkpoints: g.Checkpoints, ClusterID: func() string { return "target" },
+		Keys:    guard.NewStore(guard.Backend{Get: store, List: store}),
 		Changes: apply.Mount(g.router, apply.Options{Store: store, Reader: store})})
 	ended := make(chan error)
 	go func() { ended <- g.Run(t.Context()) }()

@@ -293,6 +293,31 @@ paths:
         default: *error
 
   /mirrors/{folder}:
+    get:
+      operationId: sumMirroredRange
+      tags: [keys]
+      summary: Get the hash of a range of a mirrored folder
+      description: >-
+        `ringkv mirror` compares it with a `digest` of the source's /watch/. It needs `key:read` on the folder, and leaves
+        out the keys that the token may not read, and those that end with their session.
+      parameters:
+        - $ref: '#/components/parameters/folder'
+        - {name: range, in: query, required: true, schema: *string, description: Like `resend` of /watch/.}
+        - {name: exclude, in: query, schema: {type: array, items: *string}, description: Prefixes that are relative to the folder.}
+        - {name: expires-after, in: query, required: true, schema: *integer, description: That of the digest.}
+        - {name: max-bytes, in: query, required: true, schema: *integer, description: The sum ends once it has more `bytes`.}
+      responses:
+        '200':
+          description: The sum.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [hash, bytes]
+                properties:
+                  hash: {type: string, description: The decimal sum of the keys' hashes.}
+                  bytes: {type: integer, format: int64, description: The size of their values and of their names within the folder.}
+        default: *error
     post:
       operationId: storeMirrorStep
       tags: [keys]
@@ -362,6 +387,21 @@ paths:
             with `source` to the first batch and to each heartbeat. It needs no cache, so the folder may have any size. A batch may
             have unchanged keys, and comes in parts, after each of which the stream can resume. In place of `reset` there
             are pages. Empty lines keep the stream alive. It ends with `filtered` if the token may not read some key.
+        - name: compare
+          in: query
+          allowEmptyValue: true
+          schema: *string
+          description: >-
+            With `paged`. After each catch-up and every 12 hours, batches end with the `digest` of one range after another.
+            The first range begins behind this key.
+        - {name: exclude, in: query, schema: {type: array, items: *string},
+           description: With `paged`. Digests leave out the keys with these prefixes behind the folder's name.}
+        - name: resend
+          in: query
+          schema: {type: array, items: *string}
+          description: >-
+            With `paged`. The first batch begins with all keys of these ranges. Each is the `after` and the `up_to` of a
+            digest in base64url without padding, with a dot between them.
       responses:
         '200':
           description: Batches of lines, each up to an end line. A stream that fails ends with an error as a line.
@@ -1494,6 +1534,7 @@ components:
       properties:
         page: *boolean
         after: {type: string, format: byte, description: "The range begins behind this key, or else at the first one."}
+        resent: {type: boolean, description: The page belongs to a range of `resend`.}
     WatchPartEnd:
       type: object
       description: With `paged`. The end of a part, and unless it is `partial`, of a batch.
@@ -1506,6 +1547,16 @@ components:
         partial: *boolean
         up_to: {type: string, format: byte, description: "The last key of a page's range, unless that has no end."}
         filtered: {type: boolean, description: The token may not read some keys of the folder.}
+        digest:
+          type: object
+          description: With `compare`. What a range of the copy has after this batch. GET /mirrors/ returns the same sum.
+          required: [hash, bytes, expires_after]
+          properties:
+            after: {type: string, format: byte}
+            up_to: {type: string, format: byte}
+            hash: *string
+            bytes: {type: integer, format: int64}
+            expires_after: {type: integer, format: int64, description: Keys that expire up to this Unix time are left out.}
 
     LogEntry:
       type: object
@@ -1906,6 +1957,9 @@ components:
         recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
         refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}
+        equal: {type: string, format: date-time, description: When a comparison has last found the copy equal to the source.}
+        compared_up_to: {type: string, format: byte, description: The source's key up to which the present one has done so.}
+        repaired: {type: integer, description: How many keys have differed in comparisons and were repaired.}
         no_session_keys: {type: boolean, description: The copy lacks all keys that end with their session.}
         chain:
           type: object

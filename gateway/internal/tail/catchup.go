@@ -30,34 +30,28 @@ func (r *Reader) catchUp(ctx context.Context) (began time.Time, _ error) {
 	if err := r.awaitCatchUp(ctx); err != nil {
 		return began, err
 	}
-	began, r.isUnstable, r.hasMissed = r.Now(), false, false
+	began, r.isUnstable = r.Now(), false
 	isResumed := r.at.After != ""
-	since := earlier(r.at.Since, r.nodes.missedSince)
 	if !isResumed {
 		r.at.AfterSince = began.Add(-r.Margin)
 	}
-	err := r.sendHistory(ctx, since)
+	r.passed, r.passing = r.passing, nil
+	if isResumed {
+		r.passing.add(r.at.After, time.Time{})
+	}
+	err := r.sendHistory(ctx, r.at.Since)
 	if _, isTooOld := errors.AsType[*past.TooOld](err); isTooOld {
 		isResumed = r.at.After != ""
-		err = r.scan(ctx, began)
+		err = r.scan(ctx)
 	}
 	if err != nil {
 		return began, err
 	}
 	if isResumed { // no feed has followed the keys that the client got before
 		r.feeds, r.isUnstable = nil, true
-	} else if !r.hasMissed {
-		r.nodes.missedSince = time.Time{}
 	}
-	clear(r.nodes.lastAnswer)
-	r.at = Position{Since: r.at.AfterSince, MissedSince: r.nodes.missedSince}
+	r.at, r.passed = Position{Since: r.at.AfterSince}, nil
 	return began, nil
-}
-
-// noteMissed makes later catch-ups read history from since on, until one of them has heard all nodes.
-func (r *Reader) noteMissed(since time.Time) {
-	r.nodes.miss(since)
-	r.at.MissedSince, r.hasMissed = r.nodes.missedSince, true
 }
 
 // sendHistory sends the keys behind r.at.After that history names. It returns a *past.TooOld if that begins after since.
@@ -72,16 +66,27 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 	from := record.At(earlier(since, r.Now().Add(-r.Margin)))
 	q := past.Query{Prefix: r.Folder, From: from, To: past.Never, Filter: past.Changed, Most: kv.PageSize, AllNodes: true}
 	for {
+		asked := r.Now()
 		lines, next, err := r.History(ctx, q)
-		if q.AllNodes && errors.Is(err, past.ErrUnanswered) {
-			r.noteMissed(since)
+		if q.AllNodes && errors.Is(err, past.ErrUnanswered) { // a quorum has all acknowledged writes
 			q.AllNodes = false
 			continue
 		}
 		if err == nil {
 			err = r.sendLines(ctx, lines, from)
 		}
-		if err != nil || next == nil {
+		if err != nil {
+			return err
+		}
+		upTo := ""
+		if next != nil {
+			upTo = next.Key
+			if err := r.endPart(ctx, ""); err != nil {
+				return err
+			}
+		}
+		r.passing.add(upTo, asked.Add(-r.Margin))
+		if err := r.sendFeeds(ctx, upTo, from); err != nil || next == nil {
 			return err
 		}
 		q.After = *next
@@ -94,7 +99,7 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 	}
 }
 
-// sendLines sends the keys of one page of history, and then those that the feeds name.
+// sendLines sends the keys of one page of history.
 //
 // The keys up to r.at.After are only authorized. If they were skipped, a client could find the name of a denied key by
 // bisection of its Position.
@@ -105,7 +110,7 @@ func (r *Reader) sendLines(ctx context.Context, lines []past.Line, from record.V
 	for _, l := range lines {
 		_, isKnown := newest[l.Key]
 		switch {
-		case !l.Version.After(from):
+		case !l.Version.After(from), l.Version.Time().Before(r.passed.since(l.Key)):
 			continue
 		case isKnown:
 		case l.Key <= r.at.After:
@@ -129,8 +134,13 @@ func (r *Reader) sendLines(ctx context.Context, lines []past.Line, from record.V
 		return err
 	}
 	r.at.After = last
-	if err := r.endPart(ctx, ""); err != nil || r.feeds == nil {
-		return err
+	return nil
+}
+
+// sendFeeds sends the keys that the feeds name, but for those behind upTo that a later page of history will name.
+func (r *Reader) sendFeeds(ctx context.Context, upTo string, from record.Version) error {
+	if r.feeds == nil {
+		return nil
 	}
 	changed, next, err := r.Store.Changes(ctx, r.Folder, r.feeds, followOptions())
 	r.feeds = next
@@ -139,6 +149,9 @@ func (r *Reader) sendLines(ctx context.Context, lines []past.Line, from record.V
 	} else if err != nil {
 		return err
 	}
+	changed = slices.DeleteFunc(changed, func(e coordinator.Entry) bool {
+		return upTo != "" && e.Key > max(upTo, r.at.After) && e.Stored.After(from)
+	})
 	return r.sendChanged(ctx, listedOf(changed), nil)
 }
 
@@ -150,7 +163,6 @@ func (r *Reader) settle(ctx context.Context, rec record.Record, newest past.Line
 		return rec, nil
 	}
 	if r.Store.Settle(ctx, rec.Key, newest.Version) != nil { // a full disk must not stop the mirror
-		r.noteMissed(newest.Version.Time().Add(-time.Millisecond))
 		return rec, nil
 	}
 	settled, err := r.Store.Get(ctx, rec.Key, coordinator.ReadOptions{})
@@ -159,13 +171,14 @@ func (r *Reader) settle(ctx context.Context, rec record.Record, newest past.Line
 }
 
 // scan sends all keys behind r.at.After, as pages. Like sendLines, it authorizes the earlier ones.
-func (r *Reader) scan(ctx context.Context, began time.Time) error {
+func (r *Reader) scan(ctx context.Context) error {
 	var failure error // of opt.Changed, which can't return one
 	opt := followOptions()
 	opt.Values = r.at.After == ""
 	// A page ends at its last key, but the scan may have passed tombstones behind that. A key that is created among those
 	// is in no page, and the next page would delete it. So it is sent once a page has covered it.
 	scanned, unlisted := "", map[string]bool{}
+	asked := r.Now() // no later than the read of the next page
 	opt.Changed = func(changed []coordinator.Entry) {
 		for _, e := range changed {
 			if e.Key > r.at.After && e.Key <= scanned {
@@ -194,16 +207,15 @@ func (r *Reader) scan(ctx context.Context, began time.Time) error {
 		if err := r.sendChanged(ctx, covered, nil); err != nil {
 			return false, err
 		}
+		r.passing.add(upTo, asked.Add(-r.Margin))
+		asked = r.Now()
 		return upTo >= r.at.After, r.Sink.Yield(ctx, 0)
 	}
 	feeds, err := r.Store.Scan(ctx, r.Folder, opt, page)
 	r.feeds = feeds
 	if errors.Is(err, coordinator.ErrCursorLost) {
 		opt.After, opt.Changed, opt.Values = scanned, nil, true
-		feeds, err = r.Store.Scan(ctx, r.Folder, opt, page)
-	}
-	if err == nil && !r.followsAllNodes(feeds) {
-		r.noteMissed(r.unspreadSince(began))
+		_, err = r.Store.Scan(ctx, r.Folder, opt, page)
 	}
 	return err
 }
@@ -227,7 +239,7 @@ func (r *Reader) sendPage(ctx context.Context, entries []coordinator.Entry, isLa
 		return err
 	}
 	err := r.eachRecord(ctx, keys, func(rec record.Record) error {
-		if r.unendedBytes >= partBytes {
+		if r.unendedBytes >= PartBytes {
 			if err := r.endPart(ctx, r.at.After); err != nil {
 				return err
 			}

@@ -12,7 +12,6 @@ import (
 	"ringkv/gateway/coordinator"
 	"ringkv/gateway/limits"
 	"ringkv/gateway/record"
-	"ringkv/hashring/placement"
 )
 
 // A scriptedStore runs a script in place of a Scan, and has a value of every key.
@@ -85,9 +84,9 @@ func TestAScanSendsAKeyThatIsCreatedAmongTombstonesItHasPassed(t *testing.T) {
 		}}
 		sink := &copyOfKeys{keys: map[string]bool{}}
 		budget := limits.New(prometheus.NewRegistry()).Declare("memory", 1<<20, "bytes", "raise it").Budget(1<<20, "full")
-		r := NewReader(Source{Store: store, View: func() *placement.View { return nil }}, Options{Sink: sink,
+		r := NewReader(Source{Store: store, Now: time.Now}, Options{Sink: sink,
 			Authorize: func(context.Context, []string) error { return nil }, Memory: budget.Open()})
-		err := r.scan(t.Context(), time.Now())
+		err := r.scan(t.Context())
 		if got := slices.Sorted(maps.Keys(sink.keys)); err != nil || !slices.Equal(got, []string{"c", "k", "z"}) {
 			t.Errorf("if %s, the copy has %v (%v), want c, k and z", name, got, err)
 		}

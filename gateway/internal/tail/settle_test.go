@@ -29,7 +29,7 @@ func (s *minorityStore) Get(context.Context, string, coordinator.ReadOptions) (r
 	return record.Record{Version: s.settled}, nil
 }
 
-func TestAWriteThatOnlyHistoryHasIsSettledOrRemembered(t *testing.T) {
+func TestAWriteThatOnlyHistoryHasIsSettledIfThereIsRoom(t *testing.T) {
 	written := time.Now().Add(-time.Hour)
 	old, late := record.At(written.Add(-time.Hour)), record.At(written)
 	for failure, want := range map[error]record.Version{nil: late, errors.New("the disks are full"): old} {
@@ -37,10 +37,6 @@ func TestAWriteThatOnlyHistoryHasIsSettledOrRemembered(t *testing.T) {
 		rec, err := r.settle(t.Context(), record.Record{Key: "k", Version: old}, past.Line{Key: "k", Version: late})
 		if err != nil || rec.Key != "k" || rec.Version != want {
 			t.Errorf("if Settle returns %v, settle() = %+v, %v, want the version %v", failure, rec, err, want)
-		}
-		isRemembered := !r.at.MissedSince.IsZero() && r.at.MissedSince.Before(written)
-		if isRemembered != (failure != nil) {
-			t.Errorf("if Settle returns %v, MissedSince is %v", failure, r.at.MissedSince)
 		}
 	}
 }
