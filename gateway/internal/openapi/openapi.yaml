@@ -304,8 +304,9 @@ paths:
         - $ref: '#/components/parameters/folder'
         - {name: range, in: query, required: true, schema: *string, description: Like `resend` of /watch/.}
         - {name: exclude, in: query, schema: {type: array, items: *string}, description: Prefixes that are relative to the folder.}
-        - {name: expires-after, in: query, required: true, schema: *integer, description: That of the digest.}
-        - {name: max-bytes, in: query, required: true, schema: *integer, description: The sum ends once it has more `bytes`.}
+        - {name: expires-after, in: query, required: true, schema: {type: integer, format: int64}, description: That of the digest.}
+        - {name: max-bytes, in: query, required: true, schema: {type: integer, format: int64},
+           description: The sum ends once it has more `bytes`.}
       responses:
         '200':
           description: The sum.
