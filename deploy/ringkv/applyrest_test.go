@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -32,7 +33,8 @@ func filesOf(words string) map[string]string {
 func directoryOf(t *testing.T, words string) string {
 	dir := t.TempDir()
 	for name, value := range filesOf(words) {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(value), 0o600); err != nil {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(value), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -176,6 +178,7 @@ func TestApplyComparesAfterwardsWhatItCannotCheck(t *testing.T) {
 func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		c.put("/kv/app/obsolete", "", []byte("0"))
+		c.put("/kv/app/a", "", []byte("0"))
 		proxy := c.proxyTo(c.Address(t, "g1"))
 		var created atomic.Int64
 		busy := c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

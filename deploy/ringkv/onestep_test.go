@@ -90,7 +90,7 @@ func TestApply(t *testing.T) {
 		{flags: "-dry-run -yes", want: plan, err: "exit status 1"},
 		{flags: "-dry-run", dryRun: "403", want: plan, err: "exit status 1"},
 		{flags: "-yes", dryRun: `403 "key":"app/a"`, err: "nothing was changed: app/a: it is 403"},
-		{flags: "-dry-run", dryRun: "501", err: "it is 501"},
+		{flags: "-dry-run", dryRun: "501", want: plan, err: "it is 501"},
 		{flags: "-yes", commits: []string{deleted}, err: "apply again",
 			want: plan + "app/a stays: somebody deleted it\n0 of 2 keys changed\n"},
 		{flags: "-yes", dryRun: "413", err: "add -key-by-key"},

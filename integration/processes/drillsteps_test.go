@@ -148,7 +148,7 @@ func (d *drill) apply(deletes bool) bool {
 	for key, value := range files {
 		d.writeFile(filepath.Join(dir, strings.TrimPrefix(key, folder)), value)
 	}
-	c := drillCommand{line: fmt.Sprintf("apply -yes %s %s %s", flagIf(deletes, "-delete"), dir, folder),
+	c := drillCommand{line: fmt.Sprintf("apply -yes %s %s %s", flagIf(deletes, "-delete -as-is"), dir, folder),
 		folder: folder, clients: allClients, atomic: true,
 		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
 			next := found

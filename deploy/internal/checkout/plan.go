@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"ringkv/deploy/internal/output"
 	"ringkv/gateway/changeset"
 	"ringkv/gateway/record"
 )
@@ -28,10 +29,12 @@ type difference struct {
 	// Remarks has the warnings about a plan that is possible, but may not be meant. Plan adds them.
 	Remarks []string
 
-	steps    []Step // up to the limits of one step, unless the scope has KeyByKey
-	count    int    // number of steps in the whole plan
-	newBytes int64  // total size of the keys and files that the steps write
-	oldBytes int64  // total size of the values that the steps replace
+	steps     []Step // up to the limits of one step, unless the scope has KeyByKey
+	count     int    // number of steps in the whole plan
+	deletions int    // steps of the whole plan that delete a key
+	matches   int    // keys that have a file
+	newBytes  int64  // total size of the keys and files that the steps write
+	oldBytes  int64  // total size of the values that the steps replace
 }
 
 // CheckSizes refuses a file that no key can hold, so that nobody waits for the comparison first.
@@ -62,6 +65,28 @@ type Scope struct {
 // ErrTooLarge ends the error for a plan that doesn't fit into one step.
 var ErrTooLarge = errors.New("add -key-by-key if clients may see each state in between")
 
+// TooLarge returns the error for a plan of some changes that an obstacle keeps from being one step. If most of them are
+// deletions, a mistake is more likely than a need for -key-by-key.
+func TooLarge(obstacle error, changes, deletions int) error {
+	if 2*deletions > changes {
+		return fmt.Errorf("%w. The plan deletes %s, so first check it with -dry-run. If that is meant, %w", obstacle,
+			output.Count(deletions, "key"), ErrTooLarge)
+	}
+	return fmt.Errorf("%w: %w", obstacle, ErrTooLarge)
+}
+
+// maxReplacedKeys is how many keys a folder may have that is replaced as a whole, as when its only key is renamed.
+const maxReplacedKeys = 4
+
+// CheckOverlap returns an error if the directory seems to be another folder's. Call it once Compare has had all keys.
+func (c *Checkout) CheckOverlap(in Scope) error {
+	if in.AsIs || c.matches > 0 || c.deletions <= maxReplacedKeys {
+		return nil
+	}
+	return fmt.Errorf("no file in %q has a key in %q, and %s there would be deleted: is it the right directory, at the "+
+		"right level? %s", c.dir, c.folder, output.Count(c.deletions, "key"), asIsAdvice)
+}
+
 // Has reports whether a key has a file. Call it before Compare.
 func (c *Checkout) Has(key string) bool {
 	_, has := c.files[key]
@@ -74,6 +99,9 @@ func (c *Checkout) Has(key string) bool {
 func (c *Checkout) Compare(now record.Record, in Scope) error {
 	f, hasFile := c.files[now.Key]
 	delete(c.files, now.Key)
+	if hasFile {
+		c.matches++
+	}
 	name, inFolder := strings.CutPrefix(now.Key, c.folder)
 	c.lookalikes.add(now.Key, !hasFile && in.Delete)
 	switch {
@@ -105,6 +133,9 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 
 func (d *difference) note(s Step, in Scope) {
 	d.count++
+	if s.Delete {
+		d.deletions++
+	}
 	d.newBytes += int64(len(s.Key)) + s.file.size
 	d.oldBytes += int64(len(s.Now.Value))
 	if in.KeyByKey || d.count <= changeset.MaxKeys && d.oldBytes <= changeset.MaxReplacedBytes {
@@ -126,7 +157,7 @@ func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 	}
 	clear(c.files)
 	if err := CheckFits(c.count, c.oldBytes, c.newBytes, maxBytes); err != nil && !in.KeyByKey {
-		return nil, fmt.Errorf("%w: %w", err, ErrTooLarge)
+		return nil, TooLarge(err, c.count, c.deletions)
 	}
 	slices.SortFunc(c.steps, func(a, b Step) int { return strings.Compare(a.Key, b.Key) })
 	for i := range c.steps {

@@ -26,10 +26,13 @@ type draft struct {
 	todo, skipped int // keys that are to be changed, and that should be but are left alone
 	spared        int // keys that are left alone because of locks, whether they count as skipped or not
 	deferred      int // steps that are Deferred
+	losses        int // steps that delete a key without moving it
 	writes        int // keys that the steps write; a move writes two
 
 	newBytes, oldBytes int64 // of the written keys and values, and of the values that they replace
 	deletes            bool  // some step is a Delete
+
+	refusal error // see Refuse
 
 	history historyNeeds
 	writers writerKeys
@@ -58,6 +61,9 @@ func (d *draft) count(s *Step) {
 	d.todo++
 	d.oldBytes += s.Replaces
 	d.deletes = d.deletes || s.Delete
+	if s.Delete && s.Target == nil {
+		d.losses++
+	}
 	for _, c := range s.changes() {
 		if !c.Check {
 			d.writes++
@@ -105,7 +111,18 @@ func (p *Plan) Add(s *Step) (row string, err error) {
 	return row, p.add(&withoutRow)
 }
 
-// Prepare replaces the steps by those of a source, and prints them if the gateway would take them. It changes no key.
+// Refuse takes a reason for which a Source's steps must not be carried out, or nil. It returns that, except in a dry run,
+// where Prepare does so after it has printed them.
+func (p *Plan) Refuse(reason error) error {
+	if !p.DryRun {
+		return reason
+	}
+	p.refusal = cmp.Or(p.refusal, reason)
+	return nil
+}
+
+// Prepare replaces the steps by those of a source, and prints them if the gateway would take them. A dry run prints them
+// in any case. It changes no key.
 func (p *Plan) Prepare(ctx context.Context, source Source) (err error) {
 	p.Reset()
 	if p.MaxBytes, err = p.Gateway.DryRun(ctx, p.Request); err != nil {
@@ -114,15 +131,17 @@ func (p *Plan) Prepare(ctx context.Context, source Source) (err error) {
 	if err := p.settle(ctx, source); err != nil {
 		return err
 	}
-	if err := p.chooseMode(ctx); err != nil {
-		return err
+	if p.refusal == nil {
+		if err := p.Refuse(p.chooseMode(ctx)); err != nil {
+			return err
+		}
 	}
 	p.findAuthors(ctx, p.writers)
 	_, err = p.steps.Print(ctx, p.RowsOut(), "", 1, func(_ context.Context, s *Step) (string, error) {
 		return p.row(s), nil
 	})
 	p.Remark()
-	return err
+	return cmp.Or(p.refusal, err)
 }
 
 // settle makes a draft that has all of any other client's transaction or nothing, if it is going to be atomic.
@@ -159,7 +178,7 @@ func (p *Plan) dropLateKeys(settled []changeset.Change) error {
 	}
 	all := p.steps
 	defer all.Close()
-	p.draft = draft{history: p.history} // with the late keys, since stored steps have no Writes
+	p.draft = draft{history: p.history, refusal: p.refusal} // with the late keys, since stored steps have no Writes
 	for s, err := range all.All() {
 		if err != nil {
 			return err

@@ -3,7 +3,6 @@ package plan
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"ringkv/deploy/internal/checkout"
 	"ringkv/deploy/internal/client"
@@ -65,7 +64,7 @@ func (p *Plan) chooseMode(ctx context.Context) (err error) {
 	case mayGoKeyByKey:
 		p.mode = keyByKey
 	default:
-		return fmt.Errorf("%w: %w", p.obstacle, checkout.ErrTooLarge)
+		return checkout.TooLarge(p.obstacle, p.todo, p.losses)
 	}
 	if !p.isUndo() {
 		p.checkUndoable(ctx)

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestApplyDeletesNoFolderForAWrongDirectory(t *testing.T) {
+	withBatches(t, func(t *testing.T, s clusterShell) {
+		const refusal = "is it the right directory"
+		top := directoryOf(t, "cart/pool=1 cart/host=1 checkout/pool=1 checkout/host=1 search/pool=1")
+		s.expect(0, "5 of 5", "apply", "-yes", "-delete", top, "prod/")
+		before, tooDeep := s.keys("prod/"), filepath.Join(top, "checkout")
+		s.expect(1, refusal, "apply", "-q", "-yes", "-delete", tooDeep, "prod/")
+		s.expect(1, refusal, "apply", "-q", "-yes", "-delete", "-key-by-key", tooDeep, "prod/")
+		out := s.expect(1, refusal, "apply", "-dry-run", "-exit-if-no", "0", "-delete", tooDeep, "prod/")
+		if strings.Count(out, "\tdelete\t") != 5 {
+			t.Errorf("the dry run prints:\n%s", out)
+		}
+		s.expectKeys("prod/", before)
+
+		s.expect(0, "4 of 4", "apply", "-yes", "-delete", directoryOf(t, "search/pool=1"), "prod/") // services are removed
+		s.expect(0, "2 of 2", "apply", "-yes", "-delete", directoryOf(t, "renamed=1"), "prod/")
+		s.expect(0, "5 of 5", "apply", "-yes", top, "prod/")
+		s.expect(0, "2 of 2", "apply", "-yes", directoryOf(t, "a=1 b=1"), "prod/") // without -delete, nothing is lost
+		s.expect(0, "10 of 10", "apply", "-yes", "-delete", "-as-is", tooDeep, "prod/")
+	})
+}
+
+func TestADryRunShowsAPlanThatWouldBeRejected(t *testing.T) {
+	withBatches(t, func(t *testing.T, s clusterShell) {
+		const n = 1100
+		s.importKeys("a/", n)
+		s.expect(0, "", "put", "b/000", "other")
+		dir := directoryOf(t, "000=v0")
+		for _, tt := range []struct {
+			command, says string
+			rows          int
+		}{
+			{"apply -delete " + dir + " a/", "The plan deletes 1099 keys, so first check", n - 1},
+			{"mv -r a/ c/", "at most 1024: add -key-by-key", n},
+			{"cp -r -key-by-key a/ b/", "add -replace", n},
+		} {
+			for flag, rows := range map[string]int{"-dry-run": tt.rows, "-yes": 0} {
+				out := s.expect(1, tt.says, strings.Fields(fmt.Sprint(tt.command, " ", flag))...)
+				if got := strings.Count(out, "\n"); got != rows {
+					t.Errorf("%s %s prints %d rows, want %d", tt.command, flag, got, rows)
+				}
+			}
+		}
+	})
+}
