@@ -9,6 +9,9 @@ import (
 	"unicode/utf8"
 )
 
+// ByteOrderMark is that character in UTF-8.
+const ByteOrderMark = "\ufeff"
+
 // An Encoding says how a value holds its text. It is fit to print.
 type Encoding string
 

@@ -45,7 +45,7 @@ func plan(t *testing.T, dir string, keys map[string]string, deletes bool) string
 
 func planIn(t *testing.T, dir string, keys map[string]string, in Scope) string {
 	const maxBytes = 102400
-	c, err := Open(t.Context(), dir, "app/")
+	c, err := Open(t.Context(), dir, "app/", in)
 	if err != nil {
 		return err.Error()
 	}
@@ -113,7 +113,7 @@ func TestRefusals(t *testing.T) {
 	}
 	dir := directory(t, map[string]string{"a": "", "pipe": "|"})
 	for _, name := range []string{"", dir + "/missing", dir + "/a", dir + "/pipe"} {
-		if _, err := Open(t.Context(), name, "app/"); err == nil {
+		if _, err := Open(t.Context(), name, "app/", Scope{}); err == nil {
 			t.Errorf("%q passes for a directory", name)
 		}
 	}

@@ -66,14 +66,12 @@ var (
 // An attribute is a pattern of the .gitattributes in a directory.
 type attribute struct{ dir, pattern string }
 
-// explains reports whether the pattern selects a missing file, or a missing directory above it. It knows ** only at the
-// pattern's ends.
+// explains reports whether the pattern selects a missing file, or a missing directory above it.
 func (a attribute) explains(file string) bool {
-	pattern := strings.TrimSuffix(strings.TrimPrefix(a.pattern, "**/"), "/")
+	pattern := parseGitPattern(a.pattern)
 	name, err := filepath.Rel(a.dir, file)
 	for ; err == nil && name != "." && filepath.IsLocal(name); name = filepath.Dir(name) {
-		whole, _ := filepath.Match(strings.TrimPrefix(pattern, "/"), name) // an invalid pattern selects nothing
-		if base, _ := filepath.Match(pattern, filepath.Base(name)); whole || base {
+		if pattern.matches(filepath.ToSlash(name), true) {
 			_, err := os.Lstat(filepath.Join(a.dir, name))
 			return err != nil
 		}

@@ -10,19 +10,23 @@ import (
 	"ringkv/integration/tier"
 )
 
+// shell runs a script without the user's settings of Git, and returns its output.
+func shell(t *testing.T, dir, script string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", `git() { command git -c user.name=a -c user.email=a@b `+
+		`-c protocol.file.allow=always "$@"; }; `+script)
+	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH"), "GIT_CONFIG_NOSYSTEM=1"}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
 // Each case runs a script in a clone of a repository, and then plans with deletions. The keys are equal to the
 // repository's files.
 func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
 	tier.NeedTools(t, tier.Installed("git", "git"))
-	shell := func(t *testing.T, dir, script string) {
-		t.Helper()
-		cmd := exec.CommandContext(t.Context(), "sh", "-ec", `git() { command git -c user.name=a -c user.email=a@b `+
-			`-c protocol.file.allow=always "$@"; }; `+script)
-		cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH"), "GIT_CONFIG_NOSYSTEM=1"}
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", script, err, out)
-		}
-	}
 	origin := t.TempDir()
 	shell(t, origin, `git init sub; cd sub; printf 1 >s; git add .; git commit -m 1; cd ..
 		git init top; cd top; mkdir -p config/dir; cd config; printf 1 >a; printf 1 >dir/b; ln -s a link

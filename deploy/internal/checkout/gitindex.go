@@ -41,11 +41,17 @@ func gitDirOf(dir string) string {
 	gitDir := filepath.Join(dir, ".git")
 	// In a submodule or a linked work tree, .git is a file that names the directory.
 	if named, ok := strings.CutPrefix(string(readRegular(gitDir)), "gitdir:"); ok {
-		if gitDir = strings.TrimSpace(named); !filepath.IsAbs(gitDir) {
-			gitDir = filepath.Join(dir, gitDir)
-		}
+		return relativeTo(dir, strings.TrimSpace(named))
 	}
 	return gitDir
+}
+
+// relativeTo returns the path that a name stands for in a directory.
+func relativeTo(dir, name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join(dir, name)
 }
 
 // readIndex returns the entries of the work tree whose top is dir. ok is false if there is no complete index.

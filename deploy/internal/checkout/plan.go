@@ -103,6 +103,11 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 		c.matches++
 	}
 	name, inFolder := strings.CutPrefix(now.Key, c.folder)
+	if !hasFile && inFolder && !isDotted(name) {
+		if err := c.checkIgnoredKey(name); err != nil {
+			return err
+		}
+	}
 	c.lookalikes.add(now.Key, !hasFile && in.Delete)
 	switch {
 	case hasFile && f.mayHaveValueOf(len(now.Value), in) && now.Expires == 0:
@@ -147,6 +152,9 @@ func (d *difference) note(s Step, in Scope) {
 // keys. If they have to be one step and are too large for that, it fails without reading their files.
 func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 	if remark := c.leftOutRemark(); remark != "" && !in.AsIs {
+		c.Remarks = append(c.Remarks, remark)
+	}
+	if remark := c.ignoredRemark(); remark != "" {
 		c.Remarks = append(c.Remarks, remark)
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.files)) {
