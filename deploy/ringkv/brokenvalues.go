@@ -28,8 +28,9 @@ type syntaxGuard struct {
 
 func (g *syntaxGuard) defineFlag(flags *flag.FlagSet) {
 	flags.BoolVar(&g.strict, "check", false, "change nothing, and exit with status 1, if a new value is broken JSON or "+
-		"YAML, or has a merge conflict. The key's extension tells the format, or else the old or the new value. Without "+
-		"-check, such a value gets a warning, and on a terminal a question")
+		"YAML, has a merge conflict, empties YAML, or has another encoding than the old value's plain UTF-8. The key's "+
+		"extension tells the format, or else the old or the new value. Without -check, such a value gets a warning, and on "+
+		"a terminal a question")
 }
 
 // admit returns an error unless so many broken values, which the caller has named, may be stored. ask is nil if there
@@ -39,7 +40,7 @@ func (g syntaxGuard) admit(ctx context.Context, broken int, ask askFunc) error {
 	case broken == 0:
 		return nil
 	case g.strict:
-		return fmt.Errorf("-check has found %s. Correct the syntax, or leave out -check", count(broken, "broken value"))
+		return fmt.Errorf("-check has found %s. Correct that, or leave out -check", count(broken, "broken value"))
 	case ask == nil || !output.IsTerminal(os.Stdin) || !output.IsTerminal(os.Stderr):
 		return nil
 	}

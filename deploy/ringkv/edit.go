@@ -135,7 +135,7 @@ const minEditTime = 3 * time.Second
 // confirmAccident warns of a change that is probably not meant, and on a terminal also asks whether to store it.
 func (e *editRun) confirmAccident(ctx context.Context, old, value []byte) error {
 	accident := likelyAccident(old, value)
-	if accident == "" {
+	if accident == "" || syntax.Check(e.arg(), old, value) != nil { // editFile has asked about a broken value
 		return nil
 	}
 	hint("%s", accident)

@@ -13,10 +13,10 @@ func TestEditKeepsTheFormOfAValue(t *testing.T) {
 	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
 		for _, tt := range []struct{ old, saved, stored, warning string }{
 			{"5432", "5433\r\n", "5433", ""},
-			{"5432", "\ufeff5433\r\n", "5433", "added a byte order mark"},
-			{"5432", "\ufeff5432", "5432", "added a byte order mark"},
-			{"[1]", "\ufeff[2]", "[2]", "added a byte order mark"},
-			{"\ufeffa", "b", "\ufeffb", "removed the byte order mark"},
+			{"5432", "\ufeff5433\r\n", "5433", "saved UTF-8 with a byte order mark"},
+			{"5432", "\ufeff5432", "5432", "saved UTF-8 with a byte order mark"},
+			{"[1]", "\ufeff[2]", "[2]", "saved UTF-8 with a byte order mark"},
+			{"\ufeffa", "b", "\ufeffb", "in place of UTF-8 with a byte order mark"},
 			{"\ufeffa", "a", "a", ""},
 			{"a\nb\n", "a\r\nc\r\n", "a\nc\n", "with CRLF"},
 			{"a\r\nb\r\n", "a\r\nc\n", "a\r\nc\r\n", "with LF"},
@@ -25,7 +25,8 @@ func TestEditKeepsTheFormOfAValue(t *testing.T) {
 			{"a\r\nb\n", "a\nc\n", "a\nc\n", "both LF and CRLF"},
 			{"a", "\xff\xfeb\x00\r\x00\n\x00", "b", "UTF-16"},
 			{"a", "\xfe\xff\x00b", "b", "UTF-16"},
-			{"é", "\xe9", "\xe9", "was text in UTF-8"},
+			{"\ufeffé", "\xe9", "\xe9", "has saved 8-bit text"},
+			{"a", "a\x00", "a\x00", "has saved binary data"},
 			{"\xe9=1\r\nb", "\xe9=2\nb\n", "\xe9=2\r\nb", "with LF"},
 			{"\xe9=1", "é=2", "é=2", "has saved UTF-8"},
 			{"\xe9=1", "e=1", "e=1", ""},
@@ -47,6 +48,9 @@ func TestEditKeepsTheFormOfAValue(t *testing.T) {
 				t.Errorf("%q: exit status %d, and the value %q:\n%s", tt, status, got, errs)
 			}
 		}
+		c.put("/kv/k", "", []byte("é"))
+		writeFile(t, saved, []byte("\xe9"))
+		c.expect(1, "the old value was plain UTF-8", "edit", "k")
 		c.expect(1, "space", "edit", "app /k")
 		c.expect(0, "", "put", "folder/", "")
 		c.expect(0, "ends in a slash", "edit", "folder/")

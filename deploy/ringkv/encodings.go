@@ -18,6 +18,14 @@ func isText(value []byte) bool {
 // isUTF8Text reports whether a value is text that needs neither decoding nor escapes.
 func isUTF8Text(value []byte) bool { return utf8.Valid(value) && isText(value) }
 
+// withoutUTF16 returns the text of a value in UTF-16, and any other value as it is, so that a terminal shows its mark.
+func withoutUTF16(value []byte) []byte {
+	if text, encoding := valuetext.Decode(value); encoding.IsUTF16() {
+		return text
+	}
+	return value
+}
+
 // escapeInvalid writes the bytes that aren't UTF-8 as \xe9.
 func escapeInvalid(text []byte) []byte {
 	return replaceInvalid(text, func(to []byte, b byte) []byte { return fmt.Appendf(to, `\x%02x`, b) })

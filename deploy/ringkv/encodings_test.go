@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -45,8 +46,25 @@ func TestTextInAnotherEncoding(t *testing.T) {
 			s.expectExactly(0, changed, "", "get", key)
 		}
 		s.sendToGateway("PUT", "/kv/utf8", strings.ReplaceAll(text, "=1", "=2"))
-		s.run(1, "8-bit text becomes UTF-16LE\n$", "ringkv diff utf8 utf16/a.properties")
+		s.run(1, "UTF-8 becomes UTF-16LE\n$", "ringkv diff utf8 utf16/a.properties")
 		s.sendToGateway("PUT", "/kv/binary", "a=2\n\x00")
 		s.run(1, "Not shown: the changes of a binary value", "ringkv diff utf8 binary")
+	})
+}
+
+func TestCheckStopsReencodedFiles(t *testing.T) {
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		const utf16 = "\xff\xfe4\x000\x00"
+		dir, lines := t.TempDir(), filepath.Join(t.TempDir(), "lines")
+		c.put("/kv/shop/pool", "", []byte("20"))
+		writeFile(t, filepath.Join(dir, "pool"), []byte(utf16))
+		writeFile(t, lines, []byte(`{"key":"shop/pool","value_base64":"//40ADAA"}`))
+		for _, command := range [][]string{{"apply", "-q", "-yes", dir, "shop/"}, {"import", "-replace", lines}} {
+			c.put("/kv/shop/pool", "", []byte("20"))
+			c.expect(1, "it is UTF-16LE", append(command, "-check")...)
+			c.expect(0, "20", "get", "shop/pool")
+			c.expect(0, "it is UTF-16LE", command...)
+			c.expect(0, utf16, "get", "shop/pool")
+		}
 	})
 }

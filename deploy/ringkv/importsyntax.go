@@ -77,7 +77,7 @@ func (r *importRun) mayBeBroken(rec record.Record) bool {
 	// The check is strictest after an old value that parses, and {} does so in both formats.
 	isBrokenAs := func(name string) bool { return syntax.Check(name, []byte("{}"), rec.Value) != nil }
 	text, encoding := valuetext.Decode(rec.Value)
-	text = bytes.TrimLeft(text, " \t\r\n"+byteOrderMark)
+	text = bytes.TrimSpace(text)
 	switch {
 	case syntax.Check(rec.Key, nil, rec.Value) != nil:
 		return true
@@ -87,6 +87,8 @@ func (r *importRun) mayBeBroken(rec record.Record) bool {
 		return true
 	case encoding == valuetext.Binary:
 		return false
+	case encoding != valuetext.UTF8, len(text) == 0:
+		return true
 	case bytes.IndexAny(text, "{[") == 0, bytes.HasPrefix(text, []byte("//")), bytes.HasPrefix(text, []byte("/*")):
 		return isBrokenAs(".json")
 	default:

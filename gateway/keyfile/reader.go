@@ -9,6 +9,7 @@ import (
 	"regexp"
 
 	"ringkv/gateway/record"
+	"ringkv/gateway/valuetext"
 )
 
 // A Reader reads the records of an export file: JSON Lines, also after tools have reformatted them,
@@ -102,7 +103,7 @@ var sessionMember = regexp.MustCompile(`"Session"\s*:\s*"[^"]`)
 func (r *Reader) parse(object []byte) (record.Record, error) {
 	r.held = false
 	form := &r.inLines
-	if object[0] != '{' && (isUTF16(object) || bytes.HasPrefix(object, []byte(gzipMagic))) {
+	if object[0] != '{' && (valuetext.Marked(object).IsUTF16() || bytes.HasPrefix(object, []byte(gzipMagic))) {
 		return record.Record{}, errors.New("another file begins here, in UTF-16 or compressed: import the " +
 			"files one by one")
 	} else if r.array && object[0] == '[' {
@@ -133,12 +134,12 @@ func (r *Reader) split(data []byte, atEOF bool) (advance int, token []byte, err 
 		// Files that cat has joined may each begin with a byte order mark.
 		if rest := data[advance:]; r.isBetween(rest[0]) {
 			advance++
-		} else if rest[0] != utf8BOM[0] {
+		} else if rest[0] != valuetext.ByteOrderMark[0] {
 			break
-		} else if len(rest) < len(utf8BOM) && !atEOF {
+		} else if len(rest) < len(valuetext.ByteOrderMark) && !atEOF {
 			return advance, nil, nil
-		} else if bytes.HasPrefix(rest, []byte(utf8BOM)) {
-			advance += len(utf8BOM)
+		} else if bytes.HasPrefix(rest, []byte(valuetext.ByteOrderMark)) {
+			advance += len(valuetext.ByteOrderMark)
 		} else {
 			break
 		}

@@ -8,12 +8,11 @@ import (
 	"fmt"
 	"io"
 
-	"golang.org/x/text/encoding/unicode"
+	"ringkv/gateway/valuetext"
 )
 
 const (
 	gzipMagic = "\x1f\x8b"
-	utf8BOM   = "\ufeff"
 	tarMagic  = "ustar"
 	tarOffset = 257
 )
@@ -58,10 +57,6 @@ func Unpack(file io.Reader) (io.Reader, error) {
 		}
 	}
 	switch hasNUL := bytes.IndexByte(start, 0) >= 0; {
-	case bytes.HasPrefix(start, []byte(utf8BOM)):
-		_, _ = in.Discard(len(utf8BOM)) // Peek has buffered these bytes
-	case isUTF16(start):
-		return unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Reader(in), nil
 	case bytes.HasPrefix(start, []byte("age-encryption.org/")), bytes.HasPrefix(start, []byte("-----BEGIN AGE ")):
 		return nil, ErrEncrypted
 	case hasNUL && string(start[min(len(start), tarOffset):]) == tarMagic:
@@ -70,11 +65,7 @@ func Unpack(file io.Reader) (io.Reader, error) {
 	case bytes.IndexByte(start[:min(len(start), 2)], 0) >= 0:
 		return nil, errors.New("it is binary, or UTF-16 without a byte order mark: save it as UTF-8")
 	}
-	return in, nil
-}
-
-func isUTF16(start []byte) bool {
-	return bytes.HasPrefix(start, []byte("\xff\xfe")) || bytes.HasPrefix(start, []byte("\xfe\xff"))
+	return valuetext.NewReader(in), nil
 }
 
 // A gzipReader wraps the errors of decompression, so that they name gzip as their cause.

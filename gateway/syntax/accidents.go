@@ -13,6 +13,17 @@ import (
 
 // This file finds the accidents that can happen to a text of any format.
 
+// findReencoding returns an error if a value in plain UTF-8 gets another encoding or a byte order mark, as from PowerShell.
+// Its readers expect neither. Those of any other old value may.
+func findReencoding(old, value []byte) *Error {
+	from, to, changed := valuetext.Reencoded(old, value)
+	if !changed || from != valuetext.UTF8 {
+		return nil
+	}
+	return &Error{Line: 1, Reason: fmt.Sprintf("it is %s, and the old value was plain UTF-8 (save the file as UTF-8, "+
+		"without a byte order mark)", to)}
+}
+
 // findConflict returns the first merge conflict: Git's three markers, in their order.
 func findConflict(c *content) *Error {
 	if c.encoding == valuetext.Binary {

@@ -18,13 +18,10 @@ func (c *content) parsesAsJSON() bool {
 	return beginsWithBracket(text) && checkJSONLines(blankTrailingCommas(text), checkJSONGrammar) == nil
 }
 
-// checkJSON accepts comments, JSON Lines and UTF-16, as many readers do. But if the old value did without them, its reader
+// checkJSON accepts comments and JSON Lines, as many readers do. But if the old value did without them, its reader
 // may be strict.
 func checkJSON(was, is *content) *Error {
 	wasStrict := json.Valid(was.text)
-	if is.encoding.IsUTF16() && !was.encoding.IsUTF16() && was.parsesAsJSON() {
-		return &Error{Line: 1, Reason: "the text is in UTF-16, and the old value was in UTF-8"}
-	}
 	text, commentLine := blankComments(is.text)
 	if wasStrict {
 		found := checkJSONDocument(is.text)

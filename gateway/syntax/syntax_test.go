@@ -115,7 +115,7 @@ var examples = []struct{ name, key, old, value, want string }{
 	{"broken JSON Lines", "data", "{}\n{}\n", "{}\n{}\n\n{\n{}\n", "JSON 4"},
 
 	{"repair", "data", indented, shop, ""},
-	{"emptied YAML", "data", shop, "", ""},
+	{"emptied YAML", "data", shop, "", "YAML 1"},
 	{"empty documents", "a.yml", shop, "---\n# a\n---\n~\n---\n", ""},
 	{"block of text", "a.yml", "", "--- |\n  a\n", ""},
 	{"tags", "a.yml", "", "a: !secret db\nb: !Sub ''\nc: !If\n- 1\nd: !!null\ne: !GetAZs\nf: '!x'\n", ""},
@@ -185,7 +185,7 @@ var examples = []struct{ name, key, old, value, want string }{
 func TestExamplesAsPeopleSaveThem(t *testing.T) {
 	forms := map[string]func(string) string{
 		"plain":            func(s string) string { return s },
-		"byte order mark":  func(s string) string { return byteOrderMark + s },
+		"byte order mark":  func(s string) string { return "\ufeff" + s },
 		"CRLF":             func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") },
 		"CR":               func(s string) string { return strings.ReplaceAll(s, "\n", "\r") },
 		"trailing spaces":  func(s string) string { return strings.ReplaceAll(s, "\n", "  \n") },
@@ -336,4 +336,32 @@ func FuzzCheck(f *testing.F) {
 			t.Errorf("a value of %d lines got %q", lines, found)
 		}
 	})
+}
+
+func TestAReencodedOrEmptiedValue(t *testing.T) {
+	const utf16 = "\xff\xfe4\x000\x00\r\x00\n\x00"
+	for _, tt := range []struct{ key, old, value, want string }{
+		{"pool", "20", utf16, "it is UTF-16LE"},
+		{"host", "db1", "\ufeffdb2", "it is UTF-8 with a byte order mark"},
+		{"app.json", `{"pool":20}`, "\ufeff" + `{"pool":40}`, "byte order mark"},
+		{"app.properties", "name=café", "name=caf\xe9", "it is 8-bit text"},
+		{"app.yaml", "a: 1\nb: 2\n", "", "it is empty"},
+		{"app", "a: 1\nb: 2\n", "\r\n", "it is empty"},
+
+		{"new", "", utf16, ""},
+		{"new.yaml", "", "", ""},
+		{"flag", "on", "", ""},
+		{"app.yaml", "a: 1\n", "# a: 1\n", ""},
+		{"marked", "\ufeff20", "\ufeff40", ""},
+		{"marked", "\ufeff20", utf16, ""},
+		{"repaired", utf16, "40", ""},
+		{"latin1", "caf\xe9", "th\xe9", ""},
+		{"logo", "to do", "\x89PNG\r\n\x1a\n\x00", ""},
+		{"protobuf", "\x08\x01", "\x08\x96\x01", ""},
+	} {
+		err := Check(tt.key, []byte(tt.old), []byte(tt.value))
+		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("Check(%q, %q, %q) = %v, want %q", tt.key, tt.old, tt.value, err, tt.want)
+		}
+	}
 }

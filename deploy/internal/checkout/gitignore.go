@@ -104,7 +104,8 @@ func (t *workTree) nameOf(file string) string {
 // withFile returns the rules with the patterns of a file, which apply in dir.
 func (r ignoreRules) withFile(file, dir string) ignoreRules {
 	r.patterns = slices.Clip(r.patterns)
-	for line := range strings.Lines(strings.TrimPrefix(string(readRegular(file)), valuetext.ByteOrderMark)) {
+	text, _ := valuetext.Decode(readRegular(file))
+	for line := range strings.Lines(string(text)) {
 		line = strings.TrimRight(line, "\r\n")
 		if strings.TrimSpace(line) != "" && !strings.HasPrefix(line, "#") {
 			r.patterns = append(r.patterns, ignorePattern{parseGitPattern(r.tree.canonical(line)), dir})
