@@ -31,14 +31,14 @@ func TestAPlanNamesTheAuthorOfWhatItReplaces(t *testing.T) {
 		dir := dirWithFile(t, "pool", "20")
 		apply := "ringkv apply -delete -dry-run -exit-if-no 0 " + dir + " app/"
 		for line, want := range map[string]string{
-			apply:            `app/extra\tdelete\thas no file\t"hotfix"` + by + "\n",
+			apply:            `app/extra\tdelete\thas no file\t\(not shown\)` + by + "\n",
 			apply + " -p":    `app/pool\tchange\twritten \S+\t"20", is "hotfix" now` + by + "\n    @@",
 			apply + " -q":    `app/pool\tchange\twritten \S+` + by + "\n",
 			apply + " -json": `"reason":"has no file","by":{"client":"`,
 
-			"ringkv apply -dry-run -exit-if-no 0 " + dir + " new/": `has no key\t"20"\n`,
+			"ringkv apply -dry-run -exit-if-no 0 " + dir + " new/": `has no key\t\(not shown\)\n`,
 			"ringkv rm -r -dry-run app/":                           `app/pool\tdelete\t.*` + by + "\n",
-			"ringkv mv -dry-run draft new":                         `to new\t"hotfix"\n`,
+			"ringkv mv -dry-run draft new":                         `to new\t\(not shown\)\n`,
 			"ringkv undo -dry-run -to " + before + " app/":         `app/pool\tput back\t.*` + by + "\n",
 		} {
 			s.run(0, want, line)

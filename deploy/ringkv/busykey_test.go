@@ -39,7 +39,7 @@ func TestDiffAndUndoSkipTheVersionsOfABusyKey(t *testing.T) {
 		t.Setenv("RINGKV_GATEWAY", c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			proxy.ServeHTTP(logCounter{w, &lines}, r)
 		})))
-		for _, command := range [][]string{{"diff", "-since"}, {"undo", "-yes", "-to"}} {
+		for _, command := range [][]string{{"diff", "-since"}, {"undo", "-yes", "-p", "-to"}} {
 			out := c.expect(0, `"2500"`, append(command, before, "app/")...)
 			if read := lines.Swap(0); read == 0 || read > versions/2 || !strings.Contains(out, "app/quiet") {
 				t.Errorf("%s has read %d lines of the log, and printed:\n%s", command[0], read, out)

@@ -124,8 +124,8 @@ func TestValidValuesProseAndTemplatesRaiseNoAlarm(t *testing.T) {
 	const template = "{{ if .On }}\na: 1\n{{ end }}\n"
 	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
 		for _, tt := range []struct{ name, old, value string }{
-			{"data", validYAML, "\ufeffa: &x 1\r\nb: *x\r\n---\r\nc: ${D}\r\n"},
-			{"a.json", `{}`, "\ufeff{\r\n}\r\n"},
+			{"data", "\ufeff" + validYAML, "\ufeffa: &x 1\r\nb: *x\r\n---\r\nc: ${D}\r\n"},
+			{"a.json", "\ufeff{}", "\ufeff{\r\n}\r\n"},
 			{"note", "Note: closed", "Note: open: come in"},
 			{"t.yaml", template, template + template},
 			{"new.yaml", "", template},
@@ -230,7 +230,9 @@ func TestAPipeGetsWholeDiffs(t *testing.T) {
 			if strings.Contains(plain, "+added") || strings.Count(whole, "    +added\n") != lines {
 				t.Errorf("%s prints\n%.500s\nand with -p\n%.500s", line, plain, whole)
 			}
-			if row := regexp.MustCompile(`.*\t.*`); row.FindString(plain) != row.FindString(whole) {
+			row := regexp.MustCompile(`.*\t.*`)
+			withAnyValues := strings.Replace(regexp.QuoteMeta(row.FindString(plain)), `\(not shown\)`, `[^\t]+`, 1)
+			if !regexp.MustCompile("^" + withAnyValues + "$").MatchString(row.FindString(whole)) {
 				t.Errorf("%s: -p changes the row to %q", line, row.FindString(whole))
 			}
 			s.run(2, "leave out -p, or -json", line+" -p -json")

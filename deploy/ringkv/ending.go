@@ -53,8 +53,7 @@ func (c command) withEnding(flags *flag.FlagSet, run runFunc) runFunc {
 	if flags.Lookup("q") == nil {
 		help := "quiet: print only the result, errors and warnings"
 		if c.writes {
-			help = "quiet: print only errors and warnings, and any undo command, which goes to standard output. " +
-				"This keeps values out of logs"
+			help = "quiet: print only errors and warnings, and any undo command, which goes to standard output"
 		}
 		flags.Bool("q", false, help)
 	}

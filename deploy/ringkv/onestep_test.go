@@ -106,8 +106,8 @@ func TestApply(t *testing.T) {
 		{flags: "-yes", commits: []string{"lost"}, want: plan, err: "the outcome is unknown"},
 	} {
 		gateway := &stepper{dryRun: tt.dryRun, commits: tt.commits}
-		out, _, err := playOver(t, gateway, applyCommand, append(strings.Fields(tt.flags), ".", "app")...)
-		if out != tt.want || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
+		out, _, err := playOver(t, gateway, applyCommand, append(strings.Fields(tt.flags), "-p", ".", "app")...)
+		if withoutDiffs(out) != tt.want || !strings.Contains(fmt.Sprint(err), cmp.Or(tt.err, "<nil>")) {
 			t.Errorf("%s %s %q:\n%s%v\nwant\n%s%s", tt.flags, tt.dryRun, tt.commits, out, err, tt.want, tt.err)
 		}
 	}

@@ -403,11 +403,17 @@ func TestAValueCannotBeRead(t *testing.T) {
 // undoAnHour is an undo of the last hour that ends with interrupt, as by Ctrl-C. The answer of a person may take a while.
 func undoAnHour(interrupt context.Context, keyByKey bool, answer func() error) command {
 	return command{run: func(_ context.Context, c call) error {
+		c.patch = true
 		u := newUndoRun(c, new(flag.FlagSet), record.At(time.Now().Add(-time.Hour)), plan.VersionRange{}, false)
 		u.KeyByKey = keyByKey
 		return u.run(interrupt, func(context.Context, string) error { return answer() })
 	}}
 }
+
+var diffLine = regexp.MustCompile(`(?m)^    .*\n`)
+
+// withoutDiffs returns the output of -p without the lines below its rows.
+func withoutDiffs(out string) string { return diffLine.ReplaceAllString(out, "") }
 
 func yes() error { return nil }
 
@@ -452,7 +458,7 @@ func TestUndo(t *testing.T) {
 					}
 					return tt.answer
 				}), tt.key)
-				if out != tt.want || (err == nil) != (tt.err == "") || !strings.Contains(fmt.Sprint(err), tt.err) {
+				if withoutDiffs(out) != tt.want || (err == nil) != (tt.err == "") || !strings.Contains(fmt.Sprint(err), tt.err) {
 					t.Errorf("undo prints\n%s%v\nwant\n%s%s", out, err, tt.want, tt.err)
 				}
 				if now := c.valueOf("app/db/host") + " " + c.valueOf("app/db/port"); tt.now != "" && now != tt.now {
@@ -462,8 +468,8 @@ func TestUndo(t *testing.T) {
 		})
 	}
 	withPast(t, aDayOf("app/db/"), func(t *testing.T, c testCluster) {
-		out, err := c.play(undoCommand, "-to", "1h", "app/db/")
-		if out != plan || err == nil || !strings.Contains(err.Error(), "Add -yes") {
+		out, err := c.play(undoCommand, "-p", "-to", "1h", "app/db/")
+		if withoutDiffs(out) != plan || err == nil || !strings.Contains(err.Error(), "Add -yes") {
 			t.Errorf("without a terminal: %s%v", out, err)
 		}
 	})
@@ -483,7 +489,7 @@ func TestUndoOfAValueThatWasStoredAgain(t *testing.T) {
 		}
 		return history(r, body)
 	})
-	if want := "twice	put back	changed 11:30:00	\"1\", is \"2\" now\n1 of 1 key changed\n"; err != nil || out != want {
+	if want := "twice	put back	changed 11:30:00	(not shown)\n1 of 1 key changed\n"; err != nil || out != want {
 		t.Errorf("undo prints\n%s%v\nwant\n%s", out, err, want)
 	}
 }
@@ -499,7 +505,7 @@ func TestTheDocumentsShowAPlan(t *testing.T) {
 		{key: "app/greeting", minutes: 90, value: "hello"},
 		{key: "app/greeting", minutes: 20, deletes: true},
 		{key: "app/new", minutes: 20, value: "x"},
-	}, func(t *testing.T, c testCluster) { out = c.expect(0, "", "undo", "-yes", "-to", "1h", "app/") })
+	}, func(t *testing.T, c testCluster) { out = c.expect(0, "", "undo", "-yes", "-p", "-to", "1h", "app/") })
 	clocks, gaps := regexp.MustCompile(`\d\d:\d\d:\d\d`), regexp.MustCompile(`\t|  +`)
 	plain := func(row string) string {
 		return gaps.ReplaceAllString(clocks.ReplaceAllString(strings.TrimSpace(row), "TIME"), "|")

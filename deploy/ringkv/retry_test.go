@@ -78,7 +78,8 @@ func runAt(ctx context.Context, gateway *client.Client, c command, args []string
 	began := time.Now()
 	flags, _, run := c.newFlags()
 	if err = flags.Parse(args); err == nil {
-		err = run(ctx, call{gateway: gateway, args: flags.Args(), out: &text, json: settings.Given(flags)["json"]})
+		err = run(ctx, call{gateway: gateway, args: flags.Args(), out: &text, json: settings.Given(flags)["json"],
+			patch: isSet(flags, "p")})
 	}
 	return text.String(), time.Since(began), err
 }

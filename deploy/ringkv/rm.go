@@ -33,7 +33,7 @@ changed one of those keys since the plan, nothing is deleted. Larger folders are
 by key, as are all but small ones on full disks, and those whose undo needs that. The plan says
 so. At the end, rm prints the ringkv undo command that restores the keys. If the disks are
 full or the values don't fit into history, it warns before it asks, and prints none. rm -r skips
-locked keys, and the plan names them. The plan shows values: -q keeps them out of a log.
+locked keys, and the plan names them. The plan shows values only on a terminal, or with -p.
 
 The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, if a
 subfolder in Consul keeps its keys, or if the outcome is unknown: the message says which.`,
@@ -49,8 +49,8 @@ subfolder in Consul keeps its keys, or if the outcome is unknown: the message sa
 			switch {
 			case *recursive:
 				err = removeFolder(ctx, p, ask)
-			case p.DryRun || p.KeyByKey:
-				err = &settings.UsageError{Problem: "-dry-run and -key-by-key go with -r"}
+			case p.DryRun || p.KeyByKey || c.patch:
+				err = &settings.UsageError{Problem: "-dry-run, -key-by-key and -p go with -r"}
 			default:
 				err = runRm(ctx, c, flags)
 			}
@@ -60,7 +60,7 @@ subfolder in Consul keeps its keys, or if the outcome is unknown: the message sa
 			return err
 		})
 	},
-	writes: true, noMeans: "KEY doesn't exist",
+	writes: true, hasDiffs: true, noMeans: "KEY doesn't exist",
 }
 
 func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {

@@ -194,7 +194,7 @@ func TestPlansAndHistoryShowEachChange(t *testing.T) {
 		if text := s.show(c, "cp -q -replace f04/k new"); strings.Contains(text, "port=") {
 			t.Errorf("a quiet plan has a diff:\n%s", text)
 		}
-		out := c.expect(0, "only the first difference", "cp", "-replace", "-dry-run", "binary", "new")
+		out := c.expect(0, "to see how the values change, add -p", "cp", "-replace", "-dry-run", "binary", "new")
 		if strings.Count(out, "\n") != 1 {
 			t.Errorf("a pipe gets more than the row:\n%s", out)
 		}

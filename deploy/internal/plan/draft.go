@@ -105,7 +105,7 @@ func (p *Plan) Add(s *Step) (row string, err error) {
 	row = p.row(s)
 	withoutRow := *s // the row is printed only once, and would be most of what is stored
 	withoutRow.Action, withoutRow.Reason, withoutRow.Values, withoutRow.Diff = "", "", "", ""
-	withoutRow.By = client.Author{}
+	withoutRow.Note, withoutRow.By = "", client.Author{}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return row, p.add(&withoutRow)
