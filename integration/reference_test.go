@@ -331,6 +331,8 @@ var variables = []struct{ name, readBy, help string }{
 		"start there"},
 	{"VISUAL", "ringkv", "editor for `edit`, which may have arguments"},
 	{"EDITOR", "ringkv", "default of `VISUAL`; `vi` if both are unset"},
+	{"XDG_CONFIG_HOME", "ringkv", "where `apply` looks for the user's `git/config` and `git/ignore`; `~/.config` if unset"},
+	{"GIT_CONFIG_GLOBAL", "ringkv", "the file in which `apply` looks for Git's `core.excludesFile`; `~/.gitconfig` if unset"},
 	{"NO_COLOR", "ringkv", "any value but an empty one turns off the colours of tables and diffs"},
 	{"TERM", "ringkv", "`dumb` turns off colours"},
 	{"TZ", "ringkv", "time zone for printed times, and for time arguments without a zone"},
