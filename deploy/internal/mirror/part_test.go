@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/gateway/checkpoint"
 )
 
 func TestMerge(t *testing.T) {
@@ -31,6 +33,7 @@ func TestMerge(t *testing.T) {
 		"a page first":        {[]*part{page(), of(1, 1)}, 1},
 		"a page later":        {[]*part{of(1, 1), of(1, 1), page()}, 2},
 		"an unfinished batch": {[]*part{of(1, 1), newPart()}, 1},
+		"a digest":            {[]*part{of(1, 1), {digest: new(checkpoint.Digest), partEnd: partEnd{endsBatch: true}}, of(1, 1)}, 2},
 		"another cluster":     {[]*part{of(1, 1), {partEnd: partEnd{cluster: "other", endsBatch: true}}}, 1},
 	} {
 		keys := 0
