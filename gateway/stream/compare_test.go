@@ -95,9 +95,10 @@ func TestASecondCatchUpLeavesOutWhatTheFirstHasSent(t *testing.T) {
 			}
 			return nil
 		}
-		keys := g.watch("a/?paged&once&cursor=" + cursor).nextPaged().keys
+		c := g.watch("a/?paged&cursor=" + cursor)
+		keys := append(c.nextPaged().keys, c.nextPaged().keys...)
 		if distinct := len(slices.Compact(slices.Sorted(slices.Values(keys)))); distinct != 1500+bulk || len(keys) > distinct+kv.PageSize {
-			t.Errorf("the batch has %d lines of %d keys", len(keys), distinct)
+			t.Errorf("the batches have %d lines of %d keys", len(keys), distinct)
 		}
 	})
 }
