@@ -51,6 +51,7 @@ func TestASumHasWhatAMirrorCopiesOfARange(t *testing.T) {
 			t.Errorf("the sum goes on to %+v", got)
 		}
 		g.expect(403, "forbidden", "GET", stepPath+"copy/?"+q.Parameters().Encode(), nil)
+		g.expect(200, "", "HEAD", stepPath+"app/?"+q.Parameters().Encode(), nil)
 		g.expect(400, "needs range", "GET", stepPath+"app/", nil)
 		g.expect(400, "with its slash", "GET", stepPath+"app", nil)
 	})
