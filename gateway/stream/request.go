@@ -23,6 +23,7 @@ type request struct {
 	once, snapshots bool
 	single          bool // the client means one key, and hasn't forgotten the slash of a folder
 	isPaged         bool // see paged.go
+	isMirror        bool // the mirrors of the last release say so along with isPaged
 	// position is what a cursor of pagedFormat says.
 	position tail.Position
 
@@ -67,7 +68,7 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	} else if req.single && !isKey {
 		return req, httpapi.BadRequest.WithDetail("single is for one key, whose name doesn't end in a slash")
 	}
-	if query.Has("mirror") && !query.Has("paged") {
+	if req.isMirror && !req.isPaged {
 		return req, errOldMirror
 	}
 	if !req.isPaged && (req.compares || req.exclude != nil || req.resend != nil) {
@@ -105,7 +106,8 @@ func (req *request) set(query url.Values, name string) error {
 		return httpapi.ParseFlag(query, name, &req.once)
 	case "snapshot":
 		return httpapi.ParseFlag(query, name, &req.snapshots)
-	case "mirror": // the mirrors of the last release send it along with paged
+	case "mirror":
+		return httpapi.ParseFlag(query, name, &req.isMirror)
 	case "paged":
 		return httpapi.ParseFlag(query, name, &req.isPaged)
 	case "compare":
