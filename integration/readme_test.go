@@ -139,6 +139,9 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 func TestMentionsOfTheManualLeadSomewhere(t *testing.T) {
 	checked := 0
 	for _, path := range repositoryFiles(t, ".go", ".yaml", ".yml", ".hcl", ".json") {
+		if strings.Contains(path, "/lint/testdata/") { // an earlier release's manifests point into its own manual
+			continue
+		}
 		for line := range strings.Lines(read(t, path)) {
 			if !strings.Contains(line, ".md") { // far quicker than the regular expression
 				continue
