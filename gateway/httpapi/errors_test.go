@@ -1,6 +1,12 @@
 package httpapi
 
-import "testing"
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"ringkv/gateway/internal/holders"
+)
 
 func TestProblemBody(t *testing.T) {
 	p := BadRequest.WithDetail("a \"b\"\n\b<")
@@ -10,5 +16,12 @@ func TestProblemBody(t *testing.T) {
 		`"outcome":"none","retryable":false,"line":3}`
 	if got := string(p.body()); got != want {
 		t.Errorf("body() = %s, want %s", got, want)
+	}
+}
+
+func TestAWriteThatWaitsForASessionHasNoEffect(t *testing.T) {
+	err := fmt.Errorf("%w: %v", holders.ErrSessionUnknown, context.DeadlineExceeded)
+	if p := ProblemOf(err); p.Outcome != NotReady || p.Unknown || p.Detail != err.Error() {
+		t.Errorf("ProblemOf(%v) = %+v, want not_ready without an effect", err, p)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"ringkv/gateway/coordinator"
-	"ringkv/gateway/httpapi"
 	"ringkv/gateway/internal/clustertest"
 	"ringkv/gateway/internal/kv"
 	"ringkv/gateway/record"
@@ -202,7 +201,7 @@ func TestAWriteFailsIfConsulCannotSay(t *testing.T) {
 		for name, write := range writes {
 			f.lock("k", "ended")
 			err := write(f)
-			if err == nil || httpapi.ProblemOf(err).Unknown || string(f.Held("k").Value) != "old" || f.Held("a").Exists() {
+			if !errors.Is(err, ErrSessionUnknown) || string(f.Held("k").Value) != "old" || f.Held("a").Exists() {
 				f.t.Errorf("%s = %v, and leaves %+v", name, err, f.Held("k"))
 			}
 		}
