@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // probe prints whether its //go:debug line has an effect, and crashes when its input ends.

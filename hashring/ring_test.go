@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 
 	"github.com/cespare/xxhash/v2"
 )

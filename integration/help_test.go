@@ -60,7 +60,7 @@ func TestWaysToAskForHelp(t *testing.T) {
 
 func TestManPagesHaveEachWordOfTheHelp(t *testing.T) {
 	texts, dir := helpTexts(t), t.TempDir()
-	generate := exec.Command("go", "run", "./deploy/internal/manpages", binDir, dir)
+	generate := exec.Command("go", "run", "./deploy/manpages", binDir, dir)
 	generate.Dir = root
 	if out, err := generate.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v: %s", generate, err, out)

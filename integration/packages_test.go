@@ -10,22 +10,22 @@ import (
 	"testing"
 )
 
-// A sourcePackage sums up the Go files of one directory, whatever their build tags.
+// A sourcePackage sums up the Go files of one directory, whatever their build tags. It leaves out tests.
 type sourcePackage struct {
-	lines       int      // not counting tests
-	documented  bool     // a file that is no test has a package comment
-	imports     []string // directories of the packages of this module that it imports
-	testImports []string // the same for its _test files
+	lines      int
+	documented bool     // a file has a package comment
+	imports    []string // directories of the packages of this module that it imports
 }
 
-// sourcePackages returns the packages of the main module by their directory, such as gateway/wire.
+// sourcePackages returns the packages of the main module by their directory, such as hashring/protocol/wire.
 func sourcePackages(t *testing.T) map[string]*sourcePackage {
 	t.Helper()
 	all := map[string]*sourcePackage{}
 	modules := repositoryFiles(t, ".mod")
 	for _, file := range repositoryFiles(t, ".go") {
 		dir := path.Dir(strings.TrimPrefix(file, root+"/"))
-		if strings.Contains(file, "/testdata/") || slices.ContainsFunc(modules, func(mod string) bool {
+		isTest := strings.HasSuffix(file, "_test.go") || strings.Contains(file, "/testdata/")
+		if isTest || slices.ContainsFunc(modules, func(mod string) bool {
 			return path.Dir(mod) != root && strings.HasPrefix(file, path.Dir(mod)+"/")
 		}) {
 			continue
@@ -38,15 +38,11 @@ func sourcePackages(t *testing.T) map[string]*sourcePackage {
 		if all[dir] == nil {
 			all[dir] = &sourcePackage{}
 		}
-		imports := &all[dir].testImports
-		if !strings.HasSuffix(file, "_test.go") {
-			imports = &all[dir].imports
-			all[dir].lines += strings.Count(text, "\n")
-			all[dir].documented = all[dir].documented || parsed.Doc.Text() != ""
-		}
+		all[dir].lines += strings.Count(text, "\n")
+		all[dir].documented = all[dir].documented || parsed.Doc.Text() != ""
 		for _, spec := range parsed.Imports {
 			if imported, ok := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "ringkv/"); ok {
-				*imports = append(*imports, imported)
+				all[dir].imports = append(all[dir].imports, imported)
 			}
 		}
 	}
@@ -56,43 +52,38 @@ func sourcePackages(t *testing.T) map[string]*sourcePackage {
 	return all
 }
 
-func topFolder(dir string) string {
-	top, _, _ := strings.Cut(dir, "/")
-	return top
+// layers has the groups of packages from the top down. deploy/docs/architecture.md says what each is for.
+var layers = []string{
+	"integration", "deploy", "node",
+	"gateway", "gateway/server", "gateway/program", "gateway/migration", "gateway/handlers", "gateway/monitor",
+	"gateway/httpapi", "gateway/auth", "gateway/core", "gateway/formats", "gateway/client",
+	"hashring/protocol", "hashring/membership", "hashring/registry", "hashring/placement", "hashring/base", "hashring",
 }
 
-// The layers are hashring, gateway and node, from the bottom. None depends on one above it, neither
-// directly nor through another folder. That includes tests, with one exception: the coordinator and
-// what rests on it are tested against real replicas, since a fake would have to repeat the protocol's
-// other half. The tests of other packages get those from clustertest, which only tests may import.
+// nodeFrontEnd has the packages of node/ that may import gateway/, whose code serves a node's keys to clients.
+var nodeFrontEnd = []string{"node", "node/server", "node/api", "node/repair"}
+
+// layerOf returns the position in layers of a package, or -1. The layers gateway and hashring are one package each.
+func layerOf(dir string) int {
+	return slices.IndexFunc(layers, func(layer string) bool {
+		return dir == layer || layer != "gateway" && layer != "hashring" && strings.HasPrefix(dir, layer+"/")
+	})
+}
+
+// Tests may import any layer. Product code can't import a fixture of integration/harness, which is at the top.
 func TestImportsPointDown(t *testing.T) {
-	above := map[string][]string{"hashring": {"gateway", "node"}, "gateway": {"node"}}
-	const fixture = "gateway/internal/clustertest"
-	all := sourcePackages(t)
-	for dir, p := range all {
-		if slices.Contains(p.imports, fixture) {
-			t.Errorf("%s imports %s, which is only for tests", dir, fixture)
+	for dir, p := range sourcePackages(t) {
+		if layerOf(dir) < 0 {
+			t.Errorf("%s is in no layer: move it into the group of its job", dir)
 		}
-		seen := map[string]bool{}
-		var follow func(chain string, imports []string)
-		follow = func(chain string, imports []string) {
-			for _, next := range imports {
-				if seen[next] || all[next] == nil || next == fixture && topFolder(dir) == "gateway" {
-					continue
-				}
-				seen[next] = true
-				if slices.Contains(above[topFolder(dir)], topFolder(next)) {
-					t.Errorf("%s imports %s, which is in a higher layer", chain, next)
-				} else {
-					follow(chain+" imports "+next+", which", all[next].imports)
-				}
+		for _, imported := range p.imports {
+			if layer := layerOf(imported); 0 <= layer && layer < layerOf(dir) {
+				t.Errorf("%s imports %s, which is in a higher layer", dir, imported)
 			}
-		}
-		if dir != fixture {
-			follow(dir, p.imports)
-		}
-		if dir != "gateway/coordinator" {
-			follow("a test of "+dir, p.testImports)
+			isBackEnd := strings.HasPrefix(dir, "node/") && !slices.Contains(nodeFrontEnd, dir)
+			if isBackEnd && strings.HasPrefix(imported, "gateway/") {
+				t.Errorf("%s imports %s, but of node/ only %v may import gateway/", dir, imported, nodeFrontEnd)
+			}
 		}
 	}
 }

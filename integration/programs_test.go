@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // root is the top of the repository.

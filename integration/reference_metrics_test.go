@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/checkpoint"
-	"ringkv/integration/internal/testcert"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/testcert"
 )
 
 // An exportedMetric is what the scrapes have shown of one metric.

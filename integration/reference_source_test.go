@@ -87,7 +87,7 @@ func parseProgram(t *testing.T, dir string) (own, client []*ast.File) {
 		into := &own
 		if pkg == consulClient {
 			into = &client
-		} else if topFolder(pkg) != "ringkv" {
+		} else if !strings.HasPrefix(pkg, "ringkv/") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)

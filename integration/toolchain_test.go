@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // fakeGo knows its version and its setting, can download any toolchain unless it is offline, and builds nothing. A build
@@ -46,7 +46,7 @@ func newMakeWithoutGo(t *testing.T) makeWithoutGo {
 	}
 	m.write(filepath.Join(m.dir, "deploy/consul/install.sh"), "#!/bin/sh\n")
 	m.write(filepath.Join(m.dir, "deploy/run/build.sh"), "#!/bin/sh\ngo build\n")
-	m.write(filepath.Join(m.dir, "integration/tier/skipped.sh"), "#!/bin/sh\ngo test\n")
+	m.write(filepath.Join(m.dir, "integration/harness/tier/skipped.sh"), "#!/bin/sh\ngo test\n")
 	return m
 }
 

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
-const versionFile = "gateway/settings/version.go"
+const versionFile = "gateway/program/settings/version.go"
 
 var versionNumber = regexp.MustCompile(`const number = "(\d+\.\d+\.\d+(?:-dev)?)"`)
 

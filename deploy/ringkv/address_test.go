@@ -16,7 +16,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/internal/client"
+	"ringkv/deploy/ringkv/internal/client"
 )
 
 // TestMain keeps the settings of the user's shell from the tests. Called as ringkv, the test binary

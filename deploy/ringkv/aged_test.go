@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/aged"
+	"ringkv/integration/harness/aged"
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 func beforeEpoch(ago time.Duration) string { return inprocess.Epoch.Add(-ago).Format(time.RFC3339) }

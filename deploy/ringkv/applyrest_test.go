@@ -15,9 +15,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/changeset"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // filesOf parses words such as "a=0 b=1".

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
 )
 
 var negativeNumber = regexp.MustCompile(`^-\d`)

@@ -29,8 +29,8 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
 )
 

@@ -10,11 +10,11 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/deploy/internal/place"
+	"ringkv/deploy/ringkv/internal/blobstore"
 )
 
 // A smallVolume is a folder with space for two files.
-type smallVolume struct{ place.Place }
+type smallVolume struct{ blobstore.Place }
 
 func (v smallVolume) Put(ctx context.Context, name string, content *io.SectionReader) error {
 	if len(filesIn(v.String())) >= 2 {
@@ -26,7 +26,7 @@ func (v smallVolume) Put(ctx context.Context, name string, content *io.SectionRe
 func TestBackupsResumeInAFullVolume(t *testing.T) {
 	dir, gateway := t.TempDir(), rebuiltCluster("p")
 	hints(t)
-	folder, err := place.Open(dir, false)
+	folder, err := blobstore.Open(dir, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestBackupsResumeInAFullVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	writeFile(t, filepath.Join(dir, oldBackup), readFile(t, filepath.Join(dir, noonBackup)))
-	if err := backUp(0, oldBackup, noonBackup); !place.IsFull(err) {
+	if err := backUp(0, oldBackup, noonBackup); !blobstore.IsFull(err) {
 		t.Errorf("without -keep-days, the backup returns %v", err)
 	}
 	const next = "ringkv-20000101T120002Z.jsonl.gz"

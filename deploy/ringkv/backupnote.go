@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"time"
 
-	"ringkv/deploy/internal/client"
+	"ringkv/deploy/ringkv/internal/client"
 )
 
 // This file reads and writes ringkv's own keys: the note on the last backup, and the ownership table (owners.go). It

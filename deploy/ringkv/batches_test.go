@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
+	"ringkv/gateway/formats/changeset"
 	"ringkv/integration/inprocess"
 )
 

@@ -8,9 +8,9 @@ import (
 	"io"
 	"os"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/syntax"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/syntax"
 )
 
 // This file has what the commands do about a value that syntax.Check finds broken. They name it in any case, and then:

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 type logCounter struct {
@@ -24,7 +24,7 @@ func (c logCounter) Write(p []byte) (int, error) {
 func TestDiffAndUndoSkipTheVersionsOfABusyKey(t *testing.T) {
 	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
 		const versions = 2500
-		time.Sleep(past.Skew)
+		time.Sleep(asof.Skew)
 		c.put("/kv/app/busy", "", []byte("before"))
 		time.Sleep(time.Second)
 		before := fmt.Sprint(time.Now().Unix())

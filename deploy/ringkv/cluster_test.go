@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 	"ringkv/integration/inprocess"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // A node with smallMemory has room for about 540 keys with names of 80 bytes.

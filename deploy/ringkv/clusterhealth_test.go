@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // A healthCase is a fault, and what g1 has to say about it.

@@ -7,11 +7,11 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
-// outwaitSkew sleeps until a new cluster answers questions about the past, which begins past.Skew after its start.
-func (c testCluster) outwaitSkew() { time.Sleep(past.Skew) }
+// outwaitSkew sleeps until a new cluster answers questions about the past, which begins asof.Skew after its start.
+func (c testCluster) outwaitSkew() { time.Sleep(asof.Skew) }
 
 // timeArgument returns the present time, as -to and -since take it.
 func timeArgument() string { return time.Now().Format(time.RFC3339Nano) }

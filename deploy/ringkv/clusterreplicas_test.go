@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // TestFromOneReplicaToThree follows the status through "Changing the number of replicas" in deploy/docs/operations.md.

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/room"
+	"ringkv/gateway/formats/capacity"
+	"ringkv/gateway/formats/changeset"
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 const (
@@ -121,7 +121,7 @@ func TestAJobWaitsForTheRoomOfDeletedKeys(t *testing.T) {
 				command := prepare(r)
 				for key := range r.target.keysFor(105, "jobs/") { // the last ones are refused
 					r.target.Client.Do(t.Context(), "POST", r.target.addr, "/import",
-						new(fmt.Sprintf(`{"key":%q,"value":"v"}`, key)), room.BulkHeader+": true")
+						new(fmt.Sprintf(`{"key":%q,"value":"v"}`, key)), capacity.BulkHeader+": true")
 				}
 				r.target.expect(0, "", "rm", "-r", "-yes", "jobs/")
 				began := time.Now()
@@ -221,7 +221,7 @@ func TestOnlyAMirrorsFirstCopyMayUseAllTheRoom(t *testing.T) {
 		c.expectKeys("", nil)
 
 		c.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
-			if req.Header.Get(room.BulkHeader) != "" && len(c.keys(deepFolder)) > len(keys)/2 {
+			if req.Header.Get(capacity.BulkHeader) != "" && len(c.keys(deepFolder)) > len(keys)/2 {
 				refuse(w, http.StatusBadRequest, "interrupted")
 				return
 			}
@@ -246,7 +246,7 @@ func TestJobsWorkWithoutTheCheckOfRoom(t *testing.T) {
 			if req.URL.Path == "/room" {
 				req.URL.Path = "/unknown"
 			}
-			if req.Header.Get(room.BulkHeader) != "" {
+			if req.Header.Get(capacity.BulkHeader) != "" {
 				t.Errorf("%s may use all the room, although nobody has checked it", req.URL)
 			}
 			gateway.ServeHTTP(w, req)

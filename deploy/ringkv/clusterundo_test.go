@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 	"ringkv/integration/inprocess"
 )
 

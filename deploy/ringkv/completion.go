@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/program/settings"
 )
 
 // This file is shell completion. The scripts know no command or flag: on each Tab they pass the line

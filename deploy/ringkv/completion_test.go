@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/integration/tier"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/integration/harness/tier"
 )
 
 func TestCandidates(t *testing.T) {

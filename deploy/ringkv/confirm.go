@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file asks the user before a command changes many keys. The question lists every consequence, and a yes does no

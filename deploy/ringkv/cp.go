@@ -10,12 +10,12 @@ import (
 	"path"
 	"strings"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/plan"
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/deploy/ringkv/internal/plan"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 var cpCommand = command{

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
 	"ringkv/node/store/jsonstore"

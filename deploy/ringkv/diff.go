@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"time"
 
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 var diffCommand = command{

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/internal/client"
+	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/integration/inprocess"
 )
 

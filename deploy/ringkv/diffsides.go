@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"iter"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file is diff with two keys or two folders. It reads exports, which fail if the token can't read every key, so

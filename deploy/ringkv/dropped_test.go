@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/integration/inprocess"
 )
 
@@ -28,7 +28,7 @@ var otherKeys = inprocess.NumberedKeys("app/", 20, "old")
 // startRunaway lets the heartbeat write so many bytes after the other keys have changed.
 func startRunaway(c testCluster, total int) runaway {
 	c.t.Helper()
-	time.Sleep(past.Skew)
+	time.Sleep(asof.Skew)
 	c.Store(c.t, "g1", otherKeys)
 	c.beat(heartbeatSize, 2*heartbeatSize)
 	r := runaway{c, time.Now().UTC().Format(time.RFC3339Nano)}
@@ -257,7 +257,7 @@ func TestABackupThatMeetsADroppedValueSaysThatItIsNoSnapshot(t *testing.T) {
 		routes.Handle("/", c.proxy())
 		routes.HandleFunc("/cut", func(w http.ResponseWriter, _ *http.Request) { // as if the backup had begun then
 			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(past.Cut{Time: then.Truncate(time.Second).Add(time.Second)})
+			_ = json.NewEncoder(w).Encode(asof.Cut{Time: then.Truncate(time.Second).Add(time.Second)})
 		})
 		c.expect(0, "not of one moment", "backup", "-gateway", c.listen(9000, routes), t.TempDir())
 		c.expect(0, "22 keys", "status")

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"net/url"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/usage"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/hashring/protocol/usage"
 )
 
 var duCommand = command{

@@ -16,13 +16,13 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/input"
-	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/plan"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
-	"ringkv/gateway/syntax"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/input"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/deploy/ringkv/internal/plan"
+	"ringkv/gateway/formats/syntax"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 var editCommand = command{

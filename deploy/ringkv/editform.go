@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"ringkv/gateway/valuetext"
+	"ringkv/gateway/formats/valuetext"
 )
 
 // This file undoes what editors change in a file without showing it.

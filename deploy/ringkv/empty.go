@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file explains empty results. An empty result is a success if the key or prefix exists, and

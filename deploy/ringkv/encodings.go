@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"ringkv/gateway/valuetext"
+	"ringkv/gateway/formats/valuetext"
 )
 
 // This file helps to search and show text that isn't UTF-8. Package valuetext says which values are text.

@@ -7,8 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 )
 
 // This file has the rules by which all commands end:
@@ -128,7 +129,7 @@ func runUntilSignal(ctx context.Context, in call, run runFunc) error {
 
 // runToTheEnd runs a command whose job is a change, and whose output is only the report of it.
 func (c command) runToTheEnd(ctx context.Context, in call, run runFunc) error {
-	ctx, stop := output.UntilHangup(ctx)
+	ctx, stop := machine.UntilHangup(ctx)
 	defer stop()
 	in.out = output.Report(in.out)
 	err := run(ctx, in)

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 	"ringkv/integration/inprocess"
 )
 

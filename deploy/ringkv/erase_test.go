@@ -19,10 +19,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/past"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 const (
@@ -65,7 +65,7 @@ func (c testCluster) leak() (times []string) {
 		times = append(times, time.Now().UTC().Format(time.RFC3339Nano))
 		time.Sleep(time.Second)
 	}
-	time.Sleep(past.Skew)
+	time.Sleep(asof.Skew)
 	c.expect(0, "", "put", passwordKey, leaked)
 	c.expect(0, "", "put", "app/user", "user 0")
 	note()
@@ -207,7 +207,7 @@ func TestEraseInOtherConfigurations(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, o, func(t *testing.T, c testCluster) {
-				time.Sleep(past.Skew)
+				time.Sleep(asof.Skew)
 				c.commit(passwordKey, leaked, "app/user", "user")
 				c.expect(0, "", "put", passwordKey, "rotated")
 				if out := c.expect(0, "", "erase", "-yes", passwordKey); !regexp.MustCompile(`[1-9] files? rewritten`).MatchString(out) {
@@ -237,7 +237,7 @@ func (c testCluster) commit(key, value, otherKey, otherValue string) {
 // A URL or JSON would change these names, unless they are escaped.
 func TestEraseTakesNamesAsTheyAre(t *testing.T) {
 	withCluster(t, inprocess.Options{Static: true}, func(t *testing.T, c testCluster) {
-		time.Sleep(past.Skew)
+		time.Sleep(asof.Skew)
 		c.expect(0, "", "put", "app/a", "kept")
 		for _, key := range []string{"app/a ", "app/a?b#c", "app/b/../a", "app//a", "app/a/", "app/%61", "app/<\u2028\x01\"+"} {
 			c.commit(key, leaked, "app/user", "user")
@@ -255,7 +255,7 @@ func TestEraseTakesNamesAsTheyAre(t *testing.T) {
 
 func TestEraseOfExpiredLockedAndBusyKeys(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
-		time.Sleep(past.Skew)
+		time.Sleep(asof.Skew)
 		c.put("/kv/app/expired?ttl=10s", "", []byte(leaked))
 		var session struct{ ID string }
 		r := c.Client.Do(t.Context(), "PUT", c.Address(t, "g1"), "/v1/session/create", new("{}"))
@@ -317,7 +317,7 @@ func TestEraseAfterNodesHaveGone(t *testing.T) {
 // That may also be an earlier write with an unknown outcome, which the erasure has to decide.
 func TestEraseSaysIfAWriteTakesEffectMeanwhile(t *testing.T) {
 	withCluster(t, inprocess.Options{Static: true}, func(t *testing.T, c testCluster) {
-		time.Sleep(past.Skew)
+		time.Sleep(asof.Skew)
 		var writer sync.WaitGroup
 		defer writer.Wait()
 		writer.Go(func() {
@@ -333,7 +333,7 @@ func TestEraseSaysIfAWriteTakesEffectMeanwhile(t *testing.T) {
 
 func TestEraseBlamesNoNodeIfItsGatewayStops(t *testing.T) {
 	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
-		time.Sleep(past.Skew)
+		time.Sleep(asof.Skew)
 		var operator sync.WaitGroup
 		defer operator.Wait()
 		operator.Go(func() {
@@ -357,7 +357,7 @@ func TestEraseBlamesNoNodeIfItsGatewayStops(t *testing.T) {
 // would run into the timeouts of proxies and of the command.
 func TestEraseRespondsWhileItReadsTheHistory(t *testing.T) {
 	withCluster(t, inprocess.Options{}, func(t *testing.T, c testCluster) {
-		time.Sleep(past.Skew)
+		time.Sleep(asof.Skew)
 		c.Hold(t, "g1", "n1")
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // expectNoErasure checks that erase fails with advice, and prints nothing that looks like a success.

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file shows the progress of adopt, release, finish and folders, whose work a gateway does.

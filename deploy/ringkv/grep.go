@@ -11,10 +11,10 @@ import (
 	"strings"
 	"syscall"
 
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
-	"ringkv/gateway/valuetext"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/valuetext"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 var grepCommand = command{

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
 	"ringkv/integration/inprocess"
 )
 

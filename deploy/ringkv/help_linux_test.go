@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	gatewayserver "ringkv/gateway/server"
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
 	nodeserver "ringkv/node/server"
 )
 

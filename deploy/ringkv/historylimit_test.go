@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 const (

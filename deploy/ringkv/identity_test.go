@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/membership"
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // nodeService is the default of -service.

@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/plan"
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
-	"ringkv/gateway/room"
-	"ringkv/gateway/usage"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/plan"
+	"ringkv/gateway/formats/capacity"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/usage"
 )
 
 // This file warns if import -replace or restore -replace can't be undone. Only a dry run knows which values they
@@ -45,7 +45,7 @@ func (e *importExtent) add(rec record.Record) {
 		e.prefix = e.prefix[:len(e.prefix)-1]
 	}
 	e.keys++
-	e.bytes += room.Of(record.Record{Key: rec.Key, Type: rec.Type}).Disk + int64(len(rec.Value))
+	e.bytes += capacity.Of(record.Record{Key: rec.Key, Type: rec.Type}).Disk + int64(len(rec.Value))
 }
 
 // mayExceedHistory reports whether a dry run has to find out if the overwritten values fit into history.
@@ -63,9 +63,9 @@ func (e *importExtent) mayExceedHistory(ctx context.Context, gateway *client.Cli
 	// At worst the import overwrites all present values, and its undo overwrites all new ones. e.bytes stands for the
 	// names, ballots and index entries as well.
 	perSlot := estimateMargin * (present.Bytes + 3*e.bytes) / hashring.Slots
-	need := room.HistoryNeed{}
+	need := capacity.HistoryNeed{}
 	for slot := range hashring.Slots {
-		need[slot] = room.HistoryBytes{Replaced: perSlot, Written: perSlot}
+		need[slot] = capacity.HistoryBytes{Replaced: perSlot, Written: perSlot}
 	}
 	return plan.CheckHistory(ctx, gateway, record.Version{}, need) != ""
 }
@@ -100,13 +100,13 @@ func (i *importer) warnOfNoUndo(ctx context.Context, file *keyfile.Reader, surve
 	i.query.Set("need", "")
 	i.send(ctx, file, survey)
 	need := i.history
-	var sum room.HistoryBytes
+	var sum capacity.HistoryBytes
 	for _, bytes := range need {
 		sum = sum.Plus(bytes)
 	}
 	if sum.Replaced > maxAtomicUndo { // the undo goes key by key, and so must fit too. It reverses old and new
 		for slot, bytes := range need {
-			need[slot] = bytes.Plus(room.HistoryBytes{Replaced: bytes.Written, Written: bytes.Replaced})
+			need[slot] = bytes.Plus(capacity.HistoryBytes{Replaced: bytes.Written, Written: bytes.Replaced})
 		}
 	}
 	plan.WarnOfNoUndo(plan.CheckHistory(ctx, i.gateway, record.Version{}, need))

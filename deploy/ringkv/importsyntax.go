@@ -8,12 +8,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
-	"ringkv/gateway/syntax"
-	"ringkv/gateway/valuetext"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/gateway/formats/syntax"
+	"ringkv/gateway/formats/valuetext"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file finds broken values in an export that somebody has edited. A check costs a parse and a read, so without

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"testing"
 
-	"ringkv/deploy/internal/input"
-	"ringkv/gateway/keyfile"
+	"ringkv/deploy/ringkv/internal/input"
+	"ringkv/gateway/formats/keyfile"
 )
 
 // hints returns what has been written to os.Stderr since the last call.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 )
 
 func TestASignalEndsAReadThatIsStuck(t *testing.T) {

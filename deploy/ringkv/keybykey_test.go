@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
+	"ringkv/gateway/formats/changeset"
 	"ringkv/integration/inprocess"
 )
 

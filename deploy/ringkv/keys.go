@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/program/settings"
 )
 
 // This file has what get, put, ls and rm share.

@@ -16,11 +16,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/input"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
-	"ringkv/hashring/machine"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/input"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/base/machine"
+	"ringkv/hashring/protocol/record"
 )
 
 // A session runs commands as a shell does, and checks how they end.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 const lastGood = "ringkv-19990102T000000Z.jsonl.gz"

@@ -10,10 +10,10 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/linediff"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/record"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/linediff"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/hashring/protocol/record"
 )
 
 var logCommand = command{

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 var lsCommand = command{

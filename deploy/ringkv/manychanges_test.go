@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // A heapGauge counts the keys that are printed to it, and samples the live heap meanwhile.

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
 	"ringkv/hashring/membership"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // The copy, x1, reaches its agent late. It is the original's agent, so both have one name in Consul.

@@ -16,11 +16,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 func TestAMirrorFailsOverAndBack(t *testing.T) {

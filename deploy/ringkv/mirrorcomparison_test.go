@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // This file tests how a mirror compares its copy with the source, and repairs it.

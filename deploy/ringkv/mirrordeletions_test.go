@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // copyNumbered sets n keys of a subfolder of app/ in the source, and waits for the mirror. The empty value deletes them.

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 var (

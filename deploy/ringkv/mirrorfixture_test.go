@@ -14,12 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/checkpoint"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
 )
 

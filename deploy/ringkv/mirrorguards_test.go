@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/inprocess"
 )
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/mirror"
-	"ringkv/gateway/checkpoint"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/mirror"
+	"ringkv/gateway/formats/checkpoint"
 )
 
 // This file has what ringkv status says about mirrors.

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // This file tests batches that don't fit into the mirror's memory, which has 12 MiB for the first chunk and 2 MiB for the

@@ -14,9 +14,9 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"ringkv/gateway/checkpoint"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file is the model against which TestAMirrorUnderRandomFaults checks a copy. It knows only what the source's clients

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // This file has the orders of events that random faults seldom produce.

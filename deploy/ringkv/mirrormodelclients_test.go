@@ -9,9 +9,9 @@ import (
 	"net/http"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/integration/load"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/load"
 )
 
 // This file has the clients of the source, which tell the model what they do.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/inprocess"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // This file tests copies of over 2,000 keys, which the mirror scans only if it suspects another writer.

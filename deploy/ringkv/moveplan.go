@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"strings"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file has the consequences of ringkv adopt and release.

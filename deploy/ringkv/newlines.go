@@ -5,8 +5,8 @@ import (
 	"flag"
 	"fmt"
 
-	"ringkv/deploy/internal/checkout"
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/checkout"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file deals with the newline that editors and echo append. A program that parses "42" may refuse "42\n".

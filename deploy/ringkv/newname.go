@@ -7,12 +7,12 @@ import (
 	"regexp"
 	"strings"
 
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/keyname"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/hashring/base/keyname"
 )
 
 // This file checks the name that a user has typed for a new key. The web page has the same rules, and both are tested
-// against gateway/keyname/testdata/names.json.
+// against hashring/base/keyname/testdata/names.json.
 
 // confirmNewName returns an error unless a key that doesn't exist may be created. It warns of a name that is probably
 // a mistake, and on a terminal it also asks, unless ask is nil. hasValue is false for an empty value or a folder.

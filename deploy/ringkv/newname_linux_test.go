@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
 )
 
 func TestATerminalIsAskedAboutANewName(t *testing.T) {

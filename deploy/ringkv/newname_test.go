@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/keyname"
-	"ringkv/integration/tier"
+	"ringkv/hashring/base/keyname"
+	"ringkv/integration/harness/tier"
 )
 
 type nameCase struct {
@@ -17,7 +17,7 @@ type nameCase struct {
 }
 
 func readNameCases(t *testing.T) (cases []nameCase) {
-	text, err := os.ReadFile("../../gateway/keyname/testdata/names.json")
+	text, err := os.ReadFile("../../hashring/base/keyname/testdata/names.json")
 	if err == nil {
 		err = json.Unmarshal(text, &cases)
 	}

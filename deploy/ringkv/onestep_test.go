@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
-	"ringkv/gateway/room"
+	"ringkv/gateway/formats/capacity"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 )
 
 // A stepper is a gateway that has app/a and app/b. Its responses to the requests for one step are given, such as
@@ -37,7 +37,7 @@ func (s *stepper) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.URL.Path == "/rollouts":
 		fmt.Fprint(w, `[]`)
 		return w.Result(), nil
-	case r.URL.Path == room.HistoryPath:
+	case r.URL.Path == capacity.HistoryPath:
 		fmt.Fprint(w, `{"fits":true}`)
 		return w.Result(), nil
 	case strings.HasPrefix(r.URL.Path, "/log/") && s.history == nil:

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 // releasedTable returns an ownership table that a released gateway has stored.
 func releasedTable(t *testing.T, release string) ownerTable {
 	t.Helper()
-	value, err := os.ReadFile("../../gateway/internal/migration/testdata/" + release + ".json")
+	value, err := os.ReadFile("../../gateway/migration/testdata/" + release + ".json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // A shortLog is a gateway whose history begins at 11:30 UTC, and has the same lines for each name.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 )
 
 // A racedGateway is a stepper whose exports differ. The last one repeats, but app/busy gets a new version each time.

@@ -18,11 +18,11 @@ import (
 	"testing/iotest"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/plan"
-	"ringkv/gateway/record"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/plan"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // noon is now in the tests that play a gateway.

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/mirror"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/checkpoint"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/mirror"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/gateway/program/settings"
 )
 
 var promoteCommand = command{

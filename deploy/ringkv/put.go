@@ -13,15 +13,15 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"ringkv/deploy/internal/checkout"
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/input"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/moment"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
-	"ringkv/gateway/syntax"
+	"ringkv/deploy/ringkv/internal/checkout"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/input"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/syntax"
+	"ringkv/gateway/formats/timespec"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 var putCommand = command{
@@ -50,7 +50,7 @@ write failed, or if its outcome is unknown: the message says which.`,
 		p := putRun{query: url.Values{}, ask: yesFlag(flags)}
 		flags.Func("ttl", "delete the key after this `duration`, such as 30s, 12h or 7d; at least 10s",
 			func(text string) error {
-				ttl, err := moment.ParseDuration(text)
+				ttl, err := timespec.ParseDuration(text)
 				if err != nil {
 					return errors.New("want a duration with its unit, such as 30s, 12h or 7d")
 				}

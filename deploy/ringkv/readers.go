@@ -9,8 +9,8 @@ import (
 
 	"github.com/docker/go-units"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 var readersCommand = command{

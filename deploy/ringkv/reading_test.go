@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/settings"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/gateway/program/settings"
 )
 
 func TestEachCommandWithAResultHasJSON(t *testing.T) {

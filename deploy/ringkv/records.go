@@ -7,11 +7,11 @@ import (
 	"net/url"
 	"strings"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/keyname"
-	"ringkv/gateway/record"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/base/keyname"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file reads the records from which plans are made: with their versions, metadata and holders.

@@ -16,9 +16,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // Three nodes of release 0.4 ran as processes, with Consul:

@@ -18,8 +18,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // Two clusters of release 0.9 ran in withRegionsOf, each with one node. The source had -history-size 1MiB:

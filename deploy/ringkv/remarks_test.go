@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/internal/client"
+	"ringkv/deploy/ringkv/internal/client"
 )
 
 func TestRestoreWarnsOfTheSessionKeysInABackupOf04(t *testing.T) {

@@ -16,9 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/gateway/program/settings"
 )
 
 // lost is the status with which a script drops the connection, and 0 that with which it refuses one.

@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"strings"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/plan"
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/record"
-	"ringkv/gateway/settings"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/plan"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/protocol/record"
 )
 
 var rmCommand = command{

@@ -13,8 +13,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/rollout"
-	"ringkv/integration/tier"
+	"ringkv/gateway/formats/rollout"
+	"ringkv/integration/harness/tier"
 )
 
 // What the three machines of a fleet have had.

@@ -11,10 +11,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/internal/output"
-	"ringkv/deploy/internal/waves"
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/deploy/ringkv/internal/waves"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 )
 
 // serviceChecks asks Consul for the health of the machines of one service.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/readers"
-	"ringkv/hashring/poll"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/readers"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/tier"
 )
 
 func withFleet(t *testing.T, body func(f *fleet)) {

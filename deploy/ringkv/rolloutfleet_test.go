@@ -18,9 +18,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
-	"ringkv/hashring/poll"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
+	"ringkv/hashring/base/poll"
 	"ringkv/integration/inprocess"
 )
 

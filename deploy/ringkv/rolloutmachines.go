@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/deploy/internal/waves"
-	"ringkv/gateway/changeset"
+	"ringkv/deploy/ringkv/internal/waves"
+	"ringkv/gateway/formats/changeset"
 )
 
 // This file chooses the machines of a rollout, and refuses one that can't test its change.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/rollout"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/rollout"
+	"ringkv/hashring/base/machine"
 )
 
 // On a machine that a rollout has reached, the commands that only show keys are clients like any other. What the others

@@ -17,8 +17,8 @@ import (
 	"github.com/rivo/uniseg"
 	"golang.org/x/sys/unix"
 
-	"ringkv/deploy/internal/output"
-	"ringkv/hashring/machine"
+	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/hashring/base/machine"
 	"ringkv/integration/inprocess"
 )
 

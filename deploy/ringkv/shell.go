@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file is the part of completion that knows the syntax of bash and zsh: it splits a typed line, and

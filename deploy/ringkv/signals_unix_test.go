@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/internal/client"
+	"ringkv/deploy/ringkv/internal/client"
 )
 
 // Only a real process gets signals. Its standard output is a closed pipe, and it deletes more keys than it

@@ -14,11 +14,11 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/cluster"
+	"ringkv/gateway/monitor/health"
 )
 
 func TestStatus(t *testing.T) {
-	var now cluster.Status
+	var now health.Status
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if r.URL.Path == "/ring/owners" && r.URL.Query().Get("key") == "a b" {
@@ -29,16 +29,16 @@ func TestStatus(t *testing.T) {
 	}))
 	defer gateway.Close()
 	t.Setenv("RINGKV_GATEWAY", gateway.URL)
-	for level, want := range map[cluster.Level]int{cluster.Well: 0, cluster.Short: 1, cluster.Down: 2} {
-		now = cluster.Status{State: level, Summary: "The sentence.",
-			Nodes: []cluster.Node{{ID: "n1", State: "up", Zone: "z1"}}}
+	for level, want := range map[health.Level]int{health.Well: 0, health.Short: 1, health.Down: 2} {
+		now = health.Status{State: level, Summary: "The sentence.",
+			Nodes: []health.Node{{ID: "n1", State: "up", Zone: "z1"}}}
 		status, out, errs := ringkv("status")
 		if status != want || errs != "" || !strings.HasPrefix(out, "The sentence.\n") ||
 			!strings.Contains(out, "n1    up     z1") {
 			t.Errorf("%s: exit status %d, want %d\n%s%s", level, status, want, out, errs)
 		}
 		status, out, _ = ringkv("status", "-json")
-		var got cluster.Status
+		var got health.Status
 		if err := json.Unmarshal([]byte(out), &got); err != nil || status != want || got.State != level {
 			t.Errorf("%s as JSON: exit status %d, want %d, %v\n%s", level, status, want, err, out)
 		}
@@ -59,7 +59,7 @@ func TestStatus(t *testing.T) {
 func TestHTTPS(t *testing.T) {
 	gateway := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(cluster.Status{State: cluster.Well})
+		_ = json.NewEncoder(w).Encode(health.Status{State: health.Well})
 	}))
 	defer gateway.Close()
 	gateway.Config.ErrorLog = log.New(io.Discard, "", 0)

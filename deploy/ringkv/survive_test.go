@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/settings"
-	"ringkv/integration/tier"
+	"ringkv/gateway/program/settings"
+	"ringkv/integration/harness/tier"
 )
 
 // ringkv runs the program, and returns its exit status and what it prints.

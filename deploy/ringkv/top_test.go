@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 const busyReport = `{"seconds":10,"gateways":12,"silent":[],"requests_per_second":1840.4,"keys":[` +

@@ -16,9 +16,9 @@ import (
 	"github.com/docker/go-units"
 	"github.com/dustin/go-humanize"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/gateway/record"
-	"ringkv/gateway/room"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/formats/capacity"
+	"ringkv/hashring/protocol/record"
 )
 
 const (
@@ -52,11 +52,11 @@ func (v *value) String() string {
 }
 
 // room returns what the value takes on a node, if it is stored as text.
-func (v *value) room() room.Bytes {
+func (v *value) room() capacity.Bytes {
 	if v.tag == "" {
-		return room.Bytes{}
+		return capacity.Bytes{}
 	}
-	return room.Of(v.record).Plus(room.Bytes{Disk: v.size})
+	return capacity.Of(v.record).Plus(capacity.Bytes{Disk: v.size})
 }
 
 // compare returns what a key held at two events, and whether that is the same. The previews of long

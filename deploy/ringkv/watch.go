@@ -9,8 +9,8 @@ import (
 	"strings"
 	"syscall"
 
-	"ringkv/deploy/internal/client"
-	"ringkv/deploy/internal/output"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 var watchCommand = command{

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/record"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 )
 
 const (

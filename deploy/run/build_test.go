@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // fakeGo has 20 packages to compile, and ends its build with the commands in $THEN.

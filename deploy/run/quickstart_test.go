@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // The README's quick start works against the demo when it is pasted as a whole, and prints what the README says. It

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/integration/harness/clustertest"
 )
 
 // newConsul returns one that knows the token "app", which may write app/ and read doc/.

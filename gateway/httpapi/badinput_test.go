@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

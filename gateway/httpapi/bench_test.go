@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
 )
 
 // fixed answers every request at once, so that a benchmark measures the edge alone.

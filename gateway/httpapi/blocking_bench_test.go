@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/limits"
+	"ringkv/hashring/base/limits"
 )
 
 // BenchmarkWaiting says what a client costs that waits for a change. Its own end of the connection

@@ -12,8 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/limits"
-	"ringkv/gateway/limits/limitstest"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/base/limits/limitstest"
 )
 
 // waits answers when change is closed: with "changed", else "time up". /now answers at once.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestAChunkedBodyTakesMemoryAsItArrives(t *testing.T) {

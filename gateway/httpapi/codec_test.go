@@ -16,8 +16,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/clustertest"
 )
 
 // What a client escapes is what the coordinator is asked for, or refused: one decoding, no

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
 )
 
 // A tagList is the entity tags (ETags) of an If-Match or If-None-Match header.

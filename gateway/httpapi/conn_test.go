@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/clustertest"
 )
 
 // TestValuesAreNotTakenForErrors asks for values of which the part behind the first 4 KiB of the

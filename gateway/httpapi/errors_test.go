@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"ringkv/gateway/internal/holders"
+	"ringkv/gateway/core/lockholders"
 )
 
 func TestProblemBody(t *testing.T) {
@@ -20,7 +20,7 @@ func TestProblemBody(t *testing.T) {
 }
 
 func TestAWriteThatWaitsForASessionHasNoEffect(t *testing.T) {
-	err := fmt.Errorf("%w: %v", holders.ErrSessionUnknown, context.DeadlineExceeded)
+	err := fmt.Errorf("%w: %v", lockholders.ErrSessionUnknown, context.DeadlineExceeded)
 	if p := ProblemOf(err); p.Outcome != NotReady || p.Unknown || p.Detail != err.Error() {
 		t.Errorf("ProblemOf(%v) = %+v, want not_ready without an effect", err, p)
 	}

@@ -3,7 +3,7 @@ package httpapi
 import (
 	"time"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 // While a handler runs, net/http reads one byte from the connection, to learn whether the client hangs

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"ringkv/gateway/limits"
+	"ringkv/hashring/base/limits"
 )
 
 // This file bounds the memory for the head of a request: its path, query and headers. A head has at

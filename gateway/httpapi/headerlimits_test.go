@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/internal/allocs"
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/integration/harness/allocs"
+	"ringkv/integration/harness/clustertest"
 )
 
 // headRouter has /kv/, and a route that decodes its query as most do.

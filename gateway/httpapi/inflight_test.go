@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/integration/harness/clustertest"
 )
 
 // While one value takes all the room, others are refused at once, their bodies unread; then there

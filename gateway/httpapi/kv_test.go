@@ -14,9 +14,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/limits/limitstest"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/base/limits/limitstest"
+	"ringkv/integration/harness/clustertest"
 )
 
 // newTestRouter returns the routes of /kv/. Limits that are zero are those of a small gateway.
@@ -170,7 +171,7 @@ func TestErrorsOfTheCoordinator(t *testing.T) {
 		{refused(coordinator.ErrQuorumUnavailable, true), 503, "quorum_unavailable", "none", ""},
 		{refused(coordinator.ErrQuorumUnavailable, false), 503, "quorum_unavailable", "unknown",
 			""},
-		{refused(coordinator.ErrOverloaded, true), 503, "overloaded", "none", "1"},
+		{refused(limits.ErrOverloaded, true), 503, "overloaded", "none", "1"},
 		{refused(coordinator.ErrOutcomeUnknown, false), 504, "outcome_unknown", "unknown", ""},
 	}
 	for _, tt := range tests {

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"ringkv/gateway/limits"
+	"ringkv/hashring/base/limits"
 )
 
 // This file lets the large bodies of one client wait behind each other. Small requests never come here.

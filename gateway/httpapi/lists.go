@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/limits"
+	"ringkv/hashring/base/limits"
 )
 
 // This file lets one client's lists of a large folder wait behind each other. Hundreds at once would keep the nodes

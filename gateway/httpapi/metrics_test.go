@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestRequestsAreCounted(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/integration/harness/clustertest"
 )
 
 // Programs of this machine, and whoever is let in by the network, reach all keys. A page in a

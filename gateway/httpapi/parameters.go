@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/keyname"
+	"ringkv/hashring/base/keyname"
 )
 
 // foreignParameters are names that mean something elsewhere in ringkv: as a parameter of another route, as a field of

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/keyname"
+	"ringkv/hashring/base/keyname"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestParametersOfWrites(t *testing.T) {

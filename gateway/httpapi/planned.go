@@ -3,7 +3,7 @@ package httpapi
 import (
 	"net/http"
 
-	"ringkv/gateway/internal/guard"
+	"ringkv/gateway/auth/authz"
 )
 
 // A Read says which keys a request reads once.
@@ -15,7 +15,7 @@ type Read struct {
 }
 
 // StoreFor returns the store from which a request reads. That is stored, unless a rollout has reached the request's machine.
-func (r *Router) StoreFor(req *http.Request, stored *guard.Store, read Read) (*guard.Store, error) {
+func (r *Router) StoreFor(req *http.Request, stored *authz.Store, read Read) (*authz.Store, error) {
 	if r.AsMachine == nil {
 		return stored, nil
 	}

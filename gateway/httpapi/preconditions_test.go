@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/integration/harness/clustertest"
 )
 
 // The conditions of RFC 9110, 13.1.1 and 13.1.2, over a key whose value has the version versionA,

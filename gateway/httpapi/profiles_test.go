@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
 )
 
 func TestProfilesAreForLocalOperators(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/record"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/clustertest"
 )
 
 // versionA is the version by which clients know what putA writes. It is stored under a later one.

@@ -18,9 +18,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/limits"
-	"ringkv/gateway/limits/limitstest"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/base/limits/limitstest"
+	"ringkv/integration/harness/clustertest"
 )
 
 const testTimeout = 10 * time.Second

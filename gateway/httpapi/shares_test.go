@@ -15,9 +15,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/internal/clients"
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/limits"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/base/limits/clients"
+	"ringkv/integration/harness/clustertest"
 )
 
 // A sharedServer serves several clients over pipes, in fake time.

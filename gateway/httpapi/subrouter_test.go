@@ -8,9 +8,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestBelow(t *testing.T) {

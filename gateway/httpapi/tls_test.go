@@ -14,21 +14,21 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/identity"
-	"ringkv/gateway/internal/clustertest"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/auth/mtls"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/clustertest"
 )
 
 // takeTLS has a server take TLS.
 func takeTLS(t testing.TB) func(*http.Server) {
 	t.Helper()
-	own, err := identity.New()
+	own, err := mtls.New()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return func(s *http.Server) { s.TLSConfig = identity.Server(own, nil) }
+	return func(s *http.Server) { s.TLSConfig = mtls.Server(own, nil) }
 }
 
 // dialTLS connects by TLS over what wrap makes of the connection.
@@ -152,7 +152,7 @@ func TestTLSConnectionsMakeRoom(t *testing.T) {
 // A node answers a gateway that reads slowly. That takes longer than the node waits for one that
 // reads nothing.
 func TestAnAskerThatReadsSlowlyOverTLS(t *testing.T) {
-	own, err := identity.New()
+	own, err := mtls.New()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestAnAskerThatReadsSlowlyOverTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		links := wire.NewServer(wire.ServerOptions{Node: "n"}, answers{value})
 		server := NewServer(links, quiet())
-		server.TLSConfig = identity.Server(own, nil)
+		server.TLSConfig = mtls.Server(own, nil)
 		conns := make(chan net.Conn)
 		go func() { // ends with the bubble
 			_ = server.Serve(limitedTo(&pipeListener{conns: conns, closed: make(chan struct{})}, 8))

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/internal/clustertest"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestTTL(t *testing.T) {

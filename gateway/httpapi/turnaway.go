@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 // This file slows down the clients of blocking queries that find no place, since they ask again as soon as they have an

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/internal/interfaces"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/machine"
+	"ringkv/hashring/base/poll"
 )
 
 const (
@@ -28,18 +28,18 @@ func (p *Program) watchAddress(ctx context.Context) error {
 	case err != nil || !isTCP:
 		return nil
 	case p.Advertise == "" && listening.IP.IsUnspecified():
-		return awaitNewAddress(ctx, registered.Addr(), interfaces.Up)
+		return awaitNewAddress(ctx, registered.Addr(), machine.UpAddresses)
 	case !p.isNode || registered.Addr().IsLoopback():
 		return nil
 	}
-	return awaitLossOfNamedAddress(ctx, registered.Addr(), interfaces.Up)
+	return awaitLossOfNamedAddress(ctx, registered.Addr(), machine.UpAddresses)
 }
 
 // awaitLossOfNamedAddress is awaitNewAddress for an address that a flag names. It returns nil at once unless the host
 // has that address.
-func awaitLossOfNamedAddress(ctx context.Context, named netip.Addr, list func() ([]interfaces.Address, error)) error {
+func awaitLossOfNamedAddress(ctx context.Context, named netip.Addr, list func() ([]machine.Address, error)) error {
 	addrs, _ := list() // after an error, the address isn't known to be the host's
-	if !slices.ContainsFunc(addrs, func(a interfaces.Address) bool { return a.IP == named }) {
+	if !slices.ContainsFunc(addrs, func(a machine.Address) bool { return a.IP == named }) {
 		return nil
 	}
 	if err := awaitNewAddress(ctx, named, list); err != nil {
@@ -51,19 +51,19 @@ func awaitLossOfNamedAddress(ctx context.Context, named netip.Addr, list func() 
 // awaitNewAddress returns an error once the host has lacked the registered address for addressGrace, and has a
 // replacement: an address that it has gained since, or one on the same interface, as when the new address is added
 // first. Without a replacement, a restart would register the address of some bridge, or loopback, and stay there.
-func awaitNewAddress(ctx context.Context, registered netip.Addr, list func() ([]interfaces.Address, error)) error {
-	var before []interfaces.Address // the host's addresses when it last had the registered one
-	var own interfaces.Address
+func awaitNewAddress(ctx context.Context, registered netip.Addr, list func() ([]machine.Address, error)) error {
+	var before []machine.Address // the host's addresses when it last had the registered one
+	var own machine.Address
 	for seen := time.Now(); ctx.Err() == nil; poll.Pause(ctx, addressCheckEvery) {
 		addrs, err := list()
 		if err != nil { // the next check tries again
 			continue
 		}
-		if i := slices.IndexFunc(addrs, func(a interfaces.Address) bool { return a.IP == registered }); i >= 0 {
+		if i := slices.IndexFunc(addrs, func(a machine.Address) bool { return a.IP == registered }); i >= 0 {
 			seen, before, own = time.Now(), addrs, addrs[i]
 			continue
 		}
-		i := slices.IndexFunc(addrs, func(a interfaces.Address) bool {
+		i := slices.IndexFunc(addrs, func(a machine.Address) bool {
 			return a.IP.IsGlobalUnicast() && a.IP.Is4() == registered.Is4() &&
 				(a.Interface == own.Interface || !slices.Contains(before, a))
 		})

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/internal/interfaces"
+	"ringkv/hashring/base/machine"
 )
 
 func TestAProgramEndsOnlyIfItsAddressWasReplaced(t *testing.T) {
@@ -29,14 +29,14 @@ func TestAProgramEndsOnlyIfItsAddressWasReplaced(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
 			changes := time.Now().Add(time.Minute)
-			err := awaitNewAddress(ctx, netip.MustParseAddr("10.0.0.1"), func() (addrs []interfaces.Address, _ error) {
+			err := awaitNewAddress(ctx, netip.MustParseAddr("10.0.0.1"), func() (addrs []machine.Address, _ error) {
 				words := tt.before
 				if since := time.Since(changes); since >= 0 && since < tt.lasts {
 					words = tt.during
 				}
 				for _, word := range strings.Fields(words) {
 					name, ip, _ := strings.Cut(word, "=")
-					addrs = append(addrs, interfaces.Address{IP: netip.MustParseAddr(ip), Interface: name})
+					addrs = append(addrs, machine.Address{IP: netip.MustParseAddr(ip), Interface: name})
 				}
 				return addrs, nil
 			})
@@ -53,12 +53,12 @@ func TestANodeEndsIfTheMachineHasReplacedItsNamedAddress(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
 			began := time.Now()
-			err := awaitLossOfNamedAddress(ctx, netip.MustParseAddr(named), func() ([]interfaces.Address, error) {
+			err := awaitLossOfNamedAddress(ctx, netip.MustParseAddr(named), func() ([]machine.Address, error) {
 				ip := "10.0.0.1"
 				if time.Since(began) > time.Minute {
 					ip = "10.0.0.2"
 				}
-				return []interfaces.Address{{IP: netip.MustParseAddr(ip), Interface: "eth0"}}, nil
+				return []machine.Address{{IP: netip.MustParseAddr(ip), Interface: "eth0"}}, nil
 			})
 			if (err != nil) != ends || ends && !strings.Contains(err.Error(), "correct -advertise or -addr") {
 				t.Errorf("with the address %s: %v, want an error that names the flags: %v", named, err, ends)

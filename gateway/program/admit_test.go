@@ -16,8 +16,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/callers"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/peerauth"
 )
 
 // An aclSwitch is an access.Consul that denies everything while it has ACLs.
@@ -49,7 +49,7 @@ func startAdmitting(t *testing.T, trust string, consul *aclSwitch) *Program {
 	}
 	o := access.Options{Trust: p.Trust, Log: p.Log, Metrics: prometheus.NewRegistry()}
 	if consul != nil {
-		o.Consul, p.Callers = consul, callers.New(callers.Options{Log: p.Log})
+		o.Consul, p.Callers = consul, peerauth.New(peerauth.Options{Log: p.Log})
 	}
 	p.Access = access.New(o)
 	go func() { _ = p.Access.Run(t.Context()) }() // it never fails

@@ -1,6 +1,6 @@
 package program
 
-import "ringkv/gateway/limits"
+import "ringkv/hashring/base/limits"
 
 // Each connection takes a file descriptor. These shares, in percent of the process's limit of open
 // files, leave some free for the store, for Consul and for connections to nodes.

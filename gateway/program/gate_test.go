@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring"
-	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/consultest"
 )
 
 func TestNodesCountAsTheyWereLastSeen(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 )
 
 // Go treats only descriptors 1 and 2 specially, so the test runs itself as a process whose standard error is closed.

@@ -18,14 +18,14 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/callers"
-	"ringkv/gateway/identity"
-	"ringkv/gateway/internal/exposure"
-	"ringkv/gateway/settings"
+	"ringkv/gateway/auth/mtls"
+	"ringkv/gateway/auth/peerauth"
+	"ringkv/gateway/monitor/exposure"
+	"ringkv/gateway/program/settings"
 	"ringkv/hashring"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 	"ringkv/hashring/registry"
 )
 
@@ -37,7 +37,7 @@ func TestOnlyRegisteredNodesAreAsked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	p := &Program{Identity: new(identity.Identity),
+	p := &Program{Identity: new(mtls.Identity),
 		Source: &membership.Source{Members: new(poll.Latest[placement.Snapshot])}}
 	addr := listener.Addr().String()
 	named := false
@@ -55,16 +55,16 @@ func TestOnlyRegisteredNodesAreAsked(t *testing.T) {
 
 // For a minute, a node that was replaced is known beside the new one at its address.
 func TestTheKeyOfANodeThatReplacesAnother(t *testing.T) {
-	var keys []*identity.Identity
+	var keys []*mtls.Identity
 	for range 2 {
-		key, err := identity.New()
+		key, err := mtls.New()
 		if err != nil {
 			t.Fatal(err)
 		}
 		keys = append(keys, key)
 	}
 	own, node := keys[0], keys[1]
-	listener, err := tls.Listen("tcp", "127.0.0.1:0", identity.Server(node, nil))
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", mtls.Server(node, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestTheKeyOfANodeThatReplacesAnother(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	p := &Program{Identity: own, Callers: callers.New(callers.Options{Own: own.Hash,
+	p := &Program{Identity: own, Callers: peerauth.New(peerauth.Options{Own: own.Hash,
 		Memory: knows{own.Hash}, Log: slog.New(slog.DiscardHandler)}),
 		Source: &membership.Source{Members: new(poll.Latest[placement.Snapshot])}}
 	addr := listener.Addr().String()
@@ -99,7 +99,7 @@ func TestTheKeyOfANodeThatReplacesAnother(t *testing.T) {
 	}
 }
 
-// knows is a callers.Memory of one key.
+// knows is a peerauth.Memory of one key.
 type knows struct{ key string }
 
 func (k knows) Load() ([]byte, error) { return []byte(`{"nodes":["` + k.key + `"]}`), nil }
@@ -108,11 +108,11 @@ func (k knows) Save([]byte) error     { return nil }
 // Nodes look for the key of a new node at once, since Consul may be gone when that calls. If gateways
 // did so, too, each change would cost Consul the list of all gateways for every one of them.
 func TestWhoAsksConsulWhenANodeChanges(t *testing.T) {
-	own, err := identity.New()
+	own, err := mtls.New()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, memory := range map[string]callers.Memory{"a gateway": nil, "a node": knows{own.Hash}} {
+	for name, memory := range map[string]peerauth.Memory{"a gateway": nil, "a node": knows{own.Hash}} {
 		synctest.Test(t, func(t *testing.T) {
 			agent := &agent{key: own.Hash}
 			client, err := api.NewClient(&api.Config{HttpClient: &http.Client{Transport: agent}})

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
 )
 
 // TestAPartThatFailsEndsAll: what began last ends first, and the program says what was wrong.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/internal/slowness"
-	"ringkv/hashring/poll"
+	"ringkv/gateway/monitor/slowness"
+	"ringkv/hashring/base/poll"
 )
 
 // consulProbeEvery is how often one node of the cluster times a read in Consul.

@@ -13,15 +13,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/callers"
+	"ringkv/gateway/auth/peerauth"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/internal/status"
 	"ringkv/gateway/program"
-	"ringkv/gateway/settings"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/program/settings"
+	"ringkv/gateway/server/internal/status"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/protocol/wire"
 )
 
 func TestRoutesThatShowTheGateway(t *testing.T) {
@@ -127,10 +127,10 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	g.Draining.Store(false)
 	source.Members = new(poll.Latest[placement.Snapshot])
 	source.Members.Publish(&placement.Snapshot{Members: []placement.Member{{Key: "its key"}}})
-	listed := func(context.Context) ([]callers.Entry, bool, error) {
-		return []callers.Entry{{Key: "own key"}}, true, nil
+	listed := func(context.Context) ([]peerauth.Entry, bool, error) {
+		return []peerauth.Entry{{Key: "own key"}}, true, nil
 	}
-	g.Callers = callers.New(callers.Options{Own: "own key", Log: quiet, List: listed})
+	g.Callers = peerauth.New(peerauth.Options{Own: "own key", Log: quiet, List: listed})
 	check("before Consul lists it", map[string]answer{
 		"/readyz":       {503, "service:write on ringkv-gateway"},
 		"/health-check": {503, "service:write on ringkv-gateway"},

@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/internal/cached"
-	"ringkv/gateway/internal/status"
-	"ringkv/gateway/nodeclient"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/server/internal/status"
 	"ringkv/hashring"
+	"ringkv/hashring/base/cached"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file finds the nodes that the gateway can't use, and tells its own faults from those that all gateways share. It

@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 // memoryLimitInterval is how soon a running gateway notices a new limit.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
 )
 
 func TestAGatewayThatHasEndedIsNotAsked(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"log/slog"
 
 	"ringkv/gateway/program"
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 )
 
 // Start parses the arguments of kvgateway, and returns the function that runs it on m until its context is done. For -h

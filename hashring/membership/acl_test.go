@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/harness/consultest"
 )
 
 func TestRealConsulWithACLs(t *testing.T) {

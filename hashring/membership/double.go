@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // This file makes a node that runs twice serve once. A double is a second process with the ID and the disk of a

@@ -15,8 +15,8 @@ import (
 	"go.uber.org/goleak"
 
 	"ringkv/hashring"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

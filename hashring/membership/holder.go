@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // This file leaves an ID with its holder while a namesake is registered: see namesake.go. The holder is then probed each

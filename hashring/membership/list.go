@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // listService stands for the service in the ID of a cluster without Consul.

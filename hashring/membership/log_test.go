@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"ringkv/hashring"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 func TestTheLogTellsOfNodesAndQuorums(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"ringkv/hashring"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // Each row is a state of the world, and what is known of the nodes once they were asked. The rows

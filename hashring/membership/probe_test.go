@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"ringkv/hashring"
-	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/consultest"
 )
 
 // serve returns a node that answers its health check with h.

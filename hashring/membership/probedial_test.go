@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
 	"ringkv/hashring/placement"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"sync"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // This file finds out, before a program registers, whether the cluster in Consul runs out of its reach. That is how a

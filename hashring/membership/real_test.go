@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/harness/consultest"
 )
 
 // enlist registers a node that serves, with an HTTP check that the agent runs that often.

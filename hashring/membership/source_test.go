@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/hashring/membership/consultest"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
+	"ringkv/integration/harness/consultest"
 
 	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/harness/consultest"
 )
 
 // A program that has never heard from Consul names the error, and the setting that helps.

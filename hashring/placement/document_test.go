@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // list returns nodes named by the words of ids, each "id" or "id/disk", of weight 1.

@@ -13,7 +13,7 @@ type Member struct {
 	hashring.Member
 	Addr     string // host:port that gateways and peers dial
 	Disk     string // identity of its data directory, empty where it is not known
-	Key      string // hash of its key for TLS, empty if it has none: see package identity
+	Key      string // hash of its key for TLS, empty if it has none: see package mtls
 	Replicas int    // copies of each key it was started with, 0 where it is not known
 	Wire     int    // newest version of the wire protocol that it offers, 0 where it is not known
 	Cluster  string // ID of its cluster; empty for a new node, and while its placement has none

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/membership"
-	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
+	"ringkv/integration/harness/consultest"
 )
 
 const service = "ringkv-node"

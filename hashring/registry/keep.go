@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 // keep sends heartbeats until ctx is done. It waits longer after each failure in a row.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // These tests allow no failed request. So they don't run in parallel with others, which could starve the pods of CPU.

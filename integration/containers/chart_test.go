@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // The chart's pods keep their keys through an update and a reinstallation, beside a Consul with ACLs and TLS and

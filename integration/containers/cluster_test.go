@@ -17,8 +17,8 @@ import (
 	"github.com/testcontainers/testcontainers-go"
 	networks "github.com/testcontainers/testcontainers-go/network"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // A Cluster is Consul, nodes n1, n2 and so on, and gateways g1, g2 and so on. Its methods are what

@@ -20,8 +20,8 @@ import (
 	inside "github.com/testcontainers/testcontainers-go/exec"
 	networks "github.com/testcontainers/testcontainers-go/network"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // debianDockerfile lets root log in from each machine to each, and puts the package into root's home.

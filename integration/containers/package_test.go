@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // The Debian package from its installation to its end, and in place of released ones, on a machine that has nothing

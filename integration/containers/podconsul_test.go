@@ -18,7 +18,7 @@ import (
 	networks "github.com/testcontainers/testcontainers-go/network"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/testcontainers/testcontainers-go"
 	networks "github.com/testcontainers/testcontainers-go/network"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 // createIPv6Network gives pods the addresses that they have on EKS with IPv6: a global IPv6 address, and a link-local

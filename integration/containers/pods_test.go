@@ -19,8 +19,8 @@ import (
 	networks "github.com/testcontainers/testcontainers-go/network"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
 )
 
 // podTimeout bounds each wait for a pod. Only a hang exceeds it, or a node that waits out its -stop-wait.

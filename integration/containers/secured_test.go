@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // agentConfig is that of a Consul agent that speaks only TLS, wants client certificates, and denies whatever

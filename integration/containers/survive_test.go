@@ -8,8 +8,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The zero load.Promise is the one of README.md. Nothing is lost, one request in a thousand may

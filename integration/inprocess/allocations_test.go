@@ -8,8 +8,8 @@ import (
 	"runtime"
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // Rates are too noisy to show that a request has become a few percent more costly, and allocations are not. The limits are

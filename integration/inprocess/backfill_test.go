@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/integration/inprocess"
 )
 
@@ -21,7 +21,7 @@ func storeAndDelete(t *testing.T, c *inprocess.Cluster) *deletedKeys {
 	t.Helper()
 	d := &deletedKeys{Cluster: c, keys: inprocess.NumberedKeys("past/", 100, "old")}
 	c.Store(t, "g1", d.keys)
-	time.Sleep(past.Skew)
+	time.Sleep(asof.Skew)
 	d.then = time.Now()
 	time.Sleep(time.Second)
 	for key := range d.keys {

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"runtime"
 
-	"ringkv/gateway/nodeclient"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 // StallBackfills holds the nodes' queries for history until the test calls resume. It stands for a large history.

@@ -32,7 +32,7 @@ var sampleRequests = map[string]string{
 // For each boolean parameter of openapi.yaml, false is the same as leaving it out, true is the same as no value, and
 // anything else is refused.
 func TestBooleanParameters(t *testing.T) {
-	doc, err := openapi3.NewLoader().LoadFromFile("../../gateway/internal/openapi/openapi.yaml")
+	doc, err := openapi3.NewLoader().LoadFromFile("../../gateway/handlers/openapi/openapi.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

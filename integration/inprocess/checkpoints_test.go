@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/checkpoint"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // postStep sends a step that creates some keys to g1. If it succeeds, at gets its new version.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
 )
 
 func TestAKilledProgramLeavesItsFilesAsTheyWere(t *testing.T) {

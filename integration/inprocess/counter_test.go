@@ -3,9 +3,9 @@ package inprocess_test
 import (
 	"testing"
 
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // Once a rebalance is over, each conditional write has a known outcome again.

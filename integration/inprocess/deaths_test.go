@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // This file crosses each planned change of the placement with each of its phases, each kind of node, and each way to die.

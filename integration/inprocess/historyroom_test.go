@@ -8,9 +8,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/aged"
+	"ringkv/integration/harness/aged"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // History takes nineteen twentieths of its limit, and the current values take several times as much.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // Keys maps keys to their values.

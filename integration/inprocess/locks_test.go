@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/fakeconsul"
+	"ringkv/integration/harness/fakeconsul"
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // Only the cluster's own Consul can say that a session has ended.

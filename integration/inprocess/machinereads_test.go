@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
 	"ringkv/gateway/client"
-	"ringkv/gateway/rollout"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/rollout"
 	"ringkv/integration/inprocess"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
 	node "ringkv/node/server"
 )
 

@@ -20,9 +20,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/oracle"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/oracle"
 )
 
 var (

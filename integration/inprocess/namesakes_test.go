@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"ringkv/hashring/membership"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // A secondInstallation has the nodes x1 to x3, with the IDs n1 to n3, and the gateway g2.

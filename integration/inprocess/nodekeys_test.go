@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/node/stopped"
+	"ringkv/node/offline"
 )
 
 // Nodes with and without -trust any work together, and all have keys. A node that restarts without Consul knows the
@@ -73,7 +73,7 @@ func TestNodesAreSecuredOneByOne(t *testing.T) {
 		}
 		c.Stop(t, "n1")
 		c.Stop(t, "n3")
-		kept, err := stopped.Open([]string{c.NodeData("n1"), c.NodeData("n3")})
+		kept, err := offline.Open([]string{c.NodeData("n1"), c.NodeData("n3")})
 		if err != nil {
 			t.Fatalf("read the data directories: %v", err)
 		}

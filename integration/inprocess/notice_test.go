@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // The limits are those of deploy/docs/architecture.md.

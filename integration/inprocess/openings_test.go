@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/cluster"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // The status and the metric name an open program for as long as it leaves the cluster open, and the state stays well.
@@ -28,7 +28,7 @@ func TestTheStatusNamesOpenPrograms(t *testing.T) {
 			load.Eventually(t, 2*time.Minute, "the status has "+want, func() error {
 				time.Sleep(5 * time.Second) // fake time
 				s := statusOf(t, c)
-				if !strings.HasPrefix(fmt.Sprint(s.Open), want) || !strings.Contains(s.Text(), remedy) || s.State != cluster.Well {
+				if !strings.HasPrefix(fmt.Sprint(s.Open), want) || !strings.Contains(s.Text(), remedy) || s.State != health.Well {
 					return fmt.Errorf("it has %v:\n%s", s.Open, s.Text())
 				}
 				return nil

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // An ordeal is a cluster that must serve all keys whenever the test waits, and keep each write in its history.

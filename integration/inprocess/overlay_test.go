@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/changeset"
-	"ringkv/gateway/record"
-	"ringkv/gateway/rollout"
+	"ringkv/gateway/formats/changeset"
+	"ringkv/gateway/formats/rollout"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // The past is what clients were told, though compaction has replaced most files since. After an
@@ -30,7 +30,7 @@ func TestThePastIsWhatItWas(t *testing.T) {
 }
 
 func readAndUndoDiary(t *testing.T, c *inprocess.Cluster, rng *rand.Rand) {
-	time.Sleep(past.Skew)
+	time.Sleep(asof.Skew)
 	began := time.Now()
 	exportAt(t, c, began)
 	all := writeDiary(t, c, rng)
@@ -199,7 +199,7 @@ func replaceNodesUnderThePast(t *testing.T, c *inprocess.Cluster) {
 		}
 	}
 	put("old")
-	time.Sleep(past.Skew)
+	time.Sleep(asof.Skew)
 	then := time.Now()
 	put("new")
 	for i, id := range c.Nodes() {

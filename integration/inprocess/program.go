@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
 )
 
 // ErrKilled is the result of a program that was killed, or has killed itself.

@@ -13,10 +13,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/rollout"
+	"ringkv/gateway/formats/rollout"
 	"ringkv/hashring"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 	"ringkv/node/replica"
 	"ringkv/node/store/datadir"
 	"ringkv/node/store/jsonstore"

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
@@ -58,7 +58,7 @@ func TestErasedValuesOfARelease(t *testing.T) {
 // Both keys have the transaction's result in their own history, so no request of a client would read the decision.
 func TestAnErasedDecisionOfARelease(t *testing.T) {
 	withErasedStore(t, func(t *testing.T, s *jsonstore.Store) {
-		query := past.Query{Prefix: record.DecisionPrefix, To: record.At(time.Now()), Values: true, Most: 10}
+		query := asof.Query{Prefix: record.DecisionPrefix, To: record.At(time.Now()), Values: true, Most: 10}
 		lines, _, err := s.Past(t.Context(), query, func(int) store.Counts { return store.Counts{} })
 		if err != nil || len(lines) == 0 {
 			t.Fatalf("history has the decisions %+v (%v), want one", lines, err)
@@ -78,12 +78,12 @@ func TestLostHistoryOfARelease(t *testing.T) {
 		c.startAll()
 		var status struct {
 			Since time.Time `json:"history_since"`
-			Loss  past.Loss `json:"history_loss"`
+			Loss  asof.Loss `json:"history_loss"`
 		}
 		reply := c.Client.Do(t.Context(), "GET", c.Address(t, "n1"), "/status", nil)
 		err := json.Unmarshal([]byte(reply.Text), &status)
 		lostUntil := time.Date(2027, 1, 1, 12, 4, 5, 256e6, time.UTC)
-		if err != nil || status.Loss.Cause != past.LostFile || !status.Since.Equal(lostUntil) {
+		if err != nil || status.Loss.Cause != asof.LostFile || !status.Since.Equal(lostUntil) {
 			t.Errorf("the node reports %+v (%v), want a lost file, and history since %v", status, err, lostUntil)
 		}
 	})

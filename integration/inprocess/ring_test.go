@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/membership"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/oracle"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/oracle"
 )
 
 // idleRate is the rate of a load while the cluster only waits for a timer.

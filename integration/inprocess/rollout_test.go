@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // /in-sync follows a cluster through its first start, a restart of all nodes, a node with an empty volume, and a node

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // Computing takes no fake time, so this tests what a runaway holds. Package processes tests what it costs.

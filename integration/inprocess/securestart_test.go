@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
 )
 
 // awaitSyncPage waits until a node's /in-sync has a status and a text.

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // SkewedCoordinator returns the part of a gateway that reads and writes keys, with a clock that is ahead by offset. The

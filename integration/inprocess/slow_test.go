@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/cluster"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 // No client sends a request, so the nodes' pings have to find the fault.
@@ -18,7 +18,7 @@ func TestAFlappingNodeIsNamedAndAFarOneIsNot(t *testing.T) {
 	inprocess.Test(t, inprocess.Options{Gateways: 3, Zones: far}, func(t *testing.T, c *inprocess.Cluster) {
 		expect := func(want string) {
 			t.Helper()
-			var s cluster.Status
+			var s health.Status
 			err := c.Client.Ask(t, c.Address(t, "g1"), "/cluster", &s)
 			named := ""
 			for _, f := range s.Slow {

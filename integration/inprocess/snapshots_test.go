@@ -15,10 +15,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 	"ringkv/node/highwater"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // twoRounds is long enough for two rounds of anti-entropy.

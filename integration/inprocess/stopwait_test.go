@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 const stopWait = 100 * time.Second

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // This file makes a Cluster a load.Target, and waits for its states.

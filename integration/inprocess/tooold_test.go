@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/inprocess"
 )
 

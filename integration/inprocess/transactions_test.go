@@ -14,10 +14,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
 )
 
 // While a node joins and another one restarts, no request fails, each folder is listed in full only a

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"ringkv/hashring"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
-	"ringkv/integration/tier"
 )
 
 func TestAnIdleClusterSendsLittleBetweenZones(t *testing.T) {

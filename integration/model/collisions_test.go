@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file is about writes that get the same index: see record/collision.go. Only its own scenes have those rules.

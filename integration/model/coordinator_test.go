@@ -1,8 +1,8 @@
 package model
 
 import (
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
 )
 
 type kind string

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file is how a gateway finds out what became of a write that lost a race. lineage.Log and

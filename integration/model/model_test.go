@@ -3,8 +3,8 @@ package model
 import (
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
-	"ringkv/integration/tier"
 )
 
 var seeds = runner.New(20_000, len(scenes))

@@ -3,7 +3,7 @@ package model
 import (
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/model/runner"
 )
 

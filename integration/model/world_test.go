@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // A world is some nodes and gateways, the key k, and the messages between them. In each step it

@@ -17,11 +17,11 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/consulkv/kvtest"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/fakeconsul"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/fakeconsul"
+	"ringkv/integration/harness/kvtest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // appRules are those of a program that uses ringkv.

@@ -24,7 +24,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 const (

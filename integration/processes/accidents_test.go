@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The nodes of these tests have default flags, and disks on which the data matters. On a large disk, history never
@@ -88,7 +88,7 @@ func newSizedClusterOf(t *testing.T, nodes, diskBytes int) *sizedCluster {
 	t.Helper()
 	_, data := smallDisks(t, fmt.Sprint(diskBytes), "n1", "n2", "n3", "n4", "n5", "n6")
 	c := NewCluster(t, Options{Nodes: nodes, Data: data})
-	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })
 	return &sizedCluster{Cluster: c, ledger: newWriteLedger(c), diskBytes: diskBytes, slotBytes: c.storeStatusOf(t, "n1").LiveBytes}
 }
 

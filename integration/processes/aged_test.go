@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/aged"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/aged"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // agedData returns Options.Data for a cluster that has had a workload until end.

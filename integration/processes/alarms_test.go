@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Prometheus, set up as the manual says, scrapes programs while they are killed. Alarms, the status
@@ -46,23 +46,23 @@ func TestAlarms(t *testing.T) {
 	p.await(t)
 
 	c.Kill(t, "n4", "n5")
-	c.awaitStatus(t, cluster.Down, "n4", "n5")
+	c.awaitStatus(t, health.Down, "n4", "n5")
 	p.await(t, "RingkvKeysUnavailable", "RingkvNodeDown")
 
 	c.Stop(t, "g1")
 	p.await(t, "RingkvNoGateway", "RingkvNodeDown")
 	c.Start(t, "g1") // it has never seen the two nodes
-	c.awaitStatus(t, cluster.Down, "n4", "n5")
+	c.awaitStatus(t, health.Down, "n4", "n5")
 	p.await(t, "RingkvKeysUnavailable", "RingkvNodeDown")
 
 	c.Start(t, "n4")
-	c.awaitStatus(t, cluster.Well, "n5")
+	c.awaitStatus(t, health.Well, "n5")
 	p.await(t, "RingkvNodeDown")
 
 	if out, err := c.Operate(t, "n1", "remove", "-yes", "n5"); err != nil {
 		t.Fatalf("give up n5: %v: %s", err, out)
 	}
-	c.awaitStatus(t, cluster.Well)
+	c.awaitStatus(t, health.Well)
 	p.await(t)
 
 	c.Kill(t, "g1")
@@ -71,12 +71,12 @@ func TestAlarms(t *testing.T) {
 
 // awaitStatus waits until the status has a level, lists exactly these nodes as evicted, and agrees
 // with reads on whether keys are served.
-func (c *Cluster) awaitStatus(t *testing.T, level cluster.Level, evicted ...string) {
+func (c *Cluster) awaitStatus(t *testing.T, level health.Level, evicted ...string) {
 	t.Helper()
 	gateway := c.Address(t, "g1")
 	what := fmt.Sprintf("the status is %s, with %v evicted", level, evicted)
 	load.Eventually(t, patience, what, func() error {
-		var s cluster.Status
+		var s health.Status
 		if err := c.client.Ask(t, gateway, "/cluster", &s); err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ func (c *Cluster) awaitStatus(t *testing.T, level cluster.Level, evicted ...stri
 		for i := 0; i < 100 && !failed; i++ {
 			failed = c.client.Get(t.Context(), gateway, fmt.Sprint("none", i)).Status != 404
 		}
-		if failed != (level == cluster.Down) {
+		if failed != (level == health.Down) {
 			return fmt.Errorf("a read has failed: %v, and it says:\n%s", failed, s.Text())
 		}
 		return nil

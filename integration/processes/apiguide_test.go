@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // followAPIGuide runs the commands of the API guide at a gateway that has no keys below app/, and compares their output.

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/aged"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/aged"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // All nodes' reads fail for some seconds, as on shared storage, during a backup. A client meanwhile asks for the log, which

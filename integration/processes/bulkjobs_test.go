@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // keyMemoryOf returns how much of a node's memory for keys is used, and its size.

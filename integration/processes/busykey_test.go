@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 const (

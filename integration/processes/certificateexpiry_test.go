@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // writeChain writes a key and a chain with these expiry times into one file. Each certificate lasts for a year.
@@ -75,12 +75,12 @@ func TestExpiringCertificatesAreReported(t *testing.T) {
 	awaitTodos := func(gateway string, want ...string) {
 		t.Helper()
 		load.Eventually(t, patience, fmt.Sprintf("the status of %s has %q", gateway, want), func() error {
-			var s cluster.Status
+			var s health.Status
 			if err := c.client.Ask(t, c.Address(t, gateway), "/cluster", &s); err != nil {
 				return err
 			}
 			text := s.Text()
-			matches := s.State == cluster.Well && strings.Count(text, "certificate of") == len(want)
+			matches := s.State == health.Well && strings.Count(text, "certificate of") == len(want)
 			for _, line := range want {
 				matches = matches && strings.Contains(text, line)
 			}

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/checkpoint"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // nextStep returns the body of a request that replaces this version of app/'s checkpoint, and creates some keys.

@@ -24,9 +24,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 const day = 24 * time.Hour

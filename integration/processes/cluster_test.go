@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
 )
 
 // patience is for one step, on a machine with other work to do.

@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // These names and addresses exist only in the test's own network and mounts.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // runCounters has clients of all gateways increment one key. Each write is told whether it took effect,

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Somebody, or a bad disk, changes the files of a dead node. Either the node refuses to start, and
@@ -151,7 +151,7 @@ func (c *Cluster) expectUnrepaired(t *testing.T, cause string) {
 		for _, id := range c.Nodes() { // a node notices damage when it reads the record
 			c.client.Local(t.Context(), c.Address(t, id), "damaged")
 		}
-		var s cluster.Status
+		var s health.Status
 		if err := c.client.Ask(t, gateway, "/cluster", &s); err != nil {
 			return err
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/tier"
 )
 
 // Consul's clients follow the redirect from dc2 to dc1 with their body, and with a token that only dc1 knows.

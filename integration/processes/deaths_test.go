@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // storeAndDelete leaves 200 keys below gone/ only in the history. undo brings them back, and checks them.
@@ -64,7 +64,7 @@ func TestAnAutoscalingGroupReplacesAllMachines(t *testing.T) {
 		c.expectHandoff(t, successor)
 		c.Kill(t, old)
 		c.Forget(old)
-		c.awaitState(t, cluster.Well, old+" is down, and was taken out")
+		c.awaitState(t, health.Well, old+" is down, and was taken out")
 		c.awaitInSync(t)
 	}
 	stop()
@@ -121,13 +121,13 @@ func TestTheStatusNamesDisksWithoutInodes(t *testing.T) {
 		}
 		return nil
 	})
-	c.awaitState(t, cluster.Down, "too many nodes refuse writes", "fails to write", "no space left", "free inodes")
+	c.awaitState(t, health.Down, "too many nodes refuse writes", "fails to write", "no space left", "free inodes")
 	c.awaitOK(t, "GET", "g1", "/kv/kept/0", "")
 	for _, dir := range mounts {
 		if err := os.RemoveAll(filepath.Join(dir, "other")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c.awaitState(t, cluster.Well, "One node may fail")
+	c.awaitState(t, health.Well, "One node may fail")
 	c.put(t, "new", junkValue)
 }

@@ -19,9 +19,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/oracle"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 )
 
 // oneInTrouble is for faults that the README makes no promise about, at one node of three.

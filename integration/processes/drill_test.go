@@ -15,10 +15,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
-	"ringkv/integration/oracle"
-	"ringkv/integration/tier"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 )
 
 // An operator runs ringkv's commands in random order, while clients work in the same folders, programs

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 // This file has the drill's steps for rm -r, cp and mv. Each goes on with the undo that its command prints.
@@ -121,7 +121,7 @@ func (d *drill) changeAndUndo(c drillCommand, folders ...string) bool {
 		}}
 	for _, folder := range folders {
 		d.work(folder, clientsWithoutBank, 1)
-		if result.began.Before(d.historyBegin(folder).Add(2 * past.Skew)) {
+		if result.began.Before(d.historyBegin(folder).Add(2 * asof.Skew)) {
 			undo.refusal += "|doesn't reach that far back"
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // A drillClient does one thing in a folder, repeats it until it is acknowledged, and tells the model.

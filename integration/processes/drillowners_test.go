@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // This file has the steps of the drill that take keys from their store without a move.

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/integration/load"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/load"
 )
 
 // A drillStep is something that the operator does. take reports whether it has had an effect.
@@ -119,7 +119,7 @@ func (d *drill) undoTo(to drillSnapshot, folder string, atomic bool) bool {
 	}
 	if d.isConsuls(folder) {
 		c.refusal = "Consul"
-	} else if to.time.Before(d.historyBegin(folder).Add(2 * past.Skew)) {
+	} else if to.time.Before(d.historyBegin(folder).Add(2 * asof.Skew)) {
 		c.refusal = "doesn't reach that far back"
 	}
 	return d.carryOut(c)

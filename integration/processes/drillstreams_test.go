@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/stream/streamtest"
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
+	"ringkv/gateway/handlers/stream/streamtest"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
 )
 
 // A drillStream keeps a copy of one folder throughout the drill, and resumes at any gateway when its stream ends.

@@ -19,10 +19,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 const (

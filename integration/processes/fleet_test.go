@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/wire"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Nodes that may open 200 files have room for 59 or 60 gateways.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 var folderKeys = flag.Int("keys", 20_000, "`number` of keys in BenchmarkFolder")
@@ -23,7 +23,7 @@ var folderKeys = flag.Int("keys", 20_000, "`number` of keys in BenchmarkFolder")
 //	go test -tags integration ./integration/processes -run '^$' -bench Folder -benchtime 1x -timeout 0 -args -keys 200000
 func BenchmarkFolder(b *testing.B) {
 	cluster := NewCluster(b, Options{Gateways: 1})
-	cluster.waitForPast(b, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	cluster.waitForPast(b, func(since time.Time) bool { return time.Since(since) > asof.Skew })
 	gateway := cluster.Address(b, "g1")
 	ringkv := func(b *testing.B, input []byte, line string) (peakMiB float64) {
 		cmd := exec.CommandContext(b.Context(), program("ringkv"), append(strings.Fields(line), "-gateway", gateway)...)

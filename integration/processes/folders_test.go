@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
 )
 
 const (

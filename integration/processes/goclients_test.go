@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // A client that oapi-codegen makes from openapi.yaml can call each operation. ../clients/generated has the calls.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
 )
 
 // The clients of TestUpgrade that hold locks and commit transactions from before its first step until

@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/membership"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // nodeService is the default of -service.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // These tests hold the nodes' count of their memory against real limits.
@@ -93,7 +93,7 @@ func (c *Cluster) grow(t *testing.T, way wayToGrow, name func(int) string, count
 	return stopped.Load()
 }
 
-func (c *Cluster) reportOf(t *testing.T, id string) (r cluster.Report, percentUsed int64) {
+func (c *Cluster) reportOf(t *testing.T, id string) (r health.Report, percentUsed int64) {
 	if err := c.client.Ask(t, c.Address(t, id), "/status", &r); err != nil {
 		t.Fatal(err)
 	}

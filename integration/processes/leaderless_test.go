@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // cutFromPeers drops the Raft and gossip packets of a server until the test ends.

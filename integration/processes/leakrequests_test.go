@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file sends the requests of TestNoRouteLeaksDeniedKeys, inspects their responses, and groups what it finds.

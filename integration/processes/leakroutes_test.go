@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file has an entry for each route of gateways and nodes. A new route needs one here.

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 var leaksOf = flag.String("leaks-of", "", "`directory` with the kvnode and kvgateway that "+

@@ -15,10 +15,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/record"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
 )
 
 // This file has the tokens and names of TestNoRouteLeaksDeniedKeys, and gives each route something to leak.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
 )
 
 // acquireAnew has a new session acquire a key, as soon as that is free.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Links are cut one by one, and one way too.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 func TestListsNeedKeyListIfConsulRequiresIt(t *testing.T) {

@@ -23,8 +23,8 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/identity"
-	"ringkv/integration/load"
+	"ringkv/gateway/auth/mtls"
+	"ringkv/integration/harness/load"
 )
 
 // Locks and conditional writes hold their promises when clients of three gateways contend.
@@ -306,11 +306,11 @@ func decrypted(caller net.Conn, data string) net.Conn {
 		return conn
 	}
 	text, _ := os.ReadFile(filepath.Join(data, "tls.key")) // Parse fails too
-	key, err := identity.Parse(text)
+	key, err := mtls.Parse(text)
 	if err != nil {
 		return conn // the caller's handshake fails, and the cluster never gets whole
 	}
-	return tls.Server(conn, identity.Server(key, nil))
+	return tls.Server(conn, mtls.Server(key, nil))
 }
 
 func (l *delayingLink) forward(to, from net.Conn) {

@@ -23,8 +23,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // flood sends a GET many times. It pipelines the requests, so that the client doesn't limit their rate.

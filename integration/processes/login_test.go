@@ -17,9 +17,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // newJWTMethod adds the auth method ci to Consul, and returns a function that logs a team in with the role of its name.

@@ -80,7 +80,7 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 var (

@@ -21,10 +21,10 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/consulkv/kvtest"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/kvtest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/highwater"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/process"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/tier"
 )
 
 // The drill of mirror.md works when its blocks are pasted into one Bash, and prints what the page says. Only the two

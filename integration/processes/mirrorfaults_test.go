@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Two mirrors, their gateways and the link are killed in random order, while the source commits transactions.

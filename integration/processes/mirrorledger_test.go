@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // A ledger is a subfolder of app/ whose keys follow from its count of transactions. Each transaction raises the count,

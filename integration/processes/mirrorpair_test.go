@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/deploy/relay"
-	"ringkv/gateway/checkpoint"
-	"ringkv/integration/load"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/relay"
 )
 
 // This file has what the tests and the benchmark of ringkv mirror share.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/load"
-	"ringkv/integration/oracle"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 )
 
 // Three faults of any kind come at any time, one into the other. Then all is mended and judged.

@@ -23,9 +23,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/process"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // drainTime is how long a mover waits for writes that are in flight.

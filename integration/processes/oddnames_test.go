@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/harness/consultest"
 )
 
 // Names that mean something else in a path move in both directions, also in a folder that is read in pieces.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
 )
 
 const (

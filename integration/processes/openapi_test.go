@@ -18,9 +18,9 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 
-	"ringkv/gateway/checkpoint"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The description in /openapi.json has every route of a gateway, and every field of their responses.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // An openCluster is a cluster of the last release without -trust. Its programs and clients aren't local to each other.

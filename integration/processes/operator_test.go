@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // This file has what an operator does and looks at in identity_test.go and clocks_test.go.

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/browser"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/browser"
+	"ringkv/integration/harness/tier"
 )
 
 // An operator looks at the page of a gateway while a node dies, and edits a key that a colleague

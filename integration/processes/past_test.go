@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Every mix of today's programs and those of the last release gives the same export of a time, and the same log.
@@ -20,7 +20,7 @@ func TestThePastIsTheSameAcrossReleases(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t)})
-	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })
 	send := func(gateway, method, path string, body *string, headers ...string) string {
 		t.Helper()
 		r := c.client.Do(t.Context(), method, c.Address(t, gateway), path, body, headers...)
@@ -58,7 +58,7 @@ func TestThePastIsTheSameAcrossReleases(t *testing.T) {
 
 // exportThePast gives `consul kv export` an address with a time, and imports what it prints.
 func (c *Cluster) exportThePast(t *testing.T) {
-	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })
 	gateway := "http://" + c.Address(t, "g1")
 	s := shell{T: t, c: c}.with("CONSUL="+consulProgram(t), "CONSUL_HTTP_ADDR="+gateway)
 	c.put(t, "past/k", "old")

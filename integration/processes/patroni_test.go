@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The values are the member's name, its directory, its gateway, the addresses of its API and of its

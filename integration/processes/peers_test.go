@@ -29,10 +29,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // A pin is the hash of a key, as `curl --pinnedpubkey` takes it and Consul lists it.

@@ -16,8 +16,8 @@ import (
 	"unsafe"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/jsonstore"
 )
 

@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/past"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/browser"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/browser"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The configurations have the addresses of the manual, which reverseProxy.start replaces.
@@ -115,7 +115,7 @@ func TestBehindProxies(t *testing.T) {
 	}
 
 	t.Run("health checks", func(t *testing.T) { c.passesConsulsChecks(t) })
-	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })
 	cutting := cutAfterOneLine(t, gateway)
 	var browsing sync.WaitGroup
 	browsing.Go(func() {

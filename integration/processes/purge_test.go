@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 func (c *Cluster) retainedBytes(id string) (bytes int64) {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/hashring/poll"
-	"ringkv/integration/tier"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/tier"
 )
 
 func TestMovesLeaveConsulsRateLimitToClients(t *testing.T) {

@@ -18,9 +18,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/replay"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/replay"
+	"ringkv/integration/harness/tier"
 )
 
 // This file replays the requests of clients that the tests can't run. Each replay also runs against Consul, which shows

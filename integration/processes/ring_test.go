@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // rebalanceAfter is a short -rebalance-after: how long a node may be down before others take its place.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/rollout"
-	"ringkv/integration/tier"
+	"ringkv/gateway/formats/rollout"
+	"ringkv/integration/harness/tier"
 )
 
 // A token learns the names of a rollout's machines only as far as Consul's catalog would tell it.

@@ -18,8 +18,8 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // What `make run` starts serves, does as it says, stops in order, and finds its data again.

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Each runaway meets a new gateway, which is told that it has 400 MB.
@@ -62,11 +62,11 @@ func TestWatchersInAGatewayWithLittleMemory(t *testing.T) {
 			fleet.AwaitFull(t)
 			others.AwaitChanges(50)
 			others.Stop()
-			var s cluster.Status
+			var s health.Status
 			if err := c.client.Ask(t, g1, "/cluster", &s); err != nil {
 				t.Fatal(err)
 			}
-			var limit cluster.Limit
+			var limit health.Limit
 			for _, l := range s.Limits {
 				if l.Name == "waiting_clients" {
 					limit = l

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/tier"
 )
 
 var recordWith = flag.String("record-with", "", "`directory` with the programs of "+lastRelease+
@@ -42,7 +42,7 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 		programs = *recordWith
 	}
 	c := NewCluster(t, Options{Gateways: 1, Programs: programs, GatewayEnv: []string{"RINGKV_FROM_CONSUL=m/"}})
-	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > past.Skew })
+	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })
 	putKey(t, c.Consul.Client.KV(), "m/a", "1")
 	script, err := filepath.Abs("testdata/script.sh")
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/gateway/cluster"
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 const (
@@ -166,7 +166,7 @@ func (c *Cluster) awaitSlow(t *testing.T, who, cause string) time.Duration {
 	t.Helper()
 	began := time.Now()
 	load.Eventually(t, patience, fmt.Sprintf("the cause of %s is %q", who, cause), func() error {
-		var s cluster.Status
+		var s health.Status
 		if err := c.client.Ask(t, c.Address(t, "g1"), "/cluster", &s); err != nil {
 			return err
 		}

@@ -23,8 +23,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
 )
 
 // An otherMachine is a network namespace with a link to the test's.

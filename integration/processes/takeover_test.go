@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"ringkv/hashring"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // awaitBackfills waits until each node is in sync, as the manual has automation do. That includes its backfill.

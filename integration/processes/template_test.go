@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // consul-template renders a file from 300 keys, of which one changes all the time. Each version of

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // countCalls returns the address of a proxy to Consul, which counts the calls that carry a token.

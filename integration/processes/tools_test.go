@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 var tools = flag.String("tools", "", "`directory` of what ../clients/build.sh has built; see `make tools`")

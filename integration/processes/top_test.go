@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/load"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/load"
 )
 
 // expectTop reads one key again and again at a second gateway, among others. The first gateway learns of that by

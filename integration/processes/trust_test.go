@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/load"
+	"ringkv/integration/harness/load"
 )
 
 // expectProxyAdvice is for a cluster with ACLs and -trust loopback. Its status warns of local proxies, and both of

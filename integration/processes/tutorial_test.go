@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The tutorial works when its blocks are pasted into one Bash, prints what the page says, and leaves nothing

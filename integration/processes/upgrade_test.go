@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	"ringkv/gateway/client"
-	"ringkv/gateway/cluster"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/gateway/monitor/health"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // lastRelease is the commit of the only release whose programs run beside today's. releaseSource has the files that its
@@ -156,7 +156,7 @@ func upgradeOnFullDisks(t *testing.T) {
 			for _, dir := range mounts {
 				command(t, "rm", filepath.Join(dir, "ballast"), filepath.Join(dir, "logs"))
 			}
-			c.awaitState(t, cluster.Well)
+			c.awaitState(t, health.Well)
 		}},
 		{"then gateways back", old, c.replaceGateways},
 	})

@@ -5,7 +5,7 @@ package processes
 import (
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // A node asks the others whether they can use it before it is ready. Those of the last release answer, too.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/hashring/base/poll"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // Vault retries no request, and seals itself if one fails while it reads its leases.

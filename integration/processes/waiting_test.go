@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // A change wakes the clients that wait for it, whichever gateways they and the writer use. The

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/load"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 )
 
 // The manual's client and ringkv watch catch up on what has changed while their gateway was down.

@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/record"
-	"ringkv/hashring/poll"
-	"ringkv/integration/load"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/load"
 )
 
 // A writeLedger records each write that a cluster has acknowledged. It is the judge of that cluster's current keys, its

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"ringkv/deploy/process"
-	"ringkv/hashring/membership/consultest"
-	"ringkv/integration/internal/testcert"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/testcert"
 )
 
 // servers are asked in this order: the second one's lists also show the keys that the first one has stored.

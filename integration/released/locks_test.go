@@ -11,7 +11,7 @@ import (
 
 	"filippo.io/age"
 
-	"ringkv/hashring/membership/consultest"
+	"ringkv/integration/harness/consultest"
 )
 
 // lockRequests are sent to each program, in this order. SESSION is a session of Consul.

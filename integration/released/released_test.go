@@ -28,7 +28,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/process"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 var (

@@ -3,8 +3,8 @@ package seeded
 import "testing"
 
 const (
-	eraseRun   = "gateway/internal/erase/run.go"
-	eraseTests = "./gateway/internal/erase"
+	eraseRun   = "gateway/handlers/erase/run.go"
+	eraseTests = "./gateway/handlers/erase"
 )
 
 // erasureBugs let ringkv erase succeed while the secret is still there, or let it take more than the secret.
@@ -12,15 +12,15 @@ var erasureBugs = []testedBug{
 	{bug{"files that were set aside pass for erased", eraseRun, "case report.SetAside:", "case false:"}, eraseTests},
 	{bug{"last file not searched", eraseRun, "if report.Left == 0 {", "if report.Left <= 1 {"}, eraseTests},
 	{bug{"erasure without a confirming round", eraseRun, "case round > 1 && !rewrote", "case !rewrote"}, eraseTests},
-	{bug{"key not settled before its erasure", "gateway/internal/erase/request.go",
+	{bug{"key not settled before its erasure", "gateway/handlers/erase/request.go",
 		"e.Store.Settle(ctx, key, floor)", "error(nil)"}, eraseTests},
 	{bug{"second leak skips the files that were clean", "node/store/jsonstore/erasekey.go",
 		"erasureID{r.Key, r.UpTo, r.KnownSince}", "erasureID{key: r.Key}"},
 		"./node/store/jsonstore -run TestEraseKeySearchesAgainForAnotherRequest"},
 	{bug{"erasure of a folder's name succeeds", "deploy/ringkv/erasename.go", "(ctx)\n\tif isFolder {", "(ctx)\n\tif isFolder && false {"},
 		"./deploy/ringkv -run TestEraseFailsForAWrongName"},
-	{bug{"old copy deleted during an adoption", "gateway/internal/migration/oldcopy.go", "if at.Moving {", "if false {"},
-		"./gateway/internal/migration -run TestNoOldCopyIsDeletedDuringAnAdoption"},
+	{bug{"old copy deleted during an adoption", "gateway/migration/oldcopy.go", "if at.Moving {", "if false {"},
+		"./gateway/migration -run TestNoOldCopyIsDeletedDuringAnAdoption"},
 }
 
 func TestEachBugOfErasureIsNoticed(t *testing.T) {

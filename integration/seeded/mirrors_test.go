@@ -3,23 +3,23 @@ package seeded
 import "testing"
 
 const (
-	mirrorGuards     = "deploy/internal/mirror/deletions.go"
-	mirrorSteps      = "deploy/internal/mirror/step.go"
-	mirrorTarget     = "deploy/internal/mirror/target.go"
-	mirrorComparison = "deploy/internal/mirror/comparison.go"
-	tailCatchUp      = "gateway/internal/tail/catchup.go"
+	mirrorGuards     = "deploy/ringkv/internal/mirror/deletions.go"
+	mirrorSteps      = "deploy/ringkv/internal/mirror/step.go"
+	mirrorTarget     = "deploy/ringkv/internal/mirror/target.go"
+	mirrorComparison = "deploy/ringkv/internal/mirror/comparison.go"
+	tailCatchUp      = "gateway/core/cdc/catchup.go"
 	mirrorTests      = "./deploy/ringkv -run "
 )
 
 // mirrorBugs lose keys of a copy, or leave it with a state that the source never had.
 var mirrorBugs = []testedBug{
-	{bug{"reset misses deletions", "deploy/internal/mirror/batch.go", "c = &change{key: now.key}", "continue"},
+	{bug{"reset misses deletions", "deploy/ringkv/internal/mirror/batch.go", "c = &change{key: now.key}", "continue"},
 		mirrorTests + "TestAMirrorCatchesUp"},
 	{bug{"mirror splits transactions", mirrorSteps, "maxStepKeys = changeset.MaxKeys - 1", "maxStepKeys = 3"},
 		mirrorTests + "TestAMirrorUnderRandomFaults"},
 	{bug{"merged batches are split anywhere", mirrorSteps, "r.apply(ctx, b, p, n == 1)", "r.apply(ctx, b, p, true)"},
 		mirrorTests + "TestAMirrorSplitsNoTransaction"},
-	{bug{"filtered batch is copied", "deploy/internal/mirror/source.go", "case line.Filtered:", "case false:"},
+	{bug{"filtered batch is copied", "deploy/ringkv/internal/mirror/source.go", "case line.Filtered:", "case false:"},
 		mirrorTests + "TestAMirrorErasesNothing"},
 	{bug{"empty answer erases a small copy", mirrorGuards, "isEmptyAnswer && l.hasLastingOld",
 		"isEmptyAnswer && r.at.Keys > 9"},
@@ -28,9 +28,9 @@ var mirrorBugs = []testedBug{
 		mirrorTests + "TestAMirrorStopsAtAMassDeletion"},
 	{bug{"another writer goes unnoticed", mirrorTarget, "found.Digest != c.Digest", "found.Keys != c.Keys"},
 		mirrorTests + "TestAMirrorStopsAtAnotherWriter"},
-	{bug{"catch-up allows for no clock skew", "gateway/internal/routes/routes.go", "Margin: margin}", "Margin: 0 * margin}"},
+	{bug{"catch-up allows for no clock skew", "gateway/server/routes/routes.go", "Margin: margin}", "Margin: 0 * margin}"},
 		mirrorTests + "TestAMirrorFindsAWriteFromALateClock"},
-	{bug{"no second pass after a transaction", "gateway/internal/tail/tail.go", "r.isUnstable || rec.Ordered()", "false"},
+	{bug{"no second pass after a transaction", "gateway/core/cdc/cdc.go", "r.isUnstable || rec.Ordered()", "false"},
 		mirrorTests + "TestAMirrorCopiesWholeTransactionsUnderLoad"},
 	{bug{"comparison misses a difference", mirrorComparison, "case sum != digest.Sum:", "case sum.Bytes < 0:"},
 		mirrorTests + "TestAMirrorFindsWritesThatArriveLate"},

@@ -24,12 +24,12 @@ var retentionBugs = []testedBug{
 	{bug{"small history is evicted beside free space", "node/store/jsonstore/shortage.go",
 		"return max(room, share-used)", "return min(room, share-used)"},
 		"./node/store/jsonstore -run TestHistoryKeepsAShareOfTheFreeSpace"},
-	{bug{"deleted values don't count against history's share", "gateway/internal/fit/history.go",
+	{bug{"deleted values don't count against history's share", "gateway/handlers/preflight/history.go",
 		"c.RetainedBytes+entering-shareAfterwards", "c.RetainedBytes-shareAfterwards"},
-		"./gateway/internal/fit -run TestHistoryShortfall"},
-	{bug{"log beside a slow node silently begins later", "gateway/history/partial.go",
+		"./gateway/handlers/preflight -run TestHistoryShortfall"},
+	{bug{"log beside a slow node silently begins later", "gateway/handlers/history/partial.go",
 		"Partial: r.isPartial()", "Partial: false"},
-		"./gateway/history -run TestHistoryIsPartialIfAMissingNodeMayHaveMore"},
+		"./gateway/handlers/history -run TestHistoryIsPartialIfAMissingNodeMayHaveMore"},
 }
 
 func TestEachBugOfRetentionIsNoticed(t *testing.T) {

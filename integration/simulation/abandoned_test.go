@@ -12,10 +12,10 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
-	"ringkv/integration/tier"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // The steps of a transaction, as its messages show them.
@@ -67,8 +67,8 @@ func TestAGatewayDiesAtEachStep(t *testing.T) {
 		})
 	})
 	t.Run("most keys", func(t *testing.T) {
-		abandon(t, coordinator.MaxTransactionKeys, func(a *abandonment) {
-			const half = replicas * coordinator.MaxTransactionKeys / 2
+		abandon(t, record.MaxTransactionKeys, func(a *abandonment) {
+			const half = replicas * record.MaxTransactionKeys / 2
 			a.try(death{preparing, half}, writer)
 			a.try(death{pending, 0}, lister)
 			a.try(death{pending, half}, nobody)

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"time"
 
-	"ringkv/gateway/keyfile"
-	"ringkv/gateway/past"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/asof"
 )
 
 // A backup is what a successful run of ringkv backup has saved.
@@ -21,7 +21,7 @@ type backup struct {
 
 // readBackup asks for a cut and reads its keys, as ringkv backup does.
 func (w *world) readBackup(t *target) (map[string]string, error) {
-	var cut past.Cut
+	var cut asof.Cut
 	answer := w.request(context.Background(), t, http.MethodGet, "/cut?previous=0", nil)
 	if answer == nil || answer.Code != http.StatusOK || json.Unmarshal(answer.Body.Bytes(), &cut) != nil {
 		return nil, fmt.Errorf("/cut is answered with %+v", answer)

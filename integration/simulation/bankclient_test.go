@@ -12,8 +12,8 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file sends the requests of a bank's users, and notes the answers.

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file judges a bank. It searches for no order: each value names the write that stored it, and each

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file stops a gateway between two messages of a transaction, while others use its keys.

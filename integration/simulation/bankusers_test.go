@@ -13,7 +13,7 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file has the users of a bank. Each folder has its kind of writes:

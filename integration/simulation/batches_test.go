@@ -11,9 +11,9 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file replaces and deletes values through Coordinator.WriteBatch: plain keys, the keys of locks, and the accounts

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file has the slips after which versions may run ahead of the time.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file has what a watch owes to the connection that it waits on; see wire/watches.go.

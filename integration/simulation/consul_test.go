@@ -9,7 +9,7 @@ import (
 
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // A consul is all of Consul that the programs use: registrations with their checks, one key, and

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"

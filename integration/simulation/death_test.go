@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file lets one node die at a random moment of a planned change. With no other fault, the cluster must heal in
@@ -107,10 +107,10 @@ func (s *statusRun) expectHistory(since time.Time, keys []*writtenKey) {
 	}) {
 		s.fail("the backfills don't end")
 	}
-	q := past.Query{Prefix: keptFolder, From: record.At(since), To: record.At(time.Now()), Values: true, Most: 1000}
+	q := asof.Query{Prefix: keptFolder, From: record.At(since), To: record.At(time.Now()), Values: true, Most: 1000}
 	lines, _, err := s.gateway.target().past.Changes(context.Background(), q)
 	for _, k := range keys {
-		if !slices.ContainsFunc(lines, func(l past.Line) bool { return l.Key == k.name && string(l.Value) == k.value }) {
+		if !slices.ContainsFunc(lines, func(l asof.Line) bool { return l.Key == k.name && string(l.Value) == k.value }) {
 			s.fail("only one node has died, but the history lacks %s (%v)", k.name, err)
 			return
 		}

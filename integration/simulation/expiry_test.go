@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 const (

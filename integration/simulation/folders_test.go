@@ -12,12 +12,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/consulkv"
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/history"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/handlers/consulkv"
+	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.

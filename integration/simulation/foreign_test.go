@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file has the slips that mix up two clusters, or two Consuls.

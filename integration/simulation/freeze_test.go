@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/wire"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file freezes a gateway between two messages of a request, while others take over its lock. Kills

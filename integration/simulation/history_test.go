@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // oracleChecks are the checks that a saved history can name.

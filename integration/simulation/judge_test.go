@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // An outcome is what there is to judge once a run is over.

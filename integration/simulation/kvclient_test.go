@@ -13,7 +13,7 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file sends an oracle.Request to a gateway's /v1/kv/ or /v1/txn, and notes what a client of

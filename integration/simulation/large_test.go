@@ -3,7 +3,7 @@ package simulation
 import (
 	"time"
 
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file lets some answers between zones arrive as slowly as large values do. Real large values would only make the

@@ -6,7 +6,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // A ledger keeps the books of disks that were destroyed or damaged: the judge has to know what that

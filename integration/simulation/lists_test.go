@@ -6,10 +6,10 @@ import (
 	"errors"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
-	"ringkv/integration/oracle"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/oracle"
 )
 
 // allKeys is a prefix of every key.

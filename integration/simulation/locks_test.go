@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // A lockRun is what a run has if its users use locks. They take the place of the users of plain keys,

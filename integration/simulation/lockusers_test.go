@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file has the users of locks. Each folder has a lock, and two keys that it fences.

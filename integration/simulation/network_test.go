@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring/membership"
+	"ringkv/hashring/protocol/wire"
 )
 
 // A network carries messages between machines: each at most once, late, out of order, or never.

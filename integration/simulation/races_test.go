@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // race lets all users at the same keys at once, in the healed cluster. Messages overtake each other,

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // TestRepeats runs eight seeds twice on the repeating runtime, and wants the same traces. The second

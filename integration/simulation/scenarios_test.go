@@ -8,7 +8,7 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // A scenario is a fault that lasts until statusRun.mend ends it, or the operator follows the advice.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file has Consul's sessions. They are part of its catalog, so a snapshot ends some and restores

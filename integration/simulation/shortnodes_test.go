@@ -3,8 +3,8 @@ package simulation
 import (
 	"slices"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file makes scans and change feeds fail, so that the paths which stand in for them run, too.

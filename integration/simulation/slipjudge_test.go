@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // conclude reads everything from the healed cluster, and judges what clients have seen since the slip

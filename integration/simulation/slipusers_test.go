@@ -11,7 +11,7 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file has the clients that a slip adds. They delete nothing, and no two writes have the same value.

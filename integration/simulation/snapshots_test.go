@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/highwater"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"

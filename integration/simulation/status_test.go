@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/cluster"
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/monitor/health"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -48,15 +48,15 @@ func (w *world) checkStatus() {
 }
 
 // status returns the gateway's status.
-func (g *gateway) status() cluster.Status {
+func (g *gateway) status() health.Status {
 	if g.source.View() == nil {
-		return *cluster.Unknown("the gateway knows no placement")
+		return *health.Unknown("the gateway knows no placement")
 	}
-	return cluster.Judge(g.facts())
+	return health.Judge(g.facts())
 }
 
 // facts returns what the status is made of. The slots that the run lacks count as having all their copies.
-func (g *gateway) facts() cluster.Facts {
+func (g *gateway) facts() health.Facts {
 	view := g.source.View()
 	copies := g.co.Copies(view, time.Second)
 	for slot := range hashring.Slots {
@@ -66,7 +66,7 @@ func (g *gateway) facts() cluster.Facts {
 	}
 	ctx, cancel := g.w.boundedContext()
 	defer cancel()
-	return cluster.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)}
+	return health.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)}
 }
 
 // placeOnRunning writes the placement that a controller would write some time later.
@@ -99,7 +99,7 @@ func (w *world) compareStatus() {
 		if w.knownToAll() != d || g.status().Unavailable != before.Unavailable {
 			continue
 		}
-		if failed == before.Unavailable && (before.State == cluster.Down) == (failed > 0) {
+		if failed == before.Unavailable && (before.State == health.Down) == (failed > 0) {
 			w.trace.note(g.name, "status and reads agree that %d slots are unavailable", failed)
 			w.compared[min(failed, 1)]++
 			return

@@ -11,10 +11,10 @@ import (
 
 	api "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/stream/streamtest"
-	"ringkv/integration/oracle"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/handlers/stream/streamtest"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // This file has the clients of /watch/. Each batch counts as a read of the whole copy, which began at the time in its

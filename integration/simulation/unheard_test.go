@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/core/coordinator"
 )
 
 // This file tells a coordinator whether a node is alive, as wire.Pool does in both programs. The answer

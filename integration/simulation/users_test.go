@@ -8,12 +8,12 @@ import (
 	"net/http"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/history"
-	"ringkv/gateway/record"
-	"ringkv/gateway/watch"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/watch"
+	"ringkv/gateway/handlers/history"
 	"ringkv/hashring"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // use lets one user read and write until done is closed: in bursts when something happens, and now

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/watch"
-	"ringkv/integration/oracle"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/watch"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 // firstWaiter is the client number of the first waiter. Waiters come behind users and the judge.

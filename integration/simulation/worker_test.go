@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 // The values of -runtime.

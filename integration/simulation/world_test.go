@@ -11,12 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/oracle"
 	"ringkv/node/store/disk/faulty"
 )
 

@@ -16,12 +16,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
-	"ringkv/gateway/coordinator"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/limits"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/base/limits"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

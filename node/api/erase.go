@@ -7,9 +7,9 @@ import (
 	"io"
 	"net/http"
 
-	"ringkv/gateway/erasure"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/program"
+	"ringkv/hashring/protocol/erasure"
 )
 
 // maxEraseRequest is enough bytes for erasure.MaxTransactions.

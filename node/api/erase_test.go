@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/gateway/erasure"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/erasure"
+	"ringkv/hashring/protocol/record"
 )
 
 func TestAnInterruptedErasureIsNoError(t *testing.T) {

@@ -12,16 +12,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/limits/limitstest"
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/hashring/base/limits/limitstest"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 // askPast asks for the past with a token.
 func askPast(
-	ctx context.Context, h http.Handler, q past.Query, token string,
+	ctx context.Context, h http.Handler, q asof.Query, token string,
 ) *httptest.ResponseRecorder {
 	q.Most = 1
 	r := httptest.NewRequest("GET", "/past/?"+q.Parameters().Encode(), nil)
@@ -36,13 +36,13 @@ func TestWhoMayReadThePast(t *testing.T) {
 	n := testNode()
 	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"app": {"app/": access.Read, "app/secret": "deny"}}))
-	n.Past = func(_ context.Context, q past.Query) (*past.Answer, error) {
-		a := &past.Answer{Lines: []past.Line{{Key: cmp.Or(q.Key, q.Prefix+"x")}}}
+	n.Past = func(_ context.Context, q asof.Query) (*asof.Answer, error) {
+		a := &asof.Answer{Lines: []asof.Line{{Key: cmp.Or(q.Key, q.Prefix+"x")}}}
 		if q.Key == "unknown" {
 			a.Lines = nil
 		}
 		if q.Prefix == "app/" {
-			a.Next = &past.Place{Key: "app/secret"}
+			a.Next = &asof.Place{Key: "app/secret"}
 		}
 		return a, nil
 	}
@@ -64,7 +64,7 @@ func TestWhoMayReadThePast(t *testing.T) {
 		{"", "", "gateway", 200},
 	} {
 		known = tt.token == "gateway"
-		w := askPast(t.Context(), h, past.Query{Key: tt.key, Prefix: tt.prefix}, tt.token)
+		w := askPast(t.Context(), h, asof.Query{Key: tt.key, Prefix: tt.prefix}, tt.token)
 		if w.Code != tt.code {
 			t.Errorf("key %q, prefix %q with token %q = %d %s, want %d", tt.key, tt.prefix, tt.token,
 				w.Code, w.Body, tt.code)
@@ -76,19 +76,19 @@ func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
 	n := testNode()
 	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"most": {"": access.Read, "secret": "deny"}}))
-	n.Past = func(context.Context, past.Query) (*past.Answer, error) {
-		return &past.Answer{Lines: []past.Line{{Key: record.DecisionKey(record.Version{HLC: 8})}}}, nil
+	n.Past = func(context.Context, asof.Query) (*asof.Answer, error) {
+		return &asof.Answer{Lines: []asof.Line{{Key: record.DecisionKey(record.Version{HLC: 8})}}}, nil
 	}
 	var known bool
 	n.Knows = func(*http.Request) bool { return known }
 	h := New(n)
 	for _, known = range []bool{false, true} {
-		w := askPast(t.Context(), h, past.Query{}, "most")
+		w := askPast(t.Context(), h, asof.Query{}, "most")
 		if w.Code != 200 || strings.Contains(w.Body.String(), "txn/") != known {
 			t.Errorf("a caller that is known: %v gets %d %s", known, w.Code, w.Body)
 		}
 	}
-	byName := past.Query{Key: record.DecisionKey(record.Version{HLC: 8})}
+	byName := asof.Query{Key: record.DecisionKey(record.Version{HLC: 8})}
 	if w := askPast(t.Context(), h, byName, ""); w.Code != 200 {
 		t.Errorf("a gateway that names a decision gets %d %s", w.Code, w.Body)
 	}
@@ -103,10 +103,10 @@ func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
 func TestCursorsStepOverDecisions(t *testing.T) {
 	decision := record.DecisionKey(record.Version{HLC: 8})
 	n := nodeWithHistory(t, "+", decision, record.DecisionKey(record.Version{HLC: 9}), "a", "b")
-	h, q, got := New(n), past.Query{}, ""
+	h, q, got := New(n), asof.Query{}, ""
 	for range 5 {
 		w := askPast(t.Context(), h, q, "most")
-		a, err := past.ParseAnswer(w.Body.Bytes())
+		a, err := asof.ParseAnswer(w.Body.Bytes())
 		if err != nil || w.Code != 200 || strings.Contains(w.Body.String(), "txn/") {
 			t.Fatalf("the page after %q = %d %s", q.After.Key, w.Code, w.Body)
 		}
@@ -121,7 +121,7 @@ func TestCursorsStepOverDecisions(t *testing.T) {
 	if got != "+ab" {
 		t.Errorf("the pages have the keys %q, want +, a and b", got)
 	}
-	for _, q := range []past.Query{{Key: decision}, {Prefix: record.DecisionPrefix}} {
+	for _, q := range []asof.Query{{Key: decision}, {Prefix: record.DecisionPrefix}} {
 		if w := askPast(t.Context(), h, q, "most"); w.Code != 403 {
 			t.Errorf("key %q, prefix %q = %d %s, want 403", q.Key, q.Prefix, w.Code, w.Body)
 		}
@@ -132,7 +132,7 @@ func TestCursorsStepOverDecisions(t *testing.T) {
 func TestTheStatusDoesNotDependOnTheCursor(t *testing.T) {
 	h := New(nodeWithHistory(t, "a", "b", "secret", "x", "y"))
 	for _, after := range []string{"a", "secre", "secret", "x"} {
-		if w := askPast(t.Context(), h, past.Query{After: past.Place{Key: after}}, "most"); w.Code != 403 {
+		if w := askPast(t.Context(), h, asof.Query{After: asof.Place{Key: after}}, "most"); w.Code != 403 {
 			t.Errorf("the page after %q = %d %s, want 403", after, w.Code, w.Body)
 		}
 	}
@@ -144,14 +144,14 @@ func nodeWithHistory(t *testing.T, keys ...string) Node {
 	n := testNode()
 	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
 		"most": {"": access.Read, "secret": "deny"}}))
-	n.Past = func(_ context.Context, q past.Query) (*past.Answer, error) {
-		a := new(past.Answer)
+	n.Past = func(_ context.Context, q asof.Query) (*asof.Answer, error) {
+		a := new(asof.Answer)
 		for _, key := range keys {
 			if len(a.Lines) == q.Most {
-				a.Next = &past.Place{Key: a.Lines[q.Most-1].Key}
+				a.Next = &asof.Place{Key: a.Lines[q.Most-1].Key}
 				break
 			} else if key > q.After.Key && strings.HasPrefix(key, q.Prefix) {
-				a.Lines = append(a.Lines, past.Line{Key: key})
+				a.Lines = append(a.Lines, asof.Line{Key: key})
 			}
 		}
 		return a, nil
@@ -161,10 +161,10 @@ func nodeWithHistory(t *testing.T, keys ...string) Node {
 
 func TestPastThatCanNotBeTold(t *testing.T) {
 	n, _ := operated(Off)
-	n.Past = func(context.Context, past.Query) (*past.Answer, error) {
+	n.Past = func(context.Context, asof.Query) (*asof.Answer, error) {
 		return nil, errors.New("the disk fails")
 	}
-	h, whole := New(n), past.Query{Most: 1}.Parameters().Encode()
+	h, whole := New(n), asof.Query{Most: 1}.Parameters().Encode()
 	for path, want := range map[string]string{
 		"/past/":                          `400 "bad_request"`,
 		"/past/app?" + whole:              `404 "not_found"`,
@@ -185,7 +185,7 @@ func TestPastThatCanNotBeTold(t *testing.T) {
 func TestFewReadThePastAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := testNode()
-		n.Past = func(ctx context.Context, _ past.Query) (*past.Answer, error) {
+		n.Past = func(ctx context.Context, _ asof.Query) (*asof.Answer, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
@@ -193,7 +193,7 @@ func TestFewReadThePastAtATime(t *testing.T) {
 		h, began := New(n), time.Now()
 		ends := make(chan time.Duration, 4)
 		ask := func(ctx context.Context) {
-			w := askPast(ctx, h, past.Query{}, "")
+			w := askPast(ctx, h, asof.Query{}, "")
 			if !strings.Contains(w.Body.String(), `"overloaded"`) {
 				t.Errorf("GET /past/ = %d %s, want 503", w.Code, w.Body)
 			}

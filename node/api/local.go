@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 const localPrefix = "/local/"

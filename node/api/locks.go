@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/nodeclient"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 // locks serves nodeclient.Client.Locks.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
 )
 
 func TestLocksOfSessions(t *testing.T) {

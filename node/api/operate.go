@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 	"ringkv/node/controller"
 )
 

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/usage"
+	"ringkv/hashring/protocol/usage"
 )
 
 // usageAtOnce bounds the CPUs that add up sizes. One answer takes some milliseconds.

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/access"
-	"ringkv/gateway/access/accesstest"
-	"ringkv/gateway/usage"
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/hashring/protocol/usage"
 )
 
 func TestWhoMayAskForUsage(t *testing.T) {

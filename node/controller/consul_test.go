@@ -16,8 +16,8 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
-	"ringkv/hashring/membership/consultest"
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/consultest"
 )
 
 const service = "ringkv-node"

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 var discard = slog.New(slog.DiscardHandler)

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 const leaveEvery = time.Second // how often a node that leaves looks how far the others have come

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 const callTimeout = 5 * time.Second // one call to Consul

@@ -10,8 +10,8 @@ import (
 
 	"github.com/docker/go-units"
 
-	"ringkv/gateway/nodeclient"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 // A Load is what a node says of its disk and its memory.

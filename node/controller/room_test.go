@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 )
 
 func TestMovesNeedRoom(t *testing.T) {

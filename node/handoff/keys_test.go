@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	"ringkv/gateway/limits/limitstest"
+	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/placement"
 	"ringkv/node/replica"
 	"ringkv/node/store/jsonstore"

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/replica"
 	"ringkv/node/store/jsonstore"
 )

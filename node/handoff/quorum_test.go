@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 	"ringkv/node/store/jsonstore"
 )

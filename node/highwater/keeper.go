@@ -20,9 +20,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/protocol/record"
 )
 
 const (

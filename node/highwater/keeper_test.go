@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
 )
 
 // A fixture is node n1 on disk a, and a Consul that holds its mark. mu guards all of it.

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // ErrDenied is wrapped by the errors of Marks if Consul refuses the token.

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

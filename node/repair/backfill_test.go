@@ -15,12 +15,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/history"
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/handlers/history"
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/store/jsonstore"
@@ -82,7 +82,7 @@ func (e *era) Progress(_ context.Context, m placement.Member) (placement.Progres
 // nodes returns what asks all nodes but one.
 func (e *era) nodes(but string) *history.Nodes {
 	return &history.Nodes{View: e.View.Load, Timeout: 10 * time.Second, Random: rand.Float64,
-		Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			h := e.Running(m.ID)
 			if h == nil || m.ID == but {
 				return nil, errors.New("is down")
@@ -162,7 +162,7 @@ func (e *era) change() {
 func (e *era) compare(since time.Time) (wrong string, err error) {
 	key := fmt.Sprint("key", e.rng.IntN(20))
 	at := record.At(since.Add(time.Duration(e.rng.Int64N(int64(time.Since(since))))))
-	lines, _, err := e.past.Changes(e.T.Context(), past.Query{Key: key, From: at, To: at, Values: true,
+	lines, _, err := e.past.Changes(e.T.Context(), asof.Query{Key: key, From: at, To: at, Values: true,
 		Most: 1})
 	if err != nil {
 		return "", err
@@ -220,7 +220,7 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 		oldest.Store(new(time.Now().Add(-40 * time.Second)))
 		others := e.nodes("d")
 		d := &repair.Backfill{Replica: e.Nodes["d"].Replica, History: time.Hour,
-			Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+			Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 				if m.ID == "a" && silent.Load() {
 					return nil, errors.New("is busy")
 				}
@@ -230,10 +230,10 @@ func TestThePastIsCopiedInTheEnd(t *testing.T) {
 				}
 				return answer, err
 			},
-			Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+			Changes: func(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 				if !removed.Swap(true) {
 					oldest.Store(new(oldest.Load().Add(10 * time.Second)))
-					return nil, nil, &past.TooOld{Since: *oldest.Load()}
+					return nil, nil, &asof.TooOld{Since: *oldest.Load()}
 				}
 				return others.Changes(ctx, q)
 			}}
@@ -280,7 +280,7 @@ func (e *era) replaceC() map[string]bool {
 	others, sent := e.nodes("d"), map[string]bool{}
 	e.stops["d"]()
 	e.run("d", &repair.Backfill{Replica: e.Nodes["d"].Replica, History: time.Hour, Ask: others.Ask,
-		Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+		Changes: func(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 			lines, next, err := others.Changes(ctx, q)
 			for _, l := range lines {
 				sent[l.Key] = true
@@ -307,7 +307,7 @@ func TestALongBackfillTakesFewPages(t *testing.T) {
 		others, pages, sent := e.nodes("d"), 0, 0
 		e.stops["d"]()
 		e.run("d", &repair.Backfill{Replica: e.Nodes["d"].Replica, History: time.Hour, Ask: others.Ask,
-			Changes: func(ctx context.Context, q past.Query) ([]past.Line, *past.Place, error) {
+			Changes: func(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 				lines, next, err := others.Changes(ctx, q)
 				pages++
 				sent += len(lines)
@@ -359,7 +359,7 @@ func TestAValueIsCopiedFromAReplicaThatIsBehind(t *testing.T) {
 		})
 		e.replaceC()
 		e.WantHeld("k", "first", "a")
-		a, err := e.Nodes["d"].Past(t.Context(), past.Query{Key: "k", From: first, To: first,
+		a, err := e.Nodes["d"].Past(t.Context(), asof.Query{Key: "k", From: first, To: first,
 			Most: 1, Placement: e.View.Load().Generation()})
 		if err != nil || len(a.Lines) != 1 || a.Lines[0].Version != first {
 			t.Errorf("d says that k was %+v, %v, want the first value", a, err)

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )

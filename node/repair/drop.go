@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/nodeclient"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )

@@ -7,11 +7,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/replica"
 )
 

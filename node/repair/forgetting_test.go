@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
 	"ringkv/hashring"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore"
 )
@@ -44,7 +44,7 @@ func (e *era) idle(days int) {
 // backfilled returns the lines of a key in a node's backfill, with - for a tombstone.
 func (e *era) backfilled(id, key string) (values string) {
 	only := store.Counts{Dropped: time.Now().Add(time.Hour), Copied: e.Nodes[id].State(hashring.SlotOf(key)).Copied.Made}
-	lines, _, err := e.Nodes[id].Data.Past(e.T.Context(), past.Query{Key: key, To: past.Never, Values: true, Most: 100},
+	lines, _, err := e.Nodes[id].Data.Past(e.T.Context(), asof.Query{Key: key, To: asof.Never, Values: true, Most: 100},
 		func(int) store.Counts { return only })
 	if err != nil {
 		e.T.Fatal(err)

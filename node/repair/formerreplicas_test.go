@@ -9,18 +9,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
 
 func (e *era) expectAt(key string, at record.Version, want string) {
 	e.T.Helper()
-	lines, _, err := e.past.Changes(e.T.Context(), past.Query{Key: key, From: at, To: at, Values: true, Most: 1})
+	lines, _, err := e.past.Changes(e.T.Context(), asof.Query{Key: key, From: at, To: at, Values: true, Most: 1})
 	got := ""
 	for _, l := range lines {
 		got = string(l.Value)
@@ -113,7 +113,7 @@ func returnAfterADeletion(e *era, replicas []string) {
 	e.Write("k", e.At(0), "", "d", "e", "f")
 	time.Sleep(3 * time.Minute) // the tombstone is collected
 	evicted, ask := time.Now(), e.past.Ask
-	e.past.Ask = func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+	e.past.Ask = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 		a, err := ask(ctx, m, q)
 		if err == nil && m.ID >= "d" {
 			a.Since, a.Lines = evicted, nil

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 
@@ -25,7 +25,7 @@ import (
 
 // isAhead reports whether a line is newer than all that this node holds of its key. The handoff has brought what the
 // previous replicas had acknowledged. So the line is a failed write, or one that the present replicas have.
-func (b *Backfill) isAhead(l past.Line) bool {
+func (b *Backfill) isAhead(l asof.Line) bool {
 	h, _ := b.Replica.Store().Head(l.Key)
 	if h.Version.IsZero() {
 		h.Version = b.Replica.State(hashring.SlotOf(l.Key)).Watermark
@@ -38,7 +38,7 @@ func (b *Backfill) isAhead(l past.Line) bool {
 func (b *Backfill) missingDeletion(l store.OldLine) (_ store.OldLine, missing bool) {
 	h, _ := b.Replica.Store().Head(l.Key)
 	watermark := b.Replica.State(hashring.SlotOf(l.Key)).Watermark
-	return store.OldLine{Line: past.Line{Key: l.Key, Version: watermark, Deleted: true}},
+	return store.OldLine{Line: asof.Line{Key: l.Key, Version: watermark, Deleted: true}},
 		l.Until.IsZero() && !l.Deleted && h.Version.IsZero() && !h.Damaged && watermark.After(l.Version)
 }
 
@@ -47,14 +47,14 @@ type outdatedKeys map[string]bool
 
 // findOutdatedKeys returns the keys whose value at from predates the node's return, and was replaced since.
 func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from record.Version) (outdatedKeys, error) {
-	q := past.Query{From: from, To: from, Filter: past.Replaced, Most: pageLines}
+	q := asof.Query{From: from, To: from, Filter: asof.Replaced, Most: pageLines}
 	for _, slot := range slots {
 		if !b.Replica.State(slot).Inherited.IsZero() {
 			q.Slots.Add(slot)
 		}
 	}
 	keys := outdatedKeys{}
-	for more := q.Slots != (past.Slots{}); more; {
+	for more := q.Slots != (asof.Slots{}); more; {
 		lines, next, err := b.Replica.Store().Past(ctx, q, b.filesBesideBackfill)
 		if err != nil {
 			return nil, err
@@ -74,7 +74,7 @@ func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from recor
 // tombstones returns the lines that delete the keys at a version.
 func (keys outdatedKeys) tombstones(at record.Version) (lines []store.OldLine) {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		lines = append(lines, store.OldLine{Line: past.Line{Key: key, Version: at, Deleted: true}})
+		lines = append(lines, store.OldLine{Line: asof.Line{Key: key, Version: at, Deleted: true}})
 	}
 	return lines
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"reflect"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 
@@ -22,9 +22,9 @@ type sieve struct {
 	written, held ownLines
 }
 
-func (b *Backfill) newSieve(q *past.Query) *sieve {
+func (b *Backfill) newSieve(q *asof.Query) *sieve {
 	own := ownLines{store: b.Replica.Store(), counts: b.filesBesideBackfill,
-		query: past.Query{Slots: q.Slots, From: q.From, To: q.To, Filter: past.Replaced, Most: pageLines}}
+		query: asof.Query{Slots: q.Slots, From: q.From, To: q.To, Filter: asof.Replaced, Most: pageLines}}
 	s := &sieve{from: q.From, written: own, held: own}
 	s.written.counts = func(slot int) store.Counts { return store.Counts{Dropped: b.filesBesideBackfill(slot).Dropped} }
 	return s
@@ -39,8 +39,8 @@ func (b *Backfill) filesBesideBackfill(slot int) store.Counts {
 }
 
 // hasValue reports whether the node's own files have a value, so that it needs no copy.
-func (s *sieve) hasValue(ctx context.Context, l past.Line) (bool, error) {
-	own, err := s.written.seek(ctx, past.Place{Key: l.Key, Version: l.Version})
+func (s *sieve) hasValue(ctx context.Context, l asof.Line) (bool, error) {
+	own, err := s.written.seek(ctx, asof.Place{Key: l.Key, Version: l.Version})
 	isSameVersion := own.Key == l.Key && own.Version == l.Version && own.Origin == l.Origin
 	isWhole := !own.Deleted && !own.Damaged && own.Size == l.Size
 	return isSameVersion && isWhole && own.Expires == l.Expires && reflect.DeepEqual(own.Lock, l.Lock), err
@@ -55,7 +55,7 @@ func (s *sieve) needs(ctx context.Context, l *store.OldLine) (bool, error) {
 	if !l.Until.IsZero() {
 		return true, nil
 	}
-	own, err := s.held.seek(ctx, past.Place{Key: l.Key})
+	own, err := s.held.seek(ctx, asof.Place{Key: l.Key})
 	if err != nil || own.Key == l.Key {
 		return true, err
 	}
@@ -67,8 +67,8 @@ func (s *sieve) needs(ctx context.Context, l *store.OldLine) (bool, error) {
 type ownLines struct {
 	store  store.Store
 	counts func(slot int) store.Counts
-	query  past.Query
-	page   []past.Line
+	query  asof.Query
+	page   []asof.Line
 	isLast bool // no page follows
 }
 
@@ -77,23 +77,23 @@ type ownLines struct {
 //
 // It asks only for pages that may have the key. A new replica has few replaced records, so the search for the next one
 // could go through all of its keys. And each page scans the files that have no version index yet, as after a prefill.
-func (o *ownLines) seek(ctx context.Context, to past.Place) (past.Line, error) {
+func (o *ownLines) seek(ctx context.Context, to asof.Place) (asof.Line, error) {
 	for {
 		for ; len(o.page) > 0; o.page = o.page[1:] {
-			if l := o.page[0]; to.Compare(past.Place{Key: l.Key, Version: l.Version}) <= 0 {
+			if l := o.page[0]; to.Compare(asof.Place{Key: l.Key, Version: l.Version}) <= 0 {
 				return l, nil
 			}
 		}
 		if o.isLast || o.query.After.Key > to.Key {
-			return past.Line{}, nil
+			return asof.Line{}, nil
 		}
 		// A page selects the key at which it begins, whatever the filter says. So it has to begin at an earlier one.
 		if start := keyBefore(to.Key); start > o.query.After.Key {
-			o.query.After = past.Place{Key: start}
+			o.query.After = asof.Place{Key: start}
 		}
 		page, next, err := o.store.Past(ctx, o.query, o.counts)
 		if err != nil {
-			return past.Line{}, err
+			return asof.Line{}, err
 		}
 		o.page, o.isLast = page, next == nil
 		if next != nil {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 
@@ -16,12 +16,12 @@ type pagedStore struct {
 	pages int
 }
 
-func (s *pagedStore) Past(_ context.Context, q past.Query, _ func(int) store.Counts) (lines []past.Line, next *past.Place, _ error) {
+func (s *pagedStore) Past(_ context.Context, q asof.Query, _ func(int) store.Counts) (lines []asof.Line, next *asof.Place, _ error) {
 	s.pages++
 	examined := 0
 	for i := range 1000 {
-		l := past.Line{Key: fmt.Sprintf("k%03d", i), Version: record.Version{HLC: 1}}
-		place := past.Place{Key: l.Key, Version: l.Version}
+		l := asof.Line{Key: fmt.Sprintf("k%03d", i), Version: record.Version{HLC: 1}}
+		place := asof.Place{Key: l.Key, Version: l.Version}
 		if place.Compare(q.After) <= 0 {
 			continue
 		}
@@ -40,7 +40,7 @@ func TestALookupInOwnHistoryReadsOnlyNearItsKey(t *testing.T) {
 	own := ownLines{store: st}
 	for _, key := range []string{"a", "k200", "k505", "k506", "k900", "z1"} {
 		st.pages = 0
-		l, err := own.seek(t.Context(), past.Place{Key: key})
+		l, err := own.seek(t.Context(), asof.Place{Key: key})
 		if err != nil || (l.Key == key) != (key == "k505") || st.pages > 1 {
 			t.Errorf("the lookup of %s took %d pages, and returned %q, %v", key, st.pages, l.Key, err)
 		}

@@ -3,7 +3,7 @@ package repair
 import (
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 // This file sizes the pages of a backfill. For each page, the other nodes search all their history files. After a week
@@ -11,7 +11,7 @@ import (
 
 const (
 	// allPagesBytes bounds the answers of all nodes to one query, which this node holds at the same time.
-	allPagesBytes = 3 * past.MaxPageBytes
+	allPagesBytes = 3 * asof.MaxPageBytes
 	// lineBytes is the least that a line counts for, since it takes about as much memory on its way.
 	lineBytes = 512
 	// slowPage is how long a page may take before the next is smaller. It is far below the timeout of a query.
@@ -20,7 +20,7 @@ const (
 
 // resizePage lets q ask for three times as much as the last page had. A merged page ends with its shortest answer, so
 // this also limits what the others read in vain beside a node that sends only small pages.
-func resizePage(q *past.Query, last []past.Line, took time.Duration, nodes int) {
+func resizePage(q *asof.Query, last []asof.Line, took time.Duration, nodes int) {
 	bytes := 0
 	for i := range last {
 		bytes += len(last[i].Key) + len(last[i].Value)
@@ -30,6 +30,6 @@ func resizePage(q *past.Query, last []past.Line, took time.Duration, nodes int) 
 	if took > slowPage {
 		wanted = bytes / 2
 	}
-	q.PageBytes = min(wanted, past.MaxPageBytes, allPagesBytes/max(nodes, 1))
+	q.PageBytes = min(wanted, asof.MaxPageBytes, allPagesBytes/max(nodes, 1))
 	q.Most = max(pageLines, q.PageBytes/lineBytes)
 }

@@ -22,9 +22,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/replica"
 )
 

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/hashring"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 	"ringkv/node/replica"
 )
 

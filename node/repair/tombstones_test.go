@@ -7,11 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

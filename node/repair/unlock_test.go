@@ -12,11 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/record"
-	"ringkv/gateway/sessions"
-	"ringkv/gateway/wire"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/sessions"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

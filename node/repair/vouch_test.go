@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 	"ringkv/node/store/jsonstore"
 )

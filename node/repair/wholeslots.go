@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file decides which slots a backfill copies whole. In the others it skips the keys that never changed. A whole
@@ -53,9 +53,9 @@ func (w wholeSlots) String() string {
 }
 
 // planCopy returns the slots that a backfill from since on has to copy whole. It changes the query of coverage.
-func (b *Backfill) planCopy(ctx context.Context, slots map[int]time.Time, since time.Time, coverage *past.Union) wholeSlots {
+func (b *Backfill) planCopy(ctx context.Context, slots map[int]time.Time, since time.Time, coverage *asof.Union) wholeSlots {
 	whole := b.differingSlots(ctx, slots)
-	coverage.Query.Filter = past.Replaced // previous replicas can't use the filter
+	coverage.Query.Filter = asof.Replaced // previous replicas can't use the filter
 	for slot := range slots {
 		if from, _, ok := coverage.KnownOf(slot); !ok || from.After(record.At(since)) {
 			whole[slot] = cmp.Or(whole[slot], formerReplicas)

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/wire"
 )
 
 // Node a gives d a useless status for a while. Only a lasting fault may cost a copy of the unchanged keys.

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/store"
 )
 

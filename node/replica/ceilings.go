@@ -5,10 +5,10 @@ import (
 	"math"
 	"sync/atomic"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file keeps a plain write from replacing a lock that its gateway hasn't seen.

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file times the commits and the disk checks, so that a slow disk can be named.

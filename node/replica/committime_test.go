@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 )
 

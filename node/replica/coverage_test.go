@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"
@@ -31,11 +31,11 @@ type archive struct {
 
 func (a *archive) Stats() store.Stats { return store.Stats{PastSince: a.since} }
 
-func (a *archive) Past(_ context.Context, _ past.Query, counts func(int) store.Counts) (
-	[]past.Line, *past.Place, error) {
+func (a *archive) Past(_ context.Context, _ asof.Query, counts func(int) store.Counts) (
+	[]asof.Line, *asof.Place, error) {
 	a.counts = counts(hashring.SlotOf(a.key))
 	a.reading()
-	return []past.Line{{Key: a.key}}, nil, nil
+	return []asof.Line{{Key: a.key}}, nil, nil
 }
 
 // placed returns two views. Node d is in the first one only.
@@ -137,7 +137,7 @@ func TestPastSaysWhatIsKnownOfASlot(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		q := past.Query{Key: st.key, From: record.At(ago(60)), To: record.At(ago(60))}
+		q := asof.Query{Key: st.key, From: record.At(ago(60)), To: record.At(ago(60))}
 		a, err := r.Past(t.Context(), q)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -175,7 +175,7 @@ func TestPastOfAFolder(t *testing.T) {
 			want++
 		}
 	}
-	a, err := r.Past(t.Context(), past.Query{Prefix: "app/", Placement: 1})
+	a, err := r.Past(t.Context(), asof.Query{Prefix: "app/", Placement: 1})
 	if err != nil || !a.Same || len(a.Others) != want {
 		t.Errorf("%d slots are moving, %v, want %d", len(a.Others), err, want)
 	}
@@ -202,7 +202,7 @@ func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
 		}
 		for after, want := range map[time.Duration]bool{30 * time.Second: true, 90 * time.Second: false} {
 			at := record.At(since.Add(after))
-			a, err := r.Past(t.Context(), past.Query{Key: "k", From: at, To: at, Most: 1})
+			a, err := r.Past(t.Context(), asof.Query{Key: "k", From: at, To: at, Most: 1})
 			if err != nil {
 				t.Fatal(err)
 			}

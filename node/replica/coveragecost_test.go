@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/past"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/node/replica"
 )
 
@@ -29,7 +29,7 @@ func TestPastLooksOnlyAtTheSlotsOfTheNode(t *testing.T) {
 	}
 	for range 2 { // the first query fills a cache
 		looks = 0
-		if a, err := r.Past(t.Context(), past.Query{Prefix: "app/"}); err != nil || len(a.Others) != self.Slots {
+		if a, err := r.Past(t.Context(), asof.Query{Prefix: "app/"}); err != nil || len(a.Others) != self.Slots {
 			t.Fatalf("Past = %+v, %v, want %d slots that aren't in sync", a, err, self.Slots)
 		}
 	}

@@ -3,7 +3,7 @@ package replica
 import (
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 func v(n int) record.Version { return record.Version{HLC: uint64(n)} }

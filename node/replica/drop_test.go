@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
@@ -50,7 +50,7 @@ func TestARecordThatComesBackAfterADropStaysInHistory(t *testing.T) {
 		t.Fatalf("compaction has retained %d bytes: %v", files.Stats().PastBytes, err)
 	}
 
-	q := past.Query{Key: key, From: returning.Version, To: returning.Version, Values: true, Most: 10}
+	q := asof.Query{Key: key, From: returning.Version, To: returning.Version, Values: true, Most: 10}
 	counts := func(slot int) store.Counts { return store.Counts{Dropped: f.State(slot).Dropped} }
 	lines, _, err := files.Past(t.Context(), q, counts)
 	if err != nil || len(lines) != 1 || !bytes.Equal(lines[0].Value, returning.Value) {

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/wire"
 )
 
 func TestAFarPauseReplacesOnlyANearOne(t *testing.T) {

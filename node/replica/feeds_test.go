@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	"ringkv/gateway/limits/limitstest"
+	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/node/internal/feeds"
 	"ringkv/node/store/jsonstore"
 )

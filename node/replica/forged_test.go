@@ -3,9 +3,9 @@ package replica_test
 import (
 	"testing"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/wire"
 )
 
 // Anybody who reaches a node's port can name a replica set of a slot. A node that promised it would

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // After wire.Full, a coordinator would refuse new values of existing keys, too.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file tracks which versions of a key this replica has recently held, so that a coordinator

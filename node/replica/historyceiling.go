@@ -3,11 +3,11 @@ package replica
 import (
 	"context"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file keeps transactions of several keys from committing at a time that a history query has
@@ -27,9 +27,9 @@ import (
 //
 // A ceiling in the future would push the versions of transactions there. So it first waits for that time,
 // or takes the present if From is further ahead than clocks may differ.
-func (r *Replica) raiseHistoryCeiling(ctx context.Context, q *past.Query) error {
+func (r *Replica) raiseHistoryCeiling(ctx context.Context, q *asof.Query) error {
 	at, now := record.Later(q.From, q.Ceiling), r.opt.Now()
-	if ahead := at.Moment().Sub(now); ahead > past.Margin(r.opt.MaxSkew) {
+	if ahead := at.Moment().Sub(now); ahead > asof.Margin(r.opt.MaxSkew) {
 		at = record.At(now)
 	} else if ahead > 0 {
 		if poll.Pause(ctx, ahead); ctx.Err() != nil {

@@ -5,9 +5,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 func (f *fixture) joining(key string, id record.Version) *wire.Request {
@@ -23,7 +23,7 @@ func (f *fixture) pendingOn(key string, id record.Version) *wire.Request {
 
 func (f *fixture) queryAt(t *testing.T, key string, at record.Version) {
 	t.Helper()
-	if _, err := f.Past(t.Context(), past.Query{Key: key, From: at, To: at, Most: 1}); err != nil {
+	if _, err := f.Past(t.Context(), asof.Query{Key: key, From: at, To: at, Most: 1}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -63,7 +63,7 @@ func TestALogRaisesTheCeilingToItsEndOnlyIfItSaysSo(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), true)
 		for i, want := range []wire.Status{wire.OK, wire.BelowCeiling} {
-			q := past.Query{From: ver(1), To: ver(9), Ceiling: []record.Version{{}, ver(9)}[i], Most: 1}
+			q := asof.Query{From: ver(1), To: ver(9), Ceiling: []record.Version{{}, ver(9)}[i], Most: 1}
 			if _, err := f.Past(t.Context(), q); err != nil {
 				t.Fatal(err)
 			}

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 )
 

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

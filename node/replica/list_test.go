@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/limits/limitstest"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
-	"ringkv/gateway/limits"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/protocol/wire"
 )
 
 const (

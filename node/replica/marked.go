@@ -1,6 +1,6 @@
 package replica
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
 // maxMarked bounds marked, to about 2 MB. Beyond it all are forgotten.
 const maxMarked = 8192

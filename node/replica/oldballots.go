@@ -3,8 +3,8 @@ package replica
 import (
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

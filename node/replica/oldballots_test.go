@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"
 	"ringkv/node/store"

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 )
 
 // Background copying yields to requests. It measures how long each step takes, here and on the

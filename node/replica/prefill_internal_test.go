@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/store"
 )
 

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/store"
 )
 
-// This file has the node's part in a stale read from the last replica: see package staleness.
+// This file has the node's part in a stale read from the last replica: see coordinator/staleness.go.
 
 // proofs has, for each slot, a time before which this node has all acknowledged writes. They are kept in memory only,
 // since a node can't know what has happened to its disk between two runs.

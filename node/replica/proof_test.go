@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/wire"
 )
 
 // A node with a full disk refuses new values and still passes its checks, so its proofs may be hours old.

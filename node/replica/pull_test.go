@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/handoff"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/replica"

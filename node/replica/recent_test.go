@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 func at(ms int) record.Version { return record.Version{HLC: uint64(ms) << 11, Writer: 1} }

@@ -11,11 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/limits/limitstest"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 )

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -34,7 +34,7 @@ func TestSinceIsWhenAReplicaGotInSync(t *testing.T) {
 				t.Errorf("%s is in sync since %v, want %v", id, got, want)
 			}
 		}
-		began := time.Now().Add(-2 * past.Skew) // the slot was empty then, too
+		began := time.Now().Add(-2 * asof.Skew) // the slot was empty then, too
 		time.Sleep(time.Minute)
 		s.Write("k", s.At(0), "v", "a", "b", "c")
 		s.Kill("a")

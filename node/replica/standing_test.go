@@ -3,7 +3,7 @@ package replica
 import (
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // Otherwise writes to imported keys would make the node's answers to /du invalid.

@@ -5,8 +5,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file is how nodes tell each other the status of many slots at once. That takes 35 bytes a slot, and two replicas

@@ -3,8 +3,8 @@ package replica
 import (
 	"testing"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 func TestTheDigestOfAStatusCoversEveryField(t *testing.T) {

@@ -4,13 +4,13 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 // A Term is the history that a node has of a slot from consecutive epochs as its replica. An ended term stands in for
-// replicas that are new or dead: see past.Answer.Former.
+// replicas that are new or dead: see asof.Answer.Former.
 type Term struct {
 	Epoch     uint64         `json:"epoch"`                        // the last one in which the node was in sync
 	Since     time.Time      `json:"since"`                        // State.KnownSince; zero if it never was
@@ -35,7 +35,7 @@ func (t Term) doubtfulUpTo(from record.Version) record.Version {
 }
 
 // mayBeOutdated reports whether a line claims to be a key's record at from, and is doubtful.
-func (t Term) mayBeOutdated(l past.Line, from record.Version) bool {
+func (t Term) mayBeOutdated(l asof.Line, from record.Version) bool {
 	return !t.Inherited.IsZero() && !l.Version.After(from) && !l.Version.After(t.doubtfulUpTo(from))
 }
 

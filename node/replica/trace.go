@@ -1,9 +1,9 @@
 package replica
 
 import (
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // This file is the replica's part of package lineage, which explains it.

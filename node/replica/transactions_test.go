@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/store"
 )
 

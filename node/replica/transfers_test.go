@@ -20,13 +20,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/coordinator"
-	"ringkv/gateway/history"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -92,7 +92,7 @@ func (b *bank) gateway(requests int, frozen time.Duration) *coordinator.Coordina
 func (b *bank) source() history.Source {
 	return &history.Transactions{Outcome: b.gateway(1<<30, 0).Outcome, Source: &history.Nodes{
 		View: b.View.Load, Timeout: 10 * time.Second, Random: b.rng.Float64,
-		Ask: func(ctx context.Context, m placement.Member, q past.Query) (*past.Answer, error) {
+		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			return b.Running(m.ID).Past(ctx, q)
 		}}}
 }
@@ -112,7 +112,7 @@ func transfer(c *coordinator.Coordinator, from, to string, amount int) (record.V
 // balances lists the accounts at a time, one key a page, with a pause after the first.
 func (b *bank) balances(at record.Version, pause time.Duration) map[string]int {
 	all, sum, source := map[string]int{}, 0, b.source()
-	for q := (past.Query{Prefix: "bank/", From: at, To: at, Values: true, Most: 1}); ; pause = 0 {
+	for q := (asof.Query{Prefix: "bank/", From: at, To: at, Values: true, Most: 1}); ; pause = 0 {
 		lines, next, err := source.Changes(b.T.Context(), q)
 		if err != nil {
 			b.T.Fatalf("list at %v: %v", at, err)
@@ -173,7 +173,7 @@ func TestACeilingMovesWithItsSlot(t *testing.T) {
 		time.Sleep(time.Minute)
 		id, at := c.At(time.Second), c.At(0)
 		for _, node := range []string{"a", "b"} {
-			if _, err := c.Running(node).Past(t.Context(), past.Query{From: at, To: at, Most: 1}); err != nil {
+			if _, err := c.Running(node).Past(t.Context(), asof.Query{From: at, To: at, Most: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -235,7 +235,7 @@ func (b *bank) run(since record.Version) {
 	}
 	check("at first")
 	decisions, _, err := b.source().Changes(t.Context(),
-		past.Query{Prefix: record.DecisionPrefix, From: since, To: past.Never, Most: 1000})
+		asof.Query{Prefix: record.DecisionPrefix, From: since, To: asof.Never, Most: 1000})
 	for _, l := range decisions {
 		id, _ := record.TransactionOf(l.Key)
 		err = errors.Join(err, healthy.Finish(t.Context(), id))

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/usage"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/usage"
 	"ringkv/node/store"
 )
 

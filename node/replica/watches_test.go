@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"ringkv/gateway/wire"
+	"ringkv/hashring/protocol/wire"
 )
 
 // watch returns where it shows that a watch was told.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )

@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
-	"ringkv/gateway/erasure"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/erasure"
 )
 
 // erase lets the store erase the old values of a key, and reports whether a rebalance may bring one back.

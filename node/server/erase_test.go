@@ -3,8 +3,8 @@ package server
 import (
 	"testing"
 
-	"ringkv/gateway/erasure"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/erasure"
 )
 
 func TestAnErasureReportsACopyThatEndsDuringItsSearch(t *testing.T) {

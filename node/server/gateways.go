@@ -11,10 +11,10 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/nodeclient"
 	"ringkv/gateway/program"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/registry"
 )
 

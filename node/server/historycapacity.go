@@ -3,11 +3,11 @@ package server
 import (
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 // historyCapacity returns the store's capacity for history, with the flag that an operator would have to change.
-func (n *node) historyCapacity(since time.Time) past.Capacity {
+func (n *node) historyCapacity(since time.Time) asof.Capacity {
 	cfg, capacity := &n.cfg, n.storage.historyCapacity(since)
 	switch {
 	case cfg.store == "memory":

@@ -9,9 +9,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/hashring/machine"
+	"ringkv/hashring/base/machine"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 )
 
 // This file says how much of the node's memory is for keys, and follows changes of its limit.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
-	"ringkv/hashring/poll"
 	"ringkv/node/store/disk"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"ringkv/gateway/settings"
+	"ringkv/gateway/program/settings"
 	"ringkv/hashring/placement"
 	"ringkv/node/controller"
 	"ringkv/node/highwater"

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"ringkv/gateway/program"
-	"ringkv/gateway/settings"
-	"ringkv/hashring/machine"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
 )
 
 // Start parses the arguments of kvnode, and returns the function that runs it on m: a node until its context is done, or

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

@@ -1,6 +1,6 @@
 package store
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
 // Fingerprint is what one record adds to the digest of its slot. Nodes compare digests, so all
 // versions of the program have to compute the same one. A ballot without a value adds nothing.

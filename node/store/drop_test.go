@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

@@ -5,9 +5,9 @@ import (
 	"reflect"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 func areLocksKept(s *subject) {
@@ -50,7 +50,7 @@ func areLocksKept(s *subject) {
 func (s *subject) wantsInThePast(records []record.Record) {
 	s.Helper()
 	for _, r := range records {
-		q := past.Query{Key: r.Key, From: r.Version, To: r.Version, Most: 1}
+		q := asof.Query{Key: r.Key, From: r.Version, To: r.Version, Most: 1}
 		lines, _, err := s.store.Past(s.Context(), q, never)
 		if err != nil || len(lines) != 1 || !reflect.DeepEqual(lines[0].Lock, r.Lock) {
 			s.Fatalf("Past(%+v) = %+v, %v, want the lock %+v", q, lines, err, r.Lock)

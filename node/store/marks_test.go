@@ -3,8 +3,8 @@ package store_test
 import (
 	"context"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

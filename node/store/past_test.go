@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 
@@ -21,7 +21,7 @@ func at(version uint64) record.Version {
 }
 
 // tells asks for the past page by page, and returns it as "a@1=one b@2=- …".
-func (s *subject) tells(q past.Query, counts func(int) store.Counts) string {
+func (s *subject) tells(q asof.Query, counts func(int) store.Counts) string {
 	s.Helper()
 	var told []string
 	for {
@@ -77,7 +77,7 @@ func doesItKnowThePast(s *subject) {
 			{"", "d", 0, 99, ""},
 		} {
 			for _, most := range []int{1, 2, 100} {
-				q := past.Query{Key: c.key, Prefix: c.prefix, From: at(c.from), To: at(c.to),
+				q := asof.Query{Key: c.key, Prefix: c.prefix, From: at(c.from), To: at(c.to),
 					Values: true, Most: most}
 				if got := s.tells(q, never); got != c.want {
 					s.Errorf("%q and %q from %d to %d, %d at a time: %s, want %s", c.key, c.prefix,
@@ -100,7 +100,7 @@ func doesItKnowThePast(s *subject) {
 		}
 		return c
 	}
-	q := past.Query{Key: "d", To: at(99), Values: true, Most: 10}
+	q := asof.Query{Key: "d", To: at(99), Values: true, Most: 10}
 	if got := s.tells(q, counts); got != "d@13=two" {
 		s.Errorf("after a drop: %s, want only what was stored since", got)
 	}

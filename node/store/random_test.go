@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 )
 

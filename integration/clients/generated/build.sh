@@ -10,6 +10,6 @@ trap 'rm -rf "$work"' EXIT
 # `go tool` would ignore GOFLAGS, and compile the standard library once more.
 go build -ldflags '-s -w' -o "$into/" tool
 "$into/oapi-codegen" -generate types,client -package main -o "$work/client.go" \
-	../../../gateway/internal/openapi/openapi.yaml
+	../../../gateway/handlers/openapi/openapi.yaml
 cp go.mod go.sum main.go "$work"
 go -C "$work" build -gcflags '-N -l' -ldflags '-s -w' -o "$into/generated-client"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file is Consul: its sessions, which ringkv asks about, and its KV, which ringkv has to imitate.

@@ -19,6 +19,6 @@
 //	go test ./integration/model/locks -runs 200000                  deeper
 //	go test ./integration/model/locks -run Histories -seed 7 -v     one history, step by step
 //
-// requests_test.go has what gateway/consulkv does, gateway_test.go the coordinator, node_test.go a
+// requests_test.go has what gateway/handlers/consulkv does, gateway_test.go the coordinator, node_test.go a
 // replica, upkeep_test.go handoff and repair, and consul_test.go what the answers are compared with.
 package locks

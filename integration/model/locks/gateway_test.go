@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
 )
 
-// This file is gateway/coordinator. Operations don't take turns here, which only allows more histories.
+// This file is gateway/core/coordinator. Operations don't take turns here, which only allows more histories.
 
 const (
 	replicas = 3

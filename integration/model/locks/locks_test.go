@@ -3,8 +3,8 @@ package locks
 import (
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
-	"ringkv/integration/tier"
 )
 
 var seeds = runner.New(8_000, len(scenes))

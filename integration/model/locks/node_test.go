@@ -3,8 +3,8 @@ package locks
 import (
 	"math"
 
-	"ringkv/gateway/lineage"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/replica"
 )
 

@@ -3,10 +3,10 @@ package locks
 import (
 	"math/bits"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
-// This file turns requests into operations of the coordinator, as gateway/consulkv and node/repair do.
+// This file turns requests into operations of the coordinator, as gateway/handlers/consulkv and node/repair do.
 
 type kind string
 

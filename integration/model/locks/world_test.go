@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 const (

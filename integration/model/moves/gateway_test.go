@@ -3,7 +3,7 @@ package moves
 import (
 	"strconv"
 
-	"ringkv/integration/oracle"
+	"ringkv/integration/harness/oracle"
 )
 
 // client makes a few requests, one after the other. Each may go through another gateway.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/integration/harness/oracle"
 	"ringkv/integration/model/runner"
-	"ringkv/integration/oracle"
 )
 
 // This file adds locks. The value "v5@7" is v5, held by session 7. The end of a session is a write that no gateway

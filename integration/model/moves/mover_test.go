@@ -1,6 +1,6 @@
 package moves
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
 // A mover moves the folder once. Its id is that of its actor.
 type mover struct {

@@ -3,7 +3,7 @@ package moves
 import (
 	"slices"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/replica"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/integration/harness/oracle"
 	"ringkv/integration/model/runner"
-	"ringkv/integration/oracle"
 )
 
 // This file adds the tracking of changes, with which the final pass compares only some keys. Gateways enter their requests

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/oracle"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/oracle"
 )
 
 const (

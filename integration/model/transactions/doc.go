@@ -23,5 +23,5 @@
 //	go test ./integration/model/transactions -run Histories -seed 7 -v    one history, step by step
 //
 // transaction_test.go and gateway_test.go have what package coordinator does, requests_test.go the clients
-// and gateway/consulkv, node_test.go replicas and their upkeep, and checker_test.go judges the answers.
+// and gateway/handlers/consulkv, node_test.go replicas and their upkeep, and checker_test.go judges the answers.
 package transactions

@@ -1,6 +1,6 @@
 package transactions
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
 // This file is read.go, change.go, write.go and outcome.go of package coordinator.
 

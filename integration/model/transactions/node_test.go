@@ -3,7 +3,7 @@ package transactions
 import (
 	"fmt"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/replica"
 )
 

@@ -1,8 +1,8 @@
 package transactions
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
-// This file has the clients' requests, as gateway/consulkv and gateway/internal/folders carry them out.
+// This file has the clients' requests, as gateway/handlers/consulkv and gateway/core/foldercache carry them out.
 
 // A scene says what the clients of a history do. Each letter is a request, and a client draws each of its
 // requests from its string. So a scene makes rare interleavings of a few kinds of request frequent.

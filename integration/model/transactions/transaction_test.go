@@ -1,6 +1,6 @@
 package transactions
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
 // This file is transaction.go and decision.go of package coordinator.
 

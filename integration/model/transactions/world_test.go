@@ -5,7 +5,7 @@ import (
 	"iter"
 	"math/bits"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 const (

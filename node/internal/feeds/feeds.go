@@ -17,9 +17,9 @@ import (
 	"strings"
 	"sync"
 
-	"ringkv/gateway/limits"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // Max bounds the feeds of a Set: one more evicts the least recently used.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/limits"
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 func (fs *Set) store(keys ...string) {

@@ -20,7 +20,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // Reach is how far a reservation reaches past the version of its record. It is also the longest time

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"ringkv/gateway/record"
-	"ringkv/gateway/wire"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // A Set is the watches of a node. The zero Set is empty; it is safe for concurrent use.

@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/disk"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -22,7 +22,7 @@ import (
 func oldLines(since, now time.Time) (lines []store.OldLine) {
 	for key := range 5 {
 		for at := since; at.Before(now); at = at.Add(time.Hour) {
-			l := store.OldLine{Until: at.Add(time.Hour), Line: past.Line{Key: fmt.Sprint("key", key),
+			l := store.OldLine{Until: at.Add(time.Hour), Line: asof.Line{Key: fmt.Sprint("key", key),
 				Version: record.At(at), Value: []byte(strings.Repeat("v", 50)), Size: 50}}
 			if l.Until.After(now) {
 				l.Until = time.Time{}
@@ -47,9 +47,9 @@ func sequence(lines []store.OldLine, err error) iter.Seq2[store.OldLine, error] 
 }
 
 // told returns what a store tells of the past to who knows when copies were made.
-func told(t *testing.T, s *Store, from, made time.Time) (all []past.Line) {
+func told(t *testing.T, s *Store, from, made time.Time) (all []asof.Line) {
 	t.Helper()
-	q := past.Query{From: record.At(from), To: record.Version{HLC: math.MaxUint64}, Values: true,
+	q := asof.Query{From: record.At(from), To: record.Version{HLC: math.MaxUint64}, Values: true,
 		Most: 100}
 	for {
 		lines, next, err := s.Past(t.Context(), q, func(int) store.Counts {
@@ -103,7 +103,7 @@ func TestCopiesTellThePast(t *testing.T) {
 			want := slices.DeleteFunc(slices.Clone(lines), func(l store.OldLine) bool {
 				return !l.Until.IsZero() && !l.Until.After(since)
 			})
-			got := slices.DeleteFunc(told(t, s, since, made), func(l past.Line) bool { return l.Key == "k" })
+			got := slices.DeleteFunc(told(t, s, since, made), func(l asof.Line) bool { return l.Key == "k" })
 			if len(got) != len(want) || len(got) == 0 && day < 7 {
 				t.Fatalf("on day %d, there are %d lines, want %d", day, len(got), len(want))
 			}
@@ -205,9 +205,9 @@ func TestCopiesOfDamage(t *testing.T) {
 	s := mustOpen(t, faulty.New(), small())
 	since := time.Now().Add(-time.Hour)
 	lines := []store.OldLine{
-		{Line: past.Line{Key: "k", Version: record.At(since.Add(1e9)), Value: []byte("one"), Size: 3}},
-		{Line: past.Line{Key: "k", Version: record.At(since.Add(2e9)), Damaged: true, Size: 3}},
-		{Line: past.Line{Key: "k", Version: record.At(since.Add(3e9)), Deleted: true}},
+		{Line: asof.Line{Key: "k", Version: record.At(since.Add(1e9)), Value: []byte("one"), Size: 3}},
+		{Line: asof.Line{Key: "k", Version: record.At(since.Add(2e9)), Damaged: true, Size: 3}},
+		{Line: asof.Line{Key: "k", Version: record.At(since.Add(3e9)), Deleted: true}},
 	}
 	made, err := s.KeepPast(t.Context(), since, sequence(lines, nil))
 	if err != nil {

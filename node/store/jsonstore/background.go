@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/hashring/poll"
+	"ringkv/hashring/base/poll"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 )

@@ -3,14 +3,14 @@ package jsonstore
 import (
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 // HistoryCapacity returns the limits of history, and how much of it reads as of since or later need. since may be zero.
 // It reads no file, and leaves Flag to the caller.
-func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
+func (s *Store) HistoryCapacity(since time.Time) asof.Capacity {
 	if s.options.History == 0 {
-		return past.Capacity{Disabled: true}
+		return asof.Capacity{Disabled: true}
 	}
 	stats := s.Stats()
 	var repeated, reclaimable int64 // these lines never enter history
@@ -18,7 +18,7 @@ func (s *Store) HistoryCapacity(since time.Time) past.Capacity {
 		repeated += seg.repeated.size()
 		reclaimable += seg.reclaimableRepeats()
 	}
-	capacity := past.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskWithinMargin() + reclaimable,
+	capacity := asof.Capacity{LimitBytes: s.maxHistoryBytes(), DiskBytes: s.diskWithinMargin() + reclaimable,
 		ShareBytes: s.historyShare(), GarbageBytes: max(0, stats.DiskBytes-stats.LiveBytes-repeated)}
 	if since.IsZero() {
 		return capacity

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/internal/ioerror"
 	"ringkv/node/store/jsonstore/internal/retention"
 	"ringkv/node/store/jsonstore/internal/versionindex"

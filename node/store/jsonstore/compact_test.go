@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )

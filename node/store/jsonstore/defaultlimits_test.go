@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -25,7 +25,7 @@ func TestABackfillDropsValuesOnlyForLackOfDiskSpace(t *testing.T) {
 		var lines []store.OldLine
 		for i := range accidentDisk / 5 / beatSize {
 			at := since.Add(time.Duration(i+1) * time.Second)
-			lines = append(lines, store.OldLine{Until: at.Add(time.Second), Line: past.Line{Key: busyKey,
+			lines = append(lines, store.OldLine{Until: at.Add(time.Second), Line: asof.Line{Key: busyKey,
 				Version: record.At(at), Size: beatSize, Value: bytes.Repeat([]byte{'v'}, beatSize)}})
 		}
 		_, err := b.KeepPast(t.Context(), since, sequence(lines, nil))

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -86,7 +86,7 @@ func (q *quietStore) put(key, value string) {
 // wantHistory checks that a point-in-time read finds the value that a key had then.
 func (q *quietStore) wantHistory(key string, then time.Time, value string) {
 	q.t.Helper()
-	query := past.Query{Key: key, From: record.At(then), To: record.At(then), Values: true, Most: 1}
+	query := asof.Query{Key: key, From: record.At(then), To: record.At(then), Values: true, Most: 1}
 	lines, _, err := q.Past(q.t.Context(), query, func(int) store.Counts { return store.Counts{} })
 	if since := q.Stats().PastSince; err != nil || len(lines) != 1 || since.After(then) ||
 		!bytes.HasPrefix(lines[0].Value, []byte(value)) {
@@ -137,7 +137,7 @@ func testErasure(t *testing.T, history, restartEvery time.Duration) {
 	q := newQuietStore(t, func(o *Options) { o.History = history })
 	q.restartEvery = restartEvery
 	if history > 0 {
-		old := store.OldLine{Line: past.Line{Key: "copied", Version: record.At(time.Now().Add(-time.Minute)),
+		old := store.OldLine{Line: asof.Line{Key: "copied", Version: record.At(time.Now().Add(-time.Minute)),
 			Value: []byte("backfilled")}, Until: time.Now()}
 		_, err := q.KeepPast(t.Context(), time.Now().Add(-history),
 			func(yield func(store.OldLine, error) bool) { yield(old, nil) })

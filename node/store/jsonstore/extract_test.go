@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -150,7 +150,7 @@ func TestExtractsAndPurgesChangeNoAnswer(t *testing.T) {
 				case 0:
 					s.drop(key)
 				case 1, 2, 3, 4:
-					if err := s.Forget(hashring.SlotOf(key), past.Never); err != nil {
+					if err := s.Forget(hashring.SlotOf(key), asof.Never); err != nil {
 						t.Fatal(err)
 					}
 				default:

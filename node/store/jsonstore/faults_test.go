@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/integration/tier"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )

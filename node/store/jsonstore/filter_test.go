@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/jsonl"
@@ -18,7 +18,7 @@ import (
 )
 
 // allLines returns the lines of all pages, and how many pages there are.
-func allLines(t *testing.T, s *Store, q past.Query) (all []past.Line, pages int) {
+func allLines(t *testing.T, s *Store, q asof.Query) (all []asof.Line, pages int) {
 	t.Helper()
 	for {
 		lines, next, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
@@ -46,7 +46,7 @@ func mustCompact(t *testing.T, s *Store) {
 	}
 }
 
-func samePlace(a, b past.Line) bool { return a.Key == b.Key && a.Version == b.Version }
+func samePlace(a, b asof.Line) bool { return a.Key == b.Key && a.Version == b.Version }
 
 // A filtered answer has all lines of the keys that the filter selects, as the unfiltered one does.
 func TestFiltersSelectWholeKeys(t *testing.T) {
@@ -69,28 +69,28 @@ func TestFiltersSelectWholeKeys(t *testing.T) {
 		if rng.IntN(3) == 0 {
 			mustCompact(t, s)
 		}
-		q := past.Query{Prefix: "key1"[:3+rng.IntN(2)], From: at(now - rng.IntN(1+rng.IntN(now))),
+		q := asof.Query{Prefix: "key1"[:3+rng.IntN(2)], From: at(now - rng.IntN(1+rng.IntN(now))),
 			To: at(now - rng.IntN(2)*5), Most: 1 << 20}
 		q.To = record.Later(q.To, q.From)
 		whole, _ := allLines(t, s, q)
-		selectors := map[past.Filter]func(past.Line) bool{
-			past.Changed: func(l past.Line) bool { return l.Version.After(q.From) },
-			past.Replaced: func(l past.Line) bool {
+		selectors := map[asof.Filter]func(asof.Line) bool{
+			asof.Changed: func(l asof.Line) bool { return l.Version.After(q.From) },
+			asof.Replaced: func(l asof.Line) bool {
 				h, _ := s.Head(l.Key)
 				return h.Version != l.Version
 			},
 		}
-		for _, filter := range []past.Filter{past.Changed, past.Replaced} { // in one order, since each draws from rng
+		for _, filter := range []asof.Filter{asof.Changed, asof.Replaced} { // in one order, since each draws from rng
 			selects := selectors[filter]
 			selected := map[string]bool{}
 			for _, l := range whole {
 				selected[l.Key] = selected[l.Key] || selects(l)
 			}
-			omitted := func(l past.Line) bool { return !selected[l.Key] }
+			omitted := func(l asof.Line) bool { return !selected[l.Key] }
 			want := slices.DeleteFunc(slices.Clone(whole), omitted)
 			q.Filter, q.Most = filter, 1+rng.IntN(1+rng.IntN(100))
 			got, _ := allLines(t, s, q)
-			if filter == past.Replaced { // lines that no answer shows may select a key, too
+			if filter == asof.Replaced { // lines that no answer shows may select a key, too
 				if len(got) > len(want)+len(whole)/10 {
 					t.Errorf("at %d: %d of %d lines, want about %d", now, len(got), len(whole), len(want))
 				}
@@ -131,7 +131,7 @@ func readsForChange(t *testing.T, d *faulty.Disk, s *Store) (reads int) {
 		return nil
 	})
 	defer d.Before(nil)
-	lines, _ := allLines(t, s, past.Query{From: at(2), To: at(9), Most: 1000, Filter: past.Changed})
+	lines, _ := allLines(t, s, asof.Query{From: at(2), To: at(9), Most: 1000, Filter: asof.Changed})
 	if len(lines) != 2 || lines[0].Version != at(1) || lines[1].Version != at(3) {
 		t.Fatalf("the changes are %+v, want versions 1 and 3 of one key", lines)
 	}
@@ -185,7 +185,7 @@ func TestFilteredPagesEndAtTheScanLimit(t *testing.T) {
 	mustApply(t, s, record.Record{Key: records[versionindex.ScanLimit-1].Key, Version: at(3)},
 		record.Record{Key: records[versionindex.ScanLimit+1].Key, Version: at(3)})
 	lines, pages := allLines(t, s,
-		past.Query{From: at(2), To: at(9), Most: 1000, Filter: past.Replaced})
+		asof.Query{From: at(2), To: at(9), Most: 1000, Filter: asof.Replaced})
 	if len(lines) != 4 || pages != 2 {
 		t.Errorf("%d lines on %d pages, want 4 on 2", len(lines), pages)
 	}
@@ -201,10 +201,10 @@ func TestJournalsSpareReadingTheSegment(t *testing.T) {
 		records[i] = record.Record{Key: fmt.Sprint("key", i), Version: at(1)}
 	}
 	mustApply(t, s, records[0])
-	allLines(t, s, past.Query{To: at(9), Most: 1}) // the index in memory has one line
+	allLines(t, s, asof.Query{To: at(9), Most: 1}) // the index in memory has one line
 	mustApply(t, s, records[1:]...)
-	changed := past.Query{From: at(2), To: at(9), Most: 1000, Filter: past.Changed}
-	want := func(q past.Query, lines int) {
+	changed := asof.Query{From: at(2), To: at(9), Most: 1000, Filter: asof.Changed}
+	want := func(q asof.Query, lines int) {
 		t.Helper()
 		if got, _ := allLines(t, s, q); len(got) != lines ||
 			s.active.memIndex.indexed > jsonl.MaxHeaderBytes+1000 {
@@ -214,7 +214,7 @@ func TestJournalsSpareReadingTheSegment(t *testing.T) {
 	}
 	mustApply(t, s, record.Record{Key: "key7", Version: at(3)})
 	want(changed, 2)
-	want(past.Query{Key: "key8", From: at(2), To: at(2), Most: 1}, 1)
+	want(asof.Query{Key: "key8", From: at(2), To: at(2), Most: 1}, 1)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

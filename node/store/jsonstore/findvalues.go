@@ -7,8 +7,8 @@ import (
 	"io"
 	"strings"
 
-	"ringkv/gateway/erasure"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/erasure"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/versionindex"

@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )

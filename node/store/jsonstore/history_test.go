@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
@@ -72,7 +72,7 @@ func bytesOfPast(d *faulty.Disk) (bytes int64) {
 // tellsOf returns all that the store tells of the past, as "key version".
 func tellsOf(t *testing.T, s *Store) map[string]bool {
 	t.Helper()
-	q := past.Query{To: at(math.MaxInt), Most: 1 << 20}
+	q := asof.Query{To: at(math.MaxInt), Most: 1 << 20}
 	lines, next, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 	if err != nil || next != nil {
 		t.Fatalf("Past ends at %v, %v", next, err)

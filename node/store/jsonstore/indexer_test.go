@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -128,14 +128,14 @@ func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
 
 // A client's query scans files without a version index at full speed. A backfill's leaves the CPU to requests.
 func TestOnlyTheScansOfABackfillArePaced(t *testing.T) {
-	var slots past.Slots
+	var slots asof.Slots
 	slots.Add(0)
 	for name, c := range map[string]struct {
-		slots    past.Slots
+		slots    asof.Slots
 		segments int
 		paced    bool
 	}{
-		"client":                  {past.Slots{}, 5, false},
+		"client":                  {asof.Slots{}, 5, false},
 		"backfill":                {slots, 5, true},
 		"backfill, of many files": {slots, maxUnindexed, false},
 	} {
@@ -151,7 +151,7 @@ func TestOnlyTheScansOfABackfillArePaced(t *testing.T) {
 				}
 			}
 			began := time.Now()
-			_, _, err := s.Past(t.Context(), past.Query{Slots: c.slots, To: record.Version{HLC: 99}, Most: 1},
+			_, _, err := s.Past(t.Context(), asof.Query{Slots: c.slots, To: record.Version{HLC: 99}, Most: 1},
 				func(int) store.Counts { return store.Counts{} })
 			if took := time.Since(began); err != nil || (took > 0) != c.paced { // in fake time
 				t.Errorf("%s: the query paused for %v, and ended with %v", name, took, err)
@@ -178,7 +178,7 @@ func TestAFailedStoreSaysSoOnce(t *testing.T) {
 // pastOfK returns what Past tells of the key k, as "1 2 3-damaged".
 func pastOfK(t *testing.T, s *Store) string {
 	t.Helper()
-	q := past.Query{Key: "k", To: at(99), Values: true, Most: 100}
+	q := asof.Query{Key: "k", To: at(99), Values: true, Most: 100}
 	lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 	if err != nil {
 		t.Fatal(err)
@@ -253,7 +253,7 @@ func TestThePastBesideCompaction(t *testing.T) {
 		defer close(asked)
 		for range 300 {
 			newest := s.MaxVersion()
-			q := past.Query{Key: "k", To: at(math.MaxInt), Values: true, Most: 1000}
+			q := asof.Query{Key: "k", To: at(math.MaxInt), Values: true, Most: 1000}
 			lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 			if err != nil || len(lines) == 0 || newest.After(lines[len(lines)-1].Version) {
 				t.Errorf("Past tells %d lines, %v, and not %v", len(lines), err, newest)
@@ -285,7 +285,7 @@ func TestThePastKnowsOfDamagedSegments(t *testing.T) {
 	overwrite(t, s, 3)
 	text := []byte(`:"k","version":"0000000000000002`)
 	d.Flip(s.active.name(), int64(bytes.Index(d.Bytes(s.active.name()), text)+len(text)-1), 1)
-	q := past.Query{To: at(99), Most: 10}
+	q := asof.Query{To: at(99), Most: 10}
 	never := func(int) store.Counts { return store.Counts{} }
 	if lines, _, err := s.Past(t.Context(), q, never); !errors.Is(err, store.ErrCorrupt) {
 		t.Fatalf("Past tells %d lines, %v, want %v", len(lines), err, store.ErrCorrupt)
@@ -349,7 +349,7 @@ func TestPromisesHideNoLaterLine(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		q := past.Query{Key: "k", From: at(10), To: at(10), Values: true, Most: 1}
+		q := asof.Query{Key: "k", From: at(10), To: at(10), Values: true, Most: 1}
 		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 		if err != nil || len(lines) != 1 || string(lines[0].Value) != "six" {
 			t.Errorf("%d lines between: k was %+v, %v, want six", between, lines, err)
@@ -384,8 +384,8 @@ func TestLogsOfOneKeyCostLittle(t *testing.T) {
 		return nil
 	})
 	for _, after := range []int{0, 20 * batches, 90 * batches} {
-		q := past.Query{Key: "k", To: at(math.MaxInt), Most: most,
-			After: past.Place{Key: "k", Version: at(after)}}
+		q := asof.Query{Key: "k", To: at(math.MaxInt), Most: most,
+			After: asof.Place{Key: "k", Version: at(after)}}
 		reads = 0
 		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 		if err != nil || len(lines) != most || lines[0].Version != at(after+1) {
@@ -416,7 +416,7 @@ func TestWhatWasReadForSomebodyWhoGaveUpIsKept(t *testing.T) {
 		}
 		return nil
 	})
-	q := past.Query{Key: "k", To: at(math.MaxInt), Most: 100}
+	q := asof.Query{Key: "k", To: at(math.MaxInt), Most: 100}
 	none := func(int) store.Counts { return store.Counts{} }
 	if _, _, err := s.Past(ctx, q, none); !errors.Is(err, context.Canceled) || reads == 0 {
 		t.Fatalf("after %d reads: %v, want an end before the answer", reads, err)

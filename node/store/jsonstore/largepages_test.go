@@ -5,20 +5,20 @@ import (
 	"reflect"
 	"testing"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 func TestASampleEndsPagesElsewhereAndChangesNoAnswer(t *testing.T) {
 	d := newDatedStore(t)
 	began := d.now
 	d.churn(40)
-	for _, filter := range []past.Filter{"", past.Replaced, past.Changed} {
+	for _, filter := range []asof.Filter{"", asof.Replaced, asof.Changed} {
 		endsElsewhere := false
 		for _, most := range []int{9, 40, 100, 333} {
-			small := past.Query{From: record.At(began), To: record.At(d.now), Values: true, Filter: filter, Most: most}
+			small := asof.Query{From: record.At(began), To: record.At(d.now), Values: true, Filter: filter, Most: most}
 			large := small
-			large.PageBytes = past.MaxPageBytes
+			large.PageBytes = asof.MaxPageBytes
 			if got, want := d.read(large), d.read(small); len(want) < 700 || !reflect.DeepEqual(got, want) {
 				t.Errorf("filter %q, pages of %d: the %d lines differ from the %d without a sample", filter, most, len(got), len(want))
 			}
@@ -55,7 +55,7 @@ func TestASampleFillsThePageIfFileSizesHaveACycle(t *testing.T) {
 		mustApply(t, d.Store, batch...)
 		mustCompact(t, d.Store)
 	}
-	q := past.Query{From: record.At(d.now), To: version, Filter: past.Replaced, Most: 4000, PageBytes: past.MaxPageBytes}
+	q := asof.Query{From: record.At(d.now), To: version, Filter: asof.Replaced, Most: 4000, PageBytes: asof.MaxPageBytes}
 	lines, _, err := d.Past(t.Context(), q, d.countsOf)
 	d.check(err)
 	if len(lines) < q.Most*3/4 {

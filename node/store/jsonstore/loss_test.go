@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -76,7 +76,7 @@ func (h *faultyHistory) during(d time.Duration, do func()) {
 }
 
 func (h *faultyHistory) query() {
-	q := past.Query{From: record.At(h.first), To: past.Never, Values: true, Most: 1000}
+	q := asof.Query{From: record.At(h.first), To: asof.Never, Values: true, Most: 1000}
 	_, _, _ = h.Past(h.t.Context(), q, func(int) store.Counts { return store.Counts{} }) // it may fail
 }
 
@@ -94,16 +94,16 @@ func TestOnlyALastingFaultShortensHistory(t *testing.T) {
 	const brief, long = 20 * time.Second, 40 * time.Minute
 	for name, tt := range map[string]struct {
 		fault   func(h *faultyHistory, d time.Duration)
-		lasting past.LossCause // empty if even a long fault costs no history
+		lasting asof.LossCause // empty if even a long fault costs no history
 	}{
 		"reads of history": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "read", pastPrefix, keysPrefix)
 			h.during(d, h.query)
-		}, past.UnreadableFile},
+		}, asof.UnreadableFile},
 		"opening history": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "open", pastPrefix)
 			h.during(d, h.query)
-		}, past.UnreadableFile},
+		}, asof.UnreadableFile},
 		"reads of all files": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "read", "")
 			h.during(d, h.query)
@@ -119,11 +119,11 @@ func TestOnlyALastingFaultShortensHistory(t *testing.T) {
 		"reads of history at a start": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "read", pastPrefix)
 			h.restart()
-		}, past.UnreadableFile},
+		}, asof.UnreadableFile},
 		"reads of the manifest at a start": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "read", historyFile)
 			h.restart()
-		}, past.LostFile},
+		}, asof.LostFile},
 		"creating files of history": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "create link", pastPrefix)
 			h.during(d, func() {
@@ -131,7 +131,7 @@ func TestOnlyALastingFaultShortensHistory(t *testing.T) {
 					h.put(fmt.Sprint("key", i), fmt.Sprintf("%200s", "later"))
 				}
 			})
-		}, past.NotRetained},
+		}, asof.NotRetained},
 		"writes of the manifest, and a crash": {func(h *faultyHistory, d time.Duration) {
 			h.failFor(d, syscall.EIO, "create write", historyFile)
 			h.overwrite("later")
@@ -146,7 +146,7 @@ func TestOnlyALastingFaultShortensHistory(t *testing.T) {
 		}, ""},
 		"a nearly full disk": {func(h *faultyHistory, d time.Duration) {
 			h.occupyFor(d, accidentDisk/50, h.background.wake)
-		}, past.FullDisk},
+		}, asof.FullDisk},
 		"a nearly full disk at a start": {func(h *faultyHistory, d time.Duration) {
 			var restarted atomic.Bool
 			h.occupyFor(d, accidentDisk/50, func() {
@@ -154,9 +154,9 @@ func TestOnlyALastingFaultShortensHistory(t *testing.T) {
 					h.restart()
 				}
 			})
-		}, past.FullDisk},
+		}, asof.FullDisk},
 	} {
-		for d, want := range map[time.Duration]past.LossCause{brief: "", long: tt.lasting} {
+		for d, want := range map[time.Duration]asof.LossCause{brief: "", long: tt.lasting} {
 			t.Run(fmt.Sprint(name, " for ", d), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					h := newFaultyHistory(t)
@@ -185,12 +185,12 @@ func TestALossIsReportedUntilHistoryHasGrownBack(t *testing.T) {
 	b.clock.Time = b.clock.Add(b.options.History - time.Hour)
 	for range 2 {
 		b.restart(nil)
-		if got := b.HistoryLoss(); got.Cause != past.LostFile || got.ReachSeconds >= got.RetentionSeconds {
+		if got := b.HistoryLoss(); got.Cause != asof.LostFile || got.ReachSeconds >= got.RetentionSeconds {
 			t.Errorf("after the removal of a file, the loss is %+v", got)
 		}
 	}
 	b.clock.Time = b.clock.Add(time.Hour)
-	if got := b.HistoryLoss(); got != (past.Loss{}) {
+	if got := b.HistoryLoss(); got != (asof.Loss{}) {
 		t.Errorf("after the retention period, the loss is %+v", got)
 	}
 }
@@ -203,7 +203,7 @@ func TestAFullDiskEvictsOnlyWhatAWriteNeeds(t *testing.T) {
 		files := pastFiles(h.files)
 		h.failFor(time.Minute, syscall.ENOSPC, "create write", historyFile)
 		h.occupyFor(20*time.Second, 0, func() { h.put("small", "value") })
-		if got := h.HistoryLoss(); got.Cause != past.FullDisk {
+		if got := h.HistoryLoss(); got.Cause != asof.FullDisk {
 			t.Errorf("the loss is %+v", got)
 		}
 		h.restart()

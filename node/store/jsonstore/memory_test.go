@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/record"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 )
 

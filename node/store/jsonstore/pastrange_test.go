@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -41,7 +41,7 @@ func storeWithScatteredKeys(t *testing.T, keys, segments int) (*Store, *faulty.D
 
 func expectScatteredKeys(t *testing.T, s *Store, keys int) {
 	t.Helper()
-	lines, _ := allLines(t, s, past.Query{Prefix: "key", From: at(keys), To: at(keys), Values: true, Most: 1000})
+	lines, _ := allLines(t, s, asof.Query{Prefix: "key", From: at(keys), To: at(keys), Values: true, Most: 1000})
 	if len(lines) != keys {
 		t.Fatalf("got %d lines, want %d", len(lines), keys)
 	}
@@ -56,7 +56,7 @@ func TestAPageOfScatteredKeysCollectsFewOtherKeys(t *testing.T) {
 	const keys, most = 40_000, 4000
 	s, _ := storeWithScatteredKeys(t, keys, 10)
 	collected := 0
-	q := past.Query{Prefix: "key", From: at(keys), To: at(keys), Most: most}
+	q := asof.Query{Prefix: "key", From: at(keys), To: at(keys), Most: most}
 	lines, _, err := s.Past(t.Context(), q, func(int) store.Counts {
 		collected++
 		return store.Counts{}
@@ -109,7 +109,7 @@ func TestAnIndexThatCannotBeOpenedFailsARange(t *testing.T) {
 		}
 		return nil
 	})
-	q := past.Query{From: at(400), To: at(400), Most: 1000}
+	q := asof.Query{From: at(400), To: at(400), Most: 1000}
 	lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 	if !errors.Is(err, syscall.EMFILE) {
 		t.Errorf("got %d lines and %v, want the error of the open", len(lines), err)

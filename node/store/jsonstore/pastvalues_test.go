@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -35,14 +35,14 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 	if err := s.Apply(batch); err != nil {
 		t.Fatal(err)
 	}
-	read := func(q past.Query) ([]past.Line, error) {
-		q.To, q.Values, q.Most = past.Never, true, 2*keys
+	read := func(q asof.Query) ([]asof.Line, error) {
+		q.To, q.Values, q.Most = asof.Never, true, 2*keys
 		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 		return lines, err
 	}
 	check := func(when string, wantDamaged int) {
 		t.Helper()
-		lines, err := read(past.Query{From: record.Version{HLC: 2}})
+		lines, err := read(asof.Query{From: record.Version{HLC: 2}})
 		if err != nil || len(lines) != keys {
 			t.Fatalf("%s: %d lines, %v", when, len(lines), err)
 		}
@@ -67,7 +67,7 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 		t.Errorf("%d values take %d reads, want 3 to 5", keys, reads)
 	}
 	combinedReads := reads - 1
-	lines, err := read(past.Query{Key: "k0003"})
+	lines, err := read(asof.Query{Key: "k0003"})
 	if err != nil || len(lines) != 2 || !bytes.Equal(lines[0].Value, valueOf(3)) || !bytes.Equal(lines[1].Value, valueOf(3)) {
 		t.Errorf("both entries of one line: %+v, %v", lines, err)
 	}
@@ -94,12 +94,12 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 		}
 		return nil
 	})
-	if lines, err := read(past.Query{}); err != nil || len(lines) == 0 ||
-		slices.ContainsFunc(lines, func(l past.Line) bool { return !l.Damaged && !l.Deleted }) {
+	if lines, err := read(asof.Query{}); err != nil || len(lines) == 0 ||
+		slices.ContainsFunc(lines, func(l asof.Line) bool { return !l.Damaged && !l.Deleted }) {
 		t.Errorf("if nothing can be read, not all of %d lines are damaged: %v", len(lines), err)
 	}
 	fault = syscall.ENOMEM
-	if _, err := read(past.Query{}); !errors.Is(err, fault) {
+	if _, err := read(asof.Query{}); !errors.Is(err, fault) {
 		t.Errorf("after a passing error: %v", err)
 	}
 	d.Before(nil)

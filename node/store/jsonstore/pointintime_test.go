@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
@@ -254,7 +254,7 @@ func (h *historian) verify() (asked, wrong int) {
 		return 0, 0
 	}
 	h.damageIndexes()
-	for _, q := range []past.Query{{}, {Prefix: "key1"}, {Key: "key7"}, {Key: "hot0"}, {Key: "hot1"}, {Key: "hot2"},
+	for _, q := range []asof.Query{{}, {Prefix: "key1"}, {Key: "key7"}, {Key: "hot0"}, {Key: "hot1"}, {Key: "hot2"},
 		{Key: "key"}} {
 		from := h.minute - h.rng.IntN(min(h.minute, 400))
 		held := h.held[hashring.SlotOf(q.Key)]
@@ -316,7 +316,7 @@ func (h *historian) damageIndexes() {
 }
 
 // read returns what the store tells of each key, page by page.
-func (h *historian) read(q past.Query) map[string][]event {
+func (h *historian) read(q asof.Query) map[string][]event {
 	found := map[string][]event{}
 	counts := func(slot int) (c store.Counts) {
 		if held := h.held[slot]; held != nil {

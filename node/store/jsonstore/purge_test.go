@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -61,10 +61,10 @@ func (m *movingStore) purgeAll() int64 {
 	return before - m.Stats().PastBytes
 }
 
-func (m *movingStore) logSince(from time.Time) []past.Line { return m.logOf(m.Store, from) }
+func (m *movingStore) logSince(from time.Time) []asof.Line { return m.logOf(m.Store, from) }
 
-func (m *movingStore) logOf(s *Store, from time.Time) []past.Line {
-	q := past.Query{From: record.At(from), To: past.Never, Values: true, Most: 1 << 20}
+func (m *movingStore) logOf(s *Store, from time.Time) []asof.Line {
+	q := asof.Query{From: record.At(from), To: asof.Never, Values: true, Most: 1 << 20}
 	lines, next, err := s.Past(m.t.Context(), q, func(slot int) store.Counts { return m.counts[slot] })
 	if err != nil || next != nil {
 		m.t.Fatalf("Past ends at %v, %v", next, err)
@@ -102,7 +102,7 @@ func TestABackfillIsPurgedOnceNoStateCanNameIt(t *testing.T) {
 	m := newMovingStore(t, unlimitedHistory)
 	since := m.clock.Add(-time.Hour)
 	backfill := func(value string) time.Time {
-		line := store.OldLine{Line: past.Line{Key: "k", Version: record.At(since), Value: []byte(value)}}
+		line := store.OldLine{Line: asof.Line{Key: "k", Version: record.At(since), Value: []byte(value)}}
 		made, err := m.KeepPast(t.Context(), since, sequence([]store.OldLine{line}, nil))
 		if err != nil {
 			t.Fatal(err)

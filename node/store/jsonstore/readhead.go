@@ -3,7 +3,7 @@ package jsonstore
 import (
 	"strings"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"

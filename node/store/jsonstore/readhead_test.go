@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 )

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/gateway/erasure"
+	"ringkv/hashring/protocol/erasure"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 	"ringkv/node/store/jsonstore/internal/retention"

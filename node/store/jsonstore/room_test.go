@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 // This file keeps history within its limit, and reports when that shortens it.
@@ -58,7 +58,7 @@ func (s *Store) historyShare() int64 {
 	}
 	free, _ := s.space()
 	_, used := s.archive.Extent()
-	return (free + used) / past.FreeShare
+	return (free + used) / asof.FreeShare
 }
 
 // historyRoom returns how many more bytes history may take before it is evicted for other programs.
@@ -74,8 +74,8 @@ func (s *Store) historyRoom() int64 {
 // missingDiskBytes returns how much disk space has to be freed for history to reach a size.
 func (s *Store) missingDiskBytes(size int64) int64 {
 	missing := size - s.diskWithinMargin()
-	if share := s.historyShare(); share > 0 && size-share < missing/past.FreeShare {
-		missing = (size - share) * past.FreeShare
+	if share := s.historyShare(); share > 0 && size-share < missing/asof.FreeShare {
+		missing = (size - share) * asof.FreeShare
 	}
 	return max(0, missing)
 }
@@ -172,14 +172,14 @@ func (s *Store) keyBeingThinned() *heavyKey {
 }
 
 // HistoryShortage reports whether history lacks room, and why. It reads no file.
-func (s *Store) HistoryShortage() past.Shortage {
+func (s *Store) HistoryShortage() asof.Shortage {
 	since, _ := s.archive.Extent()
 	key, isShort := s.keyBeingThinned(), s.historyIsShort()
 	if since.IsZero() || !isShort && key == nil {
-		return past.Shortage{}
+		return asof.Shortage{}
 	}
 	limit := s.historyLimit()
-	shortage := past.Shortage{Short: isShort, Thinning: key != nil,
+	shortage := asof.Shortage{Short: isShort, Thinning: key != nil,
 		LimitBytes: limit, ByDisk: limit < s.maxHistoryBytes(),
 		ReachSeconds:     int64(max(0, s.options.Now().Sub(since)).Seconds()),
 		RetentionSeconds: int64(s.options.History.Seconds())}
@@ -198,15 +198,15 @@ func (s *Store) HistoryShortage() past.Shortage {
 
 // HistoryLoss reports whether a fault has shortened history. It leaves a disk that is still too full to HistoryShortage.
 // It reads no file.
-func (s *Store) HistoryLoss() past.Loss {
+func (s *Store) HistoryLoss() asof.Loss {
 	since, _ := s.archive.Extent()
 	loss, now := s.archive.LastLoss(), s.options.Now()
 	// History wouldn't reach back to the loss anyway if that is older than the retention period, or than an eviction.
 	isOver := now.Sub(loss.Until) >= s.options.History || s.archive.LastEviction().Until.After(loss.Until)
-	isShortage := loss.Cause == past.FullDisk && s.historyIsShort()
+	isShortage := loss.Cause == asof.FullDisk && s.historyIsShort()
 	if since.IsZero() || isOver || isShortage {
-		return past.Loss{}
+		return asof.Loss{}
 	}
-	return past.Loss{Cause: loss.Cause, ReachSeconds: int64(max(0, now.Sub(since)).Seconds()),
+	return asof.Loss{Cause: loss.Cause, ReachSeconds: int64(max(0, now.Sub(since)).Seconds()),
 		RetentionSeconds: int64(s.options.History.Seconds())}
 }

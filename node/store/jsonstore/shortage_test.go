@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -94,7 +94,7 @@ func TestAShortHistoryIsReportedWithItsCause(t *testing.T) {
 	b := newBusyStore(t, nil)
 	b.write("app/config", 100, time.Second)
 	b.beat(2<<10, busyHistory/2)
-	if got := b.HistoryShortage(); got != (past.Shortage{}) {
+	if got := b.HistoryShortage(); got != (asof.Shortage{}) {
 		t.Fatalf("a history that is half full has the shortage %+v", got)
 	}
 	b.beat(2<<10, 2*busyHistory)
@@ -107,7 +107,7 @@ func TestAShortHistoryIsReportedWithItsCause(t *testing.T) {
 		b.restart(nil)
 	}
 	b.restart(func(o *Options) { o.HistoryBytes *= 2 })
-	if got := b.HistoryShortage(); got != (past.Shortage{}) {
+	if got := b.HistoryShortage(); got != (asof.Shortage{}) {
 		t.Errorf("with twice the room, the shortage is %+v", got)
 	}
 }

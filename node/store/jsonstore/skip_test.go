@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
-	"ringkv/integration/tier"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -86,7 +86,7 @@ func (d *datedStore) churn(hours int) {
 
 func (d *datedStore) countsOf(int) store.Counts { return d.counts }
 
-func (d *datedStore) read(q past.Query) (all []past.Line) {
+func (d *datedStore) read(q asof.Query) (all []asof.Line) {
 	d.t.Helper()
 	for {
 		lines, next, err := d.Past(d.t.Context(), q, d.countsOf)
@@ -100,7 +100,7 @@ func (d *datedStore) read(q past.Query) (all []past.Line) {
 }
 
 // readInFull answers a query from every line of every file, without indexes.
-func (d *datedStore) readInFull(q past.Query) (lines []past.Line) {
+func (d *datedStore) readInFull(q asof.Query) (lines []asof.Line) {
 	q.Most = 1 << 20
 	c, sources := &versionindex.Collector{Query: q}, d.sources()
 	for i, src := range sources {
@@ -118,7 +118,7 @@ func (d *datedStore) readInFull(q past.Query) (lines []past.Line) {
 }
 
 // meaningOf describes an answer without what is optional: collected tombstones at From, and keys that a filter omits.
-func meaningOf(q past.Query, lines []past.Line) (text []string) {
+func meaningOf(q asof.Query, lines []asof.Line) (text []string) {
 	changed := map[string]bool{}
 	for _, l := range lines {
 		changed[l.Key] = l.Version.After(q.From)
@@ -141,7 +141,7 @@ func (d *datedStore) backfill(rng *rand.Rand, since time.Time) {
 			for i, r := range all[:len(all)-1] {
 				r.Version.Writer += rng.Uint64N(2)
 				yield(store.OldLine{Until: all[i+1].Version.Time(),
-					Line: past.Line{Key: key, Version: r.Version, Deleted: r.Deleted, Value: r.Value}}, nil)
+					Line: asof.Line{Key: key, Version: r.Version, Deleted: r.Deleted, Value: r.Value}}, nil)
 			}
 		}
 	})
@@ -198,14 +198,14 @@ func TestSkippingFilesChangesNoAnswer(t *testing.T) {
 				continue
 			}
 			from := d.now.Add(-time.Duration(rng.Int64N(int64(d.now.Sub(began)))))
-			q := past.Query{From: record.At(from), To: record.At(from), Values: true, Most: 5 + rng.IntN(100)}
+			q := asof.Query{From: record.At(from), To: record.At(from), Values: true, Most: 5 + rng.IntN(100)}
 			switch rng.IntN(6) {
 			case 0:
 				q.Key = key
 			case 1:
 				q.To = record.At(from.Add(5 * time.Hour))
 			case 2:
-				q.To, q.Filter = past.Never, past.Changed
+				q.To, q.Filter = asof.Never, asof.Changed
 			case 3:
 				q.SetKeys([]string{"k1", "k12", "k5"})
 			}
@@ -227,14 +227,14 @@ func TestAReadOpensOnlyTheFilesOfItsSpan(t *testing.T) {
 	d.restart()
 	ago := func(age time.Duration) record.Version { return record.At(d.now.Add(-age)) }
 	recently, earlier := ago(10*time.Minute), ago(50*time.Hour)
-	for name, q := range map[string]past.Query{
+	for name, q := range map[string]asof.Query{
 		"backup":         {From: ago(0), To: ago(0)},
 		"recent key":     {Key: "token/995", From: recently, To: recently},
-		"recent changes": {From: recently, To: past.Never, Filter: past.Changed},
-		"recent log":     {Key: "token/995", From: recently, To: past.Never},
+		"recent changes": {From: recently, To: asof.Never, Filter: asof.Changed},
+		"recent log":     {Key: "token/995", From: recently, To: asof.Never},
 		"old key":        {Key: "token/495", From: earlier, To: earlier},
 		"old export":     {From: earlier, To: earlier},
-		"backfill":       {From: earlier, To: earlier, Filter: past.Replaced},
+		"backfill":       {From: earlier, To: earlier, Filter: asof.Replaced},
 	} {
 		q.Values, q.Most = true, 1000
 		d.read(q) // the first read after a start learns the versions of the files
@@ -273,7 +273,7 @@ func TestAReadSkipsTheBlocksAfterItsTime(t *testing.T) {
 		}
 		return nil
 	})
-	if lines := d.read(past.Query{From: at(5), To: at(5), Most: 10}); len(lines) != 3 || reads > 30 {
+	if lines := d.read(asof.Query{From: at(5), To: at(5), Most: 10}); len(lines) != 3 || reads > 30 {
 		t.Errorf("got %d lines with %d reads, want 3 with at most 30", len(lines), reads)
 	}
 }
@@ -319,7 +319,7 @@ func TestUnreadableHistory(t *testing.T) {
 			}
 			return nil
 		})
-		lines, _, err := d.Past(t.Context(), past.Query{Key: "token/1", To: past.Never, Values: true, Most: 9}, d.countsOf)
+		lines, _, err := d.Past(t.Context(), asof.Query{Key: "token/1", To: asof.Never, Values: true, Most: 9}, d.countsOf)
 		if err != nil {
 			clear(d.census)
 			d.check(d.updateCensus(t.Context()))
@@ -347,11 +347,11 @@ func TestAnEndedFileStillDeletesABackfilledValue(t *testing.T) {
 	d.churn(10)
 	first := d.written["token/1"][0]
 	made, err := d.KeepPast(t.Context(), began, func(yield func(store.OldLine, error) bool) {
-		yield(store.OldLine{Line: past.Line{Key: first.Key, Version: first.Version, Value: first.Value}}, nil)
+		yield(store.OldLine{Line: asof.Line{Key: first.Key, Version: first.Version, Value: first.Value}}, nil)
 	})
 	d.check(err)
 	d.counts.Copied = made
-	lines := d.read(past.Query{Key: first.Key, From: record.At(d.now), To: record.At(d.now), Most: 1})
+	lines := d.read(asof.Query{Key: first.Key, From: record.At(d.now), To: record.At(d.now), Most: 1})
 	if len(lines) != 1 || !lines[0].Deleted {
 		t.Errorf("got %+v, want the tombstone", lines)
 	}
@@ -380,7 +380,7 @@ func TestAReadSkipsNewSegmentsWithoutAnIndex(t *testing.T) {
 			isSkipped = isSkipped && (op.Kind != "read" || op.Name != active)
 			return nil
 		})
-		q := past.Query{From: at(10), To: at(10), Most: 10}
+		q := asof.Query{From: at(10), To: at(10), Most: 10}
 		lines, _, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
 		want := v(5)
 		if c.last.Key == "k" && !c.isSkipped {

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -42,7 +42,7 @@ func newScatteredStore(t *testing.T, change func(*Options)) *quietStore {
 }
 
 // scanScattered reads the keys in pages, checks the values that it gets, and counts the bytes read from segments.
-func (q *quietStore) scanScattered(query past.Query) (values int, read int64) {
+func (q *quietStore) scanScattered(query asof.Query) (values int, read int64) {
 	q.t.Helper()
 	var counted atomic.Int64
 	now := record.At(time.Now())
@@ -88,19 +88,19 @@ func TestSegmentsAreSortedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newScatteredStore(t, func(*Options) {})
 		size := q.Stats().DiskBytes
-		if _, read := q.scanScattered(past.Query{}); read < 5*size {
+		if _, read := q.scanScattered(asof.Query{}); read < 5*size {
 			t.Fatalf("a scan reads only %d bytes of %d before the sorting, so this test shows nothing", read, size)
 		}
 		q.pass(3 * sortInterval)
 		q.wantSorted(2)
-		if values, read := q.scanScattered(past.Query{}); values != scatteredKeys || read > size {
+		if values, read := q.scanScattered(asof.Query{}); values != scatteredKeys || read > size {
 			t.Errorf("a scan gets %d values, and reads %d bytes of %d", values, read, size)
 		}
 		if files := q.archive.Files(); len(files) > 0 {
 			t.Errorf("the sorting has added %v to history", files)
 		}
-		var versionsOnly past.Query
-		versionsOnly.ShareValues(past.Slots{})
+		var versionsOnly asof.Query
+		versionsOnly.ShareValues(asof.Slots{})
 		if values, read := q.scanScattered(versionsOnly); values > 0 || read > 0 {
 			t.Errorf("a node that sends no values gets %d of them, and reads %d bytes", values, read)
 		}
@@ -111,7 +111,7 @@ func TestSegmentsAreSortedOnce(t *testing.T) {
 		if !maps.Equal(before, q.segments.idents()) {
 			t.Error("sorted segments were written again after a restart")
 		}
-		q.scanScattered(past.Query{})
+		q.scanScattered(asof.Query{})
 	})
 }
 

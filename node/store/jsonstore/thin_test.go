@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -22,16 +22,16 @@ import (
 const beatSize = 20 << 10
 
 // wholeLog returns each version that a store has, with its value.
-func wholeLog(t *testing.T, s *Store, counts store.Counts) map[past.Place]past.Line {
+func wholeLog(t *testing.T, s *Store, counts store.Counts) map[asof.Place]asof.Line {
 	t.Helper()
-	log := map[past.Place]past.Line{}
-	for q := (past.Query{To: past.Never, Values: true, Most: 1000}); ; {
+	log := map[asof.Place]asof.Line{}
+	for q := (asof.Query{To: asof.Never, Values: true, Most: 1000}); ; {
 		lines, next, err := s.Past(t.Context(), q, func(int) store.Counts { return counts })
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, l := range lines {
-			log[past.Place{Key: l.Key, Version: l.Version}] = l
+			log[asof.Place{Key: l.Key, Version: l.Version}] = l
 		}
 		if next == nil {
 			return log
@@ -49,7 +49,7 @@ func checkHistory(t *testing.T, s *Store, written []record.Record, why string) (
 	}
 	log := wholeLog(t, s, store.Counts{})
 	for _, r := range written {
-		l, ok := log[past.Place{Key: r.Key, Version: r.Version}]
+		l, ok := log[asof.Place{Key: r.Key, Version: r.Version}]
 		isWhole := !l.Damaged && !l.Dropped && bytes.Equal(l.Value, r.Value)
 		isDropped := l.Dropped && l.Damaged && l.Value == nil && r.Key == busyKey
 		if !ok || l.Size != len(r.Value) || l.Deleted != r.Deleted || (l.Lock == nil) != (r.Lock == nil) ||
@@ -97,7 +97,7 @@ func TestABusyKeyLeavesOtherKeysTheirHistory(t *testing.T) {
 		t.Errorf("the shortage is %+v", got)
 	}
 	b.clock.Time = b.clock.Add(2 * time.Minute)
-	if got := b.HistoryShortage(); got != (past.Shortage{}) {
+	if got := b.HistoryShortage(); got != (asof.Shortage{}) {
 		t.Errorf("two minutes after the last write, the shortage is %+v", got)
 	}
 	for _, name := range indexFiles(b.files) {
@@ -206,8 +206,8 @@ func TestThinningKeepsTheDropOfASlot(t *testing.T) {
 		}
 		b.beat(beatSize, 3*busyHistory)
 		log := wholeLog(t, b.Store, counts)
-		_, hasBefore := log[past.Place{Key: key, Version: before.Version}]
-		_, hasAfter := log[past.Place{Key: key, Version: after.Version}]
+		_, hasBefore := log[asof.Place{Key: key, Version: before.Version}]
+		_, hasAfter := log[asof.Place{Key: key, Version: after.Version}]
 		if hasBefore || !hasAfter || b.Stats().PastDropped == 0 {
 			t.Errorf("restart %t: history has the value before the drop: %t, and after it: %t",
 				restart, hasBefore, hasAfter)
@@ -240,13 +240,13 @@ func TestABackfillKeepsDroppedValuesAndCanBeThinned(t *testing.T) {
 	var lines []store.OldLine
 	for i := range 12 {
 		at := since.Add(time.Duration(i+1) * time.Second)
-		l := past.Line{Key: busyKey, Version: record.At(at), Size: beatSize, Value: bytes.Repeat([]byte{'v'}, beatSize)}
+		l := asof.Line{Key: busyKey, Version: record.At(at), Size: beatSize, Value: bytes.Repeat([]byte{'v'}, beatSize)}
 		if i < 2 {
 			l.Value, l.Damaged, l.Dropped = nil, true, true
 		}
 		lines = append(lines, store.OldLine{Line: l, Until: at.Add(time.Second)})
 	}
-	other := past.Line{Key: "other", Version: lines[0].Version, Size: 3, Value: []byte("old")}
+	other := asof.Line{Key: "other", Version: lines[0].Version, Size: 3, Value: []byte("old")}
 	made, err := b.KeepPast(t.Context(), since, sequence(append(lines, store.OldLine{Line: other, Until: since}), nil))
 	if err != nil {
 		t.Fatal(err)
@@ -254,7 +254,7 @@ func TestABackfillKeepsDroppedValuesAndCanBeThinned(t *testing.T) {
 	countDropped := func() (n int) {
 		log := wholeLog(t, b.Store, store.Counts{Copied: made})
 		for _, want := range lines {
-			l := log[past.Place{Key: busyKey, Version: want.Version}]
+			l := log[asof.Place{Key: busyKey, Version: want.Version}]
 			if l.Size != beatSize || l.Damaged != l.Dropped || !l.Dropped && len(l.Value) != beatSize {
 				t.Fatalf("the line of %v has the size %d, and is damaged: %t", want.Version, l.Size, l.Damaged)
 			}
@@ -262,7 +262,7 @@ func TestABackfillKeepsDroppedValuesAndCanBeThinned(t *testing.T) {
 				n++
 			}
 		}
-		if l := log[past.Place{Key: other.Key, Version: other.Version}]; string(l.Value) != "old" {
+		if l := log[asof.Place{Key: other.Key, Version: other.Version}]; string(l.Value) != "old" {
 			t.Fatalf("the other key is %+v", l)
 		}
 		return n
@@ -274,7 +274,7 @@ func TestABackfillKeepsDroppedValuesAndCanBeThinned(t *testing.T) {
 	if n := countDropped(); n != len(lines)-1 { // the last one has lasted an hour
 		t.Errorf("after thinning, the backfill has %d dropped values, want %d", n, len(lines)-1)
 	}
-	if _, ok := wholeLog(t, b.Store, store.Counts{})[past.Place{Key: other.Key, Version: other.Version}]; ok {
+	if _, ok := wholeLog(t, b.Store, store.Counts{})[asof.Place{Key: other.Key, Version: other.Version}]; ok {
 		t.Error("a thinned backfill counts for a slot that doesn't name it")
 	}
 }
@@ -290,7 +290,7 @@ func TestABackfillOfABusyKeyLeavesRoomForOtherKeys(t *testing.T) {
 			at := since.Add(time.Duration(i+1) * time.Second)
 			r := record.Record{Key: key, Version: record.At(at), Value: bytes.Repeat([]byte{'v'}, size)}
 			lines = append(lines, store.OldLine{Until: at.Add(time.Second),
-				Line: past.Line{Key: key, Version: r.Version, Size: size, Value: r.Value}})
+				Line: asof.Line{Key: key, Version: r.Version, Size: size, Value: r.Value}})
 			written = append(written, r)
 		}
 	}
@@ -306,12 +306,12 @@ func TestABackfillOfABusyKeyLeavesRoomForOtherKeys(t *testing.T) {
 	checkHistory(t, b.Store, b.written, "after the backfill")
 	log := wholeLog(t, b.Store, store.Counts{Copied: made})
 	for _, r := range written {
-		l := log[past.Place{Key: r.Key, Version: r.Version}]
+		l := log[asof.Place{Key: r.Key, Version: r.Version}]
 		if l.Size != len(r.Value) || !bytes.Equal(l.Value, r.Value) && (!l.Dropped || r.Key != busyKey) {
 			t.Fatalf("%s at %v has the size %d, and is dropped: %t", r.Key, r.Version, l.Size, l.Dropped)
 		}
 	}
-	if log[past.Place{Key: busyKey, Version: lastOfBusyKey.Version}].Dropped {
+	if log[asof.Place{Key: busyKey, Version: lastOfBusyKey.Version}].Dropped {
 		t.Error("the last value before a deletion is dropped")
 	}
 }

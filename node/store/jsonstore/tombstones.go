@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 func droppedLine() (Line, []byte) {

@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // FuzzRecordLine writes a record as a line, which encoding/json must read as the same, and reads it

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/gateway/jsonfield"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/jsonfield"
+	"ringkv/hashring/protocol/record"
 )
 
 // appendLock appends the member that LocksFormat adds to a line, unless the record has no lock.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // TestRecoveryTellsTornFromLost reads two batches of two lines, a b and c d, with some changed.

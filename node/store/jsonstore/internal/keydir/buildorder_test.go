@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )

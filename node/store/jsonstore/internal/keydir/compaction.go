@@ -1,8 +1,8 @@
 package keydir
 
 import (
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 )
 

@@ -6,8 +6,8 @@ import (
 	"hash/crc32"
 	"iter"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )

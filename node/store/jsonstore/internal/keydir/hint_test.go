@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/record"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )

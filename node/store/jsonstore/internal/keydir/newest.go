@@ -3,7 +3,7 @@ package keydir
 import (
 	"slices"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 )
 
 // BeforeNewest implements store.Store.

@@ -1,6 +1,6 @@
 package keydir
 
-import "ringkv/gateway/record"
+import "ringkv/hashring/protocol/record"
 
 // Forget hides tombstones at once, but their lines have to stay for a while.
 //

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 )
 
 func TestTheLimitRemembersThePeakOfTheKeys(t *testing.T) {
@@ -49,7 +49,7 @@ func TestOnlyALastingShortageOfSpaceEvicts(t *testing.T) {
 	n.run(roomGrace / 2)
 	n.run(2 * roomGrace)
 	n.want("after the grace period", 0)
-	if got := n.LastLoss().Cause; got != past.FullDisk {
+	if got := n.LastLoss().Cause; got != asof.FullDisk {
 		t.Errorf("the cause is %q", got)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/internal/ioerror"
 )
@@ -26,14 +26,14 @@ const (
 // A Loss explains why history begins later than the retention period and its size limit call for.
 type Loss struct {
 	Until time.Time      `json:"until"` // history up to this time was given up
-	Cause past.LossCause `json:"cause"`
+	Cause asof.LossCause `json:"cause"`
 }
 
 // LastLoss returns the last Loss, also from before a restart. It is zero if there was none. It never waits for the disk.
 func (a *Archive) LastLoss() Loss { return a.published.Load().lost }
 
 // noteLossLocked records the cause of the truncation that follows, if that shortens history.
-func (a *Archive) noteLossLocked(upTo time.Time, cause past.LossCause) {
+func (a *Archive) noteLossLocked(upTo time.Time, cause asof.LossCause) {
 	if upTo.After(a.since) {
 		a.lost = Loss{upTo, cause}
 	}
@@ -44,10 +44,10 @@ func (a *Archive) noteLossLocked(upTo time.Time, cause past.LossCause) {
 func (a *Archive) MarkLost(f File) error {
 	a.mu.Lock()
 	defer a.unlock()
-	return a.markLostLocked(f, past.LostFile)
+	return a.markLostLocked(f, asof.LostFile)
 }
 
-func (a *Archive) markLostLocked(f File, cause past.LossCause) error {
+func (a *Archive) markLostLocked(f File, cause asof.LossCause) error {
 	if !slices.ContainsFunc(a.files, func(o File) bool { return o.Name == f.Name }) {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (a *Archive) ReadFailed(f File) (isLost bool, err error) {
 		return false, nil
 	}
 	delete(a.outages, f.Name)
-	return true, a.markLostLocked(f, past.UnreadableFile)
+	return true, a.markLostLocked(f, asof.UnreadableFile)
 }
 
 // ForgetFailures ends the series of errors that ReadFailed has recorded for a file.
@@ -99,10 +99,10 @@ func (a *Archive) retainFailed(seg Segment, at time.Time, cause error) error {
 	if a.retainFailsSince == nil {
 		a.retainFailsSince = &now
 	}
-	loss := past.NotRetained
+	loss := asof.NotRetained
 	switch {
 	case disk.IsFull(cause): // all files have been evicted by now
-		loss = past.FullDisk
+		loss = asof.FullDisk
 	case !lacksLinks(cause) && now-*a.retainFailsSince < lastingAfter:
 		return cause
 	}

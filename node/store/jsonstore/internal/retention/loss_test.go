@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/node/store/disk/faulty"
 )
 
@@ -28,10 +28,10 @@ func TestOnlyAnUnbrokenSeriesOfReadErrorsLosesAFile(t *testing.T) {
 		errors   int
 		interval time.Duration
 		recovers bool // a read succeeds after each error
-		want     past.LossCause
+		want     asof.LossCause
 	}{
 		"for nine minutes":       {errors: 10, interval: time.Minute},
-		"for ten minutes":        {errors: 11, interval: time.Minute, want: past.UnreadableFile},
+		"for ten minutes":        {errors: 11, interval: time.Minute, want: asof.UnreadableFile},
 		"hours apart":            {errors: 3, interval: 2 * time.Hour},
 		"with successes between": {errors: 20, interval: time.Minute, recovers: true},
 	} {
@@ -73,15 +73,15 @@ func TestCompactionGivesUpHistoryOnlyIfRetriesAreHopeless(t *testing.T) {
 		err      error
 		after    time.Duration // since the first failure
 		recovers bool          // in between
-		want     past.LossCause
+		want     asof.LossCause
 	}{
 		"a brief I/O error":   {err: syscall.EIO, after: lastingAfter - time.Second},
-		"a lasting I/O error": {err: syscall.EIO, after: lastingAfter, want: past.NotRetained},
+		"a lasting I/O error": {err: syscall.EIO, after: lastingAfter, want: asof.NotRetained},
 		"two brief ones":      {err: syscall.EIO, after: day, recovers: true},
 		"no descriptors":      {err: syscall.EMFILE, after: day},
-		"no hard links":       {err: errors.ErrUnsupported, want: past.NotRetained},
-		"forbidden links":     {err: syscall.EPERM, want: past.NotRetained},
-		"a full disk":         {err: syscall.ENOSPC, want: past.FullDisk},
+		"no hard links":       {err: errors.ErrUnsupported, want: asof.NotRetained},
+		"forbidden links":     {err: syscall.EPERM, want: asof.NotRetained},
+		"a full disk":         {err: syscall.ENOSPC, want: asof.FullDisk},
 	} {
 		n := newNode(t)
 		retain := func() error {
@@ -142,8 +142,8 @@ func TestAMissingManifestIsALossOnlyIfHistoryHadBegun(t *testing.T) {
 	for name, tt := range map[string]struct {
 		files       int
 		beginsAgain bool // a release without history has used the disk
-		want        past.LossCause
-	}{"files": {1, false, past.LostFile}, "no files": {0, false, ""}, "files of an earlier history": {1, true, ""}} {
+		want        asof.LossCause
+	}{"files": {1, false, asof.LostFile}, "no files": {0, false, ""}, "files of an earlier history": {1, true, ""}} {
 		n := newNode(t)
 		n.retain(tt.files)
 		n.segments++ // the store isn't new
@@ -198,7 +198,7 @@ func TestTheManifestCatchesUpOnceTheDiskHasSpace(t *testing.T) {
 	if err := n.disk.Remove(n.Files()[1].Name); err != nil {
 		t.Fatal(err)
 	}
-	if n.restart(0); n.LastLoss().Cause != past.LostFile {
+	if n.restart(0); n.LastLoss().Cause != asof.LostFile {
 		t.Errorf("after a file has gone missing, the loss is %+v", n.LastLoss())
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/past"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/node/store/disk"
 )
 
@@ -73,7 +73,7 @@ func (a *Archive) applyManifestLocked(m *manifest, unreadable time.Time) {
 	}
 	if unreadable.After(a.since) {
 		a.log.Warn("old values can't be read: history begins after them", "until", unreadable)
-		a.noteLossLocked(unreadable, past.UnreadableFile)
+		a.noteLossLocked(unreadable, asof.UnreadableFile)
 		a.since = unreadable
 	}
 	a.checkListedLocked(m.Files)
@@ -95,7 +95,7 @@ func (a *Archive) checkListedLocked(listed map[string]int64) {
 	}
 	if last.Time.After(a.since) {
 		a.log.Warn("old values are missing: history begins after them", "file", last.Name)
-		a.noteLossLocked(last.Time, past.LostFile)
+		a.noteLossLocked(last.Time, asof.LostFile)
 		a.since = last.Time
 	}
 }
@@ -112,7 +112,7 @@ func (a *Archive) Begin(isNew bool) {
 	if isNew {
 		a.since = a.since.Add(-a.options.Period - clockMargin)
 	} else if a.lacksManifest {
-		a.lost = Loss{a.since, past.LostFile}
+		a.lost = Loss{a.since, asof.LostFile}
 	}
 	if err := a.saveManifestLocked(); err != nil {
 		a.log.Warn("can't write the manifest of old values", "error", err)

@@ -3,8 +3,8 @@ package versionindex
 import (
 	"math"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
 // This file lets a search skip files and blocks by the range of their versions.
@@ -42,7 +42,7 @@ func (r *Reader) Bounds() (Bounds, error) {
 
 // findOldEnough returns the offset of the first data block that may have a version up to c.To, or dataEnd if there is
 // none. It looks below the block at an offset, and only at data blocks from the offset first on, which follow p.
-func (r *Reader) findOldEnough(c *Collector, at, first int64, p past.Place) (int64, error) {
+func (r *Reader) findOldEnough(c *Collector, at, first int64, p asof.Place) (int64, error) {
 	if at < first {
 		return r.dataEnd, nil
 	}
@@ -51,7 +51,7 @@ func (r *Reader) findOldEnough(c *Collector, at, first int64, p past.Place) (int
 	}
 	var below []int64
 	_, err := r.readBlock(at, func(e *Entry) bool {
-		if p.Compare(past.Place{Key: e.Key, Version: e.Version}) >= 0 {
+		if p.Compare(asof.Place{Key: e.Key, Version: e.Version}) >= 0 {
 			below = below[:0] // these blocks end before p
 		}
 		if !e.oldestBelow().After(c.To) {
@@ -78,7 +78,7 @@ func (c *Collector) Needs(b Bounds) bool {
 	switch {
 	case b.Oldest.After(c.To):
 		return false
-	case c.selects != nil && c.Filter == past.Changed:
+	case c.selects != nil && c.Filter == asof.Changed:
 		return b.Newest.After(c.From)
 	case c.WantsOneRecord() && len(c.entries) == 1 && !c.entries[0].NoValue:
 		return !c.entries[0].Version.After(b.Newest)
@@ -89,7 +89,7 @@ func (c *Collector) Needs(b Bounds) bool {
 // Revise looks in further files for what supersedes some entries of the page, which are up to From and in order. It has
 // searchAll run a collector of its own over those files. It overwrites the entries that are superseded, and returns them.
 func (c *Collector) Revise(entries []*Entry, searchAll func(*Collector) error) (revised []*Entry, _ error) {
-	other := &Collector{Query: past.Query{From: c.From, To: c.From, Most: len(entries)}}
+	other := &Collector{Query: asof.Query{From: c.From, To: c.From, Most: len(entries)}}
 	byKey := make(map[string]*Entry, len(entries))
 	for _, e := range entries {
 		other.keys = append(other.keys, e.Key)

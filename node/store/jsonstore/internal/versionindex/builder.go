@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 

@@ -6,20 +6,20 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/past"
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/asof"
 )
 
 // A Collector merges the entries that several files have for a query, and keeps those of one page. The files may be
 // searched one after the other, or together. Each file can only make the page end earlier.
 type Collector struct {
-	past.Query
+	asof.Query
 	file         int                 // the number of the file that is being searched
 	valid        func(slot int) bool // whether that file is part of a slot's history
 	entries      []*Entry
 	pendingBytes int         // approximate size of the entries added since the last prune
 	kept         int         // how many entries the last prune left
-	next         *past.Place // where the page ends, if there is more
+	next         *asof.Place // where the page ends, if there is more
 	sampling     bool        // see Sample
 
 	// A filtered query takes two passes: see filter.go.
@@ -29,7 +29,7 @@ type Collector struct {
 }
 
 // NewCollector returns the collector for one page of a query.
-func NewCollector(q past.Query) *Collector {
+func NewCollector(q asof.Query) *Collector {
 	c := &Collector{Query: q}
 	if q.Key == "" && q.Filter == "" {
 		c.keys = q.Keys()
@@ -44,14 +44,14 @@ func (c *Collector) StartFile(file int, valid func(slot int) bool) {
 }
 
 // Next returns where the next page begins, nil if there is none. Call it after Page.
-func (c *Collector) Next() *past.Place { return c.next }
+func (c *Collector) Next() *asof.Place { return c.next }
 
 // entryOverhead is the bytes that each result takes besides its key and value.
 const entryOverhead = 100
 
 // limits returns how many lines and bytes the page may have.
 func (c *Collector) limits() (lines, bytes int) {
-	lines, bytes = c.Most, min(max(c.PageBytes, past.DefaultPageBytes), past.MaxPageBytes)
+	lines, bytes = c.Most, min(max(c.PageBytes, asof.DefaultPageBytes), asof.MaxPageBytes)
 	if c.sampling {
 		lines, bytes = lines/samplePageShare, bytes/samplePageShare
 	}
@@ -67,7 +67,7 @@ const (
 )
 
 // WantsSample reports whether the page is large, and nothing says yet where it ends.
-func (c *Collector) WantsSample() bool { return c.PageBytes > past.DefaultPageBytes && c.keys == nil }
+func (c *Collector) WantsSample() bool { return c.PageBytes > asof.DefaultPageBytes && c.keys == nil }
 
 // Sample calls search, which must search one file in SampleShare, and ends the page where these files have filled their
 // share of it. Otherwise the first files would fill the whole page, and later ones replace its entries many times over.
@@ -93,8 +93,8 @@ func (c *Collector) bytes(e *Entry) int {
 }
 
 // start returns a place that isn't after the first relevant entry.
-func (c *Collector) start() past.Place {
-	first := past.Place{Key: cmp.Or(c.Key, c.Prefix), Version: c.From}
+func (c *Collector) start() asof.Place {
+	first := asof.Place{Key: cmp.Or(c.Key, c.Prefix), Version: c.From}
 	if c.keys != nil {
 		first.Key = max(first.Key, c.keys[0])
 	}
@@ -117,9 +117,9 @@ func (c *Collector) beyondEnd(e *Entry) bool {
 
 // skip returns the place to which a search may seek after e. That is e itself, unless e is up to
 // From, later than To, or of a key that wasn't selected.
-func (c *Collector) skip(e *Entry) past.Place {
+func (c *Collector) skip(e *Entry) asof.Place {
 	if i, selected := slices.BinarySearch(c.keys, e.Key); !selected && i < len(c.keys) {
-		return past.Place{Key: c.keys[i], Version: c.From}
+		return asof.Place{Key: c.keys[i], Version: c.From}
 	}
 	at := c.Place(e.Line)
 	at.Key = strings.Clone(e.Key)

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 )
 
-// A query with a past.Filter takes two passes over the indexes. The first finds a page of keys
-// that the filter selects, and the second looks up the lines of only these keys. For past.Changed,
+// A query with a asof.Filter takes two passes over the indexes. The first finds a page of keys
+// that the filter selects, and the second looks up the lines of only these keys. For asof.Changed,
 // the first pass skips all blocks without a later version, so the cost follows from what changed.
 
 // ScanLimit is how many entries of one file the first pass examines for one page. Without
@@ -44,7 +44,7 @@ func (c *Collector) Narrow() (keys []string, ok bool) {
 	if c.Key != "" {
 		return []string{c.Key}, true
 	}
-	return c.keys, c.keys != nil || c.selects != nil && c.Filter == past.Changed
+	return c.keys, c.keys != nil || c.selects != nil && c.Filter == asof.Changed
 }
 
 // omits reports whether the first pass has left out a key.
@@ -60,7 +60,7 @@ func (c *Collector) limitScan(e *Entry) {
 		return
 	}
 	if c.next == nil || e.Key < c.next.Key {
-		c.next = &past.Place{Key: strings.Clone(e.Key),
+		c.next = &asof.Place{Key: strings.Clone(e.Key),
 			Version: record.Version{HLC: math.MaxUint64, Writer: math.MaxUint64}}
 	}
 }

@@ -11,15 +11,15 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
 // randomEntry has one of some keys, a few of which are long.
 func randomEntry(rng *rand.Rand, keys int) Entry {
 	n := rng.IntN(keys)
-	c := Entry{Off: rng.Uint32(), Length: rng.Uint32(), Line: past.Line{
+	c := Entry{Off: rng.Uint32(), Length: rng.Uint32(), Line: asof.Line{
 		Key:     fmt.Sprint("app/", n/10, "/", n, strings.Repeat("k", n%20/19*5000)),
 		Version: record.Version{HLC: rng.Uint64N(1000) + 1, Writer: rng.Uint64()}}}
 	switch rng.IntN(5) {
@@ -91,7 +91,7 @@ func TestIndexesKeepEntries(t *testing.T) {
 	}
 }
 
-func collect(q past.Query) *Collector {
+func collect(q asof.Query) *Collector {
 	c := &Collector{Query: q}
 	c.StartFile(0, func(int) bool { return true })
 	return c
@@ -110,7 +110,7 @@ func TestIndexesAnswerLikeFiles(t *testing.T) {
 		s, _ := searchIn(t, all)
 		for range 20 {
 			some := randomEntry(rng, keys)
-			q := past.Query{From: at(rng.IntN(1000)), Values: rng.IntN(2) == 0, Most: 1 + rng.IntN(300)}
+			q := asof.Query{From: at(rng.IntN(1000)), Values: rng.IntN(2) == 0, Most: 1 + rng.IntN(300)}
 			q.To = at(int(q.From.HLC) + rng.IntN(2)*rng.IntN(500))
 			switch rng.IntN(4) {
 			case 0:
@@ -118,7 +118,7 @@ func TestIndexesAnswerLikeFiles(t *testing.T) {
 			case 1:
 				q.Prefix = some.Key[:rng.IntN(len(some.Key))]
 			case 2:
-				q.After = past.Place{Key: some.Key, Version: some.Version}
+				q.After = asof.Place{Key: some.Key, Version: some.Version}
 			}
 			got := pages(t, q, func(a *Collector) error { return s.Search(t.Context(), a) })
 			want := pages(t, q, func(a *Collector) error {
@@ -135,7 +135,7 @@ func TestIndexesAnswerLikeFiles(t *testing.T) {
 }
 
 // pages returns all lines that answer q. search fills one page.
-func pages(t *testing.T, q past.Query, search func(*Collector) error) (lines []past.Line) {
+func pages(t *testing.T, q asof.Query, search func(*Collector) error) (lines []asof.Line) {
 	t.Helper()
 	for {
 		a := collect(q)
@@ -156,14 +156,14 @@ func pages(t *testing.T, q past.Query, search func(*Collector) error) (lines []p
 func TestIndexesSkipVersions(t *testing.T) {
 	var all []Entry
 	for i := range 100_000 {
-		all = append(all, Entry{Line: past.Line{Key: "hot", Version: at(i + 1)}})
+		all = append(all, Entry{Line: asof.Line{Key: "hot", Version: at(i + 1)}})
 	}
 	for i := range 10 {
-		all = append(all, Entry{Line: past.Line{Key: fmt.Sprint("key", i), Version: at(i + 1)}})
+		all = append(all, Entry{Line: asof.Line{Key: fmt.Sprint("key", i), Version: at(i + 1)}})
 	}
 	s, in := searchIn(t, all)
-	for _, q := range []past.Query{{}, {Key: "hot"}, {Prefix: "key"},
-		{After: past.Place{Key: "hot", Version: at(60_000)}}} {
+	for _, q := range []asof.Query{{}, {Key: "hot"}, {Prefix: "key"},
+		{After: asof.Place{Key: "hot", Version: at(60_000)}}} {
 		q.From, q.To, q.Most = at(50_000), at(50_000), 100
 		in.reads = 0
 		a := collect(q)
@@ -204,7 +204,7 @@ func FuzzIndex(f *testing.F) {
 			return
 		}
 		_ = s.Each(func(*Entry) {})
-		q := past.Query{Prefix: "app/", From: at(500), To: at(500), Most: 10}
+		q := asof.Query{Prefix: "app/", From: at(500), To: at(500), Most: 10}
 		_ = s.Search(t.Context(), collect(q))
 	})
 }
@@ -214,12 +214,12 @@ func TestIndexesFindValuesBeforeBallots(t *testing.T) {
 	for before := range 200 {
 		var all []Entry
 		for i := range before {
-			all = append(all, Entry{Line: past.Line{Key: "a", Version: at(i + 1)}})
+			all = append(all, Entry{Line: asof.Line{Key: "a", Version: at(i + 1)}})
 		}
-		all = append(all, Entry{NoValue: true, Line: past.Line{Key: "k", Version: at(7)}},
-			Entry{newest: at(7), Line: past.Line{Key: "k", Version: at(6)}})
+		all = append(all, Entry{NoValue: true, Line: asof.Line{Key: "k", Version: at(7)}},
+			Entry{newest: at(7), Line: asof.Line{Key: "k", Version: at(6)}})
 		s, _ := searchIn(t, all)
-		a := collect(past.Query{Key: "k", From: at(10), To: at(10), Most: 1})
+		a := collect(asof.Query{Key: "k", From: at(10), To: at(10), Most: 1})
 		err := s.Search(t.Context(), a)
 		if page := a.Page(); err != nil || len(page) != 1 {
 			t.Fatalf("after %d entries: %+v, %v, want version 6", before, page, err)
@@ -249,9 +249,9 @@ func TestAReservationKeepsTheOrderOfLines(t *testing.T) {
 
 // Keys that have only a ballot are no lines. A small page doesn't sort them again and again.
 func TestSmallPagesArePrunedSeldom(t *testing.T) {
-	a, pruned := collect(past.Query{From: at(9), To: at(9), Most: 1}), 0
+	a, pruned := collect(asof.Query{From: at(9), To: at(9), Most: 1}), 0
 	for i := range 3000 {
-		a.Add(&Entry{NoValue: true, Line: past.Line{Key: fmt.Sprintf("k%04d", i), Version: at(1)}})
+		a.Add(&Entry{NoValue: true, Line: asof.Line{Key: fmt.Sprintf("k%04d", i), Version: at(1)}})
 		if a.pendingBytes == 0 {
 			pruned++
 		}
@@ -262,11 +262,11 @@ func TestSmallPagesArePrunedSeldom(t *testing.T) {
 }
 
 func TestPruningKeepsTheCopyInTheLaterFile(t *testing.T) {
-	c := &Collector{Query: past.Query{From: at(9), To: at(9), Most: 10}}
+	c := &Collector{Query: asof.Query{From: at(9), To: at(9), Most: 10}}
 	for _, file := range []int{1, 0} {
 		c.StartFile(file, func(int) bool { return true })
 		for _, key := range []string{"a", "b"} {
-			c.Add(&Entry{Line: past.Line{Key: key, Version: at(1)}})
+			c.Add(&Entry{Line: asof.Line{Key: key, Version: at(1)}})
 		}
 	}
 	var files []int

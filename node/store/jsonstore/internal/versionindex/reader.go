@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/past"
-	"ringkv/gateway/record"
+	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
@@ -60,7 +60,7 @@ func (r *Reader) Outdated() bool { return r.outdated }
 
 // Search gives the collector the entries that its query needs, and skips blocks without any.
 func (r *Reader) Search(ctx context.Context, c *Collector) error {
-	if c.selects != nil && c.Filter == past.Changed && r.end > 0 {
+	if c.selects != nil && c.Filter == asof.Changed && r.end > 0 {
 		_, err := r.searchChanged(ctx, c, r.root)
 		return err
 	}
@@ -97,7 +97,7 @@ func (r *Reader) searchBlock(ctx context.Context, c *Collector, at int64) (next 
 	return next, errors.Join(err, ctx.Err())
 }
 
-// searchChanged is Search for past.Changed, in the block at an offset and those below it. It skips
+// searchChanged is Search for asof.Changed, in the block at an offset and those below it. It skips
 // blocks in which nothing is later than From, and reports whether later blocks may be relevant.
 func (r *Reader) searchChanged(ctx context.Context, c *Collector, at int64) (more bool, err error) {
 	more = true
@@ -111,7 +111,7 @@ func (r *Reader) searchChanged(ctx context.Context, c *Collector, at int64) (mor
 	var below []int64
 	start := c.start()
 	_, err = r.readBlock(at, func(e *Entry) bool {
-		if start.Compare(past.Place{Key: e.Key, Version: e.Version}) >= 0 {
+		if start.Compare(asof.Place{Key: e.Key, Version: e.Version}) >= 0 {
 			below = below[:0] // these blocks end before the start
 		}
 		r.outdated = r.outdated || e.Origin.IsZero()
@@ -142,7 +142,7 @@ func (r *Reader) Each(fn func(*Entry)) (err error) {
 
 // EachBetween calls fn for all entries of the keys from first to last, in order. An entry is valid during the call.
 func (r *Reader) EachBetween(first, last string, fn func(*Entry)) error {
-	at, err := r.find(past.Place{Key: first})
+	at, err := r.find(asof.Place{Key: first})
 	for more := true; more && err == nil && at < r.dataEnd; {
 		at, err = r.readBlock(at, func(e *Entry) bool {
 			more = e.Key <= last
@@ -156,12 +156,12 @@ func (r *Reader) EachBetween(first, last string, fn func(*Entry)) error {
 }
 
 // find returns the offset of the data block with the last entry up to p, or of the first block.
-func (r *Reader) find(p past.Place) (int64, error) {
+func (r *Reader) find(p asof.Place) (int64, error) {
 	at := r.root
 	for at >= r.dataEnd && r.end > 0 {
 		below := at
 		_, err := r.readBlock(at, func(e *Entry) bool {
-			if below < at && p.Compare(past.Place{Key: e.Key, Version: e.Version}) < 0 {
+			if below < at && p.Compare(asof.Place{Key: e.Key, Version: e.Version}) < 0 {
 				return false
 			}
 			below = int64(e.Off)

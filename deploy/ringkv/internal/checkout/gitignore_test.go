@@ -1,0 +1,102 @@
+package checkout
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"ringkv/integration/harness/tier"
+)
+
+// withoutUserSettings returns a home directory without settings of Git.
+func withoutUserSettings(t *testing.T) string {
+	tier.NeedTools(t, tier.Installed("git", "git"))
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("XDG_CONFIG_HOME", "")
+	t.Setenv("GIT_CONFIG_GLOBAL", "")
+	return home
+}
+
+func TestTheSameFilesAreIgnoredAsByGit(t *testing.T) {
+	withoutUserSettings(t)
+	files := map[string]string{}
+	for _, name := range []string{"web1", "web1~", "pw.local", "Pw.LOCAL", "#a#", "!b", "c ", "a-1", "[x]", "tmp", "café",
+		"db/tmp/a", "db/tmp/keep", "db/pw.local", "db/deep/er/x.log", "db/x.log", "other/db/x.log", "tracked/in/a.local"} {
+		files["config/"+name] = "1"
+	}
+	top := directory(t, files)
+	shell(t, top, "git init -q; git add config/web1 config/tracked; echo 1 >config/tracked/new; git config core.ignoreCase false")
+	for _, patterns := range []string{"*~\n*.local", "\ufeff*~\r\n*.local  \r\n", "#a#", `\#a#` + "\n" + `\!b` + "\n" + `c\ `,
+		"tmp/", "tmp", "/tmp\n/config/tmp", "tmp/\n!keep", "**/tmp/*\n!keep", "config/db/**\n!*/\n!*.log", "db/x.log",
+		"config/**/x.log", "**/db/x.log", "config/*/x.log", "config/db/**/", "*\n!*/\n!*.log", "tracked", "?w.[!x]ocal",
+		"*[[:digit:]]", "a[_-]1", `\[x]`, "caf*", "[", "**", "config/d**g", "*.local\n!config/db/*.local"} {
+		for _, file := range []string{".gitignore", "config/db/.gitignore", ".git/info/exclude"} {
+			if patterns == "**" && file != "config/db/.gitignore" { // it ignores the directory itself
+				continue
+			}
+			path := filepath.Join(top, file)
+			if err := os.WriteFile(path, []byte(patterns), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			want := strings.Split(shell(t, top+"/config", "git ls-files -z -c -o --exclude-standard"), "\x00")
+			want = slices.DeleteFunc(want, func(name string) bool { return name == "" || isDotted(name) })
+			slices.Sort(want)
+			c, err := Open(t.Context(), top+"/config", "", Scope{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.Close()
+			if got := slices.Sorted(maps.Keys(c.files)); !slices.Equal(got, want) {
+				t.Errorf("with %q in %s, the files are\n%q, want\n%q", patterns, file, got, want)
+			}
+			if err := os.Remove(path); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestIgnoredFilesAreNotPublished(t *testing.T) {
+	home := withoutUserSettings(t)
+	const (
+		leftOut   = `spared 0; leaving out what Git ignores: "pw.local"`
+		published = `app/pw.local@0="s" spared 0`
+	)
+	for name, tt := range map[string]struct{ script, key, want string }{
+		"ignored":        {"", "", leftOut},
+		"tracked":        {"git add -f config/pw.local", "", published},
+		"an archive":     {"rm -rf .git", "", published},
+		"DIR is ignored": {"echo config >.gitignore", "", published},
+		"all of DIR":     {"git rm -q --cached config/a; echo '*' >config/.gitignore", "", published},
+		"nothing else":   {"git rm -qf config/a", "", `has no files after leaving out what Git ignores: "pw.local"`},
+		"it has a key":   {"", "pw.local", `Git ignores the file "pw.local", but the key "app/pw.local" exists`},
+		"in a directory": {"mkdir config/d.local; echo 1 >config/d.local/k", "d.local/k", `the key "app/d.local/k" exists`},
+		"only a key":     {"", "gone.local", `app/gone.local@1="" ` + leftOut},
+		"a link":         {"ln -s pw.local config/link", "", `link to "pw.local", which Git ignores`},
+		"a split index":  {"git update-index --split-index", "", "doesn't tell whether it is tracked"},
+		"another case":   {"echo '*.LOCAL' >.gitignore; git config core.ignoreCase true", "", leftOut},
+		"the user's":     {"mv .gitignore '" + home + "/mine'; git config core.excludesFile '~/mine'", "", leftOut},
+		"a linked tree": {"git commit -qm 1; mv .gitignore .git/info/exclude; mv config old; git worktree add -q config; " +
+			"rm -r config/config; mv old/* config", "", leftOut},
+	} {
+		t.Run(name, func(t *testing.T) {
+			top := directory(t, map[string]string{"config/a": "1", "config/pw.local": "s", ".gitignore": "*.local"})
+			shell(t, top, "git init -q; git add config; "+tt.script)
+			keys := map[string]string{"a": "1"}
+			if tt.key != "" {
+				keys[tt.key] = "1"
+			}
+			got := plan(t, top+"/config", keys, true)
+			if !strings.Contains(got, tt.want) || tt.want != published && strings.Contains(got, `="s"`) {
+				t.Errorf("%s, want %s", got, tt.want)
+			}
+			if got := planIn(t, top+"/config", keys, Scope{AsIs: true}); !strings.Contains(got, `="s"`) {
+				t.Errorf("as it is: %s", got)
+			}
+		})
+	}
+}

@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+
+	"ringkv/deploy/ringkv/internal/output"
+	library "ringkv/gateway/client"
+	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/machine"
+)
+
+// This file chooses the gateway of a command. The library applies Consul's environment variables to it.
+
+const gatewayVariable = "RINGKV_GATEWAY"
+
+// These are variables so that tests can use ports of their own.
+var (
+	DefaultGateway = "localhost:8001"
+	AgentPorts     = []string{"8500", "8501"} // Consul's default ports for HTTP and HTTPS
+)
+
+// Connect returns a client of the gateway at address, the value of -gateway, with the token from the environment. If
+// address is empty, it uses CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is
+// empty or names a Consul agent, it uses the default gateway.
+func Connect(address string) (*Client, error) {
+	token, err := settings.ClientToken()
+	if err != nil {
+		return nil, err
+	}
+	if address != "" {
+		return New(address, token)
+	}
+	if address = os.Getenv(api.HTTPAddrEnvName); address != "" {
+		if c, err := fromConsulAddress(address, token); c != nil || err != nil {
+			return c, err
+		}
+	}
+	// CONSUL_HTTP_SSL is meant for the agent in this case. Plain HTTP is safe for the token, since
+	// the default gateway is on this machine.
+	return clientOf(map[string]string{gatewayVariable: DefaultGateway, api.HTTPSSLEnvName: ""}, token)
+}
+
+// fromConsulAddress returns a client of what CONSUL_HTTP_ADDR names, or nil if that is an agent.
+func fromConsulAddress(address, token string) (*Client, error) {
+	if strings.HasPrefix(address, "unix://") { // gateways don't listen on sockets
+		return nil, nil
+	}
+	if !strings.Contains(address, "://") {
+		address = "http://" + address
+	}
+	u, err := url.Parse(address)
+	if err != nil {
+		u = new(url.URL) // clientOf reports that, without the password
+	}
+	path, at, isPast := strings.Cut(u.Path, "/at/")
+	variables := map[string]string{gatewayVariable: ""}
+	if isPast {
+		u.Path = path
+		variables[api.HTTPAddrEnvName] = u.String()
+	}
+	c, err := clientOf(variables, token)
+	found := nobody
+	if err == nil {
+		c.origin = " (from " + api.HTTPAddrEnvName + ")"
+		found = c.probe()
+	}
+	switch {
+	case found == agent:
+		return nil, nil
+	case found == nobody && isLocalAgent(u): // the gateway is needed most while Consul is down
+		output.Hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
+			"gateway at %s", api.HTTPAddrEnvName, u.Host, DefaultGateway)
+		return nil, nil
+	case found == stranger: // it may still pass /v1/kv/ on to Consul
+		c.refusal = c.foreignNotFound(Request{Path: statusPath})
+	case isPast:
+		output.Hint("ignoring /at/%s in %s: this command works on the present keys", output.Printable(at),
+			api.HTTPAddrEnvName)
+	}
+	return c, err // a gateway that is down is no reason to work on another cluster
+}
+
+// New returns a client of the gateway at address, with or without a scheme and a port.
+func New(address, token string) (*Client, error) {
+	c, err := clientOf(map[string]string{gatewayVariable: address}, token)
+	if err != nil {
+		return nil, errors.New(strings.Replace(err.Error(), gatewayVariable, "-gateway", 1))
+	}
+	return c, nil
+}
+
+// clientOf returns the client that the environment describes, with some of its variables overridden.
+func clientOf(overrides map[string]string, token string) (*Client, error) {
+	overrides[api.HTTPTokenEnvName], overrides[api.HTTPTokenFileEnvName] = "", "" // a pipe can be read only once
+	l, err := library.FromEnv(func(name string) string {
+		if value, ok := overrides[name]; ok {
+			return value
+		}
+		return os.Getenv(name)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return wrap(l, token, settings.ClientToken)
+}
+
+// wrap returns a client with the address and the TLS settings of l.
+func wrap(l *library.Client, token string, readToken func() (string, error)) (*Client, error) {
+	u, err := url.Parse(l.Address)
+	if err != nil {
+		return nil, errors.Unwrap(err) // without the URL, which may have a password
+	}
+	transport := l.HTTP.Transport.(*http.Transport)
+	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, network, addr)
+	}
+	transport.ResponseHeaderTimeout = IdleTimeout
+	transport.MaxIdleConnsPerHost = Concurrency
+	transport.DisableCompression = true // a proxy that compresses changes ETags, and holds the lines of a stream back
+	path, _, _ := strings.Cut(u.Path, "/as/")
+	machinePath := u.Path[len(path):]
+	u.Path = path
+	return &Client{url: *u, machinePath: machinePath, token: token, readToken: readToken, HTTP: http.Client{Transport: transport}}, nil
+}
+
+// ReadAsMachine restores the /as/MACHINE of the address, if it had one. Reads then show the rollouts that have reached
+// that machine, so they are no basis for a write or a backup. No request may be under way.
+func (c *Client) ReadAsMachine() {
+	c.url.Path, c.machinePath = c.url.Path+c.machinePath, ""
+}
+
+// SetHeaderTimeout replaces IdleTimeout for the header of responses. No request may be under way.
+func (c *Client) SetHeaderTimeout(d time.Duration) {
+	if transport, ok := c.HTTP.Transport.(*http.Transport); ok {
+		transport.ResponseHeaderTimeout = d
+	}
+}
+
+// String names the gateway for people, without a password.
+func (c *Client) String() string {
+	return c.url.Scheme + "://" + c.url.Host + strings.TrimSuffix(c.url.Path, "/") + c.origin
+}

@@ -1,0 +1,19 @@
+package mirror
+
+import (
+	"testing"
+
+	"ringkv/gateway/formats/checkpoint"
+)
+
+// In a folder that is in use, some keys are deleted after the first copy has stored them.
+func TestAFewDeletionsDuringTheFirstCopyCauseNoSurvey(t *testing.T) {
+	r, b := &run{Options: Options{MaxDelete: 50}}, newBatch()
+	r.advanceWindow(b) // the copy is still empty
+	r.at = checkpoint.Checkpoint{Cluster: "source", Keys: 10_000, Partial: true}
+	for lost, want := range map[int]bool{1: false, 2000: true} {
+		if got := r.needsSurvey(b, &effect{keys: 2000 - lost, old: guardedKeys{lost: lost}}); got != want {
+			t.Errorf("needsSurvey() = %v for a chunk that deletes %d keys, want %v", got, lost, want)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/url"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/input"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/hashring/base/keyname"
+	"ringkv/hashring/protocol/record"
+)
+
+// This file reads the keys of the copy, of which the mirror keeps nothing.
+
+// errEnough ends a read of which no more keys are needed.
+var errEnough = errors.New("no more keys are needed")
+
+// lookUpsAtOnce bounds the reads of single keys.
+const lookUpsAtOnce = 16
+
+// lookUp sets the before of each change.
+func (r *run) lookUp(ctx context.Context, changes []*change) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(lookUpsAtOnce)
+	for _, c := range changes {
+		group.Go(func() (err error) {
+			c.before, err = r.readEntry(ctx, c.key)
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+func (r *run) readEntry(ctx context.Context, key string) (entry, error) {
+	if keyname.Check(key) != nil { // the source has deleted a key that the target can't have
+		return entry{}, nil
+	}
+	resp, err := r.Target.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"key": {key}}})
+	if err != nil {
+		return entry{}, err
+	}
+	defer resp.Body.Close()
+	line, err := io.ReadAll(io.LimitReader(resp.Body, input.MaxLine))
+	if err != nil {
+		return entry{}, client.Truncated(err)
+	}
+	if len(line) == 0 {
+		return entry{}, nil
+	}
+	rec, err := parseValue(line)
+	if err == nil && rec.Key != key {
+		err = fmt.Errorf("%w: it has another key than was asked for", client.ErrUnreadable)
+	}
+	return entryOf(rec), err
+}
+
+// A keyEntry is a key of the target.
+type keyEntry struct {
+	key string
+	entry
+}
+
+// targetKeys reads consecutive ranges of the copy from one export, since the start of an export can take a time that
+// grows with the folder. The zero value is closed.
+type targetKeys struct {
+	next     func() (keyEntry, error, bool)
+	stop     func()
+	position string    // the end of the last range
+	ahead    *keyEntry // a key behind position that next has returned
+}
+
+// in yields the keys of a range, in order.
+func (t *targetKeys) in(ctx context.Context, r *run, keys keyRange) iter.Seq2[keyEntry, error] {
+	return func(yield func(keyEntry, error) bool) {
+		if t.next == nil || t.position != keys.after {
+			t.close()
+			t.next, t.stop = iter.Pull2(r.entries(ctx, keys.after))
+		}
+		for {
+			if t.ahead == nil {
+				e, err, more := t.next()
+				if err != nil {
+					yield(e, err)
+					return
+				}
+				if !more {
+					break
+				}
+				t.ahead = &e
+			}
+			e := *t.ahead
+			if !keys.has(e.key) {
+				break
+			}
+			t.ahead = nil
+			if !yield(e, nil) {
+				return
+			}
+		}
+		t.position = keys.upTo
+		if keys.upTo == "" {
+			t.close()
+		}
+	}
+}
+
+// invalidate is called before a key is changed outside of a page. The export may have read it already.
+func (t *targetKeys) invalidate(key string) {
+	if key > t.position {
+		t.close()
+	}
+}
+
+func (t *targetKeys) close() {
+	if t.stop != nil {
+		t.stop()
+	}
+	*t = targetKeys{}
+}
+
+// entries yields the keys of the copy behind after.
+func (r *run) entries(ctx context.Context, after string) iter.Seq2[keyEntry, error] {
+	return entriesOf(ctx, r.EachRecord, r.folder(), after)
+}
+
+func entriesOf(ctx context.Context, eachRecord RecordReader, of checkpoint.Checkpoint, after string) iter.Seq2[keyEntry, error] {
+	return func(yield func(keyEntry, error) bool) {
+		isStopped := false
+		err := eachRecord(ctx, of.Folder, after, func(rec record.Record) error {
+			isStopped = of.Covers(rec.Key) && !yield(keyEntry{rec.Key, entryOf(rec)}, nil)
+			if isStopped {
+				return errEnough
+			}
+			return nil
+		})
+		if err != nil && !isStopped {
+			yield(keyEntry{}, err)
+		}
+	}
+}

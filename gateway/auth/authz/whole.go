@@ -1,0 +1,63 @@
+package authz
+
+import (
+	"context"
+	"iter"
+
+	"ringkv/gateway/core/kv"
+)
+
+// A Whole pages through all keys of a Prefix, and fails if the client lacks the permission on one. For the permission
+// Write, it leaves out the keys that only nodes and gateways write.
+type Whole struct {
+	scan     kv.Scanner
+	writable bool
+}
+
+// Whole returns a Whole once a dry run has authorized all keys, so that an operation fails before it has sent or changed
+// anything. The dry run covers the whole prefix, wherever the client wants to begin. Otherwise the client could find
+// the name of a denied key by bisection of its cursor.
+func (s *Store) Whole(ctx context.Context, p Prefix) (Whole, error) {
+	w := s.newWhole(p)
+	if !p.client.Unrestricted() {
+		if err := w.scan.DryRun(ctx); err != nil {
+			return Whole{}, err
+		}
+	}
+	return w, nil
+}
+
+func (s *Store) newWhole(p Prefix) Whole {
+	has := IsListed
+	if p.permission == Write {
+		has = IsDeleted
+	}
+	return Whole{writable: p.permission == Write, scan: kv.Scanner{From: s.backend.List, Prefix: p.name,
+		Omit: func(name string) bool { return !has(p.name, name) }, Check: p.check}}
+}
+
+// Pages yields the keys without their values, and ends after the last page or an error.
+func (w Whole) Pages(ctx context.Context) iter.Seq2[List, error] {
+	return func(yield func(List, error) bool) {
+		for page, err := range w.scan.Pages(ctx) {
+			if err != nil {
+				page.Keys = nil
+			}
+			if !yield(List{page.Keys, w.writable}, err) {
+				return
+			}
+		}
+	}
+}
+
+// Sizes returns a Whole whose PagesWithValues may bring the size of a value in its place: see record.Record.Size.
+func (w Whole) Sizes() Whole {
+	w.scan.Options.Sizes = true
+	return w
+}
+
+// PagesWithValues is Pages for the keys behind after, and brings their small values along.
+func (w Whole) PagesWithValues(ctx context.Context, after string) iter.Seq2[List, error] {
+	w.scan.After, w.scan.Options.Values = after, true
+	return w.Pages(ctx)
+}

@@ -1,0 +1,168 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"ringkv/gateway/core/internal/listmerge"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/wire"
+)
+
+// This file keeps a cached copy of a folder, the keys with one prefix, up to date at a cost proportional to the
+// number of changes. It uses the nodes' change feeds, which are their logs of recently written keys:
+//
+//	Scan      all keys, and a cursor into the change feed of each node
+//	Changes   the keys that nodes have stored after the cursor, and the next cursor
+//	Changes   …
+//	Scan      again, if too few of the feeds reach back to the cursor: ErrCursorLost
+//
+// After either call, the copy is what a List at that time could have returned. The comment on listmerge.Trail explains
+// why.
+
+// ErrCursorLost says that the nodes can't report all changes since a Cursor, so the caller has to Scan the folder
+// again. There may have been too many changes. Too many nodes may lack support for change feeds, or may have
+// restarted or joined and can't be shown to hold the same records as the others. Or slots may have moved to replica
+// sets that the Cursor doesn't cover, or that this process doesn't know.
+var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")
+
+// A Cursor is the position in the nodes' change feeds up to which a cached copy of a folder is current. It is
+// immutable.
+type Cursor struct {
+	trail listmerge.Trail
+	// atRest, unless nil, lets the next read join a feedPoll. It has a position for each node of placement.
+	atRest    []wire.Cursor
+	placement *placement.Document
+}
+
+// Recheck reports whether the caller has to poll the folder, because its watches at the nodes (those that
+// ReadOptions.From selects) may miss a change. A watch fires only when its node stores a record, or promises an
+// epoch later than the placement generation that the watch names. Recheck is true in two cases:
+//
+//   - The nodes that answered the Scan's first request don't include a quorum of every replica set that may
+//     acknowledge writes. The other nodes may not have the watch yet.
+//   - A node holds a record that is, or may be, newer than what a quorum held. That write may yet reach a quorum
+//     through nodes that aren't watched, and the node that already has it won't report it again.
+func (c *Cursor) Recheck() bool { return c != nil && c.trail.Recheck }
+
+// FollowOptions are the options of Scan and Changes.
+type FollowOptions struct {
+	ReadOptions
+	// Cached returns the cached copy's entry for a key, or the zero Entry if the copy has no value for it. It may
+	// be nil.
+	Cached func(key string) Entry
+	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all recent
+	// tombstones, and all that have Entry.Ordered set, as those of locks, semaphores and transactions do. Other
+	// tombstones may be left out. It may be nil.
+	Deleted func(Entry)
+	// Changed makes Scan read the change feeds after each page, and gets what Changes would return. So the Scan of a large
+	// folder doesn't lose its cursor to the writes that happen meanwhile. It may be nil.
+	Changed func([]Entry)
+	// After makes Scan begin behind this key. Its Cursor then says nothing of the earlier keys.
+	After string
+	// AwaitsAll makes Changes wait briefly for the nodes that no quorum needs.
+	AwaitsAll bool
+}
+
+const (
+	scanPage = 1000 // keys that Scan asks for at a time
+	// maxScans bounds how many of the maxLists concurrent lists may be Scans. After nodes have restarted, all cached
+	// folders are scanned at once, and that must not crowd out the lists of clients.
+	maxScans = 16
+)
+
+// Scan lists all keys that begin with prefix and have a value, and passes them to page in order, in several calls. Each
+// call covers the range from the previous call's upTo to its own upTo, which is empty in the last call. page returns
+// whether the keys of the next call should come with their values. For the first call, opt.Values decides.
+//
+// If opt.Separator is set, the returned Cursor can be used only for Recheck, and not for Changes.
+func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
+	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
+	l := &listing{prefix: prefix, after: opt.After, opt: opt.ReadOptions, follow: &listmerge.Follower{Cached: opt.Cached},
+		deleted: opt.Deleted}
+	for {
+		keys, err := c.scanRound(ctx, l, scanPage)
+		if err == nil {
+			l.opt.Values, err = page(keys, l.after)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if l.after == "" {
+			return &Cursor{trail: *l.follow.Trail}, nil
+		}
+		if opt.Changed != nil {
+			changed, next, err := c.Changes(ctx, prefix, &Cursor{trail: *l.follow.Trail}, opt)
+			if err != nil {
+				return nil, err
+			}
+			opt.Changed(changed)
+			l.follow.Trail = &next.trail
+		}
+	}
+}
+
+// OpenFeeds returns a Cursor at the present end of the nodes' feeds, without a Scan. Changes names the keys that nodes
+// store from then on. The caller has to find the earlier ones itself, including those that only a minority has.
+func (c *Coordinator) OpenFeeds(ctx context.Context, prefix string, opt FollowOptions) (*Cursor, error) {
+	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: new(listmerge.Follower)}
+	l.opt.Values = false
+	if _, err := c.scanRound(ctx, l, 1); err != nil {
+		return nil, err
+	}
+	return &Cursor{trail: *l.follow.Trail}, nil
+}
+
+func (c *Coordinator) scanRound(ctx context.Context, l *listing, most int) ([]Entry, error) {
+	if err := c.admitList(ctx, c.scans, false); err != nil {
+		return nil, err
+	}
+	defer c.scans.Release(1)
+	if err := c.admitList(ctx, c.lists, true); err != nil {
+		return nil, err
+	}
+	defer c.lists.Release(1)
+	defer func() { l.fan = fanOut{} }() // it holds the nodes' answers, and the caller may wait long for its next round
+	return l.next(ctx, c, most)
+}
+
+// Changes returns the keys with prefix that may have changed since a Cursor, in order and including deleted keys,
+// and the next Cursor. It returns ErrCursorLost, or the same errors as List.
+func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor, opt FollowOptions) (
+	[]Entry, *Cursor, error,
+) {
+	o, err := c.beginList(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if since == nil || since.trail.Epoch > c.view().Epoch() {
+		return nil, nil, ErrCursorLost
+	}
+	if since.atRest != nil && opt.From == nil && opt.Pause == 0 {
+		defer c.feedPolls.reads.Add(-1)
+		if c.feedPolls.reads.Add(1) >= pollFrom && c.isCurrent(ctx, since) {
+			return nil, since, nil
+		}
+		o.extendDeadline(time.Now(), c.timing.timeout)
+	}
+	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
+		next: &listmerge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
+	if err = r.read(); errors.Is(err, ErrCursorLost) {
+		err = r.rejoin()
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	keys, disputed := r.s.Keys()
+	if err := c.readDisputed(ctx, keys, disputed, opt.ReadOptions); err != nil {
+		return nil, nil, err
+	}
+	r.next.Advance(r.s, keys)
+	next := &Cursor{trail: *r.next}
+	if len(keys) == 0 && opt.From == nil { // a folder that has just changed would likely wait for a poll in vain
+		next.atRest, next.placement = r.next.AtRest(r.s), r.s.View.Document()
+	}
+	return listmerge.WithoutHidden(prefix, keys), next, nil
+}

@@ -1,0 +1,84 @@
+package apply
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/handlers/internal/pins/pinstest"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/protocol/record"
+)
+
+// A batchStore notes the writes of batches. Those of three keys fail.
+type batchStore struct{ written []string }
+
+func (s *batchStore) WriteBatch(_ context.Context, writes []coordinator.BatchWrite) (results []coordinator.BatchResult) {
+	errs := map[string]error{
+		"left":    coordinator.ErrNotBatched,
+		"refused": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true},
+		"unknown": &coordinator.Error{Err: coordinator.ErrOutcomeUnknown},
+	}
+	for _, w := range writes {
+		s.written = append(s.written, fmt.Sprintf("%s@%d,%t,%t", w.Record.Key, w.Expected.HLC, w.KeepsType, w.KeepsFlags))
+		results = append(results, coordinator.BatchResult{Version: first, Err: errs[w.Record.Key]})
+	}
+	return results
+}
+
+func TestBatch(t *testing.T) {
+	const a = `{"key":"a","value":""}`
+	var tooMany []string
+	for i := range 129 {
+		tooMany = append(tooMany, fmt.Sprintf(`{"key":"%d","value":""}`, i))
+	}
+	for _, tt := range []struct {
+		query, keys   string
+		code          int
+		says, written string
+	}{
+		{keys: `{"key":"b","version":V,"delete":true},` + a, code: 200, written: "a@0,true,true b@1,false,false",
+			says: `"keys":[{"key":"a","done":true,"version":V},{"key":"b","done":true,"version":V}]`},
+		{keys: `{"key":"a","version":V,"value":"","type":""},{"key":"b","version":V,"value":"","flags":0}`, code: 200,
+			written: "a@1,false,true b@1,true,false"},
+		{keys: `{"key":"left","value":""},{"key":"refused","value":""},{"key":"unknown","value":""}`, code: 200,
+			written: "left@0,true,true refused@0,true,true unknown@0,true,true",
+			says:    `[{"key":"left","done":false},{"key":"refused","done":false},{"key":"unknown","done":false,"unknown":true}]`},
+		{keys: `{"key":"a","value":"","expires":30},{"key":"b","delete":true}`, code: 200,
+			says: `[{"key":"a","done":false},{"key":"b","done":false}]`},
+		{keys: `{"key":"src/a","version":V,"check":true},{"key":"src/b","version":V,"check":true}`, code: 200,
+			says: `[{"key":"src/a","done":true},{"key":"src/b","done":false}]`},
+		{keys: `{"key":"src/a","check":true},{"key":"src/b","check":true}`, code: 200,
+			says: `[{"key":"src/a","done":false},{"key":"src/b","done":true}]`},
+		{query: "&dry-run", keys: a, code: 200, says: `"max_bytes":262144`},
+		{query: "=maybe", keys: a, code: 400, says: "true or false"},
+		{query: "&no-other-keys", keys: a, code: 400, says: "needs an atomic change"},
+		{keys: strings.Join(tooMany, ","), code: 413, says: "128 keys"},
+		{keys: `{"key":"a","value":"` + strings.Repeat("v", record.LargeValue) + `"}`, code: 413, says: "262144 bytes"},
+		{keys: a + `,{"key":"locks/a","value":""}`, code: 501, says: "-consul-keys"},
+		{keys: a + `,{"key":"` + record.FoldersKey + `","value":""}`, code: 403},
+	} {
+		s := &batchStore{}
+		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 4 << 20})
+		router.Owners = pinstest.Pinned("locks/a")
+		Mount(router, Options{Batches: s, Reader: source{}}) // without a Store, since a batch is no transaction
+		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
+		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/?batch"+tt.query,
+			strings.NewReader(`{"keys":[`+versions.Replace(tt.keys)+"]}")))
+		if written := strings.Join(s.written, " "); w.Code != tt.code || written != tt.written ||
+			!strings.Contains(w.Body.String(), versions.Replace(tt.says)) {
+			t.Errorf("%s %.200s = %d %.300s, and writes %.100s; want %d %s and %s", tt.query, tt.keys, w.Code, w.Body,
+				written, tt.code, tt.says, tt.written)
+		}
+		if router.Values().Take(4<<20) != nil || router.Values().Take(1) == nil {
+			t.Errorf("%.200s gives back more or less memory than it has taken", tt.keys)
+		}
+	}
+}

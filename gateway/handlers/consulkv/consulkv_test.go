@@ -1,0 +1,169 @@
+package consulkv
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/consul/api"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/watch"
+	"ringkv/gateway/handlers/internal/pins/pinstest"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/base/keyname"
+	"ringkv/hashring/base/limits"
+	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/kvtest"
+)
+
+var (
+	_ Store   = (*coordinator.Coordinator)(nil)
+	_ Watcher = (*watch.Watcher)(nil)
+)
+
+// A config has the settings of a gateway that aren't in Options. Zero fields mean those of a small one.
+type config struct {
+	httpapi.Limits
+	cacheBytes int64
+	reached    *limits.Set // gets the limits that are reached
+}
+
+// newRouter returns the routes over s, with those of /kv/. Options.Store, if it is set, stands in for s in
+// all but watches and /kv/.
+func newRouter(t testing.TB, s *clustertest.Store, o Options) *httpapi.Router {
+	return newRouterWith(t, s, o, config{})
+}
+
+func newRouterWith(t testing.TB, s *clustertest.Store, o Options, c config) *httpapi.Router {
+	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	r.Limits = c.reached
+	httpapi.MountKV(r, s,
+		httpapi.Limits{MaxValue: cmp.Or(c.MaxValue, 1<<20), MaxInflight: cmp.Or(c.MaxInflight, 64<<20)})
+	o.Store = cmp.Or(o.Store, Store(s))
+	o.Watcher = newWatcher(t, s, c.cacheBytes)
+	if o.Datacenter == nil {
+		o.Datacenter = func() string { return "dc1" }
+	}
+	Mount(r, o)
+	return r
+}
+
+// pinsOnly is the Migration of a gateway that has -consul-keys, and no folder in Consul.
+type pinsOnly struct{ pinstest.Owners }
+
+func pinned(entries ...string) pinsOnly { return pinsOnly{pinstest.Pinned(entries...)} }
+
+func (pinsOnly) ServeKV(w http.ResponseWriter, r *http.Request, _ string, local httpapi.Handler) error {
+	return local(w, r)
+}
+
+func (pinsOnly) ServeTxn(w http.ResponseWriter, r *http.Request, _ []byte, _ api.TxnOps, local httpapi.Handler) error {
+	return local(w, r)
+}
+
+func (pinsOnly) ServePinned(w http.ResponseWriter, r *http.Request, _ string, forward httpapi.Handler) error {
+	return forward(w, r)
+}
+
+func (pinsOnly) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction { return t }
+func (pinsOnly) CheckAcquire(*http.Request, string, string) error                           { return nil }
+func (pinsOnly) CheckWritten(context.Context, string, bool) error                           { return nil }
+func (pinsOnly) CheckPins(context.Context, string) error                                    { return nil }
+
+func newWatcher(t testing.TB, s *clustertest.Store, cacheBytes int64) *watch.Watcher {
+	w := watch.New(watch.Options{Store: s, View: s.Cluster.View, Peers: s.Cluster, CacheBytes: cacheBytes})
+	t.Cleanup(w.Close)
+	return w
+}
+
+// serve serves h as a gateway does, until the test ends, and returns its address.
+func serve(t *testing.T, h http.Handler) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httpapi.NewServer(h, slog.New(slog.DiscardHandler))
+	ended := make(chan error, 1)
+	go func() {
+		ended <- httpapi.ServeWithin(server, l, httpapi.Capacity{Conns: 1000, Files: limits.MaxFiles()})
+	}()
+	t.Cleanup(func() {
+		if err := server.Close(); err != nil {
+			t.Error(err)
+		}
+		<-ended
+	})
+	return l.Addr().String()
+}
+
+func TestAnswersAreThoseOfConsul(t *testing.T) {
+	consul := consultest.StartDurable(t)
+	ringkv := serve(t, newRouter(t, clustertest.NewStore(t), Options{Datacenter: DatacenterOf(consul.Client)}))
+	kvtest.Run(t, consul.Addr, ringkv)
+	kvtest.RunTable(t, randomPaths(), consul.Addr, ringkv)
+	kvtest.RunTable(t, kvtest.RandomTransactions(200), consul.Addr, ringkv)
+}
+
+func TestAnswersAreThoseThatWereRecorded(t *testing.T) {
+	ringkv := serve(t, newRouter(t, clustertest.NewStore(t), Options{}))
+	kvtest.Run(t, "", ringkv)
+	kvtest.RunTable(t, randomPaths(), "", ringkv)
+}
+
+// randomPaths writes to the paths that were recorded, and reads all keys in the end. The paths are made of what cleaning
+// and checks look at, and of what hides it.
+func randomPaths() string {
+	pieces := []string{"a", "b", "/", "/", "//", ".", "..", "...", "%2F", "%2f", "%2E", "%2e%2E",
+		"%20", "+", "%25", "%252E", "%2520", "%252F", "%25zz", "%C3%A9", "%00", "%7F", "%C2%A0",
+		"%EF%BF%BD", "%E2%80%8B", "~", ";", "=", "@", "!", "%3F", "%23", "%5C", "%3C"}
+	random := rand.New(rand.NewPCG(1, 0))
+	var table strings.Builder
+	table.WriteString("== random paths\n")
+	for i := range 3000 {
+		path := ""
+		for range 1 + random.IntN(6) {
+			path += pieces[random.IntN(len(pieces))]
+		}
+		// requests.txt has the names that only ringkv takes. Here they would change the list at the end.
+		name, _ := url.PathUnescape(path) // all pieces are valid
+		if key := httpapi.CleanPath(name); keyname.ValidateAsConsul(key) == nil || strings.HasPrefix(key+"/", "../") {
+			fmt.Fprintf(&table, "PUT /v1/kv/%s < %d\n", path, i)
+		}
+	}
+	table.WriteString("GET /v1/kv/?recurse\n")
+	return table.String()
+}
+
+func TestRightsAreThoseOfConsul(t *testing.T) {
+	consul := consultest.StartACL(t)
+	metrics := prometheus.NewRegistry()
+	o := access.Options{Log: slog.New(slog.DiscardHandler), Metrics: metrics, Placement: "placement"}
+	config := api.DefaultConfig()
+	config.Address = consul.Addr
+	var err error
+	if o.Consul, err = access.NewConsul(config); err == nil {
+		err = o.Trust.Set("none")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(config.Transport.CloseIdleConnections)
+	r := newRouter(t, clustertest.NewStore(t), Options{})
+	r.Access = access.New(o)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	go func() { _ = r.Access.Run(ctx) }()
+	kvtest.RunRights(t, consul, serve(t, r))
+}

@@ -1,0 +1,160 @@
+package consulkv
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/core/kv"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/clustertest"
+)
+
+// withMemory returns routes whose folder cache has room for nothing, so that all lists are streamed.
+func withMemory(t *testing.T, f *clustertest.Store, bytes int64) *httpapi.Router {
+	return newRouterWith(t, f, Options{},
+		config{Limits: httpapi.Limits{MaxValue: 1000, MaxInflight: bytes}, cacheBytes: 1})
+}
+
+func numbered(format string, n int) (keys []string) {
+	for i := range n {
+		keys = append(keys, fmt.Sprintf(format, i))
+	}
+	return keys
+}
+
+// However little memory there is beyond one page, a list is whole, and has the same index.
+func TestAListLongerThanMemoryIsWhole(t *testing.T) {
+	f, keys := clustertest.NewStore(t), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*kv.PageSize+1)
+	f.Fill(keys...)
+	for _, path := range []string{"dir/?keys", "dir/?recurse", "dir/?keys&separator=/"} {
+		want := do(withMemory(t, f, 64<<20), "GET", path, "")
+		for _, bytes := range []int64{80 << 10, 400 << 10} { // without all fingerprints, and with them
+			r := withMemory(t, f, bytes)
+			got := do(r, "GET", path, "")
+			if n := len(keysIn(t, got.Body.Bytes())); n != len(keys) || got.Body.String() != want.Body.String() ||
+				got.Header().Get("X-Consul-Index") != want.Header().Get("X-Consul-Index") {
+				t.Errorf("GET %s with %d bytes: %d keys, or another list or index", path, bytes, n)
+			}
+			if r.Values().Take(int(bytes)) != nil {
+				t.Errorf("GET %s has ended, and still takes memory", path)
+			}
+		}
+	}
+	if got := pages(t, withMemory(t, f, 80<<10), "dir/?keys&per_page=6000"); len(got) != 2 ||
+		strings.Join(got, " ") != strings.Join(keys, " ") {
+		t.Errorf("%d pages that don't have all keys once, want 2 that do", len(got))
+	}
+}
+
+// Keys come and go between the two passes.
+func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
+	f, keys := clustertest.NewStore(t), numbered("%05d", 5*kv.PageSize)
+	f.Fill(keys...)
+	lists := 0
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op == clustertest.List {
+			if lists++; lists == 6 {
+				f.Fill("04000x", "04001", "z")
+				f.Remove("04999")
+			}
+		}
+		return nil
+	})
+	got := keysIn(t, do(withMemory(t, f, 200<<10), "GET", "?keys", "").Body.Bytes())
+	if lists < 6 || !slices.Equal(got, keys[:len(keys)-1]) {
+		t.Errorf("%d keys after %d pages, want those of the first pass that are left", len(got), lists)
+	}
+}
+
+// Deleting takes a few round trips for many keys, and all clients together stay within a bound.
+func TestDeletesRunManyAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		for _, folder := range []string{"a", "b", "c"} {
+			f.Fill(numbered(folder+"/%04d", record.MaxTransactionKeys+1)...)
+		}
+		var mu sync.Mutex // guards open and most
+		open, most := 0, 0
+		add := func(n int) {
+			mu.Lock()
+			defer mu.Unlock()
+			open += n
+			most = max(most, open)
+		}
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op != clustertest.List {
+				add(1)
+				time.Sleep(time.Millisecond) // fake time
+				add(-1)
+			}
+			return nil
+		})
+		h := newRouter(t, f, Options{})
+		var clients sync.WaitGroup
+		for _, folder := range []string{"a", "b", "c"} {
+			clients.Go(func() { do(h, "DELETE", folder+"/?recurse", "") })
+		}
+		clients.Wait()
+		if left := f.Keys(); len(left) > 0 || most != maxDeletes {
+			t.Errorf("%d keys are left, %d went at a time, want 0 and %d", len(left), most, maxDeletes)
+		}
+	})
+}
+
+// Half of the memory has room for the fingerprints of 260,000 names. The lists have 48,000.
+func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("dir/%05d"+strings.Repeat("k", 51), 12*kv.PageSize)...)
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op == clustertest.List {
+				time.Sleep(time.Second) // fake time
+			}
+			return nil
+		})
+		r := withMemory(t, f, 2<<20)
+		var clients sync.WaitGroup
+		for _, prefix := range []string{"", "d", "di", "dir"} { // a list that is repeated tries the cache first
+			clients.Go(func() {
+				if strings.Contains(do(r, "GET", prefix+"?keys", "").Body.String(), "11500new") {
+					t.Error("the list has a key that its index doesn't count")
+				}
+			})
+		}
+		time.Sleep(12500 * time.Millisecond) // the first pass is over
+		f.Fill("dir/11500new")
+		clients.Wait()
+	})
+}
+
+// The small values of all lists leave no room for one large value.
+func TestListsHoldNoValuesWhileTheyWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Seed(record.Record{Key: "d/0", Value: make([]byte, 512<<10)})
+		for _, key := range numbered("d/1%03d", 100) {
+			f.Seed(record.Record{Key: key, Value: make([]byte, 1000)})
+		}
+		f.Before(func(clustertest.Op, string) error { time.Sleep(time.Millisecond); return nil }) // fake time
+		h := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: 512 << 10, MaxInflight: 17 << 16}})
+		var clients sync.WaitGroup
+		for range 6 {
+			clients.Go(func() {
+				w := do(h, "GET", "d/?recurse&per_page=1000", "")
+				if w.Code != http.StatusOK || strings.Count(w.Body.String(), `"Key"`) != 101 {
+					t.Errorf("a list = %d %.200s", w.Code, w.Body)
+				}
+			})
+		}
+		if clients.Wait(); h.Values().Budget().Used() != 0 {
+			t.Errorf("the lists have ended, and %d bytes are taken", h.Values().Budget().Used())
+		}
+	})
+}

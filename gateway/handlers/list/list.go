@@ -1,0 +1,76 @@
+// Package list serves one page of a folder's keys and subfolders:
+//
+//	GET /list/app/
+//	{"success":true,"keys":[{"key":"app/limit","version":"000cdd…","size":2}],"folders":["app/db/"]}
+//
+// Gateways and nodes serve the route alike. A list is not a snapshot and doesn't wait for changes: package stream does
+// both. Consul's lists are in package consulkv.
+//
+// Start reading at serve. request.go parses the parameters, scan.go finds the names, and page.go encodes them.
+package list
+
+import (
+	"net/http"
+
+	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/kv"
+	"ringkv/gateway/httpapi"
+)
+
+const route = "/list/"
+
+type server struct {
+	router *httpapi.Router
+	store  *authz.Store
+}
+
+// Mount adds the route to r. The routes of /kv/ must be mounted first, since they set up the memory budget.
+func Mount(r *httpapi.Router, store kv.Reader) {
+	r.Get(route, (&server{r, authz.NewStore(authz.Backend{Get: store, List: store})}).serve)
+}
+
+func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
+	ctx := r.Context()
+	client, err := s.router.ValidGuard(r)
+	if err != nil {
+		return err
+	}
+	req, err := parseRequest(w, r)
+	if err != nil {
+		return err
+	}
+	if err := client.CheckList(ctx, req.folder); err != nil {
+		return err
+	}
+	_, folderDenied := client.Prefix(ctx, authz.Read, req.folder)
+	if folderDenied != nil && !authz.IsDenied(folderDenied) {
+		return folderDenied
+	}
+	hasOldCopies, err := s.router.NoteLeftOut(w, r, req.folder)
+	if err != nil {
+		return err
+	}
+
+	store, err := s.router.StoreFor(r, s.store,
+		httpapi.Read{Name: req.folder, IsPrefix: true, OneLevel: !req.recursive, NamesOnly: !req.values})
+	if err != nil {
+		return err
+	}
+
+	mem := s.router.Values().OpenFor(ctx)
+	defer mem.Close()
+	p := &page{withValues: req.values, mem: mem, fetcher: store.NewFetcher(mem, authz.FetchOptions{})}
+	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}
+	if err := s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
+		err = l.fill(ctx, store)
+		return p.names, p.size(), err
+	}); err != nil {
+		return err
+	}
+	// Like Consul, ringkv doesn't tell a client without a token that keys were filtered out. But an empty list would
+	// hide from it that it needs a token.
+	if client.Anonymous() && folderDenied != nil && p.last == "" && req.after == "" {
+		return folderDenied
+	}
+	return httpapi.RawJSON(w, http.StatusOK, p.body((l.filtered || folderDenied != nil) && !client.Anonymous()))
+}

@@ -1,0 +1,66 @@
+// Package mirrors is the gateway's part of a mirror: it stores each step together with its checkpoint, lists the
+// checkpoints, exports them as metrics, and sums up ranges of a copy. It never contacts another cluster, which ringkv mirror
+// does. Package checkpoint has the requests and responses.
+//
+// Start reading at handlers.step.
+package mirrors
+
+import (
+	"context"
+	"net/http"
+
+	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/formats/checkpoint"
+	"ringkv/gateway/handlers/apply"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/base/limits"
+)
+
+// Options are the dependencies of the routes.
+type Options struct {
+	Checkpoints *Checkpoints
+	Changes     *apply.Server
+	Keys        *authz.Store // lists and reads the copies
+	ClusterID   func() string
+	// CheckOwned returns an error if Consul owns one of the keys. It is nil in a cluster without Consul.
+	CheckOwned func(ctx context.Context, keys []string) error
+}
+
+type handlers struct {
+	Options
+	router  *httpapi.Router
+	summing *limits.Queue
+}
+
+// Mount adds GET /mirrors and the routes of /mirrors/ to r.
+func Mount(r *httpapi.Router, o Options) {
+	h := handlers{o, r, newSumQueue(r.Limits)}
+	r.Get("/mirrors", h.list)
+	r.Get(stepPath, h.sum)
+	r.Handle(http.MethodPost, stepPath, h.step)
+}
+
+// list responds with the checkpoints of the folders that the client may read.
+func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
+	client, err := h.router.ValidGuard(r)
+	if err != nil {
+		return err
+	}
+	all, err := h.Checkpoints.Read(r.Context())
+	if err != nil {
+		return err
+	}
+	list := checkpoint.List{Cluster: h.ClusterID(), MaxBytes: int(h.router.Values().MaxValue),
+		Mirrors: []checkpoint.Checkpoint{}}
+	for _, c := range all {
+		_, err := client.Prefix(r.Context(), authz.Read, c.Folder)
+		if err == nil {
+			list.Mirrors = append(list.Mirrors, c)
+		} else if !authz.IsDenied(err) {
+			return err
+		} else if !c.Promoted {
+			list.Filtered = true
+		}
+	}
+	return httpapi.JSON(w, http.StatusOK, list)
+}

@@ -1,0 +1,32 @@
+package status
+
+import (
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/httpapi"
+)
+
+func TestStatusNamesOnlyLocksThatTheClientMayRead(t *testing.T) {
+	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
+		"app": {"app/": access.Read}, "all": {"": access.Read}}))
+	holders := map[string]string{"app/leader": "s1", "secret/\x1b": "s2"}
+	for token, want := range map[string]string{
+		"all":     `("app/leader" of session s1, "secret/\x1b" of session s2)`,
+		"app":     `("app/leader" of session s1, 1 more)`,
+		"":        "(a token that may read the keys shows them)",
+		"unknown": "(a token that may read the keys shows them)",
+	} {
+		got := endlessLocksTodo(router, httptest.NewRequest("GET", "/cluster?token="+token, nil), holders).Trouble
+		if !strings.Contains(got, "2 locks") || !strings.HasSuffix(got, want) {
+			t.Errorf("with the token %q: %s, want 2 locks %s", token, got, want)
+		}
+	}
+}

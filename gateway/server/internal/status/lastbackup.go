@@ -1,0 +1,68 @@
+package status
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
+
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/httpapi"
+	"ringkv/gateway/monitor/health"
+	"ringkv/hashring/protocol/record"
+)
+
+// maxBackupNoteAge is how long scrapes reuse the description of the last backup.
+const maxBackupNoteAge = 15 * time.Second
+
+var backupDesc = prometheus.NewDesc("ringkv_backup_timestamp_seconds",
+	"Unix time of the last successful ringkv backup, or 0 if there was none.", nil, nil)
+
+// lastBackup caches the description of the last backup, which is the value of record.BackupKey. It reads the key on
+// demand and never polls: there may be thousands of gateways, and the key has only three replicas.
+type lastBackup struct {
+	keys httpapi.Reader
+
+	turn *semaphore.Weighted // guards the fields below, and is held during a read
+	note *health.Backup
+	asOf time.Time // when the last read began; after a failed read, when the key may be read again
+}
+
+func newLastBackup(keys httpapi.Reader) *lastBackup {
+	return &lastBackup{keys: keys, turn: semaphore.NewWeighted(1)}
+}
+
+// get returns the last backup, or nil if none is known, or if ctx ends while it waits for another caller.
+// It reads the key unless a read has begun after since, so
+// callers that wait together share one read. If a read fails, get returns the previous result for
+// resultTTL, so that not every caller waits for nodes that hang.
+func (l *lastBackup) get(ctx context.Context, since time.Time) *health.Backup {
+	if l.turn.Acquire(ctx, 1) != nil {
+		return nil
+	}
+	defer l.turn.Release(1)
+	if !l.asOf.After(since) {
+		now := time.Now()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodeQueryTimeout)
+		defer cancel()
+		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
+			l.note, l.asOf = health.ParseBackup(rec.Value, now), now
+		} else {
+			l.asOf = time.Now().Add(resultTTL)
+		}
+	}
+	return l.note
+}
+
+// Describe implements prometheus.Collector.
+func (l *lastBackup) Describe(to chan<- *prometheus.Desc) { to <- backupDesc }
+
+// Collect implements prometheus.Collector.
+func (l *lastBackup) Collect(to chan<- prometheus.Metric) {
+	seconds := 0.0
+	if b := l.get(context.Background(), time.Now().Add(-maxBackupNoteAge)); b != nil {
+		seconds = float64(b.Time.Unix())
+	}
+	to <- prometheus.MustNewConstMetric(backupDesc, prometheus.GaugeValue, seconds)
+}

@@ -1,0 +1,48 @@
+package asof
+
+import (
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+)
+
+// A keyList is a JSON array of names without the query's prefix, in order. It is text so that a Query stays comparable.
+type keyList string
+
+func (l keyList) decode() (names []string, err error) {
+	if l == "" {
+		return nil, nil
+	}
+	if json.Unmarshal([]byte(l), &names) != nil || len(names) == 0 || !slices.IsSorted(names) {
+		return nil, errors.New("want a sorted JSON array of names, or nothing for all")
+	}
+	return names, nil
+}
+
+// SetKeys lets a node leave out all keys but these, which are sorted, valid UTF-8, and begin with Prefix. No keys stand
+// for all.
+func (q *Query) SetKeys(keys []string) {
+	q.keys = ""
+	if len(keys) == 0 {
+		return
+	}
+	names := make([]string, len(keys))
+	for i, key := range keys {
+		names[i] = strings.TrimPrefix(key, q.Prefix)
+	}
+	text, _ := json.Marshal(names) // never fails for strings
+	q.keys = keyList(text)
+}
+
+// HasKeys reports whether SetKeys has restricted the query.
+func (q *Query) HasKeys() bool { return q.keys != "" }
+
+// Keys returns what SetKeys has set.
+func (q *Query) Keys() []string {
+	keys, _ := q.keys.decode() // ParseQuery has checked the text
+	for i := range keys {
+		keys[i] = q.Prefix + keys[i]
+	}
+	return keys
+}

@@ -1,0 +1,89 @@
+package asof
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+
+	"ringkv/hashring/protocol/record"
+)
+
+// Parameters encodes q as the URL parameters of GET /past/.
+func (q Query) Parameters() url.Values {
+	values := url.Values{
+		"key": {q.Key}, "prefix": {q.Prefix}, "slots": {q.Slots.text()},
+		"after": {q.After.Key}, "after_version": {q.After.Version.String()},
+		"from": {q.From.String()}, "to": {q.To.String()},
+		"values": {strconv.FormatBool(q.Values)}, "largest": {strconv.Itoa(q.Largest)},
+		"most": {strconv.Itoa(q.Most)}, "filter": {string(q.Filter)},
+		"placement": {strconv.FormatUint(q.Placement, 10)}, "ceiling": {q.Ceiling.String()},
+	}
+	if q.PageBytes > 0 {
+		values.Set("page_bytes", strconv.Itoa(q.PageBytes))
+	}
+	if q.Former {
+		values.Set("former", "true")
+	}
+	if q.Returned {
+		values.Set("returned", "true")
+	}
+	if q.HasKeys() {
+		values.Set("keys", string(q.keys))
+	}
+	if q.sharesValues {
+		values.Set("value_slots", q.valueSlots.text())
+	}
+	values.Set("binary", binaryVersion) // nodes of 0.12 send JSON without it
+	return values
+}
+
+// ParseQuery decodes what Parameters encodes. All versions, numbers and booleans are required,
+// since a partial query would get a wrong answer.
+func ParseQuery(text string) (q Query, err error) {
+	given, err := url.ParseQuery(text)
+	if err != nil {
+		return q, err
+	}
+	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
+	q.Filter = Filter(given.Get("filter"))
+	q.Former, q.Returned = given.Get("former") == "true", given.Get("returned") == "true"
+	for name, v := range map[string]*record.Version{
+		"from": &q.From, "to": &q.To, "after_version": &q.After.Version, "ceiling": &q.Ceiling,
+	} {
+		if *v, err = record.ParseVersion(given.Get(name)); err != nil {
+			return q, fmt.Errorf("%s is %w", name, err)
+		}
+	}
+	if err := q.Slots.parse(given.Get("slots")); err != nil {
+		return q, fmt.Errorf("slots: %w", err)
+	}
+	q.sharesValues = given.Has("value_slots")
+	if err := q.valueSlots.parse(given.Get("value_slots")); err != nil {
+		return q, fmt.Errorf("value_slots: %w", err)
+	}
+	q.keys = keyList(given.Get("keys"))
+	if _, err := q.keys.decode(); err != nil {
+		return q, fmt.Errorf("keys: %w", err)
+	}
+	if given.Has("page_bytes") {
+		q.PageBytes, err = strconv.Atoi(given.Get("page_bytes"))
+		if err != nil || q.PageBytes < 0 {
+			return q, errors.New("want a number of bytes for page_bytes")
+		}
+	}
+	var bad [4]error
+	q.Values, bad[0] = strconv.ParseBool(given.Get("values"))
+	q.Most, bad[1] = strconv.Atoi(given.Get("most"))
+	q.Largest, bad[3] = strconv.Atoi(given.Get("largest"))
+	q.Placement, bad[2] = strconv.ParseUint(given.Get("placement"), 10, 64)
+	switch {
+	case errors.Join(bad[:]...) != nil:
+		return q, errors.New("want values=true or false, and numbers for largest, most and placement")
+	case q.Most < 1:
+		return q, errors.New("most is below 1")
+	case q.From.After(q.To):
+		return q, errors.New("from is later than to")
+	}
+	return q, nil
+}

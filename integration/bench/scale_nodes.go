@@ -1,0 +1,309 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"ringkv/deploy/process"
+	"ringkv/gateway/monitor/health"
+	"ringkv/hashring"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/wire"
+)
+
+// connections has one node serve 5,000 gateways. So many processes don't fit on a machine, so each
+// is played by a wire.Pool that watches a key and reads it. It counts as served if it hears of the
+// next change.
+func (s *scale) connections(ctx context.Context) error {
+	l, wanted := folders(1, 1), sized(s, 5000, 50)
+	d, err := s.deploy(ctx, setup{keys: l.keys})
+	if err != nil {
+		return err
+	}
+	key := l.key(0, 0)
+	id, replicas, err := d.locate(ctx, key)
+	if err != nil {
+		return err
+	}
+	node := d.nodes[:1]
+	empty, idle := node.Memory(), node.Cores(ctx, time.Second)
+	reports := make(chan wire.Reply, wanted)
+	var reads atomic.Int64
+	var connecting errgroup.Group
+	connecting.SetLimit(32)
+	for i := 0; i < wanted && ctx.Err() == nil; i++ {
+		pool := wire.NewPool(wire.PoolOptions{Replicas: 3, Cluster: "ringkv-node", MaxValue: 8 << 20})
+		defer pool.Close()
+		connecting.Go(func() error {
+			replies, deadline := make(chan wire.Reply, 1), time.Now().Add(2*time.Second)
+			pool.Send(id, d.addrs[0], &wire.Request{Op: wire.OpWatch, Key: key}, deadline, reports)
+			pool.Send(id, d.addrs[0], &wire.Request{Op: wire.OpRead, Key: key, ReplicaSet: replicas},
+				deadline, replies)
+			if r := <-replies; r.Err == nil && string(r.Response.Record.Value) == value {
+				reads.Add(1)
+			} else {
+				pool.Close() // or it would dial again and again
+			}
+			return nil
+		})
+	}
+	_ = connecting.Wait() // always nil
+	busy := node.Cores(ctx, sized(s, 3*time.Second, time.Second))
+	memory := node.Peak()
+	for len(reports) > 0 { // these have ended before the change
+		<-reports
+	}
+
+	// Values of this size need a second connection to each node.
+	addr, err := d.addGateway(ctx)
+	if err != nil {
+		return err
+	}
+	c := endpoint{addr: addr}.client(ctx)
+	defer c.close()
+	began := time.Now()
+	if _, err := c.do("PUT", "/v1/kv/"+key, strings.Repeat("v", 300_000)); err != nil {
+		return fmt.Errorf("PUT through a new gateway: %w", err)
+	}
+	served, last, timeout := 0, began, time.After(10*time.Second)
+	for waiting := true; waiting && served < int(reads.Load()); {
+		select {
+		case r := <-reports:
+			if r.Err == nil && r.Response.Status == wire.OK {
+				served, last = served+1, time.Now()
+			}
+		case <-timeout:
+			waiting = false
+		}
+	}
+	s.note("gateways at one node that read a key; that heard of its change", fmt.Sprintf(
+		"%s; %s within %s", number(int(reads.Load())), number(served), duration(last.Sub(began)).text))
+	s.compare("the node's CPU a second", duration(time.Duration(busy*1e9)), "without them",
+		duration(time.Duration(idle*1e9)))
+	s.compare("its peak memory", size(memory), "without them", size(empty))
+	s.note("for each gateway, without TLS", size((memory-empty)/float64(max(1, served))).text)
+	return nil
+}
+
+// locate returns the id of the first node, and the replica set of a key.
+func (d *deployment) locate(
+	ctx context.Context, key string,
+) (string, *placement.ReplicaSet, error) {
+	var id string
+	if err := d.await(ctx, "the first node is listed", func(s health.Status) bool {
+		i := slices.IndexFunc(s.Nodes, func(n health.Node) bool { return n.Address == d.addrs[0] })
+		if i >= 0 {
+			id = s.Nodes[i].ID
+		}
+		return i >= 0
+	}); err != nil {
+		return "", nil, err
+	}
+	var text json.RawMessage
+	url := "http://" + d.consul.addr + "/v1/kv/ringkv/ringkv-node/placement?raw"
+	if err := process.Ask(ctx, "GET", url, "", &text); err != nil {
+		return "", nil, err
+	}
+	doc, err := placement.Parse(text)
+	if err != nil {
+		return "", nil, err
+	}
+	return id, doc.ReplicaSets()[hashring.SlotOf(key)], nil
+}
+
+// builds returns the directories of the build to measure, and of -against if it is given.
+func (s *scale) builds() []string {
+	if s.against == "" {
+		return []string{s.programs}
+	}
+	return []string{s.programs, s.against}
+}
+
+// compareBuilds prints a row with a figure of each of the builds.
+func (s *scale) compareBuilds(what string, of []quantity) {
+	if len(of) == 1 {
+		s.note(what, of[0].text)
+	} else {
+		s.compare(what, of[0], "other build", of[1])
+	}
+}
+
+// A fill is what it took a fourth node to copy its share.
+type fill struct {
+	data, history time.Duration
+	during, all   quantity // the clients' p99 until the data is copied, and until the load ends
+}
+
+// fillNode measures how long an empty node takes to copy its share, and what clients notice.
+//
+// The slowest requests come at the beginning and the end of a rebalance, however long it takes. They
+// are a larger share of a shorter one, so builds are also compared over the same length of time.
+func (s *scale) fillNode(ctx context.Context) error {
+	l, builds := folders(100, sized(s, 1000, 10)), s.builds()
+	var data, history, during, all []quantity
+	var longest time.Duration
+	for _, build := range slices.Backward(builds) { // the reference sets the length of time
+		f, err := s.fillWith(ctx, build, l, longest)
+		if err != nil {
+			return err
+		}
+		longest = f.data + f.history
+		data = slices.Insert(data, 0, duration(f.data))
+		history = slices.Insert(history, 0, duration(f.history))
+		during, all = slices.Insert(during, 0, f.during), slices.Insert(all, 0, f.all)
+	}
+	s.compareBuilds(fmt.Sprintf("a fourth node copies its share of %s keys at 2 ms a round trip: time",
+		number(l.total())), data)
+	s.compareBuilds("then the backfill of history: time", history)
+	s.compareBuilds("p99 of GETs and PUTs until each has copied its data", during)
+	s.compareBuilds("p99 over the same time from the join on, with the backfill", all)
+	return nil
+}
+
+// fillWith has a node of one build join. Clients go on until it has its history, and for some time
+// at least.
+func (s *scale) fillWith(ctx context.Context, build string, l layout, least time.Duration) (
+	f fill, err error,
+) {
+	d, err := s.deploy(ctx, setup{build: build, keys: l.keys,
+		roundTrip: sized(s, 2*time.Millisecond, 0)}) // each slot takes round trips, even if empty
+	if err != nil {
+		return f, err
+	}
+	if err := d.join(ctx); err != nil {
+		return f, err
+	}
+	var requests tally
+	began := time.Now()
+	stop := traffic{to: d.endpoint, clients: 8, think: 20 * time.Millisecond,
+		request: func(c *client) error {
+			key := l.nth(rand.IntN(l.total()))
+			if c.id < 2 {
+				return c.put(key, rand.Uint64())
+			}
+			_, err := c.entries("/v1/kv/"+key, 1)
+			return err
+		}}.start(ctx, &requests)
+	defer stop()
+	if err := d.awaitHealthy(ctx); err != nil {
+		return f, err
+	}
+	f.data, f.during = time.Since(began), duration(requests.percentile(99))
+	if err := d.await(ctx, "old values are copied", func(s health.Status) bool {
+		return !slices.ContainsFunc(s.Nodes, func(n health.Node) bool {
+			return n.Report == nil || n.Copying
+		})
+	}); err != nil {
+		return f, err
+	}
+	f.history = time.Since(began) - f.data
+	poll.Pause(ctx, least-time.Since(began))
+	stop()
+	f.all = duration(requests.percentile(99))
+	f.all.text += "; " + requests.problems()
+	if a, err := d.ringkv(ctx, "export"); err != nil || a.lines != l.total() {
+		return f, fmt.Errorf("an export has %d of %d keys after the rebalance: %v", a.lines, l.total(), err)
+	}
+	return f, d.stop()
+}
+
+// singleKeys compares two builds in the first two rows of `make bench`, and on a contended key.
+func (s *scale) singleKeys(ctx context.Context) error {
+	b := &bench{keys: 10_000, each: time.Second}
+	keys := func(yield func(string) bool) {
+		for i := 1; i <= b.keys && yield(wrkKey(len(value), i)); i++ {
+		}
+	}
+	var all []*deployment
+	for _, build := range s.builds() {
+		d, err := s.deploy(ctx, setup{build: build, keys: keys})
+		if err != nil {
+			return err
+		}
+		all = append(all, d)
+	}
+	for _, w := range []workload{workloads[1], workloads[0]} {
+		rounds, err := inTurns(all, sized(s, 20, 1), func(d *deployment) (figures, error) {
+			before := d.servers().CPU()
+			f, err := b.generate(ctx, system{}, "http://"+d.addr+"/v1/kv/", w)
+			f.load = float64(d.servers().CPU()-before) / (f.rate * b.each.Seconds())
+			poll.Pause(ctx, 200*time.Millisecond) // for the work that the load has left behind
+			return f, err
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", w.name, err)
+		}
+		var rates, cpu []quantity
+		for _, r := range rounds {
+			rates = append(rates, medianRate(r))
+			cpu = append(cpu, medianOf(r, func(f figures) float64 { return f.load },
+				func(ns float64) quantity { return duration(time.Duration(ns)) }))
+		}
+		s.compareBuilds(w.name, rates)
+		s.compareBuilds("CPU for each", cpu)
+	}
+	return s.contendedKey(ctx, all)
+}
+
+// contendedKey compares builds by a counter that clients of three gateways raise with ?cas.
+func (s *scale) contendedKey(ctx context.Context, all []*deployment) (err error) {
+	gateways := map[*deployment][]endpoint{}
+	for _, d := range all {
+		if gateways[d], err = d.growGateways(ctx, 3); err != nil {
+			return err
+		}
+	}
+	rounds, err := inTurns(all, sized(s, 40, 1), func(d *deployment) (figures, error) {
+		return increments(ctx, gateways[d], fmt.Sprint("counter/", rand.Uint64()), 16, time.Second/2)
+	})
+	if err != nil {
+		return fmt.Errorf("?cas: %w", err)
+	}
+	var rates []quantity
+	for _, r := range rounds {
+		rates = append(rates, medianRate(r))
+	}
+	s.compareBuilds("`?cas` on one key, 16 clients of 3 gateways", rates)
+	return nil
+}
+
+// tombstones counts the bytes that the nodes answer until they have collected 1,000 tombstones. These are too young
+// for the round just after the nodes' start, where anti-entropy repairs any difference at once, and go five minutes
+// later.
+func (s *scale) tombstones(ctx context.Context) error {
+	l := folders(20, sized(s, 100_000, 500))
+	d, err := s.deploy(ctx, setup{keys: l.keys, tombstones: 1000})
+	if err != nil {
+		return err
+	}
+	var sent, before float64
+	for left := 1.0; left > 0; poll.Pause(ctx, time.Second) {
+		if left, err = d.sumMetric(ctx, "ringkv_store_tombstones"); err != nil {
+			return err
+		}
+		if int(left) == 3*d.tombstones {
+			before = sent
+		}
+		if sent, err = d.sumMetric(ctx, bytesFromNode); err != nil {
+			return err
+		}
+	}
+	if before == 0 {
+		return errors.New("tombstones were missing before the measurement began")
+	}
+	s.note("1,000 tombstones among "+number(l.total())+" keys: bytes from nodes while they collect; since their start",
+		size(sent-before).text+"; "+size(sent).text)
+	return nil
+}
