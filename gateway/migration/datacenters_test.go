@@ -167,7 +167,7 @@ func TestADeadMoverBlocksAnotherDatacenterOnlyUntilANodeCancelsItsMove(t *testin
 		there := far.gateway("*")
 		there.startUntil(there.beforeStep(switchStep), adoptApp)
 		near.want("PUT /v1/kv/app/a?dc=dc2 1", http.StatusInternalServerError, "moving")
-		time.Sleep(2 * follower.MirrorInterval)
+		time.Sleep(2 * follower.TableCopyInterval)
 		near.ok("PUT /v1/kv/app/a?dc=dc2 1")
 	})
 }

@@ -482,7 +482,7 @@ func TestAListThatEndsAPinShowsNoShadowedKeyOfConsulsFolder(t *testing.T) {
 	})
 }
 
-func TestAGatewayThatStartsByTheMirrorDropsItsOldPinsLater(t *testing.T) {
+func TestAGatewayThatStartsByTheTableCopyDropsItsOldPinsLater(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.gateway("app/").stop()
 		w.pins = nil

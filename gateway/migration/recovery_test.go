@@ -231,7 +231,7 @@ func TestTheCopyOfALostTableDecidesNoRequest(t *testing.T) {
 		for skip := range 2 { // the renewal of the lease, and the read that follows it
 			node.trap("get "+record.FoldersKey, skip).result <- errNoQuorum
 		}
-		if err := node.Follower().AwaitLease(w.t.Context()); err == nil || !node.CurrentView().FromMirror {
+		if err := node.Follower().AwaitLease(w.t.Context()); err == nil || !node.CurrentView().FromTableCopy {
 			w.t.Fatalf("the node doesn't go by the copy (%v)", err)
 		}
 		w.gateway("*")
@@ -479,7 +479,7 @@ func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
 			w.node().stop()
 			w = w.afterLoss()
 			w.node()
-			time.Sleep(follower.MirrorInterval)
+			time.Sleep(follower.TableCopyInterval)
 			wantUnknownOwner(w.gateway("*"), "web/")
 		})
 	}
@@ -518,7 +518,7 @@ func TestANewNodeThatMeetsAnErrorGivesALockNoSecondHolder(t *testing.T) {
 			if node.follow().start("PUT /v1/kv/web/l?acquire=" + first).acknowledged() {
 				t.Errorf("after errors of %q, the node grants a lock of Consul", event)
 			}
-			time.Sleep(follower.MirrorTimeout)
+			time.Sleep(follower.TableCopyTimeout)
 			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
 		})
 	}
@@ -537,7 +537,7 @@ func TestANewNodeRecallsTheFoldersOnceConsulListsItsCluster(t *testing.T) {
 	})
 }
 
-// While the mirror can't be read, only the gateway's view remembers that web/ is Consul's.
+// While the table copy can't be read, only the gateway's view remembers that web/ is Consul's.
 func TestAGatewayKeepsItsViewIfTheTableIsLostWhileConsulIsDown(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.pins = nil

@@ -81,7 +81,7 @@ func TestTableWithPinsOfAReleasedVersion(t *testing.T) {
 	if value, err = os.ReadFile("testdata/262088aa-consul.json"); err != nil {
 		t.Fatal(err)
 	}
-	var copied ownership.Mirror
+	var copied ownership.TableCopy
 	if err := json.Unmarshal(value, &copied); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestTableWithPinsOfAReleasedVersion(t *testing.T) {
 }
 
 // The files are the table of release 0.6, and its copy in Consul. Never replace them.
-func TestTableAndMirrorOfAReleasedVersion(t *testing.T) {
+func TestTableAndTableCopyOfAReleasedVersion(t *testing.T) {
 	value, err := os.ReadFile("testdata/33f96a0e.json")
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestTableAndMirrorOfAReleasedVersion(t *testing.T) {
 	if value, err = os.ReadFile("testdata/33f96a0e-consul.json"); err != nil {
 		t.Fatal(err)
 	}
-	var copied ownership.Mirror
+	var copied ownership.TableCopy
 	if err := json.Unmarshal(value, &copied); err != nil {
 		t.Fatal(err)
 	}

@@ -53,11 +53,11 @@ func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) 
 			g := adoptAndChange(w)
 			restore := w.consul.snapshot()
 			g.ok(releaseApp)
-			time.Sleep(2 * follower.MirrorInterval)
+			time.Sleep(2 * follower.TableCopyInterval)
 			g.wantValue("app/a", "new")
 
 			restore()
-			time.Sleep(follower.MirrorInterval)
+			time.Sleep(follower.TableCopyInterval)
 			synctest.Wait() // the node's check is due at this very instant
 			if !hasNode {
 				g.want(adoptApp, http.StatusConflict, "snapshot")

@@ -183,7 +183,7 @@ func disasterStep(name string, stepsBefore int, strike func(*scenario) (alsoRigh
 			if got := sc.visible(); !slices.Contains(right, got) {
 				sc.t.Errorf("%s, %s: clients see %s, want one of %q", sc, name, got, right)
 			}
-			time.Sleep(11 * time.Second) // within 10 s, nodes repair the table's mirror in Consul, by which ?dc= goes
+			time.Sleep(11 * time.Second) // within 10 s, nodes repair the table copy in Consul, by which ?dc= goes
 			return true
 		}}
 }

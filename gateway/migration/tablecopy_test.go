@@ -20,7 +20,7 @@ import (
 func (w *world) wantCopy() {
 	w.t.Helper()
 	synctest.Wait()
-	var c ownership.Mirror
+	var c ownership.TableCopy
 	if err := json.Unmarshal(w.consul.pairs[copyKey].Value, &c); err != nil || c.Version != w.table().Version {
 		w.t.Errorf("the copy is %s (%v), want version %v", w.consul.pairs[copyKey].Value, err, w.table().Version)
 	}
@@ -101,7 +101,7 @@ func TestNodesWriteTheCopyAgainIfConsulLosesIt(t *testing.T) {
 		w.node()
 		w.gateway("app/")
 		w.inConsul("damaged", copyKey)
-		time.Sleep(follower.MirrorInterval)
+		time.Sleep(follower.TableCopyInterval)
 		w.wantCopy()
 	})
 }
@@ -110,7 +110,7 @@ func TestAClusterThatNeverMigratesHasNoCopy(t *testing.T) {
 	inWorld(t, func(w *world) {
 		node := w.node()
 		node.count("")
-		if time.Sleep(2 * follower.MirrorInterval); node.count("own ") > 0 || w.consul.keys() != placementKey {
+		if time.Sleep(2 * follower.TableCopyInterval); node.count("own ") > 0 || w.consul.keys() != placementKey {
 			t.Errorf("an idle node has asked Consul, or Consul has the keys %s", w.consul.keys())
 		}
 	})
@@ -126,7 +126,7 @@ func TestANodeOfAnotherClusterNeitherWritesNorTakesTheCopy(t *testing.T) {
 			node := staging.lazyGateway("")
 			node.foreign.Store(true)
 			node.follow()
-			time.Sleep(follower.MirrorTimeout)
+			time.Sleep(follower.TableCopyTimeout)
 			if w.wantCopy(); len(staging.nodes.Keys()) > 0 {
 				t.Errorf("the other cluster has got %q", staging.nodes.Keys())
 			}
@@ -198,7 +198,7 @@ func TestAMoveThatLacksTheCopySaysSo(t *testing.T) {
 	})
 }
 
-func (w *world) loseMirror() {
+func (w *world) loseTableCopy() {
 	w.consul.mu.Lock()
 	defer w.consul.mu.Unlock()
 	delete(w.consul.pairs, copyKey)
@@ -210,12 +210,12 @@ func TestWithoutACopyARunningGatewayPutsLostPinsBack(t *testing.T) {
 		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
 		w.pins = nil
 		g, acquire := w.gateway(""), "PUT /v1/kv/locks/a?acquire="+second
-		w.loseMirror()
+		w.loseTableCopy()
 		losses["a table of release 0.4"](w)
 		synctest.Wait()
 		g.want(acquire, http.StatusInternalServerError, "another session holds")
 
-		w.loseMirror()
+		w.loseTableCopy()
 		losses["a table of release 0.4"](w)
 		time.Sleep(2 * follower.RetryInterval)
 		g.stop()

@@ -101,7 +101,7 @@ type gateway struct {
 	calls            *sync.WaitGroup
 	others           []string           // gateways with another flag
 	foreign          atomic.Bool        // its agent belongs to the Consul of another cluster
-	ownReadsFail     atomic.Bool        // Consul doesn't answer reads with its own token, such as those of the mirror
+	ownReadsFail     atomic.Bool        // Consul doesn't answer reads with its own token, such as those of the table copy
 	local            bool               // its clients are on its own machine
 	stop             context.CancelFunc // ends what follow has begun
 

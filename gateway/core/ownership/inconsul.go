@@ -12,45 +12,45 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// This file has the formats of the two keys that ringkv keeps in Consul about ownership: the mirror of the ownership
-// table, and the mover key, in which movers record their progress. From them, a cluster learns who owned each folder
-// before it lost its nodes, and notices that Consul was restored to a snapshot.
+// This file has the formats of the two keys that ringkv keeps in Consul about ownership: the table copy, and the mover
+// key, in which movers record their progress. From them, a cluster learns who owned each folder before it lost its nodes,
+// and notices that Consul was restored to a snapshot.
 
-// A Mirror is the copy of the ownership table that nodes keep in Consul, as the value of ringkv/SERVICE/folders.
-type Mirror struct {
+// A TableCopy is the copy of the ownership table that nodes keep in Consul, as the value of ringkv/SERVICE/folders.
+type TableCopy struct {
 	Version record.Version `json:"version"` // the version of the ownership table; zero if the cluster has none
 	Table   *Table         `json:"table"`
 	// Lost keeps the folders of the previous ownership table while Table has no folders, as after the loss of all
 	// nodes.
 	Lost Entries `json:"lost,omitempty"`
-	// LostIndex is the ModifyIndex of the last mirror whose Table still had the folders that are in Lost.
+	// LostIndex is the ModifyIndex of the last table copy whose Table still had the folders that are in Lost.
 	LostIndex uint64 `json:"lost_index,omitempty"`
 
-	Index uint64 `json:"-"` // the ModifyIndex of the mirror's key; 0 if Consul lacks the key
+	Index uint64 `json:"-"` // the ModifyIndex of the table copy's key; 0 if Consul lacks the key
 }
 
-// DecodeMirror returns the mirror in pair. If pair is nil or invalid, the mirror has an empty table.
-func DecodeMirror(pair *consul.KVPair) (m Mirror) {
+// DecodeTableCopy returns the table copy in pair. If pair is nil or invalid, the table copy has an empty table.
+func DecodeTableCopy(pair *consul.KVPair) (c TableCopy) {
 	if pair == nil {
 		pair = new(consul.KVPair)
 	}
-	if json.Unmarshal(pair.Value, &m) != nil || m.Table == nil || m.Table.Check() != nil || m.Lost.Check() != nil {
-		m = Mirror{Table: EmptyTable()}
+	if json.Unmarshal(pair.Value, &c) != nil || c.Table == nil || c.Table.Check() != nil || c.Lost.Check() != nil {
+		c = TableCopy{Table: EmptyTable()}
 	}
-	m.Index, m.Table.Version = pair.ModifyIndex, m.Version
-	return m
+	c.Index, c.Table.Version = pair.ModifyIndex, c.Version
+	return c
 }
 
-// LastEntries returns the folders' owners from the last mirrored ownership table that had any folders, and the Consul
-// index at which that table was mirrored. The owner of a folder that was moving is Unknown.
-func (m Mirror) LastEntries() (Entries, uint64) {
-	switch t := m.Table; {
+// LastEntries returns the folders' owners from the last copied ownership table that had any folders, and the Consul
+// index at which that table was copied. The owner of a folder that was moving is Unknown.
+func (c TableCopy) LastEntries() (Entries, uint64) {
+	switch t := c.Table; {
 	case len(t.Folders) == 0:
-		return m.Lost, m.LostIndex
+		return c.Lost, c.LostIndex
 	case t.Move != nil:
-		return t.EntriesDuring(*t.Move), m.Index
+		return t.EntriesDuring(*t.Move), c.Index
 	}
-	return m.Table.Folders, m.Index
+	return c.Table.Folders, c.Index
 }
 
 // EntriesDuring returns the folders' owners to record in Consul during the move m, for use if the ownership table is

@@ -66,11 +66,11 @@ func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec re
 	}
 	var checkErr error
 	if len(announced.Missing(flag)) > 0 { // otherwise another gateway has added the folders meanwhile
-		if mirrored, err := f.awaitMirror(ctx, announced); err != nil {
-			checkErr = f.mirrorError(err)
+		if copied, err := f.awaitTableCopy(ctx, announced); err != nil {
+			checkErr = f.tableCopyError(err)
 		} else {
 			poll.Pause(ctx, LeaseWait)
-			announced, checkErr = mirrored, checkEmpty(t.Missing(flag))
+			announced, checkErr = copied, checkEmpty(t.Missing(flag))
 		}
 	}
 	if _, found := errors.AsType[*HiddenKeyError](checkErr); checkErr != nil && !found && !isAnnouncer {

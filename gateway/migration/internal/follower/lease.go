@@ -20,15 +20,15 @@ import (
 // late by any time, and reading the table after each write would cost every cluster a round trip. So each read of the
 // table grants a lease, and a process that gives keys to Consul waits until all earlier leases have expired:
 //
-//	a writer:                  read the table, or its mirror ─── acknowledge writes ───┤ LeaseTime
-//	who gives keys to Consul:  change the table ── the mirror has the change ─── LeaseWait ───┤ look for keys in ringkv
+//	a writer:                  read the table, or its copy ─── acknowledge writes ───┤ LeaseTime
+//	who gives keys to Consul:  change the table ── its copy has the change ─── LeaseWait ───┤ look for keys in ringkv
 
 const (
 	// LeaseTime is how long a read of the ownership table lets a process acknowledge writes.
 	LeaseTime = time.Second
 	// LeaseWait outlasts a lease, even if the clocks of two machines differ in rate by up to a tenth.
 	LeaseWait = LeaseTime + LeaseTime/10
-	// RenewTimeout is how long a renewal waits for the ownership table's replicas before it asks Consul for the mirror.
+	// RenewTimeout is how long a renewal waits for the ownership table's replicas before it asks Consul for the table copy.
 	RenewTimeout = 200 * time.Millisecond
 )
 
@@ -38,9 +38,9 @@ type lease struct {
 	renewals singleflight.Group
 	wanted   chan struct{} // wakes renewAhead
 	took     atomic.Int64  // nanoseconds of the last renewal
-	// mirrorFailedAt is when the lease last couldn't be renewed from the mirror. It needs no mutex, because only one
+	// tableCopyFailedAt is when the lease last couldn't be renewed from the table copy. It needs no mutex, because only one
 	// renewal runs at a time.
-	mirrorFailedAt time.Time
+	tableCopyFailedAt time.Time
 }
 
 // validAt reports whether the lease began less than LeaseTime before t. It checks the wall clock as well as the
@@ -140,22 +140,22 @@ func (f *Follower) ReadFor(ctx context.Context, spans ...ownership.Span) (*owner
 }
 
 // renewLease extends the lease if the ownership table still matches the current view. If the table's replicas don't
-// answer, it compares the view with the mirror in Consul instead, so that an outage of those replicas doesn't stop
-// the writes of all keys. That is safe, because no process gives keys to Consul before the mirror shows that change.
+// answer, it compares the view with the table copy in Consul instead, so that an outage of those replicas doesn't stop
+// the writes of all keys. That is safe, because no process gives keys to Consul before the table copy shows that change.
 func (f *Follower) renewLease(ctx context.Context) {
 	// If the cluster seems never to have had an ownership table, ask only Consul. Run is still trying to read the table
 	// from the nodes, so the request needn't wait for them too.
 	if !f.neverHadTable() && f.renewByTable(ctx) {
 		return
 	}
-	if time.Since(f.lease.mirrorFailedAt) < ConsulInterval {
+	if time.Since(f.lease.tableCopyFailedAt) < ConsulInterval {
 		return
 	}
 	began := time.Now()
-	if f.matchesMirror(ctx) {
+	if f.matchesTableCopy(ctx) {
 		f.lease.extend(began)
 	} else {
-		f.lease.mirrorFailedAt = time.Now()
+		f.lease.tableCopyFailedAt = time.Now()
 	}
 }
 
@@ -175,34 +175,34 @@ func (f *Follower) renewByTable(ctx context.Context) (answered bool) {
 	return true
 }
 
-// matchesMirror reports whether the mirror in Consul has the same ownership table as the current view. If it has
-// another table, matchesMirror saves that in f.mirror.unapplied, to be used while the nodes don't answer.
-func (f *Follower) matchesMirror(ctx context.Context) bool {
+// matchesTableCopy reports whether the table copy in Consul has the same ownership table as the current view. If it has
+// another table, matchesTableCopy saves that in f.tableCopy.unapplied, to be used while the nodes don't answer.
+func (f *Follower) matchesTableCopy(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, ConsulInterval)
 	defer cancel()
-	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
-	// A denied read renews no lease, but counts as an answer, so that reads of keys stop waiting for the mirror.
-	// Under an ACL policy that denies reading the mirror, no mirror is written either.
+	tableCopy, err := f.ReadTableCopy(ctx, consul.QueryOptions{})
+	// A denied read renews no lease, but counts as an answer, so that reads of keys stop waiting for the table copy.
+	// Under an ACL policy that denies reading the table copy, no table copy is written either.
 	if err == nil || consulapi.IsDenied(err) {
-		defer f.mirror.hasAnswered.Store(true)
+		defer f.tableCopy.hasAnswered.Store(true)
 	}
 	if err != nil {
 		return false
 	}
 	current := f.Current().Table.Version
-	if mirror.Version != current && !mirror.Version.IsZero() {
-		f.mirror.unapplied.Store(mirror.Table)
+	if tableCopy.Version != current && !tableCopy.Version.IsZero() {
+		f.tableCopy.unapplied.Store(tableCopy.Table)
 	}
-	return mirror.Version == current
+	return tableCopy.Version == current
 }
 
 // OutlastLeases returns nil once every process that has a valid lease knows t, or a later ownership table. It waits
-// until the mirror has t, and then until LeaseWait has passed since this process first saw that.
+// until the table copy has t, and then until LeaseWait has passed since this process first saw that.
 func (f *Follower) OutlastLeases(ctx context.Context, t *ownership.Table) error {
 	var since time.Time
-	if last := f.mirror.confirmed.Load(); last != nil && last.version == t.Version {
+	if last := f.tableCopy.confirmed.Load(); last != nil && last.version == t.Version {
 		since = last.since
-	} else if err := f.AwaitMirror(ctx, t); err != nil {
+	} else if err := f.AwaitTableCopy(ctx, t); err != nil {
 		return err
 	} else {
 		since = time.Now()

@@ -15,7 +15,7 @@ import (
 )
 
 // This file rebuilds the ownership table after the loss of all nodes. Consul still has old copies of the adopted
-// folders, which must not be served as their values. Consul also has the folders' last owners, in the mirror and in the
+// folders, which must not be served as their values. Consul also has the folders' last owners, in the table copy and in the
 // key in which movers record their progress. A new table begins with those owners:
 //
 //	the folder was Consul's ───────────────────────────────────────► Consul's
@@ -34,16 +34,16 @@ func (f *Follower) readMoverNote(ctx context.Context, opt consul.QueryOptions) (
 }
 
 // entriesOfLostTable returns which store owned each folder before the ownership table was lost, and the Consul
-// index at which that was recorded. Two keys in Consul record the owners: the table's mirror, and f.MoverKey, in
-// which movers record their progress. The one that was written later is used, except for a mirror that lists no
+// index at which that was recorded. Two keys in Consul record the owners: the table copy, and f.MoverKey, in
+// which movers record their progress. The one that was written later is used, except for a table copy that lists no
 // owners. The entries are nil if Consul has neither key.
-func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirror) (ownership.Entries, uint64, error) {
+func (f *Follower) entriesOfLostTable(ctx context.Context, tableCopy ownership.TableCopy) (ownership.Entries, uint64, error) {
 	note, err := f.readMoverNote(ctx, consul.QueryOptions{})
-	switch mirrored, mirroredAt := mirror.LastEntries(); {
+	switch copied, copiedAt := tableCopy.LastEntries(); {
 	case err != nil:
 		return nil, 0, err
-	case mirroredAt > note.Index && len(mirrored) > 0:
-		return maps.Clone(mirrored), mirroredAt, nil
+	case copiedAt > note.Index && len(copied) > 0:
+		return maps.Clone(copied), copiedAt, nil
 	case note.Index > 0 && note.Folders == nil:
 		// A mover has run, but its note in Consul lists no owners, as in
 		// the notes of release 0.4. Any folder may have moved, so the owner of the root folder, and with it of all
@@ -57,9 +57,9 @@ func (f *Follower) entriesOfLostTable(ctx context.Context, mirror ownership.Mirr
 // They come from an earlier table that was lost with all nodes, or from a restored backup. Otherwise there are none.
 func (f *Follower) inheritedEntries(ctx context.Context) (entries ownership.Entries, _ error) {
 	var index uint64
-	mirror, err := f.ReadMirror(ctx, consul.QueryOptions{})
+	tableCopy, err := f.ReadTableCopy(ctx, consul.QueryOptions{})
 	if err == nil {
-		entries, index, err = f.entriesOfLostTable(ctx, mirror)
+		entries, index, err = f.entriesOfLostTable(ctx, tableCopy)
 	}
 	if err != nil {
 		return nil, httpapi.NotReadyf("can't tell whether folders were adopted before: ringkv's own token must read %s/ "+

@@ -87,7 +87,7 @@ func (m *mover) steps(ctx context.Context) (res result, triedSwitch bool, err er
 	}
 	held := time.Since(began)
 	res.Held = held.Seconds()
-	if held >= m.Hold.Duration && !m.lacksMirror && (errors.Is(err, errTakenOver) || err != nil && !triedSwitch) {
+	if held >= m.Hold.Duration && !m.lacksTableCopy && (errors.Is(err, errTakenOver) || err != nil && !triedSwitch) {
 		err = refuse("checking the keys for the last time took longer than -hold %v, so requests go on "+
 			"as before: start again with a longer -hold, or move one subfolder at a time", m.Hold)
 	}
@@ -125,7 +125,7 @@ func (m *mover) claim(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := m.AwaitMirror(ctx, t); err != nil {
+	if err := m.AwaitTableCopy(ctx, t); err != nil {
 		return err
 	}
 	m.claimed = time.Now()
@@ -174,9 +174,10 @@ func (m *mover) closeFolder(ctx context.Context) error {
 		return err
 	}
 	drained := time.Now().Add(DrainTime)
-	// Wait until the mirror shows that writes are blocked, because gateways of other datacenters read only the mirror.
-	if err := m.AwaitMirror(ctx, m.latest); err != nil {
-		m.lacksMirror = true
+	// Wait until the table copy shows that writes are blocked, because gateways of other datacenters read only the table
+	// copy.
+	if err := m.AwaitTableCopy(ctx, m.latest); err != nil {
+		m.lacksTableCopy = true
 		return err
 	}
 	poll.Pause(ctx, time.Until(drained))
