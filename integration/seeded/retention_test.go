@@ -27,9 +27,9 @@ var retentionBugs = []testedBug{
 	{bug{"deleted values don't count against history's share", "gateway/handlers/preflight/history.go",
 		"c.RetainedBytes+entering-shareAfterwards", "c.RetainedBytes-shareAfterwards"},
 		"./gateway/handlers/preflight -run TestHistoryShortfall"},
-	{bug{"log beside a slow node silently begins later", "gateway/handlers/history/partial.go",
+	{bug{"log beside a slow node silently begins later", "gateway/core/historyquery/partial.go",
 		"Partial: r.isPartial()", "Partial: false"},
-		"./gateway/handlers/history -run TestHistoryIsPartialIfAMissingNodeMayHaveMore"},
+		"./gateway/core/historyquery -run TestHistoryIsPartialIfAMissingNodeMayHaveMore"},
 }
 
 func TestEachBugOfRetentionIsNoticed(t *testing.T) {

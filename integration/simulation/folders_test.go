@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/httpapi"
@@ -22,7 +23,7 @@ import (
 
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.
 
-func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then history.Source,
+func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then historyquery.Source,
 	cluster httpapi.Cluster) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	r.Cluster = cluster

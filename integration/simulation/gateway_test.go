@@ -9,6 +9,7 @@ import (
 
 	"ringkv/gateway/core/clusterclock"
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/sessions"
 	"ringkv/gateway/core/watch"
 	imports "ringkv/gateway/handlers/backup"
@@ -33,7 +34,7 @@ type gateway struct {
 	// of the process that runs; guarded by machine.mu
 	co      *coordinator.Coordinator
 	changes *watch.Watcher
-	past    history.Source
+	past    historyquery.Source
 	api     http.Handler
 }
 
@@ -72,7 +73,7 @@ func (g *gateway) start() {
 		watching.CacheBytes = w.plan.cacheBytes
 	}
 	changes := watch.New(watching)
-	then := &history.Transactions{Outcome: co.Outcome, Source: &history.Nodes{View: source.View,
+	then := &history.Transactions{Outcome: co.Outcome, Source: &historyquery.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
 	keys := consulkv.Options{Store: co, Watcher: changes, View: source.View,
 		Sessions: sessions.OfCluster(local.api(), nil, service, source)}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/watch"
-	"ringkv/gateway/handlers/history"
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/oracle"
@@ -128,9 +128,9 @@ func (w *world) operateThrough(t *target, rng *rand.Rand, user, n int, key strin
 type target struct {
 	by      *process
 	co      *coordinator.Coordinator
-	changes *watch.Watcher // nil for a node
-	past    history.Source // nil for a node
-	api     http.Handler   // nil for a node
+	changes *watch.Watcher      // nil for a node
+	past    historyquery.Source // nil for a node
+	api     http.Handler        // nil for a node
 }
 
 // target returns a gateway, or now and then a node; nil if that is down. The last gateway is left

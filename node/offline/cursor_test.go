@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/handlers/stream"
@@ -83,8 +84,8 @@ func (c *runningCluster) checkCursors(t *testing.T, file, request string) {
 }
 
 // history returns the history of all replicas, as a gateway reads it.
-func (c *runningCluster) history() history.Source {
-	return &history.Transactions{Outcome: c.Outcome, Source: &history.Nodes{
+func (c *runningCluster) history() historyquery.Source {
+	return &history.Transactions{Outcome: c.Outcome, Source: &historyquery.Nodes{
 		View: func() *placement.View { return c.view }, Timeout: time.Minute, Random: rand.Float64,
 		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			return c.replicas[m.ID].Past(ctx, q)

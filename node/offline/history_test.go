@@ -16,7 +16,7 @@ import (
 
 	"ringkv/gateway/auth/mtls"
 	"ringkv/gateway/auth/peerauth"
-	"ringkv/gateway/handlers/history"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
@@ -121,7 +121,7 @@ func checkPointInTimeReads(
 	t *testing.T, replicas map[string]*replica.Replica, view *placement.View, want []change,
 ) {
 	t.Helper()
-	source := history.Nodes{View: func() *placement.View { return view }, Timeout: time.Minute,
+	source := historyquery.Nodes{View: func() *placement.View { return view }, Timeout: time.Minute,
 		Random: rand.Float64,
 		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			return replicas[m.ID].Past(ctx, q)

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/handlers/history"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
@@ -32,11 +32,11 @@ var eraSeeds = flag.Uint64("era-seeds", 2, "`number` of seeds of TestThePastOutl
 type era struct {
 	*replicatest.Cluster
 	rng    *rand.Rand
-	in     []string       // the replicas
-	out    []string       // the other nodes
-	down   string         // one of the replicas, or empty
-	hurry  bool           // nobody waits until old values are copied
-	past   *history.Nodes // as a gateway has it
+	in     []string            // the replicas
+	out    []string            // the other nodes
+	down   string              // one of the replicas, or empty
+	hurry  bool                // nobody waits until old values are copied
+	past   *historyquery.Nodes // as a gateway has it
 	stops  map[string]func()
 	events map[string][]event
 	moves  int
@@ -80,8 +80,8 @@ func (e *era) Progress(_ context.Context, m placement.Member) (placement.Progres
 }
 
 // nodes returns what asks all nodes but one.
-func (e *era) nodes(but string) *history.Nodes {
-	return &history.Nodes{View: e.View.Load, Timeout: 10 * time.Second, Random: rand.Float64,
+func (e *era) nodes(but string) *historyquery.Nodes {
+	return &historyquery.Nodes{View: e.View.Load, Timeout: 10 * time.Second, Random: rand.Float64,
 		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			h := e.Running(m.ID)
 			if h == nil || m.ID == but {

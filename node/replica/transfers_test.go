@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/placement"
@@ -89,8 +90,8 @@ func (b *bank) gateway(requests int, frozen time.Duration) *coordinator.Coordina
 }
 
 // source returns the history as a new gateway has it, which has cached nothing.
-func (b *bank) source() history.Source {
-	return &history.Transactions{Outcome: b.gateway(1<<30, 0).Outcome, Source: &history.Nodes{
+func (b *bank) source() historyquery.Source {
+	return &history.Transactions{Outcome: b.gateway(1<<30, 0).Outcome, Source: &historyquery.Nodes{
 		View: b.View.Load, Timeout: 10 * time.Second, Random: b.rng.Float64,
 		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			return b.Running(m.ID).Past(ctx, q)

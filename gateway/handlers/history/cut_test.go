@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
@@ -70,7 +71,7 @@ func TestPagesOfACutEndAmongKeysInTheFuture(t *testing.T) {
 		f := new(fake)
 		for k := range keys {
 			f.lines = append(f.lines, asof.Line{Key: fmt.Sprintf("k%04d", k), Version: record.At(time.Now().Add(time.Hour)),
-				Value: make([]byte, max(0, 3-k)*maxLookupBytes/2)})
+				Value: make([]byte, max(0, 3-k)*historyquery.MaxLookupBytes/2)})
 		}
 		r := serve(t, f)
 		cut := askCut(t, r, "")

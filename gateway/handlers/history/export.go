@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/asof"
@@ -41,7 +42,7 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 		return page, httpapi.BadRequest.WithDetail("the client has closed the connection: keep it open " +
 			"until the answer has come")
 	}
-	lines, next, err := ReadCut(ctx, r.source, asof.Query{Prefix: prefix, After: afterKey(after), From: at,
+	lines, next, err := ReadCut(ctx, r.source, asof.Query{Prefix: prefix, After: historyquery.AfterKey(after), From: at,
 		To: at, Most: exportPage, Values: opt.Values, Scan: after != ""}, ctx.Value(timeKey{}).(pastRequest).future)
 	if err != nil {
 		return page, clientError(err)
@@ -76,7 +77,7 @@ func (r exportReader) Get(ctx context.Context, key string, _ coordinator.ReadOpt
 
 // ReadCut returns one page of the point-in-time read q, in which each key that has versions after
 // future has the newest of them instead. future may be zero for none.
-func ReadCut(ctx context.Context, source Source, q asof.Query, future record.Version) (
+func ReadCut(ctx context.Context, source historyquery.Source, q asof.Query, future record.Version) (
 	[]asof.Line, *asof.Place, error,
 ) {
 	lines, next, err := source.Changes(ctx, q)
@@ -98,7 +99,7 @@ func ReadCut(ctx context.Context, source Source, q asof.Query, future record.Ver
 			case n > 0 && newest[n-1].Key == l.Key:
 				newest[n-1] = l
 			case n == maxFutureKeys:
-				next = new(afterKey(newest[n-1].Key))
+				next = new(historyquery.AfterKey(newest[n-1].Key))
 			default:
 				newest = append(newest, l)
 			}
@@ -122,8 +123,8 @@ func ReadCut(ctx context.Context, source Source, q asof.Query, future record.Ver
 			}
 			newest[i] = whole[0]
 		}
-		if size += newest[i].Size; size >= maxLookupBytes {
-			newest, next = newest[:i+1], new(afterKey(newest[i].Key))
+		if size += newest[i].Size; size >= historyquery.MaxLookupBytes {
+			newest, next = newest[:i+1], new(historyquery.AfterKey(newest[i].Key))
 		}
 	}
 	lines = append(newest, slices.DeleteFunc(lines,

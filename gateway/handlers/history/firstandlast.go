@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
@@ -29,7 +30,7 @@ const (
 
 // firstAndLastPager is pagerOf with the skips. The pages have each key's line at From, its first change after that, and
 // its last change with the line before it.
-func firstAndLastPager(source Source, now func() time.Time) pager {
+func firstAndLastPager(source historyquery.Source, now func() time.Time) pager {
 	return func(ctx context.Context, q asof.Query) authz.Lines {
 		return func(yield func([]asof.Line, error) bool) {
 			log, fullPage := changeLog{Query: q}, q.Most
@@ -75,7 +76,7 @@ func endOf(q asof.Query, now time.Time) record.Version {
 
 // beforeLastChange returns a position before the last two states that a key had up to a time. The earlier of the two
 // tells what kind of change the last one is. If the key has had no two states, the position is before all of its lines.
-func beforeLastChange(ctx context.Context, source Source, key string, at record.Version) (asof.Place, error) {
+func beforeLastChange(ctx context.Context, source historyquery.Source, key string, at record.Version) (asof.Place, error) {
 	for range 2 {
 		lines, _, err := source.Changes(ctx, asof.Query{Key: key, From: at, To: at, Most: 1})
 		if _, isTooOld := errors.AsType[*asof.TooOld](err); isTooOld || err == nil && len(lines) == 0 {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
@@ -91,7 +92,7 @@ func TestFirstAndLastAreThoseOfTheWholeLog(t *testing.T) {
 }
 
 type lineCounter struct {
-	Source
+	historyquery.Source
 	lines int
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/asof"
 )
@@ -25,12 +26,12 @@ const queueTimeout = 10 * time.Second
 // A queuedSource is the Source of all routes. It bounds their queries, and authorizes nothing: handlers read it through
 // package authz.
 type queuedSource struct {
-	source   Source
+	source   historyquery.Source
 	keys     *limits.Queue // admits the queries for one key
 	prefixes *limits.Queue // admits the queries for a prefix
 }
 
-func newQueuedSource(source Source, set *limits.Set) *queuedSource {
+func newQueuedSource(source historyquery.Source, set *limits.Set) *queuedSource {
 	const refusal = "too many history queries are waiting on this gateway: try again in a moment"
 	limit := set.Declare("history_queries", keysAtOnce+pagesAtOnce, "history queries at a time",
 		"spread /at/ and /log/ over more gateways")
@@ -66,7 +67,7 @@ func (s *queuedSource) Changes(ctx context.Context, q asof.Query) ([]asof.Line, 
 
 // visibleChanges is Source.Changes without the hidden keys, which a query for a prefix leaves out. So a
 // page may be empty, and still have a next one.
-func visibleChanges(ctx context.Context, source Source, q asof.Query) ([]asof.Line, *asof.Place, error) {
+func visibleChanges(ctx context.Context, source historyquery.Source, q asof.Query) ([]asof.Line, *asof.Place, error) {
 	lines, next, err := source.Changes(ctx, q)
 	if q.Key != "" || err != nil {
 		return lines, next, err
@@ -76,7 +77,7 @@ func visibleChanges(ctx context.Context, source Source, q asof.Query) ([]asof.Li
 }
 
 // Pages yields the pages of q without hidden keys, and ends after the last one or an error.
-func Pages(ctx context.Context, source Source, q asof.Query) iter.Seq2[[]asof.Line, error] {
+func Pages(ctx context.Context, source historyquery.Source, q asof.Query) iter.Seq2[[]asof.Line, error] {
 	return func(yield func([]asof.Line, error) bool) {
 		for {
 			lines, next, err := visibleChanges(ctx, source, q)
@@ -91,6 +92,6 @@ func Pages(ctx context.Context, source Source, q asof.Query) iter.Seq2[[]asof.Li
 // A pager is Pages for one Source, or for the part of it that a client may read.
 type pager func(context.Context, asof.Query) authz.Lines
 
-func pagerOf(source Source) pager {
+func pagerOf(source historyquery.Source) pager {
 	return func(ctx context.Context, q asof.Query) authz.Lines { return Pages(ctx, source, q) }
 }

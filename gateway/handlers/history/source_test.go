@@ -17,6 +17,7 @@ import (
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/apply"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
@@ -123,7 +124,7 @@ type undoStore interface {
 // serve returns the routes over f, for tests that write nothing. Keys below locks/ are in Consul.
 func serve(t *testing.T, f *fake) *httpapi.Router { return serveFrom(t, f, nil) }
 
-func serveFrom(t *testing.T, source Source, store undoStore, reached ...string) *httpapi.Router {
+func serveFrom(t *testing.T, source historyquery.Source, store undoStore, reached ...string) *httpapi.Router {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
@@ -29,7 +30,7 @@ import (
 // pending on nothing, and each committed change has a line. It makes no request of its own for a page
 // without pending lines. It is safe for concurrent use.
 type Transactions struct {
-	Source Source
+	Source historyquery.Source
 	// Outcome is coordinator.Coordinator.Outcome, which ends a transaction that is under way.
 	Outcome func(context.Context, record.Version) (record.Verdict, map[string]record.Record, error)
 
@@ -88,7 +89,7 @@ func (t *Transactions) Changes(ctx context.Context, q asof.Query) ([]asof.Line, 
 		resolved, added = append(resolved, l), added+len(l.Value)
 		// The next page must not begin with the nodes' own line of this change.
 		end := q.Place(l)
-		if next != nil && next.Compare(end) < 0 || added >= maxLookupBytes && i+1 < len(lines) {
+		if next != nil && next.Compare(end) < 0 || added >= historyquery.MaxLookupBytes && i+1 < len(lines) {
 			return resolved, &end, nil
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
@@ -160,7 +161,7 @@ func TestAnOutcomeIsNeverGuessed(t *testing.T) {
 
 func TestNewValuesKeepPagesAndTheCacheBounded(t *testing.T) {
 	const keys = 40
-	f, large := &fake{since: noon}, make([]byte, maxLookupBytes/2)
+	f, large := &fake{since: noon}, make([]byte, historyquery.MaxLookupBytes/2)
 	for i := range keys {
 		f.lines = append(f.lines, asof.Line{Key: fmt.Sprint(100 + i), Version: record.BallotOf(minute(i)),
 			Deleted: true, Lock: &record.Lock{Pending: minute(i)}})
@@ -179,8 +180,8 @@ func TestNewValuesKeepPagesAndTheCacheBounded(t *testing.T) {
 			var err error
 			q.After = *next
 			lines, next, err = source.Changes(t.Context(), q)
-			if err != nil || sizeOf(lines) > 2*maxLookupBytes || source.bytes > maxCachedBytes {
-				t.Fatalf("a page has %d bytes, and the cache %d: %v", sizeOf(lines), source.bytes, err)
+			if err != nil || historyquery.SizeOf(lines) > 2*historyquery.MaxLookupBytes || source.bytes > maxCachedBytes {
+				t.Fatalf("a page has %d bytes, and the cache %d: %v", historyquery.SizeOf(lines), source.bytes, err)
 			}
 			for _, l := range lines {
 				sizes, values = sizes+l.Size, values+len(l.Value)

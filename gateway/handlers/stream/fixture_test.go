@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/core/cdc"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/gateway/handlers/history"
@@ -47,7 +48,7 @@ type gateway struct {
 	readers readers.Readers
 
 	turn    atomic.Int64
-	history history.Source
+	history historyquery.Source
 	onQuery func(asof.Query) error // is called before each query of history; may be nil
 
 	checkpoints func(context.Context) ([]checkpoint.Checkpoint, error)
@@ -71,7 +72,7 @@ func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 	httpapi.MountKV(g.router, g.Store, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
 	watcher := watch.New(watch.Options{Store: g.Store, View: c.View, Peers: c, CacheBytes: cacheBytes, Metrics: g.metrics})
 	g.history = &history.Transactions{Outcome: g.Outcome,
-		Source: &history.Nodes{View: c.View, Ask: c.Past, Timeout: time.Minute, Random: rand.Float64}}
+		Source: &historyquery.Nodes{View: c.View, Ask: c.Past, Timeout: time.Minute, Random: rand.Float64}}
 	Mount(g.router, Options{Watcher: watcher, History: hookedHistory{g}, Readers: &g.readers, Metrics: g.metrics,
 		Checkpoints: func(ctx context.Context) ([]checkpoint.Checkpoint, error) { return g.checkpoints(ctx) },
 		Cluster:     func() string { return "c1" },

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"ringkv/gateway/core/foldercache"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/history"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/asof"
@@ -37,12 +38,12 @@ type write struct {
 // A logReader reads changeLogs from history, one at a time. When a gateway dies, all of its clients resume at once, so
 // those that wait for the same log share the query. It is safe for concurrent use.
 type logReader struct {
-	source  history.Source
+	source  historyquery.Source
 	queue   *limits.Queue
 	waiting singleflight.Group // the queries that haven't begun
 }
 
-func newLogReader(source history.Source, set *limits.Set) *logReader {
+func newLogReader(source historyquery.Source, set *limits.Set) *logReader {
 	limit := set.Declare("stream_resumes", 1, "history queries at a time for streams that resume",
 		"spread the streams over more gateways; those that wait too long get a reset")
 	return &logReader{source: source, queue: limit.Queue(1, logTimeout, "")}

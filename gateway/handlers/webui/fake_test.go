@@ -97,7 +97,7 @@ func (f *fake) DeleteIf(ctx context.Context, key string, holds coordinator.Condi
 	return v, err == nil, err
 }
 
-// Changes implements history.Source for queries about one key.
+// Changes implements historyquery.Source for queries about one key.
 func (f *fake) Changes(_ context.Context, q asof.Query) (
 	found []asof.Line, _ *asof.Place, _ error,
 ) {

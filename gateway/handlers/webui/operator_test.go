@@ -16,6 +16,7 @@ import (
 
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/apply"
 	"ringkv/gateway/handlers/canary"
 	"ringkv/gateway/handlers/consulkv"
@@ -70,7 +71,7 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	httpapi.MountKV(r, s, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	consulkv.Mount(r, consulkv.Options{Store: s})
 	list.Mount(r, s)
-	nodes := &history.Nodes{View: s.Cluster.View, Ask: s.Cluster.Past, Timeout: time.Minute, Random: rand.Float64,
+	nodes := &historyquery.Nodes{View: s.Cluster.View, Ask: s.Cluster.Past, Timeout: time.Minute, Random: rand.Float64,
 		MaxSkew: time.Nanosecond}
 	folders := apply.Mount(r, apply.Options{Store: s, Reader: s})
 	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/cdc"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/lockholders"
 	"ringkv/gateway/core/watch"
@@ -132,8 +133,8 @@ func Mount(router *httpapi.Router, o Options) {
 	stream.Mount(router, streams)
 }
 
-func (o *Options) historyNodes() *history.Nodes {
-	return &history.Nodes{View: o.View, Ask: o.Past, Timeout: historyTimeout, Random: rand.Float64, MaxSkew: o.MaxSkew,
+func (o *Options) historyNodes() *historyquery.Nodes {
+	return &historyquery.Nodes{View: o.View, Ask: o.Past, Timeout: historyTimeout, Random: rand.Float64, MaxSkew: o.MaxSkew,
 		Silent: o.Silent}
 }
 
@@ -142,7 +143,7 @@ const largestTransactionTime = 3 * time.Second
 
 // tailSource needs only the names in history, so it doesn't look up the outcomes of transactions.
 func (o *Options) tailSource(router *httpapi.Router) cdc.Source {
-	var source history.Source = o.historyNodes()
+	var source historyquery.Source = o.historyNodes()
 	if o.Migration != nil {
 		source = o.Migration.History(source)
 	}
@@ -160,7 +161,7 @@ func (o *Options) tailSource(router *httpapi.Router) cdc.Source {
 // forward a request to Consul, and so must refuse Consul's keys.
 type ownedKeys struct {
 	store   kv.Store
-	history history.Source
+	history historyquery.Source
 	// batches needs no lockholders.Checker, since a batch writes no key that has a lock.
 	batches kv.BatchWriter
 	// checkKeys and checkFolder return an error if Consul owns some of the keys. Both are nil in a cluster without

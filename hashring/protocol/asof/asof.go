@@ -1,5 +1,5 @@
 // Package asof is the protocol of history queries between gateways and nodes, and the quorum rule
-// that merges the nodes' answers. It does no I/O: package history sends the queries.
+// that merges the nodes' answers. It does no I/O: package historyquery sends the queries.
 //
 //	gateway ── Query: app/ at 14:05 ──► node a ── Answer: app/x at 13:58, app/y at 12:01 ─┐
 //	                               └──► node b ── Answer: app/x at 13:58                 ─┴► Merge

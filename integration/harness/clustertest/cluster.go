@@ -159,7 +159,7 @@ func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<-
 	}
 }
 
-// Past is history.Nodes.Ask.
+// Past is historyquery.Nodes.Ask.
 func (c *Cluster) Past(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 	return c.nodes[m.ID].Past(ctx, q)
 }

@@ -1,4 +1,4 @@
-package history
+package historyquery
 
 import (
 	"maps"
@@ -15,9 +15,6 @@ import (
 //	A  covers six days      B  covers five days      C  doesn't answer
 //
 // A quorum covers five days now, and may cover six once C answers. Such a history is called partial.
-
-// partialHeader marks a log without ?since whose history is partial.
-const partialHeader = "Ringkv-Partial"
 
 // startJitter is by how much the coverage of nodes differs although they have started together.
 const startJitter = time.Second

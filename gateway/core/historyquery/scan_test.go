@@ -1,4 +1,4 @@
-package history_test
+package historyquery_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/handlers/history"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
@@ -103,7 +103,7 @@ func TestAScanReadsEachValueOnce(t *testing.T) {
 func scanAll(t *testing.T, v *placement.View, node func(id string) scanned) float64 {
 	var mu sync.Mutex
 	sent, wanted := 0, 0
-	n := history.Nodes{Timeout: 30 * time.Second, Random: rand.Float64, View: func() *placement.View { return v }}
+	n := historyquery.Nodes{Timeout: 30 * time.Second, Random: rand.Float64, View: func() *placement.View { return v }}
 	n.Ask = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 		s := node(m.ID)
 		poll.Pause(ctx, s.takes)

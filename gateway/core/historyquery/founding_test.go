@@ -1,4 +1,4 @@
-package history_test
+package historyquery_test
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/handlers/history"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
@@ -33,7 +33,7 @@ func TestEmptyUntil(t *testing.T) {
 		}},
 	} {
 		v := view(t, first(t, "abc"))
-		n := &history.Nodes{View: func() *placement.View { return v }, Timeout: time.Minute, Random: rand.Float64,
+		n := &historyquery.Nodes{View: func() *placement.View { return v }, Timeout: time.Minute, Random: rand.Float64,
 			Ask: func(_ context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 				a := &asof.Answer{Same: true, Since: began.Add(-time.Hour), Late: map[int]time.Time{}}
 				for slot := range hashring.Slots {

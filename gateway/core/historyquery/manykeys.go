@@ -1,14 +1,14 @@
-package history
+package historyquery
 
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"net/url"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
-	"ringkv/gateway/auth/authz"
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
 )
@@ -23,10 +23,10 @@ const (
 	maxNameBytes = 8000
 )
 
-// manyKeysPager returns the pager for point-in-time queries with asof.Query.SetKeys. Its pages have one line for each key,
+// ManyKeysPager returns the pager for point-in-time queries with asof.Query.SetKeys. Its pages have one line for each key,
 // a tombstone if it had no record. They end early if the remaining keys are better read one by one.
-func manyKeysPager(source Source) pager {
-	return func(ctx context.Context, all asof.Query) authz.Lines {
+func ManyKeysPager(source Source) func(context.Context, asof.Query) iter.Seq2[[]asof.Line, error] {
+	return func(ctx context.Context, all asof.Query) iter.Seq2[[]asof.Line, error] {
 		return func(yield func([]asof.Line, error) bool) {
 			for keys := all.Keys(); len(keys) >= minKeysOfRange; {
 				q, asked := queryOfFirstKeys(all, keys)

@@ -1,4 +1,4 @@
-package history_test
+package historyquery_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/history"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
@@ -75,7 +76,7 @@ func TestChangedKeys(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var lookups atomic.Int64
-			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64,
+			n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64,
 				View: func() *placement.View { return v },
 				Ask: func(_ context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 					if q.Key != "" {
@@ -113,7 +114,7 @@ func TestAReplicaThatIsBehindCostsFewQueries(t *testing.T) {
 	v := view(t, first(t, "abc"))
 	synctest.Test(t, func(t *testing.T) {
 		var lookups atomic.Int64
-		n := history.Nodes{Timeout: time.Minute, View: func() *placement.View { return v },
+		n := historyquery.Nodes{Timeout: time.Minute, View: func() *placement.View { return v },
 			Random: func() float64 { return 0 }} // a and b are asked first
 		n.Ask = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			switch m.ID {
@@ -163,7 +164,7 @@ func TestNoQueryWaitsForASilentNode(t *testing.T) {
 		"changes that need a lookup": {From: then, To: record.At(at(200)), Most: 100, Filter: asof.Changed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v }}
+			n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v }}
 			for _, slow := range []string{"a", "b", "c"} {
 				n.Silent = func(node string) bool { return node == slow }
 				n.Ask = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {

@@ -1,4 +1,4 @@
-package history_test
+package historyquery_test
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package history_test
+package historyquery_test
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/handlers/history"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
@@ -112,7 +112,7 @@ func (w *world) ask(ctx context.Context) (outcome, wrong string) {
 	if n := w.all()[w.rng.IntN(len(w.nodes))]; w.rng.IntN(3) == 0 {
 		n.takes, n.err, well = hangs*time.Duration(w.rng.IntN(2)), errDown, false
 	}
-	s := history.Nodes{Timeout: 10 * time.Second, Random: rand.Float64,
+	s := historyquery.Nodes{Timeout: 10 * time.Second, Random: rand.Float64,
 		View: func() *placement.View { return gateway },
 		Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 			return w.nodes[m.ID].answer(ctx, q)

@@ -1,4 +1,4 @@
-package history_test
+package historyquery_test
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/handlers/history"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/poll"
@@ -145,7 +145,7 @@ func TestNodes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				v, began := view(t, first(t, "abc"), row.failing), time.Now()
-				n := history.Nodes{Timeout: limit, Random: rand.Float64,
+				n := historyquery.Nodes{Timeout: limit, Random: rand.Float64,
 					View: func() *placement.View { return v },
 					Ask: func(ctx context.Context, m placement.Member, _ asof.Query) (
 						*asof.Answer, error,
@@ -195,7 +195,7 @@ func TestNodesAsksWhoMayKnow(t *testing.T) {
 	for key, want := range map[string]int{"x": 3, "": 6} {
 		synctest.Test(t, func(t *testing.T) {
 			var asked atomic.Int32
-			n := history.Nodes{Timeout: time.Second, Random: rand.Float64,
+			n := historyquery.Nodes{Timeout: time.Second, Random: rand.Float64,
 				View: func() *placement.View { return v },
 				Ask: func(ctx context.Context, m placement.Member, q asof.Query) (
 					*asof.Answer, error,
@@ -221,7 +221,7 @@ func TestANodeAsksTheOthers(t *testing.T) {
 	for _, key := range []string{"x", ""} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, Self: "a",
+			n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64, Self: "a",
 				View: func() *placement.View { return v },
 				Ask: func(ctx context.Context, m placement.Member, _ asof.Query) (*asof.Answer, error) {
 					if m.ID == "a" {
@@ -249,7 +249,7 @@ func TestNodesFollowsThePlacement(t *testing.T) {
 		var now atomic.Pointer[placement.View]
 		now.Store(view(t, before))
 		time.AfterFunc(3*time.Second, func() { now.Store(view(t, after)) })
-		n := history.Nodes{Timeout: 10 * time.Second, Random: rand.Float64,
+		n := historyquery.Nodes{Timeout: 10 * time.Second, Random: rand.Float64,
 			View: now.Load,
 			Ask: func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 				a, err := fake{since: 10}.answer(ctx, time.Now())
@@ -266,7 +266,7 @@ func TestNodesFollowsThePlacement(t *testing.T) {
 }
 
 func TestNodesWithoutAPlacement(t *testing.T) {
-	n := history.Nodes{Timeout: time.Second, Random: rand.Float64,
+	n := historyquery.Nodes{Timeout: time.Second, Random: rand.Float64,
 		View: func() *placement.View { return nil }}
 	if _, _, err := n.Changes(t.Context(), asof.Query{}); !errors.Is(err, coordinator.ErrNoRing) {
 		t.Errorf("Changes: %v, want %v", err, coordinator.ErrNoRing)
@@ -278,7 +278,7 @@ func TestNodesWithoutAPlacement(t *testing.T) {
 func TestCoverageKeepsTheConfiguredClockSkew(t *testing.T) {
 	v := view(t, first(t, "abc"))
 	for maxSkew, want := range map[time.Duration]int{0: 105, time.Second: 105, time.Minute: 160} {
-		n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, MaxSkew: maxSkew,
+		n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64, MaxSkew: maxSkew,
 			View: func() *placement.View { return v },
 			Ask: func(context.Context, placement.Member, asof.Query) (*asof.Answer, error) {
 				return &asof.Answer{Same: true, Since: at(100)}, nil
@@ -314,7 +314,7 @@ func TestTheStartOfALogBesideASilentNode(t *testing.T) {
 					ofB = int(began.Unix()) - row.ofB
 				}
 				fakes := map[string]fake{"a": {since: whole}, "b": {since: ofB}, "c": {since: whole, takes: slowTrip}}
-				n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
+				n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
 					Silent: func(node string) bool { return row.isSilent && node == "c" },
 					Ask: func(ctx context.Context, m placement.Member, _ asof.Query) (*asof.Answer, error) {
 						return fakes[m.ID].answer(ctx, began)
@@ -376,7 +376,7 @@ func TestHistoryIsPartialIfAMissingNodeMayHaveMore(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			fakes := map[string]fake{"a": {since: row.a}, "b": {since: row.b}, "c": row.c}
-			n := history.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
+			n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v },
 				Silent: func(node string) bool { return fakes[node].takes > 0 },
 				Ask: func(ctx context.Context, m placement.Member, _ asof.Query) (*asof.Answer, error) {
 					f := fakes[m.ID]
