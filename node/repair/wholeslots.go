@@ -76,10 +76,10 @@ func (b *Backfill) differingSlots(ctx context.Context, slots map[int]time.Time) 
 			unseen[pair{slot, other}] = noStatus
 		}
 	}
-	began := time.Now()
+	began, backoff := time.Now(), poll.Backoff{First: firstDigestPause, Last: digestTime}
 	for round := 0; round < digestRounds && len(unseen) > 0 && time.Since(began) < digestTime; round++ {
 		if round > 0 {
-			poll.Pause(ctx, firstDigestPause<<(round-1))
+			poll.Pause(ctx, backoff.Next())
 		}
 		b.compareDigests(ctx, unseen)
 	}

@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/core/foldercache"
 	"ringkv/hashring"
 	"ringkv/hashring/base/limits"
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/wire"
 )
@@ -73,7 +74,7 @@ func (t *topic) run(ctx context.Context) {
 		defer t.cached.Close()
 	}
 	var pause, tookBefore time.Duration
-	backoff, pace := readEvery, pacer{}
+	backoff, pace := poll.Backoff{First: 2 * readEvery, Last: longPause}, pacer{}
 	for !t.w.ended(t) && reading.Acquire(ctx, 1) == nil {
 		began, every := time.Now(), t.w.perClient(t, readEvery) // the read sends blocking queries away
 		if t.folder {
@@ -85,15 +86,15 @@ func (t *topic) run(ctx context.Context) {
 		if took := time.Since(began); err == nil {
 			// What always takes long to read is read less often. One slow read delays nothing.
 			pause, tookBefore = max(every-took, min(took, tookBefore)), took
-			backoff = max(readEvery, min(pause, took))
+			backoff.First = 2 * max(readEvery, min(pause, took))
+			backoff.Reset()
 		} else {
 			// Too few of the armed nodes have answered. Perhaps the target has moved to nodes that this
 			// program doesn't know yet. Nobody may report the next change, so the loop reads again soon.
 			if !errors.Is(err, limits.ErrOverloaded) {
 				_, _ = t.read(ctx, nil) // clients get the error when their time is up
 			}
-			backoff = min(2*backoff, longPause)
-			pause = backoff
+			pause = backoff.Next()
 		}
 		reading.Release(1)
 		t.take(ctx, pause, false)

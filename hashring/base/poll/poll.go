@@ -9,12 +9,14 @@ import (
 	"time"
 )
 
-// A Backoff spaces retries by exponential back-off with full jitter: a random part of a limit that
+// A Backoff spaces retries by exponential back-off with jitter: a random part of a limit that
 // doubles (https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
 type Backoff struct {
 	First  time.Duration  // limit of the first wait
 	Last   time.Duration  // limit of the longest wait
-	Random func() float64 // source of jitter in [0,1)
+	Random func() float64 // source of jitter in [0,1); if nil, each wait is the whole limit
+	// MinShare is the part of the limit that each wait lasts at least. With 0, a retry may follow at once.
+	MinShare float64
 
 	failures int
 }
@@ -23,7 +25,10 @@ type Backoff struct {
 func (b *Backoff) Next() time.Duration {
 	limit := min(b.Last, b.First<<min(b.failures, 16))
 	b.failures++
-	return time.Duration(b.Random() * float64(limit))
+	if b.Random == nil {
+		return limit
+	}
+	return time.Duration((b.MinShare + (1-b.MinShare)*b.Random()) * float64(limit))
 }
 
 // Reset notes a success.

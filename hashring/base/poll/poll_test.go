@@ -25,6 +25,22 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
+func TestBackoffMinimum(t *testing.T) {
+	for name, c := range map[string]struct {
+		random        func() float64
+		first, second time.Duration
+	}{
+		"lowest draw": {func() float64 { return 0 }, 2 * time.Second, 3 * time.Second},
+		"middle draw": {func() float64 { return 0.5 }, 5 * time.Second, 7500 * time.Millisecond},
+		"no jitter":   {nil, 8 * time.Second, 12 * time.Second},
+	} {
+		b := Backoff{First: 8 * time.Second, Last: 12 * time.Second, MinShare: 0.25, Random: c.random}
+		if first, second := b.Next(), b.Next(); first != c.first || second != c.second {
+			t.Errorf("%s: waits = %v, %v, want %v, %v", name, first, second, c.first, c.second)
+		}
+	}
+}
+
 func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

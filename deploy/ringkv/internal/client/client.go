@@ -29,9 +29,11 @@ const (
 	Concurrency = 64
 	// IdleTimeout limits the wait for the header of a response, and for each read of its body.
 	IdleTimeout = 2 * time.Minute
-	// The pause before a retry doubles from minBackoff. The retry after maxBackoff is the last.
-	minBackoff = time.Second
-	maxBackoff = 16 * time.Second
+	// The limit of the pause before a retry doubles from minBackoff to maxBackoff. A pause lasts at least a third of it.
+	minBackoff = 1500 * time.Millisecond
+	maxBackoff = 24 * time.Second
+	// maxRetries is how often in a row a request is retried without progress.
+	maxRetries = 5
 )
 
 // A Client sends HTTP requests to one gateway.
@@ -202,25 +204,28 @@ func (c *Client) Retry(ctx context.Context, try func() (progressed bool, err err
 }
 
 func (c *Client) retryTransient(ctx context.Context, try func() (progressed bool, err error)) error {
-	for wait := minBackoff; ; wait *= 2 {
+	backoff := poll.Backoff{First: minBackoff, Last: maxBackoff, MinShare: 1.0 / 3, Random: rand.Float64}
+	for retries := 0; ; retries++ {
 		progressed, err := try()
 		f, failed := errors.AsType[*Failure](err)
 		if !failed || !f.Transient || ctx.Err() != nil {
 			return err
 		}
 		if progressed {
-			wait = minBackoff
+			retries = 0
+			backoff.Reset()
 		}
-		if wait > maxBackoff {
+		if retries == maxRetries {
 			return err
 		}
 		c.announceRetry(err)
-		if poll.Pause(ctx, wait/2+rand.N(wait)); ctx.Err() != nil {
+		poll.Pause(ctx, backoff.Next())
+		if ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
 func (c *Client) announceRetry(cause error) {
-	c.announce.Do(func() { output.Inform("trying again, up to 5 times in a row: %v", cause) })
+	c.announce.Do(func() { output.Inform("trying again, up to %d times in a row: %v", maxRetries, cause) })
 }

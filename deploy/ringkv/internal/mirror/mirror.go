@@ -88,11 +88,11 @@ type run struct {
 }
 
 const (
-	// The pause after a failure doubles from minBackoff. A full target gets longer pauses, since each attempt may have
-	// to read the whole source.
-	minBackoff       = 250 * time.Millisecond
-	maxBackoff       = 8 * time.Second
-	maxBackoffIfFull = 32 * time.Second
+	// The limit of the pause after a failure doubles from minBackoff, and a pause lasts at least a third of it. A full
+	// target gets longer pauses, since each attempt may have to read the whole source.
+	minBackoff       = 375 * time.Millisecond
+	maxBackoff       = 12 * time.Second
+	maxBackoffIfFull = 48 * time.Second
 	// maxFailures is how many attempts in a row may fail without a step before Once gives up.
 	maxFailures = 8
 	// maxRereads is how often one attempt may read its batch again.
@@ -110,6 +110,7 @@ func Run(ctx context.Context, o Options) error {
 	defer r.dropBatch()
 	var err error
 	lastStep := time.Now()
+	backoff := poll.Backoff{First: minBackoff, MinShare: 1.0 / 3, Random: rand.Float64}
 	for failures := 0; ; failures++ {
 		stepsBefore := r.steps
 		partsBefore := r.parts
@@ -124,6 +125,7 @@ func Run(ctx context.Context, o Options) error {
 		hasAdvanced := r.steps > stepsBefore && !r.comparison.isStuck() || r.batch != nil && r.parts > partsBefore
 		if hasAdvanced {
 			failures, lastStep = 0, time.Now()
+			backoff.Reset()
 		}
 		if !r.isFirstCopy() && time.Since(lastStep) > lossWindow { // the survey says little about the source by now
 			r.approved = nil
@@ -146,7 +148,11 @@ func Run(ctx context.Context, o Options) error {
 		if isTakeOver := r.at.Cluster == "" && failures == 0; !isTakeOver || !errors.Is(err, errKeyChanged) {
 			r.report(err)
 		}
-		poll.Pause(ctx, backoff(failures, err))
+		backoff.Last = maxBackoff
+		if client.IsFull(err) {
+			backoff.Last = maxBackoffIfFull
+		}
+		poll.Pause(ctx, backoff.Next())
 	}
 }
 
@@ -305,16 +311,6 @@ func (r *run) withAdvice(err error) error {
 			Name(r.Folder))
 	}
 	return err
-}
-
-// backoff returns the pause after a failure that has had so many before it.
-func backoff(failures int, err error) time.Duration {
-	longest := maxBackoff
-	if client.IsFull(err) {
-		longest = maxBackoffIfFull
-	}
-	wait := min(minBackoff<<min(failures, 10), longest)
-	return wait/2 + rand.N(wait)
 }
 
 func hasStatus(err error, status int) bool {

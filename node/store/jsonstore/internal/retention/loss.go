@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/internal/ioerror"
@@ -123,11 +124,13 @@ type readRetrier struct {
 
 // do calls read until it succeeds, finds a file missing or short, or loadPatience is used up.
 func (r *readRetrier) do(read func() error) error {
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := poll.Backoff{First: 10 * time.Millisecond, Last: time.Second}
+	for {
 		err := read()
 		if !ioerror.IsDiskFault(err) || r.waited >= loadPatience {
 			return err
 		}
+		pause := backoff.Next()
 		time.Sleep(pause)
 		r.waited += pause
 	}
