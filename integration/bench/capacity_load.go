@@ -42,6 +42,9 @@ func (k capacityKind) String() string { return k.name }
 
 func (q *quotaCluster) anyKey() string { return q.nth(rand.IntN(q.total())) }
 
+// An asker sends a request to a gateway, as client.do does.
+type asker func(method, path, body string) (answer, error)
+
 // send sends one request, and checks the answer. Each PUT has another value, or Consul would skip it.
 func (k capacityKind) send(q *quotaCluster, ask asker) error {
 	subject := k.subject(q)

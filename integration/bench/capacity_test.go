@@ -81,7 +81,7 @@ func TestCapacityAloneWritesItsTableAndChart(t *testing.T) {
 	if err := os.WriteFile(page, []byte(before), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := &scale{only: "capacity", write: true, programs: defaultPrograms, large: defaultLarge, huge: defaultHuge,
+	s := &scale{only: "capacity", write: true, programs: defaultPrograms, huge: defaultHuge,
 		capacityOptions: standardCapacity}
 	for i, servers := range []int{3, 6, 12, 3} {
 		q := &quotaCluster{name: fmt.Sprintf("ringkv, %d nodes", servers),

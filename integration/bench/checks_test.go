@@ -113,41 +113,6 @@ func TestAClientThatNeverHearsOfAChangeIsCounted(t *testing.T) {
 	}
 }
 
-func TestWrongCopiesAndResetsAreCounted(t *testing.T) {
-	const a, b, reset = `{"key":"f/a","flags":1}` + "\n", `{"key":"f/b"}` + "\n", `{"reset":true}` + "\n"
-	const deleteB, end = `{"key":"f/b","delete":true}` + "\n", `{"cursor":"c","keys":1}` + "\n"
-	for _, test := range []struct {
-		name, resumed string
-		wrong, resets int
-	}{
-		{"the difference", deleteB + end, 0, 0},
-		{"a reset", reset + a + end, 0, 1},
-		{"a missed deletion", end, 1, 0},
-		{"another value", deleteB + `{"key":"f/a","flags":2}` + "\n" + end, 1, 0},
-		{"an end line that is cut off", deleteB + end[:14], 1, 0},
-	} {
-		f := &failover{streams: map[string][]*stream{}, to: serve(t, func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/export" {
-				io.WriteString(w, a)
-			} else if r.URL.Query().Get("cursor") == "c" {
-				io.WriteString(w, test.resumed)
-			}
-		})}
-		f.killed.Store(new(time.Time))
-		c := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-			io.WriteString(w, reset+a+b+end+deleteB)
-		}).client(t.Context())
-		for next := f.add(c, "f/", "/watch/f/?"); ; {
-			if _, err := next(); err != nil {
-				break
-			}
-		}
-		if wrong, resets, err := f.verify(t.Context()); wrong != test.wrong || resets != test.resets || err != nil {
-			t.Errorf("%s: verify() = %d, %d, %v, want %d, %d", test.name, wrong, resets, err, test.wrong, test.resets)
-		}
-	}
-}
-
 func TestLostIncrementsAreAnError(t *testing.T) {
 	forgetful := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == "PUT" {

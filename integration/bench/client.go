@@ -213,9 +213,7 @@ func (c *client) watch(path string, want int) (flags uint64, err error) {
 }
 
 // put stores a value of the usual size with flags.
-func (c *client) put(key string, flags uint64) error { return c.putValue(key, value, flags) }
-
-func (c *client) putValue(key, value string, flags uint64) error {
+func (c *client) put(key string, flags uint64) error {
 	_, err := c.do("PUT", fmt.Sprintf("/v1/kv/%s?flags=%d", key, flags), value)
 	return err
 }
@@ -229,3 +227,13 @@ func (c *client) increment(key string) (won bool, err error) {
 	a, err = c.do("PUT", fmt.Sprintf("/v1/kv/%s?cas=%d&flags=%d", key, c.index, a.flags()+1), value)
 	return err == nil && bytes.HasPrefix(a.head, []byte("true")), err
 }
+
+// expectTrue checks the answer to a PUT.
+func expectTrue(a answer, err error) error {
+	if err == nil && !bytes.HasPrefix(a.head, []byte("true")) {
+		return wrongAnswer(a)
+	}
+	return err
+}
+
+func wrongAnswer(a answer) error { return &failure{cause: "wrong answer", detail: string(a.head)} }

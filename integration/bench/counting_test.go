@@ -8,7 +8,6 @@ import (
 	"io"
 	"testing"
 	"testing/synctest"
-	"time"
 )
 
 // countOperations returns the load of each of countedOperations, on so many new keys.
@@ -52,33 +51,6 @@ func TestTheBusiestNodesLoadFallsWithTheNodes(t *testing.T) {
 					op.name, few[i].total, many[i].total)
 			}
 		}
-	})
-}
-
-func TestIdleTrafficIsNotCounted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		requests := make(requestCounters, 2)
-		c := &countedCluster{clients: make([]asker, 4), requests: requests.read}
-		go func() {
-			for range 1000 {
-				requests[0].Add(1)
-				time.Sleep(10 * time.Millisecond)
-			}
-		}()
-		time.Sleep(time.Millisecond)
-		if err := c.measureIdle(t.Context()); err != nil {
-			t.Error(err)
-		}
-		l, err := c.count(t.Context(), 8, func(asker, int) error {
-			requests[0].Add(1)
-			requests[1].Add(2)
-			time.Sleep(time.Second)
-			return nil
-		})
-		if err != nil || fmt.Sprintf("%.2g (%.2g)", l.busiest, l.total) != "2 (3)" {
-			t.Errorf("count() = %v, %v, want 2 (3)", l, err)
-		}
-		time.Sleep(time.Minute) // until the idle traffic has ended
 	})
 }
 

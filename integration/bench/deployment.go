@@ -32,7 +32,6 @@ type setup struct {
 	keys       iter.Seq[string] // are stored before the nodes start
 	valueBytes int              // the size of each stored value; 0 means 100 bytes
 	nodeMemory int              // if not 0, control groups limit each node's memory to this, and its disk reads
-	tombstones int              // are stored with the keys, and are five minutes old
 	aged       *agedStore       // the files that the nodes start on, if any
 	sorted     bool             // deploy also waits until the nodes answer lists
 	roundTrip  time.Duration    // added to all requests to nodes
@@ -117,27 +116,6 @@ func (d *deployment) startRingkv(ctx context.Context) (err error) {
 		return err
 	}
 	return d.awaitHealthy(ctx)
-}
-
-// deployNodes starts an empty cluster with a node in each of zones and a gateway with further flags, and waits until
-// it is healthy. An empty name is no zone.
-func (s *scale) deployNodes(ctx context.Context, zones []string, gatewayFlags ...string) (*deployment, error) {
-	d, err := s.newDeployment(setup{})
-	if err != nil {
-		return nil, err
-	}
-	if err := d.startConsul(ctx, true); err != nil {
-		return nil, err
-	}
-	for _, zone := range zones {
-		if err := d.addNode("-zone=" + zone); err != nil {
-			return nil, err
-		}
-	}
-	if d.addr, err = d.addGateway(ctx, gatewayFlags...); err != nil {
-		return nil, err
-	}
-	return d, d.awaitHealthy(ctx)
 }
 
 // deployConsul starts the reference: one Consul server with keys. It isn't in development mode,
@@ -248,13 +226,13 @@ func (d *deployment) growGateways(ctx context.Context, n int) ([]endpoint, error
 	return gateways, nil
 }
 
-// addNode starts a node with these further flags, and doesn't wait for it.
-func (d *deployment) addNode(flags ...string) error {
+// addNode starts a node, and doesn't wait for it.
+func (d *deployment) addNode() error {
 	c, addr, err := d.command("kvnode")
 	if err != nil {
 		return err
 	}
-	c.Args = slices.Concat(c.Args, flags, []string{"-data=" + d.dataDir(len(d.nodes))})
+	c.Args = append(c.Args, "-data="+d.dataDir(len(d.nodes)))
 	if d.aged != nil {
 		c.Args = append(c.Args, "-id="+aged.Nodes()[len(d.nodes)])
 	}
@@ -283,6 +261,19 @@ func (d *deployment) restartNode(ctx context.Context) error {
 		return err
 	}
 	return d.nodes.startAgain(0)
+}
+
+// restartUntilInSync stops a node with SIGTERM, starts it again, and waits until it is in sync.
+func (d *deployment) restartUntilInSync(ctx context.Context, node int) error {
+	if err := process.Stop(ctx, d.nodes[node]); err != nil {
+		return err
+	}
+	if err := d.nodes.startAgain(node); err != nil {
+		return err
+	}
+	return process.Await(ctx, "the node is in sync", func(ctx context.Context) error {
+		return process.Ask(ctx, "GET", "http://"+d.addrs[node]+"/in-sync", "", nil)
+	}, d.nodes[node])
 }
 
 // addGateway starts a gateway with these further flags, and waits until it is ready.
@@ -360,10 +351,6 @@ func (d *deployment) awaitKeys(ctx context.Context, least int) error {
 		return err
 	})
 }
-
-// bytesFromNode is the metric of the bytes that a node has answered to gateways and to other nodes. They
-// include anti-entropy and pings, and so are an upper bound for a scenario's own requests.
-const bytesFromNode = "ringkv_wire_server_written_bytes_total"
 
 // metricByNode returns each node's value of a metric.
 func (d *deployment) metricByNode(ctx context.Context, name string) (values []float64, err error) {

@@ -110,10 +110,6 @@ func preload(ctx context.Context, path string, set setup, at time.Time) (err err
 	defer func() { err = errors.Join(err, s.Close()) }()
 	var batch []record.Record
 	version, bytes := record.Version{HLC: record.At(at).HLC, Writer: 1}, []byte(strings.Repeat("v", cmp.Or(set.valueBytes, len(value))))
-	for i := range set.tombstones {
-		batch = append(batch, record.Record{Key: fmt.Sprint("deleted", padding, "/", i), Deleted: true,
-			Version: record.Version{HLC: record.At(at.Add(-4 * time.Minute)).HLC, Writer: 1}})
-	}
 	for key := range set.keys {
 		version.HLC++
 		batch = append(batch, record.Record{Key: key, Version: version, Value: bytes})

@@ -223,7 +223,7 @@ func (m *mirrorRun) restartSourceNodes(ctx context.Context) error {
 	start := m.mark()
 	var longest time.Duration
 	for node := range m.source.nodes {
-		if err := m.source.restartNodes(ctx, node, 1, func() error { return nil }); err != nil {
+		if err := m.source.restartUntilInSync(ctx, node); err != nil {
 			return err
 		}
 		restarted := time.Now()

@@ -14,7 +14,7 @@ const scaleHeader = "| Scenario | Measurement | ringkv | Reference | Ratio |\n" 
 // isStandard reports whether the options leave each scenario as the README describes it.
 func (s *scale) isStandard() bool {
 	return !s.try && s.kinds+s.during+s.against == "" && s.capacityOptions == standardCapacity &&
-		s.programs == defaultPrograms && s.large == defaultLarge && s.huge == defaultHuge && s.keys == 0 &&
+		s.programs == defaultPrograms && s.huge == defaultHuge && s.keys == 0 &&
 		s.age == 0 && s.outage == 0
 }
 

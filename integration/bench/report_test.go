@@ -84,7 +84,7 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 		if err := os.WriteFile(page, before, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s := &scale{out: io.Discard, programs: defaultPrograms, large: defaultLarge, huge: defaultHuge,
+		s := &scale{out: io.Discard, programs: defaultPrograms, huge: defaultHuge,
 			rows: map[string]string{}, capacityOptions: standardCapacity}
 		option(s)
 		s.scenario = "fenced"
@@ -126,7 +126,6 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 		"-against":  func(s *scale) { s.against = "other" },
 		"-programs": func(s *scale) { s.programs = "other" },
 		"-sizes":    func(s *scale) { s.sizes = "3" },
-		"-large":    func(s *scale) { s.large = 1000 },
 		"-keys":     func(s *scale) { s.keys = 1000 },
 		"-huge":     func(s *scale) { s.huge = 1000 },
 	} {
@@ -137,13 +136,13 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 }
 
 func TestScenariosThatDidNotRunKeepTheirRows(t *testing.T) {
-	const change, apart, du = "| `change` | old |\n", "| `change-apart` | old |\n", "| `du` | old |\n"
-	fresh := map[string]string{"change": "| `change` | new |\n", "diff": "| `diff` | new |\n"}
-	old := change + change + apart + "| `removed` | old |\n" + du + "\nHere.\n\n"
-	rows := fresh["change"] + apart + fresh["diff"] + du
+	const overload, tokens, week = "| `overload` | old |\n", "| `overload-tokens` | old |\n", "| `week` | old |\n"
+	fresh := map[string]string{"overload": "| `overload` | new |\n", "backup": "| `backup` | new |\n"}
+	old := overload + overload + tokens + "| `removed` | old |\n" + week + "\nHere.\n\n"
+	rows := fresh["overload"] + tokens + fresh["backup"] + week
 	for measuredOn, footer := range map[string]string{
 		"Here.":  "\nHere.\n",
-		"There.": "\nHere.\nLater, `change`, `diff`: There.\n",
+		"There.": "\nHere.\nLater, `overload`, `backup`: There.\n",
 	} {
 		if got := mergeResults(old, fresh, measuredOn); got != rows+footer {
 			t.Errorf("mergeResults() =\n%s\nwant\n%s", got, rows+footer)
@@ -152,10 +151,10 @@ func TestScenariosThatDidNotRunKeepTheirRows(t *testing.T) {
 }
 
 func TestTheFooterNamesAScenarioOnce(t *testing.T) {
-	const du = "| `du` | old |\n"
-	fresh := map[string]string{"change": "| `change` | new |\n", "diff": "| `diff` | new |\n"}
-	old := du + "\nMay.\nLater, `change`: June.\nA remark.\nLater, `diff`, `du`: July.\n"
-	want := fresh["change"] + fresh["diff"] + du + "\nMay.\nLater, `du`: July.\nLater, `change`, `diff`: August.\n"
+	const week = "| `week` | old |\n"
+	fresh := map[string]string{"overload": "| `overload` | new |\n", "backup": "| `backup` | new |\n"}
+	old := week + "\nMay.\nLater, `overload`: June.\nA remark.\nLater, `backup`, `week`: July.\n"
+	want := fresh["overload"] + fresh["backup"] + week + "\nMay.\nLater, `week`: July.\nLater, `overload`, `backup`: August.\n"
 	if got := mergeResults(old, fresh, "August."); got != want {
 		t.Errorf("mergeResults() =\n%s\nwant\n%s", got, want)
 	}

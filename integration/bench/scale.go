@@ -28,51 +28,15 @@ var scenarios = []scenario{
 		"each server has a container with 9 % of a CPU, and 48 clients. GETs, PUTs and lists run on 3, 6 and 12 " +
 			"nodes. The largest cluster also gets four times the clients, and a node that hangs. Reference: Consul " +
 			"and etcd under the same quota, and -against."},
-	{"adopted", (*scale).adopted, 2 * time.Minute,
-		"one client sends PUTs and GETs for a folder of -from-consul that is adopted. Requests to nodes are " +
-			"counted. Reference: keys outside that flag, at the same gateway."},
 	{"fleet", (*scale).fleet, 4 * time.Minute,
 		"10,000 clients watch 1,000 folders of 10 keys at one gateway. A node joins, and another restarts during " +
 			"the rebalance, while keys are read and up to 20 folders change each second. Reference: the gateway's CPU " +
 			"before, with all clients waiting."},
-	{"change", (*scale).change, 3 * time.Minute,
-		"one key changes in a folder of 10,000, which 50 clients watch with ?recurse. The CPU time is a small " +
-			"difference from the idle work, and varies widely. Reference: Consul's KV."},
-	{"change-apart", (*scale).changeApart, 3 * time.Minute,
-		"as change, with 50 gateways, one for each client."},
-	{"busy-folder", (*scale).busyFolder, 3 * time.Minute,
-		"one client watches a folder that changes 20 times a second, on 9 nodes. Its gateway's writes to the nodes' " +
-			"sockets count as messages, with pings. One write may carry several requests. The PUTs use another gateway. " +
-			"Reference: a watched key that changes as often."},
-	{"rolling-restart", (*scale).rollingRestart, 4 * time.Minute,
-		"ten folders of 1,000 keys are watched while the nodes restart, and one folder changes at each step. All " +
-			"bytes that the gateway reads are counted, also those from Consul and clients, from the second restart on. " +
-			"Reference: one list of the names from all nodes."},
-	{"rollout", (*scale).rollout, 2 * time.Minute,
-		"500 machines watch a folder of 200 keys at one gateway, and ringkv apply -rollout changes one key. The bytes " +
-			"include the rollout's own state, and the nodes' idle traffic. Reference: one list for each machine."},
 	{"waiting", (*scale).waiting, 2 * time.Minute,
 		"5,000 clients wait on one key, and then each on its own. Reference: the gateway's memory without them."},
-	{"stream", (*scale).streamLarge, 3 * time.Minute,
-		"100 clients stream a folder of 100,000 keys, in which one key keeps changing. Reference: a folder of " +
-			"1,000."},
-	{"stream-tokens", (*scale).streamTokens, 3 * time.Minute,
-		"500 clients stream a folder of 1,000 keys. Each has its own token, which denies another key. Reference: " +
-			"one token for all keys."},
-	{"stream-stalled", (*scale).streamStalled, 2 * time.Minute,
-		"100 clients stop reading their streams, while 10 others get changes of 64 KiB. Stalled clients still count " +
-			"as clients of the folder, which is therefore read sooner. Reference: a gateway without the 100."},
-	{"stream-resume", (*scale).streamResume, 5 * time.Minute,
-		"10,000 clients stream 1,000 folders of 10 keys. A node joins, their gateway is killed, and all resume at " +
-			"once at another, where keys are read and up to 50 change each second. Reference: each client's copy is " +
-			"compared with an export."},
-	{"small-list", (*scale).smallList, 2 * time.Minute,
-		"1 and 16 clients list folders of 5 names for the first time; only the nodes' CPU counts. Reference: a GET."},
 	{"lists", (*scale).lists, 3 * time.Minute,
 		"one client lists 1,000 keys: repeated and first time, names and values. Reference: Consul's KV, and " +
 			"-against."},
-	{"separator", (*scale).separator, 3 * time.Minute,
-		"?keys&separator=/ finds the 20 folders of a million keys. Reference: a tenth of the keys."},
 	{"whole", (*scale).whole, 10 * time.Minute,
 		"?keys and ?recurse of 5 million keys; memory for each key. Reference: a tenth of the keys."},
 	{"overload", (*scale).overload, 15 * time.Minute,
@@ -80,11 +44,6 @@ var scenarios = []scenario{
 			"between runs. Reference: the peak rate of that kind."},
 	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute,
 		"as overload, with Consul's ACL tokens. Reference: the peak rate of each kind."},
-	{"diff", (*scale).diff, 3 * time.Minute,
-		"ringkv diff of a million keys, of which one has changed. The CPU time is a small difference from the idle " +
-			"work, and varies widely. Reference: a tenth of the keys."},
-	{"du", (*scale).du, 2 * time.Minute,
-		"ringkv du of 200,000 keys. Reference: ringkv export."},
 	{"backup", (*scale).backup, 20 * time.Minute,
 		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
 			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
@@ -123,8 +82,6 @@ var scenarios = []scenario{
 	{"key-memory", (*scale).keyMemory, 20 * time.Minute,
 		"a node's memory for each of 500,000 keys or -keys, after a garbage collection. Reference: one server of " +
 			"Consul, and one of etcd."},
-	{"delete", (*scale).deleteFolder, 2 * time.Minute,
-		"DELETE ?recurse of 10,000 keys, at 4 ms a round trip. Reference: ringkv import of them."},
 	{"large-plans", (*scale).largePlans, 15 * time.Minute,
 		"ringkv rm -r of 20,000 keys or -keys and its undo run beside a light client; two rounds in turns. Then PUTs " +
 			"overwrite keys that an import and an undo have written, and folders of 1,000 keys are deleted while clients " +
@@ -132,25 +89,6 @@ var scenarios = []scenario{
 	{"connections", (*scale).connections, 2 * time.Minute,
 		"5,000 gateways each watch and read a key at one node. Then a new gateway changes it. Reference: the node " +
 			"without them."},
-	{"idle-fleet", (*scale).idleFleet, 4 * time.Minute,
-		"a node and a gateway are idle, each behind a client agent of its own, among 300 copies of a " +
-			"real registration. A relay counts the bytes from Consul's server for 72 s, without gossip. The full read " +
-			"of every ten minutes falls outside that time, so a tenth of one list is added for each minute. Probes are " +
-			"counted at stand-ins for a failing and a passing node. Reference: one full list."},
-	{"fill", (*scale).fillNode, 5 * time.Minute,
-		"a fourth node copies its share of 100,000 keys at 2 ms a round trip, under light load. The second p99 is " +
-			"over the same length of time for both builds. Reference: -against."},
-	{"tombstones", (*scale).tombstones, 15 * time.Minute,
-		"the nodes collect 1,000 tombstones among 2 million keys. It takes 7 minutes, and runs only if -only names " +
-			"it."},
-	{"hot-key", (*scale).hotKey, 2 * time.Minute,
-		"16 clients read one key of 10 KiB. The bytes from its busiest replica are counted. Reference: the bytes " +
-			"from all three replicas."},
-	{"counter", (*scale).counter, 4 * time.Minute,
-		"2, 8 and 32 clients of three gateways raise one key by ?cas; five rounds in turns. A ?cas waits for one " +
-			"fsync on so busy a key, and for two on others. Reference: one Consul server, and the leader of three."},
-	{"counter-apart", (*scale).counterApart, 4 * time.Minute,
-		"as counter, with 64 gateways, one for each client, at 20 ms a round trip. Reference: 3 gateways."},
 	{"fenced", (*scale).fenced, 3 * time.Minute,
 		"128 clients send check-session and set, as Vault does; seven rounds in turns. Reference: the leader of " +
 			"three Consul servers."},
@@ -175,10 +113,10 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 	"large-vault-faults", "key-memory", "connections", "fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
-var onRequest = []string{"tombstones", "large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
+var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
 	"recovery", "slow-server"}
 
-const defaultPrograms, defaultLarge, defaultHuge = "bin", 1_000_000, 5_000_000
+const defaultPrograms, defaultHuge = "bin", 5_000_000
 
 // A scale is one run of bench -scale.
 type scale struct {
@@ -186,7 +124,7 @@ type scale struct {
 	only, kinds       string
 	programs, against string
 	during            string
-	large, huge       int
+	huge              int
 	keys              int           // 0 unless -keys is given
 	age               time.Duration // 0 unless -age is given
 	outage            time.Duration // 0 unless -outage is given
@@ -217,7 +155,7 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, fill, "+
+		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, "+
 			"single, large-plans, large-vault, large-mirror and large-undo. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
@@ -232,7 +170,6 @@ func (s *scale) addFlags() {
 			"The measurements of the mirror's steady state shrink with it")
 	flag.StringVar(&s.agedDir, "aged", "",
 		"with -scale: `directory` in which week and large-store keep their files for the next run, on the file system of data/")
-	flag.IntVar(&s.large, "large", defaultLarge, "with -scale: `keys` in separator and diff")
 	flag.IntVar(&s.huge, "huge", defaultHuge,
 		"with -scale: `keys` in whole. Each million takes about 1 GB of memory in the nodes")
 }
@@ -282,8 +219,8 @@ func (s *scale) run(ctx context.Context) error {
 	if !slices.Contains([]string{"", "join", "restart"}, s.during) {
 		return fmt.Errorf("-during is join or restart, not %q", s.during)
 	}
-	if min(s.large, s.huge) < 1000 {
-		return errors.New("-large and -huge must be 1000 or more")
+	if s.huge < 1000 {
+		return errors.New("-huge must be 1000 or more")
 	}
 	if s.keys != 0 && s.keys < 1000 {
 		return errors.New("with -scale, -keys must be 1000 or more")

@@ -4,10 +4,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
-	"math/rand/v2"
 	"time"
 )
 
@@ -66,41 +63,6 @@ func (s *scale) lists(ctx context.Context) error {
 	return nil
 }
 
-// smallList compares the nodes' CPU time for a first-time list of five names with that for a GET.
-func (s *scale) smallList(ctx context.Context) error {
-	l := folders(sized(s, 4000, 200), 5)
-	d, err := s.deploy(ctx, setup{keys: l.keys, sorted: true})
-	if err != nil {
-		return err
-	}
-	unlisted, idle := l.unlisted(), math.Inf(1)
-	for range sized(s, 8, 1) { // the quietest time, since nodes that have just started work in bursts
-		idle = min(idle, d.nodes.Cores(ctx, 500*time.Millisecond))
-	}
-	requests := []func(*client) error{
-		func(c *client) error { return c.list(unlisted(), "keys", l.each) },
-		func(c *client) error {
-			_, err := c.entries("/v1/kv/"+l.nth(rand.IntN(l.total())), 1)
-			return err
-		},
-	}
-	for _, clients := range []int{1, 16} {
-		rounds, err := inTurns(requests, sized(s, 5, 1), func(request func(*client) error) (figures, error) {
-			before, began := d.nodes.CPU(), time.Now()
-			f, t := traffic{to: d.endpoint, clients: clients, request: request}.run(ctx, 700*time.Millisecond)
-			used := d.nodes.CPU() - before - time.Duration(idle*float64(time.Since(began)))
-			f.cpu = used / time.Duration(max(1, t.answers()))
-			return f, t.err()
-		})
-		if err != nil {
-			return err
-		}
-		s.compare(fmt.Sprintf("first-time list of 5 names, %d at a time: the nodes' CPU", clients),
-			medianCPU(rounds[0]), "GET", medianCPU(rounds[1]))
-	}
-	return nil
-}
-
 // inTurns measures each subject in each round. Another one comes first each time.
 func inTurns[T any](all []T, rounds int, measure func(T) (figures, error)) ([][]figures, error) {
 	results := make([][]figures, len(all))
@@ -115,47 +77,6 @@ func inTurns[T any](all []T, rounds int, measure func(T) (figures, error)) ([][]
 		}
 	}
 	return results, nil
-}
-
-// cpuOf is meter.CPUOf for the servers.
-func (d *deployment) cpuOf(ctx context.Context, times int, request func() error) (quantity, error) {
-	cpu, err := d.servers().CPUOf(ctx, times, request)
-	return duration(cpu), err
-}
-
-// atTenTimes compares a measurement in a store of -large keys with that in a tenth of it. All keys
-// are in 20 folders.
-func (s *scale) atTenTimes(
-	ctx context.Context, what string, measure func(*deployment, layout) (quantity, error),
-) error {
-	var results [2]quantity
-	keys := sized(s, s.large, 10_000)
-	for i, total := range []int{keys / 10, keys} {
-		l := layout{root: "store" + padding, folders: 20, each: total / 20}
-		d, err := s.deploy(ctx, setup{keys: l.keys, sorted: true})
-		if err != nil {
-			return err
-		}
-		results[i], err = measure(d, l)
-		if err = errors.Join(err, d.stop()); err != nil {
-			return err
-		}
-	}
-	s.compare(fmt.Sprintf("%s, %s keys: CPU", what, number(keys)), results[1],
-		number(keys/10)+" keys", results[0])
-	return nil
-}
-
-// separator lists the 20 folders of a store, each time by a prefix that is new to the gateway.
-func (s *scale) separator(ctx context.Context) error {
-	return s.atTenTimes(ctx, "`?keys&separator=/`", func(d *deployment, l layout) (quantity, error) {
-		c, prefix := d.client(ctx), l.root
-		defer c.close()
-		return d.cpuOf(ctx, len(padding), func() error {
-			prefix = prefix[:len(prefix)-1]
-			return c.list(prefix, "keys&separator=/", l.folders)
-		})
-	})
 }
 
 // whole lists all keys of a store of -huge keys. The gateway's memory is bounded if it is about the

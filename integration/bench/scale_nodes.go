@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -140,85 +139,6 @@ func (s *scale) compareBuilds(what string, of []quantity) {
 	}
 }
 
-// A fill is what it took a fourth node to copy its share.
-type fill struct {
-	data, history time.Duration
-	during, all   quantity // the clients' p99 until the data is copied, and until the load ends
-}
-
-// fillNode measures how long an empty node takes to copy its share, and what clients notice.
-//
-// The slowest requests come at the beginning and the end of a rebalance, however long it takes. They
-// are a larger share of a shorter one, so builds are also compared over the same length of time.
-func (s *scale) fillNode(ctx context.Context) error {
-	l, builds := folders(100, sized(s, 1000, 10)), s.builds()
-	var data, history, during, all []quantity
-	var longest time.Duration
-	for _, build := range slices.Backward(builds) { // the reference sets the length of time
-		f, err := s.fillWith(ctx, build, l, longest)
-		if err != nil {
-			return err
-		}
-		longest = f.data + f.history
-		data = slices.Insert(data, 0, duration(f.data))
-		history = slices.Insert(history, 0, duration(f.history))
-		during, all = slices.Insert(during, 0, f.during), slices.Insert(all, 0, f.all)
-	}
-	s.compareBuilds(fmt.Sprintf("a fourth node copies its share of %s keys at 2 ms a round trip: time",
-		number(l.total())), data)
-	s.compareBuilds("then the backfill of history: time", history)
-	s.compareBuilds("p99 of GETs and PUTs until each has copied its data", during)
-	s.compareBuilds("p99 over the same time from the join on, with the backfill", all)
-	return nil
-}
-
-// fillWith has a node of one build join. Clients go on until it has its history, and for some time
-// at least.
-func (s *scale) fillWith(ctx context.Context, build string, l layout, least time.Duration) (
-	f fill, err error,
-) {
-	d, err := s.deploy(ctx, setup{build: build, keys: l.keys,
-		roundTrip: sized(s, 2*time.Millisecond, 0)}) // each slot takes round trips, even if empty
-	if err != nil {
-		return f, err
-	}
-	if err := d.join(ctx); err != nil {
-		return f, err
-	}
-	var requests tally
-	began := time.Now()
-	stop := traffic{to: d.endpoint, clients: 8, think: 20 * time.Millisecond,
-		request: func(c *client) error {
-			key := l.nth(rand.IntN(l.total()))
-			if c.id < 2 {
-				return c.put(key, rand.Uint64())
-			}
-			_, err := c.entries("/v1/kv/"+key, 1)
-			return err
-		}}.start(ctx, &requests)
-	defer stop()
-	if err := d.awaitHealthy(ctx); err != nil {
-		return f, err
-	}
-	f.data, f.during = time.Since(began), duration(requests.percentile(99))
-	if err := d.await(ctx, "old values are copied", func(s health.Status) bool {
-		return !slices.ContainsFunc(s.Nodes, func(n health.Node) bool {
-			return n.Report == nil || n.Copying
-		})
-	}); err != nil {
-		return f, err
-	}
-	f.history = time.Since(began) - f.data
-	poll.Pause(ctx, least-time.Since(began))
-	stop()
-	f.all = duration(requests.percentile(99))
-	f.all.text += "; " + requests.problems()
-	if a, err := d.ringkv(ctx, "export"); err != nil || a.lines != l.total() {
-		return f, fmt.Errorf("an export has %d of %d keys after the rebalance: %v", a.lines, l.total(), err)
-	}
-	return f, d.stop()
-}
-
 // singleKeys compares two builds in the first two rows of `make bench`, and on a contended key.
 func (s *scale) singleKeys(ctx context.Context) error {
 	b := &bench{keys: 10_000, each: time.Second}
@@ -276,34 +196,5 @@ func (s *scale) contendedKey(ctx context.Context, all []*deployment) (err error)
 		rates = append(rates, medianRate(r))
 	}
 	s.compareBuilds("`?cas` on one key, 16 clients of 3 gateways", rates)
-	return nil
-}
-
-// tombstones counts the bytes that the nodes answer until they have collected 1,000 tombstones. These are too young
-// for the round just after the nodes' start, where anti-entropy repairs any difference at once, and go five minutes
-// later.
-func (s *scale) tombstones(ctx context.Context) error {
-	l := folders(20, sized(s, 100_000, 500))
-	d, err := s.deploy(ctx, setup{keys: l.keys, tombstones: 1000})
-	if err != nil {
-		return err
-	}
-	var sent, before float64
-	for left := 1.0; left > 0; poll.Pause(ctx, time.Second) {
-		if left, err = d.sumMetric(ctx, "ringkv_store_tombstones"); err != nil {
-			return err
-		}
-		if int(left) == 3*d.tombstones {
-			before = sent
-		}
-		if sent, err = d.sumMetric(ctx, bytesFromNode); err != nil {
-			return err
-		}
-	}
-	if before == 0 {
-		return errors.New("tombstones were missing before the measurement began")
-	}
-	s.note("1,000 tombstones among "+number(l.total())+" keys: bytes from nodes while they collect; since their start",
-		size(sent-before).text+"; "+size(sent).text)
 	return nil
 }

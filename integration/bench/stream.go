@@ -7,11 +7,9 @@ import (
 	"bytes"
 	"cmp"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
-	"sync"
 )
 
 // A stream is a client of /watch/. After an error, it resumes with its cursor.
@@ -20,13 +18,9 @@ type stream struct {
 	path   string         // with a query
 	lines  *bufio.Scanner // nil while it isn't connected
 	cursor string
-
-	mu     sync.Mutex        // guards the fields below, which only next changes
-	copy   map[string]uint64 // the flags of each key; nil if the client keeps no copy
-	resets int               // batches after the first that began with a reset
 }
 
-// streamed returns a folder whose clients read a stream, and keep no copy.
+// streamed returns a folder whose clients read a stream.
 func (l layout) streamed(f int, clients []endpoint) *watched {
 	return streamedPath("/watch/"+l.folder(f)+"?", l.key(f, 0), clients)
 }
@@ -71,44 +65,22 @@ func (s *stream) connect() error {
 	return nil
 }
 
-// readBatch applies a batch at its end line, and drops one that is cut off.
+// readBatch reads a batch up to its end line. A batch that is cut off is an error.
 func (s *stream) readBatch() (highest uint64, err error) {
-	draft, reset := maps.Clone(s.copy), false
 	for s.lines.Scan() && bytes.HasSuffix(s.lines.Bytes(), []byte("}")) {
 		switch line := s.lines.Bytes(); {
 		case bytes.HasPrefix(line, []byte(`{"key":`)):
-			highest = max(highest, applyLine(draft, line))
-		case bytes.HasPrefix(line, []byte(`{"reset":`)):
-			clear(draft)
-			reset = true
+			flags, _ := strconv.ParseUint(field(line, `flags":`), 10, 64) // a line without flags means 0
+			highest = max(highest, flags)
+		case bytes.HasPrefix(line, []byte(`{"reset":`)): // the client keeps no copy that it could clear
 		case bytes.HasPrefix(line, []byte(`{"cursor":`)):
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			if reset && s.cursor != "" {
-				s.resets++
-			}
-			s.copy, s.cursor = draft, field(line, `cursor":"`)
+			s.cursor = field(line, `cursor":"`)
 			return highest, nil
 		default:
 			return 0, statusFailure(http.StatusOK, line)
 		}
 	}
 	return 0, &failure{cause: "connection", detail: cmp.Or(s.lines.Err(), io.ErrUnexpectedEOF).Error()}
-}
-
-// applyLine returns the flags in a key's line of a stream or an export, and updates keys unless that is nil.
-func applyLine(keys map[string]uint64, line []byte) (flags uint64) {
-	if digits := field(line, `flags":`); digits != "" {
-		flags, _ = strconv.ParseUint(digits, 10, 64)
-	}
-	switch {
-	case keys == nil:
-	case field(line, `delete":`) == "true":
-		delete(keys, field(line, `key":"`))
-	default:
-		keys[field(line, `key":"`)] = flags
-	}
-	return flags
 }
 
 // field returns the JSON value that follows a text. The benchmark's keys and values need no escapes.

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -18,7 +17,6 @@ type watched struct {
 	key     string     // the first key in the answer, which is the one that changes
 	entries int        // in each answer
 	clients []endpoint // where each client asks
-	value   string     // what a change writes, if not the usual value
 	// reader returns the function by which a client waits for the next mark. Without it, clients send blocking queries.
 	reader func(*client) func() (mark uint64, err error)
 
@@ -100,7 +98,7 @@ func (w *watchers) change(c *client, target *watched) (err error) {
 	w.pending += len(target.clients)
 	w.state.Unlock()
 	for range 10 {
-		if err = c.putValue(target.key, cmp.Or(target.value, value), mark); err == nil {
+		if err = c.put(target.key, mark); err == nil {
 			return nil
 		}
 		w.failed(c.ctx, err)

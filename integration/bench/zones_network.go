@@ -20,6 +20,8 @@ import (
 	"ringkv/integration/harness/relay"
 )
 
+const relayHost = "127.0.0.2"
+
 // A zoneNetwork delays and counts the TCP data between processes in different zones. Each server listens on 127.0.0.1
 // and advertises the same port of relayHost, where a relay finds the calling process in /proc. That needs no
 // privileges.

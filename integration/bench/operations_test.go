@@ -23,16 +23,6 @@ func newKeyspace(root string, keys int) *keyspace {
 // The flags of a key say which operation has written it last.
 const byPut, byCAS, byTransaction = 1, 2, 3
 
-func wrongAnswer(a answer) error { return &failure{cause: "wrong answer", detail: string(a.head)} }
-
-// expectTrue checks the answer to a PUT.
-func expectTrue(a answer, err error) error {
-	if err == nil && !bytes.HasPrefix(a.head, []byte("true")) {
-		return wrongAnswer(a)
-	}
-	return err
-}
-
 func (k *keyspace) put(ask asker, i int) error {
 	return expectTrue(ask("PUT", fmt.Sprintf("/v1/kv/%s?flags=%d", k.nth(i), byPut), value))
 }
