@@ -21,6 +21,7 @@ import (
 	"ringkv/gateway/formats/syntax"
 	"ringkv/gateway/formats/timespec"
 	"ringkv/gateway/program/settings"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -242,8 +243,8 @@ func readValue(ctx context.Context, args []string) ([]byte, error) {
 	value, err := input.ReadAtMost(ctx, from, input.MaxValue)
 	switch {
 	case errors.Is(err, input.ErrTooLarge):
-		return nil, fmt.Errorf("the value is too large: no gateway takes more than %d MiB, and most "+
-			"take less. See their -max-value", input.MaxValue>>20)
+		return nil, fmt.Errorf("the value is too large: no gateway takes more than %s, and most "+
+			"take less. See their -max-value", humantext.Size(input.MaxValue))
 	case err != nil:
 		return nil, fmt.Errorf("read the value: %w. Nothing was stored", err)
 	case len(value) == 0 && len(args) == 0:

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 )
 
@@ -197,10 +198,4 @@ func idsOf(d *placement.Document) []string {
 }
 
 // few lists some ids for people.
-func few(ids []string) string {
-	const most = 3
-	if len(ids) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(ids[:most], ", "), len(ids)-most)
-	}
-	return strings.Join(ids, ", ")
-}
+func few(ids []string) string { return humantext.FirstFew(ids, 3) }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/docker/go-units"
 
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
 )
@@ -104,7 +105,7 @@ func newPlan(id string, now, next *placement.Document, loads map[string]Load) *P
 		p.Nodes = append(p.Nodes, taker)
 	}
 	p.Detail = fmt.Sprintf("%d other nodes copy %s, which takes about %s at their -move-rate",
-		len(p.Nodes), units.BytesSize(float64(p.Bytes)),
+		len(p.Nodes), humantext.Size(p.Bytes),
 		strings.TrimPrefix(units.HumanDuration(time.Duration(p.Seconds)*time.Second), "About "))
 	if p.Room = len(full) == 0; !p.Room {
 		p.Detail += ". There is no room for it on " + strings.Join(full, ", ") +

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/base/machine"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
@@ -44,13 +45,13 @@ func segmentBytesFor(limit int64) int64 {
 func (n *node) memoryProblem() string {
 	const advice = "Raise its memory limit, or state the memory that it has with -memory"
 	memory := n.replica.Growth().Memory
-	used, size := memory.Used>>20, (memory.Used+memory.Free)>>20
+	used, size := humantext.Size(memory.Used), humantext.Size(memory.Used+memory.Free)
 	switch {
 	case n.storage.Stats().MemoryExceeded:
-		return fmt.Sprintf("this node takes no new keys: its keys need %d MiB of memory, and it has %d MiB for them. %s",
+		return fmt.Sprintf("this node takes no new keys: its keys need %s of memory, and it has %s for them. %s",
 			used, size, advice)
 	case n.replica.RefusesCopies():
-		return fmt.Sprintf("this node has no memory for the keys that it has missed: its keys take %d of %d MiB. %s",
+		return fmt.Sprintf("this node has no memory for the keys that it has missed: its keys take %s of %s. %s",
 			used, size, advice)
 	}
 	return ""

@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/erasure"
@@ -240,8 +241,6 @@ func (e *erasureRun) incomplete() error {
 		return httpapi.NotReady.WithDetail("old values keep arriving at the nodes, as in a rebalance: wait until ringkv " +
 			"status shows none, and erase again")
 	}
-	if more := len(ids) - maxNamed; more > 0 {
-		ids = append(ids[:maxNamed], fmt.Sprint(more, " more"))
-	}
-	return httpapi.NotReady.WithDetail("an old value may remain on " + strings.Join(ids, ", ") + ": erase again once that is fixed")
+	return httpapi.NotReady.WithDetail("an old value may remain on " + humantext.FirstFew(ids, maxNamed) +
+		": erase again once that is fixed")
 }

@@ -10,11 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"ringkv/gateway/formats/capacity"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/nodeclient"
@@ -188,9 +187,9 @@ func describeDeficits(deficits map[string]deficit) string {
 
 // describe returns the clause for some nodes, whose largest deficit is bytes.
 func (c cause) describe(nodes []string, bytes int64) string {
-	names, size := nodes[0], humanize.IBytes(uint64(bytes))
+	names, size := nodes[0], humantext.Size(bytes)
 	if last := len(nodes) - 1; last >= maxNamed {
-		names = fmt.Sprintf("%s and %d more", strings.Join(nodes[:maxNamed], ", "), len(nodes)-maxNamed)
+		names = humantext.FirstFew(nodes, maxNamed)
 	} else if last > 0 {
 		names = strings.Join(nodes[:last], ", ") + " and " + nodes[last]
 	}

@@ -38,19 +38,19 @@ func TestHistoryShortfall(t *testing.T) {
 		"no node responds":      {nodes{}, ""},
 		"one small, two silent": {nodes{"a": small}, ""},
 		"a minority of each":    {nodes{"a": large, "b": large, "c": small, "d": disabled}, ""},
-		"a majority of one":     {nodes{"a": small, "c": small, "d": large}, "the history of a and c would exceed -size by up to 110 B"},
+		"a majority of one":     {nodes{"a": small, "c": small, "d": large}, "the history of a and c would exceed -size by up to 110B"},
 		"retained files": {nodes{"a": node(205, 900, 10, 0), "b": node(900, 103, 10, 0)},
-			"the history of a would exceed -size by 5 B, and the history of b would exceed the free disk space by 7 B"},
+			"the history of a would exceed -size by 5B, and the history of b would exceed the free disk space by 7B"},
 		"garbage that is read": {nodes{"a": node(200, 900, 0, 900), "b": node(200, 900, 0, 30)},
-			"the history of a and b would exceed -size by up to 80 B"},
+			"the history of a and b would exceed -size by up to 80B"},
 		"full disks": {nodes{"a": node(190, -20, 0, 0), "b": node(900, 0, 0, 0)},
-			"the history of a and b would exceed the free disk space by up to 120 B"},
+			"the history of a and b would exceed the free disk space by up to 120B"},
 		"no compaction starts": {nodes{"a": appendable(300), "b": appendable(300)}, ""},
 		"a compaction starts": {nodes{"a": appendable(299), "b": appendable(299)},
-			"the history of a and b would exceed the free disk space by up to 120 B"},
+			"the history of a and b would exceed the free disk space by up to 120B"},
 		"a share of the free space": {nodes{"a": withShare(-900, 190, 0), "b": withShare(-900, 200, 10)}, ""},
 		"replaced values exceed the share": {nodes{"a": withShare(-900, 189, 0), "b": withShare(-900, 190, 5)},
-			"the history of a and b would exceed the free disk space by up to 5 B"},
+			"the history of a and b would exceed the free disk space by up to 5B"},
 		"a small share, and enough free space": {nodes{"a": withShare(100, 20, 0), "b": withShare(100, 20, 0)}, ""},
 
 		"no history": {nodes{"a": disabled, "b": disabled, "c": disabled}, "history is disabled on a, b and c by -history 0"},
@@ -64,7 +64,7 @@ func TestHistoryShortfall(t *testing.T) {
 
 func TestAShortfallNamesFewNodes(t *testing.T) {
 	got := cause{flag: "-size"}.describe([]string{"a", "b", "c", "d", "e", "f", "g"}, 3<<20)
-	if want := "the history of a, b, c, d, e and 2 more would exceed -size by up to 3.0 MiB"; got != want {
+	if want := "the history of a, b, c, d, e and 2 more would exceed -size by up to 3MiB"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -11,16 +11,14 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/dustin/go-humanize"
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/formats/capacity"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring"
 	"ringkv/hashring/base/cached"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/wire"
 )
@@ -78,10 +76,7 @@ func (n *Nodes) Check(ctx context.Context, need capacity.Need) error {
 	if len(lacking) == 0 {
 		return ctx.Err()
 	}
-	if len(lacking) > maxNamed {
-		lacking = append(lacking[:maxNamed], fmt.Sprintf("and %d more", len(lacking)-maxNamed))
-	}
-	return httpapi.FolderStopped.WithDetail("the keys don't fit: " + strings.Join(lacking, ", ") +
+	return httpapi.FolderStopped.WithDetail("the keys don't fit: " + humantext.FirstFew(lacking, maxNamed) +
 		". Give these nodes more room, or add nodes: ringkv status shows what is free")
 }
 
@@ -117,10 +112,10 @@ func shortfalls(need capacity.Need, replicasOf func(slot int) []placement.Replic
 	}
 	for _, id := range slices.Sorted(maps.Keys(lacks)) {
 		if bytes := lacks[id].Memory; bytes > 0 {
-			lacking = append(lacking, fmt.Sprintf("%s lacks %s of memory for keys", id, humanize.IBytes(uint64(bytes))))
+			lacking = append(lacking, fmt.Sprintf("%s lacks %s of memory for keys", id, humantext.Size(bytes)))
 		}
 		if bytes := lacks[id].Disk; bytes > 0 && disksRefuse {
-			lacking = append(lacking, fmt.Sprintf("%s lacks %s of disk space", id, humanize.IBytes(uint64(bytes))))
+			lacking = append(lacking, fmt.Sprintf("%s lacks %s of disk space", id, humantext.Size(bytes)))
 		}
 	}
 	return lacking

@@ -26,15 +26,15 @@ func TestShortfalls(t *testing.T) {
 		want     string
 	}{
 		"each node has just its share": {newKeys, node(200, 220, 0), node(100, 110, 0), ""},
-		"one node lacks memory":        {newKeys, large, node(60, 900, 0), "c lacks 40 B of memory for keys"},
+		"one node lacks memory":        {newKeys, large, node(60, 900, 0), "c lacks 40B of memory for keys"},
 		"deleted keys":                 {newKeys, node(50, 50, 170), node(50, 50, 60), ""},
 		"a node is down":               {newKeys, nil, large, ""},
 		"no limits":                    {newKeys, unlimited, unlimited, ""},
 		"no new key":                   {longerValues, node(-50, 900, 0), large, ""},
 		"one small disk":               {newKeys, node(900, 20, 0), large, ""},
-		"a small disk, and one down":   {newKeys, node(900, 20, 0), nil, "a lacks 200 B of disk space"},
+		"a small disk, and one down":   {newKeys, node(900, 20, 0), nil, "a lacks 200B of disk space"},
 		"two small disks": {longerValues, node(900, 20, 0), node(900, 20, 0),
-			"a lacks 200 B of disk space, c lacks 90 B of disk space"},
+			"a lacks 200B of disk space, c lacks 90B of disk space"},
 	} {
 		conditions := map[string]*wire.Condition{"a": tt.a, "b": large, "c": tt.c, "d": large}
 		got := shortfalls(capacity.Need{0: tt.eachSlot, 1: tt.eachSlot}, replicasOf, conditions)

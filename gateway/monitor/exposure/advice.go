@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"ringkv/gateway/monitor/health"
+	"ringkv/hashring/base/humantext"
 )
 
 // maxNamed is how many programs one line of the status names.
@@ -67,10 +68,7 @@ func Todos(openings []health.Opening) (todos []health.Todo) {
 
 // list names a few programs, without the characters of their IDs that aren't fit for a terminal.
 func list(programs []string) string {
-	text := strings.Join(programs[:min(len(programs), maxNamed)], ", ")
-	if len(programs) > maxNamed {
-		text += fmt.Sprintf(" and %d more", len(programs)-maxNamed)
-	}
+	text := humantext.FirstFew(programs, maxNamed)
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return -1

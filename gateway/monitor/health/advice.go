@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode"
 
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/wire"
 )
@@ -162,14 +163,7 @@ func (s *Status) groupTodo() {
 }
 
 // names lists a few ids that another program has sent.
-func names(ids []string) string {
-	const few = 5
-	text := printable(strings.Join(ids[:min(len(ids), few)], ", "))
-	if len(ids) > few {
-		text += fmt.Sprintf(" and %d more", len(ids)-few)
-	}
-	return text
-}
+func names(ids []string) string { return printable(humantext.FirstFew(ids, 5)) }
 
 // printable replaces what isn't fit for a terminal in the text of another program.
 func printable(text string) string {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"ringkv/hashring"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
@@ -121,7 +122,7 @@ func (f *Facts) addDissenters(s *Status) {
 	}
 	who := "gateway " + escaped(slices.Min(f.Dissenters)) + " has"
 	if more := len(f.Dissenters) - 1; more > 0 {
-		who = fmt.Sprintf("gateway %s and %d more have", escaped(slices.Min(f.Dissenters)), more)
+		who = "gateway " + humantext.AndMore(escaped(slices.Min(f.Dissenters)), more) + " have"
 	}
 	s.Todo = append(s.Todo, Todo{who + " another -consul-keys or -from-consul than this one, so clients may look for " +
 		"a key or a lock in two places", "start all gateways with the same values"})

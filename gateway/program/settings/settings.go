@@ -22,6 +22,7 @@ import (
 	"github.com/docker/go-units"
 
 	"ringkv/gateway/auth/access"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/base/machine"
 	"ringkv/hashring/protocol/record"
 )
@@ -30,7 +31,7 @@ import (
 type Bytes int64
 
 // String implements flag.Value.
-func (b *Bytes) String() string { return strings.ReplaceAll(units.BytesSize(float64(*b)), " ", "") }
+func (b *Bytes) String() string { return humantext.Size(int64(*b)) }
 
 // Set implements flag.Value.
 func (b *Bytes) Set(text string) error {
@@ -68,6 +69,7 @@ func (l *List) Set(text string) error {
 const aboutFlags = `Every flag can also be set in the environment: -max-value as RINGKV_MAX_VALUE.
 The flag takes precedence. Consul's own variables apply too: CONSUL_HTTP_ADDR
 (default 127.0.0.1:8500), CONSUL_HTTP_TOKEN and others.
+All units of size are binary: 400MB, 400M and 400MiB are the same.
 -version, as the only argument, prints the version.`
 
 // ParseOn sets the flags of fs from args, and those that args lacks from m's environment variables RINGKV_<FLAG>. It adds

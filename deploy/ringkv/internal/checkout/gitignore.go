@@ -17,6 +17,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"ringkv/gateway/formats/valuetext"
+	"ringkv/hashring/base/humantext"
 )
 
 // This file leaves out the files that Git ignores, such as an editor's copies and local passwords. If such a file has a
@@ -214,9 +215,7 @@ func (c *Checkout) ignoredRemark() string {
 	if len(c.ignored) == 0 {
 		return ""
 	}
-	names, more := slices.Sorted(maps.Keys(c.ignored)), ""
-	if len(names) > most {
-		names, more = names[:most], fmt.Sprintf(" and %d more", len(names)-most)
-	}
-	return fmt.Sprintf("leaving out what Git ignores: %s%s. %s", strings.Trim(fmt.Sprintf("%q", names), "[]"), more, asIsAdvice)
+	names := slices.Sorted(maps.Keys(c.ignored))
+	quoted := strings.Trim(fmt.Sprintf("%q", names[:min(len(names), most)]), "[]")
+	return fmt.Sprintf("leaving out what Git ignores: %s. %s", humantext.AndMore(quoted, len(names)-most), asIsAdvice)
 }

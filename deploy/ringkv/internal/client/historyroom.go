@@ -14,7 +14,7 @@ import (
 
 // CheckHistory asks whether a change fits into the history of the nodes. For an undo, since is the version as of which
 // it reads old values, and otherwise zero. shortfall is a clause that names the nodes, the cause and the missing size,
-// such as "the history of n1 would exceed -history-size by 3.0 MiB". It is safe to print.
+// such as "the history of n1 would exceed -history-size by 3MiB". It is safe to print.
 //
 // shortfall is empty if the change fits, and also if a node or a proxy rejects the route.
 func (c *Client) CheckHistory(ctx context.Context, since record.Version, need capacity.HistoryNeed) (shortfall string, err error) {

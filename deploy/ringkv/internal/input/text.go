@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/base/humantext"
 )
 
 // maxText limits a file of keys or certificates.
@@ -25,7 +26,7 @@ func ReadText(path string) (string, error) {
 	}
 	text, err := io.ReadAll(io.LimitReader(unpacked, maxText+1))
 	if len(text) > maxText {
-		return "", fmt.Errorf("it has more than %d MiB", maxText>>20)
+		return "", fmt.Errorf("it has more than %s", humantext.Size(maxText))
 	}
 	return Lines(string(text)), err
 }

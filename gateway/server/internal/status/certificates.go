@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/auth/mtls"
 	"ringkv/gateway/monitor/health"
+	"ringkv/hashring/base/humantext"
 )
 
 const (
@@ -77,10 +78,7 @@ func (c certificates) todos(now time.Time) (todos []health.Todo) {
 			verb = "expired"
 		}
 		who, when := programs[k], earliest[k].UTC().Format("2006-01-02 15:04 UTC")
-		named := strings.Join(who[:min(len(who), maxNamedPrograms)], ", ")
-		if len(who) > maxNamedPrograms {
-			named += fmt.Sprintf(" and %d more", len(who)-maxNamedPrograms)
-		}
+		named := humantext.FirstFew(who, maxNamedPrograms)
 		if len(who) > 1 {
 			verb += ", the first"
 		}

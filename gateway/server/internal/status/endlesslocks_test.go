@@ -20,7 +20,7 @@ func TestStatusNamesOnlyLocksThatTheClientMayRead(t *testing.T) {
 	holders := map[string]string{"app/leader": "s1", "secret/\x1b": "s2"}
 	for token, want := range map[string]string{
 		"all":     `("app/leader" of session s1, "secret/\x1b" of session s2)`,
-		"app":     `("app/leader" of session s1, 1 more)`,
+		"app":     `("app/leader" of session s1 and 1 more)`,
 		"":        "(a token that may read the keys shows them)",
 		"unknown": "(a token that may read the keys shows them)",
 	} {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
 )
@@ -70,8 +71,5 @@ func describeLocks(router *httpapi.Router, r *http.Request, holders map[string]s
 	for _, key := range keys[:min(len(keys), maxNamedLocks)] {
 		named = append(named, fmt.Sprintf("%.200q of session %.36s", key, holders[key]))
 	}
-	if more := len(holders) - len(named); more > 0 {
-		named = append(named, fmt.Sprint(more, " more"))
-	}
-	return strings.Join(named, ", ")
+	return humantext.AndMore(strings.Join(named, ", "), len(holders)-len(named))
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"ringkv/gateway/monitor/health"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/protocol/asof"
 )
 
@@ -29,7 +30,7 @@ func (l historyLosses) todos() (todos []health.Todo) {
 		why, do := explainLoss(cause)
 		todos = append(todos, health.Todo{
 			Trouble: fmt.Sprintf("the history on %s reaches back only %s instead of %s, since %s",
-				nameNodes(nodes), roughly(worst.ReachSeconds), roughly(worst.RetentionSeconds), why),
+				humantext.FirstFew(nodes, maxNamedNodes), roughly(worst.ReachSeconds), roughly(worst.RetentionSeconds), why),
 			Do: do + ". History grows back with time"})
 	}
 	return todos

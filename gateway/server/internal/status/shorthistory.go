@@ -6,12 +6,12 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/docker/go-units"
 
 	"ringkv/gateway/monitor/health"
+	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/nodeclient"
@@ -76,14 +76,14 @@ func (o *overview) historyTodos(r *http.Request, found shortages) (todos []healt
 
 // todo words the shortage. key is how it refers to the key that fills history.
 func (g sharedShortage) todo(key string) health.Todo {
-	nodes := nameNodes(g.nodes)
+	nodes := humantext.FirstFew(g.nodes, maxNamedNodes)
 	if !g.Short {
 		return health.Todo{
 			Trouble: fmt.Sprintf("%s is rewritten so often that it takes %d %% of the history on %s. Its short-lived "+
 				"values are dropped early, so that other keys keep their history", key, g.KeyPercent, nodes),
 			Do: "stop the client that rewrites it, or have it write less than once a minute: ringkv top shows which"}
 	}
-	cause := "it fills the " + units.BytesSize(float64(g.LimitBytes)) + " that it may take"
+	cause := "it fills the " + humantext.Size(g.LimitBytes) + " that it may take"
 	moreRoom := "restart the nodes one by one with a larger -history-size, or with a shorter -history"
 	if g.ByDisk {
 		cause, moreRoom = "the disk has no room for more", "free some space on the disk, or enlarge it"
@@ -97,15 +97,6 @@ func (g sharedShortage) todo(key string) health.Todo {
 	return health.Todo{Trouble: fmt.Sprintf("%s. %d %% of it belongs to %s", trouble, g.KeyPercent, key),
 		Do: "have that key written less often: ringkv top shows by whom. History then grows back with time. " +
 			"Otherwise " + moreRoom}
-}
-
-// nameNodes lists the first few of some nodes.
-func nameNodes(ids []string) string {
-	text := strings.Join(ids[:min(len(ids), maxNamedNodes)], ", ")
-	if more := len(ids) - maxNamedNodes; more > 0 {
-		text += fmt.Sprint(" and ", more, " more")
-	}
-	return text
 }
 
 // need returns a further sentence with the room that the whole retention period takes, if the nodes have told it.

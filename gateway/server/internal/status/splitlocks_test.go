@@ -94,7 +94,7 @@ func TestStatusNamesOnlySplitLocksThatTheClientMayRead(t *testing.T) {
 		says         string
 	}{
 		{true, "all", 2, `("app/lock" of session other, "vault/lock" of session other)`},
-		{true, "app", 2, `("app/lock" of session other, 1 more)`},
+		{true, "app", 2, `("app/lock" of session other and 1 more)`},
 		{true, "", 2, "(a token that may read the keys shows them)"},
 		{false, "all", 2, `"vault/lock" of session other)`},
 		{false, "app", 1, `("app/lock" of session other)`},
