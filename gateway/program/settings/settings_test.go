@@ -40,7 +40,8 @@ func TestSizesTakeTheUnitsOfKubernetes(t *testing.T) {
 	const invalid = 0
 	for text, want := range map[string]settings.Bytes{
 		"512Ki": 512 << 10, "512Mi": 512 << 20, "1.5Gi": 3 << 29, "2Ti": 2 << 40, "512MiB": 512 << 20, "512M": 512 << 20,
-		"512i": invalid, "Mi": invalid, "0Mi": invalid, "-1Gi": invalid, "1Mii": invalid, "1Xi": invalid,
+		"400MB": 400 << 20,
+		"512i":  invalid, "Mi": invalid, "0Mi": invalid, "-1Gi": invalid, "1Mii": invalid, "1Xi": invalid,
 	} {
 		var got settings.Bytes
 		if err := got.Set(text); got != want || (err != nil) != (want == invalid) {
