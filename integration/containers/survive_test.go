@@ -70,7 +70,7 @@ func TestRequestsGoOnWithoutConsul(t *testing.T) {
 	l.Judge(t, load.Promise{})
 }
 
-// Another team's check says that a disk is nearly full. Consul then recommends none of the nodes on
+// Another team's check says that a disk is full. Consul then recommends none of the nodes on
 // that machine, here all of them.
 func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
 	t.Parallel()
@@ -82,10 +82,10 @@ func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
 	c.must("find the port of Consul", err)
 	client, err := consul.NewClient(config)
 	c.must("set up a client of Consul", err)
-	l.Fault("a warning about the machine")
+	l.Fault("a failed check of the machine")
 	c.must("register a check", client.Agent().CheckRegister(&consul.AgentCheckRegistration{
-		Name: "disk 80% full", ID: "disk",
-		AgentServiceCheck: consul.AgentServiceCheck{TTL: "1h", Status: consul.HealthWarning},
+		Name: "disk full", ID: "disk",
+		AgentServiceCheck: consul.AgentServiceCheck{TTL: "1h", Status: consul.HealthCritical},
 	}))
 	c.WaitRing()
 	l.Continue(t, 3*load.Rate)
