@@ -96,7 +96,7 @@ var scenarios = []scenario{
 		"128 clients send transactions that set two of 20,000 keys; seven rounds in turns. Reference: the leader of " +
 			"three Consul servers."},
 	{"single", (*scale).singleKeys, 5 * time.Minute,
-		"GET and PUT at /v1/kv/ by wrk, twenty rounds in turns; then forty of ?cas on one key. Reference: -against."},
+		"GET and PUT at /v1/kv/ by wrk, twenty rounds in turns; then forty each of ?cas and PUT on one key. Reference: -against."},
 	{"zones", (*scale).zones, 5 * time.Minute,
 		"three zones are a simulated round trip of 40 ms apart, and for ringkv's PUTs also 150 ms. Requests are " +
 			"timed in round trips, and the bytes between zones are counted. Reference: Consul and etcd, from outside " +

@@ -177,7 +177,7 @@ func (s *scale) singleKeys(ctx context.Context) error {
 	return s.contendedKey(ctx, all)
 }
 
-// contendedKey compares builds by a counter that clients of three gateways raise with ?cas.
+// contendedKey compares builds by one key that clients of three gateways write: with ?cas as a counter, and with PUT.
 func (s *scale) contendedKey(ctx context.Context, all []*deployment) (err error) {
 	gateways := map[*deployment][]endpoint{}
 	for _, d := range all {
@@ -185,16 +185,30 @@ func (s *scale) contendedKey(ctx context.Context, all []*deployment) (err error)
 			return err
 		}
 	}
-	rounds, err := inTurns(all, sized(s, 40, 1), func(d *deployment) (figures, error) {
-		return increments(ctx, gateways[d], fmt.Sprint("counter/", rand.Uint64()), 16, time.Second/2)
-	})
-	if err != nil {
-		return fmt.Errorf("?cas: %w", err)
+	for _, w := range []struct {
+		name  string
+		write func(ctx context.Context, to []endpoint, key string, clients int, d time.Duration) (figures, error)
+	}{{"`?cas`", increments}, {"PUT", overwrites}} {
+		rounds, err := inTurns(all, sized(s, 40, 1), func(d *deployment) (figures, error) {
+			return w.write(ctx, gateways[d], fmt.Sprint("counter/", rand.Uint64()), 16, time.Second/2)
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", w.name, err)
+		}
+		var rates []quantity
+		for _, r := range rounds {
+			rates = append(rates, medianRate(r))
+		}
+		s.compareBuilds(w.name+" on one key, 16 clients of 3 gateways", rates)
 	}
-	var rates []quantity
-	for _, r := range rounds {
-		rates = append(rates, medianRate(r))
-	}
-	s.compareBuilds("`?cas` on one key, 16 clients of 3 gateways", rates)
 	return nil
+}
+
+// overwrites has clients write one key without a condition for d.
+func overwrites(ctx context.Context, to []endpoint, key string, clients int, d time.Duration) (figures, error) {
+	f, t := traffic{clients: clients, request: func(c *client) error {
+		c.endpoint = to[c.id%len(to)]
+		return c.put(key, rand.Uint64())
+	}}.run(ctx, d)
+	return f, t.err()
 }
