@@ -148,7 +148,7 @@ func TestOnlyConsulsRoutesWaitForConsul(t *testing.T) {
 	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	synctest.Test(t, func(t *testing.T) {
 		c := newConsul()
-		r.Access, r.Patience = accesstest.Start(t, "none", c), ConsulPatience
+		r.Access, r.StallTimeout = accesstest.Start(t, "none", c), ConsulPatience
 		synctest.Wait()
 		c.End()
 		for path, waits := range map[string]bool{"/v1/kv/app/a": true, "/v1/txn": true, "/kv/v1/a": false} {

@@ -126,7 +126,7 @@ func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := testing.AllocsPerRun(100, func() {
-			if g.CheckWritten(w.t.Context(), "a", false) != nil || g.Guarded().WriteNothing(w.t.Context(), "a") != nil {
+			if g.CheckWritten(w.t.Context(), "a", false) != nil || g.Owned().WriteNothing(w.t.Context(), "a") != nil {
 				t.Error("the write is refused")
 			}
 		}); n > 0 {

@@ -21,6 +21,6 @@ func (m *Migration) Follower() *follower.Follower { return m.follower }
 func (m *Migration) Waiting() (blocked, inConsul int) { return len(m.blocked), len(m.waits.byKey) }
 
 // WriteNothing takes the checks before and after a write of key.
-func (g Guarded) WriteNothing(ctx context.Context, key string) error {
-	return g.write(ctx, key, func() error { return nil })
+func (o Owned) WriteNothing(ctx context.Context, key string) error {
+	return o.write(ctx, key, func() error { return nil })
 }

@@ -53,7 +53,7 @@ func TestAnAdoptedFolderTakesBatches(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		a.want(applyBatch, http.StatusOK, `"done":true`)
-		if err := a.Guarded().CreateBatch(w.t.Context(), []record.Record{{Key: batchedKey}})[0]; err != nil {
+		if err := a.Owned().CreateBatch(w.t.Context(), []record.Record{{Key: batchedKey}})[0]; err != nil {
 			t.Errorf("a batch of an import ends with %v", err)
 		}
 		drain := a.beforeStep(drainStep)
@@ -80,7 +80,7 @@ func TestNoBatchWritesAKeyOfConsul(t *testing.T) {
 		w.gateway("app/").want(`POST /import {"key":"app/batched","value":"1"}`, http.StatusNotImplemented)
 		g := w.gateway("app/")
 		g.want(applyBatch, http.StatusNotImplemented)
-		g.Guarded().WriteBatch(w.t.Context(), []coordinator.BatchWrite{{Record: record.Record{Key: appliedKey}}})
+		g.Owned().WriteBatch(w.t.Context(), []coordinator.BatchWrite{{Record: record.Record{Key: appliedKey}}})
 		for _, key := range []string{batchedKey, appliedKey} {
 			if held := w.nodes.Held(key); held.Exists() {
 				t.Errorf("ringkv has stored %+v", held)

@@ -187,7 +187,7 @@ func TestWithoutTheTablesReplicasItsCopyRenewsTheLease(t *testing.T) {
 			if n := g.count("own read"); n != 1 {
 				t.Errorf("Consul was asked %d times in one moment", n)
 			}
-			g.router.Patience = httpapi.ConsulPatience
+			g.router.StallTimeout = httpapi.ConsulPatience
 			g.ok("PUT /v1/kv/a 2") // it asks Consul again after a second
 		})
 	}

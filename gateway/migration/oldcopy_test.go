@@ -17,7 +17,7 @@ func (w *world) withOldCopy() *gateway {
 }
 
 func (g *gateway) deleteOldCopy(key string) error {
-	return g.Guarded().DeleteOldCopy(g.t.Context(), key)
+	return g.Owned().DeleteOldCopy(g.t.Context(), key)
 }
 
 func TestOnlyAnOldCopyIsDeleted(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 func TestOnlyConsulsAPIWaitsForATableWithoutAQuorum(t *testing.T) {
 	inWorld(t, func(w *world) {
 		g := w.lazyGateway("app/")
-		g.router.Patience = httpapi.ConsulPatience
+		g.router.StallTimeout = httpapi.ConsulPatience
 		g.ok(adoptApp)
 		failFor := func(d time.Duration, cause error) {
 			time.Sleep(follower.LeaseWait)

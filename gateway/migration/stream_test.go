@@ -57,9 +57,9 @@ func TestOnlyPrefixesOfConsulKeysRefuseAStream(t *testing.T) {
 
 func (g *gateway) wantOwned(folder string) (turn int, changed <-chan struct{}) {
 	g.t.Helper()
-	turn, changed, err := g.Owned(g.t.Context(), folder)
+	turn, changed, err := g.CheckStream(g.t.Context(), folder)
 	if err != nil {
-		g.t.Fatalf("Owned(%q): %v", folder, err)
+		g.t.Fatalf("CheckStream(%q): %v", folder, err)
 	}
 	return turn, changed
 }
@@ -67,9 +67,9 @@ func (g *gateway) wantOwned(folder string) (turn int, changed <-chan struct{}) {
 func (g *gateway) wantNoStream(folders ...string) {
 	g.t.Helper()
 	for _, folder := range folders {
-		_, _, err := g.Owned(g.t.Context(), folder)
+		_, _, err := g.CheckStream(g.t.Context(), folder)
 		if p, ok := errors.AsType[*httpapi.Problem](err); !ok || p.Outcome != httpapi.NotSupported {
-			g.t.Errorf("Owned(%q) = %v, want status 501", folder, err)
+			g.t.Errorf("CheckStream(%q) = %v, want status 501", folder, err)
 		}
 	}
 }

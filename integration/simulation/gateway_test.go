@@ -81,7 +81,7 @@ func (g *gateway) start() {
 	imports.Mount(api, co, nil)
 	stream.Mount(api, stream.Options{Watcher: changes, History: then})
 	if w.plan.timeout == 2*time.Second { // the other plans stand for a gateway that is given -timeout
-		api.Patience = httpapi.ConsulPatience
+		api.StallTimeout = httpapi.ConsulPatience
 	}
 	g.mu.Lock()
 	g.co, g.source, g.changes, g.past, g.api = co, source, changes, then, api

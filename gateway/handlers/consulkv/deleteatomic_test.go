@@ -218,7 +218,7 @@ func TestOnlyTheDeletionKeyByKeyWaitsOutAStall(t *testing.T) {
 		return s.Store.Transact(ctx, txn)
 	}
 	r := s.router(t, Options{})
-	r.Patience = httpapi.ConsulPatience
+	r.StallTimeout = httpapi.ConsulPatience
 	s.expectDeleted(t, r)
 	s.expectCalls(t, 1, 0)
 }

@@ -22,7 +22,7 @@ func TestTheQueueOfTransactionsReadsOutlastsAStall(t *testing.T) {
 			store, awake := clustertest.NewStore(t), make(chan struct{})
 			store.Before(func(clustertest.Op, string) error { <-awake; return nil })
 			r, view := newRouter(t, store, Options{}), store.Cluster.View()
-			if r.Patience = httpapi.ConsulPatience; stalls {
+			if r.StallTimeout = httpapi.ConsulPatience; stalls {
 				store.Cluster.SetView(view.Document(), view.Members()[:1])
 			}
 			var clients sync.WaitGroup

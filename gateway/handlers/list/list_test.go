@@ -255,7 +255,7 @@ func TestClientsWithoutValidToken(t *testing.T) {
 	}
 }
 
-// A meter counts what a list reads. It can drop keys from the pages, as migration.Guarded does.
+// A meter counts what a list reads. It can drop keys from the pages, as migration.Owned does.
 type meter struct {
 	kv.Reader
 	drop          string // a prefix, or empty for none

@@ -168,9 +168,9 @@ type ownedKeys struct {
 	// Consul.
 	checkKeys   func(ctx context.Context, keys []string) error
 	checkFolder func(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error)
-	// deleteOldCopy is migration.Guarded.DeleteOldCopy, or nil in a cluster without Consul.
+	// deleteOldCopy is migration.Owned.DeleteOldCopy, or nil in a cluster without Consul.
 	deleteOldCopy func(ctx context.Context, key string) error
-	// checkErasedInConsul is migration.Guarded.CheckErasedInConsul, or nil in a cluster without Consul.
+	// checkErasedInConsul is migration.Owned.CheckErasedInConsul, or nil in a cluster without Consul.
 	checkErasedInConsul func(ctx context.Context, agent consulapi.Agent, key string, current []byte) error
 }
 
@@ -179,10 +179,10 @@ func (o *Options) ownedKeys(now func() time.Time) ownedKeys {
 	if o.Migration == nil {
 		return ownedKeys{store: o.Store, batches: o.Store, history: source}
 	}
-	guarded := o.Migration.Guarded()
+	guarded := o.Migration.Owned()
 	store := lockholders.NewChecker(o.Sessions, o.Store, now).Wrap(guarded)
 	return ownedKeys{store: store, batches: guarded, history: o.Migration.History(source),
-		checkKeys: guarded.CheckOwned, checkFolder: o.Migration.Owned, deleteOldCopy: guarded.DeleteOldCopy,
+		checkKeys: guarded.CheckOwned, checkFolder: o.Migration.CheckStream, deleteOldCopy: guarded.DeleteOldCopy,
 		checkErasedInConsul: guarded.CheckErasedInConsul}
 }
 
