@@ -12,11 +12,15 @@ import (
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/access/accesstest"
 	"ringkv/gateway/core/coordinator"
+	keys "ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/record"
 )
 
 // fixed answers every request at once, so that a benchmark measures the edge alone.
-type fixed struct{ r record.Record }
+type fixed struct {
+	keys.Store
+	r record.Record
+}
 
 func (f *fixed) Get(context.Context, string, coordinator.ReadOptions) (record.Record, error) {
 	return f.r, nil
@@ -56,7 +60,7 @@ func (w *forgetful) SetWriteDeadline(time.Time) error { return nil }
 
 func benchmark(b *testing.B, trust, method string, body []byte, headers ...string) {
 	b.Helper()
-	c := &fixed{record.Record{Key: "mykey1", Version: record.Version{HLC: 1 << 60, Writer: 7},
+	c := &fixed{r: record.Record{Key: "mykey1", Version: record.Version{HLC: 1 << 60, Writer: 7},
 		Value: bytes.Repeat([]byte("v"), 100)}}
 	h := newTestRouter(b, c, Limits{})
 	h.Access = accesstest.Start(b, trust, accesstest.NewConsul(map[string]accesstest.Rules{

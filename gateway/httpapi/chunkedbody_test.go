@@ -8,13 +8,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/integration/harness/clustertest"
 )
 
 func TestAChunkedBodyTakesMemoryAsItArrives(t *testing.T) {
 	const all, taken = 1 << 20, 768 << 10
 	router := NewRouter(prometheus.NewRegistry(), quiet())
-	MountKV(router, clustertest.NewStore(t), Limits{MaxValue: all, MaxInflight: all})
+	MountKV(router, authz.NewStore(clustertest.NewStore(t)), Limits{MaxValue: all, MaxInflight: all})
 	if err := router.Values().Take(taken); err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/integration/harness/allocs"
 	"ringkv/integration/harness/clustertest"
 )
@@ -16,7 +17,7 @@ import (
 // headRouter has /kv/, and a route that decodes its query as most do.
 func headRouter(t *testing.T, maxInflight int64, query Handler) *Router {
 	r := NewRouter(prometheus.NewRegistry(), quiet())
-	MountKV(r, clustertest.NewStore(t), Limits{MaxValue: 4 << 10, MaxInflight: maxInflight})
+	MountKV(r, authz.NewStore(clustertest.NewStore(t)), Limits{MaxValue: 4 << 10, MaxInflight: maxInflight})
 	r.Get("/query", query)
 	return r
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/integration/harness/clustertest"
 )
@@ -76,7 +77,7 @@ func TestRoomIsGivenBack(t *testing.T) {
 	})
 	reg := prometheus.NewRegistry()
 	r := NewRouter(reg, quiet())
-	MountKV(r, store, Limits{MaxValue: 8 << 10, MaxInflight: 12 << 10})
+	MountKV(r, authz.NewStore(store), Limits{MaxValue: 8 << 10, MaxInflight: 12 << 10})
 	for _, mode = range []string{"", "refuse", "panic"} {
 		for range 3 {
 			do(r, "PUT /kv/a", text(strings.Repeat("v", 8<<10)))

@@ -14,20 +14,22 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
+	keys "ringkv/gateway/core/kv"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/integration/harness/clustertest"
 )
 
 // newTestRouter returns the routes of /kv/. Limits that are zero are those of a small gateway.
-func newTestRouter(t testing.TB, c Coordinator, limits Limits, reached ...string) *Router {
+func newTestRouter(t testing.TB, c keys.Store, limits Limits, reached ...string) *Router {
 	t.Helper()
 	limits.MaxValue = cmp.Or(limits.MaxValue, 1<<20)
 	limits.MaxInflight = cmp.Or(limits.MaxInflight, 64<<20)
 	r := NewRouter(prometheus.NewRegistry(), quiet())
 	r.Limits = limitstest.Expect(t, reached...)
-	MountKV(r, c, limits)
+	MountKV(r, authz.NewStore(c), limits)
 	return r
 }
 

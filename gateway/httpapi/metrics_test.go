@@ -6,12 +6,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/integration/harness/clustertest"
 )
 
 func TestRequestsAreCounted(t *testing.T) {
 	r := NewRouter(prometheus.NewRegistry(), quiet())
-	MountKV(r, clustertest.NewStore(t), Limits{MaxValue: 4, MaxInflight: 1 << 20})
+	MountKV(r, authz.NewStore(clustertest.NewStore(t)), Limits{MaxValue: 4, MaxInflight: 1 << 20})
 	r.Get("/metrics", Metrics(r.metrics.registry))
 	do(r, "PUT /kv/a", text("v"))
 	do(r, "PUT /kv/b", text("v"))

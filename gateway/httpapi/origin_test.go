@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/integration/harness/clustertest"
 )
 
@@ -40,7 +41,7 @@ func TestWebPagesReachNoKeys(t *testing.T) {
 	} {
 		r := NewRouter(prometheus.NewRegistry(), quiet())
 		r.Names = []string{"kv.example.com"}
-		MountKV(r, store, Limits{MaxValue: 100, MaxInflight: 1 << 20})
+		MountKV(r, authz.NewStore(store), Limits{MaxValue: 100, MaxInflight: 1 << 20})
 		r.Open.Get("/metrics", Metrics(prometheus.NewRegistry()))
 		put := httptest.NewRequest("PUT", "/kv/a", strings.NewReader("value"))
 		put.Host = "localhost"

@@ -15,7 +15,7 @@ type Read struct {
 }
 
 // StoreFor returns the store from which a request reads. That is stored, unless a rollout has reached the request's machine.
-func (r *Router) StoreFor(req *http.Request, stored *authz.Store, read Read) (*authz.Store, error) {
+func (r *Router) StoreFor(req *http.Request, stored *authz.Reader, read Read) (*authz.Reader, error) {
 	if r.AsMachine == nil {
 		return stored, nil
 	}

@@ -345,7 +345,7 @@ func (c *fakeConsul) refusalOfLock(op *consul.KVTxnOp, earlier consul.TxnOps) st
 	return ""
 }
 
-// Look implements consulkv.Sessions.
+// Look implements lockholders.Sessions.
 func (c *fakeConsul) Look(_ context.Context, id string) (record.Lock, bool, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

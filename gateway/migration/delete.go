@@ -60,7 +60,7 @@ func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
 	}
 	all, err := client.Prefix(r.Context(), authz.Write, prefix)
 	if err == nil {
-		_, err = authz.NewStore(authz.Backend{List: m.opt.Store}).Whole(r.Context(), all)
+		_, err = authz.NewReader(m.opt.Store).Whole(r.Context(), all)
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -26,7 +27,10 @@ import (
 	"ringkv/gateway/migration"
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/gateway/server/routes"
+	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/usage"
 	"ringkv/integration/harness/clustertest"
 )
 
@@ -159,10 +163,16 @@ func (w *world) lazyGateway(flag string) *gateway {
 		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return g.others, g.event("other flags") },
 		UnseenSessions:         func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
 		GatewaysWithoutJournal: func(_ context.Context, dc string) ([]string, error) { return w.withoutJournal[dc], nil }})
-	routes.Mount(router, routes.Options{Store: store, Watcher: watcher, View: nodes.View, Past: nodes.Past,
+	routes.Mount(router, routes.Options{Common: routes.Common{Store: store, Watcher: watcher,
+		Nodes:  nodeclient.Cluster{View: nodes.View, Past: nodes.Past, Usage: noSums},
 		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,
-		Limits: httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20}})
+		Limits: httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20}}})
 	return g
+}
+
+// noSums fails, so that /du reads the values.
+func noSums(context.Context, placement.Member, usage.Query) (*usage.Answer, error) {
+	return nil, errors.New("these nodes add up no sizes")
 }
 
 func (g *gateway) otherGateways(context.Context) ([]string, error) {

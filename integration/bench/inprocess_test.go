@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/consulkv"
@@ -64,8 +65,8 @@ func countInProcess(ctx context.Context, nodes int, measure func(*countedCluster
 	watcher := watch.New(watch.Options{Store: store, View: currentView, Peers: peers})
 	defer watcher.Close()
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(router, store, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	consulkv.Mount(router, consulkv.Options{Store: store, Watcher: watcher})
+	httpapi.MountKV(router, authz.NewStore(store), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
+	consulkv.Mount(router, authz.NewConsulStore(store), authz.NewWatcher(watcher, watcher), consulkv.Options{})
 	c := &countedCluster{requests: requests.read}
 	for range countingClients {
 		c.clients = append(c.clients, askHandler(ctx, router))

@@ -12,8 +12,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/historyquery"
+	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/httpapi"
@@ -23,13 +25,13 @@ import (
 
 // This file lists keys through a gateway's /v1/kv/, where the folder cache answers.
 
-func consulAPI(co *coordinator.Coordinator, options consulkv.Options, then historyquery.Source,
+func consulAPI(co *coordinator.Coordinator, changes *watch.Watcher, options consulkv.Options, then historyquery.Source,
 	cluster httpapi.Cluster) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	r.Cluster = cluster
-	httpapi.MountKV(r, co, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	consulkv.Mount(r, options)
-	history.Mount(r, history.Options{Source: then, Store: co, MaxSkew: maxSkew})
+	httpapi.MountKV(r, authz.NewStore(co), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
+	consulkv.Mount(r, authz.NewConsulStore(co), authz.NewWatcher(changes, changes), options)
+	history.Mount(r, authz.NewStore(co), then, history.Options{MaxSkew: maxSkew})
 	return r
 }
 

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"time"
 
+	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/clusterclock"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/historyquery"
@@ -21,6 +23,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
 	"ringkv/node/controller"
 )
@@ -75,11 +78,11 @@ func (g *gateway) start() {
 	changes := watch.New(watching)
 	then := &history.Transactions{Outcome: co.Outcome, Source: &historyquery.Nodes{View: source.View,
 		Ask: w.askNode(p), Timeout: 5 * time.Second, Random: w.random(purpose + " past").Float64}}
-	keys := consulkv.Options{Store: co, Watcher: changes, View: source.View,
+	keys := consulkv.Options{Nodes: nodeclient.Cluster{View: source.View},
 		Sessions: sessions.OfCluster(local.api(), nil, service, source)}
-	api := consulAPI(co, keys, then, gate)
-	imports.Mount(api, co, nil)
-	stream.Mount(api, stream.Options{Watcher: changes, History: then})
+	api := consulAPI(co, changes, keys, then, gate)
+	imports.Mount(api, authz.NewStore(co), authz.Sums{})
+	stream.Mount(api, authz.NewStreams(changes, cdc.Source{}), then, stream.Options{})
 	if w.plan.timeout == 2*time.Second { // the other plans stand for a gateway that is given -timeout
 		api.StallTimeout = httpapi.ConsulPatience
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
-	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/placement"
@@ -26,20 +25,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// empty is a coordinator of a cluster without keys.
-type empty struct{ httpapi.Coordinator }
-
-func (empty) Get(context.Context, string, coordinator.ReadOptions) (record.Record, error) {
-	return record.Record{}, nil
-}
-
 func testNode() Node {
 	return Node{
-		Coordinator: empty{},
-		Limits:      httpapi.Limits{MaxValue: 1 << 10, MaxInflight: 1 << 20},
-		Registry:    prometheus.NewRegistry(),
-		Log:         slog.New(slog.NewTextHandler(io.Discard, nil)),
-		Wire:        http.NotFoundHandler(),
+		Registry: prometheus.NewRegistry(),
+		Log:      slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Wire:     http.NotFoundHandler(),
 		Health: func() httpapi.HealthPage {
 			return httpapi.HealthPage{
 				State: httpapi.Ready, ID: "n1", Lines: []string{"node: n1  version: 1.0"},
@@ -116,9 +106,6 @@ func TestRoutes(t *testing.T) {
 		{"GET", "/placement", 200, `"id":"n1"`},
 		{"GET", "/local/a", 404, `"not_found"`},
 		{"GET", "/local/../a", 400, `"bad_key"`},
-		{"GET", "/kv/a", 404, `"not_found"`},
-		{"GET", "/kv/a/../b", 400, `"bad_key"`},
-		{"POST", "/kv/a", 405, `"method_not_allowed"`},
 		{"GET", "/ring", 404, `"not_found"`},
 		{"GET", "/leave", 409, "a fixed list"},
 		{"PUT", "/leave", 405, `"method_not_allowed"`},
@@ -137,16 +124,6 @@ func TestRoutes(t *testing.T) {
 		if allow := w.Header().Get("Allow"); (w.Code == 405) != (allow != "") {
 			t.Errorf("%s %s = %d with Allow %q", tt.method, tt.path, w.Code, allow)
 		}
-	}
-}
-
-func TestLimitsHoldOnANode(t *testing.T) {
-	r := httptest.NewRequest("PUT", "/kv/a", strings.NewReader(strings.Repeat("v", 1<<10+1)))
-	r.Header.Set("Content-Length", "1025")
-	w := httptest.NewRecorder()
-	New(testNode()).ServeHTTP(w, r)
-	if w.Code != http.StatusRequestEntityTooLarge {
-		t.Errorf("PUT of a byte too many = %d %s, want 413", w.Code, w.Body)
 	}
 }
 

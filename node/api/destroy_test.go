@@ -9,6 +9,10 @@ import (
 	"net/url"
 	"testing"
 	"time"
+
+	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/httpapi"
+	"ringkv/integration/harness/clustertest"
 )
 
 func TestWhoMayDestroy(t *testing.T) {
@@ -126,6 +130,7 @@ func TestNoOtherPathDestroys(t *testing.T) {
 	n := testNode()
 	n.MayDestroy = Any // testNode's Destroy panics
 	h := New(n)
+	httpapi.MountKV(h, authz.NewStore(clustertest.NewStore(t)), httpapi.Limits{MaxValue: 1 << 10, MaxInflight: 1 << 20})
 	for _, path := range []string{
 		"/kv/destroy", "/local/destroy", "/kv/../../destroy", "/kv/%2e%2e/destroy", "/./destroy",
 		"//destroy", "/destroy/", "/DESTROY", "/%64estroy", "/destroy%20", "/destroy;x",

@@ -12,6 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/history"
@@ -63,10 +65,10 @@ func TestCursorsOfReleasedVersions(t *testing.T) {
 func (c *runningCluster) checkCursors(t *testing.T, file, request string) {
 	metrics := prometheus.NewRegistry()
 	router := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
-	httpapi.MountKV(router, c.Coordinator, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
+	httpapi.MountKV(router, authz.NewStore(c.Coordinator), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
 	watcher := watch.New(watch.Options{Store: c.Coordinator, View: func() *placement.View { return c.view }, Peers: c})
 	defer watcher.Close()
-	stream.Mount(router, stream.Options{Watcher: watcher, History: c.history(), Metrics: metrics})
+	stream.Mount(router, authz.NewStreams(watcher, cdc.Source{}), c.history(), stream.Options{Metrics: metrics})
 
 	_, before := readBatch(t, filepath.Join(c.archive, file+".jsonl"))
 	changes, after := readBatch(t, filepath.Join(c.archive, file+"-resumed.jsonl"))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/httpapi"
@@ -200,8 +201,8 @@ func TestAuthorsOfReleasedVersions(t *testing.T) {
 		var logs map[string][]map[string]any
 		readJSON(t, filepath.Join(c.archive, "logs.json"), &logs)
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-		httpapi.MountKV(router, c.Coordinator, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
-		history.Mount(router, history.Options{Store: c.Coordinator, Notes: c.Coordinator, Source: c.history()})
+		httpapi.MountKV(router, authz.NewStore(c.Coordinator), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
+		history.Mount(router, authz.NewStore(c.Coordinator), c.history(), history.Options{Notes: c.Coordinator})
 		authors := map[any]bool{}
 		for path, want := range logs {
 			got := getLines(t, router, path)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/handlers/list"
 	"ringkv/gateway/httpapi"
 )
@@ -65,8 +66,8 @@ func TestReserveOfReleasedVersions(t *testing.T) {
 func TestPagesOfReleasedVersions(t *testing.T) {
 	runReleased(t, withReserve, func(t *testing.T, c *runningCluster) {
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-		httpapi.MountKV(router, c.Coordinator, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
-		list.Mount(router, c.Coordinator)
+		httpapi.MountKV(router, authz.NewStore(c.Coordinator), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20})
+		list.Mount(router, authz.NewReader(c.Coordinator))
 		query, pages := url.Values{"limit": {"2"}}, 0
 		for line := range bytes.Lines(readFile(t, filepath.Join(c.archive, "list.jsonl"))) {
 			var want map[string]any

@@ -20,6 +20,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/history"
@@ -138,8 +139,8 @@ func (b *bank) balances(at record.Version, pause time.Duration) map[string]int {
 // logged returns how many keys /log/ shows as changed at each version.
 func (b *bank) logged(since record.Version) map[record.Version]int {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	history.Mount(r, history.Options{Source: b.source()})
+	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
+	history.Mount(r, nil, b.source(), history.Options{})
 	w := httptest.NewRecorder()
 	r.ServeHTTP(w, httptest.NewRequest("GET", "/log/bank/?changed&since="+since.String(), nil))
 	keys := map[record.Version]int{}

@@ -46,7 +46,7 @@ func (c *census) put(key, value string, except ...string) {
 
 // scan returns the sums below "app/", nil if a range doesn't count, and how many ranges there were.
 func (c *census) scan() (sums map[string][2]int64, ranges int) {
-	scan := usage.NewNodes(c.View.Load,
+	scan := usage.NewNodes(c.View.Load, nil,
 		func(_ context.Context, m placement.Member, q usage.Query) (*usage.Answer, error) {
 			if !c.Nodes[m.ID].Up {
 				return nil, errors.New("it is down")

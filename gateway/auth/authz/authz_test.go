@@ -43,11 +43,10 @@ func (f fixedTable) View(context.Context) (*ownership.View, error) {
 var allButSecrets = accesstest.Rules{"": Write, "secret/": "deny", "app/secret/": "deny"}
 
 // storeWith returns a Store that has some keys, and the store behind it.
-func storeWith(t *testing.T, keys ...string) (*Store, *clustertest.Store) {
+func storeWith(t *testing.T, keys ...string) (*ConsulStore, *clustertest.Store) {
 	b := clustertest.NewStore(t)
 	b.Fill(keys...)
-	return NewStore(Backend{Get: b, List: b, Snapshots: b, PutIf: b, Replace: b, Delete: b, DeleteIf: b,
-		Change: b, Intents: b, Transactions: b}), b
+	return NewConsulStore(b), b
 }
 
 func errorOf[T any](_ T, err error) error { return err }
@@ -60,15 +59,16 @@ func firstError[T any](pages func(func(T, error) bool)) (err error) {
 }
 
 // writesOf returns the result of each kind of write.
-func writesOf(ctx context.Context, s *Store, k Key, name string) map[string]error {
+func writesOf(ctx context.Context, s *ConsulStore, k Key, name string) map[string]error {
 	rec, always := record.Record{Value: []byte("new")}, func(record.Record) bool { return true }
 	return map[string]error{
-		"Put":      errorOf(s.Put(ctx, k, rec)),
-		"PutIf":    errorOf(s.PutIf(ctx, k, rec, always)),
-		"Replace":  s.Replace(ctx, k, rec, func(record.Record) bool { return false }),
-		"Delete":   errorOf(s.Delete(ctx, k)),
-		"DeleteIf": errorOf(s.DeleteIf(ctx, k, always)),
-		"Change":   errorOf(s.Change(ctx, k, func(record.Record) *record.Record { return &rec })),
+		"Put":          errorOf(s.Put(ctx, k, rec)),
+		"PutIf":        errorOf(s.PutIf(ctx, k, rec, always)),
+		"Replace":      s.Replace(ctx, k, rec, func(record.Record) bool { return false }),
+		"DryRun.PutIf": errorOf(s.DryRun(func(_, _ record.Record) {}).PutIf(ctx, k, rec, always)),
+		"Delete":       errorOf(s.Delete(ctx, k)),
+		"DeleteIf":     errorOf(s.DeleteIf(ctx, k, always)),
+		"Change":       errorOf(s.Change(ctx, k, func(record.Record) *record.Record { return &rec })),
 		"ChangeWithIntent": errorOf(s.ChangeWithIntent(ctx, k, Intent{Checks: true},
 			func(record.Record) (*record.Record, error) { return &rec, nil })),
 		"Transact": errorOf(s.Transact(ctx, Set{name: k}, Transaction{Keys: []string{name}, MaxBytes: 1 << 10,
@@ -86,6 +86,7 @@ func TestZeroValuesOpenNothing(t *testing.T) {
 		return func(yield func([]asof.Line, error) bool) { yield([]asof.Line{{Key: "a"}}, nil) }
 	})
 	readPast := func(asof.Query) (*asof.Answer, error) { return &asof.Answer{Lines: []asof.Line{{Key: "a"}}}, nil }
+	_, _, streamErr := new(Streams).AwaitDated(ctx, Key{}, nil)
 	results := map[string]error{
 		"Key":              errorOf(Client{}.Key(ctx, Read, "a")),
 		"Keys":             errorOf(Client{}.Keys(ctx, Read, []string{"a"})),
@@ -93,7 +94,8 @@ func TestZeroValuesOpenNothing(t *testing.T) {
 		"Readable":         errorOf(Client{}.Readable(ctx, []string{"a"})),
 		"Past":             errorOf(Client{}.Past(ctx, asof.Query{}, readPast)),
 		"Get":              errorOf(s.Get(ctx, Key{}, ReadOptions{})),
-		"Await":            errorOf(s.Await(ctx, Key{}, nil)),
+		"Await":            errorOf(NewWatcher(nil, nil).Await(ctx, Key{}, nil)),
+		"AwaitDated":       streamErr,
 		"Scan":             firstError(s.Scan(Client{}, Range{}).Pages(ctx)),
 		"Whole":            errorOf(s.Whole(ctx, Prefix{})),
 		"Collect":          errorOf(s.Collect(ctx, Prefix{})),
@@ -218,7 +220,7 @@ func TestWholeFailsAtADeniedKey(t *testing.T) {
 }
 
 func TestABatchWritesNoKeyThatWasNotAuthorized(t *testing.T) {
-	s := NewStore(Backend{Create: acceptsAll{}})
+	s := NewStore(acceptsAll{})
 	writable, _ := Peer().Key(t.Context(), Write, "a")
 	forReading, _ := Peer().Key(t.Context(), Read, "b")
 	protected, _ := Peer().Key(t.Context(), Write, record.FoldersKey)
@@ -227,13 +229,13 @@ func TestABatchWritesNoKeyThatWasNotAuthorized(t *testing.T) {
 			t.Errorf("a batch of %+v: %v, want %v", k, err, want)
 		}
 		writes := []BatchWrite{{Record: record.Record{Key: k.name}}}
-		if err := NewStore(Backend{Batches: acceptsAll{}}).WriteBatch(t.Context(), Set{k.name: k}, writes)[0].Err; err != want {
+		if err := s.WriteBatch(t.Context(), Set{k.name: k}, writes)[0].Err; err != want {
 			t.Errorf("a batch of conditional writes of %+v: %v, want %v", k, err, want)
 		}
 	}
 }
 
-type acceptsAll struct{}
+type acceptsAll struct{ kv.Store }
 
 func (acceptsAll) WriteBatch(_ context.Context, writes []BatchWrite) []coordinator.BatchResult {
 	return make([]coordinator.BatchResult, len(writes))

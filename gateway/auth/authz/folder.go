@@ -13,33 +13,25 @@ import (
 
 // This file guards the folder cache. All clients share its snapshots, so each is filtered when a client reads it.
 
-// A FolderCache has the folders that clients watch or list repeatedly. *watch.Watcher implements it, and documents the
-// methods.
-type FolderCache interface {
-	Folder(ctx context.Context, spec foldercache.Spec, done func(watch.Summary) bool) (*foldercache.Snapshot, error)
-	Cached(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error)
-	Current(ctx context.Context, spec foldercache.Spec, vital bool) (*foldercache.Snapshot, error)
-}
-
 // A Folder is a snapshot of the folder cache, whose keys only a Client can get at. It must be released. The zero Folder
 // stands for one that the cache lacks.
 type Folder struct{ snapshot *foldercache.Snapshot }
 
 func folderOf(s *foldercache.Snapshot, err error) (Folder, error) { return Folder{s}, err }
 
-// AwaitFolder is FolderCache.Folder.
-func (s *Store) AwaitFolder(ctx context.Context, spec foldercache.Spec, done func(watch.Summary) bool) (Folder, error) {
-	return folderOf(s.backend.Folders.Folder(ctx, spec, done))
+// AwaitFolder is watch.Watcher.Folder.
+func (w *Watcher) AwaitFolder(ctx context.Context, spec foldercache.Spec, done func(watch.Summary) bool) (Folder, error) {
+	return folderOf(w.cache.Folder(ctx, spec, done))
 }
 
-// CachedFolder is FolderCache.Cached.
-func (s *Store) CachedFolder(ctx context.Context, spec foldercache.Spec) (Folder, error) {
-	return folderOf(s.backend.Folders.Cached(ctx, spec))
+// CachedFolder is watch.Watcher.Cached.
+func (w *Watcher) CachedFolder(ctx context.Context, spec foldercache.Spec) (Folder, error) {
+	return folderOf(w.cache.Cached(ctx, spec))
 }
 
-// CurrentFolder is FolderCache.Current.
-func (s *Store) CurrentFolder(ctx context.Context, spec foldercache.Spec, vital bool) (Folder, error) {
-	return folderOf(s.backend.Folders.Current(ctx, spec, vital))
+// CurrentFolder is watch.Watcher.Current.
+func (w *Watcher) CurrentFolder(ctx context.Context, spec foldercache.Spec, vital bool) (Folder, error) {
+	return folderOf(w.cache.Current(ctx, spec, vital))
 }
 
 // Release ends the use of f, which may be zero.

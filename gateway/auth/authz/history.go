@@ -140,7 +140,7 @@ func (c Client) Past(ctx context.Context, q asof.Query, read func(asof.Query) (*
 	if err != nil {
 		return nil, err
 	}
-	// As in Store.Whole, the result must not depend on where the client's cursor lies among denied keys.
+	// As in Reader.Whole, the result must not depend on where the client's cursor lies among denied keys.
 	dry, more := q, q.After != asof.Place{}
 	for dry.After, dry.Values, dry.Most = (asof.Place{}), false, dryRunLines; more; {
 		answer, err := p.readPast(ctx, dry, read)

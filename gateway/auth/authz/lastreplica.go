@@ -4,25 +4,24 @@ import (
 	"context"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/record"
 )
 
-// FromLastReplicas returns a Store for one request, whose reads all have ReadOptions.LastReplica. It has only Get, Scan
-// and NewFetcher, so nothing that it reads can reach a cache or a write.
-func (s *Store) FromLastReplicas(bound *coordinator.StalenessBound) *Store {
-	from := lastReplicas{s, bound}
-	return NewStore(Backend{Get: from, List: from})
+// FromLastReplicas returns a Reader for one request, whose reads all have ReadOptions.LastReplica.
+func (r *Reader) FromLastReplicas(bound *coordinator.StalenessBound) *Reader {
+	return NewReader(lastReplicas{r.from, bound})
 }
 
 type lastReplicas struct {
-	store *Store
+	from  kv.Reader
 	bound *coordinator.StalenessBound
 }
 
 // Get implements kv.Getter.
 func (l lastReplicas) Get(ctx context.Context, key string, opt ReadOptions) (record.Record, error) {
 	opt.LastReplica = l.bound
-	return l.store.backend.Get.Get(ctx, key, opt)
+	return l.from.Get(ctx, key, opt)
 }
 
 // List implements kv.Lister.
@@ -30,5 +29,5 @@ func (l lastReplicas) List(ctx context.Context, prefix, after string, limit int,
 	coordinator.Page, error,
 ) {
 	opt.LastReplica = l.bound
-	return l.store.backend.List.List(ctx, prefix, after, limit, opt)
+	return l.from.List(ctx, prefix, after, limit, opt)
 }

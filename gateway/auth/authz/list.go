@@ -71,8 +71,8 @@ func Lost(rec *record.Record) bool { return rec.Deleted && rec.Type == lostType 
 type Fetcher struct{ fetcher *kv.Fetcher }
 
 // NewFetcher returns a Fetcher that charges mem with the values that it reads.
-func (s *Store) NewFetcher(mem *limits.Account, o FetchOptions) Fetcher {
-	f := kv.NewFetcher(s.backend.Get, ReadOptions{}, mem)
+func (r *Reader) NewFetcher(mem *limits.Account, o FetchOptions) Fetcher {
+	f := kv.NewFetcher(r.from, ReadOptions{}, mem)
 	f.Copies, f.Most, f.Shed = cmp.Or(o.Copies, f.Copies), cmp.Or(o.Most, f.Most), o.Shed
 	if get := f.Get; o.IsLost != nil {
 		f.Get = func(ctx context.Context, key string) (record.Record, error) {

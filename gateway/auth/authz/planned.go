@@ -1,20 +1,12 @@
 package authz
 
-import (
-	"ringkv/gateway/core/kv"
-	"ringkv/gateway/core/overlay"
-)
+import "ringkv/gateway/core/overlay"
 
-// With returns a Store that shows the planned records of rollouts in place of the stored ones. It has only Get, Scan,
-// Whole, NewFetcher, AwaitDated and Follower.Advance, so nothing that it reads can reach a write. Without layers, it
-// returns s.
-func (s *Store) With(layers overlay.Layers) *Store {
+// With returns a Reader that shows the planned records of rollouts in place of the stored ones. Without layers, it
+// returns r.
+func (r *Reader) With(layers overlay.Layers) *Reader {
 	if len(layers) == 0 {
-		return s
+		return r
 	}
-	shown := overlay.Store{Layers: layers, Stored: struct {
-		kv.Getter
-		kv.Lister
-	}{s.backend.Get, s.backend.List}}
-	return &Store{backend: Backend{Get: shown, List: shown, Streams: s.backend.Streams}, layers: layers}
+	return NewReader(overlay.Store{Layers: layers, Stored: r.from})
 }

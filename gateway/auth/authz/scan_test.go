@@ -17,7 +17,7 @@ type scanned struct {
 }
 
 // scanAll reads all pages. With a separator, it has the nodes skip subfolders at random.
-func scanAll(t *testing.T, s *Store, c Client, names Range, random *rand.Rand) (all scanned) {
+func scanAll(t *testing.T, s *ConsulStore, c Client, names Range, random *rand.Rand) (all scanned) {
 	t.Helper()
 	scan := s.Scan(c, names)
 	scan.Limit, scan.SkipShown = 1+random.IntN(4), random.IntN(2) == 0

@@ -14,11 +14,6 @@ import (
 
 // This file reads or writes several keys at one moment.
 
-// Transactions changes several keys atomically.
-type Transactions interface {
-	Transact(ctx context.Context, t coordinator.Transaction) (record.Version, error)
-}
-
 // Transaction and Intent spare handlers the import of package coordinator.
 type (
 	Transaction = coordinator.Transaction
@@ -40,15 +35,15 @@ func (s *Store) Transact(ctx context.Context, keys Set, t Transaction) (record.V
 	if err := keys.check(t.Keys, Key.checkWrite); err != nil {
 		return record.Version{}, err
 	}
-	return s.backend.Transactions.Transact(ctx, t)
+	return s.backend.Transact(ctx, t)
 }
 
-// ErrTooManyKeys is the error of Store.Collect.
+// ErrTooManyKeys is the error of Reader.Collect.
 var ErrTooManyKeys = errors.New("the prefix has more keys than a transaction may write")
 
 // Collect returns all keys with a prefix, for a transaction.
-func (s *Store) Collect(ctx context.Context, p Prefix) (keys []Key, _ error) {
-	for list, err := range s.newWhole(p).Pages(ctx) {
+func (r *Reader) Collect(ctx context.Context, p Prefix) (keys []Key, _ error) {
+	for list, err := range r.newWhole(p).Pages(ctx) {
 		if err != nil {
 			return nil, err
 		} else if len(keys)+list.Len() > record.MaxTransactionKeys {
@@ -70,12 +65,12 @@ type Snapshot struct {
 }
 
 // Snapshot is kv.Snapshot for a client, provided that keys has the single keys of set.
-func (s *Store) Snapshot(ctx context.Context, c Client, keys Set, set kv.ReadSet, opt ReadOptions,
+func (r *Reader) Snapshot(ctx context.Context, c Client, keys Set, set kv.ReadSet, opt ReadOptions,
 	mem *limits.Account) (Snapshot, error) {
 	if err := keys.check(set.Keys, Key.checkRead); err != nil {
 		return Snapshot{}, err
 	}
-	held, err := kv.Snapshot(ctx, s.backend.Snapshots, set, opt, mem)
+	held, err := kv.Snapshot(ctx, r.from, set, opt, mem)
 	if err != nil {
 		return Snapshot{}, err
 	}

@@ -17,8 +17,8 @@ type Whole struct {
 // Whole returns a Whole once a dry run has authorized all keys, so that an operation fails before it has sent or changed
 // anything. The dry run covers the whole prefix, wherever the client wants to begin. Otherwise the client could find
 // the name of a denied key by bisection of its cursor.
-func (s *Store) Whole(ctx context.Context, p Prefix) (Whole, error) {
-	w := s.newWhole(p)
+func (r *Reader) Whole(ctx context.Context, p Prefix) (Whole, error) {
+	w := r.newWhole(p)
 	if !p.client.Unrestricted() {
 		if err := w.scan.DryRun(ctx); err != nil {
 			return Whole{}, err
@@ -27,12 +27,12 @@ func (s *Store) Whole(ctx context.Context, p Prefix) (Whole, error) {
 	return w, nil
 }
 
-func (s *Store) newWhole(p Prefix) Whole {
+func (r *Reader) newWhole(p Prefix) Whole {
 	has := IsListed
 	if p.permission == Write {
 		has = IsDeleted
 	}
-	return Whole{writable: p.permission == Write, scan: kv.Scanner{From: s.backend.List, Prefix: p.name,
+	return Whole{writable: p.permission == Write, scan: kv.Scanner{From: r.from, Prefix: p.name,
 		Omit: func(name string) bool { return !has(p.name, name) }, Check: p.check}}
 }
 

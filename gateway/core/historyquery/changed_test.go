@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/handlers/history"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -164,10 +165,9 @@ func TestNoQueryWaitsForASilentNode(t *testing.T) {
 		"changes that need a lookup": {From: then, To: record.At(at(200)), Most: 100, Filter: asof.Changed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := historyquery.Nodes{Timeout: time.Minute, Random: rand.Float64, View: func() *placement.View { return v }}
 			for _, slow := range []string{"a", "b", "c"} {
-				n.Silent = func(node string) bool { return node == slow }
-				n.Ask = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
+				c := nodeclient.Cluster{View: func() *placement.View { return v }, Silent: func(node string) bool { return node == slow }}
+				c.Past = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 					switch m.ID {
 					case slow:
 						<-ctx.Done()
@@ -177,7 +177,7 @@ func TestNoQueryWaitsForASilentNode(t *testing.T) {
 					}
 					return stub{versions: []int{50, 60}}.answer(20, q)
 				}
-				began := time.Now()
+				n, began := historyquery.New(c, time.Minute, 0), time.Now()
 				if lines, _, err := n.Changes(t.Context(), q); err != nil || len(lines) < 20 || time.Since(began) > 0 {
 					t.Errorf("%s beside %s: %d lines, %v after %v of fake time", name, slow, len(lines), err, time.Since(began))
 				}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/rand/v2"
 	"net/url"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 // Nodes is a Source that queries the nodes of the cluster. It asks just enough of them for a quorum
@@ -32,6 +34,11 @@ type Nodes struct {
 	Silent func(node string) bool
 
 	misses missLog
+}
+
+// New returns the Nodes of a cluster. A node has to set Self, too.
+func New(c nodeclient.Cluster, timeout, maxSkew time.Duration) *Nodes {
+	return &Nodes{View: c.View, Ask: c.Past, Silent: c.Silent, Timeout: timeout, MaxSkew: maxSkew, Random: rand.Float64}
 }
 
 const (

@@ -10,7 +10,8 @@ import (
 )
 
 // Wrap returns a store whose writes go through Write, for the routes that only ringkv has. The deletions of single keys
-// need no check, since they end the lock. Put is only for ringkv's own keys, which have none.
+// need no check, since they end the lock. Put is only for ringkv's own keys, which have none, and a batch writes no key
+// that has a lock.
 func (c *Checker) Wrap(store kv.Store) kv.Store { return checkedStore{store, c} }
 
 type checkedStore struct {

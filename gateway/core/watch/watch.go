@@ -60,6 +60,19 @@ type Store interface {
 	foldercache.Store
 }
 
+// A Waiter serves blocking queries: a Watcher, which documents the methods, or one that shows a rollout or a past time.
+type Waiter interface {
+	Key(ctx context.Context, key string, done func(record.Record) bool) (record.Record, error)
+	List(ctx context.Context, prefix string, done func(Summary) bool) (Summary, error)
+}
+
+// A FolderCache has the folders that clients watch or list repeatedly. Watcher implements it, and documents the methods.
+type FolderCache interface {
+	Folder(ctx context.Context, spec foldercache.Spec, done func(Summary) bool) (*foldercache.Snapshot, error)
+	Cached(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error)
+	Current(ctx context.Context, spec foldercache.Spec, vital bool) (*foldercache.Snapshot, error)
+}
+
 // Options configure a Watcher.
 type Options struct {
 	Store Store

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
@@ -21,6 +22,7 @@ var first = record.Version{HLC: 1, Writer: 1}
 
 // A store has app/a and app/b, and notes what is written.
 type store struct {
+	source
 	written []string
 	err     error
 	decides bool // the transaction would have a decision
@@ -44,7 +46,7 @@ func (s *store) Transact(_ context.Context, t coordinator.Transaction) (record.V
 }
 
 // A source is the keys that requests only check: src/a has a value, and all others have none.
-type source struct{ kv.Reader }
+type source struct{ kv.Store }
 
 func (source) Get(_ context.Context, key string, _ coordinator.ReadOptions) (record.Record, error) {
 	if key != "src/a" {
@@ -117,9 +119,9 @@ func TestApply(t *testing.T) {
 	} {
 		s := &store{err: tt.err}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
+		httpapi.MountKV(router, authz.NewStore(nil), httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
 		router.Owners = pinstest.Pinned("locks/a")
-		Mount(router, Options{Store: s, Reader: source{}})
+		Mount(router, authz.NewStore(s), nil)
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/"+tt.path,
 			strings.NewReader(`{"keys":[`+versions.Replace(tt.keys)+"]}")))

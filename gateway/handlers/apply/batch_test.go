@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
@@ -17,7 +18,10 @@ import (
 )
 
 // A batchStore notes the writes of batches. Those of three keys fail.
-type batchStore struct{ written []string }
+type batchStore struct {
+	source  // has no Transact, since a batch is no transaction
+	written []string
+}
 
 func (s *batchStore) WriteBatch(_ context.Context, writes []coordinator.BatchWrite) (results []coordinator.BatchResult) {
 	errs := map[string]error{
@@ -66,9 +70,9 @@ func TestBatch(t *testing.T) {
 	} {
 		s := &batchStore{}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-		httpapi.MountKV(router, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 4 << 20})
+		httpapi.MountKV(router, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 4 << 20})
 		router.Owners = pinstest.Pinned("locks/a")
-		Mount(router, Options{Batches: s, Reader: source{}}) // without a Store, since a batch is no transaction
+		Mount(router, authz.NewStore(s), nil)
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/?batch"+tt.query,
 			strings.NewReader(`{"keys":[`+versions.Replace(tt.keys)+"]}")))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 )
@@ -22,7 +23,8 @@ import (
 // A world is a gateway's Notes, with a store and a Consul in memory.
 type world struct {
 	*Notes
-	stop func()
+	kv.Store // nil: notes need only Get and Put
+	stop     func()
 
 	mu                    sync.Mutex // guards what follows
 	records               map[string]record.Record

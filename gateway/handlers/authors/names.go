@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -21,22 +22,18 @@ const (
 	entrySize = 64 // bytes of a cached number, besides its note
 )
 
-// A Reader reads notes with the gateway's own rights. *coordinator.Coordinator implements it.
-type Reader interface {
-	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
-}
-
 func keyOf(number uint64) string { return fmt.Sprintf("%s%016x", record.WritersPrefix, number) }
 
 // Names are the notes that one log has looked up. It is not safe for concurrent use.
 type Names struct {
-	from   Reader            // nil if nothing is looked up, or no longer
+	from   kv.Getter         // nil if nothing is looked up, or no longer
 	cached map[uint64]string // JSON; empty if the number has no note, or it couldn't be read
 	size   int
 }
 
-// NewNames returns Names that has looked up nothing yet. With a nil Reader, it knows nobody.
-func NewNames(from Reader) *Names { return &Names{from: from, cached: map[uint64]string{}} }
+// NewNames returns Names that has looked up nothing yet. from reads notes with the gateway's own rights. If it is nil,
+// nobody is known.
+func NewNames(from kv.Getter) *Names { return &Names{from: from, cached: map[uint64]string{}} }
 
 // Load looks up the numbers that it hasn't yet. A log is more use without names than not at all, so
 // errors only leave names out, and after a timeout there are no more lookups.

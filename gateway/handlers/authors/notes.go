@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
@@ -39,15 +40,9 @@ const (
 	flushTimeout = time.Second // for the notes that wait at shutdown
 )
 
-// A Store keeps the notes. *coordinator.Coordinator implements it, and documents the methods.
-type Store interface {
-	Reader
-	Put(ctx context.Context, rec record.Record) (record.Version, error)
-}
-
 // Options are the dependencies of Notes.
 type Options struct {
-	Store Store
+	Store kv.Store // keeps the notes
 	// Describe is access.Control.Describe.
 	Describe func(ctx context.Context, token string) (accessor, description string, err error)
 	Gateway  string      // the gateway's ID

@@ -13,39 +13,20 @@
 package backup
 
 import (
-	"context"
 	"net/http"
 	"time"
 
 	"ringkv/gateway/auth/authz"
-	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/core/kv"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
-	"ringkv/hashring/protocol/record"
-	"ringkv/hashring/protocol/usage"
 )
 
-// A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
-type Store interface {
-	Reader
-	kv.Creator
-	Replace(ctx context.Context, rec record.Record, keep func(present record.Record) bool) (record.Version, error)
-	PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (
-		record.Version, error)
-}
-
-// A Reader is the part of a Store that an export needs. Its pages may exceed their limit.
-type Reader interface {
-	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
-	List(ctx context.Context, prefix, after string, limit int,
-		opt coordinator.ReadOptions) (coordinator.Page, error)
-}
-
 type server struct {
-	router *httpapi.Router
-	keys   *authz.Store
-	values *httpapi.Values
+	router   *httpapi.Router
+	keys     *authz.Reader
+	importer authz.Importer
+	sums     authz.Sums
+	values   *httpapi.Values
 
 	exporting, importing *limits.Queue
 
@@ -60,23 +41,23 @@ const (
 )
 
 // Mount adds the routes to r. The routes of /kv/ must be mounted first: all share their limits.
-// With sums, the nodes add up the sizes for /du. If it is nil, /du reads the values.
-func Mount(r *httpapi.Router, store Store, sums *usage.Nodes) {
-	s := mountExport(r, authz.Backend{Get: store, List: store, PutIf: store, Create: store, Replace: store, Usage: sums})
+// With sums, the nodes add up the sizes for /du. If it is zero, /du reads the values.
+func Mount(r *httpapi.Router, store *authz.Store, sums authz.Sums) {
+	s := mountExport(r, store.Reader)
+	s.importer, s.sums = store, sums
 	s.importing = r.Limits.Declare("imports", maxImports, "import requests at a time", "run fewer imports at once").
 		Queue(maxImports, maxWait, "too many imports are under way here: try again in a moment")
 	r.Handle(http.MethodPost, "/import", s.serveImport)
-	r.Handle(http.MethodPost, "/import/dry-run", s.dryRunOf(store))
+	r.Handle(http.MethodPost, "/import/dry-run", s.serveDryRun)
 	r.Handle(http.MethodGet, "/du", keptAlive(s.sizes))
 }
 
-// MountExport adds only /export. It is for a subrouter, such as that of point-in-time reads.
-func MountExport(r *httpapi.Router, source Reader) {
-	mountExport(r, authz.Backend{Get: source, List: source})
-}
+// MountExport adds only /export. It is for a subrouter, such as that of point-in-time reads. The pages of
+// keys may exceed their limit.
+func MountExport(r *httpapi.Router, keys *authz.Reader) { mountExport(r, keys) }
 
-func mountExport(r *httpapi.Router, keys authz.Backend) *server {
-	s := &server{router: r, keys: authz.NewStore(keys), values: r.Values(),
+func mountExport(r *httpapi.Router, keys *authz.Reader) *server {
+	s := &server{router: r, keys: keys, values: r.Values(),
 		exporting: r.Limits.Declare("exports", maxExports, "exports at a time",
 			"spread them over time, or over more gateways").
 			Queue(maxExports, maxWait, "too many exports are under way here: try again in a moment")}

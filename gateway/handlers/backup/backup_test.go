@@ -19,7 +19,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
@@ -28,8 +30,6 @@ import (
 	"ringkv/hashring/protocol/usage"
 	"ringkv/integration/harness/clustertest"
 )
-
-var _ Store = (*coordinator.Coordinator)(nil)
 
 func newStore(t *testing.T, records ...record.Record) *clustertest.Store {
 	s := clustertest.NewStore(t)
@@ -48,13 +48,13 @@ func numbered(format string, n int, rec record.Record) (records []record.Record)
 
 // newRouter serves f with values of up to 1 MB. Keys below locks/ are in Consul.
 // The test has to reach the named limits.
-func newRouter(t *testing.T, f Store, reached ...string) http.Handler {
+func newRouter(t *testing.T, f kv.Store, reached ...string) http.Handler {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)
-	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
+	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
 	r.Owners = pinstest.Pinned("locks/")
-	Mount(r, f, nil)
+	Mount(r, authz.NewStore(f), authz.Sums{})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	t.Cleanup(func() {
 		if _, text := serve(r, "GET /metrics", ""); !strings.Contains(text, "inflight_bytes 0\n") {

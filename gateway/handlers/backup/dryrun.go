@@ -1,59 +1,26 @@
 package backup
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"sync"
 
-	"ringkv/gateway/auth/authz"
-	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/formats/capacity"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
 
-// dryRunOf returns the handler of imports that decide and count as those of s do, and store nothing.
-func (s *server) dryRunOf(store Store) httpapi.Handler {
-	return func(w http.ResponseWriter, r *http.Request) error {
-		dry, countsNeed := *s, false
-		if err := httpapi.ParseFlag(r.URL.Query(), "need", &countsNeed); err != nil {
-			return err
-		}
-		if countsNeed {
-			dry.need = &needCounter{sum: capacity.Need{}, history: capacity.HistoryNeed{}}
-		}
-		keys := rehearsal{store, dry.need}
-		dry.keys = authz.NewStore(authz.Backend{Get: keys, PutIf: keys, Replace: keys})
-		return dry.serveImport(w, r)
+// serveDryRun serves an import that decides and counts as any other, and stores nothing.
+func (s *server) serveDryRun(w http.ResponseWriter, r *http.Request) error {
+	dry, countsNeed := *s, false
+	if err := httpapi.ParseFlag(r.URL.Query(), "need", &countsNeed); err != nil {
+		return err
 	}
-}
-
-// A rehearsal stands in for the Store in a dry run. It has only the store's reads, so it can't write. Its PutIf and
-// Replace check their conditions, and count the room that they would take.
-type rehearsal struct {
-	Reader
-	need *needCounter
-}
-
-func (r rehearsal) PutIf(ctx context.Context, rec record.Record, holds coordinator.Condition) (record.Version, error) {
-	present, err := r.Get(ctx, rec.Key, coordinator.ReadOptions{})
-	if err == nil && !holds(present) {
-		err = coordinator.ErrPreconditionFailed
+	if countsNeed {
+		dry.need = &needCounter{sum: capacity.Need{}, history: capacity.HistoryNeed{}}
 	}
-	if err == nil {
-		r.need.add(present, rec)
-	}
-	return record.Version{}, err
-}
-
-func (r rehearsal) Replace(ctx context.Context, rec record.Record, keep func(record.Record) bool) (record.Version, error) {
-	v, err := r.PutIf(ctx, rec, func(present record.Record) bool { return !keep(present) })
-	if errors.Is(err, coordinator.ErrPreconditionFailed) {
-		err = nil
-	}
-	return v, err
+	dry.importer = s.keys.DryRun(dry.need.add)
+	return dry.serveImport(w, r)
 }
 
 // A needCounter adds up the room that an import would take. A nil needCounter counts nothing.

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
 
 // A lateStore takes 25 seconds for a list, and then fails with err, if that is set.
 type lateStore struct {
-	Store
+	kv.Store
 	err error
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
@@ -48,9 +49,9 @@ func TestAnImportEndsNoLock(t *testing.T) {
 	} {
 		for _, narrow := range []bool{false, true} {
 			f := lockedStore(t)
-			var store Store = f
+			var store kv.Store = f
 			if narrow {
-				store = struct{ Store }{f} // as released, without Replace
+				store = struct{ kv.Store }{f}
 			}
 			_, text := serve(newRouter(t, store), "POST /import?"+tt.query, lines)
 			if held := f.Held("held"); !strings.Contains(text, tt.want) || held.Holder() != "s" ||

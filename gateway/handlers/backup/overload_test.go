@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
@@ -115,8 +116,8 @@ func TestAnImportEndsWhenItsClientHasGone(t *testing.T) {
 func slowRouter(f *clustertest.Store) *httpapi.Router {
 	f.Before(func(clustertest.Op, string) error { time.Sleep(10 * time.Millisecond); return nil })
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 512 << 10, MaxInflight: 17 << 16})
-	Mount(r, f, nil)
+	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 512 << 10, MaxInflight: 17 << 16})
+	Mount(r, authz.NewStore(f), authz.Sums{})
 	return r
 }
 

@@ -39,7 +39,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 	}
 	e.keys = e.keys.Sizes()
 	t := &totals{w: w, out: json.NewEncoder(w), own: usage.Folder{Name: e.prefix.Name()}, lastKeepAlive: time.Now()}
-	if sums := s.keys.Sums(e.prefix); sums != nil && e.canUseSums() {
+	if sums := s.sums.Scan(e.prefix); sums != nil && e.canUseSums() {
 		err = e.sum(r.Context(), sums, t)
 	} else {
 		err = e.eachRecord(r.Context(), t.addRecord)

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -61,8 +62,8 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 		return a, spoil(q, a)
 	}
 	h := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(h, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
-	Mount(h, f, usage.NewNodes(func() *placement.View { return view }, node))
+	httpapi.MountKV(h, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
+	Mount(h, authz.NewStore(f), authz.NewSums(usage.NewNodes(func() *placement.View { return view }, nil, node)))
 	const request = "GET /du?prefix=app/&after=app/00-5"
 	_, want := serve(newRouter(t, f), request, "")
 	all := reads.Load()

@@ -39,17 +39,9 @@ const (
 	plansPrefix = record.PlansPrefix
 )
 
-// A Store reads and writes keys. *coordinator.Coordinator implements it, and documents the methods.
-type Store interface {
-	kv.Reader
-	Put(ctx context.Context, rec record.Record) (record.Version, error)
-	Change(ctx context.Context, key string,
-		f func(held record.Record) *record.Record) (before, after record.Record, err error)
-}
-
 // A Server has one gateway's copy of the running rollouts. It is safe for concurrent use.
 type Server struct {
-	store   Store
+	store   kv.Coordinator
 	watcher *watch.Watcher
 	now     func() time.Time
 	used    chan struct{}      // wakes Run at the first read below /as/
@@ -81,7 +73,7 @@ type running struct {
 }
 
 // New returns a Server, which needs Mount, Wrap and Run. now is the clock of the leases.
-func New(store Store, watcher *watch.Watcher, now func() time.Time) *Server {
+func New(store kv.Coordinator, watcher *watch.Watcher, now func() time.Time) *Server {
 	return &Server{store: store, watcher: watcher, now: now, used: make(chan struct{}, 1), views: map[*View]struct{}{},
 		noted: make(chan struct{}, 1), refreshing: make(chan struct{}, 1)}
 }

@@ -69,7 +69,7 @@ func (s *Server) stripMachine(r *http.Request) *http.Request {
 }
 
 // storeFor is httpapi.Router.AsMachine.
-func (h handlers) storeFor(r *http.Request, stored *authz.Store, read httpapi.Read) (*authz.Store, error) {
+func (h handlers) storeFor(r *http.Request, stored *authz.Reader, read httpapi.Read) (*authz.Reader, error) {
 	machine := MachineOf(r.Context())
 	if machine == nil {
 		return stored, nil
@@ -107,8 +107,9 @@ func (m *Machine) Path() string {
 type View struct {
 	// Layers are the changes that have reached the machine, and overlap what is read.
 	Layers overlay.Layers
-	// Store shows them to Consul's API. It is nil if there are none.
-	Store *authz.Store
+	// Reader and Watcher show them to Consul's API. Both are nil if there are none.
+	Reader  *authz.Reader
+	Watcher *authz.Watcher
 	// Outdated is done when a blocking query has to return as if its time were up. The client's next query then gets
 	// another View.
 	Outdated context.Context
@@ -134,7 +135,7 @@ func (m *Machine) Read(ctx context.Context, name string, isPrefix bool) (*View, 
 	if len(v.Layers) > 0 {
 		store := overlay.Store{Layers: v.Layers, Stored: s.store}
 		watcher := overlay.Watcher{Store: store, Stored: s.watcher}
-		v.Store = authz.NewStore(authz.Backend{Get: store, List: store, Await: watcher, Folders: watcher})
+		v.Reader, v.Watcher = authz.NewReader(store), authz.NewWatcher(watcher, watcher)
 	}
 	return v, nil
 }

@@ -49,7 +49,7 @@ func (anyAuthor) Writes(record.Version) {}
 
 func TestTheEndOfASessionIsNotTheNextHoldersChange(t *testing.T) {
 	l := &authorLog{Store: clustertest.NewStore(t)}
-	h := newRouter(t, l.Store, Options{Store: l, Sessions: l})
+	h := newRouterOn(t, l.Store, l, Options{Sessions: l})
 	l.Seed(record.Record{Key: "k", Lock: &record.Lock{Session: "ended", Index: 1}})
 	ctx := context.WithValue(t.Context(), record.AuthorKey{}, anyAuthor{})
 	w := httptest.NewRecorder()
@@ -61,7 +61,7 @@ func TestTheEndOfASessionIsNotTheNextHoldersChange(t *testing.T) {
 
 func TestTheEndOfASessionIsNotAWritersChange(t *testing.T) {
 	l := &authorLog{Store: clustertest.NewStore(t)}
-	h := newRouter(t, l.Store, Options{Store: l, Sessions: l})
+	h := newRouterOn(t, l.Store, l, Options{Sessions: l})
 	l.Seed(record.Record{Key: "k", Lock: &record.Lock{Session: "ended", Delete: true}})
 	ctx := context.WithValue(t.Context(), record.AuthorKey{}, anyAuthor{})
 	w := httptest.NewRecorder()

@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -29,7 +31,7 @@ func (w *forgetful) SetWriteDeadline(time.Time) error { return nil }
 
 // BenchmarkGet is what a read costs besides the coordinator.
 func BenchmarkGet(b *testing.B) {
-	h := newRouter(b, clustertest.NewStore(b), Options{Store: newCluster(0, 100, 0)})
+	h := newRouterOn(b, clustertest.NewStore(b), newCluster(0, 100, 0), Options{})
 	for _, query := range []string{"", "?raw"} {
 		b.Run("query"+query, func(b *testing.B) {
 			r := httptest.NewRequest("GET", "/v1/kv/k"+query, nil)
@@ -49,10 +51,10 @@ func BenchmarkGet(b *testing.B) {
 // A cluster is a fake Store, since the benchmarks leave out the coordinator. It has n keys with a value
 // each, which comes with a list if it is small.
 type cluster struct {
-	Store   // nil: nothing is written
-	keys    []coordinator.Listed
-	value   []byte
-	latency time.Duration // of a Get
+	kv.Coordinator // nil: nothing is written
+	keys           []coordinator.Listed
+	value          []byte
+	latency        time.Duration // of a Get
 }
 
 func newCluster(n, size int, latency time.Duration) *cluster {
@@ -94,7 +96,7 @@ func BenchmarkList(b *testing.B) {
 		b.Run(fmt.Sprint("size=", size), func(b *testing.B) {
 			c := newCluster(5000, size, time.Millisecond/2)
 			r := newRouter(b, clustertest.NewStore(b), Options{})
-			s := newServer(r, Options{Store: c})
+			s := newServer(r, authz.NewReader(c), authz.NewWatcher(nil, nil), Options{})
 			r.Get("/list", func(w http.ResponseWriter, req *http.Request) error {
 				return s.list(w, req, &query{Values: req.URL.Query(), header: req.Header})
 			})

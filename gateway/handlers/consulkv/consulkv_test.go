@@ -16,7 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
@@ -27,35 +29,34 @@ import (
 	"ringkv/integration/harness/kvtest"
 )
 
-var (
-	_ Store   = (*coordinator.Coordinator)(nil)
-	_ Watcher = (*watch.Watcher)(nil)
-)
-
 // A config has the settings of a gateway that aren't in Options. Zero fields mean those of a small one.
 type config struct {
 	httpapi.Limits
+	store      kv.Coordinator // stands in for the store in all but watches and /kv/
 	cacheBytes int64
 	reached    *limits.Set // gets the limits that are reached
 }
 
-// newRouter returns the routes over s, with those of /kv/. Options.Store, if it is set, stands in for s in
-// all but watches and /kv/.
+// newRouter returns the routes over s, with those of /kv/.
 func newRouter(t testing.TB, s *clustertest.Store, o Options) *httpapi.Router {
 	return newRouterWith(t, s, o, config{})
+}
+
+// newRouterOn is newRouter with a stand-in for s: see config.store.
+func newRouterOn(t testing.TB, s *clustertest.Store, standIn kv.Coordinator, o Options) *httpapi.Router {
+	return newRouterWith(t, s, o, config{store: standIn})
 }
 
 func newRouterWith(t testing.TB, s *clustertest.Store, o Options, c config) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	r.Limits = c.reached
-	httpapi.MountKV(r, s,
+	httpapi.MountKV(r, authz.NewStore(s),
 		httpapi.Limits{MaxValue: cmp.Or(c.MaxValue, 1<<20), MaxInflight: cmp.Or(c.MaxInflight, 64<<20)})
-	o.Store = cmp.Or(o.Store, Store(s))
-	o.Watcher = newWatcher(t, s, c.cacheBytes)
+	watcher := newWatcher(t, s, c.cacheBytes)
 	if o.Datacenter == nil {
 		o.Datacenter = func() string { return "dc1" }
 	}
-	Mount(r, o)
+	Mount(r, authz.NewConsulStore(cmp.Or(c.store, kv.Coordinator(s))), authz.NewWatcher(watcher, watcher), o)
 	return r
 }
 

@@ -31,9 +31,7 @@ const (
 
 // A historyAllowance is a token bucket for bytes of history. It is safe for concurrent use. A nil one has no limit.
 type historyAllowance struct {
-	view   func() *placement.View
-	ask    func(context.Context, placement.Member, time.Time) (asof.Capacity, error)
-	silent func(node string) bool // may be nil
+	nodes nodeclient.Cluster
 
 	turn     chan struct{} // held while the nodes are asked; guards the rest
 	size     float64       // the bucket's capacity, by the nodes' last responses
@@ -42,11 +40,11 @@ type historyAllowance struct {
 	refilled time.Time
 }
 
-func newHistoryAllowance(o Options) *historyAllowance {
-	if o.Capacity == nil || o.View == nil {
+func newHistoryAllowance(nodes nodeclient.Cluster) *historyAllowance {
+	if nodes.Capacity == nil {
 		return nil
 	}
-	return &historyAllowance{view: o.View, ask: o.Capacity, silent: o.Silent, turn: make(chan struct{}, 1)}
+	return &historyAllowance{nodes: nodes, turn: make(chan struct{}, 1)}
 }
 
 // spend takes so many bytes, and reports whether they were left.
@@ -87,17 +85,19 @@ func (a *historyAllowance) check(ctx context.Context, bytes int64, spends bool) 
 
 // smallestCapacity returns the least usableCapacity of the nodes that respond, or zero if none does.
 func (a *historyAllowance) smallestCapacity(ctx context.Context) int64 {
-	view := a.view()
+	view := a.nodes.View()
 	if view == nil {
 		return 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, capacityTimeout)
 	defer cancel()
 	nodes := slices.DeleteFunc(slices.Clone(view.Members()),
-		func(m placement.Member) bool { return a.silent != nil && a.silent(m.ID) })
+		func(m placement.Member) bool { return a.nodes.IsSilent(m.ID) })
 	since := time.Now().Add(-recentPeriod)
 	capacities := nodeclient.AskAll(ctx, nodes,
-		func(ctx context.Context, m placement.Member) (asof.Capacity, error) { return a.ask(ctx, m, since) })
+		func(ctx context.Context, m placement.Member) (asof.Capacity, error) {
+			return a.nodes.Capacity(ctx, m, since)
+		})
 	if len(capacities) == 0 {
 		return 0
 	}

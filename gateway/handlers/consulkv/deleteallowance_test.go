@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -23,10 +24,10 @@ func historyFor(deletions int64) asof.Capacity {
 }
 
 func (s *spiedStore) withCapacity(of func(ctx context.Context, node string) (asof.Capacity, error)) Options {
-	return Options{View: s.Cluster.View,
+	return Options{Nodes: nodeclient.Cluster{View: s.Cluster.View,
 		Capacity: func(ctx context.Context, m placement.Member, _ time.Time) (asof.Capacity, error) {
 			return of(ctx, m.ID)
-		}}
+		}}}
 }
 
 func TestAScriptThatDeletesManyFoldersSpendsLittleHistory(t *testing.T) {
@@ -94,7 +95,7 @@ func TestTheNodeWithTheLeastHistoryDecides(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := newHistoryAllowance(Options{View: view,
+				a := newHistoryAllowance(nodeclient.Cluster{View: view,
 					Capacity: func(ctx context.Context, m placement.Member, _ time.Time) (asof.Capacity, error) {
 						switch {
 						case strings.Contains(tt.hung, m.ID):

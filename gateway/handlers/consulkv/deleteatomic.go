@@ -78,7 +78,7 @@ func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, listed
 	// Only the deletion key by key waits out a stall of the nodes, or the client would wait twice.
 	ctx, cancel := context.WithTimeout(coordinator.WithStallTimeout(ctx, 0), atomicTimeout)
 	defer cancel()
-	if s.nodes.FullDisks() > 0 {
+	if s.store.FullDisks() > 0 {
 		return errNotAtomic
 	}
 	var leastCost int64

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
@@ -69,8 +70,7 @@ func (s *spiedStore) List(ctx context.Context, prefix, after string, limit int, 
 
 // router returns the routes over s.
 func (s *spiedStore) router(t *testing.T, o Options) *httpapi.Router {
-	o.Store = s
-	return newRouter(t, s.Store, o)
+	return newRouterOn(t, s.Store, s, o)
 }
 
 // expectDeleted deletes the folder f/. That must succeed, and leave only these keys in the store.
@@ -166,7 +166,7 @@ func TestASmallFolderIsDeletedKeyByKeyIfItsTransactionCannotRun(t *testing.T) {
 		"no quorum":         {1, fails(&coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true})},
 		"an undecided loss": {1, fails(&coordinator.Error{Err: coordinator.ErrOutcomeUnknown})},
 		"a small -max-value": {1, func(t *testing.T, s *spiedStore) http.Handler {
-			return newRouterWith(t, s.Store, Options{Store: s}, config{Limits: httpapi.Limits{MaxValue: 10}})
+			return newRouterWith(t, s.Store, Options{}, config{store: s, Limits: httpapi.Limits{MaxValue: 10}})
 		}},
 		"no memory": {1, func(t *testing.T, s *spiedStore) http.Handler {
 			r := s.router(t, Options{})
@@ -298,7 +298,8 @@ func TestAtomicDeletionsShareTheBoundOfSingleOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpiedStore(t, "f/a", "f/b")
 		r := s.router(t, Options{})
-		server := newServer(r, Options{Store: s})
+		server := newServer(r, authz.NewReader(s), authz.NewWatcher(nil, nil), Options{})
+		server.enableWrites(authz.NewConsulStore(s))
 		s.transact = func(ctx context.Context, txn coordinator.Transaction) (record.Version, error) {
 			if server.deleting.TryAcquire(maxDeletes) {
 				t.Error("the transaction holds no permits")

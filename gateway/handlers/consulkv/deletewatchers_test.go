@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/handlers/stream"
@@ -39,8 +41,8 @@ func TestNobodySeesAPartOfASmallFolder(t *testing.T) {
 		for i := range keys {
 			reader.Fill(fmt.Sprint("f/", i))
 		}
-		r := consulkv.NewTestRouter(t, reader, consulkv.Options{})
-		stream.Mount(r, stream.Options{Watcher: consulkv.NewTestWatcher(t, reader, 0)})
+		r := consulkv.NewTestRouter(t, reader, reader, consulkv.Options{})
+		stream.Mount(r, authz.NewStreams(consulkv.NewTestWatcher(t, reader, 0), cdc.Source{}), nil, stream.Options{})
 		c := consulkv.NewPipeClient(t, r)
 		isEmpty := func(who string, seen int) bool {
 			if seen != 0 && seen != keys {
@@ -84,7 +86,7 @@ func TestNobodySeesAPartOfASmallFolder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, other := httptest.NewRecorder(), consulkv.NewTestRouter(t, reader, consulkv.Options{Store: writer})
+		w, other := httptest.NewRecorder(), consulkv.NewTestRouter(t, reader, writer, consulkv.Options{})
 		other.ServeHTTP(w, httptest.NewRequest("DELETE", "/v1/kv/f/?recurse", nil))
 		if w.Code != 200 {
 			t.Errorf("DELETE = %d %s", w.Code, w.Body)

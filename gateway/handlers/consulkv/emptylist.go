@@ -54,7 +54,7 @@ func isLate(index uint64, now time.Time) bool {
 // planEmptyList sets the index that a list gets if it is empty, and shortens the wait of a late query. Call the result
 // after the response.
 func (s *server) planEmptyList(w http.ResponseWriter, r *http.Request, q *query) (answered func()) {
-	if !q.prefix || r.Method != http.MethodGet || s.ReadOnly != "" { // no change in the past can be seen late
+	if !q.prefix || r.Method != http.MethodGet || s.readOnly != "" { // no change in the past can be seen late
 		return func() {}
 	}
 	now := s.router.Now()

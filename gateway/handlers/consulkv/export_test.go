@@ -4,7 +4,7 @@ import "strings"
 
 // These fixtures are for tests that need package stream, which imports this one.
 var (
-	NewTestRouter  = newRouter
+	NewTestRouter  = newRouterOn
 	NewTestWatcher = newWatcher
 	NewPipeClient  = newPipeClient
 )

@@ -64,11 +64,11 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 // another one.
 func (s *server) read(r *http.Request, q *query, key authz.Key) (rec record.Record, err error) {
 	if waited := q.waitFor(r, func(ctx context.Context) {
-		rec, err = s.storeFor(q).Await(ctx, key, func(r record.Record) bool {
+		rec, err = s.watcherFor(q).Await(ctx, key, func(r record.Record) bool {
 			return q.keyIndex(r) != q.index
 		})
 	}); !waited {
-		return s.storeFor(q).Get(r.Context(), key, consistent)
+		return s.readerFor(q).Get(r.Context(), key, consistent)
 	}
 	if seen := q.keyIndex(rec); err == nil && seen != q.index && keyIndex(q.index, rec) < q.index {
 		q.wait = min(q.wait, consulapi.ForeignPause) // the index is of another key
@@ -76,7 +76,7 @@ func (s *server) read(r *http.Request, q *query, key authz.Key) (rec record.Reco
 			q.wait = min(q.wait, consulapi.ForeignPause/4)
 		}
 		q.waitFor(r, func(ctx context.Context) {
-			rec, err = s.storeFor(q).Await(ctx, key, func(r record.Record) bool { return q.keyIndex(r) != seen })
+			rec, err = s.watcherFor(q).Await(ctx, key, func(r record.Record) bool { return q.keyIndex(r) != seen })
 		})
 	}
 	if err == nil && rec.LockIndex() > 0 && rec.Holder() == "" && !rec.Delayed(s.router.Now()) {

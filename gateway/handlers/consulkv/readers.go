@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/monitor/readers"
 )
@@ -27,14 +28,14 @@ func (s *server) trackReader(w http.ResponseWriter, r *http.Request, q *query) f
 }
 
 // IsNewest reports whether a reader has what its key, or the list of its prefix, holds now.
-func (o *Options) IsNewest(ctx context.Context, r readers.Reader) (is bool, err error) {
+func IsNewest(ctx context.Context, store kv.Getter, waiter watch.Waiter, r readers.Reader) (is bool, err error) {
 	if r.Prefix {
-		_, err = o.Watcher.List(ctx, r.Key, func(l watch.Summary) bool {
+		_, err = waiter.List(ctx, r.Key, func(l watch.Summary) bool {
 			is = ListIndex(r.Index, l) == r.Index
 			return true
 		})
 		return is, err
 	}
-	rec, err := o.Store.Get(ctx, r.Key, consistent)
+	rec, err := store.Get(ctx, r.Key, consistent)
 	return machineKeyIndex(r.Index, rec, false) == r.Index, err
 }

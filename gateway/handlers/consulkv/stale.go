@@ -74,7 +74,7 @@ func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, or
 		err = s.get(w, r, &q)
 	} else if err = s.checkList(w, r, &q); err == nil {
 		// The same keys count for the index as in list.
-		firstOnly := q.separator() != "" && (s.hasCache || q.index == 0) && !q.seesRollout()
+		firstOnly := q.separator() != "" && (s.watcher.HasCache() || q.index == 0) && !q.seesRollout()
 		err = s.newLister(r, &q, firstOnly, authz.Folder{}).stream(w)
 	}
 	if _, stale := q.bound.Age(); stale {
@@ -87,16 +87,24 @@ func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, or
 	return err
 }
 
-// storeFor returns the store from which a request reads.
-func (s *server) storeFor(q *query) *authz.Store {
-	store := s.store
+// readerFor returns the keys from which a request reads.
+func (s *server) readerFor(q *query) *authz.Reader {
+	reader := s.reader
 	if q.seesRollout() {
-		store = q.view.Store
+		reader = q.view.Reader
 	}
 	if q.bound == nil {
-		return store
+		return reader
 	}
-	return store.FromLastReplicas(q.bound)
+	return reader.FromLastReplicas(q.bound)
+}
+
+// watcherFor returns the Watcher of a request. A read from last replicas uses none.
+func (s *server) watcherFor(q *query) *authz.Watcher {
+	if q.seesRollout() {
+		return q.view.Watcher
+	}
+	return s.watcher
 }
 
 const staleHeader = "Ringkv-Stale"

@@ -24,7 +24,7 @@ func (s *server) snapshot(ctx context.Context, t *transaction, set kv.ReadSet, o
 ) {
 	// Under an intent it doesn't queue: those that are admitted may all be waiting for that intent.
 	if reads := set.Reads(); reads > 1 && !opt.UnderIntent {
-		if err := s.nodes.AcquireThroughStall(ctx, s.snapshots, reads); err != nil {
+		if err := s.store.AcquireThroughStall(ctx, s.snapshots, reads); err != nil {
 			return held, err
 		}
 		defer s.snapshots.Release(reads)

@@ -316,7 +316,7 @@ func TestReadersAreKnown(t *testing.T) {
 		o := Options{Readers: new(readers.Readers)}
 		f := clustertest.NewStore(t)
 		c := newPipeClient(t, newRouter(t, f, o))
-		o.Store, o.Watcher = f, newWatcher(t, f, 0)
+		watcher := newWatcher(t, f, 0)
 		c.do("PUT", "x/a", "1")
 		var waiting sync.WaitGroup
 		for _, path := range []string{"x/a?", "x/?keys&", "x/?recurse&", "x/b?"} {
@@ -329,7 +329,7 @@ func TestReadersAreKnown(t *testing.T) {
 			synctest.Wait()
 			found, have := o.Readers.Of("x/a"), 0
 			for _, r := range found {
-				is, err := o.IsNewest(t.Context(), r)
+				is, err := IsNewest(t.Context(), f, watcher, r)
 				if err != nil {
 					t.Error(err)
 				}

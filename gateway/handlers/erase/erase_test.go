@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -29,6 +30,8 @@ const (
 
 // A cluster fakes the dependencies of an erasure. All nodes but oddNode report that they have nothing.
 type cluster struct {
+	kv.Coordinator // nil: an erasure calls only the methods below
+
 	view *placement.View
 
 	held      record.Record // the key's record
@@ -106,7 +109,10 @@ func (c *cluster) Change(ctx context.Context, _ string, f func(record.Record) *r
 	return before, c.held, ctx.Err()
 }
 
-func (c *cluster) Changes(_ context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
+// A clusterHistory is the historyquery.Source of a cluster.
+type clusterHistory struct{ *cluster }
+
+func (c clusterHistory) Changes(_ context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 	if c.historyErr == nil && (c.since.IsZero() || record.At(c.since).After(q.From)) {
 		return nil, nil, &asof.TooOld{Since: c.since}
 	}
@@ -114,17 +120,18 @@ func (c *cluster) Changes(_ context.Context, q asof.Query) ([]asof.Line, *asof.P
 }
 
 func (c *cluster) erase(ctx context.Context) (erasure.Found, string) {
-	run := &erasureRun{Options: Options{Store: c, History: c, DeleteOldCopy: c.deleteOldCopy, Log: slog.New(slog.DiscardHandler),
-		View:       func() *placement.View { return c.view },
+	run := &erasureRun{Options: Options{Store: c, History: clusterHistory{c}, DeleteOldCopy: c.deleteOldCopy,
+		Log:        slog.New(slog.DiscardHandler),
 		DeletePlan: func(context.Context, string) (bool, error) { return c.isPlanRunning, c.planErr },
-		Ask: func(_ context.Context, m placement.Member, r *erasure.Request) (erasure.Report, error) {
-			if m.ID != oddNode {
-				return erasure.Report{}, nil
-			}
-			time.Sleep(time.Second)
-			c.asked, c.request = c.asked+1, *r
-			return c.respond(c.asked - 1)
-		}}}
+		Nodes: nodeclient.Cluster{View: func() *placement.View { return c.view },
+			Erase: func(_ context.Context, m placement.Member, r *erasure.Request) (erasure.Report, error) {
+				if m.ID != oddNode {
+					return erasure.Report{}, nil
+				}
+				time.Sleep(time.Second)
+				c.asked, c.request = c.asked+1, *r
+				return c.respond(c.asked - 1)
+			}}}}
 	var found erasure.Found
 	err := run.prepare(ctx, testKey, time.Now())
 	if err == nil {

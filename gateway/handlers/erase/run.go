@@ -70,7 +70,7 @@ func (e *erasureRun) run(ctx context.Context) error {
 	e.completeRequest(ctx)
 	var deadline time.Time
 	for round := 1; ; round++ {
-		view := e.View()
+		view := e.Nodes.View()
 		if view == nil {
 			return httpapi.NoRing.WithDetail("the gateway doesn't know the nodes yet: try again")
 		}
@@ -85,7 +85,7 @@ func (e *erasureRun) run(ctx context.Context) error {
 			deadline = time.Now().Add(patience)
 		}
 		switch {
-		case round > 1 && !rewrote && !hasProblem && e.View().Generation() == view.Generation():
+		case round > 1 && !rewrote && !hasProblem && e.Nodes.View().Generation() == view.Generation():
 			return nil
 		case hasLastingProblem, time.Now().After(deadline), round == maxRounds:
 			return e.incomplete()
@@ -177,7 +177,7 @@ func (e *erasureRun) ask(ctx context.Context, m placement.Member) (erasure.Repor
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return e.Ask(ctx, m, &e.request)
+	return e.Nodes.Erase(ctx, m, &e.request)
 }
 
 // judge says why a node that is done may still have an old value, or get one. It deletes the plans of rollouts that have

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/asof"
@@ -41,8 +42,8 @@ func TestWhomALogNames(t *testing.T) {
 		{Key: "ttl", Version: by(2, 3), Deleted: true},
 	}}
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
-	Mount(r, Options{Source: f, Notes: lastDigit{}})
+	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+	Mount(r, nil, f, Options{Notes: lastDigit{}})
 	for path, want := range map[string]string{
 		"a": "put1 put delete2", "again": "put1", "lost": "put1 put3 put", "ttl": "put1 expire",
 		"again?values=9&since=" + minute(5).String(): "put1",

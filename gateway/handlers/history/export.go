@@ -29,7 +29,7 @@ const (
 // An exportReader serves /at/TIME/export. Like /export, it ignores -consul-keys.
 type exportReader struct{ *pointInTimeStore }
 
-// List implements backup.Reader. It ignores the limit, and returns all that one query yields, so no
+// List implements kv.Reader. It ignores the limit, and returns all that one query yields, so no
 // line is fetched twice.
 func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 	opt coordinator.ReadOptions) (page coordinator.Page, err error) {
@@ -64,7 +64,7 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 	return page, nil
 }
 
-// Get implements backup.Reader. It is only called for a value that List has found damaged or dropped.
+// Get implements kv.Reader. It is only called for a value that List has found damaged or dropped.
 func (r exportReader) Get(ctx context.Context, key string, _ coordinator.ReadOptions) (
 	record.Record, error,
 ) {

@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/auth/authz"
-	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/historyquery"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/handlers/apply"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
@@ -26,8 +26,6 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
-
-var _ Store = (*coordinator.Coordinator)(nil)
 
 // noon is when the past of the tests begins.
 var noon = time.Date(2025, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -115,24 +113,18 @@ func storeOf(t *testing.T, f *fake, keys ...string) *clustertest.Store {
 	return s
 }
 
-// An undoStore takes the writes of an undo, of a key or a folder.
-type undoStore interface {
-	Store
-	authz.Transactions
-}
-
 // serve returns the routes over f, for tests that write nothing. Keys below locks/ are in Consul.
 func serve(t *testing.T, f *fake) *httpapi.Router { return serveFrom(t, f, nil) }
 
-func serveFrom(t *testing.T, source historyquery.Source, store undoStore, reached ...string) *httpapi.Router {
+func serveFrom(t *testing.T, source historyquery.Source, store kv.Store, reached ...string) *httpapi.Router {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)
-	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	r.Owners = pinstest.Pinned("locks/")
-	Mount(r, Options{Source: source, Store: store,
-		Folders: apply.Mount(r, apply.Options{Store: store})})
+	keys := authz.NewStore(store)
+	Mount(r, keys, source, Options{Folders: apply.Mount(r, keys, nil)})
 	t.Cleanup(func() {
 		if w := ask(r, "GET /metrics"); !strings.Contains(w.Body.String(), "inflight_bytes 0\n") {
 			t.Error("some room for values was not given back")

@@ -13,7 +13,6 @@ import (
 	"net/http"
 
 	"ringkv/gateway/auth/authz"
-	"ringkv/gateway/core/kv"
 	"ringkv/gateway/httpapi"
 )
 
@@ -21,12 +20,12 @@ const route = "/list/"
 
 type server struct {
 	router *httpapi.Router
-	store  *authz.Store
+	store  *authz.Reader
 }
 
 // Mount adds the route to r. The routes of /kv/ must be mounted first, since they set up the memory budget.
-func Mount(r *httpapi.Router, store kv.Reader) {
-	r.Get(route, (&server{r, authz.NewStore(authz.Backend{Get: store, List: store})}).serve)
+func Mount(r *httpapi.Router, store *authz.Reader) {
+	r.Get(route, (&server{r, store}).serve)
 }
 
 func (s *server) serve(w http.ResponseWriter, r *http.Request) error {

@@ -19,6 +19,7 @@ import (
 
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
@@ -32,8 +33,8 @@ import (
 func newRouter(t *testing.T, store kv.Reader) *httpapi.Router {
 	r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t)
-	httpapi.MountKV(r, nil, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
-	Mount(r, store)
+	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
+	Mount(r, authz.NewReader(store))
 	t.Cleanup(func() {
 		if used := r.Values().Budget().Used(); used != 0 {
 			t.Errorf("%d bytes of the memory budget were not given back", used)

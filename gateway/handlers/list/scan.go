@@ -27,7 +27,7 @@ type lister struct {
 // Nodes either send small values along with the names, or skip subfolders. The scan begins with the former, which
 // spares a flat folder a read for each key. Once a subfolder reaches beyond one read, it has the nodes skip. Without
 // ?values, they send sizes in place of values, also while they skip.
-func (l *lister) fill(ctx context.Context, store *authz.Store) error {
+func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 	names := authz.Range{Prefix: l.folder, After: l.after}
 	if !l.recursive {
 		names.Separator = "/"

@@ -20,7 +20,7 @@ import (
 type Options struct {
 	Checkpoints *Checkpoints
 	Changes     *apply.Server
-	Keys        *authz.Store // lists and reads the copies
+	Keys        *authz.Reader // lists and reads the copies
 	ClusterID   func() string
 	// CheckOwned returns an error if Consul owns one of the keys. It is nil in a cluster without Consul.
 	CheckOwned func(ctx context.Context, keys []string) error

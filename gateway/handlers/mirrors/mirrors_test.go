@@ -53,10 +53,10 @@ func newGateway(t *testing.T, store *clustertest.Store) *gateway {
 		"reader":   {"": access.Read},
 		"reserved": {record.ReservedPrefix: access.Write},
 	}))
-	httpapi.MountKV(g.router, store, httpapi.Limits{MaxValue: maxValue, MaxInflight: 8 << 20})
+	httpapi.MountKV(g.router, authz.NewStore(store), httpapi.Limits{MaxValue: maxValue, MaxInflight: 8 << 20})
 	Mount(g.router, Options{Checkpoints: g.Checkpoints, ClusterID: func() string { return "target" },
-		Keys:    authz.NewStore(authz.Backend{Get: store, List: store}),
-		Changes: apply.Mount(g.router, apply.Options{Store: store, Reader: store})})
+		Keys:    authz.NewReader(store),
+		Changes: apply.Mount(g.router, authz.NewStore(store), nil)})
 	ended := make(chan error)
 	go func() { ended <- g.Run(t.Context()) }()
 	t.Cleanup(func() { <-ended })

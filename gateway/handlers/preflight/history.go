@@ -20,15 +20,9 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// History checks whether a change fits into the history of the nodes. It reserves nothing.
-type History struct {
-	// View returns nil until a placement is known.
-	View func() *placement.View
-	// Ask is nodeclient.Client.Capacity. If it is nil, all changes fit.
-	Ask func(ctx context.Context, node placement.Member, since time.Time) (asof.Capacity, error)
-	// Silent is wire.Pool.Silent, or nil. Such nodes are asked only if the result depends on them.
-	Silent func(node string) bool
-}
+// History checks whether a change fits into the history of the nodes. It reserves nothing. Silent nodes are asked only if
+// the result depends on them. If Capacity is nil, all changes fit.
+type History struct{ nodeclient.Cluster }
 
 // Mount adds POST /history-room, after the routes of /kv/. Like /room, it needs no permission on any key.
 func (h History) Mount(router *httpapi.Router) {
@@ -77,7 +71,7 @@ func parseHistoryNeed(body []byte) (need capacity.HistoryNeed, _ error) {
 
 // check asks the nodes in parallel, and returns why a change doesn't fit, or "" if it does.
 func (h History) check(ctx context.Context, since time.Time, need capacity.HistoryNeed) (shortfall string, err error) {
-	if h.Ask == nil || len(need) == 0 {
+	if h.Capacity == nil || len(need) == 0 {
 		return "", nil
 	}
 	view := h.View()
@@ -86,13 +80,13 @@ func (h History) check(ctx context.Context, since time.Time, need capacity.Histo
 	}
 	var responsive, silent []placement.Member
 	for _, m := range view.Members() {
-		if h.Silent != nil && h.Silent(m.ID) {
+		if h.IsSilent(m.ID) {
 			silent = append(silent, m)
 		} else {
 			responsive = append(responsive, m)
 		}
 	}
-	ask := func(ctx context.Context, m placement.Member) (asof.Capacity, error) { return h.Ask(ctx, m, since) }
+	ask := func(ctx context.Context, m placement.Member) (asof.Capacity, error) { return h.Capacity(ctx, m, since) }
 	capacities := nodeclient.AskAll(ctx, responsive, ask)
 	worstCase := maps.Clone(capacities)
 	for _, m := range silent {

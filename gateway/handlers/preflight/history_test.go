@@ -11,6 +11,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/nodeclient"
 )
 
 func TestHistoryShortfall(t *testing.T) {
@@ -82,8 +83,9 @@ func TestASilentNodeIsAskedOnlyIfItDecides(t *testing.T) {
 	view := placementtest.ZonedView(t, "", 3)
 	for withoutHistory, wantShortfall := range map[string]bool{"": false, "c": false, "bc": true} {
 		synctest.Test(t, func(t *testing.T) {
-			h := History{View: func() *placement.View { return view }, Silent: func(node string) bool { return node[0] == 'c' }}
-			h.Ask = func(_ context.Context, m placement.Member, _ time.Time) (asof.Capacity, error) {
+			h := History{nodeclient.Cluster{View: func() *placement.View { return view },
+				Silent: func(node string) bool { return node[0] == 'c' }}}
+			h.Capacity = func(_ context.Context, m placement.Member, _ time.Time) (asof.Capacity, error) {
 				if h.Silent(m.ID) {
 					time.Sleep(time.Second / 2) // fake time
 				}
@@ -111,10 +113,10 @@ func TestAnInterruptedHistoryCheckFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, areSilent := range []bool{false, true} {
-		h := History{View: func() *placement.View { return view }, Silent: func(string) bool { return areSilent },
-			Ask: func(ctx context.Context, _ placement.Member, _ time.Time) (asof.Capacity, error) {
+		h := History{nodeclient.Cluster{View: func() *placement.View { return view }, Silent: func(string) bool { return areSilent },
+			Capacity: func(ctx context.Context, _ placement.Member, _ time.Time) (asof.Capacity, error) {
 				return asof.Capacity{}, ctx.Err()
-			}}
+			}}}
 		if _, err := h.check(ctx, time.Time{}, capacity.HistoryNeed{0: {Replaced: 100}}); err == nil {
 			t.Errorf("the check succeeds, and the nodes are silent: %t", areSilent)
 		}

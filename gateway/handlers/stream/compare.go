@@ -97,7 +97,7 @@ func (p *pagedStream) openRangeIfDue(ctx context.Context) error {
 	r := &openRange{Range: checkpoint.Range{After: p.comparison.after}, sums: map[uint64]checkpoint.Sum{},
 		folder: digests.Folder{Name: p.folder, Exclude: p.exclude, ExpiresAfter: p.router.Now().Add(expiryMargin).Unix()}}
 	var bytes int64
-	reader := digests.Reader{Store: p.store, Client: p.client, Memory: p.memory}
+	reader := digests.Reader{Store: p.store.Stored, Client: p.client, Memory: p.memory}
 	err := reader.Each(ctx, r.folder, r.Range, func(key string, sum checkpoint.Sum) bool {
 		r.sums[xxhash.Sum64String(key)] = sum
 		bytes += sum.Bytes
@@ -119,7 +119,7 @@ func (p *pagedStream) resendRanges(ctx context.Context, folder authz.Prefix, fro
 	if err := p.beginTurn(ctx); err != nil {
 		return err
 	}
-	all, err := p.store.Whole(ctx, folder.FailingWith(cdc.ErrDenied))
+	all, err := p.store.Stored.Whole(ctx, folder.FailingWith(cdc.ErrDenied))
 	for _, keys := range p.resend {
 		if err == nil {
 			err = p.resendRange(ctx, all, keys, from)
@@ -129,7 +129,7 @@ func (p *pagedStream) resendRanges(ctx context.Context, folder authz.Prefix, fro
 }
 
 func (p *pagedStream) resendRange(ctx context.Context, all authz.Whole, keys checkpoint.Range, from cdc.Position) error {
-	fetcher := p.store.NewFetcher(p.memory, authz.FetchOptions{Copies: cdc.ValueCopies})
+	fetcher := p.store.Stored.NewFetcher(p.memory, authz.FetchOptions{Copies: cdc.ValueCopies})
 	last, bytes := string(keys.After), 0
 	beginPage := func() error { return writeLine(p, pageLine{Page: true, After: []byte(last), Resent: true}) }
 	nextPage := func() error {

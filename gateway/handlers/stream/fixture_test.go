@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/watch"
@@ -69,14 +70,14 @@ func newGateway(t *testing.T, c *clustertest.Cluster) *gateway {
 	g.checkpoints = func(context.Context) ([]checkpoint.Checkpoint, error) { return nil, nil }
 	log := slog.New(slog.DiscardHandler)
 	g.router = httpapi.NewRouter(g.metrics, log)
-	httpapi.MountKV(g.router, g.Store, httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
+	httpapi.MountKV(g.router, authz.NewStore(g.Store), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 64 << 20})
 	watcher := watch.New(watch.Options{Store: g.Store, View: c.View, Peers: c, CacheBytes: cacheBytes, Metrics: g.metrics})
 	g.history = &history.Transactions{Outcome: g.Outcome,
 		Source: &historyquery.Nodes{View: c.View, Ask: c.Past, Timeout: time.Minute, Random: rand.Float64}}
-	Mount(g.router, Options{Watcher: watcher, History: hookedHistory{g}, Readers: &g.readers, Metrics: g.metrics,
+	tail := cdc.Source{Store: g.Coordinator, History: hookedHistory{g}.Changes, Now: time.Now, Margin: 5 * time.Second}
+	Mount(g.router, authz.NewStreams(watcher, tail), hookedHistory{g}, Options{Readers: &g.readers, Metrics: g.metrics,
 		Checkpoints: func(ctx context.Context) ([]checkpoint.Checkpoint, error) { return g.checkpoints(ctx) },
 		Cluster:     func() string { return "c1" },
-		Tail:        cdc.Source{Store: g.Coordinator, History: hookedHistory{g}.Changes, Now: time.Now, Margin: 5 * time.Second},
 		Owned:       func(context.Context, string) (int, <-chan struct{}, error) { return int(g.turn.Load()), nil, nil }})
 	g.server = httpapi.NewServer(g.router, log)
 	var serving sync.WaitGroup

@@ -191,7 +191,7 @@ func (p *pagedStream) checkNextKeys(ctx context.Context) error {
 		return nil
 	}
 	if p.unchecked == nil {
-		p.unchecked = p.store.Scan(p.client, authz.Range{Prefix: p.folder})
+		p.unchecked = p.store.Stored.Scan(p.client, authz.Range{Prefix: p.folder})
 	}
 	for page, err := range p.unchecked.Pages(ctx) {
 		if !page.More {
@@ -208,7 +208,7 @@ func (p *pagedStream) checkNextKeys(ctx context.Context) error {
 // positionOfCursor also takes the cursor of a cached stream, as mirrors' checkpoints from before release 0.12 have it.
 func (s *stream) positionOfCursor() cdc.Position {
 	if s.cursor.format == cursorFormat {
-		return cdc.Position{Since: time.UnixMilli(int64(s.cursor.millis)).Add(-s.margin)}
+		return cdc.Position{Since: time.UnixMilli(int64(s.cursor.millis)).Add(-s.store.Margin())}
 	}
 	return s.position
 }

@@ -16,8 +16,6 @@ import (
 const (
 	maxTurns    = 32
 	maxTurnWait = time.Minute
-	// maxRecentRecords is cdc.Source.Recent for all streams together. Each takes about 30 bytes.
-	maxRecentRecords = 1 << 18
 )
 
 func newTurns(set *limits.Set) *limits.Queue {

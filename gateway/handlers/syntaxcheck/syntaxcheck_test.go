@@ -11,6 +11,7 @@ import (
 
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/httpapi"
 	"ringkv/integration/harness/clustertest"
 )
@@ -19,7 +20,7 @@ func TestCheckIsAdmittedLikeAWrite(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"": {},
 		"reader": {"app/": access.Read}, "writer": {"app/": access.Write, "app/secret": ""}}))
-	httpapi.MountKV(router, clustertest.NewStore(t), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+	httpapi.MountKV(router, authz.NewStore(clustertest.NewStore(t)), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	Mount(router)
 	const edit = `{"old":"a: 1\nb: 2","value":"a: 1\n b: 2"}`
 	for _, c := range []struct {

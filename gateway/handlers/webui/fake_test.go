@@ -12,12 +12,15 @@ import (
 
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
 
 // A fake is an in-memory coordinator with history, for keys in one folder.
 type fake struct {
+	kv.Store // nil: the page calls only the methods below
+
 	mu     sync.Mutex // guards what follows
 	clock  *record.Clock
 	ago    time.Duration          // how far the clock is set back
@@ -35,7 +38,7 @@ func newFake() *fake {
 
 func always(record.Record) bool { return true }
 
-// Get implements httpapi.Coordinator.
+// Get implements kv.Store.
 func (f *fake) Get(_ context.Context, key string, _ coordinator.ReadOptions) (
 	record.Record, error,
 ) {
@@ -54,12 +57,12 @@ func (f *fake) newest(key string) record.Record {
 		Flags: l.Flags, Value: l.Value}
 }
 
-// Replace implements httpapi.Coordinator, whose handlers keep no record.
+// Replace implements kv.Store, whose handlers keep no record.
 func (f *fake) Replace(ctx context.Context, rec record.Record, _ func(record.Record) bool) (record.Version, error) {
 	return f.PutIf(ctx, rec, always)
 }
 
-// PutIf implements httpapi.Coordinator.
+// PutIf implements kv.Store.
 func (f *fake) PutIf(_ context.Context, rec record.Record, holds coordinator.Condition) (
 	v record.Version, err error,
 ) {
@@ -84,12 +87,12 @@ func (f *fake) deny(denies bool) {
 	f.denies = denies
 }
 
-// Delete implements httpapi.Coordinator.
+// Delete implements kv.Store.
 func (f *fake) Delete(ctx context.Context, key string) (record.Version, bool, error) {
 	return f.DeleteIf(ctx, key, always)
 }
 
-// DeleteIf implements httpapi.Coordinator.
+// DeleteIf implements kv.Store.
 func (f *fake) DeleteIf(ctx context.Context, key string, holds coordinator.Condition) (
 	v record.Version, deleted bool, err error,
 ) {

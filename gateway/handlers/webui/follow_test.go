@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/httpapi"
@@ -39,8 +40,9 @@ func TestFollow(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, r := clustertest.NewStore(t), httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-			httpapi.MountKV(r, s, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
-			consulkv.Mount(r, consulkv.Options{Store: s}) // without a Watcher, so the page can't fill the folder cache
+			httpapi.MountKV(r, authz.NewStore(s), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+			// There is no Watcher, so the page can't fill the folder cache.
+			consulkv.Mount(r, authz.NewConsulStore(s), authz.NewWatcher(nil, nil), consulkv.Options{})
 			u := userOf(t, b, r)
 			u.onLoad(fastTimers)
 			test(u, s)

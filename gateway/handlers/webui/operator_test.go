@@ -16,6 +16,7 @@ import (
 
 	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/apply"
 	"ringkv/gateway/handlers/canary"
@@ -26,6 +27,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/integration/harness/browser"
 	"ringkv/integration/harness/clustertest"
 )
@@ -68,21 +70,22 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 			"reader": {"app/": access.Read, "app/secret": ""}, "writer": {"app/": access.Write, "app/secret": ""},
 			"driver": {"app/": access.Write}}))
 	}
-	httpapi.MountKV(r, s, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
-	consulkv.Mount(r, consulkv.Options{Store: s})
-	list.Mount(r, s)
+	httpapi.MountKV(r, authz.NewStore(s), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+	consulkv.Mount(r, authz.NewConsulStore(s), authz.NewWatcher(nil, nil), consulkv.Options{})
+	list.Mount(r, authz.NewReader(s))
 	nodes := &historyquery.Nodes{View: s.Cluster.View, Ask: s.Cluster.Past, Timeout: time.Minute, Random: rand.Float64,
 		MaxSkew: time.Nanosecond}
-	folders := apply.Mount(r, apply.Options{Store: s, Reader: s})
-	history.Mount(r, history.Options{Source: &history.Transactions{Outcome: s.Outcome, Source: nodes}, Store: s,
+	folders := apply.Mount(r, authz.NewStore(s), nil)
+	history.Mount(r, authz.NewStore(s), &history.Transactions{Outcome: s.Outcome, Source: nodes}, history.Options{
 		Folders: folders})
 	began := time.Now() // no lease ends
 	canary.New(s, nil, func() time.Time { return began }).Mount(r, folders, nil, catalog{})
 	capacity := new(atomic.Pointer[asof.Capacity])
 	capacity.Store(&asof.Capacity{LimitBytes: 1 << 30, DiskBytes: 1 << 30})
-	preflight.History{View: s.Cluster.View, Ask: func(context.Context, placement.Member, time.Time) (asof.Capacity, error) {
+	ask := func(context.Context, placement.Member, time.Time) (asof.Capacity, error) {
 		return *capacity.Load(), nil
-	}}.Mount(r)
+	}
+	preflight.History{Cluster: nodeclient.Cluster{View: s.Cluster.View, Capacity: ask}}.Mount(r)
 	o := &operator{userOf(t, b, r), s, r, capacity}
 	o.onLoad(observed)
 	return o

@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/handlers/syntaxcheck"
@@ -334,8 +335,8 @@ type user struct {
 func newUser(t *testing.T, b *browser.Browser) *user {
 	t.Helper()
 	f, r := newFake(), httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	httpapi.MountKV(r, f, httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
-	history.Mount(r, history.Options{Source: f, Store: f, Notes: f})
+	httpapi.MountKV(r, authz.NewStore(f), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
+	history.Mount(r, authz.NewStore(f), f, history.Options{Notes: f})
 	r.Get("/v1/kv/", f.names)
 	r.Get("/traffic", func(w http.ResponseWriter, _ *http.Request) error {
 		return httpapi.JSON(w, http.StatusOK, map[string][]traffic.Point{

@@ -26,32 +26,30 @@ const (
 
 // Nodes queries the nodes of a cluster for their sums. It is safe for concurrent use.
 type Nodes struct {
-	// Silent is wire.Pool.Silent, or nil. Such nodes are the first to be left out. Set it before the first Scan.
-	Silent func(node string) bool
-
-	view  func() *placement.View
-	query func(context.Context, placement.Member, Query) (*Answer, error)
-	turns *semaphore.Weighted // enforces maxConcurrentRanges
+	view   func() *placement.View
+	silent func(node string) bool
+	query  func(context.Context, placement.Member, Query) (*Answer, error)
+	turns  *semaphore.Weighted // enforces maxConcurrentRanges
 }
 
-// NewNodes returns Nodes for the members of view, which returns nil while no placement is known.
-func NewNodes(view func() *placement.View,
+// NewNodes returns Nodes for the members of view, which returns nil while no placement is known. silent is
+// wire.Pool.Silent, or nil. Such nodes are the first to be left out.
+func NewNodes(view func() *placement.View, silent func(node string) bool,
 	query func(context.Context, placement.Member, Query) (*Answer, error)) *Nodes {
-	return &Nodes{view: view, query: query, turns: semaphore.NewWeighted(maxConcurrentRanges)}
+	return &Nodes{view: view, silent: silent, query: query, turns: semaphore.NewWeighted(maxConcurrentRanges)}
 }
 
 // A Scan goes through the keys of one prefix, range by range. It is for one goroutine.
 type Scan struct {
 	nodes    *Nodes
 	prefix   string
-	silent   func(node string) bool // may be nil
-	failed   map[string]bool        // ids of nodes that are out of reach or moving data
-	rotation int                    // selects the healthy nodes to leave out; advances after a failure
+	failed   map[string]bool // ids of nodes that are out of reach or moving data
+	rotation int             // selects the healthy nodes to leave out; advances after a failure
 }
 
 // Scan begins a scan.
 func (n *Nodes) Scan(prefix string) *Scan {
-	return &Scan{nodes: n, prefix: prefix, silent: n.Silent, failed: map[string]bool{}}
+	return &Scan{nodes: n, prefix: prefix, failed: map[string]bool{}}
 }
 
 // Next returns the sums of the range that begins after a key. They are of values that a quorum
@@ -102,7 +100,7 @@ func (s *Scan) choose(view *placement.View) (asked []placement.RingNode, without
 		return nil, nil
 	}
 	for len(without) < spare {
-		i := slices.IndexFunc(asked, func(n placement.RingNode) bool { return s.silent != nil && s.silent(n.ID) })
+		i := slices.IndexFunc(asked, func(n placement.RingNode) bool { return s.nodes.silent != nil && s.nodes.silent(n.ID) })
 		if i < 0 {
 			i = s.rotation % len(asked)
 		}

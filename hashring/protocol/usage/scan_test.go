@@ -18,7 +18,7 @@ func TestSumsOutliveAZone(t *testing.T) {
 	for down, wantQueries := range map[string]int64{"c": 20, "bc": 0} {
 		view := placementtest.ZonedView(t, down, 30)
 		var queries atomic.Int64
-		sums := NewNodes(func() *placement.View { return view },
+		sums := NewNodes(func() *placement.View { return view }, nil,
 			func(_ context.Context, m placement.Member, _ Query) (*Answer, error) {
 				if queries.Add(1); m.ID[0] == 'c' {
 					return nil, errors.New("refuses the connection")
@@ -35,7 +35,7 @@ func TestTheChosenNodesAreAMajorityOfEachSlot(t *testing.T) {
 	views := []*placement.View{placementtest.ZonedView(t, "", 3), placementtest.ZonedView(t, "", 30), placementtest.ZonedView(t, "a", 9)}
 	for seed := range uint64(90) {
 		rng, view := rand.New(rand.NewPCG(seed, 0)), views[seed%3]
-		s := &Scan{failed: map[string]bool{}, rotation: rng.IntN(9)}
+		s := &Scan{nodes: new(Nodes), failed: map[string]bool{}, rotation: rng.IntN(9)}
 		for range rng.IntN(4) {
 			s.failed[view.Members()[rng.IntN(len(view.Members()))].ID] = true
 		}
@@ -63,14 +63,13 @@ func TestTheChosenNodesAreAMajorityOfEachSlot(t *testing.T) {
 func TestSumsLeaveOutASilentNode(t *testing.T) {
 	view := placementtest.ZonedView(t, "", 3)
 	for _, slow := range view.Nodes() {
-		nodes := NewNodes(func() *placement.View { return view },
+		nodes := NewNodes(func() *placement.View { return view }, func(node string) bool { return node == slow.ID },
 			func(_ context.Context, m placement.Member, _ Query) (*Answer, error) {
 				if m.ID == slow.ID {
 					t.Errorf("the silent node %s is asked", m.ID)
 				}
 				return &Answer{Balance: 1}, nil // each attempt fails, as beside writes
 			})
-		nodes.Silent = func(node string) bool { return node == slow.ID }
 		nodes.Scan("").Next(t.Context(), "")
 	}
 }

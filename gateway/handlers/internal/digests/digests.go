@@ -55,7 +55,7 @@ func (f Folder) SumOf(rec record.Record) checkpoint.Sum {
 // A Reader reads folders for one client. The keys that this may not read leave no trace, since it could otherwise find their
 // names by bisection of a range.
 type Reader struct {
-	Store  *authz.Store
+	Store  *authz.Reader
 	Client authz.Client
 	Memory *limits.Account // is charged with large values
 }

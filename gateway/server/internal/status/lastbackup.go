@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/httpapi"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/monitor/health"
 	"ringkv/hashring/protocol/record"
 )
@@ -22,14 +22,14 @@ var backupDesc = prometheus.NewDesc("ringkv_backup_timestamp_seconds",
 // lastBackup caches the description of the last backup, which is the value of record.BackupKey. It reads the key on
 // demand and never polls: there may be thousands of gateways, and the key has only three replicas.
 type lastBackup struct {
-	keys httpapi.Reader
+	keys kv.Getter
 
 	turn *semaphore.Weighted // guards the fields below, and is held during a read
 	note *health.Backup
 	asOf time.Time // when the last read began; after a failed read, when the key may be read again
 }
 
-func newLastBackup(keys httpapi.Reader) *lastBackup {
+func newLastBackup(keys kv.Getter) *lastBackup {
 	return &lastBackup{keys: keys, turn: semaphore.NewWeighted(1)}
 }
 
