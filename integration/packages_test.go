@@ -60,8 +60,14 @@ var layers = []string{
 	"hashring/protocol", "hashring/membership", "hashring/registry", "hashring/placement", "hashring/base", "hashring",
 }
 
-// nodeFrontEnd has the packages of node/ that may import gateway/, whose code serves a node's keys to clients.
-var nodeFrontEnd = []string{"node", "node/server", "node/api", "node/repair"}
+// nodeFrontEnd has the packages of node/ that may import gateway/, whose code serves a node's keys to clients, each with
+// the highest layer that it may import of that.
+var nodeFrontEnd = map[string]string{
+	"node":        "gateway/program",
+	"node/server": "gateway/server",
+	"node/api":    "gateway/program",
+	"node/repair": "gateway/core",
+}
 
 // layerOf returns the position in layers of a package, or -1. The layers gateway and hashring are one package each.
 func layerOf(dir string) int {
@@ -80,9 +86,15 @@ func TestImportsPointDown(t *testing.T) {
 			if layer := layerOf(imported); 0 <= layer && layer < layerOf(dir) {
 				t.Errorf("%s imports %s, which is in a higher layer", dir, imported)
 			}
-			isBackEnd := strings.HasPrefix(dir, "node/") && !slices.Contains(nodeFrontEnd, dir)
-			if isBackEnd && strings.HasPrefix(imported, "gateway/") {
-				t.Errorf("%s imports %s, but of node/ only %v may import gateway/", dir, imported, nodeFrontEnd)
+			if !strings.HasPrefix(dir+"/", "node/") || !strings.HasPrefix(imported, "gateway/") {
+				continue
+			}
+			switch highest := nodeFrontEnd[dir]; {
+			case highest == "":
+				t.Errorf("%s imports %s, but of node/ only %v may import gateway/", dir, imported,
+					slices.Sorted(maps.Keys(nodeFrontEnd)))
+			case layerOf(imported) < layerOf(highest):
+				t.Errorf("%s imports %s, but may import nothing of gateway/ above %s", dir, imported, highest)
 			}
 		}
 	}
