@@ -63,12 +63,12 @@ func TestRealConsul(t *testing.T) {
 	if err := agent.EnableServiceMaintenance("ringkv-node-a", "new disk"); err != nil {
 		t.Fatal(err)
 	}
-	if err := agent.CheckRegister(&api.AgentCheckRegistration{Name: "disk 80% full",
-		AgentServiceCheck: api.AgentServiceCheck{TTL: "1h", Status: "warning"}}); err != nil {
+	if err := agent.CheckRegister(&api.AgentCheckRegistration{Name: "disk full",
+		AgentServiceCheck: api.AgentServiceCheck{TTL: "1h", Status: api.HealthCritical}}); err != nil {
 		t.Fatal(err)
 	}
 	knows("a! b! c!")
-	if err := agent.CheckDeregister("disk 80% full"); err != nil {
+	if err := agent.CheckDeregister("disk full"); err != nil {
 		t.Fatal(err)
 	}
 	knows("a! b c")
