@@ -57,14 +57,14 @@ func healG1(machines ...string) func(testCluster) {
 func gatewayArgs(args ...string) inprocess.Options { return inprocess.Options{GatewayArgs: args} }
 
 // refuseG1 puts servers in the place of all nodes of a fixed list. They pass their checks, and refuse each handshake.
-func refuseG1(status int, words string) func(testCluster) {
+func refuseG1(status int, cause, words string) func(testCluster) {
 	return func(c testCluster) {
 		var addrs []string
 		for _, name := range []string{"s1", "s2", "s3"} {
 			addrs = append(addrs, c.Serve(c.t, name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == wire.Path {
 					w.Header().Set("Ringkv-Versions", "3-11")
-					http.Error(w, fmt.Sprintf(`{"detail":%q}`, words), status)
+					http.Error(w, fmt.Sprintf(`{"cause":%q,"detail":%q}`, cause, words), status)
 				}
 			})))
 		}
@@ -125,10 +125,10 @@ var ownFaults = []healthCase{
 		c.Cut(c.t, "n2", "consul")
 		c.Restart(c.t, "g1")
 	}, fails: allFail, unready: "the call to Consul failed", exit: 2, says: []string{"the call to Consul failed"}},
-	{name: "too many gateways", options: fixedList, fault: refuseG1(503, "node n has 512 connections already"),
+	{name: "too many gateways", options: fixedList, fault: refuseG1(503, "full", "any words"),
 		fails: allFail, unready: "limit of gateways", exit: 2, says: []string{`the limit "gateways"`},
 		mustLack: wrongAdvice},
-	{name: "other wire version", options: fixedList, fault: refuseG1(426, "upgrade the older one"),
+	{name: "other wire version", options: fixedList, fault: refuseG1(426, "", "upgrade the older one"),
 		fails: allFail, unready: "upgrade the older one", exit: 2, says: []string{"upgrade the older one"},
 		mustLack: wrongAdvice},
 	{name: "other cluster", options: fixedList,

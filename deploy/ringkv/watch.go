@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"syscall"
 
 	"ringkv/deploy/ringkv/internal/client"
@@ -60,8 +59,7 @@ func runWatch(ctx context.Context, c call) error {
 	if ctx.Err() != nil || errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
-	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" &&
-		!strings.Contains(f.Detail, "CONSUL_HTTP_TOKEN") {
+	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" && f.Needs == "" {
 		return fmt.Errorf("%w. Set CONSUL_HTTP_TOKEN to a valid token with key:read on %s", err,
 			printable(cmp.Or(c.arg(), "all keys")))
 	}

@@ -92,6 +92,15 @@ func TestWatchEndsAtAPermanentError(t *testing.T) {
 	}
 }
 
+func TestWatchDoesNotRepeatTheAdviceToSendAToken(t *testing.T) {
+	_, _, err := play(t, watchCommand, []string{"app/"}, func(*http.Request, string) (int, io.Reader) {
+		return 403, strings.NewReader(`{"error":"forbidden","detail":"any words","needs":"key:read on app/"}`)
+	})
+	if err == nil || err.Error() != "any words" {
+		t.Errorf("watch ends with %v, want only the gateway's words", err)
+	}
+}
+
 func TestWatchPrintsAnyValueSafely(t *testing.T) {
 	inUTC(t)
 	lines := []byte(resetLine)

@@ -24,14 +24,14 @@ var hasToken = regexp.MustCompile(`[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigi
 // token returns the ACL token, and its file if that can be read again. As in Consul's CLI, the file takes precedence,
 // unless it is empty.
 func (env environment) token() (token string, file *tokenFile, err error) {
-	token, from, path := env("CONSUL_HTTP_TOKEN"), "CONSUL_HTTP_TOKEN", env("CONSUL_HTTP_TOKEN_FILE")
+	token, path := env.get("CONSUL_HTTP_TOKEN"), env.get("CONSUL_HTTP_TOKEN_FILE")
+	from, fileVariable := env.rename("CONSUL_HTTP_TOKEN"), env.rename("CONSUL_HTTP_TOKEN_FILE")
 	if path != "" {
 		switch text, err := os.ReadFile(path); {
 		case err != nil && hasToken(path) && !strings.Contains(path, "/"): // err would repeat the token
-			return "", nil, fmt.Errorf("CONSUL_HTTP_TOKEN_FILE has a token, and not the name of a file: set %s instead",
-				from)
+			return "", nil, fmt.Errorf("%s has a token, and not the name of a file: set %s instead", fileVariable, from)
 		case err != nil:
-			return "", nil, fmt.Errorf("read the token that CONSUL_HTTP_TOKEN_FILE names: %w", err)
+			return "", nil, fmt.Errorf("read the token that %s names: %w", fileVariable, err)
 		case len(bytes.TrimSpace(text)) > 0:
 			token, from = string(text), path
 		}

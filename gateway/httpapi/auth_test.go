@@ -42,6 +42,7 @@ func TestRightsOfRequestsForKeys(t *testing.T) {
 		{"GET /kv/app/a?token=%00", app, 400, "character"},
 		{"GET /kv/app/a?token=%20", app, 403, "needs a Consul token"},
 		{"GET /kv/app/a", "Authorization: Basic app", 403, "needs a Consul token with key:read on"},
+		{"GET /kv/app/a", "", 403, `"needs":"key:read on this key"`},
 		{"GET /kv/app/a", "X-Consul-Token: " + strings.Repeat("x", 10<<10), 403, "doesn't know"},
 		{"GET /kv/doc/a", app, 404, ""},
 		{"PUT /kv/doc/a", app, 403, `key \"doc/a\" { policy = \"write\" }`},

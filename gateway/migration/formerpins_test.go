@@ -91,8 +91,10 @@ func TestWritesOfAShadowedKeyGetAWarning(t *testing.T) {
 		w.pins = []string{"locks/"}
 		g := w.gateway("")
 		for _, line := range []string{"PUT /kv/locks/a 1", "DELETE /kv/locks/a"} {
-			if got := g.ok(line).Header().Get(keyname.WarningHeader); !strings.Contains(got, "-consul-keys") {
-				t.Errorf("%s has the warning %q", line, got)
+			h := g.ok(line).Header()
+			// The Go client of 0.12 goes by the first word.
+			if !strings.HasPrefix(h.Get(keyname.WarningHeader), "-consul-keys") || h.Get(keyname.WarningNameHeader) != "shadowed" {
+				t.Errorf("%s has the headers %q", line, h)
 			}
 		}
 	})

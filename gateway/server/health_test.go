@@ -28,10 +28,10 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	var full atomic.Bool
 	var links *wire.Server
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == wire.Path && full.Load() { // as released nodes say it
+		if r.URL.Path == wire.Path && full.Load() {
 			w.Header().Set("Ringkv-Versions", "3-11")
 			w.WriteHeader(http.StatusServiceUnavailable)
-			_, _ = io.WriteString(w, `{"detail": "node n1 has 512 connections already"}`)
+			_, _ = io.WriteString(w, `{"detail": "any words", "cause": "full"}`)
 		} else if r.URL.Path == wire.Path {
 			links.ServeHTTP(w, r)
 		}

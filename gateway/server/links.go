@@ -130,6 +130,9 @@ func (g *gateway) ownFaults(ctx context.Context, l links) status.OwnFaults {
 			faults.Full = append(faults.Full, m.ID)
 		case o.Refusal != "" && !m.Silent: // otherwise a node of another cluster may have taken its address
 			faults.Refusals[m.ID] = o.Refusal
+			if errors.Is(o.Err, wire.ErrUnlisted) {
+				faults.Unlisted = append(faults.Unlisted, m.ID)
+			}
 		case time.Since(o.Since) >= noticedAfter && g.runningNodes(ctx, l)[m.ID]:
 			faults.Unreached[m.ID] = o.Err.Error()
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -122,18 +121,13 @@ func (o *Options) displacedBy(stored, held *placement.Document) *Conflict {
 		return &Conflict{"this node has data and no placement.json, and Consul's cluster " + theirs +
 			" doesn't know it", "check -service, -nodes and CONSUL_HTTP_ADDR, or start it with an empty -data"}
 	}
-	c := &Conflict{
-		Trouble: fmt.Sprintf("this gateway belongs to the cluster %s, and Consul has the placement of %s",
-			held.ClusterID(), theirs),
-		Do: "stop the nodes of that cluster, unless it is to replace this one. " +
-			WayBack(o.Service, held.ClusterID()) + ". If it is, restart this gateway",
-	}
+	belongs := fmt.Sprintf("belongs to the cluster %s, and Consul has the placement of %s", held.ClusterID(), theirs)
 	if o.Memory != nil {
-		c.Trouble = strings.Replace(c.Trouble, "this gateway", "this node", 1)
-		c.Do = "check -service and CONSUL_HTTP_ADDR, and see ringkv status. To join that cluster, start " +
-			"with an empty -data"
+		return &Conflict{"this node " + belongs,
+			"check -service and CONSUL_HTTP_ADDR, and see ringkv status. To join that cluster, start with an empty -data"}
 	}
-	return c
+	return &Conflict{"this gateway " + belongs, "stop the nodes of that cluster, unless it is to replace this one. " +
+		WayBack(o.Service, held.ClusterID()) + ". If it is, restart this gateway"}
 }
 
 // belongs reports whether a program that holds one placement may go on to another. held may be nil.

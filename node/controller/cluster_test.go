@@ -107,6 +107,9 @@ func TestNoNodeOfAnotherClusterIsTakenIn(t *testing.T) {
 			c, stop := w.inCluster(own, clusterOf(w.t, "", 5, "x"))
 			defer stop()
 			w.wantWaiting(c, "node "+id+" is left out: "+why)
+			if got := c.Status().LeftOut; got.Node != id || !strings.HasPrefix(got.Reason, why) {
+				t.Errorf("Status().LeftOut = %#v, want %s because %s", got, id, why)
+			}
 		})
 	}
 }

@@ -114,7 +114,7 @@ func (c *Controller) leaveFurther(ctx context.Context) Leaving {
 	}
 	if len(backfilling) > 0 {
 		at.Waiting = backfilling
-		at.Detail = "these nodes have to backfill history from this one first: " + names(backfilling)
+		at.Detail = "some nodes have to backfill history from this one first"
 		return at
 	}
 	if err := c.o.Remember(true); err != nil { // it would start again after that

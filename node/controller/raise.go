@@ -33,7 +33,7 @@ func (s *state) raise() (*placement.Document, string, error) {
 	replicas := s.askedReplicas()
 	why := fmt.Sprintf("all nodes ask for %d replicas", replicas)
 	if obstacle := s.obstacleToRaise(replicas); obstacle != "" {
-		return nil, cmp.Or(s.leftOut(), why+obstacle), nil
+		return nil, cmp.Or(s.leftOut().String(), why+obstacle), nil
 	}
 	next, err := placement.NextRaised(s.trimmed(), replicas, why)
 	return next, why, err

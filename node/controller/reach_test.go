@@ -106,6 +106,9 @@ func TestEveryNodeSaysWhyANodeIsLeftOut(t *testing.T) {
 				if got := c.Status(); !got.Active && !says(got.Waiting, tt.want) || !strings.HasPrefix(got.Waiting, tt.want) {
 					t.Fatalf("status of %s = %+v, want it to wait for %q", tt.self, got, tt.want)
 				}
+				if got := c.Status().LeftOut; !strings.HasPrefix(got.String(), tt.want) {
+					t.Fatalf("%s leaves out %#v, want %q", tt.self, got, tt.want)
+				}
 			}
 		})
 	}

@@ -23,6 +23,7 @@ type Error struct {
 	Err    error  // ErrDenied, ErrNotKnown, ErrBadToken or ErrOverloaded
 	Detail string // the message for people, with what to do about it
 	Consul string // the message in Consul's wording; empty if Consul has no such error
+	Needs  string // the missing permission, such as "key:read on this key", if the only cause is that no token was sent
 }
 
 func (e *Error) Error() string { return e.Detail }
@@ -89,11 +90,12 @@ func (c Client) lacks(p Permission, keys, rule, name string) *Error {
 		return denied(fmt.Sprintf("the token lacks key:%s on %s: send another token, or add to a policy "+
 			"of this one: %s { policy = %q }", p, keys, rule, p), consul)
 	}
-	detail := fmt.Sprintf("this needs a Consul token with key:%s on %s: send one as X-Consul-Token. "+
-		"Consul's and ringkv's own tools take it from CONSUL_HTTP_TOKEN", p, keys)
+	needs := fmt.Sprintf("key:%s on %s", p, keys)
+	detail := "this needs a Consul token with " + needs + ": send one as X-Consul-Token. " +
+		"Consul's and ringkv's own tools take it from CONSUL_HTTP_TOKEN"
 	consul += ". The anonymous token is used implicitly when a request does not specify a token."
 	if c.doubt != "" {
-		detail, consul = detail+". "+c.doubt, consul+" "+c.doubt
+		return denied(detail+". "+c.doubt, consul+" "+c.doubt)
 	}
-	return denied(detail, consul)
+	return &Error{Err: ErrDenied, Detail: detail, Consul: consul, Needs: needs}
 }

@@ -287,7 +287,7 @@ func (c *Callers) unknownKey(key string) error {
 	if c.lastProblem != "" {
 		return fmt.Errorf("this node doesn't know the caller's key %s, and can't read all keys, because %s", key, c.lastProblem)
 	}
-	return fmt.Errorf("Consul lists no node and no gateway with the caller's key %s", key)
+	return fmt.Errorf("%w %s", wire.ErrUnlisted, key)
 }
 
 // Knows reports whether a request comes from an authenticated peer: one that presented a key which

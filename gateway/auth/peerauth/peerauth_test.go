@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"ringkv/gateway/auth/mtls"
+	"ringkv/hashring/protocol/wire"
 )
 
 // catalog is what Consul lists.
@@ -110,6 +111,9 @@ func TestOnlyListedKeysAreAdmitted(t *testing.T) {
 		consul.set(func() { consul.err, consul.all = nil, []Entry{gateway, keyless, node, self} })
 		pass(2 * time.Second)
 		expect(t, c, "beside a program without a key", allHave)
+		if _, err := c.admit(t.Context(), "unknown"); !errors.Is(err, wire.ErrUnlisted) {
+			t.Errorf("an unknown key is refused with %v, want wire.ErrUnlisted", err)
+		}
 	})
 }
 

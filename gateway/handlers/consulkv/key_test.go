@@ -52,6 +52,9 @@ func TestATransactionWarnsOfNames(t *testing.T) {
 		if warning := w.Header().Get(keyname.WarningHeader); w.Code != 200 || (warning != "") != tt.warns {
 			t.Errorf("%s %s = %d, with the warning %q", tt.verb, tt.key, w.Code, warning)
 		}
+		if name := w.Header().Get(keyname.WarningNameHeader); (name == "key_name") != tt.warns {
+			t.Errorf("%s %s has a warning named %q", tt.verb, tt.key, name)
+		}
 	}
 }
 

@@ -2,10 +2,8 @@ package consulkv
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -47,59 +45,55 @@ func (s *server) lock(ctx context.Context, w http.ResponseWriter, q *query, key 
 	if err := s.run(ctx, t); err != nil {
 		return err
 	}
-	if len(t.failed) > 0 && !strings.HasPrefix(t.failed[0].What, refusal) {
+	if len(t.failed) > 0 && !t.failed[0].isRefusal {
 		return status500(httpapi.BadRequest, "raft apply failed: "+t.failed[0].What)
 	}
 	return answerJSON(w, q, http.StatusOK, strconv.AppendBool(nil, len(t.failed) == 0))
 }
 
-// refusal begins the failures for which ?acquire and ?release answer false. The others are errors.
-const refusal = "failed to "
-
 // acquire is transaction.step for a lock operation. set has the new value.
-func (t *transaction) acquire(now, set record.Record, session string) (*record.Record, string) {
+func (t *transaction) acquire(now, set record.Record, session string) (*record.Record, opFailure) {
 	lock, alive := t.sessions[session]
 	switch holder := now.Holder(); {
 	case now.Delayed(t.now()):
-		return nil, fmt.Sprintf(refusal+"lock key %q due to lock delay", set.Key)
+		return nil, refusalf("failed to lock key %q due to lock delay", set.Key)
 	case session == "":
-		return nil, "missing session"
+		return nil, failuref("missing session")
 	case !alive:
-		return nil, fmt.Sprintf("invalid session %.128q", session)
+		return nil, failuref("invalid session %.128q", session)
 	case holder == session:
 		lock.Index = now.LockIndex()
 	case holder == "":
 		lock.Index = now.LockIndex() + 1
 	default:
-		return nil, fmt.Sprintf(refusal+"lock key %q, lock is already held", set.Key)
+		return nil, refusalf("failed to lock key %q, lock is already held", set.Key)
 	}
 	set.Lock = &lock
-	return replacement(now, set), ""
+	return replacement(now, set), opFailure{}
 }
 
 // release is transaction.step for an unlock operation, which also stores a value.
-func release(now, set record.Record, session string) (*record.Record, string) {
+func release(now, set record.Record, session string) (*record.Record, opFailure) {
 	switch {
 	case session == "":
-		return nil, "missing session"
+		return nil, failuref("missing session")
 	case now.Holder() != session:
-		return nil, fmt.Sprintf(refusal+"unlock key %q, lock isn't held, or is held by another session",
-			set.Key)
+		return nil, refusalf("failed to unlock key %q, lock isn't held, or is held by another session", set.Key)
 	}
 	set.Lock = &record.Lock{Index: now.LockIndex()}
-	return &set, ""
+	return &set, opFailure{}
 }
 
-// checkSession returns why a check-session operation fails, "" if it doesn't.
-func checkSession(now record.Record, op *consul.KVTxnOp) string {
+// checkSession returns why a check-session operation fails, if it does.
+func checkSession(now record.Record, op *consul.KVTxnOp) opFailure {
 	switch {
 	case !now.Exists():
-		return fmt.Sprintf("failed to check session, key %q doesn't exist", op.Key)
+		return failuref("failed to check session, key %q doesn't exist", op.Key)
 	case now.Holder() != op.Session:
-		return fmt.Sprintf("failed session check for key %q, current session %q != %.64q", op.Key,
+		return failuref("failed session check for key %q, current session %q != %.64q", op.Key,
 			now.Holder(), op.Session)
 	}
-	return ""
+	return opFailure{}
 }
 
 // A freedLock is the last lock that a blocking query has found free. Its client is about to acquire it, which then needs

@@ -84,7 +84,10 @@ paths:
       responses:
         '200':
           description: The value is stored.
-          headers: {ETag: *etag, Ringkv-Warning: &warning {$ref: '#/components/headers/Warning'}}
+          headers:
+            ETag: *etag
+            Ringkv-Warning: &warning {$ref: '#/components/headers/Warning'}
+            Ringkv-Warning-Name: &warningName {$ref: '#/components/headers/WarningName'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Stored'}}}
         '412': *error
         default: *error
@@ -99,7 +102,7 @@ paths:
       responses:
         '200':
           description: The key has no value now.
-          headers: {Ringkv-Warning: *warning}
+          headers: {Ringkv-Warning: *warning, Ringkv-Warning-Name: *warningName}
           content: {application/json: {schema: {$ref: '#/components/schemas/Deleted'}}}
         '412': *error
         default: *error
@@ -1271,6 +1274,11 @@ components:
       required: true
       schema: *string
     Warning: {description: A caution about the key's name or an ignored parameter., schema: *string}
+    WarningName:
+      description: >-
+        Names the first `Ringkv-Warning` for programs: `key_name` if the key's name will cause trouble, and `shadowed` if
+        -consul-keys leaves that name to Consul. Other warnings have no name.
+      schema: *string
     InConsul:
       description: >-
         Up to five prefixes and suffixes of the keys that the response leaves out because Consul has them,
@@ -1288,6 +1296,7 @@ components:
         Ringkv-Session: {description: The Consul session that holds the key's lock., schema: *string}
         Ringkv-Flags: {description: The flags that a client of Consul's API has set., schema: *string}
         Ringkv-Warning: *warning
+        Ringkv-Warning-Name: *warningName
       content:
         application/json: {schema: {$ref: '#/components/schemas/Value'}}
         '*/*': {schema: *bytes}
@@ -1325,6 +1334,10 @@ components:
           enum: [none, unknown]
           description: With `none`, nothing was written. With `unknown`, the write may be committed, now or later.
         retryable: {type: boolean, description: The same request may succeed later.}
+        needs:
+          type: string
+          description: With `forbidden`, the permission that a request without a token needs. It is for people.
+          example: key:read on this key
         changed:
           type: array
           description: From /apply/ and /undo/, the keys that lack the expected version or whose new value has expired.

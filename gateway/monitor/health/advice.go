@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -50,7 +51,8 @@ func (f *Facts) advise(s *Status) {
 				"even if keys become unavailable, run `kvnode stop-now` on its machine",
 				"%s waits to stop, because %s", n.ID, printable(n.WaitsToStop))
 		}
-		if cause, do, found := strings.Cut(printable(n.Unusable), ": "); found {
+		if n.Unusable != "" {
+			cause, do := splitAdvice(n.Unusable)
 			s.add(do, "%s is not ready, because %s", n.ID, cause)
 		}
 		if n.Copying && f.Copies.Silent == 0 { // otherwise a removal may be the only way on
@@ -144,13 +146,16 @@ func (f *Facts) adviseOnOutsiders(s *Status) {
 	s.add(do, "the cluster has %s, and needs %d for %s", count(len(doc.Nodes), "node", "nodes"), s.Wanted, copies(s.Wanted))
 }
 
-// addFailure adds why a node can't serve. Nodes word that as "cause: what to do".
+// addFailure adds why a node can't serve.
 func (s *Status) addFailure(id, failure string) {
-	cause, do, found := strings.Cut(printable(failure), ": ")
-	if !found || do == "" {
-		do = "see its log"
-	}
+	cause, do := splitAdvice(failure)
 	s.add(do, "%s can't serve: %s", id, cause)
+}
+
+// splitAdvice lays out a node's "cause: what to do" as the two parts of a Todo. Any other text is all cause.
+func splitAdvice(text string) (cause, do string) {
+	cause, do, _ = strings.Cut(printable(text), ": ")
+	return cause, cmp.Or(do, "see its log")
 }
 
 // groupTodo moves each Todo behind the first one with the same advice, so that the advice can stand once.

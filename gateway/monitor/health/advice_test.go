@@ -104,7 +104,7 @@ func TestEveryRunningNodeHasARow(t *testing.T) {
 			"refused", "start it with -replicas 3"},
 		{outside, func(f *Facts, d *placement.Member) {
 			d.Silent, f.Reports["d"] = true, nil
-			f.Waiting = "node d is left out: a can't reach it at d:5000: check its firewall"
+			f.LeftOut = placement.LeftOut{Node: "d", Reason: "a can't reach it at d:5000: check its firewall"}
 		}, "refused", "d is left out: a can't reach it at d:5000:\n    check its firewall."},
 		{scene{generations: []string{"a b c d", "a b c"}, left: "d", running: "a:0 b:0 c:0 d:0"},
 			func(*Facts, *placement.Member) {}, "leaving", "hands off its data"},
@@ -185,5 +185,20 @@ func TestProgramsThatAreTooOldShareOneTodo(t *testing.T) {
 	want := []Todo{{"a release before 0.12 runs on gateway g, node a, node b", wire.UpgradePaths}}
 	if got := Judge(f).Todo; !slices.Equal(got, want) {
 		t.Errorf("Todo = %q, want %q", got, want)
+	}
+}
+
+func TestAdviceDoesNotDependOnTheWordsOfANode(t *testing.T) {
+	for want, change := range map[string]func(*Facts){
+		"a refuses this gateway, since Consul doesn't list it": func(f *Facts) {
+			f.Refusals, f.Unlisted = map[string]string{"a": "other words"}, []string{"a"}
+		},
+		"a is not ready, because other words": func(f *Facts) { f.Reports["a"].Unusable = "other words" },
+	} {
+		f := factsOf(t, 3)
+		change(&f)
+		if got := Judge(f).Todo; len(got) != 1 || got[0].Trouble != want {
+			t.Errorf("Todo = %q, want %q", got, want)
+		}
 	}
 }

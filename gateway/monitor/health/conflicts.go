@@ -55,22 +55,18 @@ func (f *Facts) addConflicts(s *Status) {
 	s.Todo = slices.Insert(s.Todo, 0, todo...)
 }
 
-// leftOut returns the node that Facts.Waiting names, and why it stays out. id is empty if the status knows the
+// leftOut returns the node that Facts.LeftOut names, and why it stays out. id is empty if the status knows the
 // cause by itself, or if there is no such node.
 func (f *Facts) leftOut() (id, why string) {
 	doc := f.View.Document()
 	for _, m := range f.View.Members() {
-		why, named := strings.CutPrefix(f.Waiting, "node "+m.ID+LeftOut)
-		if named && !m.Failing && !doc.Has(m.ID, m.Disk) && !doc.Departed(placement.Identity(m.ID, m.Disk)) &&
-			doc.Admits(m) {
-			return m.ID, why
+		if m.ID == f.LeftOut.Node && !m.Failing && !doc.Has(m.ID, m.Disk) &&
+			!doc.Departed(placement.Identity(m.ID, m.Disk)) && doc.Admits(m) {
+			return m.ID, f.LeftOut.Reason
 		}
 	}
 	return "", ""
 }
-
-// LeftOut follows "node ID" in a Facts.Waiting that says why that node can't join.
-const LeftOut = " is left out: "
 
 // servingDouble returns the id of a node that runs twice, and may serve twice; empty if there is none.
 func (f *Facts) servingDouble() string {

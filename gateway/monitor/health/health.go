@@ -164,6 +164,8 @@ type Facts struct {
 	// Refusals has the words of each node that refuses it for another cause, and Unreached the error of the connection
 	// to each node that runs according to others. Both are by node id.
 	Refusals, Unreached map[string]string
+	// Unlisted has the ids of the nodes among Refusals whose cause is that Consul doesn't list this gateway.
+	Unlisted []string
 	// TooOld has the running programs that have registered a version below wire.OldestVersion, such as "node n1".
 	TooOld []string
 	// OutdatedDisks has the key of the high-water mark of each node that has refused its data directory, by identity.
@@ -188,7 +190,7 @@ type Facts struct {
 
 	Service              string                // the nodes' service in Consul
 	Displaced, Contested *membership.Conflict  // see membership.Source
-	Waiting              string                // why controllers propose nothing
+	LeftOut              placement.LeftOut     // a node that controllers don't add
 	WrongClocks          []clusterclock.Report // as this gateway and the nodes report them, in any order
 	Slow                 []slowness.Finding    // likewise
 }

@@ -4,15 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"ringkv/hashring/protocol/wire"
 )
 
 // This file has the nodes that run, and that the gateway which is asked can't use.
-
-// unlistedKey is in the refusal of a caller whose key Consul doesn't list.
-const unlistedKey = "Consul lists no node and no gateway with the caller's key"
 
 // isOwnFault reports whether a node runs, although this gateway can't use it.
 func (f *Facts) isOwnFault(id string) bool {
@@ -43,7 +39,7 @@ func (f *Facts) adviseOnLinks(s *Status) {
 	for _, id := range slices.Sorted(maps.Keys(f.Refusals)) {
 		if words := printable(f.Refusals[id]); words == wire.TooOldNode {
 			tooOld = append(tooOld, "node "+id)
-		} else if strings.Contains(words, unlistedKey) {
+		} else if slices.Contains(f.Unlisted, id) {
 			s.add("start the Consul agent of this gateway, and check its CONSUL_HTTP_ADDR and its token. The "+
 				"gateway then registers again by itself", "%s refuses this gateway, since Consul doesn't list it", id)
 		} else {

@@ -289,3 +289,28 @@ func TestHandshakeThatNeverAnswersEnds(t *testing.T) {
 		t.Error("a node that doesn't answer the handshake must count as silent")
 	}
 }
+
+func TestARefusalIsKnownByItsCauseAndNotByItsWords(t *testing.T) {
+	for _, cause := range []string{"", causeFull, causeUnlisted, "of a later release"} {
+		for _, words := range []string{"other words", "node n1 has 3 connections already", ErrUnlisted.Error()} {
+			no, w := newRefusal(http.StatusServiceUnavailable, "%s", words), httptest.NewRecorder()
+			no.Cause = cause
+			(&Server{}).refuse(w, no)
+			err := refusedBy(w.Result())
+			if !errors.Is(err, errRefused) || errors.Is(err, ErrNodeFull) != (cause == causeFull) ||
+				errors.Is(err, ErrUnlisted) != (cause == causeUnlisted) {
+				t.Errorf("the cause %q with %q gives %#v", cause, words, err)
+			}
+		}
+	}
+}
+
+func TestAnUnlistedCallerLearnsTheCause(t *testing.T) {
+	for _, cause := range []error{ErrUnlisted, errors.New(ErrUnlisted.Error())} {
+		n := startNode(t, "127.0.0.1:0", admit(Caller{}, cause), newMemory())
+		err := startPool(t, PoolOptions{}).Outages(t.Context(), map[string]string{"n1": n.addr})["n1"].Err
+		if err == nil || errors.Is(err, ErrUnlisted) != (cause == ErrUnlisted) {
+			t.Errorf("Admit fails with %#v, and the caller with %v", cause, err)
+		}
+	}
+}

@@ -66,10 +66,10 @@ func (n *peer) firstAttempt(ctx context.Context) Outage {
 
 // A refusedError is a node's refusal of the handshake.
 type refusedError struct {
-	kind   error // errRefused or ErrNodeFull
+	cause  error // a value of refusalCauses, or nil
 	status int
 	detail string
 }
 
-func (e *refusedError) Error() string { return e.kind.Error() + ": " + e.detail }
-func (e *refusedError) Unwrap() error { return e.kind }
+func (e *refusedError) Error() string        { return errRefused.Error() + ": " + e.detail }
+func (e *refusedError) Is(target error) bool { return target == errRefused || target == e.cause }

@@ -20,8 +20,6 @@ import (
 
 // This file chooses the gateway of a command. The library applies Consul's environment variables to it.
 
-const gatewayVariable = "RINGKV_GATEWAY"
-
 // These are variables so that tests can use ports of their own.
 var (
 	DefaultGateway = "localhost:8001"
@@ -46,7 +44,7 @@ func Connect(address string) (*Client, error) {
 	}
 	// CONSUL_HTTP_SSL is meant for the agent in this case. Plain HTTP is safe for the token, since
 	// the default gateway is on this machine.
-	return clientOf(map[string]string{gatewayVariable: DefaultGateway, api.HTTPSSLEnvName: ""}, token)
+	return clientOf(settingNames{}, map[string]string{gatewayVariable: DefaultGateway, api.HTTPSSLEnvName: ""}, token)
 }
 
 // fromConsulAddress returns a client of what CONSUL_HTTP_ADDR names, or nil if that is an agent.
@@ -67,7 +65,7 @@ func fromConsulAddress(address, token string) (*Client, error) {
 		u.Path = path
 		variables[api.HTTPAddrEnvName] = u.String()
 	}
-	c, err := clientOf(variables, token)
+	c, err := clientOf(settingNames{}, variables, token)
 	found := nobody
 	if err == nil {
 		c.origin = " (from " + api.HTTPAddrEnvName + ")"
@@ -91,30 +89,27 @@ func fromConsulAddress(address, token string) (*Client, error) {
 
 // New returns a client of the gateway at address, with or without a scheme and a port.
 func New(address, token string) (*Client, error) {
-	c, err := clientOf(map[string]string{gatewayVariable: address}, token)
-	if err != nil {
-		return nil, errors.New(strings.Replace(err.Error(), gatewayVariable, "-gateway", 1))
-	}
-	return c, nil
+	names := settingNames{addressFlag: "-gateway"}
+	return clientOf(names, map[string]string{names.addressFlag: address}, token)
 }
 
 // clientOf returns the client that the environment describes, with some of its variables overridden.
-func clientOf(overrides map[string]string, token string) (*Client, error) {
+func clientOf(names settingNames, overrides map[string]string, token string) (*Client, error) {
 	overrides[api.HTTPTokenEnvName], overrides[api.HTTPTokenFileEnvName] = "", "" // a pipe can be read only once
-	l, err := library.FromEnv(func(name string) string {
+	l, err := library.FromRenamedEnv(func(name string) string {
 		if value, ok := overrides[name]; ok {
 			return value
 		}
 		return os.Getenv(name)
-	})
+	}, names.of)
 	if err != nil {
 		return nil, err
 	}
-	return wrap(l, token, settings.ClientToken)
+	return wrap(l, names, token, settings.ClientToken)
 }
 
 // wrap returns a client with the address and the TLS settings of l.
-func wrap(l *library.Client, token string, readToken func() (string, error)) (*Client, error) {
+func wrap(l *library.Client, names settingNames, token string, readToken func() (string, error)) (*Client, error) {
 	u, err := url.Parse(l.Address)
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the URL, which may have a password
@@ -129,7 +124,8 @@ func wrap(l *library.Client, token string, readToken func() (string, error)) (*C
 	path, _, _ := strings.Cut(u.Path, "/as/")
 	machinePath := u.Path[len(path):]
 	u.Path = path
-	return &Client{url: *u, machinePath: machinePath, token: token, readToken: readToken, HTTP: http.Client{Transport: transport}}, nil
+	return &Client{url: *u, machinePath: machinePath, names: names, token: token, readToken: readToken,
+		HTTP: http.Client{Transport: transport}}, nil
 }
 
 // ReadAsMachine restores the /as/MACHINE of the address, if it had one. Reads then show the rollouts that have reached

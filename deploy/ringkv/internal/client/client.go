@@ -40,6 +40,7 @@ const (
 type Client struct {
 	url      url.URL
 	origin   string // where the URL came from, for messages; empty if the user gave it
+	names    settingNames
 	token    string
 	refusal  *Failure // if set, the address is no gateway, and all requests fail with this
 	HTTP     http.Client

@@ -107,7 +107,7 @@ func (c *Client) explain(ctx context.Context, r Request, err error) error {
 		return context.Cause(ctx)
 	case e.Response != nil && isRedirect(e.Response):
 		return &Failure{NoEffect: true,
-			Answer: Answer{Detail: c.url.Host + c.origin + ": " + e.Detail + " with -gateway or RINGKV_GATEWAY"}}
+			Answer: Answer{Detail: c.url.Host + c.origin + ": " + e.Detail + " with " + c.names.address()}}
 	case e.Response != nil:
 		return c.failureOf(r, e.Response)
 	case isNetwork:

@@ -2,11 +2,9 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/consul/api"
@@ -16,28 +14,19 @@ import (
 
 // This file has the client of a mirror's source, which is another cluster than that of -gateway.
 
-// sourcePrefix replaces CONSUL_HTTP_ or CONSUL_ in the names of the variables that apply to the source.
-const sourcePrefix = "RINGKV_FROM_"
-
-var sourceNames = strings.NewReplacer("-gateway or "+gatewayVariable, "-from", gatewayVariable, "-from",
-	"CONSUL_HTTP_", sourcePrefix, "CONSUL_", sourcePrefix)
-
-// ForSource rewrites a message of the client, so that it names the source's flag and variables.
-func ForSource(message string) string { return sourceNames.Replace(message) }
-
 // NewSource returns a client of the gateway at address, the value of -from. It reads only variables such as
 // RINGKV_FROM_TOKEN, so it never has the token, the password or the client certificate of the other cluster.
 func NewSource(address string) (*Client, error) {
-	l, err := library.FromEnv(func(name string) string {
-		if name == gatewayVariable {
+	l, err := library.FromRenamedEnv(func(name string) string {
+		if name == sourceNames.addressFlag {
 			return address
 		}
-		return os.Getenv(ForSource(name))
-	})
+		return os.Getenv(name)
+	}, sourceNames.of)
 	if err != nil {
-		return nil, errors.New(ForSource(err.Error()))
+		return nil, err
 	}
-	return wrap(l, l.Token, sourceToken)
+	return wrap(l, sourceNames, l.Token, sourceToken)
 }
 
 func sourceToken() (string, error) {
@@ -45,7 +34,7 @@ func sourceToken() (string, error) {
 		if name != api.HTTPTokenEnvName && name != api.HTTPTokenFileEnvName {
 			return ""
 		}
-		return os.Getenv(ForSource(name))
+		return os.Getenv(sourceNames.of(name))
 	})
 	if err != nil {
 		return "", err

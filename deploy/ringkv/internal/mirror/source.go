@@ -32,17 +32,12 @@ var errNoClusterID = errors.New("the gateway doesn't know its cluster's ID yet")
 // folder whose last keys were deleted meanwhile would stop it.
 var errNeedsReset = errors.New("the copy has to be compared with all keys")
 
-// A sourceError is a failure of the source. Its advice names the source's flag and variables.
+// A sourceError is a failure of the source.
 type sourceError struct{ error }
 
 func (e sourceError) Unwrap() error { return e.error }
 
-func (e sourceError) Error() string {
-	if _, isFailure := errors.AsType[*client.Failure](e.error); isFailure {
-		return "the source: " + client.ForSource(e.error.Error())
-	}
-	return "the source: " + e.error.Error()
-}
+func (e sourceError) Error() string { return "the source: " + e.error.Error() }
 
 // A streamRequest is what the mirror asks the source for.
 type streamRequest struct {

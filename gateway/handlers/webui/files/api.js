@@ -33,6 +33,7 @@ export class Problem extends Error {
     this.outcome = cause && response.status === 413 ? 'none' : problem.outcome; // "none" if nothing was written
     this.key = problem.key; // the key at fault, if the request named several
     this.changed = problem.changed; // the keys that lack the expected version
+    this.needs = problem.needs; // the permission for which a request without a token was refused
   }
 }
 
@@ -50,9 +51,6 @@ export async function request(path, options = {}) {
   return response;
 }
 
-// The gateway's advice for a request without a token. On the page, the form takes its place.
-const adviceForPrograms = /send one as X-Consul-Token\..*? CONSUL_HTTP_TOKEN/;
-
 // requestWithToken also sends the user's token. If that is refused, it asks for another, unless the request is
 // optional.
 export async function requestWithToken(path, { optional, ...options } = {}) {
@@ -64,7 +62,9 @@ export async function requestWithToken(path, { optional, ...options } = {}) {
     return await request(path, { ...options, headers });
   } catch (problem) {
     if (problem.status === 403 && !optional) {
-      problem.message = problem.message.replace(adviceForPrograms, 'enter one under "Token"');
+      if (problem.needs) { // the gateway's own advice is for programs
+        problem.message = `this needs a Consul token with ${problem.needs}: enter one under "Token"`;
+      }
       showTokenForm(Boolean(options.method));
     }
     throw problem;

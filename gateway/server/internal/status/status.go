@@ -57,6 +57,7 @@ type Options struct {
 type OwnFaults struct {
 	Full      []string          // the sorted ids of those that have no room for its connection
 	Refusals  map[string]string // the words of each that refuses it for another cause
+	Unlisted  []string          // those among Refusals whose cause is that Consul doesn't list the gateway
 	Unreached map[string]string // the error of the connection to each of the others
 	Outdated  bool              // keys fail, and the nodes have a later placement than the gateway
 }
