@@ -166,7 +166,8 @@ func TestNoQueryWaitsForASilentNode(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			for _, slow := range []string{"a", "b", "c"} {
-				c := nodeclient.Cluster{View: func() *placement.View { return v }, Silent: func(node string) bool { return node == slow }}
+				c := nodeclient.Cluster{View: func() *placement.View { return v }}
+				c.Silent = func(node string) bool { return node == slow }
 				c.Past = func(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
 					switch m.ID {
 					case slow:
