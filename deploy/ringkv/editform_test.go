@@ -26,7 +26,7 @@ func TestEditKeepsTheFormOfAValue(t *testing.T) {
 			{"a", "\xff\xfeb\x00\r\x00\n\x00", "b", "UTF-16"},
 			{"a", "\xfe\xff\x00b", "b", "UTF-16"},
 			{"\ufeffé", "\xe9", "\xe9", "has saved 8-bit text"},
-			{"a", "a\x00", "a\x00", "has saved binary data"},
+			{"\xe9", "a\x00", "a\x00", "has saved binary data"},
 			{"\xe9=1\r\nb", "\xe9=2\nb\n", "\xe9=2\r\nb", "with LF"},
 			{"\xe9=1", "é=2", "é=2", "has saved UTF-8"},
 			{"\xe9=1", "e=1", "e=1", ""},
@@ -51,6 +51,8 @@ func TestEditKeepsTheFormOfAValue(t *testing.T) {
 		c.put("/kv/k", "", []byte("é"))
 		writeFile(t, saved, []byte("\xe9"))
 		c.expect(1, "the old value was plain UTF-8", "edit", "k")
+		writeFile(t, saved, []byte("a\x00"))
+		c.expect(1, "it is binary data", "edit", "k")
 		c.expect(1, "space", "edit", "app /k")
 		c.expect(0, "", "put", "folder/", "")
 		c.expect(0, "ends in a slash", "edit", "folder/")

@@ -13,8 +13,8 @@ import (
 
 // This file finds the accidents that can happen to a text of any format.
 
-// findReencoding returns an error if a value in plain UTF-8 gets another encoding or a byte order mark, as from PowerShell.
-// Its readers expect neither. Those of any other old value may.
+// findReencoding returns an error if a value in plain UTF-8 gets another encoding, a byte order mark or NUL bytes, as from
+// PowerShell. Its readers expect neither. Those of any other old value may.
 func findReencoding(old, value []byte) *Error {
 	from, to, changed := valuetext.Reencoded(old, value)
 	if !changed || from != valuetext.UTF8 {

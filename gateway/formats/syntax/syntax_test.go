@@ -345,6 +345,9 @@ func TestAReencodedOrEmptiedValue(t *testing.T) {
 		{"host", "db1", "\ufeffdb2", "it is UTF-8 with a byte order mark"},
 		{"app.json", `{"pool":20}`, "\ufeff" + `{"pool":40}`, "byte order mark"},
 		{"app.properties", "name=café", "name=caf\xe9", "it is 8-bit text"},
+		{"appended", "a=1\nb=2\n", "a=1\nb=2\nc\x00=\x003\x00\r\x00\n\x00", "it is binary data"},
+		{"unmarked", "20", utf16[2:], "it is binary data"},
+		{"utf32", "20", "\xff\xfe\x00\x004\x00\x00\x00", "it is binary data"},
 		{"app.yaml", "a: 1\nb: 2\n", "", "it is empty"},
 		{"app", "a: 1\nb: 2\n", "\r\n", "it is empty"},
 
@@ -356,7 +359,9 @@ func TestAReencodedOrEmptiedValue(t *testing.T) {
 		{"marked", "\ufeff20", utf16, ""},
 		{"repaired", utf16, "40", ""},
 		{"latin1", "caf\xe9", "th\xe9", ""},
-		{"logo", "to do", "\x89PNG\r\n\x1a\n\x00", ""},
+		{"logo", "", "\x89PNG\r\n\x1a\n\x00", ""},
+		{"logo", "GIF89a\x00", "\x89PNG\r\n\x1a\n\x00", ""},
+		{"protobuf", "\x08\x01", "\x08\x00", ""},
 		{"protobuf", "\x08\x01", "\x08\x96\x01", ""},
 	} {
 		err := Check(tt.key, []byte(tt.old), []byte(tt.value))

@@ -84,11 +84,12 @@ func Encode(text []byte, e Encoding) []byte {
 
 // Reencoded reports whether a text replaces another one that has a different encoding or byte order mark, and returns both
 // encodings. It is false for an empty value, and for data with control characters, which is valid in one encoding or
-// another only by chance. ASCII in place of 8-bit text fits the old encoding.
+// another only by chance. But a text that gains NUL bytes has changed, as by UTF-16 without a mark. ASCII in place of
+// 8-bit text fits the old encoding.
 func Reencoded(old, value []byte) (from, to Encoding, changed bool) {
 	oldText, from := Decode(old)
 	text, to := Decode(value)
-	if from == to || len(old) == 0 || len(value) == 0 || hasControls(oldText) || hasControls(text) {
+	if from == to || len(old) == 0 || len(value) == 0 || hasControls(oldText) || to != Binary && hasControls(text) {
 		return from, to, false
 	}
 	isASCII := to == UTF8 && utf8.RuneCount(text) == len(text)
