@@ -228,7 +228,12 @@ var errPlain = denied("ask with https: over plain HTTP, others can read the requ
 // onlyTrusted returns the end of an error message for when tokens can't be checked: who is served
 // then, and what to do about it.
 func (ac *Control) onlyTrusted(doubt string) string {
-	text := ", so only callers from -trust are served (now " + ac.Trust.String() + ")"
+	const maxShown = 80 // a response cuts a long message, and the advice comes last
+	trust := ac.Trust.String()
+	if len(trust) > maxShown {
+		trust = trust[:maxShown] + "..."
+	}
+	text := ", so only callers from -trust are served (now " + trust + ")"
 	if doubt != "" {
 		return text + ". " + doubt
 	}

@@ -94,8 +94,9 @@ func (c Client) lacks(p Permission, keys, rule, name string) *Error {
 	detail := "this needs a Consul token with " + needs + ": send one as X-Consul-Token. " +
 		"Consul's and ringkv's own tools take it from CONSUL_HTTP_TOKEN"
 	consul += ". The anonymous token is used implicitly when a request does not specify a token."
-	if c.doubt != "" {
-		return denied(detail+". "+c.doubt, consul+" "+c.doubt)
+	if c.doubt != "" { // without the keys, whose name may be so long that a response would cut the advice
+		return denied(fmt.Sprintf("this needs a Consul token with key:%s: send one as X-Consul-Token, or set "+
+			"CONSUL_HTTP_TOKEN. %s", p, c.doubt), consul+" "+c.doubt)
 	}
 	return &Error{Err: ErrDenied, Detail: detail, Consul: consul, Needs: needs}
 }
