@@ -186,7 +186,7 @@ func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
 			proxy.ServeHTTP(w, r)
 		}))
 		c.expect(1, "without a file, since somebody keeps creating keys",
-			"apply", "-yes", "-gateway", busy, "-delete", directoryOf(t, "a=1"), "app/")
+			"apply", "-yes", "-gateway", busy, "-delete", "-as-is", directoryOf(t, "a=1"), "app/")
 		if got := c.folder("app/"); got["a"] != "1" || got["obsolete"] != "" {
 			t.Errorf("the plan wasn't carried out: the folder is %v", got)
 		}

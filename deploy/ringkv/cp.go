@@ -116,6 +116,13 @@ func (r *copyRun) run(ctx context.Context, ask askFunc) error {
 	if !r.Single {
 		r.mentionNamesake(ctx)
 	}
+	if !r.Single && !r.moves {
+		if key, err := r.findInConsul(ctx, r.from, func(string) bool { return true }); err != nil {
+			return err
+		} else if key != "" {
+			return fmt.Errorf("the copy leaves out the keys that Consul has, such as %s: use ringkv get and put", printable(key))
+		}
+	}
 	switch {
 	case r.Todo() == 0:
 		inform("%s is up to date", printable(r.to))

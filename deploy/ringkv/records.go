@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strings"
 
 	"ringkv/deploy/ringkv/internal/client"
@@ -137,4 +139,33 @@ func (c call) checkEmptied(ctx context.Context, folder string) error {
 		return fmt.Errorf("ringkv has no key left in %s, but those in Consul stay: ringkv ls -r lists them", printable(folder))
 	}
 	return nil
+}
+
+// findInConsul returns the first key of a folder that matters and that eachRecord has left out because Consul has it, or "".
+func (c call) findInConsul(ctx context.Context, folder string, matters func(key string) bool) (string, error) {
+	if c.gateway.LeftOut() == "" {
+		return "", nil
+	}
+	missed := map[string]bool{}
+	bothStores := client.Lister{Gateway: c.gateway, Prefix: folder, Recursive: true, PageSize: 1000}
+	if err := bothStores.Each(ctx, func(key string) error {
+		if matters(key) {
+			missed[key] = true
+		}
+		return nil
+	}); err != nil {
+		return "", fmt.Errorf("can't tell whether Consul has keys in %s: %w", printable(folder), err)
+	}
+	if err := c.eachRecord(ctx, folder, func(now record.Record) error {
+		delete(missed, now.Key)
+		return nil
+	}); err != nil {
+		return "", err
+	}
+	for _, key := range slices.Sorted(maps.Keys(missed)) {
+		if err := c.gateway.CheckExists(ctx, key); !errors.Is(err, client.ErrNoKey) { // it may have been deleted since the list
+			return key, err
+		}
+	}
+	return "", nil
 }

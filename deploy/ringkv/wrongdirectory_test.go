@@ -39,7 +39,7 @@ func TestADryRunShowsAPlanThatWouldBeRejected(t *testing.T) {
 			command, says string
 			rows          int
 		}{
-			{"apply -delete " + dir + " a/", "The plan deletes 1099 keys, so first check", n - 1},
+			{"apply -delete -as-is " + dir + " a/", "The plan deletes 1099 keys, so first check", n - 1},
 			{"mv -r a/ c/", "at most 1024: add -key-by-key", n},
 			{"cp -r -key-by-key a/ b/", "add -replace", n},
 		} {
@@ -50,5 +50,29 @@ func TestADryRunShowsAPlanThatWouldBeRejected(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+func TestAFewMatchingFilesDontMakeADirectoryRight(t *testing.T) {
+	services := func(dir string, n int) (files string) {
+		for i := range n {
+			files += strings.ReplaceAll("@a=1 @b=1 @c=1 @d=1 @log-level=1 ", "@", fmt.Sprintf("%ss%d/", dir, i))
+		}
+		return files + dir + "log-level=1"
+	}
+	withBatches(t, func(t *testing.T, s clusterShell) {
+		for _, n := range []int{20, 1} {
+			top := directoryOf(t, services("prod/", n)+" log-level=1")
+			s.expect(0, "", "apply", "-yes", "-delete", "-as-is", top+"/prod", "wd/")
+			before := s.keys("wd/")
+			for _, wrong := range []string{top + "/prod/s0", top} {
+				s.expect(1, "is it the right directory", "apply", "-yes", "-delete", wrong, "wd/")
+			}
+			s.expectKeys("wd/", before)
+		}
+		s.expect(0, "", "apply", "-yes", "-delete", directoryOf(t, services("", 20)), "wd/")
+		s.expect(1, "100 of 101 keys", "apply", "-yes", "-delete", directoryOf(t, "log-level=1"), "wd/")
+		// Most services are removed on purpose, and one is added.
+		s.expect(0, "87 of 87", "apply", "-yes", "-delete", directoryOf(t, services("", 3)+" new/a=1 new/b=1"), "wd/")
 	})
 }

@@ -171,7 +171,7 @@ func (c *Checkout) walk(ctx context.Context, dir, as string, rules *ignoreRules)
 		case kind.IsDir() && rules == nil:
 			err = c.walk(ctx, at, name, nil)
 		case kind.IsDir():
-			err = c.walk(ctx, at, name, new(rules.enter(filepath.Join(c.dir, at))))
+			err = c.walk(ctx, at, name, new(rules.enter(ctx, filepath.Join(c.dir, at))))
 		default:
 			c.Progress.Add(1)
 			if err = c.add(c.folder+name, at, kind); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -46,31 +47,34 @@ type ignorePattern struct {
 	dir string
 }
 
-var (
-	excludesSetting   = regexp.MustCompile(`(?im)^\s*excludesFile\s*=\s*(?:"(.*)"|([^#;\r\n]*[^#;\s]))`)
-	ignoreCaseSetting = regexp.MustCompile(`(?im)^\s*ignoreCase\s*=\s*true`)
-)
+// coreSetting matches a line of a configuration file, or of git config --list.
+var coreSetting = regexp.MustCompile(`(?im)^\s*(?:core\.)?(excludesFile|ignoreCase)\s*=\s*(?:"(.*)"|([^#;\r\n]*[^#;\s]))`)
 
 // rulesOfWorkTree returns the user's and the repository's own patterns, which no .gitignore has.
-func rulesOfWorkTree(top string) ignoreRules {
+func rulesOfWorkTree(ctx context.Context, top string) ignoreRules {
 	gitDir := gitDirOf(top)
+	// Only Git knows which files its configuration includes. This command runs no hook, whoever owns the checkout.
+	config, err := exec.CommandContext(ctx, "git", "--git-dir", gitDir, "config", "--list").Output()
 	if common := strings.TrimSpace(string(readRegular(gitDir + "/commondir"))); common != "" { // a linked work tree
 		gitDir = relativeTo(gitDir, common)
 	}
 	home, _ := os.UserHomeDir() // without one, there are no such files
 	userDir := filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), home+"/.config"), "git")
-	config := readRegular(gitDir + "/config")
-	excludes := userDir + "/ignore"
-	global := cmp.Or(os.Getenv("GIT_CONFIG_GLOBAL"), home+"/.gitconfig")
-	for _, text := range [][]byte{readRegular("/etc/gitconfig"), readRegular(userDir + "/config"), readRegular(global), config} {
-		for _, m := range excludesSetting.FindAllSubmatch(text, -1) {
-			excludes = string(m[1]) + string(m[2])
+	if err != nil { // Git is often missing in a job's container
+		global := cmp.Or(os.Getenv("GIT_CONFIG_GLOBAL"), home+"/.gitconfig")
+		for _, file := range []string{"/etc/gitconfig", userDir + "/config", global, gitDir + "/config"} {
+			config = append(append(config, '\n'), readRegular(file)...)
 		}
 	}
+	core := map[string]string{}
+	for _, m := range coreSetting.FindAllStringSubmatch(string(config), -1) {
+		core[strings.ToLower(m[1])] = m[2] + m[3]
+	}
+	excludes := cmp.Or(core["excludesfile"], userDir+"/ignore")
 	if rest, inHome := strings.CutPrefix(excludes, "~/"); inHome {
 		excludes = filepath.Join(home, rest)
 	}
-	tree := &workTree{top: top, ignoresCase: ignoreCaseSetting.Match(config)}
+	tree := &workTree{top: top, ignoresCase: strings.EqualFold(core["ignorecase"], "true")}
 	tree.tracked = sync.OnceValue(tree.readTracked)
 	return ignoreRules{tree: tree}.withFile(relativeTo(top, excludes), "").withFile(gitDir+"/info/exclude", "")
 }
@@ -116,9 +120,9 @@ func (r ignoreRules) withFile(file, dir string) ignoreRules {
 }
 
 // enter returns the rules of a directory, given those of its parent.
-func (r ignoreRules) enter(dir string) ignoreRules {
+func (r ignoreRules) enter(ctx context.Context, dir string) ignoreRules {
 	if _, err := os.Lstat(filepath.Join(dir, ".git")); err == nil {
-		return rulesOfWorkTree(dir).withFile(dir+"/.gitignore", "")
+		return rulesOfWorkTree(ctx, dir).withFile(dir+"/.gitignore", "")
 	}
 	if r.tree == nil { // as in an archive, which has only tracked files
 		return r
@@ -155,25 +159,29 @@ func (r ignoreRules) ignores(file string, isDir bool) (bool, error) {
 }
 
 // rulesIn returns the rules of a directory by all of its parents.
-func rulesIn(dir string) (r ignoreRules) {
+func rulesIn(ctx context.Context, dir string) (r ignoreRules) {
 	if parent := filepath.Dir(dir); parent != dir {
-		r = rulesIn(parent)
+		r = rulesIn(ctx, parent)
 	}
-	return r.enter(dir)
+	return r.enter(ctx, dir)
 }
 
-// walkUnignored is walk for the whole directory. Whoever names a directory that Git ignores as a whole, such as the
-// output of a generator, means its files.
+// walkUnignored is walk for the whole directory. Whoever names a directory that Git ignores and that has no tracked file,
+// such as the output of a generator, means its files.
 func (c *Checkout) walkUnignored(ctx context.Context, in Scope) error {
-	if rules := rulesIn(c.dir); !in.AsIs && !rules.isIgnored {
-		err := c.walk(ctx, ".", ".", &rules)
-		const anyName = "\x00" // only a pattern such as * matches it
-		if err != nil || len(c.files) > 0 || !rules.matches(filepath.Join(c.dir, anyName), false) {
-			return cmp.Or(err, c.checkLinks())
-		}
-		clear(c.ignored)
+	if in.AsIs {
+		return c.walk(ctx, ".", ".", nil)
 	}
-	return c.walk(ctx, ".", ".", nil)
+	rules := rulesIn(ctx, c.dir)
+	if rules.isIgnored {
+		if isUntracked, err := rules.ignores(c.dir, true); err != nil {
+			return fmt.Errorf("the directory %q: %w", c.dir, err)
+		} else if isUntracked {
+			c.Remarks = append(c.Remarks, fmt.Sprintf("Git ignores the directory %q itself, so no file in it is left out", c.dir))
+			return c.walk(ctx, ".", ".", nil)
+		}
+	}
+	return cmp.Or(c.walk(ctx, ".", ".", &rules), c.checkLinks())
 }
 
 // isIgnored reports whether the walk has left out a relative path, or one of its parents.

@@ -17,7 +17,7 @@ func withoutUserSettings(t *testing.T) string {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CONFIG_HOME", "")
-	t.Setenv("GIT_CONFIG_GLOBAL", "")
+	t.Setenv("GIT_CONFIG_GLOBAL", home+"/.gitconfig")
 	return home
 }
 
@@ -35,9 +35,6 @@ func TestTheSameFilesAreIgnoredAsByGit(t *testing.T) {
 		"config/**/x.log", "**/db/x.log", "config/*/x.log", "config/db/**/", "*\n!*/\n!*.log", "tracked", "?w.[!x]ocal",
 		"*[[:digit:]]", "a[_-]1", `\[x]`, "caf*", "[", "**", "config/d**g", "*.local\n!config/db/*.local"} {
 		for _, file := range []string{".gitignore", "config/db/.gitignore", ".git/info/exclude"} {
-			if patterns == "**" && file != "config/db/.gitignore" { // it ignores the directory itself
-				continue
-			}
 			path := filepath.Join(top, file)
 			if err := os.WriteFile(path, []byte(patterns), 0o600); err != nil {
 				t.Fatal(err)
@@ -65,13 +62,19 @@ func TestIgnoredFilesAreNotPublished(t *testing.T) {
 	const (
 		leftOut   = `spared 0; leaving out what Git ignores: "pw.local"`
 		published = `app/pw.local@0="s" spared 0`
+		noFiles   = `has no files after leaving out what Git ignores: "a" "pw.local"`
+		untrack   = "git rm -q --cached config/a; "
 	)
 	for name, tt := range map[string]struct{ script, key, want string }{
-		"ignored":        {"", "", leftOut},
-		"tracked":        {"git add -f config/pw.local", "", published},
-		"an archive":     {"rm -rf .git", "", published},
-		"DIR is ignored": {"echo config >.gitignore", "", published},
-		"all of DIR":     {"git rm -q --cached config/a; echo '*' >config/.gitignore", "", published},
+		"ignored":                {"", "", leftOut},
+		"tracked":                {"git add -f config/pw.local", "", published},
+		"an archive":             {"rm -rf .git", "", published},
+		"DIR is ignored":         {untrack + "echo config >.gitignore", "", published + "; Git ignores the directory"},
+		"but has a tracked file": {"echo config/ >.gitignore", "", leftOut},
+		"all of DIR":             {untrack + "echo '*' >config/.gitignore", "", noFiles},
+		"an allow-list":          {untrack + `printf '*\n!*/\n!*.yml\n' >.gitignore`, "", noFiles},
+		"an include": {"mv .gitignore '" + home + "/included'; cd '" + home + "'; git config -f more core.excludesFile " +
+			"'~/included'; git config -f 'an include' include.path more", "", leftOut},
 		"nothing else":   {"git rm -qf config/a", "", `has no files after leaving out what Git ignores: "pw.local"`},
 		"it has a key":   {"", "pw.local", `Git ignores the file "pw.local", but the key "app/pw.local" exists`},
 		"in a directory": {"mkdir config/d.local; echo 1 >config/d.local/k", "d.local/k", `the key "app/d.local/k" exists`},
@@ -84,6 +87,7 @@ func TestIgnoredFilesAreNotPublished(t *testing.T) {
 			"rm -r config/config; mv old/* config", "", leftOut},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(home, name)) // each case has a file of its own
 			top := directory(t, map[string]string{"config/a": "1", "config/pw.local": "s", ".gitignore": "*.local"})
 			shell(t, top, "git init -q; git add config; "+tt.script)
 			keys := map[string]string{"a": "1"}
@@ -91,12 +95,22 @@ func TestIgnoredFilesAreNotPublished(t *testing.T) {
 				keys[tt.key] = "1"
 			}
 			got := plan(t, top+"/config", keys, true)
-			if !strings.Contains(got, tt.want) || tt.want != published && strings.Contains(got, `="s"`) {
+			if !strings.Contains(got, tt.want) || !strings.HasPrefix(tt.want, published) && strings.Contains(got, `="s"`) {
 				t.Errorf("%s, want %s", got, tt.want)
 			}
 			if got := planIn(t, top+"/config", keys, Scope{AsIs: true}); !strings.Contains(got, `="s"`) {
 				t.Errorf("as it is: %s", got)
 			}
 		})
+	}
+}
+
+func TestSettingsApplyWithoutGit(t *testing.T) {
+	withoutUserSettings(t)
+	top := directory(t, map[string]string{"config/a": "1", "config/pw.local": "s", "mine": "*.LOCAL"})
+	shell(t, top, "git init -q; git config core.excludesFile mine; git config core.ignoreCase true")
+	t.Setenv("PATH", "")
+	if got := plan(t, top+"/config", nil, false); !strings.Contains(got, `Git ignores: "pw.local"`) {
+		t.Error(got)
 	}
 }

@@ -79,12 +79,22 @@ func TooLarge(obstacle error, changes, deletions int) error {
 const maxReplacedKeys = 4
 
 // CheckOverlap returns an error if the directory seems to be another folder's. Call it once Compare has had all keys.
+// A few names, such as README.md, may match at any level. Whoever removes many files on purpose leaves files that have keys.
 func (c *Checkout) CheckOverlap(in Scope) error {
-	if in.AsIs || c.matches > 0 || c.deletions <= maxReplacedKeys {
+	keys, newFiles := c.matches+c.deletions, len(c.files)
+	keepsLittle := 10*c.matches < keys
+	replacesMost := c.matches < c.deletions && c.matches <= newFiles
+	if in.AsIs || c.deletions <= maxReplacedKeys || !keepsLittle && !replacesMost {
 		return nil
 	}
-	return fmt.Errorf("no file in %q has a key in %q, and %s there would be deleted: is it the right directory, at the "+
-		"right level? %s", c.dir, c.folder, output.Count(c.deletions, "key"), asIsAdvice)
+	return fmt.Errorf("%d of %d keys in %q have no file in %q, and would be deleted: is it the right directory, at the "+
+		"right level? %s", c.deletions, keys, c.folder, c.dir, asIsAdvice)
+}
+
+// NeedsFile reports whether Scope.Delete deletes a key that has no file.
+func (c *Checkout) NeedsFile(key string) bool {
+	name, inFolder := strings.CutPrefix(key, c.folder)
+	return inFolder && !isDotted(name) && !c.dirs[key]
 }
 
 // Has reports whether a key has a file. Call it before Compare.
@@ -115,7 +125,7 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 			return err
 		}
 	case hasFile:
-	case !inFolder || isDotted(name) || c.dirs[now.Key]:
+	case !c.NeedsFile(now.Key):
 		return nil
 	case !in.AsIs && c.whyLeftOut(now.Key) != "":
 		if in.Delete {
