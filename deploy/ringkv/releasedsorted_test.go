@@ -75,3 +75,16 @@ func TestInterruptedFinishOfARelease(t *testing.T) {
 		r.target.expectKeys("old/", want)
 	})
 }
+
+func TestADirectDeletionIsReportedOnceAFolderOfAReleaseIsAdoptedAgain(t *testing.T) {
+	withReleasedRegions(t, regionsOf010, func(t *testing.T, r *regions, _ releasedAnswers) {
+		r.target.Restart(t, "g1", "-from-consul", "old/")
+		r.target.WaitWhole(t)
+		r.target.expect(0, "", "release", "-yes", "old/")
+		r.target.expect(0, "", "adopt", "-yes", "old/")
+		if _, err := r.target.ConsulClient(t, inprocess.ConsulAddress).KV().Delete("old/05", nil); err != nil {
+			t.Fatal(err)
+		}
+		r.target.expect(1, "old/05", "finish", "-yes", "old/")
+	})
+}

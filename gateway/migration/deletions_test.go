@@ -79,10 +79,6 @@ func TestWhatIsNoDirectDeletion(t *testing.T) {
 			g.ok("POST /folders?to=consul&folder=app/sub/")
 			w.deleteInConsul("app/sub/b")
 		},
-		"a finish that no log has": func(w *world, g *gateway) { // as in data of release 0.12
-			g.ok(finishApp)
-			w.nodes.Remove(finishLogKey)
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
@@ -116,14 +112,132 @@ func TestANewConsulHasDeletedNoKey(t *testing.T) {
 	})
 }
 
-func TestADirectDeletionIsReportedForAnAdoptionThatNoLogHas(t *testing.T) {
+// adoptAsEarlierRelease adopts a folder, and leaves the log as it was.
+func (w *world) adoptAsEarlierRelease(g *gateway, request string) {
+	before := w.nodes.Held(finishLogKey)
+	g.ok(request)
+	w.nodes.Remove(finishLogKey)
+	if before.Exists() {
+		w.nodes.Seed(before)
+	}
+}
+
+// The finish of releases 0.10 to 0.12 only deletes keys in Consul.
+func TestTheFinishOfAnEarlierReleaseIsNoDirectDeletion(t *testing.T) {
+	adoptions := map[string]func(w *world, g *gateway){
+		"by an earlier release": func(w *world, g *gateway) { w.adoptAsEarlierRelease(g, adoptApp) },
+		"during an upgrade": func(w *world, g *gateway) {
+			w.withoutFinishLog = []string{"old"}
+			g.ok(adoptApp)
+			w.withoutFinishLog = nil
+		},
+		"beside unknown versions": func(_ *world, g *gateway) {
+			g.trap("versions", 0).result <- httpapi.NotReadyf("no leader")
+			g.ok(adoptApp)
+		},
+		"after a downgrade": func(w *world, g *gateway) {
+			g.ok(adoptApp)
+			g.ok(releaseApp)
+			w.adoptAsEarlierRelease(g, adoptApp)
+		},
+		"after a failed one and a downgrade": func(w *world, g *gateway) {
+			g.beforeStep(drainStep).result <- httpapi.NotReadyf("no quorum")
+			g.want(adoptApp, http.StatusServiceUnavailable)
+			w.adoptAsEarlierRelease(g, adoptApp)
+		},
+	}
+	all := []string{"app/a", "app/b", "app/c", "app/sub/a", "app/sub/b", "app/z"}
+	for finish, deleted := range map[string][]string{
+		"complete":                       all,
+		"interrupted":                    all[:2],
+		"interrupted out of order":       all[1:2],
+		"of a subfolder":                 all[3:5],
+		"interrupted within a subfolder": all[3:4],
+	} {
+		for adoption, adopt := range adoptions {
+			t.Run("adoption "+adoption+", finish "+finish, func(t *testing.T) {
+				inWorld(t, func(w *world) {
+					w.inConsul("1", all...)
+					g := w.gateway("app/")
+					adopt(w, g)
+					w.deleteInConsul(deleted...)
+					g.wantDeletions()
+					g.ok(finishApp)
+					w.wantInConsul()
+					for _, key := range all {
+						g.wantValue(key, "1")
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestADirectDeletionIsReportedBesideASubfolderThatWasFinishedEarlier(t *testing.T) {
+	const adoptSub = "POST /folders?to=ringkv&folder=app/sub/"
+	for name, finishSub := range map[string]func(w *world, g *gateway){
+		"by this release": func(_ *world, g *gateway) {
+			g.ok(adoptSub)
+			g.ok("POST /folders/finish?folder=app/sub/")
+		},
+		"by an earlier release": func(w *world, g *gateway) {
+			w.adoptAsEarlierRelease(g, adoptSub)
+			w.deleteInConsul("app/sub/a")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.inConsul("1", "app/a", "app/b", "app/sub/a")
+				g := w.gateway("app/")
+				finishSub(w, g)
+				g.ok(adoptApp)
+				g.wantDeletions()
+				w.deleteInConsul("app/a")
+				g.wantDeletions("app/a")
+			})
+		})
+	}
+}
+
+func TestTheLogKeepsOnlyTheAdoptionsThatFoldersHave(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.inConsul("1", "app/a", "app/b")
-		g := w.gateway("app/")
+		w.inConsul("1", "app/a", "web/a")
+		g := w.gateway("app/,web/")
 		g.ok(adoptApp)
-		w.nodes.Remove(finishLogKey)
+		for range 2 {
+			g.ok("POST /folders?folder=web/&to=ringkv")
+			g.ok("POST /folders?folder=web/&to=consul")
+		}
+		if got, want := string(w.nodes.Held(finishLogKey).Value), `{"adoptions":[1,4]}`; got != want {
+			t.Errorf("the log is %s, want %s", got, want)
+		}
 		w.deleteInConsul("app/a")
 		g.wantDeletions("app/a")
+	})
+}
+
+func TestAStalledFinishKeepsTheRecordOfALaterOne(t *testing.T) {
+	withApp(t, func(_ *world, a, b *gateway) {
+		a.ok(adoptApp)
+		logging := a.trap("change "+finishLogKey, 0)
+		stalled := a.startUntil(logging, finishApp)
+		b.ok(releaseApp)
+		b.ok(adoptApp)
+		b.ok(finishApp)
+		logging.resume()
+		stalled.want(http.StatusOK)
+		b.wantDeletions()
+	})
+}
+
+func TestAnAdoptionReportsADirectDeletionDuringAnUpgrade(t *testing.T) {
+	withLargeApp(t, func(w *world, a, _ *gateway) {
+		w.withoutFinishLog = []string{"old"}
+		drain := a.beforeStep(drainStep)
+		move := a.startUntil(drain, adoptApp)
+		w.deleteInConsul("app/a")
+		drain.resume()
+		move.want(http.StatusOK, `"deleted_in_consul_count": 1`, `"app/a"`)
 	})
 }
 

@@ -55,7 +55,8 @@ type world struct {
 	startsNodes bool                 // the programs that start from now on are nodes
 	datacenters consulkv.Datacenters // the -datacenters of the gateways that start from now on
 
-	withoutJournal map[string][]string // the gateways that keep no journal, by datacenter
+	withoutJournal   map[string][]string // the gateways that keep no journal, by datacenter
+	withoutFinishLog []string            // the gateways of release 0.12
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -156,13 +157,14 @@ func (w *world) lazyGateway(flag string) *gateway {
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Log: log,
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes,
 		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
-		HasGateways:            func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
-		ConsulRateLimit:        func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
-		Trusted:                func(context.Context) (string, error) { return "", nil },
-		OtherGateways:          g.otherGateways,
-		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return g.others, g.event("other flags") },
-		UnseenSessions:         func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
-		GatewaysWithoutJournal: func(_ context.Context, dc string) ([]string, error) { return w.withoutJournal[dc], nil }})
+		HasGateways:              func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
+		ConsulRateLimit:          func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
+		Trusted:                  func(context.Context) (string, error) { return "", nil },
+		OtherGateways:            g.otherGateways,
+		GatewaysWithOtherFlags:   func(context.Context) ([]string, error) { return g.others, g.event("other flags") },
+		UnseenSessions:           func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
+		GatewaysWithoutFinishLog: func(context.Context) ([]string, error) { return w.withoutFinishLog, g.event("versions") },
+		GatewaysWithoutJournal:   func(_ context.Context, dc string) ([]string, error) { return w.withoutJournal[dc], nil }})
 	routes.Mount(router, routes.Options{Common: routes.Common{Store: store, Watcher: watcher,
 		Nodes:  nodeclient.Cluster{View: nodes.View, Past: nodes.Past, Usage: noSums},
 		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,

@@ -120,11 +120,6 @@ func (m *mover) claim(ctx context.Context) error {
 	if err := m.readMarks(ctx); err != nil {
 		return err
 	}
-	if m.isAdoption() && !m.noCopy {
-		if err := m.logAdoption(ctx); err != nil {
-			return err
-		}
-	}
 	if err := m.AwaitTableCopy(ctx, t); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ func (m *mover) verify(ctx context.Context, res *result) error {
 	}
 	for _, folder := range ownership.Outermost(m.movingFolders()) {
 		deletions := m.newDeletionSearch(switched, folder, m.concerns)
+		deletions.ownTurn = m.nextTurn()
 		scan := consulScan{agent: m.agent, wanted: m.concerns, after: m.copied.first, progress: m.progress, phase: phaseVerify,
 			onName: deletions.noteInConsul}
 		_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
