@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -187,4 +188,93 @@ func TestAWriteAfterAFarDateIsOlderThanItsClientsNextWrite(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Only the gateway's nearest replica has the newest record, so the first read finds no agreement.
+func TestWhatAReplaceSendsAfterItsReadOfABusyKey(t *testing.T) {
+	withoutNearNode := map[string]time.Duration{"a": farAway, "b": farAway, "c": farAway / 2}
+	for name, row := range map[string]struct {
+		trips                  map[string]time.Duration
+		nearest                string
+		newest                 wire.Op
+		deleted, intent, keeps bool
+		want                   wire.Op
+		leads                  bool
+	}{
+		"plain value":            {trips: fromFar, nearest: "c", newest: wire.OpWrite, want: wire.OpWrite},
+		"plain value, near":      {trips: fromNear, nearest: "a", newest: wire.OpWrite, want: wire.OpWriteBack},
+		"plain value, kept":      {trips: fromFar, nearest: "c", newest: wire.OpWrite, keeps: true, want: wire.OpWriteBack},
+		"plain value, intent":    {trips: fromFar, nearest: "c", newest: wire.OpWrite, intent: true, want: wire.OpPrepare},
+		"plain tombstone":        {trips: fromFar, nearest: "c", newest: wire.OpWrite, deleted: true, want: wire.OpWriteBack},
+		"ballot":                 {trips: fromFar, nearest: "c", newest: wire.OpAccept, want: wire.OpPrepare, leads: true},
+		"ballot, kept":           {trips: fromFar, nearest: "c", newest: wire.OpAccept, keeps: true, want: wire.OpPrepare, leads: true},
+		"ballot, no node nearby": {trips: withoutNearNode, nearest: "c", newest: wire.OpAccept, want: wire.OpWriteBack},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				time.Sleep(time.Minute) // fake time, beyond the ceiling that nodes assume at their start
+				set, newest := c.view.Load().ReplicaSet(hashring.SlotOf("k")), valued("k", "old")
+				if row.deleted {
+					newest = record.Record{Key: "k", Deleted: true}
+				}
+				newest.Version = versionIn(-time.Second, 9)
+				if row.newest == wire.OpAccept {
+					c.tell(t, row.nearest, &wire.Request{Op: wire.OpPrepare, ReplicaSet: set, Key: "k", Ballot: newest.Version})
+				}
+				c.tell(t, row.nearest, &wire.Request{Op: row.newest, ReplicaSet: set, Key: "k", Record: newest})
+				if row.intent {
+					for _, id := range []string{"a", "b"} {
+						c.tell(t, id, &wire.Request{Op: wire.OpPrepare, ReplicaSet: set, Key: "k",
+							Ballot: versionIn(-time.Millisecond, 8), Intent: true, Locking: true})
+					}
+				}
+				var first atomic.Pointer[wire.Request]
+				began := time.Now()
+				co := c.measuring(row.trips, func(m message) {
+					if m.Op != wire.OpRead {
+						first.CompareAndSwap(nil, m.Request)
+					}
+					c.deliver(m)
+				})
+				defer co.Close()
+				_, err := co.Replace(t.Context(), valued("k", "new"), func(record.Record) bool { return row.keeps })
+				if err != nil || first.Load() == nil {
+					t.Fatalf("Replace has only read the key, or failed: %v", err)
+				}
+				got := first.Load()
+				if leads := got.Ballot.Moment().After(began.Add(farAway)); got.Op != row.want || leads != row.leads {
+					t.Errorf("it sends %v, dated ahead: %v; want %v, %v", got.Op, leads, row.want, row.leads)
+				}
+			})
+		})
+	}
+}
+
+// Otherwise each far write would make the next one take a ballot, too, and the key would get only a few writes a second.
+func TestAReplaceTakesNoDatedBallotBehindItsOwnGatewaysBallot(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		time.Sleep(time.Minute) // fake time, beyond the ceiling that nodes assume at their start
+		co := c.measuring(fromFar, func(m message) {
+			if m.Op == wire.OpPrepare && time.Until(m.Ballot.Moment()) > farAway {
+				t.Error("a ballot is dated ahead")
+			}
+			if m.Op == wire.OpAccept && m.node != "c" {
+				c.deliverAfter(farAway, m)
+			} else {
+				c.deliver(m)
+			}
+		})
+		defer co.Close()
+		var swap sync.WaitGroup
+		defer swap.Wait()
+		swap.Go(func() {
+			if _, err := co.PutIf(t.Context(), valued("k", "old"), func(record.Record) bool { return true }); err != nil {
+				t.Error(err)
+			}
+		})
+		time.Sleep(farAway / 2)
+		if _, err := co.Replace(t.Context(), valued("k", "new"), func(record.Record) bool { return false }); err != nil {
+			t.Error(err)
+		}
+	})
 }
