@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/harness/testcert"
 )
@@ -43,13 +43,13 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		consulErrors = "ringkv_consul_errors_total"
 		proposals    = "ringkv_controller_proposals_total"
 	)
-	ports, err := process.FreePorts(4)
+	ports, err := subprocess.FreePorts(4)
 	if err != nil {
 		t.Fatal(err)
 	}
 	consul := "CONSUL_HTTP_ADDR=" + serve(t, briefConsul())
 	// The second node answers health checks, and fails handshakes.
-	nodes := "RINGKV_NODES=" + process.Loopback(ports[0]) + "," +
+	nodes := "RINGKV_NODES=" + subprocess.Loopback(ports[0]) + "," +
 		serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	runs := []struct {
 		program, env string
@@ -61,10 +61,10 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 		{"kvgateway", consul, []string{consulErrors}},
 	}
 	certificate := testcert.Write(t)
-	var started []*process.Process
+	var started []*subprocess.Process
 	for i, run := range runs {
-		addr, dir := process.Loopback(ports[i]), t.TempDir()
-		p, err := process.Start(process.Command{Name: run.program, Path: programPath(t, run.program),
+		addr, dir := subprocess.Loopback(ports[i]), t.TempDir()
+		p, err := subprocess.Start(subprocess.Command{Name: run.program, Path: programPath(t, run.program),
 			Args: []string{"-addr", addr, "-advertise", addr}, Log: filepath.Join(dir, "log"),
 			Env: []string{run.env, "RINGKV_TLS_CERT_FILE=" + certificate, "RINGKV_TLS_KEY_FILE=" + certificate,
 				"RINGKV_REPLICAS=2", "RINGKV_BOOTSTRAP_EXPECT=1", "RINGKV_DATA=" + filepath.Join(dir, "data")}})
@@ -77,8 +77,8 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 	all := map[string]*exportedMetric{}
 	for i, run := range runs {
 		var text string
-		err := process.Await(t.Context(), run.program+" has its metrics", func(context.Context) error {
-			text = scrape(process.Loopback(ports[i]))
+		err := subprocess.Await(t.Context(), run.program+" has its metrics", func(context.Context) error {
+			text = scrape(subprocess.Loopback(ports[i]))
 			for _, name := range run.await {
 				if !strings.Contains(text, "# TYPE "+name) {
 					return fmt.Errorf("with %s, it lacks %s", run.env, name)
@@ -113,15 +113,15 @@ func scrapeAll(t *testing.T) map[string]*exportedMetric {
 // scrapeMirror returns the metric that a gateway has only while its cluster has a mirror.
 func scrapeMirror(t *testing.T) (family string) {
 	t.Helper()
-	ports, err := process.FreePorts(2)
+	ports, err := subprocess.FreePorts(2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var started []*process.Process
+	var started []*subprocess.Process
 	for i, program := range []string{"kvnode", "kvgateway"} {
-		addr, dir := process.Loopback(ports[i]), t.TempDir()
-		p, err := process.Start(process.Command{Name: program, Path: programPath(t, program),
-			Args: []string{"-addr", addr, "-advertise", addr, "-nodes", process.Loopback(ports[0]), "-replicas", "1"},
+		addr, dir := subprocess.Loopback(ports[i]), t.TempDir()
+		p, err := subprocess.Start(subprocess.Command{Name: program, Path: programPath(t, program),
+			Args: []string{"-addr", addr, "-advertise", addr, "-nodes", subprocess.Loopback(ports[0]), "-replicas", "1"},
 			Log:  filepath.Join(dir, "log"), Env: []string{"RINGKV_DATA=" + filepath.Join(dir, "data")}})
 		if err != nil {
 			t.Fatal(err)
@@ -129,9 +129,9 @@ func scrapeMirror(t *testing.T) (family string) {
 		t.Cleanup(func() { _ = p.Kill() }) // it may have ended
 		started = append(started, p)
 	}
-	gateway := process.Loopback(ports[1])
+	gateway := subprocess.Loopback(ports[1])
 	step := fmt.Sprintf(`{"keys":[{"key":%q,"value":%q}]}`, checkpoint.Key("app/"), `{"format":1,"folder":"app/"}`)
-	if err := process.Await(t.Context(), "the gateway has a mirror", func(context.Context) error {
+	if err := subprocess.Await(t.Context(), "the gateway has a mirror", func(context.Context) error {
 		resp, err := http.Post("http://"+gateway+"/mirrors/app/", "application/json", strings.NewReader(step))
 		if err != nil {
 			return err

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/inprocess"
 )
 
@@ -20,7 +20,7 @@ func TestTheStatusTellsHowFarANewDiskIs(t *testing.T) {
 		estimates := map[time.Time]time.Duration{}
 		for began, copied := time.Now(), 0.0; copied < 1; {
 			time.Sleep(3 * time.Second)
-			var status health.Status
+			var status diagnosis.Status
 			err := c.Client.Ask(t, c.addr, "/cluster", &status)
 			if err != nil || time.Since(began) > 10*time.Minute {
 				t.Fatalf("the move doesn't end: %+v, %v", status.Move, err)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 // A proxy reports full disks, and sees which requests would make the nodes store values again.
@@ -23,13 +23,13 @@ func TestRmDeletesWithoutCopiesOnFullDisks(t *testing.T) {
 				c.put("/kv/"+key, "", []byte("v"))
 			}
 		}
-		node, proxy := health.Node{ID: "n1", Slots: 1, Report: &health.Report{Free: new(int64(1 << 30))}}, c.proxy()
+		node, proxy := diagnosis.Node{ID: "n1", Slots: 1, Report: &diagnosis.Report{Free: new(int64(1 << 30))}}, c.proxy()
 		full, fullDisks := false, []string{}
 		gateway := c.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case r.URL.Path == "/cluster":
 				w.Header().Set("Content-Type", "application/json")
-				_ = json.NewEncoder(w).Encode(health.Status{Wanted: 3, Nodes: []health.Node{node}, FullDisks: fullDisks})
+				_ = json.NewEncoder(w).Encode(diagnosis.Status{Wanted: 3, Nodes: []diagnosis.Node{node}, FullDisks: fullDisks})
 				if full { // the plan has its versions by now
 					c.put("/kv/junk/large-changed", "", []byte("new"))
 					c.put("/kv/junk/small-changed", "", []byte("new"))

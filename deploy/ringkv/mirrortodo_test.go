@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"ringkv/gateway/formats/checkpoint"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
@@ -37,7 +37,7 @@ func TestAChainOfMirrorsShowsItsWholeLag(t *testing.T) {
 
 		r.target.expect(0, "start ringkv mirror if it doesn't run", "status", "-gateway", r.source.url)
 		r.target.expect(0, "run ringkv status in the source", "status")
-		var status health.Status
+		var status diagnosis.Status
 		out := r.target.expect(0, "", "status", "-json")
 		if err := json.Unmarshal([]byte(out), &status); err != nil || len(status.Todo) == 0 ||
 			!strings.HasPrefix(status.Todo[len(status.Todo)-1].Trouble, "the mirror in top/ is behind") {

@@ -14,11 +14,11 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 func TestStatus(t *testing.T) {
-	var now health.Status
+	var now diagnosis.Status
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if r.URL.Path == "/ring/owners" && r.URL.Query().Get("key") == "a b" {
@@ -29,16 +29,16 @@ func TestStatus(t *testing.T) {
 	}))
 	defer gateway.Close()
 	t.Setenv("RINGKV_GATEWAY", gateway.URL)
-	for level, want := range map[health.Level]int{health.Well: 0, health.Short: 1, health.Down: 2} {
-		now = health.Status{State: level, Summary: "The sentence.",
-			Nodes: []health.Node{{ID: "n1", State: "up", Zone: "z1"}}}
+	for level, want := range map[diagnosis.Level]int{diagnosis.Well: 0, diagnosis.Short: 1, diagnosis.Down: 2} {
+		now = diagnosis.Status{State: level, Summary: "The sentence.",
+			Nodes: []diagnosis.Node{{ID: "n1", State: "up", Zone: "z1"}}}
 		status, out, errs := ringkv("status")
 		if status != want || errs != "" || !strings.HasPrefix(out, "The sentence.\n") ||
 			!strings.Contains(out, "n1    up     z1") {
 			t.Errorf("%s: exit status %d, want %d\n%s%s", level, status, want, out, errs)
 		}
 		status, out, _ = ringkv("status", "-json")
-		var got health.Status
+		var got diagnosis.Status
 		if err := json.Unmarshal([]byte(out), &got); err != nil || status != want || got.State != level {
 			t.Errorf("%s as JSON: exit status %d, want %d, %v\n%s", level, status, want, err, out)
 		}
@@ -59,7 +59,7 @@ func TestStatus(t *testing.T) {
 func TestHTTPS(t *testing.T) {
 	gateway := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(health.Status{State: health.Well})
+		_ = json.NewEncoder(w).Encode(diagnosis.Status{State: diagnosis.Well})
 	}))
 	defer gateway.Close()
 	gateway.Config.ErrorLog = log.New(io.Discard, "", 0)

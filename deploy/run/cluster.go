@@ -15,16 +15,16 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // A cluster is the set of child processes. They start in stages (Consul, nodes, gateway) and stop
 // in reverse order.
 type cluster struct {
 	config
-	stages [][]*process.Process
+	stages [][]*subprocess.Process
 	// exited receives each child when it exits. It has room for all, so no sender ever blocks.
-	exited chan *process.Process
+	exited chan *subprocess.Process
 	// readyAt is a time, in RFC 3339, at which the demo's sample key existed.
 	readyAt string
 }
@@ -36,7 +36,7 @@ func (c *cluster) start(ctx context.Context) error {
 			return err
 		}
 	}
-	var nodes []process.Command
+	var nodes []subprocess.Command
 	for _, port := range c.nodePorts() {
 		// The path is absolute so that the printed restart command works in any directory.
 		data, err := filepath.Abs(filepath.Join(c.data, fmt.Sprint(port)))
@@ -55,13 +55,13 @@ func (c *cluster) start(ctx context.Context) error {
 	if err := c.startStage(gateway); err != nil {
 		return err
 	}
-	return process.Await(ctx, "the gateway uses all nodes", ready, c.all()...)
+	return subprocess.Await(ctx, "the gateway uses all nodes", ready, c.all()...)
 }
 
 // startConsul starts an agent unless there is one to use, and waits until it has a leader.
 func (c *cluster) startConsul(ctx context.Context) error {
 	if c.consul == "" {
-		consul := process.Consul{
+		consul := subprocess.Consul{
 			Name: "consul", Dir: c.data, Args: []string{"-ui"},
 			Ports: [3]int{c.consulPort, c.consulPort - 200, c.consulPort - 199},
 		}
@@ -76,13 +76,13 @@ func (c *cluster) startConsul(ctx context.Context) error {
 	} else {
 		fmt.Printf("using the Consul at %s, as CONSUL_HTTP_ADDR says\n", c.consul)
 	}
-	return process.Await(ctx, "Consul has a leader", c.hasLeader, c.all()...)
+	return subprocess.Await(ctx, "Consul has a leader", c.hasLeader, c.all()...)
 }
 
 func (c *cluster) usesAllNodes(ctx context.Context) error {
-	gateway := process.Loopback(c.gatewayPort)
+	gateway := subprocess.Loopback(c.gatewayPort)
 	var ring struct{ Nodes []any }
-	err := process.Ask(ctx, "GET", "http://"+gateway+"/ring", "", &ring)
+	err := subprocess.Ask(ctx, "GET", "http://"+gateway+"/ring", "", &ring)
 	if err == nil && len(ring.Nodes) < c.nodes {
 		err = fmt.Errorf("%d of %d nodes pass their checks", len(ring.Nodes), c.nodes)
 	}
@@ -93,11 +93,11 @@ func (c *cluster) usesAllNodes(ctx context.Context) error {
 }
 
 // command returns the command for a node or a gateway that serves local clients only.
-func (c *cluster) command(program string, port int, args ...string) process.Command {
+func (c *cluster) command(program string, port int, args ...string) subprocess.Command {
 	name := fmt.Sprintf("%s-%d", program, port)
-	command := process.Command{
+	command := subprocess.Command{
 		Name: name, Path: filepath.Join(c.bin, program),
-		Args: append([]string{"-addr=" + process.Loopback(port),
+		Args: append([]string{"-addr=" + subprocess.Loopback(port),
 			fmt.Sprintf("-replicas=%d", min(3, c.nodes))}, args...),
 		Log: filepath.Join(c.logs(), name+".log"),
 	}
@@ -110,7 +110,7 @@ func (c *cluster) command(program string, port int, args ...string) process.Comm
 }
 
 // startStage starts processes that are later stopped together.
-func (c *cluster) startStage(commands ...process.Command) error {
+func (c *cluster) startStage(commands ...subprocess.Command) error {
 	c.stages = append(c.stages, nil)
 	for _, command := range commands {
 		p, err := c.startChild(command)
@@ -123,8 +123,8 @@ func (c *cluster) startStage(commands ...process.Command) error {
 	return nil
 }
 
-func (c *cluster) startChild(command process.Command) (*process.Process, error) {
-	p, err := process.Start(command)
+func (c *cluster) startChild(command subprocess.Command) (*subprocess.Process, error) {
+	p, err := subprocess.Start(command)
 	if err == nil {
 		go func() { <-p.Ended(); c.exited <- p }()
 	}
@@ -134,7 +134,7 @@ func (c *cluster) startChild(command process.Command) (*process.Process, error) 
 // supervise reports each child that exits, until ctx is done or none is left. It restarts the dead
 // ones when restart receives a signal, and never by itself: the user kills nodes to see the effect.
 func (c *cluster) supervise(ctx context.Context, restart <-chan os.Signal) error {
-	var dead []*process.Process
+	var dead []*subprocess.Process
 	for len(dead) < len(c.all()) {
 		select {
 		case p := <-c.exited:
@@ -158,7 +158,7 @@ func (c *cluster) supervise(ctx context.Context, restart <-chan os.Signal) error
 }
 
 // restart replaces dead children with new processes in the same stages.
-func (c *cluster) restart(dead []*process.Process) error {
+func (c *cluster) restart(dead []*subprocess.Process) error {
 	if len(dead) == 0 {
 		fmt.Println("nothing to restart: all programs are running")
 	}
@@ -178,7 +178,7 @@ func (c *cluster) restart(dead []*process.Process) error {
 	return nil
 }
 
-func (c *cluster) all() []*process.Process { return slices.Concat(c.stages...) }
+func (c *cluster) all() []*subprocess.Process { return slices.Concat(c.stages...) }
 
 // stop stops the gateway, then the nodes, then Consul. A second Ctrl-C kills them.
 func (c *cluster) stop() error {
@@ -188,7 +188,7 @@ func (c *cluster) stop() error {
 	var errs []error
 	for _, stage := range slices.Backward(c.stages) {
 		ctx, cancel := context.WithTimeout(interrupted, stopTimeout)
-		errs = append(errs, process.Stop(ctx, stage...))
+		errs = append(errs, subprocess.Stop(ctx, stage...))
 		cancel()
 	}
 	return errors.Join(errs...)
@@ -212,7 +212,7 @@ func (c *cluster) hasLeader(ctx context.Context) error {
 func awaitGateways(ctx context.Context, addrs []string) error {
 	for _, addr := range addrs {
 		serves := func(ctx context.Context) error { return writeAndRead(ctx, addr) }
-		if err := process.Await(ctx, addr+" serves", serves); err != nil {
+		if err := subprocess.Await(ctx, addr+" serves", serves); err != nil {
 			return err
 		}
 	}
@@ -222,16 +222,16 @@ func awaitGateways(ctx context.Context, addrs []string) error {
 // writeAndRead is a readiness probe: it writes, reads and deletes a key through a gateway.
 func writeAndRead(ctx context.Context, gateway string) error {
 	url, value := "http://"+gateway+"/kv/make-run/ready", time.Now().String()
-	if err := process.Ask(ctx, "PUT", url, value, nil); err != nil {
+	if err := subprocess.Ask(ctx, "PUT", url, value, nil); err != nil {
 		return err
 	}
 	var got struct{ Value string }
-	err := process.Ask(ctx, "GET", url, "", &got)
+	err := subprocess.Ask(ctx, "GET", url, "", &got)
 	if err == nil && got.Value != value {
 		err = fmt.Errorf("GET %s = %q after a PUT of %q", url, got.Value, value)
 	}
 	if err != nil {
 		return err
 	}
-	return process.Ask(ctx, "DELETE", url, "", nil)
+	return subprocess.Ask(ctx, "DELETE", url, "", nil)
 }

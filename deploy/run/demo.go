@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // This file is `make demo`: a cluster with a fixed list of nodes instead of Consul, and a tour of it.
@@ -40,7 +40,7 @@ func (c *config) isolateDemo() {
 func (c config) nodesFlag() string {
 	var addrs []string
 	for _, port := range c.nodePorts() {
-		addrs = append(addrs, process.Loopback(port))
+		addrs = append(addrs, subprocess.Loopback(port))
 	}
 	return "-nodes=" + strings.Join(addrs, ",")
 }
@@ -70,20 +70,20 @@ func (c config) checkDemoData() error {
 // prepareDemo creates the sample key unless it exists, and succeeds once every command of the tour
 // can: all replicas are in sync, and a point-in-time read finds the key.
 func (c *cluster) prepareDemo(ctx context.Context) error {
-	gateway := "http://" + process.Loopback(c.gatewayPort)
+	gateway := "http://" + subprocess.Loopback(c.gatewayPort)
 	var status struct{ State, Summary string }
-	if err := process.Ask(ctx, "GET", gateway+"/cluster", "", &status); err != nil {
+	if err := subprocess.Ask(ctx, "GET", gateway+"/cluster", "", &status); err != nil {
 		return err
 	}
 	if status.State != "well" {
 		return errors.New(status.Summary)
 	}
-	err := process.Ask(ctx, "PUT", gateway+"/v1/kv/"+sampleKey+"?cas=0", sampleValue, nil)
+	err := subprocess.Ask(ctx, "PUT", gateway+"/v1/kv/"+sampleKey+"?cas=0", sampleValue, nil)
 	if err != nil {
 		return err
 	}
 	c.readyAt = time.Now().UTC().Format(time.RFC3339)
-	return process.Ask(ctx, "GET", gateway+"/at/"+c.readyAt+"/kv/"+sampleKey, "", nil)
+	return subprocess.Ask(ctx, "GET", gateway+"/at/"+c.readyAt+"/kv/"+sampleKey, "", nil)
 }
 
 // restartCommand returns the shell command that has this process restart its dead children. A node
@@ -127,8 +127,8 @@ func (c *cluster) demoWelcome() (string, error) {
 		setup += "\n    unset " + strings.Join(c.consulVariables, " ")
 	}
 	values := map[string]string{
-		"nodes": strconv.Itoa(c.nodes), "gateway": process.Loopback(c.gatewayPort),
-		"victim": process.Loopback(c.nodePort + c.nodes - 1), "restart": restartCommand(),
+		"nodes": strconv.Itoa(c.nodes), "gateway": subprocess.Loopback(c.gatewayPort),
+		"victim": subprocess.Loopback(c.nodePort + c.nodes - 1), "restart": restartCommand(),
 		"setup": setup, "key": sampleKey, "ready": c.readyAt, "data": c.data,
 	}
 	return os.Expand(tour, func(name string) string { return values[name] }), err

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/tier"
 )
 
@@ -42,11 +42,11 @@ func TestQuickStart(t *testing.T) {
 	d := startDemo(t)
 	d.paste(t, blocks[0], blocks[1])
 	t.Run("consul", func(t *testing.T) {
-		cli, missing := process.FindConsul()
+		cli, missing := subprocess.FindConsul()
 		tier.Need(t, missing)
 		d.paste(t, shellQuote(cli)+" "+consul[1], consul[2])
 	})
-	resp, err := http.Post("http://"+process.Loopback(d.nodePort)+"/destroy", "", nil) // sends the node SIGKILL
+	resp, err := http.Post("http://"+subprocess.Loopback(d.nodePort)+"/destroy", "", nil) // sends the node SIGKILL
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestQuickStart(t *testing.T) {
 
 // A runningDemo is what make demo starts, on free ports.
 type runningDemo struct {
-	*process.Process
+	*subprocess.Process
 	dir                   string // has bin/ and data/
 	nodePort, gatewayPort int
 }
@@ -66,9 +66,9 @@ type runningDemo struct {
 // startDemo builds the programs, and runs the demo until the test ends.
 func startDemo(t *testing.T) runningDemo {
 	// Only the first node's port can be reserved, since the others follow it.
-	ports, err := process.FreePorts(10)
+	ports, err := subprocess.FreePorts(10)
 	first := slices.IndexFunc(ports, func(port int) bool {
-		return errors.Join(process.Listenable(port+1), process.Listenable(port+2), process.Listenable(port+3)) == nil
+		return errors.Join(subprocess.Listenable(port+1), subprocess.Listenable(port+2), subprocess.Listenable(port+3)) == nil
 	})
 	if first < 0 {
 		t.Fatalf("found no four free ports in a row: %v", err)
@@ -80,7 +80,7 @@ func startDemo(t *testing.T) runningDemo {
 		t.Fatalf("build the programs: %v: %s", err, out)
 	}
 	if err = errors.Join(os.Rename(bin+"node", bin+"kvnode"), os.Rename(bin+"gateway", bin+"kvgateway")); err == nil {
-		d.Process, err = process.Start(process.Command{Name: "demo", Path: bin + "run", Log: filepath.Join(d.dir, "log"),
+		d.Process, err = subprocess.Start(subprocess.Command{Name: "demo", Path: bin + "run", Log: filepath.Join(d.dir, "log"),
 			Args: []string{"-demo", "-data", filepath.Join(d.dir, "data"), "-node-port", fmt.Sprint(d.nodePort),
 				"-gateway-port", fmt.Sprint(d.gatewayPort)}})
 	}
@@ -90,7 +90,7 @@ func startDemo(t *testing.T) runningDemo {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*stopTimeout)
 		defer cancel()
-		if err := process.Stop(ctx, d.Process); err != nil {
+		if err := subprocess.Stop(ctx, d.Process); err != nil {
 			t.Error(err)
 		}
 	})
@@ -100,7 +100,7 @@ func startDemo(t *testing.T) runningDemo {
 
 func (d runningDemo) awaitOutput(t *testing.T, text string) {
 	t.Helper()
-	err := process.Await(t.Context(), "the demo prints "+text, func(context.Context) error {
+	err := subprocess.Await(t.Context(), "the demo prints "+text, func(context.Context) error {
 		if out := d.Tail(8 << 10); !strings.Contains(out, text) {
 			return fmt.Errorf("it has printed %q", out)
 		}

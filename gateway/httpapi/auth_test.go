@@ -9,20 +9,20 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/integration/harness/clustertest"
 )
 
 // newConsul returns one that knows the token "app", which may write app/ and read doc/.
-func newConsul() *accesstest.Consul {
-	return accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Write, "doc/": access.Read}})
+func newConsul() *acltest.Consul {
+	return acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Write, "doc/": consulacl.Read}})
 }
 
 func TestRightsOfRequestsForKeys(t *testing.T) {
 	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
-	r.Access = accesstest.Start(t, "none", newConsul())
+	r.Access = acltest.Start(t, "none", newConsul())
 	left := func(http.ResponseWriter, *http.Request) error { return nil }
 	r.Operators().Handle("POST", "/leave", left)
 	const app = "X-Consul-Token: app"
@@ -111,7 +111,7 @@ func TestWhoNeedsNoToken(t *testing.T) {
 	} {
 		r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 		r.Names = []string{"kv.example"}
-		r.Access = accesstest.Start(t, tt.trust, newConsul())
+		r.Access = acltest.Start(t, tt.trust, newConsul())
 		req := httptest.NewRequest("GET", "/kv/a", nil)
 		req.RemoteAddr, req.Host = tt.from, tt.host
 		for header := range strings.FieldsSeq(tt.header) {
@@ -128,7 +128,7 @@ func TestWhoNeedsNoToken(t *testing.T) {
 // Others can read a token on its way, unless it comes by TLS.
 func TestTokensComeByTLS(t *testing.T) {
 	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
-	r.Access = accesstest.Start(t, "none", newConsul())
+	r.Access = acltest.Start(t, "none", newConsul())
 	r.HTTPS = true
 	for from, code := range map[string]int{"10.0.0.7:1": 403, "127.0.0.1:1": 404} {
 		req := httptest.NewRequest("GET", "/kv/app/a", nil)
@@ -149,7 +149,7 @@ func TestOnlyConsulsRoutesWaitForConsul(t *testing.T) {
 	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	synctest.Test(t, func(t *testing.T) {
 		c := newConsul()
-		r.Access, r.StallTimeout = accesstest.Start(t, "none", c), ConsulPatience
+		r.Access, r.StallTimeout = acltest.Start(t, "none", c), ConsulPatience
 		synctest.Wait()
 		c.End()
 		for path, waits := range map[string]bool{"/v1/kv/app/a": true, "/v1/txn": true, "/kv/v1/a": false} {
@@ -158,7 +158,7 @@ func TestOnlyConsulsRoutesWaitForConsul(t *testing.T) {
 			if err == nil {
 				err = client.Valid(t.Context())
 			}
-			if took := time.Since(began); !errors.Is(err, access.ErrNotKnown) || (took > 0) != waits {
+			if took := time.Since(began); !errors.Is(err, consulacl.ErrNotKnown) || (took > 0) != waits {
 				t.Errorf("%s: %v after %v, want a wait: %v", path, err, took, waits)
 			}
 		}
@@ -168,7 +168,7 @@ func TestOnlyConsulsRoutesWaitForConsul(t *testing.T) {
 func TestConsulDoesNotSay(t *testing.T) {
 	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	c := newConsul()
-	r.Access = accesstest.Start(t, "none", c)
+	r.Access = acltest.Start(t, "none", c)
 	do(r, "GET /kv/app/a", nil, "X-Consul-Token: app")
 	c.End()
 	w := do(r, "GET /kv/app/b", nil, "X-Consul-Token: app")

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	keys "ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/record"
@@ -63,8 +63,8 @@ func benchmark(b *testing.B, trust, method string, body []byte, headers ...strin
 	c := &fixed{r: record.Record{Key: "mykey1", Version: record.Version{HLC: 1 << 60, Writer: 7},
 		Value: bytes.Repeat([]byte("v"), 100)}}
 	h := newTestRouter(b, c, Limits{})
-	h.Access = accesstest.Start(b, trust, accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"": access.Read}}))
+	h.Access = acltest.Start(b, trust, acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"": consulacl.Read}}))
 	r := httptest.NewRequest(method, "/kv/mykey1", nil)
 	r.ContentLength = int64(len(body))
 	for i := 0; i < len(headers); i += 2 {

@@ -8,15 +8,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 )
 
 func TestProfilesAreForLocalOperators(t *testing.T) {
 	routerWith := func(trust string) *Router {
 		r := NewRouter(prometheus.NewRegistry(), quiet())
-		r.Access = accesstest.Start(t, trust, accesstest.NewConsul(map[string]accesstest.Rules{
-			"operator": {"ringkv/": access.Write}, "app": {"app/": access.Write}}))
+		r.Access = acltest.Start(t, trust, acltest.NewConsul(map[string]acltest.Rules{
+			"operator": {"ringkv/": consulacl.Write}, "app": {"app/": consulacl.Write}}))
 		MountProfiles(r)
 		return r
 	}

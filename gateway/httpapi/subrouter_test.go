@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/integration/harness/clustertest"
 )
 
@@ -53,8 +53,8 @@ func TestClientsBelowAreTheSame(t *testing.T) {
 	r := newTestRouter(t, clustertest.NewStore(t), Limits{})
 	in := r.Below("/at/", "TIME")
 	in.Keys("/kv/").Get("/kv/", func(http.ResponseWriter, *http.Request) error { return OK })
-	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read}}))
+	r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read}}))
 	for line, code := range map[string]int{
 		"GET /at/1/kv/app/a?token=app": 200,
 		"GET /at/1/kv/a?token=app":     403,

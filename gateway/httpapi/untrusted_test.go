@@ -7,24 +7,24 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/integration/harness/clustertest"
 )
 
 // A consulWithoutACLs allows everything to any token.
-type consulWithoutACLs struct{ *accesstest.Consul }
+type consulWithoutACLs struct{ *acltest.Consul }
 
-func (consulWithoutACLs) Ask(_ context.Context, _ string, questions []access.Question) (access.Answer, error) {
-	return access.Answer{Allowed: slices.Repeat([]bool{true}, len(questions))}, nil
+func (consulWithoutACLs) Ask(_ context.Context, _ string, questions []consulacl.Question) (consulacl.Answer, error) {
+	return consulacl.Answer{Allowed: slices.Repeat([]bool{true}, len(questions))}, nil
 }
 
 func TestTheAdviceForAnUntrustedClientIsNotCut(t *testing.T) {
-	consuls := map[string]access.Consul{"-nodes": nil, "no ACLs": consulWithoutACLs{newConsul()}, "ACLs": newConsul()}
+	consuls := map[string]consulacl.Consul{"-nodes": nil, "no ACLs": consulWithoutACLs{newConsul()}, "ACLs": newConsul()}
 	for name, consul := range consuls {
 		for _, trust := range []string{"auto", "loopback", "loopback" + strings.Repeat(",10.100.100.0/24", 30)} {
 			r := newTestRouter(t, clustertest.NewStore(t), Limits{})
-			r.Access = accesstest.Start(t, trust+",10.0.0.7", consul)
+			r.Access = acltest.Start(t, trust+",10.0.0.7", consul)
 			for _, tt := range []struct{ from, header, advice string }{
 				{"127.0.0.1:1", "X-Forwarded-For", "-trust any"},
 				{"10.0.0.7:1", "Accept-Language", "-host-names"},
@@ -35,7 +35,7 @@ func TestTheAdviceForAnUntrustedClientIsNotCut(t *testing.T) {
 				req.Header.Set(tt.header, "x")
 				client, err := r.Client(req)
 				if name == "ACLs" && err == nil {
-					tt.advice, err = "CONSUL_HTTP_TOKEN", client.LacksAll(access.Write, strings.Repeat("folder/", 20))
+					tt.advice, err = "CONSUL_HTTP_TOKEN", client.LacksAll(consulacl.Write, strings.Repeat("folder/", 20))
 				}
 				if err == nil {
 					t.Errorf("%s, -trust %.20s, %s: the client is served", name, trust, tt.header)

@@ -11,8 +11,8 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/httpapi"
@@ -457,8 +457,8 @@ func TestAListOfAllKeysNamesThePinsToATokenThatMayReadAll(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "app/a")
 		g := w.lazyGateway("")
-		g.router.Access = accesstest.Start(w.t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-			"all": {"": access.Read}, "app": {"app/": access.Read}}))
+		g.router.Access = acltest.Start(w.t, "none", acltest.NewConsul(map[string]acltest.Rules{
+			"all": {"": consulacl.Read}, "app": {"app/": consulacl.Read}}))
 		g.follow()
 		for token, want := range map[string]string{"all": "locks/", "app": ""} {
 			if got := g.ok("GET /v1/kv/?keys&token=" + token).Header().Get(httpapi.InConsulHeader); got != want {

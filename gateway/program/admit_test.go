@@ -16,26 +16,26 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/auth/peerauth"
 )
 
-// An aclSwitch is an access.Consul that denies everything while it has ACLs.
+// An aclSwitch is an consulacl.Consul that denies everything while it has ACLs.
 type aclSwitch struct {
-	access.Consul // nil, for the methods that no probe calls
+	consulacl.Consul // nil, for the methods that no probe calls
 
 	hasACLs, isDown atomic.Bool
 }
 
-func (s *aclSwitch) Ask(_ context.Context, _ string, questions []access.Question) (access.Answer, error) {
+func (s *aclSwitch) Ask(_ context.Context, _ string, questions []consulacl.Question) (consulacl.Answer, error) {
 	if s.isDown.Load() {
-		return access.Answer{}, errors.New("connection refused")
+		return consulacl.Answer{}, errors.New("connection refused")
 	}
 	allowed := make([]bool, len(questions))
 	for i := range allowed {
 		allowed[i] = !s.hasACLs.Load()
 	}
-	return access.Answer{Allowed: allowed}, nil
+	return consulacl.Answer{Allowed: allowed}, nil
 }
 
 func (*aclSwitch) DeniesList(context.Context, string, string) (bool, error) { return false, nil }
@@ -47,11 +47,11 @@ func startAdmitting(t *testing.T, trust string, consul *aclSwitch) *Program {
 	if err := p.Trust.Set(trust); err != nil {
 		t.Fatal(err)
 	}
-	o := access.Options{Trust: p.Trust, Log: p.Log, Metrics: prometheus.NewRegistry()}
+	o := consulacl.Options{Trust: p.Trust, Log: p.Log, Metrics: prometheus.NewRegistry()}
 	if consul != nil {
 		o.Consul, p.Callers = consul, peerauth.New(peerauth.Options{Log: p.Log})
 	}
-	p.Access = access.New(o)
+	p.Access = consulacl.New(o)
 	go func() { _ = p.Access.Run(t.Context()) }() // it never fails
 	return p
 }

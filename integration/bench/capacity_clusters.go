@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // A quotaCluster is ringkv, Consul or etcd, with each server in a container. Clients ask at its addrs.
@@ -52,7 +52,7 @@ func (q *quotaCluster) startNodes(ctx context.Context, image string, nodes int) 
 	if err := q.startConsul(ctx, true); err != nil {
 		return err
 	}
-	var commands []process.Command
+	var commands []subprocess.Command
 	for i := range nodes {
 		c, addr, err := q.command("kvnode")
 		if err != nil {
@@ -77,7 +77,7 @@ func (q *quotaCluster) startNodes(ctx context.Context, image string, nodes int) 
 			c := q.client(ctx)
 			defer c.close()
 			for n := first; n < q.total() && err == nil; n += writers {
-				err = process.Await(ctx, "a key is written", func(context.Context) error { return c.put(q.nth(n), 0) },
+				err = subprocess.Await(ctx, "a key is written", func(context.Context) error { return c.put(q.nth(n), 0) },
 					q.nodes...)
 			}
 			return err
@@ -124,7 +124,7 @@ func (q *quotaCluster) startEtcd(ctx context.Context, image string, n int) error
 
 // awaitLeader makes the leader the cluster's endpoint.
 func (q *quotaCluster) awaitLeader(ctx context.Context) error {
-	return process.Await(ctx, "there is a leader", func(ctx context.Context) (err error) {
+	return subprocess.Await(ctx, "there is a leader", func(ctx context.Context) (err error) {
 		q.addr, err = q.leader(ctx)
 		return err
 	}, q.agent...)
@@ -139,7 +139,7 @@ func (q *quotaCluster) cacheFolders(ctx context.Context) error {
 	for _, addr := range q.addrs {
 		for i := range 2 * repeatedFolders {
 			url := "http://" + addr + "/v1/kv/" + q.folder(i/2) + "?recurse"
-			if err := process.Ask(ctx, "GET", url, "", nil); err != nil {
+			if err := subprocess.Ask(ctx, "GET", url, "", nil); err != nil {
 				return err
 			}
 		}

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // A controlGroup limits a program's memory, which includes its page cache, and its reads of one disk.
@@ -113,7 +113,7 @@ func (g controlGroup) setLimits(memoryBytes, readsPerSecond int) error {
 }
 
 // enclose returns a command that enters the group before its program starts, so that the program detects the limit.
-func (g controlGroup) enclose(c process.Command) process.Command {
+func (g controlGroup) enclose(c subprocess.Command) subprocess.Command {
 	const script = `echo $$ >"$0/cgroup.procs" && echo $$ >"$1/cgroup.procs" && shift && exec "$@"`
 	c.Args = append([]string{"-c", script, g.memoryDir, g.diskDir, c.Path}, c.Args...)
 	c.Path = "/bin/sh"

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 const (
@@ -96,7 +96,7 @@ func (all containers) pids() (programs pids, err error) {
 
 // startContainers runs each command in a container, which has the host's network and the deployment's directory. The
 // programs must be linked statically. into gets Docker's clients, which write the logs and end with their containers.
-func (d *deployment) startContainers(image string, commands []process.Command, into *meter) error {
+func (d *deployment) startContainers(image string, commands []subprocess.Command, into *meter) error {
 	workDir, err := os.Getwd()
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (d *deployment) startContainers(image string, commands []process.Command, i
 		d.containers = append(d.containers, id)
 	}
 	for i, c := range commands { // together, so that they found one cluster without a rebalance
-		p, err := process.Start(process.Command{Name: c.Name, Log: c.Log, Path: "docker",
+		p, err := subprocess.Start(subprocess.Command{Name: c.Name, Log: c.Log, Path: "docker",
 			Args: []string{"start", "--attach", d.containers[i]}})
 		if err != nil {
 			return err

@@ -20,8 +20,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/aged"
 	"ringkv/integration/harness/relay"
 )
@@ -151,11 +151,11 @@ func (d *deployment) dataDir(node int) string {
 }
 
 func (d *deployment) startConsul(ctx context.Context, inMemory bool, flags ...string) error {
-	ports, err := process.FreePorts(3)
+	ports, err := subprocess.FreePorts(3)
 	if err != nil {
 		return err
 	}
-	server := process.Consul{Name: "consul", Dir: d.dir, Ports: [3]int(ports), Memory: inMemory,
+	server := subprocess.Consul{Name: "consul", Dir: d.dir, Ports: [3]int(ports), Memory: inMemory,
 		Args: append([]string{manyConnections}, flags...)}
 	d.consul.addr = server.Addr()
 	if d.tokens {
@@ -170,7 +170,7 @@ func (d *deployment) startConsul(ctx context.Context, inMemory bool, flags ...st
 	}
 	c := d.consul.client(ctx)
 	defer c.close()
-	if err := process.Await(ctx, "Consul takes writes", func(context.Context) error {
+	if err := subprocess.Await(ctx, "Consul takes writes", func(context.Context) error {
 		return c.put("ready", 0)
 	}, d.agent...); err != nil || !d.tokens {
 		return err
@@ -191,19 +191,19 @@ func (d *deployment) grant(ctx context.Context, rules string) (string, error) {
 	acl, query, name := "http://"+d.consul.addr+"/v1/acl/", "?token="+d.consul.token, rand.Text()
 	var token struct{ SecretID string }
 	err := errors.Join(
-		process.Ask(ctx, "PUT", acl+"policy"+query, fmt.Sprintf(`{"Name":%q,"Rules":%q}`, name, rules), nil),
-		process.Ask(ctx, "PUT", acl+"token"+query, fmt.Sprintf(`{"Policies":[{"Name":%q}]}`, name), &token))
+		subprocess.Ask(ctx, "PUT", acl+"policy"+query, fmt.Sprintf(`{"Name":%q,"Rules":%q}`, name, rules), nil),
+		subprocess.Ask(ctx, "PUT", acl+"token"+query, fmt.Sprintf(`{"Policies":[{"Name":%q}]}`, name), &token))
 	return token.SecretID, err
 }
 
 // command returns what starts a node or a gateway on a free port.
-func (d *deployment) command(program string) (c process.Command, addr string, err error) {
-	ports, err := process.FreePorts(1)
+func (d *deployment) command(program string) (c subprocess.Command, addr string, err error) {
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		return c, "", err
 	}
-	name, addr := fmt.Sprint(program, "-", ports[0]), process.Loopback(ports[0])
-	c = process.Command{Name: name, Path: filepath.Join(d.build, program),
+	name, addr := fmt.Sprint(program, "-", ports[0]), subprocess.Loopback(ports[0])
+	c = subprocess.Command{Name: name, Path: filepath.Join(d.build, program),
 		Args: []string{"-addr=" + addr}, Log: filepath.Join(d.dir, name+".log"),
 		Env: []string{"CONSUL_HTTP_ADDR=" + d.consul.addr,
 			"CONSUL_HTTP_TOKEN=" + cmp.Or(d.programTokens[program], d.consul.token)}}
@@ -257,7 +257,7 @@ func (d *deployment) addNode() error {
 func (d *deployment) restartNode(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if err := process.Stop(ctx, d.nodes[0]); err != nil {
+	if err := subprocess.Stop(ctx, d.nodes[0]); err != nil {
 		return err
 	}
 	return d.nodes.startAgain(0)
@@ -265,14 +265,14 @@ func (d *deployment) restartNode(ctx context.Context) error {
 
 // restartUntilInSync stops a node with SIGTERM, starts it again, and waits until it is in sync.
 func (d *deployment) restartUntilInSync(ctx context.Context, node int) error {
-	if err := process.Stop(ctx, d.nodes[node]); err != nil {
+	if err := subprocess.Stop(ctx, d.nodes[node]); err != nil {
 		return err
 	}
 	if err := d.nodes.startAgain(node); err != nil {
 		return err
 	}
-	return process.Await(ctx, "the node is in sync", func(ctx context.Context) error {
-		return process.Ask(ctx, "GET", "http://"+d.addrs[node]+"/in-sync", "", nil)
+	return subprocess.Await(ctx, "the node is in sync", func(ctx context.Context) error {
+		return subprocess.Ask(ctx, "GET", "http://"+d.addrs[node]+"/in-sync", "", nil)
 	}, d.nodes[node])
 }
 
@@ -293,19 +293,19 @@ func (d *deployment) addGateway(ctx context.Context, flags ...string) (addr stri
 }
 
 func (d *deployment) awaitGateway(ctx context.Context, addr string) error {
-	return process.Await(ctx, "the gateway at "+addr+" is ready", func(ctx context.Context) error {
-		return process.Ask(ctx, "GET", "http://"+addr+"/readyz", "", nil)
+	return subprocess.Await(ctx, "the gateway at "+addr+" is ready", func(ctx context.Context) error {
+		return subprocess.Ask(ctx, "GET", "http://"+addr+"/readyz", "", nil)
 	}, d.servers()...)
 }
 
-func (d *deployment) status(ctx context.Context) (status health.Status, err error) {
-	err = process.Ask(ctx, "GET", "http://"+d.addr+"/cluster", "", &status)
+func (d *deployment) status(ctx context.Context) (status diagnosis.Status, err error) {
+	err = subprocess.Ask(ctx, "GET", "http://"+d.addr+"/cluster", "", &status)
 	return status, err
 }
 
 // await polls the first gateway's view of the cluster until it satisfies a condition.
-func (d *deployment) await(ctx context.Context, what string, is func(health.Status) bool) error {
-	return process.Await(ctx, what, func(ctx context.Context) error {
+func (d *deployment) await(ctx context.Context, what string, is func(diagnosis.Status) bool) error {
+	return subprocess.Await(ctx, what, func(ctx context.Context) error {
 		status, err := d.status(ctx)
 		if err == nil && !is(status) {
 			err = errors.New(status.Summary)
@@ -315,9 +315,9 @@ func (d *deployment) await(ctx context.Context, what string, is func(health.Stat
 }
 
 // placed reports whether all nodes are in the placement, with or without their data.
-func (d *deployment) placed(s health.Status) bool {
+func (d *deployment) placed(s diagnosis.Status) bool {
 	return len(s.Nodes) == len(d.nodes) &&
-		!slices.ContainsFunc(s.Nodes, func(n health.Node) bool { return n.Slots == 0 })
+		!slices.ContainsFunc(s.Nodes, func(n diagnosis.Node) bool { return n.Slots == 0 })
 }
 
 // join starts another node, and waits until the rebalance has begun.
@@ -329,9 +329,9 @@ func (d *deployment) join(ctx context.Context) error {
 }
 
 func (d *deployment) awaitHealthy(ctx context.Context) error {
-	return d.await(ctx, "all nodes have their data", func(s health.Status) bool {
-		return s.State == health.Well && s.Move == nil && d.placed(s) &&
-			!slices.ContainsFunc(s.Nodes, func(n health.Node) bool {
+	return d.await(ctx, "all nodes have their data", func(s diagnosis.Status) bool {
+		return s.State == diagnosis.Well && s.Move == nil && d.placed(s) &&
+			!slices.ContainsFunc(s.Nodes, func(n diagnosis.Node) bool {
 				return n.Report == nil || n.Unsettled > 0
 			})
 	})
@@ -343,7 +343,7 @@ func (d *deployment) awaitKeys(ctx context.Context, least int) error {
 	if err := d.awaitHealthy(ctx); err != nil {
 		return err
 	}
-	return process.Await(ctx, "each node has all keys", func(ctx context.Context) error {
+	return subprocess.Await(ctx, "each node has all keys", func(ctx context.Context) error {
 		keys, err := d.metricByNode(ctx, "ringkv_store_keys")
 		if err == nil && (slices.Min(keys) != slices.Max(keys) || int(keys[0]) < least) {
 			return fmt.Errorf("the nodes have %.0f keys, want %d", keys, least)
@@ -420,7 +420,7 @@ func (d *deployment) stop() (err error) {
 // awaitIndex waits until lists work: after a start, a node with many keys has to sort them first.
 func (d *deployment) awaitIndex(ctx context.Context) error {
 	defer d.servers().Settle(ctx)
-	return process.Await(ctx, "the nodes answer lists", func(ctx context.Context) error {
-		return process.Ask(ctx, "GET", "http://"+d.addr+"/v1/kv/?keys&per_page=1", "", nil)
+	return subprocess.Await(ctx, "the nodes answer lists", func(ctx context.Context) error {
+		return subprocess.Ask(ctx, "GET", "http://"+d.addr+"/v1/kv/?keys&per_page=1", "", nil)
 	}, d.servers()...)
 }

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
@@ -159,7 +159,7 @@ func fillEtcd(ctx context.Context, addr string, l layout) error {
 			puts = append(puts, etcdPut(key, value))
 		}
 		body := `{"success":[` + strings.Join(puts, ",") + "]}"
-		if err := process.Ask(ctx, "POST", "http://"+addr+"/v3/kv/txn", body, nil); err != nil {
+		if err := subprocess.Ask(ctx, "POST", "http://"+addr+"/v3/kv/txn", body, nil); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 )
 
@@ -80,7 +80,7 @@ type commandCost struct {
 
 // runCommand runs a command to its end, and kills it if ctx ends first. It samples the peak memory, because the figure
 // in a child's resource usage is at least the memory of its parent.
-func runCommand(ctx context.Context, command process.Command) (cost commandCost, err error) {
+func runCommand(ctx context.Context, command subprocess.Command) (cost commandCost, err error) {
 	var running meter
 	began := time.Now()
 	if err := running.start(command); err != nil {

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/harness/relay"
 )
@@ -36,26 +36,26 @@ func newSite(ctx context.Context, d *deployment, vaultGateway endpoint) (*site, 
 	const rules = `key_prefix %q { policy = %q }`
 	readToken, readErr := d.grant(ctx, fmt.Sprintf(rules, vaultFolder, "read"))
 	writeToken, writeErr := d.grant(ctx, fmt.Sprintf(rules, vaultFolder, "write"))
-	ports, portErr := process.FreePorts(1)
+	ports, portErr := subprocess.FreePorts(1)
 	if err := errors.Join(readErr, writeErr, portErr); err != nil {
 		return nil, err
 	}
 	d.servers().Settle(ctx)
 	s := &site{deployment: d, vaultGateway: vaultGateway, readToken: readToken, writeToken: writeToken,
-		link: &regionLink{addr: process.Loopback(ports[0]), server: d.addr}, idleGatewayMemory: d.gateways[:1].Memory()}
+		link: &regionLink{addr: subprocess.Loopback(ports[0]), server: d.addr}, idleGatewayMemory: d.gateways[:1].Memory()}
 	return s, s.link.connect()
 }
 
 // folderCommand returns a command of ringkv for the folder at this site.
-func (s *site) folderCommand(command string, flags ...string) process.Command {
+func (s *site) folderCommand(command string, flags ...string) subprocess.Command {
 	args := append([]string{command, "-gateway=" + s.addr}, flags...)
-	return process.Command{Name: "ringkv " + command, Path: filepath.Join(s.build, "ringkv"),
+	return subprocess.Command{Name: "ringkv " + command, Path: filepath.Join(s.build, "ringkv"),
 		Args: append(args, vaultFolder), Env: []string{"CONSUL_HTTP_TOKEN=" + s.writeToken},
 		Log: filepath.Join(s.dir, command+".log")}
 }
 
 // mirrorCommand returns the command that copies the folder to this site.
-func (s *site) mirrorCommand(from *site, flags ...string) process.Command {
+func (s *site) mirrorCommand(from *site, flags ...string) subprocess.Command {
 	c := s.folderCommand("mirror", append([]string{"-from=" + from.link.addr}, flags...)...)
 	c.Env = append(c.Env, "RINGKV_FROM_TOKEN="+from.readToken)
 	return c

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 )
 
@@ -67,7 +67,7 @@ func TestASampledKeyIsNotWrittenAgainUntilItArrives(t *testing.T) {
 
 func TestAWaitEndsWithTheReasonOfAProgramsExit(t *testing.T) {
 	var programs meter
-	command := process.Command{Name: "sh", Path: "sh", Args: []string{"-c", "echo progress; echo the reason; exit 1"},
+	command := subprocess.Command{Name: "sh", Path: "sh", Args: []string{"-c", "echo progress; echo the reason; exit 1"},
 		Log: filepath.Join(t.TempDir(), "log")}
 	if err := programs.start(command); err != nil {
 		t.Fatal(err)

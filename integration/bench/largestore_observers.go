@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/poll"
 )
 
@@ -34,7 +34,7 @@ func (r *largeRun) observe(ctx context.Context, step string, work func(context.C
 	var session struct{ ID string }
 	sessions := "http://" + r.d.addr + "/v1/session/"
 	// A backup leaves out a key that is deleted with its session, so the lock doesn't change its count.
-	err := process.Ask(ctx, "PUT", sessions+"create", `{"TTL":"15s","Behavior":"delete","NodeChecks":[]}`, &session)
+	err := subprocess.Ask(ctx, "PUT", sessions+"create", `{"TTL":"15s","Behavior":"delete","NodeChecks":[]}`, &session)
 	if err != nil {
 		return errors.Join(err, work(ctx))
 	}
@@ -43,7 +43,7 @@ func (r *largeRun) observe(ctx context.Context, step string, work func(context.C
 		request: r.lockHolder(session.ID)}.start(ctx, &lockRounds)
 	stopStatus := traffic{clients: 1, think: time.Second, request: r.statusReader(step)}.start(ctx, &statuses)
 	stopSampling := r.samplePeaks(ctx, step)
-	err = process.Await(ctx, "the client holds its lock", func(context.Context) error {
+	err = subprocess.Await(ctx, "the client holds its lock", func(context.Context) error {
 		if lockRounds.answers() == 0 {
 			return errors.New(lockRounds.problems())
 		}
@@ -107,14 +107,14 @@ func (r *largeRun) statusReader(step string) func(*client) error {
 			summary, slow, printed = status.Summary, len(status.Slow), time.Now()
 			fmt.Fprintf(os.Stderr, "%s %s: %s\n", printed.Format(time.TimeOnly), step, describeStatus(status))
 		}
-		if status.State == health.Down {
+		if status.State == diagnosis.Down {
 			return &failure{cause: "false outage", detail: status.Summary}
 		}
 		return nil
 	}
 }
 
-func describeStatus(s health.Status) string {
+func describeStatus(s diagnosis.Status) string {
 	var keys []int64
 	for _, n := range s.Nodes {
 		if n.Report != nil {
@@ -169,7 +169,7 @@ func (r *largeRun) noteObservations() {
 type moveSample struct {
 	at     time.Time
 	copied float64
-	status health.Status
+	status diagnosis.Status
 }
 
 // A moveAccuracy says how far the status was from the truth during a move.
@@ -198,7 +198,7 @@ func judgeMove(samples []moveSample, end time.Time) (a moveAccuracy) {
 				a.factor, a.factorAt = factor, s.copied
 			}
 		}
-		if a.percentages > 0 && s.copied < 1 && s.status.State == health.Well {
+		if a.percentages > 0 && s.copied < 1 && s.status.State == diagnosis.Well {
 			a.falselyWell++
 		}
 	}

@@ -8,25 +8,25 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 func TestAnUntrueStatusFailsTheMove(t *testing.T) {
 	end := time.Unix(1000, 0)
-	moving := func(progress, secondsLeft float64) health.Status {
-		return health.Status{State: health.Short, Move: &health.Move{Progress: progress}, MoveLeft: secondsLeft}
+	moving := func(progress, secondsLeft float64) diagnosis.Status {
+		return diagnosis.Status{State: diagnosis.Short, Move: &diagnosis.Move{Progress: progress}, MoveLeft: secondsLeft}
 	}
 	for name, c := range map[string]struct {
-		statuses []health.Status
+		statuses []diagnosis.Status
 		isTrue   bool
 	}{
-		"close":            {[]health.Status{moving(0.2, 50), moving(0, 300)}, true},
-		"without a time":   {[]health.Status{moving(0.1, 0)}, true},
-		"too far":          {[]health.Status{moving(0.7, 120), moving(0.1, 120)}, false},
-		"too short a time": {[]health.Status{moving(0.1, 6)}, false},
-		"too long a time":  {[]health.Status{moving(0.1, 400)}, false},
-		"well too early":   {[]health.Status{moving(0.1, 120), {State: health.Well}}, false},
-		"without a move":   {[]health.Status{{State: health.Short}}, false},
+		"close":            {[]diagnosis.Status{moving(0.2, 50), moving(0, 300)}, true},
+		"without a time":   {[]diagnosis.Status{moving(0.1, 0)}, true},
+		"too far":          {[]diagnosis.Status{moving(0.7, 120), moving(0.1, 120)}, false},
+		"too short a time": {[]diagnosis.Status{moving(0.1, 6)}, false},
+		"too long a time":  {[]diagnosis.Status{moving(0.1, 400)}, false},
+		"well too early":   {[]diagnosis.Status{moving(0.1, 120), {State: diagnosis.Well}}, false},
+		"without a move":   {[]diagnosis.Status{{State: diagnosis.Short}}, false},
 	} {
 		var samples []moveSample
 		for _, status := range c.statuses {

@@ -24,7 +24,7 @@ import (
 	"syscall"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // A bench is one run.
@@ -47,7 +47,7 @@ type bench struct {
 	dir       string // holds data and logs
 	processes meter  // they end with the run
 	systems   []system
-	consuls   []process.Consul // the servers of the system "Consul KV"
+	consuls   []subprocess.Consul // the servers of the system "Consul KV"
 }
 
 func main() {
@@ -145,7 +145,7 @@ func (b *bench) session(ctx context.Context) (results []result, err error) {
 		}
 		patient, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		if err = errors.Join(err, process.Stop(patient, b.processes...)); err == nil {
+		if err = errors.Join(err, subprocess.Stop(patient, b.processes...)); err == nil {
 			err = os.RemoveAll(b.dir)
 		} else {
 			err = fmt.Errorf("%w\nthe logs are in %s", err, b.dir)

@@ -12,18 +12,18 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 )
 
 // A meter adds up the CPU time and the memory of some child processes. One that has ended counts as 0:
 // scenarios check that none has.
-type meter []*process.Process
+type meter []*subprocess.Process
 
 // start starts a program that is to be measured, and adds it to m.
-func (m *meter) start(c process.Command) error {
+func (m *meter) start(c subprocess.Command) error {
 	c.Env = append(c.Env, "GODEBUG="+awake)
-	p, err := process.Start(c)
+	p, err := subprocess.Start(c)
 	if err == nil {
 		*m = append(*m, p)
 	}
@@ -32,7 +32,7 @@ func (m *meter) start(c process.Command) error {
 
 // startAgain replaces program i, which has ended, by a new process with the same command.
 func (m meter) startAgain(i int) error {
-	p, err := process.Start(m[i].Command)
+	p, err := subprocess.Start(m[i].Command)
 	if err == nil {
 		m[i] = p
 	}
@@ -49,7 +49,7 @@ func (m meter) killAndRestart(i int) error {
 
 const longestPollPause = 500 * time.Millisecond
 
-// await is process.Await for conditions that may take as long as ctx allows. It pauses for a twentieth of the time so
+// await is subprocess.Await for conditions that may take as long as ctx allows. It pauses for a twentieth of the time so
 // far, but at least for shortestPause, so that a long wait adds little load and can still be timed.
 func (m meter) await(ctx context.Context, what string, shortestPause time.Duration, try func() error) error {
 	for began := time.Now(); ; {
@@ -72,12 +72,12 @@ func (m meter) await(ctx context.Context, what string, shortestPause time.Durati
 }
 
 // exitError describes a program that has ended, with the last line of its log.
-func exitError(p *process.Process) error {
+func exitError(p *subprocess.Process) error {
 	log := strings.TrimSpace(p.Tail(2 << 10))
 	return fmt.Errorf("%s has ended: %v: %s", p.Name, p.State(), log[strings.LastIndex(log, "\n")+1:])
 }
 
-func (m *meter) startAll(commands []process.Command) error {
+func (m *meter) startAll(commands []subprocess.Command) error {
 	for _, c := range commands {
 		if err := m.start(c); err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 const backupKeys = 169_000
@@ -88,7 +88,7 @@ func (s *scale) deployForBackup(ctx context.Context, l layout) ([]*deployment, e
 	}
 	for _, d := range all {
 		backup := func(ctx context.Context) error { return d.backUp(ctx, l.total()) }
-		if err := process.Await(ctx, "a backup is a snapshot of all keys", backup, d.servers()...); err != nil {
+		if err := subprocess.Await(ctx, "a backup is a snapshot of all keys", backup, d.servers()...); err != nil {
 			return nil, err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // keyMemory compares what a key adds to the memory of a node, of a Consul server and of a member of etcd.
@@ -114,7 +114,7 @@ func (s *scale) keyMemoryOfEtcd(ctx context.Context, l layout) (footprint, error
 	if err := d.agent.startAll(commands); err != nil {
 		return footprint{}, err
 	}
-	err = process.Await(ctx, "etcd has a leader", func(ctx context.Context) (err error) {
+	err = subprocess.Await(ctx, "etcd has a leader", func(ctx context.Context) (err error) {
 		d.addr, err = etcdLeader(ctx, addrs)
 		return err
 	}, d.agent...)

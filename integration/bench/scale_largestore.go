@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/aged"
 )
 
@@ -143,14 +143,14 @@ func (r *largeRun) step(ctx context.Context, name string, work func(context.Cont
 	return err
 }
 
-// awaitLong is process.Await for conditions that may take as long as ctx allows.
+// awaitLong is subprocess.Await for conditions that may take as long as ctx allows.
 func (r *largeRun) awaitLong(ctx context.Context, what string, try func() error) error {
 	return r.d.servers().await(ctx, what, longestPollPause, try)
 }
 
 func (r *largeRun) awaitRoute(ctx context.Context, node int, path string) error {
 	return r.awaitLong(ctx, "a node passes "+path, func() error {
-		return process.Ask(ctx, "GET", "http://"+r.d.addrs[node]+path, "", nil)
+		return subprocess.Ask(ctx, "GET", "http://"+r.d.addrs[node]+path, "", nil)
 	})
 }
 
@@ -274,7 +274,7 @@ func (r *largeRun) backUp(ctx context.Context) error {
 
 // startFirstNode starts the first node again, which has ended.
 func (r *largeRun) startFirstNode() error {
-	p, err := process.Start(r.d.nodes[0].Command)
+	p, err := subprocess.Start(r.d.nodes[0].Command)
 	if err == nil {
 		r.seen.mu.Lock()
 		defer r.seen.mu.Unlock()
@@ -285,7 +285,7 @@ func (r *largeRun) startFirstNode() error {
 
 // restart stops the first node, and starts it without a page cache, as after a reboot.
 func (r *largeRun) restart(ctx context.Context) error {
-	stopErr := errors.Join(process.Stop(ctx, r.d.nodes[0]), evictFiles(r.d.dataDir(0)))
+	stopErr := errors.Join(subprocess.Stop(ctx, r.d.nodes[0]), evictFiles(r.d.dataDir(0)))
 	began := time.Now()
 	c, err := costOf(r.d.nodeGroups[:1], func() error {
 		return cmp.Or(r.startFirstNode(), r.awaitRoute(ctx, 0, "/health-check"))
@@ -308,8 +308,8 @@ func (r *largeRun) replaceFirstDisk(ctx context.Context) error {
 	c, err := costOf(d.nodeGroups, func() error {
 		return r.awaitLong(ctx, "the new disk has all keys", func() error {
 			status, statusErr := d.status(ctx)
-			var node health.Report
-			if err := cmp.Or(statusErr, process.Ask(ctx, "GET", "http://"+d.addrs[0]+"/status", "", &node)); err != nil {
+			var node diagnosis.Report
+			if err := cmp.Or(statusErr, subprocess.Ask(ctx, "GET", "http://"+d.addrs[0]+"/status", "", &node)); err != nil {
 				return err
 			}
 			samples = append(samples, moveSample{time.Now(), float64(node.Keys) / float64(r.total), status})

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 )
 
@@ -170,7 +170,7 @@ func (r *vaultRun) deleteMount(ctx context.Context, keys int, beside vaultClient
 }
 
 func (r *vaultRun) restoreMount(ctx context.Context, keys int, before string) error {
-	undo := process.Command{Name: "ringkv undo", Path: filepath.Join(r.d.build, "ringkv"),
+	undo := subprocess.Command{Name: "ringkv undo", Path: filepath.Join(r.d.build, "ringkv"),
 		Args: []string{"undo", "-gateway=" + r.d.addr, "-yes", "-q", "-to=" + before, vaultFolder + vaultMount},
 		Env:  []string{"CONSUL_HTTP_TOKEN=" + r.d.token}, Log: filepath.Join(r.d.dir, "undo.log")}
 	return r.withGatewayPeak(ctx, func() error {

@@ -13,7 +13,7 @@ import (
 	"os"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/load"
@@ -102,7 +102,7 @@ func (r *vaultRun) runPhases(ctx context.Context, build string, start vaultPhase
 
 // openVault takes Vault's lock at a gateway of d, and points the client there.
 func (r *vaultRun) openVault(ctx context.Context, d *deployment, gateway endpoint) error {
-	return process.Await(ctx, "Vault has its lock", func(ctx context.Context) (err error) {
+	return subprocess.Await(ctx, "Vault has its lock", func(ctx context.Context) (err error) {
 		r.vault, err = load.OpenVault(ctx, gateway.addr, gateway.token, vaultFolder)
 		r.client.storage = r.vault
 		return err
@@ -131,7 +131,7 @@ func (r *vaultRun) startInConsul(ctx context.Context) (err error) {
 	if err := r.startServers(ctx, "-from-consul="+vaultFolder); err != nil {
 		return err
 	}
-	if err := process.Await(ctx, "the gateways have recorded -from-consul", func(ctx context.Context) error {
+	if err := subprocess.Await(ctx, "the gateways have recorded -from-consul", func(ctx context.Context) error {
 		_, err := d.ringkv(ctx, "folders")
 		return err
 	}, d.servers()...); err != nil {
@@ -285,7 +285,7 @@ func (r *vaultRun) verify(ctx context.Context, after string, store endpoint) err
 	}
 	_, writes := r.client.ledger.counts()
 	r.note(r.label("after "+after+": keys compared; writes so far"), number(keys)+", all equal; "+number(writes))
-	return process.Await(ctx, journalsFolder+" is empty", func(ctx context.Context) error {
+	return subprocess.Await(ctx, journalsFolder+" is empty", func(ctx context.Context) error {
 		left, err := r.countJournalKeys(ctx)
 		return cmp.Or(err, expect(left, 0))
 	}, r.d.servers()...)

@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 )
 
@@ -22,11 +22,11 @@ func (s *scale) deployConsulServers(ctx context.Context) (*deployment, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d, process.Await(ctx, "Consul takes writes", func(ctx context.Context) (err error) {
+	return d, subprocess.Await(ctx, "Consul takes writes", func(ctx context.Context) (err error) {
 		if d.addr, err = leader(ctx, servers); err != nil {
 			return err
 		}
-		return process.Ask(ctx, "PUT", "http://"+d.addr+"/v1/kv/ready", "", nil)
+		return subprocess.Ask(ctx, "PUT", "http://"+d.addr+"/v1/kv/ready", "", nil)
 	}, d.agent...)
 }
 
@@ -42,14 +42,14 @@ func (s *scale) fenced(ctx context.Context) error {
 	}
 	all, sessions := []*deployment{own, three}, map[*deployment]string{}
 	for _, d := range all {
-		err := process.Await(ctx, "a session holds the lock", func(ctx context.Context) error {
+		err := subprocess.Await(ctx, "a session holds the lock", func(ctx context.Context) error {
 			var session struct{ ID string }
 			base := "http://" + d.addr + "/v1/"
-			if err := process.Ask(ctx, "PUT", base+"session/create", `{"NodeChecks":[]}`, &session); err != nil {
+			if err := subprocess.Ask(ctx, "PUT", base+"session/create", `{"NodeChecks":[]}`, &session); err != nil {
 				return err
 			}
 			sessions[d] = session.ID
-			return process.Ask(ctx, "PUT", base+"kv/vault/core/lock?acquire="+session.ID, "", nil)
+			return subprocess.Ask(ctx, "PUT", base+"kv/vault/core/lock?acquire="+session.ID, "", nil)
 		}, d.servers()...)
 		if err != nil {
 			return err

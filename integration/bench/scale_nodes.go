@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
@@ -101,8 +101,8 @@ func (d *deployment) locate(
 	ctx context.Context, key string,
 ) (string, *placement.ReplicaSet, error) {
 	var id string
-	if err := d.await(ctx, "the first node is listed", func(s health.Status) bool {
-		i := slices.IndexFunc(s.Nodes, func(n health.Node) bool { return n.Address == d.addrs[0] })
+	if err := d.await(ctx, "the first node is listed", func(s diagnosis.Status) bool {
+		i := slices.IndexFunc(s.Nodes, func(n diagnosis.Node) bool { return n.Address == d.addrs[0] })
 		if i >= 0 {
 			id = s.Nodes[i].ID
 		}
@@ -112,7 +112,7 @@ func (d *deployment) locate(
 	}
 	var text json.RawMessage
 	url := "http://" + d.consul.addr + "/v1/kv/ringkv/ringkv-node/placement?raw"
-	if err := process.Ask(ctx, "GET", url, "", &text); err != nil {
+	if err := subprocess.Ask(ctx, "GET", url, "", &text); err != nil {
 		return "", nil, err
 	}
 	doc, err := placement.Parse(text)

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/poll"
 )
 
@@ -114,7 +114,7 @@ func (s *scale) recoveryRound(ctx context.Context, build string, store recoveryS
 		return nil, err
 	}
 	backUp := func(ctx context.Context) error { return d.backUp(ctx, total) }
-	if err := process.Await(ctx, "a backup is a snapshot of all keys", backUp, d.servers()...); err != nil {
+	if err := subprocess.Await(ctx, "a backup is a snapshot of all keys", backUp, d.servers()...); err != nil {
 		return nil, err
 	}
 	replaced, err := d.measureRecovery(ctx, 0, func() error { return d.refillFirstNode(ctx, total) })
@@ -162,18 +162,18 @@ func (d *deployment) awaitSorted(ctx context.Context) error {
 // refillFirstNode gives the first node an empty disk, and waits until it has so many keys and the cluster is healthy.
 func (d *deployment) refillFirstNode(ctx context.Context, keys int) error {
 	var node struct{ ID string }
-	err := process.Ask(ctx, "GET", "http://"+d.addrs[0]+"/status", "", &node)
+	err := subprocess.Ask(ctx, "GET", "http://"+d.addrs[0]+"/status", "", &node)
 	if err := errors.Join(err, d.nodes[0].Kill(), os.RemoveAll(d.dataDir(0))); err != nil {
 		return err
 	}
 	command := d.nodes[0].Command
 	command.Args = append(slices.Clone(command.Args), "-id="+node.ID)
-	p, err := process.Start(command)
+	p, err := subprocess.Start(command)
 	if err != nil {
 		return err
 	}
 	d.nodes[0] = p
-	err = process.Await(ctx, "the new disk has all keys", func(ctx context.Context) error {
+	err = subprocess.Await(ctx, "the new disk has all keys", func(ctx context.Context) error {
 		held, err := endpoint{addr: d.addrs[0]}.metric(ctx, "ringkv_store_keys")
 		if err == nil && int(held) < keys {
 			err = fmt.Errorf("it has %.0f keys", held)
@@ -189,8 +189,8 @@ func (d *deployment) refillFirstNode(ctx context.Context, keys int) error {
 // measureRecovery runs work, which fills a node, on a cold page cache. Clients read and write keys of their own
 // meanwhile, and no request may fail.
 func (d *deployment) measureRecovery(ctx context.Context, filled int, work func() error) (step recoveryStep, err error) {
-	err = d.await(ctx, "no node copies history", func(s health.Status) bool {
-		return !slices.ContainsFunc(s.Nodes, func(n health.Node) bool { return n.Report == nil || n.Copying })
+	err = d.await(ctx, "no node copies history", func(s diagnosis.Status) bool {
+		return !slices.ContainsFunc(s.Nodes, func(n diagnosis.Node) bool { return n.Report == nil || n.Copying })
 	})
 	d.servers().Settle(ctx)
 	for i := range d.nodes {

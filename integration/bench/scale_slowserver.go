@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 )
 
@@ -39,14 +39,14 @@ type serverDisk struct {
 // A serverFault makes a server slow until end is called.
 type serverFault struct {
 	name  string
-	begin func(context.Context, *process.Process, serverDisk) (end func() error, err error)
+	begin func(context.Context, *subprocess.Process, serverDisk) (end func() error, err error)
 }
 
 var serverFaults = []serverFault{
-	{"slow disk", func(_ context.Context, _ *process.Process, disk serverDisk) (func() error, error) {
+	{"slow disk", func(_ context.Context, _ *subprocess.Process, disk serverDisk) (func() error, error) {
 		return func() error { return disk.group.limitWrites(0) }, disk.group.limitWrites(slowDiskWrites)
 	}},
-	{"paused", func(ctx context.Context, p *process.Process, _ serverDisk) (func() error, error) {
+	{"paused", func(ctx context.Context, p *subprocess.Process, _ serverDisk) (func() error, error) {
 		return func() error { return p.Signal(syscall.SIGCONT) }, p.Freeze(ctx)
 	}},
 }
@@ -188,7 +188,7 @@ func (c *slowCluster) measureFault(ctx context.Context, load *slowLoad, role ser
 
 // choose waits until the cluster has recovered, and returns the server that has a role. It points the clients of Consul
 // and etcd at a follower that stays healthy.
-func (c *slowCluster) choose(ctx context.Context, role serverRole) (*process.Process, serverDisk, error) {
+func (c *slowCluster) choose(ctx context.Context, role serverRole) (*subprocess.Process, serverDisk, error) {
 	leads, err := c.awaitLeader(ctx)
 	if err != nil {
 		return nil, serverDisk{}, err
@@ -215,7 +215,7 @@ func (c *slowCluster) choose(ctx context.Context, role serverRole) (*process.Pro
 }
 
 // forceElection pauses a leader for long enough that another server takes over.
-func forceElection(ctx context.Context, leader *process.Process) error {
+func forceElection(ctx context.Context, leader *subprocess.Process) error {
 	err := leader.Freeze(ctx)
 	poll.Pause(ctx, 4*time.Second)
 	return errors.Join(err, leader.Signal(syscall.SIGCONT), ctx.Err())
@@ -223,7 +223,7 @@ func forceElection(ctx context.Context, leader *process.Process) error {
 
 // awaitLeader returns the number of the Raft server that leads.
 func (c *slowCluster) awaitLeader(ctx context.Context) (leads int, err error) {
-	err = process.Await(ctx, "there is a leader", func(ctx context.Context) error {
+	err = subprocess.Await(ctx, "there is a leader", func(ctx context.Context) error {
 		addr, err := c.leader(ctx)
 		leads = slices.Index(c.raftAddrs, addr)
 		return err
@@ -233,7 +233,7 @@ func (c *slowCluster) awaitLeader(ctx context.Context) (leads int, err error) {
 
 // startRaftServers starts each command on its own disk, and makes a follower the cluster's endpoint. dataFlag names the
 // data directory, and overrides the same flag in the commands.
-func (c *slowCluster) startRaftServers(ctx context.Context, commands []process.Command, dataFlag string) error {
+func (c *slowCluster) startRaftServers(ctx context.Context, commands []subprocess.Command, dataFlag string) error {
 	for i, command := range commands {
 		command.Args = append(command.Args, dataFlag+"="+filepath.Join(c.ownDisks[i].dir, c.name))
 		if err := c.agent.start(c.ownDisks[i].group.enclose(command)); err != nil {

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 	"ringkv/integration/harness/aged"
 	"ringkv/integration/harness/load"
@@ -136,7 +136,7 @@ func (s *scale) compareAgedReads(ctx context.Context, old, fresh *deployment) er
 	} {
 		both := []*deployment{old, fresh}
 		for _, d := range both { // the first read indexes the newest segment
-			if err := process.Await(ctx, read.what, func(context.Context) error { return read.request(d) }); err != nil {
+			if err := subprocess.Await(ctx, read.what, func(context.Context) error { return read.request(d) }); err != nil {
 				return err
 			}
 		}
@@ -158,7 +158,7 @@ func (s *scale) replaceDisk(ctx context.Context, d *deployment) error {
 		return err
 	}
 	others, began := d.nodes[1:].CPU(), time.Now()
-	replacement, err := process.Start(d.nodes[0].Command)
+	replacement, err := subprocess.Start(d.nodes[0].Command)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (s *scale) replaceDisk(ctx context.Context, d *deployment) error {
 	}
 	d.nodes = d.nodes[:2]
 	want, began := d.aged.Workload.KeysAgo(oldest)[aged.ConfigKey(1)], time.Now()
-	err = process.Await(ctx, "the new disk serves old values", func(ctx context.Context) error {
+	err = subprocess.Await(ctx, "the new disk serves old values", func(ctx context.Context) error {
 		got, err := d.get(ctx, "/at/"+d.aged.ago(oldest)+"/v1/kv/"+aged.ConfigKey(1)+"?raw")
 		if err == nil && string(got) != want {
 			return fmt.Errorf("the value was %q, want %q", got, want)
@@ -201,8 +201,8 @@ func (d *deployment) awaitBackfill(ctx context.Context, since time.Time) (bytes 
 			Bytes   float64   `json:"history_bytes"`
 			Keys    int       `json:"keys"`
 		}
-		err := process.Await(ctx, "the replaced node answers", func(ctx context.Context) error {
-			return process.Ask(ctx, "GET", "http://"+d.addrs[0]+"/status", "", &status)
+		err := subprocess.Await(ctx, "the replaced node answers", func(ctx context.Context) error {
+			return subprocess.Ask(ctx, "GET", "http://"+d.addrs[0]+"/status", "", &status)
 		}, d.servers()...)
 		reachesBack := !status.Since.IsZero() && status.Since.Before(since)
 		isComplete := status.Keys > 0 && !status.Copying && reachesBack

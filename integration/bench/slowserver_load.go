@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // This file has the clients of the scenario slow-server.
@@ -63,11 +63,11 @@ func prepareSlowLoad(ctx context.Context, c *slowCluster) (*slowLoad, error) {
 		if err := fillEtcd(ctx, c.addr, l.keys); err != nil {
 			return nil, err
 		}
-		return l, process.Ask(ctx, "POST", "http://"+c.addr+"/v3/lease/grant", `{"ID":1,"TTL":3600}`, nil)
+		return l, subprocess.Ask(ctx, "POST", "http://"+c.addr+"/v3/lease/grant", `{"ID":1,"TTL":3600}`, nil)
 	}
 	var session struct{ ID string }
-	if err := process.Await(ctx, "a session is created", func(ctx context.Context) error {
-		return process.Ask(ctx, "PUT", "http://"+c.addr+"/v1/session/create", `{"NodeChecks":[]}`, &session)
+	if err := subprocess.Await(ctx, "a session is created", func(ctx context.Context) error {
+		return subprocess.Ask(ctx, "PUT", "http://"+c.addr+"/v1/session/create", `{"NodeChecks":[]}`, &session)
 	}, c.agent...); err != nil {
 		return nil, err
 	}

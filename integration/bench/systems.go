@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // manyConnections is a flag for Consul, which by default takes 200 connections from one address.
@@ -46,7 +46,7 @@ func (s system) does(w workload) bool {
 
 // await waits until a system is whole.
 func (b *bench) await(ctx context.Context, s system) (url string, err error) {
-	err = process.Await(ctx, s.name+" is whole", func(ctx context.Context) (err error) {
+	err = subprocess.Await(ctx, s.name+" is whole", func(ctx context.Context) (err error) {
 		url, err = s.url(ctx)
 		return err
 	}, b.processes...)
@@ -103,22 +103,22 @@ func (b *bench) startSystems(ctx context.Context) error {
 
 // startRingkv starts what `make run` starts: nodes, a gateway, and a Consul of their own.
 func (b *bench) startRingkv() (system, error) {
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		return system{}, err
 	}
 	node, gateway, consul := ports[0], ports[0]+100, ports[0]+500
-	err = b.processes.start(process.Command{
+	err = b.processes.start(subprocess.Command{
 		Name: "ringkv", Path: "bin/run", Log: filepath.Join(b.dir, "ringkv.log"),
 		Args: []string{"-data", filepath.Join(b.dir, "ringkv"), "-nodes", fmt.Sprint(b.nodes),
 			"-node-port", fmt.Sprint(node), "-gateway-port", fmt.Sprint(gateway),
 			"-consul-port", fmt.Sprint(consul)},
 	})
-	url := "http://" + process.Loopback(gateway)
+	url := "http://" + subprocess.Loopback(gateway)
 	return system{name: "ringkv", streams: true,
 		url: func(ctx context.Context) (string, error) {
 			var ring struct{ Nodes []any }
-			err := process.Ask(ctx, "GET", url+"/ring", "", &ring)
+			err := subprocess.Ask(ctx, "GET", url+"/ring", "", &ring)
 			if err == nil && len(ring.Nodes) != b.nodes {
 				err = fmt.Errorf("%d of %d nodes pass", len(ring.Nodes), b.nodes)
 			}
@@ -170,7 +170,7 @@ func (b *bench) throughAgent(s system) (system, error) {
 	s.url = func(ctx context.Context) (string, error) {
 		_, err := direct(ctx)
 		if err == nil {
-			err = process.Ask(ctx, "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
+			err = subprocess.Ask(ctx, "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
 		}
 		return "http://" + agent.Addr() + "/v1/kv/", err
 	}
@@ -178,12 +178,12 @@ func (b *bench) throughAgent(s system) (system, error) {
 }
 
 // startClientAgent starts an agent that has the settings of a server, and joins its cluster as a client.
-func startClientAgent(server process.Consul, into *meter) (process.Consul, error) {
-	ports, err := process.FreePorts(3)
+func startClientAgent(server subprocess.Consul, into *meter) (subprocess.Consul, error) {
+	ports, err := subprocess.FreePorts(3)
 	if err != nil {
-		return process.Consul{}, err
+		return subprocess.Consul{}, err
 	}
-	agent := process.Consul{Name: "consul-client", Dir: server.Dir, Ports: [3]int(ports),
+	agent := subprocess.Consul{Name: "consul-client", Dir: server.Dir, Ports: [3]int(ports),
 		Args: slices.Concat(server.Args, []string{"-server=false", "-bootstrap-expect=0"})}
 	command, err := agent.Command()
 	if err != nil {
@@ -193,7 +193,7 @@ func startClientAgent(server process.Consul, into *meter) (process.Consul, error
 }
 
 // startConsulServers starts three servers with their data below dir, and further flags.
-func startConsulServers(dir string, into *meter, flags ...string) ([]process.Consul, error) {
+func startConsulServers(dir string, into *meter, flags ...string) ([]subprocess.Consul, error) {
 	servers, commands, err := consulServers(dir, 3, flags...)
 	if err != nil {
 		return nil, err
@@ -202,16 +202,16 @@ func startConsulServers(dir string, into *meter, flags ...string) ([]process.Con
 }
 
 // consulServers returns the n servers of a cluster, and what starts them.
-func consulServers(dir string, n int, flags ...string) (servers []process.Consul, all []process.Command, err error) {
-	ports, err := process.FreePorts(3 * n)
+func consulServers(dir string, n int, flags ...string) (servers []subprocess.Consul, all []subprocess.Command, err error) {
+	ports, err := subprocess.FreePorts(3 * n)
 	if err != nil {
 		return nil, nil, err
 	}
 	for i := range n {
-		c := process.Consul{
+		c := subprocess.Consul{
 			Name: fmt.Sprintf("consul-%d", i+1), Dir: dir, Ports: [3]int(ports[3*i : 3*i+3]),
 			Args: append([]string{
-				fmt.Sprint("-bootstrap-expect=", n), "-retry-join=" + process.Loopback(ports[2]),
+				fmt.Sprint("-bootstrap-expect=", n), "-retry-join=" + subprocess.Loopback(ports[2]),
 				"-retry-interval=1s",
 				manyConnections,
 			}, flags...),
@@ -226,14 +226,14 @@ func consulServers(dir string, n int, flags ...string) (servers []process.Consul
 }
 
 // leader returns the HTTP address of the server that leads, once all servers are there.
-func leader(ctx context.Context, servers []process.Consul) (string, error) {
+func leader(ctx context.Context, servers []subprocess.Consul) (string, error) {
 	var leads string
 	var peers []string
 	status := "http://" + servers[0].Addr() + "/v1/status/"
-	if err := process.Ask(ctx, "GET", status+"leader", "", &leads); err != nil {
+	if err := subprocess.Ask(ctx, "GET", status+"leader", "", &leads); err != nil {
 		return "", err
 	}
-	if err := process.Ask(ctx, "GET", status+"peers", "", &peers); err != nil {
+	if err := subprocess.Ask(ctx, "GET", status+"peers", "", &peers); err != nil {
 		return "", err
 	}
 	for _, s := range servers {
@@ -259,19 +259,19 @@ func (b *bench) startEtcd() (system, error) {
 }
 
 // etcdMembers returns where clients reach the n members of a cluster, and what starts them.
-func etcdMembers(dir string, n int) (addrs []string, commands []process.Command, err error) {
-	ports, err := process.FreePorts(2 * n)
+func etcdMembers(dir string, n int) (addrs []string, commands []subprocess.Command, err error) {
+	ports, err := subprocess.FreePorts(2 * n)
 	if err != nil {
 		return nil, nil, err
 	}
-	url := func(i int) string { return "http://" + process.Loopback(ports[i]) }
+	url := func(i int) string { return "http://" + subprocess.Loopback(ports[i]) }
 	var peers []string
 	for i := range n {
-		addrs, peers = append(addrs, process.Loopback(ports[i])), append(peers, fmt.Sprintf("etcd-%d=%s", i, url(i+n)))
+		addrs, peers = append(addrs, subprocess.Loopback(ports[i])), append(peers, fmt.Sprintf("etcd-%d=%s", i, url(i+n)))
 	}
 	for i := range n {
 		name := fmt.Sprintf("etcd-%d", i)
-		commands = append(commands, process.Command{
+		commands = append(commands, subprocess.Command{
 			Name: name, Path: "bin/etcd", Log: filepath.Join(dir, name+".log"),
 			Args: []string{
 				"--name=" + name, "--data-dir=" + filepath.Join(dir, name),
@@ -296,7 +296,7 @@ func etcdLeader(ctx context.Context, addrs []string) (string, error) {
 			Leader string
 		}
 		ask := "http://" + addr + "/v3/maintenance/status"
-		if err := process.Ask(ctx, "POST", ask, "{}", &status); err != nil {
+		if err := subprocess.Ask(ctx, "POST", ask, "{}", &status); err != nil {
 			return "", err
 		}
 		if status.Leader == status.Header.Member {

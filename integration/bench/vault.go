@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 )
 
@@ -119,7 +119,7 @@ func (d *deployment) startVaultStores(ctx context.Context, leases int) ([]vaultS
 	}
 	d.consul.addr = agent.Addr()
 	var leads string
-	if err := process.Await(ctx, "Consul takes writes", func(ctx context.Context) (err error) {
+	if err := subprocess.Await(ctx, "Consul takes writes", func(ctx context.Context) (err error) {
 		c := d.consul.client(ctx)
 		defer c.close()
 		leads, err = leader(ctx, servers)
@@ -149,7 +149,7 @@ func (d *deployment) asVault(ctx context.Context, s vaultStore, do func(*load.Va
 		return err
 	}
 	var v *load.Vault
-	if err := process.Await(ctx, "Vault has its lock", func(ctx context.Context) (err error) {
+	if err := subprocess.Await(ctx, "Vault has its lock", func(ctx context.Context) (err error) {
 		v, err = load.OpenVault(ctx, s.addr, token, s.path)
 		return err
 	}, d.agent...); err != nil {

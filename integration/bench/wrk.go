@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // generate runs wrk or etcdload for as long as a measurement takes. Each request must succeed.
@@ -127,9 +127,9 @@ func (b *bench) fill(ctx context.Context, size int) error {
 
 func (s system) put(ctx context.Context, url, key, value string) error {
 	if !s.grpc {
-		return process.Ask(ctx, "PUT", url+key, value, nil)
+		return subprocess.Ask(ctx, "PUT", url+key, value, nil)
 	}
 	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 	body := fmt.Sprintf(`{"key":%q,"value":%q}`, encode(key), encode(value))
-	return process.Ask(ctx, "POST", url+"/v3/kv/put", body, nil)
+	return subprocess.Ask(ctx, "POST", url+"/v3/kv/put", body, nil)
 }

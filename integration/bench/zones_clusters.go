@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 const zoneCount = 3
@@ -30,7 +30,7 @@ type zonedCluster struct {
 }
 
 // startInZone starts a server that listens at addr, and its relay.
-func (z *zonedCluster) startInZone(zone int, c process.Command, addr string, into *meter, crossed *atomic.Int64) error {
+func (z *zonedCluster) startInZone(zone int, c subprocess.Command, addr string, into *meter, crossed *atomic.Int64) error {
 	stop, err := z.network.expose(addr, zone, crossed)
 	if err != nil {
 		return err
@@ -59,13 +59,13 @@ func (z *zonedCluster) startConsuls(ctx context.Context, crossed *atomic.Int64) 
 			c.Args[i] = relayed(arg) // -retry-join
 		}
 		z.apis = append(z.apis, servers[zone].Addr())
-		if err := z.startInZone(zone, c, process.Loopback(servers[zone].Ports[1]), &z.agent, crossed); err != nil {
+		if err := z.startInZone(zone, c, subprocess.Loopback(servers[zone].Ports[1]), &z.agent, crossed); err != nil {
 			return err
 		}
 	}
 	z.leaderZone = func(ctx context.Context) (int, error) {
 		addr, err := leader(ctx, servers)
-		return slices.IndexFunc(servers, func(s process.Consul) bool { return s.Addr() == addr }), err
+		return slices.IndexFunc(servers, func(s subprocess.Consul) bool { return s.Addr() == addr }), err
 	}
 	_, err = z.awaitLeaderZone(ctx)
 	return err
@@ -129,7 +129,7 @@ func (z *zonedCluster) startEtcd(context.Context) error {
 }
 
 func (z *zonedCluster) awaitLeaderZone(ctx context.Context) (zone int, err error) {
-	err = process.Await(ctx, z.name+": there is a leader", func(ctx context.Context) (err error) {
+	err = subprocess.Await(ctx, z.name+": there is a leader", func(ctx context.Context) (err error) {
 		zone, err = z.leaderZone(ctx)
 		return err
 	}, z.agent...)

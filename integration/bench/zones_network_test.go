@@ -11,16 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 func TestZoneNetworkDelaysAndCountsOnlyBetweenZones(t *testing.T) {
 	const bytes, serverZone = 10_000, 0
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := process.Loopback(ports[0])
+	addr := subprocess.Loopback(ports[0])
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)

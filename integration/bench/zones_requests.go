@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/poll"
 )
 
@@ -145,7 +145,7 @@ func (c zoneClient) timeHandover(key string) (time.Duration, error) {
 	defer waiter.close()
 	var sessions [2]struct{ ID string }
 	for i, addr := range []string{c.addr, waiter.addr} {
-		err := process.Ask(ctx, "PUT", "http://"+addr+"/v1/session/create", `{"NodeChecks":[]}`, &sessions[i])
+		err := subprocess.Ask(ctx, "PUT", "http://"+addr+"/v1/session/create", `{"NodeChecks":[]}`, &sessions[i])
 		if err != nil {
 			return 0, err
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // images returns the image of each program: node, gateway, cli and consul. The first test builds them as
@@ -84,7 +84,7 @@ func getConsul() (image string, err error) {
 
 // buildConsulImage builds an image from this machine's Consul.
 func buildConsulImage(dir string) (string, error) {
-	path, err := process.FindConsul()
+	path, err := subprocess.FindConsul()
 	if err != nil {
 		return "", err
 	}

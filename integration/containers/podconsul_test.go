@@ -17,7 +17,7 @@ import (
 	"github.com/testcontainers/testcontainers-go"
 	networks "github.com/testcontainers/testcontainers-go/network"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/tier"
 )
 
@@ -93,7 +93,7 @@ func (c *consulServers) names() (names []string) {
 }
 
 func (c *consulServers) runCommand(args string) {
-	consul, err := process.FindConsul()
+	consul, err := subprocess.FindConsul()
 	tier.Need(c.n.t, err)
 	_, err = output(c.dir, consul, strings.Fields(args)...)
 	c.n.must("run consul "+args, err)

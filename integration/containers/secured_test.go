@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/tier"
 )
 
@@ -112,7 +112,7 @@ func commandsOf(t *testing.T, page, title string) string {
 // Consul's CA and certificates.
 func startSecuredConsul(t *testing.T, dir string) []machine {
 	t.Helper()
-	consul, err := process.FindConsul()
+	consul, err := subprocess.FindConsul()
 	tier.Need(t, err)
 	machines := startMachines(t, 3, dir+":/mnt:ro", consul+":/usr/local/bin/consul:ro")
 	for _, args := range []string{"ca create", "cert create -server", "cert create -client", "cert create -cli"} {

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/inprocess"
 )
 
-func statusOf(t *testing.T, c *inprocess.Cluster) (s health.Status) {
+func statusOf(t *testing.T, c *inprocess.Cluster) (s diagnosis.Status) {
 	t.Helper()
 	if err := c.Client.Ask(t, c.Address(t, "g1"), "/cluster", &s); err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func (r *rollback) followAdvice() string {
 	for range 12 {
 		time.Sleep(markInterval)
 		s := statusOf(r.t, r.Cluster)
-		if s.State == health.Well {
+		if s.State == diagnosis.Well {
 			return strings.Join(steps, " ")
 		}
 		r.t.Log(s.Text())

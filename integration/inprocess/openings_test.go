@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
@@ -28,7 +28,7 @@ func TestTheStatusNamesOpenPrograms(t *testing.T) {
 			load.Eventually(t, 2*time.Minute, "the status has "+want, func() error {
 				time.Sleep(5 * time.Second) // fake time
 				s := statusOf(t, c)
-				if !strings.HasPrefix(fmt.Sprint(s.Open), want) || !strings.Contains(s.Text(), remedy) || s.State != health.Well {
+				if !strings.HasPrefix(fmt.Sprint(s.Open), want) || !strings.Contains(s.Text(), remedy) || s.State != diagnosis.Well {
 					return fmt.Errorf("it has %v:\n%s", s.Open, s.Text())
 				}
 				return nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
@@ -18,7 +18,7 @@ func TestAFlappingNodeIsNamedAndAFarOneIsNot(t *testing.T) {
 	inprocess.Test(t, inprocess.Options{Gateways: 3, Zones: far}, func(t *testing.T, c *inprocess.Cluster) {
 		expect := func(want string) {
 			t.Helper()
-			var s health.Status
+			var s diagnosis.Status
 			err := c.Client.Ask(t, c.Address(t, "g1"), "/cluster", &s)
 			named := ""
 			for _, f := range s.Slow {

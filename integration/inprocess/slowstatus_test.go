@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/inprocess"
 )
 
@@ -21,10 +21,10 @@ func TestTheStatusTellsSlowNodesFromAnOutage(t *testing.T) {
 				c.Heal(t, "g1", "n1")
 				c.Heal(t, "g1", "n2")
 			})
-			var status health.Status
+			var status diagnosis.Status
 			err := c.Client.Ask(t, c.Address(t, "g1"), "/cluster", &status)
 			wantsOutage := stall > time.Second
-			if err != nil || (status.State == health.Down) != wantsOutage {
+			if err != nil || (status.State == diagnosis.Down) != wantsOutage {
 				t.Errorf("while two nodes stall for %v, the status says %q, %v", stall, status.Summary, err)
 			}
 			<-healed

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/fakeconsul"
 	"ringkv/integration/harness/kvtest"
@@ -414,24 +414,24 @@ func (c *Cluster) useOtherAgents(t *testing.T, token string) {
 		"g5": `acl { enabled = true, tokens { agent = "` + consultest.Root + `", default = "` +
 			consultest.Root + `" } }`,
 	} {
-		ports, err := process.FreePorts(3)
+		ports, err := subprocess.FreePorts(3)
 		if err != nil {
 			t.Fatal(err)
 		}
-		agent := process.Consul{Name: "agent-" + name, Dir: t.TempDir(), Ports: [3]int(ports),
+		agent := subprocess.Consul{Name: "agent-" + name, Dir: t.TempDir(), Ports: [3]int(ports),
 			Args: []string{"-server=false", "-bootstrap-expect=0", "-hcl=" + settings,
 				fmt.Sprintf("-retry-join=%s:%d", members[0].Addr, members[0].Port)}}
 		command, err := agent.Command()
 		if err != nil {
 			t.Fatal(err)
 		}
-		running, err := process.Start(command)
+		running, err := subprocess.Start(command)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = running.Kill() })
 		load.Eventually(t, patience, command.Name+" knows the servers", func() error {
-			return process.Ask(t.Context(), "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
+			return subprocess.Ask(t.Context(), "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
 		})
 		c.expect(t, agent.Addr(), question{"", "GET /v1/agent/self", 200})
 		c.Start(t, name, "CONSUL_HTTP_ADDR="+agent.Addr())

@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/poll"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/load"
@@ -45,7 +45,7 @@ func TestConsulWithoutClientAgents(t *testing.T) {
 		}
 		repair()
 	}
-	c.awaitState(t, health.Well)
+	c.awaitState(t, diagnosis.Well)
 	shell{T: t, c: c}.withToken(consultest.Root).run(0, "", "ringkv release -yes doc/")
 }
 
@@ -139,7 +139,7 @@ func TestStopNowEndsStopWait(t *testing.T) {
 	c := NewCluster(t, Options{NodeArgs: []string{"-stop-wait", "1h"}})
 	c.Kill(t, "n1")
 	c.signal(t, "n2", syscall.SIGTERM)
-	c.awaitState(t, health.Short, "n2 waits to stop, because n1 is down")
+	c.awaitState(t, diagnosis.Short, "n2 waits to stop, because n1 is down")
 	if text, err := c.Operate(t, "n2", "stop-now"); err != nil || c.AwaitExit(t, "n2") != 0 {
 		t.Errorf("kvnode stop-now = %s (%v), want it and the node to exit with 0", text, err)
 	}
@@ -151,14 +151,14 @@ func TestASecondSignalEndsStopWait(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
 		c.Kill(t, "n1")
 		c.signal(t, "n2", signal)
-		c.awaitState(t, health.Short, c.Address(t, "n2")+" waits to stop, because "+c.Address(t, "n1")+" is down")
+		c.awaitState(t, diagnosis.Short, c.Address(t, "n2")+" waits to stop, because "+c.Address(t, "n1")+" is down")
 		if c.signal(t, "n2", signal); c.AwaitExit(t, "n2") != 0 {
 			t.Errorf("after the signal %q, the exit status is not 0", signal)
 		}
 		c.Start(t, "n1")
 		c.Start(t, "n2")
 		// With this round's cached status, the next round would send both signals at once, and they could coalesce.
-		c.awaitState(t, health.Well)
+		c.awaitState(t, diagnosis.Well)
 		c.WaitWhole(t)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -46,23 +46,23 @@ func TestAlarms(t *testing.T) {
 	p.await(t)
 
 	c.Kill(t, "n4", "n5")
-	c.awaitStatus(t, health.Down, "n4", "n5")
+	c.awaitStatus(t, diagnosis.Down, "n4", "n5")
 	p.await(t, "RingkvKeysUnavailable", "RingkvNodeDown")
 
 	c.Stop(t, "g1")
 	p.await(t, "RingkvNoGateway", "RingkvNodeDown")
 	c.Start(t, "g1") // it has never seen the two nodes
-	c.awaitStatus(t, health.Down, "n4", "n5")
+	c.awaitStatus(t, diagnosis.Down, "n4", "n5")
 	p.await(t, "RingkvKeysUnavailable", "RingkvNodeDown")
 
 	c.Start(t, "n4")
-	c.awaitStatus(t, health.Well, "n5")
+	c.awaitStatus(t, diagnosis.Well, "n5")
 	p.await(t, "RingkvNodeDown")
 
 	if out, err := c.Operate(t, "n1", "remove", "-yes", "n5"); err != nil {
 		t.Fatalf("give up n5: %v: %s", err, out)
 	}
-	c.awaitStatus(t, health.Well)
+	c.awaitStatus(t, diagnosis.Well)
 	p.await(t)
 
 	c.Kill(t, "g1")
@@ -71,12 +71,12 @@ func TestAlarms(t *testing.T) {
 
 // awaitStatus waits until the status has a level, lists exactly these nodes as evicted, and agrees
 // with reads on whether keys are served.
-func (c *Cluster) awaitStatus(t *testing.T, level health.Level, evicted ...string) {
+func (c *Cluster) awaitStatus(t *testing.T, level diagnosis.Level, evicted ...string) {
 	t.Helper()
 	gateway := c.Address(t, "g1")
 	what := fmt.Sprintf("the status is %s, with %v evicted", level, evicted)
 	load.Eventually(t, patience, what, func() error {
-		var s health.Status
+		var s diagnosis.Status
 		if err := c.client.Ask(t, gateway, "/cluster", &s); err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ func (c *Cluster) awaitStatus(t *testing.T, level health.Level, evicted ...strin
 		for i := 0; i < 100 && !failed; i++ {
 			failed = c.client.Get(t.Context(), gateway, fmt.Sprint("none", i)).Status != 404
 		}
-		if failed != (level == health.Down) {
+		if failed != (level == diagnosis.Down) {
 			return fmt.Errorf("a read has failed: %v, and it says:\n%s", failed, s.Text())
 		}
 		return nil
@@ -132,12 +132,12 @@ func startPrometheus(t *testing.T, c *Cluster) *prometheus {
 			t.Fatal(err)
 		}
 	}
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := process.Loopback(ports[0])
-	p, err := process.Start(process.Command{Name: "prometheus", Path: "prometheus",
+	addr := subprocess.Loopback(ports[0])
+	p, err := subprocess.Start(subprocess.Command{Name: "prometheus", Path: "prometheus",
 		Log: filepath.Join(dir, "log"),
 		Args: []string{"--config.file", filepath.Join(dir, "prometheus.yml"),
 			"--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr}})

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -75,12 +75,12 @@ func TestExpiringCertificatesAreReported(t *testing.T) {
 	awaitTodos := func(gateway string, want ...string) {
 		t.Helper()
 		load.Eventually(t, patience, fmt.Sprintf("the status of %s has %q", gateway, want), func() error {
-			var s health.Status
+			var s diagnosis.Status
 			if err := c.client.Ask(t, c.Address(t, gateway), "/cluster", &s); err != nil {
 				return err
 			}
 			text := s.Text()
-			matches := s.State == health.Well && strings.Count(text, "certificate of") == len(want)
+			matches := s.State == diagnosis.Well && strings.Count(text, "certificate of") == len(want)
 			for _, line := range want {
 				matches = matches && strings.Contains(text, line)
 			}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/kvtest"
 	"ringkv/integration/harness/load"
@@ -103,7 +103,7 @@ var chatter = regexp.MustCompile(`(?m)^(=== |.*freeport: |.*CONFIG JSON: |.*test
 
 func consulProgram(t *testing.T) string {
 	t.Helper()
-	path, err := process.FindConsul()
+	path, err := subprocess.FindConsul()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +242,7 @@ func lockInConsul(t *testing.T, c *Cluster) {
 
 // watchPrefix has `consul watch` print the keys with a prefix after each change.
 func watchPrefix(t *testing.T, c *Cluster) {
-	watch, err := process.Start(process.Command{
+	watch, err := subprocess.Start(subprocess.Command{
 		Name: "consul watch", Path: consulProgram(t), Log: filepath.Join(t.TempDir(), "log"),
 		Args: []string{"watch", "-type=keyprefix", "-prefix=watched/", "cat"},
 		Env:  []string{"CONSUL_HTTP_ADDR=" + c.Address(t, "g1")},

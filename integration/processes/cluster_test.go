@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/load"
 )
@@ -72,9 +72,9 @@ type Cluster struct {
 	clientToken string // see useToken
 
 	mu       sync.Mutex // guards what follows
-	programs map[string]process.Command
+	programs map[string]subprocess.Command
 	addrs    map[string]string
-	running  map[string]*process.Process // or the last that ran
+	running  map[string]*subprocess.Process // or the last that ran
 }
 
 // NewCluster starts a cluster, and returns when it is whole.
@@ -88,18 +88,18 @@ func NewCluster(t testing.TB, o Options) *Cluster {
 	}
 	c := &Cluster{
 		Consul: o.Consul, owner: t, dir: t.TempDir(), options: o,
-		client: load.NewClient(t), programs: map[string]process.Command{},
-		addrs: map[string]string{}, running: map[string]*process.Process{},
+		client: load.NewClient(t), programs: map[string]subprocess.Command{},
+		addrs: map[string]string{}, running: map[string]*subprocess.Process{},
 	}
 	t.Cleanup(c.discard)
 	if o.Static {
-		ports, err := process.FreePorts(o.Nodes)
+		ports, err := subprocess.FreePorts(o.Nodes)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, port := range ports {
 			id := fmt.Sprintf("n%d", i+1)
-			c.addrs[id] = process.Loopback(port)
+			c.addrs[id] = subprocess.Loopback(port)
 			c.static = append(c.static, c.addrs[id])
 			if o.Away {
 				c.static[i] = c.Away(t, id)
@@ -128,20 +128,20 @@ func (c *Cluster) Start(t testing.TB, name string, env ...string) {
 		c.programs[name] = command
 	}
 	command.Env = slices.Concat(command.Env, env)
-	p, err := process.Start(command)
+	p, err := subprocess.Start(command)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.running[name] = p
 }
 
-func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
+func (c *Cluster) commandLocked(t testing.TB, name string) subprocess.Command {
 	t.Helper()
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := process.Loopback(ports[0])
+	addr := subprocess.Loopback(ports[0])
 	if c.options.Static && c.addrs[name] != "" {
 		addr = c.addrs[name]
 	}
@@ -154,7 +154,7 @@ func (c *Cluster) commandLocked(t testing.TB, name string) process.Command {
 	if c.options.Advertise != nil && strings.HasPrefix(name, "n") {
 		advertised = c.options.Advertise(addr)
 	}
-	command := process.Command{
+	command := subprocess.Command{
 		Name: name, Path: filepath.Join(c.options.Programs, "kvgateway"),
 		Log: filepath.Join(c.dir, name+".log"),
 		Args: []string{"-addr", addr, "-advertise", advertised, "-replicas",
@@ -221,7 +221,7 @@ func (c *Cluster) NodeData(id string) string {
 }
 
 // process returns what runs, or ran last, under a name.
-func (c *Cluster) process(t testing.TB, name string) *process.Process {
+func (c *Cluster) process(t testing.TB, name string) *subprocess.Process {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -273,7 +273,7 @@ func (c *Cluster) AwaitExit(t testing.TB, name string) int {
 	return awaitExit(t, c.process(t, name))
 }
 
-func awaitExit(t testing.TB, p *process.Process) int {
+func awaitExit(t testing.TB, p *subprocess.Process) int {
 	t.Helper()
 	select {
 	case <-p.Ended():

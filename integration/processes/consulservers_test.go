@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
@@ -30,14 +30,14 @@ const (
 type consulServers struct {
 	t       *testing.T
 	dir     string
-	running [3]*process.Process
+	running [3]*subprocess.Process
 }
 
 func serverIP(i int) string { return fmt.Sprint("127.0.5.", i+1) }
 
 func startSecureServers(t *testing.T) *consulServers {
 	needLinks(t)
-	consul, missing := process.FindConsul()
+	consul, missing := subprocess.FindConsul()
 	tier.Need(t, missing, tier.Installed("haproxy", "haproxy"))
 	s := &consulServers{t: t, dir: t.TempDir()}
 	for _, args := range []string{"tls ca create", "tls cert create -server"} {
@@ -63,7 +63,7 @@ func startSecureServers(t *testing.T) *consulServers {
 		}
 	})
 	s.awaitHealth()
-	s.run(process.Command{Name: "haproxy", Path: "haproxy", Args: []string{"-db", "-f", s.write("haproxy.cfg", balancer)},
+	s.run(subprocess.Command{Name: "haproxy", Path: "haproxy", Args: []string{"-db", "-f", s.write("haproxy.cfg", balancer)},
 		Log: filepath.Join(s.dir, "haproxy.log")})
 	return s
 }
@@ -76,8 +76,8 @@ func (s *consulServers) write(name, text string) (path string) {
 	return path
 }
 
-func (s *consulServers) run(command process.Command) *process.Process {
-	p, err := process.Start(command)
+func (s *consulServers) run(command subprocess.Command) *subprocess.Process {
+	p, err := subprocess.Start(command)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func (s *consulServers) run(command process.Command) *process.Process {
 }
 
 func (s *consulServers) start(i int) {
-	command, err := process.Consul{Name: fmt.Sprint("server-", i), Dir: s.dir, Ports: [3]int{8500, 8300, 8301}, Args: []string{
+	command, err := subprocess.Consul{Name: fmt.Sprint("server-", i), Dir: s.dir, Ports: [3]int{8500, 8300, 8301}, Args: []string{
 		"-bind=" + serverIP(i), "-client=" + serverIP(i), "-https-port=8501", "-bootstrap-expect=3",
 		"-retry-join=" + serverIP((i+1)%3), "-retry-interval=1s", fmt.Sprintf(`-hcl=
 			autopilot { server_stabilization_time = "1s" }

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -151,7 +151,7 @@ func (c *Cluster) expectUnrepaired(t *testing.T, cause string) {
 		for _, id := range c.Nodes() { // a node notices damage when it reads the record
 			c.client.Local(t.Context(), c.Address(t, id), "damaged")
 		}
-		var s health.Status
+		var s diagnosis.Status
 		if err := c.client.Ask(t, gateway, "/cluster", &s); err != nil {
 			return err
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/tier"
 )
@@ -67,7 +67,7 @@ func TestOtherDatacenter(t *testing.T) {
 func TestOwnersInAnotherDatacenter(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	ports, err := process.FreePorts(2)
+	ports, err := subprocess.FreePorts(2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestOwnersInAnotherDatacenter(t *testing.T) {
 	}
 	far := start("dc2", ports[1], "RINGKV_FROM_CONSUL=app/", "RINGKV_CONSUL_KEYS=both/")
 	near := start("dc1", ports[0], "RINGKV_CONSUL_KEYS=app/,both/,near/", "RINGKV_DATACENTERS=dc2=http://"+far.Address(t, "g1"))
-	if err := near.Consul.Client.Agent().Join(process.Loopback(ports[1]), true); err != nil {
+	if err := near.Consul.Client.Agent().Join(subprocess.Loopback(ports[1]), true); err != nil {
 		t.Fatal(err)
 	}
 	addr := near.Address(t, "g1")

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -64,7 +64,7 @@ func TestAnAutoscalingGroupReplacesAllMachines(t *testing.T) {
 		c.expectHandoff(t, successor)
 		c.Kill(t, old)
 		c.Forget(old)
-		c.awaitState(t, health.Well, old+" is down, and was taken out")
+		c.awaitState(t, diagnosis.Well, old+" is down, and was taken out")
 		c.awaitInSync(t)
 	}
 	stop()
@@ -121,13 +121,13 @@ func TestTheStatusNamesDisksWithoutInodes(t *testing.T) {
 		}
 		return nil
 	})
-	c.awaitState(t, health.Down, "too many nodes refuse writes", "fails to write", "no space left", "free inodes")
+	c.awaitState(t, diagnosis.Down, "too many nodes refuse writes", "fails to write", "no space left", "free inodes")
 	c.awaitOK(t, "GET", "g1", "/kv/kept/0", "")
 	for _, dir := range mounts {
 		if err := os.RemoveAll(filepath.Join(dir, "other")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c.awaitState(t, health.Well, "One node may fail")
+	c.awaitState(t, diagnosis.Well, "One node may fail")
 	c.put(t, "new", junkValue)
 }

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/oracle"
 	"ringkv/integration/harness/tier"
@@ -260,7 +260,7 @@ func fill(t testing.TB, dir string) {
 
 // inject makes system calls of a running process fail or wait, in the words of strace(1), such as
 // fsync:error=EIO. The function that it returns ends that.
-func inject(t testing.TB, p *process.Process, what string) (stop func()) {
+func inject(t testing.TB, p *subprocess.Process, what string) (stop func()) {
 	t.Helper()
 	tier.Need(t, tier.Installed("strace", "strace"))
 	call, _, _ := strings.Cut(what, ":")

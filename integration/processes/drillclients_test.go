@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/oracle"
 )
 
@@ -61,7 +61,7 @@ func (d *drill) put(key string, v drillValue, ttl time.Duration) {
 		query += fmt.Sprint("&ttl=", ttl)
 	}
 	d.retry("a write of "+key, func(gateway string) error {
-		return process.Ask(d.t.Context(), "PUT", "http://"+gateway+"/v1/kv/"+key+query, v.Value, new(bool))
+		return subprocess.Ask(d.t.Context(), "PUT", "http://"+gateway+"/v1/kv/"+key+query, v.Value, new(bool))
 	})
 	if ttl > 0 {
 		v.Expires, v.slack = began.Add(ttl).Unix(), int64((time.Since(began) + expiryMargin).Seconds())

@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/poll"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
@@ -123,7 +123,7 @@ func (c *Cluster) runAway(t *testing.T, run, clients int, value string) {
 
 // removeStoppedFolder deletes the folder that the status names, and waits until the folder takes keys again.
 func (c *Cluster) removeStoppedFolder(t *testing.T, room string) {
-	c.awaitState(t, health.Well, `the folder "jobs/" takes no new keys, since its growth would fill the `+room)
+	c.awaitState(t, diagnosis.Well, `the folder "jobs/" takes no new keys, since its growth would fill the `+room)
 	began := time.Now()
 	if _, err := c.ringkv(t, "g1", "rm", "-r", "-yes", "-q", "jobs/"); err != nil {
 		t.Fatal(err)
@@ -162,7 +162,7 @@ func TestKeysWithoutEndKillNoNode(t *testing.T) {
 			c.removeStoppedFolder(t, "memory")
 			stop()
 			c.logPeakMemory(t)
-			c.awaitState(t, health.Well, "One node may fail")
+			c.awaitState(t, diagnosis.Well, "One node may fail")
 		})
 	}
 }

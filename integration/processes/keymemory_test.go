@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -93,7 +93,7 @@ func (c *Cluster) grow(t *testing.T, way wayToGrow, name func(int) string, count
 	return stopped.Load()
 }
 
-func (c *Cluster) reportOf(t *testing.T, id string) (r health.Report, percentUsed int64) {
+func (c *Cluster) reportOf(t *testing.T, id string) (r diagnosis.Report, percentUsed int64) {
 	if err := c.client.Ask(t, c.Address(t, id), "/status", &r); err != nil {
 		t.Fatal(err)
 	}

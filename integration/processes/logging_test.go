@@ -22,7 +22,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -179,11 +179,11 @@ func startWithFullPipe(t *testing.T, name string, args ...string) *exec.Cmd {
 func TestNothingWaitsForABlockedLog(t *testing.T) {
 	t.Parallel()
 	c := NewCluster(t, Options{Static: true})
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, nodes := process.Loopback(ports[0]), strings.Join(c.static, ",")
+	addr, nodes := subprocess.Loopback(ports[0]), strings.Join(c.static, ",")
 	gateway := startWithFullPipe(t, "kvgateway", "-addr", addr, "-nodes", nodes, "-access-log")
 	exits := map[*exec.Cmd]int{gateway: 0, // the others find their addresses in use
 		startWithFullPipe(t, "kvgateway", "-addr", c.Address(t, "g1"), "-nodes", nodes):             1,

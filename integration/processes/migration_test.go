@@ -20,7 +20,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/kvtest"
 	"ringkv/integration/harness/load"
@@ -107,9 +107,9 @@ func newMigration(t *testing.T, consul *consultest.Agent) migration {
 }
 
 // begin starts ringkv with a line of arguments, at g1 unless they name another gateway.
-func (m migration) begin(t *testing.T, line string) *process.Process {
+func (m migration) begin(t *testing.T, line string) *subprocess.Process {
 	t.Helper()
-	p, err := process.Start(process.Command{Name: "ringkv " + line, Path: program("ringkv"),
+	p, err := subprocess.Start(subprocess.Command{Name: "ringkv " + line, Path: program("ringkv"),
 		Args: strings.Fields(line), Log: filepath.Join(t.TempDir(), "log"),
 		Env: []string{"RINGKV_GATEWAY=" + m.Address(t, "g1"), "CONSUL_HTTP_TOKEN=" + m.token}})
 	if err != nil {
@@ -120,7 +120,7 @@ func (m migration) begin(t *testing.T, line string) *process.Process {
 }
 
 // expectEnd wants a command's exit status, and these texts in what it prints.
-func expectEnd(t *testing.T, p *process.Process, status int, texts ...string) {
+func expectEnd(t *testing.T, p *subprocess.Process, status int, texts ...string) {
 	t.Helper()
 	got, out := awaitExit(t, p), p.Tail(64<<10)
 	if got != status || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(out, s) }) {

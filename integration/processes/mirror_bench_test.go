@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -59,7 +59,7 @@ func BenchmarkMirror(b *testing.B) {
 
 // A mirroring is a source with keys in app/, an empty target, and the command that mirrors the folder.
 type mirroring struct {
-	command process.Command
+	command subprocess.Command
 	put     func(key, value string) load.Reply // writes the source
 	has     func(key string) bool              // reads the target
 	count   func() int                         // counts the target's keys
@@ -173,7 +173,7 @@ func etcdMirroring(b *testing.B) mirroring {
 		}
 	}
 	return mirroring{
-		command: process.Command{Name: "make-mirror", Path: "etcdctl",
+		command: subprocess.Command{Name: "make-mirror", Path: "etcdctl",
 			Args: []string{"--endpoints", newFarLink(b, source).addr, "make-mirror", "--prefix", "app/", target}},
 		put:   func(key, value string) load.Reply { return post(source, "put", pair(key, value)) },
 		has:   func(key string) bool { return count(key, "") == 1 },
@@ -184,11 +184,11 @@ func etcdMirroring(b *testing.B) mirroring {
 func startEtcd(b *testing.B) (addr string) {
 	addr = freeAddress(b)
 	clients, peers := "http://"+addr, "http://"+freeAddress(b)
-	startForTest(b, process.Command{Name: "etcd", Path: "etcd", Args: []string{"--data-dir", b.TempDir(),
+	startForTest(b, subprocess.Command{Name: "etcd", Path: "etcd", Args: []string{"--data-dir", b.TempDir(),
 		"--listen-client-urls", clients, "--advertise-client-urls", clients, "--listen-peer-urls", peers,
 		"--initial-advertise-peer-urls", peers, "--initial-cluster", "default=" + peers}})
 	load.Eventually(b, patience, "etcd serves", func() error {
-		return process.Ask(b.Context(), "GET", clients+"/health", "", nil)
+		return subprocess.Ask(b.Context(), "GET", clients+"/health", "", nil)
 	})
 	return addr
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/tier"
 )
@@ -124,14 +124,14 @@ func TestTheDrillOfAFailoverWithACLs(t *testing.T) {
 // newFederation starts two clusters whose Consuls have ACLs. dc1 is the primary, and dc2 has the setting of mirror.md.
 func newFederation(t *testing.T) (dc1, dc2 *Cluster) {
 	needApart(t)
-	ports, err := process.FreePorts(2)
+	ports, err := subprocess.FreePorts(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const config = `datacenter = %q primary_datacenter = "dc1" ports { serf_wan = %d } retry_join_wan = [%q]
 		acl { %s tokens { agent = %[5]q replication = %[5]q } }`
 	setting := regexp.MustCompile(`enable_token_replication = \w+`).Find(read(t, "../../deploy/docs/mirror.md"))
-	wan := process.Loopback(ports[0])
+	wan := subprocess.Loopback(ports[0])
 	primary := consultest.StartACLWith(t, fmt.Sprintf(config, "dc1", ports[0], wan, "", consultest.Root))
 	env := func(programs string) []string {
 		return []string{"RINGKV_TRUST=loopback", "CONSUL_HTTP_TOKEN=" + primary.Grant(documentedRules(t, programs)).SecretID}

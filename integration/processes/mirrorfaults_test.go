@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -23,7 +23,7 @@ func TestAMirrorOutlastsKills(t *testing.T) {
 	rng := newRandom(t)
 	p := newMirrorPair(t, NewCluster(t, Options{Gateways: 2}), Options{Gateways: 3})
 	writers, reader := startLedgerWriters(t, p.source), startLedgerReader(t, p.target.Address(t, "g3"))
-	mirrors := []*process.Process{startForTest(t, p.mirror(t, "g1")), startForTest(t, p.mirror(t, "g2"))}
+	mirrors := []*subprocess.Process{startForTest(t, p.mirror(t, "g1")), startForTest(t, p.mirror(t, "g2"))}
 
 	// A fault begins, and returns what ends it.
 	type fault struct {
@@ -93,7 +93,7 @@ func TestAMirrorOutlastsKills(t *testing.T) {
 	expectRunning(t, mirrors...)
 }
 
-func expectRunning(t *testing.T, mirrors ...*process.Process) {
+func expectRunning(t *testing.T, mirrors ...*subprocess.Process) {
 	t.Helper()
 	for _, mirror := range mirrors {
 		select {
@@ -105,7 +105,7 @@ func expectRunning(t *testing.T, mirrors ...*process.Process) {
 }
 
 // awaitOneActive waits until one of two mirrors copies and the other stands by. It returns the one that copies.
-func awaitOneActive(t *testing.T, mirrors []*process.Process) (active *process.Process) {
+func awaitOneActive(t *testing.T, mirrors []*subprocess.Process) (active *subprocess.Process) {
 	t.Helper()
 	load.Eventually(t, patience, "one mirror stands by", func() error {
 		expectRunning(t, mirrors...)

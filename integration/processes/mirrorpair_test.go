@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/relay"
@@ -52,11 +52,11 @@ func (l *farLink) connect(t testing.TB) {
 
 func freeAddress(t testing.TB) string {
 	t.Helper()
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return process.Loopback(ports[0])
+	return subprocess.Loopback(ports[0])
 }
 
 // A mirrorPair is two clusters, each with its own Consul. Mirrors run beside the target, and reach the source's g1 over
@@ -84,17 +84,17 @@ func (c *Cluster) remoteGateway(t testing.TB) string {
 }
 
 // mirror returns the command that mirrors app/ through a gateway of the target.
-func (p mirrorPair) mirror(t testing.TB, gateway string, flags ...string) process.Command {
+func (p mirrorPair) mirror(t testing.TB, gateway string, flags ...string) subprocess.Command {
 	t.Helper()
-	return process.Command{Name: "the mirror at " + gateway, Path: program("ringkv"),
+	return subprocess.Command{Name: "the mirror at " + gateway, Path: program("ringkv"),
 		Args: append([]string{"mirror", "-from", p.link.addr, "-gateway", p.target.Address(t, gateway), "app/"}, flags...)}
 }
 
 // startForTest runs a command with a new log, until the test ends.
-func startForTest(t testing.TB, command process.Command) *process.Process {
+func startForTest(t testing.TB, command subprocess.Command) *subprocess.Process {
 	t.Helper()
 	command.Log = filepath.Join(t.TempDir(), "log")
-	p, err := process.Start(command)
+	p, err := subprocess.Start(command)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func startForTest(t testing.TB, command process.Command) *process.Process {
 	return p
 }
 
-func killAndWait(t testing.TB, p *process.Process) {
+func killAndWait(t testing.TB, p *subprocess.Process) {
 	t.Helper()
 	if err := p.Kill(); err != nil {
 		t.Error(err)
@@ -116,14 +116,14 @@ func killAndWait(t testing.TB, p *process.Process) {
 }
 
 // expectStop waits until a mirror has exited with 1, and wants a reason in its last line.
-func expectStop(t testing.TB, mirror *process.Process, reason string) {
+func expectStop(t testing.TB, mirror *subprocess.Process, reason string) {
 	t.Helper()
 	if status := awaitExit(t, mirror); status != 1 || !strings.Contains(lastLogLine(mirror), reason) {
 		t.Errorf("%s exits with %d and says %q, want 1 and %q", mirror.Name, status, lastLogLine(mirror), reason)
 	}
 }
 
-func lastLogLine(p *process.Process) string {
+func lastLogLine(p *subprocess.Process) string {
 	log := strings.TrimSpace(p.Tail(2 << 10))
 	return log[strings.LastIndex(log, "\n")+1:]
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
@@ -155,29 +155,29 @@ func TestMigrationWhileConsulsLeaderChanges(t *testing.T) {
 
 // startConsulServers starts three servers, and returns one that doesn't lead. leader waits until a server
 // leads, and returns it.
-func startConsulServers(t *testing.T) (leader func() *process.Process, follower *consultest.Agent) {
-	ports, err := process.FreePorts(9)
+func startConsulServers(t *testing.T) (leader func() *subprocess.Process, follower *consultest.Agent) {
+	ports, err := subprocess.FreePorts(9)
 	if err != nil {
 		t.Fatal(err)
 	}
-	servers := map[string]*process.Process{} // by the address that Consul gives for its leader
+	servers := map[string]*subprocess.Process{} // by the address that Consul gives for its leader
 	for i := range 3 {
-		server := process.Consul{Name: fmt.Sprint("consul", i), Dir: t.TempDir(), Ports: [3]int(ports[3*i:]),
+		server := subprocess.Consul{Name: fmt.Sprint("consul", i), Dir: t.TempDir(), Ports: [3]int(ports[3*i:]),
 			Args: []string{"-bootstrap-expect=3", "-retry-interval=200ms",
-				"-retry-join=" + process.Loopback(ports[2])}}
+				"-retry-join=" + subprocess.Loopback(ports[2])}}
 		command, err := server.Command()
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := process.Start(command)
+		p, err := subprocess.Start(command)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = p.Kill() })
-		servers[process.Loopback(server.Ports[1])] = p
+		servers[subprocess.Loopback(server.Ports[1])] = p
 	}
-	follower = &consultest.Agent{Addr: process.Loopback(ports[0]), Client: apiAt(t, process.Loopback(ports[0]))}
-	leader = func() (p *process.Process) {
+	follower = &consultest.Agent{Addr: subprocess.Loopback(ports[0]), Client: apiAt(t, subprocess.Loopback(ports[0]))}
+	leader = func() (p *subprocess.Process) {
 		load.Eventually(t, patience, "a server leads", func() error {
 			consistent := &api.QueryOptions{RequireConsistent: true}
 			if _, _, err := follower.Client.KV().Get("any", consistent); err != nil {
@@ -191,8 +191,8 @@ func startConsulServers(t *testing.T) (leader func() *process.Process, follower 
 		})
 		return p
 	}
-	if leader() == servers[process.Loopback(ports[1])] {
-		follower = &consultest.Agent{Addr: process.Loopback(ports[3]), Client: apiAt(t, process.Loopback(ports[3]))}
+	if leader() == servers[subprocess.Loopback(ports[1])] {
+		follower = &consultest.Agent{Addr: subprocess.Loopback(ports[3]), Client: apiAt(t, subprocess.Loopback(ports[3]))}
 		leader()
 	}
 	return leader, follower

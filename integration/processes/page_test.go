@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/browser"
 	"ringkv/integration/harness/tier"
 )
@@ -86,7 +86,7 @@ func TestPage(t *testing.T) {
 		for i := range keys {
 			c.put(t, fmt.Sprint("app/routers/", i), "wanted")
 		}
-		consul, err := process.FindConsul()
+		consul, err := subprocess.FindConsul()
 		if err != nil {
 			t.Fatal(err)
 		}

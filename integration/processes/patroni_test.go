@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -87,7 +87,7 @@ func TestToolPatroniAfterPromote(t *testing.T) {
 	primary, replica := newPatroni(t, "p1", source), newPatroni(t, "p2", route.addr)
 	primary.start(t)
 	awaitLeader(t, p.source, []*patroni{primary})
-	startForTest(t, process.Command{Name: "the mirror", Path: program("ringkv"),
+	startForTest(t, subprocess.Command{Name: "the mirror", Path: program("ringkv"),
 		Args: []string{"mirror", "-from", p.link.addr, "-gateway", target, "service/"}})
 	replica.start(t)
 	primary.write(t, "create table t (n int); insert into t values (1)")
@@ -119,7 +119,7 @@ type patroni struct {
 	postgres  int // port
 	psql      string
 	runAs     []string // the command that Patroni is started by
-	running   *process.Process
+	running   *subprocess.Process
 }
 
 func newPatroni(t *testing.T, name, gateway string) *patroni {
@@ -127,7 +127,7 @@ func newPatroni(t *testing.T, name, gateway string) *patroni {
 	if len(found) == 0 {
 		tier.Need(t, errors.New("it needs PostgreSQL: apt-get install postgresql"))
 	}
-	ports, err := process.FreePorts(2)
+	ports, err := subprocess.FreePorts(2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,8 +149,8 @@ func newPatroni(t *testing.T, name, gateway string) *patroni {
 			t.Error(err)
 		}
 	})
-	config := fmt.Sprintf(patroniConfig, name, dir, gateway, process.Loopback(ports[0]),
-		process.Loopback(ports[1]), bin)
+	config := fmt.Sprintf(patroniConfig, name, dir, gateway, subprocess.Loopback(ports[0]),
+		subprocess.Loopback(ports[1]), bin)
 	if err := os.WriteFile(filepath.Join(dir, "patroni.yml"), []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func newPatroni(t *testing.T, name, gateway string) *patroni {
 
 func (p *patroni) start(t *testing.T) {
 	var err error
-	p.running, err = process.Start(process.Command{
+	p.running, err = subprocess.Start(subprocess.Command{
 		Name: p.name, Path: p.runAs[0], Log: filepath.Join(p.dir, "log"), Env: []string{"HOME=" + p.dir},
 		Args: slices.Concat(p.runAs[1:], []string{"-C", p.dir, "patroni", "patroni.yml"}),
 	})

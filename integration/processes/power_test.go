@@ -15,7 +15,7 @@ import (
 	"time"
 	"unsafe"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 	"ringkv/node/store/jsonstore"
@@ -156,21 +156,21 @@ func (s *solo) litter(t testing.TB) {
 // A solo is one node with the only copy of each key, without Consul and without a gateway.
 // Nobody can give back what its disk loses.
 type solo struct {
-	*process.Process // the last one
-	command          process.Command
-	addr, data       string
-	client           *load.Client
+	*subprocess.Process // the last one
+	command             subprocess.Command
+	addr, data          string
+	client              *load.Client
 }
 
 // newSolo returns a node that isn't started yet. Its segments fill up within a second.
 func newSolo(t testing.TB, data string) *solo {
 	t.Helper()
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := process.Loopback(ports[0])
-	s := &solo{addr: addr, data: data, client: load.NewClient(t), command: process.Command{
+	addr := subprocess.Loopback(ports[0])
+	s := &solo{addr: addr, data: data, client: load.NewClient(t), command: subprocess.Command{
 		Name: "n1", Path: program("kvnode-faults"), Log: filepath.Join(t.TempDir(), "n1.log"),
 		Args: []string{"-addr", addr, "-nodes", addr, "-replicas", "1", "-data", data},
 		Env:  []string{"RINGKV_FAULT_SEGMENT_BYTES=65536"},
@@ -191,7 +191,7 @@ func (s *solo) start(t testing.TB, env ...string) {
 	t.Helper()
 	command := s.command
 	command.Env = slices.Concat(command.Env, env)
-	p, err := process.Start(command)
+	p, err := subprocess.Start(command)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/integration/harness/browser"
 	"ringkv/integration/harness/consultest"
@@ -47,13 +47,13 @@ func proxyOfManual(t *testing.T, program string) reverseProxy {
 }
 
 // start runs the proxy in front of a gateway until the test ends, and returns its address.
-func (p reverseProxy) start(t *testing.T, gateway string) (string, *process.Process) {
+func (p reverseProxy) start(t *testing.T, gateway string) (string, *subprocess.Process) {
 	t.Helper()
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, dir := process.Loopback(ports[0]), t.TempDir()
+	addr, dir := subprocess.Loopback(ports[0]), t.TempDir()
 	config := strings.NewReplacer("listen 8080", "listen "+addr, "bind :8080", "bind "+addr,
 		"127.0.0.1:8001", gateway, "10.0.0.2:8001", gateway).Replace(p.config)
 	file := filepath.Join(dir, "config")
@@ -69,7 +69,7 @@ func (p reverseProxy) start(t *testing.T, gateway string) (string, *process.Proc
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	running, err := process.Start(process.Command{Name: p.name, Path: p.program, Args: args, Log: filepath.Join(dir, "log")})
+	running, err := subprocess.Start(subprocess.Command{Name: p.name, Path: p.program, Args: args, Log: filepath.Join(dir, "log")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func (p reverseProxy) start(t *testing.T, gateway string) (string, *process.Proc
 		}
 	})
 	load.Eventually(t, patience, p.name+" serves", func() error {
-		return process.Ask(t.Context(), "GET", "http://"+addr+"/livez", "", nil)
+		return subprocess.Ask(t.Context(), "GET", "http://"+addr+"/livez", "", nil)
 	})
 	return addr, running
 }
@@ -224,7 +224,7 @@ func (c *Cluster) passesConsulsChecks(t *testing.T) {
 	defer c.Forget("g2")
 	defer c.Kill(t, "g2")
 	load.Eventually(t, patience, "g2 serves", func() error {
-		return process.Ask(t.Context(), "GET", "http://"+c.Address(t, "g2")+"/livez", "", nil)
+		return subprocess.Ask(t.Context(), "GET", "http://"+c.Address(t, "g2")+"/livez", "", nil)
 	})
 	c.expect(t, c.Away(t, "g2"), question{"", "OPTIONS /", 503}, question{"", "GET /v1/status/leader", 503})
 }

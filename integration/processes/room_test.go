@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/poll"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/load"
@@ -47,10 +47,10 @@ func usedPercent(t *testing.T, dir string) uint64 {
 }
 
 // awaitState waits until the status at g1 has a level, and says all of these texts.
-func (c *Cluster) awaitState(t *testing.T, level health.Level, says ...string) {
+func (c *Cluster) awaitState(t *testing.T, level diagnosis.Level, says ...string) {
 	t.Helper()
 	load.Eventually(t, patience, fmt.Sprintf("the status is %s, and says %q", level, says), func() error {
-		var s health.Status
+		var s diagnosis.Status
 		if err := c.client.Ask(t, c.Address(t, "g1"), "/cluster", &s); err != nil {
 			return err
 		}
@@ -153,7 +153,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			c.store(t, "g1", kept)
 			stop := c.keepReading(t)
 			acked, refused := c.writeJunk(t, func() bool { return false })
-			c.awaitState(t, health.Down, "No keys can be written now: too many disks are full", "enlarge the disk, add a node")
+			c.awaitState(t, diagnosis.Down, "No keys can be written now: too many disks are full", "enlarge the disk, add a node")
 			for _, key := range refused {
 				if r := c.client.Get(t.Context(), c.Address(t, "g1"), key); r.Status != 200 || r.Value != "" {
 					t.Errorf("GET %s, which was refused: %.200s", key, r)
@@ -168,7 +168,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			c.WaitWhole(t)
 
 			wayOut(t, c, acked)
-			c.awaitState(t, health.Well, "One node may fail")
+			c.awaitState(t, diagnosis.Well, "One node may fail")
 			c.put(t, "new", junkValue)
 			stop()
 			c.expectKeys(t, "g1", "kept/", kept)
@@ -185,7 +185,7 @@ func TestAnEvictionFillsNoDisk(t *testing.T) {
 	c.writeJunk(t, func() bool { // one node may lag, since a write needs only two replicas
 		return usedPercent(t, mounts["n1"]) >= 80 || usedPercent(t, mounts["n2"]) >= 80
 	})
-	c.awaitState(t, health.Well, "its copies won't fit on the other nodes")
+	c.awaitState(t, diagnosis.Well, "its copies won't fit on the other nodes")
 	generation := c.generation(t)
 	c.Kill(t, "n4")
 	load.Eventually(t, patience, "the controller says that there is no room", func() error {
@@ -196,13 +196,13 @@ func TestAnEvictionFillsNoDisk(t *testing.T) {
 		}
 		return errors.New("no log has that")
 	})
-	c.awaitState(t, health.Short, "n4 stays in the placement", "n1 lacks")
+	c.awaitState(t, diagnosis.Short, "n4 stays in the placement", "n1 lacks")
 	consultest.Await(t, "the metrics have the room that is lacking", func() bool {
 		return metric(t, c, "ringkv_cluster_room_lacking_bytes") > 0
 	})
 	c.put(t, "new", junkValue)
 	c.Start(t, "n4")
-	c.awaitState(t, health.Well, "One node may fail")
+	c.awaitState(t, diagnosis.Well, "One node may fail")
 	if now := c.generation(t); now != generation {
 		t.Errorf("the generation has gone from %d to %d", generation, now)
 	}
@@ -218,7 +218,7 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 	stop := c.keepReading(t)
 	fill(t, mounts["n2"])
 	fill(t, mounts["n3"])
-	c.awaitState(t, health.Down, "No keys can be written", "n3 rejects writes", "which other files fill")
+	c.awaitState(t, diagnosis.Down, "No keys can be written", "n3 rejects writes", "which other files fill")
 	if r := c.client.Do(t.Context(), "GET", c.Address(t, "n2"), "/metrics", nil); !strings.Contains(r.Text, "\nringkv_store_disk_full 1\n") {
 		t.Error("the metrics of n2 have no full disk")
 	}
@@ -231,7 +231,7 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 	for _, dir := range mounts {
 		command(t, "mount", "-o", "remount,size=400m", dir)
 	}
-	c.awaitState(t, health.Well, "One node may fail") // without a write that would show it
+	c.awaitState(t, diagnosis.Well, "One node may fail") // without a write that would show it
 	c.put(t, "new", "2")
 	stop()
 }
@@ -246,22 +246,22 @@ func TestStatusNamesWhatIsWrongWithADisk(t *testing.T) {
 		return map[string]string{"n1": filepath.Join(disk.dir, "data")}[id]
 	}})
 	stop2, stop3 := inject(t, c.process(t, "n2"), "fsync:delay_enter=2300000"), inject(t, c.process(t, "n3"), "fsync:delay_enter=2300000")
-	c.awaitState(t, health.Down, "too many disks are slow", "n2 has a slow disk")
+	c.awaitState(t, diagnosis.Down, "too many disks are slow", "n2 has a slow disk")
 	stop2()
 	stop3()
-	c.awaitState(t, health.Well, "One node may fail")
+	c.awaitState(t, diagnosis.Well, "One node may fail")
 
 	if err := os.RemoveAll(c.NodeData("n2")); err != nil {
 		t.Fatal(err)
 	}
-	c.awaitState(t, health.Short, "n2 failed", "n2 can't serve: the data directory was deleted")
+	c.awaitState(t, diagnosis.Short, "n2 failed", "n2 can't serve: the data directory was deleted")
 	c.Stop(t, "n2")
 	c.Wipe(t, "n2")
 	c.Start(t, "n2")
-	c.awaitState(t, health.Well, "One node may fail")
+	c.awaitState(t, diagnosis.Well, "One node may fail")
 
 	c.Freeze(t, "n1")                                    // an fsync that is under way may fail with EIO instead
 	command(t, "mount", "-o", "remount,abort", disk.dir) // as ext4 does after an I/O error
 	c.Thaw(t, "n1")
-	c.awaitState(t, health.Short, "n1 failed", "its file system is read-only")
+	c.awaitState(t, diagnosis.Short, "n1 failed", "its file system is read-only")
 }

@@ -17,21 +17,21 @@ import (
 	"syscall"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
 
 // What `make run` starts serves, does as it says, stops in order, and finds its data again.
 func TestMakeRun(t *testing.T) {
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir, client, node := t.TempDir(), load.NewClient(t), ports[0]
-	gateway := process.Loopback(node + 10)
+	gateway := subprocess.Loopback(node + 10)
 	for _, want := range []int{404, 200} {
-		run, err := process.Start(process.Command{
+		run, err := subprocess.Start(subprocess.Command{
 			Name: "run", Path: program("run"), Log: filepath.Join(dir, fmt.Sprintf("run-%d.log",
 				want)),
 			Args: []string{"-data", filepath.Join(dir, "data"), "-node-port", fmt.Sprint(node),
@@ -73,7 +73,7 @@ func TestMakeRun(t *testing.T) {
 // Ctrl-C stops all nodes, including a restarted one, and the next run finds the data.
 func TestMakeDemo(t *testing.T) {
 	tier.Need(t, tier.Installed("curl", "curl"))
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,9 +95,9 @@ func TestMakeDemo(t *testing.T) {
 	} {
 		t.Setenv(name, value)
 	}
-	start := func(wait string) *process.Process {
+	start := func(wait string) *subprocess.Process {
 		t.Helper()
-		demo, err := process.Start(process.Command{
+		demo, err := subprocess.Start(subprocess.Command{
 			Name: "demo", Path: program("run"), Log: filepath.Join(t.TempDir(), "log"),
 			Args: []string{"-demo", "-node-port", fmt.Sprint(node), "-gateway-port", fmt.Sprint(node + 10)},
 		})
@@ -108,7 +108,7 @@ func TestMakeDemo(t *testing.T) {
 		awaitOutput(t, demo, wait)
 		return demo
 	}
-	stop := func(demo *process.Process) {
+	stop := func(demo *subprocess.Process) {
 		t.Helper()
 		if err := demo.Signal(syscall.SIGINT); err != nil {
 			t.Fatal(err)
@@ -151,7 +151,7 @@ func TestMakeDemo(t *testing.T) {
 	}
 }
 
-func awaitOutput(t *testing.T, p *process.Process, text string) {
+func awaitOutput(t *testing.T, p *subprocess.Process, text string) {
 	t.Helper()
 	load.Eventually(t, patience, p.Name+" prints "+text, func() error {
 		if output := p.Tail(8 << 10); !strings.Contains(output, text) {
@@ -169,7 +169,7 @@ type tour struct {
 	untried  []string
 }
 
-func readTour(t *testing.T, demo *process.Process) *tour {
+func readTour(t *testing.T, demo *subprocess.Process) *tour {
 	tour := &tour{t: t}
 	for _, m := range regexp.MustCompile(`(?m)^    (.*)$`).FindAllStringSubmatch(demo.Tail(8<<10), -1) {
 		if strings.HasPrefix(m[1], "cd ") || strings.HasPrefix(m[1], "unset ") {

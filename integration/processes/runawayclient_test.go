@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -62,11 +62,11 @@ func TestWatchersInAGatewayWithLittleMemory(t *testing.T) {
 			fleet.AwaitFull(t)
 			others.AwaitChanges(50)
 			others.Stop()
-			var s health.Status
+			var s diagnosis.Status
 			if err := c.client.Ask(t, g1, "/cluster", &s); err != nil {
 				t.Fatal(err)
 			}
-			var limit health.Limit
+			var limit diagnosis.Limit
 			for _, l := range s.Limits {
 				if l.Name == "waiting_clients" {
 					limit = l

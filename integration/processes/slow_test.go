@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/monitor/health"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/poll"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
@@ -166,7 +166,7 @@ func (c *Cluster) awaitSlow(t *testing.T, who, cause string) time.Duration {
 	t.Helper()
 	began := time.Now()
 	load.Eventually(t, patience, fmt.Sprintf("the cause of %s is %q", who, cause), func() error {
-		var s health.Status
+		var s diagnosis.Status
 		if err := c.client.Ask(t, c.Address(t, "g1"), "/cluster", &s); err != nil {
 			return err
 		}
@@ -232,7 +232,7 @@ func repeat(t *testing.T, step func(context.Context)) (stop func()) {
 }
 
 // starve lets a process run for 20 ms in every 200.
-func starve(t *testing.T, p *process.Process) (stop func()) {
+func starve(t *testing.T, p *subprocess.Process) (stop func()) {
 	signal := func(s syscall.Signal) {
 		if err := p.Signal(s); err != nil {
 			t.Error(err)
@@ -260,20 +260,20 @@ func cutAll(t *testing.T, rules []string) (heal func()) {
 }
 
 // startOwnConsul starts a Consul server with a data directory. Unlike consultest, it returns the process.
-func startOwnConsul(t *testing.T) (_ *process.Process, addr string) {
+func startOwnConsul(t *testing.T) (_ *subprocess.Process, addr string) {
 	t.Helper()
-	_, missing := process.FindConsul()
+	_, missing := subprocess.FindConsul()
 	tier.Need(t, missing)
-	ports, err := process.FreePorts(3)
+	ports, err := subprocess.FreePorts(3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := process.Consul{Name: "consul", Dir: t.TempDir(), Ports: [3]int(ports)}
+	server := subprocess.Consul{Name: "consul", Dir: t.TempDir(), Ports: [3]int(ports)}
 	command, err := server.Command()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := process.Start(command)
+	p, err := subprocess.Start(command)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -207,14 +207,14 @@ func (c *Cluster) expectRefused(t *testing.T) {
 		{"n1", c.NodeData("n1"), "in use by another node"},
 		{"n9", copied, "belongs to another node"},
 	} {
-		ports, err := process.FreePorts(1)
+		ports, err := subprocess.FreePorts(1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := process.Start(process.Command{
+		p, err := subprocess.Start(subprocess.Command{
 			Name: "a second " + double.id, Path: program("kvnode"), Log: filepath.Join(t.TempDir(),
 				"log"),
-			Args: []string{"-addr", process.Loopback(ports[0]), "-id", double.id, "-data",
+			Args: []string{"-addr", subprocess.Loopback(ports[0]), "-id", double.id, "-data",
 				double.data},
 			Env: []string{"CONSUL_HTTP_ADDR=" + c.Consul.Addr},
 		})

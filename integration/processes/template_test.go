@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -91,7 +91,7 @@ func renderAll(t *testing.T, gateway, template string) func() []string {
 	if err := os.WriteFile(in, []byte(template+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p, err := process.Start(process.Command{
+	p, err := subprocess.Start(subprocess.Command{
 		Name: "consul-template", Path: program("consul-template"), Log: filepath.Join(dir, "log"),
 		Args: []string{"-consul-addr", gateway, "-template",
 			fmt.Sprintf("%s:%s:cat %s >> %s", in, out, out, all)},

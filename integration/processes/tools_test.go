@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 )
 
@@ -117,8 +117,8 @@ func newTerraform(t *testing.T, c *Cluster, gateway string) terraform {
 }
 
 // startApply returns when the apply holds the lock, and has created the file "running".
-func (tf terraform) startApply(t *testing.T, args ...string) *process.Process {
-	apply, err := process.Start(tf.command(append([]string{"apply", "-auto-approve"}, args...)...))
+func (tf terraform) startApply(t *testing.T, args ...string) *subprocess.Process {
+	apply, err := subprocess.Start(tf.command(append([]string{"apply", "-auto-approve"}, args...)...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,8 +143,8 @@ func (tf terraform) expectLocked(t *testing.T) string {
 	return id[1]
 }
 
-func (tf terraform) command(args ...string) process.Command {
-	return process.Command{
+func (tf terraform) command(args ...string) subprocess.Command {
+	return subprocess.Command{
 		Name: "terraform", Path: filepath.Join(*tools, "terraform"), Log: filepath.Join(tf.dir, "log"),
 		Args: append([]string{"-chdir=" + tf.dir}, args...),
 		// Without CHECKPOINT_DISABLE, it asks HashiCorp for a newer version.

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -32,7 +32,7 @@ func TestTheTutorialIsRight(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("bash", "bash"), tier.Installed("curl", "curl"))
-	consul, err := process.FindConsul()
+	consul, err := subprocess.FindConsul()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,7 +180,7 @@ func wantedFailures(commands, shown string) []string {
 func withFreePorts(t *testing.T, page string) (replaced, consulAddr string) {
 	t.Helper()
 	shown := []string{":5001", ":5002", ":5003", ":5004", ":8001"}
-	ports, err := process.FreePorts(3 + len(shown))
+	ports, err := subprocess.FreePorts(3 + len(shown))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +189,7 @@ func withFreePorts(t *testing.T, page string) (replaced, consulAddr string) {
 	for i, port := range shown {
 		pairs = append(pairs, port, fmt.Sprint(":", ports[3+i]))
 	}
-	return strings.NewReplacer(pairs...).Replace(page), process.Loopback(ports[0])
+	return strings.NewReplacer(pairs...).Replace(page), subprocess.Loopback(ports[0])
 }
 
 var varyingInTutorial = regexp.MustCompile(strings.Join([]string{

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/client"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -156,7 +156,7 @@ func upgradeOnFullDisks(t *testing.T) {
 			for _, dir := range mounts {
 				command(t, "rm", filepath.Join(dir, "ballast"), filepath.Join(dir, "logs"))
 			}
-			c.awaitState(t, health.Well)
+			c.awaitState(t, diagnosis.Well)
 		}},
 		{"then gateways back", old, c.replaceGateways},
 	})

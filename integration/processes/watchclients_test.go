@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/tier"
 )
@@ -27,9 +27,9 @@ func TestWatchClientsResume(t *testing.T) {
 	}
 	c := NewCluster(t, Options{Gateways: 2, Static: true})
 	gateway := "http://" + c.Address(t, "g2")
-	start := func(path string, args ...string) *process.Process {
+	start := func(path string, args ...string) *subprocess.Process {
 		t.Helper()
-		p, err := process.Start(process.Command{Name: path, Path: path, Args: args,
+		p, err := subprocess.Start(subprocess.Command{Name: path, Path: path, Args: args,
 			Log: filepath.Join(t.TempDir(), "log")})
 		if err != nil {
 			t.Fatal(err)
@@ -40,7 +40,7 @@ func TestWatchClientsResume(t *testing.T) {
 	c.put(t, "app/goes", "1")
 	c.put(t, "app/stays", "\xff")
 	load.Eventually(t, patience, "the history reaches back far enough to resume a cursor", func() error {
-		return process.Ask(t.Context(), "GET", fmt.Sprint(gateway, "/at/", time.Now().Unix()-3, "/kv/app/goes"), "", nil)
+		return subprocess.Ask(t.Context(), "GET", fmt.Sprint(gateway, "/at/", time.Now().Unix()-3, "/kv/app/goes"), "", nil)
 	})
 	python := start("python3", "-c", found[1], gateway+"/watch/app/")
 	cli := start(program("ringkv"), "watch", "app/", "-gateway", gateway)
@@ -65,7 +65,7 @@ func TestWatchClientsResume(t *testing.T) {
 	// Only ?key= can name this folder.
 	piped := start("bash", "-o", "pipefail", "-c", `"$0" watch ../ -gateway "$1" | head -1`, program("ringkv"), gateway)
 	refused := start("python3", "-c", found[1], gateway+"/watch/no-slash")
-	for p, want := range map[*process.Process]int{cli: 0, piped: 0, refused: 1} {
+	for p, want := range map[*subprocess.Process]int{cli: 0, piped: 0, refused: 1} {
 		if got := awaitExit(t, p); got != want {
 			t.Errorf("%s exits with %d, want %d: %s", p.Name, got, want, p.Tail(1<<10))
 		}

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/testcert"
 )
@@ -89,8 +89,8 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	// throttled and stays visible.
 	for i := range 40 {
 		url := fmt.Sprintf("http://%s/kv/moved/%d", c.addrs["kvgateway"], i)
-		if err := process.Await(t.Context(), url+" is stored", func(ctx context.Context) error {
-			return process.Ask(ctx, "PUT", url, strings.Repeat("v", 100<<10), nil)
+		if err := subprocess.Await(t.Context(), url+" is stored", func(ctx context.Context) error {
+			return subprocess.Ask(ctx, "PUT", url, strings.Repeat("v", 100<<10), nil)
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -125,19 +125,19 @@ func (f facts) newCluster(agent *consultest.Agent, dir, trust string) *cluster {
 		env: []string{"CONSUL_HTTP_ADDR=" + agent.Addr, "RINGKV_TRUST=" + trust}}
 }
 
-func (c *cluster) startNode(t *testing.T, id string) *process.Process {
+func (c *cluster) startNode(t *testing.T, id string) *subprocess.Process {
 	t.Helper()
 	return c.start(t, "kvnode", "-id", id, "-data", t.TempDir(), "-move-rate", "1")
 }
 
-func (c *cluster) start(t *testing.T, name string, args ...string) *process.Process {
+func (c *cluster) start(t *testing.T, name string, args ...string) *subprocess.Process {
 	t.Helper()
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := process.Loopback(ports[0])
-	p, err := process.Start(process.Command{Name: name, Path: filepath.Join(c.dir, name),
+	addr := subprocess.Loopback(ports[0])
+	p, err := subprocess.Start(subprocess.Command{Name: name, Path: filepath.Join(c.dir, name),
 		Args: append([]string{"-addr", addr, "-advertise", addr, "-replicas", "1"}, args...),
 		Env:  c.env, Log: filepath.Join(t.TempDir(), "log")})
 	if err != nil {
@@ -163,7 +163,7 @@ func (c *cluster) askAll(t *testing.T, name string, requests []string) {
 // await asks until the answer has what is wanted, and adds that answer.
 func (c *cluster) await(t *testing.T, name, request, want string) {
 	t.Helper()
-	err := process.Await(t.Context(), name+" has "+want, func(ctx context.Context) error {
+	err := subprocess.Await(t.Context(), name+" has "+want, func(ctx context.Context) error {
 		a, err := c.ask(ctx, name, request)
 		switch {
 		case err != nil:

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 )
 
 // targets adds the targets and variables of the Makefile. A list gets those that `make` prints.
@@ -135,7 +135,7 @@ func (c *cluster) ringkv(t *testing.T, workDir, line, args string) {
 		}
 		return nil
 	}
-	if err := process.Await(t.Context(), "ringkv "+line+" succeeds", run); err != nil {
+	if err := subprocess.Await(t.Context(), "ringkv "+line+" succeeds", run); err != nil {
 		t.Fatal(err)
 	}
 	c.add("ringkv "+line, fmt.Sprint("status=", cmd.ProcessState.ExitCode()))

@@ -27,7 +27,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/tier"
 )
 
@@ -72,7 +72,7 @@ func read(t *testing.T, file string) facts {
 }
 
 func TestWhatWasReleasedGoesOn(t *testing.T) {
-	_, missing := process.FindConsul()
+	_, missing := subprocess.FindConsul()
 	tier.Need(t, missing) // before the programs are built
 	dir := *programs
 	if dir == "" {

@@ -20,7 +20,7 @@ var statusBugs = []testedBug{
 		"./integration/inprocess -run TestAdviceOnRestoredSnapshots"},
 	{bug{"refusal of a clone lasts", "node/highwater/keeper.go", `next.Refused = ""`, ""},
 		"./integration/inprocess -run TestTheRefusalOfAClone"},
-	{bug{"lost disks get no advice without a placement", "gateway/monitor/health/outdated.go", " && m.Disk == n.Disk", ""},
+	{bug{"lost disks get no advice without a placement", "gateway/monitor/diagnosis/outdated.go", " && m.Disk == n.Disk", ""},
 		"./integration/inprocess -run TestAdviceOnTwoLostDisks"},
 	{bug{"unknown path is an empty folder", "gateway/httpapi/router.go",
 		`strings.Contains(c.Request.URL.Path, "/v1/kv/")`, "false"},
@@ -57,7 +57,7 @@ var statusBugs = []testedBug{
 	{bug{"node whose clock is behind counts as serving", "hashring/protocol/wire/condition.go",
 		"case c != nil && now.After(c.Horizon):", "case false:"},
 		statusSeeds + "clock-behind"},
-	{bug{"fewer nodes than replicas are well", "gateway/monitor/health/health.go",
+	{bug{"fewer nodes than replicas are well", "gateway/monitor/diagnosis/diagnosis.go",
 		"copies == s.Copies && copies < s.Wanted {", "copies == s.Copies && copies < min(s.Wanted, len(doc.Nodes)) {"},
 		statusSeeds + "too-few"},
 

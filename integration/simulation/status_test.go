@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
@@ -48,15 +48,15 @@ func (w *world) checkStatus() {
 }
 
 // status returns the gateway's status.
-func (g *gateway) status() health.Status {
+func (g *gateway) status() diagnosis.Status {
 	if g.source.View() == nil {
-		return *health.Unknown("the gateway knows no placement")
+		return *diagnosis.Unknown("the gateway knows no placement")
 	}
-	return health.Judge(g.facts())
+	return diagnosis.Judge(g.facts())
 }
 
 // facts returns what the status is made of. The slots that the run lacks count as having all their copies.
-func (g *gateway) facts() health.Facts {
+func (g *gateway) facts() diagnosis.Facts {
 	view := g.source.View()
 	copies := g.co.Copies(view, time.Second)
 	for slot := range hashring.Slots {
@@ -66,7 +66,7 @@ func (g *gateway) facts() health.Facts {
 	}
 	ctx, cancel := g.w.boundedContext()
 	defer cancel()
-	return health.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)}
+	return diagnosis.Facts{View: view, Copies: copies, ClockError: g.clock.Await(ctx)}
 }
 
 // placeOnRunning writes the placement that a controller would write some time later.
@@ -99,7 +99,7 @@ func (w *world) compareStatus() {
 		if w.knownToAll() != d || g.status().Unavailable != before.Unavailable {
 			continue
 		}
-		if failed == before.Unavailable && (before.State == health.Down) == (failed > 0) {
+		if failed == before.Unavailable && (before.State == diagnosis.Down) == (failed > 0) {
 			w.trace.note(g.name, "status and reads agree that %d slots are unavailable", failed)
 			w.compared[min(failed, 1)]++
 			return

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 // This file holds the status to its word:
@@ -56,12 +56,12 @@ func (s *statusRun) judge() {
 }
 
 // checkCopies looks on the disks of the running nodes for each write that is older than the delay.
-func (s *statusRun) checkCopies(status health.Status) error {
-	if status.State == health.Down { // the nodes that answer can't know what the others have acknowledged
+func (s *statusRun) checkCopies(status diagnosis.Status) error {
+	if status.State == diagnosis.Down { // the nodes that answer can't know what the others have acknowledged
 		return nil
 	}
 	want := status.Copies
-	if status.State == health.Well {
+	if status.State == diagnosis.Well {
 		want = replicas
 	}
 	for _, k := range s.client.keys {
@@ -84,19 +84,19 @@ func (s *statusRun) checkCopies(status health.Status) error {
 }
 
 // checkService compares the state, and the number of nodes that may fail, with what clients get.
-func (s *statusRun) checkService(status health.Status) error {
+func (s *statusRun) checkService(status diagnosis.Status) error {
 	err := s.probe()
-	if err == nil && status.State == health.Down {
+	if err == nil && status.State == diagnosis.Down {
 		err = s.spendReserves()
 	}
 	switch {
-	case status.State != health.Well && len(status.Todo) == 0:
+	case status.State != diagnosis.Well && len(status.Todo) == 0:
 		return errors.New("it names no cause and nothing to do")
-	case status.State == health.Down && err == nil:
+	case status.State == diagnosis.Down && err == nil:
 		return fmt.Errorf("keys of all %d slots are read and written", len(s.client.slots))
-	case status.State == health.Down && len(s.impaired) == 0:
+	case status.State == diagnosis.Down && len(s.impaired) == 0:
 		return s.checkRefusals()
-	case status.State == health.Down:
+	case status.State == diagnosis.Down:
 		return nil
 	case err != nil || status.MayFail == 0:
 		return err
@@ -127,7 +127,7 @@ func (s *statusRun) checkStopIsReported(refused *writtenKey) error {
 		return nil
 	}
 	facts := s.gateway.facts()
-	isNamed := slices.ContainsFunc(facts.StoppedFolders(), func(f health.StoppedFolder) bool { return f.Folder == keptFolder })
+	isNamed := slices.ContainsFunc(facts.StoppedFolders(), func(f diagnosis.StoppedFolder) bool { return f.Folder == keptFolder })
 	if !isNamed && len(facts.Copies.FullDisks) == 0 {
 		return fmt.Errorf("%s takes no new keys, and the status names neither that folder nor a full disk", keptFolder)
 	}
@@ -193,7 +193,7 @@ const (
 	addNode     wayOut = "add a node"
 )
 
-func (w wayOut) advisedBy(todo health.Todo) bool {
+func (w wayOut) advisedBy(todo diagnosis.Todo) bool {
 	return regexp.MustCompile("(?i)" + string(w)).MatchString(todo.Do)
 }
 
@@ -221,10 +221,10 @@ func (s *statusRun) followAdvice() {
 	for end := time.Now().Add(convergence); !s.w.failed(); s.wait(10 * time.Second) {
 		status := s.gateway.status()
 		switch {
-		case slices.ContainsFunc(status.Todo, f.restoreNodes) || status.State != health.Well && f.getRoom(status.Todo):
+		case slices.ContainsFunc(status.Todo, f.restoreNodes) || status.State != diagnosis.Well && f.getRoom(status.Todo):
 			s.w.trace.note("-", "the operator has acted on %v", status.Todo)
 			end = time.Now().Add(convergence)
-		case status.State == health.Well:
+		case status.State == diagnosis.Well:
 			return
 		case time.Now().After(end):
 			s.fail("the operator has followed the advice, and the cluster isn't well %v later", convergence)
@@ -233,7 +233,7 @@ func (s *statusRun) followAdvice() {
 }
 
 // restoreNodes starts, removes or adds nodes if todo says so, and reports whether it did.
-func (f *adviceFollower) restoreNodes(todo health.Todo) (acted bool) {
+func (f *adviceFollower) restoreNodes(todo diagnosis.Todo) (acted bool) {
 	for _, n := range f.named(todo) {
 		if startAdvice.MatchString(todo.Do) && n != f.lost && n.look() == nil {
 			n.start()
@@ -259,7 +259,7 @@ func (f *adviceFollower) restoreNodes(todo health.Todo) (acted bool) {
 }
 
 // getRoom takes the preferred one of the ways that the advice offers, and reports whether it did anything.
-func (f *adviceFollower) getRoom(advice []health.Todo) (acted bool) {
+func (f *adviceFollower) getRoom(advice []diagnosis.Todo) (acted bool) {
 	for _, way := range f.ways {
 		for _, todo := range advice {
 			acted = way.advisedBy(todo) && f.take(way, f.named(todo)) || acted
@@ -314,7 +314,7 @@ func (f *adviceFollower) add() bool {
 }
 
 // named returns the nodes that a Todo is about: all that run, if it names none.
-func (f *adviceFollower) named(todo health.Todo) (nodes []*node) {
+func (f *adviceFollower) named(todo diagnosis.Todo) (nodes []*node) {
 	for _, id := range nodeID.FindAllString(todo.Trouble, -1) {
 		nodes = append(nodes, f.w.node(id))
 	}

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
@@ -34,8 +34,8 @@ func askPast(
 // Gateways and nodes may read the past of all keys, and clients that of keys that they may read.
 func TestWhoMayReadThePast(t *testing.T) {
 	n := testNode()
-	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read, "app/secret": "deny"}}))
+	n.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read, "app/secret": "deny"}}))
 	n.Past = func(_ context.Context, q asof.Query) (*asof.Answer, error) {
 		a := &asof.Answer{Lines: []asof.Line{{Key: cmp.Or(q.Key, q.Prefix+"x")}}}
 		if q.Key == "unknown" {
@@ -74,8 +74,8 @@ func TestWhoMayReadThePast(t *testing.T) {
 
 func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
 	n := testNode()
-	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"most": {"": access.Read, "secret": "deny"}}))
+	n.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"most": {"": consulacl.Read, "secret": "deny"}}))
 	n.Past = func(context.Context, asof.Query) (*asof.Answer, error) {
 		return &asof.Answer{Lines: []asof.Line{{Key: record.DecisionKey(record.Version{HLC: 8})}}}, nil
 	}
@@ -142,8 +142,8 @@ func TestTheStatusDoesNotDependOnTheCursor(t *testing.T) {
 // all but those that begin with secret.
 func nodeWithHistory(t *testing.T, keys ...string) Node {
 	n := testNode()
-	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"most": {"": access.Read, "secret": "deny"}}))
+	n.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"most": {"": consulacl.Read, "secret": "deny"}}))
 	n.Past = func(_ context.Context, q asof.Query) (*asof.Answer, error) {
 		a := new(asof.Answer)
 		for _, key := range keys {

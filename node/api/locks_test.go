@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 )
 
 func TestLocksOfSessions(t *testing.T) {
 	n := testNode()
-	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"app": {"": access.Read}}))
+	n.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{"app": {"": consulacl.Read}}))
 	n.EachLock = func(f func(key, session string)) { f("asked", "s1"); f("other", "s2") }
 	n.Knows = func(r *http.Request) bool { return r.Header.Get("X-Consul-Token") == "a gateway" }
 	h := New(n)

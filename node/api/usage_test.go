@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/hashring/protocol/usage"
 )
 
 func TestWhoMayAskForUsage(t *testing.T) {
 	n := testNode()
-	n.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"": access.Read, "secret/": "deny"}}))
+	n.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"": consulacl.Read, "secret/": "deny"}}))
 	n.Usage = func(usage.Query) (*usage.Answer, error) {
 		return &usage.Answer{Folders: []usage.Folder{{Name: "secret/"}}}, nil
 	}

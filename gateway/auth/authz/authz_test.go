@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/ownership"
@@ -21,10 +21,10 @@ import (
 )
 
 // clientWith returns a client whose token has some rules. table may be nil.
-func clientWith(t *testing.T, rules accesstest.Rules, table *ownership.Table) Client {
+func clientWith(t *testing.T, rules acltest.Rules, table *ownership.Table) Client {
 	t.Helper()
-	control := accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"token": rules}))
-	rights, err := control.Client(t.Context(), access.Request{Token: "token"})
+	control := acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{"token": rules}))
+	rights, err := control.Client(t.Context(), consulacl.Request{Token: "token"})
 	if err != nil {
 		t.Fatal(err)
 	} else if table == nil {
@@ -40,7 +40,7 @@ func (f fixedTable) View(context.Context) (*ownership.View, error) {
 }
 
 // allButSecrets may write all keys, except those in secret/ and app/secret/.
-var allButSecrets = accesstest.Rules{"": Write, "secret/": "deny", "app/secret/": "deny"}
+var allButSecrets = acltest.Rules{"": Write, "secret/": "deny", "app/secret/": "deny"}
 
 // storeWith returns a Store that has some keys, and the store behind it.
 func storeWith(t *testing.T, keys ...string) (*ConsulStore, *clustertest.Store) {
@@ -165,7 +165,7 @@ func TestTheOwnershipTableNeedsRightsOnItsNames(t *testing.T) {
 }
 
 func TestNameLeftOut(t *testing.T) {
-	c := clientWith(t, accesstest.Rules{"app/": Read, "app/secret/": "deny"}, nil)
+	c := clientWith(t, acltest.Rules{"app/": Read, "app/secret/": "deny"}, nil)
 	for _, tt := range []struct {
 		prefix string
 		names  []string

@@ -4,7 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/foldercache"
 	"ringkv/gateway/core/watch"
@@ -77,7 +77,7 @@ type Visible struct {
 	HidesSubfolder bool // one of those stands for a subfolder of the Range
 
 	chunks []*foldercache.Chunk
-	may    []access.Verdicts // the verdicts on the keys of each chunk; nil unless Filtered
+	may    []consulacl.Verdicts // the verdicts on the keys of each chunk; nil unless Filtered
 }
 
 // Visible finds out which keys a client may read now.
@@ -94,7 +94,7 @@ func (f Folder) Visible(ctx context.Context, c Client, names Range) (Visible, er
 			if allowed {
 				continue
 			} else if !v.Filtered {
-				v.Filtered, v.may = true, make([]access.Verdicts, len(s.Chunks))
+				v.Filtered, v.may = true, make([]consulacl.Verdicts, len(s.Chunks))
 			}
 			_, nested := wire.Subfolder(chunk.Keys[i], names.Prefix, names.Separator)
 			v.may[n], v.HidesSubfolder = may, v.HidesSubfolder || nested
@@ -107,7 +107,7 @@ func (f Folder) Visible(ctx context.Context, c Client, names Range) (Visible, er
 
 // whichOf says which keys of a chunk the client may read. The cache has only what lists return, so an unrestricted
 // client may read all, and its streams are spared a look at each name.
-func (c Client) whichOf(ctx context.Context, chunk *foldercache.Chunk) (access.Verdicts, error) {
+func (c Client) whichOf(ctx context.Context, chunk *foldercache.Chunk) (consulacl.Verdicts, error) {
 	if c.Unrestricted() {
 		return nil, nil
 	}

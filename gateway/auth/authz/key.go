@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/protocol/record"
 )
@@ -70,7 +70,7 @@ func (c Client) Checkpoint(ctx context.Context, folder string) (Key, error) {
 }
 
 // AtOnce is how many names Keys authorizes with one call to Consul.
-const AtOnce = access.AtOnce
+const AtOnce = consulacl.AtOnce
 
 // Keys authorizes the keys that a request names. It returns a Key for each, which is zero if the client lacks the
 // permission. It fails if the request names the decision of a transaction, which no token could open.
@@ -137,7 +137,7 @@ func (c Client) Prefix(ctx context.Context, p Permission, name string) (Prefix, 
 			return Prefix{}, err
 		}
 	}
-	if err := c.checkOldValues(ctx, []string{access.NameOfPrefix(name)}, nil); err != nil {
+	if err := c.checkOldValues(ctx, []string{consulacl.NameOfPrefix(name)}, nil); err != nil {
 		return Prefix{}, err
 	}
 	return Prefix{client: c, permission: p, name: name}, nil

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl/acltest"
 )
 
 // A scanned is all that a Scanner has revealed.
@@ -43,7 +43,7 @@ func scanAll(t *testing.T, s *ConsulStore, c Client, names Range, random *rand.R
 func TestScansShowWhatTheClientMayRead(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		rules, keys := accesstest.Rules{"": Read}, []string{}
+		rules, keys := acltest.Rules{"": Read}, []string{}
 		for range 16 {
 			key := fmt.Sprintf("%c%s%d", 'a'+random.IntN(4), []string{"/", "-"}[random.IntN(2)], random.IntN(9))
 			if random.IntN(2) == 0 {

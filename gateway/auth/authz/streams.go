@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ringkv/gateway/core/cdc"
-	"ringkv/gateway/core/overlay"
+	"ringkv/gateway/core/planview"
 	"ringkv/gateway/core/watch"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
@@ -20,7 +20,7 @@ type Streams struct {
 
 	watcher *watch.Watcher
 	tail    cdc.Source
-	layers  overlay.Layers
+	layers  planview.Layers
 }
 
 // maxRecentRecords is cdc.Source.Recent for all streams together. Each takes about 30 bytes.
@@ -33,7 +33,7 @@ func NewStreams(watcher *watch.Watcher, tail cdc.Source) *Streams {
 }
 
 // With returns Streams for which AwaitDated and Follower.Advance show the planned records of rollouts.
-func (s *Streams) With(layers overlay.Layers) *Streams {
+func (s *Streams) With(layers planview.Layers) *Streams {
 	shown := *s
 	shown.layers = layers
 	return &shown

@@ -6,7 +6,7 @@
 //	gateway ── I am sha256//p0…, are you sha256//Xk…? ──► node: yes. Does Consul list sha256//p0…?
 //
 // The package does not decide which keys a node accepts (see package peerauth), and does not
-// authenticate clients (see package access).
+// authenticate clients (see package consulacl).
 //
 // Start reading at Identity.Secure, the dialing side, and at Server, the accepting side.
 // certificate.go reloads the certificate files for HTTPS clients.

@@ -7,7 +7,7 @@
 // The allowlist fails closed: it starts empty, and a registration without a key adds nothing to it.
 //
 // The package does not do the TLS handshake (see package mtls), and is not for clients (see
-// package access).
+// package consulacl).
 //
 // Start reading at Callers.Admit, then at applyLocked, which adds and revokes keys.
 package peerauth

@@ -43,7 +43,7 @@ const (
 // Options are the dependencies of Notes.
 type Options struct {
 	Store kv.Store // keeps the notes
-	// Describe is access.Control.Describe.
+	// Describe is consulacl.Control.Describe.
 	Describe func(ctx context.Context, token string) (accessor, description string, err error)
 	Gateway  string      // the gateway's ID
 	Limits   *limits.Set // may be nil

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
@@ -16,8 +16,8 @@ func TestRightsOfExportAndImport(t *testing.T) {
 	f.Seed(record.Record{Key: "app/secret"})
 	f.Seed(record.Record{Key: "other"})
 	h := newRouter(t, f).(*httpapi.Router)
-	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"all": {"": access.Read}, "app": {"app/": access.Write, "app/secret": ""}}))
+	h.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"all": {"": consulacl.Read}, "app": {"app/": consulacl.Write, "app/secret": ""}}))
 	many := strings.Repeat(`{"key":"app/a","value":""}`+"\n", 200)
 	for _, tt := range []struct {
 		line, body string

@@ -12,9 +12,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
@@ -91,8 +91,8 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	spoil = func(usage.Query, *usage.Answer) error { return errors.New("it is overloaded") }
 	check("a node that fails", request, all, all+2, 1)
 
-	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read, keys[len(keys)-1]: ""}}))
+	h.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read, keys[len(keys)-1]: ""}}))
 	spoil = func(usage.Query, *usage.Answer) error { return nil }
 	if code, got := serve(h, "GET /du?prefix=app/&token=app&after="+keys[len(keys)-9], ""); code != 403 {
 		t.Errorf("with a token that may not read one key: %d %s", code, got)

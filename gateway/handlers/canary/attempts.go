@@ -11,7 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/core/overlay"
+	"ringkv/gateway/core/planview"
 	"ringkv/gateway/formats/rollout"
 	"ringkv/hashring/protocol/record"
 )
@@ -33,7 +33,7 @@ type attempt struct {
 }
 
 // digestsOf returns a hash of each change.
-func digestsOf(changes []overlay.Change) (digests []uint64) {
+func digestsOf(changes []planview.Change) (digests []uint64) {
 	for _, c := range changes {
 		digests = append(digests, xxhash.Sum64(fmt.Appendf(nil, "%q %t %s", c.Key, c.Deleted, c.Value)))
 	}

@@ -10,7 +10,7 @@ import (
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/core/overlay"
+	"ringkv/gateway/core/planview"
 	"ringkv/gateway/formats/rollout"
 	"ringkv/hashring/protocol/record"
 )
@@ -39,7 +39,7 @@ func (d *description) status(e entry) rollout.Status {
 // A storedPlan is the value of a plan's key.
 type storedPlan struct {
 	description
-	Changes []overlay.Change `json:"changes"` // sorted by key
+	Changes []planview.Change `json:"changes"` // sorted by key
 }
 
 // A plan is a storedPlan as a gateway keeps it.
@@ -49,7 +49,7 @@ type plan struct {
 	version  record.Version // with which clients see the planned values
 	position map[string]int // each machine's index in Machines, by its name in lower case
 	keys     []string       // the planned names, which only package authz may pass to a client
-	layer    overlay.Layer
+	layer    planview.Layer
 	deleted  rollout.KeySet
 	digests  []uint64
 	notes    notebook
@@ -94,7 +94,7 @@ func (s *Server) loadPlan(ctx context.Context, id string) (*plan, error) {
 		return nil, fmt.Errorf("decode the plan of rollout %s: %w", id, err)
 	}
 	p := &plan{description: stored.description, id: id, version: rec.Known(), position: map[string]int{},
-		layer: overlay.NewLayer(rec.Known(), stored.Changes), digests: digestsOf(stored.Changes),
+		layer: planview.NewLayer(rec.Known(), stored.Changes), digests: digestsOf(stored.Changes),
 		notes: notebook{machines: make([]evidence, len(stored.Machines)), unsaved: map[stage]bool{},
 			readOnce: map[stage]rollout.KeySet{}}}
 	for i, name := range p.Machines {

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"ringkv/gateway/auth/authz"
-	"ringkv/gateway/core/overlay"
+	"ringkv/gateway/core/planview"
 	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/rollout"
 	"ringkv/gateway/handlers/apply"
@@ -140,7 +140,7 @@ func (h handlers) readPlan(w http.ResponseWriter, r *http.Request, folder string
 	}
 	p.description = description{folder, sent.Service, sent.Machines, sent.Waves, h.now().UTC(), sent.Warnings}
 	for i, c := range changes {
-		p.Changes = append(p.Changes, overlay.Change{Replaces: c.Version, Key: c.Key, Value: c.Value,
+		p.Changes = append(p.Changes, planview.Change{Replaces: c.Version, Key: c.Key, Value: c.Value,
 			Type: []byte(kept[i].Type), Flags: kept[i].Flags, Deleted: c.Delete})
 	}
 	return p, nil

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/auth/authz"
-	"ringkv/gateway/core/overlay"
+	"ringkv/gateway/core/planview"
 	"ringkv/gateway/formats/rollout"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/monitor/accesslog"
@@ -106,7 +106,7 @@ func (m *Machine) Path() string {
 // A View is the state of the rollouts for one read of a Machine. It must be closed.
 type View struct {
 	// Layers are the changes that have reached the machine, and overlap what is read.
-	Layers overlay.Layers
+	Layers planview.Layers
 	// Reader and Watcher show them to Consul's API. Both are nil if there are none.
 	Reader  *authz.Reader
 	Watcher *authz.Watcher
@@ -133,8 +133,8 @@ func (m *Machine) Read(ctx context.Context, name string, isPrefix bool) (*View, 
 		}
 	}
 	if len(v.Layers) > 0 {
-		store := overlay.Store{Layers: v.Layers, Stored: s.store}
-		watcher := overlay.Watcher{Store: store, Stored: s.watcher}
+		store := planview.Store{Layers: v.Layers, Stored: s.store}
+		watcher := planview.Watcher{Store: store, Stored: s.watcher}
 		v.Reader, v.Watcher = authz.NewReader(store), authz.NewWatcher(watcher, watcher)
 	}
 	return v, nil

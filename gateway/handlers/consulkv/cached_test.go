@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/foldercache"
 	"ringkv/gateway/httpapi"
@@ -21,12 +21,12 @@ import (
 
 // withCache returns the routes over f with a folder cache of so many bytes. The token "app" may
 // read app/, except for app/secret, and lib/open.
-func withCache(t *testing.T, f *clustertest.Store, bytes int64) (*httpapi.Router, *accesstest.Consul) {
+func withCache(t *testing.T, f *clustertest.Store, bytes int64) (*httpapi.Router, *acltest.Consul) {
 	t.Helper()
 	r := newRouterWith(t, f, Options{}, config{cacheBytes: bytes})
-	consul := accesstest.NewConsul(map[string]accesstest.Rules{"all": {"": access.Write},
-		"app": {"app/": access.Write, "app/secret": "", "lib/open": access.Read}})
-	r.Access = accesstest.Start(t, "none", consul)
+	consul := acltest.NewConsul(map[string]acltest.Rules{"all": {"": consulacl.Write},
+		"app": {"app/": consulacl.Write, "app/secret": "", "lib/open": consulacl.Read}})
+	r.Access = acltest.Start(t, "none", consul)
 	return r, consul
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/watch"
@@ -150,11 +150,11 @@ func randomPaths() string {
 func TestRightsAreThoseOfConsul(t *testing.T) {
 	consul := consultest.StartACL(t)
 	metrics := prometheus.NewRegistry()
-	o := access.Options{Log: slog.New(slog.DiscardHandler), Metrics: metrics, Placement: "placement"}
+	o := consulacl.Options{Log: slog.New(slog.DiscardHandler), Metrics: metrics, Placement: "placement"}
 	config := api.DefaultConfig()
 	config.Address = consul.Addr
 	var err error
-	if o.Consul, err = access.NewConsul(config); err == nil {
+	if o.Consul, err = consulacl.NewConsul(config); err == nil {
 		err = o.Trust.Set("none")
 	}
 	if err != nil {
@@ -162,7 +162,7 @@ func TestRightsAreThoseOfConsul(t *testing.T) {
 	}
 	t.Cleanup(config.Transport.CloseIdleConnections)
 	r := newRouter(t, clustertest.NewStore(t), Options{})
-	r.Access = access.New(o)
+	r.Access = consulacl.New(o)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	go func() { _ = r.Access.Run(ctx) }()

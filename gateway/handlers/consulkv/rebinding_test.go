@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/integration/harness/clustertest"
 )
 
@@ -16,8 +16,8 @@ func TestClientThatIsTakenForABrowserLearnsWhy(t *testing.T) {
 	f.Fill("app/a", "public/a")
 	r := newRouter(t, f, Options{})
 	r.Names = []string{"KV.corp.internal."}
-	r.Access = accesstest.Start(t, "10.0.0.0/8", accesstest.NewConsul(map[string]accesstest.Rules{
-		"anonymous": {"public/": access.Read}, "app": {"app/": access.Read}}))
+	r.Access = acltest.Start(t, "10.0.0.0/8", acltest.NewConsul(map[string]acltest.Rules{
+		"anonymous": {"public/": consulacl.Read}, "app": {"app/": consulacl.Read}}))
 	const trusted, unknown, why = "10.0.0.7", "http://ringkv.prod:8001", "-host-names"
 	for _, tt := range []struct {
 		from, url, txn string

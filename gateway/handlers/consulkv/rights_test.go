@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
@@ -19,12 +19,12 @@ import (
 )
 
 // withRights returns the routes over f for clients of a Consul. The token "app" may write app/.
-func withRights(t *testing.T, f *clustertest.Store) (*httpapi.Router, *accesstest.Consul) {
+func withRights(t *testing.T, f *clustertest.Store) (*httpapi.Router, *acltest.Consul) {
 	t.Helper()
-	consul := accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Write, "app/secret": ""}})
+	consul := acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Write, "app/secret": ""}})
 	r := newRouter(t, f, Options{})
-	r.Access = accesstest.Start(t, "none", consul)
+	r.Access = acltest.Start(t, "none", consul)
 	return r, consul
 }
 
@@ -128,8 +128,8 @@ func TestACursorAmongDeniedKeysChangesNothing(t *testing.T) {
 	f.Seed(record.Record{Key: "app/secret2", Value: []byte("v"), Lock: &record.Lock{Session: "s"}},
 		record.Record{Key: "app/secret3", Deleted: true, Lock: &record.Lock{}})
 	r := newRouter(t, f, Options{})
-	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read, "app/secret": "", "app/u/secret": ""}}))
+	r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read, "app/secret": "", "app/u/secret": ""}}))
 	for _, list := range []string{"keys&per_page=1", "recurse&per_page=1", "keys&separator=/&per_page=1", "keys&per_page=999"} {
 		var first string
 		for _, cursor := range []string{"app/s", "app/secret/a", "app/secret0", "app/secret1", "app/secret2", "app/secret3"} {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/integration/harness/clustertest"
 )
 
@@ -39,18 +39,18 @@ func enterprise(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestAClusterServesOneNamespace(t *testing.T) {
-	for _, env := range []access.Scope{{}, {Namespace: "infra", Partition: "eu"}} {
+	for _, env := range []consulacl.Scope{{}, {Namespace: "infra", Partition: "eu"}} {
 		t.Setenv("CONSUL_NAMESPACE", env.Namespace)
 		t.Setenv("CONSUL_PARTITION", env.Partition)
 		config := api.DefaultConfig()
 		config.Address = serve(t, http.HandlerFunc(enterprise))
 		t.Cleanup(config.Transport.CloseIdleConnections)
-		consul, err := access.NewConsul(config)
+		consul, err := consulacl.NewConsul(config)
 		if err != nil {
 			t.Fatal(err)
 		}
 		r := newRouter(t, clustertest.NewStore(t), Options{})
-		r.Access = accesstest.Start(t, "none", consul)
+		r.Access = acltest.Start(t, "none", consul)
 
 		ns, partition := cmp.Or(env.Namespace, "default"), cmp.Or(env.Partition, "default")
 		own := partition + "." + ns

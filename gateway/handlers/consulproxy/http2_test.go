@@ -21,7 +21,7 @@ import (
 
 	consul "github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/integration/harness/consultest"
 )
@@ -55,13 +55,13 @@ func startSecureAgent(t *testing.T, limit int) (*Proxy, *consultest.Agent) {
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})...), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ports, err := process.FreePorts(1)
+	ports, err := subprocess.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	agent := consultest.StartWith(t, fmt.Sprintf(`ports { https = %d } limits { http_max_conns_per_client = %d }
 		tls { https { cert_file = %q, key_file = %[3]q } }`, ports[0], limit, file))
-	return overHTTPS(t, process.Loopback(ports[0]), server.Certificate()), agent
+	return overHTTPS(t, subprocess.Loopback(ports[0]), server.Certificate()), agent
 }
 
 func TestRealAgentWithHTTPS(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl/acltest"
 )
 
 // sendRemote is send for a client behind a proxy, which counts as remote.
@@ -74,13 +74,13 @@ func TestRemoteClientsGetOnlyWhatClientsOfKeysNeed(t *testing.T) {
 		t.Errorf("a local client gets %q of the agent, want all", w.Body)
 	}
 
-	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"app": {}}))
+	h.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{"app": {}}))
 	for token, want := range map[string]int{"app": 200, "unknown": 403} {
 		if w := sendRemote(h, "PUT /v1/session/create", "", "X-Consul-Token", token); w.Code != want {
 			t.Errorf("with -trust none, the token %q gets %d %q, want %d", token, w.Code, w.Body, want)
 		}
 	}
-	h.Access = accesstest.Start(t, "loopback", nil)
+	h.Access = acltest.Start(t, "loopback", nil)
 	for _, line := range []string{"PUT /v1/session/create", "GET /v1/catalog/services", "GET /v1/catalog/datacenters",
 		"GET /v1/status/peers"} {
 		if w := sendRemote(h, line, ""); w.Code != 403 {

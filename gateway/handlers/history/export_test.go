@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
@@ -48,8 +48,8 @@ func TestExportAt(t *testing.T) {
 			t.Errorf("%s = %d %s, want %d", path, w.Code, w.Body, want)
 		}
 	}
-	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Write, "app/b/d": ""}}))
+	r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Write, "app/b/d": ""}}))
 	for query, want := range map[string]int{"": 403, "app/": 403, "app/a": 200} {
 		if w := ask(r, "GET /at/2025-03-01T12:02:00Z/export?token=app&prefix="+query); w.Code != want {
 			t.Errorf("with a token, prefix %q = %d %s, want %d", query, w.Code, w.Body, want)

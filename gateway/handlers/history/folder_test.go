@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
@@ -85,8 +85,8 @@ func TestUndoOfAFolder(t *testing.T) {
 func TestEachKeyIsAuthorized(t *testing.T) {
 	store := clustertest.NewStore(t)
 	router := serveFrom(t, &lockedSource{fake: &fake{since: noon}}, store)
-	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"t": {"d/": access.Read, "d/own": access.Write}}))
+	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"t": {"d/": consulacl.Read, "d/own": consulacl.Write}}))
 	to := "&to=" + minute(1).String()
 	for request, want := range map[string]int{
 		"/undo/d/?token=t" + to + ` {"key":"d/own"}`:                                     200,

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
@@ -228,11 +228,11 @@ func TestRights(t *testing.T) {
 	f.lines = append(f.lines, asof.Line{Key: "app/b/secret", Version: minute(2)},
 		asof.Line{Key: "app/b/secret", Version: minute(3), Deleted: true})
 	r := serveFrom(t, f, storeOf(t, f, "app/a"))
-	r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"all":    {"": access.Read, record.BackupKey: access.Write},
-		"reader": {"app/": access.Read},
-		"mixed":  {"app/": access.Write, "app/b/": access.Read},
-		"app":    {"app/": access.Write, "app/b/secret": ""}}))
+	r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"all":    {"": consulacl.Read, record.BackupKey: consulacl.Write},
+		"reader": {"app/": consulacl.Read},
+		"mixed":  {"app/": consulacl.Write, "app/b/": consulacl.Read},
+		"app":    {"app/": consulacl.Write, "app/b/secret": ""}}))
 	const at = "/at/1740830520"
 	for _, tt := range []struct {
 		line string

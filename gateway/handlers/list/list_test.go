@@ -17,9 +17,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/handlers/internal/pins/pinstest"
@@ -174,20 +174,20 @@ func TestPagesAgreeWithModel(t *testing.T) {
 	keys = slices.Compact(keys)
 	store := clustertest.NewStore(t)
 	store.Fill(keys...)
-	rules := map[string]accesstest.Rules{
-		"all":  {"": access.Read},
-		"some": {"a": access.Read, "a/c/a": "", "a/d/": "", "b/1099": access.Read, "c/": access.Read},
+	rules := map[string]acltest.Rules{
+		"all":  {"": consulacl.Read},
+		"some": {"a": consulacl.Read, "a/c/a": "", "a/d/": "", "b/1099": consulacl.Read, "c/": consulacl.Read},
 	}
 	mayRead := func(token, key string) bool {
 		for n := len(key); n >= 0; n-- {
 			if p, found := rules[token][key[:n]]; found {
-				return p == access.Read
+				return p == consulacl.Read
 			}
 		}
 		return token == ""
 	}
 	open, secured := newRouter(t, store), newRouter(t, store)
-	secured.Access = accesstest.Start(t, "none", accesstest.NewConsul(rules))
+	secured.Access = acltest.Start(t, "none", acltest.NewConsul(rules))
 	for token, h := range map[string]http.Handler{"": open, "all": secured, "some": secured} {
 		for _, folder := range []string{"", "a/"} {
 			for recursive, limits := range map[bool][]int{false: {1, 3, 1000}, true: {700, 10_000}} {
@@ -225,8 +225,8 @@ func TestFilteredSaysNothingOfWhereDeniedKeysAre(t *testing.T) {
 	store := clustertest.NewStore(t)
 	store.Fill("app/a", "app/hidden/m", "app/z", "other/m")
 	h := newRouter(t, store)
-	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"t": {"app/": access.Read, "app/hidden/": ""}}))
+	h.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"t": {"app/": consulacl.Read, "app/hidden/": ""}}))
 	for folder, denied := range map[string]string{"other/": "other/", "app/": "app/hidden/"} {
 		target := route + folder + "?token=t&recursive&after=" + denied
 		if before, behind := get(h, target+"l").Body.String(), get(h, target+"n").Body.String(); before != behind {
@@ -242,8 +242,8 @@ func TestClientsWithoutValidToken(t *testing.T) {
 	store := clustertest.NewStore(t)
 	store.Fill("public/a", "secret/a")
 	h := newRouter(t, store)
-	h.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"anonymous": {"public/": access.Read}}))
+	h.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"anonymous": {"public/": consulacl.Read}}))
 	for target, want := range map[string]string{
 		"":            `{"success":true,"keys":[],"folders":["public/"]}`,
 		"secret/":     "this needs a Consul token",

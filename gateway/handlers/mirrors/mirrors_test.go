@@ -15,9 +15,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/formats/changeset"
@@ -47,11 +47,11 @@ func run(t *testing.T, test func(t *testing.T, g *gateway)) {
 func newGateway(t *testing.T, store *clustertest.Store) *gateway {
 	g := &gateway{Checkpoints: New(store), t: t, store: store, token: "root",
 		router: httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))}
-	g.router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"root":     {"": access.Write},
-		"app":      {"app/": access.Write, "app/secret": ""},
-		"reader":   {"": access.Read},
-		"reserved": {record.ReservedPrefix: access.Write},
+	g.router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"root":     {"": consulacl.Write},
+		"app":      {"app/": consulacl.Write, "app/secret": ""},
+		"reader":   {"": consulacl.Read},
+		"reserved": {record.ReservedPrefix: consulacl.Write},
 	}))
 	httpapi.MountKV(g.router, authz.NewStore(store), httpapi.Limits{MaxValue: maxValue, MaxInflight: 8 << 20})
 	Mount(g.router, Options{Checkpoints: g.Checkpoints, ClusterID: func() string { return "target" },

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/integration/harness/clustertest"
 )
@@ -56,18 +56,18 @@ func TestAStreamOfOneKey(t *testing.T) {
 }
 
 func TestErrorsEndTheStreamOfAKey(t *testing.T) {
-	for text, fault := range map[string]func(*gateway, *accesstest.Consul){
-		"forbidden":  func(_ *gateway, consul *accesstest.Consul) { consul.Grant("t", accesstest.Rules{"b": access.Read}) },
-		"have moved": func(g *gateway, _ *accesstest.Consul) { g.turn.Add(1) },
-		"quorum_unavailable": func(g *gateway, _ *accesstest.Consul) {
+	for text, fault := range map[string]func(*gateway, *acltest.Consul){
+		"forbidden":  func(_ *gateway, consul *acltest.Consul) { consul.Grant("t", acltest.Rules{"b": consulacl.Read}) },
+		"have moved": func(g *gateway, _ *acltest.Consul) { g.turn.Add(1) },
+		"quorum_unavailable": func(g *gateway, _ *acltest.Consul) {
 			g.Before(func(clustertest.Op, string) error {
 				return &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true}
 			})
 		},
 	} {
 		run(t, func(t *testing.T, g *gateway) {
-			consul := accesstest.NewConsul(map[string]accesstest.Rules{"t": {"a/k": access.Read}})
-			g.router.Access = accesstest.Start(t, "none", consul)
+			consul := acltest.NewConsul(map[string]acltest.Rules{"t": {"a/k": consulacl.Read}})
+			g.router.Access = acltest.Start(t, "none", consul)
 			g.put("a/k", "v")
 			g.watch("a/other?single&token=t").wantRefusal(403, "key:read")
 			c := g.watch("a/k?single&token=t").want("reset a/k=v")

@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/protocol/record"
 )
 
 func TestWhatAMirrorIsTold(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
-		g.router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-			"all": {"a/": access.Read, "a/hidden/": ""}}))
+		g.router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+			"all": {"a/": consulacl.Read, "a/hidden/": ""}}))
 		g.Seed(record.Record{Key: "a/leader", Value: []byte("1"), Lock: &record.Lock{Session: "s", Delete: true}})
 		g.checkpoints = func(context.Context) ([]checkpoint.Checkpoint, error) {
 			return []checkpoint.Checkpoint{{Exclude: []string{"a/"}}, {Folder: "a/hidden/", Partial: true}, {Folder: "a/in/"},

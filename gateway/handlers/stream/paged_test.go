@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/cdc"
 	"ringkv/hashring/protocol/wire"
 )
@@ -59,11 +59,11 @@ func (c *client) wantPaged(keys string, isFiltered bool) pagedBatch {
 	return b
 }
 
-var withoutSecrets = accesstest.Rules{"a/": access.Read, "a/secret": ""}
+var withoutSecrets = acltest.Rules{"a/": consulacl.Read, "a/secret": ""}
 
-func (g *gateway) requireToken(rules accesstest.Rules) *accesstest.Consul {
-	consul := accesstest.NewConsul(map[string]accesstest.Rules{"t": rules})
-	g.router.Access = accesstest.Start(g.t, "none", consul)
+func (g *gateway) requireToken(rules acltest.Rules) *acltest.Consul {
+	consul := acltest.NewConsul(map[string]acltest.Rules{"t": rules})
+	g.router.Access = acltest.Start(g.t, "none", consul)
 	return consul
 }
 
@@ -105,7 +105,7 @@ func TestAPagedStreamOutlastsADeniedKeyThatIsGone(t *testing.T) {
 
 func TestAPagedStreamNoticesLostRightsToUnchangedKeys(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
-		consul := g.requireToken(accesstest.Rules{"a/": access.Read})
+		consul := g.requireToken(acltest.Rules{"a/": consulacl.Read})
 		g.put("a/secret7", "1")
 		c := g.watch("a/?paged&token=t&heartbeat=5s")
 		c.nextPaged()

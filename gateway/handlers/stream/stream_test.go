@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
@@ -306,11 +306,11 @@ func TestAStreamThatHasEndedWellLeavesItsConnectionOpen(t *testing.T) {
 }
 
 type countingConsul struct {
-	*accesstest.Consul
+	*acltest.Consul
 	calls atomic.Int64
 }
 
-func (c *countingConsul) Ask(ctx context.Context, token string, questions []access.Question) (access.Answer, error) {
+func (c *countingConsul) Ask(ctx context.Context, token string, questions []consulacl.Question) (consulacl.Answer, error) {
 	if token == "t" {
 		c.calls.Add(1)
 	}
@@ -319,9 +319,9 @@ func (c *countingConsul) Ask(ctx context.Context, token string, questions []acce
 
 func TestRights(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
-		all, some := accesstest.Rules{"a/": access.Read}, accesstest.Rules{"a/": access.Read, "a/secret": ""}
-		consul := &countingConsul{Consul: accesstest.NewConsul(map[string]accesstest.Rules{"t": some, "all": all})}
-		g.router.Access = accesstest.Start(t, "none", consul)
+		all, some := acltest.Rules{"a/": consulacl.Read}, acltest.Rules{"a/": consulacl.Read, "a/secret": ""}
+		consul := &countingConsul{Consul: acltest.NewConsul(map[string]acltest.Rules{"t": some, "all": all})}
+		g.router.Access = acltest.Start(t, "none", consul)
 		g.watch("a/").wantRefusal(403, "needs a Consul token")
 		g.watch("?token=t").wantRefusal(403, "key:read")
 		g.put("a/k", "1")
@@ -343,7 +343,7 @@ func TestRights(t *testing.T) {
 		}
 		away.resume(g, "a/?token=t&once&").want("a/k=2")
 
-		for keys, rules := range []accesstest.Rules{all, some} { // the stream is never idle meanwhile
+		for keys, rules := range []acltest.Rules{all, some} { // the stream is never idle meanwhile
 			consul.Grant("t", rules)
 			for began := time.Now(); len(c.Keys) != 2-keys; c.next() {
 				if time.Sleep(time.Second); time.Since(began) > 45*time.Second {

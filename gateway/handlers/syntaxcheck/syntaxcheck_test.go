@@ -9,17 +9,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 	"ringkv/integration/harness/clustertest"
 )
 
 func TestCheckIsAdmittedLikeAWrite(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"": {},
-		"reader": {"app/": access.Read}, "writer": {"app/": access.Write, "app/secret": ""}}))
+	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{"": {},
+		"reader": {"app/": consulacl.Read}, "writer": {"app/": consulacl.Write, "app/secret": ""}}))
 	httpapi.MountKV(router, authz.NewStore(clustertest.NewStore(t)), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	Mount(router)
 	const edit = `{"old":"a: 1\nb: 2","value":"a: 1\n b: 2"}`

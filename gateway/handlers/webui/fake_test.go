@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/hashring/protocol/asof"
@@ -69,7 +69,7 @@ func (f *fake) PutIf(_ context.Context, rec record.Record, holds coordinator.Con
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.denies {
-		return v, &access.Error{Err: access.ErrDenied, Detail: "this needs another token"}
+		return v, &consulacl.Error{Err: consulacl.ErrDenied, Detail: "this needs another token"}
 	}
 	if !holds(f.newest(rec.Key)) {
 		return v, &coordinator.Error{Err: coordinator.ErrPreconditionFailed, NoEffect: true}

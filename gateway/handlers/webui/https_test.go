@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl/acltest"
 )
 
 func TestPageIsNotServedWhereTokensWouldBePlain(t *testing.T) {
@@ -39,7 +39,7 @@ func TestPageIsNotServedWhereTokensWouldBePlain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRouter(t, Options{})
-			r.Access = accesstest.Start(t, cmp.Or(tt.trust, "auto"), accesstest.NewConsul(nil))
+			r.Access = acltest.Start(t, cmp.Or(tt.trust, "auto"), acltest.NewConsul(nil))
 			r.HTTPS = !tt.noCertificate
 			req := httptest.NewRequest("GET", "/?key=a%2Fb", nil)
 			req.RemoteAddr, req.Host = cmp.Or(tt.from, "10.0.0.7:1"), cmp.Or(tt.host, "machine-2:8001")

@@ -14,9 +14,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/handlers/apply"
 	"ringkv/gateway/handlers/canary"
@@ -66,9 +66,9 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	t.Helper()
 	s, r := clustertest.NewStore(t), httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 	if withACLs {
-		r.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{"": {},
-			"reader": {"app/": access.Read, "app/secret": ""}, "writer": {"app/": access.Write, "app/secret": ""},
-			"driver": {"app/": access.Write}}))
+		r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{"": {},
+			"reader": {"app/": consulacl.Read, "app/secret": ""}, "writer": {"app/": consulacl.Write, "app/secret": ""},
+			"driver": {"app/": consulacl.Write}}))
 	}
 	httpapi.MountKV(r, authz.NewStore(s), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	consulkv.Mount(r, authz.NewConsulStore(s), authz.NewWatcher(nil, nil), consulkv.Options{})

@@ -33,7 +33,7 @@ const maxText = 128
 type Log struct {
 	// Handler gets the lines, whatever its level is.
 	Handler slog.Handler
-	// Accessor is access.Control.Accessor.
+	// Accessor is consulacl.Control.Accessor.
 	Accessor func(ctx context.Context, token string) string
 	// IsPeer reports whether a request comes from a node or gateway.
 	IsPeer func(*http.Request) bool

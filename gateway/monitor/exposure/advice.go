@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/humantext"
 )
 
@@ -14,7 +14,7 @@ import (
 const maxNamed = 5
 
 // advice has the line of the status for each cause. {who} stands for the programs, and {steps} for packageSteps.
-var advice = map[string]health.Todo{
+var advice = map[string]diagnosis.Todo{
 	noTrust: {
 		Trouble: "authentication is off at {who}, so clients without a token can read and write all keys",
 		Do:      "restart without -trust any, and with the same -trust as the rest of the cluster{steps}",
@@ -56,7 +56,7 @@ var advice = map[string]health.Todo{
 }
 
 // Todos returns a line of the status for each opening.
-func Todos(openings []health.Opening) (todos []health.Todo) {
+func Todos(openings []diagnosis.Opening) (todos []diagnosis.Todo) {
 	for _, o := range openings {
 		todo := advice[o.Cause]
 		todo.Trouble = strings.ReplaceAll(todo.Trouble, "{who}", list(o.Programs))

@@ -9,11 +9,11 @@ package exposure
 import (
 	"slices"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
-// The values of health.Opening.Cause.
+// The values of diagnosis.Opening.Cause.
 const (
 	noTrust        = "no_trust"
 	trustsAll      = "trusts_all"
@@ -36,9 +36,9 @@ type Program struct {
 
 // Facts are what Find goes by.
 type Facts struct {
-	Programs []Program         // a program may appear once for each source that tells of it
-	Consul   *access.Tokenless // nil without Consul, and while it hasn't answered
-	Asker    string            // the Name of the gateway whose agent has given that answer
+	Programs []Program            // a program may appear once for each source that tells of it
+	Consul   *consulacl.Tokenless // nil without Consul, and while it hasn't answered
+	Asker    string               // the Name of the gateway whose agent has given that answer
 }
 
 // IsSecured reports whether any program has another -trust than any.
@@ -47,18 +47,18 @@ func (f Facts) IsSecured() bool {
 }
 
 // Find returns the openings of a secured cluster, the widest first. The result is never nil.
-func Find(f Facts) []health.Opening {
-	found := []health.Opening{}
+func Find(f Facts) []diagnosis.Opening {
+	found := []diagnosis.Opening{}
 	if !f.IsSecured() {
 		return found
 	}
 	add := func(cause string, programs []string) {
 		if len(programs) > 0 {
 			slices.Sort(programs)
-			found = append(found, health.Opening{Cause: cause, Programs: slices.Compact(programs)})
+			found = append(found, diagnosis.Opening{Cause: cause, Programs: slices.Compact(programs)})
 		}
 	}
-	var consul access.Tokenless
+	var consul consulacl.Tokenless
 	if f.Consul != nil {
 		consul = *f.Consul
 	}
@@ -69,7 +69,7 @@ func Find(f Facts) []health.Opening {
 
 	add(noTrust, open)
 	if consul.Write {
-		found = append(found, health.Opening{Cause: anonymousWrite, Programs: []string{}})
+		found = append(found, diagnosis.Opening{Cause: anonymousWrite, Programs: []string{}})
 	}
 	// What all programs trust alike is on purpose, unless it leaves nobody for Consul's ACLs to check.
 	if consul.ACLs || len(narrow) > 0 {
@@ -82,7 +82,7 @@ func Find(f Facts) []health.Opening {
 		add(trustsNetworks, networks)
 	}
 	if consul.Read && !consul.Write {
-		found = append(found, health.Opening{Cause: anonymousRead, Programs: []string{}})
+		found = append(found, diagnosis.Opening{Cause: anonymousRead, Programs: []string{}})
 	}
 	if consul.ACLs && !consul.Write {
 		// A program that is registered although it has no token proves what its agent allows.
@@ -107,10 +107,10 @@ func (f Facts) names(matches func(Settings) bool) (names []string) {
 
 // Redact returns what a client without a token may see of the openings. One entry without details stands for the rest.
 // changed says whether there is such a rest.
-func Redact(all []health.Opening) (public []health.Opening, changed bool) {
-	public = slices.DeleteFunc(slices.Clone(all), func(o health.Opening) bool { return !slices.Contains(publicCauses, o.Cause) })
+func Redact(all []diagnosis.Opening) (public []diagnosis.Opening, changed bool) {
+	public = slices.DeleteFunc(slices.Clone(all), func(o diagnosis.Opening) bool { return !slices.Contains(publicCauses, o.Cause) })
 	if len(public) == len(all) {
 		return all, false
 	}
-	return append(public, health.Opening{Cause: hidden, Programs: []string{}}), true
+	return append(public, diagnosis.Opening{Cause: hidden, Programs: []string{}}), true
 }

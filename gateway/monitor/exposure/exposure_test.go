@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 const chartTrust = "auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"
@@ -14,14 +14,14 @@ const chartTrust = "auto,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,f
 // registered returns the Settings that others read from the registration of a program with this -trust and token.
 func registered(t *testing.T, value, token string) Settings {
 	t.Helper()
-	var trust access.Trust
+	var trust consulacl.Trust
 	if err := trust.Set(value); err != nil {
 		t.Fatal(err)
 	}
 	return ParseMeta(Of(&trust, token).Meta())
 }
 
-func summary(openings []health.Opening) string {
+func summary(openings []diagnosis.Opening) string {
 	var parts []string
 	for _, o := range openings {
 		parts = append(parts, strings.Join(append([]string{o.Cause}, o.Programs...), " "))
@@ -30,10 +30,10 @@ func summary(openings []health.Opening) string {
 }
 
 func TestFind(t *testing.T) {
-	acls, noACLs := &access.Tokenless{ACLs: true}, &access.Tokenless{}
+	acls, noACLs := &consulacl.Tokenless{ACLs: true}, &consulacl.Tokenless{}
 	for _, tt := range []struct {
 		name   string
-		consul *access.Tokenless
+		consul *consulacl.Tokenless
 		a, b   string // the -trust of two programs
 		token  bool
 		want   string
@@ -43,7 +43,7 @@ func TestFind(t *testing.T) {
 		{name: "the chart with ACLs", consul: acls, a: chartTrust, b: "none", token: true},
 		{name: "the chart without ACLs", consul: noACLs, a: chartTrust, b: "auto"},
 		{name: "the tutorial", consul: noACLs, a: "any", b: "any"},
-		{name: "nothing secured", consul: &access.Tokenless{ACLs: true, Write: true}, a: "any", b: "any", token: true},
+		{name: "nothing secured", consul: &consulacl.Tokenless{ACLs: true, Write: true}, a: "any", b: "any", token: true},
 		{name: "no Consul", a: "loopback", b: "loopback", token: true},
 		{name: "trusted hosts", consul: acls, a: "auto", b: "10.0.0.5,10.1.0.0/24,127.0.0.0/8,fd00::/64", token: true},
 		{name: "a network that all trust", consul: acls, a: "10.0.0.0/8", b: "10.0.0.0/8", token: true},
@@ -57,12 +57,12 @@ func TestFind(t *testing.T) {
 			want: "trusts_all a b"},
 		{name: "a large network", consul: acls, a: "auto", b: "10.0.0.0/16", token: true, want: "trusts_networks b"},
 		{name: "ACLs were disabled", consul: noACLs, a: chartTrust, b: "auto", token: true, want: "acls_disabled a b"},
-		{name: "default policy allow", consul: &access.Tokenless{ACLs: true, Read: true, Write: true, Register: true},
+		{name: "default policy allow", consul: &consulacl.Tokenless{ACLs: true, Read: true, Write: true, Register: true},
 			a: "auto", b: "auto", want: "anonymous_write"},
-		{name: "anonymous reads", consul: &access.Tokenless{ACLs: true, Read: true}, a: "auto", b: "auto", token: true,
+		{name: "anonymous reads", consul: &consulacl.Tokenless{ACLs: true, Read: true}, a: "auto", b: "auto", token: true,
 			want: "anonymous_read"},
 		{name: "registered without a token", consul: acls, a: "auto", b: "auto", want: "default_token a b"},
-		{name: "the agent's default token", consul: &access.Tokenless{ACLs: true, Register: true}, a: "auto", b: "auto",
+		{name: "the agent's default token", consul: &consulacl.Tokenless{ACLs: true, Register: true}, a: "auto", b: "auto",
 			token: true, want: "default_token a"},
 	} {
 		token := map[bool]string{true: "secret"}[tt.token]
@@ -80,9 +80,9 @@ func TestFind(t *testing.T) {
 }
 
 func TestRedactKeepsOnlyWhatIsPublicAnyway(t *testing.T) {
-	var all []health.Opening
+	var all []diagnosis.Opening
 	for _, cause := range []string{trustsAll, noTrust, trustsNetworks, anonymousRead, anonymousWrite, defaultToken} {
-		all = append(all, health.Opening{Cause: cause, Programs: []string{"a"}})
+		all = append(all, diagnosis.Opening{Cause: cause, Programs: []string{"a"}})
 	}
 	before := slices.Clone(all)
 	public, changed := Redact(all)
@@ -96,7 +96,7 @@ func TestRedactKeepsOnlyWhatIsPublicAnyway(t *testing.T) {
 
 func TestAdviceNamesTheProgramsAndTheirUnit(t *testing.T) {
 	programs := []string{"node n\x1b1", "node n2", "node n3", "node n4", "node n5", "node n6"}
-	todo := Todos([]health.Opening{{Cause: noTrust, Programs: programs}})[0]
+	todo := Todos([]diagnosis.Opening{{Cause: noTrust, Programs: programs}})[0]
 	if !strings.Contains(todo.Trouble, "at node n1, node n2, node n3, node n4, node n5 and 1 more,") ||
 		!strings.Contains(todo.Do, "/etc/default/ringkv-node") || strings.Contains(todo.Do, "ringkv-gateway") {
 		t.Errorf("the advice is %q", todo)

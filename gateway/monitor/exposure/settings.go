@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 )
 
 // This file summarizes a program's access settings, and carries them in its Consul registration.
@@ -33,7 +33,7 @@ type Settings struct {
 }
 
 // Of returns the Settings of a program with this -trust and this token of its own, which may be empty.
-func Of(trust *access.Trust, token string) Settings {
+func Of(trust *consulacl.Trust, token string) Settings {
 	return Settings{Reach: ReachOf(trust.String()), Auto: trust.Auto(), HasToken: token != "", NoToken: token == ""}
 }
 

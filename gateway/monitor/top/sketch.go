@@ -41,7 +41,7 @@ const (
 // Options are the dependencies of a Sketch.
 type Options struct {
 	Gateway string // the gateway's ID
-	// Describe is access.Control.Describe.
+	// Describe is consulacl.Control.Describe.
 	Describe func(ctx context.Context, token string) (accessor, description string, err error)
 	Clients  *clients.Table // for the holders of a Report; may be nil
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/docker/go-units"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/base/machine"
 	"ringkv/hashring/protocol/record"
@@ -198,7 +198,7 @@ type Flags struct {
 	MaxValue                 Bytes
 	Memory                   Bytes // overrules the detected memory limit; 0 if it isn't given
 	MaxSkew                  time.Duration
-	Trust                    access.Trust
+	Trust                    consulacl.Trust
 	TrustLoopback            bool
 	TrustLoopbackGiven       bool   // the operator has set TrustLoopback, and so has considered local proxies
 	HostNames                List   // further DNS names of this program: see OwnNames
@@ -240,7 +240,7 @@ func (f *Flags) Add(fs *flag.FlagSet, addr string) {
 		"`size` of the memory that this node or gateway may use, which bounds a node's keys and a gateway's "+
 			"connections. It overrides the detected limit: that of the cgroup, or else the machine's memory. "+
 			"If it exceeds the real limit, the process may be OOM-killed before it rejects any requests")
-	f.Trust = access.AutoTrust()
+	f.Trust = consulacl.AutoTrust()
 	fs.Var(&f.Trust, "trust",
 		"`clients` that need no Consul ACL token: auto, none, loopback, any, or a list with networks such as "+
 			"auto,10.0.0.0/8. \"auto\" trusts nobody if Consul has ACLs, and otherwise local clients and the listed "+

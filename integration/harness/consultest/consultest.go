@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/deploy/process"
+	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/tier"
 )
 
@@ -24,8 +24,8 @@ type Agent struct {
 	Addr   string // host:port of its HTTP API
 
 	t       testing.TB
-	server  process.Consul
-	running *process.Process
+	server  subprocess.Consul
+	running *subprocess.Process
 	granted atomic.Int64 // number of tokens
 }
 
@@ -33,7 +33,7 @@ type Agent struct {
 // It needs a consul on PATH or in bin/: see tier.Need.
 func Start(t testing.TB) *Agent {
 	t.Helper()
-	return start(t, "", process.Consul{Memory: true})
+	return start(t, "", subprocess.Consul{Memory: true})
 }
 
 // Root is a token that may do everything, in a Consul of StartACL.
@@ -54,26 +54,26 @@ func StartACLWith(t testing.TB, hcl string) *Agent {
 	if hcl != "" {
 		args = append(args, "-hcl="+hcl)
 	}
-	return start(t, Root, process.Consul{Args: args})
+	return start(t, Root, subprocess.Consul{Args: args})
 }
 
 // StartDurable is Start with a data directory: what is registered survives Kill and Restart.
 func StartDurable(t testing.TB) *Agent {
 	t.Helper()
-	return start(t, "", process.Consul{})
+	return start(t, "", subprocess.Consul{})
 }
 
 // StartWith is StartDurable with more settings, in HCL.
 func StartWith(t testing.TB, hcl string) *Agent {
 	t.Helper()
-	return start(t, "", process.Consul{Args: []string{"-hcl=" + hcl}})
+	return start(t, "", subprocess.Consul{Args: []string{"-hcl=" + hcl}})
 }
 
-func start(t testing.TB, token string, server process.Consul) *Agent {
+func start(t testing.TB, token string, server subprocess.Consul) *Agent {
 	t.Helper()
-	_, missing := process.FindConsul()
+	_, missing := subprocess.FindConsul()
 	tier.Need(t, missing)
-	ports, err := process.FreePorts(3)
+	ports, err := subprocess.FreePorts(3)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func (a *Agent) Restart() {
 	a.t.Helper()
 	command, err := a.server.Command()
 	if err == nil {
-		a.running, err = process.Start(command)
+		a.running, err = subprocess.Start(command)
 	}
 	if err != nil {
 		a.t.Fatal(err)
@@ -182,7 +182,7 @@ func (a *Agent) Restart() {
 		}
 		return err
 	}
-	err = process.Await(context.Background(), "Consul knows itself", knowsItself, a.running)
+	err = subprocess.Await(context.Background(), "Consul knows itself", knowsItself, a.running)
 	if err != nil {
 		a.t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -32,7 +32,7 @@ func lacksRoomForCopies(ctx context.Context, gateway *client.Client, oldBytes in
 	if oldBytes <= maxCopiedPlan {
 		return false
 	}
-	var status health.Status
+	var status diagnosis.Status
 	if _, err := gateway.FetchJSON(ctx, client.Request{Path: "/cluster"}, &status); err != nil {
 		return false
 	}

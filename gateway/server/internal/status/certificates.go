@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"ringkv/gateway/auth/mtls"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/humantext"
 )
 
@@ -39,7 +39,7 @@ func (o *overview) gatewayCertificates(ctx context.Context) certificates {
 
 // todos returns a line for each kind of certificate that is expiring or has expired. They don't change the status's
 // Level, which is about copies of keys.
-func (c certificates) todos(now time.Time) (todos []health.Todo) {
+func (c certificates) todos(now time.Time) (todos []diagnosis.Todo) {
 	type kind struct {
 		use             mtls.Use
 		issuer, expired bool
@@ -82,7 +82,7 @@ func (c certificates) todos(now time.Time) (todos []health.Todo) {
 		if len(who) > 1 {
 			verb += ", the first"
 		}
-		todos = append(todos, health.Todo{Do: do + ". That needs no restart",
+		todos = append(todos, diagnosis.Todo{Do: do + ". That needs no restart",
 			Trouble: fmt.Sprintf("%s of %s %s on %s", what, strings.Map(keepPrintable, named), verb, when)})
 	}
 	return todos

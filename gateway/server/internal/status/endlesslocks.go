@@ -12,7 +12,7 @@ import (
 
 	"ringkv/gateway/handlers/consulproxy"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
 )
@@ -69,14 +69,14 @@ func (o *overview) findEndlessLocks(ctx context.Context, view *placement.View) m
 }
 
 // endlessLocksTodo returns the status entry for endless locks. holders must not be empty.
-func endlessLocksTodo(router *httpapi.Router, r *http.Request, holders map[string]string) health.Todo {
+func endlessLocksTodo(router *httpapi.Router, r *http.Request, holders map[string]string) diagnosis.Todo {
 	amount := fmt.Sprint(len(holders), " locks")
 	if len(holders) == 1 {
 		amount = "1 lock"
 	} else if len(holders) >= nodeclient.MaxLocks {
 		amount = "at least " + amount
 	}
-	return health.Todo{
+	return diagnosis.Todo{
 		Trouble: fmt.Sprintf("nothing would end %s if the holder died, since a remote client's session has no TTL, "+
 			"and belongs to a gateway's machine (%s)", amount, describeLocks(router, r, holders)),
 		Do: `have the client create its session with a "TTL", or with its own "Node". ` +

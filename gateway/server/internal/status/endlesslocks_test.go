@@ -8,15 +8,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 )
 
 func TestStatusNamesOnlyLocksThatTheClientMayRead(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read}, "all": {"": access.Read}}))
+	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read}, "all": {"": consulacl.Read}}))
 	holders := map[string]string{"app/leader": "s1", "secret/\x1b": "s2"}
 	for token, want := range map[string]string{
 		"all":     `("app/leader" of session s1, "secret/\x1b" of session s2)`,

@@ -14,9 +14,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/deploy/process"
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/deploy/subprocess"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/program"
 	"ringkv/hashring/membership"
@@ -39,7 +39,7 @@ func TestLocksHasOnlyKeysThatTheClientMayRead(t *testing.T) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() { _ = source.Run(t.Context()) })
-	if err := process.Await(t.Context(), "the node passes", func(context.Context) error {
+	if err := subprocess.Await(t.Context(), "the node passes", func(context.Context) error {
 		if why := source.Waits(); why != "" {
 			return errors.New(why)
 		}
@@ -48,8 +48,8 @@ func TestLocksHasOnlyKeysThatTheClientMayRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	router := httpapi.NewRouter(prometheus.NewRegistry(), quiet)
-	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read}, "db": {"db/": access.Read}, "all": {"": access.Read}}))
+	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read}, "db": {"db/": consulacl.Read}, "all": {"": consulacl.Read}}))
 	o := &overview{Options: Options{Program: &program.Program{Source: source}, Nodes: nodeclient.New(wire.Dial)},
 		router: router}
 	router.Get("/locks", o.showLocks)

@@ -9,7 +9,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -25,7 +25,7 @@ type lastBackup struct {
 	keys kv.Getter
 
 	turn *semaphore.Weighted // guards the fields below, and is held during a read
-	note *health.Backup
+	note *diagnosis.Backup
 	asOf time.Time // when the last read began; after a failed read, when the key may be read again
 }
 
@@ -37,7 +37,7 @@ func newLastBackup(keys kv.Getter) *lastBackup {
 // It reads the key unless a read has begun after since, so
 // callers that wait together share one read. If a read fails, get returns the previous result for
 // resultTTL, so that not every caller waits for nodes that hang.
-func (l *lastBackup) get(ctx context.Context, since time.Time) *health.Backup {
+func (l *lastBackup) get(ctx context.Context, since time.Time) *diagnosis.Backup {
 	if l.turn.Acquire(ctx, 1) != nil {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (l *lastBackup) get(ctx context.Context, since time.Time) *health.Backup {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodeQueryTimeout)
 		defer cancel()
 		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
-			l.note, l.asOf = health.ParseBackup(rec.Value, now), now
+			l.note, l.asOf = diagnosis.ParseBackup(rec.Value, now), now
 		} else {
 			l.asOf = time.Now().Add(resultTTL)
 		}

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/protocol/asof"
 )
@@ -14,7 +14,7 @@ import (
 type historyLosses map[string]asof.Loss
 
 // todos returns one status entry for each cause, with the shortest history among its nodes.
-func (l historyLosses) todos() (todos []health.Todo) {
+func (l historyLosses) todos() (todos []diagnosis.Todo) {
 	byCause := map[asof.LossCause][]string{}
 	for _, id := range slices.Sorted(maps.Keys(l)) {
 		byCause[l[id].Cause] = append(byCause[l[id].Cause], id)
@@ -28,7 +28,7 @@ func (l historyLosses) todos() (todos []health.Todo) {
 			}
 		}
 		why, do := explainLoss(cause)
-		todos = append(todos, health.Todo{
+		todos = append(todos, diagnosis.Todo{
 			Trouble: fmt.Sprintf("the history on %s reaches back only %s instead of %s, since %s",
 				humantext.FirstFew(nodes, maxNamedNodes), roughly(worst.ReachSeconds), roughly(worst.RetentionSeconds), why),
 			Do: do + ". History grows back with time"})

@@ -5,21 +5,21 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/placement"
 )
 
 func TestScrapesSeldomAskTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		now, state, asked := localSignals{view: new(placement.View), ready: true}, health.Well, 0
-		m := newStatusMetrics(func() localSignals { return now }, func(*placement.View) *health.Status {
+		now, state, asked := localSignals{view: new(placement.View), ready: true}, diagnosis.Well, 0
+		m := newStatusMetrics(func() localSignals { return now }, func(*placement.View) *diagnosis.Status {
 			asked++
-			return &health.Status{State: state}
+			return &diagnosis.Status{State: state}
 		})
 		scrape := func(when string, scrapes, mostAsked int) {
 			t.Helper()
 			asked = 0
-			var got health.Level
+			var got diagnosis.Level
 			for range scrapes {
 				time.Sleep(15 * time.Second) // fake time
 				got = m.current().State
@@ -30,15 +30,15 @@ func TestScrapesSeldomAskTheNodes(t *testing.T) {
 			}
 		}
 		scrape("an hour in which all is well", 240, 12)
-		now.view, state = new(placement.View), health.Down
+		now.view, state = new(placement.View), diagnosis.Down
 		scrape("nodes have died", 1, 1)
-		state = health.Short
+		state = diagnosis.Short
 		scrape("trouble ends by itself", 1, 1)
 		scrape("an hour with a node down", 240, 18)
-		now.ready, state = false, health.Down
+		now.ready, state = false, diagnosis.Down
 		scrape("nodes refuse the gateway", 1, 1)
-		now.ready, state = true, health.Well
-		m.store(now, &health.Status{State: state})
+		now.ready, state = true, diagnosis.Well
+		m.store(now, &diagnosis.Status{State: state})
 		scrape("a user has just asked", 1, 0)
 	})
 }

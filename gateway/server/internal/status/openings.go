@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
-	"ringkv/gateway/auth/access"
+	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/gateway/monitor/exposure"
-	"ringkv/gateway/monitor/health"
 	"ringkv/gateway/program"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
@@ -25,12 +25,12 @@ import (
 
 // nodeAccess is the member "access" of a node's /status.
 type nodeAccess struct {
-	access.Status
+	consulacl.Status
 	TrustsAll *bool `json:"trusts_all"` // nil with Consul
 }
 
 // findOpenings is for a caller that has no answers of the nodes yet.
-func (o *overview) findOpenings(ctx context.Context, view *placement.View) []health.Opening {
+func (o *overview) findOpenings(ctx context.Context, view *placement.View) []diagnosis.Opening {
 	answers := make(chan map[string]nodeStatus, 1)
 	go func() { answers <- nodeclient.AskAll(ctx, reachableNodes(view), o.askNode) }()
 	registered := o.registeredAccess()
@@ -92,7 +92,7 @@ func (o *overview) askConsulAboutAccess(ctx context.Context, own exposure.Progra
 		return facts, err
 	}
 	facts.Consul = &tokenless
-	namesOwn := func(found health.Opening) bool { return slices.Contains(found.Programs, own.Name) }
+	namesOwn := func(found diagnosis.Opening) bool { return slices.Contains(found.Programs, own.Name) }
 	if slices.ContainsFunc(exposure.Find(facts), namesOwn) {
 		facts.Programs, err = o.registeredPrograms(ctx, own, "")
 	}
@@ -131,7 +131,7 @@ func (o *overview) runningPrograms(ctx context.Context, kind, service, filter st
 
 // visibleOpenings returns what the client of r may see of the openings. The status needs no token, and must not show
 // strangers a way in. So all details are only for clients that are trusted, or have a valid token.
-func visibleOpenings(router *httpapi.Router, r *http.Request, all []health.Opening) []health.Opening {
+func visibleOpenings(router *httpapi.Router, r *http.Request, all []diagnosis.Opening) []diagnosis.Opening {
 	public, redacted := exposure.Redact(all)
 	if !redacted {
 		return all

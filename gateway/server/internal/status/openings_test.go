@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/gateway/monitor/exposure"
-	"ringkv/gateway/monitor/health"
 	"ringkv/gateway/program"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/base/cached"
@@ -61,7 +61,7 @@ func TestOpeningsFromRegistrations(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &program.Program{Consul: &settings.Consul{Client: client},
-		Access: accesstest.Start(t, "any", accesstest.NewConsul(map[string]accesstest.Rules{"anonymous": {}}))}
+		Access: acltest.Start(t, "any", acltest.NewConsul(map[string]acltest.Rules{"anonymous": {}}))}
 	p.Service = "ringkv-node"
 	o := &overview{Options: Options{Program: p, ID: "g1"}, accessInConsul: cached.New[struct{}, exposure.Facts](0)}
 	expect := func(when, want string) {
@@ -100,8 +100,8 @@ func TestOpeningsFromTheNodesAnswers(t *testing.T) {
 
 func TestWhoSeesTheDetailsOfOpenings(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	router.Access = accesstest.Start(t, "10.0.0.5", accesstest.NewConsul(map[string]accesstest.Rules{"anonymous": {}, "app": {}}))
-	all := []health.Opening{{Cause: "trusts_networks", Programs: []string{"gateway g2"}}}
+	router.Access = acltest.Start(t, "10.0.0.5", acltest.NewConsul(map[string]acltest.Rules{"anonymous": {}, "app": {}}))
+	all := []diagnosis.Opening{{Cause: "trusts_networks", Programs: []string{"gateway g2"}}}
 	for _, tt := range []struct{ from, token, want string }{
 		{"10.0.0.9", "", "hidden"},
 		{"10.0.0.9", "anonymous", "hidden"},
@@ -120,9 +120,9 @@ func TestWhoSeesTheDetailsOfOpenings(t *testing.T) {
 
 func TestTheMetricEndsWithTheOpening(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		signals, open := localSignals{view: new(placement.View)}, []health.Opening{{}, {}}
+		signals, open := localSignals{view: new(placement.View)}, []diagnosis.Opening{{}, {}}
 		m := newStatusMetrics(func() localSignals { return signals },
-			func(*placement.View) *health.Status { return &health.Status{State: health.Well} })
+			func(*placement.View) *diagnosis.Status { return &diagnosis.Status{State: diagnosis.Well} })
 		expect := func(value string) {
 			t.Helper()
 			registry := prometheus.NewRegistry()
@@ -137,9 +137,9 @@ func TestTheMetricEndsWithTheOpening(t *testing.T) {
 		}
 		expect("0")
 		time.Sleep(time.Hour) // fake time
-		m.store(signals, &health.Status{State: health.Well, Open: open})
+		m.store(signals, &diagnosis.Status{State: diagnosis.Well, Open: open})
 		time.Sleep(time.Minute)
-		m.store(signals, &health.Status{State: health.Well, Open: open})
+		m.store(signals, &diagnosis.Status{State: diagnosis.Well, Open: open})
 		expect("1")
 		time.Sleep(time.Minute)
 		expect("0")

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring"
 	"ringkv/hashring/base/cached"
 	"ringkv/hashring/placement"
@@ -16,22 +16,22 @@ import (
 // A Rebalance reports the progress of a rebalance. Only the nodes know it, so they are queried on demand.
 type Rebalance struct {
 	askNode func(context.Context, placement.Member) (placement.Progress, error)
-	last    *cached.Value[*placement.View, *health.Move]
+	last    *cached.Value[*placement.View, *diagnosis.Move]
 	paces   map[string]pace // by node id; only the caller that computes last uses it
 }
 
 // NewRebalance returns a Rebalance that asks each node with askNode.
 func NewRebalance(askNode func(context.Context, placement.Member) (placement.Progress, error)) *Rebalance {
-	return &Rebalance{askNode: askNode, last: cached.New[*placement.View, *health.Move](resultTTL)}
+	return &Rebalance{askNode: askNode, last: cached.New[*placement.View, *diagnosis.Move](resultTTL)}
 }
 
 // Get returns the progress of the rebalance towards the placement of view, or nil if none is under way. It asks no
 // node if the placement has never changed.
-func (p *Rebalance) Get(ctx context.Context, view *placement.View) *health.Move {
+func (p *Rebalance) Get(ctx context.Context, view *placement.View) *diagnosis.Move {
 	if len(view.Document().Log) == 0 {
 		return nil
 	}
-	return p.last.Get(ctx, view, func(ctx context.Context, previous *health.Move) *health.Move {
+	return p.last.Get(ctx, view, func(ctx context.Context, previous *diagnosis.Move) *diagnosis.Move {
 		ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 		defer cancel()
 		move, shares := sumProgress(view, nodeclient.AskAll(ctx, toMembers(view.Nodes()), p.askNode))
@@ -82,9 +82,9 @@ func toMembers(nodes []placement.RingNode) []placement.Member {
 
 // sumProgress sums up the nodes' progress towards the placement of view. It also returns the share of each
 // waiting node. It returns nil if all passing nodes are in sync.
-func sumProgress(view *placement.View, progress map[string]placement.Progress) (*health.Move, map[string]moveShare) {
+func sumProgress(view *placement.View, progress map[string]placement.Progress) (*diagnosis.Move, map[string]moveShare) {
 	doc := view.Document()
-	move := &health.Move{To: doc.Generation, Why: doc.Why, Waiting: []string{}}
+	move := &diagnosis.Move{To: doc.Generation, Why: doc.Why, Waiting: []string{}}
 	oldest := doc.Generation
 	for _, n := range view.Nodes() {
 		s, answered := progress[n.ID]

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
@@ -17,7 +17,7 @@ import (
 
 // This file finds out why nodes or the placement don't come back by themselves.
 
-// findOutdatedDisks returns health.Facts.OutdatedDisks. It reads the marks that package highwater of the node writes.
+// findOutdatedDisks returns diagnosis.Facts.OutdatedDisks. It reads the marks that package highwater of the node writes.
 func (o *overview) findOutdatedDisks(ctx context.Context, view *placement.View) map[string]string {
 	if o.Consul == nil || len(view.Down())+len(view.Evicted()) == 0 {
 		return nil
@@ -37,7 +37,7 @@ func (o *overview) findOutdatedDisks(ctx context.Context, view *placement.View) 
 	return outdated
 }
 
-// findNamesakes returns health.Facts.Namesakes.
+// findNamesakes returns diagnosis.Facts.Namesakes.
 func (o *overview) findNamesakes(ctx context.Context, view *placement.View) map[string]string {
 	if o.Consul == nil || len(view.Down())+len(view.Evicted()) == 0 {
 		return nil
@@ -60,8 +60,8 @@ func (o *overview) findNamesakes(ctx context.Context, view *placement.View) map[
 }
 
 // statusWithoutPlacement returns the status of a gateway that knows no placement. Nodes with data may remember one.
-func (o *overview) statusWithoutPlacement(ctx context.Context) *health.Status {
-	status, snap := health.Unknown(o.WhyNotServing()), o.Source.Members.Snapshot()
+func (o *overview) statusWithoutPlacement(ctx context.Context) *diagnosis.Status {
+	status, snap := diagnosis.Unknown(o.WhyNotServing()), o.Source.Members.Snapshot()
 	// An expired client certificate for Consul may be the cause.
 	status.Todo = append(status.Todo, certificates{"gateway " + o.ID: o.Certificates()}.todos(time.Now())...)
 	if snap == nil || o.Source.Trouble() != nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/docker/go-units"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
@@ -63,7 +63,7 @@ func (s shortages) byCause() (groups []sharedShortage) {
 
 // historyTodos returns the status entries for histories that lack room. They name only keys that the client of r may
 // read.
-func (o *overview) historyTodos(r *http.Request, found shortages) (todos []health.Todo) {
+func (o *overview) historyTodos(r *http.Request, found shortages) (todos []diagnosis.Todo) {
 	for _, group := range found.byCause() {
 		key := "a key that this token may not read"
 		if group.Key != "" && len(readableLocks(o.router, r, map[string]string{group.Key: ""})) > 0 {
@@ -75,10 +75,10 @@ func (o *overview) historyTodos(r *http.Request, found shortages) (todos []healt
 }
 
 // todo words the shortage. key is how it refers to the key that fills history.
-func (g sharedShortage) todo(key string) health.Todo {
+func (g sharedShortage) todo(key string) diagnosis.Todo {
 	nodes := humantext.FirstFew(g.nodes, maxNamedNodes)
 	if !g.Short {
-		return health.Todo{
+		return diagnosis.Todo{
 			Trouble: fmt.Sprintf("%s is rewritten so often that it takes %d %% of the history on %s. Its short-lived "+
 				"values are dropped early, so that other keys keep their history", key, g.KeyPercent, nodes),
 			Do: "stop the client that rewrites it, or have it write less than once a minute: ringkv top shows which"}
@@ -92,9 +92,9 @@ func (g sharedShortage) todo(key string) health.Todo {
 	trouble := fmt.Sprintf("the history on %s reaches back only %s instead of %s, since %s",
 		nodes, roughly(g.ReachSeconds), roughly(g.RetentionSeconds), cause)
 	if g.KeyPercent == 0 {
-		return health.Todo{Trouble: trouble + ". No single key stands out", Do: moreRoom}
+		return diagnosis.Todo{Trouble: trouble + ". No single key stands out", Do: moreRoom}
 	}
-	return health.Todo{Trouble: fmt.Sprintf("%s. %d %% of it belongs to %s", trouble, g.KeyPercent, key),
+	return diagnosis.Todo{Trouble: fmt.Sprintf("%s. %d %% of it belongs to %s", trouble, g.KeyPercent, key),
 		Do: "have that key written less often: ringkv top shows by whom. History then grows back with time. " +
 			"Otherwise " + moreRoom}
 }

@@ -8,16 +8,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/asof"
 )
 
 func TestAShortHistoryNamesOnlyAKeyThatTheClientMayRead(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read}, "db": {"db/": access.Read}}))
+	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read}, "db": {"db/": consulacl.Read}}))
 	shortage := func(reach int64) asof.Shortage {
 		return asof.Shortage{Short: true, ReachSeconds: reach, RetentionSeconds: 7 * 24 * 3600, LimitBytes: 10 << 30,
 			Key: "app/\x1b[2Jbeat", KeyPercent: 93}

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/base/cached"
 	"ringkv/hashring/base/keyname"
 	"ringkv/hashring/placement"
@@ -150,12 +150,12 @@ func (f *splitFinder) findAsClient(r *http.Request, hidden map[string]string) ma
 
 // report returns a copy of s with the split locks added, as far as the client of r may see them. own is the result of
 // find.
-func (f *splitFinder) report(r *http.Request, s health.Status, own splitLocks) *health.Status {
+func (f *splitFinder) report(r *http.Request, s diagnosis.Status, own splitLocks) *diagnosis.Status {
 	found := map[string]string{}
 	maps.Copy(found, own.found)
 	maps.Copy(found, f.findAsClient(r, own.hidden))
 	if len(found) > 0 {
-		s.Todo = append([]health.Todo{{
+		s.Todo = append([]diagnosis.Todo{{
 			Trouble: "a client that still uses Consul directly holds the old copy of an adopted lock (" +
 				describeLocks(f.router, r, found) + ")",
 			Do: "stop that program now, and restart it with a gateway's address. GET /v1/session/info/SESSION names its " +
@@ -163,7 +163,7 @@ func (f *splitFinder) report(r *http.Request, s health.Status, own splitLocks) *
 	}
 	if len(own.hidden) > 0 {
 		// Deleting the copies would end this warning too, but a held copy is what keeps a standby in Consul waiting.
-		s.Todo = append(slices.Clip(s.Todo), health.Todo{
+		s.Todo = append(slices.Clip(s.Todo), diagnosis.Todo{
 			Trouble: "Consul has copies of adopted locks that this gateway's token may not read, so no alert would report " +
 				"a second holder there",
 			Do: "give the gateways' token key:read on the locks, and check that all their standbys use a gateway. " +

@@ -14,10 +14,10 @@ import (
 	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/hashring/placement"
 )
 
@@ -85,8 +85,8 @@ func TestTheSearchForSplitLocksIsRareAndOutlastsAnOutage(t *testing.T) {
 
 func TestStatusNamesOnlySplitLocksThatTheClientMayRead(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
-	router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read}, "all": {"": access.Read}}))
+	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read}, "all": {"": consulacl.Read}}))
 	for _, tt := range []struct {
 		gatewayReads bool
 		token        string
@@ -102,10 +102,10 @@ func TestStatusNamesOnlySplitLocksThatTheClientMayRead(t *testing.T) {
 		{false, "unknown", 0, "no alert would report"},
 	} {
 		f := (&oldCopies{readers: map[string]bool{"": tt.gatewayReads, "all": true, "app": true}}).finder(t, router)
-		s := f.report(httptest.NewRequest("GET", "/cluster?token="+tt.token, nil), health.Status{State: health.Well},
+		s := f.report(httptest.NewRequest("GET", "/cluster?token="+tt.token, nil), diagnosis.Status{State: diagnosis.Well},
 			f.find(nil))
 		text := s.Text()
-		if s.SplitLocks != tt.locks || (s.State == health.Short) != (tt.locks > 0) || !strings.Contains(text, tt.says) ||
+		if s.SplitLocks != tt.locks || (s.State == diagnosis.Short) != (tt.locks > 0) || !strings.Contains(text, tt.says) ||
 			strings.Contains(text, "vault/") != (tt.token == "all") || strings.Contains(text, "no alert") == tt.gatewayReads {
 			t.Errorf("%+v: the status is %s with %d locks:\n%s", tt, s.State, s.SplitLocks, text)
 		}

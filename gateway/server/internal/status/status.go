@@ -1,5 +1,5 @@
 // Package status gathers the status of the whole cluster from the nodes and from Consul, and serves it at /cluster, at /
-// and in a gateway's metrics. Package health judges the facts that it gathers, and does no I/O.
+// and in a gateway's metrics. Package diagnosis judges the facts that it gathers, and does no I/O.
 //
 // Start reading at overview.status. The other files each add one finding: endless and split locks, the last backup,
 // expiring certificates, the progress of a rebalance, requests that fail before they reach a node, and what leaves a

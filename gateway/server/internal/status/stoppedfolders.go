@@ -5,11 +5,11 @@ import (
 	"net/http"
 	"slices"
 
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 // stoppedFoldersTodo returns the status entries for stopped folders. It names only those that the client of r may read.
-func (o *overview) stoppedFoldersTodo(r *http.Request, stopped []health.StoppedFolder) (todo []health.Todo) {
+func (o *overview) stoppedFoldersTodo(r *http.Request, stopped []diagnosis.StoppedFolder) (todo []diagnosis.Todo) {
 	const stopClient = ". If a client runs wild, find it with ringkv top, and stop it"
 	if len(stopped) == 0 {
 		return nil
@@ -28,7 +28,7 @@ func (o *overview) stoppedFoldersTodo(r *http.Request, stopped []health.StoppedF
 		case slices.Contains(readable, s.Folder):
 			what = fmt.Sprintf("the folder %.200q takes no new keys", s.Folder)
 		}
-		entry := health.Todo{Trouble: what + ", since " + s.Cause, Do: s.Room + stopClient}
+		entry := diagnosis.Todo{Trouble: what + ", since " + s.Cause, Do: s.Room + stopClient}
 		if !slices.Contains(todo, entry) {
 			todo = append(todo, entry)
 		}

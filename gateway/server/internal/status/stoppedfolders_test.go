@@ -9,17 +9,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ringkv/gateway/auth/access"
-	"ringkv/gateway/auth/access/accesstest"
+	"ringkv/gateway/auth/consulacl"
+	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
-	"ringkv/gateway/monitor/health"
+	"ringkv/gateway/monitor/diagnosis"
 )
 
 func TestStatusNamesOnlyStoppedFoldersThatTheClientMayRead(t *testing.T) {
 	o := &overview{router: httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))}
-	o.router.Access = accesstest.Start(t, "none", accesstest.NewConsul(map[string]accesstest.Rules{
-		"app": {"app/": access.Read}, "all": {"": access.Read}}))
-	stopped := []health.StoppedFolder{{Folder: "app/"}, {Folder: "secret'\x1b/"}}
+	o.router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+		"app": {"app/": consulacl.Read}, "all": {"": consulacl.Read}}))
+	stopped := []diagnosis.StoppedFolder{{Folder: "app/"}, {Folder: "secret'\x1b/"}}
 	for token, want := range map[string]struct{ app, secret bool }{"all": {true, true}, "app": {app: true}, "": {}} {
 		got := fmt.Sprint(o.stoppedFoldersTodo(httptest.NewRequest("GET", "/cluster?token="+token, nil), stopped))
 		if strings.Contains(got, "app/") != want.app || strings.Contains(got, "secret") != want.secret {

@@ -1,6 +1,0 @@
-//go:build unix && !linux
-
-package process
-
-// isFrozen assumes that a SIGSTOP takes effect at once, since not every system has waitid.
-func isFrozen(int) bool { return true }
