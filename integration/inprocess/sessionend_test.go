@@ -127,3 +127,45 @@ func TestALockDelayOutlastsWritesAndDeletions(t *testing.T) {
 		}
 	})
 }
+
+// The nodes are cut off from Consul, so only the gateway can free the keys.
+func TestADestroyedSessionHoldsNoKeys(t *testing.T) {
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		client := c.ConsulClient(t, c.Address(t, "g1"))
+		next := lockedKey(t, client, "other", api.SessionEntry{})
+		for _, id := range c.Nodes() {
+			c.Cut(t, id, "consul")
+		}
+		for _, behavior := range []string{api.SessionBehaviorRelease, api.SessionBehaviorDelete} {
+			session := lockedKey(t, client, behavior, api.SessionEntry{Behavior: behavior, LockDelay: 2 * time.Second})
+			if _, err := client.Session().Destroy(strings.ToUpper(session), nil); err != nil {
+				t.Fatal(err)
+			}
+			pair, _, err := client.KV().Get(behavior, nil)
+			isReleased := pair != nil && pair.Session == "" && string(pair.Value) == "held"
+			if err != nil || isReleased != (behavior == api.SessionBehaviorRelease) || !isReleased && pair != nil {
+				t.Errorf("after the destroy with %s, the key is %+v, %v", behavior, pair, err)
+			}
+			for _, want := range []bool{false, true} {
+				if ok, _, err := client.KV().Acquire(&api.KVPair{Key: behavior, Session: next}, nil); ok != want || err != nil {
+					t.Errorf("with %s, the next acquisition is %v, %v, want %v", behavior, ok, err, want)
+				}
+				time.Sleep(2 * time.Second) // fake time
+			}
+		}
+	})
+}
+
+func TestADestroySucceedsWhileTheNodesHang(t *testing.T) {
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		client := c.ConsulClient(t, c.Address(t, "g1"))
+		session := lockedKey(t, client, "k", api.SessionEntry{})
+		for _, id := range c.Nodes()[1:] {
+			c.Hold(t, "g1", id)
+		}
+		began := time.Now()
+		if _, err := client.Session().Destroy(session, nil); err != nil || time.Since(began) > 1200*time.Millisecond {
+			t.Errorf("Destroy = %v after %v, want success after about a second", err, time.Since(began))
+		}
+	})
+}

@@ -3,6 +3,7 @@
 package processes
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -127,10 +128,40 @@ func TestTokensOpenKeys(t *testing.T) {
 	}
 	c.expectClosed(t, "n1")
 	t.Run("locks", func(t *testing.T) { kvtest.RunLockRights(t, c.Consul, c.Away(t, "g1")) })
+	t.Run("a destroy frees hidden keys", c.expectHiddenKeyFreed)
 	t.Run("who changed it", func(t *testing.T) { c.expectNamed(t, app) })
 	t.Run("who makes the load", func(t *testing.T) { c.expectTop(t, app) })
 	t.Run("changes by a plan", func(t *testing.T) { shell{T: t, c: c}.changeWithFewRights() })
 	c.expectProxyAdvice(t, app)
+}
+
+// expectHiddenKeyFreed checks that it takes only the right to a session to free its keys, as in Consul.
+func (c *Cluster) expectHiddenKeyFreed(t *testing.T) {
+	root, err := api.NewClient(&api.Config{Address: c.Away(t, "g1"), Token: consultest.Root})
+	if err != nil {
+		t.Fatal(err)
+	}
+	session, _, err := root.Session().CreateNoChecks(nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ok, _, err := root.KV().Acquire(&api.KVPair{Key: "hidden/lock", Session: session}, nil); !ok {
+		t.Fatalf("the lock is refused: %v", err)
+	}
+	for _, row := range []struct{ rules, holder string }{
+		{`key_prefix "" { policy = "write" }`, session},
+		{`session_prefix "" { policy = "write" }`, ""},
+	} {
+		var response json.RawMessage
+		_, err := root.Raw().Write("/v1/session/destroy/"+session, nil, &response,
+			&api.WriteOptions{Token: c.Consul.Grant(row.rules).SecretID})
+		if (err == nil) != (row.holder == "") || err == nil && string(response) != "true" {
+			t.Errorf("the destroy with %s = %s, %v", row.rules, response, err)
+		}
+		if pair, _, err := root.KV().Get("hidden/lock", nil); pair == nil || pair.Session != row.holder {
+			t.Errorf("after the destroy with %s, the key is %+v, %v, want the holder %q", row.rules, pair, err, row.holder)
+		}
+	}
 }
 
 // expectNamed changes a key in each way that a gateway offers. The log names the token, also once that

@@ -82,7 +82,7 @@ var lockBugs = []testedBug{
 	{bug{"session ended by the list alone", "node/repair/unlock.go",
 		"alive || err != nil {", "alive && err != nil {"},
 		"./node/repair -run TestTheListAlone"},
-	{bug{"next holder's lock freed by a node", "node/repair/unlock.go",
+	{bug{"next holder's lock freed by a node", "gateway/core/lockholders/free.go",
 		"if !strings.EqualFold(held.Holder(), session) {", "if false {"},
 		"./node/repair -run TestALockThatChangesHands"},
 	{bug{"next holder's lock freed by a contender", "gateway/handlers/consulkv/locks.go",

@@ -7,8 +7,8 @@
 //	second attempt   writes, whatever it finds. A new holder was alive after the write began
 //
 // If Consul can't say, the write fails without effect, as Consul's own would. Only a release goes on, since it leaves no
-// holder. The package authorizes nothing, and doesn't free the keys that nobody writes: see repair.Unlock. Start reading
-// at Checker.Write.
+// holder. The package also frees the keys of a session that a client destroys through a gateway: see releaser.go. It
+// authorizes nothing, and doesn't notice that other sessions end: see repair.Unlock. Start reading at Checker.Write.
 package lockholders
 
 import (

@@ -62,6 +62,8 @@ type Proxy struct {
 
 	own   *consul.Client // see LookUpWith; may be nil
 	nodes nodesByAddress
+
+	freeKeys func(ctx context.Context, session string) // see FreeKeysWith; may be nil
 }
 
 // New returns a proxy to an agent. Bodies of requests may have up to maxBody bytes.
@@ -163,7 +165,13 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if slices.Contains(lastingPaths, r.URL.Path) {
 			reqtrace.MarkLasting(r.Context())
 		}
-		reverse.Transport = roundTrip(func(out *http.Request) (*http.Response, error) { return p.forwardShort(r, out) })
+		reverse.Transport = roundTrip(func(out *http.Request) (*http.Response, error) {
+			resp, err := p.forwardShort(r, out)
+			if err != nil {
+				return nil, err
+			}
+			return p.finishDestroy(r, resp)
+		})
 		reverse.ServeHTTP(w, r)
 		return
 	}

@@ -48,7 +48,10 @@ func (c *client) changeSession(r row) {
 	if _, err := sessions.Destroy(c.ids[name], nil); err != nil {
 		c.t.Fatalf("%s: %v", r.line, err)
 	}
-	// In ringkv, the keys of a session are freed a moment after its end.
+	if c.sessions == c.addr {
+		return
+	}
+	// In ringkv, the keys of a session that ends at a Consul agent are freed a moment later.
 	kv := c.api(c.addr).KV()
 	consultest.Await(c.t, "no key is held by "+name, func() bool {
 		pairs, _, err := kv.List(c.prefix, nil)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"ringkv/gateway/monitor/diagnosis"
-	"ringkv/hashring"
 	"ringkv/hashring/base/cached"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
@@ -75,7 +74,7 @@ func (p *Rebalance) timeLeft(shares map[string]moveShare) time.Duration {
 func toMembers(nodes []placement.RingNode) []placement.Member {
 	all := make([]placement.Member, len(nodes))
 	for i, n := range nodes {
-		all[i] = placement.Member{Member: hashring.Member{ID: n.ID}, Disk: n.Disk, Addr: n.Addr}
+		all[i] = n.Member()
 	}
 	return all
 }
