@@ -8,7 +8,8 @@
 // nodes' times are carried forward by the monotonic clock, so a jump of the system clock is corrected
 // from its first moment on.
 //
-// This is no replacement for NTP: smaller differences stay. Start reading at Clock.Now.
+// Smaller differences aren't reported, but the timestamps of writes are corrected for them, too: see
+// Clock.Corrected. This is no replacement for NTP. Start reading at Clock.Now.
 package clusterclock
 
 import (
@@ -89,6 +90,31 @@ func (c *Clock) Now() time.Time {
 		return now.Add(-offset)
 	}
 	return now
+}
+
+// Corrected is Now, less any smaller offset from the nodes' median that the last comparison has proven. Writes get their
+// timestamps from it, so that their order doesn't depend on who has made them. It may step back at each comparison, so
+// a replica goes by Now.
+func (c *Clock) Corrected() time.Time {
+	now := c.opt.System()
+	return now.Add(-c.correctionAt(now))
+}
+
+// correctionAt returns how far the system clock is ahead of Corrected.
+func (c *Clock) correctionAt(system time.Time) time.Duration {
+	r := c.reference.Load()
+	if r == nil {
+		return 0
+	}
+	floor := r.floor
+	if c.opt.Self == "" { // the median is that of the nodes alone, so that it is the same for all gateways
+		floor = r.upper
+	}
+	own := system.UnixNano() - int64(time.Since(r.at))
+	if offset := time.Duration(own - min(max(own, floor), r.ceiling)); offset.Abs() <= c.opt.MaxSkew {
+		return offset
+	}
+	return c.offsetAt(system)
 }
 
 // Offset returns how far the system clock is ahead of Now.

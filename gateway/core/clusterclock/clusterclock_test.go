@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -57,7 +58,7 @@ func (f *fleet) run(t *testing.T, skews map[string]time.Duration, test func(t *t
 		for _, id := range []string{"a", "b", "c", "g"} {
 			skew := new(atomic.Int64)
 			skew.Store(int64(skews[id]))
-			f.skews[id], f.clocks[id] = skew, New(Options{Name: id, Self: id, Peers: f,
+			f.skews[id], f.clocks[id] = skew, New(Options{Name: id, Self: strings.TrimPrefix(id, "g"), Peers: f,
 				View:   func() *placement.View { return view },
 				System: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }})
 		}
@@ -136,6 +137,62 @@ func TestAnAllowedSkewStaysButShortensNoTTL(t *testing.T) {
 		f.wantTimes(t, skews)
 		if got := time.Until(f.clocks["g"].Latest()); got.Abs() > time.Millisecond {
 			t.Errorf("a ttl at g counts from %v ahead, want the time of b and c", got)
+		}
+	})
+}
+
+func TestWritesGoByTheMedianOfTheNodes(t *testing.T) {
+	const second = time.Second
+	for name, row := range map[string]struct {
+		skews map[string]time.Duration
+		want  time.Duration // by how much every program's Corrected is ahead
+	}{
+		"a gateway is ahead":     {map[string]time.Duration{"g": 2 * second}, 0},
+		"a gateway is behind":    {map[string]time.Duration{"g": -2 * second}, 0},
+		"a node is behind, too":  {map[string]time.Duration{"g": -2 * second, "a": -3 * second}, 0},
+		"a node is far behind":   {map[string]time.Duration{"g": -2 * second, "a": -day}, 0},
+		"a gateway is far ahead": {map[string]time.Duration{"g": day}, 0},
+		"all nodes differ":       {map[string]time.Duration{"a": -second, "b": second, "c": 2 * second}, second},
+	} {
+		f := &fleet{delay: 2 * time.Millisecond}
+		f.run(t, row.skews, func(t *testing.T) {
+			time.Sleep(time.Minute) // fake time
+			for id, c := range f.clocks {
+				if got := time.Until(c.Corrected()); (got - row.want).Abs() > f.delay+time.Millisecond {
+					t.Errorf("%s: the writes of %s are %v ahead, want %v", name, id, got, row.want)
+				}
+			}
+		})
+	}
+}
+
+func TestARightClockIsNotCorrected(t *testing.T) {
+	for _, delay := range []time.Duration{0, 300 * time.Millisecond} {
+		f := &fleet{delay: delay}
+		f.run(t, nil, func(t *testing.T) {
+			time.Sleep(time.Minute + 123) // fake time, and no whole step of a version
+			f.clocks["g"].compare(t.Context())
+			for id, c := range f.clocks {
+				if got := time.Until(c.Corrected()); got != 0 {
+					t.Errorf("with a delay of %v, the writes of %s are %v ahead", delay, id, got)
+				}
+			}
+		})
+	}
+}
+
+func TestWritesFollowASmallStepOfAllClocks(t *testing.T) {
+	f := new(fleet)
+	f.run(t, nil, func(t *testing.T) {
+		time.Sleep(lookEvery / 2) // fake time
+		for _, skew := range f.skews {
+			skew.Store(int64(time.Second))
+		}
+		time.Sleep(lookEvery)
+		for id, c := range f.clocks {
+			if got := time.Until(c.Corrected()); got != time.Second {
+				t.Errorf("the writes of %s are %v ahead, want a second", id, got)
+			}
 		}
 	})
 }

@@ -21,6 +21,11 @@ const (
 	stragglerWait = 100 * time.Millisecond
 	// keepFor is how long the times of several nodes count for more than a newer one of a single node.
 	keepFor = time.Minute
+	// minStep is the smallest step of the system clock that brings the next comparison forward. All clocks may have been
+	// set together, and until then Corrected would keep the old time.
+	minStep = 10 * time.Millisecond
+	// resolution exceeds the amount by which a node rounds its time down.
+	resolution = time.Microsecond
 )
 
 // A reference is what the nodes' clocks showed at one moment, in Unix nanoseconds.
@@ -50,15 +55,19 @@ func newReference(at time.Time, earliest, latest []int64) *reference {
 func (c *Clock) Run(ctx context.Context) error {
 	defer close(c.ended)
 	var due time.Time
+	var correction time.Duration // after the last comparison
 	wasOff := false
 	poll.Every(ctx, lookEvery, c.wake, func(ctx context.Context) {
 		defer c.wakeWaiting()
-		if c.isChecked() && !wasOff && c.disagreement(c.opt.System()) == 0 && time.Now().Before(due) {
+		system := c.opt.System()
+		isSteady := c.disagreement(system) == 0 && (c.correctionAt(system)-correction).Abs() < minStep
+		if c.isChecked() && !wasOff && isSteady && time.Now().Before(due) {
 			return
 		}
 		due = time.Now().Add(time.Duration((0.5 + c.opt.Random()) * float64(compareEvery)))
 		if c.compare(ctx) {
 			c.confirm()
+			correction = c.correctionAt(c.opt.System())
 		}
 		offset := c.disagreement(c.opt.System())
 		if offset != 0 && !wasOff {
@@ -122,7 +131,7 @@ func (c *Clock) compare(ctx context.Context) bool {
 				timeout.Reset(stragglerWait + time.Since(began))
 			}
 			told := reply.Response.Version.Moment().UnixNano()
-			earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told)
+			earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told+int64(resolution))
 			last = reply.Node
 		case <-timeout.C:
 			waiting = 0
