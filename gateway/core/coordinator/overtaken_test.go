@@ -81,3 +81,39 @@ func TestWriteOvertakenByABallotDoesNotWaitForANodeThatIsDown(t *testing.T) {
 		})
 	}
 }
+
+// Only a gets x in time. When x reaches b and c, they have had more writes than they remember, so they can't say whether
+// they once held x. A write that has read the key first needs no such proof: it counts as just before the newer ones.
+func TestAWriteThatManyOthersOvertakeHasAKnownOutcome(t *testing.T) {
+	for _, withBallot := range []bool{false, true} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			rival := c.coordinator(9, 0, coordinator.Options{})
+			co := c.intercepted(2, coordinator.Options{}, func(m message) {
+				if m.Op == wire.OpWrite && m.node != "a" {
+					c.deliverAfter(500*time.Millisecond, m)
+				} else {
+					c.deliver(m)
+				}
+			})
+			var rivals sync.WaitGroup
+			rivals.Go(func() {
+				time.Sleep(20 * time.Millisecond) // fake time
+				for i := range 40 {
+					if _, err := rival.Replace(t.Context(), valued("k", "y"), never); err != nil {
+						t.Error(err)
+					}
+					if withBallot && i == 20 { // b and c then reject x, and its gateway has to trace it
+						if _, err := overwrite(t.Context(), rival, 0); err != nil {
+							t.Error(err)
+						}
+					}
+				}
+			})
+			if _, err := co.Replace(t.Context(), valued("k", "x"), never); err != nil {
+				t.Errorf("withBallot=%v: %v", withBallot, err)
+			}
+			rivals.Wait()
+			wantValue(t, rival, "k", "y")
+		})
+	}
+}

@@ -16,7 +16,8 @@ import (
 
 // Put stores rec under a new version, and returns that version once a write quorum holds the record durably. The
 // caller must not modify rec.Value afterwards. Errors are *Error. Unless Error.NoEffect is set, a failed write may
-// have taken effect, or may take effect later. Put ignores the key's current record, and would drop a lock. So
+// have taken effect, or may take effect later. Put ignores the key's current record, and would drop a lock. Its
+// outcome may also be unknown if many writes of the key overtake it, since replicas remember only a few versions. So
 // it is only for ringkv's own keys: clients' writes use Replace.
 func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Version, error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)
