@@ -87,10 +87,12 @@ func (r *run) needsSurvey(b *batch, chunk *effect) bool {
 		return true
 	case r.at.Cluster == "":
 		return r.Replace != nil || r.at.Keys+r.expiringKeys > 0 || chunk.lossCount > 0
-	case r.MaxDelete < 100 && b.listing.looksWiped() && b.listing.hasLastingKey():
+	case r.MaxDelete >= 100: // no loss could stop the mirror
+		return false
+	case b.listing.looksWiped() && b.listing.hasLastingKey():
 		return true // then keys with a TTL and young ones count, too
 	}
-	return r.at.DeletionRefused || r.Replace == nil && r.MaxDelete < 100 && chunk.old.lost > 0 && r.losesNotably(chunk)
+	return r.at.DeletionRefused || r.Replace == nil && chunk.old.lost > 0 && r.losesNotably(chunk)
 }
 
 func (r *run) losesNotably(chunk *effect) bool {

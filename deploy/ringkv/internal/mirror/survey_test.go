@@ -17,3 +17,13 @@ func TestAFewDeletionsDuringTheFirstCopyCauseNoSurvey(t *testing.T) {
 		}
 	}
 }
+
+func TestAStoppedMirrorCountsNothingIfItMayDeleteAll(t *testing.T) {
+	for maxDelete, want := range map[int]bool{50: true, 100: false} {
+		r := &run{Options: Options{MaxDelete: maxDelete}}
+		r.at = checkpoint.Checkpoint{Cluster: "source", Keys: 10_000, DeletionRefused: true, RefusedMaxDelete: 50}
+		if got := r.needsSurvey(new(batch), &effect{keys: 2000}); got != want {
+			t.Errorf("needsSurvey() = %v with -max-delete %d, want %v", got, maxDelete, want)
+		}
+	}
+}
