@@ -1,9 +1,11 @@
 package program
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/consul/api"
 
@@ -42,6 +44,38 @@ func TestNodesCountAsTheyWereLastSeen(t *testing.T) {
 		view = view.Next(doc, snap)
 		if got := nodesBehind(view, 12); !slices.Equal(got, step.want) {
 			t.Errorf("%s: behind are %v, want %v", step.name, got, step.want)
+		}
+	}
+}
+
+func TestTheGateWaitsForTheLastReleaseToComeBack(t *testing.T) {
+	runs, isDown, outage := []Laggard{{"gateway g", true}}, []Laggard{{"node c", false}}, errors.New("no Consul")
+	type look struct {
+		after  time.Duration
+		behind []Laggard
+		err    error
+		opens  bool
+	}
+	for name, c := range map[string]struct {
+		isFounder bool
+		looks     []look
+	}{
+		"an upgrade": {false, []look{{0, runs, nil, false}, {gateDelay - 1, nil, nil, false}, {1, nil, nil, true}}},
+		"a restart":  {false, []look{{0, nil, nil, false}, {gateDelay, nil, nil, true}}},
+		"a node is down": {false, []look{{gateDelay, isDown, nil, false}, {gateDelay, isDown, nil, false},
+			{1, nil, nil, false}}},
+		"an outage":     {false, []look{{gateDelay, nil, outage, false}, {1, nil, nil, false}, {gateDelay, nil, nil, true}}},
+		"a new cluster": {true, []look{{0, isDown, nil, false}, {0, nil, outage, false}, {0, nil, nil, true}}},
+		"a new cluster with an old gateway": {true, []look{{0, runs, nil, false}, {1, nil, nil, false},
+			{gateDelay, nil, nil, true}}},
+	} {
+		now := time.Now()
+		w := gateWatch{lastDoubt: now}
+		for i, l := range c.looks {
+			now = now.Add(l.after)
+			if got := w.mayOpen(now, l.behind, l.err, c.isFounder); got != l.opens {
+				t.Errorf("%s: at look %d, mayOpen = %t", name, i, got)
+			}
 		}
 	}
 }

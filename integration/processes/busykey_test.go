@@ -59,7 +59,7 @@ func TestABusyKeyAndTheWayBack(t *testing.T) {
 	t.Parallel()
 	old, today := buildReleased(t), program("")
 	command(t, "cp", filepath.Join(old, "kvnode"), filepath.Join(old, "kvnode-faults"))
-	c := NewCluster(t, Options{Gateways: 2, NodeProgram: "kvnode-faults",
+	c := NewCluster(t, Options{Gateways: 2, NodeProgram: "kvnode-faults", KeepsWayBack: true,
 		NodeArgs: []string{"-history-size", fmt.Sprint(tightHistory)},
 		NodeEnv:  []string{fmt.Sprint("RINGKV_FAULT_SEGMENT_BYTES=", tightHistory/8)}})
 	c.lasting = c.holdLocks(t)

@@ -49,6 +49,8 @@ type Options struct {
 	NewerConsul bool
 	// Static gives all programs the addresses of the nodes in -nodes. The cluster has no Consul.
 	Static bool
+	// KeepsWayBack keeps the upgrade from becoming final, so that programs of the last release can replace today's.
+	KeepsWayBack bool
 	// Grouped runs each program under a group id of its own, by which firewall rules tell it apart.
 	Grouped bool
 	// Advertise returns the address at which others reach a node that listens at addr; nil means addr.
@@ -92,6 +94,9 @@ func NewCluster(t testing.TB, o Options) *Cluster {
 		addrs: map[string]string{}, running: map[string]*subprocess.Process{},
 	}
 	t.Cleanup(c.discard)
+	if o.KeepsWayBack {
+		c.registerOldGateway(t)
+	}
 	if o.Static {
 		ports, err := subprocess.FreePorts(o.Nodes)
 		if err != nil {

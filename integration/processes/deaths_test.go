@@ -74,7 +74,7 @@ func TestAnAutoscalingGroupReplacesAllMachines(t *testing.T) {
 // upgradeDuringAJoin replaces all programs while a node takes over its slots, and goes back while another one does.
 func upgradeDuringAJoin(t *testing.T) {
 	old, today := buildReleased(t), program("")
-	c := NewCluster(t, Options{Gateways: 2, Programs: old})
+	c := NewCluster(t, Options{Gateways: 2, Programs: old, KeepsWayBack: true})
 	c.lasting = c.holdLocks(t)
 	c.storeBallast(t)
 	undo := c.storeAndDelete(t)

@@ -97,7 +97,7 @@ func newEraseTest(t *testing.T) *eraseTest {
 		t.Fatal(err)
 	}
 	// With four nodes, a transaction's decision can lie on one that doesn't have the key.
-	c := newGuarded(t, "auto", Options{Nodes: 4,
+	c := newGuarded(t, "auto", Options{Nodes: 4, KeepsWayBack: true,
 		GatewayEnv: []string{"RINGKV_TLS_CERT_FILE=" + certFile, "RINGKV_TLS_KEY_FILE=" + keyFile}})
 	c.token = consultest.Root
 	return &eraseTest{Cluster: c, certFile: certFile}

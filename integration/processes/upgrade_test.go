@@ -29,9 +29,8 @@ const (
 	releaseSource = "testdata/" + lastRelease + ".tar.gz"
 )
 
-// TestUpgrade replaces the programs of the last release by today's, one by one, and goes back.
-// Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same
-// moment.
+// TestUpgrade replaces the programs of the last release by today's, one by one. While one of them remains, it goes
+// back. Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same moment.
 func TestUpgrade(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -114,16 +113,18 @@ func upgradeWithACLs(t *testing.T) {
 	handOver := func(t *testing.T, _ string) { locks.handOver(t, c) }
 	c.runSteps(t, []upgradeStep{
 		{"nodes", today, c.replaceNodes},
-		{"then gateways", today, c.replaceGateways},
+		{"then a gateway", today, c.replaceFirstGateway},
 		{"a session of the old version ends", "", handOver},
 		{"nodes back", old, c.replaceNodes},
-		{"then gateways back", old, c.replaceGateways},
+		{"then the gateway back", old, c.replaceFirstGateway},
 		{"a session of the new version ends", "", handOver},
 		{"a new node joins", today, c.join},
-		{"gateways", today, c.replaceGateways},
+		{"a gateway", today, c.replaceFirstGateway},
 		{"then nodes", today, c.replaceNodesInARace},
 		{"an old node joins", old, c.join},
 		{"only nodes back", old, c.replaceNodesInARace},
+		{"all programs", today, c.finishUpgrade},
+		{"old programs are rejected", old, c.rejectOldPrograms},
 	}, c.historyCheck(t), isClosed, readAsMachine)
 }
 
@@ -144,7 +145,7 @@ func upgradeOnFullDisks(t *testing.T) {
 	}
 	c.runSteps(t, []upgradeStep{
 		{"nodes", today, c.replaceNodes},
-		{"then gateways", today, c.replaceGateways},
+		{"then a gateway", today, c.replaceFirstGateway},
 		{"nodes back on full disks", old, func(t *testing.T, programs string) {
 			for id, dir := range mounts {
 				fill(t, dir)
@@ -158,7 +159,7 @@ func upgradeOnFullDisks(t *testing.T) {
 			}
 			c.awaitState(t, diagnosis.Well)
 		}},
-		{"then gateways back", old, c.replaceGateways},
+		{"then the gateway back", old, c.replaceFirstGateway},
 	})
 }
 
@@ -173,9 +174,13 @@ func upgradeWithoutConsul(t *testing.T) {
 	})
 	c.runSteps(t, []upgradeStep{
 		{"nodes", today, c.replaceNodes},
-		{"then gateways", today, c.replaceGateways},
+		{"then a gateway", today, c.replaceFirstGateway},
+		{"no requests", "", c.idleBesideAnOldGateway},
 		{"nodes back", old, c.replaceNodes},
-		{"then gateways back", old, c.replaceGateways},
+		{"then the gateway back", old, c.replaceFirstGateway},
+		{"all programs", today, c.finishUpgrade},
+		{"old programs are rejected", old, c.rejectOldPrograms},
+		{"a node restarts alone", "", c.restartAlone},
 	})
 }
 
@@ -283,16 +288,23 @@ func (c *Cluster) join(t *testing.T, programs string) {
 // replaceGateways does the same with gateways. Clients use the others meanwhile.
 func (c *Cluster) replaceGateways(t *testing.T, programs string) {
 	for _, name := range c.Gateways() {
-		others := slices.DeleteFunc(c.Gateways(), func(g string) bool { return g == name })
-		t.Run(name, func(t *testing.T) {
-			l := c.startUpgradeLoad(t, load.Changing, others...)
-			l.Fault("replace %s", name)
-			c.replace(t, name, programs)
-			c.WaitWhole(t)
-			l.Continue(t, load.Rate)
-			l.Judge(t, load.Promise{Linear: true, OnlyRaces: true})
-		})
+		t.Run(name, func(t *testing.T) { c.replaceGateway(t, name, programs) })
 	}
+}
+
+// replaceFirstGateway leaves the other gateway as it is, which keeps the way back open.
+func (c *Cluster) replaceFirstGateway(t *testing.T, programs string) {
+	c.replaceGateway(t, "g1", programs)
+}
+
+func (c *Cluster) replaceGateway(t *testing.T, name, programs string) {
+	others := slices.DeleteFunc(c.Gateways(), func(g string) bool { return g == name })
+	l := c.startUpgradeLoad(t, load.Changing, others...)
+	l.Fault("replace %s", name)
+	c.replace(t, name, programs)
+	c.WaitWhole(t)
+	l.Continue(t, load.Rate)
+	l.Judge(t, load.Promise{Linear: true, OnlyRaces: true})
 }
 
 // replace restarts a node or gateway with the program that has its name in another directory.
@@ -300,7 +312,14 @@ func (c *Cluster) replace(t *testing.T, name, programs string) {
 	t.Helper()
 	c.signal(t, name, cmp.Or(c.end, syscall.SIGTERM))
 	c.AwaitExit(t, name)
+	c.usePrograms(name, programs)
+	c.Start(t, name)
+}
+
+// usePrograms sets the directory from which a node or gateway is started next.
+func (c *Cluster) usePrograms(name, programs string) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	command := c.programs[name]
 	path := &command.Path
 	if c.options.ControlGroups[name] != "" { // a shell enters the group, and then runs the program
@@ -308,6 +327,4 @@ func (c *Cluster) replace(t *testing.T, name, programs string) {
 	}
 	*path = filepath.Join(programs, filepath.Base(*path))
 	c.programs[name] = command
-	c.mu.Unlock()
-	c.Start(t, name)
 }

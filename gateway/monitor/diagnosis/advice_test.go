@@ -179,6 +179,15 @@ func TestRefusalsOfTheGatewayItselfCountForAllSlots(t *testing.T) {
 	}
 }
 
+func TestANodeOfTheLastReleaseIsToBeUpgraded(t *testing.T) {
+	f := factsOf(t, 3)
+	f.Refusals = map[string]string{"a": wire.LastReleaseNode}
+	want := []Todo{{"a runs 0.12, and is rejected since this cluster's upgrade is final", "upgrade the node"}}
+	if got := Judge(f).Todo; !slices.Equal(got, want) {
+		t.Errorf("Todo = %q, want %q", got, want)
+	}
+}
+
 func TestProgramsThatAreTooOldShareOneTodo(t *testing.T) {
 	f := factsOf(t, 3)
 	f.TooOld, f.Refusals = []string{"node b", "gateway g"}, map[string]string{"a": wire.TooOldNode, "b": wire.TooOldNode}

@@ -34,7 +34,8 @@ const (
 	kindResponse                 // the answer: id, body
 	kindPing                     // to be answered by a pong at once
 	kindPong
-	kindLeaving // from a node that shuts down: send nothing new, close once all is answered
+	kindLeaving  // from a node that shuts down: send nothing new, close once all is answered
+	kindGateOpen // from a node, in version 12: the upgrade is final. The rest is the ID of its cluster
 )
 
 var (

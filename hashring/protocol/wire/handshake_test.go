@@ -77,13 +77,13 @@ func TestHandshakeOverRawHTTP(t *testing.T) {
 		want          string
 	}{
 		"good":        {"", "", 101, "11"},
-		"later range": {headerVersions, "1-12", 101, "11"},
+		"later range": {headerVersions, "1-13", 101, "12"},
 		"last range":  {headerVersions, "3-11", 101, "11"},
 		"too old":     {headerVersions, "3-10", 426, "a release before 0.12 runs on the caller: " + UpgradePaths},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
-		"version too new": {headerVersions, "12-13", 426,
-			"this node speaks versions 11-11 of the protocol, and the caller speaks 12-13"},
+		"version too new": {headerVersions, "13-14", 426,
+			"this node speaks versions 11-12 of the protocol, and the caller speaks 13-14"},
 		"version turned":  {headerVersions, "3-1", 426, "the caller speaks 3-1"},
 		"no version":      {headerVersions, "", 426, "the caller speaks none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},

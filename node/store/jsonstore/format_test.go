@@ -107,7 +107,7 @@ func TestALockEndsASegmentOfFormat4(t *testing.T) {
 				continue
 			}
 			locked++
-			if s.active.format != jsonl.Format {
+			if s.active.format != jsonl.LastReleaseFormat {
 				t.Fatalf("%s: the store has a lock, and ends with a segment of format %d", why, s.active.format)
 			}
 		}
@@ -135,6 +135,38 @@ func TestAFullDiskRejectsALockAfterFormat4(t *testing.T) {
 	d.Before(nil)
 	if err := s.Apply(lockBatch()); err != nil || len(format5Files(t, d)) != 1 {
 		t.Fatalf("Apply = %v, and %q are of format 5", err, format5Files(t, d))
+	}
+}
+
+func TestOnlyAnUpgradeWritesTheNewestFormat(t *testing.T) {
+	d, o, _ := loadFormat4(t, "converted")
+	filesOfNewest := func() (n int) {
+		for _, name := range d.Names() {
+			if bytes.HasPrefix(d.Bytes(name), fmt.Appendf(nil, `{"ringkv":"segment","format":%d,`, jsonl.Format)) {
+				n++
+			}
+		}
+		return n
+	}
+	s := mustOpen(t, d, o)
+	overwrite := func() {
+		for range 40 {
+			if err := errors.Join(s.Apply(lockBatch()), s.Compact(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	overwrite()
+	if s.HasNewestFormat() || filesOfNewest() > 0 {
+		t.Fatalf("before the upgrade, HasNewestFormat = %t, with %d such files", s.HasNewestFormat(), filesOfNewest())
+	}
+	if err := errors.Join(s.UpgradeFormat(t.Context()), s.UpgradeFormat(t.Context())); err != nil || filesOfNewest() != 1 {
+		t.Fatalf("UpgradeFormat = %v, and leaves %d files of the newest format", err, filesOfNewest())
+	}
+	s = mustOpen(t, d.PowerCut(faulty.KeepNone, rand.New(rand.NewPCG(1, 1))), o)
+	overwrite()
+	if !s.HasNewestFormat() || s.active.format != jsonl.Format {
+		t.Errorf("after a power cut, HasNewestFormat = %t, and the last segment has format %d", s.HasNewestFormat(), s.active.format)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package jsonl is the codec of segment files: JSON Lines with checksums, and their crash recovery.
 //
-//	{"ringkv":"segment","format":5,…,"crc":"…"}                                        Header
+//	{"ringkv":"segment","format":6,…,"crc":"…"}                                        Header
 //	{"key":"a","version":"…","batch":[812,3,64],"head_crc":"…","value":"v","crc":"…"}  Line
 //	{"sealed":true,"lines":281034,"max_version":"…","crc":"…"}                         Seal
 //

@@ -9,7 +9,7 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// appendLock appends the member that LocksFormat adds to a line, unless the record has no lock.
+// appendLock appends the member that locksFormat adds to a line, unless the record has no lock.
 // Only index is always there.
 //
 //	"lock":{"index":2,"session":"…","delete":true,"delay_ms":15000,"until_ms":1798275500000,"pending":"…"}
