@@ -26,10 +26,11 @@ import (
 // So 9 must be above all that A has forgotten. That is no later than clocks may differ, which is
 // why nothing is repaired right after a start.
 type damage struct {
-	r     *replica.Replica
-	began time.Time
-	clean int                       // Stats().Damaged when a round last left nothing to repair
-	above map[string]record.Version // by key: the version that rejected its last ballot
+	r            *replica.Replica
+	voidRewrites func(key string, versions ...record.Version) // see Options; may be nil
+	began        time.Time
+	clean        int                       // Stats().Damaged when a round last left nothing to repair
+	above        map[string]record.Version // by key: the version that rejected its last ballot
 }
 
 func (d *damage) round(ctx context.Context) error {
@@ -114,10 +115,20 @@ func (d *damage) restore(ctx context.Context, slot int, set *placement.ReplicaSe
 	}
 	delete(d.above, key)
 	d.r.Options().Metrics.Repaired("damage", 1)
+	accepted := 1 // by this node
 	for _, other := range others {
 		req := &wire.Request{Op: wire.OpAccept, ReplicaSet: set, Key: key, Record: rec, Base: above,
 			Parent: lineage.ParentOf(newest)}
-		_, _ = d.r.Ask(ctx, other, req) // anti-entropy catches up a replica that misses it
+		if _, err := d.r.Ask(ctx, other, req); err == nil { // anti-entropy catches up a replica that misses it
+			accepted++
+		}
+	}
+	if accepted <= len(set.Nodes)/2 && d.voidRewrites != nil {
+		missed := []record.Version{ballot}
+		if newest.Collided() {
+			missed = append(missed, rec.Origin)
+		}
+		d.voidRewrites(key, missed...)
 	}
 	return nil
 }

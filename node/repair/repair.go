@@ -45,6 +45,9 @@ type Options struct {
 	Changed <-chan struct{}
 	// Nodes tells whether other nodes still backfill. If nil, a slot that has moved away isn't kept for that.
 	Nodes ProgressAsker
+	// VoidRewrites is coordinator.Coordinator.VoidRewrites, for the repair of a damaged record that has missed its quorum.
+	// It may be nil.
+	VoidRewrites func(key string, versions ...record.Version)
 }
 
 // A ProgressAsker asks a node how far it has come with the placement. *nodeclient.Client implements it.
@@ -80,7 +83,7 @@ func Run(ctx context.Context, r *replica.Replica, opt Options) error {
 		}
 	}
 	compared := &comparison{r: r, opt: opt, pairs: map[pair]difference{}}
-	damaged := &damage{r: r, began: time.Now(), above: map[string]record.Version{}}
+	damaged := &damage{r: r, voidRewrites: opt.VoidRewrites, began: time.Now(), above: map[string]record.Version{}}
 	var g errgroup.Group
 	g.Go(loop(soon, nil, "some slots that moved away could not be freed",
 		func(ctx context.Context) error { return drop(ctx, r, opt.Nodes) }))

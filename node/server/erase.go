@@ -9,6 +9,9 @@ import (
 
 // erase lets the store erase the old values of a key, and reports whether a rebalance may bring one back.
 func (n *node) erase(ctx context.Context, request *erasure.Request) (erasure.Report, error) {
+	if err := n.replica.BeginErasure(ctx, request.Key, request.UpTo); err != nil {
+		return erasure.Report{}, err
+	}
 	return eraseBesideRebalance(n.progress, func() (erasure.Report, error) { return n.storage.eraseKey(ctx, request) })
 }
 

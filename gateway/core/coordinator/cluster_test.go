@@ -112,7 +112,7 @@ func newCluster(t *testing.T, seed uint64, replicas int, ids ...string) *cluster
 // add makes a node, which is down.
 func (c *cluster) add(id string) {
 	c.ids = append(c.ids, id)
-	c.nodes[id] = &testNode{id: id, store: jsonstore.InMemory(jsonstore.Options{Manual: true}),
+	c.nodes[id] = &testNode{id: id, store: jsonstore.InMemory(jsonstore.Options{Manual: true, History: time.Hour, HistoryBytes: 1 << 30}),
 		clock: new(testClock), wake: make(chan struct{}, 1), down: true, got: map[wire.Op]int{}}
 }
 
@@ -213,6 +213,7 @@ func (c *cluster) newCoordinator(view func() *placement.View, peers coordinator.
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	c.t.Cleanup(co.Close)
 	return co
 }
 

@@ -17,7 +17,7 @@ func (r *transactionRun) mayAnswerEarly(newBytes int) bool {
 		!r.members[0].leadingBallot.Moment().After(r.c.clock.Now())
 }
 
-// finishing owns the goroutines of transactions that have been answered.
+// finishing owns the goroutines that go on after a response: those of transactions, and of VoidRewrites.
 type finishing struct {
 	mu     sync.Mutex
 	closed bool
@@ -35,8 +35,10 @@ func (f *finishing) run(rest func()) {
 	f.mu.Unlock()
 }
 
-// Close waits until all transactions that have been answered have stored their values, or run out of time.
+// Close waits until all transactions that have been answered have stored their values, or run out of time. Voids
+// in the background get one more try.
 func (c *Coordinator) Close() {
+	c.close()
 	c.finishing.mu.Lock()
 	c.finishing.closed = true
 	c.finishing.mu.Unlock()

@@ -23,9 +23,9 @@ const (
 
 // resolveOutcome finds out whether a write has taken effect, after some replicas have rejected it while others may hold
 // it. It first has a quorum store a version at or above the write's, after which the outcome can't change. It returns
-// committed, rejected or unknown.
+// committed, rejected or unknown, and begins to record a known outcome in the key's history.
 func (a *attempt) resolveOutcome() result {
-	o := a.o
+	o, sent := a.o, a.rec
 	defer o.allowToFinish()()
 	defer func(outer role) { o.role = outer }(o.role)
 	p := o.propose(inDoubt, nil)
@@ -64,8 +64,14 @@ func (a *attempt) resolveOutcome() result {
 	switch {
 	case outcome == lineage.Rejected:
 		o.maybeStored = o.maybeStored && a.op != wire.OpAccept
+		o.voidWrite(sent.Version, held.Version)
 		return rejected
 	case outcome == lineage.Committed && o.quorumSize >= a.acceptsNeeded():
+		// History repeats a rewrite at its Origin, unless it has an expiry.
+		isOnQuorum := held.Version == sent.Version || held.Known() == sent.Version && held.Expires == 0
+		if !isOnQuorum {
+			o.keepWrite(sent)
+		}
 		return committed
 	}
 	return unknown

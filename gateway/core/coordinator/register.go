@@ -45,6 +45,8 @@ type register struct {
 	// transaction.
 	ownIntent record.Version
 
+	amended *amendments // nil unless a record of the operation has missed its quorum
+
 	permitQueue     *limits.Queue // the admission queue whose permit the operation holds; nil if none
 	fullDisksFirst  bool          // ask replicas with full disks first: they may lack room for a repair or a ballot
 	deadlineRenewed bool          // renewUnderOverload has already extended the deadline
@@ -72,6 +74,13 @@ func (c *Coordinator) begin(ctx context.Context, key string) (*register, error) 
 // other writes. It extends the deadline of a large write. Without the extra time, many concurrent large writes
 // would end with unknown outcomes.
 const minWriteRate = 1 << 20
+
+// allowForValue extends the operation's deadline if it is to store a large value of so many bytes.
+func (o *register) allowForValue(size int) {
+	if size > record.LargeValue {
+		o.extendDeadline(o.began, o.c.timing.timeout+time.Duration(size)*time.Second/minWriteRate)
+	}
+}
 
 // refreshReplicaSet loads the key's replica set and the health of its replicas from the current placement. If the
 // operation's own set, or the set that a replica has reported, has a later epoch than the placement's, the latest set

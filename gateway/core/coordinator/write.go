@@ -19,12 +19,13 @@ import (
 // have taken effect, or may take effect later. Put ignores the key's current record, and would drop a lock. Its
 // outcome may also be unknown if many writes of the key overtake it, since replicas remember only a few versions. So
 // it is only for ringkv's own keys: clients' writes use Replace.
-func (c *Coordinator) Put(ctx context.Context, rec record.Record) (record.Version, error) {
+func (c *Coordinator) Put(ctx context.Context, rec record.Record) (_ record.Version, err error) {
 	o, err := c.admit(ctx, c.writes, rec.Key)
 	if err != nil {
 		return record.Version{}, err
 	}
 	defer o.releasePermit()
+	defer o.awaitAmendments(&err)
 	rec.Lock = nil
 	if err := o.refusePutIfStopped(&rec); err != nil {
 		return record.Version{}, err
@@ -162,9 +163,7 @@ type attempt struct {
 // newAttempt returns an attempt to store rec. It extends the operation's deadline if the value is large, or if the
 // coordinator is overloaded.
 func (o *register) newAttempt(op wire.Op, rec record.Record) *attempt {
-	if size := len(rec.Value); size > record.LargeValue {
-		o.extendDeadline(o.began, o.c.timing.timeout+time.Duration(size)*time.Second/minWriteRate)
-	}
+	o.allowForValue(len(rec.Value))
 	if op != wire.OpWriteBack {
 		o.renewUnderOverload()
 	}
@@ -187,12 +186,13 @@ func (a *attempt) run() result {
 			// Don't call resolveOutcome for a write of a transaction's decision. resolveOutcome runs a ballot, which
 			// could store a record in the decision key that says neither committed nor aborted.
 			return res
-		case res == rejected && !a.rewriteOnly && !a.noEffect() && !a.neverSeen():
-			if !a.retryCollision() {
-				return a.resolveOutcome()
-			}
-		default:
+		case res != rejected || a.rewriteOnly || a.noEffect():
 			return res
+		case a.neverSeen():
+			a.o.voidWrite(a.rec.Version, a.o.highestSeen)
+			return res
+		case !a.retryCollision():
+			return a.resolveOutcome()
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 // A Source answers history queries from a quorum of nodes.
 type Source interface {
 	// Changes returns one page of lines in order, and where the next page starts, nil after the last.
-	// The result has every acknowledged write, or Changes returns an error: asof.TooOld, or one of
-	// package coordinator. With a Filter, keys that it doesn't select may be returned, too.
+	// The result has every acknowledged write and no rejected one, or Changes returns an error: asof.TooOld, or one of
+	// package coordinator. A page may be empty, and still have a next one. With a Filter, keys that it doesn't select may be returned, too.
 	Changes(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error)
 }
 

@@ -63,6 +63,18 @@ var errCatchingUp = &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, No
 
 // Changes implements Source.
 func (n *Nodes) Changes(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
+	lines, next, err := n.storedChanges(ctx, q)
+	if err == nil {
+		lines, err = n.resolveVoids(ctx, q, lines)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return lines, next, nil
+}
+
+// storedChanges returns one page as the nodes have stored it, with its voids.
+func (n *Nodes) storedChanges(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 	if q.Scan && q.Values && q.Largest == 0 && q.Filter == "" {
 		p, err := n.scanPage(ctx, q)
 		if !errors.Is(err, errValuesMissing) && !errors.Is(err, errPlacementChanged) {
@@ -135,6 +147,9 @@ func (n *Nodes) queryQuorum(ctx context.Context, r *round) (page, error) {
 			return page{}, asof.ErrUnanswered
 		case covered && (last || len(r.damaged) == 0):
 			p := merge(&r.Union)
+			if slices.ContainsFunc(p.lines, func(l asof.Line) bool { return !r.IsSettled(l) }) {
+				return page{}, asof.ErrUnsettled
+			}
 			r.damaged = damagedKeysOf(p)
 			if last || len(r.damaged) == 0 {
 				return p, nil

@@ -3,6 +3,7 @@ package history
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,10 @@ const (
 	// still write a key that the export has passed, and then one that it has yet to read. The delay
 	// also covers a gateway whose clock is behind by that much.
 	exportDelay = 500 * time.Millisecond
+	// raceTime is how long after its timestamp a write may still turn out to have lost a race. For so long, an export waits
+	// for a line that no majority has, and looks again every racePause.
+	raceTime  = 5 * time.Second
+	racePause = 100 * time.Millisecond
 )
 
 // An exportReader serves /at/TIME/export. Like /export, it ignores -consul-keys.
@@ -42,8 +47,8 @@ func (r exportReader) List(ctx context.Context, prefix, after string, _ int,
 		return page, httpapi.BadRequest.WithDetail("the client has closed the connection: keep it open " +
 			"until the answer has come")
 	}
-	lines, next, err := ReadCut(ctx, r.source, asof.Query{Prefix: prefix, After: historyquery.AfterKey(after), From: at,
-		To: at, Most: exportPage, Values: opt.Values, Scan: after != ""}, ctx.Value(timeKey{}).(pastRequest).future)
+	lines, next, err := r.readSettled(ctx, asof.Query{Prefix: prefix, After: historyquery.AfterKey(after), From: at,
+		To: at, Most: exportPage, Values: opt.Values, Scan: after != ""})
 	if err != nil {
 		return page, clientError(err)
 	}
@@ -73,6 +78,20 @@ func (r exportReader) Get(ctx context.Context, key string, _ coordinator.ReadOpt
 		return record.Record{}, err
 	}
 	return r.readAt(ctx, key, at)
+}
+
+// readSettled is ReadCut, once no write of the page can lose a race any more.
+func (r exportReader) readSettled(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
+	future := ctx.Value(timeKey{}).(pastRequest).future
+	young, began := r.router.Now().Add(-raceTime), time.Now()
+	for {
+		q.Young = record.At(young.Add(time.Since(began)))
+		lines, next, err := ReadCut(ctx, r.source, q, future)
+		if !errors.Is(err, asof.ErrUnsettled) {
+			return lines, next, err
+		}
+		poll.Pause(ctx, racePause)
+	}
 }
 
 // ReadCut returns one page of the point-in-time read q, in which each key that has versions after

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"strings"
@@ -71,6 +72,29 @@ func TestAnExportWaitsForItsTime(t *testing.T) {
 			t.Errorf("%d %s, after %d queries", w.Code, w.Body, f.asked)
 		}
 	})
+}
+
+func TestAnExportWaitsForAWriteThatMayLose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		at := time.Now()
+		source := sourceFunc(func(q asof.Query) error {
+			if !q.Young.IsZero() && record.At(at).After(q.Young) {
+				return asof.ErrUnsettled
+			}
+			return nil
+		})
+		w := ask(serveFrom(t, source, nil), fmt.Sprintf("GET /at/%d/export", at.Unix()))
+		if took := time.Since(at); w.Code != 200 || took < raceTime || took > raceTime+racePause {
+			t.Errorf("%d %s, after %v", w.Code, w.Body, took)
+		}
+	})
+}
+
+// A sourceFunc is a history without lines.
+type sourceFunc func(asof.Query) error
+
+func (f sourceFunc) Changes(_ context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
+	return nil, nil, f(q)
 }
 
 func TestHistoryLeavesOutHiddenKeys(t *testing.T) {

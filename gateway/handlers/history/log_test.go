@@ -299,3 +299,16 @@ func TestOnlyALogWithoutSinceIsMarkedAsPartial(t *testing.T) {
 		}
 	}
 }
+
+func TestAValueThatGetsANewIndexIsOneWrite(t *testing.T) {
+	var log changeLog
+	for i, l := range []asof.Line{
+		{Key: "k", Version: minute(1)},
+		{Key: "k", Version: minute(1).Reindexed()},
+		{Key: "k", Version: minute(2), Origin: minute(1).Reindexed()},
+	} {
+		if got := log.next(l); (got != "") != (i == 0) {
+			t.Errorf("line %d is the change %q", i, got)
+		}
+	}
+}

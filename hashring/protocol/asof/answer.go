@@ -21,7 +21,7 @@ import (
 // Origin and lock are present only if the flags say so. The rare and small parts are JSON: the lock, and the head,
 // which is a binaryHead.
 //
-// A new field in a line needs a new binaryVersion.
+// A new field in a line needs a new flag, which earlier releases reject, or else a new binaryVersion.
 const (
 	binaryVersion = "1"
 	binaryMagic   = "ringkv past " + binaryVersion + "\n"
@@ -34,6 +34,7 @@ const (
 	flagDamaged
 	flagOrigin
 	flagLock
+	flagVoid
 	flagsEnd
 )
 
@@ -72,7 +73,7 @@ func EncodeAnswer(a *Answer) ([]byte, error) {
 
 func appendLine(b []byte, l *Line) ([]byte, error) {
 	b = binary.AppendUvarint(b, flagIf(l.Deleted, flagDeleted)|flagIf(l.Damaged, flagDamaged)|
-		flagIf(!l.Origin.IsZero(), flagOrigin)|flagIf(l.Lock != nil, flagLock))
+		flagIf(!l.Origin.IsZero(), flagOrigin)|flagIf(l.Lock != nil, flagLock)|flagIf(l.Void, flagVoid))
 	b = appendVersion(appendSized(b, l.Key), l.Version)
 	if !l.Origin.IsZero() {
 		b = appendVersion(b, l.Origin)
@@ -158,7 +159,7 @@ func (p *parser) line(l *Line) {
 	if flags >= flagsEnd {
 		p.fail(errors.New("a line has an unknown flag"))
 	}
-	l.Deleted, l.Damaged = flags&flagDeleted != 0, flags&flagDamaged != 0
+	l.Deleted, l.Damaged, l.Void = flags&flagDeleted != 0, flags&flagDamaged != 0, flags&flagVoid != 0
 	l.Key, l.Version = string(p.sized()), p.version()
 	if flags&flagOrigin != 0 {
 		l.Origin = p.version()

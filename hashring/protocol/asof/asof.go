@@ -48,6 +48,10 @@ type Query struct {
 	// lacks.
 	Ceiling record.Version
 
+	// Below, unless it is zero, selects each key's newest line below that version in place of the one at From. The query must
+	// be a point-in-time read, and From still says what the nodes have to cover.
+	Below record.Version
+
 	// Filter lets a node leave out keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter
 
@@ -62,6 +66,12 @@ type Query struct {
 	// AllNodes makes the gateway ask every node, and wait briefly for those beyond a quorum. The result then also has the
 	// writes that only one node has stored, or it is ErrUnanswered. It isn't sent to the nodes.
 	AllNodes bool
+	// Voids leaves the voids in the result, for a backfill. One up to From comes before the line that it hides. It isn't sent
+	// to the nodes.
+	Voids bool
+	// Young, unless it is zero, makes the result ErrUnsettled if it has a line after this version that no majority has sent. Its
+	// write may be under way, and yet lose a race. It isn't sent to the nodes.
+	Young record.Version
 
 	keys keyList // see SetKeys
 
@@ -132,6 +142,9 @@ type Line struct {
 	// Dropped says that the node has dropped the value, to keep room for the history of other keys. Damaged is set, too.
 	Dropped bool `json:"dropped,omitempty"`
 
+	// Void says that the record of this version has had no effect. It outranks that record's line. Deleted is set, too.
+	Void bool `json:"void,omitempty"`
+
 	// Withheld says that the client may not read the value, so the gateway has removed it. Nodes never send this.
 	Withheld bool `json:"-"`
 
@@ -146,6 +159,9 @@ type Line struct {
 
 // ErrUnanswered is the error for a query with AllNodes that only a quorum has answered.
 var ErrUnanswered = errors.New("a node hasn't answered the query of history")
+
+// ErrUnsettled is the error for a query whose result has a young line that too few replicas have: see Query.Young.
+var ErrUnsettled = errors.New("a write of that time may still be under way")
 
 // TooOld is the error for a query that reaches back before the retained history.
 type TooOld struct {

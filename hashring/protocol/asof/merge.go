@@ -152,14 +152,27 @@ func (u *Union) covers(node string, slot int) bool {
 //	a: x at 13:58, x at 14:10    a missed the write at 14:00
 //	b: nothing                   b has the write at 14:00, missed that at 14:10, and leaves x out
 func (u *Union) Confirms(key string) bool {
+	return u.isOnMajority(key, func(l Line) int { return strings.Compare(l.Key, key) })
+}
+
+// IsSettled reports whether a line of the result is a void, isn't after Query.Young, or has come from a majority.
+func (u *Union) IsSettled(line Line) bool {
+	if u.Query.Young.IsZero() || line.Void || !line.Version.After(u.Query.Young) {
+		return true
+	}
+	at := Place{line.Key, line.Version}
+	return u.isOnMajority(line.Key, func(l Line) int { return Place{l.Key, l.Version}.Compare(at) })
+}
+
+// isOnMajority reports whether a majority of the key's replicas has sent a line for which compare returns 0.
+func (u *Union) isOnMajority(key string, compare func(Line) int) bool {
 	slot, n := hashring.SlotOf(key), 0
 	replicas := u.Replicas(slot)
 	for _, node := range replicas {
 		if u.Answers[node] == nil || !u.covers(node, slot) {
 			continue
 		}
-		if _, found := slices.BinarySearchFunc(u.Answers[node].Lines, key,
-			func(l Line, key string) int { return strings.Compare(l.Key, key) }); found {
+		if _, found := slices.BinarySearchFunc(u.Answers[node].Lines, key, func(l Line, _ string) int { return compare(l) }); found {
 			n++
 		}
 	}
@@ -241,10 +254,12 @@ func (q *Query) mergeRuns(a, b []*Line) []*Line {
 	return append(append(merged, a...), b...)
 }
 
-// flaw ranks the copies of one version, the best lowest. A node repeats a line at its Origin. So if it
+// flaw ranks the copies of one version, the best lowest, and a void above them all. A node repeats a line at its Origin. So if it
 // has missed a transaction's decision, it has a tombstone in that one's place.
 func flaw(l *Line) int {
 	switch {
+	case l.Void:
+		return -1
 	case l.Dropped:
 		return 3
 	case l.Damaged:

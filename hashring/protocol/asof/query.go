@@ -22,6 +22,9 @@ func (q Query) Parameters() url.Values {
 	if q.PageBytes > 0 {
 		values.Set("page_bytes", strconv.Itoa(q.PageBytes))
 	}
+	if !q.Below.IsZero() {
+		values.Set("below", q.Below.String())
+	}
 	if q.Former {
 		values.Set("former", "true")
 	}
@@ -55,6 +58,11 @@ func ParseQuery(text string) (q Query, err error) {
 			return q, fmt.Errorf("%s is %w", name, err)
 		}
 	}
+	if given.Has("below") {
+		if q.Below, err = record.ParseVersion(given.Get("below")); err != nil {
+			return q, fmt.Errorf("below is %w", err)
+		}
+	}
 	if err := q.Slots.parse(given.Get("slots")); err != nil {
 		return q, fmt.Errorf("slots: %w", err)
 	}
@@ -84,6 +92,8 @@ func ParseQuery(text string) (q Query, err error) {
 		return q, errors.New("most is below 1")
 	case q.From.After(q.To):
 		return q, errors.New("from is later than to")
+	case !q.Below.IsZero() && (q.From != q.To || q.Below.After(q.From)):
+		return q, errors.New("below needs a point-in-time read that isn't earlier")
 	}
 	return q, nil
 }

@@ -101,25 +101,41 @@ func Resolve(w Write, chosen record.Record, reports []Report) Outcome {
 	certain := last == overwritten && count(reports, func(i int) bool {
 		return reports[i].Complete && !chosen.Version.After(reports[i].Floor)
 	}) >= veto
-	switch {
-	case w.Plain && w.AskedFirst && certain:
-		// The write is linearized just before the plain write that replaced it: see replica.Overlapped.
-		return Committed
-	case w.Plain:
-		return Unknown // replicas keep no links of plain writes
-	}
-	for v, n := range t.nodes {
-		if n.descent == skips || n.descent == overwritten || v.After(chosen.Version) {
-			continue
-		}
-		if n.descent == reaches && len(n.acceptedBy) > w.Replicas/2 {
-			return Committed
-		}
-		certain = certain && count(reports, func(i int) bool {
+	// isRuledOut reports whether no quorum has accepted a version, or ever will.
+	isRuledOut := func(v record.Version, n *node) bool {
+		return count(reports, func(i int) bool {
 			return reports[i].Complete && reports[i].Floor.After(v) && !slices.Contains(n.acceptedBy, i)
 		}) >= veto
 	}
-	if certain {
+	// The versions that a quorum may have accepted say what may have become of the write.
+	var isSkipped, mayBeReached, mayBeSkipped bool
+	for v, n := range t.nodes {
+		isWrite := v == w.Version
+		if n.descent == overwritten || v.After(chosen.Version) || w.Version.After(v) || isWrite && w.Plain {
+			continue
+		}
+		switch isChosen := len(n.acceptedBy) > w.Replicas/2; {
+		case isChosen && n.descent == reaches:
+			return Committed
+		case isChosen && n.descent == skips:
+			return Rejected
+		case !isRuledOut(v, n):
+			mayBeReached = mayBeReached || n.descent != skips
+			mayBeSkipped = mayBeSkipped || n.descent != reaches
+		}
+		isSkipped = isSkipped || n.descent == skips
+	}
+	// Replicas keep no links of plain writes. But no quorum accepts one that any ballot has skipped, since a majority has
+	// promised that ballot without holding the write.
+	mayBeChosen := mayBeReached || w.Plain && !isSkipped
+	switch {
+	case !certain:
+		return Unknown
+	case w.Plain && w.AskedFirst && !mayBeSkipped:
+		// The write is linearized just before the plain write that replaced it: see replica.Overlapped. That is the place of its
+		// version, where history shows it, only if no ballot in between has taken effect.
+		return Committed
+	case !mayBeChosen:
 		return Rejected
 	}
 	return Unknown

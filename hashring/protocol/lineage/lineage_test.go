@@ -25,7 +25,7 @@ func TestResolve(t *testing.T) {
 	put := Write{Version: v(5), Replicas: 3, Plain: true}
 	asked := Write{Version: v(5), Replicas: 3, Plain: true, AskedFirst: true}
 	ofFour := Write{Version: v(5), Replicas: 4}
-	own, child := accepted(5, plain(3)), accepted(6, ballot(5))
+	own, child, sibling := accepted(5, plain(3)), accepted(6, ballot(5)), accepted(6, plain(3))
 	for _, row := range []struct {
 		name    string
 		write   Write
@@ -83,6 +83,18 @@ func TestResolve(t *testing.T) {
 		{"a plain write is overwritten", put, plain(8), []Report{complete(8), complete(8)}, Unknown},
 		{"one that asked first is overwritten", asked, plain(8),
 			[]Report{complete(8), complete(8)}, Committed},
+		{"one that asked first is skipped by a chosen ballot, and then overwritten", asked, plain(8),
+			[]Report{complete(8, sibling), complete(8, sibling)}, Rejected},
+		{"one that asked first is skipped by a ballot that may be chosen", asked, plain(8),
+			[]Report{complete(8, sibling), complete(8)}, Rejected},
+		{"one that asked first is skipped by a ballot without a quorum", asked, plain(8),
+			[]Report{complete(8, sibling), complete(8), complete(8)}, Committed},
+		{"the third replica decides between a sibling and a child", asked, plain(8),
+			[]Report{complete(8, sibling), complete(8, accepted(7, plain(5)))}, Unknown},
+		{"a child of a plain write is chosen after a sibling", put, plain(8),
+			[]Report{complete(8, sibling, accepted(7, plain(5))), complete(8, accepted(7, plain(5)))}, Committed},
+		{"a ballot of unknown descent may be chosen", asked, plain(8),
+			[]Report{complete(8, accepted(7, ballot(6))), complete(8)}, Unknown},
 		{"one that asked first may be below a watermark", asked, ballot(9),
 			[]Report{partial(9, accepted(9, plain(8))), partial(9), partial(9)}, Unknown},
 	} {

@@ -44,6 +44,14 @@ func Later(a, b Version) Version {
 	return a
 }
 
+// Previous returns the version just before v, which must not be zero.
+func (v Version) Previous() Version {
+	if v.Writer == 0 {
+		return Version{v.HLC - 1, math.MaxUint64}
+	}
+	return Version{v.HLC, v.Writer - 1}
+}
+
 // IsZero reports whether v stands for "never written".
 func (v Version) IsZero() bool { return v == Version{} }
 

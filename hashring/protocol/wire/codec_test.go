@@ -135,7 +135,9 @@ func TestRequestRoundTrip(t *testing.T) {
 		case OpPrepare:
 			want.Ballot, want.Base, want.Intent = randomVersion(r), randomVersion(r), r.IntN(2) == 0
 			want.Locking, want.Transaction = want.Intent && r.IntN(2) == 0, want.Intent && r.IntN(2) == 0
-		case OpWrite, OpWriteBack, OpAccept, OpRepair:
+		case OpVoid:
+			want.Ballot, want.Base = randomVersion(r), randomVersion(r)
+		case OpWrite, OpWriteBack, OpAccept, OpRepair, OpAmend:
 			want.Record, want.Base = randomRecord(r, want.Key), randomVersion(r)
 		}
 		if want.Op == OpAccept {

@@ -205,7 +205,7 @@ func TestEachOperationAndFieldIsPinned(t *testing.T) {
 		noteFields(reflect.ValueOf(x.request), isSet)
 		noteFields(reflect.ValueOf(x.response), isSet)
 	}
-	for op := OpRead; op <= lastOp; op++ {
+	for op := OpRead; op <= OpPrepareBatchIf; op++ {
 		if !ops[op] {
 			t.Errorf("no exchange has the operation %d", op)
 		}

@@ -122,11 +122,12 @@ type indexedLine struct {
 	written     record.Version // when a client wrote the value; before version if it was stored again
 	isLarge     bool           // it still has a value for which mayDrop is true
 	isDeleted   bool
+	isVoid      bool
 }
 
 func indexedLineOf(e *versionindex.Entry) indexedLine {
 	return indexedLine{off: e.Off, length: e.Length, version: e.Version, written: cmp.Or(e.Origin, e.Version),
-		isLarge: mayDrop(e.Size, e.Lock) && !e.LacksValue(), isDeleted: e.Deleted}
+		isLarge: mayDrop(e.Size, e.Lock) && !e.LacksValue(), isDeleted: e.Deleted, isVoid: e.Void}
 }
 
 // eachKey calls fn with the lines of each key in a retained file, in the order of the file. They are valid during the

@@ -137,6 +137,12 @@ func (l *loader) twice(p *jsonl.Piece) bool { return l.s.index.Locate(&p.Line).S
 func (l *loader) put(p jsonl.Piece) {
 	l.f.lines++
 	l.s.observe(p.Newest())
+	if p.OnlyInHistory() {
+		if !p.OK {
+			l.f.damaged.Store(true)
+		}
+		return
+	}
 	at := l.f.locate(&p)
 	l.s.index.Put(&p.Line, at, min(l.f.number, l.unlisted))
 	if !p.OK {

@@ -30,7 +30,7 @@ const (
 	flagOrigin
 	flagExpires
 	flagNewest
-	flagRank // this bit and the next hold Entry.rank
+	flagRank // this bit and the next two hold Entry.rank
 )
 
 // A Builder makes a version index from entries in any order. It holds them encoded, so they take

@@ -25,7 +25,7 @@
 // Numbers of 4 bytes are little-endian, v is a uvarint, and versions are big-endian so that their
 // bytes sort. Keys are prefix-compressed: shared counts the bytes in common with the previous key
 // of the block. The last four fields are present only if the flags say so. Only the index of a
-// segment of format 5 or later has locks.
+// segment of format 5 or later has locks, and only from format 6 on voids.
 //
 // In an index block, the origin field holds the newest version in the block that the entry points
 // to, so that a search for recent changes can skip that block. Indexes of 0.3 don't have that.

@@ -237,7 +237,7 @@ type parser struct {
 func (p *parser) entry() (e Entry) {
 	e.Version = p.version()
 	flags := p.uint()
-	e.NoValue, e.Damaged = flags/flagRank == 0, flags/flagRank == 1
+	e.NoValue, e.Damaged, e.Void = flags/flagRank == 0, flags/flagRank == 1, flags/flagRank == rankVoid
 	e.Deleted = flags&flagDeleted > 0
 	e.Off, e.Length, e.Size = uint32(p.uint()), uint32(p.uint()), int(p.uint())
 	if flags&flagOrigin > 0 {

@@ -1,0 +1,22 @@
+package wire
+
+import (
+	"reflect"
+	"testing"
+
+	"ringkv/hashring/protocol/record"
+)
+
+func TestGatewaysMayAmendHistory(t *testing.T) {
+	v, w := record.Version{HLC: 5, Writer: 1}, record.Version{HLC: 6, Writer: 2}
+	for _, want := range []Request{
+		{Op: OpVoid, ReplicaSet: someSet, Key: "key", Ballot: v, Base: w},
+		{Op: OpAmend, ReplicaSet: someSet, Key: "key", Record: record.Record{Key: "key", Version: v, Derived: true, Value: []byte("v")}},
+	} {
+		var got Request
+		err := decodeRequest(requestFrame(nil, 1, &want)[headerSize+1+idSize:], false, testMax, replicaSets{}, &got)
+		if err != nil || !reflect.DeepEqual(got, want) || !want.Op.ofGateways() {
+			t.Errorf("got %+v, %v, want %+v from a gateway", got, err, want)
+		}
+	}
+}
