@@ -13,7 +13,7 @@ var pastBugs = []testedBug{
 		"./node/store -run TestEngines/./DoesItKnowThePast"},
 	{bug{"value that was stored again isn't told twice",
 		"node/store/jsonstore/internal/versionindex/entry.go",
-		"if !e.Origin.IsZero() {", "if e.NoValue {"},
+		"if standsForOrigin(&p.Line) {", "if e.NoValue {"},
 		"./node/store -run TestEngines/./DoesItKnowThePast"},
 	{bug{"line with a ballot alone ignored",
 		"node/store/jsonstore/internal/versionindex/entry.go",

@@ -102,12 +102,6 @@ func TestASegmentOfFormat6OpensWhole(t *testing.T) {
 	if err := s.UpgradeFormat(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if os.Getenv("RECORD_SAMPLE") != "" { // TEMP
-		for _, b := range amendedBatches() { // TEMP
-			s.Apply(b) // TEMP
-		} // TEMP
-		os.WriteFile(format6Sample, d.Bytes(s.active.name()), 0o644) // TEMP
-	} // TEMP
 	sample, err := os.ReadFile(format6Sample)
 	if err != nil {
 		t.Fatal(err)
