@@ -47,7 +47,7 @@ func (n *node) backfill(lines []store.OldLine) {
 	n.t.Helper()
 	b := n.NewBackfill(n.wall.Add(-day), 8*lineBytes, func(made time.Time) jsonl.Header {
 		n.segments++
-		return jsonl.Header{ID: fmt.Sprintf("%016x", n.segments), Made: made.Format(jsonl.MadeLayout)}
+		return jsonl.Header{Format: jsonl.Format, ID: fmt.Sprintf("%016x", n.segments), Made: made.Format(jsonl.MadeLayout)}
 	}, n.Trim)
 	for _, l := range lines {
 		if err := b.Add(l); err != nil {
