@@ -22,8 +22,7 @@ func (h *marked) stored(records []record.Record) {
 		if *h == nil || len(*h)*nameWeight(rec.Key) >= maxMarked {
 			*h = marked{}
 		}
-		rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
-		(*h)[rec.Key] = rec
+		(*h)[rec.Key] = rec.Head()
 	}
 }
 
@@ -34,9 +33,7 @@ func (r *Replica) storedHead(key string) (record.Record, error) {
 	}
 	if place, known := r.probed.places[key]; known {
 		if h, _ := r.store.Head(key); !h.Plain() {
-			rec := r.probed.records[place]
-			rec.Value, rec.Type, rec.Flags, rec.Expires = nil, "", 0, 0
-			return rec, nil
+			return r.probed.records[place].Head(), nil
 		}
 	}
 	return r.Stored(key, false)

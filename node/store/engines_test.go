@@ -163,10 +163,10 @@ func headOf(r record.Record) store.Head {
 // value is like an empty one.
 func same(got, want record.Record) bool {
 	if want.Deleted {
-		want.Type, want.Value, want.Flags, want.Expires = "", nil, 0, 0
+		want.Type, want.Value, want.Flags, want.Expires, want.Created = "", nil, 0, 0, 0
 	}
 	return got.Key == want.Key && got.Version == want.Version && got.Deleted == want.Deleted &&
-		got.Type == want.Type && got.Flags == want.Flags && got.Expires == want.Expires &&
+		got.Type == want.Type && got.Flags == want.Flags && got.Expires == want.Expires && got.Created == want.Created &&
 		got.Derived == want.Derived && got.Origin == want.Origin && got.Ballot == want.Ballot &&
 		string(got.Value) == string(want.Value) && reflect.DeepEqual(got.Lock, want.Lock)
 }

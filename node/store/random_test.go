@@ -84,6 +84,7 @@ func mark(rng *rand.Rand, r record.Record) record.Record {
 	r.Derived = rng.IntN(4) == 0
 	if rng.IntN(4) == 0 {
 		r.Flags, r.Expires = rng.Uint64()>>rng.IntN(64), rng.Int64N(100)
+		r.Created = r.Flags >> 11
 	}
 	if rng.IntN(6) == 0 {
 		r.Origin = record.Version{HLC: r.Version.HLC / 2, Writer: 3}

@@ -26,7 +26,7 @@ func (c *Coordinator) Put(ctx context.Context, rec record.Record) (_ record.Vers
 	}
 	defer o.releasePermit()
 	defer o.awaitAmendments(&err)
-	rec.Lock = nil
+	rec.Lock, rec.Created = nil, 0
 	if err := o.refusePutIfStopped(&rec); err != nil {
 		return record.Version{}, err
 	}

@@ -25,6 +25,7 @@ type Change struct {
 	Value    []byte         `json:"value,omitzero"`
 	Type     []byte         `json:"type,omitempty"` // bytes, because JSON would change one that isn't valid UTF-8
 	Flags    uint64         `json:"flags,omitzero"`
+	Created  uint64         `json:"created,omitzero"` // that of the record which it replaces
 	Deleted  bool           `json:"deleted,omitzero"`
 }
 
@@ -49,8 +50,12 @@ func (ls Layers) below(prefix string) iter.Seq2[record.Version, record.Record] {
 			})
 			for ; i < len(l.changes) && strings.HasPrefix(l.changes[i].Key, prefix); i++ {
 				c := l.changes[i]
-				if !yield(c.Replaces, record.Record{Key: c.Key, Version: l.version, Value: c.Value, Type: string(c.Type),
-					Flags: c.Flags, Deleted: c.Deleted}) {
+				planned := record.Record{Key: c.Key, Version: l.version, Value: c.Value, Type: string(c.Type),
+					Flags: c.Flags, Deleted: c.Deleted}
+				if replaced := (record.Record{Version: c.Replaces, Created: c.Created}); replaced.Exists() {
+					planned.Created = planned.CreatedAfter(replaced.CreateIndex())
+				}
+				if !yield(c.Replaces, planned) {
 					return
 				}
 			}

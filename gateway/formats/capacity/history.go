@@ -11,6 +11,7 @@ const HistoryPath = "/history-room"
 
 const (
 	ballotOverhead     = 45 // the member with the ballot in a line of a segment
+	createdOverhead    = 26 // the member created, in the line of a value that replaces another
 	indexEntryOverhead = 10 // about what the entry of a line in a version index takes besides the key
 )
 
@@ -52,6 +53,8 @@ func (n HistoryNeed) Add(key string, replaced, written, read Bytes) {
 		step.Written += tombstone
 	case replaced.Disk == 0 && read.Disk > 0: // the undo of a deletion replaces its tombstone
 		step.Replaced += tombstone
+	case replaced.Disk > 0:
+		step.Written += createdOverhead
 	}
 	slot := hashring.SlotOf(key)
 	n[slot] = n[slot].Plus(step)

@@ -11,8 +11,9 @@ import (
 
 // Metadata is what a key keeps when its value changes.
 type Metadata struct {
-	Type  string
-	Flags uint64
+	Type    string
+	Flags   uint64
+	Created uint64
 }
 
 // Preview returns the Metadata that each key would have if a client applied some changes without any. It refuses the
@@ -37,7 +38,7 @@ func (s *Server) Preview(ctx context.Context, client authz.Client, folder string
 		if why := changeset.Spared(held[next.Key], next); why != "" {
 			return nil, About(next.Key, httpapi.Conflict.WithDetail("this key belongs to a lock: "+why))
 		}
-		kept = append(kept, Metadata{held[next.Key].Type, held[next.Key].Flags})
+		kept = append(kept, Metadata{held[next.Key].Type, held[next.Key].Flags, held[next.Key].Created})
 	}
 	return kept, err
 }

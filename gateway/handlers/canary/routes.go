@@ -141,7 +141,7 @@ func (h handlers) readPlan(w http.ResponseWriter, r *http.Request, folder string
 	p.description = description{folder, sent.Service, sent.Machines, sent.Waves, h.now().UTC(), sent.Warnings}
 	for i, c := range changes {
 		p.Changes = append(p.Changes, planview.Change{Replaces: c.Version, Key: c.Key, Value: c.Value,
-			Type: []byte(kept[i].Type), Flags: kept[i].Flags, Deleted: c.Delete})
+			Type: []byte(kept[i].Type), Flags: kept[i].Flags, Created: kept[i].Created, Deleted: c.Delete})
 	}
 	return p, nil
 }

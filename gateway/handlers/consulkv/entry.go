@@ -2,6 +2,7 @@ package consulkv
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"net/http"
@@ -14,9 +15,9 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// appendEntry appends what a key holds, as clients of Consul see it. index is its ModifyIndex, and
-// its CreateIndex. The members have Consul's order, and ringkv's own come last.
-func appendEntry(b []byte, r record.Record, index uint64) []byte {
+// appendEntry appends what a key holds, as clients of Consul see it. index is its ModifyIndex, and short is
+// Options.ShortIndexes. The members have Consul's order, and ringkv's own come last.
+func appendEntry(b []byte, r record.Record, index uint64, short bool) []byte {
 	b = strconv.AppendUint(append(b, `{"LockIndex":`...), r.LockIndex(), 10)
 	b = appendString(append(b, `,"Key":`...), r.Key)
 	b = append(b, `,"Flags":`...)
@@ -30,11 +31,8 @@ func appendEntry(b []byte, r record.Record, index uint64) []byte {
 	if holder := r.Holder(); holder != "" {
 		b = appendString(append(b, `,"Session":`...), holder)
 	}
-	b = append(b, `,"CreateIndex":`...)
-	start := len(b)
-	b = strconv.AppendUint(b, index, 10)
-	digits := b[start:]
-	b = append(append(b, `,"ModifyIndex":`...), digits...)
+	b = strconv.AppendUint(append(b, `,"CreateIndex":`...), entryIndex(cmp.Or(r.Created, index), short), 10)
+	b = strconv.AppendUint(append(b, `,"ModifyIndex":`...), entryIndex(index, short), 10)
 	if r.Exists() {
 		b = appendTime(b, `,"ModifyTime":"`, r.Known().Time())
 	}

@@ -56,7 +56,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		return nil
 	}
 	body := make([]byte, 0, 256+len(rec.Key)+len(rec.Value)*4/3) // the value is sent as base64
-	body = appendEntry(append(body, '['), rec, entryIndex(rec.Known().Index(), s.ShortIndexes))
+	body = appendEntry(append(body, '['), rec, rec.Known().Index(), s.ShortIndexes)
 	return answerJSON(w, q, http.StatusOK, append(body, ']'))
 }
 

@@ -59,6 +59,9 @@ func TestShortIndexesFitAnInteger(t *testing.T) {
 		if got := shortIndexIn(t, do(r, "GET", "x/a", "").Body.String()); got == want {
 			t.Errorf("the index is still %s after a change", got)
 		}
+		if body := do(r, "GET", "x/a", "").Body.String(); !strings.Contains(body, `"CreateIndex":`+want+",") {
+			t.Errorf("after a change, the key is %s, want the CreateIndex %s", body, want)
+		}
 	}
 }
 

@@ -104,7 +104,7 @@ func lineOf(rec record.Record, q *asof.Query) asof.Line {
 		Expires: rec.Expires, Size: len(rec.Value), Lock: rec.Lock}
 	if q.Values && !l.Deleted && (q.Largest == 0 || l.Size <= q.Largest) {
 		// A part of the decision would keep all of it in memory.
-		l.Type, l.Flags, l.Value = []byte(rec.Type), rec.Flags, bytes.Clone(rec.Value)
+		l.Type, l.Flags, l.Created, l.Value = []byte(rec.Type), rec.Flags, rec.Created, bytes.Clone(rec.Value)
 	}
 	return l
 }

@@ -15,11 +15,11 @@ import (
 //
 //	answer  | "ringkv past 1\n" | head: s | number of lines: v | line | line | … |
 //	line    | flags: v | key: s | version: 16 | origin: 16 | expires: v | size: v | lock: s |
-//	        | type: s | flags of the value: v | value: s |
+//	        | created: v | type: s | flags of the value: v | value: s |
 //
 // v is a uvarint, and s is a uvarint with as many bytes behind it. A version is its HLC and its Writer, little-endian.
-// Origin and lock are present only if the flags say so. The rare and small parts are JSON: the lock, and the head,
-// which is a binaryHead.
+// Origin, lock and created are present only if the flags say so. The rare and small parts are JSON: the lock, and the
+// head, which is a binaryHead.
 //
 // A new field in a line needs a new flag, which earlier releases reject, or else a new binaryVersion.
 const (
@@ -35,6 +35,7 @@ const (
 	flagOrigin
 	flagLock
 	flagVoid
+	flagCreated
 	flagsEnd
 )
 
@@ -73,7 +74,8 @@ func EncodeAnswer(a *Answer) ([]byte, error) {
 
 func appendLine(b []byte, l *Line) ([]byte, error) {
 	b = binary.AppendUvarint(b, flagIf(l.Deleted, flagDeleted)|flagIf(l.Damaged, flagDamaged)|
-		flagIf(!l.Origin.IsZero(), flagOrigin)|flagIf(l.Lock != nil, flagLock)|flagIf(l.Void, flagVoid))
+		flagIf(!l.Origin.IsZero(), flagOrigin)|flagIf(l.Lock != nil, flagLock)|flagIf(l.Void, flagVoid)|
+		flagIf(l.Created != 0, flagCreated))
 	b = appendVersion(appendSized(b, l.Key), l.Version)
 	if !l.Origin.IsZero() {
 		b = appendVersion(b, l.Origin)
@@ -85,6 +87,9 @@ func appendLine(b []byte, l *Line) ([]byte, error) {
 			return nil, err
 		}
 		b = appendSized(b, lock)
+	}
+	if l.Created != 0 {
+		b = binary.AppendUvarint(b, l.Created)
 	}
 	return appendSized(binary.AppendUvarint(appendSized(b, l.Type), l.Flags), l.Value), nil
 }
@@ -168,6 +173,9 @@ func (p *parser) line(l *Line) {
 	if flags&flagLock != 0 {
 		l.Lock = new(record.Lock)
 		p.fail(json.Unmarshal(p.sized(), l.Lock))
+	}
+	if flags&flagCreated != 0 {
+		l.Created = p.uvarint()
 	}
 	l.Type, l.Flags, l.Value = bytes.Clone(p.sized()), p.uvarint(), bytes.Clone(p.sized())
 }

@@ -15,7 +15,7 @@ var fullLine = Line{Key: "app/ü \"x\"", Version: record.Version{HLC: 1<<64 - 1,
 	Origin: record.Version{HLC: 3, Writer: 4}, Deleted: true, Expires: -5, Size: 300, Damaged: true, Dropped: true, Void: true,
 	Lock: &record.Lock{Session: "s", Index: 6, Delete: true, Delay: time.Second, Until: 7,
 		Pending: record.Version{HLC: 8, Writer: 9}},
-	Type: []byte("text/\xff"), Flags: 1<<64 - 1, Value: bytes.Repeat([]byte{0, 0xff, '\n'}, 100)}
+	Type: []byte("text/\xff"), Flags: 1<<64 - 1, Created: 1 << 52, Value: bytes.Repeat([]byte{0, 0xff, '\n'}, 100)}
 
 var answers = map[string]*Answer{
 	"empty":          {},
@@ -83,7 +83,7 @@ func TestMalformedAnswersAreRefused(t *testing.T) {
 	}
 	for name, bad := range map[string][]byte{
 		"a byte too many":       append(body, 0),
-		"an unknown flag":       slices.Concat([]byte(start+"\x01\x20"), line[1:]),
+		"an unknown flag":       slices.Concat([]byte(start+"\x01\x40"), line[1:]),
 		"more lines than bytes": slices.Concat([]byte(start+"\xff\xff\xff\xff\xff\xff\xff\x7f"), line),
 		"dropped, but no line":  []byte(binaryMagic + "\x0f" + `{"dropped":[0]}` + "\x00"),
 		"dropped, but whole":    slices.Concat([]byte(binaryMagic+"\x0f"+`{"dropped":[0]}`+"\x01"), line),

@@ -152,9 +152,10 @@ type Line struct {
 	Lock *record.Lock `json:"lock,omitempty"`
 
 	// These are set only if the query asks for values.
-	Type  []byte `json:"type,omitempty"` // content type; may not be valid UTF-8
-	Flags uint64 `json:"flags,omitempty"`
-	Value []byte `json:"value,omitempty"`
+	Type    []byte `json:"type,omitempty"` // content type; may not be valid UTF-8
+	Flags   uint64 `json:"flags,omitempty"`
+	Created uint64 `json:"created,omitempty"` // record.Record.Created
+	Value   []byte `json:"value,omitempty"`
 }
 
 // ErrUnanswered is the error for a query with AllNodes that only a quorum has answered.

@@ -14,12 +14,13 @@ import "encoding/binary"
 type Record struct {
 	Key     string
 	Version Version
-	Deleted bool   // a tombstone: the key was deleted at Version
 	Type    string // the Content-Type that came with the value, empty if none
 	Flags   uint64 // a number that clients of Consul's KV store with the value
 	Expires int64  // Unix seconds from which on a replica deletes the value; 0 for never
+	Created uint64 // the Index of the write that created the key, or 0 if that is this write: see created.go
 	Value   []byte
 	Lock    *Lock // nil for most records; a tombstone may have one, too
+	Deleted bool  // a tombstone: the key was deleted at Version
 
 	// Derived says that the writer had looked at what was there before: a compare-and-set, or a
 	// ballot read that has stored the value again. A plain PUT or DELETE is not derived.
@@ -43,6 +44,12 @@ func (r Record) Exists() bool { return !r.Deleted && !r.Version.IsZero() }
 
 // Size returns the length of the value, even if that was omitted.
 func (r Record) Size() int { return len(r.Value) + int(r.Omitted) }
+
+// Head returns r without its value, and without the attributes that are only read along with the value.
+func (r Record) Head() Record {
+	r.Value, r.Omitted, r.Type, r.Flags, r.Expires, r.Created = nil, 0, "", 0, 0, 0
+	return r
+}
 
 // Known returns the version by which clients know the value, however often it is stored again.
 func (r Record) Known() Version {

@@ -79,7 +79,7 @@ func TestUnfinishedRecords(t *testing.T) {
 
 func someChanges() []record.Record {
 	changes := []record.Record{
-		{Key: "a/\"<ä>\u2028", Value: []byte("two\nlines\xff"), Type: "text/\xff", Flags: 1<<64 - 1, Expires: 7,
+		{Key: "a/\"<ä>\u2028", Value: []byte("two\nlines\xff"), Type: "text/\xff", Flags: 1<<64 - 1, Expires: 7, Created: 6,
 			Origin: record.Version{HLC: 1},
 			Lock:   &record.Lock{Session: "s", Index: 2, Delete: true, Delay: time.Second}},
 		{Key: "deleted", Deleted: true, Lock: &record.Lock{Until: 9}},

@@ -186,7 +186,7 @@ func (c *codec) record(r *record.Record) {
 	if lock {
 		c.lock(optional(c, &r.Lock))
 	}
-	c.string(&r.Type)
+	c.typeAndExtension(r)
 	if !c.reading {
 		c.buf = binary.LittleEndian.AppendUint32(c.buf, uint32(len(r.Value)))
 		c.value = r.Value
@@ -197,6 +197,30 @@ func (c *codec) record(r *record.Record) {
 	}
 	if !c.owned {
 		r.Value = bytes.Clone(r.Value)
+	}
+}
+
+// extended is a bit in the length of a record's type, which is at most MaxType. It says that the members of version 12
+// follow, since the record's first byte has no flag left for them.
+const extended = 1 << 15
+
+// typeAndExtension has the type of r, and then a second byte of flags with their members, unless none is set.
+func (c *codec) typeAndExtension(r *record.Record) {
+	created, length := r.Created != 0, len(r.Type)
+	if created {
+		length |= extended
+	}
+	c.uint16(&length)
+	if c.reading {
+		r.Type = string(c.take(length &^ extended))
+	} else {
+		c.buf = append(c.buf, r.Type...)
+	}
+	if length&extended != 0 {
+		c.flags(&created)
+	}
+	if created {
+		c.uint64(&r.Created)
 	}
 }
 

@@ -70,6 +70,9 @@ func randomRecord(r *rand.Rand, key string) record.Record {
 	if r.IntN(2) == 0 {
 		rec.Expires = r.Int64()
 	}
+	if r.IntN(3) == 0 {
+		rec.Created = r.Uint64()
+	}
 	if r.IntN(2) == 0 {
 		rec.Lock = &record.Lock{Session: string(randomBytes(r, record.MaxSession)), Index: r.Uint64(),
 			Delete: r.IntN(2) == 0, Delay: time.Duration(r.Int64()), Until: r.Int64()}
@@ -204,7 +207,7 @@ func TestResponseRoundTrip(t *testing.T) {
 			want.Report.Ranges = []Range{{Last: "k", Records: r.IntN(MaxList), Bytes: r.Int64(), Omitted: r.Int64()}, {}}
 		}
 		for range r.IntN(3) {
-			vote := Vote{Granted: r.IntN(2) == 0}
+			vote := Vote{Granted: r.IntN(2) == 0, Created: r.Uint64N(2) << 50}
 			if tombstone := randomParent(r); tombstone != nil {
 				vote.Tombstone = *tombstone
 			} else if value := randomParent(r); value != nil {

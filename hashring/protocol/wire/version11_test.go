@@ -200,6 +200,8 @@ func TestVersion11HasNoOtherFlags(t *testing.T) {
 
 func TestEachOperationAndFieldIsPinned(t *testing.T) {
 	ops, isSet := map[Op]bool{}, map[string]bool{"wire.Request.Brief": true} // which isn't sent
+	// These are new in version 12: see created_test.go.
+	isSet["record.Record.Created"], isSet["wire.Vote.Created"] = true, true
 	for _, x := range exchangesV11 {
 		ops[x.request.Op] = true
 		noteFields(reflect.ValueOf(x.request), isSet)

@@ -83,11 +83,11 @@ func runBlock(t *testing.T, b block, consul, ringkv store) {
 		case len(answers) == 0:
 			compare(t, want, got, i)
 		case ringkv.forwards: // the answer is the gateway's own, or that of its Consul
-			if want.isReference || inOlderWording(answers[0]) != inOlderWording(got.shown(i)) {
+			if want.isReference || inOlderWording(answers[0]) != inOlderWording(asRecorded(got.shown(i))) {
 				compare(t, want, got, i)
 			}
 		default:
-			expectEqual(t, r.line, "recorded", answers[0], got.shown(i))
+			expectEqual(t, r.line, "recorded", answers[0], asRecorded(got.shown(i)))
 			if want != nil && want.isReference {
 				compare(t, want, got, i)
 			}
@@ -152,6 +152,7 @@ type client struct {
 	answers []answer
 	indexes map[string]uint64 // ModifyIndex by key, as last seen
 	seen    []uint64          // every ModifyIndex seen so far
+	created []uint64          // every CreateIndex in the answers
 
 	isReference bool // see consultest.IsReference
 }
@@ -214,6 +215,7 @@ func (c *client) send(r row) {
 func (c *client) learn(body []byte) {
 	type entry struct {
 		Key         string
+		CreateIndex uint64
 		ModifyIndex uint64
 	}
 	var entries []entry
@@ -225,7 +227,7 @@ func (c *client) learn(body []byte) {
 	}
 	for _, e := range entries {
 		c.indexes[e.Key] = e.ModifyIndex
-		c.seen = append(c.seen, e.ModifyIndex)
+		c.seen, c.created = append(c.seen, e.ModifyIndex), append(c.created, e.CreateIndex)
 	}
 }
 
@@ -237,7 +239,7 @@ var compared = []string{"Allow", "Content-Security-Policy", "Content-Type", "Loc
 
 var (
 	ownFields  = regexp.MustCompile(`,\s*"(Modify|Expire)Time": ?"[^"]*"`)
-	createdAt  = regexp.MustCompile(`"CreateIndex": ?\d+`) // in ringkv, it equals ModifyIndex
+	createdAt  = regexp.MustCompile(`"CreateIndex": ?\d+`)
 	modifiedAt = regexp.MustCompile(`(?:"ModifyIndex": ?|current modify index )\d+`)
 )
 
@@ -259,7 +261,9 @@ func (c *client) shown(i int) string {
 		fmt.Fprintf(&b, ", index %s", c.index(i, index))
 	}
 	body := ownFields.ReplaceAllString(a.body, "")
-	body = createdAt.ReplaceAllString(body, `"CreateIndex"`)
+	body = createdAt.ReplaceAllStringFunc(body, func(s string) string {
+		return `"CreateIndex":` + c.createdRank(s[strings.IndexAny(s, "0123456789"):])
+	})
 	body = modifiedAt.ReplaceAllStringFunc(body, func(s string) string {
 		digits := strings.IndexAny(s, "0123456789")
 		return s[:digits] + c.rank(s[digits:])
@@ -274,6 +278,17 @@ func (c *client) rank(index string) string {
 	}
 	all := slices.Compact(slices.Sorted(slices.Values(c.seen)))
 	return fmt.Sprintf("#%d", slices.Index(all, n)+1)
+}
+
+// createdRank is rank for a CreateIndex. Those that no answer has shown as a ModifyIndex have ranks of their own, from +1 on.
+func (c *client) createdRank(index string) string {
+	n, err := strconv.ParseUint(index, 10, 64)
+	if err != nil || slices.Contains(c.seen, n) {
+		return c.rank(index)
+	}
+	unseen := slices.DeleteFunc(slices.Clone(c.created), func(n uint64) bool { return slices.Contains(c.seen, n) })
+	slices.Sort(unseen)
+	return fmt.Sprintf("+%d", slices.Index(slices.Compact(unseen), n)+1)
 }
 
 // index returns what the index in the header of answer i says. Of a key, that is its rank. Of a

@@ -29,6 +29,13 @@ func recordedAnswers(t *testing.T, block string) map[string][]string {
 	return answers
 }
 
+var rankedCreateIndex = regexp.MustCompile(`"CreateIndex":[#+]?\d+`)
+
+// asRecorded removes the values of CreateIndex from an answer, since the recording has none.
+func asRecorded(answer string) string {
+	return rankedCreateIndex.ReplaceAllString(answer, `"CreateIndex"`)
+}
+
 var (
 	conflictingFlags = regexp.MustCompile(`(Conflicting flags: .*)\n$`)
 	olderWording     = strings.NewReplacer("; charset=utf-8", "",

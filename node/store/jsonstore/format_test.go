@@ -138,6 +138,16 @@ func TestAFullDiskRejectsALockAfterFormat4(t *testing.T) {
 	}
 }
 
+// Another program's gate may have opened first.
+func TestALineWithCreatedBeginsTheNewestFormat(t *testing.T) {
+	d, o, _ := loadFormat4(t, "converted")
+	s, b := mustOpen(t, d, o), lockBatch()
+	b.Records[0].Created = 2
+	if err := s.Apply(b); err != nil || s.active.format != jsonl.Format {
+		t.Errorf("Apply = %v, in a segment of format %d", err, s.active.format)
+	}
+}
+
 func TestOnlyAnUpgradeWritesTheNewestFormat(t *testing.T) {
 	d, o, _ := loadFormat4(t, "converted")
 	filesOfNewest := func() (n int) {
