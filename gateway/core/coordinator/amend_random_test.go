@@ -76,7 +76,8 @@ func race(t *testing.T, seed uint64, isGateClosed bool) (faults []string) {
 		want := map[string]int{} // how often each value with a known outcome is in the log
 		for client := range uint64(5) {
 			skew := time.Duration(c.random() * float64(seed%3) * float64(10*time.Millisecond))
-			clock := record.NewClock(func() time.Time { return time.Now().Add(skew) }, client+1, 5*time.Second)
+			// The writers are apart, since the ID of a transaction takes the one after its ballot's.
+			clock := record.NewClock(func() time.Time { return time.Now().Add(skew) }, (client+1)<<8, 5*time.Second)
 			co := c.newCoordinator(c.view.Load, network, clock, opt)
 			clients.Go(func() {
 				for i := range 8 {
