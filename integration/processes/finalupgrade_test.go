@@ -50,7 +50,7 @@ func (c *Cluster) idleBesideAnOldGateway(t *testing.T, _ string) {
 
 // finishUpgrade replaces the remaining programs, and keeps the cluster busy until the upgrade is final.
 func (c *Cluster) finishUpgrade(t *testing.T, programs string) {
-	c.replaceNodes(t, programs)
+	t.Run("nodes", func(t *testing.T) { c.replaceNodes(t, programs) }) // each load needs a test name of its own
 	c.replaceGateways(t, programs)
 	l := c.startUpgradeLoad(t, load.Steady, c.Gateways()...)
 	l.Fault("the upgrade becomes final")

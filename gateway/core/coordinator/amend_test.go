@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -178,17 +179,26 @@ func TestAWriteWhoseVoidFailsHasAnUnknownOutcome(t *testing.T) {
 
 func TestAWriteOnWhichABallotHasBuiltIsOnAMajority(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		from, rival := awaitHistory(), c.reaching(2, "a", "b")
+		from := awaitHistory()
+		rival := c.intercepted(2, coordinator.Options{}, func(m message) {
+			if m.node == "c" { // too late for the rival's quorum, but before the write
+				c.deliverAfter(30*time.Millisecond, m)
+			} else {
+				c.deliver(m)
+			}
+		})
 		defer after(t, 20*time.Millisecond, func() error { return replaceValue(t.Context(), rival, "first", "second") })()
+		var isAmended atomic.Bool
 		co := c.overtaken(1, coordinator.Options{}, func(m message) {
 			if m.Op == wire.OpAmend && m.node == "c" {
+				isAmended.Store(true)
 				m.answer(wire.NotReady)
 			} else {
 				c.deliver(m)
 			}
 		})
-		if err := replaceValue(t.Context(), co, "", "first"); err != nil {
-			t.Fatal(err)
+		if err := replaceValue(t.Context(), co, "", "first"); err != nil || !isAmended.Load() {
+			t.Fatalf("the write gets %v, and is amended: %v", err, isAmended.Load())
 		}
 		c.wantLog(from, "first second")
 	})
@@ -226,6 +236,34 @@ func TestARewriteThatMissesItsQuorumRepeatsNoLoser(t *testing.T) {
 			c.wantLog(from, "old winner")
 		})
 	}
+}
+
+func TestTheValueOfACommittedTransactionGetsNoVoid(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		awaitHistory()
+		began := time.Now()
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			isValue := (m.Op == wire.OpAccept || m.Op == wire.OpWriteBack) && m.Key == "k" && m.Record.Pending().IsZero()
+			if isValue && m.node != "a" && time.Since(began) < 10*time.Second {
+				m.answer(wire.NotReady)
+			} else {
+				c.deliver(m)
+			}
+		})
+		id, err := co.Transact(t.Context(), coordinator.Transaction{Keys: []string{"k", "other"}, MaxBytes: 1 << 10,
+			Decide: func(map[string]record.Record) ([]record.Record, error) {
+				return []record.Record{valued("k", "new"), valued("other", "new")}, nil
+			}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second) // fake time
+		mustPut(t, c.coordinator(8, 0, coordinator.Options{}), "k", "later")
+		time.Sleep(20 * time.Second)
+		if lines := c.linesWithout("c", id, id); len(lines) != 1 || string(lines[0].Value) != "new" {
+			t.Errorf("history has %+v at the transaction's version", lines)
+		}
+	})
 }
 
 func TestWritesThatReachTheirQuorumAmendNothing(t *testing.T) {
