@@ -60,7 +60,7 @@ var lockBugs = []testedBug{
 		"r.RaiseCeiling(slot, ceiling)", ""},
 		"./gateway/core/coordinator -run TestALateWriteDoesNot"},
 	{bug{"ceiling exceeded by its own write", "gateway/core/coordinator/replace.go",
-		"opt.maxVersion = o.ceiling", ""},
+		"opt.maxVersion, rec.Created = o.ceiling, ", "rec.Created = "},
 		"./gateway/core/coordinator -run TestARefusedCeiling"},
 	{bug{"ceiling not compared after the fsync", "node/replica/commit.go",
 		"wire.OpPrepare && r.belowCeiling(req):", "wire.OpPrepare && false:"},

@@ -117,8 +117,8 @@ var protocolBugs = []testedBug{
 		"return ok && was == acceptance{v, epoch}", "return !ok || was == acceptance{v, epoch}"},
 		"./gateway/core/coordinator -run TestBallotsLeftBehind"},
 	{bug{"mismatch reported before what it saw is held by a quorum", "gateway/core/coordinator/change.go",
-		"next := f(before)",
-		`next := f(before)
+		"next := f(held)",
+		`next := f(held)
 		if next == nil {
 			return before, nil
 		}`},
