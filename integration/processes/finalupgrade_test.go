@@ -73,7 +73,8 @@ func (c *Cluster) rejectOldPrograms(t *testing.T, old string) {
 	})
 	c.replace(t, "g2", program(""))
 	c.replace(t, "n1", old)
-	if status, log := c.AwaitExit(t, "n1"), c.process(t, "n1").Tail(1<<20); status == 0 || !strings.Contains(log, "format is 6") {
+	status, log := c.AwaitExit(t, "n1"), c.process(t, "n1").Tail(1<<20)
+	if status == 0 || !strings.Contains(log, "another version of ringkv wrote the data") {
 		t.Errorf("the old node ends with status %d: %s", status, log)
 	}
 	c.usePrograms("n1", program(""))
