@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"time"
 
 	"ringkv/gateway/formats/keyfile"
@@ -33,23 +34,32 @@ func (w *world) readBackup(t *target) (map[string]string, error) {
 	return w.export(t, path)
 }
 
-// export returns the values of the export at a path.
-func (w *world) export(t *target, path string) (values map[string]string, err error) {
+// download returns the response to a GET that has succeeded, and hasn't broken off.
+func (w *world) download(t *target, path string) (answer *httptest.ResponseRecorder, err error) {
 	defer func() {
 		if cause := recover(); cause == http.ErrAbortHandler {
-			err = errors.New("the export broke off")
+			err = fmt.Errorf("%s broke off", path)
 		} else if cause != nil {
 			panic(cause)
 		}
 	}()
-	answer := w.request(context.Background(), t, http.MethodGet, path, nil)
+	answer = w.request(context.Background(), t, http.MethodGet, path, nil)
 	if answer == nil {
 		return nil, errors.New("the process died")
 	}
 	if answer.Code != http.StatusOK {
 		return nil, fmt.Errorf("%s is answered with %d %s", path, answer.Code, answer.Body)
 	}
-	values = map[string]string{}
+	return answer, nil
+}
+
+// export returns the values of the export at a path.
+func (w *world) export(t *target, path string) (map[string]string, error) {
+	answer, err := w.download(t, path)
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
 	for lines := keyfile.NewTextReader(answer.Body.Bytes()); ; {
 		rec, err := lines.Next()
 		if errors.Is(err, io.EOF) {

@@ -33,11 +33,12 @@ type write struct {
 	deletes  []string
 	replaces map[string]value // what its conditions ask of accounts
 
-	call    int64
-	ended   int64          // when it was acknowledged, or its fence was released; it can't take effect later
-	outcome oracle.Outcome // Failed also if a condition didn't hold
-	detail  string
-	index   uint64 // of the values that an acknowledged transaction has set
+	call     int64
+	ended    int64          // when it was acknowledged, or its fence was released; it can't take effect later
+	returned int64          // when its client got a response, or gave up; 0 if it wasn't sent
+	outcome  oracle.Outcome // Failed also if a condition didn't hold
+	detail   string
+	index    uint64 // of the values that an acknowledged transaction has set
 }
 
 func (wr *write) String() string {
@@ -135,6 +136,7 @@ func (b *bank) send(t *target, wr *write, ops ...*api.KVTxnOp) {
 			b.w.fail("%v", wr)
 		}
 	}
+	wr.returned = b.w.history.Now()
 	b.w.trace.note(t.by.m.name, "ends write %d: %v %s", wr.id, wr.outcome, wr.detail)
 }
 

@@ -210,7 +210,7 @@ func (b *bank) rewriteInBatch(t *target, tr *transfer, key string) {
 	op := tr.set(api.KVCAS, key, tr.from.values[key].Balance, 0)
 	rec := record.Record{Key: key, Value: op.Value}
 	v, outcome, _ := b.w.writeAlone(t, coordinator.BatchWrite{Record: rec, Expected: expected})
-	tr.outcome = outcome
+	tr.outcome, tr.returned = outcome, b.w.history.Now()
 	if outcome == oracle.OK {
 		tr.ended, tr.index = b.w.history.Now(), v.Index()
 	}

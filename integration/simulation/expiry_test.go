@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -31,14 +32,18 @@ func (w *world) useExpiring(n int, done <-chan struct{}) {
 	rng := w.random(fmt.Sprint("expiring ", n))
 	key := w.expiringKey(n)
 	for serial := 0; ; serial++ {
+		value := oracle.MakeValue(key, n, serial, 0)
 		if t := w.target(rng); t != nil {
-			w.putExpiring(t, rng, key, oracle.MakeValue(key, n, serial, 0))
+			w.putExpiring(t, rng, key, value)
 		}
 		for range 4 + rng.IntN(8) {
 			select {
 			case <-done:
 				return
 			case <-time.After(exponential(rng, time.Second)):
+			}
+			if t := w.target(rng); t != nil && rng.IntN(4) == 0 {
+				w.renew(t, rng, key, value)
 			}
 			for range 3 { // at once, through several machines
 				if t := w.target(rng); t != nil {
@@ -49,9 +54,36 @@ func (w *world) useExpiring(n int, done <-chan struct{}) {
 	}
 }
 
+func newExpiring(t *target, rng *rand.Rand, key, value string) record.Record {
+	return record.Record{Key: key, Value: []byte(value), Expires: t.by.m.now().Add(between(rng, time.Second, longestTTL)).Unix()}
+}
+
+// renew puts off the expiry of a value if the key still has it. As in a PUT through Consul's API, the value keeps its index.
+func (w *world) renew(t *target, rng *rand.Rand, key, value string) {
+	rec, renews := newExpiring(t, rng, key, value), false
+	op := oracle.Op{Kind: oracle.Rewrite, Key: key, Value: value, Found: true, Expires: rec.Expires, Call: w.history.Now()}
+	_, after, err := t.co.Change(t.by.ctx, key, func(held record.Record) *record.Record {
+		if renews = held.Exists() && string(held.Value) == value && held.Expires < rec.Expires; !renews {
+			return nil
+		}
+		rec.Origin = held.Known()
+		return &rec
+	})
+	e, _ := errors.AsType[*coordinator.Error](err)
+	switch {
+	case !w.awaitAwake(t):
+	case err == nil && renews:
+		op.Outcome, op.Version = oracle.OK, after.Version.String()
+	case err == nil, e != nil && e.NoEffect:
+		op.Outcome = oracle.Failed
+	}
+	op.Return = w.history.Now()
+	w.trace.note(t.by.m.name, "expiring: %v: %v", op, err)
+	w.writes.addRenewal(op)
+}
+
 func (w *world) putExpiring(t *target, rng *rand.Rand, key, value string) {
-	ttl := time.Second + time.Duration(rng.Int64N(int64(longestTTL-time.Second)))
-	rec := record.Record{Key: key, Value: []byte(value), Expires: t.by.m.now().Add(ttl).Unix()}
+	rec := newExpiring(t, rng, key, value)
 	op := w.beginExpiring(t, oracle.Put, key, value)
 	v, err := t.co.Put(t.by.ctx, rec)
 	w.end(t, op, err, oracle.Answer{Version: v.String()})
@@ -95,17 +127,17 @@ func (w *world) concludeExpiring() {
 // checkExpiring returns an error if a value came back that somebody had missed. Each may have been
 // deleted at any time after its put.
 func (w *world) checkExpiring() error {
-	lost := func(op oracle.Op) bool {
-		return slices.ContainsFunc(w.ledger.losses, func(loss oracle.Op) bool {
-			return slotOf(loss.Key) == slotOf(op.Key)
-		})
-	}
-	ops := slices.DeleteFunc(w.expiring.Ops(), lost)
+	return recorded(w, oracle.CheckRegister)(slices.DeleteFunc(w.expiringOps(), w.ledger.lostSlotOf))
+}
+
+// expiringOps returns the operations on the keys that expire, and a delete of unknown outcome for each put.
+func (w *world) expiringOps() []oracle.Op {
+	ops := w.expiring.Ops()
 	for _, op := range ops {
 		if op.Kind == oracle.Put {
 			ops = append(ops, oracle.Op{Kind: oracle.Delete, Key: op.Key, Call: op.Call,
 				Return: oracle.Never})
 		}
 	}
-	return recorded(w, oracle.CheckRegister)(ops)
+	return ops
 }

@@ -20,7 +20,7 @@ import (
 // oracleChecks are the checks that a saved history can name.
 var oracleChecks = []any{
 	oracle.CheckCopies, oracle.CheckDecided, oracle.CheckFreed, oracle.CheckLinear, oracle.CheckLocks,
-	oracle.CheckPast, oracle.CheckRegister, oracle.CheckSemaphore, oracle.CheckValues, oracle.CheckVersions,
+	oracle.CheckLogs, oracle.CheckPast, oracle.CheckRegister, oracle.CheckSemaphore, oracle.CheckValues, oracle.CheckVersions,
 }
 
 // A savedHistory is the file that a failed run leaves. A is the type of a check's arguments: any

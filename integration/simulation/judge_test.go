@@ -36,6 +36,7 @@ func (w *world) conclude() *outcome {
 		w.readLately()
 	}
 	o.judgeRace = w.race()
+	w.concludeLogs()
 	return o
 }
 
@@ -61,7 +62,7 @@ func (w *world) judge(o *outcome) {
 		{"a register", recorded(w, oracle.CheckRegister)(intact)},
 		{"a register after any loss", recorded(w, oracle.CheckRegister)(last)},
 		{"expired", w.checkExpiring()},
-		{"the past", w.checkPast(o.ops)},
+		{"history", w.checkHistory()},
 		{"a race in the healed cluster", o.judgeRace()},
 	} {
 		if check.err != nil {

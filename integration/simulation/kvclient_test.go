@@ -29,7 +29,11 @@ type requestBook struct {
 }
 
 func newRequestBook(w *world) *requestBook {
-	return &requestBook{w: w, indexes: map[oracle.Entry]uint64{}}
+	b := &requestBook{w: w, indexes: map[oracle.Entry]uint64{}}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.books = append(w.books, b)
+	return b
 }
 
 func (b *requestBook) all() []oracle.Request {

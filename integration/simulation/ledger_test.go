@@ -32,6 +32,11 @@ func (l *ledger) lost(key string) bool {
 	return slices.ContainsFunc(l.losses, func(op oracle.Op) bool { return op.Key == key })
 }
 
+// lostSlotOf reports whether writes may be lost in the slot of an operation.
+func (l *ledger) lostSlotOf(op oracle.Op) bool {
+	return slices.ContainsFunc(l.losses, func(loss oracle.Op) bool { return slotOf(loss.Key) == slotOf(op.Key) })
+}
+
 // atRisk returns the slots with keys that may lose acknowledged writes if the disks of these
 // identities are lost as well. There, a replica set that may still count has lost its majority.
 func (w *world) atRisk(identities ...string) (slots []int) {

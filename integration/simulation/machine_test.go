@@ -32,6 +32,7 @@ type process struct {
 	ctx    context.Context // of everything that it does
 	cancel context.CancelFunc
 	work   sync.WaitGroup
+	ended  time.Time // zero while it runs; guarded by machine.mu
 }
 
 // begin starts a life.
@@ -52,6 +53,7 @@ func (m *machine) end() *process {
 	p := m.running
 	m.running = nil
 	if p != nil {
+		p.ended = time.Now()
 		p.cancel()
 	}
 	return p
@@ -64,7 +66,7 @@ func (m *machine) endOf(p *process) bool {
 	if m.running != p {
 		return false
 	}
-	m.running = nil
+	m.running, p.ended = nil, time.Now()
 	p.cancel()
 	return true
 }

@@ -238,6 +238,7 @@ func (p *peers) hear(node string, silent bool) {
 func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to chan<- wire.Reply) {
 	p.by.m.w.sending(&req.Record)
 	p.by.m.w.sendingBatch(req)
+	p.by.m.w.writes.note(p.by, req)
 	if p.here != nil && node == p.by.m.name {
 		p.here.Handle(req, func(resp wire.Response) {
 			to <- wire.Reply{Node: node, Response: resp}

@@ -98,11 +98,11 @@ func (s *slipRun) judge(last []oracle.Request) {
 }
 
 // outdated says why a key can't have had the value at any time since then; empty if it can. The empty value
-// stands for an absent key. Only writes that mayShow selects can explain a value.
-func (j *slipJudge) outdated(key, value string, since int64, mayShow func(oracle.Request) bool) string {
+// stands for an absent key.
+func (j *slipJudge) outdated(key, value string, since int64) string {
 	settled := int64(-1) // by when the value was written
 	if value != "" {
-		i := slices.IndexFunc(j.writes[key], func(w oracle.Request) bool { return w.Value == value && mayShow(w) })
+		i := slices.IndexFunc(j.writes[key], func(w oracle.Request) bool { return w.Value == value && mayTakeEffect(w) })
 		if i < 0 {
 			return fmt.Sprintf("has %s as %q, which no write has stored", key, value)
 		}
@@ -125,12 +125,6 @@ func (j *slipJudge) outdated(key, value string, since int64, mayShow func(oracle
 // mayTakeEffect reports whether reads may show a write.
 func mayTakeEffect(w oracle.Request) bool { return w.Outcome != oracle.Failed && !w.Refused }
 
-// mayBeInHistory reports whether point-in-time reads may show a write. One replica may have stored a
-// conditional write before that lost its race.
-func mayBeInHistory(w oracle.Request) bool {
-	return mayTakeEffect(w) || len(w.If) > 0 || w.Verb == oracle.Acquire
-}
-
 // covered returns those of the keys about which a request says something.
 func covered(r oracle.Request, keys []string) []string {
 	switch {
@@ -150,7 +144,7 @@ func brief(r oracle.Request) string {
 func (j *slipJudge) checkReads(reads []oracle.Request) (violations []string) {
 	for _, r := range reads {
 		for _, key := range covered(r, j.keys.lasting()) {
-			if why := j.outdated(key, r.Seen[key].Value, r.Call, mayTakeEffect); why != "" {
+			if why := j.outdated(key, r.Seen[key].Value, r.Call); why != "" {
 				violations = append(violations, brief(r)+" "+why)
 			}
 		}
@@ -161,7 +155,7 @@ func (j *slipJudge) checkReads(reads []oracle.Request) (violations []string) {
 func (j *slipJudge) checkBackups() (violations []string) {
 	for _, b := range j.backups {
 		for _, key := range j.keys.lasting() {
-			if why := j.outdated(key, b.values[key], b.began, mayBeInHistory); why != "" {
+			if why := j.outdated(key, b.values[key], b.began); why != "" {
 				violations = append(violations,
 					fmt.Sprintf("the backup that began at %v %s", time.Duration(b.began), why))
 			}
@@ -175,7 +169,7 @@ func (j *slipJudge) checkSwaps() (violations []string) {
 		if len(r.If) == 0 || !acknowledged(r) {
 			continue
 		}
-		if why := j.outdated(r.Key, r.If[0].Entry.Value, r.Call, mayTakeEffect); why != "" {
+		if why := j.outdated(r.Key, r.If[0].Entry.Value, r.Call); why != "" {
 			violations = append(violations, fmt.Sprintf("%v, though its condition %s", r, why))
 		}
 	}

@@ -24,6 +24,7 @@ import (
 type world struct {
 	imports importLog
 	batches batchLog
+	writes  writeLog
 
 	seed      uint64
 	plan      *plan
@@ -65,6 +66,7 @@ type world struct {
 	grown     growthEffort
 	healed    bool // all faults have ended
 	past      pastBook
+	books     []*requestBook
 	ended     bool       // the run is over
 	disturbed bool       // more faults may begin
 	ears      *rand.Rand // of overhear

@@ -8,6 +8,7 @@
 //	CheckCopies     what is there in the end is on enough nodes
 //	CheckVersions   versions follow real time
 //	CheckPast       reads of the past show what was answered then, and go on doing so
+//	CheckLogs       a log has each acknowledged write once, and no rejected one
 //	CheckValues     values are whole, and belong to the key they came from
 //	CheckLocks      a lock and the keys that it fences have one order, as in Consul
 //	CheckFreed      the locks of ended sessions are gone in the end

@@ -111,7 +111,7 @@ func (c content) String() string {
 
 // contentOf returns what op has written or read.
 func contentOf(op Op) content {
-	return content{present: op.puts() || op.Kind == Get && op.Found, value: op.Value}
+	return content{present: op.puts() || (op.Kind == Get || op.Kind == Rewrite) && op.Found, value: op.Value}
 }
 
 // follows reports whether o may happen when the key holds before, and what it holds then.

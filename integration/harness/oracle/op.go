@@ -19,10 +19,13 @@ const (
 	// hold what any write has left, or nothing. It stands for disks that were given up. Only
 	// CheckLinear knows it.
 	Loss
+	// Rewrite stores what the key already holds under a later version: a value if Found is set, or else its absence. It
+	// is acknowledged if it renews an expiry. Only CheckPast and CheckLogs know it.
+	Rewrite
 )
 
 func (k Kind) String() string {
-	return [...]string{Put: "put", Get: "get", Delete: "delete", Cas: "cas", Loss: "loss"}[k]
+	return [...]string{Put: "put", Get: "get", Delete: "delete", Cas: "cas", Loss: "loss", Rewrite: "rewrite"}[k]
 }
 
 // Outcome is what a client knows of an operation when it's over.
@@ -50,10 +53,11 @@ type Op struct {
 	Kind    Kind
 	Key     string
 	Value   string // what a Put or a Cas wrote, or what a Get returned
-	Found   bool   // of a Get: there was a value; of a Cas: there was what it wanted
+	Found   bool   // of a Get or a Rewrite: there was a value; of a Cas: there was what it wanted
 	Wanted  string // by a Cas: the value that must be there
 	Absent  bool   // of a Cas: no value must be there, in place of Wanted
 	Version string // as answered, empty if it wasn't; sorts as text
+	Expires int64  // of what a write stores, in Unix seconds; 0 for never
 	Call    int64
 	Return  int64
 	Outcome Outcome
@@ -67,6 +71,9 @@ func (o Op) String() string {
 		if o.mismatched() {
 			what += ", which wasn't there"
 		}
+	}
+	if o.Expires != 0 {
+		what += fmt.Sprint(" until ", o.Expires)
 	}
 	end := "never"
 	if o.Return != Never {
@@ -101,4 +108,19 @@ func (o Op) settled() int64 {
 		return Never
 	}
 	return o.Return
+}
+
+// openAt reports whether nobody knew at some time what becomes of o.
+func (o Op) openAt(t int64) bool { return o.settled() > t }
+
+// acknowledgedAt reports whether o was known at some time to have changed its key.
+func (o Op) acknowledgedAt(t int64) bool { return o.writes() && !o.openAt(t) }
+
+// versionAt returns the only version at which o may be in history at some time; empty if it isn't known. Until a client's
+// write is acknowledged, its earlier tries may be there.
+func (o Op) versionAt(t int64) string {
+	if o.Kind != Rewrite && o.openAt(t) {
+		return ""
+	}
+	return o.Version
 }
