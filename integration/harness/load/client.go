@@ -161,9 +161,9 @@ func (c *Client) Local(ctx context.Context, addr, key string) Reply {
 
 func keyPath(key string) string { return "/kv/" + url.PathEscape(key) }
 
-// verdict says what a client may conclude from the answer to an operation, as the errors of the API
+// Verdict says what a client may conclude from the answer to an operation, as the errors of the API
 // are defined.
-func (r Reply) verdict(kind oracle.Kind) (oracle.Outcome, oracle.Answer) {
+func (r Reply) Verdict(kind oracle.Kind) (oracle.Outcome, oracle.Answer) {
 	a := oracle.Answer{Value: r.Value, Found: r.Status == 200, Version: r.Version}
 	switch {
 	case r.Status == 200 && r.Success:

@@ -132,7 +132,7 @@ func (l *Load) readAll(t testing.TB) (held map[string][]string) {
 				if err != nil {
 					return err
 				}
-				op.End(r.verdict(oracle.Get))
+				op.End(r.Verdict(oracle.Get))
 			}
 			for _, addr := range nodes {
 				r, err := readOne(ctx, l.client.Local, addr, key)
@@ -166,7 +166,7 @@ func readOne(
 	defer cancel()
 	for {
 		r := ask(ctx, addr, key)
-		if outcome, _ := r.verdict(oracle.Get); outcome == oracle.OK {
+		if outcome, _ := r.Verdict(oracle.Get); outcome == oracle.OK {
 			return r, nil
 		}
 		select {

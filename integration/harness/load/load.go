@@ -178,7 +178,7 @@ func (l *Load) send(addr string, client, i int, s Step, seen map[string]oracle.A
 			r = l.client.Delete(ctx, addr, key)
 		}
 	}
-	outcome, answer := r.verdict(s.Kind)
+	outcome, answer := r.Verdict(s.Kind)
 	running.End(outcome, answer)
 	switch {
 	case outcome != oracle.OK || s.Kind == oracle.Cas && !answer.Found:
