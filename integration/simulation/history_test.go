@@ -19,7 +19,7 @@ import (
 
 // oracleChecks are the checks that a saved history can name.
 var oracleChecks = []any{
-	oracle.CheckCopies, oracle.CheckDecided, oracle.CheckFreed, oracle.CheckLinear, oracle.CheckLocks,
+	oracle.CheckCopies, oracle.CheckCreateIndexes, oracle.CheckDecided, oracle.CheckFreed, oracle.CheckLinear, oracle.CheckLocks,
 	oracle.CheckLogs, oracle.CheckPast, oracle.CheckRegister, oracle.CheckSemaphore, oracle.CheckValues, oracle.CheckVersions,
 }
 

@@ -63,6 +63,7 @@ func (w *world) judge(o *outcome) {
 		{"a register after any loss", recorded(w, oracle.CheckRegister)(last)},
 		{"expired", w.checkExpiring()},
 		{"history", w.checkHistory()},
+		{"indexes", w.checkCreateIndexes()},
 		{"a race in the healed cluster", o.judgeRace()},
 	} {
 		if check.err != nil {
@@ -105,6 +106,15 @@ func (w *world) checkVersions(ops []oracle.Op) error {
 		}
 	}
 	return errors.Join(recorded(w, oracle.CheckVersions)(before), recorded(w, oracle.CheckVersions)(after))
+}
+
+// checkCreateIndexes judges the indexes that clients of Consul's API have read.
+func (w *world) checkCreateIndexes() error {
+	var reads []oracle.IndexRead
+	for _, b := range w.books {
+		reads = append(reads, b.shown...)
+	}
+	return recorded(w, oracle.CheckCreateIndexes)(w.allWrites(), reads)
 }
 
 // readOnce reads every key through every gateway. Nobody has written since the faults ended, and

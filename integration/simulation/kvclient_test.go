@@ -26,6 +26,7 @@ type requestBook struct {
 	mu       sync.Mutex // guards the rest
 	requests []oracle.Request
 	indexes  map[oracle.Entry]uint64 // the ModifyIndex of each entry that was read
+	shown    []oracle.IndexRead
 }
 
 func newRequestBook(w *world) *requestBook {
@@ -151,7 +152,7 @@ func (b *requestBook) decode(r *oracle.Request, answer *httptest.ResponseRecorde
 			r.Outcome = oracle.Unknown
 		}
 	case code == http.StatusOK && reads:
-		r.Seen = b.entries(answer.Body.Bytes())
+		r.Seen = b.entries(r.Call, answer.Body.Bytes())
 	case code == http.StatusOK, code == http.StatusConflict:
 		r.Refused = code == http.StatusConflict || text == "false"
 	case code != http.StatusNotFound || !reads:
@@ -160,17 +161,18 @@ func (b *requestBook) decode(r *oracle.Request, answer *httptest.ResponseRecorde
 }
 
 // entries decodes the answer to a read, and notes its indexes.
-func (b *requestBook) entries(body []byte) map[string]oracle.Entry {
+func (b *requestBook) entries(call int64, body []byte) map[string]oracle.Entry {
 	var pairs api.KVPairs
 	if err := json.Unmarshal(body, &pairs); err != nil {
 		b.w.fail("a read is answered with %q: %v", body, err)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	seen := map[string]oracle.Entry{}
+	seen, now := map[string]oracle.Entry{}, b.w.history.Now()
 	for _, p := range pairs {
 		e := oracle.Entry{Value: string(p.Value), Session: p.Session, LockIndex: p.LockIndex}
 		seen[p.Key], b.indexes[e] = e, p.ModifyIndex
+		b.shown = append(b.shown, oracle.IndexRead{Key: p.Key, Create: p.CreateIndex, Modify: p.ModifyIndex, Call: call, Return: now})
 	}
 	return seen
 }
