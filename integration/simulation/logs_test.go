@@ -70,7 +70,7 @@ func (w *world) concludeLogs() {
 			for range busyWrites {
 				time.Sleep(exponential(own, time.Millisecond))
 				if value := fmt.Sprint("v", w.serial()); own.IntN(2) == 0 {
-					w.put(t, user, key, value)
+					w.replace(t, user, key, value)
 				} else {
 					w.raceOnce(t, own, user, key)
 				}

@@ -168,6 +168,13 @@ func (w *world) put(t *target, user int, key, value string) {
 	w.end(t, op, err, oracle.Answer{Version: v.String()})
 }
 
+// replace is the write without a condition that a gateway makes for its clients.
+func (w *world) replace(t *target, user int, key, value string) {
+	op := w.begin(t, user, oracle.Put, key, value)
+	v, err := t.co.Replace(t.by.ctx, record.Record{Key: key, Value: []byte(value)}, func(record.Record) bool { return false })
+	w.end(t, op, err, oracle.Answer{Version: v.String()})
+}
+
 // swap replaces what it has just read, if that is still there. The read is no part of the history.
 func (w *world) swap(t *target, user int, key, value string) {
 	seen, err := t.co.Get(t.by.ctx, key, coordinator.ReadOptions{})
