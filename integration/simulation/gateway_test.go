@@ -96,6 +96,7 @@ func (g *gateway) start() {
 			w.fail("%s: %v", g.name, err)
 		}
 		changes.Close()
+		co.Close()
 	})
 }
 
