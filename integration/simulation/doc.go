@@ -18,6 +18,7 @@
 // In one of six, they write several keys in one step: see bank, in bank_test.go.
 // The other seeds also import their keys: see useImports, in imports_test.go.
 // All three kinds of users also replace values in batches of ballots: see batches_test.go.
+// All of them read logs, which must agree with what clients were told: see logs_test.go.
 // With -slips, a slip of an operator or a clock takes the place of the faults: see slipRun, in slips_test.go.
 // In some seeds, several nodes join at once, or the number of replicas rises: see growth, in growth_test.go.
 //
