@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/harness/oracle"
 )
 
@@ -58,11 +59,12 @@ func (w *world) useLogs(done <-chan struct{}) {
 	}
 }
 
-// concludeLogs lets more users write one key than a search for their order could cope with. Then it reads the logs of all keys
-// once without each node, so that each majority of replicas answers.
+// concludeLogs lets more users write one key than a search for their order could cope with. One node stores no outcomes of
+// their races. Then it reads the logs of all keys once without each node, so that each majority of replicas answers.
 func (w *world) concludeLogs() {
 	rng := w.random("busy key")
 	key := keyInSlot("busy%d", pick(rng, w.plan.slotsOfKeys()...))
+	w.setUnamended(pick(rng, w.nodes...).name)
 	var busy sync.WaitGroup
 	for user := range busyUsers {
 		own, t := fork(rng), w.gateways[user%len(w.gateways)].target()
@@ -78,12 +80,26 @@ func (w *world) concludeLogs() {
 		})
 	}
 	busy.Wait()
+	w.setUnamended("")
 	time.Sleep(rewriteTime)
 	for _, n := range w.nodes {
 		w.setUnheard(n)
 		_ = w.readLog(pick(rng, w.gateways...).target(), "", record.Version{}) // the others may not cover enough
 	}
 	w.setUnheard(nil)
+}
+
+func (w *world) setUnamended(node string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.past.unamended = node
+}
+
+// missesAmendment reports whether a request would amend the history of the node that stores no outcomes.
+func (w *world) missesAmendment(node string, req *wire.Request) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return node == w.past.unamended && (req.Op == wire.OpVoid || req.Op == wire.OpAmend)
 }
 
 func (w *world) setUnheard(n *node) {

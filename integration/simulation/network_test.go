@@ -373,7 +373,7 @@ func (c *call) arrive() {
 		}
 		h.by.m.w.trace.message("asks", c.p.by.m.name, c.node, c.req, nil)
 		h.by.m.w.overhear(c.p.by.m.name, c.req)
-		if h.by.m.w.node(c.node).rejects(c.req) {
+		if h.by.m.w.node(c.node).rejects(c.req) || h.by.m.w.missesAmendment(c.node, c.req) {
 			c.answer(h, wire.Response{Status: wire.Overloaded})
 			return
 		}
