@@ -38,7 +38,8 @@ func TestHistoryIsWhatClientsWereTold(t *testing.T) {
 	var contests []*contest
 	compete := func(stage string) (puts *contest) {
 		puts = c.runContest(t, stage+"/put", (*rival).put)
-		contests = append(contests, puts, c.runContest(t, stage+"/cas", (*rival).swap), c.runContest(t, stage+"/lock", (*rival).elect))
+		contests = append(contests, puts, c.runContest(t, stage+"/cas", (*rival).swap),
+			c.runContest(t, stage+"/lock", (*rival).elect))
 		return puts
 	}
 	checkLogs := func(when string) {
@@ -187,7 +188,8 @@ func (k *contest) checkLogs(t *testing.T, when string) {
 		outcomes[op.Outcome]++
 	}
 	if outcomes[oracle.OK] < rivalCount {
-		t.Errorf("%s has only %d acknowledged writes, which shows nothing. The last is %v", k.key, outcomes[oracle.OK], ops[len(ops)-1])
+		t.Errorf("%s has only %d acknowledged writes, which shows nothing. The last is %v",
+			k.key, outcomes[oracle.OK], ops[len(ops)-1])
 	}
 	faults := map[oracle.LogFaultKind]int{}
 	for _, gateway := range k.Gateways() {
@@ -241,9 +243,11 @@ func (k *contest) checkUndos(t *testing.T) {
 			return nil
 		})
 		undos++
-		if outcome, isSent := outcomes[restored.Value]; restored.Value != winners[i-1].Value && (!isSent || outcome != oracle.Unknown) {
+		outcome, isSent := outcomes[restored.Value]
+		if restored.Value != winners[i-1].Value && (!isSent || outcome != oracle.Unknown) {
 			wrong++
-			t.Errorf("an undo of %s to just before %v restores %q (%v), want %v", k.key, winners[i], restored.Value, outcome, winners[i-1])
+			t.Errorf("an undo of %s to just before %v restores %q (%v), want %v",
+				k.key, winners[i], restored.Value, outcome, winners[i-1])
 		}
 	}
 	t.Logf("%s: %d of %d undos have restored a wrong value", k.key, wrong, undos)

@@ -54,8 +54,9 @@ func (w *world) useLogs(done <-chan struct{}) {
 		}
 		at := record.At(rec.Version.Moment())
 		before := record.Version{HLC: at.HLC - 1, Writer: at.Writer}
+		t := pick(rng, w.gateways...).target()
 		// It may be refused.
-		_ = w.readLog(pick(rng, w.gateways...).target(), pick(rng, rec.Key, rec.Key, rec.Key, ""), pick(rng, record.Version{}, at, before))
+		_ = w.readLog(t, pick(rng, rec.Key, rec.Key, rec.Key, ""), pick(rng, record.Version{}, at, before))
 	}
 }
 
