@@ -230,11 +230,20 @@ func TestARunningRolloutOfARelease(t *testing.T) {
 		// The renewal comes before any read, so only the release's notes can tell which machines are silent.
 		want := c.expected.Rollout
 		expectJSON(t, c.expect(200, "PUT", "/rollouts/app/?id="+want.ID, "{}"), want)
+		var stored []api.KVPair
+		if err := json.Unmarshal([]byte(c.expect(200, "GET", "/v1/kv/app/pool", "")), &stored); err != nil {
+			t.Fatal(err)
+		}
 		for _, machine := range []string{"m1", "m2", "m3"} {
 			path := "/as/" + machine + "/v1/kv/app/?recurse"
 			var pairs []api.KVPair
 			if err := json.Unmarshal(c.expected.Reads[path], &pairs); err != nil {
 				t.Fatal(err)
+			}
+			for i := range pairs {
+				if pairs[i].Key == stored[0].Key { // the release gave each value its own CreateIndex
+					pairs[i].CreateIndex = stored[0].CreateIndex
+				}
 			}
 			expectJSON(t, c.expect(200, "GET", path, ""), pairs)
 		}

@@ -92,6 +92,7 @@ func send(t *testing.T, c *inprocess.Cluster, w aged.Workload) {
 var (
 	// incidental matches what differs between any two runs, apart from versions.
 	incidental = regexp.MustCompile(`"batch":\[.*?\]|"(head_crc|crc|session|since)":".*?"|/[0-9a-f]{16}"`)
+	created    = regexp.MustCompile(`"created":\d+`)
 	version    = regexp.MustCompile(`[0-9a-f]{16}-[0-9a-f]{16}`)
 )
 
@@ -115,7 +116,7 @@ func linesIn(t *testing.T, dir string) map[string][]string {
 				}
 				return fmt.Sprint(slices.Index(versions[subject], v))
 			})
-			lines[subject] = append(lines[subject], line)
+			lines[subject] = append(lines[subject], created.ReplaceAllString(line, "created"))
 		}
 	}
 	return lines

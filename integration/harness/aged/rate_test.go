@@ -23,8 +23,8 @@ func TestHistoryOfADay(t *testing.T) {
 		must(t, err)
 		gigabytes := float64(stats.PastBytes*scale) / 1e9
 		t.Logf("%s: %.3f GB of history, %.3f GB of segments", name, gigabytes, float64(stats.DiskBytes*scale)/1e9)
-		if gigabytes > 0.9 {
-			t.Errorf("%s has %.2f GB of history after a day, want at most 0.9", name, gigabytes)
+		if gigabytes > 0.95 {
+			t.Errorf("%s has %.2f GB of history after a day, want at most 0.95", name, gigabytes)
 		}
 	}
 }

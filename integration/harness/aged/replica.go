@@ -31,6 +31,8 @@ type fakeReplica struct {
 	now     time.Time
 	rotated bool // the store has begun a segment since the last compaction
 
+	forLastRelease bool // see Workload.ForLastRelease
+
 	last       record.Version
 	values     map[string]record.Record
 	tombstones []record.Record // not yet collected, oldest first
@@ -100,6 +102,9 @@ func (r *fakeReplica) stage(w write) {
 		if held.Exists() && !next.Deleted && bytes.Equal(held.Value, next.Value) {
 			next.Origin = held.Known()
 		}
+	}
+	if held.Exists() && !r.forLastRelease {
+		next.Created = next.CreatedAfter(held.CreateIndex())
 	}
 	r.batch.Records = append(r.batch.Records, next)
 	if next.Deleted {
