@@ -41,7 +41,7 @@ type cluster struct {
 	rng         *rand.Rand
 	fixedRandom float64 // if it isn't 0, coordinators get it in place of random numbers
 
-	messages sync.WaitGroup
+	messages inFlight
 }
 
 // A testNode is one node and how the network treats it.
