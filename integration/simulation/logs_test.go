@@ -55,16 +55,18 @@ func (w *world) useLogs(done <-chan struct{}) {
 		at := record.At(rec.Version.Moment())
 		before := record.Version{HLC: at.HLC - 1, Writer: at.Writer}
 		t := pick(rng, w.gateways...).target()
-		// It may be refused.
+		// The gateway may reject the request, which breaks no promise.
 		_ = w.readLog(t, pick(rng, rec.Key, rec.Key, rec.Key, ""), pick(rng, record.Version{}, at, before))
 	}
 }
 
-// concludeLogs lets more users write one key than a search for their order could cope with. One node stores no outcomes of
-// their races. Then it reads the logs of all keys once without each node, so that each majority of replicas answers.
+// concludeLogs stages one race, and lets more users write one key than a search for their order could cope with. One node
+// stores no outcomes of their races. Then it reads the logs of all keys once without each node, so that each majority of
+// replicas answers.
 func (w *world) concludeLogs() {
 	rng := w.random("busy key")
 	key := keyInSlot("busy%d", pick(rng, w.plan.slotsOfKeys()...))
+	w.stageRewriteOfALoser()
 	w.setUnamended(pick(rng, w.nodes...).name)
 	var busy sync.WaitGroup
 	for user := range busyUsers {
@@ -85,7 +87,7 @@ func (w *world) concludeLogs() {
 	time.Sleep(rewriteTime)
 	for _, n := range w.nodes {
 		w.setUnheard(n)
-		_ = w.readLog(pick(rng, w.gateways...).target(), "", record.Version{}) // the others may not cover enough
+		_ = w.readLog(pick(rng, w.gateways...).target(), "", record.Version{}) // the other nodes' history may be too short
 	}
 	w.setUnheard(nil)
 }

@@ -27,6 +27,7 @@ type network struct {
 	had     [3]int           // refused writes, by wire.Had
 	summed  int              // answers to lists in which sums stand for tombstones
 	refused [2]string        // a machine, and the key whose messages it can't send
+	stage   *stage           // nil unless a race is being staged
 }
 
 // A host is a process that serves at an address.
@@ -331,6 +332,9 @@ func (c *call) leave() {
 	from := c.p.by
 	if !from.alive() {
 		c.refused()
+		return
+	}
+	if c.net.holdsBack(c) {
 		return
 	}
 	d, arrives, cut := c.net.travel(c.there())

@@ -177,10 +177,13 @@ func (w *world) replace(t *target, user int, key, value string) {
 
 // swap replaces what it has just read, if that is still there. The read is no part of the history.
 func (w *world) swap(t *target, user int, key, value string) {
-	seen, err := t.co.Get(t.by.ctx, key, coordinator.ReadOptions{})
-	if err != nil {
-		return
+	if seen, err := t.co.Get(t.by.ctx, key, coordinator.ReadOptions{}); err == nil {
+		w.swapSeen(t, user, key, value, seen)
 	}
+}
+
+// swapSeen replaces the record that a user has read, if that is still there.
+func (w *world) swapSeen(t *target, user int, key, value string, seen record.Record) {
 	known := seen.Known()
 	text := fmt.Sprintf("user %d: %v %s %s in place of %v", user, oracle.Cas, key, value, known)
 	w.trace.note(t.by.m.name, "%s", text)

@@ -50,10 +50,10 @@ type LogFaultKind string
 
 // The kinds of LogFault.
 const (
-	Rejected  LogFaultKind = "rejected"  // it has a write that had no effect, or that nobody sent
-	Missing   LogFaultKind = "missing"   // it lacks an acknowledged write
-	Repeated  LogFaultKind = "repeated"  // it has an acknowledged write once more
-	Misplaced LogFaultKind = "misplaced" // it has an acknowledged write where that can't have taken effect
+	Rejected  LogFaultKind = "rejected"  // the log has a write that had no effect, or that nobody sent
+	Missing   LogFaultKind = "missing"   // the log is missing an acknowledged write
+	Repeated  LogFaultKind = "repeated"  // the log has an acknowledged write more than once
+	Misplaced LogFaultKind = "misplaced" // the log has an acknowledged write where it can't have taken effect
 )
 
 // A LogFault is one write about which a log is wrong.
@@ -92,16 +92,16 @@ func (l Log) Faults(ops []Op) []LogFault {
 // A logWalk goes through the changes of a log in their order.
 type logWalk struct {
 	Log
-	puts     map[string]Op // by their values
-	deletes  []Op          // those that have yet to explain a change
-	rewrites []Op          // those whose outcome is unknown
+	puts     map[string]Op // the writes of values, by value
+	deletes  []Op          // the deletes that have yet to explain a change
+	rewrites []Op          // the rewrites whose outcome is unknown
 
-	at      int             // index of the present change
-	shown   map[string]bool // the values so far
-	placed  map[string]bool // those of them that an acknowledged write explains
+	at      int             // the index of the present change
+	shown   map[string]bool // the values that the log has shown so far
+	placed  map[string]bool // the shown values that an acknowledged write explains
 	isStart bool            // no change so far is known to have taken effect
-	last    Op              // unless isStart, the write of the last change that is
-	open    []content       // the changes after that, which may not have taken effect
+	last    Op              // the write of the last change that is known to have taken effect; unset while isStart is true
+	open    []content       // the changes after last, which may not have taken effect
 	faults  []LogFault
 }
 
@@ -149,7 +149,7 @@ func (w *logWalk) isOpenRewrite(c Change) bool {
 	})
 }
 
-// place takes in the change of an acknowledged write.
+// place checks that an acknowledged write may follow the last one, and makes it the last.
 func (w *logWalk) place(op Op) {
 	wanted := content{present: !op.Absent, value: op.Wanted}
 	switch {
