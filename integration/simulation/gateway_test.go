@@ -24,7 +24,6 @@ import (
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/nodeclient"
-	"ringkv/hashring/protocol/record"
 	"ringkv/node/controller"
 )
 
@@ -60,7 +59,7 @@ func (g *gateway) start() {
 	}
 	carrier.source = source
 	times := newClock(p, "", source, carrier)
-	clock := record.NewClock(times.Now, w.random(purpose).Uint64(), maxSkew)
+	clock := w.newVersionClock(times, purpose)
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
 		Replicas: replicas, Timeout: w.plan.timeout, Metrics: w.metrics,
 		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has,

@@ -27,6 +27,7 @@ func (w *world) race() (judge func() error) {
 	}
 	defer w.net.heal()
 	if w.locks != nil { // the race begins with a lock delay, now that all clocks are right
+		w.awaitCorrections()
 		session := w.consul.createSession(rng.IntN(2) == 0, 20*time.Millisecond)
 		f.write(w.gateways[0].target(), oracle.Request{Verb: oracle.Acquire, Key: f.lock, Session: session})
 		w.consul.endSessions(session)
@@ -59,7 +60,24 @@ func (w *world) race() (judge func() error) {
 			undecided = recorded(w, oracle.CheckDecided)(ops, book.all())
 		}
 		return errors.Join(undecided, recorded(w, oracle.CheckLinear)(ops, time.Minute),
+			// The end of a lock delay is rounded down to a millisecond.
 			recorded(w, oracle.CheckLocks)(book.all(), w.consul.allSessions(), time.Millisecond))
+	}
+}
+
+// awaitCorrections waits until all gateways go by the true time. A gateway whose own clock was nearly right doesn't notice
+// that the nodes' clocks have been set, so it follows their old median until its next routine comparison.
+func (w *world) awaitCorrections() {
+	const longestInterval = 32 * time.Second // between two comparisons
+	began := time.Now()
+	for _, g := range w.gateways {
+		for !g.clock.Corrected().Equal(time.Now()) {
+			if time.Since(began) > longestInterval {
+				w.fail("all clocks are right, but %s corrects its own by %v", g.name, time.Until(g.clock.Corrected()))
+				return
+			}
+			time.Sleep(500 * time.Millisecond)
+		}
 	}
 }
 
