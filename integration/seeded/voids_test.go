@@ -18,8 +18,10 @@ var voidBugs = []testedBug{
 	{bug{"write that nobody has seen gets no void", "gateway/core/coordinator/write.go",
 		"a.o.voidWrite(a.rec.Version, a.o.highestSeen)", "_ = a"}, historySeeds(22)},
 	{bug{"rewrite that missed its quorum gets no void", "gateway/core/coordinator/proposal.go",
-		"p.noteMissedRewrite(a.rec.Version)", "_ = a"},
-		"./gateway/core/coordinator -run TestARewriteThatMissesItsQuorumRepeatsNoLoser"},
+		"p.noteMissedRewrite(a.rec.Version)", "_ = a"}, historySeeds(2)},
+	{bug{"new index of a collided write gets no void", "gateway/core/coordinator/proposal.go",
+		"p.noteMissedRewrite(p.reindexed)", "_ = a"},
+		"./gateway/core/coordinator -run TestALoserIsNotInHistoryAtItsNewIndex"},
 
 	// An acknowledged write is missing, or in the wrong place.
 	{bug{"line replaced within its batch", "node/replica/batch.go",

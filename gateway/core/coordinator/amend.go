@@ -54,8 +54,12 @@ func (o *register) amendments() *amendments {
 	return o.amended
 }
 
-// voidWrite begins to void a client's write that has been rejected. A majority holds newer records, up to replacedBy.
+// voidWrite begins to void a client's write that has been rejected. A majority holds newer records, up to replacedBy. If the
+// operation's retry fails without effect, so does the operation, unless awaitAmendments finds that the void has failed.
 func (o *register) voidWrite(write, replacedBy record.Version) {
+	if o.amendments() != nil {
+		o.maybeStored = false
+	}
 	o.amendOutcome(wire.Request{Op: wire.OpVoid, Ballot: write, Base: replacedBy})
 }
 

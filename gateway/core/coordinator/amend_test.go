@@ -159,6 +159,40 @@ func TestARetriedWriteIsInHistoryOnce(t *testing.T) {
 	})
 }
 
+// A plain write loses against a ballot or another plain write, and no replica takes its retry.
+func TestARejectedWriteWhoseRetryFailsHasNoEffect(t *testing.T) {
+	for _, losesToBallot := range []bool{false, true} {
+		for _, isGateClosed := range []bool{false, true} {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				from, rival := awaitHistory(), c.reaching(2, "b", "c")
+				mustPut(t, rival, "k", "old")
+				defer after(t, 20*time.Millisecond, func() error {
+					if losesToBallot {
+						return replaceValue(t.Context(), rival, "old", "winner")
+					}
+					_, err := rival.Put(t.Context(), valued("k", "winner"))
+					return err
+				})()
+				co := c.overtaken(1, coordinator.Options{GateClosed: func() bool { return isGateClosed }}, func(m message) {
+					if string(m.Record.Value) == "loser" {
+						m.answer(wire.NotReady)
+					} else {
+						c.deliver(m)
+					}
+				})
+				_, err := co.Put(t.Context(), valued("k", "loser"))
+				// Without a void, history may show the write.
+				if e, ok := errors.AsType[*coordinator.Error](err); !ok || e.NoEffect == isGateClosed {
+					t.Fatalf("ballot=%v, closed=%v: the loser gets %#v", losesToBallot, isGateClosed, err)
+				}
+				if !isGateClosed {
+					c.wantLog(from, "old winner")
+				}
+			})
+		}
+	}
+}
+
 func TestAWriteWhoseVoidFailsHasAnUnknownOutcome(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		rival := c.reaching(2, "b", "c")
@@ -236,6 +270,38 @@ func TestARewriteThatMissesItsQuorumRepeatsNoLoser(t *testing.T) {
 			c.wantLog(from, "old winner")
 		})
 	}
+}
+
+// Only a stores the loser, which has the index of the old value. A ballot finds both, and gives the loser a new index, but only
+// a stores that rewrite, too. History repeats a rewrite at its new index, where the loser's own void doesn't reach.
+func TestALoserIsNotInHistoryAtItsNewIndex(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		from, winner, old := awaitHistory(), c.reaching(3, "b", "c"), versionIn(0, 1)
+		c.store(t, wire.OpWrite, old, "old", "b", "c")
+		c.store(t, wire.OpWrite, laterWithIndexOf(old), "loser", "a")
+		time.Sleep(time.Second) // fake time
+		began := time.Now()
+		rewriter := c.overtaken(2, coordinator.Options{}, func(m message) {
+			if m.node == "c" && time.Since(began) < 30*time.Millisecond {
+				m.answer(wire.NotReady)
+			} else {
+				c.deliver(m)
+			}
+		})
+		defer after(t, 20*time.Millisecond, func() error { return replaceValue(t.Context(), winner, "old", "winner") })()
+		_, held, err := rewriter.Change(t.Context(), "k", func(record.Record) *record.Record { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, isReindexed := c.values.Load(laterWithIndexOf(old).Reindexed()); !isReindexed {
+			t.Fatal("no ballot has given the loser a new index")
+		}
+		for _, id := range c.ids { // as the loser's gateway does
+			c.tell(t, id, &wire.Request{Op: wire.OpVoid, ReplicaSet: c.view.Load().ReplicaSet(c.view.Load().Slot("k")), Key: "k",
+				Ballot: laterWithIndexOf(old), Base: held.Version})
+		}
+		c.wantLog(from, "old winner")
+	})
 }
 
 func TestTheValueOfACommittedTransactionGetsNoVoid(t *testing.T) {

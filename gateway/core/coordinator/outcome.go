@@ -133,13 +133,14 @@ func (a *attempt) trace(chosen record.Record) lineage.Outcome {
 
 // failure returns the error for a record that no write quorum is known to have accepted. The error is
 // ErrOutcomeUnknown if res is unknown, or if a replica may have stored the record without confirming. But it is
-// never ErrOutcomeUnknown for a rewriteOnly attempt, or for a Paxos accept whose res is rejected, because in those
-// two cases the record can't change the key.
+// never ErrOutcomeUnknown for a rewriteOnly attempt, or for a rejected record that is a Paxos accept or gets a void,
+// because in those cases the record can't change the key.
 func (a *attempt) failure(res result) *Error {
 	if a.rewriteOnly {
 		return a.o.failure(len(a.accepted), a.o.quorumSize, "hold the newest value")
 	}
-	if res != unknown && !a.copyInDoubt || res == rejected && a.op == wire.OpAccept {
+	hasLost := res == rejected && (a.op == wire.OpAccept || !a.o.maybeStored)
+	if res != unknown && !a.copyInDoubt || hasLost {
 		return a.o.failure(len(a.accepted), a.acceptsNeeded(), "stored it")
 	}
 	e := a.o.failure(len(a.accepted), a.acceptsNeeded(), "are known to have stored it")

@@ -86,7 +86,7 @@ func TestWhatBecomesOfARejectedWrite(t *testing.T) {
 		answers     []answers // of a, b, c, ...
 		attempts    int
 		want        error
-		none        bool // the error says that nothing was stored anywhere
+		none        bool // the error says that the write has no effect
 		fresh       bool // there is no newer write, only somebody's promise to refuse ours
 	}{
 		"enough never held it": {2, []answers{{ok}, {never}, {never}},
@@ -121,9 +121,9 @@ func TestWhatBecomesOfARejectedWrite(t *testing.T) {
 		"nothing is stored of either attempt": {2,
 			[]answers{{unknown, full}, {unknown, full},
 				{unknown, full}}, 2, coordinator.ErrQuorumUnavailable, true, false},
-		"the first attempt lies hidden somewhere": {2,
+		"the first attempt lies hidden somewhere, and has a void": {2,
 			[]answers{{ok, full}, {never, full},
-				{never, full}}, 2, coordinator.ErrQuorumUnavailable, false, false},
+				{never, full}}, 2, coordinator.ErrQuorumUnavailable, true, false},
 		"one can't tell, and the key was never written": {2, []answers{{ok}, {never}, {unknown}},
 			2, nil, false, true},
 		"it is refused twice": {2,
