@@ -410,6 +410,7 @@ func (c *cluster) join(ids ...string) []string {
 		c.add(id)
 		c.nodes[id].view.Store(c.viewOf(c.ids[:3]))
 		c.start(id)
+		synctest.Wait() // otherwise the first round of its handoff may see the test's next placement
 		c.nodes[id].view.Store(nil)
 	}
 	return ids
