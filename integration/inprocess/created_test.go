@@ -1,12 +1,18 @@
 package inprocess_test
 
 import (
+	"fmt"
+	"sort"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/load"
 	"ringkv/integration/inprocess"
 )
 
@@ -65,6 +71,56 @@ func TestTheCreateIndexOutlastsEveryWrite(t *testing.T) {
 		expectCreated(t, c, "", "after restarts", first.CreateIndex)
 		for _, at := range moments {
 			expectCreated(t, c, "/at/"+at, "as of "+at, first.CreateIndex)
+		}
+	})
+}
+
+// A change that a dry run accepts must fit, although the dry run doesn't know the CreateIndex of the keys.
+func TestTheCreateIndexTakesNothingFromTheLimitOfATransaction(t *testing.T) {
+	t.Parallel()
+	const maxValue = 4096
+	limit := []string{"-max-value", fmt.Sprint(maxValue)}
+	inprocess.Test(t, inprocess.Options{NodeArgs: limit, GatewayArgs: limit}, func(t *testing.T, c *inprocess.Cluster) {
+		addr := c.Address(t, "g1")
+		c.Store(t, "g1", inprocess.Keys{"app/k": "first", "other": "first"})
+		first, _, err := c.ConsulClient(t, addr).KV().Get("app/k", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		versions := [2]string{c.Client.Get(t.Context(), addr, "app/k").Version, c.Client.Get(t.Context(), addr, "other").Version}
+		apply := func(query string, size int) load.Reply {
+			body := fmt.Sprintf(`{"keys":[{"key":"app/k","version":%q,"value":%q,"type":"text/plain"},`+
+				`{"key":"other","version":%q,"value":"v","type":"text/plain"}]}`,
+				versions[0], strings.Repeat("v", size), versions[1])
+			return c.Client.Do(t.Context(), "POST", addr, "/apply/"+query, &body)
+		}
+		tooLarge := sort.Search(maxValue, func(size int) bool { return apply("?dry-run", size).Status != 200 })
+		r := apply("", tooLarge-1)
+		if r.Status != 200 {
+			t.Fatalf("the largest change that passes a dry run gets %v", r)
+		}
+		expectCreated(t, c, "", "after the largest change", first.CreateIndex)
+	})
+}
+
+// Whoever finishes a transaction has to read its decision, also if that is above -max-value.
+func TestTheLargestDecisionCanBeRead(t *testing.T) {
+	t.Parallel()
+	const maxValue = 8 << 20 // that of SkewedCoordinator
+	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
+		co := c.SkewedCoordinator(t, "s1", 0)
+		decision := record.Record{Key: record.DecisionPrefix + "large", Value: make([]byte, maxValue+record.MaxCreatedBytes)}
+		if _, err := co.Put(t.Context(), decision); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := co.Get(t.Context(), decision.Key, coordinator.ReadOptions{}); len(got.Value) != len(decision.Value) {
+			t.Errorf("a read returns %d bytes, %v", len(got.Value), err)
+		}
+		if _, held, err := co.Change(t.Context(), decision.Key, func(record.Record) *record.Record { return nil }); err != nil {
+			t.Errorf("a ballot finds %d bytes, %v", len(held.Value), err)
+		}
+		if _, err := co.Put(t.Context(), record.Record{Key: "k", Value: decision.Value[:maxValue+1]}); err == nil {
+			t.Error("another key takes a value above -max-value")
 		}
 	})
 }
