@@ -22,7 +22,7 @@ func TestFoundingTakesTheExpectedNodes(t *testing.T) {
 		if tt.change != nil {
 			tt.change(&s.present[len(s.present)-1])
 		}
-		if next, why := propose(s); line(next) != tt.want || !says(why, tt.why) {
+		if next, why, _ := propose(s); line(next) != tt.want || !says(why, tt.why) {
 			t.Errorf("%s: propose = %s, %q; want %s, %q", tt.name, line(next), why, tt.want, tt.why)
 		}
 	}

@@ -45,12 +45,12 @@ func TestNodesThatAreDownForLong(t *testing.T) {
 			for id, seconds := range tt.down {
 				s.down[id] = before(seconds)
 			}
-			d, why := propose(s)
+			d, why, _ := propose(s)
 			if line(d) != tt.want || d != nil && !strings.Contains(d.Why, tt.why) {
 				t.Errorf("propose = %s, %q, want %s, %q", line(d), why, tt.want, tt.why)
 			}
 			s.rebalanceAfter = 0
-			if d, _ := propose(s); d != nil && strings.Contains(d.Why, "down") {
+			if d, _, _ := propose(s); d != nil && strings.Contains(d.Why, "down") {
 				t.Errorf("propose = %s without -rebalance-after", line(d))
 			}
 		})
@@ -78,7 +78,7 @@ func TestANodeThatPassesIsDownIfNobodyReachesIt(t *testing.T) {
 			}
 			s.progress[id] = placement.Progress{Silent: silent}
 		}
-		if d, why := propose(s); line(d) != tt.want {
+		if d, why, _ := propose(s); line(d) != tt.want {
 			t.Errorf("%s: propose = %s, %q, want %s", name, line(d), why, tt.want)
 		}
 	}
@@ -91,11 +91,11 @@ func TestNodesThatFailTheirChecksStayAndDoNotJoin(t *testing.T) {
 		s.present[i].Failing = true
 	}
 	s.rebalanceAfter = time.Second
-	if d, why := propose(s); d != nil {
+	if d, why, _ := propose(s); d != nil {
 		t.Errorf("propose = %s, %q, want nothing", line(d), why)
 	}
 	s.present[3].Failing = false
-	if d, _ := propose(s); line(d) != "1: a b c d" {
+	if d, _, _ := propose(s); line(d) != "1: a b c d" {
 		t.Errorf("propose = %s once d passes, want it to join", line(d))
 	}
 }
@@ -105,7 +105,7 @@ func TestTheFirstPlacementWaitsForNodesThatAreStarting(t *testing.T) {
 	for age, want := range map[float64]string{3: "nothing", 11: "0: a b"} {
 		s := seen(t, nil, "a b c")
 		s.changed, s.present[2].since, s.present[2].Failing = before(3), before(age), true
-		if d, why := propose(s); line(d) != want {
+		if d, why, _ := propose(s); line(d) != want {
 			t.Errorf("c fails for %v s: propose = %s, %q, want %s", age, line(d), why, want)
 		}
 	}

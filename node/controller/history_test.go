@@ -12,7 +12,7 @@ func TestABackfillDelaysNoEviction(t *testing.T) {
 	s := seen(t, doc(t, "a b c", "a b c d"), "b c d")
 	s.progress, s.rebalanceAfter, s.down["a"] = reached(1, "b c"), time.Minute, s.now.Add(-time.Minute)
 	s.progress["d"] = placement.Progress{Generation: 1, CopiesPast: true}
-	if d, why := propose(s); line(d) != "2: b c d" {
+	if d, why, _ := propose(s); line(d) != "2: b c d" {
 		t.Errorf("propose = %s, %q, want that a is evicted", line(d), why)
 	}
 }
@@ -30,7 +30,7 @@ func TestABackfillDelaysNoJoinWhileCopiesAreMissing(t *testing.T) {
 		if tt.down != "" {
 			s.down[tt.down] = s.now
 		}
-		if d, why := propose(s); line(d) != tt.want {
+		if d, why, _ := propose(s); line(d) != tt.want {
 			t.Errorf("propose = %s, %q, want %s", line(d), why, tt.want)
 		} else if d != nil && len(d.Log) != 2 {
 			t.Errorf("the log has %d generations, and the backfill needs both", len(d.Log))

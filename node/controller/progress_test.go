@@ -71,7 +71,7 @@ func TestAMoveHoldsBackWhatCanWait(t *testing.T) {
 		for _, id := range strings.Fields(tt.down) {
 			s.down[id] = noon.Add(-time.Hour)
 		}
-		d, why := propose(s)
+		d, why, _ := propose(s)
 		if line(d) != tt.want || !strings.Contains(why, tt.why) {
 			t.Errorf("%s: propose = %s, %q, want %s, %q", tt.name, line(d), why, tt.want, tt.why)
 		}
@@ -86,11 +86,11 @@ func TestWhoJoinsWaitsForThePast(t *testing.T) {
 	d.CopiesPast = true
 	s.progress["d"] = d
 	s.changed = s.now.Add(time.Second - backfillWait)
-	if d, why := propose(s); d != nil || !strings.Contains(why, "backfill history: d") {
+	if d, why, _ := propose(s); d != nil || !strings.Contains(why, "backfill history: d") {
 		t.Errorf("propose = %s, %q, want that d copies history", line(d), why)
 	}
 	s.changed = s.now.Add(-backfillWait)
-	if d, why := propose(s); line(d) != "2: a b c d e" {
+	if d, why, _ := propose(s); line(d) != "2: a b c d e" {
 		t.Errorf("after an hour, propose = %s, %q, want that e joins", line(d), why)
 	}
 }
@@ -119,7 +119,7 @@ func TestTheLogIsTrimmedOnceAllHaveCaughtUp(t *testing.T) {
 		}
 		s := seen(t, moved, "g h i j")
 		s.progress, s.stalled = tt.progress, true
-		d, why := propose(s)
+		d, why, _ := propose(s)
 		if d == nil {
 			t.Fatalf("propose = nothing, %q", why)
 		}
@@ -134,7 +134,7 @@ func TestTheLogIsTrimmedOnceAllHaveCaughtUp(t *testing.T) {
 	// Some slots have kept their replica set since generation 0. The log has to tell of it.
 	s := seen(t, doc(t, "a b c d e f", "a b c d e f g"), "a b c d e f g h")
 	s.progress = reached(1, "a b c d e f g")
-	if d, why := propose(s); d == nil || len(d.Log) != 2 {
+	if d, why, _ := propose(s); d == nil || len(d.Log) != 2 {
 		t.Errorf("propose = %s, %q with a log of %d, want 2 generations", line(d), why, len(d.Log))
 	}
 }
@@ -263,7 +263,7 @@ func TestALostOrLeavingNodeIsNotTakenInAgain(t *testing.T) {
 		{left, "a b c d", "nothing", ""},
 		{left, "a b c d e", "2: a b c e", "e joined"},
 	} {
-		d, why := propose(seen(t, tt.stored, tt.passing))
+		d, why, _ := propose(seen(t, tt.stored, tt.passing))
 		if line(d) != tt.want || !says(why, tt.why) {
 			t.Errorf("with %s passing after %q: propose = %s, %q, want %s, %q",
 				tt.passing, tt.stored.Why, line(d), why, tt.want, tt.why)

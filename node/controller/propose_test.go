@@ -207,7 +207,7 @@ func TestPropose(t *testing.T) {
 			if tt.outage != 0 {
 				s.outage = before(tt.outage)
 			}
-			d, why := propose(s)
+			d, why, _ := propose(s)
 			if line(d) != tt.want || !says(why, tt.why) {
 				t.Errorf("propose = %s, %q\nwant %s, %q", line(d), why, tt.want, tt.why)
 			}
@@ -223,7 +223,7 @@ func TestARestoredPlacementKeepsItsReplicaSets(t *testing.T) {
 	lost := doc(t, "a b c d", "a b c d e")
 	s := seen(t, lost, "a b c d e")
 	s.stored = nil
-	d, _ := propose(s)
+	d, _, _ := propose(s)
 	if d == nil {
 		t.Fatal("nothing proposed")
 	}
@@ -245,7 +245,7 @@ func TestManyJoinAtOnce(t *testing.T) {
 	for i := range s.present {
 		s.present[i].since = noon.Add(-5 * time.Second)
 	}
-	d, why := propose(s)
+	d, why, _ := propose(s)
 	if d == nil || len(d.Nodes) != 601 || !strings.Contains(why, "and 595 more joined") {
 		t.Errorf("propose = %s, %q, want 601 nodes", line(d), why)
 	}

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"cmp"
 	"fmt"
 
 	"ringkv/hashring/placement"
@@ -33,7 +32,7 @@ func (s *state) raise() (*placement.Document, string, error) {
 	replicas := s.askedReplicas()
 	why := fmt.Sprintf("all nodes ask for %d replicas", replicas)
 	if obstacle := s.obstacleToRaise(replicas); obstacle != "" {
-		return nil, cmp.Or(s.leftOut().String(), why+obstacle), nil
+		return s.wait(why + obstacle)
 	}
 	next, err := placement.NextRaised(s.trimmed(), replicas, why)
 	return next, why, err

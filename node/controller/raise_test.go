@@ -54,7 +54,7 @@ func TestRaise(t *testing.T) {
 			tt.change(s)
 		}
 		got := 0
-		next, why := propose(s)
+		next, why, _ := propose(s)
 		if next != nil {
 			got = next.Replicas
 		}
@@ -71,7 +71,7 @@ func TestTheNumberOfReplicasNeverFalls(t *testing.T) {
 	raised := docOf(t, 5, "a b c d e")
 	s := seen(t, raised, "a:5 b:5 c:5 d:5 e:5 f:3")
 	s.replicas = 5
-	if next, why := propose(s); next != nil || !says(why, "f is left out: -replicas is 3 there and 5") {
+	if next, why, _ := propose(s); next != nil || !says(why, "f is left out: -replicas is 3 there and 5") {
 		t.Errorf("with a new node that asks for fewer: propose = %s, %q", line(next), why)
 	}
 	s.stored, s.present = nil, candidates(t, "a:5 b:5 c:5 d:5 f:3")
@@ -79,7 +79,7 @@ func TestTheNumberOfReplicasNeverFalls(t *testing.T) {
 		t.Errorf("a removal after Consul has lost the placement = %s, %v", line(next), err)
 	}
 	s = seen(t, raised, "a b c d e")
-	if next, why := propose(s); next != nil || !says(why, "start this node with -replicas 5") {
+	if next, why, _ := propose(s); next != nil || !says(why, "start this node with -replicas 5") {
 		t.Errorf("after all flags were lowered: propose = %s, %q", line(next), why)
 	}
 }
@@ -87,7 +87,7 @@ func TestTheNumberOfReplicasNeverFalls(t *testing.T) {
 func TestFirstNodesBeginWithTheLowestNumberOfReplicas(t *testing.T) {
 	s := seen(t, nil, "a:15 b c")
 	s.replicas = 15
-	if next, why := propose(s); line(next) != "0: a b c" || next.Replicas != 3 {
+	if next, why, _ := propose(s); line(next) != "0: a b c" || next.Replicas != 3 {
 		t.Errorf("propose = %+v, %q", next, why)
 	}
 }

@@ -44,7 +44,7 @@ func TestMovesNeedRoom(t *testing.T) {
 		s := &state{now: noon, replicas: 3, stored: tt.stored, present: candidates(t, tt.passing), changed: before(60),
 			remembered:     answers("a b c", tt.stored, "e f", nil),
 			rebalanceAfter: time.Minute, down: map[string]time.Time{"d": before(61)}, rooms: tt.rooms, roomUnknown: tt.unknown}
-		if d, why := propose(s); line(d) != tt.want || !says(why, tt.why) {
+		if d, why, _ := propose(s); line(d) != tt.want || !says(why, tt.why) {
 			t.Errorf("%s: propose = %s, %q\nwant %s, %q", tt.name, line(d), why, tt.want, tt.why)
 		}
 	}
@@ -52,7 +52,7 @@ func TestMovesNeedRoom(t *testing.T) {
 	stuck := &state{now: noon, replicas: 3, stored: abc, present: candidates(t, "a b c e"), changed: before(60),
 		remembered: answers("a b c", abc, "e", nil), rooms: at(100, "a", at(50, "b c", rooms{"e": large})),
 		progress: map[string]placement.Progress{"a": {Unsettled: 9}, "b": {}, "c": {}}}
-	if d, why := propose(stuck); line(d) != "1: a b c e" {
+	if d, why, _ := propose(stuck); line(d) != "1: a b c e" {
 		t.Errorf("a join waits for a move that a full disk blocks: %s, %q", line(d), why)
 	}
 
