@@ -8,6 +8,7 @@ package historyquery
 import (
 	"context"
 	"math"
+	"reflect"
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
@@ -23,7 +24,7 @@ type Source interface {
 
 // SizeOf returns about how many bytes of memory lines take.
 func SizeOf(lines []asof.Line) (bytes int) {
-	const lineBytes = 168 // size of the asof.Line struct
+	lineBytes := int(reflect.TypeFor[asof.Line]().Size())
 	for i := range lines {
 		bytes += lineBytes + len(lines[i].Key) + len(lines[i].Value)
 	}
