@@ -44,7 +44,7 @@ func TestATimeBeforeTheFoundingMeansNoKeys(t *testing.T) {
 			c.WaitWhole(t)
 			c.outwaitSkew()
 		}
-		c.expect(1, "doesn't reach that far back", "log", "-since", "1h", "app/")
+		c.expect(0, "history of these keys begins only at", "log", "-since", "1h", "app/")
 	})
 }
 
@@ -102,7 +102,7 @@ func TestNoKeysIsOnlySaidIfNothingWasLost(t *testing.T) {
 					return
 				}
 				c.expect(1, "history", "diff", "-since", "1h", "app/")
-				c.expect(1, "history", "log", "-since", "1h", "app/k")
+				c.expect(1, "history", "log", "-exit-if-no", "10", "-since", "1h", "app/typo")
 				c.expect(1, "history", "get", "-exit-if-no", "10", "-at", "1h", "app/k")
 			})
 		})

@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/gateway/formats/keyfile"
@@ -36,15 +37,15 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 			return fmt.Errorf("find out whether %s exists: %w", printable(c.arg()), err)
 		} else if !known && c.gateway.LeftOut() != "" {
 			return allInConsul(c.gateway.LeftOut())
-		} else if from, isPartial := c.gateway.PartialSince(); !known && isPartial {
+		} else if from, isPartial := c.gateway.LogStart(); !known && isPartial {
 			return noError{fmt.Errorf("no key is known at %s, now or since %s%s%s. %s", printable(c.arg()),
 				timeWithZone(record.At(from)), c.leadingSlashAdvice(), c.folderAdvice(), partialAdvice), true}
 		} else if !known {
-			return c.noSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s", printable(c.arg()),
-				c.leadingSlashAdvice(), c.folderAdvice()))
+			return c.noSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s%s", printable(c.arg()),
+				sinceWhen(from), c.leadingSlashAdvice(), c.folderAdvice()))
 		}
 	}
-	switch from, isPartial := c.gateway.PartialSince(); {
+	switch from, isPartial := c.gateway.LogStart(); {
 	case !since.IsZero():
 		inform("%s", c.unchanged(since))
 	case isPartial:
@@ -53,6 +54,14 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 		inform("no changes are known there")
 	}
 	return nil
+}
+
+// sinceWhen continues "the history" with its start, if that is known.
+func sinceWhen(start time.Time) string {
+	if start.IsZero() {
+		return ""
+	}
+	return ", which begins at " + timeWithZone(record.At(start))
 }
 
 // firstExported returns the line of the first key that begins with the argument, nil if there is none.

@@ -17,6 +17,7 @@ var (
 	HeaderConsulNamespace = headerNamed("X-Consul-Namespace")
 	HeaderConsulPartition = headerNamed("X-Consul-Partition")
 	HeaderConsulToken     = headerNamed("X-Consul-Token")
+	HeaderReason          = headerNamed("Ringkv-Reason")
 	HeaderRun             = headerNamed("Ringkv-Run")
 	HeaderUserAgent       = headerNamed("User-Agent")
 )

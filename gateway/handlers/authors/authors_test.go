@@ -16,6 +16,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
+	"ringkv/gateway/formats/reason"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 )
@@ -32,6 +33,7 @@ type world struct {
 	storeDown, consulDown bool
 	hangs                 bool
 	run                   record.Run // that of the next requests
+	reason                string     // the same
 	puts, gets, asked     int
 }
 
@@ -103,13 +105,14 @@ func (w *world) send(request, from, token string) (number uint64) {
 	r.RemoteAddr = from
 	r.Header.Set("X-Consul-Token", token)
 	r.Header.Set(record.RunHeader, w.run.String())
+	r.Header.Set(reason.Header, w.reason)
 	w.Tag(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if author := record.AuthorOf(r.Context()); author != nil {
 			v := record.Version{Writer: 7}.By(author)
 			author.Writes(v)
 			number = v.Writer
 		}
-	})).ServeHTTP(nil, r)
+	})).ServeHTTP(httptest.NewRecorder(), r)
 	return number
 }
 
@@ -119,7 +122,7 @@ func (w *world) name(t *testing.T, number uint64) string {
 	synctest.Wait()
 	names := NewNames(w)
 	names.Load(t.Context(), []uint64{number})
-	return names.JSON(number)
+	return strings.TrimPrefix(names.Members(number), `,"by":`)
 }
 
 func (w *world) want(t *testing.T, number uint64, want string) {
@@ -229,8 +232,8 @@ func TestManyClients(t *testing.T) {
 		}
 		time.Sleep(day + retryEvery)
 		w.want(t, w.write("secret"), withToken)
-		if len(w.byNumber) != 1 || len(w.byAddress) != 1 {
-			t.Errorf("%d clients and %d addresses are left", len(w.byNumber), len(w.byAddress))
+		if len(w.byNumber) != 1 || len(w.names.byAddress) != 1 || len(w.byTag) != 1 {
+			t.Errorf("%d clients and %d addresses are left", len(w.byNumber), len(w.names.byAddress))
 		}
 	})
 }
@@ -270,6 +273,9 @@ func TestLookupsOfALog(t *testing.T) {
 		names.Load(t.Context(), []uint64{1 << 61})
 		if took := time.Since(began); took != loadTimeout {
 			t.Errorf("two pages waited %v for nodes that hang", took)
+		}
+		if got := names.Members(1 << 61); got != unavailable {
+			t.Errorf("a note that wasn't read is %q", got)
 		}
 	})
 }
@@ -330,6 +336,64 @@ func TestAllRunsOfAClientShareOneNote(t *testing.T) {
 		w.want(t, w.send("PUT /kv/a", "10.0.0.8:1", ""), `{"client":"10.0.0.8","gateway":"gw"}`)
 		if step := w.send("POST /mirrors/a/", "10.0.0.7:1", ""); w.run.Made(record.Version{Writer: step}) {
 			t.Error("a mirror's step belongs to a run")
+		}
+	})
+}
+
+func TestAReasonIsStoredBeforeTheResponse(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		plain := w.write("secret")
+		w.reason = "Zo%C3%AB:%0A<b>"
+		for _, w.run = range []record.Run{0, 1} {
+			number := w.write("secret")
+			names := NewNames(w)
+			names.Load(t.Context(), []uint64{number})
+			if got, want := names.Members(number), `,"by":`+withToken+`,"reason":"Zoë:\n\u003cb\u003e"`; got != want {
+				t.Errorf("the run %v has %s, want %s", w.run, got, want)
+			}
+		}
+		w.want(t, plain, withToken)
+
+		w.set(func() { w.hangs, w.reason = true, "slow" })
+		began := time.Now()
+		for range 3 {
+			w.write("unknown") // its note needs a read
+		}
+		if took := time.Since(began); took != reasonWait {
+			t.Errorf("three writes waited %v for a note", took)
+		}
+	})
+}
+
+func TestEverNewReasonsCostNoName(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		var number uint64
+		w.set(func() { w.reasons.size = 40 })
+		for i := range 100 {
+			w.reason = fmt.Sprint(i)
+			number = w.write("secret")
+		}
+		w.want(t, number, withToken+`,"reason":"`+lostReason+`"`)
+		if want := 31; w.puts != want {
+			t.Errorf("%d notes, want %d", w.puts, want)
+		}
+		w.reason = "0" // a job that is still running
+		w.want(t, w.write("secret"), withToken+`,"reason":"0"`)
+		w.want(t, w.send("PUT /kv/a", "10.0.0.8:1", ""), `{"client":"10.0.0.8","gateway":"gw"},"reason":"0"`)
+		w.reason = ""
+		w.want(t, w.write("other"), onlyAddress)
+	})
+}
+
+func TestANoteThatCannotBeReadIsNotMissing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		number, names := w.write(""), NewNames(w)
+		for _, want := range []string{unavailable, `,"by":` + onlyAddress} {
+			w.set(func() { w.storeDown = want == unavailable })
+			names.Load(t.Context(), []uint64{number})
+			if got := names.Members(number); got != want {
+				t.Errorf("the line has %q, want %q", got, want)
+			}
 		}
 	})
 }

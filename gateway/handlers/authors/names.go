@@ -2,6 +2,7 @@ package authors
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
+	"ringkv/gateway/formats/reason"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -20,15 +22,19 @@ const (
 	// maxCached bounds the bytes that Names keeps from earlier pages: about 10,000 notes.
 	maxCached = 2 << 20
 	entrySize = 64 // bytes of a cached number, besides its note
+
+	// unavailable takes the place of a note that couldn't be read, so that nobody takes its change for anonymous.
+	unavailable = `,"by_unavailable":true`
 )
 
 func keyOf(number uint64) string { return fmt.Sprintf("%s%016x", record.WritersPrefix, number) }
 
 // Names are the notes that one log has looked up. It is not safe for concurrent use.
 type Names struct {
-	from   kv.Getter         // nil if nothing is looked up, or no longer
-	cached map[uint64]string // JSON; empty if the number has no note, or it couldn't be read
-	size   int
+	from        kv.Getter         // nil if nothing is looked up
+	cached      map[uint64]string // has the results of Members, for the notes that could be read
+	hasTimedOut bool
+	size        int
 }
 
 // NewNames returns Names that has looked up nothing yet. from reads notes with the gateway's own rights. If it is nil,
@@ -36,9 +42,9 @@ type Names struct {
 func NewNames(from kv.Getter) *Names { return &Names{from: from, cached: map[uint64]string{}} }
 
 // Load looks up the numbers that it hasn't yet. A log is more use without names than not at all, so
-// errors only leave names out, and after a timeout there are no more lookups.
+// errors only make names unavailable, and after a timeout there are no more lookups.
 func (n *Names) Load(ctx context.Context, numbers []uint64) {
-	if n.from == nil {
+	if n.from == nil || n.hasTimedOut {
 		return
 	}
 	if n.size > maxCached {
@@ -48,7 +54,7 @@ func (n *Names) Load(ctx context.Context, numbers []uint64) {
 		func(number uint64) bool { _, ok := n.cached[number]; return ok })
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	found := make([]string, len(missing))
+	found := slices.Repeat([]string{unavailable}, len(missing))
 	var reads errgroup.Group
 	reads.SetLimit(readsAtOnce)
 	for i := 0; i < len(missing) && ctx.Err() == nil; i++ {
@@ -59,28 +65,46 @@ func (n *Names) Load(ctx context.Context, numbers []uint64) {
 	}
 	_ = reads.Wait() // none fails
 	for i, number := range missing {
-		n.cached[number] = found[i]
-		n.size += entrySize + len(found[i])
+		if found[i] != unavailable {
+			n.cached[number] = found[i]
+			n.size += entrySize + len(found[i])
+		}
 	}
-	if ctx.Err() != nil {
-		n.from = nil
-	}
+	n.hasTimedOut = ctx.Err() != nil
 }
 
-// read returns the note of a number, or else that of its client's runs, as JSON. It returns "" if there is none.
+// read returns the note of a number, or else that of its client's runs, as Members does.
 func (n *Names) read(ctx context.Context, number uint64) string {
 	for _, number := range []uint64{number, record.WithoutRun(number)} {
 		rec, err := n.from.Get(ctx, keyOf(number), coordinator.ReadOptions{})
 		if err != nil {
-			return ""
+			return unavailable
 		}
 		if who, ok := parse(rec.Value); ok {
-			return string(who.encode())
+			return who.members()
 		}
 	}
 	return ""
 }
 
-// JSON returns the note of a number that the last Load was given, as a JSON object. It is empty if
-// there is none.
-func (n *Names) JSON(number uint64) string { return n.cached[number] }
+// members returns the note as the members of a line in a log.
+func (b by) members() string {
+	why := reason.Shorten(b.Reason, reason.MaxSize)
+	b.Reason = ""
+	text := append([]byte(`,"by":`), b.encode()...)
+	if why != "" {
+		quoted, _ := json.Marshal(why) // a string can't fail
+		text = append(append(text, `,"reason":`...), quoted...)
+	}
+	return string(text)
+}
+
+// Members returns what a line of a log says about a number that the last Load was given: "by" and "reason", or else
+// "by_unavailable". Each member follows a comma. The result is empty if the number has no note.
+func (n *Names) Members(number uint64) string {
+	members, isCached := n.cached[number]
+	if !isCached && n.from != nil {
+		return unavailable
+	}
+	return members
+}

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
+	"ringkv/gateway/formats/reason"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
@@ -26,13 +27,12 @@ const (
 	day      = 24 * time.Hour
 	knownFor = 31*day + time.Hour
 
-	// maxClients bounds the notes of a day. Nobody is evicted for a newcomer, or a fleet of more clients
-	// would store a note for each write.
+	// These are the sizes of the quotas.
 	maxClients = 4096
-	// The last places are for addresses that have fewer than fewNotes, so that one client with
-	// ever-changing tokens doesn't leave all others without a name.
-	reservedPlaces = 1024
-	fewNotes       = 4
+	maxReasons = 16384
+
+	// reasonWait is for how long after a reason's first write the responses wait for its note.
+	reasonWait = time.Second
 
 	maxToken     = 512 // bytes; Consul's have 36
 	notesAtOnce  = 4
@@ -54,56 +54,93 @@ type Options struct {
 type Notes struct {
 	Options
 	seed   maphash.Seed
-	limit  *limits.Limit
 	added  chan struct{} // wakes Run
 	warned rate.Sometimes
 
-	mu        sync.Mutex // guards the maps
-	byNumber  map[uint64]*note
-	byAddress map[string]int // how many notes each address has
+	mu             sync.Mutex // guards the rest
+	byNumber       map[uint64]*note
+	byTag          map[uint64]int // how many notes each tag has
+	names, reasons *quota
 }
 
 // A note is a client that has written within the last day.
 type note struct {
-	number  uint64
-	address string
-	until   time.Time // later writes need a new note
+	number, tag uint64
+	address     string
+	quota       *quota
+	until       time.Time     // later writes need a new note
+	tried       chan struct{} // closed after the first try to store the note
 
 	// Only Run uses these.
-	token  string // kept until Consul's answer about it is stored
-	stored bool
+	token, reason   string // kept until the note is stored with Consul's answer about the token
+	stored, isTried bool
+}
+
+// awaitFirstTry waits until the note is stored, or that has failed, or reasonWait is over.
+func (e *note) awaitFirstTry(ctx context.Context) {
+	select {
+	case <-e.tried:
+	case <-ctx.Done():
+	case <-time.After(min(reasonWait, time.Until(e.until.Add(reasonWait-day)))):
+	}
 }
 
 // New returns Notes, which stores nothing until Run is called.
 func New(o Options) *Notes {
 	return &Notes{Options: o, seed: maphash.MakeSeed(), added: make(chan struct{}, 1),
 		warned:   rate.Sometimes{Interval: time.Minute},
-		byNumber: map[uint64]*note{}, byAddress: map[string]int{},
-		limit: o.Limits.Declare("named_writers", maxClients, "writing clients a day that history names",
-			"spread the writers over more gateways, or have them keep their tokens for longer")}
+		byNumber: map[uint64]*note{}, byTag: map[uint64]int{},
+		names: newQuota(o.Limits, "named_writers", maxClients, "writing clients a day that history names",
+			"spread the writers over more gateways, or have them keep their tokens for longer"),
+		reasons: newQuota(o.Limits, "named_reasons", maxReasons, "reasons a day that history records",
+			"give the writes of one job the same reason, or spread the writers over more gateways")}
 }
 
-// add has a note stored for a number, unless one covers the present time, or there is no room.
-func (n *Notes) add(number uint64, c client) {
+// admitsReason reports whether the reason of a request can be recorded. Only a write takes from the quota, so that a
+// rejected request costs nobody's reason. The requests that are under way may therefore exceed it.
+func (n *Notes) admitsReason(a *author) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.byTag[a.tag] > 0 || n.reasons.admits(a.address)
+}
+
+// add has a note stored for a number, unless one covers the present time. It returns the note, or nil if that is beyond
+// the quota.
+func (n *Notes) add(number uint64, a *author) *note {
 	now := time.Now().Round(0) // expiry goes by the wall clock, which also runs while a machine sleeps
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	switch known, free := n.byNumber[number], maxClients-len(n.byNumber); {
+	quota := n.names
+	if a.reason != "" && a.reason != lostReason {
+		quota = n.reasons
+	}
+	switch known := n.byNumber[number]; {
 	case known != nil && now.Before(known.until):
-		return
+		return known
 	case known != nil:
-	case free == 0, free <= reservedPlaces && n.byAddress[c.address] >= fewNotes:
-		n.limit.Reached()
-		return
-	default:
-		n.byAddress[c.address]++
+		n.forgetLocked(known)
+	case quota == n.names && !quota.admits(a.address):
+		return nil
 	}
-	if len(c.token) > maxToken {
-		c.token = ""
+	e := &note{number: number, tag: a.tag, address: a.address, quota: quota, until: now.Add(day),
+		tried: make(chan struct{}), reason: strings.Clone(a.reason)}
+	if len(a.token) <= maxToken {
+		e.token = strings.Clone(a.token) // it may be part of a long query
 	}
-	n.byNumber[number] = &note{number: number, address: c.address, until: now.Add(day),
-		token: strings.Clone(c.token)} // it may be part of a long query
+	n.byNumber[number] = e
+	n.byTag[e.tag]++
+	quota.take(e.address)
 	poll.Wake(n.added)
+	return e
+}
+
+func (n *Notes) forgetLocked(e *note) {
+	delete(n.byNumber, e.number)
+	e.quota.release(e.address)
+	n.byTag[e.tag]--
+	if n.byTag[e.tag] == 0 {
+		delete(n.byTag, e.tag)
+	}
 }
 
 // Run stores notes until ctx is done, and then once more those that wait. It never fails.
@@ -129,15 +166,12 @@ func (n *Notes) waiting() (notes []*note) {
 	now := time.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for number, e := range n.byNumber {
+	for _, e := range n.byNumber {
 		if !e.stored || e.token != "" {
 			notes = append(notes, e)
 		}
 		if !now.Before(e.until) {
-			delete(n.byNumber, number)
-			if n.byAddress[e.address]--; n.byAddress[e.address] == 0 {
-				delete(n.byAddress, e.address)
-			}
+			n.forgetLocked(e)
 		}
 	}
 	return notes
@@ -151,6 +185,10 @@ func (n *Notes) storeAll(ctx context.Context) error {
 	group.SetLimit(notesAtOnce)
 	for _, e := range n.waiting() {
 		group.Go(func() error {
+			if !e.isTried {
+				e.isTried = true
+				defer close(e.tried)
+			}
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -162,7 +200,7 @@ func (n *Notes) storeAll(ctx context.Context) error {
 
 // store stores a note. If Consul doesn't answer, the note has only the address until it does.
 func (n *Notes) store(ctx context.Context, e *note, consulDown *atomic.Bool) error {
-	who := by{Client: e.address, Gateway: n.Gateway}
+	who := by{Client: e.address, Gateway: n.Gateway, Reason: e.reason}
 	complete := e.token == ""
 	if !complete && !consulDown.Load() {
 		var err error
@@ -187,36 +225,37 @@ func (n *Notes) store(ctx context.Context, e *note, consulDown *atomic.Bool) err
 		Value: who.encode(), Expires: e.until.Add(knownFor).Unix()}); err != nil {
 		return err
 	}
-	if e.stored = true; complete {
-		e.token = ""
+	e.stored = true
+	if complete {
+		e.token, e.reason = "", ""
 	}
 	return nil
 }
 
-// by is the value of a note, and the member "by" in a log.
+// by is the value of a note. Without its reason, it is the member "by" in a log.
 type by struct {
 	Client      string `json:"client"`
 	Gateway     string `json:"gateway"`
 	Accessor    string `json:"accessor,omitempty"`
 	Description string `json:"description,omitempty"`
+	Reason      string `json:"reason,omitempty"`
 }
 
-// maxText is how many bytes of each member a note keeps.
+// maxText is how many bytes a note keeps of each member but the reason.
 const maxText = 256
 
 func (b by) encode() []byte {
 	for _, text := range []*string{&b.Client, &b.Gateway, &b.Accessor, &b.Description} {
-		if len(*text) > maxText {
-			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
-		}
+		*text = reason.Shorten(*text, maxText)
 	}
+	b.Reason = reason.Shorten(b.Reason, reason.MaxSize)
 	value, _ := json.Marshal(b) // strings can't fail
 	return value
 }
 
 // parse reads a note. In data of old releases, clients may have stored anything under its key.
 func parse(value []byte) (b by, ok bool) {
-	const maxNote = 8 << 10 // four members, with each byte escaped
+	const maxNote = 10 << 10 // all members, with each byte escaped
 	ok = len(value) <= maxNote && json.Unmarshal(value, &b) == nil && b.Client != ""
 	return b, ok
 }

@@ -23,6 +23,9 @@ info:
     A write may have the header `Ringkv-Run`, with eight random hexadecimal digits. Its version then ends in those, so a job
     can find its own writes in `/log/`.
 
+    A write may have the header `Ringkv-Reason`, whose text `/log/` shows as the `reason` of its changes. The text may be
+    percent-encoded UTF-8, and is cut to 512 bytes.
+
     With the header `Ringkv-Keep-Alive: true`, an export and `/du` send an empty line every 10 seconds, and repeat that
     header. An error with a status below 500 that comes after the first line is then the last line.
 
@@ -1600,6 +1603,8 @@ components:
             Who made the change. `client` is an address, and `accessor` and `description` are those of the client's
             token.
           properties: {client: *string, gateway: *string, accessor: *string, description: *string}
+        reason: {type: string, description: "The text of the write's header `Ringkv-Reason`. It may have any character."}
+        by_unavailable: {type: boolean, description: The nodes didn't answer who made the change. Ask again later.}
 
     Folders:
       type: object

@@ -18,6 +18,14 @@ type Author struct {
 	Gateway     string `json:"gateway,omitempty"`
 	Accessor    string `json:"accessor,omitempty"`
 	Description string `json:"description,omitempty"`
+	// Reason is the member of that name beside "by". Only plans set it.
+	Reason string `json:"reason,omitempty"`
+}
+
+// WithReason returns the author of a change that has that reason.
+func (a Author) WithReason(text string) Author {
+	a.Reason = text
+	return a
 }
 
 // String returns the column BY, which is short and safe to print.
@@ -55,11 +63,12 @@ func (c *Client) EachAuthor(ctx context.Context, name string, do func(record.Ver
 		var entry struct {
 			Version record.Version
 			By      Author
+			Reason  string
 		}
 		if err := Decode(line, &entry); err != nil {
 			return err
 		}
-		return do(entry.Version, entry.By)
+		return do(entry.Version, entry.By.WithReason(entry.Reason))
 	})
 }
 

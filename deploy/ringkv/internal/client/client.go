@@ -52,13 +52,15 @@ type Client struct {
 	// readToken returns the token that the environment has now, for ReloadToken.
 	readToken func() (string, error)
 
-	leftOut  atomic.Pointer[string]    // see LeftOut
-	partial  atomic.Pointer[time.Time] // see PartialSince
-	lastDate atomic.Pointer[string]    // the header Date of the last response
+	leftOut  atomic.Pointer[string]   // see LeftOut
+	logStart atomic.Pointer[logStart] // see LogStart
+	lastDate atomic.Pointer[string]   // the header Date of the last response
 	warnings warnings
 	release  releaseCheck
 
 	run atomic.Uint32 // the record.Run of BeginRun
+	// Reason is why the command makes its changes. It must be set before the first request.
+	Reason string
 
 	fits      atomic.Bool // the last CheckRoom has found room
 	hasWaited atomic.Bool // awaitRoom has said that it waits

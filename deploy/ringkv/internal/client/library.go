@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	library "ringkv/gateway/client"
+	"ringkv/gateway/formats/reason"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -32,6 +33,9 @@ func (c *Client) transmit(ctx context.Context, r Request) (*http.Response, error
 	header := http.Header{"User-Agent": {userAgent}, endMarkerHeader: {"true"}}
 	if run := record.Run(c.run.Load()); run != 0 {
 		header.Set(record.RunHeader, run.String())
+	}
+	if c.Reason != "" && r.Method != "" && r.Method != http.MethodGet {
+		header.Set(reason.Header, reason.Encode(c.Reason))
 	}
 	maps.Copy(header, r.Header)
 	r.Header = header
@@ -88,7 +92,7 @@ func (c *Client) observe(resp *http.Response) {
 	}
 	c.lastDate.Store(new(resp.Header.Get("Date")))
 	c.noteLeftOut(resp)
-	c.notePartial(resp)
+	c.noteLogStart(resp)
 	c.warnings.print(resp)
 }
 

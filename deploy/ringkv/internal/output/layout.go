@@ -55,6 +55,7 @@ var columns = map[string]column{
 	"TOKEN":          {minWidth: 12, optional: true},
 	"HOLDER":         {minWidth: 9, optional: true},
 	"VERSION":        {minWidth: 7, optional: true},
+	"REASON":         {optional: true},
 	"NOTE":           {optional: true},
 	"STATE":          {isState: true},
 	"CHANGE":         {isState: true},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
 	"ringkv/deploy/ringkv/internal/client"
@@ -30,6 +31,9 @@ func (p *Plan) row(s *Step) (line string) {
 	author, lastColumn := p.authorOf(s), ""
 	if author.Client != "" {
 		lastColumn = "\tby " + author.String()
+	}
+	if author.Reason != "" {
+		lastColumn += "\tfor " + strconv.Quote(author.Reason)
 	}
 	switch {
 	case p.JSON:
@@ -105,7 +109,7 @@ type jsonRow struct {
 	Action string `json:"action"`
 	To     string `json:"to,omitempty"` // where the key is copied or moved
 	Reason string `json:"reason"`
-	// By is who wrote the value that is replaced or deleted.
+	// By is who wrote the value that is replaced or deleted, and why.
 	By client.Author `json:"by,omitzero"`
 }
 

@@ -1,0 +1,110 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestEachWayToWriteRecordsItsReason(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		s.outwaitSkew()
+		dir := dirWithFile(t, "pool", "20")
+		lines := dirWithFile(t, "lines", `{"key":"app/imported","value":"1"}`+"\n") + "/lines"
+		editing := s.with("EDITOR=cp " + dir + "/pool")
+		for i, command := range []string{"put app/a 1", "edit app/a", "cp app/a app/b", "mv app/b app/c", "rm app/c",
+			"apply -yes " + dir + " app/", "apply -yes -key-by-key " + dir + " app/sub/", "import " + lines,
+			"rm -r -yes app/sub/", "undo -yes -to " + timeArgument() + " app/"} {
+			editing.run(0, "", fmt.Sprintf("ringkv %s -m step%d", command, i))
+			s.run(0, fmt.Sprintf("\tstep%d\n$", i), "ringkv log -q -sort time app/")
+			time.Sleep(time.Second) // of the fake clock
+		}
+
+		s.run(0, "", `ringkv put -m $'Zoë\t100%25\n\e[2J' odd 1`)
+		s.run(0, "", "ringkv put odd 2")
+		escaped := regexp.QuoteMeta(`"Zoë\t100%25\n\x1b[2J"`)
+		s.run(0, `^[^\n]*\t"1"\t`+escaped+`\n[^\n]*\t"2"\t-\n$`, "ringkv log -q odd")
+		s.run(0, `\t`+escaped+`\n +@@`, "ringkv log -q -p odd")
+		s.run(0, regexp.QuoteMeta(`},"reason":"Zoë\t100%25\n\u001b[2J"}`), "ringkv log -json odd")
+
+		before := timeArgument()
+		time.Sleep(time.Second)
+		s.run(0, "", `ringkv put -m $'hot\tfix' app/pool 0`)
+		time.Sleep(time.Minute)
+		for _, command := range []string{"apply -exit-if-no 0 " + dir + " app/", "undo -to " + before + " app/"} {
+			s.run(0, `\tby [^\t]+\tfor "hot\\tfix"\n`, "ringkv "+command+" -dry-run")
+			s.run(0, `"by":{"client":[^}]*,"reason":"hot\\tfix"}`, "ringkv "+command+" -dry-run -json")
+		}
+	})
+}
+
+// A logOfAuthors is the lines of /log/ for some changes, each as KEY MINUTE ADDRESS DESCRIPTION.
+func logOfAuthors(changes ...string) (lines string) {
+	for _, change := range changes {
+		field := strings.SplitN(change, " ", 4)
+		by := fmt.Sprintf(`,"by":{"client":%q,"description":%q}`, field[2], field[3])
+		if field[2] == "-" {
+			by = field[3]
+		}
+		lines += fmt.Sprintf(`{"key":%q,"change":"put","size":2,"value":%q,"version":%q%s}`+"\n", field[0], field[1],
+			versionAt(atMinute(field[1])), by)
+	}
+	return lines
+}
+
+func atMinute(minute string) string { return "2000-01-01T11:" + minute + ":00Z" }
+
+func TestLogFiltersAndSorts(t *testing.T) {
+	lines := logOfAuthors("a 31 10.0.0.7 deploy bot", "a 44 10.0.0.70 ops", "b 42 10.0.0.7 ops", "c 41 - ",
+		"c 43 10.0.0.8 deploy bot")
+	said := hints(t)
+	for _, tt := range []struct {
+		args       []string
+		want, says string
+	}{
+		{nil, "31 44 42 41 43", "history of these keys begins at 2000-01-0"},
+		{[]string{"-sort", "time"}, "31 41 42 43 44", ""},
+		{[]string{"-sort", "time", "-until", atMinute("42")}, "31 41 42", ""},
+		{[]string{"-by", "10.0.0.7"}, "31 42", "leaves out 1 change without a known author, such as one of c"},
+		{[]string{"-by", "deploy bot", "-since", atMinute("40")}, "43", ""},
+		{[]string{"-by", "ops, 10.0.0.70"}, "44", ""},
+		{[]string{"-by", "-"}, "41", ""},
+		{[]string{"-by", "deploy"}, "", "none of these changes is by deploy. Their authors include 'deploy bot, 10.0.0.7', 'ops"},
+		{[]string{"-since", atMinute("10")}, "31 44 42 41 43", "begins only at 2000-01-0"},
+	} {
+		for _, format := range []string{"--", "-json", "-p"} {
+			out, _, err := playOver(t, shortLog{lines: lines}, logCommand, append(tt.args, format)...)
+			var got []string
+			for _, match := range regexp.MustCompile(`(?m)"(\d\d)"|^ +\+(\d\d)$`).FindAllStringSubmatch(out, -1) {
+				got = append(got, match[1]+match[2])
+			}
+			if remarks := said(); err != nil || strings.Join(got, " ") != tt.want || !strings.Contains(remarks, tt.says) {
+				t.Errorf("log %s %q prints %q, says %q, and ends with %v", format, tt.args, out, remarks, err)
+			}
+		}
+	}
+}
+
+func TestLogFailsIfItsAnswerMayBeIncomplete(t *testing.T) {
+	hints(t)
+	unavailable := shortLog{lines: logOfAuthors(`a 41 - ,"by_unavailable":true`)}
+	for _, tt := range []struct {
+		gateway http.RoundTripper
+		args    []string
+		want    string
+	}{
+		{unavailable, nil, "didn't answer who made 1 change"},
+		{unavailable, []string{"-json", "-by", "ops"}, "didn't answer who made 1 change"},
+		{unavailable, []string{"-since", atMinute("50"), "-until", atMinute("40")}, "-until must be later"},
+		{shortLog{}, []string{"-exit-if-no", "0", "-since", atMinute("10"), "gone"}, "and then is unknown"},
+	} {
+		if _, _, err := playOver(t, tt.gateway, logCommand, tt.args...); !strings.Contains(fmt.Sprint(err), tt.want) {
+			t.Errorf("log %q ends with %v, want %q", tt.args, err, tt.want)
+		}
+	}
+}
