@@ -20,6 +20,8 @@ func TestRecentChanges(t *testing.T) {
 		"a key twice in a burst": undoesWholeBurst,
 		"a burst of 1,025 keys":  getsUndoCommand,
 		"what a burst is":        groupsBursts,
+		"workers":                seesChangeAmongHeartbeats,
+		"reasons":                givesReasons,
 	})
 	runAll(t, b, true, map[string]func(*operator){"a token for a part": seesReadableChanges})
 }
@@ -33,7 +35,7 @@ func findsDeletedKey(o *operator) {
 	}
 	o.onLoad(fastTimers + `Date.now = () => 0`)
 	o.visit("")
-	o.await(`all('.badge').join() === 'changed,changed,changed,deleted,created' && !document.images.length`)
+	o.await(`all('.badge').join() === 'repeated,deleted,created' && !document.images.length`)
 	o.click("[value=deleted]")
 	o.await(`all('.badge').join() === 'deleted'`)
 	o.click("summary")
@@ -85,8 +87,8 @@ func undoesRecursiveDelete(o *operator) {
 }
 
 func undoesWholeBurst(o *operator) {
-	o.store.Fill("a", "b")
-	o.store.Remove("a")
+	o.store.Fill("a", "b", "c")
+	o.store.Remove("c") // ends the burst
 	o.seed("b", "second")
 	o.seed("a", "second")
 	o.seed("b", "third")
@@ -94,7 +96,7 @@ func undoesWholeBurst(o *operator) {
 	o.click("summary")
 	o.click(".transaction .actions button")
 	o.click(".save")
-	o.shows("#recent [role=status]", "Undid 2 changes.")
+	o.shows("#recent [role=status]", "Undid 3 changes.")
 	o.hasValue("a", "a")
 	o.hasValue("b", "b")
 }
@@ -118,6 +120,7 @@ func groupsBursts(o *operator) {
 			'A+b2 A+c3 | B+b1 | A+a0',       // another author's write of the same key
 			'A-a2 A-b3 | A+a0 A+b1',         // written, and deleted at once
 			'A+c2 A-a2 | A+a0 A+b1',         // a transaction
+			'A+a2 A+b3 | A-a0 A-b1',         // a deletion, and its undo
 			'A+a1 | A+a0',                   // a heartbeat
 			'A+h2400 A-b2500 A-c2501 | A+h1800 | A+h1200 | A+h0 A+a1 A+h600', // a heartbeat between two changes
 			'A+a0 A+b600 A+a1200 A+b1800',   // a script that writes its keys twice
@@ -129,6 +132,62 @@ func groupsBursts(o *operator) {
 			if (got !== want) throw new Error(got + ', want ' + want);
 		}
 	})`)
+}
+
+// workersLog plays the log of 40 workers with their own addresses, each of which writes its key every period milliseconds.
+// Two deployments with different reasons have followed each other 40 seconds ago.
+const workersLog = `{
+	const send = fetch, now = Date.now(), changes = [];
+	const add = (key, ago, client, reason) => changes.push({ key, time: new Date(now - ago), change: 'put', size: 1,
+		version: (now - ago).toString(16).padStart(16, '0') + '-' + '0'.repeat(16), by: { client, gateway: 'g' }, reason });
+	['app/a', 'app/b', 'app/c'].forEach((key, i) => add(key, 40000 - i, 'ci', i < 2 ? '<img> first' : 'second'));
+	for (let worker = 10; worker < 50; worker++) {
+		for (let ago = 3600000; ago > 0; ago -= period) add('workers/' + worker, ago + worker * 7, '10.0.0.' + worker);
+	}
+	window.fetch = async (url, options) => {
+		if (!url.startsWith('log/?changed')) return send(url, options);
+		const since = new URL(url, location).searchParams.get('since') ?? new Date(0).toISOString();
+		return new Response(changes.filter(({ time }) => time > new Date(since)).map((c) => JSON.stringify(c) + '\n').join(''),
+			{ headers: { 'Ringkv-Since': since } });
+	};
+}`
+
+func seesChangeAmongHeartbeats(o *operator) {
+	o.onLoad("window.period = Number(localStorage.period ?? 10000);" + workersLog)
+	for range 2 {
+		o.visit("")
+		o.await(`/^40 keys in workers\/, [\d,]+ changes,app\/c,2 keys in app\/$/.test(all('.subject').join())`)
+		o.await(`all('.reason').join() === 'second,<img> first' && !document.images.length`)
+		o.shows(".heartbeats", "by 40 clients")
+		o.click(".heartbeats summary")
+		o.await(`all('.heartbeats .entries .subject').length === 20`)
+		o.run(`localStorage.period = 30000`) // the last minute alone doesn't show that these repeat
+	}
+}
+
+func givesReasons(o *operator) {
+	o.store.Fill("app/k")
+	o.onLoad(`{
+		const send = fetch;
+		window.reasons = [];
+		window.fetch = (url, options) => {
+			reasons.push(options?.headers?.get?.('Ringkv-Reason'));
+			return send(url, options);
+		};
+	}`)
+	confirmWith := func(reason string) {
+		o.await(`$('[name=reason]')?.checkVisibility()`)
+		o.run(`$('[name=reason]').value = '` + reason + `'`)
+		o.click(".save")
+		o.await(`reasons.includes(encodeURIComponent('` + reason + `'))`)
+	}
+	o.open("app/k")
+	o.click("#delete")
+	confirmWith("Zoë: 100% unused")
+	o.hasValue("app/k", "")
+	o.click("#changes [open] .actions button")
+	confirmWith("needed after all")
+	o.hasValue("app/k", "app/k")
 }
 
 // importedLog plays the log of 100,000 keys that were written 50 minutes ago. The last key by name was written 20

@@ -29,7 +29,8 @@
 //	files/history.js       its changes                                 /log/
 //	files/change.js        one change, in either list                  /at/
 //	files/restore.js       undoing it; undoall.js undoes a burst       /undo/
-//	files/bursts.js        which changes are one row
+//	files/bursts.js        which changes are one row; heartbeats.js finds those that repeat
+//	files/reason.js        the reason for a change, and its field
 //	files/diffview.js      every comparison; diff.js is the algorithm
 //
 // All URLs are relative, so that the page also works below a path of a reverse proxy. Keys and values

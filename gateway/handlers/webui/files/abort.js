@@ -4,17 +4,19 @@ import { button, cancelButton, confirmation, count, explain, find, make, setDisa
 import { focusContainer } from './focus.js';
 import { fromPage } from './kv.js';
 import { withLabel } from './label.js';
+import { reasonField } from './reason.js';
 
 // abortButton returns a button that replaces the row of actions with the confirmation. It calls aborted once the rollout
 // has ended.
 export function abortButton({ id, folder }, actions, aborted) {
   const name = () => make('strong', {}, ...visibleName(folder || 'all keys'));
   const message = make('p', { role: 'alert' });
+  const reason = reasonField();
   const confirm = button(withLabel('Abort and roll back'), async () => {
     setDisabled(cancel, true); // it can't stop a request that is under way
     try {
       const answer = await requestWithToken(`${pathOf('rollouts/', folder)}?${new URLSearchParams({ abort: id })}`,
-        { method: 'DELETE', headers: fromPage });
+        { method: 'DELETE', headers: { ...fromPage, ...reason.headers } });
       const { reached, machines } = await answer.json();
       aborted();
       report('Aborted the rollout of ', name(), `. The change is rolled back on ${reached} of ${count(machines, 'machine')}.`);
@@ -35,7 +37,7 @@ export function abortButton({ id, folder }, actions, aborted) {
     start.focus();
   });
   const panel = confirmation('Abort the rollout');
-  panel.append(message, make('p', { class: 'actions' }, confirm, cancel));
+  panel.append(message, reason.element, make('p', { class: 'actions' }, confirm, cancel));
   const start = button('Abort rollout', () => {
     actions.hidden = true;
     actions.after(panel);

@@ -1,33 +1,36 @@
-// Groups changes into bursts: what one author has written without a pause, whichever tool made it. The changes of a
-// transaction share a version, and always stay together. A key that is rewritten without a pause is a heartbeat.
-// It doesn't prolong a burst, since it would join all of its author's changes.
+// Groups changes into bursts: what one author has written for one reason without a pause, whichever tool made it.
+// The changes of a transaction share a version, and always stay together. A key that is rewritten without a pause
+// doesn't prolong a burst, since it would join all of its author's changes.
 
 export const maxGap = 1000; // ms
 
 // writerOf returns the second half of a version, which stands for one client and token at one gateway.
 export const writerOf = ({ version }) => version.split('-')[1];
 
-const authorOf = (change) => (change.by ? `${change.by.client} ${change.by.accessor}` : writerOf(change));
+export const authorOf = (change) => (change.by ? JSON.stringify([change.by.client, change.by.accessor, change.reason])
+  : writerOf(change));
 const isPlainWrite = ({ change }) => change === 'put' || change === 'delete';
-const byVersion = (a, b) => (a.version > b.version) - (a.version < b.version);
+export const byVersion = (a, b) => (a.version > b.version) - (a.version < b.version);
 
-// burstsOf returns lists of changes. The newest list comes first, and each list begins with its oldest change.
-export function burstsOf(changes) {
+// burstsOf returns lists of changes. The newest list comes first, and each list begins with its oldest change. The
+// changes in the set heartbeats join no burst.
+export function burstsOf(changes, heartbeats = new Set()) {
   const bursts = [];
   const open = new Map(); // the last burst of each author
   const prolongedAt = new Map(); // the time of each burst's last change that was no heartbeat
-  const latest = new Map(); // the version, the time and the burst of each key's last change
+  const latest = new Map(); // each key's last change, with its time in milliseconds and its burst
 
   // A burst is undone by going back to its start. That must lose neither somebody else's write, nor a value that the
-  // burst has written and then deleted.
+  // burst has written and then deleted. Nor may a deletion vanish in a burst that also has its undo.
   function fits(burst, { key, hasValue }) {
     const previous = latest.get(key);
     const isUntouched = !previous || previous.version < burst[0].version;
-    return isUntouched || (previous.burst === burst && hasValue);
+    return isUntouched || (previous.burst === burst && previous.hasValue && hasValue);
   }
 
   for (const step of stepsOf(changes)) {
-    const author = step.some(isPlainWrite) ? authorOf(step[0]) : step[0].version;
+    const mayJoin = step.some((change) => isPlainWrite(change) && !heartbeats.has(change));
+    const author = mayJoin ? authorOf(step[0]) : step[0].version;
     let burst = open.get(author);
     const followsAtOnce = burst && Date.parse(step[0].time) - prolongedAt.get(burst) < maxGap;
     if (!followsAtOnce || !step.every((change) => fits(burst, change))) {
@@ -43,7 +46,7 @@ export function burstsOf(changes) {
       if (!isHeartbeat) {
         prolongedAt.set(burst, time);
       }
-      latest.set(change.key, { version: change.version, time, burst });
+      latest.set(change.key, { version: change.version, hasValue: change.hasValue, time, burst });
     }
   }
   const hasOneKey = (burst) => burst.every(({ key }) => key === burst[0].key);

@@ -14,9 +14,9 @@ export const badge = (verb) => make('span', { class: 'badge', 'data-verb': verb 
 
 // author returns the nodes that say who made a change, none if that isn't known. The token's name is
 // isolated, so that right-to-left text in it can't reorder the address.
-export function author({ by }) {
+export function author({ by, by_unavailable }) {
   if (!by) {
-    return [];
+    return by_unavailable ? [make('span', { class: 'by' }, ' (can\'t load the author)')] : [];
   }
   const token = by.description || by.accessor;
   const title = `${by.accessor ? `Token ${by.accessor}, through` : 'Through'} gateway ${by.gateway}`;

@@ -6,6 +6,7 @@ import { linkTo } from './folder.js';
 import { checkName } from './keyname.js';
 import { write } from './kv.js';
 import { withLabel } from './label.js';
+import { reasonField } from './reason.js';
 import { checkSyntax, syntaxWarning } from './syntax.js';
 
 // createForm returns the form for a new key, whose name starts out as initial. It calls created with
@@ -16,9 +17,10 @@ export function createForm(initial, back, created) {
   const value = make('textarea', { id: 'text', spellcheck: 'false', autocapitalize: 'off' });
   const message = make('div', { role: 'alert' });
   const create = make('button', { class: 'save' }, withLabel('Create'));
+  const reason = reasonField();
   const form = make('form', { id: 'create' }, make('h2', {}, 'New key'), message,
     make('label', { for: 'name' }, 'Key'), name, make('label', { for: 'text' }, 'Value'),
-    editorFor(value, () => checkSyntax(name.value, '', value.value, { optional: true })),
+    editorFor(value, () => checkSyntax(name.value, '', value.value, { optional: true })), reason.element,
     make('p', { class: 'actions' }, create, make('a', { href: back }, 'Cancel'), editorKeys()));
   const report = (...text) => message.replaceChildren(make('p', {}, ...text));
   let accepted; // the name that the user wants despite a warning
@@ -61,7 +63,7 @@ export function createForm(initial, back, created) {
 
   async function store(key, text) {
     try {
-      await write({ key }, text);
+      await write({ key }, text, reason);
       if (form.isConnected) { // the user may have opened another key meanwhile
         form.remove(); // its input no longer counts as unsaved
         created(key);

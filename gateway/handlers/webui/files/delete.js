@@ -6,15 +6,17 @@ import { failure } from './edit.js';
 import { remove } from './kv.js';
 import { withLabel } from './label.js';
 import { lockWarning } from './lock.js';
+import { reasonField } from './reason.js';
 
 // deleteButton returns a button that replaces the row of actions with the confirmation. It calls done
 // with a message for the user once the key is deleted, or has turned out to be changed.
 export function deleteButton(value, actions, done) {
   const message = make('p', { role: 'alert' });
+  const reason = reasonField();
   const confirm = button(withLabel('Delete'), async () => {
     setDisabled(cancel, true); // it can't stop a request that is under way
     try {
-      await remove(value);
+      await remove(value, reason);
       await done(find('#changes.unavailable') ? 'Deleted.'
         : `Deleted. You can restore the value under History${value.expires ? ' until its TTL ends' : ''}` +
           `${value.session ? ', but not the lock' : ''}.`);
@@ -38,7 +40,7 @@ export function deleteButton(value, actions, done) {
   const start = button('Delete', () => {
     actions.hidden = true;
     panel.replaceChildren(...lockWarning(value, 'delete'), message, ...ttlOnDelete([value]),
-      ...rolloutWarning([value]), make('p', { class: 'actions' }, confirm, cancel));
+      ...rolloutWarning([value]), reason.element, make('p', { class: 'actions' }, confirm, cancel));
     actions.after(panel);
     message.replaceChildren('Delete ', make('strong', {}, ...visibleName(value.key)), '? ',
       make('span', { class: 'with-history' },

@@ -11,6 +11,7 @@ import { withLabel } from './label.js';
 import { listKeys } from './list.js';
 import { holder, spared } from './lock.js';
 import { justBefore } from './log.js';
+import { reasonField } from './reason.js';
 import { local } from './time.js';
 import { blockedKeys } from './undoall.js';
 
@@ -35,6 +36,7 @@ const strong = (name) => make('strong', {}, ...visibleName(name));
 
 // deleteFolder asks whether to delete a folder. It calls changed whenever keys may have been deleted or restored.
 export function deleteFolder(folder, changed) {
+  const reason = reasonField();
   const content = make('div', { id: 'plan', tabindex: 0, role: 'group', 'aria-label': 'Plan', 'aria-live': 'polite' },
     paragraph('Counting the keys …'));
   const message = make('p', { role: 'alert' });
@@ -68,7 +70,7 @@ export function deleteFolder(folder, changed) {
         const confirm = button(withLabel(`Delete ${count(keys.length, 'key')}`), () => commit(keys, plan), 'save');
         actions.append(confirm);
       }
-      content.replaceChildren(...describe(folder, plan));
+      content.replaceChildren(...describe(folder, plan), ...(keys.length > 0 ? [reason.element] : []));
     } catch (problem) {
       content.replaceChildren(paragraph(explain('Can\'t delete this folder', problem)),
         ...(problem.key ? [names(folder, [problem])] : []));
@@ -78,7 +80,7 @@ export function deleteFolder(folder, changed) {
   async function commit(keys, plan) {
     setDisabled(cancel, true); // it can't stop a request that is under way
     try {
-      const { version } = await changeFolder('apply/', folder, keys);
+      const { version } = await changeFolder('apply/', folder, keys, '', reason);
       dialog.close();
       offerUndo(folder, plan, version, changed);
     } catch (problem) {

@@ -10,6 +10,7 @@ import { isLineWithNewline, maxComparedBytes, readCurrent, sameBytes, withText, 
 import { withLabel } from './label.js';
 import { lockWarning } from './lock.js';
 import { placeInEditor, showInEditor } from './place.js';
+import { reasonField } from './reason.js';
 import { checkSyntax, syntaxWarning } from './syntax.js';
 
 // editCommand returns the command that edits a value which the page can't edit.
@@ -42,7 +43,10 @@ export function edit(value, original, place, container, done) {
       button('Cancel', () => done('', placeInEditor(area))), indent, editorKeys()));
   const reviewing = make('div', { class: 'step', role: 'group', 'aria-label': 'Review', tabindex: -1, hidden: true });
   const message = make('div', { role: 'alert' });
-  container.replaceChildren(make('form', { id: 'edit' }, editing, reviewing));
+  const reason = reasonField();
+  const form = make('form', { id: 'edit' }, editing, reviewing);
+  form.addEventListener('submit', (event) => event.preventDefault()); // Enter in the reason would load the page again
+  container.replaceChildren(form);
   showInEditor(area, place);
 
   async function startReview() {
@@ -83,7 +87,7 @@ export function edit(value, original, place, container, done) {
     message.replaceChildren(...(hasConflict ? [conflictWarning(value)] : []), ...doubts);
     reviewing.replaceChildren(...lockWarning(value, 'write'), ...ttlOnSave(value), ...rolloutWarning([value]),
       make('p', { class: 'consequence without-history' }, 'This key has no history, so this can\'t be undone.'),
-      message, diffView(value, next),
+      message, diffView(value, next), reason.element,
       make('p', { class: 'actions' }, confirm, back));
     [editing.hidden, reviewing.hidden] = [true, false];
     (message.hasChildNodes() ? back : confirm).focus(); // so that pressing Enter twice skips no warning
@@ -91,7 +95,7 @@ export function edit(value, original, place, container, done) {
 
   async function save(next, verdict) {
     try {
-      await write(value, text());
+      await write(value, text(), reason);
       await done('Saved.', place);
     } catch (problem) {
       const now = problem.status === 412 ? await readCurrent(value.key, maxComparedBytes).catch(() => null) : null;

@@ -2,6 +2,7 @@
 import { author, badge, changeRow, verbOf } from './change.js';
 import { explain, make, moreButton, prose, size } from './dom.js';
 import { partialRemark, readKeyLog } from './log.js';
+import { reasonOf } from './reason.js';
 import { canUndo, restoreButton, undoButton } from './restore.js';
 import { age, local, timeOfVersion } from './time.js';
 import { notice, showWritten } from './value.js';
@@ -66,7 +67,8 @@ function row(change, container, isNewest) {
   };
   const line = changeRow(change, [badge(verbOf(change)),
     make('span', { class: 'subject' }, make('time', { datetime: change.time }, time)),
-    make('span', { class: 'meta' }, change.hasValue ? size(change.size) : '', ...author(change))], () => {
+    make('span', { class: 'meta' }, change.hasValue ? size(change.size) : '', ...author(change)),
+    ...reasonOf(change)], () => {
     if (change.hasValue && !isNewest()) {
       return [restoreButton(change, done(`Restored the version of ${time}.`))];
     }

@@ -1,4 +1,5 @@
 // Reads and writes values through /kv/, and folders through /apply/ and /undo/. Every write is conditional.
+// The last argument of each write is the reasonField of reason.js, if the user was asked for a reason.
 import { requestWithToken, pathOf } from './api.js';
 import { make, size } from './dom.js';
 import { encodingOf, textOf } from './encoding.js';
@@ -84,31 +85,31 @@ export const maxKeys = 1024; // in one call of changeFolder: see changeset.MaxKe
 
 // changeFolder changes several keys atomically, through apply/ or undo/. Each of keys names the version that
 // it must have, or none if it must not exist.
-export async function changeFolder(route, folder, keys, query = '') {
+export async function changeFolder(route, folder, keys, query = '', reason = null) {
   const answer = await requestWithToken(pathOf(route, folder) + query,
-    { method: 'POST', body: JSON.stringify({ keys }), headers: fromPage });
+    { method: 'POST', body: JSON.stringify({ keys }), headers: { ...fromPage, ...reason?.headers } });
   return answer.json();
 }
 
 // undo restores a key to its state at a time.
-export const undo = ({ key, version }, to) => requestWithToken(
+export const undo = ({ key, version }, to, reason) => requestWithToken(
   `${pathOf('undo/', key)}?${new URLSearchParams({ to })}`,
-  { method: 'POST', headers: preconditions(version) });
+  { method: 'POST', headers: { ...preconditions(version), ...reason.headers } });
 
 export const minTTL = 10; // seconds
 
 // write stores a text as the value of a key, and keeps its type, expiry, flags and lock.
-export async function write({ key, version, type, expires, flags }, text) {
+export async function write({ key, version, type, expires, flags }, text, reason) {
   const left = Math.max(Math.round((expires - gatewayTime()) / 1000), minTTL);
   if (flags) { // a PUT would clear them
     const members = JSON.stringify({ key, version: version?.slice(1, -1), value: text.toWellFormed(),
       ...(!version && type !== octetStream && { type }),
       ...(expires && { expires: Math.round(gatewayTime() / 1000) + left }) });
     const body = `{"keys":[{"flags":${flags},${members.slice(1)}]}`; // a number would lose some of the 64 bits
-    await requestWithToken('apply/', { method: 'POST', body, headers: fromPage });
+    await requestWithToken('apply/', { method: 'POST', body, headers: { ...fromPage, ...reason.headers } });
     return;
   }
-  const headers = preconditions(version);
+  const headers = { ...preconditions(version), ...reason.headers };
   if (type && type !== octetStream) {
     headers['Content-Type'] = type;
   }
@@ -119,8 +120,8 @@ export async function write({ key, version, type, expires, flags }, text) {
 }
 
 // remove deletes a key if it still has the version that was shown.
-export const remove = ({ key, version }) => requestWithToken(pathOf('kv/', key),
-  { method: 'DELETE', headers: preconditions(version) });
+export const remove = ({ key, version }, reason) => requestWithToken(pathOf('kv/', key),
+  { method: 'DELETE', headers: { ...preconditions(version), ...reason.headers } });
 
 const octetStream = 'application/octet-stream'; // for values stored without a Content-Type
 

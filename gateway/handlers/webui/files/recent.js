@@ -1,20 +1,23 @@
 // Shows the recent changes of a folder and its subfolders, newest first, while no key is open. The changes of one
-// burst are one entry, and can be undone together.
-import { burstsOf, maxGap, netChanges } from './bursts.js';
+// burst are one entry, and can be undone together. Keys that keep changing take one entry for each author and top folder.
+import { burstsOf, byVersion, maxGap, netChanges } from './bursts.js';
 import { author, badge, changeRow, expandable, verbOf } from './change.js';
 import { changed, command, count, explain, find, gatewayFlag, make, moreButton, setRows, visibleName } from './dom.js';
 import { folderOf, linkTo, reloadFolder } from './folder.js';
 import { follow } from './follow.js';
+import { clientOf, groupHeartbeats, heartbeatsIn } from './heartbeats.js';
 import { maxKeys } from './kv.js';
 import { partialRemark } from './log.js';
+import { reasonOf } from './reason.js';
 import { RecentLog } from './recentlog.js';
 import { canUndo, undoButton } from './restore.js';
-import { age, local } from './time.js';
+import { age, gatewayTime, local } from './time.js';
 import { undoAllButton, undoCommand } from './undoall.js';
 
 const pageSize = 20; // entries
-const maxPerKey = 3; // so that a heartbeat doesn't hide everything else
+const maxPerKey = 3; // so that a key that changes often doesn't hide everything else
 const cheapLines = 2500; // a longer log is widened and read again only on request
+const heartbeatSpan = 5 * 60_000; // ms of a log in which slow heartbeats show as such
 // Reading a log makes gateways retry the transactions in its way, so a forgotten tab must not keep polling.
 const pollPause = 10_000; // ms
 const maxPolls = 30;
@@ -52,10 +55,25 @@ function timeline(folder, signal) {
     remarks.replaceChildren(make('p', { role: 'alert' }, explain('Can\'t load the changes', problem)));
   }));
 
+  // rowOf keeps the row that an entry has. One of heartbeats is brought up to date unless the user is in it.
+  function rowOf(entry) {
+    const row = rows.get(entry.id);
+    if (!entry.beats) {
+      return row ?? entryRow(folder, entry);
+    }
+    const state = [entry.beats.length, entry.beats.at(-1).version];
+    if (row && (row.open || row.contains(document.activeElement) || !changed(row, state))) {
+      return row;
+    }
+    const fresh = heartbeatRow(folder, entry);
+    changed(fresh, state);
+    return fresh;
+  }
+
   // render reports whether the list is full, and has the beginning of each burst.
   function render(isFinal) {
-    const { entries, capped } = entriesOf(log);
-    rows = new Map(entries.slice(0, limit).map((entry) => [entry.id, rows.get(entry.id) ?? entryRow(folder, entry)]));
+    const { entries, capped } = entriesOf(folder, log);
+    rows = new Map(entries.slice(0, limit).map((entry) => [entry.id, rowOf(entry)]));
     setRows(list, [...rows.values()]);
     if (isFinal) {
       const paragraphs = remarksOn(folder, log, entries.length, entries.length > limit, capped);
@@ -67,12 +85,20 @@ function timeline(folder, signal) {
     }
     return entries.length >= limit && entries.slice(0, limit).every((entry) => entry.isWhole);
   }
+  // isEnough reports whether the search ends with a window that has brought so many new lines. The next is several times
+  // as wide, and so has several times the heartbeats.
+  function isEnough(newLines) {
+    const isFull = !log.overflow && render(false);
+    const mayHideHeartbeats = gatewayTime() - log.complete.from < heartbeatSpan && newLines <= cheapLines / 10;
+    const hasHeartbeats = list.querySelector('.heartbeats') !== null;
+    return (isFull && !mayHideHeartbeats) || newLines > (hasHeartbeats ? cheapLines / 5 : cheapLines);
+  }
   function addPage() {
     return inTurn(async () => {
       limit = rows.size + pageSize;
       const linesBefore = log.complete?.lines ?? 0;
       if (!render(false) && log.canWiden) {
-        await log.widen(() => (!log.overflow && render(false)) || log.complete.lines > linesBefore + cheapLines);
+        await log.widen(() => isEnough(log.complete.lines - linesBefore));
       }
       render(true);
     });
@@ -84,7 +110,7 @@ function timeline(folder, signal) {
   addPage().then(() => follow(remarks, () => inTurn(async () => {
     if (mayPoll()) {
       polls = await log.refresh() ? polls + 1 : maxPolls;
-      limit = Math.max(limit, entriesOf(log).entries.findLastIndex(({ id }) => rows.get(id)?.open) + 1);
+      limit = Math.max(limit, entriesOf(folder, log).entries.findLastIndex(({ id }) => rows.get(id)?.open) + 1);
       render(true);
     }
     find('#as-of').replaceChildren(...(mayPoll() || !log.readAt ? [] : ['read ', age(log.readAt)]));
@@ -92,13 +118,20 @@ function timeline(folder, signal) {
   return [gaps, list, remarks, more];
 }
 
-// entriesOf groups the changes into bursts, newest first. capped is set if it has left out some changes of a key.
-function entriesOf({ complete, overflow }) {
+// entriesOf groups the changes into bursts and heartbeats, newest first. capped is set if it has left out some changes
+// of a key.
+function entriesOf(folder, { complete, overflow }) {
   const known = new Set(complete?.changes.map(({ version }) => version));
   const changes = [...overflow?.changes.filter(({ version }) => !known.has(version)) ?? [], ...complete?.changes ?? []];
   const counts = new Map(); // of each key's later changes
   const entries = [];
-  for (const all of burstsOf(changes)) {
+  const heartbeats = onlyDeleted ? new Set() : heartbeatsIn(changes);
+  const beats = [];
+  for (const all of burstsOf(changes, heartbeats)) {
+    if (all.every((change) => heartbeats.has(change))) {
+      beats.push(...all);
+      continue;
+    }
     const later = ({ key }) => counts.get(key) ?? 0;
     const burst = onlyDeleted ? deletionsIn(all).filter((change) => later(change) === 0) : all;
     if (burst.length > 0) {
@@ -111,7 +144,10 @@ function entriesOf({ complete, overflow }) {
     all.forEach((change) => counts.set(change.key, later(change) + 1));
   }
   const listed = entries.filter((entry) => entry.isListed);
-  return { entries: listed, capped: listed.length < entries.length };
+  const groups = groupHeartbeats(folder, beats).map((group) => ({ ...group, isWhole: true }));
+  const lastOf = (entry) => (entry.beats ?? entry.burst).at(-1);
+  return { entries: [...listed, ...groups].sort((a, b) => byVersion(lastOf(b), lastOf(a))),
+    capped: listed.length < entries.length };
 }
 
 // deletionsIn returns the changes of a burst that have left their keys deleted.
@@ -139,7 +175,7 @@ function remarksOn(folder, { complete, overflow, restricted }, entries, hasMore,
   ].filter(Boolean);
 }
 
-const meta = (change) => make('span', { class: 'meta' }, age(change.time), ...author(change));
+const meta = (change) => [make('span', { class: 'meta' }, age(change.time), ...author(change)), ...reasonOf(change)];
 
 // report lists the keys and their changes again after an undo, and says what it did.
 function report(...what) {
@@ -158,11 +194,43 @@ function keyRow(folder, change, ...summary) {
     make('a', { class: 'button', href: linkTo('key', key) }, 'Open key')]);
 }
 
+// pagedRows returns a list with the first rows of some changes, and the button that adds more.
+function pagedRows(changes, rowOf) {
+  const list = make('div', { class: 'entries' });
+  const more = moreButton('Show more keys', list, () => {
+    const listed = list.children.length;
+    list.append(...changes.slice(listed, 2 * listed + pageSize).map(rowOf));
+    more.hidden = list.children.length === changes.length;
+  });
+  more.click();
+  return [list, more];
+}
+
+// heartbeatRow returns a row that expands to the last change of each key.
+function heartbeatRow(folder, { top, beats }) {
+  const last = beats.at(-1);
+  const latest = [...new Map(beats.map((change) => [change.key, change])).values()].sort((a, b) => byVersion(b, a));
+  const clients = new Set(beats.map((change) => `${clientOf(change)} ${change.by?.client}`)).size;
+  const isOneToken = beats.every((change) => change.by?.accessor && clientOf(change) === clientOf(last));
+  const by = clients === 1 ? author(last)
+    : isOneToken ? author({ by: { ...last.by, client: count(clients, 'address', 'addresses') } })
+      : [` by ${count(clients, 'client')}`];
+  const subject = latest.length === 1 ? visibleName(last.key.slice(folder.length) || last.key)
+    : [count(latest.length, 'key'), ...(top === folder ? [] : [' in ', ...visibleName(top.slice(folder.length))])];
+  return expandable('heartbeats', [badge('repeated'),
+    make('span', { class: 'subject' }, ...subject, `, ${count(beats.length, 'change')}`),
+    make('span', { class: 'meta' }, age(last.time), ...by)], async () => {
+    const [list, more] = pagedRows(latest, (change) => keyRow(top, change, ...meta(change)));
+    return [make('p', { class: 'where' }, 'This is the last change of each key. Its history has the others.'), list,
+      make('p', { class: 'actions' }, more)];
+  });
+}
+
 function entryRow(folder, { burst, isWhole }) {
   const changes = netChanges(burst);
   const [first] = changes;
   if (changes.length === 1) {
-    return keyRow(folder, first, meta(first));
+    return keyRow(folder, first, ...meta(first));
   }
   let common = folderOf(first.key);
   while (!changes.every(({ key }) => key.startsWith(common))) {
@@ -171,14 +239,8 @@ function entryRow(folder, { burst, isWhole }) {
   const verb = changes.every((change) => verbOf(change) === verbOf(first)) ? verbOf(first) : 'changed';
   return expandable('transaction', [badge(verb), make('span', { class: 'subject' }, isWhole ? '' : 'at least ',
     count(changes.length, 'key'), ...(common === folder ? [] : [' in ', ...visibleName(common.slice(folder.length))])),
-  meta(burst.at(-1))], async () => {
-    const list = make('div', { class: 'entries' });
-    const more = moreButton('Show more keys', list, () => {
-      const listed = list.children.length;
-      list.append(...changes.slice(listed, 2 * listed + pageSize).map((change) => keyRow(common, change)));
-      more.hidden = list.children.length === changes.length;
-    });
-    more.click();
+  ...meta(burst.at(-1))], async () => {
+    const [list, more] = pagedRows(changes, (change) => keyRow(common, change));
     const isUndoable = isWhole && changes.length <= maxKeys;
     const byCommand = undoCommand(common, burst, isWhole);
     return [...(isUndoable ? [] : [byCommand]), list, make('p', { class: 'actions' },

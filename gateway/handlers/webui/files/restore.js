@@ -7,6 +7,7 @@ import { failure, mayLeave } from './edit.js';
 import { maxComparedBytes, readAt, readCurrent, sameBytes, undo } from './kv.js';
 import { withLabel } from './label.js';
 import { lockWarning } from './lock.js';
+import { reasonField } from './reason.js';
 
 // canUndo reports whether an undo takes a change back. It neither restores a lock nor a value that has expired.
 export const canUndo = ({ change, before }) => Boolean(before) && ['put', 'delete'].includes(change);
@@ -22,6 +23,7 @@ const isSame = (a, b) => a.version === b.version ||
 
 function startButton(text, change, target, done) {
   const start = button(text, () => mayLeave() && propose(false));
+  const reason = reasonField();
   const panel = confirmation(text);
   const cancel = cancelButton('Cancel', () => {
     panel.remove();
@@ -39,7 +41,7 @@ function startButton(text, change, target, done) {
       ? 'Somebody else has changed this key meanwhile. Nothing was written. ' : '', effect(change, target, then, now));
     const confirm = button(withLabel(then.version ? 'Restore' : 'Delete'), async () => {
       setDisabled(cancel, true); // it can't stop a request that is under way
-      const problem = await undo(now, target.at).then(() => null, (error) => error);
+      const problem = await undo(now, target.at, reason).then(() => null, (error) => error);
       setDisabled(cancel, false);
       if (!problem) {
         await finish();
@@ -52,7 +54,7 @@ function startButton(text, change, target, done) {
     panel.replaceChildren(message, ...(isSame(then, now) || hasExpired(then) ? [make('p', { class: 'actions' }, cancel)]
       : [...lockWarning(now, then.version ? 'write' : 'delete'), ...lostLock(target, now),
         ...(then.version ? ttlOnRestore(now, then) : ttlOnDelete([now])), ...rolloutWarning([now]), diffView(now, then),
-        make('p', { class: 'actions' }, confirm, cancel)]));
+        reason.element, make('p', { class: 'actions' }, confirm, cancel)]));
     start.parentElement.after(panel);
     cancel.focus(); // so that pressing Enter twice writes nothing
   }

@@ -9,6 +9,7 @@ import { changeFolder } from './kv.js';
 import { withLabel } from './label.js';
 import { spared } from './lock.js';
 import { justBefore } from './log.js';
+import { reasonField } from './reason.js';
 import { canUndo } from './restore.js';
 
 // blockedKeys returns the keys because of which an undo of many has changed nothing: they have changed again, or their
@@ -52,6 +53,7 @@ export function undoAllButton(folder, burst, byCommand, done) {
     spared(change, change.before) || (canUndo(change) ? '' : 'its lock or its TTL has ended') ||
     (hasExpired(change.before) ? 'its old value has expired' : '')]));
   const start = button('Undo all', () => propose(''));
+  const reason = reasonField();
   const panel = confirmation('Undo all');
   const cancel = cancelButton('Cancel', () => {
     panel.remove();
@@ -71,7 +73,7 @@ export function undoAllButton(folder, burst, byCommand, done) {
     panel.replaceChildren(message, ...consequences, ...(going.length > 0 ? [names(folder, going, effectOn)] : []),
       ...(staying.length === 0 ? [] : [make('p', {}, `${count(staying.length, 'key is', 'keys are')} left out:`),
         names(folder, staying, ({ key }) => reasons.get(key))]),
-      make('p', { class: 'actions' }, confirm, cancel));
+      ...(going.length > 0 ? [reason.element] : []), make('p', { class: 'actions' }, confirm, cancel));
     start.parentElement.after(panel);
     cancel.focus(); // so that pressing Enter twice writes nothing
   }
@@ -79,7 +81,7 @@ export function undoAllButton(folder, burst, byCommand, done) {
   async function commit(going, message) {
     const keys = going.map(({ key, version, hasValue }) => (hasValue ? { key, version } : { key }));
     setDisabled(cancel, true); // it can't stop a request that is under way
-    const problem = await changeFolder('undo/', folder, keys, `?to=${justBefore(burst[0].version)}`)
+    const problem = await changeFolder('undo/', folder, keys, `?to=${justBefore(burst[0].version)}`, reason)
       .then(() => null, (error) => error);
     setDisabled(cancel, false);
     if (!problem) {
