@@ -196,7 +196,7 @@ func (p *prometheus) await(t *testing.T, want ...string) {
 	t.Log("alarms:", want)
 }
 
-// fillsDashboard returns an error if a query of the dashboard has no result.
+// fillsDashboard returns an error if a query of the dashboard has no result, or has one of another cluster.
 func (p *prometheus) fillsDashboard(t *testing.T) error {
 	t.Helper()
 	var dashboard struct {
@@ -210,8 +210,11 @@ func (p *prometheus) fillsDashboard(t *testing.T) error {
 	}
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
-			if series, err := p.query(inSeconds(target.Expr)); err != nil || len(series) == 0 {
-				return fmt.Errorf("%q is empty (%v)", panel.Title, err)
+			for job, hasData := range map[string]bool{"ringkv": true, "another": false} {
+				series, err := p.query(inSeconds(strings.ReplaceAll(target.Expr, "$job", job)))
+				if err != nil || (len(series) > 0) != hasData {
+					return fmt.Errorf("%q has %d series for the job %s (%v)", panel.Title, len(series), job, err)
+				}
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 // historyCapacity returns the store's capacity for history, with the flag that an operator would have to change.
 func (n *node) historyCapacity(since time.Time) asof.Capacity {
 	cfg, capacity := &n.cfg, n.storage.historyCapacity(since)
+	capacity.Since = n.storage.Stats().PastSince
 	switch {
 	case cfg.store == "memory":
 		capacity.Flag = "-store memory"

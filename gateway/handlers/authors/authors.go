@@ -13,7 +13,7 @@
 // The hash has a key that never leaves the process, so a number tells nothing about a token. A write never fails for
 // want of its note, so a note is missing if its gateway dies before it can store that, or is beyond its quota.
 //
-// Start reading at Notes.Tag. notes.go stores the notes, and names.go reads them.
+// Start reading at Notes.Tag. notes.go stores the notes, names.go reads them, and sweep.go deletes them.
 package authors
 
 import (

@@ -62,7 +62,7 @@ func (w *world) Get(ctx context.Context, key string, _ coordinator.ReadOptions) 
 	if w.gets++; w.storeDown {
 		return record.Record{}, errDown
 	}
-	if rec := w.records[key]; rec.Expires > time.Now().Unix() {
+	if rec := w.records[key]; rec.Expires == 0 || rec.Expires > time.Now().Unix() {
 		return rec, nil
 	}
 	return record.Record{}, nil
@@ -167,7 +167,7 @@ func TestAClientIsAnAddressAndAToken(t *testing.T) {
 	})
 }
 
-func TestEachWriteStaysKnownFor31Days(t *testing.T) {
+func TestANoteOutlastsItsTokenAndDoesNotExpire(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		number := w.write("secret")
 		w.set(func() { delete(w.tokens, "secret") })
@@ -178,10 +178,9 @@ func TestEachWriteStaysKnownFor31Days(t *testing.T) {
 		if w.stop(); w.puts != 2 {
 			t.Errorf("%d notes in two days", w.puts)
 		}
-		time.Sleep(31 * day)
+		time.Sleep(400 * day)
 		w.want(t, number, withToken)
-		time.Sleep(day)
-		w.want(t, number, "")
+		w.want(t, record.Version{Writer: number}.Reindexed().Writer, withToken)
 	})
 }
 
@@ -255,8 +254,8 @@ func TestLookupsOfALog(t *testing.T) {
 		names := NewNames(w)
 		names.Load(t.Context(), []uint64{1, 2, 1})
 		names.Load(t.Context(), []uint64{2, 3})
-		if w.gets != 6 {
-			t.Errorf("%d reads for three numbers without a note, want two each", w.gets)
+		if w.gets != 12 {
+			t.Errorf("%d reads for three numbers without a note, want four each", w.gets)
 		}
 		page := make([]uint64, 1000)
 		for first := range uint64(40) {

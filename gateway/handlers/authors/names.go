@@ -73,9 +73,16 @@ func (n *Names) Load(ctx context.Context, numbers []uint64) {
 	n.hasTimedOut = ctx.Err() != nil
 }
 
-// read returns the note of a number, or else that of its client's runs, as Members does.
-func (n *Names) read(ctx context.Context, number uint64) string {
-	for _, number := range []uint64{number, record.WithoutRun(number)} {
+// numbersFor returns the numbers under which the note for a version's Writer may be: its own, that of its client's runs,
+// and the same for a write that has collided.
+func numbersFor(writer uint64) [4]uint64 {
+	beforeCollision := record.Version{Writer: writer}.Reindexed().Writer // for a Writer, that is its own inverse
+	return [...]uint64{writer, record.WithoutRun(writer), beforeCollision, record.WithoutRun(beforeCollision)}
+}
+
+// read returns the note for a Writer, as Members does.
+func (n *Names) read(ctx context.Context, writer uint64) string {
+	for _, number := range numbersFor(writer) {
 		rec, err := n.from.Get(ctx, keyOf(number), coordinator.ReadOptions{})
 		if err != nil {
 			return unavailable
@@ -90,7 +97,7 @@ func (n *Names) read(ctx context.Context, number uint64) string {
 // members returns the note as the members of a line in a log.
 func (b by) members() string {
 	why := reason.Shorten(b.Reason, reason.MaxSize)
-	b.Reason = ""
+	b.Reason, b.Unused = "", false
 	text := append([]byte(`,"by":`), b.encode()...)
 	if why != "" {
 		quoted, _ := json.Marshal(why) // a string can't fail

@@ -22,10 +22,8 @@ import (
 )
 
 const (
-	// A note covers its client's writes for a day, and outlives the last of them by knownFor, which
-	// has an hour for clock skew.
-	day      = 24 * time.Hour
-	knownFor = 31*day + time.Hour
+	// A note covers its client's writes for a day.
+	day = 24 * time.Hour
 
 	// These are the sizes of the quotas.
 	maxClients = 4096
@@ -45,7 +43,7 @@ type Options struct {
 	Store kv.Store // keeps the notes
 	// Describe is consulacl.Control.Describe.
 	Describe func(ctx context.Context, token string) (accessor, description string, err error)
-	Gateway  string      // the gateway's ID
+	Gateway  string      // the ID of the gateway or node
 	Limits   *limits.Set // may be nil
 	Log      *slog.Logger
 }
@@ -219,10 +217,10 @@ func (n *Notes) store(ctx context.Context, e *note, consulDown *atomic.Bool) err
 		}
 		if earlier, ok := parse(rec.Value); ok {
 			who = earlier
+			who.Unused = false
 		}
 	}
-	if _, err := n.Store.Put(ctx, record.Record{Key: keyOf(e.number), Type: "application/json",
-		Value: who.encode(), Expires: e.until.Add(knownFor).Unix()}); err != nil {
+	if _, err := n.Store.Put(ctx, who.record(e.number)); err != nil {
 		return err
 	}
 	e.stored = true
@@ -232,13 +230,19 @@ func (n *Notes) store(ctx context.Context, e *note, consulDown *atomic.Bool) err
 	return nil
 }
 
-// by is the value of a note. Without its reason, it is the member "by" in a log.
+// by is the value of a note. Its first four members are the member "by" in a log.
 type by struct {
 	Client      string `json:"client"`
 	Gateway     string `json:"gateway"`
 	Accessor    string `json:"accessor,omitempty"`
 	Description string `json:"description,omitempty"`
 	Reason      string `json:"reason,omitempty"`
+	Unused      bool   `json:"unused,omitempty"` // see sweep.go
+}
+
+// record returns the note of a number.
+func (b by) record(number uint64) record.Record {
+	return record.Record{Key: keyOf(number), Type: "application/json", Value: b.encode()}
 }
 
 // maxText is how many bytes a note keeps of each member but the reason.

@@ -112,6 +112,13 @@ func (r *Readers) Stream(client, name string) (sent func(index uint64)) {
 	}
 }
 
+// Waiting returns the number of blocking queries and streams that are open.
+func (r *Readers) Waiting() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.waits)
+}
+
 func (r *Readers) addLocked(reader *Reader) {
 	if r.waits == nil {
 		r.waits, r.idle = map[*Reader]struct{}{}, map[place][]*Reader{}

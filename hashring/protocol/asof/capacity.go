@@ -1,5 +1,7 @@
 package asof
 
+import "time"
+
 // CapacityPath is the route at which a node tells gateways its Capacity. The optional parameter since is a time in
 // RFC 3339.
 const CapacityPath = "/history-capacity"
@@ -11,6 +13,8 @@ const FreeShare = 10
 type Capacity struct {
 	// Disabled says that the node keeps no history. All sizes are then zero.
 	Disabled bool `json:"disabled,omitempty"`
+	// Since is a time before which the node has no history. Nodes of 0.12 leave it zero.
+	Since time.Time `json:"since,omitzero"`
 	// Flag names the node's flag that sets LimitBytes, or the setting that disables history, such as "-history 0".
 	Flag string `json:"flag"`
 	// LimitBytes is the most that history may take by the node's flags.
