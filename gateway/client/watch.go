@@ -19,9 +19,9 @@ const heartbeat = 10 * time.Second
 // changed with the keys that the token may read, by their full names: once at the start, and then after each change.
 // Changes in quick succession may come as one. changed may keep the map, but must not modify the bytes of the values.
 //
-// After a transient failure, Watch reconnects for as long as it takes, and resumes where it was. It returns the error
-// of ctx, that of changed, or an *Error that no retry mends. In place of an empty copy, it fails as List does, and also
-// if it starts on a missing key that has the name of a folder.
+// Watch waits for a gateway that hasn't started yet. After a transient failure, it reconnects for as long as it takes, and
+// resumes where it was. It returns the error of ctx, that of changed, or an *Error that no retry mends. In place of an
+// empty copy, it fails as List does, and also if it starts on a missing key that has the name of a folder.
 func (c *Client) Watch(ctx context.Context, name string, changed func(keys map[string]Entry) error) error {
 	keys, isFirst := map[string]Entry{}, true
 	return c.Stream(ctx, name, func(batch []json.RawMessage) error {
@@ -84,6 +84,9 @@ func (c *Client) Stream(ctx context.Context, name string, do func(batch []json.R
 		if failure != nil && failure.Name == "forbidden" && c.followsTokenFile() && tokenRetries > 0 {
 			failure.Retryable = true
 			tokenRetries--
+		}
+		if failure != nil && failure.mayBeStarting { // a service may start before its gateway
+			failure.Retryable = true
 		}
 		switch {
 		case failure == nil:

@@ -384,3 +384,21 @@ func TestClientTakesNoHiddenKeysForMissing(t *testing.T) {
 		}
 	}
 }
+
+func TestClientWatchWaitsForItsFirstGateway(t *testing.T) {
+	withClient(t, func(t *testing.T, c *inprocess.Cluster, first *client.Client) {
+		mustPut(t, first, "app/k", "v")
+		c.Stop(t, "g1")
+		kv, ended := clientOf(t, c, first.Address), make(chan error, 1)
+		go func() { ended <- watchOnce(t, kv, "app/") }()
+		time.Sleep(5 * time.Minute) // of the fake clock
+		c.Start(t, "g1")
+		if err := <-ended; !errors.Is(err, errDelivered) {
+			t.Errorf("Watch = %v", err)
+		}
+		if err := watchOnce(t, clientOf(t, c, "https://"+strings.TrimPrefix(first.Address, "http://")), "app/"); err == nil ||
+			errors.Is(err, errDelivered) {
+			t.Errorf("with the wrong scheme, Watch = %v", err)
+		}
+	})
+}
