@@ -98,7 +98,9 @@ func TestNoKeysIsOnlySaidIfNothingWasLost(t *testing.T) {
 				if state.complete {
 					c.expect(0, "app/k\t-\t\"now\"", "diff", "-since", "1h", "app/")
 					c.expect(0, `"first"`, "log", "-since", "30d", "app/")
-					c.expect(10, "no key app/k at that time", "get", "-exit-if-no", "10", "-at", "1h", "app/k")
+					c.expect(0, "history begins at its first start", "log", "-since", "30d", "app/")
+					c.expect(1, "and then is unknown", "log", "-exit-if-no", "10", "-since", "30d", "app/typo")
+					c.expect(1, "history", "get", "-exit-if-no", "10", "-at", "1h", "app/k")
 					return
 				}
 				c.expect(1, "history", "diff", "-since", "1h", "app/")

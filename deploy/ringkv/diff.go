@@ -48,6 +48,7 @@ to read both sides completely. They aren't read as a snapshot.`,
 				inform("comparing with %s", timeWithZone(*since))
 				return diff(ctx, c, *since)
 			}
+			c.timeIsDefault = true
 			err := diff(ctx, c, record.At(time.Now().Add(-time.Hour)))
 			if old, ok := errors.AsType[*tooOldError](err); ok {
 				if old.isPartial {

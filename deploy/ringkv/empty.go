@@ -40,12 +40,18 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 		} else if from, isPartial := c.gateway.LogStart(); !known && isPartial {
 			return noError{fmt.Errorf("no key is known at %s, now or since %s%s%s. %s", printable(c.arg()),
 				timeWithZone(record.At(from)), c.leadingSlashAdvice(), c.folderAdvice(), partialAdvice), true}
+		} else if !known && !since.IsZero() && !c.timeIsDefault && from.After(since.Moment()) {
+			return noError{fmt.Errorf("no key is known at %s, now or in the history%s. What happened between %s and then is "+
+				"unknown%s%s", printable(c.arg()), sinceWhen(from), timeWithZone(since), c.leadingSlashAdvice(),
+				c.folderAdvice()), true}
 		} else if !known {
 			return c.noSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s%s", printable(c.arg()),
 				sinceWhen(from), c.leadingSlashAdvice(), c.folderAdvice()))
 		}
 	}
 	switch from, isPartial := c.gateway.LogStart(); {
+	case !since.IsZero() && !isPartial && from.After(since.Moment()):
+		inform("%s", c.unchanged(record.At(from)))
 	case !since.IsZero():
 		inform("%s", c.unchanged(since))
 	case isPartial:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"net/url"
 
 	"ringkv/deploy/ringkv/internal/client"
@@ -44,10 +43,7 @@ To roll back the change of one line, run ringkv undo -change TIME KEY.`,
 }
 
 // A clusterLog is the logSource for the history that the nodes retain.
-type clusterLog struct {
-	call
-	short *tooOldError // set if the history begins after the requested time
-}
+type clusterLog struct{ call }
 
 func (l *clusterLog) eachLine(ctx context.Context, since record.Version, do func(line []byte) error) error {
 	return l.readRetained(since, func(since record.Version) error {
@@ -55,7 +51,7 @@ func (l *clusterLog) eachLine(ctx context.Context, since record.Version, do func
 		if err != nil {
 			return err
 		}
-		l.hintPartialLog()
+		l.hintLateStart(since)
 		return client.EachLine(resp, do)
 	})
 }
@@ -70,16 +66,16 @@ func (l *clusterLog) eachEvent(ctx context.Context, since record.Version, do fun
 // since is zero, it says where the log begins. read must fail with a tooOldError only before its first line.
 func (l *clusterLog) readRetained(since record.Version, read func(since record.Version) error) error {
 	err := read(since)
-	if old, isTooOld := errors.AsType[*tooOldError](err); isTooOld && !old.isPartial && !since.IsZero() {
-		l.short = old
+	old, isTooOld := errors.AsType[*tooOldError](err)
+	if isTooOld && !old.isPartial && !since.IsZero() {
 		err = read(record.Version{})
 	}
 	start, isPartial := l.gateway.LogStart()
 	switch {
-	case err != nil, isPartial, start.IsZero(): // hintPartialLog has said where a partial log begins
-	case l.short != nil:
+	case err != nil, isPartial, start.IsZero(): // hintLateStart has said where a partial log begins
+	case isTooOld:
 		hint("the history of these keys begins only at %s%s. Of earlier changes, this log has only the last write of "+
-			"each key that existed then", timeWithZone(record.At(start)), l.short.cause())
+			"each key that existed then", timeWithZone(record.At(start)), old.cause())
 	case since.IsZero():
 		inform("the history of these keys begins at %s", timeWithZone(record.At(start)))
 	}
@@ -87,12 +83,5 @@ func (l *clusterLog) readRetained(since record.Version, read func(since record.V
 }
 
 func (l *clusterLog) explainEmpty(ctx context.Context, since record.Version) error {
-	if l.short == nil {
-		return l.explainEmptyHistory(ctx, since, 0, nil)
-	}
-	err := l.explainEmptyHistory(ctx, record.Version{}, 0, nil)
-	if no, isNo := errors.AsType[noError](err); isNo {
-		return fmt.Errorf("%v. What happened between %s and then is unknown", no, timeWithZone(since))
-	}
-	return err
+	return l.explainEmptyHistory(ctx, since, 0, nil)
 }

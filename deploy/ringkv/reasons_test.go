@@ -3,6 +3,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -107,4 +109,55 @@ func TestLogFailsIfItsAnswerMayBeIncomplete(t *testing.T) {
 			t.Errorf("log %q ends with %v, want %q", tt.args, err, tt.want)
 		}
 	}
+}
+
+func TestUndoByAuthor(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		asWorker := func(key, value string) {
+			s.with("RINGKV_GATEWAY="+s.Address(t, "n1")).run(0, "", "ringkv put "+key+" "+value)
+		}
+		asWorker("app/pool", "20")
+		asWorker("app/both", "old")
+		s.outwaitSkew()
+		before := timeArgument()
+		s.outwaitSkew()
+		for _, key := range []string{"app/both", "app/pool", "app/new"} {
+			s.run(0, "", "ringkv put "+key+" deployed")
+		}
+		asWorker("app/both", "beat")
+		asWorker("app/worker", "beat")
+		s.run(0, "", "ringkv put app/both deployed")
+		time.Sleep(time.Minute) // of the fake clock
+		s.run(0, `"by":{"client":"127.0.0.2","gateway":"127.0.1.1:5000"}`, "ringkv log -json app/worker")
+
+		// All clients of the test have one address, so those of the node get another name.
+		named := s.answering("/log/", func(w http.ResponseWriter, r *http.Request) {
+			_, _ = fmt.Fprint(w, strings.ReplaceAll(s.sendToGateway("GET", r.URL.String(), ""),
+				`"client":"127.0.0.2","gateway":"127.0.1.1:5000"`, `"client":"worker"`))
+		})
+		undo := "ringkv undo -all -yes -to " + before + " -by "
+		named.run(1, "authors include 127.0.0.2, worker(.|\n)*has changed no key", undo+"127.0.0")
+		named.run(1, "app/both\tleave alone\talso changed by worker(.|\n)*2 of 2 keys changed", undo+"127.0.0.2")
+		s.expectKeys("app/", `{"key":"app/both","value":"deployed"}`+"\n"+`{"key":"app/pool","value":"20"}`+"\n"+
+			`{"key":"app/worker","value":"beat"}`+"\n")
+		named.run(0, "nothing to roll back", "ringkv undo -yes -by 127.0.0.2 -to "+before+" app/pool")
+
+		unavailable := s.answering("/log/", func(w http.ResponseWriter, r *http.Request) {
+			_, _ = fmt.Fprint(w, strings.Replace(s.sendToGateway("GET", r.URL.String(), ""), `"by":`, `"by_unavailable":true,"x":`, 2))
+		})
+		unavailable.run(1, "nothing was changed: the nodes didn't answer who", undo+"127.0.0.2")
+	})
+}
+
+func TestAPlanNamesItsCluster(t *testing.T) {
+	o := smallCluster
+	o.GatewayArgs = []string{"-label", "Staging"}
+	withShell(t, o, func(t *testing.T, s clusterShell) {
+		s.run(0, "this cluster is Staging", "ringkv put app/k v")
+		s.run(0, "this cluster is Staging\n(.|\n)*app/k\tdelete", "ringkv rm -r -dry-run app/")
+		s.run(0, "^v\n?$", "ringkv get app/k")
+		defer func(ask askFunc) { askUser = ask }(askUser)
+		askUser = func(_ context.Context, question string) error { return errors.New(question) }
+		s.run(1, `Delete 1 key in Staging\? `, "ringkv rm -r app/")
+	})
 }

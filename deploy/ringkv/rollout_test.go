@@ -41,16 +41,23 @@ func TestABadValueStopsItself(t *testing.T) {
 		f.expectRollout(0, "2 of 2 keys changed", "new", "-hold=40s") // longer than a lease
 		f.expectHad(allChanged)
 		f.expectRollout(0, "up to date", "new")
+		c.expect(0, "it has passed all waves", "rollouts", "-ended")
 	})
 }
 
 func TestARunningRolloutIsShownAndAborted(t *testing.T) {
 	withCluster(t, rolloutCluster, func(t *testing.T, c testCluster) {
 		f := newFleet(c)
-		ended := make(chan int)
-		go func() { status, _ := f.rollOut(t.Context(), "new", "-hold=1m"); ended <- status }()
+		ended, jobSaid := make(chan int), ""
+		go func() {
+			var status int
+			status, jobSaid = f.rollOut(t.Context(), "new", "-hold=1m", "-m", "4f2a91c")
+			ended <- status
+		}()
 		time.Sleep(5500 * time.Millisecond)
-		const sentence = "1 of 3 machines have it.\n  Waves begun: 1 of 2, with 1, 2 machines."
+		const sentence = "1 of 3 machines have it.\n  Waves begun: 1 of 2, with 1, 2 machines.\n  Keys: app/pool.\n" +
+			"  Machines with the change: web-"
+		c.expect(0, "no record of a rollout", "rollouts", "-ended")
 		c.expect(0, sentence, "status")
 		c.expect(0, sentence, "rollouts")
 		c.expect(0, `"folder":"app/","service":"web","machines":3,"waves":[1,2],"reached":1`, "rollouts", "-json", "app")
@@ -64,9 +71,19 @@ func TestARunningRolloutIsShownAndAborted(t *testing.T) {
 		}
 		f.expectRollout(1, "another rollout is running", "newer")
 		c.expect(2, "name the rollout's folder", "rollouts", "-abort")
-		c.expect(0, "rolled back on 1 of 3", "rollouts", "-abort", "app")
+		c.expect(0, "rolled back on 1 of 3", "rollouts", "-abort", "-m", "too\x1bslow", "app")
 		if f.expectHad(takenBack[1]); <-ended != 3 {
 			t.Error("an aborted apply doesn't exit with status 3")
+		}
+		const abort = `aborted by 127.0.0.2 for "too\x1bslow"`
+		if !strings.Contains(jobSaid, abort) {
+			t.Errorf("the aborted apply says:\n%s", jobSaid)
+		}
+		for _, want := range []string{abort, `begun by 127.0.0.2 for "4f2a91c"`, "reached 1 of 3 machines.\n  Keys: app/pool."} {
+			c.expect(0, want, "rollouts", "-ended", "-gateway", c.Address(t, "g2"), "app/")
+		}
+		if out := c.expect(0, "", "rollouts", "-ended", "-q", "other/"); strings.Contains(out, "app/") {
+			t.Errorf("the rollouts of another folder are:\n%s", out)
 		}
 		c.expect(1, "no such rollout", "rollouts", "-abort", "app/")
 		if out := c.expect(0, "", "readers", "-gateway", c.Address(t, "g2"), "app/pool"); strings.Count(out, "newest") != 2 {

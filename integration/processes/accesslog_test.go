@@ -34,8 +34,9 @@ const (
 
 // routesWithoutKeys return no value, change no key, and are about no key that a request names. All other routes need an
 // entry in loggedRequests.
-var routesWithoutKeys = strings.Fields(`/ /cluster /debug/pprof /destroy /health-check /history-capacity /history-room
-	/history-shortage /in-sync /leave /livez /lost /members /metrics /move /openapi.json /page /placement /readyz /ring
+var routesWithoutKeys = strings.Fields(`/ /cluster /debug/pprof /destroy /ended-rollouts
+	/health-check /history-capacity /history-room /history-shortage /in-sync
+	/leave /livez /lost /members /metrics /move /openapi.json /page /placement /readyz /ring
 	/room /sessions/seen /status /stop-now /top /traffic /at/TIME/v1 consul none page`)
 
 // listsWithoutKeys are like routesWithoutKeys, but another method of their path has keys.

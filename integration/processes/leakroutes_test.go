@@ -123,6 +123,7 @@ var readEntries = []routeEntry{
 		status: 501},
 
 	{request: "GET /rollouts", shows: markerFolder},
+	{request: "GET /ended-rollouts", shows: markerFolder},
 	{request: "GET /as/m1/v1/kv/{path}", route: "GET /v1/kv", only: "gateway", proof: deniedKey, shows: markerValue},
 	{request: "GET /as/m1/v1/kv/{path}?recurse&index=1&wait=1ms", route: "GET /v1/kv", only: "gateway", proof: "app/",
 		shows: markerPlanned},

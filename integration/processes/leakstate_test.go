@@ -235,9 +235,12 @@ func rolloutPlan(keys ...string) string {
 	return `{"service":"web","machines":["m1"],"waves":[1],"change":{"keys":[` + strings.Join(changes, ",") + "]}}"
 }
 
-// keepRollout shows a new key in a denied folder to the machine m1 until the test ends. Nobody can abort that.
+// keepRollout shows a new key in a denied folder to the machine m1 until the test ends. Nobody can abort that. An
+// earlier rollout of that key has ended.
 func (lt *leakTest) keepRollout() {
 	const path = "/rollouts/" + deniedFolder
+	lt.must("POST " + path + " | | " + rolloutPlan(deniedFolder+markerPlanned))
+	lt.must("DELETE " + path)
 	var begun struct{ ID string }
 	if err := json.Unmarshal(lt.must("POST "+path+" | | "+rolloutPlan(deniedFolder+markerPlanned)).body, &begun); err != nil {
 		lt.t.Fatal(err)

@@ -52,6 +52,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	for _, line := range []string{
 		"200 PUT /rollouts/app/?id=" + rollout + ` | | {"reached":1}`, "200 GET /rollouts", "200 GET /rollouts?machines",
 		"409 DELETE /rollouts/app/?abort=another", "200 DELETE /rollouts/app/",
+		"200 GET /ended-rollouts",
 		"409 DELETE /rollouts/app/", "200 POST /rollouts/app/?dry-run | | " + rolloutPlan("app/b"),
 		"200 POST /mirrors/copy/ | | " + firstStep("copy/", `,"exclude":["a"],"time":"2027-01-01T12:00:00Z",`+
 			`"undo":"VERSION","cursor":"c"`),

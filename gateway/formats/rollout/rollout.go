@@ -5,6 +5,7 @@
 //	PUT    /rollouts/app/?id=ID   stores the Progress, and renews the lease
 //	DELETE /rollouts/app/         ends the rollout
 //	GET    /rollouts              lists the Status of each running rollout
+//	GET    /ended-rollouts        lists the last rollouts that have Ended
 //
 // gateway/handlers/canary serves the routes, and ringkv apply -rollout drives them.
 package rollout

@@ -108,12 +108,12 @@ func (s *Server) loadPlan(ctx context.Context, id string) (*plan, error) {
 	return p, nil
 }
 
-// isKnownTo reports whether a client may read the plan's folder or one of its keys, and so may learn the folder's name.
-func (p *plan) isKnownTo(ctx context.Context, c authz.Client) (bool, error) {
-	if _, err := c.Prefix(ctx, authz.Read, p.Folder); !authz.IsDenied(err) {
+// mayKnow reports whether a client may read a plan's folder or one of its keys, and so may learn the folder's name.
+func mayKnow(ctx context.Context, c authz.Client, folder string, keys []string) (bool, error) {
+	if _, err := c.Prefix(ctx, authz.Read, folder); !authz.IsDenied(err) {
 		return err == nil, err
 	}
-	readable, err := c.Readable(ctx, p.keys)
+	readable, err := c.Readable(ctx, keys)
 	return len(readable) > 0, err
 }
 

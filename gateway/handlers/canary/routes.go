@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -33,9 +35,6 @@ const (
 	renewEvery = 5 * time.Second
 )
 
-var errEnded = httpapi.Conflict.WithDetail("no such rollout is running in this folder. If there was one, it has " +
-	"finished, somebody has aborted it, or its lease has ended")
-
 // An OwnerCheck returns an error if Consul has some keys of a folder, as migration.Migration.Owned does.
 type OwnerCheck = func(ctx context.Context, folder string) (turn int, changed <-chan struct{}, err error)
 
@@ -45,13 +44,15 @@ type handlers struct {
 	apply  *apply.Server
 	owned  OwnerCheck
 	consul consulapi.Sender
+	log    *slog.Logger
 }
 
 // Mount adds /rollouts to r, and sets r.AsMachine. owned and consul are nil in a cluster without Consul.
-func (s *Server) Mount(r *httpapi.Router, changes *apply.Server, owned OwnerCheck, consul consulapi.Sender) {
-	h := handlers{s, r, changes, owned, consul}
+func (s *Server) Mount(r *httpapi.Router, changes *apply.Server, owned OwnerCheck, consul consulapi.Sender, log *slog.Logger) {
+	h := handlers{s, r, changes, owned, consul, log}
 	r.AsMachine = h.storeFor
 	r.Get(strings.TrimSuffix(route, "/"), h.list)
+	r.Get("/ended-rollouts", h.listEnded)
 	r.Handle(http.MethodPost, route, h.begin)
 	r.Handle(http.MethodPut, route, h.renew)
 	r.Handle(http.MethodDelete, route, h.end)
@@ -100,6 +101,7 @@ func (h handlers) begin(w http.ResponseWriter, r *http.Request) error {
 	}); err != nil {
 		return err
 	}
+	h.noteBegin(r, added.ID, p)
 	return httpapi.JSON(w, http.StatusOK, p.status(added))
 }
 
@@ -165,7 +167,7 @@ func (h handlers) visible(r *http.Request) (client authz.Client, visible []runni
 	table, err := h.refresh(r.Context())
 	for i := 0; i < len(table) && err == nil; i++ {
 		var known bool
-		if known, err = table[i].isKnownTo(r.Context(), client); known {
+		if known, err = mayKnow(r.Context(), client, table[i].Folder, table[i].keys); known {
 			visible = append(visible, table[i])
 		}
 	}
@@ -207,8 +209,10 @@ func (h handlers) find(r *http.Request, id string) (running, error) {
 	i := slices.IndexFunc(table, func(e running) bool {
 		return e.Folder == r.URL.Path[len(route):] && e.ID == cmp.Or(id, e.ID)
 	})
-	if err != nil || i < 0 {
-		return running{}, cmp.Or(err, error(errEnded))
+	if err != nil {
+		return running{}, err
+	} else if i < 0 {
+		return running{}, h.explainEnd(r.Context(), client, r.URL.Path[len(route):], id)
 	}
 	accesslog.NoteWrites(r.Context(), table[i].keys)
 	keys, err := client.Keys(r.Context(), authz.Write, table[i].keys)
@@ -236,6 +240,7 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 		if err := h.noteAttempt(r.Context(), e.plan, to); err != nil {
 			return err
 		}
+		h.noteProgress(r.Context(), id, func(noted *rollout.Ended) { noted.Reached = max(noted.Reached, to.Reached) })
 	}
 	if until := h.now().UTC().Add(rollout.Lease); to != e.Progress || until.Sub(e.Until) >= renewEvery {
 		err = h.changeEntry(r.Context(), id, func(stored *entry) error {
@@ -244,6 +249,10 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 			e.entry = *stored
 			return nil
 		})
+	}
+	if errors.Is(err, errEnded) { // an abort has come in between
+		_, err = h.find(r, id)
+		return cmp.Or(err, error(errEnded))
 	}
 	status := e.status(e.entry)
 	if err == nil {
@@ -263,6 +272,16 @@ func (h handlers) end(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	outcome, actor := rollout.RolledBack, rollout.Actor{}
+	if e.Passed {
+		outcome = rollout.Passed
+	} else if id == "" {
+		outcome, actor = rollout.Aborted, h.actorOf(r)
+	}
+	// The journal comes first, so that the driver finds the cause there. If the rollout goes on, its end replaces this one.
+	h.noteProgress(r.Context(), e.ID, func(noted *rollout.Ended) {
+		noted.Outcome, noted.Ended, noted.AbortedBy = outcome, h.now().UTC(), actor
+	})
 	if err := h.changeEntry(r.Context(), e.ID, func(stored *entry) error {
 		if stored.Passed && id == "" {
 			return httpapi.Conflict.WithDetail("all waves have passed, so it is too late to abort. Within " +
@@ -273,5 +292,7 @@ func (h handlers) end(w http.ResponseWriter, r *http.Request) error {
 	}); err != nil {
 		return err
 	}
+	h.log.Info("a rollout has ended", "id", e.ID, "folder", e.Folder, "outcome", outcome, "reached", e.Reached,
+		"aborted_by", actor.String(), "reason", actor.Reason)
 	return httpapi.JSON(w, http.StatusOK, e.status(e.entry))
 }

@@ -1,11 +1,12 @@
 // Package canary serves rollouts: /rollouts/, by which a driver says which machines see a planned change, and
 // /as/MACHINE/, below which the keys are as one machine sees them. It never writes a client's key, and knows nothing
-// of health checks. Its state is four kinds of hidden key:
+// of health checks. Its state is five kinds of hidden key:
 //
 //	the table   one key, with the progress and the lease of each rollout                  table.go
 //	a plan      one key for each rollout, written once, with all its names and values     plan.go
 //	notes       what the machines have read in each phase                                 notes.go
 //	attempts    the machines that rollouts have reached without passing                   attempts.go
+//	a journal   the last rollouts, with who has begun and ended them                      journal.go
 //
 // A gateway ignores a rollout whose lease has ended. So whatever fails, machines end up with the stored keys.
 // Start reading at Server.Wrap in view.go.

@@ -218,6 +218,17 @@ paths:
           content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/Rollout'}}}}
         default: *error
 
+  /ended-rollouts:
+    get:
+      operationId: listEndedRollouts
+      tags: [keys]
+      summary: List the last rollouts that have ended, of which the token may read the folder or a planned key
+      responses:
+        '200':
+          description: The rollouts, oldest first.
+          content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/EndedRollout'}}}}
+        default: *error
+
   /rollouts/{folder}:
     parameters: [$ref: '#/components/parameters/folder']
     post:
@@ -1121,6 +1132,7 @@ paths:
                   version: *string
                   wire: {type: integer, description: The newest version of the wire protocol that the gateway speaks.}
                   cluster: *string
+                  label: {type: string, description: The gateway's -label.}
                   uptime_seconds: *number
                   ring:
                     type: object
@@ -1953,6 +1965,27 @@ components:
               reached: *warnings
               repeated: {type: boolean, description: One of the two plans has all changes of the other.}
               time: *time
+    EndedRollout:
+      type: object
+      required: [id, folder, service, machines, reached, key_count, began, begun_by, outcome]
+      properties:
+        id: *string
+        folder: *string
+        service: *string
+        machines: {type: integer}
+        reached: *reached
+        keys: {type: array, items: *string, description: Those of the first 20 planned keys that the token may read.}
+        key_count: {type: integer}
+        began: *time
+        begun_by: &actor
+          type: object
+          properties: {client: *string, accessor: *string, description: *string, reason: *string}
+        outcome:
+          type: string
+          enum: [passed, rolled_back, aborted, lapsed]
+          description: Its own driver has ended a rollout that is `rolled_back`. One that has `lapsed` has no `ended`.
+        ended: *time
+        aborted_by: *actor
     Checkpoint:
       type: object
       required: [format, folder, source_cluster, source_folder, partial, promoted, keys, digest]

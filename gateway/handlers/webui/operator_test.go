@@ -79,7 +79,7 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	history.Mount(r, authz.NewStore(s), &history.Transactions{Outcome: s.Outcome, Source: nodes}, history.Options{
 		Folders: folders})
 	began := time.Now() // no lease ends
-	canary.New(s, nil, func() time.Time { return began }).Mount(r, folders, nil, catalog{})
+	canary.New(s, nil, func() time.Time { return began }).Mount(r, folders, nil, catalog{}, slog.New(slog.DiscardHandler))
 	capacity := new(atomic.Pointer[asof.Capacity])
 	capacity.Store(&asof.Capacity{LimitBytes: 1 << 30, DiskBytes: 1 << 30})
 	ask := func(context.Context, placement.Member, time.Time) (asof.Capacity, error) {

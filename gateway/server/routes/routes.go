@@ -68,7 +68,7 @@ func Mount(router *httpapi.Router, o Options) {
 		MaxSkew: o.MaxSkew, Datacenter: o.Datacenter, Datacenters: o.Datacenters, EmptyUntil: o.historyNodes().EmptyUntil,
 		ShortIndexes: o.ShortIndexes, Room: o.Room})
 	if o.Rollouts != nil {
-		o.Rollouts.Mount(router, folders, owned.checkFolder, o.Agent)
+		o.Rollouts.Mount(router, folders, owned.checkFolder, o.Agent, o.Log)
 		erase.Mount(router, erase.Options{Store: o.Store, History: o.historyNodes(), Nodes: o.Nodes,
 			DeletePlan: o.Rollouts.DeletePlan, DeleteOldCopy: owned.deleteOldCopy, CheckConsul: owned.checkErasedInConsul,
 			Consul: o.Agent, Log: o.Log})

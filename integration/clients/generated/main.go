@@ -64,6 +64,7 @@ func main() {
 	ok(c.RenewRolloutWithResponse(ctx, "app/", renewal, RenewRolloutJSONRequestBody{Reached: new(1)}))
 	expect(len(*ok(c.ListRolloutsWithResponse(ctx, nil)).JSON200) == 1)
 	expect(ok(c.EndRolloutWithResponse(ctx, "app/", nil)).JSON200.Reached == 1)
+	expect((*ok(c.ListEndedRolloutsWithResponse(ctx)).JSON200)[0].Outcome == "aborted")
 
 	changes.Keys[0].Key = fmt.Sprintf(".ringkv/writers/mirrors/%.16x", sha256.Sum256([]byte("copy/")))
 	changes.Keys[0].Value = new(`{"format":1,"folder":"copy/"}`)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"regexp"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -42,11 +43,14 @@ type releaseCheck struct {
 	failures  int
 	isSettled bool
 	rejection error
+
+	label atomic.Pointer[string] // see Label
 }
 
 // A gatewayStatus is the part of /status that identifies a gateway or a node.
 type gatewayStatus struct {
 	Version, Cluster string
+	Label            string
 	Wire             int             // gateways of the last release don't tell it
 	WriteQuorum      int             `json:"write_quorum"` // only gateways have it
 	Certificates     json.RawMessage // gateways have it since release 0.11
@@ -99,6 +103,9 @@ func (c *Client) findRelease(ctx context.Context) (version string, isOld bool, _
 	if err := c.peek(ctx, statusPath, &status); err != nil {
 		return "", false, err
 	}
+	if status.Label != "" && c.release.beforeReads && c.release.label.Swap(&status.Label) == nil {
+		output.Inform("this cluster is %s", c.Label())
+	}
 	switch number := sourceVersion.FindStringSubmatch(status.Version); {
 	case status.Wire != 0:
 		return status.Version, status.Wire < oldestWire, nil
@@ -116,6 +123,15 @@ func (c *Client) findRelease(ctx context.Context) (version string, isOld bool, _
 	err := c.peek(ctx, "/openapi.json", &api)
 	_, isRecent := api.Components.Schemas[oldestSchema]
 	return status.Version, len(api.Components.Schemas) > 0 && !isRecent, err
+}
+
+// Label returns the gateway's -label in a form that is safe to print, or "" if it has none. A command that writes learns
+// and prints it before its first request.
+func (c *Client) Label() string {
+	if label := c.release.label.Load(); label != nil {
+		return output.Printable(*label)
+	}
+	return ""
 }
 
 // errGatewayDown is the error of peek that may pass.

@@ -98,3 +98,12 @@ func TestDiffLineShowsWhatIsInvisible(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestAParagraphBreaksBetweenWords(t *testing.T) {
+	const text = "  rolling out since 14:05:09: 1 of 3"
+	for width, want := range map[int]string{0: text, 36: text, 24: "  rolling out since\n    14:05:09: 1 of 3"} {
+		if got := (Screen{Width: width}).Paragraph(text); got != want+"\n" {
+			t.Errorf("on %d columns, it is %q, want %q", width, got, want)
+		}
+	}
+}

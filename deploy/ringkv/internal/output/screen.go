@@ -89,6 +89,26 @@ func wrap(text string, width int) (lines []string) {
 	return lines
 }
 
+// Paragraph returns a sentence with its newline. On a terminal, lines break between words, and go on with an indent. A
+// word that is too long for a line is left to the terminal.
+func (s Screen) Paragraph(text string) string {
+	var lines strings.Builder
+	used := 0
+	for i, word := range strings.Split(text, " ") {
+		width := uniseg.StringWidth(word)
+		if i > 0 && s.isTerminal() && used+1+width > s.Width {
+			lines.WriteString("\n" + indent)
+			used = len(indent)
+		} else if i > 0 {
+			lines.WriteByte(' ')
+			used++
+		}
+		lines.WriteString(word)
+		used += width
+	}
+	return lines.String() + "\n"
+}
+
 // cutEnd shortens a text that is wider than width.
 func cutEnd(text string, width int) string {
 	head, _ := splitAt(text, width-1)

@@ -97,6 +97,10 @@ func (p undoRoute) checkUndoFits(ctx context.Context) error {
 	if shortfall == "" {
 		return nil
 	}
+	if len(p.FromFile) == 0 {
+		return fmt.Errorf("this undo would evict old values before it has restored them, since %s. Give the nodes a "+
+			"larger -history-size or disk", shortfall)
+	}
 	output.Hint("to restore the old values from a file, run the following. Unlike undo, that deletes no key, and overwrites "+
 		"all changes there since that time:\n  %s", strings.Join(p.FromFile, "\n  "))
 	return fmt.Errorf("this undo would evict old values before it has restored them, since %s. Run the commands above, or "+

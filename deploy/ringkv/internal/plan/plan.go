@@ -136,7 +136,11 @@ func (p *Plan) Confirm(ctx context.Context, ask func(ctx context.Context, questi
 	if p.MayAsk {
 		p.warnOfRollouts(ctx)
 	}
-	return ask(ctx, p.Verb.orChange().Question+" "+output.Count(p.todo, "key")+"? [y/N] ")
+	question := p.Verb.orChange().Question + " " + output.Count(p.todo, "key")
+	if label := p.Gateway.Label(); label != "" {
+		question += " in " + label
+	}
+	return ask(ctx, question+"? [y/N] ")
 }
 
 // commit carries out the plan unless it is a dry run, and prints the outcome. It returns nil only if no key was left

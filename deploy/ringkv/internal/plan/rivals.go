@@ -22,10 +22,11 @@ const rivalsTimeout = 10 * time.Second
 // RolloutsAround returns the rollouts whose folders overlap a prefix.
 func RolloutsAround(ctx context.Context, gateway *client.Client, prefix string) (all []rollout.Status, err error) {
 	_, err = gateway.FetchJSON(ctx, client.Request{Path: "/rollouts"}, &all)
-	return slices.DeleteFunc(all, func(s rollout.Status) bool {
-		return !strings.HasPrefix(s.Folder, prefix) && !strings.HasPrefix(prefix, s.Folder)
-	}), err
+	return slices.DeleteFunc(all, func(s rollout.Status) bool { return !Overlaps(s.Folder, prefix) }), err
 }
+
+// Overlaps reports whether some key can begin with both prefixes.
+func Overlaps(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
 // FindRivals notes the rollouts that would change a key that the command is about. Call it before the keys are read,
 // since a rollout may commit in between. Nodes don't have the route.

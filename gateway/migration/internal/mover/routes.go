@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/formats/capacity"
+	"ringkv/gateway/formats/reason"
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/migration/internal/follower"
@@ -65,6 +66,7 @@ func Mount(r *httpapi.Router, o *Options) {
 			}
 			operator, err := o.Router.Guard(r)
 			if err == nil {
+				o.logReason(r)
 				err = route.serve(w, r, operator)
 			}
 			// If ringkv has a key in a new folder of -from-consul, only the error's full text names that key.
@@ -73,6 +75,15 @@ func Mount(r *httpapi.Router, o *Options) {
 			}
 			return err
 		})
+	}
+}
+
+// logReason logs why an operator moves or finishes a folder. History can't say so, since a move only copies values.
+func (o *Options) logReason(r *http.Request) {
+	query, why := r.URL.Query(), reason.Decode(httpapi.HeaderReason.In(r.Header))
+	if why != "" && r.Method == http.MethodPost && !query.Has("plan") {
+		o.Log.Info("an operator has asked to move or finish a folder", "route", r.URL.Path, "folder", query.Get("folder"),
+			"to", query.Get("to"), "client", r.RemoteAddr, "reason", why)
 	}
 }
 
