@@ -36,8 +36,8 @@ func TestCandidates(t *testing.T) {
 	for line, want := range map[string]string{
 		"l": "ls log", "help gr": "grep", "grep -gateway GW x ap": "app/", "grep ": "",
 		"nothing ": "", "completion z": "zsh", "status ": "",
-		"undo -": "-all -change -dry-run -exit-if-no -gateway -include-locked -include-shadowed -json " +
-			"-key-by-key -p -q -to -yes",
+		"undo -": "-all -by -change -dry-run -exit-if-no -gateway -include-locked -include-shadowed -json " +
+			"-key-by-key -m -p -q -to -yes",
 		"put k --t": "--trim --ttl", "undo -to ": "",
 		"apply ": files, "apply -gateway GW dir a": "app/",
 		"import ": files, "export -data ": files, "export -data=d": files, "export > k": files,

@@ -41,9 +41,9 @@ func (c call) explainEmptyHistory(ctx context.Context, since record.Version, pri
 			return noError{fmt.Errorf("no key is known at %s, now or since %s%s%s. %s", printable(c.arg()),
 				timeWithZone(record.At(from)), c.leadingSlashAdvice(), c.folderAdvice(), partialAdvice), true}
 		} else if !known && !since.IsZero() && !c.timeIsDefault && from.After(since.Moment()) {
-			return noError{fmt.Errorf("no key is known at %s, now or in the history%s. What happened between %s and then is "+
+			return fmt.Errorf("no key is known at %s, now or in the history%s. What happened between %s and then is "+
 				"unknown%s%s", printable(c.arg()), sinceWhen(from), timeWithZone(since), c.leadingSlashAdvice(),
-				c.folderAdvice()), true}
+				c.folderAdvice())
 		} else if !known {
 			return c.noSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s%s", printable(c.arg()),
 				sinceWhen(from), c.leadingSlashAdvice(), c.folderAdvice()))

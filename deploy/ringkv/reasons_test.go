@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -128,12 +129,15 @@ func TestUndoByAuthor(t *testing.T) {
 		asWorker("app/worker", "beat")
 		s.run(0, "", "ringkv put app/both deployed")
 		time.Sleep(time.Minute) // of the fake clock
-		s.run(0, `"by":{"client":"127.0.0.2","gateway":"127.0.1.1:5000"}`, "ringkv log -json app/worker")
+		const byNode = `"by":{"client":"127.0.0.2","gateway":"127.0.1.1:5000"}`
+		s.run(0, byNode, "ringkv log -json app/worker")
 
 		// All clients of the test have one address, so those of the node get another name.
+		var ofNode atomic.Value
+		ofNode.Store(`"by":{"client":"worker"}`)
 		named := s.answering("/log/", func(w http.ResponseWriter, r *http.Request) {
-			_, _ = fmt.Fprint(w, strings.ReplaceAll(s.sendToGateway("GET", r.URL.String(), ""),
-				`"client":"127.0.0.2","gateway":"127.0.1.1:5000"`, `"client":"worker"`))
+			w.Header().Set("Content-Type", "application/x-ndjson")
+			_, _ = fmt.Fprint(w, strings.ReplaceAll(s.sendToGateway("GET", r.URL.String(), ""), byNode, ofNode.Load().(string)))
 		})
 		undo := "ringkv undo -all -yes -to " + before + " -by "
 		named.run(1, "authors include 127.0.0.2, worker(.|\n)*has changed no key", undo+"127.0.0")
@@ -142,10 +146,8 @@ func TestUndoByAuthor(t *testing.T) {
 			`{"key":"app/worker","value":"beat"}`+"\n")
 		named.run(0, "nothing to roll back", "ringkv undo -yes -by 127.0.0.2 -to "+before+" app/pool")
 
-		unavailable := s.answering("/log/", func(w http.ResponseWriter, r *http.Request) {
-			_, _ = fmt.Fprint(w, strings.Replace(s.sendToGateway("GET", r.URL.String(), ""), `"by":`, `"by_unavailable":true,"x":`, 2))
-		})
-		unavailable.run(1, "nothing was changed: the nodes didn't answer who", undo+"127.0.0.2")
+		ofNode.Store(`"by_unavailable":true`)
+		named.run(1, "nothing was changed: the nodes didn't answer who", undo+"127.0.0.2")
 	})
 }
 

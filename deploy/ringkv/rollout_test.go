@@ -55,7 +55,7 @@ func TestARunningRolloutIsShownAndAborted(t *testing.T) {
 			ended <- status
 		}()
 		time.Sleep(5500 * time.Millisecond)
-		const sentence = "1 of 3 machines have it.\n  Waves begun: 1 of 2, with 1, 2 machines.\n  Keys: app/pool.\n" +
+		const sentence = "1 of 3 machines have it.\n  Waves begun: 1 of 2, with 1, 2 machines.\n  Keys: app/pool, app/second.\n" +
 			"  Machines with the change: web-"
 		c.expect(0, "no record of a rollout", "rollouts", "-ended")
 		c.expect(0, sentence, "status")
@@ -79,7 +79,7 @@ func TestARunningRolloutIsShownAndAborted(t *testing.T) {
 		if !strings.Contains(jobSaid, abort) {
 			t.Errorf("the aborted apply says:\n%s", jobSaid)
 		}
-		for _, want := range []string{abort, `begun by 127.0.0.2 for "4f2a91c"`, "reached 1 of 3 machines.\n  Keys: app/pool."} {
+		for _, want := range []string{abort, `begun by 127.0.0.2 for "4f2a91c"`, "reached 1 of 3 machines.\n  Keys: app/pool, app/second."} {
 			c.expect(0, want, "rollouts", "-ended", "-gateway", c.Address(t, "g2"), "app/")
 		}
 		if out := c.expect(0, "", "rollouts", "-ended", "-q", "other/"); strings.Contains(out, "app/") {

@@ -101,7 +101,7 @@ func abortsNoLaterRollout(o *operator) {
 	o.drive("DELETE", first, nil)
 	second := o.startRollout([]string{"app/b"}, 1)
 	o.click("#rollouts .save")
-	o.shows("#rollouts .confirm", "Nothing was aborted: no such rollout")
+	o.shows("#rollouts .confirm", "Nothing was aborted: the rollout was rolled back by its own command")
 	o.drive("PUT", second, rollout.Progress{Reached: 1})
 }
 
