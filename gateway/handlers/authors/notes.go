@@ -88,10 +88,10 @@ func New(o Options) *Notes {
 	return &Notes{Options: o, seed: maphash.MakeSeed(), added: make(chan struct{}, 1),
 		warned:   rate.Sometimes{Interval: time.Minute},
 		byNumber: map[uint64]*note{}, byTag: map[uint64]int{},
-		names: newQuota(o.Limits, "named_writers", maxClients, "writing clients a day that history names",
-			"spread the writers over more gateways, or have them keep their tokens for longer"),
-		reasons: newQuota(o.Limits, "named_reasons", maxReasons, "reasons a day that history records",
-			"give the writes of one job the same reason, or spread the writers over more gateways")}
+		names: newQuota(maxClients, o.Limits.Declare("named_writers", maxClients, "writing clients a day that history names",
+			"spread the writers over more gateways, or have them keep their tokens for longer")),
+		reasons: newQuota(maxReasons, o.Limits.Declare("named_reasons", maxReasons, "reasons a day that history records",
+			"give the writes of one job the same reason, or spread the writers over more gateways"))}
 }
 
 // admitsReason reports whether the reason of a request can be recorded. Only a write takes from the quota, so that a

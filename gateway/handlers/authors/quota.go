@@ -14,8 +14,8 @@ type quota struct {
 	limit      *limits.Limit
 }
 
-func newQuota(set *limits.Set, name string, size int, what, advice string) *quota {
-	return &quota{size: size, byAddress: map[string]int{}, limit: set.Declare(name, size, what, advice)}
+func newQuota(size int, limit *limits.Limit) *quota {
+	return &quota{size: size, byAddress: map[string]int{}, limit: limit}
 }
 
 // admits reports whether an address may have another note. It counts a rejection in the limit's metric.
