@@ -14,8 +14,8 @@ import (
 )
 
 // listLocally has ringkv's own handler of /v1/kv/ serve r with another query, and returns the response as a stream. So a
-// list that is merged from both stores keeps that handler's authorization, its cache, and the ordering that locks and
-// semaphores rely on (see record.Record.Ordered).
+// list that is merged from both stores keeps that handler's authorization and its cache, and has a snapshot of
+// ringkv's keys.
 func listLocally(ctx context.Context, local httpapi.Handler, r *http.Request, query url.Values) (
 	*consulapi.Listing, error,
 ) {

@@ -36,7 +36,7 @@ var distanceBugs = []testedBug{
 	{bug{"transaction is answered before its date", "gateway/core/coordinator/early.go",
 		"!r.members[0].leadingBallot.Moment().After(r.c.clock.Now())", "true"},
 		"./gateway/core/coordinator -run TestAWriteAfterAFarDate"},
-	{bug{"pause ends before a far list", "node/replica/pauses.go", "min(length, maxFarPause)", "min(length, wire.MaxPause)"},
+	{bug{"hold ends before a far list", nodeHolds, "min(length, wire.MaxFarHold)", "min(length, wire.MaxHold)"},
 		inProcessTests + "TestAFarClientIsServed/busy_semaphore"},
 	{bug{"waiter loses to a session that has ended", "gateway/handlers/consulkv/sessions.go",
 		"write); err != nil || t.unconfirmed == nil {", "write); true {"},

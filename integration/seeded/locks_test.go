@@ -133,11 +133,11 @@ func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() 
 		"./gateway/handlers/consulkv -run TestReadersDoNotStarve"},
 
 	// A list shows a semaphore's holder without its key.
-	{bug{"list with new locks not repeated", "gateway/core/foldercache/order.go",
-		"u.next.ordered == before && !u.unlocked, err", "before+1 != 0, err"},
+	{bug{"list with new locks not repeated", "gateway/core/foldercache/update.go",
+		"u.opt.Pass.NoteChange(e.Ordered || old.Ordered)", "_ = u"},
 		"./gateway/core/foldercache -run TestAListThatShows"},
-	{bug{"list with locks streamed", "gateway/handlers/consulkv/list.go",
-		`l.unorderedOnly = !q.Has("keys")`, ""},
+	{bug{"list with locks streamed", "gateway/handlers/consulkv/stream.go",
+		"err == nil && isLiveSemaphore &&", "err != nil && isLiveSemaphore &&"},
 		"./gateway/handlers/consulkv -run TestTheListOfASemaphore"},
 
 	// A write that has lost a race gets the wrong outcome, or none.

@@ -30,7 +30,7 @@ var mirrorBugs = []testedBug{
 		mirrorTests + "TestAMirrorStopsAtAnotherWriter"},
 	{bug{"catch-up allows for no clock skew", "gateway/server/routes/routes.go", "Margin: margin}", "Margin: 0 * margin}"},
 		mirrorTests + "TestAMirrorFindsAWriteFromALateClock"},
-	{bug{"no second pass after a transaction", "gateway/core/cdc/cdc.go", "r.isUnstable || rec.Ordered()", "false"},
+	{bug{"no second pass after a transaction", "gateway/core/cdc/cdc.go", "return p.IsQuiet(), nil", "return true, nil"},
 		mirrorTests + "TestAMirrorCopiesWholeTransactionsUnderLoad"},
 	{bug{"comparison misses a difference", mirrorComparison, "case sum != digest.Sum:", "case sum.Bytes < 0:"},
 		mirrorTests + "TestAMirrorFindsWritesThatArriveLate"},

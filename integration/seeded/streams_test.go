@@ -4,14 +4,14 @@ import "testing"
 
 // streamBugs each break a rule of streams in gateway/core/watch/README.md.
 var streamBugs = []testedBug{
-	{bug{"stream without further passes", "gateway/core/foldercache/order.go",
-		"return !u.format.Values ||", "return u.format.Stream || !u.format.Values ||"},
+	{bug{"stream without further passes", "gateway/core/foldercache/update.go",
+		"return p.IsQuiet() && (", "return u.format.Stream || p.IsQuiet() && ("},
 		"./gateway/handlers/stream -run TestABatchHasAllOfATransaction"},
 	{bug{"snapshot despite a new value", "gateway/core/foldercache/update.go",
-		"u.quiet = len(changes) == 0 && ", "u.quiet = "},
+		"isChange || isNewTombstone {", "isNewTombstone {"},
 		"./gateway/handlers/stream -run TestASnapshotNeedsAQuietPass"},
 	{bug{"snapshot despite a new tombstone", "gateway/core/foldercache/update.go",
-		"len(u.tombstones) == tombstones", "tombstones >= 0"},
+		"isChange || isNewTombstone {", "isChange || isNewTombstone && false {"},
 		"./gateway/handlers/stream -run TestASnapshotNeedsAQuietPass"},
 	{bug{"first batch from an earlier read", "gateway/handlers/stream/stream.go",
 		"Refresh(ctx, 0)", "Refresh(ctx, time.Hour)"},

@@ -40,7 +40,7 @@ var transactionBugs = []testedBug{
 		"if t.has(consul.KVDeleteTree) {\n", "if false {\n\t\t_ = consul.KVDeleteTree\n"},
 		bankSeeds},
 	{bug{"list not repeated for a key that came and went", "gateway/core/foldercache/update.go",
-		"\t\tu.noteDeleted(e)\n", ""},
+		"if !e.Deleted() || u.tombstones[t] {", "if true {"},
 		"./gateway/core/foldercache -run TestAListIsRepeated"},
 
 	// Clients wait too long for a gateway that has died, or its records stay.

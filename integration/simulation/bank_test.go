@@ -92,7 +92,7 @@ func (b *bank) await(ctx context.Context, folder string) {
 	for sleep(ctx, min(exponential(rng, 100*time.Millisecond), time.Second/2)) == nil {
 		t := pick(rng, b.w.gateways...).target()
 		for stay := true; stay; stay = rng.IntN(16) > 0 {
-			v := b.list(ctx, t, &view{folder: folder}, "/v1/kv/"+folder+"?recurse&index="+index)
+			v := b.list(ctx, t, &view{folder: folder, oneMoment: true}, "/v1/kv/"+folder+"?recurse&index="+index)
 			if v == nil {
 				break
 			}

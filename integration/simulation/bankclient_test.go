@@ -143,7 +143,7 @@ func (b *bank) send(t *target, wr *write, ops ...*api.KVTxnOp) {
 // The reads return nil if they fail.
 
 func (b *bank) recurse(t *target, folder, prefix string) *view {
-	return b.list(context.Background(), t, &view{folder: folder}, "/v1/kv/"+prefix+"?recurse")
+	return b.list(context.Background(), t, &view{folder: folder, oneMoment: true}, "/v1/kv/"+prefix+"?recurse")
 }
 
 func (b *bank) readAt(t *target, folder string, at time.Time) *view {

@@ -113,13 +113,13 @@ func (u *waiter) judgeBatch(t *target, c *streamtest.Copy, call int64) {
 	u.last = content{list: summaryOf(keys)}
 }
 
-// follow notes each copy of a folder as a view, and a snapshot as one of get-tree.
+// follow notes each copy of a folder as a view of one moment.
 func (b *bank) follow(ctx context.Context, folder string) {
 	b.w.follow(ctx, b.w.random("follow "+folder), folder, func(t *target, c *streamtest.Copy, call int64) {
 		var pairs api.KVPairs
 		for key, l := range c.Keys {
 			pairs = append(pairs, &api.KVPair{Key: key, Value: []byte(l.Value), ModifyIndex: b.w.versionIn(l).Index()})
 		}
-		b.note(t, &view{folder: folder, how: "the stream of " + folder, call: call, oneMoment: c.End.Snapshot}, pairs)
+		b.note(t, &view{folder: folder, how: "the stream of " + folder, call: call, oneMoment: true}, pairs)
 	})
 }

@@ -44,6 +44,17 @@ func (r *Replica) raiseHistoryCeiling(ctx context.Context, q *asof.Query) error 
 	return nil
 }
 
+// raiseListCeiling is raiseHistoryCeiling for wire.ListOptions.Ceiling. The list's gateway has waited for that time.
+func (r *Replica) raiseListCeiling(at record.Version) {
+	if at.IsZero() {
+		return
+	}
+	if now := r.opt.Now(); at.Moment().Sub(now) > asof.Margin(r.opt.MaxSkew) {
+		at = record.At(now)
+	}
+	r.historyCeilings.raiseAll(at)
+}
+
 // historyRefusal reports whether req takes a transaction towards a commit below the ceiling, and what to
 // answer then. An accept has to be checked once it is durable. Refusing the prepare only saves work.
 func (r *Replica) historyRefusal(req *wire.Request) (refusal wire.Response, refused bool) {

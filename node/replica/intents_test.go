@@ -60,27 +60,6 @@ func TestAnIntentWakesNoWatch(t *testing.T) {
 	})
 }
 
-func TestAListPausesAcquisitionsAndThenLetsThemRun(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		const pause = 100 * time.Millisecond
-		list := &wire.Request{Op: wire.OpList, Key: "sem/", Limit: 1, List: wire.ListOptions{Pause: pause}}
-		for _, transaction := range []bool{false, true} {
-			f := start(t, newStore(), true)
-			for i, c := range []struct {
-				key  string
-				want time.Duration // of fake time
-			}{{"other", 0}, {"sem/a", pause}, {"sem/a", 0}} {
-				f.want(list, wire.OK)
-				began, prepare := time.Now(), f.acquiring(c.key, ver(1+i))
-				prepare.Locking, prepare.Transaction = !transaction, transaction
-				if f.want(prepare, wire.OK); time.Since(began) != c.want {
-					t.Errorf("prepare %d, of %s, takes %v, want %v", i, c.key, time.Since(began), c.want)
-				}
-			}
-		}
-	})
-}
-
 // The data of 0.4 may have ceilings up to the allowed skew ahead.
 func TestAfterAnOlderReleaseARestartAssumesItsCeilings(t *testing.T) {
 	for older, want := range map[bool]wire.Status{false: wire.OK, true: wire.BelowCeiling} {

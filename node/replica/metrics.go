@@ -12,6 +12,7 @@ import (
 type Metrics struct {
 	records, commits, failures, skewed prometheus.Counter
 	dropped, collected                 prometheus.Counter
+	heldWrites, heldSeconds            prometheus.Counter
 	repaired                           *prometheus.CounterVec
 	commitTime                         prometheus.Histogram
 	behind                             prometheus.Gauge
@@ -34,6 +35,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}),
 		skewed: counter("too_far_ahead_total",
 			"Writes rejected for clock skew: their version was beyond -max-clock-skew."),
+		heldWrites: counter("held_writes_total",
+			"Writes that have waited for a hold, by which the list of a busy folder becomes a snapshot."),
+		heldSeconds: counter("held_write_seconds_total", "Time that writes have waited for the holds of lists, added up."),
 		dropped: counter("dropped_slots_total",
 			"Slots deleted from this node after their handoff to other nodes."),
 		collected: counter("tombstones_collected_total",
@@ -72,6 +76,11 @@ func (m *Metrics) committed(records int, took time.Duration, err error) {
 		m.commits.Inc()
 		m.records.Add(float64(records))
 	}
+}
+
+func (m *Metrics) held(waited time.Duration) {
+	m.heldWrites.Inc()
+	m.heldSeconds.Add(waited.Seconds())
 }
 
 // Repaired counts records that a replica lacked: "fetched", "pushed" or "damage".

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/lockholders"
 	"ringkv/hashring/base/limits"
@@ -37,6 +38,17 @@ func (s *ConsulStore) ChangeWithIntent(ctx context.Context, k Key, intent Intent
 		_, after, err = s.coordinator.ChangeWithIntent(ctx, k.name, intent, f)
 	}
 	return after, err
+}
+
+// Deletion spares handlers the import of package coordinator.
+type Deletion = coordinator.Deletion
+
+// AnnounceDeletion is coordinator.Coordinator.AnnounceDeletion, for a prefix whose keys the client may all write.
+func (s *ConsulStore) AnnounceDeletion(ctx context.Context, all Whole) (Deletion, error) {
+	if err := (Key{name: all.scan.Prefix, writable: all.writable}).checkWritable(); err != nil {
+		return Deletion{}, err
+	}
+	return s.coordinator.AnnounceDeletion(ctx, all.scan.Prefix)
 }
 
 // LockHolders is lockholders.NewChecker for the keys of s.

@@ -30,8 +30,8 @@ func (w *Watcher) CachedFolder(ctx context.Context, spec foldercache.Spec) (Fold
 }
 
 // CurrentFolder is watch.Watcher.Current.
-func (w *Watcher) CurrentFolder(ctx context.Context, spec foldercache.Spec, vital bool) (Folder, error) {
-	return folderOf(w.cache.Current(ctx, spec, vital))
+func (w *Watcher) CurrentFolder(ctx context.Context, spec foldercache.Spec) (Folder, error) {
+	return folderOf(w.cache.Current(ctx, spec))
 }
 
 // Release ends the use of f, which may be zero.
@@ -45,9 +45,6 @@ func (f Folder) HasKeys() bool { return f.Exists() && !f.snapshot.Oversized }
 
 // Summary sums up all keys, as Page.Summary does.
 func (f Folder) Summary() watch.Summary { return watch.Summary(f.snapshot.Summary) }
-
-// Unordered reports whether the folder may have a part of a transaction.
-func (f Folder) Unordered() bool { return f.snapshot.Unordered }
 
 // Scan returns a Scanner of the folder's names, for a Folder that HasKeys.
 func (f Folder) Scan(c Client, names Range) *Scanner { return newScanner(c, snapshotLister(f), names) }

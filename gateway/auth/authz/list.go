@@ -91,6 +91,31 @@ func (f Fetcher) Batches(ctx context.Context, l List) iter.Seq2[[]coordinator.Li
 	return f.fetcher.Batches(ctx, l.keys)
 }
 
+// Fill gives each key of l its record. It calls keep with the size of each that it has read, and stops at its error.
+func (f Fetcher) Fill(ctx context.Context, l List, keep func(bytes int) error) error {
+	var missing []coordinator.Listed
+	var places []int
+	for i, k := range l.keys {
+		if k.Record == nil {
+			missing, places = append(missing, k), append(places, i)
+		}
+	}
+	for batch, err := range f.fetcher.Batches(ctx, missing) {
+		if err != nil {
+			return err
+		}
+		_, bytes := kv.SizeOf(batch)
+		if err := keep(bytes); err != nil {
+			return err
+		}
+		for i, k := range batch {
+			l.keys[places[i]].Record = k.Record
+		}
+		places = places[len(batch):]
+	}
+	return nil
+}
+
 // Records yields the records of those keys that still have a value. It clears l.
 func (f Fetcher) Records(ctx context.Context, l List) iter.Seq2[*record.Record, error] {
 	return f.fetcher.Records(ctx, l.keys)

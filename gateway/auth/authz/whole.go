@@ -50,6 +50,12 @@ func (w Whole) Pages(ctx context.Context) iter.Seq2[List, error] {
 	}
 }
 
+// From returns a Whole that reads the same keys from r.
+func (w Whole) From(r *Reader) Whole {
+	w.scan.From = r.from
+	return w
+}
+
 // Sizes returns a Whole whose PagesWithValues may bring the size of a value in its place: see record.Record.Size.
 func (w Whole) Sizes() Whole {
 	w.scan.Options.Sizes = true

@@ -5,7 +5,6 @@ import (
 
 	"ringkv/hashring/base/reqtrace"
 	"ringkv/hashring/protocol/record"
-	"ringkv/hashring/protocol/wire"
 )
 
 // This file lets a gateway that is far from every quorum write a key that nearer gateways keep busy. Its version is
@@ -83,13 +82,4 @@ func (o *register) awaitFarBallot() {
 		o.releaseBarrier()
 		o.pause(reqtrace.SameKey, min(o.c.timing.hedgeAfter, time.Until(until)))
 	}
-}
-
-// farPause returns the pause that a list asks the nodes for. If the caller's passes are too slow for wire.MaxPause,
-// it adds the time that they spend on the network.
-func (o *call) farPause(pause time.Duration) time.Duration {
-	if pause < wire.MaxPause || o.listTrip() < farTrip {
-		return pause
-	}
-	return pause + passesTrips*o.listTrip()
 }

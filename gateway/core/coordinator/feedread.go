@@ -8,6 +8,7 @@ import (
 	"ringkv/gateway/core/internal/listmerge"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/distance"
+	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 )
 
@@ -97,14 +98,16 @@ func (r *feedRead) collect() result {
 
 // request returns the request for a node's changes after a position in its feed.
 func (r *feedRead) request(since wire.Cursor) *wire.Request {
-	return &wire.Request{Op: wire.OpList, Key: r.prefix, Limit: wire.MaxList, Generation: r.s.View.Generation(),
-		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Pause: r.farPause(r.opt.Pause)}}
+	req := &wire.Request{Op: wire.OpList, Key: r.prefix, Limit: wire.MaxList, Generation: r.s.View.Generation(),
+		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Separator: r.opt.Separator}}
+	r.opt.ask(r.call, r.prefix, &req.List)
+	return req
 }
 
 // candidates returns the nodes whose change feeds can be asked, how many of them to ask at first, and their
 // identities. Nodes that are unlikely to answer come last. If the quorums allow it, one healthy node is also left
 // for later, a different one each time, or the farthest ones. None is left for later if the caller has selected the nodes
-// (ReadOptions.From), or wants all of them to delay lock acquisitions at the same time (ReadOptions.Pause).
+// (ReadOptions.From), or wants all of them to hold writes at the same time.
 func (r *feedRead) candidates() (nodes []placement.Replica, first int, identities []string) {
 	all := slices.Sorted(maps.Keys(r.since.Feeds))
 	turn := int(r.c.listRotation.Add(1)) % max(len(all), 1)
@@ -124,7 +127,7 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 		}
 		nodes, identities = slices.Insert(nodes, place, n), slices.Insert(identities, place, all[i])
 	}
-	if r.opt.From == nil && r.opt.Pause == 0 && first > 0 {
+	if r.opt.From == nil && !r.opt.Pass.IsHolding() && first > 0 {
 		if near := r.withoutFarthest(r.s, r.since.Generation, identities[:first]); near < first {
 			first = near
 		} else if enough, _ := r.s.CoversByCount(r.since.Generation, among(identities[:first-1])); enough {
@@ -146,6 +149,7 @@ func among(identities []string) func(identity string) bool {
 // add merges one node's changed keys into the answers. If the node can't continue its change feed at the cursor, as
 // after a restart, add drops the node from the next cursor instead.
 func (r *feedRead) add(_ string, p *wire.SlotReport) {
+	r.opt.Pass.noteAges(p)
 	position := r.since.Feeds[p.Node]
 	if p.Cursor.Feed == 0 || p.Cursor.Feed != position.At.Feed {
 		delete(r.next.Feeds, p.Node)
@@ -158,6 +162,9 @@ func (r *feedRead) add(_ string, p *wire.SlotReport) {
 func (r *feedRead) addChanges(position listmerge.Feed, p *wire.SlotReport) {
 	answer := *p
 	answer.Records = position.With(p.Records)
+	if r.opt.Skip != nil {
+		answer.Records = slices.DeleteFunc(answer.Records, func(rec record.Record) bool { return r.opt.Skip(rec.Key) })
+	}
 	r.s.Add(&answer)
 	r.next.Epoch = max(r.next.Epoch, p.Epoch)
 }

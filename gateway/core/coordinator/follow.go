@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -53,10 +54,6 @@ type FollowOptions struct {
 	// Cached returns the cached copy's entry for a key, or the zero Entry if the copy has no value for it. It may
 	// be nil.
 	Cached func(key string) Entry
-	// Deleted is called by Scan for tombstones, which Scan's page callback doesn't get. It gets all recent
-	// tombstones, and all that have Entry.Ordered set, as those of locks, semaphores and transactions do. Other
-	// tombstones may be left out. It may be nil.
-	Deleted func(Entry)
 	// Changed makes Scan read the change feeds after each page, and gets what Changes would return. So the Scan of a large
 	// folder doesn't lose its cursor to the writes that happen meanwhile. It may be nil.
 	Changed func([]Entry)
@@ -77,11 +74,11 @@ const (
 // call covers the range from the previous call's upTo to its own upTo, which is empty in the last call. page returns
 // whether the keys of the next call should come with their values. For the first call, opt.Values decides.
 //
-// If opt.Separator is set, the returned Cursor can be used only for Recheck, and not for Changes.
+// If opt.Separator is set, the Cursor says nothing of the keys behind the first of each subfolder. Skip those in Changes,
+// and call FirstKey when a subfolder's first key is deleted.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
-	l := &listing{prefix: prefix, after: opt.After, opt: opt.ReadOptions, follow: &listmerge.Follower{Cached: opt.Cached},
-		deleted: opt.Deleted}
+	l := &listing{prefix: prefix, after: opt.After, opt: opt.ReadOptions, follow: &listmerge.Follower{Cached: opt.Cached}}
 	for {
 		keys, err := c.scanRound(ctx, l, scanPage)
 		if err == nil {
@@ -100,6 +97,27 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 			}
 			opt.Changed(changed)
 			l.follow.Trail = &next.trail
+		}
+	}
+}
+
+// FirstKey returns the first key of a subfolder that has a value, or the zero Entry. since is the Cursor of a Scan with a
+// separator. The Cursor that FirstKey returns covers the subfolder up to that key, too.
+func (c *Coordinator) FirstKey(ctx context.Context, subfolder string, since *Cursor, opt ReadOptions) (Entry, *Cursor, error) {
+	trail := since.trail.Clone()
+	opt.Separator, opt.Values = "", false
+	// Only with Cached are keys read until their open ballots have ended.
+	l := &listing{prefix: subfolder, opt: opt,
+		follow: &listmerge.Follower{Trail: trail, Cached: func(string) Entry { return Entry{} }}}
+	for {
+		keys, err := c.scanRound(ctx, l, 1)
+		switch {
+		case err != nil:
+			return Entry{}, nil, err
+		case len(keys) > 0:
+			return keys[0], &Cursor{trail: *trail}, nil
+		case l.after == "":
+			return Entry{}, &Cursor{trail: *trail}, nil
 		}
 	}
 }
@@ -140,7 +158,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if since == nil || since.trail.Epoch > c.view().Epoch() {
 		return nil, nil, ErrCursorLost
 	}
-	if since.atRest != nil && opt.From == nil && opt.Pause == 0 {
+	if since.atRest != nil && opt.From == nil && !opt.Pass.IsHolding() {
 		defer c.feedPolls.reads.Add(-1)
 		if c.feedPolls.reads.Add(1) >= pollFrom && c.isCurrent(ctx, since) {
 			return nil, since, nil
@@ -152,7 +170,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if err = r.read(); errors.Is(err, ErrCursorLost) {
 		err = r.rejoin()
 	}
-	if err != nil {
+	if err = cmp.Or(opt.Pass.checkDeletion(), err); err != nil {
 		return nil, nil, err
 	}
 	keys, disputed := r.s.Keys()
@@ -160,6 +178,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		return nil, nil, err
 	}
 	r.next.Advance(r.s, keys)
+	opt.Pass.noteUnread(keys)
 	next := &Cursor{trail: *r.next}
 	if len(keys) == 0 && opt.From == nil { // a folder that has just changed would likely wait for a poll in vain
 		next.atRest, next.placement = r.next.AtRest(r.s), r.s.View.Document()

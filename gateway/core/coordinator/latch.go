@@ -93,6 +93,7 @@ func (ls *latches) unref(key string, l *latch) {
 // has meanwhile returned a record that f leaves unchanged, and whose version is at least floor. f is nil for a read.
 func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before, after record.Record, err error) {
 	isRead := f == nil
+	p.isReading = isRead
 	if isRead {
 		f = func(record.Record) *record.Record { return nil }
 	}

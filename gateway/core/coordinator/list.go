@@ -39,11 +39,6 @@ func Keys(listed []Listed) []string {
 type Page struct {
 	Keys []Listed
 	Next string // `after` for the next page; empty if this is the last one
-	// Ordered says that the page's range has a record or tombstone for which record.Record.Ordered is true, such as
-	// a lock, a record that a transaction has written, or a semaphore's coordination key. A list that shows such a
-	// key must also show all writes that were acknowledged before that key was written, or a semaphore could evict
-	// a live holder. List doesn't ensure that: the caller has to.
-	Ordered bool
 	// Digest, if ReadOptions.Digest is set, is the sum of the hashes of the keys and versions in the page's range,
 	// tombstones included. If the sum over all pages of two lists is the same, no key was written in between.
 	Digest uint64
@@ -95,7 +90,7 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 			return Page{}, err
 		}
 		page.Digest = l.digest
-		page.Keys, page.Next, page.Ordered = slices.Grow(page.Keys, len(keys)), l.after, l.ordered
+		page.Keys, page.Next = slices.Grow(page.Keys, len(keys)), l.after
 		for _, k := range keys {
 			page.Keys = append(page.Keys, Listed{Key: k.Key, Version: k.Version, Record: k.Record})
 			if k.Record != nil {
@@ -110,11 +105,11 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 
 // A listing reads the keys with a prefix in rounds. Each round asks the nodes for the next range of keys.
 type listing struct {
-	prefix  string
-	after   string // the next list round starts after this key; empty after the last round
-	opt     ReadOptions
-	follow  *listmerge.Follower // nil unless this is a Scan
-	deleted func(Entry)         // called for each tombstone; may be nil
+	prefix   string
+	after    string // the next list round starts after this key; empty after the last round
+	opt      ReadOptions
+	follow   *listmerge.Follower // nil unless this is a Scan
+	deletion uint64              // the ID of the recursive delete that the list announces, or 0
 
 	// exhaustive makes the next round of a list with a separator fetch all keys of each subfolder, rather than only the
 	// first. It is set if the first keys didn't show whether some subfolder has any key with a value.
@@ -122,7 +117,6 @@ type listing struct {
 	// allValues makes every node send the values of all its keys. Normally the nodes divide the values among
 	// themselves, but the values of a slow or missing node may not arrive.
 	allValues  bool
-	ordered    bool   // Page.Ordered, over all rounds so far
 	digest     uint64 // running sum for Page.Digest
 	tombstones int    // number of deleted keys in the last round
 	sums       tombstoneSums
@@ -149,7 +143,6 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if err != nil {
 		return nil, err
 	}
-	l.ordered = l.ordered || slices.ContainsFunc(keys, func(e Entry) bool { return e.Ordered })
 	if l.follow != nil {
 		l.follow.Scanned(s, keys)
 	}
@@ -157,14 +150,15 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	if l.opt.Skip != nil {
 		keys = slices.DeleteFunc(keys, func(e Entry) bool { return l.opt.Skip(e.Key) })
 	}
-	for _, e := range keys {
-		if l.deleted != nil && e.Deleted() {
-			l.deleted(e)
+	if l.opt.Cut != nil {
+		if keys, err = l.rewind(keys, s.End()); err != nil {
+			return nil, err
 		}
 	}
 	if l.opt.Digest {
 		defer l.addToDigest(slices.Clone(keys))
 	}
+	l.opt.Pass.noteRound(keys)
 	found := len(keys)
 	keys, l.after = slices.DeleteFunc(keys, Entry.Deleted), s.End()
 	l.tombstones = found - len(keys)
@@ -189,11 +183,14 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 // addToDigest adds a round's keys and versions to the list's digest, up to the key l.after.
 func (l *listing) addToDigest(keys []Entry) {
 	for _, e := range keys {
-		if v := cmp.Or(e.Version, e.Stored); !v.IsZero() && (l.after == "" || e.Key <= l.after) {
-			l.digest += xxhash.Sum64String(e.Key + v.String())
+		if !e.Stored.IsZero() && (l.after == "" || e.Key <= l.after) {
+			l.digest += hashOf(e)
 		}
 	}
 }
+
+// hashOf returns the hash of a key and its version, also for a tombstone.
+func hashOf(e Entry) uint64 { return xxhash.Sum64String(e.Key + cmp.Or(e.Version, e.Stored).String()) }
 
 func (c *Coordinator) newListRound() *listmerge.Round {
 	return c.layouts.NewRound(c.view(), c.quorum, c.opt.Only)
@@ -221,10 +218,13 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 			s.Cached = l.follow.Cached
 		}
 		if !l.opt.Digest { // Page.Digest needs each tombstone, so a checksum of them won't do
-			l.sums.prepare(s, record.At(l.c.clock.Now().Add(-l.c.timing.tombstoneSumAge)))
+			l.sums.prepare(s, l.sumBefore())
 		}
 		began := time.Now()
 		res := l.collect(s)
+		if err := l.opt.Pass.checkDeletion(); err != nil {
+			return nil, nil, err
+		}
 		var keys []Entry
 		var disputed []int
 		if res == answered {
@@ -262,20 +262,30 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 	}
 }
 
+// sumBefore returns the version below which nodes may sum up tombstones. A list needs each that is later than its Cut.
+func (l *listing) sumBefore() record.Version {
+	before := record.At(l.c.clock.Now().Add(-l.c.timing.tombstoneSumAge))
+	if cut := l.opt.Cut; cut != nil && before.After(cut.at) {
+		return cut.at
+	}
+	return before
+}
+
 // readDisputed reads the keys on which the nodes disagree, one by one as Get does, and updates their entries.
 // disputed holds their indexes in keys.
 func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed []int, opt ReadOptions) error {
+	if err := opt.Pass.checkDeletion(); err != nil {
+		return err
+	}
+	opt.Pass.noteDisputed(disputed)
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
-	// Don't wait for a key's latch if the caller holds an intent, or has asked the nodes to delay lock acquisitions.
-	// The latch's holder may be waiting for that intent or that delay to end.
-	bypassLatch := opt.UnderIntent || opt.Pause > 0
 	read := func(e Entry) (record.Record, error) {
 		if opt.LastReplica != nil {
 			return c.getFromLastReplica(ctx, e.Key, opt.LastReplica)
 		}
 		return c.get(ctx, e.Key,
-			getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: bypassLatch, floor: e.Stored})
+			getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.bypassesLatch(), floor: e.Stored})
 	}
 	for _, i := range disputed {
 		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {

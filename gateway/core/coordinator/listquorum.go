@@ -21,7 +21,7 @@ import (
 // collect asks nodes for their keys, until the answers include a quorum of every slot.
 //
 // If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, silent ones first.
-// It leaves none out for a Scan, or if ReadOptions.Digest or ReadOptions.From is set. Nor does it for a list with
+// It leaves none out for a Scan, a hold or a deletion, or if ReadOptions.Digest or From is set. Nor does it for a list with
 // values if there are more nodes than replicas, since each node then has different values to send.
 //
 // Normally each value comes from only one node, in the nearest zone. If some node is unlikely to send its share of the
@@ -32,6 +32,7 @@ func (l *listing) collect(s *listmerge.Round) result {
 	l.fan = fanOut{o: l.call, replies: make(chan wire.Reply, knownNodes(s.View)),
 		add: func(node string, report *wire.SlotReport) {
 			s.Add(report)
+			l.opt.Pass.noteAges(report)
 			if s.IsCopying(report) {
 				l.c.catchingUp.add(node, catchingUpTTL)
 			}
@@ -46,7 +47,7 @@ func (l *listing) collect(s *listmerge.Round) result {
 		l.lineup.nearZone = l.nearCopy(nodes)
 	}
 	hasNearZone := l.lineup.nearZone > 0
-	needsEachNode := l.follow != nil || l.opt.Digest || l.opt.From != nil
+	needsEachNode := l.follow != nil || l.opt.Digest || l.opt.From != nil || l.opt.Pass.IsHolding() || l.deletion != 0
 	needsEachShare := l.opt.Values && !l.lineup.eachHoldsAll && !hasNearZone
 	if len(nodes) == all && !needsEachNode && !needsEachShare {
 		enough -= s.Spare()
@@ -224,13 +225,19 @@ func (l *listing) send(s *listmerge.Round, id, addr string, slots int) {
 	}
 	sends := shareOf(len(l.asked), l.lineup, l.opt.Values, l.allValues)
 	l.asked[id] = true
-	l.fan.send(id, addr, &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
+	req := &wire.Request{Op: wire.OpList, Key: l.prefix, After: l.after,
 		Limit: s.Limit(l.wanted, slots), Generation: s.View.Generation(),
 		HeadOnly: sends == noValues,
 		Even:     sends == evenValues || sends == heldValues,
 		Odd:      sends == oddValues || sends == heldValues,
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
-			Follow: l.follow != nil && l.follow.Trail == nil && l.opt.Separator == "", Pause: l.farPause(l.opt.Pause),
-			Sizes: l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil},
-	})
+			Follow: l.follow != nil && l.follow.Trail == nil,
+			Sizes:  l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil,
+			Holder: l.deletion, Deleting: l.deletion != 0, Ages: l.deletion != 0},
+	}
+	if l.opt.Cut != nil {
+		req.List.Ceiling = l.opt.Cut.at
+	}
+	l.opt.ask(l.call, l.prefix, &req.List)
+	l.fan.send(id, addr, req)
 }

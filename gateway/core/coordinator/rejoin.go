@@ -90,6 +90,7 @@ func (r *feedRead) planComparison() *comparison {
 func (r *feedRead) compare(c *comparison) result {
 	requests, incomparable := map[int]*wire.Request{}, false
 	r.fan = fanOut{o: r.call, replies: make(chan wire.Reply, len(c.nodes)), add: func(_ string, p *wire.SlotReport) {
+		r.opt.Pass.noteAges(p)
 		i := slices.Index(c.identities, p.Node)
 		req := requests[i]
 		switch {

@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/sync/semaphore"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/limits/clients"
@@ -30,7 +31,11 @@ import (
 )
 
 // A Store reads keys. *coordinator.Coordinator is one, and documents the methods.
-type Store = kv.Follower
+type Store interface {
+	kv.Follower
+	FirstKey(ctx context.Context, subfolder string, since *coordinator.Cursor,
+		opt coordinator.ReadOptions) (coordinator.Entry, *coordinator.Cursor, error)
+}
 
 // A Spec names a list. Clients that ask for the same Spec share one Folder.
 type Spec struct {
@@ -45,11 +50,8 @@ type Spec struct {
 type Format struct {
 	// Values says that Append needs each key's record. Otherwise it gets nil.
 	Values bool
-	// Stream says that the folder is for Followers. Records then have their Type, snapshots have a Digest, and
-	// none is Unordered.
+	// Stream says that the folder is for Followers. Records then have their Type, and snapshots have a Digest.
 	Stream bool
-	// Quiet has each read try to find the folder as it was at one moment: see runUntilQuiet.
-	Quiet bool
 	// Append appends one key to b. name is the key, or its subfolder if there is a separator.
 	Append func(b []byte, name string, rec *record.Record) []byte
 }

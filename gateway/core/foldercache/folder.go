@@ -97,7 +97,9 @@ func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
 	}
 	// A request is held once for a stall: the wait for the turn counts, and the end of another's patience doesn't.
 	left := max(time.Until(heldUntil), 0)
-	if _, err := f.result(arrived); err != nil && (left == 0 || !errors.Is(err, coordinator.ErrQuorumUnavailable)) {
+	_, err := f.result(arrived)
+	mayPass := errors.Is(err, coordinator.ErrQuorumUnavailable) || errors.Is(err, coordinator.ErrDeleting)
+	if err != nil && (left == 0 || !mayPass) {
 		return nil, err
 	}
 	// Others wait for this read, so it doesn't end with the caller's context.

@@ -98,6 +98,9 @@ func (f *fake) Get(_ context.Context, key string, _ coordinator.ReadOptions) (re
 func (f *fake) Scan(_ context.Context, prefix string, opt coordinator.FollowOptions,
 	page func([]coordinator.Entry, string) (bool, error)) (*coordinator.Cursor, error) {
 	_, _, err := f.begin()
+	if opt.Pass != nil {
+		opt.Pass.NoteChange(false) // as the coordinator does for a list whose nodes tell no ages
+	}
 	keys := f.live(prefix)
 	for ; err == nil && len(keys) > 300; keys = keys[300:] {
 		opt.Values, err = page(f.entries(keys[:300], opt.Values), keys[299])
@@ -118,6 +121,12 @@ func (f *fake) Changes(_ context.Context, _ string, since *coordinator.Cursor,
 		f.during(opt)
 	}
 	return f.entries(changed, opt.Values), since, err
+}
+
+func (f *fake) FirstKey(context.Context, string, *coordinator.Cursor, coordinator.ReadOptions) (
+	coordinator.Entry, *coordinator.Cursor, error,
+) {
+	return coordinator.Entry{}, nil, errors.ErrUnsupported
 }
 
 var pairs = &Format{Values: true, Append: func(b []byte, name string, rec *record.Record) []byte {
@@ -226,8 +235,8 @@ func TestClientsShareReadsAndErrors(t *testing.T) {
 					}
 				})
 			}
-			if clients.Wait(); store.calls != 2 {
-				t.Errorf("500 clients caused %d reads, want 2", store.calls)
+			if clients.Wait(); store.calls < 2 || store.calls > 3 { // a read that finds the key takes a second pass
+				t.Errorf("500 clients caused %d passes, want two reads", store.calls)
 			}
 		})
 	}

@@ -29,7 +29,7 @@ type Follower struct {
 type Step struct {
 	From, To *Snapshot       // From is nil in the first step
 	Began    time.Time       // when the read of To began
-	Quiet    bool            // To is the folder as it was at one moment since Began
+	Quiet    bool            // To is the folder at one moment since Began. Only a closed gate makes this false
 	Changed  <-chan struct{} // closed when a later read has found something new
 }
 

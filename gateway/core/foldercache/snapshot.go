@@ -30,7 +30,7 @@ func Hash(key string, version record.Version) uint32 {
 	return uint32(xxhash.Sum64(append(b, key...))>>32) &^ 1
 }
 
-// A Snapshot is the contents of a folder after one read. It is immutable, and must be released.
+// A Snapshot is the contents of a folder at one moment. It is immutable, and must be released.
 type Snapshot struct {
 	Summary
 	// Digest is the sum of the keys' digests, if the Format is for a Stream.
@@ -39,14 +39,11 @@ type Snapshot struct {
 	Chunks []*Chunk
 	// Oversized says that the folder doesn't fit into the cache, so only its Summary is known.
 	Oversized bool
-	// Unordered says that locks or transactions didn't rest, so the snapshot may have a part of a transaction.
-	Unordered bool
 
 	cache   *Cache
 	client  *clients.Client // is charged with the chunks that are made for this snapshot; may be nil
 	id      uint64          // unique within the cache
 	bytes   int64           // total size of Chunks
-	ordered uint64          // sum of the hashes of the ordered records: see update.runInOrder
 	refs    atomic.Int32
 	diffs   diffs
 	variant lastVariant
@@ -60,7 +57,6 @@ type Chunk struct {
 	entries []entry // one for each key
 	hash    uint32
 	digest  uint64
-	ordered uint64
 	bytes   int64
 	client  *clients.Client // is charged with bytes; may be nil
 	refs    atomic.Int32    // number of snapshots that share the chunk
@@ -272,9 +268,6 @@ func (s *Snapshot) pack(items []item, most int64) bool {
 			it.end = uint32(len(c.Encoded))
 			c.Keys[i], c.entries[i], c.hash = it.key, it.entry, c.hash+it.hash
 			c.digest += it.digest
-			if it.ordered {
-				c.ordered += uint64(it.hash) + 1
-			}
 		}
 		s.add(c)
 		items, left = items[n:], left-size
@@ -286,5 +279,5 @@ func (s *Snapshot) add(c *Chunk) {
 	c.refs.Add(1)
 	s.Chunks = append(s.Chunks, c)
 	s.Keys, s.Hash, s.bytes = s.Keys+len(c.Keys), s.Hash+c.hash, s.bytes+c.bytes
-	s.ordered, s.Digest = s.ordered+c.ordered, s.Digest+c.digest
+	s.Digest += c.digest
 }

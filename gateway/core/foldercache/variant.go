@@ -48,7 +48,6 @@ func (s *Snapshot) Variant(name string, records iter.Seq2[record.Version, record
 	}
 	next := s.with(items, *cmp.Or(format, &Format{}), s.client)
 	if next != nil {
-		next.Unordered = s.Unordered
 		s.variant.name, s.variant.snapshot = name, weak.Make(next)
 	}
 	return next

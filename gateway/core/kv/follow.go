@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"time"
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/internal/listmerge"
@@ -38,22 +37,26 @@ var _ Follower = (*coordinator.Coordinator)(nil)
 
 // follow is Snapshot by the change feeds. It returns coordinator.ErrCursorLost if those don't suffice.
 func follow(ctx context.Context, from Follower, set ReadSet, mem *limits.Account) (map[string]record.Record, error) {
-	mem.Close()
-	f := &following{from: from, mem: mem, held: map[string]record.Record{}}
-	singles, trees := seen{}, make([]followedTree, len(set.Trees))
-	for i, t := range set.Trees {
-		trees[i] = followedTree{prefix: t.Prefix, seen: seen{}}
-	}
-	passes, restless := 0, "" // restless is the key that the pass before found changed, if it was the only one
-	err := UntilStable(func(pause time.Duration) (bool, error) {
-		if passes++; passes > maxFollowingPasses {
-			return false, ErrUnstable
+	f := &following{from: from, mem: mem}
+	var singles seen
+	trees := make([]followedTree, len(set.Trees))
+	restless := "" // restless is the key that the pass before found changed, if it was the only one
+	err := coordinator.UntilQuiet(ctx, func(p *coordinator.Pass) (bool, error) {
+		if p.Number > maxFollowingPasses {
+			return false, coordinator.ErrNeverQuiet
+		}
+		if p.Number == 1 { // also after a recursive delete
+			mem.Close()
+			f.held, singles = map[string]record.Record{}, seen{}
+			for i, t := range set.Trees {
+				trees[i] = followedTree{prefix: t.Prefix, seen: seen{}}
+			}
 		}
 		before := f.held[restless]
-		f.changed, f.several = "", passes == 1
+		f.pass, f.changed, f.several = p, "", p.Number == 1
 		err := f.read(ctx, singles, set.Keys)
 		for i := 0; i < len(trees) && err == nil; i++ {
-			err = f.readTree(ctx, &trees[i], pause)
+			err = f.readTree(ctx, &trees[i])
 		}
 		switch {
 		case err != nil, f.several:
@@ -76,6 +79,7 @@ type following struct {
 	mem  *limits.Account
 	held map[string]record.Record // what each key held when it was last read
 
+	pass    *coordinator.Pass
 	changed string // a key that this pass has found changed
 	several bool   // this pass has found more than one key changed
 }
@@ -90,8 +94,8 @@ type followedTree struct {
 	seen   seen
 }
 
-func (f *following) readTree(ctx context.Context, t *followedTree, pause time.Duration) (err error) {
-	opt := coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{Values: true, Pause: pause},
+func (f *following) readTree(ctx context.Context, t *followedTree) (err error) {
+	opt := coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{Values: true, Pass: f.pass},
 		Cached: func(key string) coordinator.Entry {
 			if e := t.seen[key]; !e.Deleted() {
 				return e
@@ -141,7 +145,7 @@ func (f *following) take(ctx context.Context, s seen, keys []coordinator.Entry) 
 
 // read reads some keys one by one, and notes them.
 func (f *following) read(ctx context.Context, s seen, keys []string) error {
-	return fetchEach(ctx, f.from, coordinator.ReadOptions{}, unread(keys),
+	return fetchEach(ctx, f.from, coordinator.ReadOptions{Pass: f.pass}, unread(keys),
 		func(key string, rec record.Record) error { return f.note(s, key, rec) })
 }
 

@@ -128,7 +128,7 @@ func TestAFetcherWaitsForTheMemoryOfOthers(t *testing.T) {
 
 // A writer keeps a and b/x equal, or a one ahead. One pass, which reads a first, may find b/x ahead.
 func TestASnapshotIsOfOneMoment(t *testing.T) {
-	for writes, want := range map[int64]error{3: nil, 1000: kv.ErrUnstable} {
+	for writes, want := range map[int64]error{3: nil, 1000: coordinator.ErrNeverQuiet} {
 		synctest.Test(t, func(t *testing.T) {
 			s, mem := clustertest.NewStore(t), newBudget(1<<20).Open()
 			s.Fill("a", "b/x")

@@ -11,7 +11,6 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
-	"ringkv/hashring/protocol/wire"
 )
 
 // This file reads several keys as they were at one moment. To read each once isn't enough: of two writes,
@@ -24,9 +23,6 @@ import (
 // Deletions have versions, too, so a key that came and went is noticed.
 
 const (
-	passesBeforePause = 3
-	minPasses         = 8
-	stableTimeout     = 2 * time.Second // no further pass begins after this, once there were minPasses
 	// passesBeforeFollowing spares the nodes a change feed for trees that are at rest: see follow.go.
 	passesBeforeFollowing = 2
 	// maxSnapshotPasses ends a Snapshot earlier, since writers may be waiting for its caller's intents.
@@ -39,30 +35,8 @@ const (
 	treeKeyBytes = 600
 )
 
-// ErrUnstable says that keys change faster than they can be read.
-var ErrUnstable = errors.New("no two passes have agreed")
-
 // ErrTooLarge says that the trees of a Snapshot are unlikely ever to fit into memory.
 var ErrTooLarge = errors.New("the trees are too large")
-
-// UntilStable repeats pass until it reports that nothing has changed since the one before, or returns
-// ErrUnstable. After a few, pass gets a pause for coordinator.ReadOptions, which holds writers off for long
-// enough that the ballots under way end, and two passes fit.
-func UntilStable(pass func(pause time.Duration) (stable bool, err error)) error {
-	var pause time.Duration
-	for passes, began := 1, time.Now(); ; passes++ {
-		passBegan := time.Now()
-		if stable, err := pass(pause); stable || err != nil {
-			return err
-		}
-		if passes >= minPasses && time.Since(began) > stableTimeout {
-			return ErrUnstable
-		}
-		if passes >= passesBeforePause {
-			pause = min(3*time.Since(passBegan)+time.Duration(passes)*5*time.Millisecond, wire.MaxPause)
-		}
-	}
-}
 
 // A ReadSet names the keys of a Snapshot.
 type ReadSet struct {
@@ -98,10 +72,10 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 	// Under an intent, a feed would name the caller's own keys, and their reads would wait for the caller.
 	follows = follows && len(set.Trees) > 0 && !opt.UnderIntent
 	var versions map[string]record.Version
-	passes := 0
-	err := UntilStable(func(pause time.Duration) (bool, error) {
-		if passes++; passes > maxSnapshotPasses {
-			return false, ErrUnstable
+	err := coordinator.UntilQuiet(ctx, func(p *coordinator.Pass) (bool, error) {
+		passes := p.Number
+		if passes > maxSnapshotPasses {
+			return false, coordinator.ErrNeverQuiet
 		}
 		if follows && passes == passesBeforeFollowing+1 {
 			var err error
@@ -112,7 +86,7 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 		}
 		mem.Close() // only the values of the last pass are kept
 		lastDigest, lastBegan, lastVersions := now.digest, now.began, versions
-		now, opt.Pause = pass{from: r, mem: mem, began: time.Now(), held: map[string]record.Record{}}, pause
+		now, opt.Pass = pass{from: r, mem: mem, began: time.Now(), held: map[string]record.Record{}}, p
 		if err := now.read(ctx, set, opt); err != nil || set.Reads() == 1 {
 			return true, err
 		}
@@ -160,7 +134,7 @@ func (p *pass) readTree(ctx context.Context, t Tree, opt coordinator.ReadOptions
 			}
 		}
 		if t.Values {
-			single := coordinator.ReadOptions{UnderIntent: opt.UnderIntent}
+			single := coordinator.ReadOptions{UnderIntent: opt.UnderIntent, Pass: opt.Pass}
 			if err := fetchEach(ctx, p.from, single, page.Keys, p.keep); err != nil {
 				return err
 			}

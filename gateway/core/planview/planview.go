@@ -188,8 +188,8 @@ func (w Watcher) Cached(ctx context.Context, spec foldercache.Spec) (*foldercach
 }
 
 // Current returns what shows of a folder, or nil if it doesn't fit into the cache.
-func (w Watcher) Current(ctx context.Context, spec foldercache.Spec, vital bool) (*foldercache.Snapshot, error) {
-	stored, err := w.Stored.Current(ctx, spec, vital)
+func (w Watcher) Current(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error) {
+	stored, err := w.Stored.Current(ctx, spec)
 	return w.variantOf(stored, spec), err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/foldercache"
 )
 
@@ -43,10 +44,14 @@ func (w *Watcher) awaitFolder(ctx context.Context, spec foldercache.Spec, done f
 		last, known, changed := f.Peek()
 		if known && done(Summary(last)) { // the client may know something newer than last
 			s, err := f.Read(ctx, called)
-			if err != nil && ctx.Err() == nil || err == nil && done(Summary(s.Summary)) {
+			fails := err != nil && ctx.Err() == nil && !errors.Is(err, coordinator.ErrDeleting)
+			if fails || err == nil && done(Summary(s.Summary)) {
 				return s, err
 			}
 			s.Release()
+			if errors.Is(err, coordinator.ErrDeleting) { // it may end without a change, which wakes nobody
+				continue
+			}
 		}
 		select {
 		case <-changed:
@@ -93,11 +98,7 @@ func (w *Watcher) Cached(ctx context.Context, spec foldercache.Spec) (*foldercac
 }
 
 // Current is Cached for a list that needs the cache even the first time. It returns nil if the folder
-// doesn't fit. A vital one then gets a place in a small reserve, which no watch can fill.
-func (w *Watcher) Current(ctx context.Context, spec foldercache.Spec, vital bool) (*foldercache.Snapshot, error) {
-	s, err := w.cache.Current(ctx, spec)
-	if s == nil && err == nil && vital {
-		return w.reserve.Current(ctx, spec)
-	}
-	return s, err
+// doesn't fit.
+func (w *Watcher) Current(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error) {
+	return w.cache.Current(ctx, spec)
 }

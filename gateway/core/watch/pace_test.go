@@ -36,7 +36,9 @@ func TestABusyFolderIsReadLessOftenAmongMoreNodes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
 			f.pretendNodes(t, nodes)
+			time.Sleep(time.Second) // fake time: a record that arrives at the instant of a read costs a second pass
 			defer f.w.Keep(foldercache.Spec{Prefix: "a/"})()
+			time.Sleep(time.Microsecond)
 			for began := time.Now(); time.Since(began) < busy; time.Sleep(20 * time.Millisecond) {
 				f.Fill("a/k")
 			}

@@ -70,7 +70,7 @@ type Waiter interface {
 type FolderCache interface {
 	Folder(ctx context.Context, spec foldercache.Spec, done func(Summary) bool) (*foldercache.Snapshot, error)
 	Cached(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error)
-	Current(ctx context.Context, spec foldercache.Spec, vital bool) (*foldercache.Snapshot, error)
+	Current(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error)
 }
 
 // Options configure a Watcher.
@@ -112,8 +112,6 @@ type Watcher struct {
 
 	cache *foldercache.Cache
 
-	reserve *foldercache.Cache // see Current
-
 	onLockChange atomic.Pointer[func()]
 
 	readingKeys, readingFolders *semaphore.Weighted
@@ -127,11 +125,6 @@ type Watcher struct {
 	abandoned map[chan<- wire.Reply]bool // the channels of ended topics: see forget.go
 }
 
-// reserveBytes is room for the lists of some hundred semaphores at a time, besides Options.CacheBytes.
-// Semaphores need ordered lists, which only the cache makes. One folder may take half of the reserve, if it directly
-// contains a .lock key and has at most foldercache.MaxOrdered keys.
-const reserveBytes = 4 << 20
-
 // New returns a Watcher, which must be closed.
 func New(opt Options) *Watcher {
 	if opt.Admit == nil {
@@ -140,7 +133,6 @@ func New(opt Options) *Watcher {
 	w := &Watcher{opt: opt, topics: map[target]*topic{}, unused: map[target]*topic{},
 		abandoned:   map[chan<- wire.Reply]bool{},
 		cache:       foldercache.New(opt.Store, cmp.Or(opt.CacheBytes, 32<<20), opt.Metrics, opt.Limits),
-		reserve:     foldercache.New(opt.Store, reserveBytes, nil, nil),
 		readingKeys: semaphore.NewWeighted(maxReading), readingFolders: semaphore.NewWeighted(maxReading)}
 	if opt.Now != nil {
 		w.cache.Now = opt.Now
@@ -164,7 +156,6 @@ func (w *Watcher) Close() {
 	w.mu.Unlock()
 	w.parts.Wait()
 	w.cache.Close()
-	w.reserve.Close()
 }
 
 // Key waits until done accepts what key holds, and returns that. If the deadline of ctx passes, Key

@@ -238,6 +238,7 @@ func TestImportDoesNotOverwriteAConcurrentWrite(t *testing.T) {
 // Nobody may take half of a list for the whole.
 func TestExportThatFails(t *testing.T) {
 	f := newStore(t, numbered("%04d", 3000, record.Record{Value: []byte("v"), Type: strings.Repeat("t", 100)})...)
+	f.Seed(record.Record{Key: "0", Value: make([]byte, maxBufferedExport+1)}) // so the export is sent while it is read
 	var goodPages atomic.Int64
 	f.Before(func(op clustertest.Op, _ string) error {
 		if op == clustertest.List && goodPages.Add(-1) < 0 {
@@ -249,7 +250,7 @@ func TestExportThatFails(t *testing.T) {
 	if code, text := serve(h, "GET /export", ""); code != 503 || !strings.Contains(text, "quorum") {
 		t.Errorf("with an error at once: %d %s, want 503", code, text)
 	}
-	goodPages.Store(2)
+	goodPages.Store(4) // one shows that it is long, and one that there is no history
 	server := httptest.NewServer(h)
 	defer server.Close()
 	resp, err := http.Get(server.URL + "/export")

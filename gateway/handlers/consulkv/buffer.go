@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/kv"
 	"ringkv/hashring/base/limits"
 )
 
@@ -26,9 +27,10 @@ type buffer struct {
 	headBytes  int        // charged for those
 	valueBytes int        // the part of that for their values
 
-	hasTail  bool
-	tail     []fingerprints
-	tailFull bool // there was no room for the fingerprints of later names
+	hasDropped bool // there was no room for the values of the head
+	hasTail    bool
+	tail       []fingerprints
+	tailFull   bool // there was no room for the fingerprints of later names
 }
 
 // fingerprints stand for the names of one page.
@@ -69,6 +71,15 @@ func (b *buffer) keep(keys authz.List, name func(key string) string) error {
 	return nil
 }
 
+// keepValues charges the head with values that didn't come with their pages. It returns kv.ErrTooLong if they don't fit.
+func (b *buffer) keepValues(bytes int) error {
+	if b.headBytes+bytes > maxHeadBytes || !b.takeSpare(b.headQuota, bytes) {
+		return kv.ErrTooLong
+	}
+	b.headBytes, b.valueBytes = b.headBytes+bytes, b.valueBytes+bytes
+	return nil
+}
+
 // counted reports whether the first pass has found a name of the tail, or may have. Names have to
 // come in order.
 func (b *buffer) counted(name string) bool {
@@ -100,6 +111,7 @@ func (b *buffer) hold(keys authz.List) error {
 
 // dropValues frees the values of the head. They are then read one by one.
 func (b *buffer) dropValues() {
+	b.hasDropped = true
 	b.head.DropValues()
 	b.mem.Shrink(b.valueBytes)
 	b.headBytes, b.valueBytes = b.headBytes-b.valueBytes, 0

@@ -12,8 +12,6 @@ import (
 
 	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/auth/consulacl/acltest"
-	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/core/foldercache"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
@@ -73,62 +71,32 @@ func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 	}
 }
 
-// One pass isn't enough for a semaphore, so even its first list is made in the cache, or not at all.
+// The list of a semaphore is made in memory, or not at all, since its limit must not depend on clocks.
 // A folder that merely has one somewhere below is streamed if it doesn't fit.
 func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
 	for name, c := range map[string]struct {
-		cache         int64
-		path          string
-		large         bool
-		status, least int // the status, and the passes that it takes at least
+		cache  int64
+		path   string
+		large  bool
+		status int
 	}{
-		"it fits":                {32 << 20, "app/?recurse", false, http.StatusOK, 3},
-		"the cache is full":      {1, "app?recurse", false, http.StatusOK, 5},
-		"it is too large":        {1, "app/?recurse", true, http.StatusInternalServerError, 1},
-		"its parent is as large": {1, "?recurse", true, http.StatusOK, 1},
-		"only its names":         {1, "app/?keys", true, http.StatusOK, 1},
+		"it fits":                {32 << 20, "app/?recurse", false, http.StatusOK},
+		"the cache is full":      {1, "app?recurse", false, http.StatusOK},
+		"it is too large":        {1, "app/?recurse", true, http.StatusInternalServerError},
+		"its parent is as large": {1, "?recurse", true, http.StatusOK},
+		"only its names":         {1, "app/?keys", true, http.StatusOK},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f, passes := clustertest.NewStore(t), 0
+			f := clustertest.NewStore(t)
 			f.Fill("app/.lock", "app/a")
-			for i := 0; c.large && i < 4; i++ {
+			for i := 0; c.large && i < 5; i++ {
 				f.Seed(record.Record{Key: fmt.Sprint("app/", i), Value: make([]byte, 1<<20)})
 			}
-			f.Before(func(op clustertest.Op, _ string) error {
-				if op == clustertest.List {
-					passes++
-				}
-				return nil
-			})
 			r, _ := withCache(t, f, c.cache)
-			if got := do(r, "GET", c.path+"&token=all", ""); got.Code != c.status || passes < c.least {
-				t.Errorf("%s: %d %.99s after %d passes, want %d after %d", name, got.Code, got.Body, passes,
-					c.status, c.least)
+			if got := do(r, "GET", c.path+"&token=all", ""); got.Code != c.status {
+				t.Errorf("%s: %d %.99s, want %d", name, got.Code, got.Body, c.status)
 			}
 		})
-	}
-}
-
-// A transaction changes the first and the last key of a long list, after its first page.
-func TestALongListHasWholeTransactionsOrSaysSo(t *testing.T) {
-	f := clustertest.NewStore(t)
-	f.Fill(numbered("app/k%d", foldercache.MaxOrdered)...)
-	for cache, unordered := range map[int64]bool{32 << 20: false, 1: true} {
-		var pages atomic.Int64
-		f.Before(func(op clustertest.Op, _ string) (err error) {
-			if op == clustertest.List && pages.Add(1) == 2 {
-				_, err = f.Coordinator.Transact(t.Context(), coordinator.Transaction{Keys: []string{"app/a", "app/z"},
-					MaxBytes: 1 << 20, Decide: func(map[string]record.Record) ([]record.Record, error) {
-						return []record.Record{{Key: "app/a", Flags: uint64(cache)}, {Key: "app/z", Flags: uint64(cache)}}, nil
-					}})
-			}
-			return err
-		})
-		w := do(newRouterWith(t, f, Options{}, config{cacheBytes: cache}), "GET", "app/?recurse", "")
-		changed := strings.Count(w.Body.String(), fmt.Sprintf(`"Flags":%d,`, cache))
-		if says := w.Header().Get("Ringkv-Unordered") != ""; w.Code != 200 || says != unordered || !says && changed != 2 {
-			t.Errorf("with a cache of %d bytes: %d, %d of 2 keys changed, header %v", cache, w.Code, changed, says)
-		}
 	}
 }
 

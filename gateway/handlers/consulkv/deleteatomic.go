@@ -18,8 +18,8 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// This file deletes a small folder by a delete-tree transaction, so that no watcher sees a part of it. A transaction
-// needs more than single deletions do, such as disk space, memory and quiet keys. So its failure is never the response:
+// This file deletes a small folder by a delete-tree transaction, so that neither lists nor history have a part of it. A
+// transaction needs more than single deletions do, such as disk space, memory and quiet keys. So its failure is never the response:
 //
 //	list the sizes ──► reserve history ──► delete-tree ──► committed
 //	      │                   │                 ├────────► unknown: delete the keys that still have the same values
@@ -32,15 +32,12 @@ const (
 	// atomicTimeout is when no further try begins. It leaves most of a client's timeout for deleting key by key.
 	atomicTimeout = 3 * time.Second
 	// atomicTries is how often the transaction begins while keys are being added to the folder. The last try spares the
-	// keys that are newer than its list, as a deletion key by key would.
+	// keys that are newer than its list, as a deletion key by key would, and lists wait for it.
 	atomicTries = 3
 	// maxAtomicPermits is the most that one transaction takes of maxDeletes. The coordinator admits it with as many
 	// permits, so recursive deletes leave half of those to other transactions.
 	maxAtomicPermits = 128
 )
-
-// errNotAtomic says that a folder has to be deleted key by key. No client sees it.
-var errNotAtomic = errors.New("the folder can't be deleted by a transaction")
 
 // A folderDeletion is one request's attempt to delete a folder atomically.
 type folderDeletion struct {
@@ -48,12 +45,14 @@ type folderDeletion struct {
 	prefix string
 	all    authz.Whole
 
+	announced *authz.Deletion // nil while lists needn't wait
+
 	keys authz.Set // those of the latest try
 	// decided has the versions of the values that the latest try has decided to delete. It is nil before that.
 	decided map[string]record.Version
 }
 
-// deleteSmallFolder deletes a folder atomically if it can, and otherwise its listed keys one by one.
+// deleteSmallFolder deletes a folder atomically if it can, and otherwise key by key.
 func (s *server) deleteSmallFolder(ctx context.Context, d *folderDeletion, listed []authz.Key) error {
 	err := s.deleteAtomically(ctx, d, listed)
 	if err == nil {
@@ -62,7 +61,11 @@ func (s *server) deleteSmallFolder(ctx context.Context, d *folderDeletion, liste
 	failure, ok := errors.AsType[*coordinator.Error](err)
 	mayHaveCommitted := ok && !failure.NoEffect && d.decided != nil
 	if !mayHaveCommitted {
-		return s.deleteEach(ctx, listed, s.deleteKey)
+		return s.deleteKeyByKey(ctx, d, err)
+	}
+	s.countKeyByKey(err)
+	if err := s.announce(ctx, d); err != nil {
+		return err
 	}
 	// If the transaction has committed, a client may have seen the empty folder and written a key again. That value must
 	// stay. The read of a key settles the transaction, so this can't commit afterwards.
@@ -79,14 +82,14 @@ func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, listed
 	ctx, cancel := context.WithTimeout(coordinator.WithStallTimeout(ctx, 0), atomicTimeout)
 	defer cancel()
 	if s.store.FullDisks() > 0 {
-		return errNotAtomic
+		return errFullDisk
 	}
 	var leastCost int64
 	for _, key := range listed {
 		leastCost += historyCost(&record.Record{Key: key.Name()})
 	}
-	if !s.allowance.has(ctx, leastCost) { // a client that deletes many folders is spared a second list of each
-		return errNotAtomic
+	if !s.allowance.has(ctx, leastCost) { // a client that deletes many folders is spared a list of their sizes
+		return errNoAllowance
 	}
 	permits := int64(min(len(listed), maxAtomicPermits))
 	if err := s.deleting.Acquire(ctx, permits); err != nil {
@@ -94,8 +97,13 @@ func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, listed
 	}
 	defer s.deleting.Release(permits)
 	for try := 1; ; try++ {
+		if try == atomicTries {
+			if err := s.announce(ctx, d); err != nil {
+				return err
+			}
+		}
 		err := s.tryDeleteTree(ctx, d, try == atomicTries)
-		folderChanges := err == errTreeGrew || err == kv.ErrUnstable
+		folderChanges := err == errTreeGrew || errors.Is(err, authz.ErrNeverQuiet)
 		if !folderChanges {
 			return err
 		}
@@ -103,7 +111,7 @@ func (s *server) deleteAtomically(ctx context.Context, d *folderDeletion, listed
 }
 
 // tryDeleteTree lists the folder and runs one transaction on its keys. Unless sparesNewKeys is set, it returns errTreeGrew
-// or kv.ErrUnstable if other keys appear meanwhile.
+// or authz.ErrNeverQuiet if other keys appear meanwhile.
 func (s *server) tryDeleteTree(ctx context.Context, d *folderDeletion, sparesNewKeys bool) error {
 	mem, treeMem := s.values.OpenFor(ctx), s.values.OpenFor(ctx)
 	defer mem.Close()
@@ -113,7 +121,7 @@ func (s *server) tryDeleteTree(ctx context.Context, d *folderDeletion, sparesNew
 		return err
 	}
 	if !copies.reserve() {
-		return errNotAtomic
+		return errNoAllowance
 	}
 	t := &transaction{now: s.router.Now,
 		ops: consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: d.prefix}}}}
@@ -148,7 +156,7 @@ func (s *server) checkNoOtherKeys(ctx context.Context, d *folderDeletion, t *tra
 	return err
 }
 
-// measureFolder lists the folder with the sizes of its values, and sets d.keys. It returns errNotAtomic as soon as the
+// measureFolder lists the folder with the sizes of its values, and sets d.keys. It returns errTooLargeFolder as soon as the
 // folder proves too large.
 func (s *server) measureFolder(ctx context.Context, d *folderDeletion, mem *limits.Account) (*oldCopies, error) {
 	d.keys = authz.Set{}
@@ -164,7 +172,7 @@ func (s *server) measureFolder(ctx context.Context, d *folderDeletion, mem *limi
 			names += len(page.Name(i))
 		}
 		if len(d.keys) > record.MaxTransactionKeys {
-			return nil, errNotAtomic
+			return nil, errTooLargeFolder
 		}
 		for rec, err := range missing.Records(ctx, page) {
 			if err != nil {
@@ -172,7 +180,7 @@ func (s *server) measureFolder(ctx context.Context, d *folderDeletion, mem *limi
 			}
 			values += rec.Size()
 			if names+values > maxAtomicBytes {
-				return nil, errNotAtomic
+				return nil, errTooLargeFolder
 			}
 			history += historyCost(rec)
 		}
@@ -205,10 +213,10 @@ func (c *oldCopies) Take(n int) error {
 	earlier := c.takes.Add(1) - 1
 	beginsRetry := earlier > 0 && earlier%c.keys == 0
 	if beginsRetry && !c.reserve() {
-		return errNotAtomic
+		return errNoAllowance
 	}
 	if c.bytes.Add(int64(n)) > c.maxBytes {
-		return errNotAtomic
+		return errTooLargeFolder
 	}
 	return c.OldValues.Take(n)
 }

@@ -127,13 +127,13 @@ func TestWhichFoldersAreDeletedAtomically(t *testing.T) {
 	}
 }
 
-func TestALargeFolderIsListedOnceAndNotRead(t *testing.T) {
+func TestALargeFolderIsNotRead(t *testing.T) {
 	const keys = record.MaxTransactionKeys + 1
 	s := newSpiedStore(t, numbered("f/%04d", keys)...)
 	s.expectDeleted(t, s.router(t, Options{}))
 	s.expectCalls(t, 0, keys)
-	if lists, reads := s.lists.Load(), s.gets.Load()+s.listsWithValues.Load(); lists != 2 || reads != 0 {
-		t.Errorf("%d lists and %d reads of values, want 2 and 0", lists, reads)
+	if lists, reads := s.lists.Load(), s.gets.Load()+s.listsWithValues.Load(); lists != 4 || reads != 0 {
+		t.Errorf("%d lists and %d reads of values, want two pages before and after the announcement, and 0", lists, reads)
 	}
 }
 
@@ -277,7 +277,7 @@ func TestAnAtomicDeletionWorksWithoutOneNode(t *testing.T) {
 }
 
 // The key appears after the first list has been authorized.
-func TestAnAtomicDeletionSparesAKeyThatTheTokenMayNotWrite(t *testing.T) {
+func TestADeletionDoesNothingOnceItFindsAKeyThatTheTokenMayNotWrite(t *testing.T) {
 	f := clustertest.NewStore(t)
 	f.Fill("app/a", "app/b")
 	r, _ := withRights(t, f)
@@ -289,8 +289,8 @@ func TestAnAtomicDeletionSparesAKeyThatTheTokenMayNotWrite(t *testing.T) {
 		return nil
 	})
 	w := do(r, "DELETE", "app/?recurse&token=app", "")
-	if left := f.Keys(); w.Code != 200 || !slices.Equal(left, []string{"app/secret"}) {
-		t.Errorf("DELETE = %d %s, and %q are left, want 200 and app/secret", w.Code, w.Body, left)
+	if left := f.Keys(); w.Code != 403 || len(left) != 3 {
+		t.Errorf("DELETE = %d %s, and %q are left, want 403 and all keys", w.Code, w.Body, left)
 	}
 }
 

@@ -34,8 +34,13 @@ func (p unevenPeers) Send(node, addr string, req *wire.Request, deadline time.Ti
 		func() { p.Cluster.Send(node, addr, &sent, deadline, to) })
 }
 
-func TestNobodySeesAPartOfASmallFolder(t *testing.T) {
-	const keys = 60
+// The first folder is deleted by a transaction, and the second key by key.
+func TestNobodySeesAPartOfAFolder(t *testing.T) {
+	deleteBesideReaders(t, 60)
+	deleteBesideReaders(t, record.MaxTransactionKeys+1)
+}
+
+func deleteBesideReaders(t *testing.T, keys int) {
 	synctest.Test(t, func(t *testing.T) {
 		reader := clustertest.NewStore(t)
 		for i := range keys {

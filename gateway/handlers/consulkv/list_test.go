@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"ringkv/gateway/core/coordinator"
@@ -128,13 +127,15 @@ func TestAListIsCompleteOrAnError(t *testing.T) {
 	f.Fill(numbered("%03d"+strings.Repeat("x", 900), 100)...)
 	f.OmitValues()
 	want := errDown.Detail + " (quorum_unavailable)"
-	var reads atomic.Int64
+	// Only a list that doesn't fit into memory is sent while it is read. This one tells how many reads that takes.
+	const littleMemory = 200 << 10
+	reads := beforeCall(f, clustertest.Get, 0, nil)
+	do(withMemory(t, f, littleMemory), "GET", "?recurse", "")
 	for _, tt := range []struct {
 		op     clustertest.Op
 		after  int64
 		broken bool
-	}{{clustertest.List, 0, false}, {clustertest.Get, 0, false}, {clustertest.Get, 5, false},
-		{clustertest.Get, 90, true}} {
+	}{{clustertest.List, 0, false}, {clustertest.Get, 0, false}, {clustertest.Get, 90, false}, {clustertest.Get, reads.Load() - 1, true}} {
 		reads.Store(0)
 		f.Before(func(op clustertest.Op, _ string) error {
 			if op == tt.op && reads.Add(1) > tt.after {
@@ -142,7 +143,11 @@ func TestAListIsCompleteOrAnError(t *testing.T) {
 			}
 			return nil
 		})
-		addr := serve(t, newRouter(t, f, Options{})) // a list that is repeated would come from the cache
+		r := newRouter(t, f, Options{}) // a list that is repeated would come from the cache
+		if tt.broken {
+			r = withMemory(t, f, littleMemory)
+		}
+		addr := serve(t, r)
 		resp, err := http.Get("http://" + addr + "/v1/kv/?recurse")
 		if err != nil {
 			t.Fatal(err)
@@ -161,23 +166,20 @@ func TestAListIsCompleteOrAnError(t *testing.T) {
 	}
 }
 
-// A key that came after the list was made must not be in it: its index doesn't count that key.
+// Keys come and go while the values are read. The list has all of that, and so has its index.
 func TestAListHasOnlyWhatItsIndexCounts(t *testing.T) {
 	f := clustertest.NewStore(t)
 	f.Fill("a", "b", "c")
 	f.OmitValues()
 	h := newRouter(t, f, Options{})
-	var once atomic.Bool
-	f.Before(func(op clustertest.Op, _ string) error {
-		if op == clustertest.Get && once.CompareAndSwap(false, true) {
-			f.Fill("b1")
-			f.Remove("c")
-		}
-		return nil
+	beforeCall(f, clustertest.Get, 1, func() {
+		f.Fill("b1")
+		f.Remove("c")
 	})
-	got := keysIn(t, do(h, "GET", "?recurse", "").Body.Bytes())
-	if !once.Load() || slices.Contains(got, "b1") || !slices.Contains(got, "b") {
-		t.Errorf("list has %q, want a and b, perhaps c, and not b1", got)
+	w, again := do(h, "GET", "?recurse", ""), do(h, "GET", "?recurse", "")
+	if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, []string{"a", "b", "b1"}) ||
+		w.Header().Get("X-Consul-Index") != again.Header().Get("X-Consul-Index") {
+		t.Errorf("list has %q, want a, b and b1 with the index of those", got)
 	}
 }
 

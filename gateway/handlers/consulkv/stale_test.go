@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -81,7 +82,7 @@ func TestAKeyThatIsPendingAtTheLastReplicaIsAsOldAsItsTransaction(t *testing.T) 
 			w := getRecorded(r, "/v1/kv/"+path)
 			age, _ := strconv.ParseInt(w.Header().Get("X-Consul-LastContact"), 10, 64)
 			if !strings.Contains(w.Body.String(), `"b2xk"`) || age < time.Since(began).Milliseconds() ||
-				(w.Header().Get(UnorderedHeader) != "") != strings.Contains(path, "recurse") {
+				(w.Header().Get(httpapi.UnorderedHeader) != "") != strings.Contains(path, "recurse") {
 				t.Errorf("%s gets %d %v %s", path, w.Code, w.Header(), w.Body)
 			}
 		}

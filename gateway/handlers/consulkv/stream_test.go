@@ -3,6 +3,7 @@ package consulkv
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -53,23 +54,17 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 	}
 }
 
-// Keys come and go between the two passes.
+// Keys come and go between the two passes, and there is no history.
 func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
-	f, keys := clustertest.NewStore(t), numbered("%05d", 5*kv.PageSize)
+	f, keys := clustertest.NewStore(t), numbered("%05d", 12*kv.PageSize)
 	f.Fill(keys...)
-	lists := 0
-	f.Before(func(op clustertest.Op, _ string) error {
-		if op == clustertest.List {
-			if lists++; lists == 6 {
-				f.Fill("04000x", "04001", "z")
-				f.Remove("04999")
-			}
-		}
-		return nil
-	})
-	got := keysIn(t, do(withMemory(t, f, 200<<10), "GET", "?keys", "").Body.Bytes())
-	if lists < 6 || !slices.Equal(got, keys[:len(keys)-1]) {
-		t.Errorf("%d keys after %d pages, want those of the first pass that are left", len(got), lists)
+	w := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() {
+		f.Fill("11500x", "11501", "z")
+		f.Remove("11999")
+	}}
+	withMemory(t, f, 200<<10).ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
+	if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys[:len(keys)-1]) || w.Header().Get(httpapi.UnorderedHeader) == "" {
+		t.Errorf("%d keys and the headers %v, want those of the first pass that are left, and a warning", len(got), w.Header())
 	}
 }
 
@@ -123,13 +118,14 @@ func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 		var clients sync.WaitGroup
 		for _, prefix := range []string{"", "d", "di", "dir"} { // a list that is repeated tries the cache first
 			clients.Go(func() {
-				if strings.Contains(do(r, "GET", prefix+"?keys", "").Body.String(), "11500new") {
+				added := fmt.Sprint("dir/11500new", len(prefix))
+				w := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() { f.Fill(added) }} // the first pass is over
+				r.ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/"+prefix+"?keys", nil))
+				if w.Code != http.StatusOK || strings.Contains(w.Body.String(), added) {
 					t.Error("the list has a key that its index doesn't count")
 				}
 			})
 		}
-		time.Sleep(12500 * time.Millisecond) // the first pass is over
-		f.Fill("dir/11500new")
 		clients.Wait()
 	})
 }

@@ -187,5 +187,5 @@ func (s *server) writeSeveral(ctx context.Context, t *transaction, named []strin
 		}
 	}
 	return record.Version{}, status500(httpapi.Overloaded, "keys keep being added to a tree that the "+
-		"transaction deletes: try again, or use DELETE ?recurse, which isn't atomic")
+		"transaction deletes: try again, or use DELETE ?recurse")
 }

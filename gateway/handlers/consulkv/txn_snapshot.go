@@ -31,7 +31,7 @@ func (s *server) snapshot(ctx context.Context, t *transaction, set kv.ReadSet, o
 	}
 	held, err = s.store.Snapshot(ctx, t.client, t.keys, set, opt, t.mem)
 	switch {
-	case errors.Is(err, kv.ErrUnstable):
+	case errors.Is(err, authz.ErrNeverQuiet):
 		return held, status500(httpapi.Overloaded, "these keys change too often for a snapshot read: try again, or "+
 			"read fewer keys")
 	case errors.Is(err, kv.ErrTooLarge):

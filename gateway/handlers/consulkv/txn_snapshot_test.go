@@ -46,7 +46,7 @@ func TestGetTreeOfABusyFolder(t *testing.T) {
 		code   int
 	}{
 		"one key never rests":       {[]string{"t/a"}, math.MaxInt, 200},
-		"two keys rest for a while": {[]string{"t/a", "t/b"}, 40, 200},
+		"two keys rest for a while": {[]string{"t/a", "t/b"}, 12, 200},
 		"two keys never rest":       {[]string{"t/a", "t/b"}, math.MaxInt, 500},
 	} {
 		synctest.Test(t, func(t *testing.T) {

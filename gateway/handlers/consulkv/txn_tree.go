@@ -85,7 +85,7 @@ func (s *server) keysToWrite(ctx context.Context, t *transaction, named []string
 		slices.Sort(names)
 		if names = slices.Compact(names); len(names) > record.MaxTransactionKeys || errors.Is(err, authz.ErrTooManyKeys) {
 			return nil, tooLarge("Transaction is too large: with delete-tree, it would write more than %d "+
-				"keys. Use DELETE ?recurse, which isn't atomic", record.MaxTransactionKeys)
+				"keys. Use DELETE ?recurse, which has no such limit", record.MaxTransactionKeys)
 		} else if err := t.failIfDenied(tree.index, err); err != nil {
 			return nil, err
 		}

@@ -85,7 +85,7 @@ func beforeLastChange(ctx context.Context, source historyquery.Source, key strin
 		if err != nil {
 			return asof.Place{}, err
 		}
-		at = record.Version{HLC: recordOf(lines[0]).Known().HLC - 1, Writer: math.MaxUint64}
+		at = record.Version{HLC: historyquery.RecordOf(lines[0]).Known().HLC - 1, Writer: math.MaxUint64}
 	}
 	return asof.Place{Key: key, Version: at}, nil
 }

@@ -29,7 +29,7 @@ func randomVersions(rng *rand.Rand, key string, n int) (lines []asof.Line) {
 		case kind == 1 && i > 1: // the last state again, or the one before it
 			earlier := lines[i-1-rng.IntN(2)]
 			if !earlier.Deleted {
-				l.Origin, l.Value, l.Expires = recordOf(earlier).Known(), earlier.Value, earlier.Expires
+				l.Origin, l.Value, l.Expires = historyquery.RecordOf(earlier).Known(), earlier.Value, earlier.Expires
 				break
 			}
 			fallthrough

@@ -105,7 +105,7 @@ func storeOf(t *testing.T, f *fake, keys ...string) *clustertest.Store {
 				newest = l
 			}
 		}
-		if rec := recordOf(newest); rec.Exists() {
+		if rec := historyquery.RecordOf(newest); rec.Exists() {
 			rec.Origin = rec.Known()
 			s.Seed(rec)
 		}

@@ -60,9 +60,9 @@ func (t *Transactions) Changes(ctx context.Context, q asof.Query) ([]asof.Line, 
 	}
 	resolved, added := make([]asof.Line, 0, len(lines)), 0
 	for i, l := range lines {
-		id := recordOf(l).Pending()
+		id := historyquery.RecordOf(l).Pending()
 		if !id.IsZero() {
-			l.Lock = recordOf(l).WithPending(record.Version{}).Lock
+			l.Lock = historyquery.RecordOf(l).WithPending(record.Version{}).Lock
 		}
 		resolved = append(resolved, l)
 		// Nodes repeat a line at its Origin, from when the transaction hadn't begun. A line at the commit
@@ -156,7 +156,7 @@ func (t *Transactions) readDeletedDecision(ctx context.Context, id record.Versio
 		}
 		for _, l := range lines {
 			switch {
-			case recordOf(l).Known() != id:
+			case historyquery.RecordOf(l).Known() != id:
 			case l.Deleted:
 				finished = true
 			case !l.Damaged:

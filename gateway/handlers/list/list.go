@@ -3,16 +3,18 @@
 //	GET /list/app/
 //	{"success":true,"keys":[{"key":"app/limit","version":"000cdd…","size":2}],"folders":["app/db/"]}
 //
-// Gateways and nodes serve the route alike. A list is not a snapshot and doesn't wait for changes: package stream does
-// both. Consul's lists are in package consulkv.
+// Gateways and nodes serve the route alike. Each page is a snapshot. A list doesn't wait for changes: package stream
+// does. Consul's lists are in package consulkv.
 //
 // Start reading at serve. request.go parses the parameters, scan.go finds the names, and page.go encodes them.
 package list
 
 import (
+	"errors"
 	"net/http"
 
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/kv"
 	"ringkv/gateway/httpapi"
 )
 
@@ -58,14 +60,26 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 
 	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
-	p := &page{withValues: req.values, mem: mem, fetcher: store.NewFetcher(mem, authz.FetchOptions{})}
-	l := &lister{request: req, client: client, page: p, hasOldCopies: hasOldCopies}
-	if err := s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
-		err = l.fill(ctx, store)
-		return p.names, p.size(), err
-	}); err != nil {
+	var l *lister
+	read := func(from *authz.Reader) error {
+		mem.Close()
+		l = &lister{request: req, client: client, hasOldCopies: hasOldCopies,
+			page: &page{withValues: req.values, mem: mem, fetcher: from.NewFetcher(mem, authz.FetchOptions{})}}
+		return s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
+			err = l.fill(ctx, from)
+			return l.page.names, l.page.size(), err
+		})
+	}
+	err = store.Repeat(ctx, true, read)
+	if errors.Is(err, kv.ErrTooLong) {
+		if store, err = s.router.LongList(ctx, w.Header(), store, req.folder); err == nil {
+			err = read(store)
+		}
+	}
+	if err != nil {
 		return err
 	}
+	p := l.page
 	// Like Consul, ringkv doesn't tell a client without a token that keys were filtered out. But an empty list would
 	// hide from it that it needs a token.
 	if client.Anonymous() && folderDenied != nil && p.last == "" && req.after == "" {

@@ -117,7 +117,7 @@ paths:
       summary: List the keys and subfolders of a folder
       description: |
         Returns one page, in the order of the names' bytes. `/list/app` means `/list/app/`, and a folder without keys is
-        an empty list. A list is not a snapshot, so a page may show a part of a transaction. Without `values`, the cost of
+        an empty list. Each page is a snapshot, but two pages are of different moments. Without `values`, the cost of
         a page depends on the size of neither the values nor the subfolders.
 
         A subfolder is listed if the token may read a key in it. As in Consul, a client without a token isn't told that
@@ -389,7 +389,7 @@ paths:
           schema: {type: string, default: 20s}
           description: Send a batch at least this often, after checking for changes with a quorum read. From 1s to 1m.
         - {name: snapshot, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Try to make each batch a snapshot. Its end line says whether it is one.}
+           description: Have the end line of each batch confirm that it is a snapshot. It always is once the upgrade to 0.13 is final.}
         - name: mirror
           in: query
           allowEmptyValue: true
@@ -663,8 +663,8 @@ paths:
       tags: [backup]
       summary: Export keys
       description: >-
-        An export is not a snapshot: each key is as it was at some moment during the request. /at/{time}/export and /watch/
-        have snapshots. To resume an export, send the key of the last complete line as `after`. The token must be
+        An export is a snapshot, unless it has the header `Ringkv-Unordered`: one of over 1 MiB needs history for that.
+        To resume an export, send the key of the last complete line as `after`. The token must be
         allowed to read all keys with the prefix.
       parameters:
         - $ref: '#/components/parameters/prefix'

@@ -18,12 +18,8 @@ import (
 	"ringkv/hashring/protocol/wire"
 )
 
-// The cache has each key as its line. Streams of snapshots have folders of their own, so that their further passes
-// delay no other stream.
-var (
-	lines      = &foldercache.Format{Values: true, Stream: true, Append: appendLine}
-	quietLines = &foldercache.Format{Values: true, Stream: true, Quiet: true, Append: appendLine}
-)
+// The cache has each key as its line.
+var lines = &foldercache.Format{Values: true, Stream: true, Append: appendLine}
 
 func appendLine(b []byte, _ string, listed *record.Record) []byte {
 	return keyfile.AppendLine(b, withPlainType(listed))
@@ -88,7 +84,7 @@ func (b *batch) write(line []byte) error {
 // send sends the lines that fill writes, and the end line. It sends nothing if the client would learn nothing.
 func (b *batch) send(ctx context.Context, fill func(*batch, context.Context) error) error {
 	err := fill(b, ctx)
-	if err == nil && (b.out != nil || b.Quiet && !b.isQuiet) {
+	if err == nil && (b.out != nil || b.snapshots && b.Quiet && !b.isQuiet) {
 		b.isQuiet, err = b.Quiet, b.write(b.appendEnd(b.open().AvailableBuffer()))
 	}
 	if b.out != nil && (err == nil || httpapi.Begun(b.w)) { // an error gets a status, or a line of its own

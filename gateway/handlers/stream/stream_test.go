@@ -154,19 +154,22 @@ func TestASnapshotNeedsAQuietPass(t *testing.T) {
 	} {
 		run(t, func(t *testing.T, g *gateway) {
 			g.put("a/k", "v")
-			g.Before(func(clustertest.Op, string) error {
-				time.Sleep(10 * time.Millisecond)
-				disturb(g)
+			g.watch("a/?once").want("reset a/k=v")
+			// An empty value is read by itself. Meanwhile the folder changes, which the second pass finds.
+			g.Seed(record.Record{Key: "a/empty"})
+			var passes atomic.Int64
+			var once sync.Once
+			g.Before(func(op clustertest.Op, _ string) error {
+				if op == clustertest.List {
+					passes.Add(1)
+					return nil
+				}
+				once.Do(func() { disturb(g) })
 				return nil
 			})
-			began := time.Now()
-			c := g.watch("a/?snapshot").want("reset a/k=v")
-			if took := time.Since(began); c.End.Snapshot || c.End.Cluster != "c1" || took > 300*time.Millisecond {
-				t.Errorf("with %s before each pass, the batch ends after %v with %+v", name, took, c.End)
-			}
-			g.Before(nil)
-			if c.next(); !c.End.Snapshot || time.Since(began) > time.Second {
-				t.Errorf("after %v the folder is quiet, and the batch ends with %+v", time.Since(began), c.End)
+			c := g.watch("a/?once&snapshot").want("reset a/empty= a/k=v")
+			if !c.End.Snapshot || c.End.Cluster != "c1" || passes.Load() != 3 {
+				t.Errorf("with %s during the first pass, the batch ends after %d passes with %+v", name, passes.Load(), c.End)
 			}
 		})
 	}

@@ -2,15 +2,19 @@ package routes
 
 import (
 	"net/http"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/auth/authz"
+	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/lockholders"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/backup"
 	"ringkv/gateway/handlers/consulkv"
+	"ringkv/gateway/handlers/history"
 	"ringkv/gateway/handlers/list"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/migration"
@@ -25,6 +29,7 @@ type Common struct {
 	Watcher *watch.Watcher
 	Nodes   nodeclient.Cluster
 	Limits  httpapi.Limits
+	MaxSkew time.Duration // -max-clock-skew, or zero for the default
 
 	// These are nil in a cluster without Consul.
 	Migration  *migration.Migration
@@ -37,6 +42,7 @@ type Common struct {
 	ShortIndexes bool
 	ObserveTxn   func(*http.Request, consul.TxnOps)
 	Readers      *readers.Readers
+	Metrics      prometheus.Registerer
 }
 
 // MountCommon adds the routes that nodes and gateways both serve, and sets router.Owners. It builds two stores:
@@ -45,11 +51,14 @@ type Common struct {
 //   - ringkv's own routes can't forward a request to Consul, so their store refuses Consul's keys. MountCommon returns it.
 func MountCommon(router *httpapi.Router, c Common) *authz.Store {
 	api := consulkv.Options{Nodes: c.Nodes, Sessions: c.Sessions, Datacenter: c.Datacenter, Consul: c.Consul,
-		Datacenters: c.Datacenters, ShortIndexes: c.ShortIndexes, ObserveTxn: c.ObserveTxn, Readers: c.Readers}
+		Datacenters: c.Datacenters, ShortIndexes: c.ShortIndexes, ObserveTxn: c.ObserveTxn, Readers: c.Readers, Metrics: c.Metrics}
 	var owned kv.Store = c.Store
 	if c.Migration != nil { // a nil pointer in the interface api.Migration would not compare equal to nil
 		api.Migration = c.Migration
 		owned = lockholders.NewChecker(c.Sessions, c.Store, router.Now).Wrap(c.Migration.Owned())
+	}
+	if c.Nodes.Past != nil {
+		router.History = historyquery.ForLists{Source: c.resolvedHistory(), Now: func() time.Time { return router.Now() }}
 	}
 	store := authz.NewStore(owned)
 	httpapi.MountKV(router, store, c.Limits) // must come first: it creates the memory budget that all routes use
@@ -60,4 +69,13 @@ func MountCommon(router *httpapi.Router, c Common) *authz.Store {
 		migration.Mount(router, c.Migration)
 	}
 	return store
+}
+
+func (c *Common) historyNodes() *historyquery.Nodes {
+	return historyquery.New(c.Nodes, historyTimeout, c.MaxSkew)
+}
+
+// resolvedHistory returns the history of all keys, whoever owns them, with the outcomes of transactions.
+func (c *Common) resolvedHistory() historyquery.Source {
+	return &history.Transactions{Source: c.historyNodes(), Outcome: c.Store.Outcome}
 }

@@ -11,8 +11,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/historyquery"
@@ -40,12 +38,10 @@ type Options struct {
 	// Agent sends the requests that the gateway makes with a client's token. It is nil in a cluster without Consul.
 	Agent consulapi.Sender
 
-	MaxSkew time.Duration // -max-clock-skew, or zero for the default
 	Timeout time.Duration // -timeout
 
 	// The remaining options may be nil.
 	ClusterID func() string
-	Metrics   prometheus.Registerer
 	Room      *preflight.Nodes
 	Rollouts  *canary.Server       // erasures need it, and Log
 	Mirrors   *mirrors.Checkpoints // needs ClusterID
@@ -82,10 +78,6 @@ func Mount(router *httpapi.Router, o Options) {
 	stream.Mount(router, authz.NewStreams(o.Watcher, o.tailSource(router)), owned.history, streams)
 }
 
-func (o *Options) historyNodes() *historyquery.Nodes {
-	return historyquery.New(o.Nodes, historyTimeout, o.MaxSkew)
-}
-
 // largestTransactionTime is what the largest transaction adds to -timeout, rounded up.
 const largestTransactionTime = 3 * time.Second
 
@@ -119,7 +111,7 @@ type ownedKeys struct {
 }
 
 func (o *Options) ownedKeys() ownedKeys {
-	source := &history.Transactions{Source: o.historyNodes(), Outcome: o.Store.Outcome}
+	source := o.resolvedHistory()
 	if o.Migration == nil {
 		return ownedKeys{history: source}
 	}

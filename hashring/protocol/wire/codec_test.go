@@ -124,7 +124,7 @@ func TestRequestRoundTrip(t *testing.T) {
 			if r.IntN(2) == 0 {
 				want.List = ListOptions{Separator: string(randomBytes(r, MaxKey)), ShortPage: r.IntN(2) == 0,
 					Follow: r.IntN(2) == 0, DiskState: r.IntN(2) == 0, Since: Cursor{r.Uint64(), r.Uint64()},
-					Pause: time.Duration(r.Int64()), SumBefore: record.Version{HLC: r.Uint64N(2)},
+					Hold: time.Duration(r.Int64()), SumBefore: record.Version{HLC: r.Uint64N(2)},
 					UpTo: string(randomBytes(r, MaxKey*r.IntN(2))), Compare: NodeSet(randomBytes(r, 16*r.IntN(2)))}
 			}
 		case OpWatch:

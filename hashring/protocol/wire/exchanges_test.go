@@ -83,7 +83,7 @@ var exchangesV11 = []exchange{
 	{"list", Request{Op: OpList, Key: "prefix/", After: "prefix/key", Limit: 26, Generation: 27, Even: true},
 		reportOf(SlotReport{Holds: []SlotHold{{Slot: 28, Promised: 29, Since: 30, Whole: true}}})},
 	{"list of odd slots", Request{Op: OpList, Key: "prefix/", Limit: 26, Odd: true}, reportOf(SlotReport{Same: true})},
-	{"list of changes", listOf(ListOptions{Separator: "/", Follow: true, Since: Cursor{1, 2}, Pause: time.Second}),
+	{"list of changes", listOf(ListOptions{Separator: "/", Follow: true, Since: Cursor{1, 2}, Hold: time.Second}),
 		reportOf(SlotReport{Cursor: Cursor{3, 4}, Epoch: 5})},
 	{"list with sums", listOf(ListOptions{ShortPage: true, SumBefore: versionOf(3), UpTo: "prefix/k"}),
 		reportOf(SlotReport{Sums: []uint64{6, 7}})},

@@ -36,6 +36,7 @@ const (
 	kindPong
 	kindLeaving  // from a node that shuts down: send nothing new, close once all is answered
 	kindGateOpen // from a node, in version 12: the upgrade is final. The rest is the ID of its cluster
+	kindHeld     // from a node, in version 12: the request with this id waits for a hold
 )
 
 var (

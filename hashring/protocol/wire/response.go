@@ -175,6 +175,8 @@ func (c *codec) report(p *SlotReport) {
 	deleted := growth && p.Condition.Growth.Deleted != 0
 	// All flags are taken. So the last one stands for ranges in a report without growth.
 	lastFlag := deleted || len(p.Ranges) > 0
+	// In the same way, the one before it stands for ages in a report without a condition.
+	growth = growth || p.Ages != nil && !condition
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth, &lastFlag)
 	deleted = lastFlag && growth
 	if lastFlag && !growth {
@@ -198,9 +200,12 @@ func (c *codec) report(p *SlotReport) {
 	if condition {
 		c.condition(optional(c, &p.Condition))
 	}
-	if growth && !condition {
+	switch {
+	case growth && !condition && deleted:
 		c.fail(errMalformed)
-	} else if growth {
+	case growth && !condition:
+		c.ages(optional(c, &p.Ages))
+	case growth:
 		c.growth(optional(c, &p.Condition.Growth))
 		if deleted {
 			c.int64(&p.Condition.Growth.Deleted)

@@ -18,6 +18,7 @@ type call struct {
 	size     int       // size of req in bytes
 	weight   int       // how much of the send window the call takes
 	left     bool      // some of its bytes may have been given to the kernel
+	held     bool      // the node has said that the call waits for a hold
 	start    int       // offset of the call in the writer's batch
 }
 
@@ -120,7 +121,8 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	}
 	oldest, oldestForKey := t.listening, t.listening
 	for _, c := range n.calls {
-		if n.sent == 0 || c.left { // an unsent call is only waiting for the sent ones
+		// An unsent call is only waiting for the sent ones.
+		if (n.sent == 0 || c.left) && !c.held {
 			if c.since.IsZero() {
 				c.since = t.listening
 			}

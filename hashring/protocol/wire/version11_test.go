@@ -118,6 +118,7 @@ type scriptedNode struct {
 }
 
 func (n scriptedNode) Handle(got *Request, respond func(Response)) {
+	got.receipt = receipt{}
 	if !reflect.DeepEqual(*got, n.request) {
 		n.t.Errorf("the node got %+v, want %+v", *got, n.request)
 	}
@@ -202,6 +203,10 @@ func TestEachOperationAndFieldIsPinned(t *testing.T) {
 	ops, isSet := map[Op]bool{}, map[string]bool{"wire.Request.Brief": true} // which isn't sent
 	// These are new in version 12: see created_test.go.
 	isSet["record.Record.Created"], isSet["wire.Vote.Created"] = true, true
+	for _, field := range []string{"ListOptions.Holder", "ListOptions.Deleting", "ListOptions.Ages", "ListOptions.Ceiling",
+		"Request.Reading", "SlotReport.Ages"} { // and these: see holds_test.go
+		isSet["wire."+field] = true
+	}
 	for _, x := range exchangesV11 {
 		ops[x.request.Op] = true
 		noteFields(reflect.ValueOf(x.request), isSet)

@@ -12,11 +12,9 @@ import (
 // in which Consul would have given the same answers. So a lock has one holder, a write that checks
 // another key takes effect while the check holds, and contention alone refuses nothing.
 //
-// It allows for three differences from Consul:
+// It allows for two differences from Consul:
 //
 //   - A session's end frees each of its keys at a moment of its own, at any time after the end.
-//   - A list shows its ordered keys at one moment, and each other key at that moment or later. Ordered
-//     keys are those with a session or a lock index, and the .lock of a semaphore.
 //   - A lock delay is shorter by up to skew, the most that two clocks differ. It may be any longer.
 //
 // The search is exponential in the writes that overlap on one key, and in those of unknown outcome that

@@ -113,7 +113,7 @@ func TestCheckLocks(t *testing.T) {
 		{"two check each other, both lose", false, []Request{ifAbsent("f/a", "f/b").refused(),
 			ifAbsent("f/b", "f/a").refused()}},
 
-		{"list shows a plain key later than a lock", true, []Request{acquire(0, "s"), release(10, "s"),
+		{"list shows a plain key later than a lock", false, []Request{acquire(0, "s"), release(10, "s"),
 			request(20, Set, dataKey, "fenced", ""),
 			lists(0, 30, map[string]Entry{lockKey: bySession("s"), dataKey: data})}},
 		{"list shows a lock without an earlier write", false, []Request{

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -21,11 +20,10 @@ type cell struct {
 	delayedBy string // the session whose lock delay may still run
 }
 
-// A step is a request, or the part of a list that happens at one moment.
+// A step is a request in the search.
 type step struct {
 	*Request
 	uses  []string // the keys that it shows, checks or writes
-	after *step    // the step that must come first; nil for none
 	taken bool     // the step is part of the linearization being tried
 }
 
@@ -70,23 +68,14 @@ func newOrderSearch(requests []Request, sessions Sessions, skew time.Duration) *
 	return s
 }
 
-// add adds the steps of a request.
+// add adds the step of a request.
 func (s *orderSearch) add(r *Request) {
-	first := &step{Request: r}
-	s.steps = append(s.steps, first)
+	st := &step{Request: r, uses: s.keys}
+	s.steps = append(s.steps, st)
 	if r.Verb != List {
-		first.uses = []string{r.Key}
+		st.uses = []string{r.Key}
 		for _, c := range r.If {
-			first.uses = append(first.uses, c.Key)
-		}
-		return
-	}
-	for _, key := range s.keys {
-		e, found := r.Seen[key]
-		if e.Session != "" || e.LockIndex > 0 || found && strings.HasSuffix(key, "/.lock") {
-			first.uses = append(first.uses, key)
-		} else {
-			s.steps = append(s.steps, &step{Request: r, uses: []string{key}, after: first})
+			st.uses = append(st.uses, c.Key)
 		}
 	}
 }
@@ -129,7 +118,7 @@ func (s *orderSearch) ready() (ready []*step, due *step) {
 		if due != nil && st.Call > due.Return {
 			break
 		}
-		if st.taken || st.after != nil && !st.after.taken {
+		if st.taken {
 			continue
 		}
 		if ready = append(ready, st); st.Outcome == OK && (due == nil || st.Return < due.Return) {

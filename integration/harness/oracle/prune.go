@@ -9,8 +9,8 @@ import (
 // only leave out moves, and keep at least one order if there is any.
 
 // relevantKeys returns the keys whose moves have to be tried now. This is partial-order reduction by
-// stubborn sets (Valmari, 1989). Every order has the step due, and only ready steps and the later parts of
-// their lists come before it. Moves of other keys neither enable nor disturb a step that uses these keys,
+// stubborn sets (Valmari, 1989). Every order has the step due, and only ready steps
+// come before it. Moves of other keys neither enable nor disturb a step that uses these keys,
 // so they can as well come later.
 //
 // A semaphore needs this most: the keys of n former contenders stay as they are until a list misses them,
@@ -20,8 +20,7 @@ func (s *orderSearch) relevantKeys(ready []*step, due *step) (keys []string) {
 	for before := -1; before < len(keys); {
 		before = len(keys)
 		for _, st := range ready {
-			beginsList := st.Verb == List && st.after == nil // its later parts may use any key
-			if st != due && !beginsList && !slices.ContainsFunc(st.uses, relevant) {
+			if st != due && !slices.ContainsFunc(st.uses, relevant) {
 				continue
 			}
 			needs := st.uses

@@ -1,5 +1,5 @@
 // Package runner plays the seeds of a model. It has the flags -runs, -from and -seed, and the two
-// searches that all four models share: no history may fail with all rules, and some history must fail
+// searches that all models share: no history may fail with all rules, and some history must fail
 // without each one. It knows nothing of what a history is.
 package runner
 

@@ -112,14 +112,15 @@ func (fs *Set) Since(prefix string, from wire.Cursor) (keys []string, next wire.
 	return keys, f.next
 }
 
-// Moved returns the indexes of the cursors for which Since would return a key, or no cursor. The result is never nil.
-func (fs *Set) Moved(cursors []wire.Cursor) []int {
+// Moved returns the indexes of the cursors for which Since would return a key, or no cursor, or whose prefix also selects.
+// The result is never nil.
+func (fs *Set) Moved(cursors []wire.Cursor, also func(prefix string) bool) []int {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	moved, moving := []int{}, map[*feed]bool{}
 	fs.eachStoringLocked(func(f *feed, _ string) { moving[f] = true })
 	for i, at := range cursors {
-		if f := fs.byID[at.Feed]; f == nil || f.next != at || moving[f] {
+		if f := fs.byID[at.Feed]; f == nil || f.next != at || moving[f] || also(f.prefix) {
 			moved = append(moved, i)
 		} else {
 			fs.byUse.MoveToFront(f.use)

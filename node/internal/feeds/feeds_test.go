@@ -28,7 +28,7 @@ func wantNamed(t *testing.T, fs *Set, prefix string, from wire.Cursor, want ...s
 	if next.Feed == 0 || !slices.Equal(keys, want) {
 		t.Errorf("the feed of %q names %q up to %v, want %q", prefix, keys, next, want)
 	}
-	if moved := fs.Moved([]wire.Cursor{from}); (len(moved) > 0) != (len(want) > 0) {
+	if moved := fs.Moved([]wire.Cursor{from}, func(string) bool { return false }); (len(moved) > 0) != (len(want) > 0) {
 		t.Errorf("the feed of %q names %q, but Moved = %v", prefix, want, moved)
 	}
 	return next

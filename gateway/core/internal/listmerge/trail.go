@@ -27,6 +27,16 @@ type Trail struct {
 	Recheck bool // see coordinator.Cursor.Recheck
 }
 
+// Clone returns a copy that a Follower may change.
+func (t *Trail) Clone() *Trail {
+	clone := *t
+	clone.Feeds = make(map[string]Feed, len(t.Feeds))
+	for identity, feed := range t.Feeds {
+		clone.Feeds[identity] = Feed{At: feed.At, unsettled: slices.Clip(feed.unsettled)}
+	}
+	return &clone
+}
+
 // A Feed is a position in the change feed of one node.
 type Feed struct {
 	At wire.Cursor
@@ -54,6 +64,9 @@ func unsettled(records []record.Record, keys []Entry) (newer []record.Record) {
 		}
 		if len(keys) == 0 { // the remaining records belong to the next list round
 			break
+		}
+		if rec.Key != keys[0].Key { // the round has skipped the rest of this subfolder
+			continue
 		}
 		if rec.Version.After(keys[0].Stored) || rec.Version.IsZero() && rec.Ballot == unusable {
 			newer = append(newer, record.Record{Key: rec.Key, Version: rec.Version,
@@ -108,7 +121,7 @@ func (f *Follower) Scanned(s *Round, keys []Entry) {
 // Awaits reports whether a round is worth holding up for a slow node that isAwaited selects by id. Without
 // its answer the node loses its feed, and the next restart of another node costs a list. f may be nil.
 func (f *Follower) Awaits(s *Round, isAwaited func(node string) bool) bool {
-	if f == nil || s.Separator != "" {
+	if f == nil {
 		return false
 	}
 	return slices.ContainsFunc(s.View.Nodes(), func(n placement.RingNode) bool {

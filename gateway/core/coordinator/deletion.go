@@ -1,0 +1,69 @@
+package coordinator
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+)
+
+// A Deletion is a recursive delete that the nodes know of. Until it ends, they mark their answers to the lists that could
+// show a part of it, and UntilQuiet waits. If the gateway dies or freezes, the marks end after wire.DeletionLease.
+type Deletion struct {
+	newest record.Version // no write that was acknowledged before the announcement is above this; zero if unknown
+	end    func()
+}
+
+// AnnounceDeletion tells a quorum of every slot that the keys with a prefix are about to be deleted. The caller has to list
+// the keys afterwards, and to call End. While the gate is closed, nothing is announced.
+func (c *Coordinator) AnnounceDeletion(ctx context.Context, prefix string) (Deletion, error) {
+	if c.opt.GateClosed() {
+		return Deletion{end: func() {}}, nil
+	}
+	if err := c.admitList(ctx, c.lists, false); err != nil {
+		return Deletion{}, err
+	}
+	defer c.lists.Release(1)
+	l := &listing{prefix: prefix, after: wire.Behind(prefix), deletion: rand.Uint64() | 1}
+	var err error
+	if l.call, err = c.beginList(ctx); err != nil {
+		return Deletion{}, err
+	}
+	renewing, stop := context.WithCancel(context.WithoutCancel(ctx))
+	var renewals sync.WaitGroup
+	renewals.Go(func() {
+		for poll.Pause(renewing, wire.DeletionLease/6); renewing.Err() == nil; poll.Pause(renewing, wire.DeletionLease/6) {
+			c.tellAll(prefix, wire.ListOptions{Holder: l.deletion, Deleting: true})
+		}
+	})
+	d := Deletion{end: func() {
+		stop()
+		renewals.Wait()
+		c.tellAll(prefix, wire.ListOptions{Holder: l.deletion})
+	}}
+	l.wanted = 1
+	round, _, err := l.runRound()
+	if err != nil {
+		d.End()
+		return Deletion{}, err
+	}
+	for _, answer := range round.Parts {
+		if answer.Ages != nil {
+			d.newest = record.Later(d.newest, answer.Ages.Newest)
+		}
+	}
+	return d, nil
+}
+
+// End lets the lists go on.
+func (d Deletion) End() { d.end() }
+
+// Spares reports whether a key's present record counts as written after the deletion, and so stays. Otherwise, of two
+// writes during a long deletion, the earlier one could stay and the later one go. That doesn't apply to the record of a
+// ballot, which may build on the value that is being deleted.
+func (d Deletion) Spares(present record.Record) bool {
+	return !d.newest.IsZero() && !present.Derived && present.Version.After(d.newest)
+}

@@ -1,0 +1,263 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"ringkv/hashring/base/limits"
+	"ringkv/hashring/base/poll"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+)
+
+// This file makes a list a snapshot. One pass over a folder reads its keys at different moments, so it may find the later
+// of two writes without the earlier one. A pass is *quiet* if all keys were as it found them when it began. Either of two
+// things proves that, and neither needs clocks that agree:
+//
+//	the nodes have had all of its records since before it began      write ──┤ pass ├──
+//	it finds all keys as the pass before left them                   ──┤ pass ├──┤ pass ├──
+//
+// UntilQuiet repeats passes until one is quiet. hold.go keeps the writers of a busy folder away for that, and deletion.go
+// hides the steps of a recursive delete.
+
+const (
+	passesBeforeHold = 3
+	// UntilQuiet gives up after both minPasses and quietTimeout. That leaves a far gateway time for several holds.
+	minPasses    = 8
+	quietTimeout = 6 * time.Second
+	// maxPassInterval is the longest time between two passes, which keeps the change feeds from overflowing.
+	maxPassInterval = 25 * time.Millisecond
+	// clockRateError says that two clocks differ in their rates by at most one part in so many.
+	clockRateError = 8
+)
+
+var (
+	// ErrNeverQuiet says that holds have not brought the keys to rest.
+	ErrNeverQuiet = &Error{Err: limits.ErrOverloaded, NoEffect: true,
+		Detail: "these keys change faster than the gateway can read them: try again, or read fewer keys"}
+	// ErrDeleting says that a list has waited in vain for the end of a recursive delete.
+	ErrDeleting = &Error{Err: limits.ErrOverloaded, NoEffect: true,
+		Detail: "a recursive delete of some of these keys is under way: try again when it has ended"}
+)
+
+// A Pass is one read of some keys by UntilQuiet. All lists and reads of the pass take it in ReadOptions.Pass. Its lists
+// must not run concurrently.
+type Pass struct {
+	// ReadsValues says that the caller follows its lists with a Get for each value that they lack. Set it before the lists.
+	ReadsValues bool
+	// Number counts the passes, from 1. It begins again after a wait for a recursive delete.
+	Number int
+
+	hold *hold // nil unless the pass asks the nodes to hold writes
+
+	// The first list sets these.
+	c           *Coordinator
+	began       time.Time
+	gateClosed  bool
+	underIntent bool
+	maxHold     time.Duration
+
+	prefixes []string
+	newest   record.Version // the highest wire.Ages.Newest
+	rounds   int
+
+	deleting   bool // a recursive delete has overlapped the pass
+	hasArrival bool // a record may have arrived since the pass began
+	differs    bool // the pass may differ from the one before
+	// unread has the stored versions of the listed keys that came without their values.
+	unread map[string]record.Version
+	reads  concurrentReads
+
+	// While the gate is closed, nodes tell no ages, and hold no plain writes. Only ordered records then have to be quiet.
+	orderedDiffers bool
+	ordered        map[uint64]bool // the hashes of those that the lists of all passes so far have found
+}
+
+// UntilQuiet calls read until that reports a quiet pass, or fails. It waits for the end of recursive deletes, for as long as
+// for a missing quorum. Its own errors are ErrNeverQuiet and ErrDeleting.
+func UntilQuiet(ctx context.Context, read func(*Pass) (quiet bool, err error)) error {
+	var held *hold
+	defer func() { held.release() }()
+	called, deletionPause := time.Now(), poll.Backoff{First: 2 * time.Millisecond, Last: 4 * maxPassInterval}
+	for p, tried := (&Pass{Number: 1, ordered: map[uint64]bool{}}), called; ; {
+		passBegan := time.Now()
+		quiet, err := read(p)
+		took := time.Since(passBegan)
+		next := &Pass{Number: p.Number + 1, ordered: p.ordered}
+		switch {
+		case errors.Is(err, ErrDeleting) && time.Since(called) < p.deletionWait(ctx):
+			held.release()
+			poll.Pause(ctx, deletionPause.Next())
+			next.Number, tried = 1, time.Now()
+		case quiet || err != nil:
+			return err
+		case p.Number >= minPasses && time.Since(tried) > quietTimeout:
+			return ErrNeverQuiet
+		case held.isRunning():
+			poll.Pause(ctx, held.drainTime())
+		case p.Number >= passesBeforeHold:
+			held.release()
+			if p.awaitHold(ctx, took) {
+				held = newHold(p, held, took)
+			}
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if held.isRunning() {
+			next.hold = held
+		}
+		p = next
+	}
+}
+
+func (p *Pass) deletionWait(ctx context.Context) time.Duration {
+	if p.c == nil {
+		return StallTimeout(ctx)
+	}
+	return max(StallTimeout(ctx), p.c.timing.timeout)
+}
+
+// NoteChange says that a key which the change feeds have named is not as the pass before left it. ordered says that
+// record.Record.Ordered is true of its old or its new record.
+func (p *Pass) NoteChange(ordered bool) {
+	p.differs, p.orderedDiffers = true, p.orderedDiffers || ordered
+}
+
+// IsSnapshot reports whether all keys were as the pass has found them when it began.
+func (p *Pass) IsSnapshot() bool {
+	return !p.differs || p.c != nil && !p.gateClosed && p.MayBeQuiet()
+}
+
+// IsQuiet reports whether the pass is the last one. That is IsSnapshot, unless the gate is closed. It is then enough that
+// the pass has found no new ordered record. It then began after each of those was written, and has all earlier writes.
+func (p *Pass) IsQuiet() bool {
+	if !p.gateClosed {
+		return p.IsSnapshot()
+	}
+	keepsOrder := !p.orderedDiffers && !p.reads.orderedDiffers.Load()
+	return keepsOrder || !p.ReadsValues
+}
+
+// MayBeQuiet reports whether a pass of lists can still turn out to be quiet.
+func (p *Pass) MayBeQuiet() bool { return p.gateClosed || !p.hasArrival && !p.reads.differ.Load() }
+
+// IsTooLong reports whether the pass has read so much, and for so long, that no hold would last for two of its kind.
+func (p *Pass) IsTooLong() bool {
+	const fewRequests = 64 // a pass with fewer is slow because of the cluster, and not because of its size
+	isLarge := p.rounds > 2 || p.reads.count.Load() > fewRequests
+	return isLarge && time.Since(p.began) > p.maxHold/2
+}
+
+// IsHolding reports whether the pass asks the nodes to hold writes. p may be nil.
+func (p *Pass) IsHolding() bool { return p != nil && p.hold != nil }
+
+// ask adds the options of opt.Pass, if there is one, to a request for the keys with a prefix.
+func (opt *ReadOptions) ask(o *call, prefix string, list *wire.ListOptions) {
+	p := opt.Pass
+	if p == nil {
+		return
+	}
+	if p.c == nil {
+		p.c, p.began, p.gateClosed, p.maxHold = o.c, time.Now(), o.c.opt.GateClosed(), o.maxHold()
+		p.underIntent = opt.UnderIntent
+	}
+	if len(p.prefixes) == 0 || p.prefixes[len(p.prefixes)-1] != prefix {
+		p.prefixes = append(p.prefixes, prefix)
+	}
+	list.Ages = !p.gateClosed
+	p.hold.ask(o.c, prefix, list)
+}
+
+// noteAges takes in a node's answer. p may be nil.
+func (p *Pass) noteAges(report *wire.SlotReport) {
+	if p == nil {
+		return
+	}
+	ages := report.Ages
+	if ages == nil {
+		p.hasArrival = true
+		return
+	}
+	elapsed := time.Since(p.began)
+	elapsed += elapsed / clockRateError
+	p.hasArrival = p.hasArrival || ages.Records <= elapsed
+	p.deleting = p.deleting || ages.Deletion <= elapsed
+	p.newest = record.Later(p.newest, ages.Newest)
+}
+
+// checkDeletion returns ErrDeleting if a node has reported one. p may be nil.
+func (p *Pass) checkDeletion() error {
+	if p != nil && p.deleting {
+		return ErrDeleting
+	}
+	return nil
+}
+
+// noteDisputed says that the nodes' answers have not settled some keys, so that their ages say nothing. p may be nil.
+func (p *Pass) noteDisputed(disputed []int) {
+	if p != nil && len(disputed) > 0 {
+		p.hasArrival = true
+	}
+}
+
+// noteRound takes in the keys of one round of a list. A list can't be compared with the pass before, since it may leave
+// out the tombstone of a key that came and went. p may be nil.
+func (p *Pass) noteRound(keys []Entry) {
+	if p == nil {
+		return
+	}
+	p.differs = true
+	p.rounds++
+	p.noteUnread(keys)
+	for i := 0; p.gateClosed && i < len(keys); i++ {
+		if keys[i].Ordered {
+			p.noteOrdered(keys[i])
+		}
+	}
+}
+
+// noteOrdered compares an ordered record of a list with what the passes before have found.
+func (p *Pass) noteOrdered(e Entry) {
+	if hash := hashOf(e); !p.ordered[hash] {
+		p.ordered[hash], p.orderedDiffers = true, true
+	}
+}
+
+// noteUnread remembers the keys whose values the caller will read. p may be nil.
+func (p *Pass) noteUnread(keys []Entry) {
+	if p == nil || !p.ReadsValues {
+		return
+	}
+	for _, e := range keys {
+		if e.Deleted() || e.Record != nil {
+			continue
+		}
+		if p.unread == nil {
+			p.unread = map[string]record.Version{}
+		}
+		p.unread[e.Key] = e.Stored
+	}
+}
+
+// concurrentReads is what the Gets of a Pass have found.
+type concurrentReads struct {
+	count                  atomic.Int32
+	differ, orderedDiffers atomic.Bool
+}
+
+// noteRead takes in the result of a Get. p may be nil.
+func (p *Pass) noteRead(key string, rec *record.Record) {
+	if p == nil {
+		return
+	}
+	p.reads.count.Add(1)
+	if listed, isListed := p.unread[key]; !isListed || listed != rec.Version {
+		p.reads.differ.Store(true)
+		if rec.Lock != nil || record.IsSemaphoreKey(key) {
+			p.reads.orderedDiffers.Store(true)
+		}
+	}
+}

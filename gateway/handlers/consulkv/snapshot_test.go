@@ -1,0 +1,313 @@
+package consulkv
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/gateway/core/coordinator"
+	"ringkv/gateway/core/historyquery"
+	"ringkv/gateway/core/kv"
+	"ringkv/gateway/httpapi"
+	"ringkv/hashring/protocol/nodeclient"
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/clustertest"
+)
+
+// beforeCall has do called before the nth call of one kind, a moment after the call before it.
+func beforeCall(f *clustertest.Store, kind clustertest.Op, n int64, do func()) (calls *atomic.Int64) {
+	calls = new(atomic.Int64)
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op == kind && calls.Add(1) == n {
+			time.Sleep(time.Millisecond) // fake time
+			do()
+		}
+		return nil
+	})
+	return calls
+}
+
+// flaggedIn returns the keys of a ?recurse list whose flags aren't 0.
+func flaggedIn(t *testing.T, w *httptest.ResponseRecorder) (flagged []string) {
+	t.Helper()
+	var entries []struct {
+		Key   string
+		Flags uint64
+	}
+	if err := json.Unmarshal(w.Body.Bytes(), &entries); err != nil {
+		t.Fatalf("the list is %d %.200s", w.Code, w.Body)
+	}
+	for _, e := range entries {
+		if e.Flags != 0 {
+			flagged = append(flagged, e.Key)
+		}
+	}
+	return flagged
+}
+
+func TestTheFirstListOfAQuietFolderTakesOnePass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Fill("app/a", "app/b")
+		f.Seed(record.Record{Key: "app/"})
+		time.Sleep(time.Second)
+		lists := beforeCall(f, clustertest.List, 0, nil)
+		if w := do(newRouter(t, f, Options{}), "GET", "app/?recurse", ""); w.Code != http.StatusOK || lists.Load() != 1 {
+			t.Errorf("the list is %d after %d passes, want 200 after 1", w.Code, lists.Load())
+		}
+	})
+}
+
+// A client writes the first key and then the last one, between two reads of a list.
+func TestAListThatShowsAWriteShowsTheOneBefore(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cache int64
+		query string
+		op    clustertest.Op
+	}{
+		"between two pages":     {32 << 20, "", clustertest.List},
+		"with a full cache":     {1, "", clustertest.List},
+		"in a page of the list": {32 << 20, "&per_page=2000", clustertest.List},
+		"between two values":    {1, "", clustertest.Get},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, call := clustertest.NewStore(t), int64(3) // the first two values are read together
+			f.Fill("app/a", "app/b", "app/z")
+			if tt.op == clustertest.List {
+				f.Fill(numbered("app/k%d", kv.PageSize)...)
+				call = 2
+			} else {
+				f.OmitValues()
+			}
+			time.Sleep(time.Second)
+			beforeCall(f, tt.op, call, func() {
+				f.Seed(record.Record{Key: "app/a", Flags: 1})
+				f.Seed(record.Record{Key: "app/z", Flags: 1})
+			})
+			w := do(newRouterWith(t, f, Options{}, config{cacheBytes: tt.cache}), "GET", "app/?recurse"+tt.query, "")
+			if got := flaggedIn(t, w); len(got) != 2 || w.Header().Get(httpapi.UnorderedHeader) != "" {
+				t.Errorf("%s: the list has the writes of %q, and the headers %v", name, got, w.Header())
+			}
+		})
+	}
+}
+
+// withHistory returns routes that have memory for little more than one page, on a cluster that is old enough for history.
+func withHistory(t *testing.T, f *clustertest.Store) *httpapi.Router {
+	time.Sleep(time.Minute)
+	r := withMemory(t, f, 400<<10)
+	r.History = historyquery.ForLists{Now: time.Now,
+		Source: historyquery.New(nodeclient.Cluster{View: f.Cluster.View, Past: f.Cluster.Past}, time.Minute, 0)}
+	return r
+}
+
+// Keys change once the list has begun to be sent. The second time, tombstones may have been collected by then.
+func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
+	for _, query := range []string{"?recurse", "?keys", "?keys&separator=/"} {
+		for _, pause := range []time.Duration{time.Millisecond, time.Minute} {
+			synctest.Test(t, func(t *testing.T) {
+				f := clustertest.NewStore(t)
+				f.Fill(numbered("%04d"+strings.Repeat("k", 60), 2*kv.PageSize)...)
+				f.Fill("x/1", "y/1", "y/2", "z")
+				f.Seed(record.Record{Key: "zz", Value: make([]byte, 5000)})
+				r := withHistory(t, f)
+				want := do(r, "GET", query, "")
+				got := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() {
+					time.Sleep(pause)
+					f.Fill("w/new", "y/0")
+					f.Seed(record.Record{Key: "z", Flags: 1}, record.Record{Key: "zz", Flags: 1})
+					f.Remove("x/1")
+					time.Sleep(pause)
+				}}
+				r.ServeHTTP(got, httptest.NewRequest("GET", "/v1/kv/"+query, nil))
+				if got.Code != 200 || got.Body.String() != want.Body.String() || got.Header().Get(httpapi.UnorderedHeader) != "" {
+					t.Errorf("%s: %d %v, with the end %s", query, got.Code, got.Header(), got.Body.String()[max(got.Body.Len()-400, 0):])
+				}
+				if after := do(r, "GET", query, "").Body.String(); !strings.Contains(after, `"w/`) || strings.Contains(after, `"x/`) {
+					t.Errorf("%s: the next list lacks the changes", query)
+				}
+			})
+		}
+	}
+}
+
+// A changingWriter calls change before the first byte of a response.
+type changingWriter struct {
+	*httptest.ResponseRecorder
+	change func()
+	once   sync.Once
+}
+
+func (w *changingWriter) Write(b []byte) (int, error) {
+	w.once.Do(w.change)
+	return w.ResponseRecorder.Write(b)
+}
+
+func TestALongListHasTheWriteOfAClockThatIsAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("%04d"+strings.Repeat("k", 60), 2*kv.PageSize)...)
+		r := withHistory(t, f)
+		ahead, err := coordinator.New(f.Cluster.View, f.Cluster,
+			record.NewClock(func() time.Time { return time.Now().Add(time.Second) }, 99, record.DefaultMaxSkew), coordinator.Options{})
+		if err == nil {
+			_, err = ahead.Put(t.Context(), record.Record{Key: "z"})
+		}
+		if w := do(r, "GET", "?keys", ""); err != nil || !strings.Contains(w.Body.String(), `"z"`) {
+			t.Errorf("the list is %d, and lacks an acknowledged write (%v)", w.Code, err)
+		}
+	})
+}
+
+func TestAListWithASeparatorFollowsTheFeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Fill("a/2", "a/3", "b/1", "c")
+		r, uncached := newRouter(t, f, Options{}), withMemory(t, f, 64<<20)
+		const path = "?keys&separator=/"
+		for _, change := range [][]string{{}, {}, {"a/4"}, {"a/1"}, {"-a/1"}, {"-a/2", "-a/3"}, {"-a/4", "a/0"}, {"-b/1", "d/2", "d/1"},
+			{"-a/0", "-c"}, numbered("m%d/1", 40), numbered("-m%d/1", 40)} {
+			for _, key := range change {
+				if deleted, ok := strings.CutPrefix(key, "-"); ok {
+					f.Remove(deleted)
+				} else {
+					f.Fill(key)
+				}
+			}
+			time.Sleep(time.Millisecond)
+			got, want := do(r, "GET", path, ""), do(uncached, "GET", path+"&per_page=100", "")
+			if got.Body.String() != want.Body.String() || got.Header().Get("X-Consul-Index") != want.Header().Get("X-Consul-Index") {
+				t.Errorf("after %q, the list is %s %v, want %s %v", change, got.Body, got.Header(), want.Body, want.Header())
+			}
+		}
+	})
+}
+
+// slowDeletes is a spiedStore that deletes key by key, and calls before ahead of each key.
+type slowDeletes struct {
+	*spiedStore
+	before func(key string)
+}
+
+func (s slowDeletes) Replace(ctx context.Context, rec record.Record, keep func(record.Record) bool) (record.Version, error) {
+	s.before(rec.Key)
+	return s.spiedStore.Replace(ctx, rec, keep)
+}
+
+func deleteSlowly(t *testing.T, s *spiedStore, before func(key string)) {
+	s.fullDisks = 1
+	if w := do(newRouterOn(t, s.Store, slowDeletes{s, before}, Options{}), "DELETE", "f/?recurse", ""); w.Code != 200 {
+		t.Errorf("DELETE = %d %s", w.Code, w.Body)
+	}
+}
+
+func TestAListFailsDuringALongDeleteAndABlockingQueryWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSpiedStore(t, "f/a", "f/b", "g")
+		r := newRouter(t, s.Store, Options{})
+		index := do(r, "GET", "?keys", "").Header().Get("X-Consul-Index")
+		var clients sync.WaitGroup
+		clients.Go(func() {
+			deleteSlowly(t, s, func(key string) {
+				if key == "f/b" {
+					time.Sleep(3 * time.Minute) // many leases, and more than the store's timeout
+				}
+			})
+		})
+		clients.Go(func() {
+			if w := do(r, "GET", "?keys&index="+index, ""); w.Body.String() != `["g"]` {
+				t.Errorf("the blocking query gets %d %s", w.Code, w.Body)
+			}
+		})
+		time.Sleep(time.Second)
+		if w := do(r, "GET", "?keys&separator=/", ""); w.Body.String() != `["f/","g"]` {
+			t.Errorf("the list that has the folder as one name gets %d %s", w.Code, w.Body)
+		}
+		if w := do(r, "GET", "f/?recurse", ""); w.Code != 500 || !strings.Contains(w.Body.String(), "recursive delete") {
+			t.Errorf("the list gets %d %s", w.Code, w.Body)
+		}
+		clients.Wait()
+	})
+}
+
+// A client writes a key that is deleted already, and then one that the deletion has yet to reach.
+func TestWritesDuringADeleteCountAsLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSpiedStore(t, "f/data", "f/pointer", "f/swapped")
+		deleteSlowly(t, s, func(key string) {
+			time.Sleep(time.Duration(len(key)) * time.Second)
+			switch key {
+			case "f/pointer":
+				s.Fill("f/data")
+				s.Fill("f/pointer")
+			case "f/swapped": // it builds on the old value, so it came before the deletion
+				if _, err := s.PutIf(t.Context(), record.Record{Key: key}, record.Record.Exists); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		if got := s.Keys(); !slices.Equal(got, []string{"f/data", "f/pointer"}) {
+			t.Errorf("the keys %q are left", got)
+		}
+	})
+}
+
+// The nodes tell no ages then, so only locks and transactions ask for another pass.
+func TestWhileTheGateIsClosedListsHaveWholeTransactions(t *testing.T) {
+	for _, cache := range []int64{1, 32 << 20} {
+		synctest.Test(t, func(t *testing.T) {
+			f := clustertest.NewStore(t)
+			var err error
+			f.Coordinator, err = coordinator.New(f.Cluster.View, lastReleasePeers{t, f.Cluster},
+				record.NewClock(time.Now, 99, record.DefaultMaxSkew), coordinator.Options{GateClosed: func() bool { return true }})
+			if err != nil {
+				t.Fatal(err)
+			}
+			f.Fill(numbered("app/k%d", kv.PageSize+1)...)
+			var lists atomic.Int64
+			f.Before(func(op clustertest.Op, _ string) (err error) {
+				if op != clustertest.List {
+					return nil
+				}
+				f.Seed(record.Record{Key: "app/k0", Value: fmt.Append(nil, lists.Add(1))}) // never quiet
+				if lists.Load() == 2 {
+					_, err = f.Coordinator.Transact(t.Context(), coordinator.Transaction{Keys: []string{"app/a", "app/z"},
+						MaxBytes: 1 << 20, Decide: func(map[string]record.Record) ([]record.Record, error) {
+							return []record.Record{{Key: "app/a", Flags: 1}, {Key: "app/z", Flags: 1}}, nil
+						}})
+				}
+				return err
+			})
+			r := newRouterWith(t, f, Options{}, config{cacheBytes: cache})
+			if got := flaggedIn(t, do(r, "GET", "app/?recurse", "")); len(got) != 2 {
+				t.Errorf("with a cache of %d bytes, the list has the writes of %q", cache, got)
+			}
+			if w := do(r, "DELETE", "app/?recurse", ""); w.Code != 200 {
+				t.Errorf("DELETE = %d %s", w.Code, w.Body)
+			}
+		})
+	}
+}
+
+// lastReleasePeers fail the test at a request that a node of the last release would refuse.
+type lastReleasePeers struct {
+	t *testing.T
+	*clustertest.Cluster
+}
+
+func (p lastReleasePeers) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	if o := req.List; o.Ages || o.Deleting || o.Holder != 0 || !o.Ceiling.IsZero() || req.Reading {
+		p.t.Errorf("a node gets %+v", req)
+	}
+	p.Cluster.Send(node, addr, req, deadline, to)
+}

@@ -1,0 +1,73 @@
+package wire
+
+import (
+	"encoding/binary"
+	"math"
+	"time"
+
+	"ringkv/hashring/protocol/record"
+)
+
+// This file has the parts of version 12 by which a list becomes a snapshot. gateway/core/watch/README.md has the design.
+
+const (
+	// MaxHold is the longest ListOptions.Hold before a far gateway adds its round trips.
+	MaxHold = 250 * time.Millisecond
+	// MaxFarHold is the longest that a node delays a write for a hold.
+	MaxFarHold = time.Second
+	// DeletionLease is how long a node believes in an announced deletion that isn't announced again.
+	DeletionLease = 3 * time.Second
+	// NoDeletion is Ages.Deletion if the node knows of no recent one.
+	NoDeletion = time.Duration(math.MaxInt64)
+)
+
+// Ages answers ListOptions.Ages. The durations depend only on the rate of the node's clock, and not on its time.
+type Ages struct {
+	// Records is a time for which the node has had all records of the answer, including the tombstones in its sums.
+	Records time.Duration
+	// Deletion is the time since the end of the last recursive delete that affects the list. It is 0 while one runs.
+	Deletion time.Duration
+	// Newest is the highest version that the node has stored under any key.
+	Newest record.Version
+}
+
+// IsRelease reports whether the request only ends the hold or the deletion of ListOptions.Holder.
+func (o *ListOptions) IsRelease() bool { return o.Holder != 0 && o.Hold == 0 && !o.Deleting }
+
+func (c *codec) ages(a *Ages) {
+	c.duration(&a.Records)
+	c.duration(&a.Deletion)
+	c.version(&a.Newest)
+}
+
+// A receipt says on which connection a Server has received a request.
+type receipt struct {
+	conn *serverConn
+	id   uint64
+}
+
+// NoteHeld tells the sender of a request that it waits for a hold, so that the delay doesn't make the node count as silent.
+// A Handler calls it before it responds, and only if the gate is open.
+func (req *Request) NoteHeld() {
+	if r := req.receipt; r.conn != nil {
+		r.conn.signal(kindHeld, binary.LittleEndian.AppendUint64(nil, r.id)...)
+	}
+}
+
+// noteHeld handles the body of a frame of kindHeld.
+func (n *peer) noteHeld(body []byte) error {
+	if len(body) != idSize {
+		return errMalformed
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if c := n.calls[binary.LittleEndian.Uint64(body)]; c != nil {
+		c.held = true
+	}
+	return nil
+}
+
+// MayBeHeld reports whether requests of this op begin a change, and so wait for holds.
+func (op Op) MayBeHeld() bool {
+	return op == OpWrite || op == OpPrepare || op == OpPrepareBatch || op == OpPrepareBatchIf
+}

@@ -1,0 +1,91 @@
+package replica
+
+import (
+	"maps"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"ringkv/hashring/protocol/wire"
+)
+
+// maxDeletions bounds the recursive deletes that a node remembers.
+const maxDeletions = 4096
+
+// deletions has the recursive deletes that gateways have announced, so that lists can wait for their end. A deletion is
+// remembered for a lease beyond its end: a list that began before that end may have read other nodes too early.
+//
+// The zero value has none, and is safe for concurrent use.
+type deletions struct {
+	count atomic.Int32 // len(byID); while it is zero, lists skip the mutex
+
+	mu   sync.Mutex
+	byID map[uint64]deletion
+}
+
+type deletion struct {
+	prefix string
+	ends   time.Time
+}
+
+// announce begins a deletion or renews its lease. It returns false if too many are running.
+func (ds *deletions) announce(id uint64, prefix string) bool {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if len(ds.byID) >= maxDeletions {
+		ds.forgetLocked(time.Now())
+	}
+	if _, isKnown := ds.byID[id]; !isKnown && len(ds.byID) >= maxDeletions {
+		return false
+	}
+	if ds.byID == nil {
+		ds.byID = map[uint64]deletion{}
+	}
+	ds.byID[id] = deletion{prefix, time.Now().Add(wire.DeletionLease)}
+	ds.count.Store(int32(len(ds.byID)))
+	return true
+}
+
+// end ends a deletion. It ignores an unknown id.
+func (ds *deletions) end(id uint64) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if d, isKnown := ds.byID[id]; isKnown {
+		ds.byID[id] = deletion{d.prefix, time.Now()}
+	}
+}
+
+func (ds *deletions) forgetLocked(endedBefore time.Time) {
+	maps.DeleteFunc(ds.byID, func(_ uint64, d deletion) bool { return d.ends.Before(endedBefore) })
+	ds.count.Store(int32(len(ds.byID)))
+}
+
+// age returns wire.Ages.Deletion for a list.
+func (ds *deletions) age(prefix, separator string) time.Duration {
+	if ds.count.Load() == 0 {
+		return wire.NoDeletion
+	}
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	now, age := time.Now(), wire.NoDeletion
+	ds.forgetLocked(now.Add(-wire.DeletionLease))
+	for _, d := range ds.byID {
+		if d.affects(prefix, separator) {
+			age = min(age, max(now.Sub(d.ends), 0))
+		}
+	}
+	return age
+}
+
+// isRecent reports whether a deletion has lately affected the keys with a prefix.
+func (ds *deletions) isRecent(prefix string) bool { return ds.age(prefix, "") != wire.NoDeletion }
+
+// affects reports whether a list could show a part of the deletion. It can't if all deleted keys have one name in it.
+func (d deletion) affects(prefix, separator string) bool {
+	if !strings.HasPrefix(d.prefix, prefix) {
+		return strings.HasPrefix(prefix, d.prefix)
+	}
+	_, haveOneName := wire.Subfolder(d.prefix, prefix, separator)
+	return !haveOneName
+}

@@ -1,0 +1,194 @@
+package replica
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+)
+
+// This file lets the list of a busy folder end. Such a list is repeated until the folder is quiet, and asks the nodes to
+// hold the folder's new writes meanwhile. Changes that have begun go on, and so do reads.
+//
+//	hold                      writers' turn             next hold, at the earliest
+//	├── writes wait ──────────┼── no hold delays them ──┼──
+//	0                         t                         2t
+//
+// Whatever gateways ask for, t is at most wire.MaxFarHold, and a key is held for at most half of the time. No guarantee of
+// consistency depends on a hold, so a node may ignore a request for one.
+
+const (
+	maxHolds      = 256  // prefixes with a hold or a writers' turn; lists of further ones get no hold
+	maxHolders    = 1024 // lists that share one hold; it may end without regard to further ones
+	maxHeldWrites = 2048 // further writes don't wait, since all have to fit into the write queue at once
+)
+
+// holds has the holds of a node. It is safe for concurrent use.
+type holds struct {
+	metrics *Metrics
+	running atomic.Int32 // while it is zero, writes skip the mutex
+
+	mu       sync.Mutex // guards the rest, and each hold
+	byPrefix map[string]*folderHold
+	waiting  int
+}
+
+type folderHold struct {
+	began, limit time.Time
+	timer        *time.Timer     // ends the hold at limit
+	holders      map[uint64]bool // nil once the hold has ended
+	writes       []heldWrite     // in the order of their arrival
+	turnEnds     time.Time       // the end of the writers' turn
+}
+
+type heldWrite struct {
+	since  time.Time
+	resume func()
+}
+
+// join begins a hold of the keys with a prefix, or adds a list to the running one. It does nothing in the writers' turn.
+func (hs *holds) join(prefix string, holder uint64, length time.Duration) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	now, length := time.Now(), min(length, wire.MaxFarHold)
+	maps.DeleteFunc(hs.byPrefix, func(_ string, h *folderHold) bool { return h.holders == nil && !h.turnEnds.After(now) })
+	switch h := hs.byPrefix[prefix]; {
+	case h == nil && len(hs.byPrefix) < maxHolds:
+		h = &folderHold{began: now, limit: now.Add(length), holders: map[uint64]bool{holder: true}}
+		h.timer = time.AfterFunc(length, func() {
+			hs.mu.Lock()
+			defer hs.mu.Unlock()
+			hs.endLocked(h)
+		})
+		hs.byPrefix[prefix] = h
+		hs.running.Add(1)
+	case h != nil && h.holders != nil && len(h.holders) < maxHolders:
+		h.holders[holder] = true
+		// Only a far list takes a hold beyond wire.MaxHold, and no chain of near ones does.
+		limit := now.Add(min(length, max(length, wire.MaxHold)-now.Sub(h.began)))
+		if limit.After(h.limit) {
+			h.limit = limit
+			h.timer.Reset(limit.Sub(now))
+		}
+	}
+}
+
+// leave removes a list from the hold of a prefix, which ends with its last list.
+func (hs *holds) leave(prefix string, holder uint64) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	h := hs.byPrefix[prefix]
+	if h == nil {
+		return
+	}
+	delete(h.holders, holder)
+	if len(h.holders) == 0 {
+		hs.endLocked(h)
+	}
+}
+
+// endAll ends all holds.
+func (hs *holds) endAll() {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	for _, h := range hs.byPrefix {
+		hs.endLocked(h)
+	}
+}
+
+func (hs *holds) endLocked(h *folderHold) {
+	if h.holders == nil {
+		return
+	}
+	h.timer.Stop()
+	now := time.Now()
+	for _, w := range h.writes { // under the lock, so that no later write overtakes these
+		hs.metrics.held(now.Sub(w.since))
+		w.resume()
+	}
+	hs.waiting -= len(h.writes)
+	h.holders, h.writes, h.turnEnds = nil, nil, now.Add(now.Sub(h.began))
+	hs.running.Add(-1)
+}
+
+// delay reports whether req has to wait for a hold. If so, it calls held at once, and resume at the end of that hold.
+func (hs *holds) delay(req *wire.Request, held, resume func()) bool {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	var holding *folderHold // that of the longest prefix
+	longest := -1
+	now := time.Now()
+	for prefix, h := range hs.byPrefix {
+		switch {
+		case !changesListOf(prefix, req):
+		case h.holders == nil && h.turnEnds.After(now): // or the holds of nested folders could follow each other for ever
+			return false
+		case h.holders != nil && len(prefix) > longest:
+			holding, longest = h, len(prefix)
+		}
+	}
+	if holding == nil || hs.waiting == maxHeldWrites {
+		return false
+	}
+	held()
+	holding.writes = append(holding.writes, heldWrite{now, resume})
+	hs.waiting++
+	return true
+}
+
+// changesListOf reports whether req is about a key that the list of a prefix shows.
+func changesListOf(prefix string, req *wire.Request) bool {
+	isListed := func(key string) bool { return strings.HasPrefix(key, prefix) && !record.Hidden(prefix, key) }
+	if len(req.Proposals) == 0 {
+		return isListed(req.Key)
+	}
+	return slices.ContainsFunc(req.Proposals, func(p wire.Proposal) bool { return isListed(p.Record.Key) })
+}
+
+// enqueueChange hands a request to the committer, if need be after a hold.
+func (r *Replica) enqueueChange(req *wire.Request, respond func(wire.Response)) {
+	if r.holds.running.Load() == 0 || !r.delayForHold(req, respond) {
+		r.enqueueNow(req, respond)
+	}
+}
+
+func (r *Replica) enqueueNow(req *wire.Request, respond func(wire.Response)) {
+	switch req.Op {
+	case wire.OpPrepareBatch, wire.OpPrepareBatchIf, wire.OpAcceptBatch:
+		r.enqueueProposals(req, false, respond)
+	default:
+		r.enqueueRequest(req, respond)
+	}
+}
+
+func (r *Replica) delayForHold(req *wire.Request, respond func(wire.Response)) bool {
+	mayWait, held := req.Op.MayBeHeld() && !req.Reading, req.NoteHeld
+	if r.opt.GateClosed() { // lists release no hold then, and need only locks and transactions to be quiet
+		mayWait = req.Op == wire.OpPrepare && (req.Locking || req.Transaction || record.IsSemaphoreKey(req.Key))
+		held = func() {}
+	}
+	return mayWait && r.holds.delay(req, held, func() { r.enqueueNow(req, respond) })
+}
+
+// handleList serves an OpList, after its request for a hold or its announcement of a deletion.
+func (r *Replica) handleList(req *wire.Request, respond func(wire.Response)) {
+	switch o := &req.List; {
+	case o.IsRelease():
+		r.holds.leave(req.Key, o.Holder)
+		r.deletions.end(o.Holder)
+		respond(yes)
+		return
+	case o.Deleting && !r.deletions.announce(o.Holder, req.Key):
+		respond(wire.Response{Status: wire.Overloaded, Detail: "has too many recursive deletes under way"})
+		return
+	case o.Hold > 0:
+		r.holds.join(req.Key, o.Holder, o.Hold)
+	}
+	r.raiseListCeiling(req.List.Ceiling)
+	r.startList(req, respond)
+}

@@ -1,0 +1,166 @@
+package replica_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
+	"ringkv/node/replica"
+)
+
+func (f *fixture) listWith(prefix string, o wire.ListOptions) *wire.SlotReport {
+	f.t.Helper()
+	return f.want(&wire.Request{Op: wire.OpList, Key: prefix, Limit: 100, List: o}, wire.OK).Report
+}
+
+// wantDelay sends a request, whose answer has to take so much fake time.
+func (f *fixture) wantDelay(req *wire.Request, want time.Duration) {
+	f.t.Helper()
+	began := time.Now()
+	f.want(req, wire.OK)
+	if took := time.Since(began); took != want {
+		f.t.Errorf("op %d of %q takes %v, want %v", req.Op, req.Key, took, want)
+	}
+}
+
+func TestAHoldDelaysOnlyNewChangesOfItsFolder(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.want(f.preparing("app/begun", ver(1)), wire.OK)
+		f.listWith("app/", wire.ListOptions{Holder: 1, Hold: wire.MaxHold})
+		f.listWith("app/", wire.ListOptions{Holder: 2, Hold: wire.MaxHold})
+		reading := f.preparing("app/read", ver(1))
+		reading.Reading = true
+		for _, req := range []*wire.Request{f.request(wire.OpWrite, "other", ver(1), "v"), reading,
+			f.request(wire.OpAccept, "app/begun", ver(1), "v"), f.request(wire.OpWriteBack, "app/repaired", ver(1), "v")} {
+			f.wantDelay(req, 0)
+		}
+		// The prepare would make the node reject the write if it overtook that.
+		write, prepare := f.send(f.request(wire.OpWrite, "app/k", ver(1), "v")), f.send(f.preparing("app/k", ver(2)))
+		f.listWith("app/", wire.ListOptions{Holder: 1})
+		synctest.Wait()
+		if len(write)+len(prepare) > 0 {
+			t.Fatal("a change has passed the hold of the second list")
+		}
+		f.listWith("app/", wire.ListOptions{Holder: 2})
+		synctest.Wait()
+		if len(write)+len(prepare) != 2 || (<-write).Status != wire.OK {
+			t.Error("the changes don't go on in their order after the last release")
+		}
+	})
+}
+
+func TestWritersGetHalfOfTheTimeWhateverGatewaysAskFor(t *testing.T) {
+	for _, asked := range []time.Duration{wire.MaxHold, time.Hour} {
+		bubble(t, func(t *testing.T) {
+			f, longest := start(t, newStore(), true), min(asked, wire.MaxFarHold)
+			prefixes := []string{"app/", "app", "", "app/k"}
+			var writes []<-chan wire.Response
+			const step, steps = 10 * time.Millisecond, 1000
+			free, heldSince := 0, time.Now()
+			for i := range steps {
+				f.listWith(prefixes[i%len(prefixes)], wire.ListOptions{Holder: uint64(1 + i), Hold: asked})
+				if len(writes) == 0 {
+					writes, heldSince = append(writes, f.send(f.request(wire.OpWrite, "app/k", ver(1+i), "v"))), time.Now()
+				}
+				synctest.Wait()
+				switch {
+				case len(writes[0]) > 0:
+					writes, free = nil, free+1
+				case time.Since(heldSince) > longest:
+					t.Fatalf("a write has waited for %v", time.Since(heldSince))
+				}
+				time.Sleep(step)
+			}
+			if free < steps*45/100 || free == steps {
+				t.Errorf("with holds of %v, writes were free at %d of %d moments", asked, free, steps)
+			}
+		})
+	}
+}
+
+// Gateways of the last release never release a hold.
+func TestWhileTheGateIsClosedOnlyLocksAndTransactionsAreHeld(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const length = 100 * time.Millisecond
+		f := startWith(t, newStore(), true, replica.Options{GateClosed: func() bool { return true }})
+		inTransaction := f.acquiring("sem/b", ver(1))
+		inTransaction.Locking, inTransaction.Transaction = false, true
+		for _, req := range []*wire.Request{f.acquiring("sem/a", ver(1)), inTransaction, f.preparing("sem/.lock", ver(1))} {
+			f.listWith("sem/", wire.ListOptions{Hold: length})
+			f.wantDelay(f.request(wire.OpWrite, "sem/plain", ver(1), "v"), 0)
+			f.wantDelay(req, length)
+			time.Sleep(length) // the writers' turn
+		}
+	})
+}
+
+func TestAListSaysForHowLongItsRecordsHaveBeenThere(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		wantAge := func(when string, want time.Duration) {
+			t.Helper()
+			if got := f.listWith("app/", wire.ListOptions{Ages: true}).Ages.Records; got != want {
+				t.Errorf("%s, the age is %v, want %v", when, got, want)
+			}
+		}
+		time.Sleep(time.Hour)
+		f.want(f.request(wire.OpWrite, "app/a", ver(5), "v"), wire.OK)
+		time.Sleep(time.Second)
+		f.want(f.request(wire.OpWrite, "other", ver(6), "v"), wire.OK)
+		wantAge("after a later write of another folder", time.Second)
+		for i := range 2000 {
+			f.want(f.request(wire.OpWrite, "other", ver(7+i), "v"), wire.OK)
+		}
+		if got := f.listWith("app/", wire.ListOptions{Ages: true}).Ages.Records; got > time.Second {
+			t.Errorf("after many batches, the age is %v", got)
+		}
+		time.Sleep(time.Second)
+		deletion := f.request(wire.OpWrite, "app/b", ver(2), "")
+		deletion.Record.Deleted = true
+		f.want(deletion, wire.OK)
+		wantAge("after a tombstone from a clock that is behind", 0)
+	})
+}
+
+func TestAListLearnsOfARecursiveDelete(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		age := func(prefix, separator string) time.Duration {
+			return f.listWith(prefix, wire.ListOptions{Ages: true, Separator: separator}).Ages.Deletion
+		}
+		cursor := f.listWith("app/", wire.ListOptions{Follow: true}).Cursor
+		f.listWith("app/db/", wire.ListOptions{Holder: 1, Deleting: true})
+		for _, tt := range []struct {
+			prefix, separator string
+			waits             bool
+		}{{"", "", true}, {"app/db/", "/", true}, {"app/db/x", "", true}, {"app/", "/", false}, {"app/x", "", false}} {
+			if waits := age(tt.prefix, tt.separator) == 0; waits != tt.waits {
+				t.Errorf("%+v: waits = %v", tt, waits)
+			}
+		}
+		if f.listWith("app/", wire.ListOptions{Follow: true, Since: cursor, Ages: true}).Ages.Deletion != 0 {
+			t.Error("a read of the feed doesn't wait")
+		}
+		if moved := f.want(&wire.Request{Op: wire.OpFeeds, Feeds: []wire.Cursor{cursor}}, wire.OK).Report.Moved; len(moved) != 1 {
+			t.Error("a poll of the feeds passes the deletion")
+		}
+		time.Sleep(wire.DeletionLease + time.Second)
+		if got := age("app/", ""); got != time.Second {
+			t.Errorf("a second after its lease, the deletion has the age %v", got)
+		}
+	})
+}
+
+func TestALongListKeepsTransactionsFromCommittingBeforeItsCut(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		time.Sleep(time.Hour)
+		prepare := f.acquiring("app/a", record.At(time.Now().Add(-time.Second)))
+		prepare.Locking, prepare.Transaction = false, true
+		f.listWith("app/", wire.ListOptions{Ceiling: record.At(time.Now())})
+		f.want(prepare, wire.BelowCeiling)
+	})
+}
