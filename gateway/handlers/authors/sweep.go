@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -67,9 +68,17 @@ func (s Sweeper) claim(ctx context.Context) bool {
 	if err != nil || last.Exists() && s.Now().Sub(last.Known().Time()).Abs() < sweepEvery {
 		return false
 	}
+	// The notes are in random order, so the first ones show whether the cluster is old enough to need a sweep.
+	first, err := s.Store.List(ctx, record.WritersPrefix, "", minSweep, coordinator.ReadOptions{})
+	if err != nil || !slices.ContainsFunc(first.Keys, func(l coordinator.Listed) bool { return s.isOld(l.Version) }) {
+		return false
+	}
 	_, err = s.Store.PutIf(ctx, record.Record{Key: sweepKey}, isUnchanged(last))
 	return err == nil
 }
+
+// isOld reports whether the writes that a note with this version covers are over.
+func (s Sweeper) isOld(v record.Version) bool { return s.Now().Sub(v.Time()) >= day+sweepMargin }
 
 func isUnchanged(read record.Record) coordinator.Condition {
 	return func(held record.Record) bool {
@@ -131,7 +140,7 @@ func (s Sweeper) readIfOld(ctx context.Context, listed coordinator.Listed) (*old
 		rec = &read
 	}
 	who, isNote := parse(rec.Value)
-	if !isNote || s.Now().Sub(rec.Known().Time()) < day+sweepMargin {
+	if !isNote || !s.isOld(rec.Known()) {
 		return nil, nil
 	}
 	return &oldNote{version: rec.Known(), isMarked: who.Unused, expires: rec.Expires != 0}, nil

@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // A writer is the Author of a test's write.
@@ -25,6 +26,7 @@ func (w writer) Tag() uint64             { return w.tag }
 func (w writer) Writes(v record.Version) { *w.written = v }
 
 func TestANoteLastsAsLongAsItsValueOrItsHistory(t *testing.T) {
+	tier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		cluster := clustertest.New(t)
 		store, ctx := cluster.NewStore(), t.Context()
