@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 
 	"ringkv/hashring/protocol/record"
 )
@@ -31,19 +32,27 @@ type Sorter struct {
 
 type sortedItem struct {
 	itemHead
+	key  string
 	data []byte
 }
 
-// An itemHead precedes the data of an item in a run.
+// An itemHead precedes the key and the data of an item in a run.
 type itemHead struct {
-	Version record.Version
-	Size    int64
+	Version       record.Version
+	KeySize, Size int64
+}
+
+func (a *sortedItem) compare(b *sortedItem) int {
+	return cmp.Or(strings.Compare(a.key, b.key), a.Version.Compare(b.Version))
 }
 
 // Add adds a copy of data.
-func (s *Sorter) Add(version record.Version, data []byte) error {
-	s.items = append(s.items, sortedItem{itemHead{version, int64(len(data))}, slices.Clone(data)})
-	s.size += len(data) + itemOverhead
+func (s *Sorter) Add(version record.Version, data []byte) error { return s.AddByKey("", version, data) }
+
+// AddByKey is Add for items that are sorted by their keys first.
+func (s *Sorter) AddByKey(key string, version record.Version, data []byte) error {
+	s.items = append(s.items, sortedItem{itemHead{version, int64(len(key)), int64(len(data))}, key, slices.Clone(data)})
+	s.size += len(key) + len(data) + itemOverhead
 	if s.size < cmp.Or(s.runSize, defaultRunSize) {
 		return nil
 	}
@@ -51,7 +60,7 @@ func (s *Sorter) Add(version record.Version, data []byte) error {
 }
 
 func (s *Sorter) sortRun() {
-	slices.SortStableFunc(s.items, func(a, b sortedItem) int { return a.Version.Compare(b.Version) })
+	slices.SortStableFunc(s.items, func(a, b sortedItem) int { return a.compare(&b) })
 }
 
 func (s *Sorter) endRun() error {
@@ -60,7 +69,7 @@ func (s *Sorter) endRun() error {
 		if err := binary.Write(&s.runs, binary.BigEndian, item.itemHead); err != nil {
 			return err
 		}
-		if _, err := s.runs.Write(item.data); err != nil {
+		if _, err := s.runs.Write(append([]byte(item.key), item.data...)); err != nil {
 			return err
 		}
 	}
@@ -122,7 +131,7 @@ func (s *Sorter) Close() {
 type run struct {
 	number int
 	in     *bufio.Reader
-	next   itemHead
+	next   sortedItem // without its data
 }
 
 // A runHeap has the run with the earliest next item first.
@@ -130,13 +139,19 @@ type runHeap []*run
 
 // resume reads the head of a run's next item, and adds the run unless it has ended.
 func (h *runHeap) resume(r *run) error {
-	err := binary.Read(r.in, binary.BigEndian, &r.next)
+	err := binary.Read(r.in, binary.BigEndian, &r.next.itemHead)
 	if errors.Is(err, io.EOF) {
 		return nil
-	} else if err == nil {
-		heap.Push(h, r)
+	} else if err != nil {
+		return ExplainTempFile(err)
 	}
-	return ExplainTempFile(err)
+	key := make([]byte, r.next.KeySize)
+	if _, err := io.ReadFull(r.in, key); err != nil {
+		return ExplainTempFile(err)
+	}
+	r.next.key = string(key)
+	heap.Push(h, r)
+	return nil
 }
 
 func (h runHeap) Len() int      { return len(h) }
@@ -144,7 +159,7 @@ func (h runHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *runHeap) Push(r any)   { *h = append(*h, r.(*run)) }
 
 func (h runHeap) Less(i, j int) bool {
-	return cmp.Or(h[i].next.Version.Compare(h[j].next.Version), h[i].number-h[j].number) < 0
+	return cmp.Or(h[i].next.compare(&h[j].next), h[i].number-h[j].number) < 0
 }
 
 func (h *runHeap) Pop() any {

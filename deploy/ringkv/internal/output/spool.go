@@ -18,11 +18,11 @@ const (
 	maxWithoutFile = 32 << 20
 )
 
-// A TempBuffer holds data that may not fit in memory. Only a large one uses a temporary file, which is unlinked, so
-// that nothing stays behind however the program ends. The zero value is empty. It is not safe for concurrent use.
+// A TempBuffer holds data that may not fit in memory. Only a large one uses a temporary file, which is encrypted, and
+// unlinked so that nothing stays behind however the program ends. The zero value is empty. It is not safe for concurrent use.
 type TempBuffer struct {
 	memory []byte
-	file   *os.File // nil while the data is in memory
+	file   *sealedFile // nil while the data is in memory
 	toFile *bufio.Writer
 	noFile error // why the file couldn't be created
 	size   int64
@@ -49,13 +49,15 @@ func (b *TempBuffer) spill() error {
 	if err != nil {
 		return err
 	}
+	sealed := seal(file)
+	out := io.NewOffsetWriter(sealed, 0)
 	if err = os.Remove(file.Name()); err == nil {
-		_, err = file.Write(b.memory)
+		_, err = out.Write(b.memory)
 	}
 	if err != nil {
 		return errors.Join(err, file.Close())
 	}
-	b.memory, b.file, b.toFile = nil, file, bufio.NewWriterSize(file, 64<<10)
+	b.memory, b.file, b.toFile = nil, sealed, bufio.NewWriterSize(out, 64<<10)
 	return nil
 }
 
@@ -82,7 +84,9 @@ func (b *TempBuffer) Reader() (*io.SectionReader, error) {
 
 // Close discards the data, and leaves the buffer empty.
 func (b *TempBuffer) Close() {
-	_ = b.file.Close() // nothing is read from it afterwards
+	if b.file != nil {
+		_ = b.file.file.Close() // nothing is read from it afterwards
+	}
 	*b = TempBuffer{}
 }
 
