@@ -154,6 +154,7 @@ paths:
         - $ref: '#/components/parameters/folder'
         - $ref: '#/components/parameters/dryRun'
         - $ref: '#/components/parameters/batch'
+        - $ref: '#/components/parameters/bulk'
         - name: no-other-keys
           in: query
           allowEmptyValue: true
