@@ -546,5 +546,11 @@ func TestBackupsOfACluster(t *testing.T) {
 		if got := c.entries(); !reflect.DeepEqual(got[1:4], want[1:4]) {
 			t.Errorf("restored %.50v, want %.50v", got[1:4], want[1:4])
 		}
+
+		restored := pause(2 * time.Second)
+		run("", "rm", "app/empty")
+		run(".age: 2504 keys", "backup", "-encrypt-to", strings.Fields(public)[0], "s3://backups/a")
+		run("delete\t0\tapp/empty", "log", "-from", "s3://backups/a", "-identity", identity, "-since", restored)
+		run("1 keys stored", "restore", "-at", restored, "-only", "app/", "-identity", identity, "s3://backups/a")
 	})
 }

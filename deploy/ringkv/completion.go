@@ -125,7 +125,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 // flagValue returns errShellCompletesFiles if word is a flag whose value is a path.
 func flagValue(flags *flag.FlagSet, word string) error {
 	if f := flags.Lookup(strings.TrimLeft(word, "-")); f != nil {
-		if kind, _ := flag.UnquoteUsage(f); kind == "directories" || kind == "directory" || kind == "file" {
+		if kind, _ := flag.UnquoteUsage(f); kind == "directories" || kind == "directory" || kind == "file" || kind == "place" {
 			return errShellCompletesFiles
 		}
 	}

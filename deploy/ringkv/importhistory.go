@@ -11,7 +11,6 @@ import (
 	"ringkv/deploy/ringkv/internal/plan"
 	"ringkv/gateway/formats/capacity"
 	"ringkv/gateway/formats/changeset"
-	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/usage"
@@ -93,12 +92,12 @@ func (e *importExtent) presentUsage(ctx context.Context, gateway *client.Client)
 	return sum, err
 }
 
-// warnOfNoUndo uses up a new importer for a dry run, and warns if the import couldn't be undone. It leaves errors to the
-// real import, which stops at the same line.
-func (i *importer) warnOfNoUndo(ctx context.Context, file *keyfile.Reader, survey *keyfile.Survey) {
+// warnOfNoUndo uses up a new importer for a dry run, in which send gives it the keys. It warns if the import couldn't be
+// undone, and reports that. It leaves errors to the real import, which stops at the same line.
+func (i *importer) warnOfNoUndo(ctx context.Context, send func()) (hasWarned bool) {
 	i.dryRun = true
 	i.query.Set("need", "")
-	i.send(ctx, file, survey)
+	send()
 	need := i.history
 	var sum capacity.HistoryBytes
 	for _, bytes := range need {
@@ -109,5 +108,7 @@ func (i *importer) warnOfNoUndo(ctx context.Context, file *keyfile.Reader, surve
 			need[slot] = bytes.Plus(capacity.HistoryBytes{Replaced: bytes.Written, Written: bytes.Replaced})
 		}
 	}
-	plan.WarnOfNoUndo(plan.CheckHistory(ctx, i.gateway, record.Version{}, need))
+	shortfall := plan.CheckHistory(ctx, i.gateway, record.Version{}, need)
+	plan.WarnOfNoUndo(shortfall)
+	return shortfall != ""
 }

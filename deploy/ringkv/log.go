@@ -19,6 +19,7 @@ var logCommand = command{
   ringkv log -p app/db.yml
   ringkv log -sort time -since 14:00 -until 14:30 app/
   ringkv log -by deploy-pipeline -since 7d
+  ringkv log -from s3://backups/prod -since 90d app/limit
 
 A folder ends in a slash. Without KEY, all keys are shown. Each line has the time, the kind
 of change, the size, the key, who made the change, and the beginning of the value. If any of
@@ -32,14 +33,24 @@ key:read on its key.
 Standard error says where the history begins, unless -since names a later time. Of the
 time before that, the log has only the last write of each key that still existed.
 
+With -from, the log is read from the change files of ringkv backup, and needs no cluster. It
+has only the keys that have changed. If the requested time has a gap, or a file is missing
+or altered, standard error names that, the rest is printed, and the exit status is 1.
+
 To roll back the change of one line, run ringkv undo -change TIME KEY.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		view := newLogView(flags)
+		saved := newSavedLog(flags, view)
 		return func(ctx context.Context, c call) error {
+			if c.gateway == nil {
+				return saved.print(ctx, c)
+			} else if err := saved.checkUnused(); err != nil {
+				return err
+			}
 			return view.print(ctx, c, &clusterLog{call: c})
 		}
 	},
-	hasDiffs: true, noMeans: "neither the cluster nor its history has KEY",
+	offlineWith: "from", hasDiffs: true, noMeans: "neither the cluster nor its history has KEY",
 }
 
 // A clusterLog is the logSource for the history that the nodes retain.

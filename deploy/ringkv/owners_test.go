@@ -45,6 +45,8 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 				return
 			case "/export":
 				w.Header().Set("Ringkv-In-Consul", "*")
+				_, _ = io.WriteString(w, strings.Replace(line(1), "}", `,"version":"000d162d6dcd290e-3f667a0e42feb466"}`, 1))
+				return
 			}
 			_, _ = io.WriteString(w, line(1))
 		}

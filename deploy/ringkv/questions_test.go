@@ -50,7 +50,7 @@ var questions = map[string]struct {
 	"put":      {safeguard: asksAboutInput},
 	"edit":     {safeguard: asksAboutInput},
 	"import":   {safeguard: asksAboutInput},
-	"restore":  {safeguard: neverAsks},
+	"restore":  {safeguard: hasOwnTest}, // TestAYesToARestoreOverwritesOnlyTheListedValues
 	"backup":   {safeguard: neverAsks},
 	"export":   {safeguard: neverAsks},
 	"promote":  {safeguard: neverAsks},

@@ -18,7 +18,10 @@ func TestRestoreWarnsOfTheSessionKeysInABackupOf04(t *testing.T) {
 	backup, said := filepath.Join(t.TempDir(), lastGood), hints(t)
 	writeFile(t, backup, backupOf04(1))
 	for stored := range 2 {
-		_, _, err := play(t, restoreCommand, []string{backup}, func(*http.Request, string) (int, io.Reader) {
+		_, _, err := play(t, restoreCommand, []string{backup}, func(r *http.Request, _ string) (int, io.Reader) {
+			if r.URL.Path == "/export" {
+				return 200, http.NoBody
+			}
 			return 200, strings.NewReader(fmt.Sprintf(`{"stored":%d}`, stored))
 		})
 		if text := said(); err != nil || strings.Contains(text, "back for good") != (stored > 0) {

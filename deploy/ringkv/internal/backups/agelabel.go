@@ -50,10 +50,14 @@ func formatChecksum(sum uint32) string { return fmt.Sprintf("%08x", sum) }
 type labelStanza struct {
 	postQuantum bool   // age wants all recipients to agree on that
 	fileKey     []byte // set when the encryption begins
+	changes     []byte // the label of a change file, which is known from the start; nil for a backup
 }
 
 // Wrap implements age.Recipient.
 func (s *labelStanza) Wrap(fileKey []byte) ([]*age.Stanza, error) {
+	if s.changes != nil {
+		return []*age.Stanza{{Type: changesLabelName, Body: s.changes}}, nil
+	}
 	s.fileKey = bytes.Clone(fileKey)
 	args := append(strings.Fields(label{}.String())[1:], formatSalt(0), formatChecksum(0))
 	return []*age.Stanza{{Type: labelName, Args: args}}, nil

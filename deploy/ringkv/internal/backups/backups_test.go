@@ -104,7 +104,7 @@ func restore(t testing.TB, from Source, checked func()) (string, error) {
 	}
 	defer backup.Close()
 	checked()
-	records, err := backup.Records(t.Context())
+	records, err := backup.Read(t.Context(), "")
 	if err != nil {
 		t.Fatalf("a checked backup can't be opened: %v", err)
 	}
@@ -114,7 +114,7 @@ func restore(t testing.TB, from Source, checked func()) (string, error) {
 		if err != nil {
 			t.Fatalf("a checked backup can't be read: %v", err)
 		}
-		lines = keyfile.AppendLine(lines, rec)
+		lines = keyfile.AppendLine(lines, rec.Record)
 	}
 	return string(lines), nil
 }

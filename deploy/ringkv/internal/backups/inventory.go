@@ -15,8 +15,9 @@ const maxCounted = 16 << 20
 type inventory struct {
 	from    Source    // the place and the private keys; Name is ignored
 	all     []*backup // oldest first
-	counted int64     // see maxCounted
-	err     error     // the first failure of a read that may succeed another time
+	changes []changeFile
+	counted int64 // see maxCounted
+	err     error // the first failure of a read that may succeed another time
 }
 
 // A backup is what an inventory knows of a file.
@@ -29,8 +30,8 @@ type backup struct {
 }
 
 func newInventory(ctx context.Context, from Source) (*inventory, error) {
-	files, err := list(ctx, from.Place)
-	inv := &inventory{from: from}
+	files, changes, err := listAll(ctx, from.Place)
+	inv := &inventory{from: from, changes: changes}
 	for _, file := range files {
 		inv.all = append(inv.all, &backup{stored: file})
 	}

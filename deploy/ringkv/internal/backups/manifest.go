@@ -27,6 +27,8 @@ type Manifest struct {
 	ConsulKeys []string `json:"consul_keys,omitempty"`
 	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if release 0.4 made that backup.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
+	// Changes is the change file that ends at Time. It is zero if the backup has saved none.
+	Changes FileSum `json:"changes,omitzero"`
 }
 
 const (

@@ -41,17 +41,26 @@ type stored struct {
 }
 
 // list returns the backups in a place, oldest first.
-func list(ctx context.Context, in blobstore.Place) (all []stored, err error) {
+func list(ctx context.Context, in blobstore.Place) ([]stored, error) {
+	all, _, err := listAll(ctx, in)
+	return all, err
+}
+
+// listAll is list, and also returns the change files, in the order of their ends.
+func listAll(ctx context.Context, in blobstore.Place) (all []stored, changes []changeFile, err error) {
 	err = in.List(ctx, func(f blobstore.File) {
 		if t, ok := timeOf(f.Name); ok {
 			all = append(all, stored{f.Name, f.Size, t})
+		} else if file, ok := parseChangeFile(f.Name); ok {
+			changes = append(changes, file)
 		}
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", in, err)
+		return nil, nil, fmt.Errorf("list %s: %w", in, err)
 	}
 	slices.SortFunc(all, func(a, b stored) int { return strings.Compare(a.name, b.name) })
-	return all, nil
+	slices.SortFunc(changes, func(a, b changeFile) int { return cmp.Or(a.to.Compare(b.to), a.from.Compare(b.from)) })
+	return all, changes, nil
 }
 
 // SplitName splits PLACE/NAME. A local file may have any name. If location may be only a place, name is empty:

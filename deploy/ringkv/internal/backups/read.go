@@ -184,36 +184,3 @@ func checkFormat(start []byte) error {
 	}
 	return nil
 }
-
-// A Copy is a backup that Fetch has checked. It is in memory or in an unlinked file, so it can't
-// change between the check and the restore, as the file in the place could.
-type Copy struct {
-	Contents
-	file *output.TempBuffer
-	keys Identities
-}
-
-// Fetch is Check, and keeps the file, still encrypted. The caller closes the Copy, unless there is an error.
-func Fetch(ctx context.Context, from Source, seen func(record.Record)) (c Copy, err error) {
-	c.file, c.keys = new(output.TempBuffer), from.Identities
-	if c.Contents, err = check(ctx, from, seen, c.file); err != nil {
-		c.Close()
-	}
-	return c, err
-}
-
-// Records reads the copy from its beginning.
-func (c *Copy) Records(ctx context.Context) (*keyfile.Reader, error) {
-	file, err := c.file.Reader()
-	if err != nil {
-		return nil, err
-	}
-	text, err := unpack(input.Track(ctx, file, c.size, nil), c.keys)
-	if err != nil {
-		return nil, err
-	}
-	return keyfile.NewReader(text, input.MaxLine), nil
-}
-
-// Close removes the temporary file.
-func (c *Copy) Close() { c.file.Close() }

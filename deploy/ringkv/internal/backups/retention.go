@@ -12,7 +12,7 @@ import (
 
 // Pruned is what Prune has done.
 type Pruned struct {
-	Deleted int
+	Deleted, DeletedChanges int // backups, and change files
 	// These backups are too old, but much larger than the new one, or the last good ones of earlier clusters.
 	Larger, Predecessors []Spared
 }
@@ -32,7 +32,8 @@ func (s Spared) String() string {
 }
 
 // Prune deletes the backups that are more than keepDays days older than now, and thins out those that
-// are older than a day to the first of each day, by UTC. newest is the backup that was just made.
+// are older than a day to the first of each day, by UTC. newest is the backup that was just made. Change files aren't
+// thinned, and go once all their changes are that old.
 //
 // The last good backup of an earlier cluster stays at any age: no clock tells how long ago that cluster was lost.
 func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p Pruned, err error) {
@@ -51,7 +52,8 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	if err != nil {
 		return Pruned{Deleted: p.Deleted}, err
 	}
-	return p, nil
+	p.DeletedChanges, err = removeExpiredChanges(ctx, newest.Place, inv.changes, now, keepDays)
+	return p, err
 }
 
 // FreeSpace is Prune for a place that has had no space for a draft, which may be nil or unfinished. It keeps what Prune
@@ -60,8 +62,11 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 func FreeSpace(ctx context.Context, in blobstore.Place, failed *Draft, now time.Time, keepDays int) (deleted int, _ error) {
 	inv, err := newInventory(ctx, Source{Place: in})
 	old := expired(inv.all, now, keepDays)
+	if err == nil {
+		deleted, err = removeExpiredChanges(ctx, in, inv.changes, now, keepDays)
+	}
 	if err != nil || len(old) == 0 {
-		return 0, err
+		return deleted, err
 	}
 	spared := map[*backup]bool{}
 	for _, b := range inv.lastGood(ctx, inv.all, func(*backup) bool { return true }) {
@@ -74,7 +79,8 @@ func FreeSpace(ctx context.Context, in blobstore.Place, failed *Draft, now time.
 		inv.all = append(inv.all, b)
 		inv.spareBeside(ctx, b, old, spared)
 	}
-	return inv.remove(ctx, old, spared)
+	removed, err := inv.remove(ctx, old, spared)
+	return deleted + removed, err
 }
 
 // spareBeside adds to spared the backups that have to stay if made is the newest, and names those that are old. As a

@@ -2,12 +2,11 @@
 //
 //	lines of an export ──► gzip ──► age ──► TMPDIR ──► place ──► read back
 //
-// It doesn't talk to a cluster, and its memory doesn't grow with the number of keys. Start reading at
-// Draft, then Check.
+// Beside the backups, change files have the log of the time between them. The package doesn't talk to a cluster, and its
+// memory doesn't grow with the number of keys or changes. Start reading at Draft and Check, then Draft.SaveChanges and FetchAt.
 package backups
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -16,12 +15,11 @@ import (
 	"io"
 	"time"
 
-	"github.com/klauspost/compress/gzip"
-
 	"ringkv/deploy/ringkv/internal/blobstore"
 	"ringkv/deploy/ringkv/internal/input"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 )
 
 const (
@@ -35,54 +33,51 @@ const (
 // A Draft is a backup that is being written to a temporary file, which never holds plain text of an
 // encrypted backup.
 type Draft struct {
-	file             output.TempBuffer
-	lines            *bufio.Writer
-	finish           []func() error // flushes the layers, from the lines down to the file
-	about            Manifest
-	textSum, fileSum hash.Hash
-	stanza           labelStanza
-	ownKey           Identities // nil if the backup is not encrypted
-	keys             int
-	label            label // zero until Publish has finished the file
+	packer
+	fileSum hash.Hash
+	stanza  labelStanza
+	keys    int
+	label   label // zero until Publish has finished the file
+
+	// These are for SaveChanges.
+	recipients Recipients
+	excluded   Folders
+	time       record.Version
+	digest     digest
 }
 
 // NewDraft begins a backup. The caller closes it.
 func NewDraft(to Recipients) (*Draft, error) {
-	d := &Draft{textSum: sha256.New(), fileSum: sha256.New()}
-	var out io.Writer = &d.file
-	if len(to) > 0 {
-		encrypted, ownKey, err := to.encrypt(out, &d.stanza)
-		if err != nil {
-			d.Close()
-			return nil, fmt.Errorf("encrypt: %w", err)
-		}
-		out, d.ownKey, d.finish = encrypted, ownKey, []func() error{encrypted.Close}
+	d := &Draft{fileSum: sha256.New(), recipients: to}
+	if err := d.begin(to, &d.stanza, label{}.gzipExtra()); err != nil {
+		return nil, err
 	}
-	zipped, _ := gzip.NewWriterLevel(out, gzipLevel) // it only fails for an invalid level
-	if zipped.Comment = hasManifest; len(to) == 0 {
-		zipped.Extra = label{}.gzipExtra()
-	}
-	d.lines = bufio.NewWriterSize(io.MultiWriter(zipped, d.textSum), bufferSize)
-	d.finish = append([]func() error{d.lines.Flush, zipped.Close, func() error { return d.about.writeTo(out) }},
-		d.finish...)
+	d.zipped.Comment = hasManifest
 	return d, nil
+}
+
+// ExpectChanges prepares for SaveChanges, before the first Add. at is the time of the keys. The changes of the excluded
+// folders won't be saved.
+func (d *Draft) ExpectChanges(at time.Time, excluded Folders) {
+	d.time, d.excluded = record.At(at), excluded
 }
 
 // Add takes a line of an export. It rejects one that no restore could read.
 func (d *Draft) Add(line []byte) error {
-	if _, err := keyfile.ParseLine(line); err != nil {
+	rec, err := keyfile.ParseLine(line)
+	if err != nil {
 		return fmt.Errorf("the gateway's response can't be read: %w", err)
 	}
+	if !rec.Version.After(d.time) && !d.excluded.Contain(rec.Key) {
+		d.digest.toggle(rec.Key, rec.Version)
+	}
 	d.keys++
-	_, err := d.lines.Write(output.EscapeJSON(line, d.lines))
+	_, err = d.lines.Write(output.EscapeJSON(line, d.lines))
 	return err
 }
 
 // Keys returns the number of keys in the backup.
 func (d *Draft) Keys() int { return d.keys }
-
-// Close removes the temporary file.
-func (d *Draft) Close() { d.file.Close() }
 
 // Publish stores the backup under the name for the manifest's time, and proves that the place returns it unchanged.
 // If the place has a backup of that second, the error is fs.ErrExist.
@@ -91,18 +86,14 @@ func (d *Draft) Publish(ctx context.Context, in blobstore.Place, about Manifest)
 		return "", errors.New("the cluster has no keys, and an empty backup must not become the newest: " +
 			"is this the right gateway?")
 	}
-	d.about, d.about.Keys = about, d.keys
-	for _, flush := range d.finish {
-		if err := flush(); err != nil {
-			return "", err
-		}
+	about.Keys = d.keys
+	file, err := d.finish(&about)
+	if err != nil {
+		return "", err
 	}
-	file, err := d.file.Reader()
 	size := file.Size()
-	if err == nil {
-		d.label = label{originOf(about), d.keys, size}
-		err = d.setLabel(ctx, file, d.label)
-	}
+	d.label = label{originOf(about), d.keys, size}
+	err = d.setLabel(ctx, file, d.label)
 	if err == nil {
 		summing := output.Begin(ctx, output.Phase{Name: "computing the checksum", Size: size})
 		_, err = io.Copy(d.fileSum, input.Track(ctx, file, size, summing))

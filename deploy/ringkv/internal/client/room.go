@@ -36,6 +36,12 @@ func (c *Client) BulkHeader() http.Header {
 	return http.Header{capacity.BulkHeader: {"true"}}
 }
 
+// PauseBulk suspends the effect of CheckRoom until resume is called, so that a write fails at once if the nodes are full.
+func (c *Client) PauseBulk() (resume func()) {
+	fits := c.fits.Swap(false)
+	return func() { c.fits.Store(fits) }
+}
+
 // IsFull reports whether a gateway has refused new keys for lack of room.
 func IsFull(err error) bool {
 	f, failed := errors.AsType[*Failure](err)

@@ -109,6 +109,7 @@ func (p applyRoute) sendNext(ctx context.Context, s *Step, changes ...changeset.
 }
 
 func (p applyRoute) complete(ctx context.Context, request client.OneStep) (client.Outcome, error) {
+	request.Header = p.Request.Header
 	outcome, err := p.Gateway.Complete(ctx, request)
 	p.mu.Lock()
 	defer p.mu.Unlock()

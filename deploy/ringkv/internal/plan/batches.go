@@ -99,7 +99,8 @@ func (p *Plan) sendBatch(ctx context.Context, steps []*Step, changeOf func(*Step
 	if len(steps) == 0 || !p.mayBatch.Load() {
 		return nil
 	}
-	request := client.OneStep{Path: p.Request.Path, Query: p.Request.Query, Changes: make([]changeset.Change, len(steps))}
+	request := client.OneStep{Path: p.Request.Path, Query: p.Request.Query, Header: p.Request.Header,
+		Changes: make([]changeset.Change, len(steps))}
 	for i, s := range steps {
 		request.Changes[i] = changeOf(s)
 	}

@@ -50,7 +50,7 @@ func (d *draft) add(s *Step) error {
 	if s.Skip {
 		d.skipped++
 	}
-	if !s.Spared && !s.Skip {
+	if s.isTodo() {
 		d.count(s)
 	}
 	return d.steps.Add(s)
@@ -136,12 +136,25 @@ func (p *Plan) Prepare(ctx context.Context, source Source) (err error) {
 			return err
 		}
 	}
+	return cmp.Or(p.refusal, p.printRows(ctx))
+}
+
+// Show is Prepare for a source whose steps are all RowOnly. It needs no route that takes steps, which nodes don't have.
+func (p *Plan) Show(ctx context.Context, source Source) error {
+	p.Reset()
+	if err := source(ctx, p.add); err != nil {
+		return err
+	}
+	return p.printRows(ctx)
+}
+
+func (p *Plan) printRows(ctx context.Context) error {
 	p.findAuthors(ctx, p.writers)
-	_, err = p.steps.Print(ctx, p.RowsOut(), "", 1, func(_ context.Context, s *Step) (string, error) {
+	_, err := p.steps.Print(ctx, p.RowsOut(), "", 1, func(_ context.Context, s *Step) (string, error) {
 		return p.row(s), nil
 	})
 	p.Remark()
-	return cmp.Or(p.refusal, err)
+	return err
 }
 
 // settle makes a draft that has all of any other client's transaction or nothing, if it is going to be atomic.
@@ -160,11 +173,14 @@ func (p *Plan) settle(ctx context.Context, source Source) error {
 		case p.DryRun:
 			return nil
 		default:
-			return errors.New("somebody keeps changing keys of the plan: ringkv log shows who. With -key-by-key, such a " +
-				"key doesn't hold up the others")
+			return ErrUnsettled
 		}
 	}
 }
+
+// ErrUnsettled says that no two drafts of an atomic plan have agreed.
+var ErrUnsettled = errors.New("somebody keeps changing keys of the plan: ringkv log shows who. With -key-by-key, such a " +
+	"key doesn't hold up the others")
 
 // dropLateKeys removes the steps that aren't settled, since their keys were created while the plan was made.
 func (p *Plan) dropLateKeys(settled []changeset.Change) error {
@@ -184,7 +200,7 @@ func (p *Plan) dropLateKeys(settled []changeset.Change) error {
 			return err
 		}
 		isSettled := slices.ContainsFunc(settled, func(c changeset.Change) bool { return c.Key == s.Key })
-		if isSettled || s.Spared || s.Skip {
+		if isSettled || !s.isTodo() {
 			if err := p.add(s); err != nil {
 				return err
 			}

@@ -40,7 +40,7 @@ func (s *Step) weight() int64 {
 func (p *Plan) stepsOfPhase(deferred bool) iter.Seq2[*Step, error] {
 	return func(yield func(*Step, error) bool) {
 		for s, err := range p.steps.All() {
-			isWanted := err != nil || s.Deferred == deferred && !s.Skip && !s.Spared
+			isWanted := err != nil || s.Deferred == deferred && s.isTodo()
 			if isWanted && !yield(s, err) {
 				return
 			}
@@ -135,6 +135,9 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 		case err != nil:
 		case whyNot == "":
 			p.done++
+			if s.Delete && s.Target == nil {
+				p.deleted++
+			}
 		default:
 			p.skipped++
 		}
@@ -161,7 +164,10 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 	if err == nil {
 		return p.printOutcome(ctx)
 	}
-	undo := p.Undo.checked(ctx, p.Gateway)
+	undo := ""
+	if !p.OwnOutcome {
+		undo = p.UndoCommand(ctx)
+	}
 	if undo != "" {
 		insistOnUndo(undo)
 		output.Hint("keep that line: a second run prints the undo of only its own keys")

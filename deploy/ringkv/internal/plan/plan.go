@@ -1,5 +1,5 @@
-// Package plan carries out the commands that change many keys: rm -r, cp, mv, apply, edit and undo. A command is a
-// source of steps. This package decides how they are written, and reports on that:
+// Package plan carries out the commands that change many keys: rm -r, cp, mv, apply, edit, undo and restore. A
+// command is a source of steps. This package decides how they are written, and reports on that:
 //
 //	Prepare or Add ──► chooseMode ──► announce, ask ──► one transaction, or key by key ──► counts, undo command
 //
@@ -46,6 +46,7 @@ type Plan struct {
 	Single        bool // the command names one key
 	KeyByKey      bool // the user has asked for that
 	MayGoKeyByKey bool // a plan that can't be atomic doesn't need KeyByKey
+	OwnOutcome    bool // the command prints the counts and the UndoCommand itself
 
 	Verb           Verb   // zero for "change"
 	Replan, Resume string // advice after a failure of the transaction, and of a single key
@@ -74,7 +75,8 @@ type Plan struct {
 
 	mu sync.Mutex // guards what follows, and Undo, while steps are added or under way
 	draft
-	done int // keys that were changed
+	done    int // keys that were changed
+	deleted int // those of them that were deleted, and not moved
 }
 
 // A Verb says what a plan does, in the question and in the outcome.
@@ -90,6 +92,22 @@ func (p *Plan) Skipped() int { return p.skipped }
 
 // Done returns how many keys the plan has changed.
 func (p *Plan) Done() int { return p.done }
+
+// Deleted returns how many of the changed keys the plan has deleted.
+func (p *Plan) Deleted() int { return p.deleted }
+
+// BeginRun has the gateway mark all further writes of the command, unless it does so already, and returns the mark.
+func (p *Plan) BeginRun() record.Run {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.Undo.Writes.run == 0 {
+		p.Undo.Writes.run = p.Gateway.BeginRun()
+	}
+	return p.Undo.Writes.run
+}
+
+// UndoCommand returns the command line that rolls back the writes so far, or "" if there is none.
+func (p *Plan) UndoCommand(ctx context.Context) string { return p.Undo.checked(ctx, p.Gateway) }
 
 // Close frees the storage of the steps. The counts stay.
 func (p *Plan) Close() { p.steps.Close() }
@@ -155,9 +173,7 @@ func (p *Plan) commit(ctx context.Context) (err error) {
 	case p.mode == transaction:
 		err = p.commitAtomically(ctx)
 	default:
-		p.mu.Lock()
-		p.Undo.Writes.run = p.Gateway.BeginRun()
-		p.mu.Unlock()
+		p.BeginRun()
 		err = p.commitKeyByKey(ctx)
 	}
 	if err == nil && !p.DryRun && p.todo > 0 {
@@ -181,7 +197,7 @@ func (p *Plan) commitAtomically(ctx context.Context) error {
 		return fmt.Errorf("nothing was changed: %w", err)
 	case len(outcome.Conflicts) == 0:
 		p.mu.Lock()
-		p.done = p.todo
+		p.done, p.deleted = p.done+p.todo, p.deleted+p.losses
 		p.Undo.add(outcome.Version, p.Request.Changes)
 		p.mu.Unlock()
 		return p.printOutcome(ctx)

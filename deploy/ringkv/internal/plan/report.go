@@ -88,9 +88,12 @@ func (p *Plan) Remark() {
 
 // printOutcome prints the counts, and the command that takes the change back.
 func (p *Plan) printOutcome(ctx context.Context) error {
+	if p.OwnOutcome {
+		return nil
+	}
 	undo := ""
 	if p.done > 0 { // otherwise any write was a copy that has been reverted
-		undo = p.Undo.checked(ctx, p.Gateway)
+		undo = p.UndoCommand(ctx)
 	}
 	if p.JSON {
 		return PrintUndo(p.Printer, undo, p.PrintJSON(p.outcome(undo)))

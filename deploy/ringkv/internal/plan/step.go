@@ -18,6 +18,8 @@ type Step struct {
 	Spared   bool              `json:",omitzero"` // the key is left to its session; without Skip, that is no failure
 	EndsLock bool              `json:",omitzero"` // the step deletes a key that a session holds
 	NewTTL   bool              `json:",omitzero"` // the step adds or removes a TTL, and its row doesn't show that
+	// RowOnly says that the plan only prints the step: the key stays, or the command writes it in another way.
+	RowOnly bool `json:",omitzero"`
 	// ChangedLock is the key of a lock or semaphore that the step writes, except for that of EndsLock.
 	ChangedLock string `json:",omitzero"`
 	// Overwritten is the value that a move replaces at its Target, as the change that stores it again. A move that goes
@@ -40,10 +42,13 @@ type Step struct {
 	Diff string `json:",omitzero"`
 }
 
+// isTodo reports whether the plan carries the step out.
+func (s *Step) isTodo() bool { return !s.Spared && !s.Skip && !s.RowOnly }
+
 // changes returns what the gateway is asked to do, which is nothing if the key is left alone.
 func (s *Step) changes() []changeset.Change {
 	switch {
-	case s.Spared || s.Skip:
+	case !s.isTodo():
 		return nil
 	case s.Target == nil:
 		return []changeset.Change{s.Change}

@@ -1,0 +1,289 @@
+package backups
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/deploy/ringkv/internal/blobstore"
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
+)
+
+// A pastWrite is a version of a key. Its value is empty for a deletion.
+type pastWrite struct {
+	version record.Version
+	value   string
+}
+
+// A fakeHistory is a Log whose past a test may change.
+type fakeHistory struct {
+	t         testing.TB
+	dir       string
+	place     blobstore.Place
+	keys      map[string][]pastWrite
+	cluster   string
+	future    record.Version
+	begins    time.Duration // the start of the history, after noon
+	wholeLogs int           // requests for all of the history
+}
+
+func newFakeHistory(t testing.TB) *fakeHistory {
+	h := &fakeHistory{t: t, dir: t.TempDir(), keys: map[string][]pastWrite{}, cluster: "one"}
+	var err error
+	if h.place, err = blobstore.Open(h.dir, false); err != nil {
+		t.Fatal(err)
+	}
+	h.write("steady", -time.Hour, "s")
+	return h
+}
+
+func afterNoon(d time.Duration) record.Version { return record.At(noon.Add(d)) }
+
+func (h *fakeHistory) write(key string, at time.Duration, value string) {
+	h.keys[key] = append(h.keys[key], pastWrite{record.Version{HLC: afterNoon(at).HLC, Writer: 0x1234}, value})
+	slices.SortFunc(h.keys[key], func(a, b pastWrite) int { return a.version.Compare(b.version) })
+}
+
+// split returns a key's state at a time, and its later writes.
+func (h *fakeHistory) split(key string, at record.Version) (state pastWrite, later []pastWrite) {
+	for later = h.keys[key]; len(later) > 0 && !later[0].version.After(at); later = later[1:] {
+		state = later[0]
+	}
+	return state, later
+}
+
+func (h *fakeHistory) Changes(_ context.Context, since time.Time, do func([]byte, time.Time) error) error {
+	if since.IsZero() {
+		h.wholeLogs++
+		since = noon.Add(h.begins)
+	}
+	for _, key := range slices.Sorted(maps.Keys(h.keys)) {
+		state, writes := h.split(key, record.At(since))
+		if state.value != "" && len(writes) > 0 {
+			writes = append([]pastWrite{state}, writes...)
+		}
+		for _, w := range writes {
+			line := fmt.Sprintf(`{"key":%q,"change":"put","version":"%v","value":%q}`, key, w.version, w.value)
+			if w.value == "" {
+				line = fmt.Sprintf(`{"key":%q,"change":"delete","version":"%v"}`, key, w.version)
+			}
+			if err := do([]byte(line+"\n"), since); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (h *fakeHistory) backUp(at time.Duration) SavedChanges {
+	h.t.Helper()
+	draft, err := NewDraft(nil)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	defer draft.Close()
+	about := Manifest{Cluster: h.cluster, Time: noon.Add(at)}
+	draft.ExpectChanges(about.Time, nil)
+	for _, key := range slices.Sorted(maps.Keys(h.keys)) {
+		state, later := h.split(key, afterNoon(at))
+		if n := len(later); n > 0 && !h.future.IsZero() && later[n-1].version.After(h.future) {
+			state = later[n-1]
+		}
+		if state.value == "" {
+			continue
+		}
+		if err := draft.Add(keyfile.AppendLine(nil, record.Record{Key: key, Version: state.version, Value: []byte(state.value)})); err != nil {
+			h.t.Fatal(err)
+		}
+	}
+	saved, err := draft.SaveChanges(h.t.Context(), h.place, h, about, h.future)
+	if err == nil {
+		about.Changes = saved.File
+		_, err = draft.Publish(h.t.Context(), h.place, about)
+	}
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return saved
+}
+
+func (h *fakeHistory) removeBackup(at time.Duration) {
+	if err := h.place.Remove(h.t.Context(), nameAt(noon.Add(at), false)); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *fakeHistory) expectKeys(at time.Duration, want string) {
+	h.t.Helper()
+	found, err := FetchAt(h.t.Context(), Source{Place: h.place}, afterNoon(at), "")
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	defer found.Close()
+	keys, err := found.Read(h.t.Context(), "")
+	var got []string
+	for err == nil {
+		var e Entry
+		if e, err = keys.Next(); err == nil {
+			got = append(got, e.Key+"="+string(e.Value)+e.Unknown)
+		}
+	}
+	if text := strings.Join(got, " "); err != io.EOF || text != want {
+		h.t.Errorf("the keys after %v are %q (%v), want %q", at, text, err, want)
+	}
+}
+
+func (h *fakeHistory) expectLog(want string) Coverage {
+	h.t.Helper()
+	var got []string
+	covered, err := ReadLog(h.t.Context(), Source{Place: h.place}, LogQuery{Since: afterNoon(0)}, func(line []byte) error {
+		c, err := parseChange(line)
+		got = append(got, c.Key+"="+string(c.record().Value))
+		return err
+	})
+	if text := strings.Join(got, " "); err != nil || text != want {
+		h.t.Errorf("the log is %q (%v), want %q", text, err, want)
+	}
+	return covered
+}
+
+func TestTheNextFileSettlesTheLastSeconds(t *testing.T) {
+	h := newFakeHistory(t)
+	h.backUp(0)
+	h.write("a", time.Minute, "1")
+	h.write("a", time.Hour-2*time.Second, "loses a race")
+	h.backUp(time.Hour)
+	h.keys["a"] = h.keys["a"][:1]
+	h.write("b", time.Hour-5*time.Second, "slow") // it is deleted again, so no digest shows it
+	h.write("b", time.Hour-4*time.Second, "")
+	h.backUp(2 * time.Hour)
+	h.expectLog("a=1 b=slow b=")
+	h.expectKeys(time.Hour-4500*time.Millisecond, "a=1 b=slow steady=s")
+	h.expectKeys(time.Hour-time.Second, "a=1 steady=s")
+}
+
+func TestAWriteThatTakesEffectLateIsSaved(t *testing.T) {
+	h := newFakeHistory(t)
+	h.write("deleted", -time.Hour, "old")
+	h.write("overwritten", -time.Hour, "old")
+	h.backUp(0)
+	for hour := range time.Duration(3) {
+		h.write("busy", hour*time.Hour+time.Minute, fmt.Sprint(int(hour)))
+		h.backUp((hour + 1) * time.Hour)
+	}
+	if h.wholeLogs > 0 {
+		t.Fatalf("without a late write, the backups read the whole history %d times", h.wholeLogs)
+	}
+	h.write("created", 30*time.Minute, "late")
+	h.write("deleted", 30*time.Minute, "")
+	h.write("overwritten", 30*time.Minute, "late")
+	if !h.backUp(4*time.Hour).Reread || h.backUp(5*time.Hour).Reread {
+		t.Error("want only the first backup after the late writes to read the history again")
+	}
+	for hour := range time.Duration(5) {
+		h.removeBackup(hour * time.Hour)
+	}
+	h.expectKeys(20*time.Minute, "busy=0 deleted=old overwritten=old steady=s")
+	h.expectKeys(40*time.Minute, "busy=0 created=late overwritten=late steady=s")
+	h.expectLog("busy=0 busy=1 busy=2 created=late deleted=old deleted= overwritten=old overwritten=late")
+}
+
+// The late write is older than the nodes' history by the time that a backup could find it.
+func TestAValueThatNoFileHasIsUnknown(t *testing.T) {
+	h := newFakeHistory(t)
+	h.write("a", -time.Hour, "old")
+	h.write("b", -time.Hour, "old")
+	h.backUp(0)
+	h.backUp(time.Hour)
+	h.write("a", 30*time.Minute, "late")
+	h.write("b", 30*time.Minute, "late")
+	h.write("b", 90*time.Minute, "new")
+	h.begins = 50 * time.Minute
+	h.backUp(2 * time.Hour)
+	h.removeBackup(0)
+	h.removeBackup(time.Hour)
+	h.expectKeys(20*time.Minute, "a="+valueUnsaved+" b="+valueUnsaved+" steady=s")
+}
+
+func TestAKeyThatIsDatedInTheFutureIsRestored(t *testing.T) {
+	h := newFakeHistory(t)
+	h.future = afterNoon(24 * time.Hour)
+	h.write("ahead", 1000*time.Hour, "only value")
+	h.backUp(0)
+	h.backUp(time.Hour)
+	h.backUp(2 * time.Hour)
+	h.expectKeys(30*time.Minute, "ahead=only value steady=s")
+	h.expectLog("ahead=only value")
+}
+
+func TestTheChangesOfTwoClustersStayApart(t *testing.T) {
+	h := newFakeHistory(t)
+	h.backUp(0)
+	h.write("a", time.Minute, "first cluster")
+	h.backUp(time.Hour)
+	h.cluster, h.keys = "two", map[string][]pastWrite{}
+	h.write("b", 90*time.Minute, "restored")
+	if saved := h.backUp(2 * time.Hour); saved.File.Name != "" {
+		t.Errorf("the first backup of a cluster continues another cluster's, in %s", saved.File.Name)
+	}
+	h.backUp(3 * time.Hour)
+	h.expectKeys(30*time.Minute, "a=first cluster steady=s")
+	h.expectKeys(150*time.Minute, "b=restored")
+	if holes := h.expectLog("a=first cluster").Holes; len(holes) != 1 || !strings.Contains(holes[0].Error(), "another's begin") {
+		t.Errorf("the log has the holes %v", holes)
+	}
+}
+
+func TestChangeFilesStayForAllDaysOfTheRetention(t *testing.T) {
+	const day = 24 * time.Hour
+	h := newFakeHistory(t)
+	for at := time.Duration(0); at <= 4*day; at += 6 * time.Hour {
+		h.write("a", at-time.Hour, at.String())
+		h.backUp(at)
+	}
+	now := noon.Add(4*day + time.Hour)
+	pruned, err := Prune(t.Context(), Source{Place: h.place, Name: nameAt(noon.Add(4*day), false)}, now, 3)
+	if err != nil || pruned.DeletedChanges != 4 {
+		t.Fatalf("Prune has deleted %d change files (%v), want 4", pruned.DeletedChanges, err)
+	}
+	h.expectKeys(day+time.Hour, "a=24h0m0s steady=s")
+	h.expectKeys(2*day+time.Hour, "a=48h0m0s steady=s")
+	if deleted, err := FreeSpace(t.Context(), h.place, nil, now.Add(6*time.Hour), 3); err != nil || deleted < 2 {
+		t.Errorf("FreeSpace has deleted %d files (%v), want a backup and a change file", deleted, err)
+	}
+}
+
+func FuzzChangeFile(f *testing.F) {
+	h := newFakeHistory(f)
+	h.backUp(0)
+	h.write("a", time.Minute, "1")
+	name := h.backUp(time.Hour).File.Name
+	whole, err := os.ReadFile(h.dir + "/" + name)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(whole)
+	f.Add(whole[:len(whole)-1])
+	f.Add([]byte(ageMagic + "v1\n"))
+	file, _ := parseChangeFile(name)
+	f.Fuzz(func(t *testing.T, content []byte) {
+		lines := 0
+		_, err := file.parse(io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))), nil, func(loggedChange, []byte) error {
+			lines++
+			return nil
+		})
+		if isCut := len(content) < len(whole) && bytes.HasPrefix(whole, content); isCut && err == nil {
+			t.Errorf("a file that is cut off has %d lines, and no error", lines)
+		} else if bytes.Equal(content, whole) && (err != nil || lines != 1) {
+			t.Errorf("the whole file has %d lines (%v)", lines, err)
+		}
+	})
+}
