@@ -239,13 +239,19 @@ func TestABackupContinuesWhereThePlaceEnds(t *testing.T) {
 		s.backUpIntervals(place, 1)
 		s.put("app/n", "missed")
 		missed := pause(time.Minute)
-		s.answering("/log/", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }).
-			run(1, "(?s)Read back: whole.*the changes since the last one aren't saved", "ringkv backup "+place)
-		time.Sleep(time.Minute)
-		s.answering("/log/", func(w http.ResponseWriter, r *http.Request) {
+		isForbidden := true
+		failing := s.answering("/log/", func(w http.ResponseWriter, r *http.Request) {
+			if isForbidden {
+				w.WriteHeader(http.StatusForbidden)
+				return
+			}
 			w.Header().Set("Content-Type", "application/x-ndjson")
 			_, _ = fmt.Fprint(w, strings.ReplaceAll(s.sendToGateway("GET", r.URL.String(), ""), `"by":`, `"by_unavailable":true,"not":`))
-		}).run(1, "didn't answer who made", "ringkv backup "+place)
+		})
+		failing.run(1, "(?s)Read back: whole.*the changes since the last one aren't saved", "ringkv backup "+place)
+		isForbidden = false
+		time.Sleep(time.Minute)
+		failing.run(1, "didn't answer who made", "ringkv backup "+place)
 		s.put("app/n", "later")
 		time.Sleep(time.Minute)
 		s.run(0, "^ringkv-", "ringkv backup -changes=false "+place)
