@@ -24,6 +24,10 @@ import (
 // busyKeyLines is how many lines of one key must end a page of history for its other lines to be skipped.
 const busyKeyLines = 64
 
+// maxHistoryLines is the size to which the pages of a long catch-up grow. Each page costs the nodes a search of all files
+// of history, whatever its size.
+const maxHistoryLines = 4 * kv.PageSize
+
 // catchUp is one pass over all keys that may have changed, and returns when it began. It leaves r.feeds nil unless they
 // name all later changes.
 func (r *Reader) catchUp(ctx context.Context) (began time.Time, _ error) {
@@ -89,7 +93,7 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 		if err := r.sendFeeds(ctx, upTo, from); err != nil || next == nil {
 			return err
 		}
-		q.After = *next
+		q.After, q.Most = *next, min(2*q.Most, maxHistoryLines)
 		if n := len(lines); n >= busyKeyLines && lines[n-busyKeyLines].Key == next.Key {
 			q.After.Version = record.Version{HLC: math.MaxUint64, Writer: math.MaxUint64}
 		}
@@ -127,11 +131,16 @@ func (r *Reader) sendLines(ctx context.Context, lines []asof.Line, from record.V
 	if len(keys) > 0 {
 		last = keys[len(keys)-1].Key
 	}
-	err := r.sendChanged(ctx, keys, func(rec record.Record) (record.Record, error) {
-		return r.settle(ctx, rec, newest[rec.Key])
-	})
-	if err != nil {
-		return err
+	confirm := func(rec record.Record) (record.Record, error) { return r.settle(ctx, rec, newest[rec.Key]) }
+	for len(keys) > 0 {
+		n, err := r.listValues(ctx, keys, newest)
+		if err == nil {
+			err = r.sendChanged(ctx, keys[:n], confirm)
+		}
+		if err != nil {
+			return err
+		}
+		keys = keys[n:]
 	}
 	r.at.After = last
 	return nil

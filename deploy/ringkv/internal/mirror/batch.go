@@ -25,6 +25,7 @@ type batch struct {
 	listing      listing
 	usedExcludes map[string]bool
 	target       targetKeys
+	sweeps       sweeps
 	progress     *output.Progress
 
 	large // see large.go
@@ -121,7 +122,6 @@ func (l *listing) hasLastingKey() bool { return l.hasLastingOld || l.hasLastingY
 func (r *run) addChanges(ctx context.Context, b *batch, p *part) error {
 	var unknown []*change
 	for key, c := range p.changes {
-		b.target.invalidate(key)
 		if !c.isDeletion() {
 			b.listing.sourceKeys++
 		}
@@ -131,7 +131,11 @@ func (r *run) addChanges(ctx context.Context, b *batch, p *part) error {
 			unknown = append(unknown, c)
 		}
 	}
-	if err := r.lookUp(ctx, unknown); err != nil {
+	unknown, err := r.sweep(ctx, b, unknown)
+	if err == nil {
+		err = r.lookUp(ctx, unknown)
+	}
+	if err != nil {
 		return err
 	}
 	for _, c := range p.changes {

@@ -56,6 +56,7 @@ func (r *run) relieve(ctx context.Context, b *batch) error {
 	if b.bytes <= limit {
 		return nil
 	}
+	b.target.invalidate(b.highestKey)
 	changes := b.take(r.wasFull)
 	b.hasChunks = true
 	if b.survey != nil {

@@ -74,12 +74,16 @@ type targetKeys struct {
 	stop     func()
 	position string    // the end of the last range
 	ahead    *keyEntry // a key behind position that next has returned
+	written  string    // the highest key that the mirror may have written since the export began
 }
+
+// isOpen reports whether the export can go on behind its position.
+func (t *targetKeys) isOpen() bool { return t.next != nil && t.written <= t.position }
 
 // in yields the keys of a range, in order.
 func (t *targetKeys) in(ctx context.Context, r *run, keys keyRange) iter.Seq2[keyEntry, error] {
 	return func(yield func(keyEntry, error) bool) {
-		if t.next == nil || t.position != keys.after {
+		if !t.isOpen() || t.position != keys.after {
 			t.close()
 			t.next, t.stop = iter.Pull2(r.entries(ctx, keys.after))
 		}
@@ -111,12 +115,8 @@ func (t *targetKeys) in(ctx context.Context, r *run, keys keyRange) iter.Seq2[ke
 	}
 }
 
-// invalidate is called before a key is changed outside of a page. The export may have read it already.
-func (t *targetKeys) invalidate(key string) {
-	if key > t.position {
-		t.close()
-	}
-}
+// invalidate is called before keys up to some key are written. The export may have read them already.
+func (t *targetKeys) invalidate(upTo string) { t.written = max(t.written, upTo) }
 
 func (t *targetKeys) close() {
 	if t.stop != nil {

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"ringkv/integration/harness/tier"
+	"ringkv/integration/inprocess"
+)
+
+func TestACatchUpReadsDenseChangesFromOneExport(t *testing.T) {
+	tier.Long(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		const keys = 4000
+		before, after := inprocess.Keys{}, inprocess.Keys{}
+		for i := range keys {
+			key := fmt.Sprintf("app/%04d", i)
+			states := [][2]string{{"old", "new"}, {"old", "new"}, {"", "new"}, {"old", ""}, {"same", "same"}}[i%5]
+			if states[0] != "" {
+				before[key] = states[0]
+			}
+			after[key] = states[1]
+		}
+		r.copyOnce(before)
+		r.source.store(after)
+		var lookUps atomic.Int64
+		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if req.URL.Path == "/export" && req.URL.Query().Has("key") {
+				lookUps.Add(1)
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		time.Sleep(30 * time.Second)
+		r.mirror(0, "up to date", "-once", "app/")
+		r.expectEqual()
+		r.expectRepaired("app/", 0)
+		if lookUps.Load() > keys/4 {
+			t.Errorf("the mirror has read %d of %d keys singly", lookUps.Load(), keys)
+		}
+	})
+}
