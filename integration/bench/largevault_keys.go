@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha256"
@@ -12,10 +13,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"strconv"
 	"strings"
 	"sync"
 
+	"ringkv/gateway/formats/keyfile"
 	"ringkv/integration/harness/load"
 )
 
@@ -197,14 +200,14 @@ func (l *vaultLedger) check(n int, got []byte) error {
 	return fmt.Errorf("%s%s %s", vaultFolder, vaultKey(n), problem)
 }
 
-// compare reads the whole folder in pieces, and returns its number of keys. Any difference from the ledger is an
-// error. No request of the client may be in flight.
-func (l *vaultLedger) compare(ctx context.Context, store endpoint) (found int, err error) {
-	total, _ := l.counts()
-	isFound := make([]bool, total)
-	var wrong []error
+// A vaultReader passes each key of the mount to do, and returns the number of all keys in vaultFolder. The mount has at most
+// total keys.
+type vaultReader func(ctx context.Context, total int, do func(key string, value []byte) error) (all int, _ error)
+
+// listVault is the vaultReader of Consul. It reads the mount in pieces.
+func (e endpoint) listVault(ctx context.Context, total int, do func(key string, value []byte) error) (int, error) {
 	for _, prefix := range vaultPieces(total) {
-		body, err := store.get(ctx, "/v1/kv/"+prefix+"?recurse")
+		body, err := e.get(ctx, "/v1/kv/"+prefix+"?recurse")
 		if isNotFound(err) {
 			continue
 		} else if err != nil {
@@ -217,17 +220,70 @@ func (l *vaultLedger) compare(ctx context.Context, store endpoint) (found int, e
 		if err := json.Unmarshal(body, &entries); err != nil {
 			return 0, err
 		}
-		for _, e := range entries {
-			n, err := strconv.ParseUint(e.Key[len(e.Key)-8:], 16, 31)
-			if err != nil || int(n) >= total || e.Key != vaultFolder+vaultKey(int(n)) || len(e.Value) == 0 {
-				return 0, fmt.Errorf("the client has never written %q with %d bytes", e.Key, len(e.Value))
-			}
-			isFound[n] = true
-			found++
-			if err := l.check(int(n), e.Value); err != nil {
-				wrong = append(wrong, err)
+		for _, entry := range entries {
+			if err := do(entry.Key, entry.Value); err != nil {
+				return 0, err
 			}
 		}
+	}
+	return e.countKeys(ctx, vaultFolder)
+}
+
+// exportVault is the vaultReader of a gateway. Unlike lists, an export leaves nothing in the folder cache, where it would
+// count towards the memory of the next phase.
+func (e endpoint) exportVault(ctx context.Context, _ int, do func(key string, value []byte) error) (all int, _ error) {
+	c := e.client(ctx)
+	defer c.close()
+	response, err := c.send("GET", "/export?prefix="+vaultFolder, "")
+	if err != nil {
+		return 0, err
+	}
+	lines := bufio.NewScanner(response.Body)
+	if response.StatusCode != http.StatusOK {
+		lines.Scan()
+		return 0, statusFailure(response.StatusCode, lines.Bytes())
+	}
+	for ; lines.Scan(); all++ {
+		rec, err := keyfile.ParseLine(lines.Bytes())
+		if err == nil && strings.HasPrefix(rec.Key, vaultFolder+vaultMount) {
+			err = do(rec.Key, rec.Value)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	return all, lines.Err()
+}
+
+// countMount returns the number of keys that a gateway has in the mount.
+func (e endpoint) countMount(ctx context.Context) (keys int, _ error) {
+	_, err := e.exportVault(ctx, 0, func(string, []byte) error {
+		keys++
+		return nil
+	})
+	return keys, err
+}
+
+// compare reads the whole folder, and returns its number of keys. Any difference from the ledger is an error. No request of
+// the client may be in flight.
+func (l *vaultLedger) compare(ctx context.Context, read vaultReader) (found int, _ error) {
+	total, _ := l.counts()
+	isFound := make([]bool, total)
+	var wrong []error
+	all, err := read(ctx, total, func(key string, value []byte) error {
+		n, err := strconv.ParseUint(key[len(key)-8:], 16, 31)
+		if err != nil || int(n) >= total || key != vaultFolder+vaultKey(int(n)) || len(value) == 0 {
+			return fmt.Errorf("the client has never written %q with %d bytes", key, len(value))
+		}
+		isFound[n] = true
+		found++
+		if err := l.check(int(n), value); err != nil {
+			wrong = append(wrong, err)
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, err
 	}
 	for n := range total {
 		if isFound[n] {
@@ -240,8 +296,7 @@ func (l *vaultLedger) compare(ctx context.Context, store endpoint) (found int, e
 		return 0, fmt.Errorf("%d keys are wrong; the first: %w", len(wrong), wrong[0])
 	}
 	found++ // the lock
-	all, err := store.countKeys(ctx, vaultFolder)
-	if err == nil && all != found {
+	if all != found {
 		err = fmt.Errorf("%s has %d keys, want %d", vaultFolder, all, found)
 	}
 	return found, err

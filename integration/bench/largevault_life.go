@@ -100,7 +100,7 @@ func (m *mirrorRun) awaitStopAtMassDeletion(ctx context.Context) error {
 	if !strings.Contains(service.Tail(2<<10), "so the mirror stops") {
 		return exitError(service)
 	}
-	left, err := m.target.vaultGateway.countKeys(ctx, vaultFolder+vaultMount)
+	left, err := m.target.vaultGateway.countMount(ctx)
 	if err == nil {
 		m.report("keys left in the copy when the mirror has stopped", number(left))
 	}

@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/load"
 )
 
@@ -70,6 +72,12 @@ func (f *fakeVault) serveList(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(slices.Collect(maps.Keys(f.values)))
 	default:
 		json.NewEncoder(w).Encode(entries)
+	}
+}
+
+func (f *fakeVault) serveExport(w http.ResponseWriter, _ *http.Request) {
+	for key, value := range f.values {
+		w.Write(keyfile.AppendLine(nil, record.Record{Key: vaultFolder + key, Value: value}))
 	}
 }
 
@@ -142,9 +150,11 @@ func TestTheComparisonOfAVaultFindsEachDifference(t *testing.T) {
 		client.ledger.total = 3
 		client.ledger.states = map[int]keyState{1: {acknowledged: 7, sent: 7}, 2: {acknowledged: absent, sent: absent}}
 		corrupt(store.values)
-		_, err := client.ledger.compare(t.Context(), serve(t, store.serveList))
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+		for _, read := range []vaultReader{serve(t, store.serveList).listVault, serve(t, store.serveExport).exportVault} {
+			_, err := client.ledger.compare(t.Context(), read)
+			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
 		}
 	}
 }

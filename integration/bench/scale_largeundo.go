@@ -98,7 +98,7 @@ func (r *vaultRun) undoDeletion(ctx context.Context) error {
 // deleteAndRestore deletes the client's mount, while the client writes to another one. It then stops the client, calls
 // beforeUndo, restores the mount, and starts the client again.
 func (r *vaultRun) deleteAndRestore(ctx context.Context, beforeUndo func(context.Context) error) (err error) {
-	keys, err := r.gateway.countKeys(ctx, vaultFolder+vaultMount)
+	keys, err := r.gateway.countMount(ctx)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (r *vaultRun) deleteMount(ctx context.Context, keys int, beside vaultClient
 	}); err != nil {
 		return err
 	}
-	left, err := r.gateway.countKeys(ctx, vaultFolder+vaultMount)
+	left, err := r.gateway.countMount(ctx)
 	if err == nil && left > 0 {
 		return fmt.Errorf("the mount has %d keys after its deletion", left)
 	}

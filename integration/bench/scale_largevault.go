@@ -279,7 +279,11 @@ func (r *vaultRun) verify(ctx context.Context, after string, store endpoint) err
 	if err := r.client.write(ctx, new(vaultRequests)); err != nil {
 		return fmt.Errorf("a fenced write after %s: %w", after, err)
 	}
-	keys, err := r.client.ledger.compare(ctx, store)
+	read := store.exportVault
+	if store == r.d.consul {
+		read = store.listVault
+	}
+	keys, err := r.client.ledger.compare(ctx, read)
 	if err != nil {
 		return fmt.Errorf("compare the keys after %s: %w", after, err)
 	}
