@@ -9,7 +9,6 @@ import (
 	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/planview"
 	"ringkv/gateway/core/watch"
-	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -58,14 +57,17 @@ func (s *Streams) Margin() time.Duration { return s.tail.Margin }
 // A Tail is a cdc.Reader that sends only keys that its client may read.
 type Tail struct{ reader *cdc.Reader }
 
-// Tail returns the Tail of a folder, for a client that has come as far as from.
-func (s *Streams) Tail(folder Prefix, from cdc.Position, sink cdc.Sink, mem *limits.Account) Tail {
-	return Tail{cdc.NewReader(s.tail, cdc.Options{Folder: folder.name, From: from, Sink: sink, Memory: mem,
-		Authorize: folder.FailingWith(cdc.ErrDenied).check})}
+// Tail returns the Tail of a folder. It sets o.Folder and o.Authorize.
+func (s *Streams) Tail(folder Prefix, o cdc.Options) Tail {
+	o.Folder, o.Authorize = folder.name, folder.FailingWith(cdc.ErrDenied).check
+	return Tail{cdc.NewReader(s.tail, o)}
 }
 
 // Read is cdc.Reader.Read.
 func (t Tail) Read(ctx context.Context) (cdc.Position, time.Time, error) { return t.reader.Read(ctx) }
+
+// Bookmark is cdc.Reader.Bookmark.
+func (t Tail) Bookmark() string { return t.reader.Bookmark() }
 
 // Close is cdc.Reader.Close.
 func (t Tail) Close() { t.reader.Close() }

@@ -36,6 +36,8 @@ type Cursor struct {
 	// atRest, unless nil, lets the next read join a feedPoll. It has a position for each node of placement.
 	atRest    []wire.Cursor
 	placement *placement.Document
+	// bookmark replaces the trail's feeds in a Cursor from ParseBookmark.
+	bookmark []wire.Cursor
 }
 
 // Recheck reports whether the caller has to poll the folder, because its watches at the nodes (those that
@@ -155,6 +157,10 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	if err != nil {
 		return nil, nil, err
 	}
+	needsEachNode := since != nil && since.bookmark != nil
+	if needsEachNode {
+		since = c.resolveBookmark(since)
+	}
 	if since == nil || since.trail.Epoch > c.view().Epoch() {
 		return nil, nil, ErrCursorLost
 	}
@@ -167,7 +173,11 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	}
 	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
 		next: &listmerge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
-	if err = r.read(); errors.Is(err, ErrCursorLost) {
+	err = r.read()
+	switch {
+	case needsEachNode && err == nil && len(r.s.Parts) < len(since.trail.Feeds):
+		err = ErrCursorLost
+	case !needsEachNode && errors.Is(err, ErrCursorLost):
 		err = r.rejoin()
 	}
 	if err = cmp.Or(opt.Pass.checkDeletion(), err); err != nil {

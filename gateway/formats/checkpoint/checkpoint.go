@@ -78,6 +78,8 @@ type Checkpoint struct {
 	Equal time.Time `json:"equal,omitzero"`
 	// ComparedUpTo is the source's key up to which the present comparison has found them equal.
 	ComparedUpTo []byte `json:"compared_up_to,omitempty"`
+	// Bookmark is a position in the change feeds of the source's nodes, before which the copy has every write, however late.
+	Bookmark string `json:"bookmark,omitempty"`
 	// Repaired counts the keys that have differed in comparisons, and that the mirror has then changed.
 	Repaired int `json:"repaired,omitzero"`
 

@@ -415,6 +415,14 @@ paths:
             The first range begins behind this key.
         - {name: exclude, in: query, schema: {type: array, items: *string},
            description: With `paged`. Digests leave out the keys with these prefixes behind the folder's name.}
+        - {name: unpaced, in: query, allowEmptyValue: true, schema: *boolean,
+           description: With `compare`. The digests after a catch-up come without pauses.}
+        - name: bookmark
+          in: query
+          schema: *string
+          description: >-
+            With `compare`. The `bookmark` of an earlier batch. If all nodes can still name the changes since, the stream needs
+            no catch-up, and its first batch ends with another one.
         - name: resend
           in: query
           schema: {type: array, items: *string}
@@ -1577,6 +1585,9 @@ components:
         partial: *boolean
         up_to: {type: string, format: byte, description: "The last key of a page's range, unless that has no end."}
         filtered: {type: boolean, description: The token may not read some keys of the folder.}
+        bookmark:
+          type: string
+          description: With `compare`. No catch-up has come since the digests of all ranges began, or since the request's bookmark.
         digest:
           type: object
           description: With `compare`. What a range of the copy has after this batch. GET /mirrors/ returns the same sum.
@@ -2012,6 +2023,7 @@ components:
         refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}
         equal: {type: string, format: date-time, description: When a comparison has last found the copy equal to the source.}
         compared_up_to: {type: string, format: byte, description: The source's key up to which the present one has done so.}
+        bookmark: {type: string, description: A `bookmark` of the source's stream before which the copy has every write.}
         repaired: {type: integer, description: How many keys have differed in comparisons and were repaired.}
         no_session_keys: {type: boolean, description: The copy lacks all keys that end with their session.}
         chain:

@@ -21,14 +21,16 @@ import (
 //	read a range ──► read the changes, which also update the range's sums ──► end the batch with the Digest
 //
 // The copy then has exactly that Digest, however busy the folder is. While the feeds last they name late writes too, so the
-// laps after lapInterval are only a safety net.
+// laps after lapInterval are only a safety net. For the same reason, a later stream needs no lap if its feeds go on at the
+// ?bookmark of a batch that has come after one.
 
 const (
 	lapInterval = 12 * time.Hour
 	// A range ends at so many keys or bytes. That is enough for its Digest to cost under 2 % of it.
 	rangeKeys  = 1 << 14
 	rangeBytes = 2 << 20
-	// The pause after a range is a multiple of the time that it took. A mirror waits for the lap after a catch-up.
+	// The pause after a range is a multiple of the time that it took. A mirror waits for the lap after a catch-up. With
+	// ?unpaced a person does, so that lap has no pauses.
 	catchUpPauses = 1
 	routinePauses = 9
 	// expiryMargin covers the mirror's lag, and the difference between the clusters' clocks.
@@ -41,8 +43,20 @@ type comparison struct {
 	due       time.Time // of the next range; zero before the first catch-up
 	owesLap   bool      // a catch-up has come after the start of this lap
 	isRoutine bool      // no catch-up has come since the last lap
+	isUnpaced bool
 	open      *openRange
 }
+
+func newComparison(req request) comparison {
+	c := comparison{after: req.compareAfter, isUnpaced: req.isUnpaced}
+	if req.bookmark != nil { // unless a catch-up comes, the stream goes on as the bookmark's would have
+		c.due, c.isRoutine = time.Now().Add(lapInterval), true
+	}
+	return c
+}
+
+// isUrgent reports whether a lap is under way that must not pause.
+func (c *comparison) isUrgent() bool { return c.isUnpaced && !c.isRoutine }
 
 // An openRange is a range whose Digest ends the present batch.
 type openRange struct {
@@ -75,8 +89,11 @@ func (c *comparison) closeRange() *checkpoint.Digest {
 		digest.Add(sum)
 	}
 	pause := catchUpPauses * r.took
-	if c.isRoutine {
+	switch {
+	case c.isRoutine:
 		pause = routinePauses * r.took
+	case c.isUrgent():
+		pause = 0
 	}
 	if len(r.UpTo) == 0 {
 		if !c.owesLap {

@@ -56,6 +56,38 @@ func TestADigestHasTheChangesOfItsBatch(t *testing.T) {
 	}
 }
 
+func TestOnlyAnUnpacedLapAfterACatchUpHasNoPauses(t *testing.T) {
+	for _, c := range []comparison{{}, {isUnpaced: true}, {isUnpaced: true, isRoutine: true}} {
+		c.open = &openRange{Range: checkpoint.Range{UpTo: []byte("a/m")}, took: time.Hour}
+		c.closeRange()
+		if pauses := time.Until(c.due) > time.Minute; pauses != (c.isRoutine || !c.isUnpaced) {
+			t.Errorf("after a range, the comparison is %+v", c)
+		}
+	}
+}
+
+func TestABookmarkComesOnlyAfterAWholeLap(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		g.put("a/k", "1")
+		g.put("b/k", "1")
+		c := g.watch("a/?paged&compare=a/k")
+		catchUp, rest, whole := c.nextPaged(), c.nextPaged(), c.nextPaged()
+		if catchUp.Bookmark != "" || rest.Bookmark != "" || whole.Bookmark == "" {
+			t.Fatalf("the batches end with %+v, %+v and %+v", catchUp.partEnd, rest.partEnd, whole.partEnd)
+		}
+		c.conn.Close()
+		g.put("a/new", "1")
+		resume := "/?paged&compare&cursor=" + whole.Cursor + "&bookmark=" + whole.Bookmark
+		if b := g.watch("a"+resume+"&once").wantPaged("a/new", false); b.Bookmark == "" {
+			t.Errorf("the resumed stream's batch ends with %+v", b.partEnd)
+		}
+		other := g.watch("b" + resume)
+		if b := other.nextPaged(); b.Bookmark != "" || other.nextPaged().Digest == nil {
+			t.Errorf("the bookmark of another folder gives %+v, or no digest", b.partEnd)
+		}
+	})
+}
+
 // If the outcome depended on the range, a client could find a denied name by bisection.
 func TestAResentRangeRevealsNoDeniedName(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
@@ -72,6 +104,10 @@ func TestAPagedStreamRejectsBadComparisons(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
 		g.watch("a/?compare").wantRefusal(400, "go with paged")
 		g.watch("a/?paged&compare="+strings.Repeat("k", 2000)).wantRefusal(400, "compare is")
+		g.watch("a/?paged&unpaced").wantRefusal(400, "go with compare")
+		for _, bookmark := range []string{"", "AQ", "AQI", "*"} {
+			g.watch("a/?paged&compare&bookmark="+bookmark).wantRefusal(400, "bookmark is")
+		}
 		for _, keys := range []string{"", "*.", "Yg.YQ"} {
 			g.watch("a/?paged&resend="+keys).wantRefusal(400, "resend is")
 		}

@@ -72,6 +72,8 @@ type partEnd struct {
 	Filtered bool      `json:"filtered,omitzero"`
 
 	Digest *checkpoint.Digest `json:"digest,omitempty"`
+	// Bookmark is empty unless a whole lap, or the bookmark of the request, has come after the last catch-up.
+	Bookmark string `json:"bookmark,omitempty"`
 }
 
 // runPaged is run for ?paged.
@@ -80,13 +82,13 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	if err != nil {
 		return err
 	}
-	p := &pagedStream{stream: s, memory: s.router.Values().OpenFor(ctx), comparison: comparison{after: s.compareAfter}}
+	p := &pagedStream{stream: s, memory: s.router.Values().OpenFor(ctx), comparison: newComparison(s.request)}
 	defer p.memory.Close()
 	from := s.positionOfCursor()
 	if from.Since.IsZero() && from.After == "" {
 		s.resets.WithLabelValues(string(isNew)).Inc()
 	}
-	reader := s.store.Tail(folder, from, p, p.memory)
+	reader := s.store.Tail(folder, cdc.Options{From: from, Bookmark: s.bookmark, Sink: p, Memory: p.memory})
 	defer reader.Close()
 	nextChange, stop := s.store.Notify(folder)
 	defer stop()
@@ -131,12 +133,16 @@ func (p *pagedStream) follow(ctx context.Context, reader authz.Tail, nextChange 
 		}
 		if err == nil && (p.hasRecords || isHeartbeat || digest != nil) {
 			p.hasRecords = false
-			err = p.sendEnd(partEnd{Cursor: pagedCursor(at), Time: began.UTC().Truncate(time.Millisecond), Digest: digest})
+			end := partEnd{Cursor: pagedCursor(at), Time: began.UTC().Truncate(time.Millisecond), Digest: digest}
+			if p.comparison.isRoutine {
+				end.Bookmark = reader.Bookmark()
+			}
+			err = p.sendEnd(end)
 		}
 		if err != nil || p.once {
 			return err
 		}
-		if p.records > 0 && p.records < smallBatch {
+		if p.records > 0 && p.records < smallBatch && !p.comparison.isUrgent() {
 			poll.Pause(ctx, pace.Reserve().Delay())
 		}
 		var polled, rangeDue <-chan time.Time

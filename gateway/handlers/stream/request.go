@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/cdc"
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/wire"
@@ -32,6 +33,8 @@ type request struct {
 	compareAfter []byte
 	exclude      []string
 	resend       []checkpoint.Range
+	isUnpaced    bool
+	bookmark     *coordinator.Cursor
 }
 
 // defaultHeartbeat is well below 30 seconds, a common idle timeout of proxies.
@@ -74,6 +77,9 @@ func parseRequest(r *http.Request, isKey bool) (request, error) {
 	if !req.isPaged && (req.compares || req.exclude != nil || req.resend != nil) {
 		return req, httpapi.BadRequest.WithDetail("compare, exclude and resend are for ringkv mirror, and go with paged")
 	}
+	if !req.compares && (req.isUnpaced || req.bookmark != nil) {
+		return req, httpapi.BadRequest.WithDetail("unpaced and bookmark are for ringkv mirror, and go with compare")
+	}
 	if req.isPaged && isKey {
 		return req, httpapi.BadRequest.WithDetail("paged is for a folder, whose name ends in a slash")
 	}
@@ -114,6 +120,14 @@ func (req *request) set(query url.Values, name string) error {
 		req.compares, req.compareAfter = true, []byte(value)
 		if len(value) > wire.MaxKey {
 			return httpapi.BadRequest.WithDetail("compare is empty, or the key behind which a comparison goes on")
+		}
+	case "unpaced":
+		return httpapi.ParseFlag(query, name, &req.isUnpaced)
+	case "bookmark":
+		var ok bool
+		req.bookmark, ok = coordinator.ParseBookmark(value)
+		if !ok {
+			return httpapi.BadRequest.WithDetail("bookmark is the text from the last line of a batch: send it unchanged, or leave it out")
 		}
 	case "exclude":
 		req.exclude = query[name]

@@ -59,6 +59,9 @@ type comparison struct {
 	stored     time.Time // when the stream began, or a step last stored the lap's progress
 	// isSettled says that the copy is up to date, also with the writes that a catch-up can't find, or that nothing can tell.
 	isSettled bool
+	// isEqual says that the stream began at a bookmark or has had a lap without a difference, and that none was found since.
+	isEqual     bool
+	hasBookmark bool // a step has stored one of the present stream
 	// These say that the present stream has brought a batch, and a digest that the mirror has checked.
 	hasCaughtUp, hasDigest bool
 	explained              string // the last cause for which the folders weren't compared
@@ -85,6 +88,8 @@ func (r *run) beginStream(from partEnd) streamRequest {
 	if c.repair != nil {
 		request.resend = c.repair.ranges
 	}
+	request.bookmark = r.usableBookmark()
+	c.isEqual, c.hasBookmark = request.bookmark != "", false
 	return request
 }
 
@@ -105,6 +110,9 @@ func (r *run) compareBatch(ctx context.Context, p *part) error {
 			return err
 		}
 		c.hasDigest = true
+	}
+	if err := r.keepBookmark(ctx, p.bookmark); err != nil {
+		return err
 	}
 	if len(c.lap.differing) == 0 || !c.lap.hasEnded && time.Now().Before(c.lap.repairBy) {
 		return nil
@@ -138,13 +146,14 @@ func (r *run) compareRange(ctx context.Context, digest checkpoint.Digest, read t
 		}
 	}
 	l.upTo, l.hasEnded = digest.UpTo, len(digest.UpTo) == 0
+	c := &r.comparison
 	if l.isVoid || len(l.differing) > 0 {
+		c.isEqual, r.at.Bookmark = false, ""
 		return nil
 	}
-	c := &r.comparison
 	r.at.ComparedUpTo = l.upTo
 	if l.hasEnded {
-		r.at.Equal, c.explained = read, ""
+		r.at.Equal, c.explained, c.isEqual = read, "", true
 	} else if time.Since(c.stored) < minRenewal {
 		return nil
 	}

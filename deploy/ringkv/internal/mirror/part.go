@@ -37,6 +37,7 @@ func (r keyRange) has(key string) bool { return key > r.after && (r.upTo == "" |
 // A partEnd describes the source at the end of a part.
 type partEnd struct {
 	cluster, cursor string
+	bookmark        string // see bookmark.go
 	endsBatch       bool
 	time            time.Time         // when the source began to read the batch that ends here
 	source          checkpoint.Source // the latest one of the stream

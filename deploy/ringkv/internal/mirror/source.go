@@ -45,6 +45,7 @@ type streamRequest struct {
 	// See comparison.go for the other fields.
 	compareAfter string
 	resend       []checkpoint.Range
+	bookmark     string
 	rejection    error // the source's response to them, after which they are left out
 }
 
@@ -54,6 +55,12 @@ func (r *run) queryOf(request streamRequest) url.Values {
 		query["compare"], query["exclude"] = []string{request.compareAfter}, r.Exclude
 		for _, keys := range request.resend {
 			query.Add("resend", keys.String())
+		}
+		if r.Once {
+			query.Set("unpaced", "")
+		}
+		if request.bookmark != "" {
+			query.Set("bookmark", request.bookmark)
 		}
 	}
 	return query
@@ -69,7 +76,7 @@ func (r *run) readSource(ctx context.Context, request streamRequest, to *queue) 
 		err = r.readStream(ctx, request, to)
 	}
 	if errors.Is(err, errNeedsReset) {
-		request.from, request.resend = partEnd{}, nil
+		request.from, request.resend, request.bookmark = partEnd{}, nil, ""
 		err = r.readStream(ctx, request, to)
 	}
 	return sourceError{err}
@@ -116,6 +123,7 @@ type streamLine struct {
 	Page, Partial bool
 	Resent        bool
 	Digest        *checkpoint.Digest
+	Bookmark      string
 	After         []byte
 	UpTo          []byte `json:"up_to"`
 }
@@ -196,7 +204,7 @@ func (s *splitter) endPart(line streamLine) (_ *part, err error) {
 	s.part = newPart()
 	s.part.partEnd = p.partEnd
 	p.cluster, p.cursor, p.time, p.endsBatch = line.Cluster, line.Cursor, line.Time, !line.Partial
-	p.digest = line.Digest
+	p.digest, p.bookmark = line.Digest, line.Bookmark
 	return p, nil
 }
 

@@ -181,6 +181,9 @@ func (r *run) nextCheckpoint(b *batch, isLast bool) checkpoint.Checkpoint {
 // noteSource adds what the source has said about itself to the checkpoint at the end of a batch.
 func (r *run) noteSource(next *checkpoint.Checkpoint, b *batch) {
 	next.NoSessionKeys, next.Chain = b.noSessionKeys, checkpoint.Chain{}
+	if b.rejection != nil { // this batch wasn't compared, so the next run has to
+		next.Bookmark = ""
+	}
 	for _, earlier := range b.source.Copies {
 		if hasAnyPrefix(earlier.Subfolder, r.Exclude) {
 			continue
