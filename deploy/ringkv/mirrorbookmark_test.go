@@ -31,12 +31,22 @@ func TestOnceFindsLateWritesWithoutAComparison(t *testing.T) {
 	tier.Long(t)
 	withMirrorWorld(t, true, func(w *mirrorWorld) {
 		w.source.store(inprocess.NumberedKeys("app/many/", 2010, "v"))
+		// A busy node is often late for a moment, which must cost no bookmark.
+		w.source.setInterceptor(func(rw http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if req.URL.Query().Has("paged") {
+				w.source.Hold(w.t, "n2", "g1")
+				time.AfterFunc(300*time.Millisecond, func() { w.source.Heal(w.t, "n2", "g1") })
+			}
+			gateway.ServeHTTP(rw, req)
+		})
 		if !w.onceCompares() {
 			w.t.Error("the first copy isn't compared")
 		}
 		release := w.delayWrites("app/new", "app/static0")
 		time.Sleep(23 * time.Second)
-		w.onceCompares() // takes the cursor past the timestamps of these writes
+		if w.onceCompares() { // this run takes the cursor past the timestamps of those writes
+			w.t.Error("the folders are compared again")
+		}
 		release()
 		time.Sleep(antiEntropyTime)
 		if w.onceCompares() || w.target.keys("app/")["app/new"] == "" {

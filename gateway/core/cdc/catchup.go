@@ -63,7 +63,7 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 	if since.IsZero() {
 		return new(asof.TooOld)
 	}
-	if r.feeds, err = r.Store.OpenFeeds(ctx, r.Folder, followOptions()); err != nil {
+	if r.feeds, err = r.Store.OpenFeeds(ctx, r.Folder, r.followOptions()); err != nil {
 		return err
 	}
 	// Nodes accept no transaction below the start of a query, so a client must not move that into the future.
@@ -151,7 +151,7 @@ func (r *Reader) sendFeeds(ctx context.Context, upTo string, from record.Version
 	if r.feeds == nil {
 		return nil
 	}
-	changed, next, err := r.Store.Changes(ctx, r.Folder, r.feeds, followOptions())
+	changed, next, err := r.Store.Changes(ctx, r.Folder, r.feeds, r.followOptions())
 	r.feeds = next
 	if errors.Is(err, coordinator.ErrCursorLost) {
 		return nil
@@ -182,7 +182,7 @@ func (r *Reader) settle(ctx context.Context, rec record.Record, newest asof.Line
 // scan sends all keys behind r.at.After, as pages. Like sendLines, it authorizes the earlier ones.
 func (r *Reader) scan(ctx context.Context) error {
 	var failure error // of opt.Changed, which can't return one
-	opt := followOptions()
+	opt := r.followOptions()
 	opt.Values = r.at.After == ""
 	// A page ends at its last key, but the scan may have passed tombstones behind that. A key that is created among those
 	// is in no page, and the next page would delete it. So it is sent once a page has covered it.

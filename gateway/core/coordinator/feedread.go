@@ -18,6 +18,8 @@ type feedRead struct {
 	prefix      string
 	since, next *listmerge.Trail
 	opt         FollowOptions
+	// needsEachNode says that since comes from a bookmark, so even a slow node is asked and briefly waited for.
+	needsEachNode bool
 
 	// s and fan hold the state of one request to the nodes for their changed keys. Both are reset for each retry.
 	s   *listmerge.Round // collects the nodes' answers
@@ -77,10 +79,13 @@ func (r *feedRead) collect() result {
 			r.fan.send(nodes[asked].ID, nodes[asked].Addr, r.request(r.since.Feeds[usable[asked]].At))
 		}
 	}
+	if r.needsEachNode {
+		first = len(nodes)
+	}
 	sendTo(first)
 	return r.fan.gather(func(stalled bool, waited time.Duration) result {
-		awaitsLateNode := r.opt.AwaitsAll && waited < r.c.timing.feedWait && !r.fan.awaitsOnlySilentNodes()
-		if !stalled || awaitsLateNode {
+		wantsLateNode := r.opt.AwaitsAll && !r.fan.awaitsOnlySilentNodes() || r.needsEachNode && r.fan.pending > 0
+		if !stalled || wantsLateNode && waited < r.c.timing.feedWait {
 			return keepWaiting
 		}
 		if answersChecked != len(r.s.Parts) && r.s.Covers(r.since.Generation, r.s.Answered) {

@@ -63,6 +63,9 @@ type FollowOptions struct {
 	After string
 	// AwaitsAll makes Changes wait briefly for the nodes that no quorum needs.
 	AwaitsAll bool
+	// KeepsAllFeeds makes Scan and OpenFeeds wait briefly even for a node that is known to be slow. Without that node's feed,
+	// the Cursor's Bookmark is of no use.
+	KeepsAllFeeds bool
 }
 
 const (
@@ -80,7 +83,8 @@ const (
 // and call FirstKey when a subfolder's first key is deleted.
 func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions,
 	page func(keys []Entry, upTo string) (values bool, err error)) (*Cursor, error) {
-	l := &listing{prefix: prefix, after: opt.After, opt: opt.ReadOptions, follow: &listmerge.Follower{Cached: opt.Cached}}
+	l := &listing{prefix: prefix, after: opt.After, opt: opt.ReadOptions, follow: &listmerge.Follower{Cached: opt.Cached},
+		keepsAllFeeds: opt.KeepsAllFeeds}
 	for {
 		keys, err := c.scanRound(ctx, l, scanPage)
 		if err == nil {
@@ -127,7 +131,7 @@ func (c *Coordinator) FirstKey(ctx context.Context, subfolder string, since *Cur
 // OpenFeeds returns a Cursor at the present end of the nodes' feeds, without a Scan. Changes names the keys that nodes
 // store from then on. The caller has to find the earlier ones itself, including those that only a minority has.
 func (c *Coordinator) OpenFeeds(ctx context.Context, prefix string, opt FollowOptions) (*Cursor, error) {
-	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: new(listmerge.Follower)}
+	l := &listing{prefix: prefix, opt: opt.ReadOptions, follow: new(listmerge.Follower), keepsAllFeeds: opt.KeepsAllFeeds}
 	l.opt.Values = false
 	if _, err := c.scanRound(ctx, l, 1); err != nil {
 		return nil, err
@@ -171,7 +175,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 		}
 		o.extendDeadline(time.Now(), c.timing.timeout)
 	}
-	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt,
+	r := &feedRead{call: o, prefix: prefix, since: &since.trail, opt: opt, needsEachNode: needsEachNode,
 		next: &listmerge.Trail{Feeds: maps.Clone(since.trail.Feeds), Generation: since.trail.Generation}}
 	err = r.read()
 	switch {

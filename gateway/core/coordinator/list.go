@@ -111,6 +111,8 @@ type listing struct {
 	follow   *listmerge.Follower // nil unless this is a Scan
 	deletion uint64              // the ID of the recursive delete that the list announces, or 0
 
+	keepsAllFeeds bool // see FollowOptions
+
 	// exhaustive makes the next round of a list with a separator fetch all keys of each subfolder, rather than only the
 	// first. It is set if the first keys didn't show whether some subfolder has any key with a value.
 	exhaustive bool

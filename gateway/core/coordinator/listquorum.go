@@ -99,6 +99,11 @@ func (l *listing) askRemaining(s *listmerge.Round) bool {
 // isExpected reports whether a node was asked, and isn't known to be slow.
 func (l *listing) isExpected(node string) bool { return l.asked[node] && !l.c.peers.Silent(node) }
 
+// isFeedAwaited reports whether a node's answer is worth a wait, so that the node keeps its feed.
+func (l *listing) isFeedAwaited(node string) bool {
+	return l.isExpected(node) || l.keepsAllFeeds && l.asked[node]
+}
+
 // awaitsLiveNode reports whether an answer is still to come from a node that answers other requests. A silent node counts
 // only if reads of single keys would have to wait for it, too.
 func (l *listing) awaitsLiveNode(s *listmerge.Round) bool {
@@ -126,7 +131,7 @@ func (l *listing) gather(s *listmerge.Round, all bool, stragglerWait time.Durati
 	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
-		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.isExpected) ||
+		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.isFeedAwaited) ||
 			waited < stragglerWait && l.awaitsLiveNode(s)) {
 			if !all && s.HasQuorum() {
 				return answered

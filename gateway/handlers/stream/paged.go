@@ -88,7 +88,8 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	if from.Since.IsZero() && from.After == "" {
 		s.resets.WithLabelValues(string(isNew)).Inc()
 	}
-	reader := s.store.Tail(folder, cdc.Options{From: from, Bookmark: s.bookmark, Sink: p, Memory: p.memory})
+	reader := s.store.Tail(folder, cdc.Options{From: from, Bookmark: s.bookmark, NeedsBookmark: s.isUnpaced, Sink: p,
+		Memory: p.memory})
 	defer reader.Close()
 	nextChange, stop := s.store.Notify(folder)
 	defer stop()
