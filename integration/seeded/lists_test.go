@@ -18,8 +18,10 @@ var listBugs = []testedBug{
 		listTests + "TestAListThatShowsAWrite"},
 	{bug{"record of a late clock counts as old", "node/replica/arrivals.go", "a.batches[n-1].lowest >= lowest {", "false {"},
 		holdTests + "TestAListSaysForHowLong"},
-	{bug{"new lock passed while the gate is closed", listPasses, "p.ordered[hash], p.orderedDiffers = true, true", "_ = p"},
+	{bug{"new lock passed while the gate is closed", listPasses, "p.NoteChange(e.Ordered)", "p.NoteChange(false)"},
 		listTests + "TestWhileTheGateIsClosed"},
+	{bug{"page relies on the nodes' ages alone", listPasses, "return p != nil && p.Number > 1", "return false"},
+		listTests + "TestAQuietPageEnds"},
 	{bug{"first key of a subfolder not read again", "gateway/core/foldercache/subfolders.go",
 		"u.unknownFirst[subfolder] = true", "kept = append(kept, e)"}, listTests + "TestAListWithASeparatorFollows"},
 
@@ -31,6 +33,7 @@ var listBugs = []testedBug{
 
 	{bug{"list passes a recursive delete", listPasses, "ages.Deletion <= elapsed", "false"},
 		listTests + "TestAListFailsDuringALongDelete"},
+	{bug{"short delete ends a long scan", listPasses, " && p.rounds == 0 {", " {"}, listTests + "TestAScanGoesOn"},
 	{bug{"announcement of a delete not renewed", "gateway/core/coordinator/deletion.go",
 		"c.tellAll(prefix, wire.ListOptions{Holder: l.deletion, Deleting: true})", ""}, listTests + "TestAListFailsDuringALongDelete"},
 	{bug{"poll passes a recursive delete", "node/internal/feeds/feeds.go", " || also(f.prefix)", ""},

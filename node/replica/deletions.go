@@ -2,6 +2,7 @@ package replica
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -78,8 +79,18 @@ func (ds *deletions) age(prefix, separator string) time.Duration {
 	return age
 }
 
-// isRecent reports whether a deletion has lately affected the keys with a prefix.
-func (ds *deletions) isRecent(prefix string) bool { return ds.age(prefix, "") != wire.NoDeletion }
+// recent returns a function that reports whether a deletion may lately have affected the keys with a prefix. The function
+// runs under the lock of the change feeds, so beyond a few deletions it just says yes.
+func (ds *deletions) recent() func(prefix string) bool {
+	const few = 16
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	ds.forgetLocked(time.Now().Add(-wire.DeletionLease))
+	all := slices.Collect(maps.Values(ds.byID))
+	return func(prefix string) bool {
+		return len(all) > few || slices.ContainsFunc(all, func(d deletion) bool { return d.affects(prefix, "") })
+	}
+}
 
 // affects reports whether a list could show a part of the deletion. It can't if all deleted keys have one name in it.
 func (d deletion) affects(prefix, separator string) bool {

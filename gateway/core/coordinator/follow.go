@@ -111,7 +111,12 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 // separator. The Cursor that FirstKey returns covers the subfolder up to that key, too.
 func (c *Coordinator) FirstKey(ctx context.Context, subfolder string, since *Cursor, opt ReadOptions) (Entry, *Cursor, error) {
 	trail := since.trail.Clone()
-	opt.Separator, opt.Values = "", false
+	// The nodes would take this for a list of the subfolder, which has to wait for its deletion. So it runs outside of the
+	// pass, which then needs another one.
+	if opt.Pass != nil {
+		opt.Pass.differs, opt.Pass.hasArrival = true, true
+	}
+	opt = ReadOptions{From: opt.From, UnderIntent: opt.bypassesLatch()}
 	// Only with Cached are keys read until their open ballots have ended.
 	l := &listing{prefix: subfolder, opt: opt,
 		follow: &listmerge.Follower{Trail: trail, Cached: func(string) Entry { return Entry{} }}}

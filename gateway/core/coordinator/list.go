@@ -219,7 +219,7 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 		if l.follow != nil {
 			s.Cached = l.follow.Cached
 		}
-		if !l.opt.Digest { // Page.Digest needs each tombstone, so a checksum of them won't do
+		if !l.opt.Digest && !l.opt.Pass.comparesLists() { // these need each tombstone, so a checksum won't do
 			l.sums.prepare(s, l.sumBefore())
 		}
 		began := time.Now()
@@ -276,9 +276,6 @@ func (l *listing) sumBefore() record.Version {
 // readDisputed reads the keys on which the nodes disagree, one by one as Get does, and updates their entries.
 // disputed holds their indexes in keys.
 func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed []int, opt ReadOptions) error {
-	if err := opt.Pass.checkDeletion(); err != nil {
-		return err
-	}
 	opt.Pass.noteDisputed(disputed)
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)

@@ -69,10 +69,11 @@ type Pass struct {
 	// unread has the stored versions of the listed keys that came without their values.
 	unread map[string]record.Version
 	reads  concurrentReads
+	// seen has the hashes of the records that the lists of all passes so far have noted: see noteRound.
+	seen map[uint64]bool
 
 	// While the gate is closed, nodes tell no ages, and hold no plain writes. Only ordered records then have to be quiet.
 	orderedDiffers bool
-	ordered        map[uint64]bool // the hashes of those that the lists of all passes so far have found
 }
 
 // UntilQuiet calls read until that reports a quiet pass, or fails. It waits for the end of recursive deletes, for as long as
@@ -80,20 +81,30 @@ type Pass struct {
 func UntilQuiet(ctx context.Context, read func(*Pass) (quiet bool, err error)) error {
 	var held *hold
 	defer func() { held.release() }()
-	called, deletionPause := time.Now(), poll.Backoff{First: 2 * time.Millisecond, Last: 4 * maxPassInterval}
-	for p, tried := (&Pass{Number: 1, ordered: map[uint64]bool{}}), called; ; {
+	deletionPause := poll.Backoff{First: 2 * time.Millisecond, Last: 4 * maxPassInterval}
+	var metDeletion, wantedHold time.Time // the waits count from these, since a first pass may take any time
+	for p := (&Pass{Number: 1}); ; {
 		passBegan := time.Now()
 		quiet, err := read(p)
 		took := time.Since(passBegan)
-		next := &Pass{Number: p.Number + 1, ordered: p.ordered}
+		if err == nil && p.deleting {
+			err = ErrDeleting
+		}
+		if errors.Is(err, ErrDeleting) && metDeletion.IsZero() {
+			metDeletion = time.Now()
+		}
+		if p.Number == passesBeforeHold {
+			wantedHold = time.Now()
+		}
+		next := &Pass{Number: p.Number + 1, seen: p.seen}
 		switch {
-		case errors.Is(err, ErrDeleting) && time.Since(called) < p.deletionWait(ctx):
+		case errors.Is(err, ErrDeleting) && time.Since(metDeletion) < p.deletionWait(ctx):
 			held.release()
 			poll.Pause(ctx, deletionPause.Next())
-			next.Number, tried = 1, time.Now()
+			next.Number = 1
 		case quiet || err != nil:
 			return err
-		case p.Number >= minPasses && time.Since(tried) > quietTimeout:
+		case p.Number >= minPasses && time.Since(wantedHold) > quietTimeout:
 			return ErrNeverQuiet
 		case held.isRunning():
 			poll.Pause(ctx, held.drainTime())
@@ -120,7 +131,7 @@ func (p *Pass) deletionWait(ctx context.Context) time.Duration {
 	return max(StallTimeout(ctx), p.c.timing.timeout)
 }
 
-// NoteChange says that a key which the change feeds have named is not as the pass before left it. ordered says that
+// NoteChange says that a key is not as the pass before left it. Call it for the keys from Changes. ordered says that
 // record.Record.Ordered is true of its old or its new record.
 func (p *Pass) NoteChange(ordered bool) {
 	p.differs, p.orderedDiffers = true, p.orderedDiffers || ordered
@@ -128,7 +139,8 @@ func (p *Pass) NoteChange(ordered bool) {
 
 // IsSnapshot reports whether all keys were as the pass has found them when it began.
 func (p *Pass) IsSnapshot() bool {
-	return !p.differs || p.c != nil && !p.gateClosed && p.MayBeQuiet()
+	isUnchanged, isOld := !p.differs, p.c != nil && !p.gateClosed && !p.hasArrival
+	return (isUnchanged || isOld) && !p.reads.differ.Load()
 }
 
 // IsQuiet reports whether the pass is the last one. That is IsSnapshot, unless the gate is closed. It is then enough that
@@ -141,8 +153,15 @@ func (p *Pass) IsQuiet() bool {
 	return keepsOrder || !p.ReadsValues
 }
 
-// MayBeQuiet reports whether a pass of lists can still turn out to be quiet.
-func (p *Pass) MayBeQuiet() bool { return p.gateClosed || !p.hasArrival && !p.reads.differ.Load() }
+// IsInVain reports whether a pass of lists can neither turn out to be quiet, nor help a later pass to be.
+func (p *Pass) IsInVain() bool {
+	return p.deleting || !p.gateClosed && !p.comparesLists() && (p.hasArrival || p.reads.differ.Load())
+}
+
+// comparesLists reports whether the lists of the pass note all their records, so that a later pass can be compared with
+// them. That needs each tombstone, of which a key that came and went leaves one. The first pass is spared this cost, since
+// the nodes' ages mostly suffice. They don't while a node stores old versions of any key, as in a rebalance. p may be nil.
+func (p *Pass) comparesLists() bool { return p != nil && p.Number > 1 }
 
 // IsTooLong reports whether the pass has read so much, and for so long, that no hold would last for two of its kind.
 func (p *Pass) IsTooLong() bool {
@@ -188,9 +207,10 @@ func (p *Pass) noteAges(report *wire.SlotReport) {
 	p.newest = record.Later(p.newest, ages.Newest)
 }
 
-// checkDeletion returns ErrDeleting if a node has reported one. p may be nil.
+// checkDeletion returns ErrDeleting if a node has reported one. But a scan that has begun goes on: otherwise a series of
+// short deletions would keep a long one from ever ending. p may be nil.
 func (p *Pass) checkDeletion() error {
-	if p != nil && p.deleting {
+	if p != nil && p.deleting && p.rounds == 0 {
 		return ErrDeleting
 	}
 	return nil
@@ -203,27 +223,33 @@ func (p *Pass) noteDisputed(disputed []int) {
 	}
 }
 
-// noteRound takes in the keys of one round of a list. A list can't be compared with the pass before, since it may leave
-// out the tombstone of a key that came and went. p may be nil.
+// noteRound takes in the keys of one round of a list. A record that an earlier pass has seen has been there since. p may be
+// nil.
 func (p *Pass) noteRound(keys []Entry) {
 	if p == nil {
 		return
 	}
-	p.differs = true
 	p.rounds++
 	p.noteUnread(keys)
-	for i := 0; p.gateClosed && i < len(keys); i++ {
-		if keys[i].Ordered {
-			p.noteOrdered(keys[i])
+	compares := p.comparesLists()
+	p.differs = p.differs || !compares
+	for _, e := range keys {
+		if compares || p.gateClosed && e.Ordered {
+			p.noteSeen(e)
 		}
 	}
 }
 
-// noteOrdered compares an ordered record of a list with what the passes before have found.
-func (p *Pass) noteOrdered(e Entry) {
-	if hash := hashOf(e); !p.ordered[hash] {
-		p.ordered[hash], p.orderedDiffers = true, true
+func (p *Pass) noteSeen(e Entry) {
+	hash := hashOf(e) + e.Stored.HLC // a renewed ttl keeps its version
+	if p.seen[hash] {
+		return
 	}
+	if p.seen == nil {
+		p.seen = map[uint64]bool{}
+	}
+	p.seen[hash] = true
+	p.NoteChange(e.Ordered)
 }
 
 // noteUnread remembers the keys whose values the caller will read. p may be nil.

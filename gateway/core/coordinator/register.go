@@ -55,8 +55,8 @@ type register struct {
 	// latch points to the key's latch while the operation holds it. writeBarrier does so while the operation holds the
 	// latch's barrier, which keeps other writes of the key from being sent during a ballot.
 	latch, writeBarrier *latch
-	// bypassLatch makes the operation skip the key's latch. It is set if the caller holds an intent or has paused
-	// lock acquisitions, because the latch's holder may be waiting for that intent or that pause to end.
+	// bypassLatch makes the operation skip the key's latch. It is set if the caller holds an intent or has asked the
+	// nodes to hold writes, because the latch's holder may be waiting for that intent or that hold to end.
 	bypassLatch bool
 }
 

@@ -59,8 +59,7 @@ func (r passReader) List(ctx context.Context, prefix, after string, limit int, o
 }
 
 func (r passReader) check(err error) error {
-	// The second pass goes on even in vain. So no writes are held for a list that turns out to be too long.
-	if err == nil && !r.pass.MayBeQuiet() && r.pass.Number != 2 {
+	if err == nil && r.pass.IsInVain() {
 		return errNotQuiet
 	}
 	return err

@@ -1,9 +1,11 @@
 package consulkv
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -102,6 +104,63 @@ func TestAListThatShowsAWriteShowsTheOneBefore(t *testing.T) {
 	}
 }
 
+// The folder's key is dated ahead, so each write of another key makes it look new to the nodes.
+func TestAQuietPageEndsThoughTheNodesAgesSayNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		putAhead(t, f, "app/k")
+		var lists atomic.Int64
+		f.Before(func(clustertest.Op, string) error {
+			lists.Add(1)
+			f.Fill("other")
+			return nil
+		})
+		w := do(newRouter(t, f, Options{}), "GET", "app/?keys&per_page=10", "")
+		if w.Body.String() != `["app/k"]` || lists.Load() > 3 {
+			t.Errorf("after %d passes, the page is %d %s", lists.Load(), w.Code, w.Body)
+		}
+	})
+}
+
+// putAhead writes a key through a gateway whose clock is ahead.
+func putAhead(t *testing.T, f *clustertest.Store, key string) {
+	t.Helper()
+	clock := record.NewClock(func() time.Time { return time.Now().Add(time.Second) }, 99, record.DefaultMaxSkew)
+	ahead, err := coordinator.New(f.Cluster.View, f.Cluster, clock, coordinator.Options{})
+	if err == nil {
+		_, err = ahead.Put(t.Context(), record.Record{Key: key})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAScanGoesOnThroughAShortDeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("k%04d", 2*kv.PageSize)...)
+		var scanned error
+		err := coordinator.UntilQuiet(t.Context(), func(p *coordinator.Pass) (bool, error) {
+			if scanned != nil {
+				return true, nil
+			}
+			_, err := f.Scan(t.Context(), "", coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{Pass: p}},
+				func([]coordinator.Entry, string) (bool, error) {
+					d, err := f.AnnounceDeletion(t.Context(), "f/")
+					if err == nil {
+						d.End()
+					}
+					return false, err
+				})
+			scanned = cmp.Or(err, io.EOF)
+			return true, err
+		})
+		if err != nil || scanned != io.EOF {
+			t.Errorf("the scan ends with %v, and the list with %v", scanned, err)
+		}
+	})
+}
+
 // withHistory returns routes that have memory for little more than one page, on a cluster that is old enough for history.
 func withHistory(t *testing.T, f *clustertest.Store) *httpapi.Router {
 	time.Sleep(time.Minute)
@@ -158,13 +217,9 @@ func TestALongListHasTheWriteOfAClockThatIsAhead(t *testing.T) {
 		f := clustertest.NewStore(t)
 		f.Fill(numbered("%04d"+strings.Repeat("k", 60), 2*kv.PageSize)...)
 		r := withHistory(t, f)
-		ahead, err := coordinator.New(f.Cluster.View, f.Cluster,
-			record.NewClock(func() time.Time { return time.Now().Add(time.Second) }, 99, record.DefaultMaxSkew), coordinator.Options{})
-		if err == nil {
-			_, err = ahead.Put(t.Context(), record.Record{Key: "z"})
-		}
-		if w := do(r, "GET", "?keys", ""); err != nil || !strings.Contains(w.Body.String(), `"z"`) {
-			t.Errorf("the list is %d, and lacks an acknowledged write (%v)", w.Code, err)
+		putAhead(t, f, "z")
+		if w := do(r, "GET", "?keys", ""); !strings.Contains(w.Body.String(), `"z"`) {
+			t.Errorf("the list is %d, and lacks an acknowledged write", w.Code)
 		}
 	})
 }
@@ -216,6 +271,9 @@ func TestAListFailsDuringALongDeleteAndABlockingQueryWaits(t *testing.T) {
 		s := newSpiedStore(t, "f/a", "f/b", "g")
 		r := newRouter(t, s.Store, Options{})
 		index := do(r, "GET", "?keys", "").Header().Get("X-Consul-Index")
+		for range 2 { // the second time, it is cached
+			do(r, "GET", "?keys&separator=/", "")
+		}
 		var clients sync.WaitGroup
 		clients.Go(func() {
 			deleteSlowly(t, s, func(key string) {
