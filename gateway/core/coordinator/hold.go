@@ -93,7 +93,7 @@ func (h *hold) release() {
 	}
 	h.released = true
 	for _, prefix := range h.prefixes {
-		h.c.holdPace.note(prefix, min(time.Since(h.began), h.limit), h.c.clock.Now())
+		h.c.holdPace.note(prefix, min(time.Since(h.began), h.limit))
 		if !h.c.opt.GateClosed() {
 			h.c.tellAll(prefix, wire.ListOptions{Holder: h.id})
 		}
@@ -114,56 +114,80 @@ func (c *Coordinator) tellAll(prefix string, list wire.ListOptions) {
 	}
 }
 
-// awaitHold waits for the time at which the pass after p may hold writes, and reports whether that has come. If the time
-// is far off, it returns earlier, for a pass without a hold. So the hold finds few changes left to read.
-func (p *Pass) awaitHold(ctx context.Context, took time.Duration) (isDue bool) {
-	if p.c == nil || p.underIntent { // others may be waiting for that intent
-		return true
-	}
-	wait := time.Until(p.c.holdPace.next(p.prefixes))
-	if wait > 3*took+time.Millisecond {
-		poll.Pause(ctx, min(wait-2*took, maxPassInterval))
-		return false
-	}
-	poll.Pause(ctx, wait)
-	return true
+// wantsHold reports whether the list should now wait for a hold. In a folder that was held lately and is still busy,
+// further passes would only take CPU time from the writers.
+func (p *Pass) wantsHold() bool {
+	const fewChanges = 2
+	return p.Number >= passesBeforeHold || p.c != nil && p.changes > fewChanges && p.c.holdPace.hasAny(p.prefixes)
 }
 
-// holdPace has the earliest time of the next hold for each prefix that was held lately. It is safe for concurrent use.
+// nextHold returns when the pass after p may hold writes.
+func (p *Pass) nextHold() time.Time {
+	if p.c == nil || p.underIntent { // others may be waiting for that intent
+		return time.Now()
+	}
+	return p.c.holdPace.next(p.prefixes, p.c.clock.Now())
+}
+
+// awaitHold waits for the time of a hold, and reports whether that has come. It returns earlier if a pass without a hold is
+// due, so that the change feeds don't overflow, and the hold finds few changes left to read.
+func (p *Pass) awaitHold(ctx context.Context, at time.Time, took time.Duration) (isDue bool) {
+	const manyChanges = wire.MaxList / 16
+	interval, wait := 4*busyPassInterval, time.Until(at)
+	if p.changes > manyChanges {
+		interval = min(busyPassInterval, max(wait-2*took, took))
+	}
+	poll.Pause(ctx, min(wait, interval))
+	return wait <= interval
+}
+
+// holdPace has the rhythm of the holds of each prefix that was held lately. It is safe for concurrent use.
 type holdPace struct {
 	mu       sync.Mutex
-	byPrefix map[string]time.Time
+	byPrefix map[string]holdRhythm
 }
 
-// note takes in a hold of some length that ends now, which is clusterTime by the cluster's clock. The next one begins at a
-// round time of that clock, so that the holds of all gateways coincide. Only the cost depends on that.
-func (hp *holdPace) note(prefix string, length time.Duration, clusterTime time.Time) {
+type holdRhythm struct {
+	earliest time.Time // the end of the writers' turn
+	period   time.Duration
+}
+
+// isOver reports whether the prefix has long needed no hold, so that its next one may begin at once.
+func (r holdRhythm) isOver() bool { return time.Since(r.earliest) > 4*maxHoldPeriod }
+
+// note takes in a hold of some length that ends now.
+func (hp *holdPace) note(prefix string, length time.Duration) {
 	period := time.Millisecond
 	for period < holdSpacing*length && period < maxHoldPeriod {
 		period *= 2
 	}
-	now := time.Now()
-	next := now.Add(clusterTime.Add(length).Truncate(period).Add(period).Sub(clusterTime))
 	hp.mu.Lock()
 	defer hp.mu.Unlock()
-	maps.DeleteFunc(hp.byPrefix, func(_ string, t time.Time) bool { return t.Before(now) })
+	maps.DeleteFunc(hp.byPrefix, func(_ string, r holdRhythm) bool { return r.isOver() })
 	if hp.byPrefix == nil {
-		hp.byPrefix = map[string]time.Time{}
+		hp.byPrefix = map[string]holdRhythm{}
 	}
-	if next.After(hp.byPrefix[prefix]) {
-		hp.byPrefix[prefix] = next
-	}
+	hp.byPrefix[prefix] = holdRhythm{time.Now().Add(length), period}
 }
 
-// next returns the time from which all of some prefixes may be held.
-func (hp *holdPace) next(prefixes []string) (latest time.Time) {
+// hasAny reports whether one of some prefixes was held lately.
+func (hp *holdPace) hasAny(prefixes []string) bool {
 	hp.mu.Lock()
 	defer hp.mu.Unlock()
-	latest = time.Now()
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return !hp.byPrefix[prefix].isOver() })
+}
+
+// next returns when all of some prefixes may be held. That is a round time of the cluster's clock, which now shows
+// clusterTime, so that the holds of all gateways coincide. Only the cost depends on that.
+func (hp *holdPace) next(prefixes []string, clusterTime time.Time) time.Time {
+	hp.mu.Lock()
+	defer hp.mu.Unlock()
+	var wait time.Duration
 	for _, prefix := range prefixes {
-		if t := hp.byPrefix[prefix]; t.After(latest) {
-			latest = t
+		if r := hp.byPrefix[prefix]; !r.isOver() {
+			from := clusterTime.Add(max(time.Until(r.earliest), 0))
+			wait = max(wait, from.Truncate(r.period).Add(r.period).Sub(clusterTime))
 		}
 	}
-	return latest
+	return time.Now().Add(wait)
 }

@@ -27,8 +27,8 @@ const (
 	// UntilQuiet gives up after both minPasses and quietTimeout. That leaves a far gateway time for several holds.
 	minPasses    = 8
 	quietTimeout = 6 * time.Second
-	// maxPassInterval is the longest time between two passes, which keeps the change feeds from overflowing.
-	maxPassInterval = 25 * time.Millisecond
+	// busyPassInterval is the time between two passes that find many changes, while the list waits for a hold.
+	busyPassInterval = 25 * time.Millisecond
 	// clockRateError says that two clocks differ in their rates by at most one part in so many.
 	clockRateError = 8
 )
@@ -62,6 +62,7 @@ type Pass struct {
 	prefixes []string
 	newest   record.Version // the highest wire.Ages.Newest
 	rounds   int
+	changes  int // the calls of NoteChange
 
 	deleting   bool // a recursive delete has overlapped the pass
 	hasArrival bool // a record may have arrived since the pass began
@@ -81,8 +82,9 @@ type Pass struct {
 func UntilQuiet(ctx context.Context, read func(*Pass) (quiet bool, err error)) error {
 	var held *hold
 	defer func() { held.release() }()
-	deletionPause := poll.Backoff{First: 2 * time.Millisecond, Last: 4 * maxPassInterval}
+	deletionPause := poll.Backoff{First: 2 * time.Millisecond, Last: 4 * busyPassInterval}
 	var metDeletion, wantedHold time.Time // the waits count from these, since a first pass may take any time
+	var holdAt time.Time                  // zero unless the list waits for a hold
 	for p := (&Pass{Number: 1}); ; {
 		passBegan := time.Now()
 		quiet, err := read(p)
@@ -101,17 +103,20 @@ func UntilQuiet(ctx context.Context, read func(*Pass) (quiet bool, err error)) e
 		case errors.Is(err, ErrDeleting) && time.Since(metDeletion) < p.deletionWait(ctx):
 			held.release()
 			poll.Pause(ctx, deletionPause.Next())
-			next.Number = 1
+			next.Number, holdAt = 1, time.Time{}
 		case quiet || err != nil:
 			return err
 		case p.Number >= minPasses && time.Since(wantedHold) > quietTimeout:
 			return ErrNeverQuiet
 		case held.isRunning():
 			poll.Pause(ctx, held.drainTime())
-		case p.Number >= passesBeforeHold:
+		case !holdAt.IsZero() || p.wantsHold():
 			held.release()
-			if p.awaitHold(ctx, took) {
-				held = newHold(p, held, took)
+			if holdAt.IsZero() {
+				holdAt = p.nextHold()
+			}
+			if p.awaitHold(ctx, holdAt, took) {
+				held, holdAt = newHold(p, held, took), time.Time{}
 			}
 		}
 		if err := ctx.Err(); err != nil {
@@ -134,6 +139,7 @@ func (p *Pass) deletionWait(ctx context.Context) time.Duration {
 // NoteChange says that a key is not as the pass before left it. Call it for the keys from Changes. ordered says that
 // record.Record.Ordered is true of its old or its new record.
 func (p *Pass) NoteChange(ordered bool) {
+	p.changes++
 	p.differs, p.orderedDiffers = true, p.orderedDiffers || ordered
 }
 
