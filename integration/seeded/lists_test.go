@@ -28,7 +28,7 @@ var listBugs = []testedBug{
 	{bug{"long list shows a later write", listCut, "if l.c.isAfter(cut, e.Stored) {", "if false {"},
 		listTests + "TestAListThatIsTooLong"},
 	{bug{"long list goes by its own clock", listCut, "cut.at = p.newest", "_ = cut"}, listTests + "TestALongListHasTheWrite"},
-	{bug{"transaction commits before a long list", nodeHolds, "r.raiseListCeiling(req.List.Ceiling)", ""},
+	{bug{"transaction commits before a long list", nodeHolds, "r.raiseListCeiling(req.Ballot)", ""},
 		holdTests + "TestALongListKeeps"},
 
 	{bug{"list passes a recursive delete", listPasses, "ages.Deletion <= elapsed", "false"},

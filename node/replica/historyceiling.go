@@ -44,7 +44,7 @@ func (r *Replica) raiseHistoryCeiling(ctx context.Context, q *asof.Query) error 
 	return nil
 }
 
-// raiseListCeiling is raiseHistoryCeiling for wire.ListOptions.Ceiling. The list's gateway has waited for that time.
+// raiseListCeiling is raiseHistoryCeiling for the Ballot of an OpList. The list's gateway has waited for that time.
 func (r *Replica) raiseListCeiling(at record.Version) {
 	if at.IsZero() {
 		return

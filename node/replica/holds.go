@@ -189,6 +189,6 @@ func (r *Replica) handleList(req *wire.Request, respond func(wire.Response)) {
 	case o.Hold > 0:
 		r.holds.join(req.Key, o.Holder, o.Hold)
 	}
-	r.raiseListCeiling(req.List.Ceiling)
+	r.raiseListCeiling(req.Ballot)
 	r.startList(req, respond)
 }

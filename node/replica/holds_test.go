@@ -160,7 +160,7 @@ func TestALongListKeepsTransactionsFromCommittingBeforeItsCut(t *testing.T) {
 		time.Sleep(time.Hour)
 		prepare := f.acquiring("app/a", record.At(time.Now().Add(-time.Second)))
 		prepare.Locking, prepare.Transaction = false, true
-		f.listWith("app/", wire.ListOptions{Ceiling: record.At(time.Now())})
+		f.want(&wire.Request{Op: wire.OpList, Key: "app/", Limit: 1, Ballot: record.At(time.Now())}, wire.OK)
 		f.want(prepare, wire.BelowCeiling)
 	})
 }

@@ -241,7 +241,7 @@ func (l *listing) send(s *listmerge.Round, id, addr string, slots int) {
 			Holder: l.deletion, Deleting: l.deletion != 0, Ages: l.deletion != 0},
 	}
 	if l.opt.Cut != nil {
-		req.List.Ceiling = l.opt.Cut.at
+		req.Ballot = l.opt.Cut.at
 	}
 	l.opt.ask(l.call, l.prefix, &req.List)
 	l.fan.send(id, addr, req)

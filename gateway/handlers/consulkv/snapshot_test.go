@@ -364,7 +364,7 @@ type lastReleasePeers struct {
 }
 
 func (p lastReleasePeers) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
-	if o := req.List; o.Ages || o.Deleting || o.Holder != 0 || !o.Ceiling.IsZero() || req.Reading {
+	if o := req.List; o.Ages || o.Deleting || o.Holder != 0 || req.Op == wire.OpList && !req.Ballot.IsZero() || req.Reading {
 		p.t.Errorf("a node gets %+v", req)
 	}
 	p.Cluster.Send(node, addr, req, deadline, to)

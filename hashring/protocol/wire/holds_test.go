@@ -11,7 +11,7 @@ import (
 func TestTheMembersOfSnapshotsTravel(t *testing.T) {
 	v := record.Version{HLC: 5, Writer: 1}
 	for _, want := range []Request{
-		{Op: OpList, Limit: 1, List: ListOptions{Hold: time.Second, Holder: 7, Ages: true, Ceiling: v}},
+		{Op: OpList, Limit: 1, List: ListOptions{Hold: time.Second, Holder: 7, Ages: true}, Ballot: v},
 		{Op: OpList, Limit: 1, List: ListOptions{Holder: 7, Deleting: true}},
 		{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: v, Reading: true},
 	} {

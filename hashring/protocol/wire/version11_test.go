@@ -203,7 +203,7 @@ func TestEachOperationAndFieldIsPinned(t *testing.T) {
 	ops, isSet := map[Op]bool{}, map[string]bool{"wire.Request.Brief": true} // which isn't sent
 	// These are new in version 12: see created_test.go.
 	isSet["record.Record.Created"], isSet["wire.Vote.Created"] = true, true
-	for _, field := range []string{"ListOptions.Holder", "ListOptions.Deleting", "ListOptions.Ages", "ListOptions.Ceiling",
+	for _, field := range []string{"ListOptions.Holder", "ListOptions.Deleting", "ListOptions.Ages",
 		"Request.Reading", "SlotReport.Ages"} { // and these: see holds_test.go
 		isSet["wire."+field] = true
 	}
