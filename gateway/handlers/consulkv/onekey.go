@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -55,9 +56,13 @@ func (s *server) get(w http.ResponseWriter, r *http.Request, q *query) error {
 		httpapi.Raw(w, rec.Value)
 		return nil
 	}
-	body := make([]byte, 0, 256+len(rec.Key)+len(rec.Value)*4/3) // the value is sent as base64
-	body = appendEntry(append(body, '['), rec, rec.Known().Index(), s.ShortIndexes)
-	return answerJSON(w, q, http.StatusOK, append(body, ']'))
+	httpapi.WithBuffer(func(b []byte) []byte {
+		b = slices.Grow(b, 256+len(rec.Key)+len(rec.Value)*4/3) // the value is sent as base64
+		b = append(appendEntry(append(b, '['), rec, rec.Known().Index(), s.ShortIndexes), ']')
+		err = answerJSON(w, q, http.StatusOK, b)
+		return b
+	})
+	return err
 }
 
 // read returns what the key holds. If the client sent an index, read waits until the key has

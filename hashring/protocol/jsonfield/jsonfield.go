@@ -4,13 +4,12 @@
 //	"key":"app/greeting"     "value_base64":"/wA="
 //
 // The segments of nodes and export files both use this encoding. It is not a general JSON codec:
-// Decode takes only what Append writes.
+// Decode takes only what Append writes. The responses of /kv/ share its escapes: see AppendEscaped.
 package jsonfield
 
 import (
 	"bytes"
 	"encoding/base64"
-	"slices"
 	"unicode/utf8"
 
 	"ringkv/hashring/protocol/record"
@@ -19,56 +18,19 @@ import (
 // Base64 is the suffix of the name of a member whose bytes aren't text.
 const Base64 = "_base64"
 
-// The table escapes has for each byte the letter that follows a backslash in a JSON string, or one
-// of these: plain if the byte stands for itself, and notText for the other control characters.
-const (
-	plain   = 0
-	notText = 1
-)
-
-var escapes = func() (t [256]byte) {
-	for c := range 0x20 {
-		t[c] = notText
-	}
-	t['\t'], t['\n'], t['\r'], t['"'], t['\\'] = 't', 'n', 'r', '"', '\\'
-	return t
-}()
-
 // Append appends "name":"s" to b. If s isn't readable text, it appends "name_base64":"…": if s
 // isn't UTF-8, or has control characters other than tab and line ends.
 func Append(b []byte, name string, s []byte) []byte {
 	b = append(append(b, '"'), name...)
-	switch {
-	case record.Plain(s):
-		b = append(append(b, `":"`...), s...)
-	case isText(s):
-		b = appendEscaped(append(b, `":"`...), s)
-	default:
-		b = base64.StdEncoding.AppendEncode(append(b, Base64+`":"`...), s)
+	if record.Plain(s) {
+		return append(append(append(b, `":"`...), s...), '"')
 	}
-	return append(b, '"')
-}
-
-func isText(s []byte) bool {
-	for _, c := range s {
-		if escapes[c] == notText {
-			return false
+	if utf8.Valid(s) {
+		if text, rest := appendText(append(b, `":"`...), s); len(rest) == 0 {
+			return append(text, '"')
 		}
 	}
-	return utf8.Valid(s)
-}
-
-func appendEscaped(b, s []byte) []byte {
-	b = slices.Grow(b, len(s)+len(s)/4) // else a large value is copied each time b grows
-	start := 0
-	for i, c := range s {
-		if escapes[c] != plain {
-			b = append(b, s[start:i]...)
-			b = append(b, '\\', escapes[c])
-			start = i + 1
-		}
-	}
-	return append(b, s[start:]...)
+	return append(base64.StdEncoding.AppendEncode(append(b, Base64+`":"`...), s), '"')
 }
 
 // Decode returns the bytes that Append wrote as text. encoded says that the name ends in Base64.
@@ -82,22 +44,12 @@ func Decode(text []byte, encoded bool) (s []byte, ok bool) {
 	return out, err == nil
 }
 
-// unescape undoes appendEscaped. It doesn't copy text without a backslash.
-func unescape(s []byte) ([]byte, bool) {
-	i := bytes.IndexByte(s, '\\')
-	if i < 0 {
-		return s, true
+// DecodedLen returns the length of what Decode returns for text that Append has written. It is several times faster than
+// Decode, and doesn't check the text.
+func DecodedLen(text []byte, encoded bool) int {
+	if encoded {
+		return base64.RawStdEncoding.DecodedLen(len(bytes.TrimRight(text, "=")))
 	}
-	out := make([]byte, 0, len(s))
-	for ; i >= 0; i = bytes.IndexByte(s, '\\') {
-		if i+1 >= len(s) {
-			return nil, false
-		}
-		c := bytes.IndexByte(escapes[:], s[i+1])
-		if c < 0 || s[i+1] <= notText {
-			return nil, false
-		}
-		out, s = append(append(out, s[:i]...), byte(c)), s[i+2:]
-	}
-	return append(out, s...), true
+	// Each backslash begins an escape, unless it is the second one of a pair.
+	return len(text) - bytes.Count(text, []byte(`\`)) + bytes.Count(text, []byte(`\\`))
 }

@@ -25,6 +25,8 @@ func TestAppend(t *testing.T) {
 func FuzzAppend(f *testing.F) {
 	f.Add([]byte("a\\\"\n"))
 	f.Add([]byte("\xff\x00"))
+	f.Add([]byte("\xff"))
+	f.Add([]byte(`\\"\n\`))
 	f.Fuzz(func(t *testing.T, s []byte) {
 		b := Append([]byte{'{'}, "v", s)
 		var members map[string]string
@@ -35,6 +37,9 @@ func FuzzAppend(f *testing.F) {
 		back, ok := Decode([]byte(text[:len(text)-1]), strings.HasSuffix(name, Base64))
 		if !ok || !bytes.Equal(back, s) {
 			t.Fatalf("%s reads as %q (%v), want %q", b, back, ok, s)
+		}
+		if n := DecodedLen([]byte(text[:len(text)-1]), strings.HasSuffix(name, Base64)); n != len(s) {
+			t.Fatalf("DecodedLen of %s = %d, want %d", b, n, len(s))
 		}
 	})
 }

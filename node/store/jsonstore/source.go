@@ -113,7 +113,7 @@ func (s *Store) readFailed(file retention.File, cause error) error {
 func (s *Store) scan(ctx context.Context, src *source, from int64,
 	fn func(*versionindex.Entry)) error {
 	return s.withFile(src, func(f disk.File) error {
-		for in := jsonl.NewReader(f, from, src.size); ctx.Err() == nil; {
+		for in := jsonl.NewReader(f, from, src.size).WithoutValues(); ctx.Err() == nil; {
 			p, err := in.Next()
 			switch {
 			case errors.Is(err, io.EOF):

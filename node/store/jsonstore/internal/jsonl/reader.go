@@ -27,12 +27,21 @@ type Reader struct {
 	off    int64  // offset of the piece that Next will return
 	size   int64  // where reading ends
 	second []byte // a line that was read together with the previous one: see secondLine
+
+	omitsValues bool
 }
 
 // NewReader returns a reader of the bytes of f between the offsets from and size.
 func NewReader(f io.ReaderAt, from, size int64) *Reader {
 	section, chunk := io.NewSectionReader(f, from, size-from), min(readChunk, size-from)
 	return &Reader{in: bufio.NewReaderSize(section, int(chunk)), off: from, size: size}
+}
+
+// WithoutValues makes l return Line.OmittedSize in place of the values of records, and returns l. Checksums are still
+// checked. Decoding the values would be most of the work for large ones.
+func (l *Reader) WithoutValues() *Reader {
+	l.omitsValues = true
+	return l
 }
 
 // Next returns the next line, with its line end unless the file ends before it. At the end it
@@ -48,7 +57,7 @@ func (l *Reader) Next() (Piece, error) {
 	p := Piece{Raw: raw, Off: l.off}
 	// A line without its end is torn, whatever it says.
 	if body, whole := bytes.CutSuffix(raw, []byte{'\n'}); whole {
-		p.Line = Decode(body)
+		p.Line = decode(body, l.omitsValues)
 	}
 	if n := secondLine(&p); n > 0 {
 		p.Raw, l.second = raw[:n], raw[n:]
