@@ -9,13 +9,14 @@ import (
 	"net/url"
 	"runtime"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 )
 
-// This file has the workloads of `make bench` that wrk can't send, since a request depends on
-// earlier ones: lists, watches and ?cas. They use the keys of bench.folders.
+// This file has the workloads of `make bench` that wrk can't send, since a request depends on earlier ones, or its
+// response is checked: lists, watches, ?cas and transactions. They use the keys of bench.folders.
 
 // folders returns the keys of inFolders or inLargeFolder. The small folders have prefixes for 1,300 first-time lists a
 // second in all rounds.
@@ -36,6 +37,8 @@ func (b *bench) subjects(w workload) []string {
 		return []string{l.folder(4), l.key(4, 0)}
 	case w.what == "cas":
 		return []string{l.key(3, 0)}
+	case w.what == "txn":
+		return slices.Collect(layout{l.root, l.suffix, 1, 64}.keys)
 	case !w.unlisted:
 		return []string{l.folder(0)}
 	}
@@ -62,6 +65,8 @@ func (b *bench) inFolders(ctx context.Context, s system, at string, w workload) 
 		f, err = deliveries(ctx, streamedKey(l.key(5, 0), to, w.clients), b.each, s.programs.CPU)
 	case "cas":
 		f, err = increments(ctx, []endpoint{to}, l.key(3, 0), w.clients, b.each)
+	case "txn":
+		f, err = readTransactions(ctx, to, b.subjects(w), w.clients, b.each)
 	default:
 		f, err = b.lists(ctx, s, to, w)
 	}
@@ -99,6 +104,21 @@ func (b *bench) lists(ctx context.Context, s system, to endpoint, w workload) (f
 		t.answered(time.Since(sent))
 	}
 	return t.figures(time.Since(began)), t.err()
+}
+
+// readTransactions has all clients read the same keys in transactions.
+func readTransactions(ctx context.Context, to endpoint, keys []string, clients int, d time.Duration) (figures, error) {
+	gets := make([]string, len(keys))
+	for i, key := range keys {
+		gets[i] = fmt.Sprintf(`{"KV":{"Verb":"get","Key":%q}}`, key)
+	}
+	body := "[" + strings.Join(gets, ",") + "]"
+	f, t := traffic{clients: clients, request: func(c *client) error {
+		c.endpoint = to
+		a, err := c.do("PUT", "/v1/txn", body)
+		return cmp.Or(err, expect(a.objects, 1+2*len(keys))) // each result has two objects
+	}}.run(ctx, d)
+	return f, t.err()
 }
 
 func ownCPU() time.Duration {

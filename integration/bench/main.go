@@ -171,8 +171,8 @@ func tempDir() (string, error) {
 // A workload is one row of the tables.
 type workload struct {
 	name string
-	// what is how many of a hundred requests write; or keys, recurse, cas, watch-key, watch-folder, watch-stream
-	// or watch-stream-key.
+	// what is how many of a hundred requests write; or keys, recurse, cas, txn, watch-key, watch-folder,
+	// watch-stream or watch-stream-key.
 	what       string
 	bytes      int // size of a value, or inFolders or inLargeFolder
 	clients    int
@@ -183,6 +183,17 @@ type workload struct {
 
 // These stand for the keys of bench.folders, in place of the size of a value.
 const inFolders, inLargeFolder = 0, -1
+
+// fileBytes is the size of a large configuration file.
+const fileBytes = 100 << 10
+
+// keysOf returns how many keys have values of a size. A fleet reads few large files, and reads them often.
+func (b *bench) keysOf(size int) int {
+	if size == fileBytes {
+		return 32
+	}
+	return b.keys
+}
 
 func (w workload) usesFolders() bool { return w.bytes == inFolders || w.bytes == inLargeFolder }
 
@@ -197,6 +208,8 @@ var workloads = []workload{
 	{name: "GET 100 B, 512 clients", what: "0", bytes: 100, clients: 512},
 	{name: "PUT 10 KiB, 64 clients", what: "100", bytes: 10 << 10, clients: 64},
 	{name: "GET 10 KiB, 64 clients", what: "0", bytes: 10 << 10, clients: 64},
+	{name: "GET 100 KiB of 32 keys, 16 clients", what: "0", bytes: fileBytes, clients: 16},
+	{name: "transaction of 64 reads, 16 clients", what: "txn", clients: 16},
 	{name: "list 1,000 keys, repeated", what: "keys", clients: 1},
 	{name: "list 1,000 keys, first time", what: "keys", clients: 1, unlisted: true},
 	{name: "list 1,000 keys and values, repeated", what: "recurse", clients: 1, headline: true},
@@ -241,7 +254,7 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 			results = append(results, result{w, make([][]figures, len(b.systems)), map[int]bool{}})
 		}
 	}
-	for _, size := range []int{100, inFolders, 10 << 10, inLargeFolder} {
+	for _, size := range []int{100, inFolders, 10 << 10, fileBytes, inLargeFolder} {
 		if !slices.ContainsFunc(results, func(r result) bool { return r.workload.bytes == size }) {
 			continue
 		}

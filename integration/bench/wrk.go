@@ -22,7 +22,7 @@ import (
 
 // generate runs wrk or etcdload for as long as a measurement takes. Each request must succeed.
 func (b *bench) generate(ctx context.Context, s system, url string, w workload) (figures, error) {
-	clients, keys, bytes := strconv.Itoa(w.clients), strconv.Itoa(b.keys), strconv.Itoa(w.bytes)
+	clients, keys, bytes := strconv.Itoa(w.clients), strconv.Itoa(b.keysOf(w.bytes)), strconv.Itoa(w.bytes)
 	cmd := exec.CommandContext(ctx, "wrk", "-t", strconv.Itoa(min(2, w.clients)), "-c", clients,
 		"-d", fmt.Sprintf("%.0fs", max(1, b.each.Seconds())), "--timeout", "10s",
 		"-s", "integration/bench/kv.lua", url, "--", w.what, keys, bytes)
@@ -101,7 +101,7 @@ func (b *bench) fill(ctx context.Context, size int) error {
 		shuffled := slices.Collect(l.shuffled)
 		name = func(i int) string { return shuffled[i] }
 	} else if size != inFolders {
-		keys, value = b.keys, strings.Repeat("v", size)
+		keys, value = b.keysOf(size), strings.Repeat("v", size)
 		name = func(i int) string { return wrkKey(size, i+1) }
 	}
 	for _, s := range b.systems {

@@ -24,6 +24,24 @@ func list(ctx context.Context, c *clientv3.Client, prefix string) error {
 	return err
 }
 
+// readTogether reads keys in one transaction. All must exist.
+func readTogether(ctx context.Context, c *clientv3.Client, keys []string) error {
+	gets := make([]clientv3.Op, len(keys))
+	for i, key := range keys {
+		gets[i] = clientv3.OpGet(key)
+	}
+	done, err := c.Txn(ctx).Then(gets...).Commit()
+	if err != nil {
+		return err
+	}
+	for i, response := range done.Responses {
+		if len(response.GetResponseRange().Kvs) != 1 {
+			return fmt.Errorf("%s has no value", keys[i])
+		}
+	}
+	return nil
+}
+
 // increment reads a key and writes it if it is still the same, until that succeeds.
 func increment(ctx context.Context, c *clientv3.Client, key string) error {
 	for {

@@ -4,7 +4,7 @@
 //	etcdload -clients 64 -connections 1 -for 2s -what 100 http://127.0.0.1:2379
 //
 // Lists read their prefixes from standard input, and take them in turns. cas reads its key there,
-// and watches read their prefix and the key that changes.
+// txn its keys, and watches their prefix and the key that changes.
 package main
 
 import (
@@ -26,7 +26,7 @@ import (
 
 var (
 	what = flag.String("what", "0", "how many of a hundred requests write; "+
-		"or keys, recurse, cas, watch-stream or watch-stream-key")
+		"or keys, recurse, cas, txn, watch-stream or watch-stream-key")
 	connections = flag.Int("connections", 1, "how many connections the clients share")
 	clients     = flag.Int("clients", 64, "how many ask at the same time")
 	keys        = flag.Int("keys", 10_000, "how many keys there are, or how many a list has")
@@ -111,6 +111,8 @@ func requests(
 					err = list(ctx, c, subjects[len(times[i])%len(subjects)])
 				case "cas":
 					err = increment(ctx, c, subjects[0])
+				case "txn":
+					err = readTogether(ctx, c, subjects)
 				default:
 					err = request(ctx, c, i, len(times[i]))
 				}
