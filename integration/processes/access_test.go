@@ -133,6 +133,23 @@ func TestTokensOpenKeys(t *testing.T) {
 	t.Run("who makes the load", func(t *testing.T) { c.expectTop(t, app) })
 	t.Run("changes by a plan", func(t *testing.T) { shell{T: t, c: c}.changeWithFewRights() })
 	c.expectProxyAdvice(t, app)
+	c.expectCachedValueDenied(t, app)
+}
+
+// expectCachedValueDenied checks that a value which a trusted client has brought into the gateway's cache needs its right.
+func (c *Cluster) expectCachedValueDenied(t *testing.T, app string) {
+	trusted, value := c.Address(t, "g1"), strings.Repeat("s", 10<<10)
+	if r := c.client.Put(t.Context(), trusted, "app/secret", value); r.Status != 200 {
+		t.Fatalf("PUT = %v", r)
+	}
+	for range 3 {
+		c.expect(t, trusted, question{"", "GET /kv/app/secret", 200})
+	}
+	if metrics := c.client.Do(t.Context(), "GET", trusted, "/metrics", nil).Text; !strings.Contains(metrics, "\nringkv_value_cache_bytes 1") {
+		t.Error("the value isn't cached, so this shows nothing")
+	}
+	c.expect(t, c.Away(t, "g1"), question{app, "GET /kv/app/secret", 403}, question{app, "GET /v1/kv/app/secret?raw", 403},
+		question{"", "GET /v1/kv/app/secret", 403})
 }
 
 // expectHiddenKeyFreed checks that it takes only the right to a session to free its keys, as in Consul.

@@ -62,7 +62,7 @@ func (g *gateway) start() {
 	clock := w.newVersionClock(times, purpose)
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
 		Replicas: replicas, Timeout: w.plan.timeout, Metrics: w.metrics,
-		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has,
+		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has, Values: w.newValueCache(p, purpose),
 	})
 	if err != nil {
 		w.fail("%s can't coordinate: %v", g.name, err)

@@ -16,6 +16,7 @@ type network struct {
 	w *world
 
 	awaited  atomic.Int64 // hedges that were put off for a large answer
+	cached   atomic.Int64 // values that nodes have left out, since the gateway had them
 	scanned  atomic.Int64 // records that nodes have sent for prefills
 	collided atomic.Int64 // writes that asked first, and were rejected for a later version with their index
 
@@ -414,6 +415,7 @@ func (c *call) answer(h *host, resp wire.Response) {
 		c.net.scanned.Add(int64(len(resp.Report.Records)))
 	}
 	h.by.m.w.countVotes(c.req, &resp)
+	h.by.m.w.countCachedValue(c.req, &resp)
 	if resp.Report != nil && len(resp.Report.Sums) > 0 {
 		c.net.countSummed()
 	}

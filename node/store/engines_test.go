@@ -135,8 +135,15 @@ func (s *subject) wants(r record.Record) {
 		s.Fatalf("Get(%q) = %v, %v, %v, want %v", r.Key, got, ok, err, r)
 	}
 	h, ok := s.store.Head(r.Key)
-	if want := headOf(r); !ok || h != want {
-		s.Fatalf("Head(%q) = %v, %v, want %v", r.Key, h, ok, want)
+	if !ok || !isHeadOf(h, r) {
+		s.Fatalf("Head(%q) = %v, %v, want %v", r.Key, h, ok, headOf(r))
+	}
+	if short, ok := s.store.GetWithoutValue(r.Key); ok {
+		size := int(short.Omitted)
+		short.Value, short.Omitted = r.Value, 0
+		if size != len(r.Value) || !same(short, r) {
+			s.Fatalf("GetWithoutValue(%q) = %v of %d bytes, want %v", r.Key, short, size, r)
+		}
 	}
 }
 
@@ -151,7 +158,16 @@ func (s *subject) wantsNone(key string) {
 	}
 }
 
-// headOf is what Head should say of r.
+// isHeadOf reports whether h is right for r. The hash of the value may be unknown.
+func isHeadOf(h store.Head, r record.Record) bool {
+	want := headOf(r)
+	if h.ValueHash != 0 {
+		want.ValueHash = record.ValueHash(r.Value)
+	}
+	return h == want
+}
+
+// headOf is what Head should say of r, apart from the hash.
 func headOf(r record.Record) store.Head {
 	above := r.Ballot.After(r.Version)
 	return store.Head{Version: r.Version, Deleted: r.Deleted, Derived: r.Derived, Held: r.Holder() != "",

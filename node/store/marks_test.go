@@ -65,7 +65,7 @@ func doHeadsTellWhatGetDoes(s *subject) {
 			n := 0
 			if err := s.store.Heads(slot, after, func(key string, h store.Head) bool {
 				r, ok, err := s.store.Get(key)
-				if err != nil || !ok || h != headOf(r) {
+				if err != nil || !ok || !isHeadOf(h, r) {
 					s.Fatalf("Heads gave %q %+v after %q, want %+v, %v, %v", key, h, after, r, ok,
 						err)
 				}

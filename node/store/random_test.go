@@ -154,7 +154,7 @@ func (m *model) compare(s *subject) {
 		key := fmt.Sprintf("key-%d", i)
 		if r, ok := m.records[key]; ok {
 			s.wants(r)
-		} else if h, back := s.store.Head(key); back && h == headOf(m.forgotten[key]) {
+		} else if h, back := s.store.Head(key); back && isHeadOf(h, m.forgotten[key]) {
 			s.wants(m.forgotten[key])
 		} else {
 			s.wantsNone(key)

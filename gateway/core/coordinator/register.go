@@ -10,6 +10,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/distance"
 	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 // A register is the state of one operation on one key, which it reads and writes in quorum rounds.
@@ -23,7 +24,7 @@ type register struct {
 	replicas   []placement.Replica   // members of set, in ring order
 	quorumSize int                   // how many replicas a read asks, and how many must hold its result
 	down       []string              // unhealthy replicas that have failed a request; they aren't asked again
-	// firstReplica is the index in replicas, modulo their number, of the replica to ask first. Only Get sets it.
+	// firstReplica is the index in replicas, modulo their number, of the replica to ask first. Only reads set it.
 	firstReplica int
 
 	highestSeen record.Version // highest version or ballot that replicas reported; a new version must exceed it
@@ -44,6 +45,10 @@ type register struct {
 	// a transaction's intent. ownIntent lets the operation's own reads recognize it, and not wait for it as for a
 	// transaction.
 	ownIntent record.Version
+
+	// unneeded names the values that a query in the mode oneValue does without. cached is the record of its Version.
+	unneeded wire.Unneeded
+	cached   *record.Record
 
 	amended *amendments // nil unless a record of the operation has missed its quorum
 

@@ -234,17 +234,22 @@ func (r *round) noteTimeouts() {
 	}
 }
 
+// noteNodeState takes in what a reply says about its node. sent is when the request was sent.
+func (c *Coordinator) noteNodeState(reply *wire.Reply, sent time.Time) {
+	c.fullDisks.note(reply, sent)
+	if stop := reply.Response.Stop; stop != nil {
+		c.stops.note(reply.Node, *stop)
+	}
+	if reply.Response.CaughtUp {
+		c.catchingUp.add(reply.Node, catchingUpTTL)
+	}
+}
+
 // handleReply updates the operation and the round from one reply. After a failure or a rejection it asks one more
 // replica, if any is left. It returns answered unless the round has to end.
 func (r *round) handleReply(reply *wire.Reply) result {
 	o, resp := r.o, &reply.Response
-	o.c.fullDisks.note(reply, r.began)
-	if resp.Stop != nil {
-		o.c.stops.note(reply.Node, *resp.Stop)
-	}
-	if resp.CaughtUp {
-		o.c.catchingUp.add(reply.Node, catchingUpTTL)
-	}
+	o.c.noteNodeState(reply, r.began)
 	if resp.Status == wire.TooFarAhead && r.req.Op == wire.OpRead {
 		// The replica refuses the ceiling of a Replace. Read again without a ceiling; Replace then writes by a
 		// ballot.

@@ -153,3 +153,38 @@ func TestASnapshotIsOfOneMoment(t *testing.T) {
 		})
 	}
 }
+
+// A tornReader reads a batch key by key, and writes all keys after the first one of its first batch.
+type tornReader struct {
+	*clustertest.Store
+	valueBatches int
+}
+
+func (r *tornReader) ReadBatch(ctx context.Context, keys []string, values bool) []*record.Record {
+	first := r.Store.ReadBatch(ctx, keys[:1], values)
+	if values {
+		r.valueBatches++
+	}
+	if string(r.Held(keys[0]).Value) != "new" {
+		for _, key := range keys {
+			r.Seed(record.Record{Key: key, Value: []byte("new")})
+		}
+	}
+	return append(first, r.Store.ReadBatch(ctx, keys[1:], values)...)
+}
+
+func TestASnapshotOfSingleKeysReadsValuesAgainOnlyAfterAChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, set := clustertest.NewStore(t), kv.ReadSet{Keys: []string{"a", "b"}}
+		s.Fill(set.Keys...)
+		for _, wantBatches := range []int{3, 1} {
+			r, mem := &tornReader{Store: s}, newBudget(1<<20).Open()
+			held, err := kv.Snapshot(t.Context(), r, set, consistent, mem)
+			a, b := string(held["a"].Value), string(held["b"].Value)
+			if err != nil || a != "new" || b != "new" || r.valueBatches != wantBatches || mem.Held() != len(a+b) {
+				t.Errorf("%q and %q, %v, after %d batches with values, want %d; %d bytes are charged",
+					a, b, err, r.valueBatches, wantBatches, mem.Held())
+			}
+		}
+	})
+}

@@ -90,6 +90,9 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 		if err := now.read(ctx, set, opt); err != nil || set.Reads() == 1 {
 			return true, err
 		}
+		if passes == 1 && now.isUnchanged(ctx, set, opt) {
+			return true, nil
+		}
 		versions = now.versions()
 		return passes > 1 && now.digest == lastDigest && maps.Equal(versions, lastVersions) &&
 			time.Since(lastBegan) < maxTwoPasses, nil
@@ -107,7 +110,7 @@ type pass struct {
 }
 
 func (p *pass) read(ctx context.Context, set ReadSet, opt coordinator.ReadOptions) error {
-	err := fetchEach(ctx, p.from, opt, unread(set.Keys), p.keep)
+	err := p.readKeys(ctx, set.Keys, opt)
 	for i := 0; i < len(set.Trees) && err == nil; i++ {
 		err = p.readTree(ctx, set.Trees[i], opt)
 		if _, full := errors.AsType[*limits.Exceeded](err); full && p.mem.Cap(math.MaxInt) <= p.mem.Held() {

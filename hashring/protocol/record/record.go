@@ -25,7 +25,7 @@ type Record struct {
 	// Derived says that the writer had looked at what was there before: a compare-and-set, or a
 	// ballot read that has stored the value again. A plain PUT or DELETE is not derived.
 	Derived bool
-	// Omitted is the length of the value if a list of sizes has left Value out. Such a record is never stored.
+	// Omitted is the length of the value if a node was asked to leave Value out. Such a record is never stored.
 	Omitted uint32
 	// Origin is the version by which clients know a value that was stored again under a later one.
 	// It is zero if that is Version itself.
@@ -48,6 +48,13 @@ func (r Record) Size() int { return len(r.Value) + int(r.Omitted) }
 // Head returns r without its value, and without the attributes that are only read along with the value.
 func (r Record) Head() Record {
 	r.Value, r.Omitted, r.Type, r.Flags, r.Expires, r.Created = nil, 0, "", 0, 0, 0
+	return r
+}
+
+// WithValueOf returns r with all that Head leaves out taken from other.
+func (r Record) WithValueOf(other *Record) Record {
+	r.Value, r.Omitted, r.Type = other.Value, other.Omitted, other.Type
+	r.Flags, r.Expires, r.Created = other.Flags, other.Expires, other.Created
 	return r
 }
 

@@ -162,7 +162,7 @@ func (c *codec) record(r *record.Record) {
 	origin, ballot := !r.Origin.IsZero(), !r.Ballot.IsZero()
 	flags, expires := r.Flags != 0, r.Expires != 0
 	lock := r.Lock != nil
-	omitted := r.Omitted != 0 // only in answers to ListOptions.Sizes
+	omitted := r.Omitted != 0 // only in answers to ListOptions.Sizes and Unneeded
 	c.flags(&r.Deleted, &r.Derived, &origin, &ballot, &flags, &expires, &lock, &omitted)
 	c.version(&r.Version)
 	if omitted {

@@ -207,6 +207,9 @@ func TestEachOperationAndFieldIsPinned(t *testing.T) {
 		"Request.Reading", "SlotReport.Ages"} { // and these: see holds_test.go
 		isSet["wire."+field] = true
 	}
+	for _, field := range []string{"Request.Unneeded", "Unneeded.Version", "Unneeded.Unlike", "Unneeded.Large"} {
+		isSet["wire."+field] = true // see version12_test.go
+	}
 	for _, x := range exchangesV11 {
 		ops[x.request.Op] = true
 		noteFields(reflect.ValueOf(x.request), isSet)

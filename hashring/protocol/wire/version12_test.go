@@ -20,3 +20,18 @@ func TestGatewaysMayAmendHistory(t *testing.T) {
 		}
 	}
 }
+
+func TestAReadMayNameUnneededValues(t *testing.T) {
+	v := record.Version{HLC: 5, Writer: 1}
+	for _, want := range []Request{
+		{Op: OpRead, ReplicaSet: someSet, Key: "key", Unneeded: Unneeded{Version: v, Large: true}},
+		{Op: OpRead, ReplicaSet: someSet, Key: "key", Ballot: v, Unneeded: Unneeded{Unlike: 200}},
+		{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: v, Intent: true, Unneeded: Unneeded{Version: v}},
+	} {
+		var got Request
+		err := decodeRequest(requestFrame(nil, 1, &want)[headerSize+1+idSize:], false, testMax, replicaSets{}, &got)
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v, want %+v", got, err, want)
+		}
+	}
+}

@@ -151,6 +151,14 @@ func (s *Store) Get(ctx context.Context, key string, opt coordinator.ReadOptions
 	return s.Coordinator.Get(ctx, key, opt)
 }
 
+// ReadBatch settles no key while there is a hook, so that the hook sees each key's own Get.
+func (s *Store) ReadBatch(ctx context.Context, keys []string, values bool) []*record.Record {
+	if hook := s.hook.Load(); hook != nil && *hook != nil {
+		return make([]*record.Record, len(keys))
+	}
+	return s.Coordinator.ReadBatch(ctx, keys, values)
+}
+
 // List calls the hook, and then the coordinator.
 func (s *Store) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
 	page coordinator.Page, err error,

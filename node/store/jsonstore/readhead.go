@@ -13,6 +13,19 @@ import (
 // headBytes is room for all that stands before the value in a line, unless key and type are long and full of escapes.
 const headBytes = 2 << 10
 
+// GetWithoutValue implements store.Store.
+func (s *Store) GetWithoutValue(key string) (record.Record, bool) {
+	return s.getWithoutValue(mayWait, key)
+}
+
+func (s *Store) getWithoutValue(mode readMode, key string) (record.Record, bool) {
+	e, found := s.index.Get(key)
+	if !found || e.Damaged() || s.closed.Load() {
+		return record.Record{}, false
+	}
+	return s.readHead(mode, store.Listed{Key: key, Head: e.Head(), ValueSize: s.index.ValueSize(key), SkipValue: true}, e.Location)
+}
+
 // readHead reads a record without its value, if the caller allows that and the line is long enough to gain by it. The
 // head of a line has a checksum of its own. If ok is false, the caller reads the whole line, which also reports damage.
 func (s *Store) readHead(mode readMode, k store.Listed, at keydir.Location) (rec record.Record, ok bool) {
@@ -20,7 +33,9 @@ func (s *Store) readHead(mode readMode, k store.Listed, at keydir.Location) (rec
 		return rec, false
 	}
 	seg, raw := s.segments.get(at.Seg), make([]byte, headBytes)
-	if seg == nil || disk.ReadFull(mode.reader(seg), raw, int64(at.Off)) != nil {
+	if text := s.last.get(at); text != nil {
+		copy(raw, text)
+	} else if seg == nil || disk.ReadFull(mode.reader(seg), raw, int64(at.Off)) != nil {
 		return rec, false
 	}
 	l := jsonl.Decode(raw)

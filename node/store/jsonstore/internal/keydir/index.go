@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"ringkv/hashring"
+	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
@@ -80,7 +81,7 @@ func (x *Index) PutFrom(source store.Source, l *jsonl.Line, loc Location, oldest
 func (x *Index) put(source store.Source, l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
 	switch l.Kind {
 	case jsonl.KindRecord:
-		e := Entry{Version: l.Version, Location: loc, oldest: oldest, flags: flags | flagsOf(l)}
+		e := Entry{Version: l.Version, Location: loc, oldest: oldest, flags: flags | flagsOf(l), hash: record.ValueHash(l.Value)}
 		slot := hashring.SlotOf(l.Key)
 		t := x.table(slot)
 		x.lock(t)
