@@ -22,6 +22,8 @@ var listBugs = []testedBug{
 		listTests + "TestWhileTheGateIsClosed"},
 	{bug{"page relies on the nodes' ages alone", listPasses, "return p != nil && p.Number > 1", "return false"},
 		listTests + "TestAQuietPageEnds"},
+	{bug{"first key searched among all tombstones", "gateway/core/foldercache/subfolders.go",
+		"return first[:len(first)-1]", `return ""`}, listTests + "TestAListWithASeparatorSkips"},
 	{bug{"first key of a subfolder not read again", "gateway/core/foldercache/subfolders.go",
 		"u.unknownFirst[subfolder] = true", "kept = append(kept, e)"}, listTests + "TestAListWithASeparatorFollows"},
 

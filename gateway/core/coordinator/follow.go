@@ -108,8 +108,10 @@ func (c *Coordinator) Scan(ctx context.Context, prefix string, opt FollowOptions
 }
 
 // FirstKey returns the first key of a subfolder that has a value, or the zero Entry. since is the Cursor of a Scan with a
-// separator. The Cursor that FirstKey returns covers the subfolder up to that key, too.
-func (c *Coordinator) FirstKey(ctx context.Context, subfolder string, since *Cursor, opt ReadOptions) (Entry, *Cursor, error) {
+// separator, as of which no key up to after has one. The Cursor that FirstKey returns covers the subfolder up to its key.
+func (c *Coordinator) FirstKey(ctx context.Context, subfolder, after string, since *Cursor, opt ReadOptions) (
+	Entry, *Cursor, error,
+) {
 	trail := since.trail.Clone()
 	// The nodes would take this for a list of the subfolder, which has to wait for its deletion. So it runs outside of the
 	// pass, which then needs another one.
@@ -118,7 +120,7 @@ func (c *Coordinator) FirstKey(ctx context.Context, subfolder string, since *Cur
 	}
 	opt = ReadOptions{From: opt.From, UnderIntent: opt.bypassesLatch()}
 	// Only with Cached are keys read until their open ballots have ended.
-	l := &listing{prefix: subfolder, opt: opt,
+	l := &listing{prefix: subfolder, after: after, opt: opt,
 		follow: &listmerge.Follower{Trail: trail, Cached: func(string) Entry { return Entry{} }}}
 	for {
 		keys, err := c.scanRound(ctx, l, 1)

@@ -33,7 +33,7 @@ import (
 // A Store reads keys. *coordinator.Coordinator is one, and documents the methods.
 type Store interface {
 	kv.Follower
-	FirstKey(ctx context.Context, subfolder string, since *coordinator.Cursor,
+	FirstKey(ctx context.Context, subfolder, after string, since *coordinator.Cursor,
 		opt coordinator.ReadOptions) (coordinator.Entry, *coordinator.Cursor, error)
 }
 

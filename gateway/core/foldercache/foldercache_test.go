@@ -123,7 +123,7 @@ func (f *fake) Changes(_ context.Context, _ string, since *coordinator.Cursor,
 	return f.entries(changed, opt.Values), since, err
 }
 
-func (f *fake) FirstKey(context.Context, string, *coordinator.Cursor, coordinator.ReadOptions) (
+func (f *fake) FirstKey(context.Context, string, string, *coordinator.Cursor, coordinator.ReadOptions) (
 	coordinator.Entry, *coordinator.Cursor, error,
 ) {
 	return coordinator.Entry{}, nil, errors.ErrUnsupported

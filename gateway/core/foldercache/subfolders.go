@@ -25,6 +25,16 @@ func (s *Snapshot) firstOf(subfolder string) string {
 	return s.Chunks[n].Keys[i]
 }
 
+// beforeFirstOf returns a position shortly before the cached first key of a subfolder, or "". A read from there skips the
+// tombstones that a queue or a recursive delete has left behind.
+func (s *Snapshot) beforeFirstOf(subfolder string) string {
+	first := s.firstOf(subfolder)
+	if len(first) <= len(subfolder) {
+		return ""
+	}
+	return first[:len(first)-1]
+}
+
 // isBehindFirst reports whether a key follows the cached first key of its subfolder.
 func (u *update) isBehindFirst(key string) bool {
 	subfolder, nested := wire.Subfolder(key, u.spec.Prefix, u.spec.Separator)
@@ -69,7 +79,7 @@ func (u *update) replaceFirst(subfolder string, e coordinator.Entry) (changes []
 // readFirstKeys reads the subfolders in u.unknownFirst again.
 func (u *update) readFirstKeys(ctx context.Context) error {
 	for _, subfolder := range slices.Sorted(maps.Keys(u.unknownFirst)) {
-		first, cursor, err := u.cache.store.FirstKey(ctx, subfolder, u.cursor, u.opt.ReadOptions)
+		first, cursor, err := u.cache.store.FirstKey(ctx, subfolder, u.next.beforeFirstOf(subfolder), u.cursor, u.opt.ReadOptions)
 		if err == nil {
 			err = u.store(u.replaceFirst(subfolder, first))
 		}

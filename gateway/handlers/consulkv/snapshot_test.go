@@ -231,7 +231,7 @@ func TestAListWithASeparatorFollowsTheFeeds(t *testing.T) {
 		r, uncached := newRouter(t, f, Options{}), withMemory(t, f, 64<<20)
 		const path = "?keys&separator=/"
 		for _, change := range [][]string{{}, {}, {"a/4"}, {"a/1"}, {"-a/1"}, {"-a/2", "-a/3"}, {"-a/4", "a/0"}, {"-b/1", "d/2", "d/1"},
-			{"-a/0", "-c"}, numbered("m%d/1", 40), numbered("-m%d/1", 40)} {
+			{"-a/0", "-c"}, {"e/1"}, {"e/0", "-e/0"}, {"e/", "-e/1"}, {"-e/"}, numbered("m%d/1", 40), numbered("-m%d/1", 40)} {
 			for _, key := range change {
 				if deleted, ok := strings.CutPrefix(key, "-"); ok {
 					f.Remove(deleted)
@@ -243,6 +243,45 @@ func TestAListWithASeparatorFollowsTheFeeds(t *testing.T) {
 			got, want := do(r, "GET", path, ""), do(uncached, "GET", path+"&per_page=100", "")
 			if got.Body.String() != want.Body.String() || got.Header().Get("X-Consul-Index") != want.Header().Get("X-Consul-Index") {
 				t.Errorf("after %q, the list is %s %v, want %s %v", change, got.Body, got.Header(), want.Body, want.Header())
+			}
+		}
+	})
+}
+
+// pageSpy notes where the first page of the folder "queue/" begins.
+type pageSpy struct {
+	*clustertest.Cluster
+	after atomic.Pointer[string]
+}
+
+func (p *pageSpy) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	if req.Op == wire.OpList && req.Key == "queue/" {
+		p.after.CompareAndSwap(nil, &req.After)
+	}
+	p.Cluster.Send(node, addr, req, deadline, to)
+}
+
+func TestAListWithASeparatorSkipsTheTombstonesOfAQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		spy := &pageSpy{Cluster: f.Cluster}
+		var err error
+		f.Coordinator, err = coordinator.New(f.Cluster.View, spy, record.NewClock(time.Now, 99, record.DefaultMaxSkew), coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, keys := newRouter(t, f, Options{}), numbered("queue/%02d-job", 20)
+		f.Fill(keys...)
+		for i, key := range keys[:len(keys)-1] {
+			spy.after.Store(nil)
+			f.Remove(key)
+			time.Sleep(time.Millisecond)
+			if w := do(r, "GET", "?keys&separator=/", ""); w.Body.String() != `["queue/"]` {
+				t.Fatalf("without %s, the list is %d %s", key, w.Code, w.Body)
+			}
+			// The first two lists fill the cache.
+			if after := spy.after.Load(); i > 2 && (after == nil || *after <= keys[i-1]) {
+				t.Fatalf("the search for the key behind %s doesn't begin there", key)
 			}
 		}
 	})
