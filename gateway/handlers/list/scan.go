@@ -18,6 +18,9 @@ type lister struct {
 	page   *page
 	// hasOldCopies says that the store drops keys which are Consul's. The first key of a subfolder may be one of them.
 	hasOldCopies bool
+	// skipsAtOnce has the nodes skip subfolders from the first read on. Only then do they know that the page needn't wait
+	// for the deletion of a subfolder.
+	skipsAtOnce bool
 	// filtered says that the page leaves out a key that the client may not read: see authz.Scanner.
 	filtered bool
 }
@@ -33,7 +36,12 @@ func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 		names.Separator = "/"
 	}
 	scan, scans := store.Scan(l.client, names), 0
-	scan.Values, scan.Sizes, scan.SkipShown = true, !l.values, true
+	scan.Sizes, scan.SkipShown = !l.values, true
+	skip := func(isWanted bool) {
+		scan.FirstOnly = isWanted && !l.hasOldCopies
+		scan.Values = scan.Sizes || !scan.FirstOnly
+	}
+	skip(l.skipsAtOnce)
 	if l.client.Unrestricted() { // otherwise most keys may be filtered out
 		scan.Limit = min(kv.PageSize, l.limit+1)
 	}
@@ -50,8 +58,7 @@ func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 			l.page.more = true
 			return nil
 		}
-		scan.FirstOnly = found.Skipped && !l.hasOldCopies
-		scan.Values = scan.Sizes || !scan.FirstOnly
+		skip(found.Skipped || l.skipsAtOnce)
 	}
 	return nil
 }
