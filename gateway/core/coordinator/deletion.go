@@ -61,9 +61,14 @@ func (c *Coordinator) AnnounceDeletion(ctx context.Context, prefix string) (Dele
 // End lets the lists go on.
 func (d Deletion) End() { d.end() }
 
+// Precedes reports whether a record's value was written after the announcement.
+func (d Deletion) Precedes(present record.Record) bool {
+	return !d.newest.IsZero() && present.Known().After(d.newest)
+}
+
 // Spares reports whether a key's present record counts as written after the deletion, and so stays. Otherwise, of two
-// writes during a long deletion, the earlier one could stay and the later one go. That doesn't apply to the record of a
-// ballot, which may build on the value that is being deleted.
+// writes during a long deletion, the earlier one could stay and the later one go. The record of a ballot may build on the
+// value that is being deleted, so it stays only if its key is new. That takes the whole record: its head lacks Created.
 func (d Deletion) Spares(present record.Record) bool {
-	return !d.newest.IsZero() && !present.Derived && present.Version.After(d.newest)
+	return d.Precedes(present) && (!present.Derived || present.CreateIndex() > d.newest.Index())
 }

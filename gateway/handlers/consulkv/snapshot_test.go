@@ -359,6 +359,33 @@ func TestWritesDuringADeleteCountAsLater(t *testing.T) {
 	})
 }
 
+// A transaction creates a key that the deletion has passed, and one on a later page.
+func TestADeleteSparesTheKeysThatATransactionCreatesMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var keys []string
+		for i := range kv.PageSize + 1 {
+			keys = append(keys, fmt.Sprintf("f/m%04d", i))
+		}
+		s := newSpiedStore(t, keys...)
+		r := newRouter(t, s.Store, Options{})
+		deleteSlowly(t, s, func(key string) {
+			if key != keys[0] {
+				return
+			}
+			time.Sleep(time.Second)
+			w := httptest.NewRecorder()
+			r.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
+				strings.NewReader(`[{"KV":{"Verb":"set","Key":"f/a"}},{"KV":{"Verb":"set","Key":"f/z"}}]`)))
+			if w.Code != 200 {
+				t.Errorf("the transaction gets %d %s", w.Code, w.Body)
+			}
+		})
+		if got := s.Keys(); !slices.Equal(got, []string{"f/a", "f/z"}) {
+			t.Errorf("the keys %q are left, want both of the transaction", got)
+		}
+	})
+}
+
 // The nodes tell no ages then, so only locks and transactions ask for another pass.
 func TestWhileTheGateIsClosedListsHaveWholeTransactions(t *testing.T) {
 	for _, cache := range []int64{1, 32 << 20} {
