@@ -50,7 +50,8 @@ func writeRequest(method, key string, value []byte) Request {
 }
 
 // List returns the keys of a folder and its subfolders that the token may read, sorted and with their values. "app"
-// means "app/", and "" all keys. A list is not a snapshot. For a folder that may not fit into memory, use ListPage.
+// means "app/", and "" all keys. Each page is a snapshot, but a list of several pages isn't: the first call of Watch has
+// one of any size. For a folder that may not fit into memory, use ListPage.
 //
 // In place of an empty list, it returns an error if keys may be hidden from the token or are still in Consul, or if the
 // folder exists only without its leading slash.

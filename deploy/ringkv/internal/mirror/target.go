@@ -149,7 +149,7 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 	return c, nil
 }
 
-// scanStable is scanCopy, and fails if another mirror takes a step meanwhile, since an export is no snapshot.
+// scanStable is scanCopy, and fails if another mirror takes a step meanwhile, since an export may be no snapshot.
 func (r *run) scanStable(ctx context.Context, c checkpoint.Checkpoint) (scan, error) {
 	found, err := scanCopy(ctx, r.EachRecord, c)
 	if err != nil {
