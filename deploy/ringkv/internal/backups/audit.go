@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"ringkv/deploy/ringkv/internal/output"
@@ -16,6 +17,9 @@ import (
 // lateWriteWindow is how long after the end of a query its files are read, for writes that took effect late. It is the
 // nodes' default -history, beyond which a backup can't have found such a write.
 const lateWriteWindow = 7 * 24 * time.Hour
+
+// unsettledMark precedes the line of an Unsettled change while it is sorted.
+const unsettledMark = "?"
 
 // A LogQuery selects saved changes.
 type LogQuery struct {
@@ -100,23 +104,30 @@ func (c *chain) addToLog(ctx context.Context, i int, readsNext bool, q LogQuery,
 		if !q.selects(change.Key) || !q.Until.IsZero() && change.Version.After(q.Until) {
 			return nil
 		}
+		if change.Unsettled {
+			line = append([]byte(unsettledMark), line...)
+		}
 		return sorter.AddByKey(change.Key, change.Version, line)
 	})
 	return header.Excluded, err
 }
 
-// checkEnd returns an error if the newest backup names a change file that would follow the last one.
+// checkEnd returns an error if a backup names a change file that would follow the last one. It asks the newest backup, and the
+// first one after that file, since the newest may be of another cluster.
 func (c *chain) checkEnd(ctx context.Context, q LogQuery) error {
-	if len(c.backups) == 0 {
+	end := c.files[len(c.files)-1].to
+	_, next := c.backupsAround(record.At(end))
+	if next == nil {
 		return nil
 	}
-	end, newest := c.files[len(c.files)-1].to, c.backups[len(c.backups)-1]
-	if !newest.time.After(end) || !q.overlaps(end, newest.time) {
-		return nil
-	}
-	if missing := c.witnessIn(ctx, newest).Name; missing != "" {
-		return fmt.Errorf("%s has no changes between %s and %s: the file %s is missing", c.from.Place, formatTime(end),
-			formatTime(newest.time), output.Printable(missing))
+	for _, b := range slices.Compact([]stored{c.backups[len(c.backups)-1], *next}) {
+		if !q.overlaps(end, b.time) {
+			continue
+		}
+		if missing := c.witnessIn(ctx, b).Name; missing != "" {
+			return fmt.Errorf("%s has no changes between %s and %s: the file %s is missing", c.from.Place, formatTime(end),
+				formatTime(b.time), output.Printable(missing))
+		}
 	}
 	return nil
 }
@@ -153,10 +164,19 @@ func eachOnce(sorter *output.Sorter, since record.Version, do func(line []byte) 
 		}
 		return do(bestLine)
 	}
+	var unsettled loggedChange // comes before the next file's line of the same version
+	var unsettledLine []byte
 	err := sorter.Each(func(line []byte) error {
+		line, isUnsettled := bytes.CutPrefix(line, []byte(unsettledMark))
 		c, err := parseChange(line)
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
+		case isUnsettled:
+			unsettled, unsettledLine = c, bytes.Clone(line)
+			return nil
+		case c.lacksValue() && c.Key == unsettled.Key && c.Version == unsettled.Version:
+			c, line = unsettled, unsettledLine
 		}
 		if c.Key != best.Key || c.Version != best.Version {
 			err = end()

@@ -116,11 +116,13 @@ func (c *chain) witnessIn(ctx context.Context, b stored) witness {
 	return witness{found.About.Changes, "the one in " + b.name}
 }
 
-// eachSettled is changeFile.each. If the next file is read too, it leaves the last seconds to that.
+// eachSettled is changeFile.each. If the next file is read too, that decides which changes the last seconds had. But
+// it may lack a value that was erased or dropped meanwhile, so do gets this file's values of that time as Unsettled.
 func (l link) eachSettled(ctx context.Context, from Source, readsNext bool, do func(loggedChange, []byte) error) (changeHeader, error) {
 	return l.each(ctx, from, l.witness, func(c loggedChange, line []byte) error {
 		isRepeated := readsNext && !l.nextSince.IsZero() && c.Version.After(record.At(l.nextSince))
-		if isRepeated && !c.Version.After(record.At(l.to)) {
+		c.Unsettled = isRepeated && !c.Version.After(record.At(l.to))
+		if c.Unsettled && (c.isDeletion() || c.lacksValue()) {
 			return nil
 		}
 		return do(c, line)

@@ -139,6 +139,8 @@ type loggedChange struct {
 	Flags       uint64
 	Expires     int64
 	Initial     bool
+	// Unsettled says that the change counts only if the next file has it, too: see link.eachSettled. No file has this member.
+	Unsettled bool `json:",omitzero"`
 
 	Withheld      bool
 	ByUnavailable bool `json:"by_unavailable"`

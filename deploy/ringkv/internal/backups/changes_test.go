@@ -23,6 +23,9 @@ type pastWrite struct {
 	value   string
 }
 
+// erased is the value of a pastWrite whose value the nodes no longer have.
+const erased = "(erased)"
+
 // A fakeHistory is a Log whose past a test may change.
 type fakeHistory struct {
 	t         testing.TB
@@ -72,7 +75,9 @@ func (h *fakeHistory) Changes(_ context.Context, since time.Time, do func([]byte
 		}
 		for _, w := range writes {
 			line := fmt.Sprintf(`{"key":%q,"change":"put","version":"%v","value":%q}`, key, w.version, w.value)
-			if w.value == "" {
+			if w.value == erased {
+				line = fmt.Sprintf(`{"key":%q,"change":"put","version":"%v","dropped":true}`, key, w.version)
+			} else if w.value == "" {
 				line = fmt.Sprintf(`{"key":%q,"change":"delete","version":"%v"}`, key, w.version)
 			}
 			if err := do([]byte(line+"\n"), since); err != nil {
@@ -168,6 +173,34 @@ func TestTheNextFileSettlesTheLastSeconds(t *testing.T) {
 	h.expectLog("a=1 b=slow b=")
 	h.expectKeys(time.Hour-4500*time.Millisecond, "a=1 b=slow steady=s")
 	h.expectKeys(time.Hour-time.Second, "a=1 steady=s")
+}
+
+// Whoever searches for the copies of a leaked secret has to find this one.
+func TestAValueOfTheLastSecondsOutlastsItsErasure(t *testing.T) {
+	h := newFakeHistory(t)
+	h.backUp(0)
+	h.write("a", time.Hour-4*time.Second, "leaked")
+	h.write("a", time.Hour-2*time.Second, "rotated")
+	h.backUp(time.Hour)
+	h.keys["a"][0].value = erased
+	h.backUp(2 * time.Hour)
+	h.expectLog("a=leaked a=rotated")
+	h.expectKeys(time.Hour-3*time.Second, "a=leaked steady=s")
+}
+
+func TestTheLastFileOfALostClusterIsMissed(t *testing.T) {
+	h := newFakeHistory(t)
+	h.backUp(0)
+	h.backUp(time.Hour)
+	last := h.backUp(2 * time.Hour).File.Name
+	h.cluster = "two"
+	h.backUp(3 * time.Hour)
+	if err := h.place.Remove(t.Context(), last); err != nil {
+		t.Fatal(err)
+	}
+	if holes := h.expectLog("").Holes; len(holes) != 1 || !strings.Contains(holes[0].Error(), last) {
+		t.Errorf("the log has the holes %v, want one that names %s", holes, last)
+	}
 }
 
 func TestAWriteThatTakesEffectLateIsSaved(t *testing.T) {

@@ -49,6 +49,9 @@ func FetchAt(ctx context.Context, from Source, at record.Version, prefix string)
 			err = failure
 		}
 	}
+	if _, isAltered := errors.AsType[*alteredError](err); isAltered {
+		err = fmt.Errorf("%w. %s", err, c.nearestBackups(at))
+	}
 	return nil, err
 }
 
@@ -188,23 +191,25 @@ func (c *chain) collect(ctx context.Context, i int, readsNext bool, into *Copy, 
 		return err
 	}
 	var held override // the last line up to the time, or else the first after it
-	flush := func() error {
-		if held.Key == "" {
+	add := func(o override) error {
+		if o.Key == "" {
 			return nil
 		}
-		text, err := json.Marshal(held)
+		text, err := json.Marshal(o)
 		if err != nil {
 			return err
 		}
-		return sorter.AddByKey(held.Key, record.Version{}, text)
+		return sorter.AddByKey(o.Key, record.Version{}, text)
 	}
 	var previous record.Version
 	header, err := l.eachSettled(ctx, c.from, readsNext, func(change loggedChange, _ []byte) error {
-		if !strings.HasPrefix(change.Key, prefix) {
+		if !strings.HasPrefix(change.Key, prefix) || change.Unsettled && change.Version.After(into.at) {
 			return nil
+		} else if change.Unsettled {
+			return add(override{Key: change.Key, Change: &change})
 		}
 		if change.Key != held.Key || !change.Version.After(previous) { // the late writes are a second log
-			if err := flush(); err != nil {
+			if err := add(held); err != nil {
 				return err
 			}
 			held = override{Key: change.Key}
@@ -223,13 +228,14 @@ func (c *chain) collect(ctx context.Context, i int, readsNext bool, into *Copy, 
 		return fmt.Errorf("%s and %s are of different clusters: give each cluster its own PLACE", l.name, into.Name)
 	}
 	into.Excluded = into.Excluded.union(header.Excluded.overlapping(prefix))
-	return flush()
+	return add(held)
 }
 
 // reduce turns what collect has found in all files into one override for each key.
 func (c *Copy) reduce(sorter *output.Sorter) error {
 	var sum override
-	var next *loggedChange // the key's first line after the time
+	var next *loggedChange     // the key's first line after the time
+	var unsettled loggedChange // the last such change, which comes before the next file's line of its version
 	end := func() error {
 		if sum.Key == "" {
 			return nil
@@ -241,6 +247,12 @@ func (c *Copy) reduce(sorter *output.Sorter) error {
 		var o override
 		if err := json.Unmarshal(text, &o); err != nil {
 			return err
+		}
+		if o.Change.Unsettled {
+			unsettled = *o.Change
+			return nil
+		} else if o.Change.lacksValue() && o.Key == unsettled.Key && o.Change.Version == unsettled.Version {
+			o.Change = new(unsettled)
 		}
 		if o.Key != sum.Key {
 			if err := end(); err != nil {
