@@ -35,6 +35,9 @@ func yesFlag(flags *flag.FlagSet) askFunc {
 // askUser is a variable so that tests can change keys while a question is open.
 var askUser askFunc = confirmOnTerminal
 
+// stdinIsTerminal is a variable so that tests can have a terminal.
+var stdinIsTerminal = func() bool { return output.IsTerminal(os.Stdin) }
+
 // askAndRecheck is ask for a change that a gateway can't make conditional on its plan. After a yes, it calls recheck,
 // which returns an error if the change would now do more than the user was told. With -yes, no time has passed.
 func (c call) askAndRecheck(ctx context.Context, ask askFunc, question string, recheck func() error) error {

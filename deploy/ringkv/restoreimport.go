@@ -119,10 +119,14 @@ func (p *restorePlan) needsImporter(ctx context.Context) bool {
 	return dry.err != nil || dry.consul.N > 0 || dry.oldCopies.N > 0 || dry.counts.Kept > 0
 }
 
+// mayImportOverwrite reports whether the importer may overwrite a value.
+func (p *restorePlan) mayImportOverwrite() bool {
+	return p.importedOverwrites() > 0 || p.isUnplanned && p.run.replace.existing
+}
+
 // warnOfNoUndo warns if the values that the importer overwrites don't fit into history. There is no undo command then.
 func (p *restorePlan) warnOfNoUndo(ctx context.Context) {
-	overwrites := p.importedOverwrites() > 0 || p.isUnplanned && p.run.replace.existing
-	if !overwrites || !p.run.extent.mayExceedHistory(ctx, p.gateway) {
+	if !p.mayImportOverwrite() || !p.run.extent.mayExceedHistory(ctx, p.gateway) {
 		return
 	}
 	dry := p.run.newImporter(p.backup.About)
@@ -151,7 +155,7 @@ func (p *restorePlan) runImporter(ctx context.Context) *importer {
 	case p.DryRun, i.counts.Stored == 0 && !i.uncertain.Load():
 	case !since.IsZero():
 		p.Undo.AddWritesAfter(since, p.hasMark(ctx, sample, run))
-	case p.Done() > 0 || p.importedOverwrites() > 0:
+	case p.Done() > 0 || p.mayImportOverwrite():
 		p.Undo.Places = nil
 		hint("there is no undo command, since the history of these keys can't be read")
 	}
@@ -185,7 +189,8 @@ func (p *restorePlan) hasMark(ctx context.Context, key string, run record.Run) b
 	return err == nil && now.Exists() && run.Made(now.Known())
 }
 
-// addCounts adds the keys that the importer hasn't seen to its counts. With -replace, an equal key counts as stored.
+// addCounts adds the keys that the importer hasn't seen to its counts. With -replace, an equal key counts as stored,
+// unless the restore has failed.
 func (p *restorePlan) addCounts(i *importer) {
 	written, deleted := p.Done()-p.Deleted(), p.Deleted()
 	if p.DryRun {
@@ -193,7 +198,7 @@ func (p *restorePlan) addCounts(i *importer) {
 		deleted = p.Todo() - written
 	}
 	i.counts.Stored += written
-	if equal := max(p.counts[isEqual]-p.writtenBefore, 0); p.run.replace.existing {
+	if equal := max(p.counts[isEqual]-p.writtenBefore, 0); p.run.replace.existing && i.err == nil {
 		i.counts.Stored += equal
 	} else {
 		i.counts.Kept += equal

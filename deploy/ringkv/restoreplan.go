@@ -73,7 +73,7 @@ func (r *restoreRun) newPlan(backup *backups.Copy) *restorePlan {
 	p := &restorePlan{guardedPlan: &guardedPlan{Plan: plan.New(), flags: r.flags, newValueFirst: true}, run: r, backup: backup,
 		then: newOwnerTable(backup.About.Folders).owners()}
 	c := r.call
-	c.out, c.json, c.mayAsk = os.Stderr, false, c.mayAsk && (r.deletes || output.IsTerminal(os.Stdin))
+	c.out, c.json, c.mayAsk = os.Stderr, false, c.mayAsk && (r.deletes || stdinIsTerminal())
 	p.begin(c)
 	p.DryRun, p.IncludeLocked, p.MayGoKeyByKey, p.OwnOutcome = r.dryRun, r.replace.locked, true, true
 	p.Undo.Places, p.Request.Header = []string{r.only}, r.gateway.BulkHeader()
@@ -115,7 +115,10 @@ func (p *restorePlan) survey(ctx context.Context) (err error) {
 	if isRejected(err) && !p.run.deletes {
 		hint("this restore has no plan, since the present keys can't be read: %v", err)
 		p.isUnplanned = true
-		return nil
+		if !p.run.replace.existing || !p.mayAsk || p.DryRun {
+			return nil
+		}
+		return p.run.ask(ctx, "Overwrite up to "+count(p.run.selected, "key")+" without a plan? [y/N] ")
 	} else if err != nil {
 		return err
 	}

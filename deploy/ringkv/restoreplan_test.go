@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -80,6 +81,28 @@ func TestAYesToARestoreOverwritesOnlyTheListedValues(t *testing.T) {
 		s.expectValue("app/flags/kill-switch", "on")
 		s.run(1, "app/pool stays", "ringkv restore -replace -delete -key-by-key "+place)
 		s.expectValue("app/pool", "hotfix-2")
+	})
+}
+
+// A token may write a folder, but not read all of it.
+func TestARestoreWithoutAPlanAsksAndSaysThatItHasNoUndo(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		place, _, broken := s.afterAnAccident()
+		blind := s.with("RINGKV_GATEWAY=" + s.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/export" || strings.HasPrefix(r.URL.Path, "/log/") {
+				w.WriteHeader(http.StatusForbidden)
+				return
+			}
+			s.proxy().ServeHTTP(w, r)
+		})))
+		before := stdinIsTerminal
+		t.Cleanup(func() { stdinIsTerminal = before })
+		stdinIsTerminal = func() bool { return true }
+		answerWith(t, func(question string) error { return errors.New("no to: " + question) })
+		blind.run(1, "no to: Overwrite up to . keys without a plan", "ringkv restore -replace "+place)
+		s.expectKeys("", broken)
+		blind.run(0, "there is no undo command", "ringkv restore -replace -yes "+place)
+		s.expectValue("app/pool", "20")
 	})
 }
 
