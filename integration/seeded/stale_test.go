@@ -41,7 +41,7 @@ var staleBugs = []testedBug{
 		"coordinator.WithStallTimeout(context.WithoutCancel(ctx), left)", "context.WithoutCancel(ctx)"},
 		"./integration/inprocess -run OneOfThreeNodes"},
 	{bug{"list of names fetches the values", "gateway/handlers/list/scan.go",
-		"true, !l.values, true", "true, false, true"},
+		"SkipShown = !l.values, true", "SkipShown = false, true"},
 		"./integration/inprocess -run ListOfNamesCosts"},
 }
 
