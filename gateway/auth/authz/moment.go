@@ -19,7 +19,7 @@ func NewPastReader(from kv.Reader) *Reader { return &Reader{from: from, isPast: 
 // Repeat is kv.Repeat.
 func (r *Reader) Repeat(ctx context.Context, readsValues bool, read func(*Reader) error) error {
 	if r.isPast {
-		return kv.ErrTooLong // it needs no second try, so it may be sent while it is read
+		return kv.ErrTooLong // a past list needs no second pass, so the caller may stream it
 	}
 	return kv.Repeat(ctx, r.from, readsValues, func(from kv.Reader) error { return read(NewReader(from)) })
 }

@@ -29,7 +29,7 @@ type hold struct {
 	id       uint64
 	limit    time.Duration
 	began    time.Time
-	passes   int // that have ended during the hold
+	passes   int // how many passes have ended during the hold
 	released bool
 
 	c        *Coordinator // nil until a node was asked

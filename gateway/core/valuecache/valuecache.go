@@ -39,7 +39,7 @@ type Cache struct {
 	mu         sync.Mutex // guards the rest
 	size, used int64
 	byKey      map[string]*list.Element
-	recent     list.List // of *entry, the most recently confirmed first
+	recent     list.List // has each *entry, the most recently confirmed first
 	// readOnce has hashes of the versions that were read lately. Only the second read of a version caches it, so that a
 	// backup or a long list neither fills the cache nor evicts the values that clients poll.
 	readOnce [4096]uint64

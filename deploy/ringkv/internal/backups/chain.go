@@ -90,7 +90,7 @@ func (c *chain) link(ctx context.Context, i int, base *Copy) (link, error) {
 		next, err := c.files[i+1].readLabel(ctx, c.from.Place)
 		_, isAltered := errors.AsType[*alteredError](err)
 		switch {
-		case isAltered: // it fails when its own turn comes
+		case isAltered: // the read of that next file reports the damage
 		case err != nil:
 			return l, err
 		case next.Previous.Name == l.name:

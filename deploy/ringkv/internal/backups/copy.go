@@ -16,7 +16,7 @@ import (
 // unlinked files, so it can't change between the check and the restore, as the files in the place could.
 type Copy struct {
 	Contents
-	Name string // of the backup
+	Name string // the backup's file name
 	// Excluded are the folders that a point in time leaves out, since their changes weren't saved.
 	Excluded Folders
 	// Detour says why FetchAt couldn't use its first choice of files. It is nil if it could.

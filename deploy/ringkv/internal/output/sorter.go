@@ -25,7 +25,7 @@ type Sorter struct {
 	runSize int // 0 for defaultRunSize
 
 	items []sortedItem // the run that is being collected
-	size  int          // its memory
+	size  int          // the bytes that items takes
 	runs  TempBuffer
 	ends  []int64 // where each run ends in runs
 }
