@@ -18,6 +18,7 @@ import (
 type cachingGateway struct {
 	*coordinator.Coordinator
 	reads      atomic.Int64 // requests
+	prepares   atomic.Int64 // requests
 	unneeded   atomic.Int64 // requests with wire.Unneeded
 	valueBytes atomic.Int64 // in the responses
 }
@@ -30,6 +31,9 @@ func (c *cluster) cachingGateway(isGateClosed bool) *cachingGateway {
 	g.Coordinator = c.intercepted(9, opt, func(m message) {
 		if m.Op == wire.OpRead {
 			g.reads.Add(1)
+		}
+		if m.Op == wire.OpPrepare {
+			g.prepares.Add(1)
 		}
 		if m.Unneeded != (wire.Unneeded{}) {
 			g.unneeded.Add(1)
@@ -96,6 +100,45 @@ func TestReadRepairStoresTheWholeOfACachedValue(t *testing.T) {
 		}
 		if rec, _, err := c.nodes[ids[0]].store.Get("k"); err != nil || string(rec.Value) != longValue("new") {
 			t.Errorf("the repaired replica has %.9q, %v", rec.Value, err)
+		}
+	})
+}
+
+func TestOnlyAMajorityPromisesForALargeValue(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		g := c.cachingGateway(false)
+		swap := func(old, next string) (prepares int64) {
+			t.Helper()
+			for range 2 {
+				wantValue(t, g.Coordinator, "k", old)
+			}
+			g.prepares.Store(0)
+			if _, err := g.PutIf(t.Context(), valued("k", next), func(held record.Record) bool { return string(held.Value) == old }); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			return g.prepares.Load()
+		}
+		large := func(text string) string { return text + strings.Repeat("v", 100<<10) }
+		mustPut(t, g.Coordinator, "k", longValue("small"))
+		if n := swap(longValue("small"), large("a")); n != 3 {
+			t.Errorf("a small value takes %d prepares, want 3", n)
+		}
+		if n := swap(large("a"), large("b")); n != 2 {
+			t.Errorf("a large value takes %d prepares, want 2", n)
+		}
+		old := large("b")
+		for _, id := range c.ids {
+			if rec, _, err := c.nodes[id].store.Get("k"); err != nil || string(rec.Value) != old {
+				t.Errorf("%s has %.9q, %v, want %.9q", id, rec.Value, err, old)
+			}
+		}
+		for _, id := range c.ids { // the third replica stands in for each of the others
+			c.kill(id)
+			swap(old, large(id))
+			old = large(id)
+			c.start(id)
+			time.Sleep(time.Minute)
 		}
 	})
 }
