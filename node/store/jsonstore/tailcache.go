@@ -21,6 +21,9 @@ type part struct {
 const (
 	lastParts = 4
 	partBytes = 1 << 20
+	// maxCachedLine is the mean length of a batch's lines up to which they are cached. To copy longer ones costs more than
+	// the system call that it may save.
+	maxCachedLine = 4 << 10
 )
 
 // add takes in what was written at that place. Only one call is under way at a time.
@@ -34,8 +37,12 @@ func (l *tailCache) add(seg uint32, off int64, text []byte) {
 	}
 	last := &parts[0]
 	if last.at.Seg != seg || last.end() != off || cap(last.text)-len(last.text) < len(text) {
+		free := last.text[len(last.text):] // after a gap, the new part takes what the last one has left
+		if cap(free) < len(text) {
+			free = make([]byte, 0, partBytes)
+		}
 		copy(parts[1:], parts[:])
-		*last = part{keydir.Location{Seg: seg, Off: uint32(off)}, make([]byte, 0, partBytes)}
+		*last = part{keydir.Location{Seg: seg, Off: uint32(off)}, free}
 	}
 	last.text = append(last.text, text...)
 	l.parts.Store(&parts)
