@@ -8,21 +8,25 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 )
 
 // maxDeletions bounds the recursive deletes that a node remembers.
 const maxDeletions = 4096
 
-// deletions has the recursive deletes that gateways have announced, so that lists can wait for their end. A deletion is
-// remembered for a lease beyond its end: a list that began before that end may have read other nodes too early.
+// deletions has the recursive deletes that gateways have announced, so that lists and transactions can wait for their
+// end. A deletion is remembered for a lease beyond its end: a list that began before that end may have read other nodes too
+// early.
 //
 // The zero value has none, and is safe for concurrent use.
 type deletions struct {
-	count atomic.Int32 // len(byID); while it is zero, lists skip the mutex
+	count atomic.Int32 // len(byID); while it is zero, lists and reads skip the mutex
 
-	mu   sync.Mutex
-	byID map[uint64]deletion
+	mu        sync.Mutex
+	byID      map[uint64]deletion
+	running   map[uint64]deletion // those of byID whose gateways haven't ended them
+	nextSweep time.Time           // when covers next forgets old ones
 }
 
 type deletion struct {
@@ -41,9 +45,10 @@ func (ds *deletions) announce(id uint64, prefix string) bool {
 		return false
 	}
 	if ds.byID == nil {
-		ds.byID = map[uint64]deletion{}
+		ds.byID, ds.running = map[uint64]deletion{}, map[uint64]deletion{}
 	}
-	ds.byID[id] = deletion{prefix, time.Now().Add(wire.DeletionLease)}
+	d := deletion{prefix, time.Now().Add(wire.DeletionLease)}
+	ds.byID[id], ds.running[id] = d, d
 	ds.count.Store(int32(len(ds.byID)))
 	return true
 }
@@ -54,11 +59,14 @@ func (ds *deletions) end(id uint64) {
 	defer ds.mu.Unlock()
 	if d, isKnown := ds.byID[id]; isKnown {
 		ds.byID[id] = deletion{d.prefix, time.Now()}
+		delete(ds.running, id)
 	}
 }
 
 func (ds *deletions) forgetLocked(endedBefore time.Time) {
-	maps.DeleteFunc(ds.byID, func(_ uint64, d deletion) bool { return d.ends.Before(endedBefore) })
+	hasEnded := func(_ uint64, d deletion) bool { return d.ends.Before(endedBefore) }
+	maps.DeleteFunc(ds.byID, hasEnded)
+	maps.DeleteFunc(ds.running, hasEnded)
 	ds.count.Store(int32(len(ds.byID)))
 }
 
@@ -77,6 +85,26 @@ func (ds *deletions) age(prefix, separator string) time.Duration {
 		}
 	}
 	return age
+}
+
+// covers returns wire.Response.Deleting for a key. Call it after the record was read, or the promise was stored.
+func (ds *deletions) covers(key string) bool {
+	if ds.count.Load() == 0 || record.Reserved(key) {
+		return false
+	}
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	now := time.Now()
+	if now.After(ds.nextSweep) { // the ended ones stay for lists, and there may be thousands
+		ds.forgetLocked(now.Add(-wire.DeletionLease))
+		ds.nextSweep = now.Add(wire.DeletionLease)
+	}
+	for _, d := range ds.running {
+		if strings.HasPrefix(key, d.prefix) && d.ends.After(now) {
+			return true
+		}
+	}
+	return false
 }
 
 // recent returns a function that reports whether a deletion may lately have affected the keys with a prefix. The function

@@ -2,8 +2,10 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
@@ -11,7 +13,8 @@ import (
 )
 
 // A Deletion is a recursive delete that the nodes know of. Until it ends, they mark their answers to the lists that could
-// show a part of it, and UntilQuiet waits. If the gateway dies or freezes, the marks end after wire.DeletionLease.
+// show a part of it, and to the reads and prepares of its keys. Lists and transactions then wait. If the gateway dies or
+// freezes, the marks end after wire.DeletionLease.
 type Deletion struct {
 	newest record.Version // no write that was acknowledged before the announcement is above this; zero if unknown
 	end    func()
@@ -58,8 +61,30 @@ func (c *Coordinator) AnnounceDeletion(ctx context.Context, prefix string) (Dele
 	return d, nil
 }
 
-// End lets the lists go on.
+// End lets lists and transactions go on.
 func (d Deletion) End() { d.end() }
+
+// deletionWait returns for how long a request waits for a recursive delete: as long as for a missing quorum.
+func (c *Coordinator) deletionWait(ctx context.Context) time.Duration {
+	return max(StallTimeout(ctx), c.timing.timeout)
+}
+
+// retryAfterDeletion repeats a write while it fails with ErrDeleting. Between its tries, it has no intent or latch that could
+// keep the delete waiting. Each try stores the old values again, so they are few.
+func (c *Coordinator) retryAfterDeletion(ctx context.Context, write func() error) error {
+	err := write()
+	if !errors.Is(err, ErrDeleting) {
+		return err
+	}
+	pause, until := poll.Backoff{First: 10 * time.Millisecond, Last: time.Second}, time.Now().Add(c.deletionWait(ctx))
+	for errors.Is(err, ErrDeleting) && time.Now().Before(until) {
+		if poll.Pause(ctx, pause.Next()); ctx.Err() != nil {
+			break
+		}
+		err = write()
+	}
+	return err
+}
 
 // Precedes reports whether a record's value was written after the announcement.
 func (d Deletion) Precedes(present record.Record) bool {

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -37,7 +38,7 @@ var (
 	// ErrNeverQuiet says that holds have not brought the keys to rest.
 	ErrNeverQuiet = &Error{Err: limits.ErrOverloaded, NoEffect: true,
 		Detail: "these keys change faster than the gateway can read them: try again, or read fewer keys"}
-	// ErrDeleting says that a list has waited in vain for the end of a recursive delete.
+	// ErrDeleting says that a list or a transaction has waited in vain for the end of a recursive delete.
 	ErrDeleting = &Error{Err: limits.ErrOverloaded, NoEffect: true,
 		Detail: "a recursive delete of some of these keys is under way: try again when it has ended"}
 )
@@ -129,11 +130,17 @@ func UntilQuiet(ctx context.Context, read func(*Pass) (quiet bool, err error)) e
 	}
 }
 
+// deletionWait returns for how long UntilQuiet waits for a recursive delete. It doesn't under an intent, for whose end the
+// delete may be waiting.
 func (p *Pass) deletionWait(ctx context.Context) time.Duration {
-	if p.c == nil {
+	c := cmp.Or(p.c, p.reads.metDeletion.Load())
+	switch {
+	case p.underIntent || p.reads.underIntent.Load():
+		return 0
+	case c == nil:
 		return StallTimeout(ctx)
 	}
-	return max(StallTimeout(ctx), p.c.timing.timeout)
+	return c.deletionWait(ctx)
 }
 
 // NoteChange says that a key is not as the pass before left it. Call it for the keys from Changes. ordered says that
@@ -144,9 +151,11 @@ func (p *Pass) NoteChange(ordered bool) {
 }
 
 // IsSnapshot reports whether all keys were as the pass has found them when it began.
-func (p *Pass) IsSnapshot() bool {
-	isUnchanged, isOld := !p.differs, p.c != nil && !p.gateClosed && !p.hasArrival
-	return (isUnchanged || isOld) && !p.reads.differ.Load()
+func (p *Pass) IsSnapshot() bool { return p.IsOld() || !p.differs && !p.reads.differ.Load() }
+
+// IsOld reports whether the nodes have had all that the pass has listed since before it began, and it has read nothing else.
+func (p *Pass) IsOld() bool {
+	return p.c != nil && !p.gateClosed && !p.hasArrival && !p.reads.differ.Load()
 }
 
 // IsQuiet reports whether the pass is the last one. That is IsSnapshot, unless the gate is closed. It is then enough that
@@ -278,6 +287,14 @@ func (p *Pass) noteUnread(keys []Entry) {
 type concurrentReads struct {
 	count                  atomic.Int32
 	differ, orderedDiffers atomic.Bool
+	metDeletion            atomic.Pointer[Coordinator] // that of a Get which has returned ErrDeleting
+	underIntent            atomic.Bool                 // that Get had ReadOptions.UnderIntent
+}
+
+// noteDeletedKey takes in the ErrDeleting of a Get.
+func (p *Pass) noteDeletedKey(c *Coordinator, underIntent bool) {
+	p.reads.metDeletion.Store(c)
+	p.reads.underIntent.Store(underIntent)
 }
 
 // noteRead takes in the result of a Get. p may be nil.

@@ -148,15 +148,7 @@ func (c *Cache) OpenRepeated(spec Spec) *Folder {
 func (c *Cache) Current(ctx context.Context, spec Spec) (*Snapshot, error) {
 	f := c.Open(spec)
 	defer f.Close()
-	if f.oversized() {
-		return nil, nil
-	}
-	s, err := f.Read(ctx, f.Now())
-	if err == nil && s.Oversized {
-		s.Release()
-		return nil, nil
-	}
-	return s, err
+	return f.ReadKeys(ctx)
 }
 
 func (c *Cache) openLocked(spec Spec) *Folder {

@@ -77,6 +77,31 @@ func (f *Folder) Peek() (s Summary, known bool, changed <-chan struct{}) {
 // acknowledged before. All who call while the nodes are being read share the next read, and its
 // error. The caller releases the snapshot.
 func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
+	return f.readAfter(ctx, after, keysOrSummary)
+}
+
+// ReadKeys is a Read from now on. If the folder doesn't fit, it returns nil, and spares the nodes the scan for its Summary.
+func (f *Folder) ReadKeys(ctx context.Context) (*Snapshot, error) {
+	if f.oversized() {
+		return nil, nil
+	}
+	s, err := f.readAfter(ctx, f.Now(), onlyKeys)
+	if errors.Is(err, ErrNoRoom) || err == nil && s.Oversized {
+		s.Release()
+		return nil, nil
+	}
+	return s, err
+}
+
+// A need says what a read does about a folder that doesn't fit.
+type need int
+
+const (
+	keysOrSummary need = iota // it reads the Summary
+	onlyKeys                  // it fails with ErrNoRoom
+)
+
+func (f *Folder) readAfter(ctx context.Context, after Mark, needs need) (*Snapshot, error) {
 	f.NoteClient(ctx)
 	if s, _ := f.result(after); s != nil {
 		return s, nil
@@ -103,7 +128,7 @@ func (f *Folder) Read(ctx context.Context, after Mark) (*Snapshot, error) {
 		return nil, err
 	}
 	// Others wait for this read, so it doesn't end with the caller's context.
-	if err := f.refresh(coordinator.WithStallTimeout(context.WithoutCancel(ctx), left), nil); err != nil {
+	if err := f.refresh(coordinator.WithStallTimeout(context.WithoutCancel(ctx), left), nil, needs); err != nil {
 		return nil, err
 	}
 	return f.result(after)
@@ -131,14 +156,14 @@ func (f *Folder) Refresh(ctx context.Context, from func(node string) bool) (rech
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	err = f.refresh(ctx, from)
+	err = f.refresh(ctx, from, keysOrSummary)
 	// No node is asked for a stream's folder that doesn't fit, so it may be that none would report the next change.
 	askedNoNode := f.spec.Format != nil && f.spec.Format.Stream && f.isLastOversized()
 	return askedNoNode || f.cursor.Recheck(), err
 }
 
 // refresh reads the nodes and publishes what it finds. The caller has the turn.
-func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error {
+func (f *Folder) refresh(ctx context.Context, from func(node string) bool, needs need) error {
 	f.mu.Lock()
 	f.begun++
 	this, last := f.begun, f.last
@@ -157,7 +182,7 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 			f.giveUpCaching(err)
 		}
 	}
-	if errors.Is(err, ErrNoRoom) {
+	if errors.Is(err, ErrNoRoom) && needs == keysOrSummary {
 		err = u.summarize(ctx)
 	}
 
@@ -165,7 +190,7 @@ func (f *Folder) refresh(ctx context.Context, from func(node string) bool) error
 	defer f.mu.Unlock()
 	if err != nil {
 		u.next.Release()
-		if from == nil && ctx.Err() == nil {
+		if from == nil && ctx.Err() == nil && !errors.Is(err, ErrNoRoom) { // other readers may want the Summary
 			f.failed, f.err = this, err
 		}
 		return err

@@ -298,6 +298,25 @@ func TestTheCacheStaysWithinItsBound(t *testing.T) {
 	})
 }
 
+func TestAFolderThatDoesNotFitIsSummarizedOnlyForThoseWhoNeedThat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, spec := newFake(), Spec{Prefix: "large/", Format: pairs}
+		store.fill("large/", 2000)
+		c := New(store, 1<<20, nil, nil)
+		defer c.Close()
+		for range 2 {
+			if s, err := c.Current(t.Context(), spec); s != nil || err != nil || store.calls != 1 {
+				t.Errorf("Current = %v, %v after %d scans, want nil after 1", s, err, store.calls)
+			}
+		}
+		f := c.Open(spec)
+		defer f.Close()
+		if s, err := f.Read(t.Context(), 0); err != nil || s.Keys != 2000 {
+			t.Errorf("Read = %v, %v, want the summary of 2000 keys", s, err)
+		}
+	})
+}
+
 // Otherwise a stream that comes when there is room again would hear of changes only with its heartbeats.
 func TestARefreshThatAsksNoNodeWantsARecheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,8 @@ import (
 //	                                   <- both held these values here
 //	pass 2                             a at 5 ........ b at 7
 //
-// Deletions have versions, too, so a key that came and went is noticed.
+// Deletions have versions, too, so a key that came and went is noticed. Trees alone need only one pass if the nodes have had
+// all of their records since before it began, as for any list.
 
 const (
 	// passesBeforeFollowing spares the nodes a change feed for trees that are at rest: see follow.go.
@@ -87,10 +88,14 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 		mem.Close() // only the values of the last pass are kept
 		lastDigest, lastBegan, lastVersions := now.digest, now.began, versions
 		now, opt.Pass = pass{from: r, mem: mem, began: time.Now(), held: map[string]record.Record{}}, p
+		p.ReadsValues = passes == 1 && len(set.Keys) == 0
+		if set.Reads() == 1 { // one key needs no second pass, and shows no part of a recursive delete
+			opt.Pass = nil
+		}
 		if err := now.read(ctx, set, opt); err != nil || set.Reads() == 1 {
 			return true, err
 		}
-		if passes == 1 && now.isUnchanged(ctx, set, opt) {
+		if passes == 1 && (len(set.Keys) == 0 && p.IsOld() || now.isUnchanged(ctx, set, opt)) {
 			return true, nil
 		}
 		versions = now.versions()

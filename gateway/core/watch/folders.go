@@ -94,7 +94,7 @@ func (w *Watcher) Cached(ctx context.Context, spec foldercache.Spec) (*foldercac
 		return nil, nil
 	}
 	defer f.Close()
-	return f.Read(ctx, f.Now())
+	return f.ReadKeys(ctx)
 }
 
 // Current is Cached for a list that needs the cache even the first time. It returns nil if the folder

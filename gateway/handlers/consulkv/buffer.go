@@ -36,12 +36,12 @@ type buffer struct {
 // fingerprints stand for the names of one page.
 type fingerprints struct {
 	last   string   // the last name of the page
-	sorted []uint32 // one fingerprint for each name
+	sorted []uint64 // one fingerprint for each name
 }
 
 var fingerprintSeed = maphash.MakeSeed()
 
-func fingerprint(name string) uint32 { return uint32(maphash.String(fingerprintSeed, name)) }
+func fingerprint(name string) uint64 { return maphash.String(fingerprintSeed, name) }
 
 // wantsHead reports whether the next page is likely to be kept.
 func (b *buffer) wantsHead() bool { return !b.hasTail && b.headBytes < maxHeadBytes }
@@ -58,11 +58,11 @@ func (b *buffer) keep(keys authz.List, name func(key string) string) error {
 	}
 	b.hasTail = true
 	page := fingerprints{last: name(keys.Name(keys.Len() - 1))}
-	size := 40 + len(page.last) + 4*keys.Len() // with the struct
+	size := 40 + len(page.last) + 8*keys.Len() // with the struct
 	if b.tailFull = b.tailFull || !b.takeSpare(b.tailQuota, size); b.tailFull {
 		return nil
 	}
-	page.sorted = make([]uint32, keys.Len())
+	page.sorted = make([]uint64, keys.Len())
 	for i := range page.sorted {
 		page.sorted[i] = fingerprint(name(keys.Name(i)))
 	}

@@ -126,6 +126,7 @@ func (s *server) tryDeleteTree(ctx context.Context, d *folderDeletion, sparesNew
 	t := &transaction{now: s.router.Now,
 		ops: consul.TxnOps{{KV: &consul.KVTxnOp{Verb: consul.KVDeleteTree, Key: d.prefix}}}}
 	deletion := authz.Transaction{Keys: slices.Sorted(maps.Keys(d.keys)), MaxBytes: int(s.values.MaxValue), Memory: copies,
+		IsFolderDeletion: true,
 		Decide: func(held map[string]record.Record) ([]record.Record, error) {
 			d.decided = nil
 			if !sparesNewKeys {

@@ -70,6 +70,28 @@ func TestTheFirstListOfAQuietFolderTakesOnePass(t *testing.T) {
 	})
 }
 
+func TestATreeTakesOnePassUnlessItChanges(t *testing.T) {
+	for changesAt, wantLists := range map[int64]int64{0: 2, 2: 0} { // the tree has two pages
+		synctest.Test(t, func(t *testing.T) {
+			f := clustertest.NewStore(t)
+			f.Fill(append(numbered("app/k%d", kv.PageSize), "app/a", "app/z")...)
+			f.Seed(record.Record{Key: "app/large", Value: make([]byte, 300<<10)})
+			time.Sleep(time.Second)
+			lists := beforeCall(f, clustertest.List, changesAt, func() {
+				f.Seed(record.Record{Key: "app/a", Flags: 1})
+				f.Seed(record.Record{Key: "app/z", Flags: 1})
+			})
+			w := httptest.NewRecorder()
+			newRouter(t, f, Options{}).ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
+				strings.NewReader(`[{"KV":{"Verb":"get-tree","Key":"app/"}}]`)))
+			changed := int64(strings.Count(w.Body.String(), `"Flags":1`))
+			if w.Code != 200 || changed != changesAt || wantLists > 0 && lists.Load() != wantLists {
+				t.Errorf("with %d writes, the tree is %d after %d lists, and has %d of them", changesAt, w.Code, lists.Load(), changed)
+			}
+		})
+	}
+}
+
 // A client writes the first key and then the last one, between two reads of a list.
 func TestAListThatShowsAWriteShowsTheOneBefore(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -197,6 +219,38 @@ func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// A countedHistory counts the keys whose old records are read.
+type countedHistory struct {
+	coordinator.History
+	keys *atomic.Int64
+}
+
+func (h countedHistory) Records(ctx context.Context, keys []string, at record.Version, largest int) ([]record.Record, error) {
+	h.keys.Add(int64(len(keys)))
+	return h.History.Records(ctx, keys, at, largest)
+}
+
+func TestTheSecondPassOverNamesNeedsHistoryOnlyWithoutFingerprints(t *testing.T) {
+	for memory, wantsHistory := range map[int64]bool{400 << 10: false, 80 << 10: true} {
+		synctest.Test(t, func(t *testing.T) {
+			f, keys := clustertest.NewStore(t), numbered("%05d"+strings.Repeat("k", 20), 10*kv.PageSize)
+			f.Fill(keys...)
+			r, history := withMemory(t, f, memory), countedHistory{withHistory(t, f).History, new(atomic.Int64)}
+			r.History = history
+			w := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() {
+				time.Sleep(time.Millisecond)
+				f.Fill(keys[9000], keys[9001]+"new")
+				f.Remove(keys[9002])
+			}}
+			r.ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
+			if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys) || history.keys.Load() > 0 != wantsHistory {
+				t.Errorf("with %d bytes, the list has %d of %d keys, and has looked for %d in history",
+					memory, len(got), len(keys), history.keys.Load())
+			}
+		})
 	}
 }
 
@@ -359,8 +413,8 @@ func TestWritesDuringADeleteCountAsLater(t *testing.T) {
 	})
 }
 
-// A transaction creates a key that the deletion has passed, and one on a later page.
-func TestADeleteSparesTheKeysThatATransactionCreatesMeanwhile(t *testing.T) {
+// A client creates a key that the deletion has passed, and one on a later page.
+func TestADeleteSparesTheKeysThatAConditionalWriteCreatesMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var keys []string
 		for i := range kv.PageSize + 1 {
@@ -373,17 +427,63 @@ func TestADeleteSparesTheKeysThatATransactionCreatesMeanwhile(t *testing.T) {
 				return
 			}
 			time.Sleep(time.Second)
-			w := httptest.NewRecorder()
-			r.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
-				strings.NewReader(`[{"KV":{"Verb":"set","Key":"f/a"}},{"KV":{"Verb":"set","Key":"f/z"}}]`)))
-			if w.Code != 200 {
-				t.Errorf("the transaction gets %d %s", w.Code, w.Body)
+			for _, created := range []string{"f/a", "f/z"} {
+				if w := do(r, "PUT", created+"?cas=0", ""); w.Body.String() != "true" {
+					t.Errorf("PUT %s = %d %s", created, w.Code, w.Body)
+				}
 			}
 		})
 		if got := s.Keys(); !slices.Equal(got, []string{"f/a", "f/z"}) {
-			t.Errorf("the keys %q are left, want both of the transaction", got)
+			t.Errorf("the keys %q are left, want both new ones", got)
 		}
 	})
+}
+
+// Each transaction begins when f/a has been deleted, and f/z hasn't.
+func TestATransactionMeetsNoPartOfADelete(t *testing.T) {
+	const short, long = time.Second, 3 * time.Minute // for which f/z stays
+	for name, tt := range map[string]struct {
+		ops    []string
+		stays  time.Duration
+		status int
+		left   []string
+	}{
+		"writes":                 {[]string{"set f/a", "set f/z"}, short, 200, []string{"f/a", "f/z", "g"}},
+		"reads":                  {[]string{"check-not-exists f/a", "get f/z"}, short, 409, []string{"g"}},
+		"one write and reads":    {[]string{"set h", "check-not-exists f/a", "get f/z"}, short, 409, []string{"g"}},
+		"a write in the folder":  {[]string{"set f/z", "check-not-exists f/a", "check-not-exists f/b"}, short, 200, []string{"f/z", "g"}},
+		"writes in vain":         {[]string{"set f/a", "set f/z"}, long, 500, []string{"g"}},
+		"reads in vain":          {[]string{"check-not-exists f/a", "get f/z"}, long, 500, []string{"g"}},
+		"one read":               {[]string{"get f/z"}, long, 200, []string{"g"}},
+		"keys beside the folder": {[]string{"set f", "set h", "get g", "check-not-exists i"}, long, 200, []string{"f", "g", "h"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSpiedStore(t, "f/a", "f/z", "g")
+			r, w := newRouter(t, s.Store, Options{}), httptest.NewRecorder()
+			var ops []string
+			for _, op := range tt.ops {
+				verb, key, _ := strings.Cut(op, " ")
+				ops = append(ops, fmt.Sprintf(`{"KV":{"Verb":%q,"Key":%q}}`, verb, key))
+			}
+			var client sync.WaitGroup
+			client.Go(func() {
+				time.Sleep(short / 2)
+				r.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn", strings.NewReader("["+strings.Join(ops, ",")+"]")))
+			})
+			deleteSlowly(t, s, func(key string) {
+				if key == "f/z" {
+					time.Sleep(tt.stays)
+				}
+			})
+			client.Wait()
+			if w.Code != tt.status || w.Code == 500 && !strings.Contains(w.Body.String(), "recursive delete") {
+				t.Errorf("%s: the transaction gets %d %s, want %d", name, w.Code, w.Body, tt.status)
+			}
+			if got := s.Keys(); !slices.Equal(got, tt.left) {
+				t.Errorf("%s: the keys %q are left, want %q", name, got, tt.left)
+			}
+		})
+	}
 }
 
 // The nodes tell no ages then, so only locks and transactions ask for another pass.

@@ -62,7 +62,7 @@ func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
 		f.Fill("11500x", "11501", "z")
 		f.Remove("11999")
 	}}
-	withMemory(t, f, 200<<10).ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
+	withMemory(t, f, 300<<10).ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
 	if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys[:len(keys)-1]) || w.Header().Get(httpapi.UnorderedHeader) == "" {
 		t.Errorf("%d keys and the headers %v, want those of the first pass that are left, and a warning", len(got), w.Header())
 	}
@@ -103,7 +103,7 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 	})
 }
 
-// Half of the memory has room for the fingerprints of 260,000 names. The lists have 48,000.
+// Half of the memory has room for the fingerprints of 130,000 names. The lists have 48,000.
 func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)

@@ -26,10 +26,12 @@ func (resp *Response) check(maxValue int) error {
 	return nil
 }
 
-// These bits are set in the status for Response.DiskFull and Response.Stop, since all flags are taken.
+// These bits are set in the status for Response.DiskFull, Response.Stop and Response.Deleting, since all flags are taken.
 const (
 	diskFullBit = 0x80
 	stopBit     = 0x40
+	deletingBit = 0x10
+	statusBits  = diskFullBit | stopBit | deletingBit
 )
 
 // okWithVotes is sent in place of OK if Response.Votes follows. Only the sender of a batch gets it.
@@ -47,13 +49,16 @@ func (c *codec) response(resp *Response) {
 	if resp.Stop != nil {
 		status |= stopBit
 	}
+	if resp.Deleting {
+		status |= deletingBit
+	}
 	if c.uint8(&status); c.reading {
-		resp.Status, resp.DiskFull = Status(status&^(diskFullBit|stopBit)), status&diskFullBit != 0
+		resp.Status, resp.DiskFull, resp.Deleting = Status(status&^statusBits), status&diskFullBit != 0, status&deletingBit != 0
 	}
 	if resp.Stop != nil || c.reading && status&stopBit != 0 {
 		c.stop(optional(c, &resp.Stop))
 	}
-	if Status(status&^(diskFullBit|stopBit)) == okWithVotes {
+	if Status(status&^statusBits) == okWithVotes {
 		if c.reading {
 			resp.Status = OK
 		}

@@ -207,7 +207,8 @@ func TestEachOperationAndFieldIsPinned(t *testing.T) {
 		"Request.Reading", "SlotReport.Ages"} { // and these: see holds_test.go
 		isSet["wire."+field] = true
 	}
-	for _, field := range []string{"Request.Unneeded", "Unneeded.Version", "Unneeded.Unlike", "Unneeded.Large"} {
+	for _, field := range []string{"Request.Unneeded", "Unneeded.Version", "Unneeded.Unlike", "Unneeded.Large",
+		"Response.Deleting"} {
 		isSet["wire."+field] = true // see version12_test.go
 	}
 	for _, x := range exchangesV11 {

@@ -35,3 +35,15 @@ func TestAReadMayNameUnneededValues(t *testing.T) {
 		}
 	}
 }
+
+func TestAResponseMayTellOfADeletion(t *testing.T) {
+	for _, want := range []Response{{Status: OK, Deleting: true}, {Status: lastStatus, Deleting: true, DiskFull: true}} {
+		var out batch
+		var got Response
+		out.response(1, &want)
+		err := decodeResponse(out.buf[headerSize+1+idSize:], false, testMax, replicaSets{}, &got)
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v, want %+v", got, err, want)
+		}
+	}
+}
