@@ -76,8 +76,8 @@ func TestCapacityAloneWritesItsTableAndChart(t *testing.T) {
 		}
 		return string(text)
 	}
-	dir, before := t.TempDir(), read("README.md")
-	page := filepath.Join(dir, "README.md")
+	dir, before := t.TempDir(), read("../../"+resultsPage)
+	page := filepath.Join(dir, "benchmarks.md")
 	if err := os.WriteFile(page, []byte(before), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -103,8 +103,9 @@ func TestCapacityAloneWritesItsTableAndChart(t *testing.T) {
 	if row := "| PUT | 3,000 | 6,000 | 12,000 | 3,000 (the leader of 3) |\n"; !strings.Contains(read(page), row) {
 		t.Errorf("the page lacks %q", row)
 	}
-	_, results, _ := strings.Cut(before, "<!-- make scale writes the results")
-	if !strings.HasSuffix(read(page), results) {
+	head, rest, _ := strings.Cut(before, "<!-- make scale writes the capacity")
+	_, tail, _ := strings.Cut(rest, "<!-- end of what make scale writes")
+	if !strings.HasPrefix(read(page), head) || !strings.HasSuffix(read(page), tail) {
 		t.Error("the results of the other scenarios have changed")
 	}
 	var chart struct {

@@ -46,7 +46,7 @@ func (b *bench) measureClusters(ctx context.Context) error {
 		}
 		text += fmt.Sprintf("| %s | %s MiB |\n", c.name, count(one.memory))
 	}
-	return b.write(readme, "clusters", text+"\n")
+	return b.write("clusters", text+"\n"+machine()+"\n\n")
 }
 
 // resident is the memory of programs and of those that they have started, in MiB.

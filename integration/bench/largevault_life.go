@@ -14,7 +14,7 @@ import (
 
 // This file has the summary of a large Vault's phases, and the accident that happens to it while it is mirrored.
 
-// A phaseSummary is a row of the table in README.md. Memory is the peak of the resident set, in bytes.
+// A phaseSummary is a row of the published table. Memory is the peak of the resident set, in bytes.
 type phaseSummary struct {
 	name          string
 	time          time.Duration
@@ -53,7 +53,7 @@ func (m meter) largestPeak() (bytes float64) {
 	return bytes
 }
 
-// noteSummary prints a row for each phase that has ended.
+// noteSummary prints a row for each phase that has ended. In large-vault, those rows are also published.
 func (r *vaultRun) noteSummary() {
 	for _, p := range r.phases {
 		longest, command := "stopped", "–"
@@ -65,6 +65,10 @@ func (r *vaultRun) noteSummary() {
 		}
 		r.note(r.label("**"+p.name+"**: time; longest request; peak memory of a node; of a gateway; of `ringkv`"),
 			strings.Join([]string{duration(p.time).text, longest, size(p.node).text, size(p.gateway).text, command}, "; "))
+		if r.scenario == "large-vault" {
+			memory := size(p.node).text + "; " + size(p.gateway).text + "; " + command
+			r.rows[r.scenario] += tableRow(p.name, duration(p.time).text, longest, memory)
+		}
 	}
 }
 

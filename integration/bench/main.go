@@ -3,13 +3,13 @@
 // Program bench is what `make bench` and `make scale` start.
 //
 // Without -scale it measures ringkv beside Consul's own KV and etcd, in turns on this machine, and
-// writes what it finds into the READMEs. All systems are up all the time, and one of them is under
-// load. The load comes from wrk with the script kv.lua, from folders.go, and for etcd from the
-// program in etcd/. vault.go measures Vault's workload on a cluster of its own. Start reading at
-// bench.run.
+// writes what it finds into deploy/docs/benchmarks.md. All systems are up all the time, and one of
+// them is under load. The load comes from wrk with the script kv.lua, from folders.go, and for etcd
+// from the program in etcd/. vault.go measures Vault's workload on a cluster of its own. Start
+// reading at bench.run.
 //
 // With -scale it runs the scenarios in scale_*.go, each on clusters of its own, and prints a table,
-// of which a whole run, or one with -write, writes a part into README.md. Start reading at scale.run.
+// of which a whole run, or one with -write, writes a part into that page. Start reading at scale.run.
 package main
 
 import (
@@ -37,7 +37,7 @@ type bench struct {
 	wanted   string // systems
 	rows     string // only those with this in their name
 	try      bool
-	headline bool // only what the project's README shows
+	headline bool // only the main rows
 	vault    bool // only Vault's workload
 
 	alone    bool    // only a single system is measured, and only its first two rows
@@ -60,9 +60,9 @@ func main() {
 			"large-undo, large-plans and key-memory, whose defaults -list shows")
 	flag.StringVar(&b.wanted, "systems", standardCapacity.systems, "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,
-		"print the tables, and leave the README alone. With -scale: use tiny sizes, for a quick check")
+		"print the tables, and leave "+resultsPage+" alone. With -scale: use tiny sizes, for a quick check")
 	flag.BoolVar(&b.headline, "headline", false,
-		"measure and write only the table of the project's README, and the chart of its first rows. "+
+		"measure and print only the main rows of the first table. "+
 			"With -scale: capacity leaves out overload and the node that hangs")
 	flag.BoolVar(&b.vault, "vault", false, "measure and print only the table of Vault's workload")
 	flag.StringVar(&b.rows, "rows", "", "measure and print only the rows of the first tables with this `text` in their name")
@@ -99,7 +99,7 @@ func (b *bench) run(ctx context.Context) error {
 		return b.measureVault(ctx)
 	}
 	if !slices.ContainsFunc(workloads, b.wants) {
-		return fmt.Errorf("-rows: no row has %q in its name; %s lists them", b.rows, readme)
+		return fmt.Errorf("-rows: no row has %q in its name; %s lists them", b.rows, resultsPage)
 	}
 	results, err := b.session(ctx)
 	if err != nil {
@@ -112,21 +112,20 @@ func (b *bench) run(ctx context.Context) error {
 		fmt.Print(b.tables(results))
 		return errors.Join(b.failures...)
 	}
-	if !b.headline {
-		err = b.write(readme, "tables", b.tables(results))
+	if b.headline {
+		fmt.Print(b.headlineTable(results))
+		return errors.Join(b.failures...)
 	}
-	// The README's table has columns for all three systems, and no room for a failure.
+	err = b.write("tables", b.tables(results))
+	// The chart has bars for all three systems, and can't show a failure.
 	complete := len(b.failures) == 0 && len(b.mainSystems()) == 3
 	if complete && !b.try {
-		err = errors.Join(err, b.write("README.md", "headline", b.headlineTable(results)),
-			os.WriteFile(chartFile, []byte(b.chart(results[:2])), 0o644))
-	} else if b.headline {
-		fmt.Print(b.headlineTable(results))
+		err = errors.Join(err, os.WriteFile(chartFile, []byte(b.chart(results[:2])), 0o644))
 	}
-	if err == nil && !b.headline && strings.Contains(b.wanted, "ringkv") && strings.Contains(b.wanted, "consul") {
+	if err == nil && strings.Contains(b.wanted, "ringkv") && strings.Contains(b.wanted, "consul") {
 		err = b.measureVault(ctx)
 	}
-	if err == nil && !b.try && !b.headline {
+	if err == nil && !b.try {
 		err = b.measureClusters(ctx)
 	}
 	return errors.Join(err, errors.Join(b.failures...))
@@ -176,7 +175,7 @@ type workload struct {
 	what       string
 	bytes      int // size of a value, or inFolders or inLargeFolder
 	clients    int
-	headline   bool // the project's README shows it
+	headline   bool // -headline measures it
 	unlisted   bool // each list has a prefix that wasn't listed before
 	consistent bool // GETs have ?consistent
 }

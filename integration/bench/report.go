@@ -15,22 +15,22 @@ import (
 )
 
 const (
-	readme    = "integration/bench/README.md"
-	chartFile = "integration/bench/bench.svg"
+	resultsPage = "deploy/docs/benchmarks.md"
+	chartFile   = "deploy/docs/bench.svg"
 )
 
-// write replaces one of the parts that a README has from this program, or prints it.
-func (b *bench) write(readme, part, text string) error {
+// write replaces one of the parts that the page of results has from this program, or prints it.
+func (b *bench) write(part, text string) error {
 	if b.try {
 		fmt.Print(text)
 		return nil
 	}
-	return replacePart(readme, "make bench", part, text)
+	return replacePart(resultsPage, "make bench", part, text)
 }
 
-// replacePart puts text between the two comments that mark a command's part of a README.
-func replacePart(readme, command, part, text string) error {
-	page, err := os.ReadFile(readme)
+// replacePart puts text between the two comments that mark a command's part of the page at path.
+func replacePart(path, command, part, text string) error {
+	page, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
@@ -39,10 +39,10 @@ func replacePart(readme, command, part, text string) error {
 	before, rest, found := strings.Cut(string(page), beginning)
 	_, after, closed := strings.Cut(rest, end)
 	if !found || !closed {
-		return fmt.Errorf("%s has no lines %q and %q", readme, beginning, end)
+		return fmt.Errorf("%s has no lines %q and %q", path, beginning, end)
 	}
-	fmt.Fprintln(os.Stderr, "written:", readme)
-	return os.WriteFile(readme, []byte(before+beginning+text+end+after), 0o644)
+	fmt.Fprintln(os.Stderr, "written:", path)
+	return os.WriteFile(path, []byte(before+beginning+text+end+after), 0o644)
 }
 
 // A table has one figure for each workload and system.
@@ -53,7 +53,7 @@ type table struct {
 	prefix string // only workloads whose field what begins with this have a row
 }
 
-var readmeTables = []table{
+var publishedTables = []table{
 	{title: "Requests a second", of: rate, cell: func(r []figures) string { return short(median(r, rate)) }},
 	{title: "p50 / p99, ms", of: p99, cell: func(r []figures) string {
 		return short(median(r, p50)) + " / " + short(median(r, p99))
@@ -67,9 +67,9 @@ var loadTable = table{title: "CPU time that the load took, %", cell: func(r []fi
 	return count(median(r, func(f figures) float64 { return f.load }))
 }}
 
-// tables returns readmeTables, and where they were measured.
+// tables returns publishedTables, and where they were measured.
 func (b *bench) tables(results []result) (text string) {
-	for _, t := range readmeTables {
+	for _, t := range publishedTables {
 		text += b.table(t, results)
 	}
 	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v; %s keys of each size.\n\n", machine(),
@@ -108,7 +108,7 @@ func (b *bench) table(t table, results []result) string {
 	return text.String()
 }
 
-// headlineTable is the table in the project's README.
+// headlineTable has the rates of the main rows, which -headline prints.
 func (b *bench) headlineTable(results []result) string {
 	var columns []int
 	text := "\n| Responses per second |"

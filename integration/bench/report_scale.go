@@ -3,13 +3,19 @@
 package main
 
 import (
-	"os"
-	"slices"
+	"errors"
 	"strings"
 )
 
-const scaleHeader = "| Scenario | Measurement | ringkv | Reference | Ratio |\n" +
-	"| --- | --- | ---: | ---: | ---: |\n"
+// The headers of the printed table, of a scenario's table in the page of results, and of the table of large-vault there.
+const (
+	scaleHeader   = "| Scenario | Measurement | ringkv | Reference | Ratio |\n| --- | --- | ---: | ---: | ---: |\n"
+	resultsHeader = "| Measurement | ringkv | Reference | Ratio |\n| --- | ---: | ---: | ---: |\n"
+	phasesHeader  = "| Phase | Time | Longest request | Peak memory: a node; a gateway; `ringkv` |\n" +
+		"| --- | ---: | ---: | ---: |\n"
+)
+
+func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
 // isStandard reports whether the options leave each scenario as the README describes it.
 func (s *scale) isStandard() bool {
@@ -38,61 +44,15 @@ func (s *scale) publish(page string) error {
 			return err
 		}
 	}
-	if len(s.rows) == 0 {
-		return nil
-	}
-	text, err := os.ReadFile(page)
-	if err != nil {
-		return err
-	}
-	_, old, _ := strings.Cut(string(text), scaleHeader)
-	old, _, _ = strings.Cut(old, "<!--")
-	return replacePart(page, "make scale", "results", "\n"+scaleHeader+mergeResults(old, s.rows, machine())+"\n")
-}
-
-// mergeResults returns the rows of the table of results, and the lines below it that say where they were measured.
-// old is the same from the page. Scenarios that aren't in fresh keep their old rows. If the fresh rows are from another
-// month or machine than those, a further line says so.
-func mergeResults(old string, fresh map[string]string, measuredOn string) string {
-	oldRows, footer, _ := strings.Cut(old, "\n\n")
-	var rows strings.Builder
-	var updated []string
-	kept := false
-	for _, sc := range scenarios {
-		if fresh[sc.name] != "" {
-			rows.WriteString(fresh[sc.name])
-			updated = append(updated, "`"+sc.name+"`")
-			continue
+	// Each scenario has its own table, so that no table mixes the figures of two builds.
+	var problems []error
+	for scenario, rows := range s.rows {
+		header := resultsHeader
+		if scenario == "large-vault" {
+			header = phasesHeader
 		}
-		for row := range strings.Lines(oldRows + "\n") {
-			if strings.HasPrefix(row, "| `"+sc.name+"` |") {
-				rows.WriteString(row)
-				kept = true
-			}
-		}
+		table := "\n" + header + rows + "\n" + machine() + "\n\n"
+		problems = append(problems, replacePart(page, "make scale", "results of "+scenario, table))
 	}
-	footer = strings.TrimSpace(footer)
-	if !kept {
-		footer = measuredOn
-	} else if footer = withoutScenarios(footer, updated); footer != measuredOn {
-		footer += laterRun + strings.Join(updated, ", ") + ": " + measuredOn
-	}
-	return rows.String() + "\n" + footer + "\n"
-}
-
-// laterRun begins a line of the footer that names scenarios, and says where they were measured.
-const laterRun = "\nLater, "
-
-// withoutScenarios removes names from the later runs of a footer, and the runs that have no name left.
-func withoutScenarios(footer string, names []string) string {
-	runs := strings.Split(footer, laterRun)
-	footer = runs[0]
-	for _, run := range runs[1:] {
-		list, measuredOn, _ := strings.Cut(run, ": ")
-		left := slices.DeleteFunc(strings.Split(list, ", "), func(name string) bool { return slices.Contains(names, name) })
-		if len(left) > 0 {
-			footer += laterRun + strings.Join(left, ", ") + ": " + measuredOn
-		}
-	}
-	return footer
+	return errors.Join(problems...)
 }

@@ -70,17 +70,17 @@ func TestHeadlineHasBothSetupsOfEtcd(t *testing.T) {
 }
 
 func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
-	readme, err := os.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
+	part := func(scenario, rows, build string) string {
+		return "<!-- make scale writes the results of " + scenario + " -->\n\n" + resultsHeader + rows + "\n" +
+			build + "\n\n<!-- end of what make scale writes -->\n"
 	}
-	const beginning, end = "<!-- make scale writes the results -->\n", "<!-- end of what make scale writes"
-	head, rest, _ := strings.Cut(string(readme), beginning)
-	_, tail, _ := strings.Cut(rest, end)
-	before := []byte(head + beginning + "\n" + scaleHeader + "| `fenced` | old | 1 |  |  |\n\nLong ago.\n\n" + end + tail)
+	const oldRow, oldBuild = "| old | 1 |  |  |\n", "Long ago."
+	// week doesn't run, so it keeps its rows and its build.
+	week := part("week", oldRow, oldBuild)
+	before := []byte(part("overload", oldRow, oldBuild) + week + part("fenced", oldRow, oldBuild))
 	publish := func(option func(*scale)) string {
 		t.Helper()
-		page := filepath.Join(t.TempDir(), "README.md")
+		page := filepath.Join(t.TempDir(), "benchmarks.md")
 		if err := os.WriteFile(page, before, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -106,16 +106,12 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 		return string(after)
 	}
 
-	want := beginning + "\n" + scaleHeader +
-		"| `overload` | memory | 1 MiB |  |  |\n" +
-		"| `fenced` | writes | 2,000/s (900/s to 3,000/s) | Consul: 1,000/s | 2 |\n" +
-		"| `fenced` | failed requests | 0 |  |  |\n\n" +
-		machine() + "\n\n" + end
-	if got := publish(func(*scale) {}); got != head+want+tail {
-		t.Errorf("after a whole run, the page has\n%s\nwant only this replaced:\n%s",
-			strings.TrimSuffix(strings.TrimPrefix(got, head), tail), want)
+	fencedRows := "| writes | 2,000/s (900/s to 3,000/s) | Consul: 1,000/s | 2 |\n| failed requests | 0 |  |  |\n"
+	want := part("overload", "| memory | 1 MiB |  |  |\n", machine()) + week + part("fenced", fencedRows, machine())
+	if got := publish(func(*scale) {}); got != want {
+		t.Errorf("after a whole run, the page is\n%s\nwant\n%s", got, want)
 	}
-	if publish(func(s *scale) { s.only, s.write = "fenced", true }) != head+want+tail {
+	if publish(func(s *scale) { s.only, s.write = "fenced", true }) != want {
 		t.Error("a run with -only and -write hasn't written its rows")
 	}
 	for name, option := range map[string]func(*scale){
@@ -135,27 +131,27 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 	}
 }
 
-func TestScenariosThatDidNotRunKeepTheirRows(t *testing.T) {
-	const overload, tokens, week = "| `overload` | old |\n", "| `overload-tokens` | old |\n", "| `week` | old |\n"
-	fresh := map[string]string{"overload": "| `overload` | new |\n", "backup": "| `backup` | new |\n"}
-	old := overload + overload + tokens + "| `removed` | old |\n" + week + "\nHere.\n\n"
-	rows := fresh["overload"] + tokens + fresh["backup"] + week
-	for measuredOn, footer := range map[string]string{
-		"Here.":  "\nHere.\n",
-		"There.": "\nHere.\nLater, `overload`, `backup`: There.\n",
-	} {
-		if got := mergeResults(old, fresh, measuredOn); got != rows+footer {
-			t.Errorf("mergeResults() =\n%s\nwant\n%s", got, rows+footer)
-		}
+// A run would otherwise notice a missing part only at its end, up to an hour later.
+func TestThePageHasAPartForEachPublishedTable(t *testing.T) {
+	text, err := os.ReadFile("../../" + resultsPage)
+	if err != nil {
+		t.Fatal(err)
 	}
-}
-
-func TestTheFooterNamesAScenarioOnce(t *testing.T) {
-	const week = "| `week` | old |\n"
-	fresh := map[string]string{"overload": "| `overload` | new |\n", "backup": "| `backup` | new |\n"}
-	old := week + "\nMay.\nLater, `overload`: June.\nA remark.\nLater, `backup`, `week`: July.\n"
-	want := fresh["overload"] + fresh["backup"] + week + "\nMay.\nLater, `week`: July.\nLater, `overload`, `backup`: August.\n"
-	if got := mergeResults(old, fresh, "August."); got != want {
-		t.Errorf("mergeResults() =\n%s\nwant\n%s", got, want)
+	page := filepath.Join(t.TempDir(), "benchmarks.md")
+	if err := os.WriteFile(page, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := &scale{programs: defaultPrograms, huge: defaultHuge, capacityOptions: standardCapacity,
+		zonesTable: "zones\n", slowServerTable: "slow server\n", rows: map[string]string{}}
+	for _, scenario := range append([]string{"overload", "overload-tokens", "large-vault"}, published...) {
+		s.rows[scenario] = tableRow("new", "1", "", "")
+	}
+	if err := s.publish(page); err != nil {
+		t.Error(err)
+	}
+	for _, part := range []string{"tables", "clusters"} {
+		if err := replacePart(page, "make bench", part, ""); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -107,10 +107,10 @@ var scenarios = []scenario{
 			"names it. Reference: Consul and etcd, with the fault at their leader or at a follower."},
 }
 
-// published are the scenarios whose rows go into the README's table of results, since the manual rests on them. The
-// rows of the others are only printed, apart from a summary. capacity, zones and slow-server have their own tables.
-var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "large-vault",
-	"large-vault-faults", "key-memory", "connections", "fenced", "transactions"}
+// published are the scenarios whose rows go into the page of results, since the manual rests on them. The rows of the
+// others are only printed, apart from a summary. capacity, zones and slow-server have tables with other columns.
+var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "key-memory", "connections",
+	"fenced", "transactions"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
 var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
@@ -140,7 +140,7 @@ type scale struct {
 	cleanups []func() error // run when those have stopped
 
 	// what publish writes
-	rows            map[string]string // each scenario's rows for the README's table of results
+	rows            map[string]string // each scenario's rows for its table in the page of results
 	capacityColumns []capacityColumn  // nil unless capacity has finished
 	zonesTable      string            // empty unless zones has finished
 	slowServerTable string            // empty unless slow-server has finished
@@ -151,7 +151,7 @@ func (s *scale) addFlags() {
 		strings.Join(names(scenarios), ","))
 	flag.BoolVar(&s.list, "list", false, "with -scale: describe the scenarios, and run none")
 	flag.BoolVar(&s.write, "write", false,
-		"with -scale and -only: replace the results that "+readme+" has of these scenarios, and keep the others")
+		"with -scale and -only: replace the results that "+resultsPage+" has of these scenarios, and keep the others")
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
@@ -201,7 +201,7 @@ func choose[T fmt.Stringer](all []T, list string) (chosen []T, err error) {
 }
 
 // run prints the table row by row, and then publishes it. A scenario that fails gets a row that says
-// why, and keeps its old rows in the README. The others still run, and are published.
+// why, and keeps its old table in the page of results. The others still run, and are published.
 func (s *scale) run(ctx context.Context) error {
 	chosen, err := choose(scenarios, s.only)
 	if err != nil {
@@ -257,7 +257,7 @@ func (s *scale) run(ctx context.Context) error {
 		s.print("With -try, the sizes are too small for these figures to mean anything.\n")
 	}
 	if ctx.Err() == nil {
-		problems = append(problems, s.publish(readme))
+		problems = append(problems, s.publish(resultsPage))
 	}
 	return errors.Join(problems...)
 }
@@ -353,19 +353,20 @@ func (s *scale) compare(what string, own quantity, name string, reference quanti
 func (s *scale) note(what, figure string) { s.row(what, figure, "", "") }
 
 // summary prints a row without a reference, which is published even if the scenario's other rows aren't.
-func (s *scale) summary(what, figure string) { s.rows[s.scenario] += s.printRow(what, figure, "", "") }
+func (s *scale) summary(what, figure string) {
+	s.printRow(what, figure, "", "")
+	s.rows[s.scenario] += tableRow(what, figure, "", "")
+}
 
 func (s *scale) row(what, figure, reference, ratio string) {
-	line := s.printRow(what, figure, reference, ratio)
+	s.printRow(what, figure, reference, ratio)
 	if slices.Contains(published, s.scenario) {
-		s.rows[s.scenario] += line
+		s.rows[s.scenario] += tableRow(what, figure, reference, ratio)
 	}
 }
 
-func (s *scale) printRow(what, figure, reference, ratio string) (line string) {
-	line = fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", s.scenario, what, figure, reference, ratio)
-	s.print(line)
-	return line
+func (s *scale) printRow(what, figure, reference, ratio string) {
+	s.print(tableRow("`"+s.scenario+"`", what, figure, reference, ratio))
 }
 
 func (s *scale) print(text string) { _, _ = io.WriteString(s.out, text) }

@@ -19,7 +19,7 @@ const manyConnections = "-hcl=limits { http_max_conns_per_client = 8192 }"
 // A system is one column of the tables.
 type system struct {
 	name      string
-	label     string           // replaces name in the project's README, which has no table of the setups
+	label     string           // replaces name in the table of -headline, which doesn't describe the setups
 	grpc      bool             // the system is asked by etcdload, not by wrk
 	apart     bool             // each client of etcdload has a connection of its own
 	variant   bool             // this column is the previous system, asked in another way

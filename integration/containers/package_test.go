@@ -332,7 +332,7 @@ func TestInstall(t *testing.T) {
 	})
 	// The installation turns a link to a file that it leaves out into plain text, which the check above can't notice.
 	for _, name := range []string{
-		"page.png", "capacity.svg", "bench.svg", "openapi.yaml", "CHANGELOG.md",
+		"page.png", "capacity.svg", "bench.svg", "benchmarks.md", "openapi.yaml", "CHANGELOG.md",
 		"reference-errors.md", "reference-formats.md", "reference-limits.md", "reference-permissions.md",
 	} {
 		if err != nil || !targets[name] {
