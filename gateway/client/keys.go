@@ -30,7 +30,7 @@ func (c *Client) Get(ctx context.Context, key string) (value []byte, version str
 	return e.Value, e.Version, err
 }
 
-// Put stores a value, and returns its version. It replaces the whole key, which loses its type, flags, TTL and lock.
+// Put stores a value, and returns its version. The key keeps its lock, but loses its type, flags and TTL.
 // Update keeps those.
 func (c *Client) Put(ctx context.Context, key string, value []byte) (version string, err error) {
 	var stored result
