@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -20,6 +21,8 @@ type background struct {
 	parts  sync.WaitGroup
 	// indexWanted says that a query had to scan a file for want of a version index, and at which speed.
 	indexWanted chan rate.Limit
+	// scanCredit is the bytes that clients' queries have scanned during this run of compaction, less those that it has spent.
+	scanCredit atomic.Int64
 }
 
 func (b *background) start(s *Store) {
@@ -83,6 +86,16 @@ func (s *Store) newPace(speed rate.Limit, burst int) *rate.Limiter {
 		speed = rate.Inf
 	}
 	return rate.NewLimiter(speed, burst)
+}
+
+// paceCompaction waits until a run of compaction may work on so many more bytes. Until the run ends, no file gets a version
+// index, and each page of a query scans those files again. So the run works without a pause for as many bytes as they scan.
+func (s *Store) paceCompaction(ctx context.Context, pace *rate.Limiter, bytes int) error {
+	if s.background.scanCredit.Load() < int64(bytes) {
+		return pace.WaitN(ctx, bytes)
+	}
+	s.background.scanCredit.Add(-int64(bytes))
+	return ctx.Err()
 }
 
 // sleep waits for some time, or until ctx is done.

@@ -135,7 +135,7 @@ func (c *copier) throttle(ctx context.Context, work int) error {
 			c.unpaced = 0
 			return ctx.Err()
 		}
-		if err := c.pace.WaitN(ctx, copyStep); err != nil {
+		if err := c.s.paceCompaction(ctx, c.pace, copyStep); err != nil {
 			return err
 		}
 	}

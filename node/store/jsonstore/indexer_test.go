@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -123,6 +124,40 @@ func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
 		if want := c.isQueried && !c.isSpaceLow; want && slices.Max(unindexed[1:]) > 0 || !want && unindexed[1] == 0 {
 			t.Errorf("%+v: so many files had no index during each run: %v", c, unindexed)
 		}
+	}
+}
+
+// After a large deletion, one run has all segments, and the undo would scan them for each of its pages.
+func TestARunOfCompactionSpeedsUpWhileQueriesScan(t *testing.T) {
+	took := func(queriesBefore, queriesDuring int) (took time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			o := small()
+			o.SegmentBytes, o.HistoryBytes, o.Unpaced = 4*copySync, 1<<30, false
+			s := mustOpen(t, faulty.New(), o)
+			for i := range 13 {
+				mustApply(t, s, record.Record{Key: "k", Version: at(i + 1), Value: bytes.Repeat([]byte("v"), copySync)})
+			}
+			for range queriesBefore {
+				pastOfK(t, s)
+			}
+			var run sync.WaitGroup
+			began := time.Now()
+			run.Go(func() {
+				if err := s.compactRun(t.Context(), s.sealed()); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+			for range queriesDuring {
+				pastOfK(t, s)
+			}
+			run.Wait()
+			took = time.Since(began)
+		})
+		return took
+	}
+	if alone, after, beside := took(0, 0), took(4, 0), took(0, 4); after != alone || beside > alone/10 {
+		t.Errorf("the run takes %v alone, %v after queries, and %v beside them", alone, after, beside)
 	}
 }
 
