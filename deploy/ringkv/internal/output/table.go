@@ -104,15 +104,20 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 		for i := range lines {
 			var item T
 			unreadable := in.Decode(&item)
-			group.Go(func() (err error) {
+			makeRow := func() (err error) {
 				if err = cmp.Or(unreadable, context.Cause(ctx)); err == nil {
 					lines[i], err = row(ctx, item)
 					progress.Add(1)
 				}
 				return err
-			})
+			}
+			if batch == 1 { // to wake another thread for it would cost more than most rows
+				err = makeRow()
+			} else {
+				group.Go(makeRow)
+			}
 		}
-		err = group.Wait() // the rows that succeeded are printed all the same
+		err = cmp.Or(group.Wait(), err) // the rows that succeeded are printed all the same
 		for _, line := range lines {
 			if line != "" {
 				printed++
