@@ -19,13 +19,15 @@ import (
 // else.
 func TestPackage(t *testing.T) {
 	tier.Long(t)
-	t.Parallel()
 	testdata, err := filepath.Abs("testdata")
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := startMachines(t, 1, testdata+":/released:ro")[0]
 	m.run(buildReleasedPackages)
+	// The steps above write a whole Debian and compile the programs. That would stall the fsyncs of the clusters whose
+	// errors other tests count.
+	t.Parallel()
 	// Each part begins without the package, and ends with a purge.
 	for _, part := range []struct {
 		name string
