@@ -59,7 +59,9 @@ func (r passReader) List(ctx context.Context, prefix, after string, limit int, o
 }
 
 func (r passReader) check(err error) error {
-	if err == nil && r.pass.IsInVain() {
+	// Repeat would give up after such a pass, so it needn't note the rest of the folder's records.
+	isLast := r.pass.IsTooLong() && !r.pass.IsQuiet()
+	if err == nil && (r.pass.IsInVain() || isLast) {
 		return errNotQuiet
 	}
 	return err

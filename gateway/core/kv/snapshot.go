@@ -89,7 +89,7 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 		lastDigest, lastBegan, lastVersions := now.digest, now.began, versions
 		now, opt.Pass = pass{from: r, mem: mem, began: time.Now(), held: map[string]record.Record{}}, p
 		p.ReadsValues = passes == 1 && len(set.Keys) == 0
-		if set.Reads() == 1 { // one key needs no second pass, and shows no part of a recursive delete
+		if set.Reads() == 1 && !opt.UnderIntent { // one key alone shows no part of a recursive delete
 			opt.Pass = nil
 		}
 		if err := now.read(ctx, set, opt); err != nil || set.Reads() == 1 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -220,6 +221,28 @@ func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Otherwise the pass would keep a hash of each record, however many tombstones the folder has.
+func TestAPassEndsOnceItIsNeitherQuietNorShortEnoughForAHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pages = 10
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("k%05d", pages*kv.PageSize)...)
+		lists := 0
+		f.Before(func(op clustertest.Op, _ string) error {
+			if op == clustertest.List {
+				lists++
+				time.Sleep(100 * time.Millisecond)
+				f.Fill("k00000")
+			}
+			return nil
+		})
+		err := kv.Repeat(t.Context(), f, false, func(from kv.Reader) error { return kv.Scanner{From: from}.DryRun(t.Context()) })
+		if !errors.Is(err, kv.ErrTooLong) || lists > pages/2 {
+			t.Errorf("Repeat = %v after %d lists, want ErrTooLong after a few", err, lists)
+		}
+	})
 }
 
 // A countedHistory counts the keys whose old records are read.
@@ -452,6 +475,7 @@ func TestATransactionMeetsNoPartOfADelete(t *testing.T) {
 		"reads":                  {[]string{"check-not-exists f/a", "get f/z"}, short, 409, []string{"g"}},
 		"one write and reads":    {[]string{"set h", "check-not-exists f/a", "get f/z"}, short, 409, []string{"g"}},
 		"a write in the folder":  {[]string{"set f/z", "check-not-exists f/a", "check-not-exists f/b"}, short, 200, []string{"f/z", "g"}},
+		"a write and one read":   {[]string{"check-not-exists f/a", "cas f/z"}, short, 200, []string{"f/z", "g"}},
 		"writes in vain":         {[]string{"set f/a", "set f/z"}, long, 500, []string{"g"}},
 		"reads in vain":          {[]string{"check-not-exists f/a", "get f/z"}, long, 500, []string{"g"}},
 		"one read":               {[]string{"get f/z"}, long, 200, []string{"g"}},
