@@ -317,6 +317,39 @@ func TestAFolderThatDoesNotFitIsSummarizedOnlyForThoseWhoNeedThat(t *testing.T) 
 	})
 }
 
+// Two clients wait for the next read, which finds that the folder has outgrown the cache.
+func TestAReadThatNeedsKeysDoesNotFailOneThatNeedsTheSummary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		c := New(store, 1<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "large/", Format: pairs})
+		defer f.Close()
+		read(t, store, f).Release()
+		var clients sync.WaitGroup
+		store.during = func(coordinator.FollowOptions) {
+			store.during = nil
+			store.fill("large/", 2000)
+			clients.Go(func() {
+				if s, err := f.ReadKeys(t.Context()); s != nil || err != nil {
+					t.Errorf("ReadKeys = %v, %v, want nil", s, err)
+				}
+			})
+			time.Sleep(time.Millisecond)
+			clients.Go(func() {
+				if s, err := f.Read(t.Context(), f.Now()); err != nil || s.Keys != 2000 {
+					t.Errorf("Read = %v, %v, want the summary of 2000 keys", s, err)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		if _, err := f.Refresh(t.Context(), nil); err != nil {
+			t.Error(err)
+		}
+		clients.Wait()
+	})
+}
+
 // Otherwise a stream that comes when there is room again would hear of changes only with its heartbeats.
 func TestARefreshThatAsksNoNodeWantsARecheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -494,11 +494,15 @@ func TestATransactionMeetsNoPartOfADelete(t *testing.T) {
 				time.Sleep(short / 2)
 				r.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn", strings.NewReader("["+strings.Join(ops, ",")+"]")))
 			})
+			began := time.Now()
 			deleteSlowly(t, s, func(key string) {
 				if key == "f/z" {
 					time.Sleep(tt.stays)
 				}
 			})
+			if late := time.Since(began) - tt.stays; late > short/10 {
+				t.Errorf("%s: the deletion has waited %v for the transaction", name, late)
+			}
 			client.Wait()
 			if w.Code != tt.status || w.Code == 500 && !strings.Contains(w.Body.String(), "recursive delete") {
 				t.Errorf("%s: the transaction gets %d %s, want %d", name, w.Code, w.Body, tt.status)
