@@ -95,5 +95,12 @@ func (d Deletion) Precedes(present record.Record) bool {
 // writes during a long deletion, the earlier one could stay and the later one go. The record of a ballot may build on the
 // value that is being deleted, so it stays only if its key is new. That takes the whole record: its head lacks Created.
 func (d Deletion) Spares(present record.Record) bool {
-	return d.Precedes(present) && (!present.Derived || present.CreateIndex() > d.newest.Index())
+	return d.SparesHead(present) || d.Precedes(present) && present.CreateIndex() > d.newest.Index()
+}
+
+// SparesHead reports whether the head of a record is enough for Spares: it is of a later plain write or transaction. A
+// transaction gets in only if a stall has outlasted the lease. Its new keys stay, so its other keys have to stay, too.
+func (d Deletion) SparesHead(head record.Record) bool {
+	isOfTransaction := head.Lock != nil && *head.Lock == record.Lock{}
+	return d.Precedes(head) && (!head.Derived || isOfTransaction && head.Known().Index() > d.newest.Index())
 }

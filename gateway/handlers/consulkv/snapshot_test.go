@@ -462,6 +462,42 @@ func TestADeleteSparesTheKeysThatAConditionalWriteCreatesMeanwhile(t *testing.T)
 	})
 }
 
+// renewalsLost is a network that loses the renewals of deletions, as if their gateway were suspended.
+type renewalsLost struct{ *clustertest.Cluster }
+
+func (p renewalsLost) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	if isRenewal := req.List.Deleting && !req.List.Ages; !isRenewal {
+		p.Cluster.Send(node, addr, req, deadline, to)
+	}
+}
+
+func TestADeleteThatHasLostItsLeaseSparesAWholeTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSpiedStore(t, "f/a", "f/m", "f/z")
+		var err error
+		s.Coordinator, err = coordinator.New(s.Cluster.View, renewalsLost{s.Cluster},
+			record.NewClock(time.Now, 99, record.DefaultMaxSkew), coordinator.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, w := newRouter(t, s.Store, Options{}), httptest.NewRecorder()
+		var stall sync.Once
+		deleteSlowly(t, s, func(key string) {
+			if key != "f/z" {
+				return
+			}
+			stall.Do(func() {
+				time.Sleep(wire.DeletionLease + time.Second)
+				r.ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
+					strings.NewReader(`[{"KV":{"Verb":"set","Key":"f/a"}},{"KV":{"Verb":"set","Key":"f/z"}}]`)))
+			})
+		})
+		if got := s.Keys(); w.Code != 200 || !slices.Equal(got, []string{"f/a", "f/z"}) {
+			t.Errorf("the transaction gets %d %s, and the keys %q are left", w.Code, w.Body, got)
+		}
+	})
+}
+
 // Each transaction begins when f/a has been deleted, and f/z hasn't.
 func TestATransactionMeetsNoPartOfADelete(t *testing.T) {
 	const short, long = time.Second, 3 * time.Minute // for which f/z stays
