@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"ringkv/hashring/protocol/record"
@@ -22,11 +23,14 @@ type batchRead struct {
 // ReadBatch returns for each key the record that Get would return, or nil if the key needs a Get. keys has no duplicates.
 // Without values, the records may lack their values, as Record.Head does. With values, a key with a value above
 // record.LargeValue gets nil unless that is cached, which bounds the memory of a batch.
-func (c *Coordinator) ReadBatch(ctx context.Context, keys []string, values bool) []*record.Record {
-	found := make([]*record.Record, len(keys))
+//
+// With values, heldSince is a time since which a quorum has had each of the records, so that the keys had them all at that
+// time. It is zero if a key gets nil, or has been written lately. It needs only the rates of the nodes' clocks.
+func (c *Coordinator) ReadBatch(ctx context.Context, keys []string, values bool) (found []*record.Record, heldSince time.Time) {
+	found = make([]*record.Record, len(keys))
 	// Under overload, the keys wait for admission one by one.
 	if values && c.opt.GateClosed() || !c.reads.TryAcquire(len(keys)) {
-		return found
+		return found, time.Time{}
 	}
 	defer c.reads.Release(len(keys))
 	o := &register{call: c.newCall(ctx)}
@@ -40,6 +44,7 @@ func (c *Coordinator) ReadBatch(ctx context.Context, keys []string, values bool)
 			byKey[key], pending, trip = i, pending+o.quorumSize, max(trip, o.quorumTrip())
 		}
 	}
+	areOld := true
 	o.receiveBatch(replies, pending, trip, func(reply *wire.Reply) {
 		resp := &reply.Response
 		i, isAsked := byKey[resp.Record.Key]
@@ -49,6 +54,7 @@ func (c *Coordinator) ReadBatch(ctx context.Context, keys []string, values bool)
 		r := &reads[i]
 		hasValue := fillFromCache(&resp.Record, r.cached) || reply.Node == r.valueFrom
 		r.add(reply.Node, resp, hasValue)
+		areOld = areOld && resp.IsOld
 		isComplete := !values || r.hasValue || !r.record.Exists()
 		if r.answers == r.need && r.isChosen(r.need) && isComplete {
 			found[i] = &r.record
@@ -58,7 +64,10 @@ func (c *Coordinator) ReadBatch(ctx context.Context, keys []string, values bool)
 			}
 		}
 	})
-	return found
+	if areOld && !slices.Contains(found, nil) {
+		heldSince = time.Now().Add(-(wire.OldAge - wire.OldAge/clockRateError))
+	}
+	return found, heldSince
 }
 
 // sendBatchRead sends the query of o.key to a quorum, unless too few replicas pass their health checks.
@@ -69,14 +78,14 @@ func (o *register) sendBatchRead(r *batchRead, values bool, replies chan<- wire.
 		return false
 	}
 	r.need, r.accepted = o.quorumSize, make([]string, 0, o.quorumSize)
-	head := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true}
+	head := &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, HeadOnly: true, AsksAge: values}
 	for i, replica := range replicas[:r.need] {
 		req := head
 		if i == 0 && values {
 			o.unneeded = wire.Unneeded{Large: true}
 			o.useValueCache()
 			r.valueFrom, r.cached = replica.ID, o.cached
-			req = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, Unneeded: o.unneeded}
+			req = &wire.Request{Op: wire.OpRead, ReplicaSet: o.set, Key: o.key, Unneeded: o.unneeded, AsksAge: true}
 		}
 		o.c.peers.Send(replica.ID, replica.Addr, req, o.deadline, replies)
 	}

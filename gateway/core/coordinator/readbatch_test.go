@@ -8,6 +8,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
 func TestABatchReadsWhatAQuorumAgreesOn(t *testing.T) {
@@ -19,7 +20,7 @@ func TestABatchReadsWhatAQuorumAgreesOn(t *testing.T) {
 		keys := []string{"small", "cached", "missing", "large"}
 		for pass := range 3 {
 			var got []*record.Record
-			reads, bytes := g.cost(func() { got = g.ReadBatch(t.Context(), keys, true) })
+			reads, bytes := g.cost(func() { got, _ = g.ReadBatch(t.Context(), keys, true) })
 			if string(got[0].Value) != "v" || string(got[1].Value) != longValue("v") || got[2].Exists() || got[3] != nil {
 				t.Errorf("pass %d has wrong records, or the large one", pass)
 			}
@@ -28,8 +29,28 @@ func TestABatchReadsWhatAQuorumAgreesOn(t *testing.T) {
 			}
 		}
 		var heads []*record.Record
-		if _, bytes := g.cost(func() { heads = g.ReadBatch(t.Context(), keys, false) }); bytes != 0 || heads[3].Version != large {
+		if _, bytes := g.cost(func() { heads, _ = g.ReadBatch(t.Context(), keys, false) }); bytes != 0 || heads[3].Version != large {
 			t.Errorf("a batch without values has fetched %d bytes, and the version %v, want %v", bytes, heads[3].Version, large)
+		}
+	})
+}
+
+func TestABatchSaysSinceWhenItsKeysHaveRested(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.coordinator(1, 0, coordinator.Options{})
+		mustPut(t, co, "large", strings.Repeat("v", record.LargeValue+1))
+		mustPut(t, co, "a", "v")
+		written := time.Now()
+		for _, tt := range []struct {
+			after time.Duration
+			keys  []string
+			isOld bool
+		}{{wire.OldAge / 2, []string{"a", "missing"}, false}, {wire.OldAge + 10*time.Millisecond, []string{"a", "missing"}, true},
+			{2 * wire.OldAge, []string{"a", "large"}, false}} {
+			time.Sleep(time.Until(written.Add(tt.after)))
+			if _, since := co.ReadBatch(t.Context(), tt.keys, true); since.IsZero() == tt.isOld || tt.isOld && !since.After(written) {
+				t.Errorf("%v after a write at %v, %q have rested since %v", tt.after, written, tt.keys, since)
+			}
 		}
 	})
 }
@@ -50,7 +71,8 @@ func TestABatchLeavesDisputedKeysAndSlowNodesToGet(t *testing.T) {
 			}
 			disturb(c)
 			began, settled := time.Now(), 0
-			for _, rec := range co.ReadBatch(t.Context(), keys, true) {
+			found, _ := co.ReadBatch(t.Context(), keys, true)
+			for _, rec := range found {
 				if rec != nil && string(rec.Value) == "v" {
 					settled++
 				} else if rec != nil {

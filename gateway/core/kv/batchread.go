@@ -14,7 +14,7 @@ import (
 
 // A BatchReader is a Reader that reads many keys at a time. *coordinator.Coordinator documents the method.
 type BatchReader interface {
-	ReadBatch(ctx context.Context, keys []string, values bool) []*record.Record
+	ReadBatch(ctx context.Context, keys []string, values bool) (found []*record.Record, heldSince time.Time)
 }
 
 var _ BatchReader = (*coordinator.Coordinator)(nil)
@@ -33,11 +33,15 @@ func (p *pass) readKeys(ctx context.Context, keys []string, opt coordinator.Read
 	batches := p.batchReader(opt)
 	for chunk := range slices.Chunk(keys, MaxReads) {
 		listed := unread(chunk)
-		if batches != nil && len(chunk) > 1 {
-			for i, rec := range batches.ReadBatch(ctx, chunk, true) {
+		var heldSince time.Time
+		if batches != nil && len(keys) > 1 {
+			var found []*record.Record
+			found, heldSince = batches.ReadBatch(ctx, chunk, true)
+			for i, rec := range found {
 				listed[i].Record = rec
 			}
 		}
+		p.hasNewKey = p.hasNewKey || heldSince.IsZero() || !heldSince.Before(p.began)
 		if err := fetchEach(ctx, p.from, opt, listed, p.keep); err != nil {
 			return err
 		}
@@ -45,15 +49,19 @@ func (p *pass) readKeys(ctx context.Context, keys []string, opt coordinator.Read
 	return nil
 }
 
-// isUnchanged reports whether a further pass, which reads only versions, finds all keys as p has read them. It is false for
-// a set with trees.
+// isUnchanged reports whether all keys were as p has read them when it began. Otherwise it reports whether a further pass,
+// which reads only versions, finds them so. It is false for a set with trees.
 func (p *pass) isUnchanged(ctx context.Context, set ReadSet, opt coordinator.ReadOptions) bool {
 	batches := p.batchReader(opt)
 	if batches == nil || len(set.Trees) > 0 {
 		return false
 	}
+	if !p.hasNewKey {
+		return true
+	}
 	for chunk := range slices.Chunk(set.Keys, MaxReads) {
-		for i, rec := range batches.ReadBatch(ctx, chunk, false) {
+		heads, _ := batches.ReadBatch(ctx, chunk, false)
+		for i, rec := range heads {
 			if rec == nil || rec.Version != p.held[chunk[i]].Version {
 				return false
 			}

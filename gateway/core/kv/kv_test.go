@@ -157,12 +157,12 @@ func TestASnapshotIsOfOneMoment(t *testing.T) {
 // A tornReader reads a batch key by key, and writes all keys after the first one of its first batch.
 type tornReader struct {
 	*clustertest.Store
-	valueBatches int
+	batches, valueBatches int
 }
 
-func (r *tornReader) ReadBatch(ctx context.Context, keys []string, values bool) []*record.Record {
-	first := r.Store.ReadBatch(ctx, keys[:1], values)
-	if values {
+func (r *tornReader) ReadBatch(ctx context.Context, keys []string, values bool) ([]*record.Record, time.Time) {
+	first, _ := r.Store.ReadBatch(ctx, keys[:1], values)
+	if r.batches++; values {
 		r.valueBatches++
 	}
 	if string(r.Held(keys[0]).Value) != "new" {
@@ -170,7 +170,37 @@ func (r *tornReader) ReadBatch(ctx context.Context, keys []string, values bool) 
 			r.Seed(record.Record{Key: key, Value: []byte("new")})
 		}
 	}
-	return append(first, r.Store.ReadBatch(ctx, keys[1:], values)...)
+	rest, heldSince := r.Store.ReadBatch(ctx, keys[1:], values)
+	return append(first, rest...), heldSince
+}
+
+// A slowReader lets a batch's keys be written, and grow old, after it has read the first one.
+type slowReader struct{ *clustertest.Store }
+
+func (r slowReader) ReadBatch(ctx context.Context, keys []string, values bool) ([]*record.Record, time.Time) {
+	first, _ := r.Store.ReadBatch(ctx, keys[:1], values)
+	if string(r.Held(keys[0]).Value) != "new" {
+		r.Seed(record.Record{Key: keys[0], Value: []byte("new")}, record.Record{Key: keys[1], Value: []byte("new")})
+		time.Sleep(time.Second)
+	}
+	rest, heldSince := r.Store.ReadBatch(ctx, keys[1:], values)
+	return append(first, rest...), heldSince
+}
+
+func TestASnapshotOfOldKeysTakesOnePassUnlessThatIsSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, set := clustertest.NewStore(t), kv.ReadSet{Keys: []string{"a", "b"}}
+		s.Fill(set.Keys...)
+		time.Sleep(time.Second)
+		held, err := kv.Snapshot(t.Context(), slowReader{s}, set, consistent, newBudget(1<<20).Open())
+		if a, b := string(held["a"].Value), string(held["b"].Value); err != nil || a != "new" || b != "new" {
+			t.Errorf("a slow snapshot has %q and %q, %v", a, b, err)
+		}
+		r := &tornReader{Store: s}
+		if _, err := kv.Snapshot(t.Context(), r, set, consistent, newBudget(1<<20).Open()); err != nil || r.batches != 1 {
+			t.Errorf("a snapshot of old keys takes %d batches, %v, want 1", r.batches, err)
+		}
+	})
 }
 
 func TestASnapshotOfSingleKeysReadsValuesAgainOnlyAfterAChange(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 //	                                   <- both held these values here
 //	pass 2                             a at 5 ........ b at 7
 //
-// Deletions have versions, too, so a key that came and went is noticed. Trees alone need only one pass if the nodes have had
-// all of their records since before it began, as for any list.
+// Deletions have versions, too, so a key that came and went is noticed. Trees alone, or single keys alone, need only one pass
+// if the nodes have had all of their records since before it began, as for any list.
 
 const (
 	// passesBeforeFollowing spares the nodes a change feed for trees that are at rest: see follow.go.
@@ -112,6 +112,8 @@ type pass struct {
 	began  time.Time
 	held   map[string]record.Record
 	digest uint64 // sum of the hashes of all records in the trees, tombstones included
+
+	hasNewKey bool // a single key may have been written since the pass began
 }
 
 func (p *pass) read(ctx context.Context, set ReadSet, opt coordinator.ReadOptions) error {

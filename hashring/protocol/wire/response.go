@@ -37,11 +37,16 @@ const (
 // okWithVotes is sent in place of OK if Response.Votes follows. Only the sender of a batch gets it.
 const okWithVotes = 0x20 | OK
 
+// okAndOld is sent in place of OK for Response.IsOld. Only a request with AsksAge gets it.
+const okAndOld = okWithVotes + 1
+
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
 func (c *codec) response(resp *Response) {
 	status := uint8(resp.Status)
 	if resp.Status == OK && len(resp.Votes) > 0 {
 		status = uint8(okWithVotes)
+	} else if resp.Status == OK && resp.IsOld {
+		status = uint8(okAndOld)
 	}
 	if resp.DiskFull {
 		status |= diskFullBit
@@ -54,6 +59,9 @@ func (c *codec) response(resp *Response) {
 	}
 	if c.uint8(&status); c.reading {
 		resp.Status, resp.DiskFull, resp.Deleting = Status(status&^statusBits), status&diskFullBit != 0, status&deletingBit != 0
+	}
+	if c.reading && resp.Status == okAndOld {
+		resp.Status, resp.IsOld = OK, true
 	}
 	if resp.Stop != nil || c.reading && status&stopBit != 0 {
 		c.stop(optional(c, &resp.Stop))

@@ -208,7 +208,7 @@ func TestEachOperationAndFieldIsPinned(t *testing.T) {
 		isSet["wire."+field] = true
 	}
 	for _, field := range []string{"Request.Unneeded", "Unneeded.Version", "Unneeded.Unlike", "Unneeded.Large",
-		"Response.Deleting"} {
+		"Response.Deleting", "Request.AsksAge", "Response.IsOld"} {
 		isSet["wire."+field] = true // see version12_test.go
 	}
 	for _, x := range exchangesV11 {

@@ -26,6 +26,7 @@ func TestAReadMayNameUnneededValues(t *testing.T) {
 	for _, want := range []Request{
 		{Op: OpRead, ReplicaSet: someSet, Key: "key", Unneeded: Unneeded{Version: v, Large: true}},
 		{Op: OpRead, ReplicaSet: someSet, Key: "key", Ballot: v, Unneeded: Unneeded{Unlike: 200}},
+		{Op: OpRead, ReplicaSet: someSet, Key: "key", HeadOnly: true, AsksAge: true},
 		{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: v, Intent: true, Unneeded: Unneeded{Version: v}},
 	} {
 		var got Request
@@ -36,8 +37,9 @@ func TestAReadMayNameUnneededValues(t *testing.T) {
 	}
 }
 
-func TestAResponseMayTellOfADeletion(t *testing.T) {
-	for _, want := range []Response{{Status: OK, Deleting: true}, {Status: lastStatus, Deleting: true, DiskFull: true}} {
+func TestAResponseMayTellOfADeletionAndOfItsAge(t *testing.T) {
+	for _, want := range []Response{{Status: OK, Deleting: true}, {Status: lastStatus, Deleting: true, DiskFull: true},
+		{Status: OK, IsOld: true}, {Status: OK, IsOld: true, Deleting: true}} {
 		var out batch
 		var got Response
 		out.response(1, &want)

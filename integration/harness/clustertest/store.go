@@ -152,9 +152,9 @@ func (s *Store) Get(ctx context.Context, key string, opt coordinator.ReadOptions
 }
 
 // ReadBatch settles no key while there is a hook, so that the hook sees each key's own Get.
-func (s *Store) ReadBatch(ctx context.Context, keys []string, values bool) []*record.Record {
+func (s *Store) ReadBatch(ctx context.Context, keys []string, values bool) ([]*record.Record, time.Time) {
 	if hook := s.hook.Load(); hook != nil && *hook != nil {
-		return make([]*record.Record, len(keys))
+		return make([]*record.Record, len(keys)), time.Time{}
 	}
 	return s.Coordinator.ReadBatch(ctx, keys, values)
 }
