@@ -25,8 +25,8 @@ func TestPackage(t *testing.T) {
 	}
 	m := startMachines(t, 1, testdata+":/released:ro")[0]
 	m.run(buildReleasedPackages)
-	// The steps above write a whole Debian and compile the programs. That would stall the fsyncs of the clusters whose
-	// errors other tests count.
+	// The steps above write a whole Debian and compile the programs. That would take the CPUs and the disk from the clusters
+	// whose errors other tests count.
 	t.Parallel()
 	// Each part begins without the package, and ends with a purge.
 	for _, part := range []struct {
