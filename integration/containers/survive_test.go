@@ -37,8 +37,9 @@ func TestReadsAndWritesSurviveALostNode(t *testing.T) {
 	l.Judge(t, load.Promise{})
 }
 
+// This test isn't parallel. It allows no timeout, and a rebalance needs so much of two CPUs that other clusters beside it
+// bring the slowest write near one.
 func TestNothingIsLostWhileANodeJoins(t *testing.T) {
-	t.Parallel()
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Changing, "g1")
 	l.Fault("start n4")
