@@ -37,8 +37,8 @@ func TestReadsAndWritesSurviveALostNode(t *testing.T) {
 	l.Judge(t, load.Promise{})
 }
 
-// This test isn't parallel. It allows no timeout, and a rebalance needs so much of two CPUs that other clusters beside it
-// bring the slowest write near one.
+// This test isn't parallel. It fails if any write times out, and on two CPUs that can happen to a rebalance beside other
+// clusters.
 func TestNothingIsLostWhileANodeJoins(t *testing.T) {
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Changing, "g1")

@@ -113,7 +113,10 @@ func (l *listing) rewind(keys []Entry, upTo string) ([]Entry, error) {
 		}
 		slices.Sort(changed)
 	}
-	if len(changed) == 0 || l.opt.WithChanged {
+	if len(changed) == 0 {
+		return keys, nil
+	}
+	if l.opt.WithChanged {
 		for _, key := range changed {
 			place, _ := find(key)
 			keys[place] = Entry{Key: key, Version: cut.at, Stored: cut.at}

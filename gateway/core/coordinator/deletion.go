@@ -64,8 +64,12 @@ func (c *Coordinator) AnnounceDeletion(ctx context.Context, prefix string) (Dele
 // End lets lists and transactions go on.
 func (d Deletion) End() { d.end() }
 
-// deletionWait returns for how long a request waits for a recursive delete: as long as for a missing quorum.
-func (c *Coordinator) deletionWait(ctx context.Context) time.Duration {
+// deletionWait returns for how long a request waits for a recursive delete: as long as for a missing quorum. A request that
+// holds an intent doesn't wait, since the delete may be waiting for that intent to end.
+func (c *Coordinator) deletionWait(ctx context.Context, underIntent bool) time.Duration {
+	if underIntent {
+		return 0
+	}
 	return max(StallTimeout(ctx), c.timing.timeout)
 }
 
@@ -76,7 +80,8 @@ func (c *Coordinator) retryAfterDeletion(ctx context.Context, write func() error
 	if !errors.Is(err, ErrDeleting) {
 		return err
 	}
-	pause, until := poll.Backoff{First: 10 * time.Millisecond, Last: time.Second}, time.Now().Add(c.deletionWait(ctx))
+	pause := poll.Backoff{First: 10 * time.Millisecond, Last: time.Second}
+	until := time.Now().Add(c.deletionWait(ctx, false))
 	for errors.Is(err, ErrDeleting) && time.Now().Before(until) {
 		if poll.Pause(ctx, pause.Next()); ctx.Err() != nil {
 			break

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -130,17 +129,15 @@ func UntilQuiet(ctx context.Context, read func(*Pass) (quiet bool, err error)) e
 	}
 }
 
-// deletionWait returns for how long UntilQuiet waits for a recursive delete. It doesn't under an intent, for whose end the
-// delete may be waiting.
+// deletionWait returns for how long UntilQuiet waits for the recursive delete that the pass has met.
 func (p *Pass) deletionWait(ctx context.Context) time.Duration {
-	c := cmp.Or(p.c, p.reads.metDeletion.Load())
-	switch {
-	case p.underIntent || p.reads.underIntent.Load():
-		return 0
-	case c == nil:
+	if wait := p.reads.deletionWait.Load(); wait != nil {
+		return *wait
+	}
+	if p.c == nil {
 		return StallTimeout(ctx)
 	}
-	return c.deletionWait(ctx)
+	return p.c.deletionWait(ctx, p.underIntent)
 }
 
 // NoteChange says that a key is not as the pass before left it. Call it for the keys from Changes. ordered says that
@@ -287,14 +284,8 @@ func (p *Pass) noteUnread(keys []Entry) {
 type concurrentReads struct {
 	count                  atomic.Int32
 	differ, orderedDiffers atomic.Bool
-	metDeletion            atomic.Pointer[Coordinator] // that of a Get which has returned ErrDeleting
-	underIntent            atomic.Bool                 // that Get had ReadOptions.UnderIntent
-}
-
-// noteDeletedKey takes in the ErrDeleting of a Get.
-func (p *Pass) noteDeletedKey(c *Coordinator, underIntent bool) {
-	p.reads.metDeletion.Store(c)
-	p.reads.underIntent.Store(underIntent)
+	// deletionWait is set by a Get that fails with ErrDeleting. It says for how long the pass may wait for that delete.
+	deletionWait atomic.Pointer[time.Duration]
 }
 
 // noteRead takes in the result of a Get. p may be nil.
