@@ -26,12 +26,24 @@ type fleet struct {
 	delay  time.Duration // of each answer
 	down   sync.Map      // ids of nodes that can't be reached
 	silent string        // id of a node that never answers
+	far    []string      // ids of the programs whose answers to and from the others take farDelay longer
 	asked  atomic.Int64
 }
 
-// Send implements Peers.
-func (f *fleet) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
+const farDelay = 150 * time.Millisecond
+
+// fleetPeers are the Peers of one program.
+type fleetPeers struct {
+	*fleet
+	from string
+}
+
+func (f fleetPeers) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	f.asked.Add(1)
+	delay := f.delay
+	if slices.Contains(f.far, f.from) != slices.Contains(f.far, node) {
+		delay += farDelay
+	}
 	if node == f.silent {
 		return
 	}
@@ -39,7 +51,7 @@ func (f *fleet) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- w
 		to <- wire.Reply{Node: node, Err: wire.ErrNotSent}
 	} else {
 		f.clocks[node].Handler(nil).Handle(req, func(resp wire.Response) {
-			time.AfterFunc(f.delay, func() { to <- wire.Reply{Node: node, Response: resp} })
+			time.AfterFunc(delay, func() { to <- wire.Reply{Node: node, Response: resp} })
 		})
 	}
 }
@@ -58,7 +70,7 @@ func (f *fleet) run(t *testing.T, skews map[string]time.Duration, test func(t *t
 		for _, id := range []string{"a", "b", "c", "g"} {
 			skew := new(atomic.Int64)
 			skew.Store(int64(skews[id]))
-			f.skews[id], f.clocks[id] = skew, New(Options{Name: id, Self: strings.TrimPrefix(id, "g"), Peers: f,
+			f.skews[id], f.clocks[id] = skew, New(Options{Name: id, Self: strings.TrimPrefix(id, "g"), Peers: fleetPeers{f, id},
 				View:   func() *placement.View { return view },
 				System: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }})
 		}
@@ -164,6 +176,41 @@ func TestWritesGoByTheMedianOfTheNodes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The nearest node answers first, and may be the one with the wrong clock.
+func TestNodesInAnotherZoneOutvoteAWrongClock(t *testing.T) {
+	for _, far := range [][]string{{"c"}, {"c", "g"}} {
+		for _, wrong := range []string{"a", "c", "a g", "c g"} {
+			for _, skew := range []time.Duration{3 * time.Second, -3 * time.Second, day, -day} {
+				f, skews := &fleet{far: far}, map[string]time.Duration{}
+				for id := range strings.FieldsSeq(wrong) {
+					skews[id] = skew
+				}
+				f.run(t, skews, func(t *testing.T) {
+					time.Sleep(time.Minute) // fake time
+					for id, c := range f.clocks {
+						if err, got := c.Await(t.Context()), time.Until(c.Corrected()); err != nil || got.Abs() > farDelay {
+							t.Errorf("with %v far away and %s off by %v, the writes of %s are %v ahead: %v",
+								far, wrong, skew, id, got, err)
+						}
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestASilentNodeHardlyDelaysTheFirstRequest(t *testing.T) {
+	f := &fleet{silent: "c"}
+	f.run(t, map[string]time.Duration{"g": day}, func(t *testing.T) {
+		began := time.Now()
+		for _, id := range []string{"a", "g"} {
+			if err := f.clocks[id].Await(t.Context()); err != nil || time.Since(began) > stragglerWait {
+				t.Errorf("%s admits a request after %v of fake time: %v", id, time.Since(began), err)
+			}
+		}
+	})
 }
 
 func TestARightClockIsNotCorrected(t *testing.T) {

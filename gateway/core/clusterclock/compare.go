@@ -16,8 +16,8 @@ const (
 	// lookEvery is the interval of comparisons while the clock is off, or has yet to be compared.
 	lookEvery    = time.Second
 	compareEvery = 20 * time.Second // their mean interval otherwise
-	answerWait   = time.Second      // for the first answer
-	// stragglerWait is how long the other nodes have after the first answer.
+	answerWait   = time.Second
+	// stragglerWait is how long the other nodes have once the answers have settled the median.
 	stragglerWait = 100 * time.Millisecond
 	// keepFor is how long the times of several nodes count for more than a newer one of a single node.
 	keepFor = time.Minute
@@ -119,20 +119,20 @@ func (c *Clock) compare(ctx context.Context) bool {
 	timeout := time.NewTimer(answerWait)
 	defer timeout.Stop()
 	var earliest, latest []int64
-	answered, last := false, ""
+	hurried, last := false, ""
 	for waiting := len(nodes); waiting > 0; waiting-- {
 		select {
 		case reply := <-replies:
 			if reply.Err != nil || reply.Response.Status != wire.OK {
 				continue
 			}
-			if !answered {
-				answered = true
-				timeout.Reset(stragglerWait + time.Since(began))
-			}
 			told := reply.Response.Version.Moment().UnixNano()
 			earliest, latest = append(earliest, told-int64(time.Since(began))), append(latest, told+int64(resolution))
 			last = reply.Node
+			if !hurried && c.settlesMedian(system, earliest, latest, len(nodes)) {
+				hurried = true
+				timeout.Reset(stragglerWait + time.Since(began))
+			}
 		case <-timeout.C:
 			waiting = 0
 		case <-ctx.Done():
@@ -145,13 +145,27 @@ func (c *Clock) compare(ctx context.Context) bool {
 	old := c.reference.Load()
 	switch n := len(earliest); {
 	case n > 1:
-		c.reference.Store(newReference(began, earliest, latest))
+		r := newReference(began, earliest, latest)
+		if c.opt.Self == "" { // a gateway has no vote, since it often shares a node's clock
+			r.floor = r.upper
+		}
+		c.reference.Store(r)
 	case n == 1 && !c.outweighs(old, latest[0]):
 		r := newReference(began, earliest, latest)
 		r.witness = last
 		c.reference.Store(r)
 	}
-	return answered
+	return len(earliest) > 0
+}
+
+// settlesMedian reports whether the nodes that have answered, of so many that were asked, are a majority and agree. Until
+// then the others are needed, however far away they are. In a node, its own clock counts as one more.
+func (c *Clock) settlesMedian(own time.Time, earliest, latest []int64, asked int) bool {
+	answers, from, to := len(earliest), slices.Max(earliest), slices.Min(latest)
+	if c.opt.Self != "" {
+		answers, asked, from, to = answers+1, asked+1, max(from, own.UnixNano()), min(to, own.UnixNano())
+	}
+	return answers > asked/2 && time.Duration(from-to) < minStep
 }
 
 // outweighs reports whether r counts for more than the time that a single node has just told: it is of
