@@ -104,9 +104,12 @@ func (c *lockCluster) unlock(ids ...string) {
 		if err != nil {
 			c.T.Fatal(err)
 		}
-		running.Go(func() { _ = repair.Unlock(ctx, h.Replica, co, c.consul) })
+		running.Go(func() { _ = repair.Unlock(ctx, h.Replica, co, c.consul, gatewaysTime) })
 	}
 }
+
+// gatewaysTime is the time by which lock delays are judged. The nodes' own clocks are behind it.
+func gatewaysTime() time.Time { return time.Now().Add(4 * time.Second) }
 
 // store stores the value v with a lock on these nodes.
 func (c *lockCluster) store(key string, lock record.Lock, ids ...string) {
@@ -154,6 +157,21 @@ func TestKeysOfAnEndedSessionAreFreedAtOnce(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if looks, following := c.asked(); looks != 4 || following != 0 {
 			c.T.Errorf("%d lookups and %d open queries, want 3 for s, 1 for t, and none", looks, following)
+		}
+	})
+}
+
+func TestANodeWithASlowClockShortensNoLockDelay(t *testing.T) {
+	withLocks(t, func(c *lockCluster) {
+		const delay = 15 * time.Second
+		c.unlock(c.all...)
+		c.store("k", record.Lock{Session: "s", Delay: delay}, c.all...)
+		time.Sleep(5 * time.Second)
+		want := gatewaysTime().Add(delay).UnixMilli()
+		c.consul.end("s")
+		time.Sleep(time.Second)
+		if rec, _, err := c.Nodes[c.all[0]].Data.Get("k"); err != nil || rec.Lock.Until < want {
+			c.T.Errorf("the lock is %+v (%v), want a delay until %d", rec.Lock, err, want)
 		}
 	})
 }
