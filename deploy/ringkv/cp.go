@@ -36,7 +36,7 @@ source or a destination since the plan, nothing is copied. Larger folders need -
 Keys that a session holds are neither copied nor overwritten.
 
 At the end, cp prints the ringkv undo command that rolls the change back. The exit status is 0
-if DEST has all keys of the plan, and otherwise 1.`,
+if DEST has all keys of the plan and Consul has no further keys of SOURCE, and otherwise 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, false) },
 	writes:  true, hasDiffs: true, noMeans: "SOURCE doesn't exist",
 }

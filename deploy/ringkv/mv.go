@@ -27,7 +27,8 @@ killed or fails, a key may be in both places: run mv again to finish. It is in n
 someone else deletes the copy, as an opposite mv does. A running mv then restores the source.
 
 At the end, mv prints the ringkv undo command that rolls the change back in both places. The
-exit status is 0 if all keys of the plan were moved, and otherwise 1.`,
+exit status is 0 if all keys of the plan were moved and Consul has no further keys of SOURCE,
+and otherwise 1.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error { return prepareCopy(flags, true) },
 	writes:  true, hasDiffs: true, noMeans: "SOURCE doesn't exist",
 }
