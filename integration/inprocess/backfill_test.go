@@ -79,6 +79,25 @@ func (d *deletedKeys) leave(t *testing.T, ids ...string) {
 	}
 }
 
+// After a restart, a node asks again who has more history than itself.
+func TestAYoungClusterWaitsForNoNodesThatHaveLeft(t *testing.T) {
+	t.Parallel()
+	inprocess.Test(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c *inprocess.Cluster) {
+		d := storeAndDelete(t, c)
+		d.leave(t, "n4")
+		d.leave(t, "n5")
+		c.Restart(t, "n1")
+		time.Sleep(time.Minute)
+		var status struct {
+			Copying bool `json:"history_copying"`
+		}
+		if err := c.Client.Ask(t, c.Address(t, "n1"), "/status", &status); err != nil || status.Copying {
+			t.Errorf("n1 is backfilling: %v (%v)", status.Copying, err)
+		}
+		d.expectInHistory(t)
+	})
+}
+
 // Several nodes join in one rebalance, which replaces a majority of the replicas of many slots. Then some leave.
 func TestHistoryOutlastsChangesOfMembers(t *testing.T) {
 	t.Parallel()
