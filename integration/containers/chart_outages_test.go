@@ -31,6 +31,7 @@ func TestAnUpdateAfterConsulTurnsToHTTPS(t *testing.T) {
 	newNodes, newGateways, _ := readPods(t, "secured.yaml")
 	for i := range newGateways { // a Deployment starts a new pod before it ends an old one
 		newGateways[i].name += "-new"
+		newGateways[i].setting("RINGKV_TRUST").Value = gateways[i].setting("RINGKV_TRUST").Value // Consul still has no ACLs
 	}
 	n.create(newGateways[0])
 	n.retire(nodes[2])

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -60,6 +61,12 @@ func podsOf(w workload) (pods []pod) {
 		})
 	}
 	return pods
+}
+
+// setting returns a variable that the pod has. The pods of one workload share it.
+func (p pod) setting(name string) *variableSpec {
+	env := p.Containers[0].Env
+	return &env[slices.IndexFunc(env, func(v variableSpec) bool { return v.Name == name })]
 }
 
 // create starts a new container for each pod.

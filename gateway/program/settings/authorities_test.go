@@ -97,7 +97,7 @@ func TestTheCAFollowsItsFile(t *testing.T) {
 				}
 			}
 			var shown atomic.Pointer[tls.Config]
-			shown.Store(old.config)
+			shown.Store(next.config) // with the old one, a slow start could leave a trusted connection for the first step
 			serveTLS(t, &shown)
 			write(old.pem)
 			t.Setenv(variable, map[string]string{"CONSUL_CACERT": file, "CONSUL_CAPATH": filepath.Dir(file)}[variable])
