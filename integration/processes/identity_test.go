@@ -57,7 +57,7 @@ func newStaging(t *testing.T, consul *consultest.Agent) *Cluster {
 	t.Helper()
 	own := []string{"RINGKV_SERVICE=staging"}
 	staging := NewCluster(t, Options{Nodes: none, Gateways: none, Consul: consul,
-		NodeEnv: own, GatewayEnv: own})
+		NodeEnv: append(own, "RINGKV_BOOTSTRAP_EXPECT=1"), GatewayEnv: own})
 	staging.Start(t, "n9")
 	staging.Start(t, "g1")
 	staging.WaitWhole(t)
