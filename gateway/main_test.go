@@ -38,7 +38,7 @@ func main() {
 func TestLinkerReachesTheRuntime(t *testing.T) { checkLinker(t, "$(GOTOOLCHAIN)") }
 
 func TestLinkerReachesTheRuntimeThatUsersGet(t *testing.T) {
-	tier.Long(t) // it may download a toolchain
+	tier.Slow(t) // it may download a toolchain
 	checkLinker(t, "$(SHIPPED_GO)")
 }
 

@@ -10,6 +10,7 @@ import (
 
 var (
 	ciClusterTests = regexp.MustCompile(`(?s)\nCI_CLUSTER_TESTS :=(.*?[^\\])\n`)
+	leftToVerify   = regexp.MustCompile(`(?s)\nLEFT_TO_VERIFY :=(.*?[^\\])\n`)
 	promisesTable  = regexp.MustCompile(`(?s)\n## The promises\n(.*?)\n## `)
 	nameOfATest    = regexp.MustCompile(`\bTest\w+`)
 	bodyOfATest    = regexp.MustCompile(`(?ms)^func (Test\w+)\(.*?^}`)
@@ -41,8 +42,16 @@ func TestCIHasATestOfEachPromise(t *testing.T) {
 			t.Errorf("CI_CLUSTER_TESTS has %s, which is no long test of real clusters", name)
 		}
 	}
+	skipped := namesIn("Makefile", leftToVerify)
+	for _, name := range skipped {
+		if !exists[name] {
+			t.Errorf("LEFT_TO_VERIFY has %s, which doesn't exist", name)
+		}
+	}
 	for _, name := range namesIn("integration/README.md", promisesTable) {
 		switch {
+		case slices.Contains(skipped, name):
+			t.Errorf("%s tests a promise, and LEFT_TO_VERIFY has it", name)
 		case !exists[name]:
 			t.Errorf("the table of promises names %s, which doesn't exist", name)
 		case isLongClusterTest[name] && name != "TestDrill" && !slices.Contains(listed, name):

@@ -74,7 +74,7 @@ func refuseParameter(w http.ResponseWriter) {
 }
 
 func TestPairsOfApplyNeverMixTheirDirectories(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withCluster(t, inprocess.Options{Static: true, Gateways: 2}, applyInPairs)
 }
 

@@ -135,7 +135,7 @@ func TestAJobWaitsForTheRoomOfDeletedKeys(t *testing.T) {
 }
 
 func TestAnUndoMayUseAllTheRoom(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withRegionsOf(t, oneNode, oneSmallNode(), func(t *testing.T, r *regions) {
 		c, keys := r.target, r.target.keysFor(88, deepFolder)
 		c.expect(0, "", "restore", r.backUp(keys))

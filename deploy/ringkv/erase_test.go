@@ -138,7 +138,7 @@ func TestEraseRemovesOnlyOldValues(t *testing.T) {
 
 // The node misses the deletion, so the password is its current value when it returns.
 func TestEraseNamesANodeThatIsDown(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	for _, downtime := range []time.Duration{time.Second, 5 * time.Minute} { // the longer one has it evicted
 		withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
 			times := c.leak()
@@ -158,7 +158,7 @@ func TestEraseNamesANodeThatIsDown(t *testing.T) {
 }
 
 func TestEraseWaitsForARebalance(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withCluster(t, inprocess.Options{Nodes: 3}, func(t *testing.T, c testCluster) {
 		times := c.leak()
 		c.expect(0, "", "rm", passwordKey)

@@ -37,7 +37,7 @@ func (s clusterShell) fill(folder string, keys int, letter string) {
 }
 
 func TestAChangeBeyondHistoryWarnsBeforeItAsks(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		backups, files, export := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "keys.jsonl")
 		s.fill("large/", 250, "a")

@@ -250,7 +250,7 @@ func TestAMirrorOutlastsOutages(t *testing.T) {
 
 // The target stands for one whose folder takes no new keys as long as it has more than 1,000.
 func TestAMirrorWaitsForAFullTarget(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		runaway := inprocess.NumberedKeys("app/runaway/", 1030, "v")
 		r.source.store(runaway)

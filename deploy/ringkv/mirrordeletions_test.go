@@ -18,7 +18,7 @@ func (r *regions) copyNumbered(subfolder string, n int, value string) {
 }
 
 func TestAMirrorOfAQueue(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"app/setting": "1"})
 		service := r.startMirror("app/")

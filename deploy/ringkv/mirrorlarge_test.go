@@ -102,7 +102,7 @@ func breakingStreams(streams, limit int) interceptor {
 }
 
 func TestALargeFirstCopyResumesBehindItsCursor(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.storeBulk("app/", bulkKeys, "a")
 		time.Sleep(30 * time.Second)

@@ -247,7 +247,7 @@ func TestReadersAbortNoneOfSeveralLargeTransactions(t *testing.T) {
 }
 
 func TestEachZoneWinsContendedWrites(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		r.do("PUT", "/kv/counter", "")
 		ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Minute)

@@ -128,7 +128,7 @@ func (s secondInstallation) expectNoRemoval(gateway string) {
 }
 
 func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withSecondInstallation(t, func(t *testing.T, s secondInstallation, reaches bool) {
 		generation := s.Generation(t)
 		for _, name := range namesakes {
@@ -175,7 +175,7 @@ func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
 }
 
 func TestTheFirstInstallationTakesItsIDsBack(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withSecondInstallation(t, func(t *testing.T, s secondInstallation, _ bool) {
 		first := s.Nodes()
 		s.Kill(t, first...)

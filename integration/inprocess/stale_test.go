@@ -355,7 +355,7 @@ func TestTheFirstStaleReadOfAnOutageIsQuick(t *testing.T) {
 
 // Two dead nodes were a majority of an earlier replica set, whose handoff has ended in time.
 func TestStaleReadsOutlastAStallAfterTwoEvictions(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	t.Parallel()
 	o := inprocess.Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "5s"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {

@@ -78,7 +78,7 @@ func TestStopWaitLetsFiveNodesBecomeThree(t *testing.T) {
 }
 
 func TestStopWaitHoldsUpAnUpdateWhileANodeIsDown(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	withStopWait(t, 3, func(t *testing.T, c *inprocess.Cluster) {
 		c.Stop(t, "n1")
 		for range 2 { // the only node that stays has a hiccup at the signal, and another one later

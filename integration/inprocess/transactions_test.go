@@ -28,7 +28,7 @@ const (
 // Clients transfer between accounts by /v1/txn, while gateways and nodes are killed or isolated and a node
 // joins. Every way to read the accounts shows the same sum.
 func TestTransfersKeepTheSum(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {

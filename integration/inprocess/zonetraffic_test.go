@@ -30,7 +30,7 @@ func TestAnIdleClusterSendsLittleBetweenZones(t *testing.T) {
 
 // n5 joins the zone of n2, which is the only near holder, and whose name doesn't sort first.
 func TestAJoiningNodeTakesValuesFromItsOwnZone(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	t.Parallel()
 	for _, apart := range []time.Duration{time.Millisecond, 40 * time.Millisecond} {
 		inprocess.Test(t, inprocess.Options{Zones: inprocess.Apart(apart)}, func(t *testing.T, c *inprocess.Cluster) {

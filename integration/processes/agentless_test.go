@@ -25,6 +25,7 @@ import (
 // The first node and gateway reach Consul's servers by name, the second ones through a balancer, and the third ones
 // without TLS. Each server fails in turn.
 func TestConsulWithoutClientAgents(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	servers := startSecureServers(t)
 	addresses := []string{"https://" + serversName + ":8501", "https://" + balancerAddr, serversName + ":8500"}

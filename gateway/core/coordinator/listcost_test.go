@@ -152,7 +152,7 @@ func TestPagesEndWithTheirValues(t *testing.T) {
 // Usually one replica sends a key's value. If that one can't, the others do, so that the caller doesn't
 // have to read a quarter of the keys one by one.
 func TestValuesComeAlongWhileANodeIsInTrouble(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	troubles := map[string]func(c *cluster){
 		"fails its check": func(c *cluster) {
 			c.kill("b")

@@ -73,7 +73,7 @@ func TestAListDoesNotPayForDeletedKeys(t *testing.T) {
 // A node's page ends after so many tombstones, however few bytes they take. Nodes with different slots get
 // differently far, and are asked again for the range that all have reached.
 func TestSumsOfMoreTombstonesThanOnePageHolds(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	inClusterOf(t, 4, func(t *testing.T, c *cluster) {
 		c.plant(queue(0, 50_000, versionIn(-time.Minute, 1), true)...)
 		c.plant(queue(50_000, 50_005, versionIn(-time.Minute, 1), false)...)

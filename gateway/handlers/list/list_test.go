@@ -329,7 +329,7 @@ func TestWorkOfAPage(t *testing.T) {
 }
 
 func TestLargeValuesEndAPage(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	store, value := clustertest.NewStore(t), bytes.Repeat([]byte{'v'}, 1<<20)
 	var want []string
 	for _, key := range numbered("%02d", maxRead>>20+1) {

@@ -1,8 +1,9 @@
 // Package tier lets a test say which runs it belongs to. Tests of every folder may import it, so it
 // imports nothing of ringkv.
 //
-//	tier.Long(t)          make test leaves the test to make ci and make verify
-//	tier.Need(t, ...)     so does this, for a test that needs more than Go
+//	tier.Slow(t)          make test leaves the test to make ci and make verify
+//	tier.Long(t)          so does this, and the race detector leaves it out
+//	tier.Need(t, ...)     like Slow, for a test that needs more than Go
 //	tier.RealRing(t)      and this, for a test that needs all 4,096 slots
 //	tier.SkipUnderRace(t) the test is too slow with the race detector
 //	tier.Limit(a, b)      make timing asserts the real time a; other runs allow b
@@ -25,6 +26,14 @@ var long = flag.Bool("long", os.Getenv("TEST_LONG") != "", "also run the long te
 // IncludesLong reports whether long tests run: with -long or TEST_LONG=1, or if -run chooses the tests.
 // Flags must have been parsed.
 func IncludesLong() bool { return *long || flag.Lookup("test.run").Value.String() != "" }
+
+// Slow skips a test with -short. It is for a test that takes some seconds.
+func Slow(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("a slow test: leave out -short")
+	}
+}
 
 // Long skips a test unless long tests run. TEST_LONG may name the ones that do, as in "TestA TestB/subtest".
 func Long(t *testing.T) {

@@ -19,7 +19,7 @@ func TestHistories(t *testing.T) {
 
 // A gateway in a far zone dates ballots and writes ahead. No date lets a write pass a lock.
 func TestHistoriesWithArbitraryDates(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error {

@@ -73,7 +73,7 @@ func cutPower(t *testing.T, seed uint64) (states int) {
 // TestSurvivesPowerCutDuringRecovery cuts the power again while what a first cut has left is
 // opened.
 func TestSurvivesPowerCutDuringRecovery(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	rng := rand.New(rand.NewPCG(1, 5))
 	d := faulty.New()
 	r := newRunner(d, small())
@@ -112,7 +112,7 @@ func TestSurvivesPowerCutDuringRecovery(t *testing.T) {
 // system's cache holds. The power is cut meanwhile, and once it has: nothing that it took for
 // durable may be gone.
 func TestSurvivesPowerCutAfterAKill(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	rng := rand.New(rand.NewPCG(1, 7)) // in its script, compaction joins segments
 	d := faulty.New()
 	r := newRunner(d, small())

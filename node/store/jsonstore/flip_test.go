@@ -99,7 +99,7 @@ func TestNeverServesDamage(t *testing.T) {
 // blanks lines, removes some and repeats others. Only the very last write stays whole: damage there
 // looks like a torn write.
 func TestNeverServesMuchDamage(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	d, r, _ := filled(t, false)
 	var segments []string
 	for _, name := range names(t, d) {

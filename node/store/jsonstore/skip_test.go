@@ -166,7 +166,7 @@ func (d *datedStore) thinAny(rng *rand.Rand) (dropped int64) {
 }
 
 func TestSkippingFilesChangesNoAnswer(t *testing.T) {
-	tier.Long(t)
+	tier.Slow(t)
 	var asked, skipping int
 	var dropped int64
 	for seed := range uint64(12) {
