@@ -29,7 +29,7 @@ func (n *Nodes) EmptyUntil(ctx context.Context, since time.Time) bool {
 		return false
 	}
 	if founded := view.Document().Founded; !since.After(founded) {
-		return founded.Sub(since) <= 2*asof.Margin(n.MaxSkew)
+		return asof.BeginsAtFounding(since, founded, n.MaxSkew)
 	}
 	return view.Generation() == 0 && n.foundersWereEmpty(ctx, view, record.At(since))
 }

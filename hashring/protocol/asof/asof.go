@@ -26,6 +26,13 @@ const Skew = record.DefaultMaxSkew
 // that much.
 func Margin(maxSkew time.Duration) time.Duration { return max(maxSkew, Skew) }
 
+// BeginsAtFounding reports whether coverage that starts at since is that of a cluster's first replicas, which date it up to
+// two margins before the founding. A much earlier start proves nothing: nodes have brought data along, or the founder's
+// clock was ahead.
+func BeginsAtFounding(since, founded time.Time, maxSkew time.Duration) bool {
+	return !since.After(founded) && founded.Sub(since) <= 2*Margin(maxSkew)
+}
+
 // A Query selects the version that some keys had at From, and all later versions up to To. If From
 // equals To, it is a point-in-time read.
 type Query struct {
