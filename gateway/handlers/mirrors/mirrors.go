@@ -8,6 +8,7 @@ package mirrors
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/formats/checkpoint"
@@ -55,6 +56,9 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 	for _, c := range all {
 		_, err := client.Prefix(r.Context(), authz.Read, c.Folder)
 		if err == nil {
+			if err := hideUnreadableKey(r.Context(), client, &c); err != nil {
+				return err
+			}
 			list.Mirrors = append(list.Mirrors, c)
 		} else if !authz.IsDenied(err) {
 			return err
@@ -63,4 +67,18 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	return httpapi.JSON(w, http.StatusOK, list)
+}
+
+// hideUnreadableKey removes the key that a comparison has reached, unless the client may read its copy. A mirror that
+// doesn't get the key begins its comparison again.
+func hideUnreadableKey(ctx context.Context, client authz.Client, c *checkpoint.Checkpoint) error {
+	if len(c.ComparedUpTo) == 0 {
+		return nil
+	}
+	err := client.May(ctx, authz.Read, c.Folder+strings.TrimPrefix(string(c.ComparedUpTo), c.From))
+	if authz.IsDenied(err) {
+		c.ComparedUpTo = nil
+		return nil
+	}
+	return err
 }

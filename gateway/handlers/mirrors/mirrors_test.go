@@ -205,6 +205,25 @@ func TestRights(t *testing.T) {
 	})
 }
 
+func TestACheckpointNamesNoKeyThatTheClientMayNotRead(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		c := first("app/")
+		c.From = "source/"
+		for _, want := range []struct{ reached, token, shown string }{
+			{"source/secret", "app", ""},
+			{"source/secret", "reader", "source/secret"},
+			{"source/public", "app", "source/public"},
+		} {
+			g.token, c.ComparedUpTo = "root", []byte(want.reached)
+			g.save(&c)
+			g.token = want.token
+			if got := string(g.list().Mirrors[0].ComparedUpTo); got != want.shown {
+				t.Errorf("%s sees %q of %s, want %q", want.token, got, want.reached, want.shown)
+			}
+		}
+	})
+}
+
 func TestBadSteps(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
 		good := changeOf(first("app/"))

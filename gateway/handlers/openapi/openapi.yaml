@@ -2022,7 +2022,7 @@ components:
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
         refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}
         equal: {type: string, format: date-time, description: When a comparison has last found the copy equal to the source.}
-        compared_up_to: {type: string, format: byte, description: The source's key up to which the present one has done so.}
+        compared_up_to: {type: string, format: byte, description: The source's key up to which the present one has done so. Only for a token that may read its copy.}
         bookmark: {type: string, description: A `bookmark` of the source's stream before which the copy has every write.}
         repaired: {type: integer, description: How many keys have differed in comparisons and were repaired.}
         no_session_keys: {type: boolean, description: The copy lacks all keys that end with their session.}
