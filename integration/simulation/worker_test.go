@@ -100,7 +100,8 @@ func (w worker) run(ctx context.Context, dir string, seed uint64) (r report, err
 	cmd := exec.CommandContext(ctx, w.binary, "-test.run=^TestSimulation$", "-test.timeout=0",
 		fmt.Sprint("-seed=", seed), "-report="+path, fmt.Sprint("-digest=", w.traces),
 		"-histories="+*histories, "-slips="+withSlips.value, "-status="+withStatus.value,
-		"-growth="+withGrowth.value, "-distances="+withDistances.value, "-stuck="+runTimeout.String())
+		"-growth="+withGrowth.value, "-distances="+withDistances.value, fmt.Sprint("-snapshots=", *withSnapshots),
+		"-stuck="+runTimeout.String())
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=asyncpreemptoff=1")
 	if w.repeats {
 		cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=off",
@@ -166,8 +167,8 @@ func (w worker) runAll(t *testing.T, seeds []uint64, passed func(seed uint64, r 
 
 func (w worker) howToRepeat(seed uint64) string {
 	command := fmt.Sprintf("go test ./integration/simulation -run '^TestSimulation$' -seed %d -slips=%s "+
-		"-status=%s -growth=%s -distances=%s -v", seed, withSlips.value, withStatus.value, withGrowth.value,
-		withDistances.value)
+		"-status=%s -growth=%s -distances=%s -snapshots=%t -v", seed, withSlips.value, withStatus.value, withGrowth.value,
+		withDistances.value, *withSnapshots)
 	if w.repeats {
 		return "repeat with " + command
 	}
