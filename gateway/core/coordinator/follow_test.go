@@ -22,6 +22,8 @@ type mirror struct {
 	from   func(node string) bool
 	keys   map[string]coordinator.Entry
 	cursor *coordinator.Cursor
+
+	keepsAllFeeds bool
 }
 
 func newMirror(t *testing.T, c *cluster, keys int) *mirror {
@@ -36,7 +38,7 @@ func newMirror(t *testing.T, c *cluster, keys int) *mirror {
 }
 
 func (m *mirror) options() coordinator.FollowOptions {
-	return coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{From: m.from},
+	return coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{From: m.from}, KeepsAllFeeds: m.keepsAllFeeds,
 		Cached: func(key string) coordinator.Entry { return m.keys[key] }}
 }
 
@@ -164,6 +166,7 @@ func TestChangesHaveAWriteThatReachedItsQuorumLate(t *testing.T) {
 			c.tell(t, "a", write)
 			c.set("a", func(n *testNode) { n.silent = true }) // reads leave it out
 			if scan {
+				m.keepsAllFeeds = true // otherwise a has a feed only if it happens to answer before b or c
 				m.scan()
 			} else {
 				c.set("a", func(n *testNode) { n.silent = false })
