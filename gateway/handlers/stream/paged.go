@@ -43,7 +43,7 @@ const (
 type pagedStream struct {
 	*stream
 
-	mu     sync.Mutex    // guards the fields below, which keepAlive uses too
+	mu     writeLock     // guards the fields below, which keepAlive uses too
 	out    *bufio.Writer // see bufferLocked
 	isIdle bool          // nothing was sent since keepAlive last looked
 
@@ -54,6 +54,13 @@ type pagedStream struct {
 	records     int            // how many the present batch has
 	unchecked   *authz.Scanner // see checkNextKeys
 }
+
+// A writeLock is a mutex whose holder may be waiting for the client. It is a channel, because fake time stands still while
+// a goroutine waits for a sync.Mutex.
+type writeLock chan struct{}
+
+func (l writeLock) Lock()   { l <- struct{}{} }
+func (l writeLock) Unlock() { <-l }
 
 // A pageLine begins a page.
 type pageLine struct {
@@ -82,7 +89,8 @@ func (s *stream) runPaged(ctx context.Context, _ func(error)) error {
 	if err != nil {
 		return err
 	}
-	p := &pagedStream{stream: s, memory: s.router.Values().OpenFor(ctx), comparison: newComparison(s.request)}
+	p := &pagedStream{stream: s, mu: make(writeLock, 1), memory: s.router.Values().OpenFor(ctx),
+		comparison: newComparison(s.request)}
 	defer p.memory.Close()
 	from := s.positionOfCursor()
 	if from.Since.IsZero() && from.After == "" {

@@ -42,6 +42,20 @@ func TestPagedStreamsThatAreNotReadHoldNoPages(t *testing.T) {
 	})
 }
 
+func TestAPagedStreamOutlastsAClientThatPausesForSomeHeartbeats(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		g.fill("a/%d", 200, 500)
+		c := g.watch("a/?paged&heartbeat=1s")
+		if _, err := c.body.Peek(1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second)
+		if b := c.nextPaged(); len(b.keys) != 200 {
+			t.Errorf("the stream has %d keys", len(b.keys))
+		}
+	})
+}
+
 func TestMorePagedStreamsThanTurnsGetTheirFolders(t *testing.T) {
 	run(t, func(t *testing.T, g *gateway) {
 		g.fill("a/%d", 1100, 1)
