@@ -154,7 +154,7 @@ func p99(f figures) float64  { return f.p99.Seconds() * 1000 }
 func cpuMicros(f figures) float64 { return f.cpu.Seconds() * 1e6 }
 
 // median of one figure. Without rounds it is 0.
-func median[T figures | round | time.Duration](rounds []T, of func(T) float64) float64 {
+func median[T figures | round | ~int64](rounds []T, of func(T) float64) float64 {
 	if len(rounds) == 0 {
 		return 0
 	}

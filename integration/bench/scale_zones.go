@@ -21,8 +21,8 @@ const (
 	zonesRoundTrip, farZonesRoundTrip = 40 * time.Millisecond, 150 * time.Millisecond
 	// zonesSettleTime lets the background work of earlier requests finish.
 	zonesSettleTime = 8 * zonesRoundTrip
-	// zonesIdleWindow is a multiple of the 20 s in which anti-entropy compares each pair of three nodes.
-	zonesIdleWindow = 40 * time.Second
+	// zonesIdleWindow is the time in which anti-entropy compares each pair of three nodes once.
+	zonesIdleWindow = 20 * time.Second
 
 	largeGetRow, idleRow = "kB between zones for a GET of 100 kB", "MB between zones in an idle hour"
 )
@@ -78,7 +78,7 @@ func (s *scale) zones(ctx context.Context) (err error) {
 			return fmt.Errorf("%s: %w", z.name, err)
 		}
 	}
-	measureIdleBytes(ctx, all, sized(s, zonesIdleWindow, time.Second))
+	measureIdleBytes(ctx, all, sized(s, zonesIdleWindow, 200*time.Millisecond))
 	err = ctx.Err()
 	for _, z := range all {
 		err = errors.Join(err, z.stop()) // a server that has crashed would make the figures wrong
@@ -157,14 +157,23 @@ func (z *zonedCluster) measureLargeGet(c zoneClient) error {
 	return nil
 }
 
+// measureIdleBytes takes the median of several windows, which leaves out the background work that earlier requests cause.
 func measureIdleBytes(ctx context.Context, all []*zonedCluster, window time.Duration) {
+	const windows = 5
+	bytes := map[*zonedCluster][]int64{}
 	for _, z := range all {
 		z.crossed.Store(0)
 	}
-	poll.Pause(ctx, window)
+	for range windows {
+		poll.Pause(ctx, window)
+		for _, z := range all {
+			bytes[z] = append(bytes[z], z.crossed.Swap(0))
+		}
+	}
+	megabytesAnHour := func(n int64) float64 { return float64(n) / window.Hours() / 1e6 }
 	for _, z := range all {
 		if !z.putsOnly {
-			z.cells[idleRow] = fmt.Sprintf("%.1f", float64(z.crossed.Load())/window.Hours()/1e6)
+			z.cells[idleRow] = fmt.Sprintf("%.1f", median(bytes[z], megabytesAnHour))
 		}
 	}
 }
