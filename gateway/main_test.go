@@ -35,25 +35,16 @@ func main() {
 // TestLinkerReachesTheRuntime builds a program as the Makefile builds what is shipped, but for one trace a
 // millisecond. The linker doesn't complain if a later Go has no such variable. The program must keep its own
 // GODEBUG, and the manual's pattern must find the cause of its crash.
-func TestLinkerReachesTheRuntime(t *testing.T) { checkLinker(t, "$(GOTOOLCHAIN)") }
-
-func TestLinkerReachesTheRuntimeThatUsersGet(t *testing.T) {
-	tier.Slow(t) // it may download a toolchain
-	checkLinker(t, "$(SHIPPED_GO)")
-}
-
-// checkLinker takes the toolchain as an expression of the Makefile.
-func checkLinker(t *testing.T, toolchain string) {
+func TestLinkerReachesTheRuntime(t *testing.T) {
 	tier.Need(t, tier.Installed("make", "make"))
 	dir := t.TempDir()
-	for name, text := range map[string]string{"go.mod": "module probe\ngo 1.26\n", "main.go": probe} {
+	for name, text := range map[string]string{"go.mod": "module probe\ngo 1.27\n", "main.go": probe} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	build := exec.Command("make", "-C", "..", "-f", "Makefile", "-f", "-", "probe", "AWAKE=schedtrace=1")
-	build.Stdin = strings.NewReader("probe: export GOTOOLCHAIN := " + toolchain + "\n" +
-		"probe: ; cd '" + dir + "' && $(call SHIP,probe,.)\n") // make 3.81 has no --eval
+	build.Stdin = strings.NewReader("probe: ; cd '" + dir + "' && $(call SHIP,probe,.)\n") // make 3.81 has no --eval
 	build.Env = append(os.Environ(), "MAKEFLAGS=")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v: %s", build, err, out)

@@ -18,7 +18,7 @@ func TestLicensesOfLinkedModulesAreCollected(t *testing.T) {
 	}
 	tree := fstest.MapFS{}
 	for name, text := range map[string]string{
-		"go.mod":                  "module app\ngo 1.26\nrequire example.com/lib v1.2.3\nreplace example.com/lib => ./lib\n",
+		"go.mod":                  "module app\ngo 1.27\nrequire example.com/lib v1.2.3\nreplace example.com/lib => ./lib\n",
 		"main.go":                 "package main\nimport _ \"example.com/lib/copied/inner\"\n",
 		"lib/go.mod":              "module example.com/lib\n",
 		"lib/LICENSE.md":          "the license",

@@ -1,8 +1,8 @@
 // Module package pins nfpm, which builds the Debian package. It stands apart so that nfpm's
-// dependencies are none of ringkv's.
+// dependencies are none of ringkv's. Some proxies refuse a module that nfpm 2.49 needs.
 module ringkv/deploy/package
 
-go 1.26.4
+go 1.27.3
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 

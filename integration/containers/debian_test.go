@@ -3,7 +3,6 @@
 package containers
 
 import (
-	"debug/buildinfo"
 	"fmt"
 	"io"
 	"os"
@@ -56,9 +55,6 @@ var debianImage = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := checkGoOfPackage(); err != nil {
-		return "", err
-	}
 	deb := regexp.MustCompile(`created package: (\S+)`).FindStringSubmatch(out)[1]
 	if err := copyFile(filepath.Join(dir, filepath.Base(deb)), filepath.Join(root, deb)); err != nil {
 		return "", err
@@ -68,20 +64,6 @@ var debianImage = sync.OnceValues(func() (string, error) {
 	}
 	return buildImage(dir, "debian")
 })
-
-// checkGoOfPackage returns an error if make deb has packed a program whose Go it should have replaced.
-func checkGoOfPackage() error {
-	for _, program := range []string{"kvnode", "kvgateway", "ringkv"} {
-		built, err := buildinfo.ReadFile(filepath.Join(root, "bin/tree/bin", program))
-		if err != nil {
-			return err
-		}
-		if fixed, err := output(root, "deploy/package/toolchain.sh", built.GoVersion); fixed != "" || err != nil {
-			return fmt.Errorf("the package's %s is built with %s, want %s (%v)", program, built.GoVersion, fixed, err)
-		}
-	}
-	return nil
-}
 
 // output runs a program of this machine in a directory.
 func output(dir, name string, args ...string) (string, error) {

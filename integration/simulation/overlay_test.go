@@ -21,12 +21,13 @@ const (
 // An edit replaces a piece of text that occurs exactly once in a file below GOROOT/src.
 type edit struct{ file, old, new string }
 
-// runtimeEdits fit Go 1.26. TestRepeats says whether they fit another release, and still suffice.
+// runtimeEdits fit Go 1.27. TestRepeats says whether they fit another release, and still suffice.
 var runtimeEdits = []edit{
 	// Hash functions, map order, hash/maphash and math/rand: a fixed seed at start-up, and one
 	// sequence for all threads.
 	{"runtime/rand.go", "globalRand.state.Init(*seed)", "globalRand.state.Init([32]byte{})"},
-	{"runtime/rand.go", "mp.cheaprand = rand()", "mp.cheaprand = bootstrapRand()"},
+	{"runtime/rand.go", "mp.cheaprand = uint32(rand())", "mp.cheaprand = uint32(bootstrapRand())"},
+	{"runtime/rand.go", "mp.cheaprand64 = rand()", "mp.cheaprand64 = bootstrapRand()"},
 	{"runtime/rand.go", "func rand() uint64 {", `func rand() uint64 {
 	state := &outerRand
 	if getg().bubble != nil {

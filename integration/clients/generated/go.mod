@@ -2,11 +2,11 @@
 // have are compiled only once if their versions are the same.
 module ringkv/integration/clients/generated
 
-go 1.26.7
+go 1.27.3
 
 tool github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen
 
-require github.com/oapi-codegen/runtime v1.9.1
+require github.com/oapi-codegen/runtime v1.11.1
 
 require (
 	github.com/apapsch/go-jsonmerge/v2 v2.0.0 // indirect
