@@ -437,24 +437,28 @@ func TestSlowBodies(t *testing.T) {
 	}
 }
 
+// closesOf reports each connection that the server is done with.
+func closesOf(s *http.Server) <-chan struct{} {
+	closed, note := make(chan struct{}, 8), s.ConnState
+	s.ConnState = func(c net.Conn, state http.ConnState) {
+		note(c, state)
+		if state == http.StateClosed {
+			closed <- struct{}{}
+		}
+	}
+	return closed
+}
+
 // Some clients read nothing before they have sent all, far more than the buffers in between hold.
 func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
-	closed := make(chan struct{}, 8)
-	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, func(s *http.Server) {
-		note := s.ConnState
-		s.ConnState = func(c net.Conn, state http.ConnState) {
-			note(c, state)
-			if state == http.StateClosed {
-				closed <- struct{}{}
-			}
-		}
-	})
+	var closed <-chan struct{}
+	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, func(s *http.Server) { closed = closesOf(s) })
 	const size = 8 << 20
 	for _, head := range []string{
 		"PUT /kv/a HTTP/1.1\r\n", "PUT /kv/a HTTP/1.1\r\nConnection: close\r\n",
 		"PUT /kv/.. HTTP/1.1\r\nConnection: close\r\n", "PUT /kv/%zz HTTP/1.1\r\n",
 		"PUT /kv/a HTTP/1.1\r\nTransfer-Encoding: gzip\r\n",
-		"PUT /kv/a HTTP/1.1\r\nExpect: nothing\r\n",
+		"PUT /kv/a HTTP/1.1\r\nExpect: nothing\r\n", "PUT /kv/a HTTP/1.1\r\nExpect: 100-continue\r\n",
 		"POST /kv/a HTTP/1.0\r\n", "DELETE /kv/a HTTP/1.1\r\n",
 	} {
 		c := dial(t, addr)
@@ -477,6 +481,7 @@ func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
 // Whoever doesn't send the body, and reads until the connection ends, isn't left waiting.
 func TestRefusalsEndTheConnection(t *testing.T) {
 	srv := NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet())
+	closed := closesOf(srv)
 	addr := serveOn(t, srv, func(l net.Listener) net.Listener { return limitedTo(lateCloser{l, t}, 8) })
 	for _, head := range []string{"PUT /kv/.. HTTP/1.1\r\nExpect: 100-continue\r\n",
 		"PUT /kv/a?cas=1 HTTP/1.1\r\n", "POST /kv/a HTTP/1.1\r\n", "DELETE /kv/a HTTP/1.1\r\n"} {
@@ -489,6 +494,10 @@ func TestRefusalsEndTheConnection(t *testing.T) {
 			!strings.HasSuffix(string(all), "}") || strings.Contains(string(all), "chunked") {
 			t.Errorf("%.40q = %q, %v, want a whole answer and its end", head, all, err)
 		}
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+		<-closed
 	}
 }
 
