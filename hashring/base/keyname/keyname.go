@@ -18,6 +18,7 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
+	"golang.org/x/text/unicode/rangetable"
 )
 
 // MaxLen is the length of the longest key, in bytes.
@@ -106,11 +107,14 @@ func CheckConsul(name string) error {
 	return err
 }
 
+// knownToConsul has the characters that Go knows up to 1.26. A Consul built with that takes later ones for unprintable.
+var knownToConsul = rangetable.Assigned("15.0.0")
+
 // Unprintable returns the first character of a name for which Consul refuses a path.
 func Unprintable(name string) (_ rune, found bool) {
 	for _, r := range name {
 		isPrintableASCII := ' ' <= r && r <= '~'
-		if !isPrintableASCII && !unicode.IsPrint(r) {
+		if !isPrintableASCII && !(unicode.IsPrint(r) && unicode.Is(knownToConsul, r)) {
 			return r, true
 		}
 	}

@@ -54,3 +54,14 @@ func TestAnInvisibleCharacterGetsAWarning(t *testing.T) {
 		}
 	}
 }
+
+// Which keys fit into a path must not change with the Unicode version of Go.
+func TestCharactersAfterUnicode15FitNoPathOfConsul(t *testing.T) {
+	const shakingFace, faceWithBagsUnderEyes = "\U0001FAE8", "\U0001FAE9" // of Unicode 15 and 16
+	if err := CheckConsul("a/" + shakingFace); err != nil {
+		t.Error(err)
+	}
+	if CheckConsul("a/"+faceWithBagsUnderEyes) == nil {
+		t.Error("a character of Unicode 16 passes")
+	}
+}
