@@ -18,8 +18,8 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
+	"uuid"
 
 	"github.com/hashicorp/consul/api"
 
@@ -207,14 +207,6 @@ func (c *Consul) List(ctx context.Context, index uint64) (ids []string, next uin
 
 // isUUID reports whether id has the form of a session's ID, in either case.
 func isUUID(id string) bool {
-	const form = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"
-	return len(id) == len(form) && form == strings.Map(func(r rune) rune {
-		switch {
-		case strings.ContainsRune("0123456789abcdefABCDEF", r):
-			return 'x'
-		case r == '-':
-			return r
-		}
-		return '?'
-	}, id)
+	_, err := uuid.Parse(id)
+	return err == nil && len(id) == 36 // Parse also takes forms of other lengths
 }
