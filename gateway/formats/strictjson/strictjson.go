@@ -3,8 +3,8 @@
 //
 // It reads what encoding/json reads, to the same values: names match in any case, the last of
 // several members wins, null leaves a field as it is, and bytes are base64 or an array of numbers.
-// But encoding/json goes on behind the first wrong member, and allocates an error for each. A body
-// of `"a":1,` repeated costs it dozens of times its size. This package stops at the first.
+// But encoding/json goes on behind the first wrong element of an array, and allocates an error for
+// each, which costs dozens of times the input's size. This package stops at the first.
 //
 // It is for objects with a few known members, not for arbitrary types: it uses no reflection. Start
 // reading at First, whose result all other functions take.
@@ -18,8 +18,12 @@ import (
 	"iter"
 )
 
-// maxDepth bounds the stack of json.Valid, which takes 40 bytes for each bracket.
-const maxDepth = 256
+const (
+	// maxDepth bounds the stack of json.Valid.
+	maxDepth = 256
+	// maxPath bounds the names that lead to a syntax error, which json.Valid copies dozens of times.
+	maxPath = 4096
+)
 
 // A Value is one valid JSON value without white space around it.
 type Value []byte
@@ -29,9 +33,12 @@ func First(text []byte) (v Value, rest []byte, err error) {
 	if text = skipSpace(text); len(text) == 0 {
 		return nil, nil, io.EOF
 	}
-	n, depth := extent(text)
+	n, depth, longestName := extent(text)
 	if depth > maxDepth {
 		return nil, nil, fmt.Errorf("it is nested more than %d levels deep", maxDepth)
+	}
+	if depth*longestName > maxPath {
+		return nil, nil, fmt.Errorf("the name of a member has %d bytes, which is too long", longestName)
 	}
 	if json.Valid(text[:n]) {
 		return text[:n], text[n:], nil
@@ -44,34 +51,47 @@ func First(text []byte) (v Value, rest []byte, err error) {
 	return nil, nil, err
 }
 
-// extent returns the length of the value that text begins with, and how deep it is nested. If the
-// value isn't valid, the length is a guess.
-func extent(text []byte) (n, deepest int) {
+// extent returns the length of the value that text begins with, how deep it is nested, and the length of the longest
+// name of a member. If the value isn't valid, the length is a guess.
+func extent(text []byte) (n, deepest, longestName int) {
 	if c := text[0]; c != '{' && c != '[' && c != '"' {
 		if n = bytes.IndexAny(text, ",]} \t\r\n"); n < 0 {
-			return len(text), 0
+			return len(text), 0, 0
 		}
-		return n, 0
+		return n, 0, 0
 	}
-	for depth := 0; n < len(text); n++ {
+	// arrays has a bit for each open bracket, the innermost one lowest. Those that are shifted out count as objects.
+	var arrays uint64
+	for depth, isName := 0, false; n < len(text); n++ {
 		switch text[n] {
 		case '"':
+			start := n + 1
 			for n++; n < len(text) && text[n] != '"'; n++ {
 				if text[n] == '\\' {
 					n++
 				}
 			}
-		case '{', '[':
-			depth++
+			if isName {
+				longestName = max(longestName, n-start)
+			}
+		case '{':
+			depth, arrays, isName = depth+1, arrays<<1, true
+			deepest = max(deepest, depth)
+		case '[':
+			depth, arrays, isName = depth+1, arrays<<1|1, false
 			deepest = max(deepest, depth)
 		case '}', ']':
-			depth--
+			depth, arrays = depth-1, arrays>>1
+		case ',':
+			isName = arrays&1 == 0
+		case ':':
+			isName = false
 		}
 		if depth == 0 {
-			return min(n+1, len(text)), deepest
+			return min(n+1, len(text)), deepest, longestName
 		}
 	}
-	return len(text), deepest
+	return len(text), deepest, longestName
 }
 
 func skipSpace(text []byte) []byte {
@@ -110,7 +130,7 @@ func next(text []byte) (item Value, rest []byte) {
 	if text = skipSpace(text[1:]); text[0] == ']' || text[0] == '}' {
 		return nil, nil
 	}
-	n, _ := extent(text)
+	n, _, _ := extent(text)
 	return text[:n], skipSpace(text[n:])
 }
 

@@ -38,6 +38,7 @@ var wideBodies = []string{
 	`[{"KV":{"Flags":«1»}}]`, `[{"KV":{"Verb":"«<»","Key":"k"}}]`,
 	"[{\"KV\":{\"Verb\":\"get\",\"Key\":\"«\xff»\"}}]", "[{\"KV\":{\"Value\":\"«\xff»\"}}]",
 	"[{\"KV\":{\"Verb\":\"«\xff»\",\"Key\":\"k\"}}]", "[{\"«\xff»\":1}]",
+	`[{"«a»":x}]`, `[{"a":[],"«/»",}]`, "[{\"«\xff»\":x}]", `[«{"` + strings.Repeat("/", 1000) + `":»x`,
 }
 
 // A drain is a ResponseWriter that keeps nothing of the body.

@@ -1,0 +1,19 @@
+package strictjson
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestOnlyNamesCanBeTooLong(t *testing.T) {
+	long := `"` + strings.Repeat("a", maxPath+1) + `"`
+	for pattern, isName := range map[string]bool{
+		`X`: false, `[X,X]`: false, `{"a":X,"b":[X,{"c":X},X]}`: false, `[{"a":1},X]`: false, `{"a,":X}`: false,
+		`{X:1}`: true, `{"a":[1],X:1}`: true, `[[{"a":{},X:1}]]`: true,
+	} {
+		_, _, err := First([]byte(strings.ReplaceAll(pattern, "X", long)))
+		if (err != nil) != isName || isName && !strings.Contains(err.Error(), "the name of a member") {
+			t.Errorf("%s with long strings for X: %v", pattern, err)
+		}
+	}
+}
