@@ -40,10 +40,13 @@ var (
 	conflictingFlags = regexp.MustCompile(`(Conflicting flags: .*)\n$`)
 	olderWording     = strings.NewReplacer("; charset=utf-8", "",
 		"anonymous token lacks", "token with AccessorID '00000000-0000-0000-0000-000000000002' lacks",
-		". The anonymous token is used implicitly when a request does not specify a token.", "")
+		". The anonymous token is used implicitly when a request does not specify a token.", "",
+		// These come from encoding/json, in any Consul that is built with Go 1.27.
+		"struct field .0.KV.Key of", "struct field KVTxnOp.KV.Key of",
+		"json: cannot unmarshal string into Go struct field .0.KV.Value of type []uint8: ", "")
 )
 
-// inOlderWording removes from an answer what Consul has added to its wording since 1.14.
+// inOlderWording undoes in an answer what Consul, and the Go that builds it, have changed in their wording since Consul 1.14.
 func inOlderWording(answer string) string {
 	return olderWording.Replace(conflictingFlags.ReplaceAllString(answer, "$1"))
 }
