@@ -169,10 +169,11 @@ func givesReasons(o *operator) {
 	o.store.Fill("app/k")
 	o.onLoad(`{
 		const send = fetch;
-		window.reasons = [];
-		window.fetch = (url, options) => {
+		window.reasons = []; // of the requests that have been answered
+		window.fetch = async (url, options) => {
+			const response = await send(url, options);
 			reasons.push(options?.headers?.get?.('Ringkv-Reason'));
-			return send(url, options);
+			return response;
 		};
 	}`)
 	confirmWith := func(reason string) {
