@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -20,6 +21,20 @@ type quotaCluster struct {
 	grpc     bool
 	leader   func(context.Context) (addr string, err error) // nil for ringkv
 	unlisted func() string
+	listed   atomic.Int64 // how many prefixes the loads have taken from unlisted
+}
+
+func (q *quotaCluster) nextUnlisted() string {
+	q.listed.Add(1)
+	return q.unlisted()
+}
+
+// checkListsWereFirst fails once unlisted has begun to repeat its prefixes.
+func (q *quotaCluster) checkListsWereFirst() error {
+	if listed, prefixes := int(q.listed.Load()), q.folders*len(q.suffix); listed > prefixes {
+		return fmt.Errorf("%d lists had only %d prefixes, so not all were first lists: lower -rounds or -each", listed, prefixes)
+	}
+	return nil
 }
 
 // A starter starts the servers of a cluster from an image, and writes its keys.

@@ -33,7 +33,7 @@ const firstLists, repeatedLists = "recurse", "repeated"
 var capacityKinds = []capacityKind{
 	{"get", "GET", "get", (*quotaCluster).anyKey},
 	{"put", "PUT", "put", (*quotaCluster).anyKey},
-	{firstLists, "First list, one of 10,000 folders", "list", func(q *quotaCluster) string { return q.unlisted() }},
+	{firstLists, "First list, one of 10,000 folders", "list", (*quotaCluster).nextUnlisted},
 	{repeatedLists, "Repeated list, one of 40 folders", "list",
 		func(q *quotaCluster) string { return q.folder(rand.IntN(repeatedFolders)) }},
 }

@@ -68,6 +68,18 @@ func TestAWrongAnswerEndsALoad(t *testing.T) {
 	})
 }
 
+func TestARepeatedPrefixIsNoFirstList(t *testing.T) {
+	l := folders(3, 5)
+	q, seen := &quotaCluster{layout: l, unlisted: l.unlisted()}, map[string]bool{}
+	for isRepeated := false; !isRepeated; {
+		prefix := q.nextUnlisted()
+		isRepeated, seen[prefix] = seen[prefix], true
+		if err := q.checkListsWereFirst(); (err != nil) != isRepeated {
+			t.Fatalf("after %d prefixes, of which the last is repeated: %v, got %v", q.listed.Load(), isRepeated, err)
+		}
+	}
+}
+
 func TestCapacityAloneWritesItsTableAndChart(t *testing.T) {
 	read := func(path string) string {
 		text, err := os.ReadFile(path)

@@ -209,25 +209,30 @@ func (c *capacityRun) measureBuilds(
 	for _, q := range builds {
 		loads = append(loads, &quotaLoad{cluster: q, kind: kind, clients: clients * len(q.addrs)})
 	}
-	const cacheSize = "ringkv_folder_cache_bytes"
+	const readsIntoCache = `ringkv_folder_reads_total{kind="full"}`
 	node := endpoint{addr: builds[0].addrs[0]}
-	before, err := node.metric(ctx, cacheSize)
+	listedBefore := builds[0].listed.Load()
+	before, err := node.metric(ctx, readsIntoCache)
 	for n := 0; n < sized(c.scale, c.rounds, 1) && err == nil; n++ {
 		err = c.takeTurns(ctx, loads, n)
 	}
 	if err != nil {
 		return nil, err
 	}
-	after, err := node.metric(ctx, cacheSize)
-	if kind.name == firstLists && after > before {
-		return nil, errors.New("a node has cached folders, so not all lists were first lists")
+	if kind.name == firstLists {
+		after, err := node.metric(ctx, readsIntoCache)
+		if err := errors.Join(err, builds[0].checkListsWereFirst()); err != nil {
+			return nil, err
+		}
+		listsOfNode := float64(builds[0].listed.Load()-listedBefore) / float64(len(builds[0].addrs))
+		c.note("first lists that a node has read again, into its folder cache", count(after-before)+" of about "+count(listsOfNode))
 	}
 	var cells []quantity
 	for _, l := range loads {
 		cells = append(cells, l.details())
 	}
 	c.compareBuilds(loads[0].String(), cells)
-	return loads, err
+	return loads, nil
 }
 
 // measureRival adds a column with the best size and way of asking for each kind. To save time, a way gets no further
