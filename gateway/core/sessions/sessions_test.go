@@ -204,3 +204,15 @@ func TestRealConsulWithACLs(t *testing.T) {
 		}
 	}
 }
+
+func TestASessionIDHasOnlyTheFormWithDashes(t *testing.T) {
+	const id = "adf4238a-882b-9ddc-4A9D-5b6758e4159e"
+	for text, want := range map[string]bool{
+		id: true, "{" + id + "}": false, "urn:uuid:" + id: false, "adf4238a882b9ddc4a9d5b6758e4159e": false,
+		"g" + id[1:]: false,
+	} {
+		if got := isUUID(text); got != want {
+			t.Errorf("isUUID(%q) = %v, want %v", text, got, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"unicode"
 
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/keyname"
@@ -43,11 +44,15 @@ func keyOf(path string) (string, error) {
 // checkPrintable refuses a path with a character that Consul doesn't take. Most come unseen, with a
 // key that was copied from a web page.
 func checkPrintable(path string) error {
-	if r, found := keyname.Unprintable(path); found {
-		return httpapi.BadKey.WithDetail(fmt.Sprintf("the key has the "+
-			"character %U, which can't be seen or looks like a space: type the key again", r))
+	r, found := keyname.Unprintable(path)
+	if !found {
+		return nil
 	}
-	return nil
+	reason := "can't be seen or looks like a space: type the key again"
+	if unicode.IsPrint(r) {
+		reason = "is too new for Consul's API: choose another name, or use /kv/"
+	}
+	return httpapi.BadKey.WithDetail(fmt.Sprintf("the key has the character %U, which %s", r, reason))
 }
 
 // checkLimits refuses keys and prefixes that Consul takes and ringkv doesn't.

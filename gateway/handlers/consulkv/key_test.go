@@ -73,3 +73,11 @@ func TestAKeyInTheQueryIsAuthorized(t *testing.T) {
 		}
 	}
 }
+
+func TestARejectedCharacterGetsItsTrueCause(t *testing.T) {
+	for path, want := range map[string]string{"a\u200b": "can't be seen", "a\U0001FAE9": "is too new"} {
+		if err := checkPrintable(path); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+q: got %v, want %q", path, err, want)
+		}
+	}
+}
