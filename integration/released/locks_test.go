@@ -54,7 +54,6 @@ var gatewayRequests = []string{
 	`POST /history-room {"17":{"replaced":300,"written":300}}`, "POST /history-room nonsense",
 	`POST /history-room?since=0000000000000001-0000000000000001 {"17":{"read":300}}`,
 	`POST /history-room {"17":{"replaced":1000000000000}}`, `POST /import/dry-run?replace&need {"key":"bulk","value":"w"}`,
-	`POST /apply/batch/?batch {"keys":[{"key":"batch/a","value":"v"}]}`, "GET /at/NOW/export?mark-dropped&prefix=batch/",
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
@@ -79,6 +78,9 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		c.askAll(t, name, lockRequests)
 	}
 	c.askAll(t, "kvgateway", gatewayRequests)
+	// A batch may leave out any key, and only a written key has a version.
+	c.await(t, "kvgateway", `POST /apply/batch/?batch {"keys":[{"key":"batch/a","value":"v"}]}`, `"done":true`)
+	c.askAll(t, "kvgateway", []string{"GET /at/NOW/export?mark-dropped&prefix=batch/"})
 	c.await(t, "kvgateway", "GET /log/leader", `"by"`)
 	c.askAll(t, "kvnode", []string{"GET /status"})
 
