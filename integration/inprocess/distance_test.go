@@ -197,14 +197,19 @@ func TestOtherZonesTakeOverAList(t *testing.T) {
 	}
 }
 
-// A write takes the slow path while a replica counts as silent.
+// Requests avoid a silent node, and batches leave their keys to single writes.
 func TestAFarNodeDoesNotCountAsSilent(t *testing.T) {
 	const apart = 150 * time.Millisecond
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
+		silences := func() float64 { return sumOfMetric(r.t, r.Cluster, "ringkv_wire_client_silences_total", "g1") }
+		atStart := silences()
 		for i := range 20 {
 			if took := r.do("PUT", fmt.Sprint("/kv/key", i), "value"); i > 0 && took > apart*23/10 {
 				r.t.Errorf("write %d takes %v, want two round trips", i, took)
 			}
+		}
+		if times := silences() - atStart; times != 0 {
+			r.t.Errorf("nodes have counted as silent %v times during the writes", times)
 		}
 	})
 }
