@@ -31,7 +31,7 @@ var mirrorBugs = []testedBug{
 	{bug{"catch-up allows for no clock skew", "gateway/server/routes/routes.go", "Margin: margin}", "Margin: 0 * margin}"},
 		mirrorTests + "TestAMirrorFindsAWriteFromALateClock"},
 	{bug{"no second pass after a transaction", "gateway/core/cdc/cdc.go", "return p.IsQuiet(), nil", "return true, nil"},
-		mirrorTests + "TestAMirrorCopiesWholeTransactionsUnderLoad"},
+		"./gateway/core/cdc -run TestAReadEndsWithAPassThatFindsNoChange"},
 	{bug{"comparison misses a difference", mirrorComparison, "case sum != digest.Sum:", "case sum.Bytes < 0:"},
 		mirrorTests + "TestAMirrorFindsWritesThatArriveLate"},
 	{bug{"repair overwrites another writer", mirrorComparison, "r.writers.needsScan = true", "r.writers.needsScan = false"},

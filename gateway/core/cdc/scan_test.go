@@ -70,6 +70,13 @@ func (c *copyOfKeys) EndPart(_ context.Context, _ Position, upTo string) error {
 
 func (*copyOfKeys) Yield(context.Context, time.Duration) error { return nil }
 
+func newCopyingReader(store Store) (*Reader, *copyOfKeys) {
+	sink := &copyOfKeys{keys: map[string]bool{}}
+	budget := limits.New(prometheus.NewRegistry()).Declare("memory", 1<<20, "bytes", "raise it").Budget(1<<20, "full")
+	return NewReader(Source{Store: store, Now: time.Now}, Options{Sink: sink,
+		Authorize: func(context.Context, []string) error { return nil }, Memory: budget.Open()}), sink
+}
+
 // The first page's range ends in tombstones, up to m. Then k is created, which no later page lists.
 func TestAScanSendsAKeyThatIsCreatedAmongTombstonesItHasPassed(t *testing.T) {
 	for name, rest := range map[string]func(page func(string, ...string)){
@@ -82,10 +89,7 @@ func TestAScanSendsAKeyThatIsCreatedAmongTombstonesItHasPassed(t *testing.T) {
 			changed("k")
 			rest(page)
 		}}
-		sink := &copyOfKeys{keys: map[string]bool{}}
-		budget := limits.New(prometheus.NewRegistry()).Declare("memory", 1<<20, "bytes", "raise it").Budget(1<<20, "full")
-		r := NewReader(Source{Store: store, Now: time.Now}, Options{Sink: sink,
-			Authorize: func(context.Context, []string) error { return nil }, Memory: budget.Open()})
+		r, sink := newCopyingReader(store)
 		err := r.scan(t.Context())
 		if got := slices.Sorted(maps.Keys(sink.keys)); err != nil || !slices.Equal(got, []string{"c", "k", "z"}) {
 			t.Errorf("if %s, the copy has %v (%v), want c, k and z", name, got, err)
