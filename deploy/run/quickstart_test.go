@@ -46,14 +46,16 @@ func TestQuickStart(t *testing.T) {
 		tier.Need(t, missing)
 		d.paste(t, shellQuote(cli)+" "+consul[1], consul[2])
 	})
-	resp, err := http.Post("http://"+subprocess.Loopback(d.nodePort)+"/destroy", "", nil) // sends the node SIGKILL
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = resp.Body.Close()
-	d.awaitOutput(t, "To start it again:")
-	d.paste(t, "bin/ringkv get app/greeting -gateway localhost:8001", "hello")
-	d.paste(t, blocks[0], blocks[1])
+	t.Run("with a node killed", func(t *testing.T) {
+		resp, err := http.Post("http://"+subprocess.Loopback(d.nodePort)+"/destroy", "", nil) // sends the node SIGKILL
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+		d.awaitOutput(t, "To start it again:")
+		d.paste(t, "bin/ringkv get app/greeting -gateway localhost:8001", "hello")
+		d.paste(t, blocks[0], blocks[1])
+	})
 }
 
 // A runningDemo is what make demo starts, on free ports.
