@@ -12,6 +12,7 @@ import (
 
 	"ringkv/integration/harness/aged"
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -59,6 +60,7 @@ func (c testCluster) awaitHistorySince(since time.Time) {
 }
 
 func TestAnAgedClusterKeepsItsHistory(t *testing.T) {
+	tier.Slow(t)
 	w := aged.Small()
 	withCluster(t, inprocess.Options{Aged: w}, func(t *testing.T, c testCluster) {
 		expectKeys := func(prefix string, ago time.Duration) {

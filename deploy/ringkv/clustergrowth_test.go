@@ -338,6 +338,7 @@ func TestAnHonestFolderIsWarnedAndGetsRoom(t *testing.T) {
 }
 
 func TestNoRebalanceBeginsThatMemoryCannotHold(t *testing.T) {
+	tier.Slow(t)
 	o := withMemory(smallMemory, smallMemory, smallMemory, smallMemory)
 	o.Memory["n5"], o.NodeArgs = smallMemory/4, []string{"-rebalance-after", "10s"}
 	withCluster(t, o, func(t *testing.T, c testCluster) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -105,6 +106,7 @@ func TestVaultElectsALeaderInAStoppedFolder(t *testing.T) {
 }
 
 func TestAnEvictionStopsNoFolder(t *testing.T) {
+	tier.Slow(t)
 	o := withMemory(smallMemory, smallMemory, smallMemory, smallMemory)
 	o.NodeArgs = []string{"-rebalance-after", "10s"}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
@@ -121,6 +123,7 @@ func TestAnEvictionStopsNoFolder(t *testing.T) {
 }
 
 func TestDeletedKeysWaitForANodeThatIsDown(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
 		c.fillTo(70, inFolder("kept/"))
 		c.Kill(t, "n3")

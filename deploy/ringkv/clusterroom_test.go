@@ -103,6 +103,7 @@ func TestExpiredKeysNeedNoRoom(t *testing.T) {
 }
 
 func TestAJobWaitsForTheRoomOfDeletedKeys(t *testing.T) {
+	tier.Slow(t)
 	o := oneSmallNode()
 	o.GatewayArgs = []string{"-from-consul", "m/"}
 	for name, prepare := range map[string]func(r *regions) (command []string){

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/integration/harness/tier"
 )
 
 // One type from a package that serves routes is enough to link gin and all of its codecs.
@@ -20,6 +22,7 @@ func TestTheClientLinksNoHTTPServer(t *testing.T) {
 }
 
 func TestOnlyTheClientLinksS3AndAge(t *testing.T) {
+	tier.Slow(t)
 	for program, want := range map[string]bool{".": true, "ringkv/node": false, "ringkv/gateway": false} {
 		out, err := exec.Command("go", "list", "-deps", program).Output()
 		if err != nil {

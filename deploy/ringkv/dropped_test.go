@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -196,6 +197,7 @@ func TestAValueCanBeReadWhileOneReplicaHasIt(t *testing.T) {
 }
 
 func TestDroppedValuesStayDroppedOnNewNodes(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, withTightHistory, func(t *testing.T, c testCluster) {
 		r := startRunaway(c, 3*tightHistory)
 		for i := 1; i <= 3; i++ {

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/base/machine"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -226,6 +227,7 @@ type closedPipe struct{}
 func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func TestAllChangesOutliveAClosedPipe(t *testing.T) {
+	tier.Slow(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		if !r.command.writes {
 			status, _ := r.run(closedPipe{}, r.succeeds)
@@ -249,6 +251,7 @@ func TestAllChangesOutliveAClosedPipe(t *testing.T) {
 }
 
 func TestNoCommandNeedsAFileForASmallResult(t *testing.T) {
+	tier.Slow(t)
 	missing := filepath.Join(t.TempDir(), "missing")
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		t.Setenv("TMPDIR", missing)

@@ -176,6 +176,7 @@ func TestEraseWaitsForARebalance(t *testing.T) {
 
 // The plan of a rollout has the value before any key does, and outlasts the rollout by a day.
 func TestEraseReachesThePlanOfARollout(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, inprocess.Options{Static: true, Nodes: 3, Gateways: 2}, func(t *testing.T, c testCluster) {
 		f := newFleet(c)
 		ended := make(chan int)
@@ -291,6 +292,7 @@ func TestEraseOfExpiredLockedAndBusyKeys(t *testing.T) {
 
 // A node that is gone for good doesn't block an erasure, even while Consul still lists it.
 func TestEraseAfterNodesHaveGone(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c testCluster) {
 		times := c.leak()
 		c.expect(0, "", "rm", passwordKey)

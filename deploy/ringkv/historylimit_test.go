@@ -81,6 +81,7 @@ func TestALargeImportWarnsOfTheValuesThatItReplaces(t *testing.T) {
 }
 
 func TestRmGoesKeyByKeyIfOnlyThatCanBeUndone(t *testing.T) {
+	tier.Slow(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		s.fill("app/", 130, "a")
 		before := s.keys("app/")
@@ -125,6 +126,7 @@ func TestAnUndoBeyondHistoryIsRejectedWithAWayOut(t *testing.T) {
 }
 
 func TestASmallUndoFitsIntoAFullHistory(t *testing.T) {
+	tier.Slow(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		s.fill("app/", 5, "a")
 		before := s.keys("app/")

@@ -16,6 +16,7 @@ import (
 
 	"ringkv/hashring/membership"
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -128,6 +129,7 @@ func (c testCluster) awaitFailingCheck(t *testing.T, id, reason string) {
 // A power cut costs Consul its data and one of five nodes its disk. That node boots first, and founds a
 // new cluster. No key of either cluster is lost, and ringkv status names the way back to the old one.
 func TestClusterFoundedByMistake(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, inprocess.Options{Nodes: 5, Gateways: 2}, func(t *testing.T, c testCluster) {
 		old := inprocess.NumberedKeys("app/", 300, "old")
 		c.Store(t, "g1", old)

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"ringkv/gateway/formats/changeset"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestALargeStoppedFolderCanBeRemoved(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, withMemory(3*smallMemory, 3*smallMemory, 3*smallMemory), func(t *testing.T, c testCluster) {
 		if keys := c.runAway(inFolder("jobs/")); keys <= changeset.MaxKeys {
 			t.Fatalf("the folder has stopped at %d keys, which is few enough for one transaction", keys)

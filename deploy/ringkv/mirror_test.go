@@ -228,6 +228,7 @@ func TestAMirrorLeavesASilentStream(t *testing.T) {
 }
 
 func TestAMirrorOutlastsOutages(t *testing.T) {
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"app/a": "0"})
 		for i, side := range []region{r.source, r.target} {

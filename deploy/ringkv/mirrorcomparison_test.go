@@ -136,6 +136,7 @@ func TestARepairSendsOnlyTheRangesThatDiffer(t *testing.T) {
 }
 
 func TestTheGuardsApplyToARepair(t *testing.T) {
+	tier.Slow(t)
 	for name, test := range map[string]struct {
 		visible, lost int
 		stop          string

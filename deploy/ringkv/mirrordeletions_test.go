@@ -53,6 +53,7 @@ func TestAMirrorFollowsARename(t *testing.T) {
 }
 
 func TestNoRestartOfAMirrorErasesOldKeys(t *testing.T) {
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.NumberedKeys("app/old/", 100, "1"))
 		service := r.startMirror("app/")

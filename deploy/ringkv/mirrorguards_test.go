@@ -13,6 +13,7 @@ import (
 
 	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -323,6 +324,7 @@ func TestAMirrorOutlastsTheErrorsOfAProxy(t *testing.T) {
 }
 
 func TestAMirrorStopsAtAMassDeletion(t *testing.T) {
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		for i := range 10 {
 			r.source.store(inprocess.NumberedKeys(fmt.Sprint("app/", i, "/"), 10, "v"))

@@ -360,6 +360,7 @@ func TestASurveyCountsARepeatedListOnce(t *testing.T) {
 }
 
 func TestNewKeysDoNotHideAMassDeletionFromTheSurvey(t *testing.T) {
+	tier.Slow(t)
 	withEachSource(t, "history", func(t *testing.T, r *regions) {
 		keys := inprocess.NumberedKeys("app/b/", 50, "v")
 		for key, value := range inprocess.NumberedKeys("app/z/", 150, "v") {

@@ -42,6 +42,7 @@ func TestAMirrorFindsAWriteFromALateClock(t *testing.T) {
 }
 
 func TestAMirrorFindsWritesThatArriveLate(t *testing.T) {
+	tier.Slow(t)
 	withRunningMirror(t, func(w *mirrorWorld) {
 		before := w.source.keys("app/")
 		release := w.delayWrites("app/new", "app/static0")

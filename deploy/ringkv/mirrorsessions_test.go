@@ -12,6 +12,7 @@ import (
 
 	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/checkpoint"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -95,6 +96,7 @@ func TestPatronisRequestsAfterPromote(t *testing.T) {
 }
 
 func TestAMirrorRemovesTheSessionKeysOfAnOlderCopy(t *testing.T) {
+	tier.Slow(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		settings := inprocess.NumberedKeys("app/settings/", 12, "v")
 		r.source.store(settings)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -45,6 +46,7 @@ func (c testCluster) fetch(name, path string) (int, string) {
 }
 
 func TestStatusSaysWhenSizeCutsHistoryShort(t *testing.T) {
+	tier.Slow(t)
 	withCluster(t, withTightHistory, func(t *testing.T, c testCluster) {
 		expectShort := func(want int) {
 			t.Helper()

@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/auth/authz"
 	"ringkv/integration/harness/allocs"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // headRouter has /kv/, and a route that decodes its query as most do.
@@ -70,6 +71,7 @@ func TestAHeadAllocatesASmallMultipleOfItsSize(t *testing.T) {
 }
 
 func TestHeadersAreCountedForEachRequest(t *testing.T) {
+	tier.Slow(t)
 	c := dial(t, serve(t, headRouter(t, 1<<20, nil), 10, nil))
 	for _, row := range []struct{ headers, want int }{
 		{maxHeaders, http.StatusOK}, {maxHeaders, http.StatusOK},

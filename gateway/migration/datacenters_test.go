@@ -12,6 +12,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // withDatacenters runs a test with a gateway of dc1 that leaves all keys to Consul, and the world of dc2.
@@ -114,6 +115,7 @@ func TestANewPinOfAnotherDatacenterGivesALockNoSecondHolder(t *testing.T) {
 }
 
 func TestAnAdoptionInAnotherDatacenterLosesNoWrite(t *testing.T) {
+	tier.Slow(t)
 	eachDelay(t, func(w *world, delay time.Duration) {
 		far := w.afterLoss()
 		far.consul = newFakeConsul()

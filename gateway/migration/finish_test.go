@@ -11,6 +11,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/migration/internal/mover"
+	"ringkv/integration/harness/tier"
 )
 
 const finishApp = "POST /folders/finish?folder=app/"
@@ -139,6 +140,7 @@ func TestFinishDeletesWritesInConsulOnlyIfItIsTold(t *testing.T) {
 
 // Each row is a state of one key, which had the value "1" at its adoption.
 func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
+	tier.Slow(t)
 	const (
 		key                        = "app/k"
 		silent, outdated           = "", "outdated"

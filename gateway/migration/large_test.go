@@ -21,6 +21,7 @@ import (
 	"ringkv/gateway/migration"
 	"ringkv/gateway/migration/internal/journal"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // This file tests moves of a folder whose final pass compares only the keys that have changed.
@@ -365,6 +366,7 @@ func wantNoDrain(g *gateway, move func()) {
 }
 
 func TestTooManyHeldLocksStopAMoveBeforeItBlocksRequests(t *testing.T) {
+	tier.Slow(t)
 	withLargeApp(t, func(w *world, a, _ *gateway) {
 		w.holdLocks(600)
 		for _, line := range []string{adoptApp, releaseApp} {

@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // deafGateway returns a gateway without flags that has just read the table, and whose watch of it never reports.
@@ -214,6 +215,7 @@ func TestBlocksWritesSaysWhatAWriteGets(t *testing.T) {
 
 // Consul lists no gateway in these tests.
 func TestAProgramThatIsCutOffFromTheTableHidesNoWrite(t *testing.T) {
+	tier.Slow(t)
 	eachDelay(t, func(w *world, delay time.Duration) {
 		node, g := w.deafGateway(), w.lazyGateway("app/")
 		node.loseTable()

@@ -20,10 +20,12 @@ import (
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // Both stores have random keys, whose value is the store's name. Lists must show the owner's alone.
 func TestListsOfRandomLayouts(t *testing.T) {
+	tier.Slow(t)
 	inWorld(t, func(w *world) {
 		for seed := range uint64(60) {
 			clear(w.consul.pairs)

@@ -14,6 +14,7 @@ import (
 // gives it up. At the end of each sequence, the session second tries to acquire the key through each program.
 
 func TestNoThreeStepsGiveALockASecondHolder(t *testing.T) {
+	tier.Slow(t)
 	wantOneHolder(t, ownerChanges, 3, 49)
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/gateway/monitor/diagnosis"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -63,6 +64,7 @@ func (r *rollback) followAdvice() string {
 }
 
 func TestAdviceOnRestoredSnapshots(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, tc := range []struct{ restored, down, steps, value string }{
 		{"n3", "", "move", "new"},
@@ -109,6 +111,7 @@ func TestTheRefusalOfACloneEndsWhenItsOriginalRuns(t *testing.T) {
 }
 
 func TestAdviceOnTwoLostDisks(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		consulToo  bool

@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -126,6 +127,7 @@ func TestTheLargestDecisionCanBeRead(t *testing.T) {
 }
 
 func TestTheCreateIndexMovesToNewNodesWithItsHistory(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"app/k": "first"})

@@ -193,6 +193,7 @@ func (o *ordeal) isWaitingFor(id string) bool {
 
 // An autoscaling group ends each old machine while its successor joins.
 func TestAllMachinesAreReplacedInTurn(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, when := range []phase{handoff, longBackfill} {
 		t.Run(string(when), func(t *testing.T) {

@@ -130,6 +130,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 }
 
 func TestNoReadWaitsForAFarZone(t *testing.T) {
+	tier.Slow(t)
 	for _, nodes := range []int{3, 6} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			withRegion(t, nodes, &inprocess.Zones{AB: 2 * time.Millisecond, AC: apart, BC: apart}, func(r region) {
@@ -178,6 +179,7 @@ func TestOtherZonesTakeOverFromANearNodeThatHangs(t *testing.T) {
 }
 
 func TestOtherZonesTakeOverAList(t *testing.T) {
+	tier.Slow(t)
 	for _, nodes := range []int{3, 6} {
 		// A list reads a few missing values singly, which can take one more round trip than asking for all again.
 		for keys, trips := range map[int]time.Duration{10: 5, 200: 4} {

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 // The limits are those of deploy/docs/architecture.md.
 func TestHowSoonAGatewayNoticesADeadNode(t *testing.T) {
+	tier.Slow(t)
 	silence := func(t *testing.T, c *inprocess.Cluster) {
 		for _, other := range []string{"n1", "n2", "g1", "consul"} {
 			c.Hold(t, "n3", other)

@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/rollout"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -127,6 +128,7 @@ func (q *repeatedQuery) consulIndex(d rolloutDriver) uint64 {
 }
 
 func TestAReachedMachineSeesWhatTheCommitStores(t *testing.T) {
+	tier.Slow(t)
 	inprocess.Test(t, inprocess.Options{Static: true}, rollOutRandomPlans)
 }
 

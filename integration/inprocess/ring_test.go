@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring/membership"
 	"ringkv/integration/harness/load"
 	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -32,7 +33,7 @@ func changingRing(nodes int) inprocess.Options {
 // order of all operations on a key that explains every answer.
 func TestRingChangesAreLinearizable(t *testing.T) {
 	t.Parallel()
-	for _, q := range []struct {
+	for i, q := range []struct {
 		name    string
 		nodes   int
 		happens func(t *testing.T, c *inprocess.Cluster, l *load.Load)
@@ -98,6 +99,9 @@ func TestRingChangesAreLinearizable(t *testing.T) {
 		}},
 	} {
 		t.Run(q.name, func(t *testing.T) {
+			if i > 0 {
+				tier.Slow(t)
+			}
 			t.Parallel()
 			inprocess.Test(t, changingRing(q.nodes), func(t *testing.T, c *inprocess.Cluster) {
 				l := load.Start(t, c, load.Changing, "g1", "g2")

@@ -148,6 +148,7 @@ func TestStaleReadsWhileTwoOfSixNodesAreDead(t *testing.T) {
 }
 
 func TestStaleReadsFromOneOfThreeNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		keys := storeFolder(t, c, 20)
@@ -295,6 +296,7 @@ func TestALastNodeThatMayLackWritesAnswersNoStaleRead(t *testing.T) {
 
 // Each gateway gets only one request after each event, so none of them relies on an earlier, patient client.
 func TestTheFirstStaleReadOfAnOutageIsQuick(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	paths := []string{"/v1/kv/app/?recurse&stale", "/v1/kv/app/?keys&max_stale=1h", "/v1/kv/%s?stale", "/kv/%s?stale",
 		"/as/web-1/v1/kv/%s?stale", "/as/web-1/v1/kv/app/?recurse&stale", "/v1/kv/app/?recurse&stale&per_page=5"}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -43,6 +44,7 @@ func expectReady(t *testing.T, c *inprocess.Cluster) {
 }
 
 func TestANodeIsUnreadyWhileOthersCannotUseIt(t *testing.T) {
+	tier.Slow(t)
 	for name, tt := range map[string]struct {
 		cut     []string
 		from    string
@@ -78,6 +80,7 @@ func TestANodeIsUnreadyWhileOthersCannotUseIt(t *testing.T) {
 }
 
 func TestANodeIsReadyOnceOthersCanUseIt(t *testing.T) {
+	tier.Slow(t)
 	for name, prepare := range map[string]func(*testing.T, *inprocess.Cluster){
 		"a node is dead":              func(t *testing.T, c *inprocess.Cluster) { c.Kill(t, "n1") },
 		"one node has lost Consul":    func(t *testing.T, c *inprocess.Cluster) { c.Cut(t, "n1", "consul") },

@@ -6,12 +6,14 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // Anybody who reaches a node's port can name a replica set of a slot. A node that promised it would
 // refuse the slot's real replicas for good, and a promise near the highest generation would leave
 // none for the placement.
 func TestForgedEpochIsNotPromised(t *testing.T) {
+	tier.Slow(t)
 	for name, forged := range map[string]*placement.ReplicaSet{
 		"made-up replicas":    later(2, "x", "y", "z"),
 		"one made-up replica": later(2, "a", "b", "z"),

@@ -204,6 +204,7 @@ func (c *cluster) merged(ids []string, req wire.Request) (s *listmerge.Round, ke
 
 // If the sums agree, a round has exactly the result of one without sums, whatever the nodes hold.
 func TestARoundWithSumsIsThePlainRound(t *testing.T) {
+	tier.Slow(t)
 	for _, nodes := range []int{3, 5} {
 		inClusterOf(t, nodes, func(t *testing.T, c *cluster) {
 			agreed, differed := 0, 0
