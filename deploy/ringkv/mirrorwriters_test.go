@@ -81,6 +81,22 @@ func TestAHarmlessTombstoneCausesNoScan(t *testing.T) {
 	})
 }
 
+// Without history, only a scan can tell the tombstone of an expiry from that of another writer.
+func TestAMirrorReportsASuspicionAsSuch(t *testing.T) {
+	tier.Slow(t)
+	withManyKeys(t, oneNode, noHistory, func(t *testing.T, r *regions, _ *atomic.Int64) {
+		r.startMirror("app/")
+		r.source.put("/kv/app/ttl?ttl=10s", "", []byte("brief"))
+		r.awaitValue("app/ttl", "brief")
+		r.await("the expiry", func() bool { return len(r.target.fetch("/export?key=app/ttl")) == 0 })
+		r.source.put("/kv/app/ttl", "", []byte("lasting"))
+		r.awaitValue("app/ttl", "lasting")
+		if said := r.target.hints(); !strings.Contains(said, "has to check whether somebody else has written") {
+			t.Errorf("nobody else has written, and the mirror has said:\n%s", said)
+		}
+	})
+}
+
 func TestAnotherWriterOfALargeCopy(t *testing.T) {
 	create := func(r region) { r.put("/kv/app/own", "", []byte("own")) }
 	change := func(r region) { r.put("/kv/app/a", "", []byte("own")) }

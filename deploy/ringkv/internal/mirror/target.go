@@ -28,8 +28,9 @@ const (
 var (
 	// errOtherMirror says that the checkpoint isn't the one that the mirror has read or written last.
 	errOtherMirror = errors.New("another ringkv mirror is writing to this folder")
-	// errKeyChanged says the same of a key. The next load finds out whether that matters.
-	errKeyChanged = errors.New("somebody else has written to a key of the copy")
+	// errKeyChanged says that a key has a suspicious version. That may be the tombstone of an expiry or of an aborted step,
+	// so only the scan of the next load can tell whether there is another writer.
+	errKeyChanged = errors.New("the mirror has to check whether somebody else has written to the copy")
 )
 
 // List returns the checkpoints of a cluster. It asks once.
