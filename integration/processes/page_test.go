@@ -22,7 +22,7 @@ import (
 // edits, too. What users have stored is shown as text, whatever it is.
 func TestPage(t *testing.T) {
 	tier.Long(t)
-	tier.Need(t, tier.Installed("chromium", "chromium"))
+	tier.Need(t, tier.Installed(browser.Program, browser.Program))
 	t.Setenv("RINGKV_LABEL", "Staging")
 	c := newGuarded(t, "loopback", Options{Nodes: 4})
 	gateway := c.Address(t, "g1")

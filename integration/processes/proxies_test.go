@@ -253,7 +253,7 @@ func cutAfterOneLine(t *testing.T, gateway string) string {
 
 // usePageThrough opens the page through nginx with its defaults, and through one whose gateway cuts logs off.
 func (c *Cluster) usePageThrough(t *testing.T, nginx, cutting string) {
-	tier.Need(t, tier.Installed("chromium", "chromium"))
+	tier.Need(t, tier.Installed(browser.Program, browser.Program))
 	b, err := browser.Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -310,7 +310,7 @@ func readsMessages(u *user) {
 
 func startBrowser(t *testing.T) *browser.Browser {
 	t.Helper()
-	tier.Need(t, tier.Installed("chromium", "chromium"))
+	tier.Need(t, tier.Installed(browser.Program, browser.Program))
 	b, err := browser.Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

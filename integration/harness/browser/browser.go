@@ -15,8 +15,13 @@ import (
 	"os"
 	"os/exec"
 	"sync"
+	"syscall"
 	"time"
 )
+
+// Program names the browser, and its Debian package. It is Chromium without the windows, toolbars and extensions, which
+// would double the CPU time of a test.
+const Program = "chromium-headless-shell"
 
 // A Browser is a running Chromium. It is safe for concurrent use.
 type Browser struct {
@@ -52,15 +57,17 @@ func Start(dir string, args ...string) (*Browser, error) {
 	}
 	// Chromium's sandbox doesn't work as root, and /dev/shm is small in containers. Without
 	// --allow-pre-commit-input, it drops keys and clicks until a new page has drawn its first frame.
-	cmd := exec.Command("chromium", append([]string{"--headless", "--no-sandbox", "--disable-gpu",
-		"--disable-dev-shm-usage", "--no-first-run", "--disable-background-networking", "--allow-pre-commit-input",
-		"--disable-component-update", "--remote-debugging-pipe", "--user-data-dir=" + dir}, args...)...)
+	cmd := exec.Command(Program, append([]string{"--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
+		"--disable-background-networking", "--allow-pre-commit-input", "--remote-debugging-pipe",
+		"--user-data-dir=" + dir}, args...)...)
+	// The program is a script whose child is the browser, so Close kills a process group.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.ExtraFiles = []*os.File{in, out} // descriptors 3 and 4
 	// Child processes inherit this pipe, so Wait also waits for them. They may write to dir until they exit.
 	cmd.Stderr, cmd.WaitDelay = io.Discard, 30*time.Second
 	b := &Browser{cmd: cmd, to: to, pending: map[int]chan<- message{}}
 	if err := errors.Join(cmd.Start(), in.Close(), out.Close()); err != nil {
-		return nil, fmt.Errorf("start chromium: %w", err)
+		return nil, fmt.Errorf("start %s: %w", Program, err)
 	}
 	go b.readResponses(from)
 	return b, nil
@@ -133,7 +140,7 @@ func (b *Browser) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if b.call(ctx, "", "Browser.close", nil, nil) != nil {
-		_ = b.cmd.Process.Kill() // fails if it has already exited
+		_ = syscall.Kill(-b.cmd.Process.Pid, syscall.SIGKILL) // fails if it has already exited
 	}
 	_ = b.cmd.Wait() // the exit status doesn't matter
 	return b.to.Close()

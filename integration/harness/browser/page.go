@@ -56,14 +56,18 @@ func (p *Page) Do(ctx context.Context, method string, params Object, result any)
 	return p.browser.call(ctx, p.session, method, params, result)
 }
 
-// Go navigates to a URL.
+// Go navigates to a URL, and waits until its document is in the tab. Chromium may never answer a navigation that
+// begins before that.
 func (p *Page) Go(ctx context.Context, url string) error {
 	var result struct{ ErrorText string }
 	err := p.Do(ctx, "Page.navigate", Object{"url": url}, &result)
-	if err == nil && result.ErrorText != "" {
-		err = fmt.Errorf("open %s: %s", url, result.ErrorText)
+	switch {
+	case err != nil:
+		return err
+	case result.ErrorText != "":
+		return fmt.Errorf("open %s: %s", url, result.ErrorText)
 	}
-	return err
+	return p.Wait(ctx, `document.readyState !== 'loading'`)
 }
 
 // Run evaluates JavaScript in the page, and decodes its value into result, which may be nil.
