@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
@@ -24,6 +25,9 @@ func TestValuesAreNotTakenForErrors(t *testing.T) {
 	for at := gathered - 600; at < gathered; at++ { // the head takes less than that
 		value := []byte(strings.Repeat("v", at) + likeAnError)
 		store.Seed(record.Record{Key: "a", Value: value})
+		if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil { // for each request: a hang, not a busy machine
+			t.Fatal(err)
+		}
 		if _, err := io.WriteString(c, "GET /kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
