@@ -11,6 +11,7 @@ import (
 var (
 	ciClusterTests = regexp.MustCompile(`(?s)\nCI_CLUSTER_TESTS :=(.*?[^\\])\n`)
 	leftToVerify   = regexp.MustCompile(`(?s)\nLEFT_TO_VERIFY :=(.*?[^\\])\n`)
+	ciRacedTests   = regexp.MustCompile(`(?s)\nCI_RACED_TESTS :=(.*?[^\\])\n`)
 	promisesTable  = regexp.MustCompile(`(?s)\n## The promises\n(.*?)\n## `)
 	nameOfATest    = regexp.MustCompile(`\bTest\w+`)
 	bodyOfATest    = regexp.MustCompile(`(?ms)^func (Test\w+)\(.*?^}`)
@@ -43,9 +44,9 @@ func TestCIHasATestOfEachPromise(t *testing.T) {
 		}
 	}
 	skipped := namesIn("Makefile", leftToVerify)
-	for _, name := range skipped {
+	for _, name := range slices.Concat(skipped, namesIn("Makefile", ciRacedTests)) {
 		if !exists[name] {
-			t.Errorf("LEFT_TO_VERIFY has %s, which doesn't exist", name)
+			t.Errorf("the Makefile lists %s, which doesn't exist", name)
 		}
 	}
 	for _, name := range namesIn("integration/README.md", promisesTable) {
