@@ -25,7 +25,8 @@ func TestValuesAreNotTakenForErrors(t *testing.T) {
 	for at := gathered - 600; at < gathered; at++ { // the head takes less than that
 		value := []byte(strings.Repeat("v", at) + likeAnError)
 		store.Seed(record.Record{Key: "a", Value: value})
-		if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil { // for each request: a hang, not a busy machine
+		// On a busy machine, all requests together take longer than the deadline that dial has set.
+		if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := io.WriteString(c, "GET /kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {

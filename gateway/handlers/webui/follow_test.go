@@ -50,15 +50,6 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// The page doesn't poll while it is hidden, so no test's tab may be hidden by that of another.
-func TestATabBehindAnotherStaysVisible(t *testing.T) {
-	b := startBrowser(t)
-	behind, inFront := newOperator(t, b, false), newOperator(t, b, false)
-	inFront.visit("")
-	behind.visit("")
-	behind.check(`!document.hidden`)
-}
-
 func (u *user) run(script string) {
 	u.t.Helper()
 	u.must(u.tab.Run(u.ctx, script, nil))

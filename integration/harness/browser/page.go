@@ -17,8 +17,7 @@ type Page struct {
 	session string // DevTools ID of the connection to the tab
 }
 
-// Open opens a page in a tab of its own. The page stays visible and focused, whichever tab is in front:
-// a hidden page gets fewer timer events, and may stop polling.
+// Open opens a page in a tab of its own. In the headless shell, all tabs are visible and focused.
 func (b *Browser) Open(ctx context.Context, url string) (*Page, error) {
 	var target struct {
 		ID string `json:"targetId"`
@@ -31,13 +30,10 @@ func (b *Browser) Open(ctx context.Context, url string) (*Page, error) {
 		err = b.call(ctx, "", "Target.attachToTarget",
 			Object{"targetId": target.ID, "flatten": true}, &session)
 	}
-	p := &Page{b, target.ID, session.ID}
-	if err == nil {
-		err = p.Do(ctx, "Emulation.setFocusEmulationEnabled", Object{"enabled": true}, nil)
-	}
 	if err != nil {
 		return nil, err
 	}
+	p := &Page{b, target.ID, session.ID}
 	return p, p.Go(ctx, url)
 }
 
