@@ -11,8 +11,7 @@ import (
 	"ringkv/deploy/ringkv/internal/client"
 )
 
-// This file reads and writes ringkv's own keys: the note on the last backup, and the ownership table (owners.go). It
-// uses /kv/, which -consul-keys never forwards to Consul.
+// This file reads and writes ringkv's own keys: the note on the last backup, and the ownership table (owners.go).
 
 // A backupNote is the value of record.BackupKey.
 type backupNote struct {

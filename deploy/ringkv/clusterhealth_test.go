@@ -209,12 +209,8 @@ var sharedFaults = []healthCase{
 			c.expect(0, "", "adopt", "-yes", "old/")
 			c.Cut(c.t, "g1", "consul")
 		}, fails: noneFail, exit: 0, says: []string{"requests go on"}},
-	{name: "pinned keys while Consul is down", options: gatewayArgs("-consul-keys", "old/"), fault: cutFromG1("consul"),
-		fails: someFail, exit: 2, says: []string{`Requests for "old/" fail`}, mustLack: wrongAdvice},
 	{name: "a folder of another gateway", fault: func(c testCluster) { c.Start(c.t, "g2", "-from-consul", "old/") },
 		fails: someFail, exit: 2, says: []string{`Requests for "old/" fail`, "-from-consul lacks them"}},
-	{name: "a pin of another gateway", fault: func(c testCluster) { c.Start(c.t, "g2", "-consul-keys", "old/") },
-		fails: someFail, exit: 2, says: []string{`Requests for "old/" fail`, "the same -consul-keys"}},
 	{name: "the table of folders is unreadable", fault: loseTable, options: inprocess.Options{Nodes: 4,
 		NodeArgs: fourNodes.NodeArgs, GatewayArgs: []string{"-from-consul", "old/"}},
 		fails: someFail, exit: 2, says: []string{`requests for "old/" fail: the table of folders can't be read`}},

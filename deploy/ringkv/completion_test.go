@@ -36,7 +36,7 @@ func TestCandidates(t *testing.T) {
 	for line, want := range map[string]string{
 		"l": "ls log", "help gr": "grep", "grep -gateway GW x ap": "app/", "grep ": "",
 		"nothing ": "", "completion z": "zsh", "status ": "",
-		"undo -": "-all -by -change -dry-run -exit-if-no -gateway -include-locked -include-shadowed -json " +
+		"undo -": "-all -by -change -dry-run -exit-if-no -gateway -include-locked -json " +
 			"-key-by-key -m -p -q -to -yes",
 		"put k --t": "--trim --ttl", "undo -to ": "",
 		"apply ": files, "apply -gateway GW dir a": "app/",

@@ -266,7 +266,7 @@ func TestAFinalNewline(t *testing.T) {
 }
 
 func TestDiffOfTwoSides(t *testing.T) {
-	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"RINGKV_CONSUL_KEYS=mixed/pinned/,*/.lock"}}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"RINGKV_FROM_CONSUL=mixed/old/"}}
 	withShell(t, o, func(t *testing.T, s clusterShell) {
 		s.run(0, "", "ringkv import "+exportFile(t, "s/a", "1", "s/data", "x\ny\n", "s/same", "1", "s/é", "",
 			"prod/b", "2", "prod/data", "x\nz\n", "prod/same", "1", "mixed/a", "1"))
@@ -285,7 +285,7 @@ func TestDiffOfTwoSides(t *testing.T) {
 		s.run(2, "both end in a slash", "ringkv diff s/ prod")
 		s.run(2, "leave out -since", "ringkv diff -since 1h s/ prod/")
 		for sides, says := range map[string]string{"s prod": "is a folder", "x/ y/": "no key at x/", "x y": "no key at x",
-			"s/ /prod/": "leading slash", "s/ mixed/": "in Consul: mixed/pinned/|, mixed/pinned/"} {
+			"s/ /prod/": "leading slash", "s/ mixed/": "in Consul: mixed/old/"} {
 			s.run(1, says, "ringkv diff -exit-if-no 0 "+sides)
 		}
 	})

@@ -42,11 +42,11 @@ func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
 }
 
 func TestExitIfNoHidesNoFailureOfAnImport(t *testing.T) {
-	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-consul-keys", "pinned/"}}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "old/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.expect(0, "", "put", "a", "mine")
 		c.expect(0, "1 keys stored, 1 left alone", "import", "-exit-if-no", "0", exportFile(t, "a", "default", "b", "default"))
-		c.expect(1, "doesn't own them", "import", "-exit-if-no", "0", exportFile(t, "a", "default", "pinned/b", "default"))
+		c.expect(1, "doesn't own them", "import", "-exit-if-no", "0", exportFile(t, "a", "default", "old/b", "default"))
 	})
 }
 

@@ -162,7 +162,7 @@ func (r *sidesRun) readFolder(ctx context.Context, folder string, do func(record
 	if err := r.eachRecord(ctx, folder, do); err != nil {
 		return fmt.Errorf("read %s: %w", printable(folder), err)
 	}
-	if r.leftOutPrefix() {
+	if r.gateway.LeftOut() != "" {
 		return fmt.Errorf("%s can't be compared, since %w: %s. Name folders that are wholly in ringkv",
 			printable(folder), errAllInConsul, r.gateway.LeftOut())
 	}

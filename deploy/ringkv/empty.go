@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/url"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -95,21 +94,10 @@ func (c call) explainEmptyList(found int, err error) error {
 		inform("there are no keys")
 		return nil
 	case c.gateway != nil && c.gateway.LeftOut() != "":
-		if !c.leftOutPrefix() && c.folderAdvice() == "" {
-			return c.noSuchKey(allInConsul(c.gateway.LeftOut()))
-		}
 		return allInConsul(c.gateway.LeftOut())
 	}
 	return c.noSuchKey(fmt.Errorf("there is no key that begins with %q%s", c.arg(),
 		cmp.Or(c.leadingSlashAdvice(), c.listAdvice())))
-}
-
-// leftOutPrefix reports whether a response has left out a prefix that is in Consul. A suffix such as */.lock doesn't
-// count, since it applies to every folder.
-func (c call) leftOutPrefix() bool {
-	return slices.ContainsFunc(c.gateway.LeftOutNames(), func(name string) bool {
-		return name == "*" || !strings.HasPrefix(name, "*")
-	})
 }
 
 // listAdvice returns a sentence to append to a message if the argument may have a typo. It names the command that

@@ -110,7 +110,7 @@ func TestEraseFailsWhileConsulHasAnOldCopy(t *testing.T) {
 }
 
 func TestEraseOfAKeyThatConsulOwns(t *testing.T) {
-	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/", "-consul-keys", "pinned/"}}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
 		c.expect(0, "", "adopt", "-yes", "app/")
@@ -122,16 +122,6 @@ func TestEraseOfAKeyThatConsulOwns(t *testing.T) {
 		c.expect(0, "is in Consul, whose value stays", "erase", "-yes", passwordKey)
 		c.expect(0, "", "erase", "-yes", passwordKey)
 		c.expectNoErasure("Only Consul has this key", "app/new")
-
-		c.put("/kv/pinned/password", "", []byte(leaked))
-		c.expect(0, "", "put", "pinned/password", "rotated")
-		c.expectNoErasure("DELETE /kv/?key=pinned%2Fpassword", "-json", "pinned/password")
-		if _, shadowed := c.fetch("g1", "/kv/pinned/password?raw"); shadowed != leaked {
-			t.Errorf("the shadowed value is %q", shadowed)
-		}
-		c.send("DELETE", "/kv/?key=pinned%2Fpassword", "", nil)
-		c.expect(0, "", "erase", "-yes", "pinned/password")
-		c.expect(0, "rotated", "get", "pinned/password")
 
 		if files := c.filesWithLeak(); len(files) > 0 {
 			t.Errorf("the password is still in %q", files)

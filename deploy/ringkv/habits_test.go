@@ -34,8 +34,7 @@ func TestAdviceNamesOnlyFlagsOfItsCommand(t *testing.T) {
 }
 
 func TestHabitsOfOtherTools(t *testing.T) {
-	o := inprocess.Options{Nodes: 1, Replicas: 1,
-		GatewayArgs: []string{"RINGKV_CONSUL_KEYS=pinned/,*/.lock", "RINGKV_FROM_CONSUL=m/"}}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"RINGKV_FROM_CONSUL=m/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
 		s := clusterShell{testCluster: c, interrupted: t.Context()}
@@ -65,14 +64,13 @@ func TestHabitsOfOtherTools(t *testing.T) {
 		s.run(1, "is a folder", "ringkv rm -f new")
 		s.run(1, "leading slash", "ringkv rm -f /new/db")
 		s.run(0, "", "ringkv rm -rf -yes none/")
-		s.run(1, "in Consul", "ringkv rm -rf -yes pinned/")
 		s.run(1, "in Consul", "ringkv rm -rf -yes m/")
 		time.Sleep(2 * time.Second)
 		deleted := s.run(0, "", "ringkv rm new/db")
 		s.run(0, `^port\(1\)\nhost db1\n$`, "ringkv get -q -at 1s new/db")
 		s.run(0, `"key":"new/db"`, "ringkv get -r -json -at 1s new")
 		s.run(10, "no key new/d at", "ringkv get -exit-if-no 10 -at 1s new/d")
-		s.run(1, "in Consul", "ringkv get -exit-if-no 10 -at 1s pinned/a")
+		s.run(1, "in Consul", "ringkv get -exit-if-no 10 -at 1s m/a")
 		c.undoBy(deleted)
 		s.run(0, "db1", "ringkv get new/db")
 
@@ -89,10 +87,15 @@ func TestHabitsOfOtherTools(t *testing.T) {
 			t.Errorf("put says %v, ls %v, and log %v", claimed, listed, logged)
 		}
 		s.run(0, `"value":"me","expires"`, "ringkv get -json owner")
-		for _, inConsul := range []string{"pinned/a", "m/a", "a/.lock"} {
-			s.run(0, `"size":2}`, "ringkv put -json -if-absent "+inConsul+" me")
-			s.run(0, "^me$", "ringkv get "+inConsul)
-			s.run(0, "^$", "ringkv rm -q "+inConsul)
-		}
+		s.run(0, `"size":2}`, "ringkv put -json -if-absent m/a me")
+		s.run(0, "^me$", "ringkv get m/a")
+		s.run(0, "^$", "ringkv rm -q m/a")
+
+		// No path can name this key in Consul.
+		s.sendToGateway("PUT", "/v1/txn", `[{"KV":{"Verb":"set","Key":"m//odd","Value":"b2RkIHZhbHVl"}}]`)
+		s.run(0, "odd value", "ringkv get m//odd")
+		s.run(0, "deleted", "ringkv rm m//odd")
+		s.run(1, "no key", "ringkv rm m//odd")
+		s.run(1, "no key", "ringkv get m//odd")
 	})
 }

@@ -30,9 +30,7 @@ name with control characters is quoted. The exit status is 1 if the list is inco
 or if no key begins with PREFIX. In a pipe, -l prints no header, and separates its columns
 by tabs. Times are local.
 
-Keys that the ACL token can't read are left out. Keys that -consul-keys keeps in Consul are
-listed only if PREFIX itself matches -consul-keys. With -l, all keys that are stored in
-Consul are left out.`,
+Keys that the ACL token can't read are left out. With -l, so are keys that are stored in Consul.`,
 	prepare: func(flags *flag.FlagSet) func(context.Context, call) error {
 		recursive := flags.Bool("r", false, "list all keys recursively, instead of one level")
 		long := flags.Bool("l", false, "also show each key's size in bytes, when it was written, when it expires, and "+

@@ -3,9 +3,10 @@
 package main
 
 import (
-	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 
@@ -17,7 +18,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		adopted = `{"folders":{"":{"in":"consul"},"app/":{"in":"ringkv"}}}`
 		unknown = `{"folders":{"":{"in":"consul"},"app/":{"in":"unknown"}}}`
 		consuls = `{"folders":{"":{"in":"consul"}}}`
-		pins    = `{"folders":{},"consul_keys":["locks/"]}`
+		empty   = `{"folders":{}}`
 
 		unreadable = ""
 	)
@@ -61,7 +62,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		{unknown, unknown, "", "is still unknown"},
 		{unknown, adopted, "-only=1", "only a restore without -only"},
 		{"{}", "{}", "", "this cluster has no -from-consul"},
-		{pins, pins, "", "this cluster has no -from-consul"},
+		{empty, empty, "", "this cluster has no -from-consul"},
 	} {
 		said()
 		_, _, err := playOver(t, cluster(tt.before, tt.after), restoreCommand, append(strings.Fields(tt.only), dir)...)
@@ -92,9 +93,9 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		t.Errorf("without the present table, restore writes %s, and says %q (%v)", restored, text, err)
 	}
 
-	// A cluster with -consul-keys has a table, though it never migrates.
+	// A cluster may have a table, though it has never migrated.
 	dir = t.TempDir()
-	if _, _, err := playOver(t, cluster(pins, ""), backupCommand, dir); err != nil {
+	if _, _, err := playOver(t, cluster(empty, ""), backupCommand, dir); err != nil {
 		t.Fatal(err)
 	}
 	_, _, err = playOver(t, cluster("{}", "{}"), restoreCommand, dir)
@@ -103,28 +104,57 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 	}
 }
 
-func TestCommandsNameTheKeysThatAPinHides(t *testing.T) {
-	pinned := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
-		switch w.Header().Set("Content-Type", "application/json"); r.URL.Path {
-		case "/cut":
+// gatewayWithPin responds as a gateway of 0.13 that has an entry in -consul-keys, and the key app/l/k under it.
+func gatewayWithPin(pin string, hidesTable bool) handlerTransport {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch path := r.URL.Path; {
+		case path == "/kv/"+record.FoldersKey && hidesTable:
+			http.Error(w, `{"error":"forbidden","outcome":"none"}`, http.StatusForbidden)
+		case path == "/kv/"+record.FoldersKey:
+			_, _ = fmt.Fprintf(w, `{"folders":{},"consul_keys":[%q]}`, pin)
+		case path == "/cut", path == "/kv/"+record.BackupKey:
 			http.Error(w, `{"error":"not_found"}`, http.StatusNotFound)
-		case "/kv/" + record.FoldersKey:
-			_, _ = io.WriteString(w, `{"folders":{},"consul_keys":["*2"]}`)
-		case "/export":
-			w.Header().Set("Ringkv-In-Consul", "*2")
-			_, _ = io.WriteString(w, line(1)+line(2))
+		case strings.HasPrefix(path, "/kv/"+pin), r.URL.Query().Has("key"):
+			w.Header().Set("Ringkv-Warning-Name", "shadowed")
+			_, _ = io.WriteString(w, `{"key":"app/l/k","value":"shadowed"}`+"\n")
+		case path == "/export", strings.HasPrefix(path, "/log/"):
+			w.Header().Set("Ringkv-In-Consul", pin)
+			_, _ = io.WriteString(w, `{"key":"app/l/k","value":"shadowed"}`+"\n")
+		case strings.HasPrefix(path, "/list/"):
+			w.Header().Set("Ringkv-In-Consul", pin)
+			_, _ = io.WriteString(w, `{"keys":[{"key":"app/l/k"}]}`)
 		default:
 			_, _ = io.WriteString(w, "{}")
 		}
-	})
-	said := hints(t)
-	for _, c := range []command{exportCommand, backupCommand} {
-		_, _, err := playOver(t, pinned, c, t.TempDir())
-		if text := said(); err != nil || !strings.Contains(text, "Consul's: 2. Those values may be old") {
-			t.Errorf("%s says %q (%v)", c.name, text, err)
+	}
+}
+
+func TestCommandsRejectAGatewayThatStillHasPins(t *testing.T) {
+	place := t.TempDir()
+	for _, tt := range []struct {
+		pin        string
+		hidesTable bool
+		command    command
+		args       string
+	}{
+		{"app/l/", false, backupCommand, place},
+		{"*/k", false, backupCommand, place},
+		{"app/l/", false, exportCommand, "app/"},
+		{"app/l/", true, exportCommand, "app/"},
+		{"*/k", true, exportCommand, "app/"},
+		{"app/l/", false, getCommand, "-r app/"},
+		{"app/l/", false, lsCommand, "-l -r app/"},
+		{"app/l/", false, logCommand, "app/"},
+		{"app/l/", false, getCommand, "-json app/l/k"},
+		{"app/l/", false, eraseCommand, "-yes app/l/k"},
+	} {
+		out, _, err := playOver(t, gatewayWithPin(tt.pin, tt.hidesTable), tt.command, strings.Fields(tt.args)...)
+		if !strings.Contains(fmt.Sprint(err), "to -from-consul at all gateways, and then remove -consul-keys") || out != "" {
+			t.Errorf("with the pin %s, %s %s prints %q (%v)", tt.pin, tt.command.name, tt.args, out, err)
 		}
 	}
-	if _, _, err := playOver(t, pinned, readersCommand, "32"); !errors.Is(err, errAllInConsul) {
-		t.Errorf("readers says %v", err)
+	if files, err := os.ReadDir(place); err != nil || len(files) > 0 {
+		t.Errorf("the backup has left %v (%v)", files, err)
 	}
 }

@@ -49,7 +49,7 @@ func TestOwnerTableReadsWhatGatewaysHaveStored(t *testing.T) {
 			if table.isEnforced("stays/a") != tt.enforced || table.isEnforced("other/a") {
 				t.Errorf("the enforced folders are %q", table.Enforced)
 			}
-			if table.isPinned("pinned/a") != tt.pinned || table.isPinned("former/a") {
+			if table.Pins.Match("pinned/a") != tt.pinned || table.Pins.Match("former/a") {
 				t.Errorf("the pins are %q", table.Pins)
 			}
 		})

@@ -404,7 +404,7 @@ func TestAValueCannotBeRead(t *testing.T) {
 func undoAnHour(interrupt context.Context, keyByKey bool, answer func() error) command {
 	return command{run: func(_ context.Context, c call) error {
 		c.patch = true
-		u := newUndoRun(c, new(flag.FlagSet), record.At(time.Now().Add(-time.Hour)), plan.VersionRange{}, new(authorFilter), false)
+		u := newUndoRun(c, new(flag.FlagSet), record.At(time.Now().Add(-time.Hour)), plan.VersionRange{}, new(authorFilter))
 		u.KeyByKey = keyByKey
 		return u.run(interrupt, func(context.Context, string) error { return answer() })
 	}}

@@ -3,12 +3,14 @@
 package main
 
 import (
+	"bytes"
+	"compress/gzip"
 	"encoding/json"
 	"fmt"
+	"io"
 	"path/filepath"
 	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -25,16 +27,19 @@ const (
 	backupsOf011 = "testdata/backups/a0ec7cda"
 )
 
+const shadowedOf05 = `{"key":"pinned/shadowed","value":"in ringkv"}` + "\n"
+
 func TestRestoreOfAReleasedCluster(t *testing.T) {
 	t.Run("0.4", func(t *testing.T) { restoreReleased(t, backupsOf04) })
-	t.Run("0.5", func(t *testing.T) { restoreReleased(t, backupsOf05, "-include-shadowed") })
+	t.Run("0.5", func(t *testing.T) { restoreReleased(t, backupsOf05) })
 	t.Run("0.6", func(t *testing.T) { restoreReleased(t, backupsOf06) })
 	t.Run("0.11", func(t *testing.T) { restoreReleased(t, backupsOf011) })
 }
 
-func restoreReleased(t *testing.T, dir string, flags ...string) {
+func restoreReleased(t *testing.T, dir string) {
 	versions := regexp.MustCompile(`,"version":"[0-9a-f-]+"`) // restored keys get new ones
 	want := versions.ReplaceAllString(string(readFile(t, filepath.Join(dir, "export.jsonl"))), "")
+	want = strings.Replace(want, shadowedOf05, "", 1)
 	stored := fmt.Sprintf("%d keys stored, 0 left alone since they were there, 0 expired\n", strings.Count(want, "\n"))
 	for place, command := range map[string][]string{
 		"plain":     {"restore"},
@@ -42,7 +47,7 @@ func restoreReleased(t *testing.T, dir string, flags ...string) {
 	} {
 		t.Run(place, func(t *testing.T) {
 			withCluster(t, inMemory, func(t *testing.T, c testCluster) {
-				c.expectExactly(0, stored, "", slices.Concat(command, flags, []string{filepath.Join(dir, place)})...)
+				c.expectExactly(0, stored, "", append(command, filepath.Join(dir, place))...)
 				status, lines, errs := c.ringkv("export")
 				if got := versions.ReplaceAllString(lines, ""); status != 0 || got != want {
 					t.Errorf("the export ends with %d %s, and has\n%s\nwant\n%s", status, errs, got, want)
@@ -50,6 +55,38 @@ func restoreReleased(t *testing.T, dir string, flags ...string) {
 			})
 		})
 	}
+}
+
+func TestShadowedKeysOfABackupAreSkipped(t *testing.T) {
+	files, _ := filepath.Glob(filepath.Join(backupsOf05, "plain", "*"))
+	backup := files[len(files)-1]
+	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+		const skipped = "skipped pinned/shadowed: when the backup was made"
+		c.expect(0, skipped, "restore", backup)
+		c.expect(1, "no key", "get", "pinned/shadowed")
+		c.expect(1, skipped, "restore", "-only", "pinned/", backup)
+
+		c.expect(0, "", "put", "pinned/shadowed", "live")
+		c.expect(0, "", "put", "pinned/new", "live")
+		c.expect(0, skipped, "restore", "-replace", "-delete", "-yes", backup)
+		c.expect(0, skipped, "import", "-replace", backup)
+		c.expect(0, "live", "get", "pinned/shadowed")
+		c.expect(0, "live", "get", "pinned/new")
+
+		// The message names this way to the value.
+		zipped, err := gzip.NewReader(bytes.NewReader(readFile(t, backup)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := io.ReadAll(zipped)
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines := filepath.Join(t.TempDir(), "lines")
+		writeFile(t, lines, text)
+		c.expect(0, "", "import", "-replace", lines)
+		c.expect(0, "in ringkv", "get", "pinned/shadowed")
+	})
 }
 
 // The file is what release 0.7 printed for the same rollout. Never replace it. The object may gain members.

@@ -6,12 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"ringkv/deploy/ringkv/internal/client"
 )
 
 func TestRestoreWarnsOfTheSessionKeysInABackupOf04(t *testing.T) {
@@ -57,29 +54,6 @@ func TestImportNamesWhatIsTooLong(t *testing.T) {
 		})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("import fails with %v, want %q", err, want)
-		}
-	}
-}
-
-func TestExportWarnsOfShadowedKeysWithATokenForOneFolder(t *testing.T) {
-	for leftOut, warns := range map[string]bool{"app/l/": true, "app/other/": false, "*": false} {
-		said := hints(t)
-		gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != "/export" {
-				http.Error(w, "Permission denied", http.StatusForbidden)
-				return
-			}
-			w.Header().Set("Ringkv-In-Consul", leftOut)
-			w.Header().Set("Content-Type", "application/x-ndjson")
-			_, _ = io.WriteString(w, `{"key":"app/l/k","value":"old"}`+"\n")
-		}))
-		through, err := client.New(gateway.URL, "")
-		if err == nil {
-			err = export(t.Context(), call{gateway: through, args: []string{"app/"}, out: io.Discard})
-		}
-		gateway.Close()
-		if text := said(); err != nil || strings.Contains(text, "may be old") != warns {
-			t.Errorf("with %s in Consul, export says %q (%v)", leftOut, text, err)
 		}
 	}
 }

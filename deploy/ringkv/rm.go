@@ -93,7 +93,7 @@ func runRm(ctx context.Context, c call, flags *flag.FlagSet) error {
 	run := c.gateway.BeginRun()
 	switch {
 	case err != nil:
-	case c.needsTransaction(ctx, readErr):
+	case c.needsTransaction(readErr):
 		if _, err = c.getByTransaction(ctx); err == nil {
 			err = c.deleteByTransaction(ctx)
 		}

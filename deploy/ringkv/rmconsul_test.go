@@ -7,7 +7,7 @@ import (
 )
 
 func TestRmAndMvFailIfASubfolderInConsulKeepsItsKeys(t *testing.T) {
-	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/old/", "-consul-keys", "*/.lock"}}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/old/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.expect(0, "", "put", "app/a", "1")
 		c.expect(0, "1 of 1 key deleted", "rm", "-r", "-yes", "app/") // Consul has nothing there
@@ -22,7 +22,7 @@ func TestRmAndMvFailIfASubfolderInConsulKeepsItsKeys(t *testing.T) {
 }
 
 func TestApplyAndCpFailIfTheyMissKeysInConsul(t *testing.T) {
-	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/old/", "-consul-keys", "*/.lock"}}
+	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"-from-consul", "app/old/"}}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		dir := directoryOf(t, "a=1")
 		c.expect(0, "", "apply", "-yes", "-delete", dir, "app/") // Consul has nothing there

@@ -58,13 +58,5 @@ func (c *Client) checkNotMeant(ctx context.Context, name, similar, advice string
 
 func isFolder(name string) bool { return name == "" || strings.HasSuffix(name, "/") }
 
-// leavesOutPrefixes reports whether a response lacks prefixes that are in Consul. A suffix such as */.lock doesn't
-// count: it applies to every folder, so none could be empty.
-func leavesOutPrefixes(h http.Header) bool {
-	for _, name := range strings.Split(h.Get("Ringkv-In-Consul"), ",") {
-		if name, _ = url.PathUnescape(name); name == "*" || name != "" && name[0] != '*' {
-			return true
-		}
-	}
-	return false
-}
+// leavesOutPrefixes reports whether a response is missing prefixes that are in Consul.
+func leavesOutPrefixes(h http.Header) bool { return h.Get("Ringkv-In-Consul") != "" }

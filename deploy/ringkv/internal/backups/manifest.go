@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/klauspost/compress/gzip"
@@ -23,12 +24,24 @@ type Manifest struct {
 	InConsul     string    `json:"in_consul,omitempty"` // names the folders that it leaves out
 	// Folders is that member of the cluster's table of folders, if it has one.
 	Folders json.RawMessage `json:"folders,omitempty"`
-	// ConsulKeys has the entries of -consul-keys. The backup's keys under them were shadowed by Consul's.
-	ConsulKeys []string `json:"consul_keys,omitempty"`
+	// Shadowed matches the keys whose values in the backup aren't those that clients saw. Only releases up to 0.13 wrote it.
+	Shadowed Pins `json:"consul_keys,omitempty"`
 	// FirstBackup is the time of the cluster's first backup, in any place. It is zero if release 0.4 made that backup.
 	FirstBackup time.Time `json:"first_backup,omitzero"`
 	// Changes is the change file that ends at Time. It is zero if the backup has saved none.
 	Changes FileSum `json:"changes,omitzero"`
+}
+
+// Pins are stored entries of -consul-keys, a flag of releases up to 0.13: prefixes such as locks/, or suffixes such as
+// */.lock. Consul served the matching keys, and shadowed whatever ringkv had under their names.
+type Pins []string
+
+// Match reports whether some entry matches key.
+func (p Pins) Match(key string) bool {
+	return slices.ContainsFunc(p, func(pin string) bool {
+		suffix, isSuffix := strings.CutPrefix(pin, "*")
+		return (isSuffix && strings.HasSuffix(key, suffix)) || strings.HasPrefix(key, pin)
+	})
 }
 
 const (

@@ -56,7 +56,7 @@ func (r releasedBackups) check(t *testing.T) {
 				t.Errorf("the manifest has the folders %s (%v), want an adopted and a released one", found.About.Folders, err)
 			}
 			want := Manifest{Cluster: r.cluster, Time: made, Keys: r.keys, FirstBackup: r.first,
-				InConsul: "returned/, stays/, pinned/", ConsulKeys: []string{"pinned/"}, Folders: found.About.Folders}
+				InConsul: "returned/, stays/, pinned/", Shadowed: Pins{"pinned/"}, Folders: found.About.Folders}
 			if !reflect.DeepEqual(found.About, want) {
 				t.Errorf("the manifest is %+v, want %+v", found.About, want)
 			}

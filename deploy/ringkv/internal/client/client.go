@@ -52,11 +52,12 @@ type Client struct {
 	// readToken returns the token that the environment has now, for ReloadToken.
 	readToken func() (string, error)
 
-	leftOut  atomic.Pointer[string]   // see LeftOut
-	logStart atomic.Pointer[logStart] // see LogStart
-	lastDate atomic.Pointer[string]   // the header Date of the last response
-	warnings warnings
-	release  releaseCheck
+	leftOut   atomic.Pointer[string]   // see LeftOut
+	logStart  atomic.Pointer[logStart] // see LogStart
+	lastDate  atomic.Pointer[string]   // the header Date of the last response
+	warnings  warnings
+	release   releaseCheck
+	hasNoPins atomic.Bool // see rejectPins
 
 	run atomic.Uint32 // the record.Run of BeginRun
 	// Reason is why the command makes its changes. It must be set before the first request.
@@ -75,6 +76,10 @@ func (c *Client) Fetch(ctx context.Context, r Request) (*http.Response, error) {
 	resp, err := c.send(ctx, r)
 	if resp != nil {
 		c.observe(resp)
+		if err := c.rejectPins(ctx, r, resp.Header); err != nil {
+			_ = resp.Body.Close() // it was only read
+			return nil, err
+		}
 	}
 	if err != nil {
 		return nil, c.explain(ctx, r, err)

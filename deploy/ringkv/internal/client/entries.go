@@ -87,6 +87,11 @@ func (l *EntryLister) page(ctx context.Context, after string) (entries []Entry, 
 	}); err != nil {
 		return nil, "", err
 	}
+	if leftOut := l.Gateway.leftOut.Load(); leftOut != nil {
+		if err := l.Gateway.rejectPinsAmong(ctx, l.Prefix, *leftOut); err != nil {
+			return nil, "", err
+		}
+	}
 	l.Filtered = l.Filtered || page.Filtered
 	for _, k := range page.Keys {
 		e := Entry{Key: k.Key, Size: k.Size, Type: k.Type, Flags: k.Flags, Session: k.Session, Value: k.Value}

@@ -95,9 +95,9 @@ func TestErrorsOfASourceNameItsSettings(t *testing.T) {
 }
 
 func TestWarningsAreMutedByNameAndNotByWords(t *testing.T) {
-	for name, wantPrinted := range map[string]int{keyname.WarningOfName: 0, keyname.WarningOfShadowed: 2, "": 2} {
+	for name, wantPrinted := range map[string]int{keyname.WarningOfName: 0, "other": 2, "": 2} {
 		w := warnings{noNames: true}
-		for _, words := range []string{"other words", "-consul-keys"} {
+		for _, words := range []string{"other words", "a leading slash"} {
 			w.print(&http.Response{Header: http.Header{keyname.WarningHeader: {words}, keyname.WarningNameHeader: {name}}})
 		}
 		if len(w.printed) != wantPrinted {

@@ -22,15 +22,16 @@ func (c *Client) ForgetLeftOut() { c.leftOut.Store(nil) }
 
 // LeftOut names the folders that a response has left out because Consul has them, as printable text. It is empty if
 // there are none.
-func (c *Client) LeftOut() string { return NameFolders(c.LeftOutNames()) }
-
-// LeftOutNames returns the prefixes and suffixes that LeftOut describes.
-func (c *Client) LeftOutNames() []string {
+func (c *Client) LeftOut() string {
 	list := c.leftOut.Load()
 	if list == nil {
-		return nil
+		return ""
 	}
-	names := strings.Split(*list, ",")
+	return NameFolders(splitLeftOut(*list))
+}
+
+func splitLeftOut(list string) []string {
+	names := strings.Split(list, ",")
 	for i, name := range names {
 		if decoded, err := url.PathUnescape(name); err == nil {
 			names[i] = decoded
