@@ -128,7 +128,7 @@ func TestManifestAppliesOverTheReleasedOne(t *testing.T) {
 			}
 			checkUpgrade(t, old, readManifest(t, today))
 		})
-		for _, commit := range []string{"67988f56", "a0ec7cda"} {
+		for _, commit := range []string{"67988f56", "a0ec7cda", "1be70d35"} {
 			released := "testdata/" + commit + "/" + filepath.Base(today)
 			t.Run(released, func(t *testing.T) {
 				checkUpgrade(t, readManifest(t, released), readManifest(t, today))
@@ -158,7 +158,7 @@ func TestUpgradeWithReusedValues(t *testing.T) {
 // An upgrade with --reset-then-reuse-values takes today's defaults for all values that the user hasn't set.
 func TestReleasedValuesKeepTheirDefaults(t *testing.T) {
 	today := flatValues(t, "../chart/values.yaml")
-	for _, commit := range []string{"3e82f80d", "1d4ffb03", "67988f56", "a0ec7cda"} {
+	for _, commit := range []string{"3e82f80d", "1d4ffb03", "67988f56", "a0ec7cda", "1be70d35"} {
 		released := flatValues(t, "testdata/"+commit+"/values.yaml")
 		released[".trust"] = `""` // the chart then rejects the upgrade, unless Consul has ACLs
 		for name, want := range released {

@@ -39,6 +39,7 @@ func TestPackage(t *testing.T) {
 		{"upgrade from 0.6", func(m machine) { m.upgradeAndGoBack("0.6.deb") }},
 		{"upgrade from 0.7", func(m machine) { m.upgradeAndGoBack("0.7.deb") }},
 		{"upgrade from 0.9", func(m machine) { m.upgradeAndGoBack("0.9.deb") }},
+		{"upgrade from 0.13", func(m machine) { m.upgradeAndGoBack("0.13.deb") }},
 		{"after a question of dpkg", machine.upgradeAfterAQuestion},
 		{"after the removal of a release", machine.installAfterRemovedRelease},
 		{"settings before the installation", machine.installOverSettings},
@@ -55,8 +56,8 @@ func TestPackage(t *testing.T) {
 	}
 }
 
-// buildReleasedPackages writes 0.5.deb to 0.7.deb, and 0.9.deb. They have the scripts and the settings of those releases,
-// and otherwise today's files: TestUpgrade runs the released programs. The settings are conffiles up to 0.6.
+// buildReleasedPackages writes 0.5.deb to 0.7.deb, 0.9.deb and 0.13.deb. They have the scripts and the settings of those
+// releases, and otherwise today's files: TestUpgrade runs the released programs. The settings are conffiles up to 0.6.
 const buildReleasedPackages = `dpkg-deb --raw-extract ringkv_*.deb tree
 	rm -f tree/DEBIAN/md5sums
 	build() { # NUMBER COMMIT MODE-OF-SETTINGS DIRECTORY-OF-SETTINGS
@@ -65,6 +66,7 @@ const buildReleasedPackages = `dpkg-deb --raw-extract ringkv_*.deb tree
 		sed -i "s/^Version: .*/Version: $1.0~~dev/" tree/DEBIAN/control
 		dpkg-deb -Znone --build tree $1.deb
 	}
+	build 0.13 1be70d35 644 usr/share/ringkv/default
 	build 0.9 1d4ffb03 644 usr/share/ringkv/default
 	build 0.7 acfa3fe3 644 usr/share/ringkv/default
 	rm -r tree/usr/share/ringkv/default
