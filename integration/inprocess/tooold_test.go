@@ -12,13 +12,13 @@ import (
 	"ringkv/integration/inprocess"
 )
 
-func TestAGatewayOf011HaltsAnUpgradeWhileItRuns(t *testing.T) {
+func TestAGatewayOf012HaltsAnUpgradeWhileItRuns(t *testing.T) {
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{NodeArgs: []string{"-trust", "any"}}, func(t *testing.T, c *inprocess.Cluster) {
-		const cause = "a release before 0.12 runs on "
+		const cause = "a release before 0.13 runs on "
 		node, gateway := c.Address(t, "n1"), c.Address(t, "g1")
 		awaitInSync(t, c, node)
-		dialAs011(t, c, "n1")
+		dialAs012(t, c, "n1")
 		if r := c.Client.Do(t.Context(), "GET", node, "/in-sync", nil); r.Status != 503 || !strings.Contains(r.Text, cause) {
 			t.Errorf("/in-sync = %v, want 503, since %s...", r, cause)
 		}
@@ -32,7 +32,7 @@ func TestAGatewayOf011HaltsAnUpgradeWhileItRuns(t *testing.T) {
 		consul := c.ConsulClient(t, inprocess.ConsulAddress).Agent()
 		register := func(status string) {
 			err := consul.ServiceRegister(&api.AgentServiceRegistration{ID: "old", Name: "ringkv-gateway",
-				Meta: map[string]string{"wire": "10"}, Check: &api.AgentServiceCheck{CheckID: "old:ttl", TTL: "1h"}})
+				Meta: map[string]string{"wire": "11"}, Check: &api.AgentServiceCheck{CheckID: "old:ttl", TTL: "1h"}})
 			if err == nil {
 				err = consul.UpdateTTL("old:ttl", "", status)
 			}
@@ -51,14 +51,14 @@ func TestAGatewayOf011HaltsAnUpgradeWhileItRuns(t *testing.T) {
 	})
 }
 
-// dialAs011 sends a node the handshake of 0.11, and expects its rejection.
-func dialAs011(t *testing.T, c *inprocess.Cluster, id string) {
+// dialAs012 sends a node the handshake of 0.12, and expects its rejection.
+func dialAs012(t *testing.T, c *inprocess.Cluster, id string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+c.Address(t, id)+wire.Path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	req.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"ringkv"}, "Ringkv-Versions": {"3-10"}, "Ringkv-Node": {id},
+	req.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"ringkv"}, "Ringkv-Versions": {"3-11"}, "Ringkv-Node": {id},
 		"Ringkv-Replicas": {"3"}, "Ringkv-Cluster": {"ringkv-node"}, "Ringkv-Max-Value": {"1"}}
 	resp, err := (&http.Transport{DialContext: c.DialContext, DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {

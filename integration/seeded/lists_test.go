@@ -18,8 +18,6 @@ var listBugs = []testedBug{
 		listTests + "TestAListThatShowsAWrite"},
 	{bug{"record of a late clock counts as old", "node/replica/arrivals.go", "a.batches[n-1].lowest >= lowest {", "false {"},
 		holdTests + "TestAListSaysForHowLong"},
-	{bug{"new lock passed while the gate is closed", listPasses, "p.NoteChange(e.Ordered)", "p.NoteChange(false)"},
-		listTests + "TestWhileTheGateIsClosed"},
 	{bug{"page relies on the nodes' ages alone", listPasses, "return p != nil && p.Number > 1", "return false"},
 		listTests + "TestAQuietPageEnds"},
 	{bug{"first key searched among all tombstones", "gateway/core/foldercache/subfolders.go",

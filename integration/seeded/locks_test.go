@@ -134,7 +134,7 @@ func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() 
 
 	// A list shows a semaphore's holder without its key.
 	{bug{"list with new locks not repeated", "gateway/core/foldercache/update.go",
-		"u.opt.Pass.NoteChange(e.Ordered || old.Ordered)", "_ = u"},
+		"u.opt.Pass.NoteChange()", "_ = u"},
 		"./gateway/core/foldercache -run TestAListThatShows"},
 	{bug{"list with locks streamed", "gateway/handlers/consulkv/stream.go",
 		"err == nil && isLiveSemaphore &&", "err != nil && isLiveSemaphore &&"},

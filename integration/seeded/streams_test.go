@@ -5,7 +5,7 @@ import "testing"
 // streamBugs each break a rule of streams in gateway/core/watch/README.md.
 var streamBugs = []testedBug{
 	{bug{"stream without further passes", "gateway/core/foldercache/update.go",
-		"return p.IsQuiet() && (", "return u.format.Stream || p.IsQuiet() && ("},
+		"return p.IsQuiet(), nil", "return u.format.Stream || p.IsQuiet(), nil"},
 		"./gateway/handlers/stream -run TestABatchHasAllOfATransaction"},
 	{bug{"snapshot despite a new value", "gateway/core/foldercache/update.go",
 		"isChange || isNewTombstone {", "isNewTombstone {"},

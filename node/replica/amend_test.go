@@ -9,7 +9,6 @@ import (
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
-	"ringkv/node/replica"
 	"ringkv/node/store"
 )
 
@@ -30,29 +29,24 @@ func (f *fixture) wantHistory(from record.Version, want string) {
 	}
 }
 
-func TestEachAcknowledgedWriteIsInHistoryOnceTheGateIsOpen(t *testing.T) {
-	for isClosed, want := range map[bool]string{false: "1=first 2=batched 3=overlapped 4=newest", true: "1=first 4=newest"} {
-		bubble(t, func(t *testing.T) {
-			st := newStore()
-			f := startWith(t, st, true, replica.Options{GateClosed: func() bool { return isClosed }})
-			st.gate = make(chan struct{})
-			first := f.send(f.request(wire.OpWrite, "k", ver(1), "first"))
-			synctest.Wait()
-			batched, newest := f.send(f.request(wire.OpWrite, "k", ver(2), "batched")), f.send(f.request(wire.OpWrite, "k", ver(4), "newest"))
-			close(st.gate)
-			for _, answer := range []<-chan wire.Response{first, batched, newest} {
-				if got := <-answer; got.Status != wire.OK {
-					t.Fatal(got.Status)
-				}
+func TestEachAcknowledgedWriteIsInHistory(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		st := newStore()
+		f := start(t, st, true)
+		st.gate = make(chan struct{})
+		first := f.send(f.request(wire.OpWrite, "k", ver(1), "first"))
+		synctest.Wait()
+		batched, newest := f.send(f.request(wire.OpWrite, "k", ver(2), "batched")), f.send(f.request(wire.OpWrite, "k", ver(4), "newest"))
+		close(st.gate)
+		for _, answer := range []<-chan wire.Response{first, batched, newest} {
+			if got := <-answer; got.Status != wire.OK {
+				t.Fatal(got.Status)
 			}
-			f.want(f.request(wire.OpWrite, "k", ver(3), "overlapped"), wire.OK)
-			f.wantRead("k", "newest")
-			f.wantHistory(record.Version{}, want)
-			if st.HasNewestFormat() == isClosed {
-				t.Errorf("HasNewestFormat = %t, and so is GateClosed", isClosed)
-			}
-		})
-	}
+		}
+		f.want(f.request(wire.OpWrite, "k", ver(3), "overlapped"), wire.OK)
+		f.wantRead("k", "newest")
+		f.wantHistory(record.Version{}, "1=first 2=batched 3=overlapped 4=newest")
+	})
 }
 
 func TestAVoidOutranksALineThatComesLater(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
-	"ringkv/node/replica"
 )
 
 func (f *fixture) listWith(prefix string, o wire.ListOptions) *wire.SlotReport {
@@ -79,22 +78,6 @@ func TestWritersGetHalfOfTheTimeWhateverGatewaysAskFor(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Gateways of the last release never release a hold.
-func TestWhileTheGateIsClosedOnlyLocksAndTransactionsAreHeld(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		const length = 100 * time.Millisecond
-		f := startWith(t, newStore(), true, replica.Options{GateClosed: func() bool { return true }})
-		inTransaction := f.acquiring("sem/b", ver(1))
-		inTransaction.Locking, inTransaction.Transaction = false, true
-		for _, req := range []*wire.Request{f.acquiring("sem/a", ver(1)), inTransaction, f.preparing("sem/.lock", ver(1))} {
-			f.listWith("sem/", wire.ListOptions{Hold: length})
-			f.wantDelay(f.request(wire.OpWrite, "sem/plain", ver(1), "v"), 0)
-			f.wantDelay(req, length)
-			time.Sleep(length) // the writers' turn
-		}
-	})
 }
 
 func TestAListSaysForHowLongItsRecordsHaveBeenThere(t *testing.T) {

@@ -7,18 +7,36 @@ import (
 	"ringkv/hashring/base/poll"
 )
 
-// upgradeRetry is the time between attempts to begin a segment of the newest format, which a full disk can prevent.
+// upgradeRetry is the time between attempts to record a final upgrade, which a full disk can prevent.
 const upgradeRetry = 5 * time.Second
 
-// recordOpenGate gives the store the newest format once the gate is open. That is how the node remembers the gate across
-// restarts, even without Consul, and what keeps the last release from starting in its directory.
+// followGate opens the gate if the data directory says that the upgrade is final. Otherwise it records that there once the
+// gate opens. So the node remembers the gate across restarts, even without Consul, and the last release can't start in its
+// directory.
+func (n *node) followGate() {
+	switch dir := n.storage.dir; {
+	case dir == nil:
+	case dir.Identity().IsUpgradeFinal:
+		n.WireGate.Open()
+	default:
+		n.Go(n.recordOpenGate)
+	}
+}
+
 func (n *node) recordOpenGate(ctx context.Context) error {
 	select {
 	case <-n.WireGate.Opened():
 	case <-ctx.Done():
 		return nil
 	}
-	for n.storage.UpgradeFormat(ctx) != nil && ctx.Err() == nil { // the store logs why it can't write
+	for attempt := 1; ctx.Err() == nil; attempt++ {
+		err := n.storage.dir.Identity().RecordFinalUpgrade(n.storage.disk)
+		if err == nil {
+			break
+		}
+		if attempt == 1 {
+			n.Log.Warn("can't record in the data directory that the upgrade is final, and keeps trying", "error", err)
+		}
 		poll.Pause(ctx, upgradeRetry)
 	}
 	return nil

@@ -57,13 +57,14 @@ var racers = []func(ctx context.Context, co *coordinator.Coordinator, value stri
 
 // race lets five clients compete for a key, with clocks that differ and messages that are late. It returns how each
 // majority's log differs from what the clients were told.
-func race(t *testing.T, seed uint64, isGateClosed bool) (faults []string) {
+func race(t *testing.T, seed uint64, dropsAmendments bool) (faults []string) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, seed, 3, "a", "b", "c")
-		from, opt := awaitHistory(), coordinator.Options{GateClosed: func() bool { return isGateClosed }}
+		from := awaitHistory()
 		network := interceptor{c, func(m message) {
-			if isGateClosed && (m.Op == wire.OpVoid || m.Op == wire.OpAmend) {
-				t.Errorf("the operation %d has passed a closed gate", m.Op)
+			if dropsAmendments && (m.Op == wire.OpVoid || m.Op == wire.OpAmend) {
+				m.answer(wire.OK)
+				return
 			}
 			if c.random() < 0.3 {
 				c.deliverAfter(time.Duration(c.random()*float64(20*time.Millisecond)), m)
@@ -78,7 +79,7 @@ func race(t *testing.T, seed uint64, isGateClosed bool) (faults []string) {
 			skew := time.Duration(c.random() * float64(seed%3) * float64(10*time.Millisecond))
 			// The writers are apart, since the ID of a transaction takes the one after its ballot's.
 			clock := record.NewClock(func() time.Time { return time.Now().Add(skew) }, (client+1)<<8, 5*time.Second)
-			co := c.newCoordinator(c.view.Load, network, clock, opt)
+			co := c.newCoordinator(c.view.Load, network, clock, coordinator.Options{})
 			clients.Go(func() {
 				for i := range 8 {
 					value := fmt.Sprint(client, "-", i)
@@ -115,8 +116,8 @@ func TestHistoryIsWhatWritersWereTold(t *testing.T) {
 	}
 }
 
-// This also shows that the races of TestHistoryIsWhatWritersWereTold need the amendments.
-func TestAClosedGateLeavesHistoryAsItIsStored(t *testing.T) {
+// This shows that TestHistoryIsWhatWritersWereTold can fail.
+func TestHistoryOfRacesIsWrongWithoutAmendments(t *testing.T) {
 	faults := 0
 	for seed := range uint64(10) {
 		faults += len(race(t, seed, true))

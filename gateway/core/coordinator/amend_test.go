@@ -162,34 +162,29 @@ func TestARetriedWriteIsInHistoryOnce(t *testing.T) {
 // A plain write loses against a ballot or another plain write, and no replica takes its retry.
 func TestARejectedWriteWhoseRetryFailsHasNoEffect(t *testing.T) {
 	for _, losesToBallot := range []bool{false, true} {
-		for _, isGateClosed := range []bool{false, true} {
-			inCluster(t, func(t *testing.T, c *cluster) {
-				from, rival := awaitHistory(), c.reaching(2, "b", "c")
-				mustPut(t, rival, "k", "old")
-				defer after(t, 20*time.Millisecond, func() error {
-					if losesToBallot {
-						return replaceValue(t.Context(), rival, "old", "winner")
-					}
-					_, err := rival.Put(t.Context(), valued("k", "winner"))
-					return err
-				})()
-				co := c.overtaken(1, coordinator.Options{GateClosed: func() bool { return isGateClosed }}, func(m message) {
-					if string(m.Record.Value) == "loser" {
-						m.answer(wire.NotReady)
-					} else {
-						c.deliver(m)
-					}
-				})
-				_, err := co.Put(t.Context(), valued("k", "loser"))
-				// Without a void, history may show the write.
-				if e, ok := errors.AsType[*coordinator.Error](err); !ok || e.NoEffect == isGateClosed {
-					t.Fatalf("ballot=%v, closed=%v: the loser gets %#v", losesToBallot, isGateClosed, err)
+		inCluster(t, func(t *testing.T, c *cluster) {
+			from, rival := awaitHistory(), c.reaching(2, "b", "c")
+			mustPut(t, rival, "k", "old")
+			defer after(t, 20*time.Millisecond, func() error {
+				if losesToBallot {
+					return replaceValue(t.Context(), rival, "old", "winner")
 				}
-				if !isGateClosed {
-					c.wantLog(from, "old winner")
+				_, err := rival.Put(t.Context(), valued("k", "winner"))
+				return err
+			})()
+			co := c.overtaken(1, coordinator.Options{}, func(m message) {
+				if string(m.Record.Value) == "loser" {
+					m.answer(wire.NotReady)
+				} else {
+					c.deliver(m)
 				}
 			})
-		}
+			_, err := co.Put(t.Context(), valued("k", "loser"))
+			if e, ok := errors.AsType[*coordinator.Error](err); !ok || !e.NoEffect {
+				t.Fatalf("ballot=%v: the loser gets %#v", losesToBallot, err)
+			}
+			c.wantLog(from, "old winner")
+		})
 	}
 }
 

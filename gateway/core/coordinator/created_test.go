@@ -43,30 +43,28 @@ func setWithOther(rec record.Record) coordinator.Transaction {
 
 func TestTheCreateIndexStaysUntilTheKeyIsDeleted(t *testing.T) {
 	for name, write := range waysToWrite {
-		for _, isClosed := range []bool{false, true} {
-			inCluster(t, func(t *testing.T, c *cluster) {
-				co := c.coordinator(1, 0, coordinator.Options{GateClosed: func() bool { return isClosed }})
-				var held record.Record
-				var created uint64
-				for i, deletes := range []bool{false, false, false, true, false, false} {
-					rec := valued("k", fmt.Sprint(i))
-					rec.Deleted, rec.Created = deletes, 2 // a caller may pass a copy of another key's record
-					if err := write(t.Context(), co, held, rec); err != nil {
-						t.Fatalf("%s %d: %v", name, i, err)
-					}
-					time.Sleep(2 * time.Second) // fake time, so that a batch finds the key uncontended
-					want := created
-					if !held.Exists() || deletes || isClosed {
-						want = 0
-					}
-					held = mustGet(t, co, "k")
-					if held.Created != want {
-						t.Errorf("%s %d, closed=%v: Created is %d, want %d", name, i, isClosed, held.Created, want)
-					}
-					created = held.CreateIndex()
+		inCluster(t, func(t *testing.T, c *cluster) {
+			co := c.coordinator(1, 0, coordinator.Options{})
+			var held record.Record
+			var created uint64
+			for i, deletes := range []bool{false, false, false, true, false, false} {
+				rec := valued("k", fmt.Sprint(i))
+				rec.Deleted, rec.Created = deletes, 2 // a caller may pass a copy of another key's record
+				if err := write(t.Context(), co, held, rec); err != nil {
+					t.Fatalf("%s %d: %v", name, i, err)
 				}
-			})
-		}
+				time.Sleep(2 * time.Second) // fake time, so that a batch finds the key uncontended
+				want := created
+				if !held.Exists() || deletes {
+					want = 0
+				}
+				held = mustGet(t, co, "k")
+				if held.Created != want {
+					t.Errorf("%s %d: Created is %d, want %d", name, i, held.Created, want)
+				}
+				created = held.CreateIndex()
+			}
+		})
 	}
 }
 

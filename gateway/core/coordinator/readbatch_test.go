@@ -13,7 +13,7 @@ import (
 
 func TestABatchReadsWhatAQuorumAgreesOn(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		g := c.cachingGateway(false)
+		g := c.cachingGateway()
 		mustPut(t, g.Coordinator, "small", "v")
 		mustPut(t, g.Coordinator, "cached", longValue("v"))
 		large := mustPut(t, g.Coordinator, "large", strings.Repeat("v", record.LargeValue+1))

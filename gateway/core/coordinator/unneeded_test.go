@@ -19,24 +19,20 @@ type cachingGateway struct {
 	*coordinator.Coordinator
 	reads      atomic.Int64 // requests
 	prepares   atomic.Int64 // requests
-	unneeded   atomic.Int64 // requests with wire.Unneeded
 	valueBytes atomic.Int64 // in the responses
 }
 
-func (c *cluster) cachingGateway(isGateClosed bool) *cachingGateway {
+func (c *cluster) cachingGateway() *cachingGateway {
 	g, values := new(cachingGateway), valuecache.New(valuecache.MinValue)
 	go values.Run(c.t.Context(), func() int64 { return 16 << 20 })
 	synctest.Wait()
-	opt := coordinator.Options{Values: values, GateClosed: func() bool { return isGateClosed }}
+	opt := coordinator.Options{Values: values}
 	g.Coordinator = c.intercepted(9, opt, func(m message) {
 		if m.Op == wire.OpRead {
 			g.reads.Add(1)
 		}
 		if m.Op == wire.OpPrepare {
 			g.prepares.Add(1)
-		}
-		if m.Unneeded != (wire.Unneeded{}) {
-			g.unneeded.Add(1)
 		}
 		c.deliverVia(m, func(reply wire.Reply) { g.valueBytes.Add(int64(len(reply.Response.Record.Value))) })
 	})
@@ -57,7 +53,7 @@ func longValue(text string) string { return text + strings.Repeat("\"\n", 5000) 
 func TestACachedValueIsConfirmedByAQuorumAndNotSent(t *testing.T) {
 	for name, write := range waysToWrite {
 		inCluster(t, func(t *testing.T, c *cluster) {
-			g, other := c.cachingGateway(false), c.coordinator(1, 0, coordinator.Options{})
+			g, other := c.cachingGateway(), c.coordinator(1, 0, coordinator.Options{})
 			var held record.Record
 			for i := range 3 {
 				rec := valued("k", longValue(fmt.Sprint(i)))
@@ -87,7 +83,7 @@ func TestACachedValueIsConfirmedByAQuorumAndNotSent(t *testing.T) {
 
 func TestReadRepairStoresTheWholeOfACachedValue(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		g, ids := c.cachingGateway(false), c.ids
+		g, ids := c.cachingGateway(), c.ids
 		c.kill(ids[0])
 		mustPut(t, g.Coordinator, "k", longValue("new"))
 		for range 2 {
@@ -106,7 +102,7 @@ func TestReadRepairStoresTheWholeOfACachedValue(t *testing.T) {
 
 func TestOnlyAMajorityPromisesForALargeValue(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		g := c.cachingGateway(false)
+		g := c.cachingGateway()
 		swap := func(old, next string) (prepares int64) {
 			t.Helper()
 			for range 2 {
@@ -145,7 +141,7 @@ func TestOnlyAMajorityPromisesForALargeValue(t *testing.T) {
 
 func TestAPrepareDoesWithoutACachedValue(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		g, want := c.cachingGateway(false), ""
+		g, want := c.cachingGateway(), ""
 		for i, holds := range []bool{true, true, false, true} {
 			rec := valued("k", longValue(fmt.Sprint(i)))
 			_, bytes := g.cost(func() {
@@ -177,7 +173,7 @@ func TestAWriteFetchesTheOldValueOnlyIfThatMayBeEqual(t *testing.T) {
 		sameHash = longValue(fmt.Sprintf("%03d", i))
 	}
 	inCluster(t, func(t *testing.T, c *cluster) {
-		g := c.cachingGateway(false)
+		g := c.cachingGateway()
 		last, err := g.Put(t.Context(), valued("k", first))
 		if err != nil {
 			t.Fatal(err)
@@ -198,25 +194,6 @@ func TestAWriteFetchesTheOldValueOnlyIfThatMayBeEqual(t *testing.T) {
 				t.Errorf("step %d: the key has %.9q, created at %d, want %.9q and %d", i, got.Value, got.CreateIndex(), step.value, created)
 			}
 			last = v
-		}
-	})
-}
-
-func TestNoValueIsCalledUnneededBeforeTheGateOpens(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		g := c.cachingGateway(true)
-		if _, err := g.Replace(t.Context(), valued("k", longValue("v")), never); err != nil {
-			t.Fatal(err)
-		}
-		for range 3 {
-			wantValue(t, g.Coordinator, "k", longValue("v"))
-		}
-		if _, err := g.PutIf(t.Context(), valued("k", "v"), present); err != nil {
-			t.Fatal(err)
-		}
-		g.ReadBatch(t.Context(), []string{"k", "other"}, true)
-		if n := g.unneeded.Load(); n != 0 {
-			t.Errorf("%d requests have a field that the last release doesn't know", n)
 		}
 	})
 }

@@ -99,7 +99,7 @@ func (f *fake) Scan(_ context.Context, prefix string, opt coordinator.FollowOpti
 	page func([]coordinator.Entry, string) (bool, error)) (*coordinator.Cursor, error) {
 	_, _, err := f.begin()
 	if opt.Pass != nil {
-		opt.Pass.NoteChange(false) // as the coordinator does for a list whose nodes tell no ages
+		opt.Pass.NoteChange() // as the coordinator does for a list whose nodes tell no ages
 	}
 	keys := f.live(prefix)
 	for ; err == nil && len(keys) > 300; keys = keys[300:] {

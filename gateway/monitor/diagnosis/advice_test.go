@@ -182,7 +182,7 @@ func TestRefusalsOfTheGatewayItselfCountForAllSlots(t *testing.T) {
 func TestANodeOfTheLastReleaseIsToBeUpgraded(t *testing.T) {
 	f := factsOf(t, 3)
 	f.Refusals = map[string]string{"a": wire.LastReleaseNode}
-	want := []Todo{{"a runs 0.12, and is rejected since this cluster's upgrade is final", "upgrade the node"}}
+	want := []Todo{{"a runs 0.13, and is rejected since this cluster's upgrade is final", "upgrade the node"}}
 	if got := Judge(f).Todo; !slices.Equal(got, want) {
 		t.Errorf("Todo = %q, want %q", got, want)
 	}
@@ -191,7 +191,7 @@ func TestANodeOfTheLastReleaseIsToBeUpgraded(t *testing.T) {
 func TestProgramsThatAreTooOldShareOneTodo(t *testing.T) {
 	f := factsOf(t, 3)
 	f.TooOld, f.Refusals = []string{"node b", "gateway g"}, map[string]string{"a": wire.TooOldNode, "b": wire.TooOldNode}
-	want := []Todo{{"a release before 0.12 runs on gateway g, node a, node b", wire.UpgradePaths}}
+	want := []Todo{{"a release before 0.13 runs on gateway g, node a, node b", wire.UpgradePaths}}
 	if got := Judge(f).Todo; !slices.Equal(got, want) {
 		t.Errorf("Todo = %q, want %q", got, want)
 	}

@@ -4,7 +4,7 @@ import "runtime/debug"
 
 // number is the version number of all programs. Remove -dev in the commit that is released, and
 // begin the next number with -dev right after it. The Makefile reads this line.
-const number = "0.13.0-dev"
+const number = "0.14.0-dev"
 
 // Version returns the version that a program reports, given its variable main.version. A value that
 // the linker has set is returned as it is. The unset value, "dev", becomes the version number with

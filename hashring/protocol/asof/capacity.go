@@ -13,7 +13,7 @@ const FreeShare = 10
 type Capacity struct {
 	// Disabled says that the node keeps no history. All sizes are then zero.
 	Disabled bool `json:"disabled,omitempty"`
-	// Since is a time before which the node has no history. Nodes of 0.12 leave it zero.
+	// Since is a time before which the node has no history.
 	Since time.Time `json:"since,omitzero"`
 	// Flag names the node's flag that sets LimitBytes, or the setting that disables history, such as "-history 0".
 	Flag string `json:"flag"`

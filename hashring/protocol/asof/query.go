@@ -37,7 +37,7 @@ func (q Query) Parameters() url.Values {
 	if q.sharesValues {
 		values.Set("value_slots", q.valueSlots.text())
 	}
-	values.Set("binary", binaryVersion) // nodes of 0.12 send JSON without it
+	values.Set("binary", binaryVersion) // the encoding of the answer that the caller expects
 	return values
 }
 

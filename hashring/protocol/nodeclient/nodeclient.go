@@ -52,8 +52,7 @@ const (
 	maxPast         = 88 << 20 // bytes: the largest -max-value is 64 MiB, and a page may have other lines
 )
 
-// ClustersHeader marks the requests of nodes and gateways, which the access log leaves out. A node of 0.12 responds to
-// /placement with 503 without it.
+// ClustersHeader marks the requests of nodes and gateways, which the access log leaves out.
 const ClustersHeader = "Ringkv-Knows-Clusters"
 
 // A Client asks nodes over HTTP. It uses no proxy and follows no redirect. It keeps connections for

@@ -128,7 +128,7 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// No failure may pass for a node that knows of no changes. A node of 0.12 sends JSON unless the query has binary=1.
+// No failure may pass for a node that knows of no changes.
 func TestPast(t *testing.T) {
 	q := asof.Query{Key: "a b", Most: 7}
 	value := bytes.Repeat([]byte{0xff}, 8<<20) // the largest by default

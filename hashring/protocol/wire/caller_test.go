@@ -105,3 +105,11 @@ func TestACallerThatDoesNotGo(t *testing.T) {
 		}
 	})
 }
+
+func TestGatewaysMayAmendHistory(t *testing.T) {
+	for _, op := range []Op{OpVoid, OpAmend} {
+		if !op.ofGateways() {
+			t.Errorf("a gateway may not send the operation %d", op)
+		}
+	}
+}

@@ -8,7 +8,7 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// An exchange is a request and a response to it. Its name finds their bytes in testdata/version11.txt.
+// An exchange is a request and a response to it. Its name finds their bytes in testdata/version12.txt.
 type exchange struct {
 	name     string
 	request  Request
@@ -25,9 +25,10 @@ var (
 		Derived: true, Flags: 7, Expires: 8, Type: "text/plain", Value: []byte("value")}
 	lockedRecord = record.Record{Key: "key", Version: versionOf(1), Value: []byte("value"),
 		Lock: &record.Lock{Session: "session", Index: 2, Delete: true, Delay: 3, Until: 4, Pending: versionOf(5)}}
-	tombstone  = record.Record{Key: "key", Version: record.Version{HLC: 1}, Deleted: true, Value: []byte{}}
-	someParent = lineage.Parent{Version: versionOf(31), Derived: true}
-	plainRead  = Request{Op: OpRead, ReplicaSet: someSet, Key: "key"}
+	overwritten = record.Record{Key: "key", Version: versionOf(1), Created: 6, Type: "text/plain", Value: []byte("value")}
+	tombstone   = record.Record{Key: "key", Version: record.Version{HLC: 1}, Deleted: true, Value: []byte{}}
+	someParent  = lineage.Parent{Version: versionOf(31), Derived: true}
+	plainRead   = Request{Op: OpRead, ReplicaSet: someSet, Key: "key"}
 )
 
 // reportOf returns a response with a report, as the decoder returns it.
@@ -40,8 +41,8 @@ func reportOf(report SlotReport) Response {
 
 func listOf(o ListOptions) Request { return Request{Op: OpList, Key: "prefix/", Limit: 26, List: o} }
 
-// exchangesV11 has each operation, and each field of a message.
-var exchangesV11 = []exchange{
+// exchangesV12 has each operation, and each field of a message.
+var exchangesV12 = []exchange{
 	{"read", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", HeadOnly: true},
 		Response{Status: OK, Record: fullRecord, Accepted: true, CaughtUp: true}},
 	{"read with a ceiling", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", Ballot: versionOf(3)},
@@ -121,4 +122,24 @@ var exchangesV11 = []exchange{
 	{"batch of accepts", Request{Op: OpAcceptBatch, Bulk: true, Proposals: []Proposal{
 		{ReplicaSet: someSet, Record: fullRecord}, {ReplicaSet: someSet, Record: tombstone, Parent: someParent}}},
 		Response{Status: OK, DiskFull: true, Votes: []Vote{{Granted: true}, {}}}},
+	{"read of a key that was overwritten", plainRead, Response{Status: OK, Record: overwritten}},
+	{"batch of prepares of overwritten keys", Request{Op: OpPrepareBatchIf, Proposals: []Proposal{
+		{ReplicaSet: someSet, Record: record.Record{Key: "k1", Version: versionOf(1)}}}},
+		Response{Status: OK, Votes: []Vote{{Granted: true, Created: 6}}}},
+	{"list that holds writes", Request{Op: OpList, Key: "prefix/", Limit: 1, Ballot: versionOf(5),
+		List: ListOptions{Hold: time.Second, Holder: 7, Ages: true}},
+		reportOf(SlotReport{Cursor: Cursor{1, 2}, Ages: &Ages{Records: time.Second, Deletion: NoDeletion, Newest: versionOf(5)}})},
+	{"announcement of a deletion", listOf(ListOptions{Holder: 7, Deleting: true}), reportOf(SlotReport{Same: true})},
+	{"prepare of a read", Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5), Reading: true},
+		Response{Status: OK, Deleting: true}},
+	{"prepare of a cached value", Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5), Intent: true,
+		Unneeded: Unneeded{Version: versionOf(3)}}, Response{Status: lastStatus, Deleting: true, DiskFull: true}},
+	{"read of a cached value", Request{Op: OpRead, ReplicaSet: someSet, Key: "key",
+		Unneeded: Unneeded{Version: versionOf(5), Large: true}}, Response{Status: OK, IsOld: true, Deleting: true}},
+	{"read before a write", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5),
+		Unneeded: Unneeded{Unlike: 200}}, Response{Status: OK}},
+	{"read of a record's age", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", HeadOnly: true, AsksAge: true},
+		Response{Status: OK, IsOld: true}},
+	{"void", Request{Op: OpVoid, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5), Base: versionOf(7)}, Response{Status: OK}},
+	{"amendment", Request{Op: OpAmend, ReplicaSet: someSet, Key: "key", Record: overwritten}, Response{Status: OK}},
 }

@@ -35,8 +35,8 @@ const (
 	kindPing                     // to be answered by a pong at once
 	kindPong
 	kindLeaving  // from a node that shuts down: send nothing new, close once all is answered
-	kindGateOpen // from a node, in version 12: the upgrade is final. The rest is the ID of its cluster
-	kindHeld     // from a node, in version 12: the request with this id waits for a hold
+	kindGateOpen // from a node: the upgrade to the connection's version is final. The rest is the ID of its cluster
+	kindHeld     // from a node: the request with this id waits for a hold
 )
 
 var (

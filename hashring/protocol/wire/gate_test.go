@@ -64,7 +64,7 @@ func TestAnOpenGateRejectsCallersOfTheLastRelease(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			say(t, conn, handshakeV11(false))
+			say(t, conn, handshakeV12(false))
 			return conn
 		}
 		early := greet()
@@ -76,7 +76,8 @@ func TestAnOpenGateRejectsCallersOfTheLastRelease(t *testing.T) {
 			}
 			gate.Open()
 		}()
-		if got, _ := io.ReadAll(early); string(got) != welcomeV11+recordedFrames(t)["leaving"] {
+		frames := recordedFrames(t)
+		if got, _ := io.ReadAll(early); string(got) != welcomeV12+frames["gate open"]+frames["leaving"] {
 			t.Errorf("a connected caller gets %q", got)
 		}
 		late := greet()
@@ -100,8 +101,8 @@ func TestAnOpenGateRejectsNodesOfTheLastRelease(t *testing.T) {
 		go readFromN1(p)
 		for range 2 { // one connection from before the gate has opened, and one from afterwards
 			conn, _ := listener.Accept()
-			expect(t, conn, withOwnRange(handshakeV11(false)))
-			say(t, conn, welcomeV11)
+			expect(t, conn, withOwnRange(handshakeV12(false)))
+			say(t, conn, welcomeV12)
 			synctest.Wait()
 			gate.Open()
 			began := time.Now()

@@ -69,21 +69,21 @@ func TestTheHandshakeComparesClusterIDs(t *testing.T) {
 func TestHandshakeOverRawHTTP(t *testing.T) {
 	n := startNode(t, "127.0.0.1:0", ServerOptions{}, newMemory())
 	good := http.Header{"Connection": {"keep-alive, Upgrade"}, "Upgrade": {"ringkv"},
-		headerVersions: {"11-11"}, headerNode: {"n1"},
+		headerVersions: {"12-12"}, headerNode: {"n1"},
 		headerReplicas: {"3"}, headerCluster: {"ringkv-node"}, headerMaxValue: {"1048576"}}
 	for name, c := range map[string]struct {
 		header, value string
 		status        int
 		want          string
 	}{
-		"good":        {"", "", 101, "11"},
-		"later range": {headerVersions, "1-13", 101, "12"},
-		"last range":  {headerVersions, "3-11", 101, "11"},
-		"too old":     {headerVersions, "3-10", 426, "a release before 0.12 runs on the caller: " + UpgradePaths},
+		"good":        {"", "", 101, "12"},
+		"later range": {headerVersions, "1-14", 101, "13"},
+		"last range":  {headerVersions, "11-12", 101, "12"},
+		"too old":     {headerVersions, "3-11", 426, "a release before 0.13 runs on the caller: " + UpgradePaths},
 		"no upgrade":  {"Connection", "", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
 		"websocket":   {"Upgrade", "websocket", 426, "ask with an HTTP/1.1 Upgrade to ringkv"},
-		"version too new": {headerVersions, "13-14", 426,
-			"this node speaks versions 11-12 of the protocol, and the caller speaks 13-14"},
+		"version too new": {headerVersions, "14-15", 426,
+			"this node speaks versions 12-13 of the protocol, and the caller speaks 14-15"},
 		"version turned":  {headerVersions, "3-1", 426, "the caller speaks 3-1"},
 		"no version":      {headerVersions, "", 426, "the caller speaks none"},
 		"no node":         {headerNode, "", 421, "this is node n1, not none"},
@@ -202,10 +202,10 @@ func TestAddressOfSomethingElse(t *testing.T) {
 		"later node": {func(w http.ResponseWriter, _ *http.Request) {
 			(&Server{}).refuse(w, newRefusal(http.StatusUpgradeRequired, "this node speaks versions 12-13"))
 		}, "this node speaks versions 12-13"},
-		"node of 0.11": {func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set(headerVersions, "3-10")
+		"node of 0.12": {func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(headerVersions, "3-11")
 			http.Error(w, `{"detail":"upgrade the older one"}`, http.StatusUpgradeRequired)
-		}, "a release before 0.12 runs on the node: " + UpgradePaths},
+		}, "a release before 0.13 runs on the node: " + UpgradePaths},
 		"endless": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(headerVersions, "9")
 			w.WriteHeader(500)
@@ -223,7 +223,7 @@ func TestAddressOfSomethingElse(t *testing.T) {
 				len(got.Err.Error()) > 1024 || strings.Contains(got.Err.Error(), "\x1b") {
 				t.Errorf("reply %q, want ErrNotSent with %q, short and printable", got.Err, c.want)
 			}
-			if problem := p.TooOldPeer(); strings.Contains(problem, "runs on node n1") != (name == "node of 0.11") {
+			if problem := p.TooOldPeer(); strings.Contains(problem, "runs on node n1") != (name == "node of 0.12") {
 				t.Errorf("TooOldPeer() = %q", problem)
 			}
 		})

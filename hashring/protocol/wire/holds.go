@@ -8,7 +8,7 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// This file has the parts of version 12 by which a list becomes a snapshot. gateway/core/watch/README.md has the design.
+// This file has the parts of the protocol by which a list becomes a snapshot. gateway/core/watch/README.md has the design.
 
 const (
 	// MaxHold is the longest ListOptions.Hold before a far gateway adds its round trips.
@@ -47,7 +47,7 @@ type receipt struct {
 }
 
 // NoteHeld tells the sender of a request that it waits for a hold, so that the delay doesn't make the node count as silent.
-// A Handler calls it before it responds, and only if the gate is open.
+// A Handler calls it before it responds.
 func (req *Request) NoteHeld() {
 	if r := req.receipt; r.conn != nil {
 		r.conn.signal(kindHeld, binary.LittleEndian.AppendUint64(nil, r.id)...)

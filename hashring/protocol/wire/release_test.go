@@ -18,17 +18,17 @@ func TestTheOfferedRangeIsThatOfTheConstants(t *testing.T) {
 }
 
 func TestOnlyARunningProgramOfTheClusterCountsAsTooOld(t *testing.T) {
-	of011 := strings.Replace(handshakeV11(false), "3-11", "3-10", 1)
+	of012 := strings.Replace(handshakeV12(false), "11-12", "3-11", 1)
 	for name, c := range map[string]struct {
 		hello    string
 		admit    error
 		isTooOld bool
 	}{
-		"0.11":                  {of011, nil, true},
-		"0.12":                  {handshakeV11(false), nil, false},
-		"another service":       {strings.Replace(of011, "ringkv-node", "blue", 1), nil, false},
-		"another cluster":       {strings.Replace(of011, "p:1", "p:2", 1), nil, false},
-		"a caller without keys": {of011, errors.New("unknown"), false},
+		"0.12":                  {of012, nil, true},
+		"0.13":                  {handshakeV12(false), nil, false},
+		"another service":       {strings.Replace(of012, "ringkv-node", "blue", 1), nil, false},
+		"another cluster":       {strings.Replace(of012, "p:1", "p:2", 1), nil, false},
+		"a caller without keys": {of012, errors.New("unknown"), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

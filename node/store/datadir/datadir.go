@@ -129,6 +129,7 @@ func (d *Dir) SetAside() (prefix string, err error) {
 	}
 	next := NewIdentity(d.identity.Node)
 	next.SetAside = prefix
+	next.IsUpgradeFinal = d.identity.IsUpgradeFinal
 	if err := next.save(d.disk); err != nil {
 		return "", err
 	}

@@ -161,7 +161,7 @@ func TestRefusesWhatItCannotBelieve(t *testing.T) {
 }
 
 func TestRefusesOtherFormats(t *testing.T) {
-	for _, other := range []int{format - 1, format + 1} {
+	for _, other := range []int{format - 1, finalFormat + 1} {
 		d := faulty.New()
 		s := stored{Format: other, Identity: Identity{Node: "n1", Disk: "d"}}
 		s.CRC = s.sum()
@@ -173,6 +173,30 @@ func TestRefusesOtherFormats(t *testing.T) {
 		if _, err := openOn(d, ""); !errors.Is(err, store.ErrFormat) {
 			t.Errorf("format %d: Open: %v, want %v", other, err, store.ErrFormat)
 		}
+	}
+}
+
+func TestAFinalUpgradeStaysFinal(t *testing.T) {
+	d := faulty.New()
+	want := mustOpen(t, d, "n1").Identity()
+	if want.IsUpgradeFinal || !strings.Contains(string(d.Bytes(identityFile)), `"format": 2,`) {
+		t.Fatalf("the last release can't open a new directory: %s", d.Bytes(identityFile))
+	}
+	if err := want.RecordFinalUpgrade(d); err != nil {
+		t.Fatal(err)
+	}
+	d = d.PowerCut(faulty.KeepNone, rand.New(rand.NewPCG(1, 2)))
+	want.IsUpgradeFinal = true
+	for range 2 { // each start writes the file again
+		if got := mustOpen(t, d, "").Identity(); got != want {
+			t.Errorf("Identity() = %+v, want %+v", got, want)
+		}
+	}
+	if _, err := mustOpen(t, d, "").SetAside(); err != nil {
+		t.Fatal(err)
+	}
+	if text := string(d.Bytes(identityFile)); !strings.Contains(text, `"format": 3,`) {
+		t.Errorf("the last release can open the directory: %s", text)
 	}
 }
 

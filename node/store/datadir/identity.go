@@ -16,6 +16,8 @@ const (
 	identityFile  = "node.json"
 	identityLimit = 64 << 10
 	format        = 2
+	// finalFormat has the members of format. It says that the upgrade to 0.14 is final, and 0.13 refuses to open it.
+	finalFormat = 3
 )
 
 // An Identity is who a node is. Disk is random and made together with the directory. A node that
@@ -29,6 +31,8 @@ type Identity struct {
 	// History is since when only programs that keep old values have opened the directory. The
 	// node.json of 0.2 doesn't have it. Then it is the time of the next start.
 	History time.Time `json:"history,omitzero"`
+	// IsUpgradeFinal is stored as the number of the format: see RecordFinalUpgrade.
+	IsUpgradeFinal bool `json:"-"`
 }
 
 // NewIdentity makes an identity that has never been. If id is empty, it makes up a short random
@@ -73,9 +77,9 @@ func (d *Dir) loadIdentity(id string) (Identity, error) {
 	var s stored
 	err = json.Unmarshal(data, &s)
 	switch {
-	case s.Format != format && s.Format > 0: // first: all else may mean something else there
-		return Identity{}, fmt.Errorf("%w (node.json has format %d, not %d)",
-			store.ErrFormat, s.Format, format)
+	case s.Format != format && s.Format != finalFormat && s.Format > 0: // first: all else may mean something else there
+		return Identity{}, fmt.Errorf("%w (node.json has format %d, not %d or %d)",
+			store.ErrFormat, s.Format, format, finalFormat)
 	case err != nil:
 		return Identity{}, fmt.Errorf("%w (%w)", ErrDamaged, err)
 	case s.CRC != s.sum():
@@ -87,6 +91,7 @@ func (d *Dir) loadIdentity(id string) (Identity, error) {
 	if s.HistoryCRC != s.historySum() {
 		s.History = time.Time{}
 	}
+	s.IsUpgradeFinal = s.Format == finalFormat
 	d.afterOlder = !s.ShortCeilings
 	return s.Identity, nil
 }
@@ -111,8 +116,18 @@ func newOnEmpty(d disk.Disk, id string) (Identity, error) {
 // identity of a real node.
 func Assign(d disk.Disk, i Identity) error { return i.save(d) }
 
+// RecordFinalUpgrade keeps the last release from opening the directory d of this identity. From the next Open on,
+// IsUpgradeFinal is true.
+func (i Identity) RecordFinalUpgrade(d disk.Disk) error {
+	i.IsUpgradeFinal = true
+	return i.save(d)
+}
+
 func (i Identity) save(d disk.Disk) error {
 	s := stored{Format: format, Identity: i, ShortCeilings: true}
+	if i.IsUpgradeFinal {
+		s.Format = finalFormat
+	}
 	s.CRC, s.HistoryCRC = s.sum(), s.historySum()
 	data, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {

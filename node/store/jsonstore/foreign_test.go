@@ -58,7 +58,7 @@ func TestAHeaderOfAnotherVersionIsNoDamage(t *testing.T) {
 	name := segmentName(1)
 	raw, rest, _ := bytes.Cut(whole.Bytes(name), []byte{'\n'})
 	for old, other := range map[string]string{
-		`"format":5`: `"format":"five"`, `"ringkv":"segment"`: `"ringkv":"part"`,
+		`"format":6`: `"format":"five"`, `"ringkv":"segment"`: `"ringkv":"part"`,
 	} {
 		d := whole.Clone()
 		header := resealed(append(bytes.Replace(raw, []byte(old), []byte(other), 1), '\n'))

@@ -54,16 +54,16 @@ func loadFormat4(t *testing.T, dir string) (*faulty.Disk, Options, content) {
 	return d, o, held
 }
 
-// format5Files returns the files of format 5. It fails the test if another one has a lock.
-func format5Files(t *testing.T, d *faulty.Disk) (names []string) {
+// newestFormatFiles returns the files of format 6. It fails the test if another one has a lock.
+func newestFormatFiles(t *testing.T, d *faulty.Disk) (names []string) {
 	t.Helper()
 	for _, name := range d.Names() {
 		switch text := d.Bytes(name); {
 		case !strings.HasSuffix(name, ".jsonl"):
-		case bytes.HasPrefix(text, []byte(`{"ringkv":"segment","format":5,`)):
+		case bytes.HasPrefix(text, []byte(`{"ringkv":"segment","format":6,`)):
 			names = append(names, name)
 		case bytes.Contains(text, []byte(`,"lock":{"index":`)):
-			t.Fatalf("%s has a lock, and isn't of format 5", name)
+			t.Fatalf("%s has a lock, and isn't of format 6", name)
 		}
 	}
 	return names
@@ -89,14 +89,14 @@ func TestADirectoryOfFormat4OpensWhole(t *testing.T) {
 	}
 }
 
-// Only a lock begins a segment of format 5: a start has to work on a full disk. Wherever the power fails, a store that
-// has the lock ends with such a segment, or 0.12 wouldn't look for locks in it after a rollback.
+// A start has to work on a full disk, so only a line that format 4 lacks begins a new segment. Wherever the power fails, no
+// segment of format 4 has the lock.
 func TestALockEndsASegmentOfFormat4(t *testing.T) {
 	d, o, held := loadFormat4(t, "converted")
 	r := &runner{disk: d, options: o, acked: held}
 	plain := store.Batch{Records: []record.Record{{Key: scriptKey(2), Version: record.Version{HLC: 100}}}}
-	if err := r.do(step{batch: plain}); err != nil || len(format5Files(t, d)) > 0 {
-		t.Fatalf("before the first lock, Apply = %v, and %q are of format 5", err, format5Files(t, d))
+	if err := r.do(step{batch: plain}); err != nil || len(newestFormatFiles(t, d)) > 0 {
+		t.Fatalf("before the first lock, Apply = %v, and %q are of format 6", err, newestFormatFiles(t, d))
 	}
 	rng, locked := rand.New(rand.NewPCG(1, 8)), 0
 	cut := func(op faulty.Op) error {
@@ -107,7 +107,7 @@ func TestALockEndsASegmentOfFormat4(t *testing.T) {
 				continue
 			}
 			locked++
-			if s.active.format != jsonl.LastReleaseFormat {
+			if s.active.format != jsonl.Format {
 				t.Fatalf("%s: the store has a lock, and ends with a segment of format %d", why, s.active.format)
 			}
 		}
@@ -129,54 +129,26 @@ func TestAFullDiskRejectsALockAfterFormat4(t *testing.T) {
 		}
 		return nil
 	})
-	if err := s.Apply(lockBatch()); !errors.Is(err, store.ErrFull) || len(format5Files(t, d)) > 0 {
-		t.Fatalf("Apply = %v, and %q are of format 5", err, format5Files(t, d))
+	if err := s.Apply(lockBatch()); !errors.Is(err, store.ErrFull) || len(newestFormatFiles(t, d)) > 0 {
+		t.Fatalf("Apply = %v, and %q are of format 6", err, newestFormatFiles(t, d))
 	}
 	d.Before(nil)
-	if err := s.Apply(lockBatch()); err != nil || len(format5Files(t, d)) != 1 {
-		t.Fatalf("Apply = %v, and %q are of format 5", err, format5Files(t, d))
+	if err := s.Apply(lockBatch()); err != nil || len(newestFormatFiles(t, d)) != 1 {
+		t.Fatalf("Apply = %v, and %q are of format 6", err, newestFormatFiles(t, d))
 	}
 }
 
-// Another program's gate may have opened first.
-func TestALineWithCreatedBeginsTheNewestFormat(t *testing.T) {
+func TestALineWithCreatedEndsASegmentOfFormat5(t *testing.T) {
 	d, o, _ := loadFormat4(t, "converted")
 	s, b := mustOpen(t, d, o), lockBatch()
+	s.active.format = 5
+	if err := s.Apply(b); err != nil || s.active.format != 5 {
+		t.Fatalf("Apply of a lock = %v, in a segment of format %d", err, s.active.format)
+	}
+	b.Records[0].Version.HLC++
 	b.Records[0].Created = 2
 	if err := s.Apply(b); err != nil || s.active.format != jsonl.Format {
 		t.Errorf("Apply = %v, in a segment of format %d", err, s.active.format)
-	}
-}
-
-func TestOnlyAnUpgradeWritesTheNewestFormat(t *testing.T) {
-	d, o, _ := loadFormat4(t, "converted")
-	filesOfNewest := func() (n int) {
-		for _, name := range d.Names() {
-			if bytes.HasPrefix(d.Bytes(name), fmt.Appendf(nil, `{"ringkv":"segment","format":%d,`, jsonl.Format)) {
-				n++
-			}
-		}
-		return n
-	}
-	s := mustOpen(t, d, o)
-	overwrite := func() {
-		for range 40 {
-			if err := errors.Join(s.Apply(lockBatch()), s.Compact(t.Context())); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	overwrite()
-	if s.HasNewestFormat() || filesOfNewest() > 0 {
-		t.Fatalf("before the upgrade, HasNewestFormat = %t, with %d such files", s.HasNewestFormat(), filesOfNewest())
-	}
-	if err := errors.Join(s.UpgradeFormat(t.Context()), s.UpgradeFormat(t.Context())); err != nil || filesOfNewest() != 1 {
-		t.Fatalf("UpgradeFormat = %v, and leaves %d files of the newest format", err, filesOfNewest())
-	}
-	s = mustOpen(t, d.PowerCut(faulty.KeepNone, rand.New(rand.NewPCG(1, 1))), o)
-	overwrite()
-	if !s.HasNewestFormat() || s.active.format != jsonl.Format {
-		t.Errorf("after a power cut, HasNewestFormat = %t, and the last segment has format %d", s.HasNewestFormat(), s.active.format)
 	}
 }
 
@@ -205,7 +177,7 @@ func TestBackfillKeepsLocksAndDecisions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if files := format5Files(t, d); len(files) < 2 {
-		t.Errorf("only %q are of format 5", files)
+	if files := newestFormatFiles(t, d); len(files) < 2 {
+		t.Errorf("only %q are of format 6", files)
 	}
 }

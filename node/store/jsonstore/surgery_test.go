@@ -63,7 +63,7 @@ func TestRefusesFilesThatAreNotItsOwn(t *testing.T) {
 			d.Put(s[0], withHeader(t, d.Bytes(s[0]), func(h *jsonl.Header) { h.Format = jsonl.Format + 1 }))
 		}, store.ErrFormat},
 		{"a bit flipped in the format", func(_ *testing.T, d *faulty.Disk, s []string) {
-			d.Put(s[0], bytes.Replace(d.Bytes(s[0]), []byte(`"format":5`), []byte(`"format":4`), 1))
+			d.Put(s[0], bytes.Replace(d.Bytes(s[0]), []byte(`"format":6`), []byte(`"format":4`), 1))
 		}, store.ErrLost},
 	} {
 		t.Run(c.what, func(t *testing.T) {

@@ -99,7 +99,7 @@ func TestASegmentOfFormat6OpensWhole(t *testing.T) {
 	d, o := faulty.New(), small()
 	o.Now, o.HistoryBytes = newTestClock().now, 1<<30
 	s := mustOpen(t, d, o)
-	if err := s.UpgradeFormat(t.Context()); err != nil {
+	if err := s.sealIfActive(t.Context(), s.active); err != nil { // the sample is the second segment
 		t.Fatal(err)
 	}
 	sample, err := os.ReadFile(format6Sample)
