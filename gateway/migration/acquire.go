@@ -3,8 +3,11 @@ package migration
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	consul "github.com/hashicorp/consul/api"
@@ -16,24 +19,17 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// This file keeps a lock from getting a second holder when -consul-keys changes. Such a change moves no keys, so an
-// acquisition first looks for a holder in the store that had the key before:
-//
-//	new pin: look in ringkv ──► ringkv has no lock left ──► clear pin: don't look ──► former pin: look in Consul
-//
-// A pin is an entry of -consul-keys. See Pins, ClearPins and FormerPins in ownership.Table for its three states.
+// This file keeps a lock from getting a second holder under a former pin (see ownership.Patterns). The end of a pin has
+// moved no keys, so an acquisition first looks for a holder in the store that doesn't own the key.
 
 // ExpectAcquire renews the lease in the background, so that a CheckAcquire that follows needn't wait for it.
 func (m *Migration) ExpectAcquire() { m.follower.ExpectWrite() }
 
-// CheckAcquire returns an error if key is still held or in its lock delay in the store that had it before -consul-keys
-// changed. The given session must not acquire the key then. If session is empty, the request is a compare-and-set of
+// CheckAcquire returns an error if key is still held or in its lock delay in the store that had it before its pin
+// ended. The given session must not acquire the key then. If session is empty, the request is a compare-and-set of
 // the key that lists a semaphore's holders, by which a client may join those holders.
 func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 	ctx := r.Context()
-	if m.follower.Current().Pin(key) == ownership.PinnedHere {
-		return m.checkAcquirePinned(r, key, session)
-	}
 	if _, err := m.View(ctx); err != nil {
 		return err
 	}
@@ -41,15 +37,11 @@ func (m *Migration) CheckAcquire(r *http.Request, key, session string) error {
 		return httpapi.WithoutEffect("", err)
 	}
 	view, err := m.follower.ReconciledView(ctx)
-	if err == nil && view.IsPinned(key) {
-		// checkPin either refuses the key, or finds that its pin has ended. In that case the ownership table has
-		// changed, so the view has to be loaded again.
-		if _, err = m.checkPin(ctx, view, key); err == nil {
-			view, err = m.follower.ReconciledView(ctx)
-		}
-	}
 	if err != nil {
 		return err
+	}
+	if view.IsPinned(key) {
+		return errPinned
 	}
 	return m.checkFormerPins(r, view, key, session)
 }
@@ -62,32 +54,7 @@ func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
 	return "", op.Verb == consul.KVCAS && record.IsSemaphoreKey(op.Key)
 }
 
-// checkAcquirePinned does the work of CheckAcquire for a key of this gateway's -consul-keys: before Consul grants the
-// lock, it looks for a holder in ringkv.
-func (m *Migration) checkAcquirePinned(r *http.Request, key, session string) error {
-	if m.isForOtherDatacenter(r) {
-		// Skip the check for a lock holder here. The key belongs to another datacenter, so forwardToDatacenter checks
-		// the request against the ownership table of that datacenter.
-		return nil
-	}
-	if err := m.follower.AwaitLease(r.Context()); err != nil {
-		return httpapi.WithoutEffect("", err)
-	}
-	// Skip the check for a holder in ringkv if the pin is clear, or if the key is too long for ringkv. Also skip it for
-	// clients on other machines: the proxy to Consul refuses them, and they must not learn which keys are held.
-	if m.follower.Current().Table.ClearPins.Has(key) || !httpapi.FromLoopback(r) || len(key) > httpapi.MaxKey {
-		return nil
-	}
-	view, err := m.follower.AwaitOwnPins(r.Context())
-	// If the key's folder has moved back to Consul, ringkv has only an outdated copy of the lock.
-	if err != nil || view.EntryOf(key).IsReleased() {
-		return err
-	}
-	return m.checkFreeInRingkv(r, key, session)
-}
-
-// checkFormerPins does the work of CheckAcquire for a key that no gateway pins at present. If the key matches a former
-// pin, it looks for a holder in the store that doesn't own the key.
+// checkFormerPins looks for a holder in the store that doesn't own key, if the key matches a former pin.
 func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, session string) error {
 	if !view.LeftInConsul(key) && !view.LeftInRingkv(key) || len(key) > httpapi.MaxKey {
 		return nil
@@ -112,10 +79,31 @@ func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, 
 // isHeldByOther reports whether a key with the given value and holder is held by a session other than session. If
 // session is empty, the key is a semaphore's coordination key, and any live session in its value counts.
 func (m *Migration) isHeldByOther(ctx context.Context, value []byte, holder, session string) (bool, error) {
-	if session == "" {
-		return m.follower.IsSemaphoreHeld(ctx, value)
+	if session != "" {
+		return holder != "" && !strings.EqualFold(holder, session), nil
 	}
-	return holder != "" && !strings.EqualFold(holder, session), nil
+	for _, id := range semaphoreHolders(value) {
+		_, alive, err := m.opt.Sessions.Look(ctx, id)
+		if err != nil {
+			return false, httpapi.NotReadyf("can't tell whether this semaphore has holders from the time of -consul-keys: %v", err)
+		}
+		if alive {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// semaphoreHolders returns the sessions in the value of a semaphore's coordination key. Consul's Go client stores them
+// as the names of an object, and Consul's guide to semaphores as an array.
+func semaphoreHolders(value []byte) []string {
+	var named struct{ Holders map[string]bool }
+	if json.Unmarshal(value, &named) == nil {
+		return slices.Collect(maps.Keys(named.Holders))
+	}
+	var listed struct{ Holders []string }
+	_ = json.Unmarshal(value, &listed) // a value of any other form has no holders
+	return listed.Holders
 }
 
 // checkFreeInRingkv returns an error if another session holds key in ringkv, or if its lock delay is running there.
@@ -183,13 +171,4 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 			"read it (%.150v)", err)
 	}
 	return *cmp.Or(pair, new(consul.KVPair)), nil
-}
-
-// acquireInConsul wraps the handler forward, which sends a lock acquisition for a pinned key to Consul. The wrapper
-// repeats CheckAcquire before the client gets the response, because the pin may have ended meanwhile: a gateway that
-// shuts down goes on serving after it has deregistered, and other gateways then drop its pins.
-func (m *Migration) acquireInConsul(key, session string, forward httpapi.Handler) httpapi.Handler {
-	return func(w http.ResponseWriter, r *http.Request) error {
-		return checkAfterWrite(w, r, forward, func() error { return m.CheckAcquire(r, key, session) })
-	}
 }

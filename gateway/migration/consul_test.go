@@ -48,9 +48,8 @@ type fakeConsul struct {
 	limiter    atomic.Pointer[rate.Limiter] // the agent's rate limit, if it has one
 	knownLimit consulapi.RateLimit          // what the agent says of that
 
-	far         *fakeConsul // that of the datacenter dc2
-	hasGateways bool        // it lists some
-	readOnly    bool        // the token of gateways may not write
+	far      *fakeConsul // that of the datacenter dc2
+	readOnly bool        // the token of gateways may not write
 }
 
 func newFakeConsul() *fakeConsul {

@@ -2,13 +2,9 @@ package migration_test
 
 import (
 	"net/http"
-	"net/url"
 	"testing"
 	"time"
 
-	consul "github.com/hashicorp/consul/api"
-
-	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/hashring/protocol/record"
@@ -16,34 +12,14 @@ import (
 )
 
 // withDatacenters runs a test with a gateway of dc1 that leaves all keys to Consul, and the world of dc2.
-func withDatacenters(t *testing.T, named bool, test func(near *gateway, far *world)) {
+func withDatacenters(t *testing.T, test func(near *gateway, far *world)) {
 	inWorld(t, func(w *world) {
 		far := w.afterLoss()
 		far.consul = newFakeConsul()
-		if w.consul.far = far.consul; named {
-			w.datacenters = consulkv.Datacenters{"dc2": &url.URL{}}
-		}
+		w.consul.far = far.consul
 		near := w.gateway("*")
 		near.local = true
 		test(near, far)
-	})
-}
-
-func TestAnAdoptionIsRejectedBesideAnotherDatacentersGatewayWithoutAJournal(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.consul.far, w.withoutJournal = newFakeConsul(), map[string][]string{"dc2": {"far-1"}}
-		w.inConsul("old", "app/a")
-		g := w.gateway("app/")
-		for _, line := range []string{adoptApp + "&plan", adoptApp} {
-			g.want(line, http.StatusConflict, "far-1", "dc2", "through 0.12", "stop all its programs")
-		}
-		if w.nodes.Held("app/a").Exists() {
-			t.Error("the rejected adoption has copied a key")
-		}
-		w.withoutJournal = nil
-		g.ok(adoptApp)
-		w.withoutJournal = map[string][]string{"dc2": {"far-1"}}
-		g.ok(releaseApp) // it needs no journal
 	})
 }
 
@@ -54,44 +30,34 @@ func inDC2(key string) []string {
 		`PUT /v1/txn?dc=dc2 [{"KV":{"Verb":"lock","Key":"` + key + `","Session":"` + second + `"}}]`}
 }
 
-func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
+func TestTheFlagDoesNotDecideForAnotherDatacenter(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		named  bool
 		setUp  func(far *world)
 		status int
 	}{
-		{"no cluster", true, func(*world) {}, http.StatusOK},
-		{"a cluster without the pin", true, func(far *world) { far.consul.hasGateways = true }, http.StatusNotImplemented},
-		{"an unrelated cluster", false, func(far *world) { far.consul.hasGateways = true }, http.StatusOK},
-		{"the same pin", true, func(far *world) {
-			far.consul.hasGateways = true
-			far.gateway("")
-			time.Sleep(2 * follower.MaxLockDelay)
-		}, http.StatusOK},
-		{"a folder that is still in Consul", true, func(far *world) {
-			far.consul.hasGateways, far.pins = true, nil
+		{"no cluster", func(*world) {}, http.StatusOK},
+		{"a cluster that has never migrated", func(far *world) { far.gateway("") }, http.StatusOK},
+		{"a pin", func(far *world) { far.pin("locks/") }, http.StatusNotImplemented},
+		{"a folder that is still in Consul", func(far *world) {
 			far.gateway("*")
 		}, http.StatusOK},
-		{"an adoption in a table of release 0.4", false, func(far *world) {
+		{"an adoption in a table of release 0.4", func(far *world) {
 			far.inRingkv(`{"format":1,"folders":{"":{"in":"ringkv","turn":1,"since":"1999-01-01T00:00:00Z"}}}`, record.FoldersKey)
 			far.node()
 		}, http.StatusNotImplemented},
-		{"an adoption by a cluster that was lost", false, func(far *world) {
-			far.pins = nil
+		{"an adoption by a cluster that was lost", func(far *world) {
 			g := far.gateway("*")
 			g.ok("POST /folders?folder=&to=ringkv")
 			g.stop()
 			far.afterLoss().node()
 		}, http.StatusNotImplemented},
-		{"a former pin", false, func(far *world) {
-			far.gateway("").stop()
-			far.pins = nil
-			far.gateway("")
+		{"a former pin", func(far *world) {
+			far.formerPin("locks/")
 		}, http.StatusNotImplemented},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			withDatacenters(t, c.named, func(near *gateway, far *world) {
+			withDatacenters(t, func(near *gateway, far *world) {
 				far.inConsul("1", "locks/a")
 				c.setUp(far)
 				for _, line := range inDC2("locks/a") {
@@ -100,18 +66,6 @@ func TestAPinDoesNotDecideForAnotherDatacenter(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestANewPinOfAnotherDatacenterGivesALockNoSecondHolder(t *testing.T) {
-	withDatacenters(t, true, func(near *gateway, far *world) {
-		far.deafGateway().ok("PUT /v1/kv/locks/a?acquire="+first, "true")
-		far.consul.put(consul.KVPair{Key: "locks/b", Session: second})
-		far.gateway("")
-		time.Sleep(2 * follower.MaxLockDelay)
-		near.want("PUT /v1/kv/locks/a?dc=dc2&acquire="+second, http.StatusInternalServerError, "held in ringkv")
-		near.ok("PUT /v1/kv/locks/b?dc=dc2&acquire="+second, "true")
-		near.ok("PUT /v1/kv/locks/a?dc=dc1&acquire="+second, "true")
-	})
 }
 
 func TestAnAdoptionInAnotherDatacenterLosesNoWrite(t *testing.T) {
@@ -138,7 +92,7 @@ func TestAnAdoptionInAnotherDatacenterLosesNoWrite(t *testing.T) {
 }
 
 func TestAMoveThereAndBackInAnotherDatacenterLosesNoWrite(t *testing.T) {
-	withDatacenters(t, false, func(near *gateway, far *world) {
+	withDatacenters(t, func(near *gateway, far *world) {
 		there := far.gateway("*")
 		send, answered := near.trap("PUT /v1/kv/app/a", 0), near.trap("answered PUT /v1/kv/app/a", 0)
 		write := near.startUntil(send, "PUT /v1/kv/app/a?dc=dc2 mine")
@@ -152,8 +106,8 @@ func TestAMoveThereAndBackInAnotherDatacenterLosesNoWrite(t *testing.T) {
 }
 
 func TestADatacenterWhoseCopyCannotBeRead(t *testing.T) {
-	withDatacenters(t, true, func(near *gateway, far *world) {
-		far.gateway("")
+	withDatacenters(t, func(near *gateway, far *world) {
+		far.gateway("*")
 		near.want("PUT /v1/kv/locks/a?dc=dc3 1", http.StatusInternalServerError, "No path to datacenter")
 		near.trap("own read", 0).result <- errDenied
 		near.ok("PUT /v1/kv/locks/a?dc=dc2 1")
@@ -164,7 +118,7 @@ func TestADatacenterWhoseCopyCannotBeRead(t *testing.T) {
 
 // No request of its own cluster makes a program read the table, and so cancel the move.
 func TestADeadMoverBlocksAnotherDatacenterOnlyUntilANodeCancelsItsMove(t *testing.T) {
-	withDatacenters(t, false, func(near *gateway, far *world) {
+	withDatacenters(t, func(near *gateway, far *world) {
 		far.node()
 		there := far.gateway("*")
 		there.startUntil(there.beforeStep(switchStep), adoptApp)

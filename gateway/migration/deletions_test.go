@@ -126,15 +126,6 @@ func (w *world) adoptAsEarlierRelease(g *gateway, request string) {
 func TestTheFinishOfAnEarlierReleaseIsNoDirectDeletion(t *testing.T) {
 	adoptions := map[string]func(w *world, g *gateway){
 		"by an earlier release": func(w *world, g *gateway) { w.adoptAsEarlierRelease(g, adoptApp) },
-		"during an upgrade": func(w *world, g *gateway) {
-			w.withoutFinishLog = []string{"old"}
-			g.ok(adoptApp)
-			w.withoutFinishLog = nil
-		},
-		"beside unknown versions": func(_ *world, g *gateway) {
-			g.trap("versions", 0).result <- httpapi.NotReadyf("no leader")
-			g.ok(adoptApp)
-		},
 		"after a downgrade": func(w *world, g *gateway) {
 			g.ok(adoptApp)
 			g.ok(releaseApp)
@@ -230,9 +221,8 @@ func TestAStalledFinishKeepsTheRecordOfALaterOne(t *testing.T) {
 	})
 }
 
-func TestAnAdoptionReportsADirectDeletionDuringAnUpgrade(t *testing.T) {
+func TestAnAdoptionReportsADirectDeletionDuringItsCopy(t *testing.T) {
 	withLargeApp(t, func(w *world, a, _ *gateway) {
-		w.withoutFinishLog = []string{"old"}
 		drain := a.beforeStep(drainStep)
 		move := a.startUntil(drain, adoptApp)
 		w.deleteInConsul("app/a")

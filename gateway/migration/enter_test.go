@@ -92,7 +92,6 @@ func TestAGatewayThatIsKilledAtItsFirstStartHidesNoKey(t *testing.T) {
 // Between the check of a folder and its entry, another gateway has withdrawn it, and a node has taken a write.
 func TestAnEntryThatWasWithdrawnIsCheckedAgain(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = nil
 		node, slow, other := w.gateway(""), w.lazyGateway("app/"), w.lazyGateway("app/")
 		entry := slow.trap("change "+record.FoldersKey, 1)
 		read := slow.startUntil(entry, "GET /v1/kv/app/a")
@@ -118,11 +117,10 @@ func TestAWiderFlagBindsAllProgramsBeforeItsCheck(t *testing.T) {
 
 func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.gateway("")
-		w.pins = nil
+		w.pin("locks/")
 		g := w.lazyGateway("")
 		if view, err := g.Follower().Read(w.t.Context()); err != nil || !view.IsPinned("locks/a") {
-			t.Fatalf("the table lacks the other gateway's pin (%v)", err)
+			t.Fatalf("the table lacks the pin (%v)", err)
 		}
 		synctest.Wait()
 		if n := testing.AllocsPerRun(100, func() {
@@ -137,13 +135,11 @@ func TestTheCheckAfterAWriteDoesNotAllocate(t *testing.T) {
 
 func TestAGatewayThatHasWaitedToEnterItsFlagKnowsThePinsOfOthers(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a := w.lazyGateway("app/")
-		w.pins = nil
-		b := w.lazyGateway("app/")
-		b.others = []string{"a"}
+		a, b := w.lazyGateway("app/"), w.lazyGateway("app/")
 		a.follow()
 		time.Sleep(follower.LeaseWait / 2)
 		b.follow()
+		w.pin("locks/")
 		time.Sleep(10 * time.Second)
 		b.want("PUT /v1/kv/locks/a mine", http.StatusNotImplemented, "-consul-keys")
 		b.ok("PUT /v1/kv/web/lock?acquire="+first, "true")
@@ -152,7 +148,7 @@ func TestAGatewayThatHasWaitedToEnterItsFlagKnowsThePinsOfOthers(t *testing.T) {
 
 func TestAGatewayThatWaitsToEnterItsFlagServesOtherKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.consul.readOnly, w.pins = true, nil
+		w.consul.readOnly = true
 		g := w.lazyGateway("app/").follow()
 		for range 20 {
 			time.Sleep(follower.LeaseTime + 7*time.Millisecond) // a write at the very moment of a change may wait for the next try

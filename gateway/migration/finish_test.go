@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/migration/internal/follower"
 	"ringkv/gateway/migration/internal/mover"
 	"ringkv/integration/harness/tier"
 )
@@ -31,10 +33,11 @@ func (w *world) wantInConsul(keys ...string) {
 
 func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 	for _, tt := range []struct {
-		name, flag, pin, adopt, finish string
-		laterFlag                      string // the gateway restarts with this flag, and without its pin; "," is none
-		release, left                  string
-		stays                          int
+		name, flag, adopt, finish string
+		pin                       string // it begins after the adoptions, which leaves the same table as if they had skipped its keys
+		laterFlag                 string // the gateway restarts with this flag, and without its pin; "," is none
+		release, left             string
+		stays                     int
 	}{
 		{name: "a folder", flag: "*", adopt: "app/", finish: "app/", left: "apps"},
 		{name: "a subfolder", flag: "*", adopt: "app/", finish: "app/a/", left: "app/ app/b/.lock apps"},
@@ -54,7 +57,6 @@ func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
-				w.pins = strings.Fields(tt.pin)
 				all := []string{"app/", "app/a/k", "app/b/.lock", "apps"}
 				w.inConsul("1", all...)
 				g := w.gateway(tt.flag)
@@ -64,12 +66,16 @@ func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 				if tt.release != "" {
 					g.ok("POST /folders?to=consul&folder=" + tt.release)
 				}
+				if tt.pin != "" {
+					w.pin(tt.pin)
+				}
 				if tt.laterFlag != "" {
 					g.stop()
-					w.pins = nil
+					w.unpin()
 					g = w.gateway(tt.laterFlag)
 				}
-				live := g.ok("GET /v1/kv/?recurse").Body.String()
+				time.Sleep(follower.LeaseWait)
+				live := g.send("GET /v1/kv/?recurse").Body.String()
 				request := "POST /folders/finish?folder=" + tt.finish
 				var plan, result struct{ Deletes, Stays int }
 				g.ok(request + "&plan").decode(&plan)
@@ -81,7 +87,7 @@ func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
 					t.Errorf("the plan is %+v, and the result %+v", plan, result)
 				}
 				g.ok(request, `"deletes": 0,`)
-				if got := g.ok("GET /v1/kv/?recurse").Body.String(); got != live {
+				if got := g.send("GET /v1/kv/?recurse").Body.String(); got != live {
 					t.Errorf("clients see %s, and saw %s before", got, live)
 				}
 			})
@@ -220,13 +226,13 @@ func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
 func TestFinishNamesTheLocksThatAreHeldInConsul(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := func(key string) { w.consul.put(consul.KVPair{Key: key, Session: first, LockIndex: 1}) }
-		w.pins = []string{"app/pinned/"}
 		for _, key := range []string{"app/a", "app/b", "app/ended", "app/pinned/lock", "web/lock"} {
 			hold(key)
 		}
 		w.inConsul("1", "app/plain")
 		g := w.gateway("*")
 		g.ok(adoptApp)
+		w.pin("app/pinned/")
 		w.consul.put(consul.KVPair{Key: "app/ended", LockIndex: 1})
 		hold("app/later")
 		var plan struct {

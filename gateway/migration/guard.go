@@ -169,6 +169,9 @@ func (m *Migration) checkWritten(ctx context.Context, s ownership.Span) error {
 		return unknownOutcome(httpapi.ProblemOf(err).Detail)
 	}
 	view := m.follower.Current()
+	if view.IsPinned(s.Name) { // a gateway of 0.13 has added the pin during the write
+		return errMoved
+	}
 	if !view.NeedsGuard(s) || view.Flags.FromConsul.Contain(s.Name) {
 		return nil
 	}

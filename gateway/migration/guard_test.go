@@ -208,8 +208,7 @@ func TestClientsReachOnlyTheMigratingKeysOfConsul(t *testing.T) {
 	for flag, spared := range map[string]string{"*": placementKey, "app/": placementKey + " web/a"} {
 		inWorld(t, func(w *world) {
 			g := w.gateway(flag)
-			lines := []string{txn("get", "locks/a"),
-				`PUT /v1/txn [{"KV":{"Verb":"get","Key":"app/a"}},{"Node":{"Verb":"get"}}]`}
+			lines := []string{`PUT /v1/txn [{"KV":{"Verb":"get","Key":"app/a"}},{"Node":{"Verb":"get"}}]`}
 			for _, key := range []string{"", "r", "ringkv", "ringkv/", placementKey} {
 				for _, verb := range []string{"get", "get-tree", "set", "delete", "delete-tree"} {
 					lines = append(lines, txn(verb, key))
@@ -234,7 +233,6 @@ func TestClientsReachOnlyTheMigratingKeysOfConsul(t *testing.T) {
 				}
 			}
 			g.want(lines[0], http.StatusForbidden)
-			g.want(lines[1], http.StatusForbidden)
 			if g.ok("DELETE /v1/kv/?recurse"); w.consul.keys() != copyKey+" "+spared {
 				t.Errorf("with %s, Consul is left with %s, want %s", flag, w.consul.keys(), copyKey+" "+spared)
 			}

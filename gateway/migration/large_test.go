@@ -238,8 +238,7 @@ func TestAWholeFinalPassInPiecesCopiesATransactionWhole(t *testing.T) {
 	withLargeApp(t, func(w *world, a, b *gateway) {
 		drain := a.beforeStep(drainStep)
 		move := a.startUntil(drain, adoptApp)
-		// The end of a pin makes the mover compare all keys.
-		w.editTable(b, func(t *ownership.Table) { t.PinsUntil = map[string]time.Time{"app/b": time.Now()} })
+		w.damageJournal()
 		between := a.trap(listOfValues, 0)
 		drain.resume()
 		move.reaches(between)
@@ -286,10 +285,10 @@ func TestAllKeysAreComparedIfChangesMayBeUnknown(t *testing.T) {
 		line         string
 		before, then func(w *world, b *gateway)
 	}{
-		"a pin that ends": {line: adoptApp,
-			then: func(w *world, b *gateway) {
-				w.inConsul("new", "app/a") // as a gateway writes a pinned key
-				w.editTable(b, func(t *ownership.Table) { t.PinsUntil = map[string]time.Time{"app/a": time.Now()} })
+		"an entry of the journal that can't be read": {line: adoptApp,
+			then: func(w *world, _ *gateway) {
+				w.inConsul("new", "app/a")
+				w.damageJournal()
 			}},
 		"more changes than a feed names": {line: releaseApp, before: func(_ *world, b *gateway) { b.ok(adoptApp) },
 			then: func(w *world, _ *gateway) {
@@ -316,6 +315,18 @@ func TestAllKeysAreComparedIfChangesMayBeUnknown(t *testing.T) {
 	}
 }
 
+// damageJournal makes the running adoption compare all keys.
+func (w *world) damageJournal() {
+	if err := journal.New(w.nodes).Add(w.t.Context(), w.table().Move.ID, nil); err != nil {
+		w.t.Fatal(err)
+	}
+	page, err := w.nodes.List(w.t.Context(), journal.Prefix, "", 1, coordinator.ReadOptions{})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.inRingkv("no entry", ownership.FolderOf(page.Keys[0].Key)+"damaged")
+}
+
 func (w *world) editTable(g *gateway, edit func(*ownership.Table)) {
 	w.t.Helper()
 	if _, err := g.Follower().Edit(w.t.Context(), func(t *ownership.Table) bool { edit(t); return true }); err != nil {
@@ -325,18 +336,17 @@ func (w *world) editTable(g *gateway, edit func(*ownership.Table)) {
 }
 
 func TestAMoveThatCannotMeetItsHoldBlocksNoRequest(t *testing.T) {
-	withLargeApp(t, func(w *world, a, b *gateway) {
+	withLargeApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp+"&plan", `"estimated_wait_seconds": 0.5`)
-		// Each comparison of all keys takes longer than -hold, and a pin ends meanwhile, so another has to follow.
-		var pauses []*trap
-		for skip := range 4 {
-			pauses = append(pauses, a.trap("GET /v1/kv/app/?consistent=&keys", skip))
-		}
+		// Each comparison of all keys takes longer than -hold, and the journal is damaged, so another has to follow.
+		claimed := a.trap("changed "+record.FoldersKey, 0)
 		a.count("")
-		move := a.start(adoptApp)
+		move := a.startUntil(claimed, adoptApp)
+		w.damageJournal()
+		pauses := []*trap{a.trap("GET /v1/kv/app/?consistent=&keys", 0), a.trap("GET /v1/kv/app/?consistent=&keys", 1)}
+		claimed.resume()
 		for _, pause := range pauses {
 			move.reaches(pause)
-			w.editTable(b, func(t *ownership.Table) { t.PinsUntil = map[string]time.Time{"app/a": time.Now()} })
 			time.Sleep(6 * time.Second)
 			pause.resume()
 		}
@@ -523,7 +533,7 @@ func TestFinishDeletesNoWriteThatItHasNotShown(t *testing.T) {
 }
 
 func TestOtherDatacentersDoNotWriteBesideAJournal(t *testing.T) {
-	withDatacenters(t, false, func(near *gateway, far *world) {
+	withDatacenters(t, func(near *gateway, far *world) {
 		far.inConsul("old", "app/a")
 		g := far.gateway("*")
 		copying := g.trap("GET /v1/kv/app/?consistent=&keys", 0)

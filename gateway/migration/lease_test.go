@@ -18,13 +18,10 @@ import (
 
 // deafGateway returns a gateway without flags that has just read the table, and whose watch of it never reports.
 func (w *world) deafGateway() *gateway {
-	pins := w.pins
-	w.pins = nil
 	g := w.lazyGateway("")
 	if _, err := g.Follower().Read(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
-	w.pins = pins
 	return g
 }
 
@@ -75,10 +72,10 @@ func TestAdoptedFoldersReadTheTableOnceASecond(t *testing.T) {
 		time.Sleep(time.Minute)
 		g.count("")
 		for range 10 {
+			g.ok("GET /export?prefix=app/") // first, since a write would also renew the lease in the background
 			g.ok("PUT /v1/kv/app/a 1")
 			g.ok("GET /v1/kv/app/a")
 			g.ok(`PUT /v1/txn [{"KV":{"Verb":"set","Key":"app/a"}},{"KV":{"Verb":"set","Key":"app/b"}}]`)
-			g.ok("GET /export?prefix=app/")
 		}
 		if reads := g.count("get " + record.FoldersKey); reads > 1 {
 			t.Errorf("40 requests took %d reads of the table", reads)
@@ -117,15 +114,14 @@ func TestALeaseForAnAdoptedFolderOutlivesNoRelease(t *testing.T) {
 	}
 }
 
-func TestALateWatchGivesALockNoSecondHolder(t *testing.T) {
-	eachDelay(t, func(w *world, delay time.Duration) {
-		node, g := w.deafGateway(), w.lazyGateway("")
-		g.local, node.others = true, []string{"g1"}
+func TestALateWatchGrantsNoLockUnderANewPin(t *testing.T) {
+	inWorld(t, func(w *world) {
+		node := w.deafGateway()
 		node.ok("PUT /v1/kv/b?acquire=" + first) // a first acquisition reads the copy, and would learn of the pin
-		inConsul := g.follow().start("PUT /v1/kv/locks/a?acquire=" + second)
-		time.Sleep(delay)
-		if inRingkv := node.start("PUT /v1/kv/locks/a?acquire=" + first).acknowledged(); inConsul.acknowledged() && inRingkv {
-			w.t.Error("both stores have granted the lock")
+		w.pin("locks/")
+		time.Sleep(follower.LeaseWait) // from then on, a gateway of 0.13 lets Consul grant the lock
+		if node.start("PUT /v1/kv/locks/a?acquire=" + first).acknowledged() {
+			w.t.Error("ringkv has granted the lock")
 		}
 	})
 }
@@ -243,6 +239,7 @@ func TestAProgramThatHasMissedAChangeGoesByTheCopy(t *testing.T) {
 		node := w.deafGateway()
 		node.loseTable()
 		w.gateway("app/").stop()
+		w.pin("locks/")
 		node.start("PUT /v1/kv/app/a mine").wantUnknown()
 		time.Sleep(follower.ConsulInterval)
 		node.ok("PUT /v1/kv/web/a 1")
@@ -283,15 +280,6 @@ func TestNoKeysAreTakenBeforeTheCopyHasTheChange(t *testing.T) {
 		resume()
 		release.want(http.StatusOK)
 		g.wantValue("app/a", "mine")
-	})
-	inWorld(t, func(w *world) {
-		resume, node, g := slowCopy(w), cutOff(w), w.lazyGateway("")
-		g.local = true
-		inConsul := g.follow().start("PUT /v1/kv/locks/a?acquire=" + second)
-		time.Sleep(late)
-		node.ok("PUT /v1/kv/locks/a?acquire="+first, "true")
-		resume()
-		inConsul.want(http.StatusInternalServerError, "in ringkv")
 	})
 }
 
@@ -336,7 +324,6 @@ func TestANodeWithALateWatchShowsNoOldCopy(t *testing.T) {
 
 func TestAProgramThatReachesNeitherTheTableNorConsulServesOnlyStaleReads(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = nil
 		w.inRingkv("perhaps an old copy", "app/a")
 		node := w.lazyGateway("")
 		node.loseTable()

@@ -8,21 +8,16 @@ import (
 
 func TestOnlyFoldersOfOldCopiesAreNamedForDeletion(t *testing.T) {
 	for _, tt := range []struct {
-		name, flag, pin, before, folder string
-		want                            []string
+		name, flag, before, folder string
+		want                       []string
 	}{
 		{name: "a folder", flag: "*", folder: "app/", want: []string{"app/"}},
 		{name: "a part of the folder is in the flag", flag: "app/a/", folder: "app/", want: []string{"app/a/"}},
 		{name: "all folders of the flag", flag: "app/,web/", want: []string{"app/", "web/"}},
 		{name: "the root has the placement", flag: "*"},
-		{name: "a pinned subfolder", flag: "*", pin: "app/locks/", folder: "app/"},
-		{name: "a pinned suffix", flag: "*", pin: "*/.lock", folder: "app/"},
 		{name: "keys that weren't copied", flag: "*", before: "app/b/&no-copy", folder: "app/"},
 	} {
 		inWorld(t, func(w *world) {
-			if w.pins = nil; tt.pin != "" {
-				w.pins = []string{tt.pin}
-			}
 			w.inConsul("1", "app/a/k", "app/b/k")
 			g := w.gateway(tt.flag)
 			if tt.before != "" {
@@ -39,7 +34,6 @@ func TestOnlyFoldersOfOldCopiesAreNamedForDeletion(t *testing.T) {
 
 func TestAdoptedLocks(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = []string{"app/pinned/"}
 		g := w.gateway("app/,web/")
 		g.AdoptedLocks(func() map[string]string {
 			t.Error("the nodes are asked although no folder is adopted")
@@ -47,6 +41,7 @@ func TestAdoptedLocks(t *testing.T) {
 		})
 		g.ok(`PUT /v1/txn [{"KV":{"Verb":"lock","Key":"app/core/lock","Session":"s"}}]`)
 		g.ok(adoptApp)
+		w.pin("app/pinned/")
 		want := map[string]string{"app/core/lock": "", "app/l": "a"}
 		for flag, g := range map[string]*gateway{"with": g, "without": w.gateway("")} {
 			got := g.AdoptedLocks(func() map[string]string {

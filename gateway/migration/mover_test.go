@@ -59,7 +59,7 @@ func TestMoveThereAndBack(t *testing.T) {
 func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 	for _, flag := range []string{"*", "app/,web/"} {
 		inWorld(t, func(w *world) {
-			w.inConsul("old", "app/a", "app/db/a", "app/db0", "web/a", "locks/a")
+			w.inConsul("old", "app/a", "app/db/a", "app/db0", "web/a")
 			g := w.gateway(flag)
 			g.ok("POST /folders?folder=app/db/&to=ringkv", `"keys": 1`)
 			inner := w.table().Folders["app/db/"]
@@ -75,7 +75,7 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 			}
 			g.wantValue("app/db/a", "new")
 			g.ok("GET /kv/web/a", "old")
-			for _, key := range []string{"locks/a", placementKey, moverKey} {
+			for _, key := range []string{placementKey, moverKey} {
 				if rec := w.nodes.Held(key); rec.Exists() {
 					t.Errorf("with %s, %s has moved", flag, key)
 				}
@@ -85,7 +85,7 @@ func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
 				t.Errorf("with %s, releasing all leaves the table %v", flag, w.table().Folders)
 			}
 			keys := w.consul.keys()
-			if !strings.Contains(keys, "locks/a") || !strings.Contains(keys, placementKey) {
+			if !strings.Contains(keys, placementKey) {
 				t.Errorf("with %s, releasing all has deleted keys that never move", flag)
 			}
 		})
@@ -183,7 +183,6 @@ func TestRefusals(t *testing.T) {
 			w.consul.put(consul.KVPair{Key: key, Session: session})
 		}, 409, "delete that copy"},
 		{"POST /folders?folder=web/&to=ringkv", nil, 409, "outside -from-consul"},
-		{"POST /folders?folder=locks/&to=ringkv", nil, 409, "-consul-keys"},
 		{"POST /folders?folder=ringkv/&to=consul", nil, 400, "never moves"},
 		{"POST /folders?folder=app&to=ringkv", nil, 400, "ends in a slash"},
 		{"POST /folders?to=ringkv", nil, 400, "An empty folder means all keys"},

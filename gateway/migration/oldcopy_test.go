@@ -22,13 +22,12 @@ func (g *gateway) deleteOldCopy(key string) error {
 
 func TestOnlyAnOldCopyIsDeleted(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = []string{"app/pinned/"}
 		g := w.withOldCopy()
-		w.inRingkv("value", "app/pinned/k", "own/k")
+		w.inRingkv("value", "own/k")
 		if err := w.gateway("").deleteOldCopy("app/k"); err == nil || !w.nodes.Held("app/k").Exists() {
 			t.Errorf("a gateway without the flag has deleted the old copy: %v", err)
 		}
-		for key, stays := range map[string]bool{"app/k": false, "app/pinned/k": true, "own/k": true} {
+		for key, stays := range map[string]bool{"app/k": false, "own/k": true} {
 			if err := g.deleteOldCopy(key); err != nil || w.nodes.Held(key).Exists() != stays {
 				t.Errorf("DeleteOldCopy(%s) = %v, and leaves %+v", key, err, w.nodes.Held(key))
 			}

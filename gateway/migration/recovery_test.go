@@ -20,7 +20,7 @@ import (
 
 // afterLoss returns the world with the same Consul, and new nodes.
 func (w *world) afterLoss() *world {
-	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul, pins: w.pins}
+	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul}
 	w.t.Cleanup(next.calls.Wait)
 	return next
 }
@@ -90,8 +90,7 @@ func TestAFolderThatMovedAfterTheBackup(t *testing.T) {
 		g.ok(restore)
 		g.wantValue("app/a", "newest")
 		wantUnknownOwner(g, "web/")
-		g.ok(`POST /import?skip-consul {"key":"app/a","value":"new"}`+"\n"+`{"key":"locks/a","value":"1"}`,
-			`"stored":0`, `"in_consul":2,"in_consul_key":"app/a"`)
+		g.ok(`POST /import?skip-consul {"key":"app/a","value":"new"}`, `"stored":0`, `"in_consul":1,"in_consul_key":"app/a"`)
 
 		g.ok("POST /folders?to=consul&folder=&no-copy&plan", `"already": false`)
 		wantUnknownOwner(g, "web/")
@@ -231,7 +230,7 @@ func TestTheCopyOfALostTableDecidesNoRequest(t *testing.T) {
 		for skip := range 2 { // the renewal of the lease, and the read that follows it
 			node.trap("get "+record.FoldersKey, skip).result <- errNoQuorum
 		}
-		if err := node.Follower().AwaitLease(w.t.Context()); err == nil || !node.CurrentView().FromTableCopy {
+		if err := node.Follower().AwaitLease(w.t.Context()); err == nil || !node.Follower().Current().FromTableCopy {
 			w.t.Fatalf("the node doesn't go by the copy (%v)", err)
 		}
 		w.gateway("*")
@@ -241,7 +240,6 @@ func TestTheCopyOfALostTableDecidesNoRequest(t *testing.T) {
 
 func TestInAClusterThatNeverMigratesAProgramNeedsNoTable(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = nil
 		node := w.lazyGateway("")
 		node.store.Before(func(_ clustertest.Op, key string) error {
 			if key != record.FoldersKey {
@@ -425,8 +423,8 @@ func TestResponsesNameWhatTheyLeaveOut(t *testing.T) {
 		w.inConsul("1", "mix/r/a", "mix/c/a")
 		g := w.gateway("mix/r/,mix/c/,mix/d e/")
 		g.ok("POST /folders?to=ringkv&folder=mix/r/")
-		for line, want := range map[string]string{"GET /export": "mix/c/,mix/d%20e/,locks/",
-			"GET /v1/kv/?keys&per_page=9": "locks/", "GET /v1/kv/mix/?keys&per_page=9": "",
+		for line, want := range map[string]string{"GET /export": "mix/c/,mix/d%20e/",
+			"GET /v1/kv/?keys&per_page=9": "", "GET /v1/kv/mix/?keys&per_page=9": "",
 			"GET /du?prefix=mix/c":       "mix/c/",
 			"GET /export?prefix=mix/c/x": "mix/c/x", "GET /export?prefix=mix/r/": "", "GET /du?prefix=app/": ""} {
 			if got := g.ok(line).Header().Get(httpapi.InConsulHeader); got != want {
@@ -485,16 +483,11 @@ func TestTheCopyOutranksAMoverKeyFromAnOlderSnapshot(t *testing.T) {
 	}
 }
 
-func TestAGatewayWhoseFlagIsRefusedEntersItsPins(t *testing.T) {
+func TestARefusedFlagTakesEffectOnceItHidesNoKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "app/a")
 		node := w.node()
-		node.ok("PUT /v1/kv/locks/held?acquire="+first, "true")
 		g := w.gateway("app/")
-		node.want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented, "-consul-keys")
-		g.local = true
-		g.ok("PUT /v1/kv/locks/a?acquire="+second, "true")
-		g.want("PUT /v1/kv/locks/held?acquire="+second, http.StatusInternalServerError, "acquired in ringkv")
 		if !strings.Contains(g.Problem(), "would hide") {
 			t.Errorf("the problem is %q", g.Problem())
 		}
@@ -510,7 +503,7 @@ func TestANewNodeThatMeetsAnErrorGivesALockNoSecondHolder(t *testing.T) {
 		inWorld(t, func(w *world) {
 			adoptAndChange(w).stop()
 			w = w.afterLoss()
-			w.pins, w.startsNodes = nil, true
+			w.startsNodes = true
 			node := w.lazyGateway("")
 			for skip := range 2 {
 				node.trap(event, skip).result <- errNoQuorum
@@ -528,7 +521,7 @@ func TestANewNodeRecallsTheFoldersOnceConsulListsItsCluster(t *testing.T) {
 	inWorld(t, func(w *world) {
 		adoptAndChange(w).stop()
 		w = w.afterLoss()
-		w.pins, w.startsNodes = nil, true
+		w.startsNodes = true
 		node := w.lazyGateway("")
 		node.foreign.Store(true)
 		node.follow().want("PUT /v1/kv/web/a 1", http.StatusInternalServerError, "can't tell")
@@ -540,7 +533,6 @@ func TestANewNodeRecallsTheFoldersOnceConsulListsItsCluster(t *testing.T) {
 // While the table copy can't be read, only the gateway's view remembers that web/ is Consul's.
 func TestAGatewayKeepsItsViewIfTheTableIsLostWhileConsulIsDown(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = nil
 		w.inConsul("theirs", "app/a", "web/a")
 		w.gateway("app/,web/").stop()
 		g := w.lazyGateway("app/")
@@ -566,7 +558,6 @@ func TestRecalledFoldersHideNoWrite(t *testing.T) {
 	eachDelay(t, func(w *world, delay time.Duration) {
 		adoptAndChange(w).stop()
 		w = w.afterLoss()
-		w.pins = nil
 		early := w.lazyGateway("")
 		early.trap("own read "+copyKey, 0).result <- httpapi.NotReadyf("no leader")
 		if _, err := early.Follower().Read(w.t.Context()); err != nil {

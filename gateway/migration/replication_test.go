@@ -26,7 +26,7 @@ func replicatedIn(g *gateway, request string) []string {
 }
 
 func TestThePlanOfAnAdoptionNamesConsulReplicate(t *testing.T) {
-	withDatacenters(t, false, func(near *gateway, far *world) {
+	withDatacenters(t, func(near *gateway, far *world) {
 		far.inConsul("no JSON", replicationStatuses+"1")
 		for _, tt := range []struct {
 			status, request string
@@ -69,7 +69,7 @@ func TestASilentDatacenterHidesNoReplicationInAnother(t *testing.T) {
 
 // consul-replicate would erase its copy after an empty answer.
 func TestABlockingQueryOfAnotherDatacenterDoesNotReportTheDeletionOfOldCopies(t *testing.T) {
-	withDatacenters(t, false, func(near *gateway, far *world) {
+	withDatacenters(t, func(near *gateway, far *world) {
 		const list = "GET /v1/kv/app/?recurse&stale&dc=dc2"
 		there := far.gateway("*")
 		far.inConsul("1", "app/a")

@@ -114,8 +114,7 @@ func TestASnapshotIsNoticedThoughTheTableChangesMeanwhile(t *testing.T) {
 		restore()
 		stop := g.beforeStep(0)
 		read := g.startUntil(stop, "GET /v1/kv/app/a")
-		w.pins = []string{"locks/", "more/"}
-		w.gateway("*")
+		w.lazyGateway("*").editTable(func(t *ownership.Table) { t.Ties = ownership.Ties{"web/l": "web/"} })
 		stop.resume()
 		read.want(http.StatusNotImplemented, "snapshot")
 	})

@@ -2,7 +2,6 @@ package migration_test
 
 import (
 	"flag"
-	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -11,9 +10,9 @@ import (
 	"text/tabwriter"
 )
 
-// This file records the responses that states_test.go gets: all of them in golden files, and a few in README.md.
+// This file records the responses that states_test.go gets in golden files.
 
-var updateGolden = flag.Bool("update", false, "rewrite testdata/states*.golden and the table in README.md")
+var updateGolden = flag.Bool("update", false, "rewrite testdata/states*.golden")
 
 const updateCommand = "go test ./gateway/migration -run TestEveryRequest -update"
 
@@ -132,52 +131,4 @@ func wantGolden(t *testing.T, path, want string) {
 	}
 	t.Errorf("%s:%d is the first line that differs from the responses:\n%sfile: %stest: %s"+
 		"If the change is intended, run %s, and review the diff", path, i+1, heading, gotLines[i], wantLines[i], updateCommand)
-}
-
-const (
-	tablePage   = "README.md"
-	tableBegins = "<!-- TestEveryRequestAfterThreeSteps writes the table -->\n"
-	tableEnds   = "<!-- end of what the test writes -->\n"
-)
-
-// tableRows are the requests that the table in README.md has.
-var tableRows = []string{
-	"GET /v1/kv/app/k", "GET /v1/kv/?recurse", "GET /kv/app/k", "PUT /kv/app/k", "GET /export", "POST /import?replace",
-	"POST /apply/app/", "GET /watch/app/k?single&once", "GET /at/TIME/v1/kv/app/k", "GET /at/TIME/v1/kv/?recurse",
-	"GET /at/TIME/kv/app/k", "POST /undo/app/k?to=TIME",
-}
-
-// withTable returns README.md with the table that describes c.
-func withTable(t *testing.T, c cells) string {
-	before, rest, _ := strings.Cut(readText(t, tablePage), tableBegins)
-	_, after, found := strings.Cut(rest, tableEnds)
-	if !found {
-		t.Fatalf("%s lacks the lines %q and %q", tablePage, tableBegins, tableEnds)
-	}
-	pinned := keyState{folderInRingkv, "pin app/"}.String()
-	table := "\n| Request | Gateway with `-consul-keys app/` | Gateway without it |\n| --- | --- | --- |\n"
-	for _, request := range tableRows {
-		table += fmt.Sprintf("| `%s` | %s | %s |\n", request, inWords(t, c, cell{pinned, request, flaggedGateway}),
-			inWords(t, c, cell{pinned, request, unflaggedGateway}))
-	}
-	return before + tableBegins + table + "\n" + tableEnds + after
-}
-
-// inWords describes the results of a cell for a pinned key.
-func inWords(t *testing.T, c cells, at cell) string {
-	words := map[string]string{
-		"200":         "Consul's key",
-		"200-omits!":  "leaves it out, with `Ringkv-In-Consul`",
-		"200-other!":  "the shadowed key, with a warning",
-		"200-unseen!": "writes the shadowed key, with a warning",
-		"501":         "501",
-	}
-	var all []string
-	for _, result := range c[at] {
-		if words[result] == "" {
-			t.Errorf("the table has no words for the result %s of %v", result, at)
-		}
-		all = append(all, words[result])
-	}
-	return strings.Join(all, ", or ")
 }

@@ -5,7 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
+
+	consul "github.com/hashicorp/consul/api"
 
 	"ringkv/integration/harness/tier"
 )
@@ -15,12 +16,12 @@ import (
 
 func TestNoThreeStepsGiveALockASecondHolder(t *testing.T) {
 	tier.Slow(t)
-	wantOneHolder(t, ownerChanges, 3, 49)
+	wantOneHolder(t, ownerChanges, 3, 41)
 }
 
 func TestNoFiveStepsGiveALockASecondHolder(t *testing.T) {
 	tier.Long(t)
-	wantOneHolder(t, slices.Concat([]scenarioStep{pinStep("app/"), pinStep("*/k")}, unpinAndMoves), 5, 370)
+	wantOneHolder(t, slices.Concat([]scenarioStep{pinStep("app/"), pinStep("*/k")}, unpinAndMoves), 5, 260)
 }
 
 // A disaster may destroy the locks of the store that it strikes, but not those of the other.
@@ -28,7 +29,7 @@ func TestNoDisasterGivesALockOfTheOtherStoreASecondHolder(t *testing.T) {
 	tier.Long(t)
 	wantOneHolder(t, slices.Concat([]scenarioStep{pinStep("app/k")}, unpinAndMoves,
 		onlyIf(lossesOfNodes, func(sc *scenario) bool { return sc.lockStore == consulStore }),
-		onlyIf(restoresOfConsul, func(sc *scenario) bool { return sc.lockStore == ringkvStore })), 4, 190)
+		onlyIf(restoresOfConsul, func(sc *scenario) bool { return sc.lockStore == ringkvStore })), 4, 132)
 }
 
 // onlyIf returns the steps with one more condition.
@@ -43,12 +44,17 @@ func onlyIf(steps []scenarioStep, holds func(*scenario) bool) (restricted []scen
 var lockStep = scenarioStep{"lock",
 	func(sc *scenario, _ keyState) bool { return sc.lockStore == "" },
 	func(sc *scenario) bool {
+		if len(sc.pins) > 0 { // through a gateway of 0.13
+			sc.consul.put(consul.KVPair{Key: "app/k", Session: first, LockIndex: 1})
+			sc.lockStore = consulStore
+			return true
+		}
 		if c := sc.flagged.send("PUT /v1/kv/app/k?acquire=" + first); !isGranted(c) {
 			sc.t.Fatalf("%s: a free key can't be acquired: %d %s", sc, c.Code, c.Body)
 		}
 		sc.flagged.ok("GET /v1/kv/app/k", first)
 		sc.lockStore = ringkvStore
-		if len(sc.pins) > 0 || isInConsul(sc.state()) {
+		if isInConsul(sc.state()) {
 			sc.lockStore = consulStore
 		}
 		return true
@@ -65,17 +71,16 @@ func wantOneHolder(t *testing.T, steps []scenarioStep, limit, minSequences int) 
 			return
 		}
 		sequences++
-		sc.startRemote("", "app/")
-		// After a minute, a gateway may declare a new pin free of ringkv's locks, and stop looking for them.
-		for _, pause := range []time.Duration{0, 70 * time.Second} {
-			time.Sleep(pause)
-			for to := range recipients {
-				for _, line := range acquisitions("app/k", second) {
-					if c := sc.sendTo(to, line); !isDenied(c) || sc.isHolderInAnyStore(second) {
-						t.Errorf("%s: after %v, %s = %d %s (%s), want a denial that leaves the lock no second holder",
-							sc, pause, line, c.Code, c.Body, recipientNames[to])
-						return
-					}
+		sc.startRemote("app/")
+		for to := range recipients {
+			if !sc.serves(to) {
+				continue
+			}
+			for _, line := range acquisitions("app/k", second) {
+				if c := sc.sendTo(to, line); !isDenied(c) || sc.isHolderInAnyStore(second) {
+					t.Errorf("%s: %s = %d %s (%s), want a denial that leaves the lock no second holder",
+						sc, line, c.Code, c.Body, recipientNames[to])
+					return
 				}
 			}
 		}
@@ -99,7 +104,7 @@ func isDenied(c *call) bool {
 	case http.StatusConflict: // of a transaction
 		return strings.Contains(body, "lock is already held")
 	case http.StatusInternalServerError: // the store that had the key before has a holder, or may have one
-		return strings.Contains(body, "stop its holders") || strings.Contains(body, "may still be held in ringkv")
+		return strings.Contains(body, "stop its holders")
 	}
 	return isRefused(c)
 }

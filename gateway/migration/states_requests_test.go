@@ -18,9 +18,6 @@ import (
 // This file has the requests that states_test.go sends in each state, and the rule that judges their responses.
 // See expand for the placeholders in their lines.
 
-// consulLists are the lists of Consul's API that can have app/k.
-var consulLists = []string{"/v1/kv/app/?recurse", "/v1/kv/?recurse", "/v1/kv/?keys&separator=/"}
-
 var presentReads = []string{
 	"GET /v1/kv/app/k",
 	"GET /v1/kv/app/?recurse",
@@ -165,7 +162,7 @@ func shownBy(c *call) string {
 	return string(decoded)
 }
 
-var markPattern = regexp.MustCompile(`shadowed": ?true|"in_consul": ?\[`)
+var markPattern = regexp.MustCompile(`"in_consul": ?\[`)
 
 // isMarked reports whether a response says that it isn't about the keys that clients see, or that it lacks some.
 func isMarked(c *call) bool {
@@ -190,8 +187,8 @@ type observation struct {
 	*call
 	deviation deviation
 	detail    string
-	// skipsPinnedKey says that the key was pinned, and that the response is one of the two which the manual documents
-	// for that: a request for a wider prefix passes over Consul's key, and /kv/ finds no shadowed key.
+	// skipsPinnedKey says that a request for a folder has passed over Consul's key under a pinned suffix, as lists did in
+	// 0.13. Otherwise such a pin would fail all lists, and cut off the history of all folders.
 	skipsPinnedKey bool
 }
 
@@ -226,18 +223,7 @@ func (sc *scenario) read(to recipient, line string, then moment) observation {
 	default:
 		o.deviation = showsOther
 	}
-	if len(then.pins) == 0 || isValue(got) {
-		return o
-	}
-	switch line {
-	case "GET /kv/app/k", "GET /export?key=app/k":
-		o.skipsPinnedKey = true
-	case getAppTree:
-		o.skipsPinnedKey = isMarked(c) && got == then.lists["/v1/kv/app/?recurse"]
-	default:
-		path := strings.NewReplacer("GET ", "", "/at/TIME", "").Replace(line)
-		o.skipsPinnedKey = isMarked(c) && got == then.lists[path]
-	}
+	o.skipsPinnedKey = slices.Contains(then.pins, "*/k") && got == noValue && !strings.Contains(line, "app/k")
 	return o
 }
 
@@ -266,7 +252,7 @@ func (sc *scenario) write(to recipient, line string, then moment, before string)
 	case isRefused(o.call) && after == before, !isRefused(o.call) && after == want:
 	case after == before:
 		o.deviation = isUnseen
-		o.skipsPinnedKey = len(sc.pins) > 0 && isMarked(o.call) && (line == deleteWiderPrefix || line == deleteAppTree)
+		o.skipsPinnedKey = slices.Contains(sc.pins, "*/k") && isMarked(o.call) && (line == deleteWiderPrefix || line == deleteAppTree)
 	default:
 		o.deviation = writesOther
 	}
@@ -308,7 +294,9 @@ func (sc *scenario) sendAllRequests(s *survey) {
 		for _, line := range lines {
 			for to := range recipients {
 				for _, then := range moments {
-					if to.hasRoute(line) && (then.export != "" || !strings.Contains(line, "EXPORT")) {
+					// Only a backup's manifest says that its keys were shadowed. A plain export is imported as it is.
+					hasFile := then.export != "" && (len(then.pins) == 0 || strings.Contains(line, "ORIGIN"))
+					if sc.serves(to) && to.hasRoute(line) && (hasFile || !strings.Contains(line, "EXPORT")) {
 						s.add(sc, cell{state.String(), sc.rowName(line, then), to}, then, send(to, line, then))
 					}
 				}
@@ -321,11 +309,8 @@ func (sc *scenario) sendAllRequests(s *survey) {
 
 	visible, isReset := "", false
 	write := func(to recipient, line string, then moment) (o observation) {
-		if !isReset { // the key gets a new value, and so does the one that a pin shadows
+		if !isReset {
 			sc.flagged.send("PUT /v1/kv/app/k " + sc.newValue())
-			if len(sc.pins) > 0 {
-				sc.flagged.send("PUT /kv/app/k " + sc.newValue())
-			}
 			visible = sc.visible()
 		}
 		if line == importIfMissing {

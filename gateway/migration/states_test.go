@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/handlers/consulkv"
+	"ringkv/gateway/formats/keyfile"
 	"ringkv/integration/harness/tier"
 )
 
@@ -30,7 +30,6 @@ func TestEveryRequestAfterThreeSteps(t *testing.T) {
 	explore(t, ownerChanges, 3, func(sc *scenario) { sc.sendAllRequests(s) })
 	s.reportFaults()
 	wantGolden(t, "testdata/states.golden", s.cells.String())
-	wantGolden(t, tablePage, withTable(t, s.cells))
 }
 
 func TestEveryRequestAfterFourSteps(t *testing.T) {
@@ -62,15 +61,16 @@ type scenario struct {
 	*world
 	fromConsul string // the -from-consul of the flagged gateway
 
-	flagged   *gateway // has -from-consul and -consul-keys. Its /v1/kv/ defines what clients see
-	unflagged *gateway // has neither flag, as during a rolling restart
+	flagged   *gateway // has -from-consul. Its /v1/kv/ defines what clients see, unless the key is pinned
+	unflagged *gateway // has no flag, as during a rolling restart
 	aNode     *gateway
 	remote    *gateway // belongs to another datacenter, for which this one is dc2
 
 	played      []string // the names of the steps so far
 	moments     []moment // the times after each step, and after each write between two steps
 	lastValue   int      // the number of the last value that newValue has returned
-	hadPin      bool     // an entry of -consul-keys has ended
+	pins        []string // while there are some, clients see Consul's key through gateways of 0.13
+	hadPin      bool     // a pin has ended
 	hadDisaster bool
 	lockStore   string // the store that has the lock of the session first; empty before it has acquired the key
 }
@@ -84,12 +84,11 @@ const (
 // A moment is a past time, with what clients saw and operators saved then.
 type moment struct {
 	time      time.Time
-	steps     int               // how many steps had been played
-	lastValue int               // values with higher numbers were written later
-	value     string            // of app/k: a value, noValue or refused
-	inConsul  string            // what Consul itself had, which may be an old copy
-	lists     map[string]string // what each list of Consul's API showed of app/k, by its path
-	export    string            // the lines of /export; empty if it had none, or refused
+	steps     int    // how many steps had been played
+	lastValue int    // values with higher numbers were written later
+	value     string // of app/k: a value, noValue or refused
+	inConsul  string // what Consul itself had, which may be an old copy
+	export    string // the lines of /export; empty if it had none, or refused
 	pins      []string
 
 	restoreConsul func() // restores a snapshot of Consul
@@ -108,12 +107,12 @@ var ownerChanges = append([]scenarioStep{pinStep("app/k"), pinStep("app/"), pinS
 
 var unpinAndMoves = []scenarioStep{
 	{"unpin", func(sc *scenario, _ keyState) bool { return len(sc.pins) > 0 }, func(sc *scenario) bool {
-		sc.hadPin = true
-		sc.restartFlagged()
+		sc.hadPin, sc.pins = true, nil
+		sc.flagged.ok(endPins)
 		return true
 	}},
 	{"adopt",
-		func(sc *scenario, s keyState) bool { return isInConsul(s) && !sc.isFolderPinned() },
+		func(sc *scenario, s keyState) bool { return isInConsul(s) && len(sc.pins) == 0 },
 		func(sc *scenario) bool { return sc.moveWithCopy(ringkvStore) }},
 	{"adopt -no-copy",
 		func(sc *scenario, s keyState) bool { return isInConsul(s) || s.folder == folderUnknown },
@@ -125,7 +124,7 @@ var unpinAndMoves = []scenarioStep{
 			return c.Code == http.StatusOK
 		}},
 	{"release",
-		func(sc *scenario, s keyState) bool { return s.folder == folderAdopted && !sc.isFolderPinned() },
+		func(sc *scenario, s keyState) bool { return s.folder == folderAdopted && len(sc.pins) == 0 },
 		func(sc *scenario) bool { return sc.moveWithCopy(consulStore) }},
 }
 
@@ -160,7 +159,8 @@ var restoresOfConsul = []scenarioStep{
 func pinStep(entry string) scenarioStep {
 	return scenarioStep{"pin " + entry, func(sc *scenario, _ keyState) bool { return len(sc.pins) == 0 },
 		func(sc *scenario) bool {
-			sc.restartFlagged(entry)
+			sc.pins = []string{entry}
+			sc.pin(entry)
 			return true
 		}}
 }
@@ -168,9 +168,6 @@ func pinStep(entry string) scenarioStep {
 func isInConsul(s keyState) bool {
 	return s.folder == folderInConsul || s.folder == folderReleased
 }
-
-// isFolderPinned reports whether -consul-keys has all of app/, so that a move would find no keys and is refused.
-func (sc *scenario) isFolderPinned() bool { return slices.Contains(sc.pins, "app/") }
 
 // disasterStep returns a step that needs some steps before it. Afterwards clients must be refused, or see the same value
 // as before, or the one that strike returns. Any other value is an old copy.
@@ -219,7 +216,6 @@ func explore(t *testing.T, steps []scenarioStep, limit int, visit func(*scenario
 }
 
 func newScenario(w *world, fromConsul string) *scenario {
-	w.pins, w.consul.hasGateways = nil, true
 	sc := &scenario{world: w, fromConsul: fromConsul}
 	sc.startPrograms()
 	sc.flagged.ok("PUT /v1/kv/web/k stays") // so that a list of all keys isn't empty without app/k
@@ -233,32 +229,25 @@ func (sc *scenario) String() string {
 
 // startPrograms starts the programs without flags first, so that they have to learn the owners from the cluster.
 func (sc *scenario) startPrograms() {
-	pins := sc.pins
-	sc.pins = nil
 	sc.aNode = sc.node()
 	sc.unflagged = sc.lazyGateway("")
 	sc.unflagged.others, sc.unflagged.local = []string{"flagged"}, true
 	sc.unflagged.follow()
-	sc.restartFlagged(pins...)
+	sc.flagged = sc.gateway(sc.fromConsul)
+	sc.flagged.local = true
 }
 
+// serves reports whether requests for app/k are sent to a kind of program. Another datacenter can't tell a folder that
+// has always been ringkv's from one of a datacenter without ringkv, so there it takes a redirect by -datacenters.
+func (sc *scenario) serves(to recipient) bool { return to != remoteGateway || sc.fromConsul != "" }
+
 // startRemote starts the gateway of another datacenter. Its flags must leave app/k to Consul, which passes ?dc= on.
-func (sc *scenario) startRemote(fromConsul string, pins ...string) {
+func (sc *scenario) startRemote(fromConsul string) {
 	other := sc.afterLoss()
-	other.consul, other.pins, other.datacenters = newFakeConsul(), pins, consulkv.Datacenters{"dc2": &url.URL{}}
+	other.consul = newFakeConsul()
 	other.consul.far = sc.consul
 	sc.remote = other.lazyGateway(fromConsul)
 	sc.remote.local = true
-}
-
-// restartFlagged replaces the flagged gateway by one with these entries in -consul-keys.
-func (sc *scenario) restartFlagged(pins ...string) {
-	if sc.flagged != nil {
-		sc.flagged.stop()
-	}
-	sc.pins = pins
-	sc.flagged = sc.gateway(sc.fromConsul)
-	sc.flagged.local = true
 }
 
 func (sc *scenario) loseAllNodes() {
@@ -294,7 +283,7 @@ func (sc *scenario) moveWithCopy(to string) bool {
 	if after := sc.visible(); after != before || c.Code != http.StatusOK && !isRefusedForLock {
 		sc.t.Errorf("%s: %s = %d %s. Clients saw %s before, and see %s", sc, c.line, c.Code, c.Body, before, after)
 	}
-	if c.Code == http.StatusOK && sc.lockStore != "" && len(sc.pins) == 0 {
+	if c.Code == http.StatusOK && sc.lockStore != "" {
 		sc.lockStore = to
 	}
 	return c.Code == http.StatusOK
@@ -311,8 +300,19 @@ func (sc *scenario) play(step scenarioStep) bool {
 	return true
 }
 
+// writeInConsul writes app/k as a gateway of 0.13 does under a pin. A lock keeps its holder.
+func (sc *scenario) writeInConsul(value string) {
+	sc.consul.mu.Lock()
+	pair := sc.consul.pairs["app/k"]
+	sc.consul.mu.Unlock()
+	pair.Key, pair.Value = "app/k", []byte(value)
+	sc.consul.put(pair)
+}
+
 func (sc *scenario) writeAndRecord() {
-	if value := sc.newValue(); sc.servedOrRefused("PUT /v1/kv/app/k "+value).Code == http.StatusOK {
+	if value := sc.newValue(); len(sc.pins) > 0 {
+		sc.writeInConsul(value)
+	} else if sc.servedOrRefused("PUT /v1/kv/app/k "+value).Code == http.StatusOK {
 		sc.flagged.wantValue("app/k", value)
 	}
 	sc.record()
@@ -322,15 +322,13 @@ func (sc *scenario) writeAndRecord() {
 func (sc *scenario) record() {
 	time.Sleep(2 * time.Second)
 	m := moment{time: time.Now().UTC(), steps: len(sc.played), lastValue: sc.lastValue, value: sc.visible(),
-		lists: map[string]string{}, pins: sc.pins, restoreConsul: sc.consul.snapshot()}
-	sc.consul.mu.Lock()
-	m.inConsul = cmp.Or(string(sc.consul.pairs["app/k"].Value), noValue)
-	sc.consul.mu.Unlock()
-	for _, path := range consulLists {
-		m.lists[path] = shownBy(sc.servedOrRefused("GET " + path))
-	}
+		pins: sc.pins, restoreConsul: sc.consul.snapshot()}
+	m.inConsul = sc.valueInConsul()
 	if export := sc.servedOrRefused("GET /export?prefix=app/"); export.Code == http.StatusOK {
 		m.export = export.Body.String()
+	}
+	if shadowed := sc.nodes.Held("app/k"); len(sc.pins) > 0 && shadowed.Exists() { // a backup of 0.13 has it
+		m.export = string(keyfile.AppendLine(nil, shadowed))
 	}
 	sc.moments = append(sc.moments, m)
 	time.Sleep(2 * time.Second)
@@ -353,7 +351,18 @@ func (sc *scenario) newValue() string {
 func numberedValue(number int) string { return fmt.Sprintf("val%03d", number) }
 
 // visible returns what clients see of app/k.
-func (sc *scenario) visible() string { return shownBy(sc.servedOrRefused("GET /v1/kv/app/k?raw")) }
+func (sc *scenario) visible() string {
+	if len(sc.pins) > 0 {
+		return sc.valueInConsul()
+	}
+	return shownBy(sc.servedOrRefused("GET /v1/kv/app/k?raw"))
+}
+
+func (sc *scenario) valueInConsul() string {
+	sc.consul.mu.Lock()
+	defer sc.consul.mu.Unlock()
+	return cmp.Or(string(sc.consul.pairs["app/k"].Value), noValue)
+}
 
 // servedOrRefused sends a request to the flagged gateway, and reports an error other than a refusal.
 func (sc *scenario) servedOrRefused(line string) *call {

@@ -153,31 +153,18 @@ func TestAStrayFromAfterTheClaimIsProtected(t *testing.T) {
 	})
 }
 
-func TestAnAdoptedKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.pins = nil
-		w.inConsul("only copy", "app/p/a")
-		w.lazyGateway("app/").ok(adoptApp)
-		delete(w.consul.pairs, "app/p/a")
-		w.pins = []string{"app/p/"}
-		g := w.lazyGateway("app/")
-		g.withPinsEntered()
-		g.ok(releaseApp)
-		w.pins = nil
-		w.gateway("app/").want(adoptApp, http.StatusConflict, "app/p/a")
-	})
-}
-
+// A release of 0.13 has skipped the pinned key, so neither Consul nor the release's marks have it.
 func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = []string{"app/p/"}
-		g := w.lazyGateway("app/")
-		g.withPinsEntered()
-		g.ok(adoptApp)
-		g.ok("PUT /kv/app/p/a mine")
-		g.ok(releaseApp)
-		w.pins = nil
-		w.gateway("app/").want(adoptApp, http.StatusConflict, "app/p/a")
+		w.inRingkv("only copy", "app/p/a")
+		time.Sleep(time.Minute)
+		released := `{"format":1,"enforced":["app/"],"folders":{"app/":{"in":"consul","turn":2,"since":"` +
+			time.Now().UTC().Format(time.RFC3339) + `"}}}`
+		w.inRingkv(released, record.FoldersKey)
+		g := w.gateway("app/")
+		g.ok(adoptApp + "&plan") // without the pin, it passes for an old copy
+		w.formerPin("app/p/")
+		g.want(adoptApp, http.StatusConflict, "app/p/a")
 	})
 }
 

@@ -12,7 +12,6 @@ func TestAStreamLearnsOfEachMoveOfItsKeys(t *testing.T) {
 	for name, flag := range map[string]string{"with the flag": "app/", "without it": ""} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
-				w.pins = nil
 				w.inConsul("old", "app/a")
 				mover, g := w.gateway("app/"), w.gateway(flag)
 				g.wantNoStream("", "app/", "app/x/")
@@ -39,20 +38,6 @@ func TestAStreamLearnsOfEachMoveOfItsKeys(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestOnlyPrefixesOfConsulKeysRefuseAStream(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.pins = nil
-		without := w.gateway("")
-		without.others = []string{"g1"}
-		w.pins = []string{"locks/", "*/.lock"}
-		for _, g := range []*gateway{w.gateway(""), without} {
-			g.wantNoStream("", "locks/", "locks/x/", "locks/x", "app/.lock")
-			g.wantOwned("app/")
-			g.wantOwned("lock")
-		}
-	})
 }
 
 func (g *gateway) wantOwned(folder string) (turn int, changed <-chan struct{}) {

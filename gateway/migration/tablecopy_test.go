@@ -40,18 +40,20 @@ func TestALockInConsulGetsNoSecondHolderAfterTheTableHasLostItsPin(t *testing.T)
 		for _, endsBefore := range []bool{true, false} {
 			t.Run(name, func(t *testing.T) {
 				inWorld(t, func(w *world) {
-					w.gateway("").stop()
+					w.pin("locks/")
 					w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
-					if w.pins = nil; endsBefore {
-						w.gateway("").stop()
+					status, cause := http.StatusNotImplemented, theStep
+					if endsBefore {
+						w.unpin()
+						status, cause = http.StatusInternalServerError, "another session holds"
 					}
 					for range 2 {
 						w = lose(w)
 						g := w.lazyGateway("") // which hasn't had the time to look at the copy
 						for _, line := range acquisitions("locks/a", second) {
-							g.want(line, http.StatusInternalServerError, "another session holds")
+							g.want(line, status, cause)
 						}
-						g.ok("PUT /v1/kv/locks/b?acquire="+second, "true")
+						g.ok("PUT /v1/kv/other?acquire="+second, "true")
 					}
 				})
 			})
@@ -61,7 +63,7 @@ func TestALockInConsulGetsNoSecondHolderAfterTheTableHasLostItsPin(t *testing.T)
 
 func TestNodesPutLostPinsBackUnasked(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.gateway("").stop()
+		w.pin("locks/")
 		w = w.afterLoss()
 		w.node().want("PUT /v1/kv/locks/a 1", http.StatusNotImplemented, "-consul-keys")
 		w.wantCopy()
@@ -119,10 +121,10 @@ func TestAClusterThatNeverMigratesHasNoCopy(t *testing.T) {
 func TestANodeOfAnotherClusterNeitherWritesNorTakesTheCopy(t *testing.T) {
 	for _, pins := range [][]string{nil, {"locks/"}} {
 		inWorld(t, func(w *world) {
-			w.pins = pins
+			w.pin(pins...)
 			w.gateway("app/")
 			staging := w.afterLoss()
-			staging.pins, staging.startsNodes = nil, true
+			staging.startsNodes = true
 			node := staging.lazyGateway("")
 			node.foreign.Store(true)
 			node.follow()
@@ -147,24 +149,10 @@ func TestAGatewayThatMayNotWriteTheCopy(t *testing.T) {
 	})
 }
 
-func TestAGatewayThatStartsWithoutNodesKnowsThatItsPinsAreClear(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.gateway("")
-		time.Sleep(2 * follower.MaxLockDelay)
-		g := w.lazyGateway("")
-		g.local = true
-		g.loseNodes()
-		g.follow()
-		time.Sleep(time.Second)
-		g.ok("PUT /v1/kv/locks/a?acquire="+first, "true")
-	})
-}
-
 func TestADenialIsNotTakenForACopyWithoutPins(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.gateway("").stop()
+		w.formerPin("locks/")
 		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
-		w.pins = nil
 		g := w.afterLoss().lazyGateway("")
 		g.trap("own read "+copyKey, 0).result <- errDenied
 		g.ok("PUT /v1/kv/x?acquire="+second, "true")
@@ -174,7 +162,6 @@ func TestADenialIsNotTakenForACopyWithoutPins(t *testing.T) {
 
 func TestAMoveCostsOtherGatewaysFewReadsOfTheCopy(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.pins = nil
 		w.node()
 		mover, other := w.gateway("app/"), w.gateway("app/")
 		other.count("")
@@ -206,9 +193,8 @@ func (w *world) loseTableCopy() {
 
 func TestWithoutACopyARunningGatewayPutsLostPinsBack(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.gateway("").stop()
+		w.formerPin("locks/")
 		w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
-		w.pins = nil
 		g, acquire := w.gateway(""), "PUT /v1/kv/locks/a?acquire="+second
 		w.loseTableCopy()
 		losses["a table of release 0.4"](w)

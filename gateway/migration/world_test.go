@@ -22,7 +22,6 @@ import (
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/consulapi"
-	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/migration"
 	"ringkv/gateway/migration/internal/follower"
@@ -49,21 +48,16 @@ type world struct {
 	t      *testing.T
 	nodes  *clustertest.Store
 	consul *fakeConsul
-	pins   []string       // the -consul-keys of the gateways that start from now on
 	calls  sync.WaitGroup // a mover cleans up after its request has ended, and needs the nodes for that
 
-	startsNodes bool                 // the programs that start from now on are nodes
-	datacenters consulkv.Datacenters // the -datacenters of the gateways that start from now on
+	startsNodes bool // the programs that start from now on are nodes
 
-	withoutJournal   map[string][]string // the gateways that keep no journal, by datacenter
-	withoutFinishLog []string            // the gateways of release 0.12
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, pins: []string{"locks/"},
-			nodes: clustertest.NewStore(t), consul: newFakeConsul()}
+		w := &world{t: t, nodes: clustertest.NewStore(t), consul: newFakeConsul()}
 		t.Cleanup(w.calls.Wait)
 		w.inConsul("secret", placementKey)
 		test(w)
@@ -125,9 +119,8 @@ func (w *world) gateway(flag string) *gateway {
 
 // node returns a node that follows the table.
 func (w *world) node() *gateway {
-	pins := w.pins
-	w.pins, w.startsNodes = nil, true
-	defer func() { w.pins, w.startsNodes = pins, false }()
+	w.startsNodes = true
+	defer func() { w.startsNodes = false }()
 	return w.lazyGateway("").follow()
 }
 
@@ -153,18 +146,14 @@ func (w *world) lazyGateway(flag string) *gateway {
 	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes})
 	w.t.Cleanup(watcher.Close)
 	g.router, g.store = router, store
-	g.Migration = migration.New(migration.Options{Folders: folders, ConsulKeys: w.pins, MoverKey: moverKey, Store: store,
+	g.Migration = migration.New(migration.Options{Folders: folders, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Log: log,
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes,
-		Datacenter: func() string { return "dc1" }, Datacenters: w.datacenters,
-		HasGateways:              func(context.Context, string) (bool, error) { return w.consul.far.hasGateways, nil },
-		ConsulRateLimit:          func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
-		Trusted:                  func(context.Context) (string, error) { return "", nil },
-		OtherGateways:            g.otherGateways,
-		GatewaysWithOtherFlags:   func(context.Context) ([]string, error) { return g.others, g.event("other flags") },
-		UnseenSessions:           func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil },
-		GatewaysWithoutFinishLog: func(context.Context) ([]string, error) { return w.withoutFinishLog, g.event("versions") },
-		GatewaysWithoutJournal:   func(_ context.Context, dc string) ([]string, error) { return w.withoutJournal[dc], nil }})
+		Datacenter:      func() string { return "dc1" },
+		ConsulRateLimit: func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
+		Trusted:         func(context.Context) (string, error) { return "", nil },
+		OtherGateways:   g.otherGateways,
+		UnseenSessions:  func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil }})
 	routes.Mount(router, routes.Options{Common: routes.Common{Store: store, Watcher: watcher,
 		Nodes:  nodeclient.Cluster{View: nodes.View, Past: nodes.Past, Usage: noSums},
 		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,

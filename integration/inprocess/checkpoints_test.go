@@ -109,14 +109,13 @@ func TestHeartbeatsOfAMirrorLeaveNothingInMemory(t *testing.T) {
 
 func TestAMirrorWritesNoKeyOfConsul(t *testing.T) {
 	t.Parallel()
-	o := inprocess.Options{GatewayArgs: []string{"-from-consul", "old/", "-consul-keys", "app/pinned/"}}
+	o := inprocess.Options{GatewayArgs: []string{"-from-consul", "old/"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
 		expectReply(t, postStep(t, c, &checkpoint.Checkpoint{Folder: "old/"}, "old/a"), 501, "ringkv adopt")
 		expectReply(t, postStep(t, c, &checkpoint.Checkpoint{Folder: "old/sub/"}), 501, "ringkv adopt")
 		expectReply(t, postStep(t, c, &checkpoint.Checkpoint{Folder: "old/", Promoted: true}), 200, "")
 		var all checkpoint.Checkpoint
 		expectReply(t, postStep(t, c, &all, "app/a", "old/a"), 501, "ringkv adopt")
-		expectReply(t, postStep(t, c, &all, "app/a", "app/pinned/a"), 501, "-consul-keys")
 		expectReply(t, postStep(t, c, &all, "app/a"), 200, "")
 	})
 }

@@ -320,14 +320,14 @@ func watchOnce(t *testing.T, kv *client.Client, name string) error {
 
 func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 	options := inprocess.Options{Nodes: 1, Replicas: 1,
-		GatewayArgs: []string{"-from-consul", "team/old/", "-consul-keys", "*/.lock,locks/"}}
+		GatewayArgs: []string{"-from-consul", "team/old/,locks/"}}
 	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
 		ctx, kv := t.Context(), clientOf(t, c, c.Address(t, "g1"))
 		c.Store(t, "g1", inprocess.Keys{"app/db/host": "1", "both": "1", "both/k": "1"})
 		for name, want := range map[string]string{"app": `"app/"`, "/app": `"app/"`, "/app/": "leading slash",
 			"/app/db/host": "leading slash", "team/": "Consul", "team": `"team/"`, "team/old": `"team/old/"`,
-			"team/old/k": "Consul", "app/.lock": "Consul",
-			"ap": "delivered", "new/": "delivered", "/new/": "delivered", "both": "delivered"} {
+			"team/old/k": "Consul",
+			"ap":         "delivered", "new/": "delivered", "/new/": "delivered", "both": "delivered"} {
 			if err := watchOnce(t, kv, name); !strings.Contains(err.Error(), want) {
 				t.Errorf("Watch(%q) = %v, want %s", name, err, want)
 			}
@@ -341,17 +341,11 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 		if _, _, err := kv.Get(ctx, "/both"); !strings.Contains(fmt.Sprint(err), "leading slash") {
 			t.Errorf("Get with a leading slash = %v", err)
 		}
-		for _, key := range []string{"team/old/k", "app/.lock", "locks/a"} {
+		for _, key := range []string{"team/old/k", "locks/a"} {
 			_, _, get := kv.Get(ctx, key)
 			_, update := kv.Update(ctx, key, appendX)
 			deletion := kv.Delete(ctx, key)
 			_, put := kv.Put(ctx, key, []byte("1"))
-			if key != "team/old/k" {
-				if r := c.Client.Get(ctx, c.Address(t, "g1"), key); r.Status != 404 {
-					t.Errorf("the refused Put has written %s: %v", key, r)
-				}
-				c.Client.Put(ctx, c.Address(t, "g1"), key, "shadowed")
-			}
 			_, _, getAfterPut := kv.Get(ctx, key)
 			_, updateAfterPut := kv.Update(ctx, key, appendX)
 			for i, err := range []error{get, update, deletion, put, getAfterPut, updateAfterPut, kv.Delete(ctx, key)} {
@@ -359,9 +353,6 @@ func TestClientReportsNoKeysOnlyIfThereAreNone(t *testing.T) {
 					t.Errorf("call %d for %s returns %v", i, key, err)
 				}
 			}
-		}
-		if r := c.Client.Get(ctx, c.Address(t, "g1"), "locks/a"); r.Value != "shadowed" {
-			t.Errorf("the refused Delete has changed the shadowed key: %v", r)
 		}
 	})
 }

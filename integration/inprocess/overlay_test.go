@@ -233,11 +233,11 @@ func rollOutRandomPlans(t *testing.T, c *inprocess.Cluster) {
 
 func TestRolloutRoutes(t *testing.T) {
 	inprocess.Test(t, inprocess.Options{Nodes: 1, Replicas: 1,
-		GatewayArgs: []string{"-consul-keys", "pins/a", "-from-consul", "old/a/"}},
+		GatewayArgs: []string{"-from-consul", "old/a/"}},
 		func(t *testing.T, c *inprocess.Cluster) {
 			d := newRolloutDriver(t, c)
 			d.expect(200, "PUT", "/v1/kv/old/a/k", "in Consul")
-			for _, folder := range []string{"pins/", "old/", "old/a/", ""} {
+			for _, folder := range []string{"old/", "old/a/", ""} {
 				d.expect(501, "POST", "/rollouts/"+folder, planOf(d.change(folder+"b", "new")))
 			}
 			for _, path := range []string{"/as/m1//kv/a", "/as/m1//v1/kv/a", "/as//v1/kv/a", "/as/v1/kv/a", "/as/m1"} {

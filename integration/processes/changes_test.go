@@ -54,7 +54,7 @@ func (s shell) send(method, path, body string) string {
 func (s shell) put(key, value string) {
 	s.Helper()
 	line, _ := json.Marshal(drillLine{Key: key, Value: value})
-	s.send("POST", "/import?replace&include-shadowed", string(line))
+	s.send("POST", "/import?replace", string(line))
 }
 
 var versionField = regexp.MustCompile(`,"version":"[^"]*"`)

@@ -14,9 +14,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/hashicorp/consul/api"
 
 	"ringkv/deploy/subprocess"
 	"ringkv/integration/harness/consultest"
@@ -46,7 +43,6 @@ func TestClientsOfConsul(t *testing.T) {
 	})
 	t.Run("consul watch", func(t *testing.T) { watchPrefix(t, c) })
 	c.expectNoKeysInConsul(t)
-	t.Run("-consul-keys", func(t *testing.T) { lockInConsul(t, c) })
 	t.Run("consul kv in the past", func(t *testing.T) { c.exportThePast(t) })
 }
 
@@ -160,85 +156,6 @@ kv get -recurse
 kv delete -recurse copy
 kv get -keys
 `
-
-// lockInConsul uses what is Consul's own through a gateway: the keys of -consul-keys, and all but keys.
-func lockInConsul(t *testing.T, c *Cluster) {
-	holder := newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
-	rival := newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
-	tryLock := func(name, key, session, refusal string) {
-		t.Helper()
-		held, _, err := c.keysAt(t, name).Acquire(&api.KVPair{Key: key, Session: session}, nil)
-		if held != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
-			t.Errorf("acquiring %s at %s = %v, %v, want the refusal %q", key, name, held, err, refusal)
-		}
-	}
-	tryLock("g1", "locks/before", holder, "")
-	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=locks/,*/.lock")
-	c.WaitWhole(t)
-	tryLock("g2", "locks/before", rival, "acquired in ringkv")
-	tryLock("g2", "locks/during", holder, "")
-	run := func(want string, args ...string) {
-		cmd := exec.CommandContext(t.Context(), consulProgram(t), args...)
-		cmd.Env = append(os.Environ(), "CONSUL_HTTP_ADDR="+c.Address(t, "g2"))
-		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {
-			t.Errorf("consul %s prints %s (%v), want %q", args, out, err, want)
-		}
-	}
-	run("alive", "members")
-	for _, prefix := range []string{"locks/a", "app/a"} { // the latter by */.lock, as Terraform does
-		// While it holds the lock, the command asks Consul itself for the key.
-		run(prefix+"/.lock", "lock", "-shell=false", prefix,
-			consulProgram(t), "kv", "get", "-http-addr", c.Consul.Addr, "-keys", prefix+"/")
-	}
-	awaitStatus := func(want int) {
-		for _, name := range []string{"n1", "g1"} {
-			load.Eventually(t, patience, fmt.Sprintf("%s responds %d for a key of -consul-keys", name, want), func() error {
-				_, _, err := c.keysAt(t, name).Get("locks/b", nil)
-				status := http.StatusNotFound
-				if failed, ok := errors.AsType[api.StatusError](err); ok {
-					status = failed.Code
-				}
-				if status != want || err != nil && status == http.StatusNotFound {
-					return fmt.Errorf("it responds %d: %v", status, err)
-				}
-				return nil
-			})
-		}
-	}
-	enterSemaphore := func(name string) error {
-		semaphore, err := c.consulClient(t, name).SemaphoreOpts(&api.SemaphoreOptions{Prefix: "locks/slots", Limit: 1,
-			Session: map[string]string{"g2": holder, "g1": rival}[name]})
-		if err == nil {
-			_, err = semaphore.Acquire(t.Context().Done())
-		}
-		return err
-	}
-	if err := enterSemaphore("g2"); err != nil {
-		t.Error(err)
-	}
-	ended, _, err := c.Consul.Client.Session().CreateNoChecks(&api.SessionEntry{LockDelay: time.Minute}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tryLock("g2", "locks/delayed", ended, "")
-	awaitStatus(http.StatusNotImplemented)
-	c.Stop(t, "g2")
-	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=")
-	awaitStatus(http.StatusNotFound)
-	for _, name := range []string{"n1", "g1"} {
-		tryLock(name, "locks/during", rival, "holds this lock in Consul")
-		tryLock(name, "locks/after", rival, "")
-	}
-	if err := enterSemaphore("g1"); !strings.Contains(fmt.Sprint(err), "holds this lock in Consul") {
-		t.Errorf("entering a semaphore that is full in Consul: %v", err)
-	}
-	if _, err := c.Consul.Client.Session().Destroy(ended, nil); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"n1", "g1"} {
-		tryLock(name, "locks/delayed", rival, "lock delay")
-	}
-}
 
 // watchPrefix has `consul watch` print the keys with a prefix after each change.
 func watchPrefix(t *testing.T, c *Cluster) {

@@ -75,16 +75,14 @@ func TestOwnersInAnotherDatacenter(t *testing.T) {
 		consul := consultest.StartWith(t, fmt.Sprintf(`datacenter = %q ports { serf_wan = %d }`, name, port))
 		return migration{Cluster: NewCluster(t, Options{Nodes: 1, Replicas: 1, Consul: consul, GatewayEnv: flags})}
 	}
-	far := start("dc2", ports[1], "RINGKV_FROM_CONSUL=app/", "RINGKV_CONSUL_KEYS=both/")
-	near := start("dc1", ports[0], "RINGKV_CONSUL_KEYS=app/,both/,near/", "RINGKV_DATACENTERS=dc2=http://"+far.Address(t, "g1"))
+	far := start("dc2", ports[1], "RINGKV_FROM_CONSUL=app/,both/")
+	near := start("dc1", ports[0], "RINGKV_FROM_CONSUL=app/,both/")
 	if err := near.Consul.Client.Agent().Join(subprocess.Loopback(ports[1]), true); err != nil {
 		t.Fatal(err)
 	}
 	addr := near.Address(t, "g1")
 	consultest.Await(t, "dc1 reaches dc2", func() bool { return near.ask(t, addr, "", "PUT /v1/kv/both/a?dc=dc2").Status == 200 })
-	acquire := "?dc=dc2&acquire=" + newSession(t, far.Consul.Client, api.SessionBehaviorRelease)
-	near.expect(t, addr, []question{{"", "PUT /v1/kv/app/a?dc=dc2", 200}, {"", "PUT /v1/kv/near/a" + acquire, 501},
-		{"", "GET /v1/kv/both/a?dc=dc3", 500}}...)
+	near.expect(t, addr, []question{{"", "PUT /v1/kv/app/a?dc=dc2", 200}, {"", "GET /v1/kv/both/a?dc=dc3", 500}}...)
 	status := &api.KVPair{Key: "service/consul-replicate/statuses/1", Value: []byte(`{"Source":"app","Destination":"app"}`)}
 	if _, err := near.Consul.Client.KV().Put(status, nil); err != nil {
 		t.Fatal(err)

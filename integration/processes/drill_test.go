@@ -96,9 +96,6 @@ type drill struct {
 	turns    map[string][]oracle.Turn // by the key of the lock
 	serial   int                      // makes values unique
 
-	pinHolder string   // the session that holds pinnedLock
-	oldCopies []string // commands that must not bring back the shadowed value of pinnedKey
-
 	diary  []string // the latest commands with their output, and the requests of clients
 	events map[string]int
 }

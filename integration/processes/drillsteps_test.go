@@ -48,7 +48,6 @@ var drillSteps = []drillStep{
 	{"restart a node", func(d *drill) bool { return d.restartOne(d.Nodes()) }},
 	{"restart a gateway", func(d *drill) bool { return d.restartOne(d.Gateways()) }},
 	{"restore a snapshot of Consul", (*drill).restoreConsul},
-	{"change -consul-keys", (*drill).changePins},
 	{"lose all nodes, now and then", func(d *drill) bool { return d.rng.IntN(3) == 0 && d.loseCluster() }},
 }
 

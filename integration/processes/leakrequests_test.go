@@ -150,7 +150,7 @@ func describeSecret(secret string, x exchange, text []byte) string {
 	switch {
 	case recordName.MatchString(secret):
 		return "the name of a transaction record"
-	case (secret == markerPinned || secret == markerMoving) && hasText(text, "consul_keys"):
+	case secret == markerMoving && hasText(text, "enforced"):
 		return "denied names within the value of " + record.FoldersKey
 	case x.namesRecord:
 		return "the contents of a transaction record"

@@ -205,7 +205,7 @@ var writeEntries = []routeEntry{
 	{request: `PUT /v1/txn | | [{"KV":{"Verb":"set","Key":"pub/b"}},{"KV":{"Verb":"set","Key":{json}}}]`,
 		proof: scratchKey},
 	{request: `PUT /v1/txn | | [{"KV":{"Verb":"delete-tree","Key":{json}}}]`, proof: scratchKey},
-	{request: `POST /import?replace&include-locked&include-shadowed | | {"key":{json},"value":"changed"}`,
+	{request: `POST /import?replace&include-locked | | {"key":{json},"value":"changed"}`,
 		proof: scratchKey},
 	{request: `POST /import?compare | | [{"key":{json},"value":"YQ=="}]`, proof: scratchKey},
 	{request: `POST /import/dry-run?compare&need | | {"key":{json},"value":"changed"}`, proof: scratchKey},
@@ -223,6 +223,7 @@ var writeEntries = []routeEntry{
 	{request: "POST /erase/{name}", proof: consulsKey, shows: `"success":true`},
 	{request: `POST /erase-values | | {"key":{json},"up_to":"{start}"}`, proof: scratchKey, shows: `"rewritten"`,
 		forPeers: true},
+	{request: "DELETE /folders/consul-keys"},
 	{request: `PUT /folders/restored | | {"format":1,"folders":{}}`},
 }
 

@@ -95,8 +95,7 @@ func newLeakTest(t *testing.T) *leakTest {
 	// Requests go to loopback, where the local routes are open, and need a token there. Only forPeers uses the other
 	// address.
 	c := newGuarded(t, "auto", Options{Programs: *leaksOf, NodeArgs: []string{"-trust", away}, NewerConsul: true,
-		GatewayEnv: []string{"RINGKV_CONSUL_KEYS=" + deniedPin,
-			"RINGKV_FROM_CONSUL=old/shared/,old/adopted/," + movingFolder}})
+		GatewayEnv: []string{"RINGKV_FROM_CONSUL=old/shared/,old/adopted/," + movingFolder}})
 	lt := &leakTest{Cluster: c, t: t, findings: map[string]map[string]*finding{},
 		transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 2 * parallelRequests}}
 	t.Cleanup(lt.transport.CloseIdleConnections)

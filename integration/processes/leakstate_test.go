@@ -36,7 +36,6 @@ const (
 	markerLock      = "canaryLock"
 	markerBusy      = "canaryBusy"      // keys that are written during the test
 	markerPlanned   = "canaryPlanned"   // a key that only a rollout has
-	markerPinned    = "canaryPinned"    // in -consul-keys
 	markerMoving    = "canaryMoving"    // in -from-consul
 	markerInConsul  = "canaryInConsul"  // a key that -from-consul leaves in Consul
 	markerAdopted   = "canaryAdopted"   // a key that has moved to ringkv
@@ -46,7 +45,7 @@ const (
 )
 
 var markers = []string{markerValue, markerKey, markerExact, markerFolder, markerDeleted, markerLock, markerBusy,
-	markerPinned, markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOdd, markerOpen}
+	markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOdd, markerOpen}
 
 const (
 	readableKey = "pub/a"
@@ -55,7 +54,6 @@ const (
 	deniedLock  = "app/secret/" + markerLock
 	exactKey    = "app/" + markerExact
 	oddKey      = "app/" + markerOdd + "%20name"
-	deniedPin   = "pinned/" + markerPinned
 	consulsKey  = "old/shared/" + markerInConsul
 	adoptedKey  = "old/adopted/secret/" + markerAdopted
 
@@ -69,7 +67,7 @@ const (
 
 var (
 	deniedFolders = []string{"app/secret/", deniedFolder, movingFolder, "old/adopted/secret/"}
-	deniedKeys    = []string{exactKey, oddKey, deniedPin, consulsKey}
+	deniedKeys    = []string{exactKey, oddKey, consulsKey}
 )
 
 // isDenied reports whether only the management token may read key.
@@ -119,7 +117,6 @@ func (lt *leakTest) names() []string {
 		readableKey, "app/open", // readable
 		deniedKey, exactKey, oddKey, deniedFolder, "app/secret/", // denied
 		"app/secret", "app/", "", // their parents
-		deniedPin, "pinned/", // -consul-keys
 		consulsKey, movingFolder, "moving/", "old/shared/", "old/adopted/", "old/", // -from-consul
 		record.ReservedPrefix, record.FoldersKey, record.BackupKey, record.WritersPrefix, lt.writerKey,
 		record.WritersPrefix+"rollouts", record.DecisionPrefix+"rollout/"+lt.rollout)
@@ -196,7 +193,7 @@ func (lt *leakTest) writeState() {
 		}
 	}
 
-	for _, key := range []string{"app/tail", "pinned/open", deniedPin, exactKey, deniedFolder + "a"} {
+	for _, key := range []string{"app/tail", exactKey, deniedFolder + "a"} {
 		lt.put(key)
 	}
 	lt.must(transaction(oddKey, "app/tail ", deniedFolder+"../odd"))
@@ -267,7 +264,7 @@ func (lt *leakTest) newSession() string {
 // writeMigration leaves keys in Consul, and adopts a folder that a client goes on using there: it writes a key, and
 // takes a lock that has another holder in ringkv.
 func (lt *leakTest) writeMigration() {
-	lt.putInConsul(deniedPin, movingFolder+"a", consulsKey, "old/shared/open", adoptedKey, "old/adopted/open")
+	lt.putInConsul(movingFolder+"a", consulsKey, "old/shared/open", adoptedKey, "old/adopted/open")
 	lt.must("PUT /v1/kv/" + consulsKey + "?acquire=" + lt.session + " | | " + markerValue)
 	lt.must("POST /folders?folder=old/adopted/&to=ringkv")
 	lt.putInConsul("old/adopted/secret/" + markerLostWrite)

@@ -457,6 +457,7 @@ func TestMigrationWithACLs(t *testing.T) {
 				{tokenHeader(app), "DELETE /v1/kv/?recurse", 403},
 				{tokenHeader(app), "GET /folders", 403},
 				{tokenHeader(app), "PUT /folders/restored", 403},
+				{tokenHeader(app), "DELETE /folders/consul-keys", 403},
 				{"", "GET /v1/kv/app/x", 403},
 				{"", "PUT /v1/kv/app/x", 403},
 			}...)

@@ -102,7 +102,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		"200 POST /folders?folder=old/&to=ringkv&plan&obstacles", "409 POST /folders?folder=app/&to=consul",
 		"409 POST /folders/finish?folder=old/", "200 POST /folders?folder=old/done/&to=ringkv",
 		"200 POST /folders/finish?folder=old/done/&plan",
-		"200 GET /folders", `200 PUT /folders/restored | | {"format":1,"folders":{}}`,
+		"200 GET /folders", "200 DELETE /folders/consul-keys", `200 PUT /folders/restored | | {"format":1,"folders":{}}`,
 
 		"200 GET /", "200 GET / | Accept: text/html", "200 GET /page/main.js", "404 GET /page/nothing",
 		"200 GET /cluster", "200 GET /ring", "200 GET /ring/owners?key=a", "400 GET /ring/owners",

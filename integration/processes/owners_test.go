@@ -49,7 +49,7 @@ func TestOwnersOfFolders(t *testing.T) {
 		_, _, err := m.keysAt(t, "g3").Get("app/a", nil)
 		return err
 	})
-	m.awaitStatusText(t, "g1", "-"+port(t, m.Address(t, "g3"))+" has another -consul-keys or -from-consul")
+	m.awaitStatusText(t, "g1", "-"+port(t, m.Address(t, "g3"))+" has another ")
 	for _, name := range []string{"g3", "n1"} {
 		m.expect(t, m.Address(t, name), []question{{"", "GET /v1/kv/back/a", 501}, {"", "PUT /v1/kv/new/data", 501},
 			{"", "PUT /kv/new/data", 501}, {"", "GET /kv/app/a", 200}}...)
@@ -97,13 +97,17 @@ func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	c, root := newGuarded(t, "loopback", Options{}), "X-Consul-Token: "+consultest.Root
-	c.Start(t, "g2", "RINGKV_CONSUL_KEYS=locks/")
-	c.WaitWhole(t)
 	holder := "?acquire=" + newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
 	rival := "?acquire=" + newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
-	c.expect(t, c.Address(t, "g2"), question{root, "PUT /v1/kv/locks/a" + holder, 200})
-	c.Stop(t, "g2")
-	c.Forget("g2")
+	c.expect(t, c.Consul.Addr, question{root, "PUT /v1/kv/locks/a" + holder, 200})
+	leavePinInConsul(t, c.Consul.Client)
+	c.loseAllNodes(t)
+	c.expect(t, c.Address(t, "n1"), question{root, "PUT /v1/kv/locks/a" + rival, 501})
+	c.expect(t, c.Address(t, "g1"), question{root, "DELETE /folders/consul-keys", 200})
+	consultest.Await(t, "the copy of the table has the former pin", func() bool {
+		pair, _, _ := c.Consul.Client.KV().Get("ringkv/ringkv-node/folders", nil)
+		return pair != nil && strings.Contains(string(pair.Value), "former_consul_keys")
+	})
 
 	c.loseAllNodes(t)
 	for _, name := range []string{"g1", "n1"} {

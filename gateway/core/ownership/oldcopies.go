@@ -14,8 +14,8 @@ import (
 // that some client has put there since. A later move may overwrite an old copy, but must not silently destroy what a
 // client has written or locked.
 
-// IsStray reports whether rec is a stray: a record that a client has written in ringkv while Consul owned its key. The
-// route /kv/ acknowledges such writes for a pinned key, and data of release 0.4 may have them in any folder.
+// IsStray reports whether rec is a stray: a record that a client has written in ringkv while Consul owned its key. There
+// may be such records under a former pin, and data of release 0.4 may have them in any folder.
 // The writer's clock may be wrong, so the record's time alone can't tell a stray from an
 // old copy that a move has left. Therefore an adoption writes under versions that identify a mover as the writer
 // (record.AsCopy), and a release stores marks for all other versions that it leaves.
@@ -28,7 +28,7 @@ func (v *View) IsStray(rec record.Record, marks Marks) bool {
 	}
 	for pin, turn := range v.Table.FormerPins {
 		if turn >= entry.Turn && (Patterns{pin}).Has(rec.Key) {
-			return true // a release skips pinned keys, so Consul may never have got this value
+			return true // a release has skipped pinned keys, so Consul may never have got this value
 		}
 	}
 	return (sinceSwitch || entry.Marked || list.IsComplete) && !entry.isKnownCopy(rec)

@@ -14,9 +14,12 @@ func TestEachPinKeepsItsEndThroughALoss(t *testing.T) {
 	first := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	second, third := first.Add(time.Hour), first.Add(2*time.Hour)
 	var lost, restored Table
-	lost.EndPins(Patterns{"locks/", "again/"}, first)
-	lost.EndPins(Patterns{"*/.lock"}, second)
-	lost.EndPins(Patterns{"again/"}, third)
+	lost.Pins = Patterns{"locks/", "again/"}
+	lost.EndPins(first)
+	lost.Pins = Patterns{"*/.lock"}
+	lost.EndPins(second)
+	lost.Pins = Patterns{"again/"}
+	lost.EndPins(third)
 	restored.TakePinsOf(&lost)
 	view := NewView(&restored, Flags{})
 	for _, c := range []struct {
@@ -26,7 +29,7 @@ func TestEachPinKeepsItsEndThroughALoss(t *testing.T) {
 	}{
 		{"locks/a", false, first}, {"locks/.lock", false, second}, {"again/a", false, third},
 		{"app/a", false, time.Time{}}, {"again", false, time.Time{}},
-		{"app/", true, second}, {"again", true, third},
+		{"app/", true, time.Time{}}, {"locks/", true, first}, {"again", true, third},
 	} {
 		if got := view.PinnedUntil(Span{c.name, c.isPrefix}); !got.Equal(c.want) {
 			t.Errorf("PinnedUntil(%q, %t) = %v, want %v", c.name, c.isPrefix, got, c.want)
@@ -109,30 +112,30 @@ func TestATableIsWrittenBackAsItWasRead(t *testing.T) {
 func TestTheFirstRuleThatAppliesDecides(t *testing.T) {
 	table := &Table{Folders: Entries{"app/": {In: Consul}, "app/db/": {In: Ringkv, Turn: 1}, "old/": {In: Consul},
 		"": {In: Consul}}, Enforced: Folders{"app/"}, Entering: Folders{"new/"}, Pins: Patterns{"locks/", "*/.lock"}}
-	with := NewView(table, Flags{FromConsul: Folders{""}, ConsulKeys: Patterns{"locks/"}})
+	with := NewView(table, Flags{FromConsul: Folders{""}})
 	without := NewView(table, Flags{})
 	for _, c := range []struct {
 		view    *View
 		key     string
-		pin     Pin
+		pin     bool
 		store   Store
 		refused bool
 	}{
-		{with, "locks/a", PinnedHere, Consul, false},
-		{with, "app/db/.lock", PinnedElsewhere, Ringkv, false},
-		{with, "ringkv/a", NotPinned, Ringkv, false},
-		{with, "app/a", NotPinned, Consul, false},
-		{with, "app/db/a", NotPinned, Ringkv, false},
-		{with, "old/a", NotPinned, Consul, false},
-		{without, "locks/a", PinnedElsewhere, Ringkv, false},
-		{without, "app/a", NotPinned, Consul, true},
-		{without, "app/db/a", NotPinned, Ringkv, false},
-		{without, "new/a", NotPinned, Consul, true},
-		{without, "old/a", NotPinned, Ringkv, false}, // its entry isn't enforced
+		{with, "locks/a", true, Consul, false},
+		{with, "app/db/.lock", true, Ringkv, false},
+		{with, "ringkv/a", false, Ringkv, false},
+		{with, "app/a", false, Consul, false},
+		{with, "app/db/a", false, Ringkv, false},
+		{with, "old/a", false, Consul, false},
+		{without, "locks/a", true, Ringkv, false},
+		{without, "app/a", false, Consul, true},
+		{without, "app/db/a", false, Ringkv, false},
+		{without, "new/a", false, Consul, true},
+		{without, "old/a", false, Ringkv, false}, // its entry isn't enforced
 	} {
-		pin, store, refused := c.view.Pin(c.key), c.view.StoreOf(c.key), c.view.Locate(Key(c.key)).Refused
+		pin, store, refused := c.view.IsPinned(c.key), c.view.StoreOf(c.key), c.view.Locate(Key(c.key)).Refused
 		if pin != c.pin || store != c.store || refused != c.refused {
-			t.Errorf("with %+v, %s has the pin %d and the store %s, and is refused: %t. Want %d, %s, %t",
+			t.Errorf("with %+v, %s is pinned: %t, has the store %s, and is refused: %t. Want %t, %s, %t",
 				c.view.Flags, c.key, pin, store, refused, c.pin, c.store, c.refused)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
@@ -101,7 +100,6 @@ func TestApply(t *testing.T) {
 		{keys: c + `,{"key":"src/a","check":true}`, code: 412, says: `[{"key":"src/a","version":V}]`},
 		{keys: c + `,{"key":"src/b","version":V,"check":true}`, code: 412, says: `[{"key":"src/b"}]`},
 		{keys: `{"key":"src/a","value":"","check":true}`, code: 400, says: "needs one of"},
-		{keys: c + `,{"key":"locks/a","check":true}`, code: 501, says: "-consul-keys"},
 		{keys: checks(1024) + "," + many(1024), code: 200},
 		{keys: checks(1025), code: 413, says: "1024 keys"},
 		{keys: `{"key":"app/c","value":"","version":"7"}`, code: 400, says: "version"},
@@ -109,7 +107,6 @@ func TestApply(t *testing.T) {
 		{keys: `{"key":"app/../c","value":""}`, code: 400, says: "bad_key"},
 		{keys: `{"key":"` + strings.Repeat("k", 1025) + `","delete":true}`, code: 414},
 		{keys: `{"key":"` + record.FoldersKey + `","value":""}`, code: 403},
-		{keys: a + `,{"key":"locks/a","value":""}`, code: 501, says: "-consul-keys"},
 		{keys: many(1024), code: 200},
 		{keys: many(1025), code: 413, says: "1024 keys"},
 		{keys: `{"key":"c","value":"` + strings.Repeat("v", 64<<10) + `"}`, code: 413, says: "65536 bytes"},
@@ -120,7 +117,6 @@ func TestApply(t *testing.T) {
 		s := &store{err: tt.err}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, authz.NewStore(nil), httpapi.Limits{MaxValue: 64 << 10, MaxInflight: 1 << 20})
-		router.Owners = pinstest.Pinned("locks/a")
 		Mount(router, authz.NewStore(s), nil)
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/"+tt.path,

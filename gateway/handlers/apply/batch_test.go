@@ -12,7 +12,6 @@ import (
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
@@ -65,13 +64,11 @@ func TestBatch(t *testing.T) {
 		{query: "&no-other-keys", keys: a, code: 400, says: "needs an atomic change"},
 		{keys: strings.Join(tooMany, ","), code: 413, says: "128 keys"},
 		{keys: `{"key":"a","value":"` + strings.Repeat("v", record.LargeValue) + `"}`, code: 413, says: "262144 bytes"},
-		{keys: a + `,{"key":"locks/a","value":""}`, code: 501, says: "-consul-keys"},
 		{keys: a + `,{"key":"` + record.FoldersKey + `","value":""}`, code: 403},
 	} {
 		s := &batchStore{}
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
 		httpapi.MountKV(router, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 4 << 20})
-		router.Owners = pinstest.Pinned("locks/a")
 		Mount(router, authz.NewStore(s), nil)
 		versions, w := strings.NewReplacer(":V", `:"`+first.String()+`"`), httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("POST", "/apply/?batch"+tt.query,

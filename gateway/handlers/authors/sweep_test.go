@@ -91,7 +91,7 @@ func TestANoteLastsAsLongAsItsValueOrItsHistory(t *testing.T) {
 		reach.Since, failure = time.Now(), errDown
 		expectAfterSweep("while a node is down", all...)
 		reach.Since, failure = time.Time{}, nil
-		expectAfterSweep("beside a node of 0.12", all...)
+		expectAfterSweep("beside a node that doesn't say where its history begins", all...)
 		reach.Since = time.Now()
 		expectAfterSweep("once history has lost it", record.BackupKey, "run", "stays")
 		if store.Held(keyOf(1000)).Exists() {

@@ -22,7 +22,6 @@ import (
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/limits/limitstest"
@@ -46,14 +45,13 @@ func numbered(format string, n int, rec record.Record) (records []record.Record)
 	return records
 }
 
-// newRouter serves f with values of up to 1 MB. Keys below locks/ are in Consul.
+// newRouter serves f with values of up to 1 MB.
 // The test has to reach the named limits.
 func newRouter(t *testing.T, f kv.Store, reached ...string) http.Handler {
 	metrics := prometheus.NewRegistry()
 	r := httpapi.NewRouter(metrics, slog.New(slog.DiscardHandler))
 	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 5 << 20})
-	r.Owners = pinstest.Pinned("locks/")
 	Mount(r, authz.NewStore(f), authz.Sums{})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
 	t.Cleanup(func() {
@@ -195,8 +193,8 @@ func TestImport(t *testing.T) {
 		{"a large value", "", `{"key":"c","value":"` + strings.Repeat("v", 1<<20+1) + `"}`, 413,
 			[]string{`the value has 1048577 bytes`}, "old"},
 		{"too much", "", strings.Repeat(" ", 3<<20), 413, []string{`send fewer lines`}, "old"},
-		{"in Consul", "", `{"key":"locks/a","value":""}`, 501,
-			[]string{`consul kv import`, `"key":"locks/a"`}, "old"},
+		{"shadowed", "?replace&was-shadowed=a&made=2001-01-01T00:00:00Z", a, 501, []string{`clients saw another`, `"key":"a"`}, "old"},
+		{"shadowed, and wanted", "?replace&was-shadowed=a&include-shadowed", a, 200, []string{`"stored":1`}, "new"},
 		{"overloaded", "?replace", a + `{"key":"busy","value":""}`, 503,
 			[]string{`"retryable":true,"line":2`}, "new"},
 	} {

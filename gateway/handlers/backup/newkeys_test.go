@@ -3,16 +3,11 @@ package backup
 import (
 	"context"
 	"fmt"
-	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/core/ownership"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
-	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -69,7 +64,6 @@ func TestAnImportBatchesItsNewKeys(t *testing.T) {
 		{"/import/dry-run", linesOf("a", "old"), `"stored":1,"kept":1`, 0},
 		{"/import", linesOf("alone", "old", "lost", "a"), `"line":3,"stored":1,"kept":1,"expired":0,"stored_later":1`, 1},
 		{"/import", `{"key":"a","value":"","expires":1}`, `"stored":0,"kept":0,"expired":1`, 0},
-		{"/import?skip-consul", linesOf("a", "locks/a"), `"stored":1,"kept":0,"expired":0,"in_consul":1`, 1},
 		{"/import?skip-consul&was-shadowed=was/", linesOf("a", "was/a"), `"stored":1,"kept":0,"expired":0,"was_shadowed":1`, 1},
 		// No batch and no single write follows the batch of a failed line.
 		{"/import", linesOf("lost", "alone") + linesOf(numberedKeys(2*batchKeys)...), `"stored_later":62`, batchKeys - 2},
@@ -80,17 +74,5 @@ func TestAnImportBatchesItsNewKeys(t *testing.T) {
 			t.Errorf("%s batches %d keys, and responds with %s, want %d and %s", tt.route, s.created.Load(), text,
 				tt.batched, tt.want)
 		}
-	}
-}
-
-func TestAnImportWarnsOfANewKeyThatMayBeAnOldCopy(t *testing.T) {
-	r := newRouter(t, newStore(t)).(*httpapi.Router)
-	table := ownership.EmptyTable()
-	table.PinsUntil = map[string]time.Time{"a": time.Now()}
-	r.Owners = pinstest.Owners{Fixed: ownership.NewView(table, ownership.Flags{})}
-	w := httptest.NewRecorder()
-	r.ServeHTTP(w, httptest.NewRequest("POST", "/import?made=2001-01-01T00:00:00Z", strings.NewReader(linesOf("a"))))
-	if headers := fmt.Sprint(w.Header()); !strings.Contains(headers, "before it left -consul-keys") {
-		t.Errorf("the response is %s with the headers %s", w.Body, headers)
 	}
 }

@@ -153,8 +153,8 @@ func (h handlers) checkOwned(ctx context.Context, folder string) (err error) {
 		_, _, err = h.owned(ctx, folder)
 	}
 	if err != nil && httpapi.ProblemOf(err).Outcome == httpapi.NotSupported {
-		return httpapi.NotSupported.WithDetail("a rollout needs a folder that is wholly ringkv's, and -from-consul or " +
-			"-consul-keys leaves keys of this one in Consul: see ringkv folders")
+		return httpapi.NotSupported.WithDetail("a rollout needs a folder that is wholly ringkv's, and keys of this one " +
+			"are in Consul: see ringkv folders and ringkv status")
 	}
 	return err
 }

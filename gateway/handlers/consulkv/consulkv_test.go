@@ -20,7 +20,6 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/watch"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/keyname"
 	"ringkv/hashring/base/limits"
@@ -60,27 +59,22 @@ func newRouterWith(t testing.TB, s *clustertest.Store, o Options, c config) *htt
 	return r
 }
 
-// pinsOnly is the Migration of a gateway that has -consul-keys, and no folder in Consul.
-type pinsOnly struct{ pinstest.Owners }
+// allInRingkv is the Migration of a gateway that has no folder in Consul.
+type allInRingkv struct{}
 
-func pinned(entries ...string) pinsOnly { return pinsOnly{pinstest.Pinned(entries...)} }
-
-func (pinsOnly) ServeKV(w http.ResponseWriter, r *http.Request, _ string, local httpapi.Handler) error {
+func (allInRingkv) ServeKV(w http.ResponseWriter, r *http.Request, _ string, local httpapi.Handler) error {
 	return local(w, r)
 }
 
-func (pinsOnly) ServeTxn(w http.ResponseWriter, r *http.Request, _ []byte, _ api.TxnOps, local httpapi.Handler) error {
+func (allInRingkv) ServeTxn(w http.ResponseWriter, r *http.Request, _ []byte, _ api.TxnOps, local httpapi.Handler) error {
 	return local(w, r)
 }
 
-func (pinsOnly) ServePinned(w http.ResponseWriter, r *http.Request, _ string, forward httpapi.Handler) error {
-	return forward(w, r)
+func (allInRingkv) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction {
+	return t
 }
-
-func (pinsOnly) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction { return t }
-func (pinsOnly) CheckAcquire(*http.Request, string, string) error                           { return nil }
-func (pinsOnly) CheckWritten(context.Context, string, bool) error                           { return nil }
-func (pinsOnly) CheckPins(context.Context, string) error                                    { return nil }
+func (allInRingkv) CheckAcquire(*http.Request, string, string) error { return nil }
+func (allInRingkv) CheckWritten(context.Context, string, bool) error { return nil }
 
 func newWatcher(t testing.TB, s *clustertest.Store, cacheBytes int64) *watch.Watcher {
 	w := watch.New(watch.Options{Store: s, View: s.Cluster.View, Peers: s.Cluster, CacheBytes: cacheBytes})

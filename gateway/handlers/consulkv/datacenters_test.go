@@ -13,7 +13,7 @@ import (
 )
 
 // servesNothing is a Migration that fails each request for a key or a transaction.
-type servesNothing struct{ pinsOnly }
+type servesNothing struct{ allInRingkv }
 
 func (servesNothing) ServeKV(http.ResponseWriter, *http.Request, string, httpapi.Handler) error {
 	return httpapi.NotReady
@@ -31,7 +31,7 @@ func TestRedirectsToDatacenters(t *testing.T) {
 	}
 	own := "dc1"
 	o := Options{Datacenters: all, Datacenter: func() string { return own },
-		Migration: pinned("pinned"),
+		Migration: allInRingkv{},
 		Consul:    http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })}
 	store := clustertest.NewStore(t)
 	h := newRouter(t, store, o)
@@ -59,10 +59,9 @@ func TestRedirectsToDatacenters(t *testing.T) {
 	expect("PUT", "/v1/kv/a?dc=other", "v", 500, "No path to datacenter")
 	expect("PUT", "/v1/kv/a?dc=loop", "v", 500, "that is a gateway of dc1")
 	expect("PUT", "https://near/v1/kv/a?dc=dc3", "v", 500, "Give dc3 an https:// URL")
-	expect("PUT", "/v1/kv/pinned?dc=dc2", "v", http.StatusTeapot, "")
 	expect("PUT", "/v1/txn?dc=dc2", "["+catalog+"]", http.StatusTeapot, "")
 
-	o.Migration = servesNothing{pinned()}
+	o.Migration = servesNothing{}
 	h = newRouter(t, store, o)
 	redirects()
 	own = ""

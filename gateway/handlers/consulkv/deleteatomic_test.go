@@ -138,7 +138,7 @@ func TestALargeFolderIsNotRead(t *testing.T) {
 }
 
 // A closedMigration serves all keys from ringkv, and lets no transaction commit.
-type closedMigration struct{ pinsOnly }
+type closedMigration struct{ allInRingkv }
 
 func (closedMigration) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction {
 	t.Decide = func(map[string]record.Record) ([]record.Record, error) { return nil, errors.New("the keys are moving") }
@@ -161,7 +161,7 @@ func TestASmallFolderIsDeletedKeyByKeyIfItsTransactionCannotRun(t *testing.T) {
 			return s.router(t, Options{})
 		}},
 		"a move": {1, func(t *testing.T, s *spiedStore) http.Handler {
-			return s.router(t, Options{Migration: closedMigration{pinned()}})
+			return s.router(t, Options{Migration: closedMigration{}})
 		}},
 		"no quorum":         {1, fails(&coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true})},
 		"an undecided loss": {1, fails(&coordinator.Error{Err: coordinator.ErrOutcomeUnknown})},

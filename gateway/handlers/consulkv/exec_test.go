@@ -8,8 +8,8 @@ import (
 func TestOnlyTheJobOfConsulExecIsRejected(t *testing.T) {
 	const job = `{"Command":"touch /tmp/ran","Wait":2000000000}`
 	g, _ := newLockGateways(t)
-	g.expect("PUT", "/v1/kv/_rexec/a/job?acquire=a", "", http.StatusNotImplemented, "-consul-keys _rexec/,")
-	g.expect("PUT", "/v1/kv/ops/exec/a/job?acquire=a", job, http.StatusNotImplemented, "-consul-keys ops/exec/,")
+	g.expect("PUT", "/v1/kv/_rexec/a/job?acquire=a", "", http.StatusNotImplemented, "add _rexec/ to -from-consul")
+	g.expect("PUT", "/v1/kv/ops/exec/a/job?acquire=a", job, http.StatusNotImplemented, "add ops/exec/ to -from-consul")
 	if g.Held("_rexec/a/job").Exists() {
 		t.Error("the rejected job is stored")
 	}

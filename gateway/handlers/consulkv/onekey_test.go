@@ -168,12 +168,11 @@ func TestEachRefusalHasAReason(t *testing.T) {
 
 const (
 	onService = `[{"Service":{"Verb":"get","Node":"n"}}]`
-	onLock    = `[{"KV":{"Verb":"get","Key":"locks/a"}}]`
-	onBoth    = `[{"KV":{"Verb":"get","Key":"locks/a"}},{"KV":{"Verb":"get","Key":"a"}}]`
+	onBoth    = `[{"Node":{"Verb":"get","Node":{"Node":"n"}}},{"KV":{"Verb":"get","Key":"a"}}]`
 )
 
 // What is kept in Consul goes there as it came.
-func TestKeysThatAreKeptInConsul(t *testing.T) {
+func TestTransactionsOnTheCatalogGoToConsul(t *testing.T) {
 	consul := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -181,19 +180,13 @@ func TestKeysThatAreKeptInConsul(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, "Consul "+r.Method+" "+r.URL.String()+" "+string(body))
 	})
-	with := newRouter(t, clustertest.NewStore(t), Options{Consul: consul, Migration: pinned("locks/")})
-	without := newRouter(t, clustertest.NewStore(t), Options{Migration: pinned("locks/")})
+	with := newRouter(t, clustertest.NewStore(t), Options{Consul: consul})
+	without := newRouter(t, clustertest.NewStore(t), Options{})
 	tests := []struct {
 		method, path, body string
 		to                 bool
 	}{
-		{"PUT", "locks/a?acquire=s", "1", true},
-		{"GET", "locks/a?index=7", "", true},
-		{"GET", "locks/?recurse", "", true},
-		{"GET", "x/..%2Flocks/a", "", true},
-		{"DELETE", "locks/?recurse", "", true},
 		{"PUT", "../txn", onService, true},
-		{"PUT", "../txn", onLock, true},
 		{"PUT", "../txn", onBoth, false},
 		{"PUT", "a?acquire=s", "1", false},
 	}

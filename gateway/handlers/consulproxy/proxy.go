@@ -2,7 +2,6 @@
 // needs only one address: the gateway serves the keys, and forwards everything else.
 //
 //	/v1/kv/app/a               ringkv, see consulkv
-//	/v1/kv/locks/a             Consul, with -consul-keys locks/
 //	/v1/health/…, /ui/, …      Consul
 //
 // An agent's API can register services and run checks, so the proxy serves only local requests (see

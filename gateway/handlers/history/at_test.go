@@ -93,9 +93,6 @@ func TestAt(t *testing.T) {
 		{"PUT /at/1740830640/v1/kv/app/a", "", 405, "Allow: OPTIONS,GET"},
 		{"DELETE /at/1740830640/v1/kv/app/?recurse", "", 405, "take /at/TIME out of CONSUL_HTTP_ADDR"},
 		{"PROPFIND /at/1740830640/kv/app/a", "", 405, ""},
-		{"GET /at/1740830640/kv/locks/a", "", 501, "-consul-keys"},
-		{"GET /at/1740830640/v1/kv/locks/a", "", 501, "-consul-keys"},
-		{"GET /at/1740830640/v1/kv/locks/?recurse", "", 501, "-consul-keys"},
 		{"GET /at/1740830640/v1/health/service/web", "", 501, "only /v1/kv/"},
 		{"PUT /at/1740830640/v1/txn", "", 501, "only /v1/kv/"},
 		{"PUT /at/1740830640/v1/session/create", "", 501, "only /v1/kv/"},
@@ -200,8 +197,6 @@ func TestThePastDoesNotChange(t *testing.T) {
 			"none?index=1&wait=1m":      {404, time.Minute},
 			"?recurse&index=1&wait=1m":  {200, time.Minute},
 			"?keys&index=1&wait=1m":     {200, time.Minute},
-			"locks/a?index=1&wait=1m":   {501, 0},
-			"locks/?keys&index=1":       {501, 0},
 			"a?wait=1m":                 {200, 0},
 			"a?index=0&wait=1m&recurse": {200, 0},
 		} {

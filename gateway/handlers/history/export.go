@@ -29,7 +29,7 @@ const (
 	racePause = 100 * time.Millisecond
 )
 
-// An exportReader serves /at/TIME/export. Like /export, it ignores -consul-keys.
+// An exportReader serves /at/TIME/export.
 type exportReader struct{ *pointInTimeStore }
 
 // List implements kv.Reader. It ignores the limit, and returns all that one query yields, so no

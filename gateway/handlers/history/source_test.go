@@ -19,7 +19,6 @@ import (
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/handlers/apply"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/protocol/asof"
@@ -113,7 +112,7 @@ func storeOf(t *testing.T, f *fake, keys ...string) *clustertest.Store {
 	return s
 }
 
-// serve returns the routes over f, for tests that write nothing. Keys below locks/ are in Consul.
+// serve returns the routes over f, for tests that write nothing.
 func serve(t *testing.T, f *fake) *httpapi.Router { return serveFrom(t, f, nil) }
 
 func serveFrom(t *testing.T, source historyquery.Source, store kv.Store, reached ...string) *httpapi.Router {
@@ -122,7 +121,6 @@ func serveFrom(t *testing.T, source historyquery.Source, store kv.Store, reached
 	r.Limits = limitstest.Expect(t, reached...)
 	httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 8 << 20, MaxInflight: 64 << 20})
 	r.Open.Get("/metrics", httpapi.Metrics(metrics))
-	r.Owners = pinstest.Pinned("locks/")
 	keys := authz.NewStore(store)
 	Mount(r, keys, source, Options{Folders: apply.Mount(r, keys, nil)})
 	t.Cleanup(func() {

@@ -47,7 +47,6 @@ func TestUndo(t *testing.T) {
 		{"app/a?to=1740830520&dry-run", free, 400, "nothing was written", nil},
 		{"food?to=1740830399", free, 410, "known since", nil},
 		{"bad?to=1740830600", free, 500, `"outcome":"none"`, nil},
-		{"locks/a?to=1740830600", free, 501, "-consul-keys", nil},
 		{"?to=1740830600", free, 400, "bad_key", nil},
 	} {
 		f := &fake{since: noon, lines: lines}

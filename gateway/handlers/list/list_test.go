@@ -22,7 +22,7 @@ import (
 	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
-	"ringkv/gateway/handlers/internal/pins/pinstest"
+	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/protocol/record"
@@ -276,13 +276,14 @@ func (m *meter) List(ctx context.Context, prefix, after string, limit int, opt c
 
 // inConsul is an httpapi.Owners for which Consul has one prefix.
 type inConsul struct {
-	pinstest.Owners
 	prefix string
 }
 
-func (o inConsul) InConsul(context.Context, string) (moving, pinned []string, err error) {
-	return []string{o.prefix}, nil, nil
+func (inConsul) View(context.Context) (*ownership.View, error) {
+	return ownership.NewView(ownership.EmptyTable(), ownership.Flags{}), nil
 }
+
+func (o inConsul) InConsul(context.Context, string) ([]string, error) { return []string{o.prefix}, nil }
 
 func TestWorkOfAPage(t *testing.T) {
 	store := clustertest.NewStore(t)
@@ -307,7 +308,7 @@ func TestWorkOfAPage(t *testing.T) {
 	})
 	t.Run("an old copy doesn't hide its subfolder", func(t *testing.T) {
 		h := newRouter(t, &meter{Reader: store, drop: "b/0"})
-		h.Owners = inConsul{pinstest.Pinned(), "b/0"}
+		h.Owners = inConsul{"b/0"}
 		if names, _ := walk(t, h, "/list/?"); !slices.Equal(names, []string{"a/", "b/", "c/"}) {
 			t.Errorf("got %v", names)
 		}

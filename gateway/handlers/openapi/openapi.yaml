@@ -81,7 +81,6 @@ paths:
            description: The key expires after this time. At least 10s.}
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
-        - $ref: '#/components/parameters/refuseShadowed'
       requestBody:
         content: {'*/*': {schema: &bytes {type: string, format: binary}}}
       responses:
@@ -101,7 +100,6 @@ paths:
       parameters:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
-        - $ref: '#/components/parameters/refuseShadowed'
       responses:
         '200':
           description: The key has no value now.
@@ -390,13 +388,7 @@ paths:
           schema: {type: string, default: 20s}
           description: Send a batch at least this often, after checking for changes with a quorum read. From 1s to 1m.
         - {name: snapshot, in: query, allowEmptyValue: true, schema: *boolean,
-           description: Have the end line of each batch confirm that it is a snapshot. It always is once the upgrade to 0.13 is final.}
-        - name: mirror
-          in: query
-          allowEmptyValue: true
-          schema: *boolean
-          description: >-
-            Ignored with `paged`. Without it, the response is 501.
+           description: Have the end line of each batch confirm that it is a snapshot. It always is.}
         - name: paged
           in: query
           allowEmptyValue: true
@@ -563,7 +555,6 @@ paths:
         back. Otherwise an error follows, and the gateway aborts the connection. A repeated request finishes the job.
         A name that was never a key has no old value either, so check `found`, too. If Consul owns the key's folder, the
         request also deletes ringkv's old copy, and Consul's value stays. That fails with 409 during an adoption of the folder.
-        Under -consul-keys, the shadowed value stays, and the response has a `Ringkv-Warning`.
       parameters:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
@@ -617,7 +608,6 @@ paths:
         - $ref: '#/components/parameters/name'
         - $ref: '#/components/parameters/keyInQuery'
         - {name: to, in: query, required: true, schema: *pointInTime}
-        - $ref: '#/components/parameters/includeShadowed'
         - $ref: '#/components/parameters/dryRun'
         - $ref: '#/components/parameters/batch'
         - $ref: '#/components/parameters/ifMatch'
@@ -693,8 +683,7 @@ paths:
         with `replace` as `stored`.
 
         The first line that fails ends the import, and the earlier lines stay stored. But an error in a JSON array, or
-        in a file whose encoding is ambiguous, stores nothing. Keys that are in Consul, and old copies of keys that
-        -consul-keys has shadowed, get 501.
+        in a file whose encoding is ambiguous, stores nothing. Keys that are in Consul, and those of `was-shadowed`, get 501.
       parameters: &importParameters
         - {name: replace, in: query, allowEmptyValue: true, schema: *boolean,
            description: Replace existing values. An equal key counts as stored and keeps its version.}
@@ -704,7 +693,7 @@ paths:
            description: "Without `replace`. Count the kept keys whose value, type, flags or expiry differ from their line."}
         - {name: skip-consul, in: query, allowEmptyValue: true, schema: *boolean,
            description: Count the keys that are in Consul and the old copies instead of failing.}
-        - $ref: '#/components/parameters/includeShadowed'
+        - {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean, description: Ignore `was-shadowed`.}
         - $ref: '#/components/parameters/bulk'
         - {name: need, in: query, allowEmptyValue: true, schema: *boolean,
            description: Only in a dry run. Count the room that the import would take.}
@@ -712,14 +701,9 @@ paths:
           in: query
           schema: &strings {type: array, items: *string}
           description: >-
-            The entries of -consul-keys under which the file was made. Their keys are stored as shadowed keys if the
-            flag still covers them, and otherwise are old copies.
-        - name: made
-          in: query
-          schema: *time
-          description: >-
-            When the file was made. A key under a prefix that has left -consul-keys since may be an old copy. It is
-            created with a warning, but gets 501 if it would replace another value.
+            The `consul_keys` of a backup's manifest: prefixes, and suffixes that begin with *. Clients saw Consul's values of
+            those keys, so the ones in the file are old copies, and aren't stored.
+        - {name: made, in: query, schema: *time, description: When the file was made. It has no effect.}
       requestBody: &importBody
         description: >-
           The lines of /export, or the array of `consul kv export`. A line needs no `version`, and must not have
@@ -924,6 +908,22 @@ paths:
         '200':
           description: Those of the IDs that this gateway has seen.
           content: {application/json: {schema: *strings}}
+        default: *error
+
+  /folders/consul-keys:
+    delete:
+      operationId: endConsulKeys
+      tags: [migration]
+      summary: End the entries of -consul-keys that an upgrade has left in the table of folders
+      description: >-
+        Until then, requests for their keys get 501. No keys move: afterwards the store that owns a key's folder serves
+        it. The changelog has the steps.
+      responses:
+        '200':
+          description: The table has no such entries.
+          content:
+            application/json:
+              schema: {type: object, required: [success], properties: {success: {type: boolean, enum: [true]}}}
         default: *error
 
   /folders/restored:
@@ -1228,11 +1228,6 @@ components:
     bearer: {type: http, scheme: bearer, description: A Consul ACL token.}
 
   parameters:
-    refuseShadowed:
-      name: Ringkv-Refuse-Shadowed
-      in: header
-      schema: {type: string, enum: ['true']}
-      description: Fail with 501, and write nothing, if -consul-keys leaves the key to Consul.
     bulk:
       name: Ringkv-Bulk
       in: header
@@ -1283,8 +1278,6 @@ components:
         keys and values, or -max-value if that is less. It may leave any key undone, and always leaves those with a
         conflict or a lock: send each of them in a request of its own. It also writes a key that already holds its new
         value. After an error with the outcome `none`, no key was written.
-    includeShadowed: {name: include-shadowed, in: query, allowEmptyValue: true, schema: *boolean,
-                      description: Also store values that -consul-keys shadows or has shadowed.}
     ifMatch: {name: If-Match, in: header, schema: *string,
               description: The key must have this version or ETag. With `*` it must have a value.}
     ifNoneMatch: {name: If-None-Match, in: header, schema: *string,
@@ -1300,15 +1293,13 @@ components:
     Warning: {description: A caution about the key's name or an ignored parameter., schema: *string}
     WarningName:
       description: >-
-        Names the first `Ringkv-Warning` for programs: `key_name` if the key's name will cause trouble, and `shadowed` if
-        -consul-keys leaves that name to Consul. Other warnings have no name.
+        Names the first `Ringkv-Warning` for programs: `key_name` if the key's name will cause trouble. Other warnings have no name.
       schema: *string
     InConsul:
       description: >-
         Up to five prefixes and suffixes of the keys that the response leaves out because Consul has them,
         percent-encoded and separated by commas. `*` stands for all folders that haven't moved to ringkv yet. `...`
-        stands for further names, and for those that the token may not read. /log/ has this header too, and so do lists
-        and recursive deletes under /v1/ that skip prefixes of -consul-keys.
+        stands for further names, and for those that the token may not read. /log/ has this header too.
       schema: *string
 
   responses:
@@ -1619,8 +1610,6 @@ components:
         ends_with_session: *endsWithSession
         dropped: {type: boolean, description: The nodes have dropped the value. A read fails with `value_dropped`.}
         withheld: {type: boolean, description: "With `values`. The token may read only the key's current value."}
-        shadowed: {type: boolean, description: The value is ringkv's but -consul-keys leaves the key to Consul.}
-        was_shadowed: {type: boolean, description: The value is an old copy from before its prefix left -consul-keys.}
         by:
           type: object
           description: >-

@@ -22,7 +22,7 @@ func TestWhatAMirrorIsTold(t *testing.T) {
 			return []checkpoint.Checkpoint{{Exclude: []string{"a/"}}, {Folder: "a/hidden/", Partial: true}, {Folder: "a/in/"},
 				{Folder: "a/old/", Promoted: true}, {Folder: "b/"}}, nil
 		}
-		for query, isTold := range map[string]bool{"paged&token=all": true, "paged&mirror&snapshot&token=all": true,
+		for query, isTold := range map[string]bool{"paged&token=all": true, "paged&snapshot&token=all": true,
 			"snapshot&token=all": false} {
 			body, err := io.ReadAll(g.watch("a/?once&" + query).body)
 			for _, text := range []string{`"ends_with_session":true`, `"source"`,
@@ -33,7 +33,6 @@ func TestWhatAMirrorIsTold(t *testing.T) {
 			}
 		}
 		g.watch("a/leader?single&paged&token=all").wantRefusal(400, "paged is for a folder")
-		g.watch("a/?snapshot&mirror&token=all").wantRefusal(501, "upgrade all programs to 0.12 first")
 	})
 }
 

@@ -209,7 +209,7 @@ func (f *Follower) OutlastLeases(ctx context.Context, t *ownership.Table) error 
 	}
 	poll.Pause(ctx, time.Until(since.Add(LeaseWait)))
 	if ctx.Err() != nil {
-		return httpapi.NotReadyf("the request ended while other programs were learning of a change of -consul-keys")
+		return httpapi.NotReadyf("the request ended while other programs were learning of a change of the table of folders")
 	}
 	return nil
 }

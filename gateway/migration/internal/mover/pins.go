@@ -1,52 +1,46 @@
 package mover
 
 import (
-	"context"
+	"net/http"
 	"strings"
 
 	consul "github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
 
-// This file refuses the moves that would lose keys or locks because of -consul-keys. Pinned keys never move, and a pin
-// can begin or end during a move. So these checks use the current view, and not the view from the start of the move.
+// This file is about the pins that a stored table may still have: see ownership.Patterns.
 
-// checkPinsElsewhere refuses a move if only other gateways pin some keys of the folder. The move skips pinned keys. But
-// that pin ends when those gateways stop, and clients would then look for the keys in the new store, which lacks them.
-func (m *mover) checkPinsElsewhere(ctx context.Context) error {
-	pins := m.Current().PinsElsewhere().Below(m.Folder)
-	if len(pins) == 0 {
+// checkPins refuses a move of a folder that may have pinned keys. It uses the current view, since a gateway of 0.13 can
+// add a pin during the move.
+func (m *mover) checkPins() error {
+	if len(m.Current().Table.Pins.Below(m.Folder)) == 0 {
 		return nil
 	}
-	return m.obstacle(refuse("only some gateways have %s in -consul-keys, so the move would leave those keys behind: "+
-		"give all gateways the same flag. ringkv status names those that differ", m.quote(ctx, pins[0], httpapi.LongName)))
+	return refuse("-consul-keys may have left keys of this folder in Consul: %s", ownership.PinAdvice)
 }
 
-// checkLocksLeftInRingkv refuses a move back to Consul while ringkv holds a lock that was acquired before its key
-// was pinned. The move skips pinned keys, so ringkv's lock would then count as an old copy, and Consul could grant
-// a second holder.
-func (m *mover) checkLocksLeftInRingkv(ctx context.Context) error {
-	if !m.isRelease() {
-		return nil
+// endPins serves DELETE /folders/consul-keys, for a cluster that was upgraded with pins in its table. A gateway of 0.13
+// that still has the flag adds its pins again.
+func (o *Options) endPins(w http.ResponseWriter, r *http.Request, _ authz.Client) error {
+	if err := httpapi.RefuseForeignParameters("ringkv status names the entries")(w, r); err != nil {
+		return err
 	}
-	current := m.Current()
-	for _, pin := range current.PinsBelow(m.Folder).Without(current.Table.ClearPins) {
-		locked, _, err := m.LocksUnder(ctx, m.view, pin, m.Folder)
-		for i := 0; i < len(locked) && err == nil; i++ {
-			if m.noCopy || m.moves(locked[i]) {
-				err = m.obstacle(refuse("the lock %s was acquired in ringkv before -consul-keys named it: stop "+
-					"its holder, and start again when its session and its lock delay have ended",
-					m.quote(ctx, locked[i], httpapi.LongName)))
-			}
-		}
-		if err != nil {
-			return err
-		}
+	_, err := o.Edit(r.Context(), func(t *ownership.Table) bool {
+		hadPins := len(t.Pins) > 0
+		t.EndPins(o.Router.Now())
+		return hadPins
+	})
+	if err != nil {
+		return err
 	}
-	return nil
+	if _, err := o.Read(r.Context()); err != nil {
+		return err
+	}
+	return httpapi.JSON(w, http.StatusOK, map[string]bool{"success": true})
 }
 
 // checkLockLeftInConsul refuses a move back to Consul that would take a lock from a session which acquired it in

@@ -38,9 +38,9 @@ func (m *mover) verify(ctx context.Context, res *result) error {
 		return err
 	}
 	for _, folder := range ownership.Outermost(m.movingFolders()) {
-		deletions := m.newDeletionSearch(switched, folder, m.concerns)
+		deletions := m.newDeletionSearch(switched, folder, m.moves)
 		deletions.ownTurn = m.nextTurn()
-		scan := consulScan{agent: m.agent, wanted: m.concerns, after: m.copied.first, progress: m.progress, phase: phaseVerify,
+		scan := consulScan{agent: m.agent, wanted: m.moves, after: m.copied.first, progress: m.progress, phase: phaseVerify,
 			onName: deletions.noteInConsul}
 		_, err := scan.each(ctx, folder, func(p *consul.KVPair) error {
 			if p.ModifyIndex <= m.copied.first || p.ModifyIndex == m.copied.later[p.Key] {

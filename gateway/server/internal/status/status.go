@@ -47,7 +47,7 @@ type Options struct {
 	WhyNotReady   func(context.Context) string
 	// OwnFaults returns the nodes that run, and that the gateway can't use.
 	OwnFaults func(context.Context, *placement.View) OwnFaults
-	// DisagreeingGateways returns the other gateways whose -from-consul or -consul-keys differs.
+	// DisagreeingGateways returns the other gateways whose -from-consul differs.
 	DisagreeingGateways func(context.Context) []string
 	// PeerCertificates returns the reports on the other gateways' certificates, by ID.
 	PeerCertificates func(context.Context) map[string][]mtls.Expiry
