@@ -54,7 +54,7 @@ func TestDifferencesOfSeveralBatches(t *testing.T) {
 	said := hints(t)
 	var d differences
 	for n := range 30 {
-		d.add(client.Answer{Kept: 5, Different: new(2), DifferentKeys: []string{fmt.Sprintf("k%02d\n", n)}})
+		d.add(client.Answer{Kept: 5, Different: 2, DifferentKeys: []string{fmt.Sprintf("k%02d\n", n)}})
 	}
 	d.warn(fromBackup, false)
 	text := said()

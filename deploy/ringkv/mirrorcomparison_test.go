@@ -44,7 +44,7 @@ func (r *regions) hideFromMirror(change func(), args ...string) {
 	r.source.setInterceptor(nil)
 }
 
-// withoutComparisons answers as a gateway of the last release does.
+// withoutComparisons responds as a proxy that rejects the requests of a comparison.
 func withoutComparisons(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
 	switch {
 	case r.URL.Query().Has("compare"):
@@ -275,13 +275,13 @@ func TestAComparisonOutlastsRestarts(t *testing.T) {
 	})
 }
 
-func TestAMirrorClaimsNoComparisonThatAGatewayLacks(t *testing.T) {
+func TestAMirrorClaimsNoComparisonThatWasRejected(t *testing.T) {
 	for _, cluster := range []string{"source", "target"} {
 		t.Run(cluster, func(t *testing.T) {
 			withRegions(t, func(t *testing.T, r *regions) {
 				map[string]region{"source": r.source, "target": r.target}[cluster].setInterceptor(withoutComparisons)
 				r.source.store(inprocess.Keys{"app/a": "1"})
-				r.mirror(0, "A gateway of the "+cluster+" needs", "-once", "app/")
+				r.mirror(0, "proxy in front of the "+cluster, "-once", "app/")
 				r.startMirror("app/")
 				r.awaitHint("up to date")
 				r.source.store(inprocess.Keys{"app/a": "2"})

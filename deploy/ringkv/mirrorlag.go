@@ -33,7 +33,7 @@ type mirrorLag struct {
 	checkpoint checkpoint.Checkpoint
 }
 
-// readLags returns nil if the gateway doesn't tell. The status needs neither a token, nor a gateway that knows mirrors.
+// readLags returns nil if the gateway doesn't tell. The status needs no token.
 func readLags(ctx context.Context, c call) []mirrorLag {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()

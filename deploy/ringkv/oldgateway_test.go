@@ -9,13 +9,13 @@ import (
 	"ringkv/integration/inprocess"
 )
 
-// asRelease011 has a gateway report the version of release 0.11, and fails the test at a write.
-func asRelease011(t *testing.T) interceptor {
+// asOldRelease has a gateway report the status of release 0.12, and fails the test at a write.
+func asOldRelease(t *testing.T) interceptor {
 	return func(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
 		switch {
 		case r.URL.Path == "/status":
 			w.Header().Set("Content-Type", "application/json")
-			_, _ = io.WriteString(w, `{"version":"0.11.0-dev+a0ec7cd","write_quorum":1}`)
+			_, _ = io.WriteString(w, `{"version":"0.12.0-dev+d3cb8ad","write_quorum":1}`)
 		case r.Method == http.MethodGet, r.Method == http.MethodHead:
 			gateway.ServeHTTP(w, r)
 		default:
@@ -25,7 +25,7 @@ func asRelease011(t *testing.T) interceptor {
 }
 
 func TestEveryWriteRejectsAnOldGateway(t *testing.T) {
-	const rejection = "0.11.0-dev+a0ec7cd, which is older than 0.12"
+	const rejection = "0.12.0-dev+d3cb8ad, which is older than 0.13"
 	t.Chdir(t.TempDir())
 	writeFile(t, "keys", []byte(line(1)))
 	withRegions(t, func(t *testing.T, r *regions) {
@@ -34,12 +34,12 @@ func TestEveryWriteRejectsAnOldGateway(t *testing.T) {
 		place := t.TempDir()
 		r.target.expect(0, "", "backup", place)
 
-		r.source.setInterceptor(asRelease011(t))
+		r.source.setInterceptor(asOldRelease(t))
 		r.mirror(1, "the source: the gateway at", "app/")
 		r.target.expectKeys("app/", inprocess.Keys{})
 		r.source.setInterceptor(nil)
 
-		r.target.setInterceptor(asRelease011(t))
+		r.target.setInterceptor(asOldRelease(t))
 		for _, command := range []string{"put own/a 2", "rm own/a", "rm -r -yes own/", "cp own/a b", "mv -r -yes own/ b/",
 			"apply -yes . own/", "undo -yes -to 1s own/", "erase -yes own/a", "import keys", "backup " + place,
 			"restore " + place, "adopt -yes own/", "release -yes own/", "finish -yes own/", "promote own/",

@@ -78,7 +78,7 @@ func (c call) readRecord(ctx context.Context, key string) (record.Record, error)
 	if err := keyname.Check(key); err != nil {
 		return rec, fmt.Errorf("%s: %w", printable(key), err)
 	}
-	// A gateway that doesn't know ?key takes the prefix, whose first line is the key's.
+	// If a proxy drops ?key, the gateway takes the prefix, whose first line is the key's.
 	line, err := client.FirstLine(c.gateway.FetchWithRetry(ctx, client.Request{Path: c.exportPath(),
 		Query: url.Values{"key": {key}, "prefix": {key}, "locks": {""}}}))
 	if err != nil {

@@ -44,7 +44,7 @@ func TestARestoreHasAPlanAndAnUndo(t *testing.T) {
 		s.run(1, "Add -yes", restore+" -delete")
 		s.expectKeys("", broken)
 
-		// A script of 0.12 has no terminal, and reads only the counts.
+		// A script has no terminal, and reads only the counts.
 		status, out, said := s.ringkv(strings.Fields(restore)[1:]...)
 		if status != 0 || out != "3 keys stored, 0 left alone since they were there, 0 expired\n" || !strings.Contains(said, "atomically") {
 			t.Errorf("restore ends with %d, prints %q, and says:\n%s", status, out, said)
@@ -106,7 +106,6 @@ func TestARestoreWithoutAPlanAsksAndSaysThatItHasNoUndo(t *testing.T) {
 	})
 }
 
-// In 0.12, a busy key didn't make restore -replace fail.
 func TestAnUnattendedRestoreOutlastsABusyKey(t *testing.T) {
 	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
 		place, saved, _ := s.afterAnAccident()

@@ -64,7 +64,7 @@ func (c *Client) readEntry(ctx context.Context, key string) (Entry, error) {
 		return Entry{}, err
 	}
 	e, err := line.entry()
-	if e.Key != key { // a gateway that doesn't know ?key exports the prefix
+	if e.Key != key { // if a proxy drops ?key, the gateway exports the prefix
 		e = Entry{Key: key}
 	}
 	return e, err

@@ -46,9 +46,6 @@ func TestTheWordsOfAnErrorDecideNoRetry(t *testing.T) {
 		{"overloaded", 500, "none", "true", true, true},
 		{"outcome_unknown", 500, "unknown", "true", true, false},
 		{"folder_stopped", 500, "none", "false", false, true},
-		{"a 500 of 0.12", 500, "none", "", true, true},
-		{"an unknown outcome of 0.12", 500, "unknown", "", true, false},
-		{"a 400 of 0.12", 400, "none", "", false, true},
 		{"Consul's own", 500, "", "", false, false},
 	} {
 		for _, words := range []string{"other words", "send less (overloaded)", "it is full (folder_stopped)"} {

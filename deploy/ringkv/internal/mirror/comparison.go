@@ -230,10 +230,11 @@ func (r *run) abandonRepair() {
 	}
 }
 
-// explainNoComparison lets the mirror go on without a comparison, which the gateway of a cluster has rejected.
+// explainNoComparison lets the mirror go on without a comparison, whose request was rejected. A proxy may limit the
+// routes, or the length of a URL.
 func (r *run) explainNoComparison(cluster string, rejection error) {
-	text := fmt.Sprintf("the copy can't be compared with the source, so it may lack a write that arrived late. A gateway "+
-		"of %s needs release 0.13 or later for that, and the response was: %v", cluster, rejection)
+	text := fmt.Sprintf("the copy can't be compared with the source, so it may lack a write that arrived late. Check any "+
+		"proxy in front of %s, since the request was rejected there: %v", cluster, rejection)
 	if text != r.comparison.explained {
 		output.Hint("%s", text)
 	}

@@ -61,8 +61,8 @@ func (r *VersionRange) Select(v record.Version, isDelete bool, seen *WriteCounts
 	seen.add(isDelete)
 	if seen.puts > r.unmarked.puts || seen.deletes > r.unmarked.deletes {
 		return false, fmt.Errorf("another client with the same address and token has written there at the same time, and its "+
-			"writes can't be told from those of that command: the gateway was of release 0.12, or a proxy drops the header "+
-			"%s. To roll back the writes of all clients, replace -change by -to %v, and read the plan", record.RunHeader, r.Before())
+			"writes can't be told from those of that command: the gateway didn't get the header %s, which a proxy "+
+			"may drop. To roll back the writes of all clients, replace -change by -to %v, and read the plan", record.RunHeader, r.Before())
 	}
 	return true, nil
 }
