@@ -175,7 +175,7 @@ func TestApplyComparesAfterwardsWhatItCannotCheck(t *testing.T) {
 	})
 }
 
-func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
+func TestApplyChangesNothingWhileKeysWithoutAFileAreCreated(t *testing.T) {
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		c.put("/kv/app/obsolete", "", []byte("0"))
 		c.put("/kv/app/a", "", []byte("0"))
@@ -185,10 +185,10 @@ func TestApplyFailsIfItKeepsKeysWithoutAFile(t *testing.T) {
 			c.put(fmt.Sprint("/kv/app/job-", created.Add(1)), "", []byte("theirs"))
 			proxy.ServeHTTP(w, r)
 		}))
-		c.expect(1, "without a file, since somebody keeps creating keys",
+		c.expect(1, "nothing was changed, since somebody has changed",
 			"apply", "-yes", "-gateway", busy, "-delete", "-as-is", directoryOf(t, "a=1"), "app/")
-		if got := c.folder("app/"); got["a"] != "1" || got["obsolete"] != "" {
-			t.Errorf("the plan wasn't carried out: the folder is %v", got)
+		if got := c.folder("app/"); got["a"] != "0" || got["obsolete"] != "0" {
+			t.Errorf("the plan was carried out: the folder is %v", got)
 		}
 	})
 }

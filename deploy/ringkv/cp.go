@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"flag"
 	"fmt"
@@ -210,14 +211,15 @@ func (r *copyRun) proposeKey(ctx context.Context, add func(proposal) error) erro
 func (r *copyRun) proposeFolder(ctx context.Context, add func(proposal) error) error {
 	var targets output.Spool[record.Record]
 	defer targets.Close()
-	if err := r.eachRecord(ctx, r.to, targets.Add); err != nil {
+	versions, err := r.readTargets(ctx, targets.Add)
+	if err != nil {
 		return err
 	}
-	r.gateway.ForgetLeftOut() // only the sources that are in Consul are missing from the plan
 	next, stop := iter.Pull2(targets.All())
 	defer stop()
 	found, more := record.Record{}, true
-	return r.eachInFolder(ctx, r.arg(), func(source record.Record) (err error) {
+	hasEqual, hasOther := false, false
+	err = r.eachInFolder(ctx, r.arg(), func(source record.Record) (err error) {
 		target := record.Record{Key: r.to + source.Key[len(r.from):]}
 		if strings.HasPrefix(target.Key, r.from) {
 			return fmt.Errorf("%s would become %s, which is in the source folder: go by way of another folder",
@@ -231,6 +233,31 @@ func (r *copyRun) proposeFolder(ctx context.Context, add func(proposal) error) e
 		if found.Key == target.Key {
 			target = found
 		}
+		isEqual := target.Exists() && target.SameValue(source)
+		hasEqual, hasOther = hasEqual || isEqual, hasOther || !isEqual
 		return add(r.proposal(source, target))
 	})
+	if err != nil || r.moves || r.KeyByKey || !hasEqual || !hasOther {
+		return err
+	}
+	// The two folders are snapshots of different moments. The commit notices a transaction in between by the versions
+	// of the plan's keys, but a copy's plan leaves out the keys that are equal.
+	later, err := r.readTargets(ctx, func(record.Record) error { return nil })
+	if later != versions {
+		r.gateway.NoteTornRead()
+	}
+	return err
+}
+
+// readTargets calls do with each key of the destination, and returns a hash of their names and versions.
+func (r *copyRun) readTargets(ctx context.Context, do func(record.Record) error) (versions string, _ error) {
+	if r.gateway.LeftOut() == "" { // only the sources that are in Consul are missing from the plan
+		defer r.gateway.ForgetLeftOut()
+	}
+	hash := sha256.New()
+	err := r.eachRecord(ctx, r.to, func(now record.Record) error {
+		hash.Write(fmt.Appendf(nil, "%q %v\n", now.Key, now.Known()))
+		return do(now)
+	})
+	return string(hash.Sum(nil)), err
 }

@@ -279,6 +279,7 @@ func TestAWriteWithoutEffectIsRetried(t *testing.T) {
 				return
 			} else if sent++; sent == 1 {
 				w.Header().Set("Ringkv-Outcome", "none")
+				w.Header().Set("Ringkv-Retryable", "true")
 				http.Error(w, refusal, 500)
 			} else if r.URL.Path == path && string(body) == "v" {
 				w.Header().Set("Content-Type", "application/json")

@@ -1,18 +1,27 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
 
 	"ringkv/gateway/formats/keyfile"
+	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/inprocess"
 )
 
 // A racedGateway is a stepper whose exports differ. The last one repeats, but app/busy gets a new version each time.
+// Besides names, an export may have these words: UNORDERED for that header, SLOW for a keep-alive, and CUT to break off.
 type racedGateway struct {
 	stepper
 	exports []string
@@ -26,13 +35,18 @@ func (g *racedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	for name := range strings.FieldsSeq(g.exports[min(g.asked, len(g.exports)-1)]) {
+		if text, isWord := map[string]string{"SLOW": "\n", "CUT": `{"key"`}[name]; isWord {
+			fmt.Fprint(w, text)
+			continue
+		} else if name == "UNORDERED" {
+			w.Header().Set(httpapi.UnorderedHeader, "true")
+			continue
+		}
 		rec := record.Record{Key: "app/" + name, Value: []byte("1"), Version: ago(5)}
 		if name == "busy" {
 			rec.Version = ago(50 - g.asked)
 		} else if name == "lease" {
 			rec.Expires = 1 << 32
-		} else if len(name) == 2 { // created by the transaction with that digit
-			rec.Version = ago(int(name[1]))
 		}
 		_, _ = w.Write(keyfile.AppendLine(nil, rec))
 	}
@@ -40,29 +54,136 @@ func (g *racedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestApplyPlansFromOneMoment(t *testing.T) {
+func TestAPlanIsRepeatedOnlyAfterATornExport(t *testing.T) {
 	t.Chdir(t.TempDir())
 	if err := os.WriteFile("m", []byte("2"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// Where a and z appear, one transaction has created them.
 	for _, tt := range []struct {
 		flags   string
 		exports []string
+		asked   int
 		says    string
 	}{
-		{"-delete", []string{"m z", "a m z"}, "3 of 3 keys changed"}, // a transaction has created a and z
-		{"-delete", []string{"m", "m z1", "m z2", "m z3", "m z4", "a4 m z4 z5"}, "3 of 3 keys changed"},
-		{"-delete", []string{"m", "m z1", "m z2", "m z3", "z3", "a4 z3"}, "somebody keeps changing"}, // 4 has deleted m
-		{"", []string{"busy m"}, "1 of 1 key changed"},
-		{"-delete", []string{"busy m"}, "nothing was changed: somebody keeps changing"},
-		{"-delete -dry-run", []string{"busy m"}, "app/busy\tdelete"},
+		{"-delete", []string{"busy m"}, 1, "2 of 2 keys changed"},
+		{"-delete", []string{"m CUT", "z", "a m z"}, 3, "3 of 3 keys changed"},
+		{"-delete", []string{"CUT", "a m z"}, 2, "3 of 3 keys changed"}, // it starts over, and doesn't resume
+		{"-delete", []string{"SLOW m z", "a m z"}, 2, "3 of 3 keys changed"},
+		{"-delete", []string{"m SLOW z"}, 1, "2 of 2 keys changed"},
+		{"-delete", []string{"UNORDERED m z", "a m z"}, 2, "3 of 3 keys changed"},
+		{"-delete", []string{"UNORDERED m z", "UNORDERED a m z"}, 3, "3 of 3 keys changed"},
+		{"", []string{"UNORDERED busy m"}, 2, "1 of 1 key changed"},
+		{"-delete", []string{"UNORDERED busy m"}, 6, "nothing was changed: the keys can't be read as a snapshot"},
+		{"-delete -dry-run", []string{"UNORDERED busy m"}, 6, "app/busy\tdelete"},
 	} {
 		g := &racedGateway{stepper: stepper{commits: []string{"200"}}, exports: tt.exports}
 		out, _, err := playOver(t, g, applyCommand, strings.Fields(tt.flags+" -yes . app")...)
-		if !strings.Contains(fmt.Sprint(out, err), tt.says) {
-			t.Errorf("%+v:\n%s%v", tt, out, err)
+		if !strings.Contains(fmt.Sprint(out, err), tt.says) || g.asked != tt.asked {
+			t.Errorf("%+v, after %d exports:\n%s%v", tt, g.asked, out, err)
 		}
 	}
+}
+
+func TestAPlanReadsEachFolderOnce(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		place, dir := t.TempDir(), directoryOf(t, "a=3")
+		s.put("app/a", "1")
+		s.put("app/b", "1")
+		s.put("partly/a", "2")
+		s.run(0, "", "ringkv backup "+place)
+		before := timeArgument()
+		s.put("app/a", "2")
+
+		var reads atomic.Int64
+		counted := s.with("RINGKV_GATEWAY=" + s.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/export" || (r.URL.Path == "/log/app/" && r.URL.Query().Has("snapshot")) {
+				reads.Add(1)
+			}
+			s.proxy().ServeHTTP(w, r)
+		})))
+		for _, tt := range []struct {
+			line   string
+			status int
+			reads  int64
+		}{
+			{"rm -r -dry-run app/", 0, 1},
+			{"apply -dry-run " + dir + " app/", 1, 1},
+			{"cp -r -dry-run app/ new/", 0, 2},
+			{"mv -r -dry-run app/ partly/", 0, 2},
+			{"cp -r -dry-run app/ partly/", 0, 3}, // the plan leaves out a key that is equal
+			{"undo -dry-run -to " + before + " app/", 0, 1},
+			{"restore -replace -dry-run " + place, 0, 2}, // the first decides which keys the importer gets
+		} {
+			counted.run(tt.status, `app/[ab]\t`, "ringkv "+tt.line)
+			if got := reads.Swap(0); got != tt.reads {
+				t.Errorf("%s reads %d times, want %d", tt.line, got, tt.reads)
+			}
+		}
+	})
+}
+
+// setInOneTransaction gives keys a value, or deletes them if that is empty.
+func (c testCluster) setInOneTransaction(value string, keys ...string) {
+	var ops api.TxnOps
+	for _, key := range keys {
+		op := &api.KVTxnOp{Verb: api.KVSet, Key: key, Value: []byte(value)}
+		if value == "" {
+			op = &api.KVTxnOp{Verb: api.KVDelete, Key: key}
+		}
+		ops = append(ops, &api.TxnOp{KV: op})
+	}
+	body, _ := json.Marshal(ops)
+	c.send("PUT", "/v1/txn", "", body)
+}
+
+func TestNoPlanHasHalfOfATransaction(t *testing.T) {
+	withCluster(t, inprocess.Options{Static: true}, func(t *testing.T, c testCluster) {
+		var lines strings.Builder
+		for i := range 100 {
+			fmt.Fprintf(&lines, `{"key":"app/m%03d","value":"v"}`+"\n", i)
+		}
+		c.sendToGateway("POST", "/import", lines.String())
+		var stop atomic.Bool
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer stop.Store(true)
+		writer.Go(func() {
+			for n := 0; !stop.Load(); n++ {
+				c.setInOneTransaction([]string{"v", ""}[n%2], "app/a", "app/z")
+				time.Sleep(time.Millisecond)
+			}
+		})
+		seen := map[bool]int{}
+		for i := range 40 {
+			time.Sleep(time.Duration(1+i%3) * time.Millisecond) // so that the export begins together with a transaction
+			rows := c.expect(0, "", "rm", "-r", "-dry-run", "app/")
+			hasFirst := strings.Contains(rows, "app/a\t")
+			if hasFirst != strings.Contains(rows, "app/z\t") {
+				t.Errorf("the plan has only one of app/a and app/z:\n%s", rows)
+			}
+			seen[hasFirst]++
+		}
+		if len(seen) < 2 {
+			t.Errorf("all plans have seen the same state: %v", seen)
+		}
+	})
+}
+
+func TestACopyHasAllOfATransactionAcrossItsFolders(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		s.setInOneTransaction("old", "from/a", "from/b", "to/a")
+		var between sync.Once
+		raced := s.answering("/export", func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Query().Get("prefix") == "from/" {
+				between.Do(func() { s.setInOneTransaction("new", "from/b", "to/a") })
+			}
+			s.proxy().ServeHTTP(w, r)
+		})
+		raced.run(0, "2 of 2 keys copied", "ringkv cp -r -replace -yes from/ to/")
+		s.expectValue("to/a", "old")
+		s.expectValue("to/b", "new")
+	})
 }
 
 func TestAPlanSaysThatAKeyLosesItsTTL(t *testing.T) {
@@ -85,7 +206,10 @@ func TestApplyDoesNotCallAFolderWithNewKeysUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, flag := range []string{"-yes", "-dry-run"} {
-		g := &racedGateway{exports: []string{"m z1", "m z2", "m z3", "m z4", "m z5", "m z6"}}
+		g := new(racedGateway)
+		for n := range 6 {
+			g.exports = append(g.exports, fmt.Sprint("UNORDERED m z", n))
+		}
 		if _, _, err := playOver(t, g, applyCommand, flag, "-delete", ".", "app"); err == nil {
 			t.Errorf("apply %s succeeds, although each pass has found a key without a file", flag)
 		}

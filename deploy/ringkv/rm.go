@@ -67,7 +67,7 @@ func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
 	folder := asFolder(p.arg())
 	inform("planning to delete %s, through the gateway %s", printable(folder), p.gateway)
 	p.Verb, p.Undo.Places, p.MayGoKeyByKey = plan.Verb{Question: "Delete", Outcome: "deleted"}, []string{folder}, true
-	p.Replan, p.Resume = "run rm again to see a new plan", "Run rm again to go on"
+	p.Replan, p.Resume = "run rm again to see a new plan, with -key-by-key if keys keep changing", "Run rm again to go on"
 	err := p.carryOut(ctx, ask, func(ctx context.Context, add func(proposal) error) error {
 		return p.eachInFolder(ctx, p.arg(), func(now record.Record) error {
 			return add(proposal{Change: changeset.Change{Key: now.Key, Delete: true}, now: now})

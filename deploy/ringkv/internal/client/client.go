@@ -59,6 +59,8 @@ type Client struct {
 	release   releaseCheck
 	hasNoPins atomic.Bool // see rejectPins
 
+	tornReads atomic.Int64 // see TornReads
+
 	run atomic.Uint32 // the record.Run of BeginRun
 	// Reason is why the command makes its changes. It must be set before the first request.
 	Reason string
@@ -135,12 +137,26 @@ func readJSON(resp *http.Response) ([]byte, error) {
 	return text, nil
 }
 
-// FetchLines is Fetch and EachLine, and asks for keep-alives.
+// FetchLines is Fetch and EachLine, and asks for keep-alives. It counts TornReads.
 func (c *Client) FetchLines(ctx context.Context, r Request, do func(line []byte) error) error {
 	resp, err := c.Fetch(ctx, withHeader(r, keepAliveHeader, "true"))
 	if err != nil {
 		return err
 	}
+	// A gateway that has begun with a keep-alive has sent its headers before it knew whether the export is unordered.
+	body := bufio.NewReader(resp.Body)
+	first, err := body.Peek(1)
+	if err != nil && err != io.EOF {
+		_ = resp.Body.Close() // it was only read
+		return Truncated(err)
+	}
+	if string(first) == "\n" || resp.Header.Get(unorderedHeader) != "" {
+		c.NoteTornRead()
+	}
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{body, resp.Body}
 	return EachLine(resp, do)
 }
 

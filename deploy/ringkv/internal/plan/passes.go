@@ -1,48 +1,48 @@
 package plan
 
 import (
+	"context"
+	"errors"
 	"slices"
 
-	"ringkv/gateway/formats/changeset"
+	"ringkv/hashring/protocol/record"
 )
 
 // maxPasses is how often a command makes its plan at most. Keys that change during every pass would make its commit fail, too.
 const maxPasses = 6
 
-// passes are the plans that a command has made so far, each without its values. They make a snapshot without any history.
-//
-// An export reads key by key, so it may show a part of a transaction. But the next one then shows all of it, so two plans
-// in a row that agree take back all of a transaction, or nothing. A key outside of the plan may change as often as it likes.
-type passes [][]changeset.Change
+// ErrUnsettled says that no pass of an atomic plan has read a snapshot, and no two have agreed.
+var ErrUnsettled = errors.New("the keys can't be read as a snapshot, and somebody keeps changing them: ringkv log shows " +
+	"who. With -key-by-key, such a key doesn't hold up the others")
 
-// settle returns what to do of the next plan, or false if that may have a part of a transaction.
-//
-// While clients create keys, no two plans with deletions agree. So the last pass leaves out the new keys, except those
-// with the version of an earlier step, which are of its transaction. A key that a transaction has deleted has no
-// version, so the keys with files have to agree in three plans: the second has then seen the rest.
-func (p passes) settle(next []changeset.Change) (_ []changeset.Change, ok bool) {
-	if len(p) == 0 {
-		return nil, false
-	}
-	last := p[len(p)-1]
-	if agree := slices.EqualFunc(next, last, isSameStep); agree || len(p)+1 < maxPasses {
-		return next, agree
-	}
-	var settled []changeset.Change
-	for _, s := range next {
-		if slices.ContainsFunc(last, func(l changeset.Change) bool { return l.Version == s.Version }) {
-			settled = append(settled, s)
-		} else if slices.ContainsFunc(last, func(l changeset.Change) bool { return l.Key == s.Key }) {
-			return nil, false
-		}
-	}
-	return settled, len(settled) > 0 && agreeOnFiles(p[len(p)-2], last) && agreeOnFiles(last, next)
+// A keyVersion is a key of a draft, with the version that its step expects.
+type keyVersion struct {
+	key     string
+	version record.Version
 }
 
-func isSameStep(a, b changeset.Change) bool { return a.Key == b.Key && a.Version == b.Version }
-
-// agreeOnFiles reports whether two plans are equal but for the keys that only the export has named.
-func agreeOnFiles(a, b []changeset.Change) bool {
-	listed := func(s changeset.Change) bool { return s.Delete || s.Check }
-	return slices.EqualFunc(slices.DeleteFunc(slices.Clone(a), listed), slices.DeleteFunc(slices.Clone(b), listed), isSameStep)
+// settle makes a draft that has all of any other client's transaction or nothing, if it is going to be atomic.
+//
+// One pass is enough if it has read a snapshot. Any other read may show a part of a transaction. But the next one then
+// shows all of it, so two drafts in a row that agree will do as well.
+func (p *Plan) settle(ctx context.Context, source Source) error {
+	var previous []keyVersion
+	for pass := 1; ; pass++ {
+		tornBefore := p.Gateway.TornReads()
+		if err := source(ctx, p.add); err != nil {
+			return err
+		}
+		isSnapshot := p.Gateway.TornReads() == tornBefore
+		agrees := pass > 1 && slices.Equal(p.keys, previous)
+		switch {
+		case isSnapshot, agrees, p.KeyByKey, p.checkFits(p.MaxBytes) != nil:
+			return nil
+		case pass == maxPasses && p.DryRun:
+			return nil
+		case pass == maxPasses:
+			return ErrUnsettled
+		}
+		previous = p.keys
+		p.Reset()
+	}
 }
