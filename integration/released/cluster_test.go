@@ -63,6 +63,7 @@ var requests = []string{
 	"GET /du?prefix=listed/ Ringkv-End-Marker: true",
 	"GET /log/listed/a?since=2001-01-01T00:00:00Z&or-founding",
 	"GET /log/listed/a?first-and-last", "POST /stop-now?node=other",
+	"PUT /kv/listed/reason Ringkv-Reason: ticket value", "GET /watch/listed/?once&paged&compare&unpaced&exclude=c/",
 }
 
 // cluster adds what a cluster of the programs in dir answers, while all is well and while not.
@@ -80,6 +81,7 @@ func (f facts) cluster(t *testing.T, dir, trust string) {
 	for _, name := range servers {
 		c.askAll(t, name, requests)
 	}
+	c.await(t, "kvgateway", "GET /log/listed/reason", `"reason":"ticket"`)
 	c.await(t, "kvgateway", "GET /traffic", `"p99"`) // once its first step has ended
 	c.await(t, "kvgateway", "GET /top", `"folder"`)
 	c.await(t, "kvgateway", "GET /top?here", `"folder"`)

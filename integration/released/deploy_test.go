@@ -39,7 +39,9 @@ func (f facts) serves(t *testing.T, dir string) {
 			for _, name := range variable.FindAllString(string(text), -1) {
 				flag := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "RINGKV"), "_", "-"))
 				ofTheClient := name == "RINGKV_GATEWAY" || name == "RINGKV_TEMPORARY_DIRS"
-				if !f["kvnode -h"][flag] && !f["kvgateway -h"][flag] && !ofTheClient {
+				// The released files only name this removed flag in a comment, as an example of a variable's spelling.
+				isOldExample := files == releasedSettings && name == "RINGKV_CONSUL_KEYS"
+				if !f["kvnode -h"][flag] && !f["kvgateway -h"][flag] && !ofTheClient && !isOldExample {
 					t.Errorf("%s has %s, and no program has %s", file, name, flag)
 				}
 			}

@@ -54,6 +54,7 @@ var gatewayRequests = []string{
 	`POST /history-room {"17":{"replaced":300,"written":300}}`, "POST /history-room nonsense",
 	`POST /history-room?since=0000000000000001-0000000000000001 {"17":{"read":300}}`,
 	`POST /history-room {"17":{"replaced":1000000000000}}`, `POST /import/dry-run?replace&need {"key":"bulk","value":"w"}`,
+	`POST /apply/restored/ Ringkv-Bulk: true {"keys":[{"key":"restored/a","value":"v"}]}`,
 }
 
 // locksAndFolders adds what a cluster of the programs in dir answers about locks, transactions,
@@ -98,6 +99,7 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		}
 	}
 	c.await(t, "kvgateway", "PUT /kv/tree/before value", `"version"`)
+	c.ringkv(t, work, "backup plain", "backup plain") // its change files begin before start
 	start := time.Now().UTC().Format(time.RFC3339Nano)
 	for _, line := range []string{
 		"put key value", "put -ttl 1h key value", "get key", "ls", "ls -r config/", "rm key",
@@ -116,6 +118,9 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 		"adopt -yes -json -hold 1m app/", "folders -json", "finish -dry-run -json app/", "finish -yes -json app/",
 		"release -yes -json -hold 1m app/",
 		"diff -json config/ tree/", "export -dir exported tree/", "import -dry-run -json", "put -check new.json {",
+		"put -m ticket reasoned 1", "backup -exclude beats/ plain", "backup -changes=false -json bare",
+		"log -json -from plain reasoned", "log -json -sort time -until 0s reasoned", "restore -check -json -at START plain",
+		"restore -json -at START -only tree/ -replace -delete -yes plain",
 	} {
 		args := strings.NewReplacer("RECIPIENT", key.Recipient().String(), "START", start).Replace(line)
 		if strings.Contains(line, "VERSION") {
@@ -134,7 +139,8 @@ func (f facts) locksAndFolders(t *testing.T, dir, trust string) {
 	for name := range c.addrs {
 		c.askAll(t, name, []string{"GET /metrics"})
 	}
-	c.askAll(t, "kvgateway", []string{"GET /mirrors", "POST /mirrors/mirrored/ nonsense"})
+	c.askAll(t, "kvgateway", []string{"GET /mirrors", "POST /mirrors/mirrored/ nonsense",
+		"GET /mirrors/mirrored/?range=.&expires-after=0&max-bytes=1000"})
 	c.ringkv(t, work, "mirror -replace -json",
 		"mirror -replace -yes -json -exclude private/ -from "+c.addrs["kvgateway"]+" config/ tree/")
 	c.ringkv(t, work, "promote -json", "promote -json mirrored/")

@@ -105,7 +105,7 @@ func compare(t *testing.T, dir, trust string) {
 		}
 		return
 	}
-	for name, properties := range read(t, "testdata/d3cb8ad0.txt") {
+	for name, properties := range read(t, "testdata/1be70d35.txt") {
 		for p := range properties {
 			if !today[name][p] {
 				t.Errorf("the last release had %s: %s. Today it has: %s", name, p,

@@ -27,10 +27,14 @@ func (c *cluster) rollout(t *testing.T) {
 	c.askAll(t, "kvgateway", []string{
 		"GET /rollouts", "GET /as/m1/v1/kv/staged/a", "GET /as/m2/v1/kv/staged/a", "GET /as/m1/kv/staged/a",
 		"POST /rollouts/staged/ nonsense", "DELETE /rollouts/nothing/", "GET /rollouts?machines",
-		"DELETE /rollouts/staged/?abort=other",
+		"DELETE /rollouts/staged/?abort=other", "GET /as/m1/list/staged/", "GET /as/m1/export?prefix=staged/",
+		"GET /as/m1/watch/staged/?once",
 	})
-	for _, line := range []string{"rollouts", "rollouts -json", "rollouts -abort -json staged/", "rollouts -abort nothing/"} {
+	for _, line := range []string{
+		"rollouts", "rollouts -json", "rollouts -abort -json staged/", "rollouts -abort nothing/", "rollouts -ended -json",
+	} {
 		c.ringkv(t, t.TempDir(), line, line)
 	}
+	c.askAll(t, "kvgateway", []string{"GET /ended-rollouts"})
 	send("POST /rollouts/staged/?dry-run PLAN again", "POST /rollouts/staged/?dry-run "+plan)
 }
