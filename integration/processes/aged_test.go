@@ -35,7 +35,7 @@ func TestAnAgedDiskIsReplacedBesideTheLastRelease(t *testing.T) {
 	t.Parallel()
 	old := buildReleased(t)
 	w, end := aged.Small(), time.Now().Truncate(time.Second)
-	w.LoginEvery, w.SegmentBytes, w.ForLastRelease = 2*time.Minute, 1<<20, true
+	w.LoginEvery, w.SegmentBytes = 2*time.Minute, 1<<20
 	c := NewCluster(t, Options{Data: agedData(t, w, end), KeepsWayBack: true})
 	c.replace(t, "n2", old)
 	c.WaitWhole(t)

@@ -22,7 +22,7 @@ const gateDelay = 70 * time.Second
 func (c *Cluster) registerOldGateway(t testing.TB) {
 	t.Helper()
 	_, err := c.Consul.Client.Catalog().Register(&api.CatalogRegistration{Node: "old-host", Address: "127.0.0.1",
-		Service: &api.AgentService{ID: "old", Service: "ringkv-gateway", Meta: map[string]string{"wire": "11"}},
+		Service: &api.AgentService{ID: "old", Service: "ringkv-gateway", Meta: map[string]string{"wire": "12"}},
 		Check:   &api.AgentCheck{ServiceID: "old", CheckID: "old:ttl", Status: api.HealthCritical}}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func (c *Cluster) rejectOldPrograms(t *testing.T, old string) {
 	c.replace(t, "g2", old)
 	load.Eventually(t, patience, "the old gateway names the reason", func() error {
 		r := c.client.Do(t.Context(), "GET", c.Address(t, "g2"), "/readyz", nil)
-		if r.Status == 200 || !strings.Contains(r.Text, "upgrade to 0.13 is final") {
+		if r.Status == 200 || !strings.Contains(r.Text, "upgrade to 0.14 is final") {
 			return fmt.Errorf("/readyz gives %v", r)
 		}
 		return nil

@@ -27,6 +27,7 @@
 //	mirror*_test.go   a copy in a far cluster outlasts kills, and the loss of its source
 //	fleet_test.go     nodes have as many gateways as they accept
 //	upgrade_test.go   the last release gives way to today's under load, and comes back
+//	pinnedupgrade_test.go 0.13 has had -consul-keys, and is upgraded with the changelog's step and without it
 //	heldlocks_test.go clients hold locks and commit transactions meanwhile
 //	folders_test.go   clients list and watch a folder meanwhile
 //	tutorial_test.go  the manual's tutorial is pasted into Bash, and prints what the page shows
@@ -45,7 +46,6 @@
 //	drill*_test.go    the commands on many keys run in random order, and a map is the judge
 //	access_test.go    who may read and write which keys, with Consul's ACLs and without
 //	strangers_test.go with default flags, another machine gets no key from any route
-//	openupgrade_test.go   a cluster without -trust is upgraded, with the changelog's step and without it
 //	leak*_test.go     no route shows or changes a key that the token may not read or write
 //	oddnames_test.go  names that a newer Consul refuses stop no list, backup or move
 //	tokencost_test.go a token costs Consul by its rules, and outlasts a stall of Consul

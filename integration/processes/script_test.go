@@ -29,9 +29,6 @@ var varying = regexp.MustCompile(`\b[0-9a-f]{16}-[0-9a-f]{16}\b|\d{8}T\d{6}Z|` +
 // gatewayName matches the gateway in a JSON row's author, whose name has the host and the port.
 var gatewayName = regexp.MustCompile(`"gateway":"[^"]+"`)
 
-// planValues matches a plan's row up to its values, which a pipe gets only with -p. The changelog has that step.
-var planValues = regexp.MustCompile(`(?m)^([^\t\n]+\t(?:create|change|delete|copy|move|put back|bring back)\t[a-z][^\t\n]*\t)[^\t\n]+`)
-
 // Scripts read the standard output and the exit status of commands. The transcript is that of the last release.
 func TestAScriptOfTheLastRelease(t *testing.T) {
 	tier.Long(t)
@@ -61,10 +58,7 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The changelog names this difference: a restore fails if it leaves a key with another value.
-	const differs = `{"different":1,"expired":0,"kept":8,"stored":0}` + "\nstatus "
-	want := bytes.Replace(read(t, transcript), []byte(differs+"0"), []byte(differs+"1"), 1)
-	want = planValues.ReplaceAll(want, []byte("${1}(not shown)"))
+	want := read(t, transcript)
 	if !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
 		t.Errorf("the output differs from %s:\n%s\nstandard error:\n%s", transcript, out, &remarks)
 	}

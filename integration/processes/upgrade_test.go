@@ -25,7 +25,7 @@ import (
 //	git archive --format=tar COMMIT go.mod go.sum \
 //		$(git ls-files DIRS | grep -v -e _test.go -e /testdata/ -e '\.md$' -e '\.png$') | gzip -9n
 const (
-	lastRelease   = "d3cb8ad0"
+	lastRelease   = "1be70d35"
 	releaseSource = "testdata/" + lastRelease + ".tar.gz"
 )
 
@@ -87,10 +87,10 @@ func (c *Cluster) historyCheck(t *testing.T) func(*testing.T) {
 
 // upgradeWithACLs acquires locks on the last release. They stay with their sessions, and the history
 // stays whole, through each upgrade and each way back, which are plain restarts.
-// Nodes go first one time, and gateways the other.
+// Nodes go first one time, and gateways the other. One lock is in Consul, at first by -consul-keys.
 func upgradeWithACLs(t *testing.T) {
 	old, today := buildReleased(t), program("")
-	c := newGuarded(t, "auto", Options{Gateways: 2, Programs: old})
+	c := newGuarded(t, "auto", Options{Gateways: 2, Programs: old, GatewayEnv: []string{pinSetting}})
 	c.useToken(t, c.Consul.Grant(`key_prefix "" { policy = "write" } session_prefix "" { policy = "write" }`).SecretID)
 	anonymous := load.NewClient(t)
 	isClosed := func(t *testing.T) {
@@ -108,11 +108,15 @@ func upgradeWithACLs(t *testing.T) {
 			}
 		}
 	}
-	locks := c.holdLocks(t)
+	locks := c.holdLocksOfBothStores(t)
 	c.lasting = locks
+	isHeldInConsul := func(t *testing.T) { locks.expectInConsul(t, c) }
 	handOver := func(t *testing.T, _ string) { locks.handOver(t, c) }
 	c.runSteps(t, []upgradeStep{
+		{"-from-consul is added", old, c.addFolderFlag},
+		{"-consul-keys is removed", old, func(t *testing.T, old string) { locks.removePinFlag(t, c, old) }},
 		{"nodes", today, c.replaceNodes},
+		{"an old gateway restarts", old, c.restartAndOverwrite},
 		{"then a gateway", today, c.replaceFirstGateway},
 		{"a session of the old version ends", "", handOver},
 		{"nodes back", old, c.replaceNodes},
@@ -125,7 +129,26 @@ func upgradeWithACLs(t *testing.T) {
 		{"only nodes back", old, c.replaceNodesInARace},
 		{"all programs", today, c.finishUpgrade},
 		{"old programs are rejected", old, c.rejectOldPrograms},
-	}, c.historyCheck(t), isClosed, readAsMachine)
+	}, c.historyCheck(t), isClosed, readAsMachine, isHeldInConsul)
+}
+
+// restartAndOverwrite restarts a gateway of the last release beside today's nodes. It keeps a key's CreateIndex only if they
+// tell it that the upgrade to its own release is final.
+func (c *Cluster) restartAndOverwrite(t *testing.T, old string) {
+	c.replace(t, "g2", old)
+	c.WaitWhole(t)
+	var created uint64
+	for _, path := range []string{"/v1/kv/created", "/v1/kv/created", "/kv/created"} {
+		c.awaitOK(t, "PUT", "g2", path, fmt.Sprint(created, path))
+		pair, _, err := c.keysAt(t, "g2").Get("created", nil)
+		if pair == nil {
+			t.Fatalf("after PUT %s, the key is missing (%v)", path, err)
+		}
+		created = cmp.Or(created, pair.ModifyIndex)
+		if pair.CreateIndex != created {
+			t.Errorf("after PUT %s, the key is %+v, want the CreateIndex %d", path, pair, created)
+		}
+	}
 }
 
 // upgradeOnFullDisks upgrades the last release, with locks held, while the disks are nearly full. Then another program

@@ -38,7 +38,7 @@ func (w Workload) Build(ctx context.Context, template string, end time.Time) (_ 
 	if err := (datadir.Placement{Disk: unsyncedDisk{dir}}).Save(first); err != nil {
 		return store.Stats{}, err
 	}
-	r := &fakeReplica{now: first.Founded, values: map[string]record.Record{}, forLastRelease: w.ForLastRelease}
+	r := &fakeReplica{now: first.Founded, values: map[string]record.Record{}}
 	r.store, err = jsonstore.Open(unsyncedDisk{dir}, jsonstore.Options{Node: Nodes()[0], Disk: DiskID, Manual: true,
 		Unpaced: true, SegmentBytes: w.SegmentBytes, HistoryBegan: first.Founded,
 		History: cmp.Or(w.History, 7*24*time.Hour), HistoryBytes: cmp.Or(w.HistoryBytes, 10<<30),

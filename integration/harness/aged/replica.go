@@ -31,8 +31,6 @@ type fakeReplica struct {
 	now     time.Time
 	rotated bool // the store has begun a segment since the last compaction
 
-	forLastRelease bool // see Workload.ForLastRelease
-
 	last       record.Version
 	values     map[string]record.Record
 	tombstones []record.Record // not yet collected, oldest first
@@ -103,7 +101,7 @@ func (r *fakeReplica) stage(w write) {
 			next.Origin = held.Known()
 		}
 	}
-	if held.Exists() && !r.forLastRelease {
+	if held.Exists() {
 		next.Created = next.CreatedAfter(held.CreateIndex())
 	}
 	r.batch.Records = append(r.batch.Records, next)

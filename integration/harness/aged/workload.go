@@ -45,9 +45,6 @@ type Workload struct {
 	// ScatteredKeys is the number of keys below ScatteredFolder. Each is stored once, at an even pace.
 	ScatteredKeys int
 
-	// ForLastRelease leaves out the members of a line that the last release can't read.
-	ForLastRelease bool
-
 	// These are the store's settings. Zero stands for a node's default on a large disk.
 	SegmentBytes, HistoryBytes int64
 	History                    time.Duration

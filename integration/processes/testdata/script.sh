@@ -102,3 +102,14 @@ run rm -f tree/nothing
 run rm -rf -yes -q tree/
 run rollouts
 run rollouts -json
+run rollouts -ended
+
+run put -m first audit/a 1
+run backup audited
+run put -m 'ticket 4711' audit/a 2
+before=$(date +%Y-%m-%dT%H:%M:%S.%N%:z)
+run put audit/b 3
+run backup audited
+run restore -check -at "$before" audited
+run restore -at "$before" -only audit/ -replace -delete -yes audited
+run get -r audit/
