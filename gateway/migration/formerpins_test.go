@@ -162,7 +162,8 @@ func TestAReleaseDropsWhatAPinHasLeftInConsulOnlyIfItIsTold(t *testing.T) {
 func TestHistoryBeginsWhereAPinHasEnded(t *testing.T) {
 	for _, pin := range []string{"locks/", "*/.lock"} {
 		inWorld(t, func(w *world) {
-			w.inRingkv("shadowed", "locks/.lock", "app/a")
+			w.inRingkv("1", "app/a")
+			w.inRingkv("shadowed", "locks/.lock")
 			time.Sleep(time.Minute)
 			during := time.Now().UTC().Format(time.RFC3339)
 			time.Sleep(time.Minute)
@@ -172,12 +173,14 @@ func TestHistoryBeginsWhereAPinHasEnded(t *testing.T) {
 			after := time.Now().UTC().Format(time.RFC3339)
 			time.Sleep(time.Minute)
 			for _, line := range []string{"GET /at/TIME/v1/kv/locks/.lock", "GET /at/TIME/v1/kv/locks/?recurse",
-				"GET /at/TIME/export", "GET /log/locks/?since=TIME", "POST /undo/locks/.lock?to=TIME"} {
+				"GET /at/TIME/export", "GET /log/locks/?values=100&since=TIME", "POST /undo/locks/.lock?to=TIME"} {
 				g := w.lazyGateway("") // its first request must know of the former pin
 				g.want(strings.Replace(line, "TIME", during, 1), http.StatusGone)
 				g.ok(strings.Replace(line, "TIME", after, 1))
 			}
-			w.gateway("").ok("GET /at/"+during+"/v1/kv/app/?recurse", "app/a")
+			g := w.gateway("")
+			g.ok("GET /at/"+during+"/v1/kv/app/?recurse", "app/a")
+			g.ok("GET /log/locks/.lock?values=100", "live")
 		})
 	}
 }

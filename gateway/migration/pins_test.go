@@ -3,6 +3,7 @@ package migration_test
 import (
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -24,6 +25,7 @@ const (
 
 // pin adds pins to the table and its copy, as a gateway of 0.13 with -consul-keys does.
 func (w *world) pin(entries ...string) {
+	w.withConsulKeys = []string{"old"}
 	g := w.lazyGateway("")
 	g.editTable(func(t *ownership.Table) { t.Pins = append(t.Pins, entries...) })
 	g.copyTable()
@@ -31,8 +33,9 @@ func (w *world) pin(entries ...string) {
 
 // unpin ends all pins, as a gateway of 0.13 does that starts without -consul-keys.
 func (w *world) unpin() {
+	w.withConsulKeys = nil
 	g := w.lazyGateway("")
-	g.editTable(func(t *ownership.Table) { t.EndPins(time.Now()) })
+	g.editTable(func(t *ownership.Table) { t.EndPins(t.Pins, time.Now()) })
 	g.copyTable()
 }
 
@@ -192,6 +195,38 @@ func TestAChangeOfTheTableKeepsItsPins(t *testing.T) {
 			t.Errorf("the table is %+v, want %+v", got, want)
 		}
 	})
+}
+
+// Gateways of 0.13 end a pin only at their start, if no other has it, or when a client asks for one of its keys.
+func TestAStartingGatewayEndsThePinsThatItsFlagHasReplaced(t *testing.T) {
+	for _, isEntered := range []bool{true, false} {
+		inWorld(t, func(w *world) {
+			if isEntered {
+				w.gateway("locks/,app/").ok("POST /folders?to=ringkv&folder=app/adopted/")
+			}
+			others := ownership.Patterns{"app", "other/", "*/.lock"}
+			if isEntered {
+				others = append(others, "app/", "app/adopted/a")
+			}
+			w.pin(append(others, "locks/")...)
+			w.consul.put(consul.KVPair{Key: "locks/a", Session: first})
+			w.withConsulKeys = nil
+			if isEntered {
+				unsure := w.lazyGateway("locks/,app/")
+				unsure.trap("other flags", 0).result <- httpapi.NotReadyf("no leader")
+				unsure.want("GET /v1/kv/locks/a", http.StatusNotImplemented, theStep)
+			}
+			g := w.lazyGateway("locks/,app/")
+			if !isEntered {
+				g = w.gateway("locks/,app/")
+			}
+			g.ok("GET /v1/kv/locks/a", first)
+			g.ok("PUT /v1/kv/locks/a?acquire="+second, "false")
+			if got := w.table(); !slices.Equal(got.Pins, others) || !got.WasPinned("locks/a") {
+				t.Errorf("the table is %+v, want the pins %q, and locks/ as a former one", got, others)
+			}
+		})
+	}
 }
 
 func TestAnUpgradedClusterEndsItsPinsOnRequest(t *testing.T) {

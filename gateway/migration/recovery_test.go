@@ -20,7 +20,7 @@ import (
 
 // afterLoss returns the world with the same Consul, and new nodes.
 func (w *world) afterLoss() *world {
-	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul}
+	next := &world{t: w.t, nodes: clustertest.NewStore(w.t), consul: w.consul, withConsulKeys: w.withConsulKeys}
 	w.t.Cleanup(next.calls.Wait)
 	return next
 }

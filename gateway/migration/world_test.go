@@ -50,7 +50,8 @@ type world struct {
 	consul *fakeConsul
 	calls  sync.WaitGroup // a mover cleans up after its request has ended, and needs the nodes for that
 
-	startsNodes bool // the programs that start from now on are nodes
+	startsNodes    bool     // the programs that start from now on are nodes
+	withConsulKeys []string // the running gateways of 0.13 that have -consul-keys
 
 }
 
@@ -149,11 +150,12 @@ func (w *world) lazyGateway(flag string) *gateway {
 	g.Migration = migration.New(migration.Options{Folders: folders, MoverKey: moverKey, Store: store,
 		Watcher: watcher, Consul: fakeAgent{w.consul, g.event}, Sessions: w.consul, Log: log,
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes,
-		Datacenter:      func() string { return "dc1" },
-		ConsulRateLimit: func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
-		Trusted:         func(context.Context) (string, error) { return "", nil },
-		OtherGateways:   g.otherGateways,
-		UnseenSessions:  func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil }})
+		Datacenter:             func() string { return "dc1" },
+		ConsulRateLimit:        func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
+		Trusted:                func(context.Context) (string, error) { return "", nil },
+		OtherGateways:          g.otherGateways,
+		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return w.withConsulKeys, g.event("other flags") },
+		UnseenSessions:         func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil }})
 	routes.Mount(router, routes.Options{Common: routes.Common{Store: store, Watcher: watcher,
 		Nodes:  nodeclient.Cluster{View: nodes.View, Past: nodes.Past, Usage: noSums},
 		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,

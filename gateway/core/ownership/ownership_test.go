@@ -14,12 +14,9 @@ func TestEachPinKeepsItsEndThroughALoss(t *testing.T) {
 	first := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	second, third := first.Add(time.Hour), first.Add(2*time.Hour)
 	var lost, restored Table
-	lost.Pins = Patterns{"locks/", "again/"}
-	lost.EndPins(first)
-	lost.Pins = Patterns{"*/.lock"}
-	lost.EndPins(second)
-	lost.Pins = Patterns{"again/"}
-	lost.EndPins(third)
+	lost.EndPins(Patterns{"locks/", "again/"}, first)
+	lost.EndPins(Patterns{"*/.lock"}, second)
+	lost.EndPins(Patterns{"again/"}, third)
 	restored.TakePinsOf(&lost)
 	view := NewView(&restored, Flags{})
 	for _, c := range []struct {

@@ -60,16 +60,25 @@ func (v *View) PinnedUntil(s Span) (until time.Time) {
 	return until
 }
 
+// RedundantPins returns the present pins whose keys -from-consul leaves to Consul as well, so that their end changes no
+// value that a client sees.
+func (v *View) RedundantPins() Patterns {
+	return slices.DeleteFunc(slices.Clone(v.Table.Pins), func(pin string) bool {
+		at := v.Locate(Prefix(pin))
+		return IsSuffix(pin) || v.Entering || at.InRingkv || at.Refused
+	})
+}
+
 // IsSuffix reports whether a pin matches the ends of keys.
 func IsSuffix(pin string) bool { return strings.HasPrefix(pin, "*") }
 
-// EndPins turns all pins into former pins. The record of a former pin stays for good: ringkv's own token may not be
+// EndPins turns pins into former pins. The record of a former pin stays for good: ringkv's own token may not be
 // allowed to list the matching keys in Consul, so ringkv can't find out that none is left there.
-func (t *Table) EndPins(now time.Time) {
-	for _, pin := range t.Pins {
+func (t *Table) EndPins(pins Patterns, now time.Time) {
+	for _, pin := range pins {
 		t.addFormerPin(pin, t.Folders.LastTurn(), now.UTC())
 	}
-	t.Pins, t.ClearPins = nil, nil
+	t.Pins, t.ClearPins = t.Pins.without(pins), t.ClearPins.without(pins)
 }
 
 func (t *Table) addFormerPin(pin string, turn int, until time.Time) {

@@ -31,7 +31,7 @@ func (o *Options) endPins(w http.ResponseWriter, r *http.Request, _ authz.Client
 	}
 	_, err := o.Edit(r.Context(), func(t *ownership.Table) bool {
 		hadPins := len(t.Pins) > 0
-		t.EndPins(o.Router.Now())
+		t.EndPins(t.Pins, o.Router.Now())
 		return hadPins
 	})
 	if err != nil {
