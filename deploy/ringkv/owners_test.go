@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -156,5 +157,41 @@ func TestCommandsRejectAGatewayThatStillHasPins(t *testing.T) {
 	}
 	if files, err := os.ReadDir(place); err != nil || len(files) > 0 {
 		t.Errorf("the backup has left %v (%v)", files, err)
+	}
+}
+
+func TestATokenForOneFolderExportsBesideAFolderInConsul(t *testing.T) {
+	hints(t)
+	gateway := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/export":
+			w.Header().Set("Content-Type", "application/x-ndjson")
+			w.Header().Set("Ringkv-In-Consul", "app/old/")
+			_, _ = io.WriteString(w, line(1))
+		case "/kv/app/old/":
+			http.Error(w, `{"error":"not_supported","outcome":"none"}`, http.StatusNotImplemented)
+		default:
+			http.Error(w, `{"error":"forbidden","outcome":"none"}`, http.StatusForbidden)
+		}
+	})
+	if out, _, err := playOver(t, gateway, exportCommand, "app/"); err != nil || out != line(1) {
+		t.Errorf("export prints %q (%v)", out, err)
+	}
+}
+
+// A gateway of 0.13 skips a line whose version is from before the end of its key's pin.
+func TestAnImportSendsNoVersions(t *testing.T) {
+	hints(t)
+	file := filepath.Join(t.TempDir(), "keys")
+	writeFile(t, file, []byte(`{"key":"a","value":"1","version":"000d162d6dcd290e-3f667a0e42feb466"}`+"\n"))
+	sent := ""
+	_, _, err := play(t, importCommand, []string{file}, func(r *http.Request, body string) (int, io.Reader) {
+		if r.URL.Path == "/import" {
+			sent = body
+		}
+		return http.StatusOK, strings.NewReader(`{"stored":1}`)
+	})
+	if want := `{"key":"a","value":"1"}` + "\n"; err != nil || sent != want {
+		t.Errorf("import sends %q (%v), want %q", sent, err, want)
 	}
 }
