@@ -94,7 +94,8 @@ func TestNoRouteServesAPinnedKey(t *testing.T) {
 					`PUT /v1/txn [{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"app/locks/k"}}]`,
 					`PUT /v1/txn [{"KV":{"Verb":"get-tree","Key":"app/"}}]`, `PUT /v1/txn [{"KV":{"Verb":"delete-tree","Key":"app/"}}]`,
 					"GET /kv/app/locks/k", "GET /kv/app/locks/k?stale", "PUT /kv/app/locks/k 1", "DELETE /kv/app/locks/k",
-					"GET /export?key=app/locks/k", `POST /import?replace {"key":"app/locks/k","value":"1"}`,
+					"GET /export?key=app/locks/k", "GET /export?prefix=app/locks/k",
+					`POST /import?replace {"key":"app/locks/k","value":"1"}`,
 					`POST /import {"key":"app/locks/new/k","value":"1"}`+"\n"+`{"key":"app/locks/newer/k","value":"1"}`)
 				for _, line := range common {
 					node.want(line, http.StatusNotImplemented, theStep)
@@ -122,6 +123,17 @@ func TestNoRouteServesAPinnedKey(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestAnImportBatchesNoPinnedKey(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.pin(batchedKey)
+		w.gateway("").want(`POST /import {"key":"`+batchedKey+`","value":"1"}`+"\n"+`{"key":"other","value":"1"}`,
+			http.StatusNotImplemented, theStep)
+		if w.nodes.Held(batchedKey).Exists() {
+			t.Error("the pinned key is stored")
+		}
+	})
 }
 
 func TestOtherKeysAreServedBesidePins(t *testing.T) {

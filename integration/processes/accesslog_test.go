@@ -34,7 +34,7 @@ const (
 
 // routesWithoutKeys return no value, change no key, and are about no key that a request names. All other routes need an
 // entry in loggedRequests.
-var routesWithoutKeys = strings.Fields(`/ /cluster /debug/pprof /destroy /ended-rollouts
+var routesWithoutKeys = strings.Fields(`/ /cluster /debug/pprof /destroy /ended-rollouts /folders/consul-keys
 	/health-check /history-capacity /history-room /history-shortage /in-sync
 	/leave /livez /lost /members /metrics /move /openapi.json /page /placement /readyz /ring
 	/room /sessions/seen /status /stop-now /top /traffic /at/TIME/v1 consul none page`)

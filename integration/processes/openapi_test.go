@@ -79,7 +79,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			`{"key":"app/new","value_base64":"/w==","type":"image/png","flags":1,"expires":EXPIRES}]}`,
 		`200 POST /syntax/app/a | | {"old":"[]","value":"["}`, `200 POST /syntax/app/a | | {"value":"["}`,
 		`412 POST /apply/app/ | | {"keys":[{"key":"app/a","value":"1"}]}`,
-		"200 GET /watch/app/?once&mirror&paged",
+		"200 GET /watch/app/?once&paged",
 		"200 GET /watch/app/?once&snapshot&heartbeat=1s", "200 GET /watch/app/a?once&single", "400 GET /watch/?cursor=x",
 
 		"200 GET /at/VERSION/kv/app/a", "404 GET /at/VERSION/kv/app/new", "410 GET /at/2001-01-01T00:00:00Z/export",
