@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"ringkv/integration/harness/tier"
 )
 
 var (
@@ -112,6 +114,7 @@ func TestErrorsLeadToALine(t *testing.T) {
 
 // The texts that the symptoms quote are those that the programs print.
 func TestQuotedErrorsExist(t *testing.T) {
+	tier.CI(t)
 	_, source := files(t)
 	source = joined.ReplaceAllString(source, "")
 	for _, row := range symptoms(t) {

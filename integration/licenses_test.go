@@ -9,9 +9,12 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"ringkv/integration/harness/tier"
 )
 
 func TestLicensesOfLinkedModulesAreCollected(t *testing.T) {
+	tier.CI(t)
 	script, err := filepath.Abs("../deploy/package/licenses.sh")
 	if err != nil {
 		t.Fatal(err)

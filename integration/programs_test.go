@@ -4,6 +4,7 @@ import (
 	"context"
 	"debug/buildinfo"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
@@ -32,6 +33,10 @@ var programs = map[string]string{
 var binDir string
 
 func TestMain(m *testing.M) {
+	flag.Parse()
+	if *updateReference {
+		tier.Only(TestReferenceIsUpToDate)
+	}
 	// Settings in the caller's environment would change the programs' defaults.
 	var err error
 	for _, variable := range os.Environ() {

@@ -31,6 +31,7 @@ func TestProgramsPrintTheVersionNumber(t *testing.T) {
 // TestVersionsOfBuildsGrow takes the Makefile through two releases in a repository of its own. Each
 // Debian package must be an upgrade from the one before.
 func TestVersionsOfBuildsGrow(t *testing.T) {
+	tier.CI(t)
 	for _, tool := range []string{"git", "make", "dpkg"} {
 		tier.NeedTools(t, tier.Installed(tool, tool))
 	}

@@ -5,6 +5,7 @@ package main
 import (
 	"crypto/tls"
 	"encoding/pem"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -17,6 +18,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/integration/harness/tier"
 )
 
 // TestMain keeps the settings of the user's shell from the tests. Called as ringkv, the test binary
@@ -35,6 +37,10 @@ func TestMain(m *testing.M) {
 			name == "RINGKV_GATEWAY" || name == "TZ" {
 			_ = os.Unsetenv(name) // the name is valid
 		}
+	}
+	flag.Parse()
+	if *mirrorSeeds > 0 {
+		tier.Only(TestAMirrorUnderRandomFaults)
 	}
 	m.Run()
 }

@@ -60,7 +60,7 @@ func (c testCluster) awaitHistorySince(since time.Time) {
 }
 
 func TestAnAgedClusterKeepsItsHistory(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	w := aged.Small()
 	withCluster(t, inprocess.Options{Aged: w}, func(t *testing.T, c testCluster) {
 		expectKeys := func(prefix string, ago time.Duration) {

@@ -74,7 +74,7 @@ func refuseParameter(w http.ResponseWriter) {
 }
 
 func TestPairsOfApplyNeverMixTheirDirectories(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, inprocess.Options{Static: true, Gateways: 2}, applyInPairs)
 }
 

@@ -144,7 +144,8 @@ func (w *week) keysAt(at time.Time) map[string]string {
 // An idle cluster takes a quarter of a minute of CPU for each hour of fake time. So it runs only around each backup, while its
 // clients write, and is switched off for the rest of the hour.
 func TestAWeekOfBackupsOutlivesItsCluster(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None}, func(t *testing.T, c testCluster) {
 		consul := c.proxyTo(inprocess.ConsulAddress)
 		consul.ErrorLog = log.New(io.Discard, "", 0) // each program that stops ends its blocking queries

@@ -17,6 +17,7 @@ import (
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/base/machine"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -39,6 +40,7 @@ type testCluster struct {
 // withCluster calls body within inprocess.Test. RINGKV_GATEWAY names g1, or n1 if there is no gateway.
 func withCluster(t *testing.T, o inprocess.Options, body func(t *testing.T, c testCluster)) {
 	t.Helper()
+	tier.CI(t)
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
 		addr := c.Address(t, append(c.Gateways(), "n1")[0])
 		t.Setenv("RINGKV_GATEWAY", addr)

@@ -88,7 +88,8 @@ func TestNoKeysIsOnlySaidIfNothingWasLost(t *testing.T) {
 	} {
 		t.Run(state.name, func(t *testing.T) {
 			if state.name != "new" && state.name != "two disks replaced" {
-				tier.Long(t)
+				tier.CI(t)
+				tier.SkipUnderRace(t)
 			}
 			withCluster(t, state.options, func(_ *testing.T, c testCluster) {
 				state.reach(c)

@@ -265,7 +265,8 @@ func TestOtherWaysToGrowAreStopped(t *testing.T) {
 
 // The other nodes take far more keys than the small one has room for, and repair would bring it all of them.
 func TestASmallNodeThatWasDownTakesNoMoreThanFits(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	withCluster(t, withMemory(largeMemory, largeMemory, smallMemory), func(t *testing.T, c testCluster) {
 		c.Store(t, "g1", inprocess.NumberedKeys("other/", 50, "old"))
 		c.Kill(t, "n3")
@@ -338,7 +339,7 @@ func TestAnHonestFolderIsWarnedAndGetsRoom(t *testing.T) {
 }
 
 func TestNoRebalanceBeginsThatMemoryCannotHold(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	o := withMemory(smallMemory, smallMemory, smallMemory, smallMemory)
 	o.Memory["n5"], o.NodeArgs = smallMemory/4, []string{"-rebalance-after", "10s"}
 	withCluster(t, o, func(t *testing.T, c testCluster) {

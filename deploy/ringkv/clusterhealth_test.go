@@ -225,7 +225,8 @@ var sharedFaults = []healthCase{
 
 // /readyz and the status say what the clients of a gateway get, and they do so before any request has failed.
 func TestHealthSaysWhatClientsGet(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	for _, tt := range append(ownFaults, sharedFaults...) {
 		t.Run(tt.name, func(t *testing.T) {
 			withCluster(t, tt.options, func(t *testing.T, c testCluster) { tt.check(c) })

@@ -106,7 +106,7 @@ func TestVaultElectsALeaderInAStoppedFolder(t *testing.T) {
 }
 
 func TestAnEvictionStopsNoFolder(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	o := withMemory(smallMemory, smallMemory, smallMemory, smallMemory)
 	o.NodeArgs = []string{"-rebalance-after", "10s"}
 	withCluster(t, o, func(t *testing.T, c testCluster) {
@@ -123,7 +123,7 @@ func TestAnEvictionStopsNoFolder(t *testing.T) {
 }
 
 func TestDeletedKeysWaitForANodeThatIsDown(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, withMemory(smallMemory, smallMemory, smallMemory), func(t *testing.T, c testCluster) {
 		c.fillTo(70, inFolder("kept/"))
 		c.Kill(t, "n3")

@@ -12,7 +12,8 @@ import (
 
 // TestFromOneReplicaToThree follows the status through "Changing the number of replicas" in deploy/docs/operations.md.
 func TestFromOneReplicaToThree(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1}, func(t *testing.T, c testCluster) {
 		values := map[string]string{"a": "1", "app/b": "2", "app/db/c": "3"}
 		for key, value := range values {

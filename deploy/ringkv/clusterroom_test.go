@@ -103,7 +103,7 @@ func TestExpiredKeysNeedNoRoom(t *testing.T) {
 }
 
 func TestAJobWaitsForTheRoomOfDeletedKeys(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	o := oneSmallNode()
 	o.GatewayArgs = []string{"-from-consul", "m/"}
 	for name, prepare := range map[string]func(r *regions) (command []string){
@@ -136,7 +136,7 @@ func TestAJobWaitsForTheRoomOfDeletedKeys(t *testing.T) {
 }
 
 func TestAnUndoMayUseAllTheRoom(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegionsOf(t, oneNode, oneSmallNode(), func(t *testing.T, r *regions) {
 		c, keys := r.target, r.target.keysFor(88, deepFolder)
 		c.expect(0, "", "restore", r.backUp(keys))

@@ -64,7 +64,7 @@ func TestCandidates(t *testing.T) {
 
 // An interactive bash gets lines with tabs in them, and runs what it has completed.
 func TestCompletionInBash(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	bash, err := exec.LookPath("bash")
 	if err != nil || exec.Command(bash, "-c", "type compopt").Run() != nil {

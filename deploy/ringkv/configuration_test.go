@@ -72,7 +72,7 @@ func (s clusterShell) waysToWrite(name, value string) []string {
 }
 
 func TestEveryCommandNamesABrokenValue(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
 		for _, tt := range []struct{ name, old, value, says string }{
 			{"data", validYAML, brokenYAML, `"app/data" is not valid YAML, at line 4`},

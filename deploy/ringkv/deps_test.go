@@ -22,7 +22,7 @@ func TestTheClientLinksNoHTTPServer(t *testing.T) {
 }
 
 func TestOnlyTheClientLinksS3AndAge(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for program, want := range map[string]bool{".": true, "ringkv/node": false, "ringkv/gateway": false} {
 		out, err := exec.Command("go", "list", "-deps", program).Output()
 		if err != nil {

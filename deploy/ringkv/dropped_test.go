@@ -197,7 +197,7 @@ func TestAValueCanBeReadWhileOneReplicaHasIt(t *testing.T) {
 }
 
 func TestDroppedValuesStayDroppedOnNewNodes(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, withTightHistory, func(t *testing.T, c testCluster) {
 		r := startRunaway(c, 3*tightHistory)
 		for i := 1; i <= 3; i++ {

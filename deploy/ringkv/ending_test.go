@@ -227,7 +227,7 @@ type closedPipe struct{}
 func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func TestAllChangesOutliveAClosedPipe(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		if !r.command.writes {
 			status, _ := r.run(closedPipe{}, r.succeeds)
@@ -251,7 +251,7 @@ func TestAllChangesOutliveAClosedPipe(t *testing.T) {
 }
 
 func TestNoCommandNeedsAFileForASmallResult(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	missing := filepath.Join(t.TempDir(), "missing")
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		t.Setenv("TMPDIR", missing)

@@ -138,7 +138,7 @@ func TestEraseRemovesOnlyOldValues(t *testing.T) {
 
 // The node misses the deletion, so the password is its current value when it returns.
 func TestEraseNamesANodeThatIsDown(t *testing.T) {
-	tier.Slow(t)
+	tier.Verify(t)
 	for _, downtime := range []time.Duration{time.Second, 5 * time.Minute} { // the longer one has it evicted
 		withCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c testCluster) {
 			times := c.leak()
@@ -158,7 +158,7 @@ func TestEraseNamesANodeThatIsDown(t *testing.T) {
 }
 
 func TestEraseWaitsForARebalance(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, inprocess.Options{Nodes: 3}, func(t *testing.T, c testCluster) {
 		times := c.leak()
 		c.expect(0, "", "rm", passwordKey)
@@ -176,7 +176,7 @@ func TestEraseWaitsForARebalance(t *testing.T) {
 
 // The plan of a rollout has the value before any key does, and outlasts the rollout by a day.
 func TestEraseReachesThePlanOfARollout(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, inprocess.Options{Static: true, Nodes: 3, Gateways: 2}, func(t *testing.T, c testCluster) {
 		f := newFleet(c)
 		ended := make(chan int)
@@ -292,7 +292,7 @@ func TestEraseOfExpiredLockedAndBusyKeys(t *testing.T) {
 
 // A node that is gone for good doesn't block an erasure, even while Consul still lists it.
 func TestEraseAfterNodesHaveGone(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c testCluster) {
 		times := c.leak()
 		c.expect(0, "", "rm", passwordKey)

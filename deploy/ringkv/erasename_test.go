@@ -27,7 +27,8 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 	for name, nodeArgs := range map[string][]string{"history": nil, "no history": {"-history", "0"}} {
 		t.Run(name, func(t *testing.T) {
 			if nodeArgs != nil {
-				tier.Long(t)
+				tier.CI(t)
+				tier.SkipUnderRace(t)
 			}
 			withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, NodeArgs: nodeArgs}, func(t *testing.T, c testCluster) {
 				c.outwaitSkew()
@@ -164,7 +165,8 @@ func TestAnErasedValueTakesNothingFromOtherKeys(t *testing.T) {
 
 // History doesn't show this value, so the second erasure has only the mark of the first.
 func TestEraseTwiceWhatOnlyAPlanHas(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withCluster(t, inprocess.Options{Static: true, Nodes: 3, Gateways: 2}, func(t *testing.T, c testCluster) {
 		f := newFleet(c)
 		if err := os.WriteFile(filepath.Join(f.dir, "password"), []byte(leaked), 0o600); err != nil {

@@ -37,7 +37,7 @@ func (s clusterShell) fill(folder string, keys int, letter string) {
 }
 
 func TestAChangeBeyondHistoryWarnsBeforeItAsks(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		backups, files, export := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "keys.jsonl")
 		s.fill("large/", 250, "a")
@@ -81,7 +81,7 @@ func TestALargeImportWarnsOfTheValuesThatItReplaces(t *testing.T) {
 }
 
 func TestRmGoesKeyByKeyIfOnlyThatCanBeUndone(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		s.fill("app/", 130, "a")
 		before := s.keys("app/")
@@ -126,7 +126,7 @@ func TestAnUndoBeyondHistoryIsRejectedWithAWayOut(t *testing.T) {
 }
 
 func TestASmallUndoFitsIntoAFullHistory(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		s.fill("app/", 5, "a")
 		before := s.keys("app/")

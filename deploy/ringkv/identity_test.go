@@ -129,7 +129,7 @@ func (c testCluster) awaitFailingCheck(t *testing.T, id, reason string) {
 // A power cut costs Consul its data and one of five nodes its disk. That node boots first, and founds a
 // new cluster. No key of either cluster is lost, and ringkv status names the way back to the old one.
 func TestClusterFoundedByMistake(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, inprocess.Options{Nodes: 5, Gateways: 2}, func(t *testing.T, c testCluster) {
 		old := inprocess.NumberedKeys("app/", 300, "old")
 		c.Store(t, "g1", old)

@@ -32,7 +32,8 @@ func (g *heapGauge) Write(p []byte) (int, error) {
 }
 
 func TestManyChangesTakeLittleMemory(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	const keys = 100_000
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/x-ndjson")

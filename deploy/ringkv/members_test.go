@@ -72,7 +72,8 @@ func programStatus(err error) int {
 
 // The agent of n1 hangs, and the new node's firewall admits only Consul's check at first.
 func TestANodeJoinsOnceItIsReachedAlsoWithoutAnAgent(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	// If the agent still answers the queries that it has, n1 hears of n4 from Consul. Otherwise other nodes tell it.
 	for name, lastAnswers := range map[string]bool{"silent": false, "with last answers": true} {
 		t.Run(name, func(t *testing.T) {

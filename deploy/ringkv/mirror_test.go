@@ -228,7 +228,7 @@ func TestAMirrorLeavesASilentStream(t *testing.T) {
 }
 
 func TestAMirrorOutlastsOutages(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"app/a": "0"})
 		for i, side := range []region{r.source, r.target} {
@@ -251,7 +251,7 @@ func TestAMirrorOutlastsOutages(t *testing.T) {
 
 // The target stands for one whose folder takes no new keys as long as it has more than 1,000.
 func TestAMirrorWaitsForAFullTarget(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		runaway := inprocess.NumberedKeys("app/runaway/", 1030, "v")
 		r.source.store(runaway)

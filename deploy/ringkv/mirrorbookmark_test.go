@@ -28,7 +28,8 @@ func (r *regions) onceCompares() bool {
 }
 
 func TestOnceFindsLateWritesWithoutAComparison(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withMirrorWorld(t, true, func(w *mirrorWorld) {
 		w.source.store(inprocess.NumberedKeys("app/many/", 2010, "v"))
 		// A busy node is often late for a moment, which must cost no bookmark.
@@ -61,7 +62,8 @@ func TestOnceFindsLateWritesWithoutAComparison(t *testing.T) {
 }
 
 func TestWhenOnceComparesALargeCopy(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, _ *atomic.Int64) {
 		overflowFeeds := func(value string) { r.source.store(inprocess.NumberedKeys("app/many/", 2100, value)) }
 		expect := func(want bool, when string) {

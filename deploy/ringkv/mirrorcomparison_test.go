@@ -121,7 +121,8 @@ func TestAComparisonRepairsEachKindOfDifference(t *testing.T) {
 }
 
 func TestARepairSendsOnlyTheRangesThatDiffer(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.storeBulk("app/", 24, "a")
 		r.copyOnce(inprocess.Keys{"app/999hidden": "1"})
@@ -136,7 +137,7 @@ func TestARepairSendsOnlyTheRangesThatDiffer(t *testing.T) {
 }
 
 func TestTheGuardsApplyToARepair(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, test := range map[string]struct {
 		visible, lost int
 		stop          string
@@ -163,7 +164,8 @@ func TestTheGuardsApplyToARepair(t *testing.T) {
 
 // The write is older than the target's history is searched for other writers.
 func TestARepairOverwritesNoWriteOfSomebodyElse(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, _ *atomic.Int64) {
 		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
 			if strings.HasPrefix(req.URL.Path, "/log/") {
@@ -184,7 +186,8 @@ func TestARepairOverwritesNoWriteOfSomebodyElse(t *testing.T) {
 func TestAComparisonOfEqualFoldersTransfersLittle(t *testing.T) {
 	for name, folder := range map[string]struct{ keys, valueBytes int }{"tiny values": {20_000, 1}, "500 bytes": {2000, 500}} {
 		t.Run(name, func(t *testing.T) {
-			tier.Long(t)
+			tier.CI(t)
+			tier.SkipUnderRace(t)
 			withRegions(t, func(t *testing.T, r *regions) {
 				r.importKeys("app/%05d", folder.keys, strings.Repeat("v", folder.valueBytes))
 				r.copyOnce(nil)
@@ -252,7 +255,8 @@ func TestABusyFolderIsFoundEqual(t *testing.T) {
 }
 
 func TestAComparisonOutlastsRestarts(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.storeBulk("app/", 16, "a")
 		r.copyOnce(nil)
@@ -347,7 +351,8 @@ func TestACatchUpSendsEachChangeOnce(t *testing.T) {
 		"a dead node": func(r *regions) { r.source.Kill(r.t, "n1") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			tier.Long(t)
+			tier.CI(t)
+			tier.SkipUnderRace(t)
 			withRegionsOf(t, inprocess.Options{}, oneNode, func(t *testing.T, r *regions) {
 				r.copyOnce(inprocess.Keys{"app/a": "1"})
 				time.Sleep(30 * time.Second)

@@ -18,7 +18,7 @@ func (r *regions) copyNumbered(subfolder string, n int, value string) {
 }
 
 func TestAMirrorOfAQueue(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.Keys{"app/setting": "1"})
 		service := r.startMirror("app/")
@@ -53,7 +53,7 @@ func TestAMirrorFollowsARename(t *testing.T) {
 }
 
 func TestNoRestartOfAMirrorErasesOldKeys(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.store(inprocess.NumberedKeys("app/old/", 100, "1"))
 		service := r.startMirror("app/")

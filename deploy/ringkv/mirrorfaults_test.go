@@ -29,7 +29,8 @@ var (
 // goroutines.
 func TestAMirrorUnderRandomFaults(t *testing.T) {
 	seeds, rounds := cmp.Or(*mirrorSeeds, 3), 30
-	if *mirrorSeeds == 0 && !tier.IncludesLong() {
+	isThorough := tier.UnderRace(false, tier.IncludesVerify())
+	if *mirrorSeeds == 0 && !isThorough {
 		seeds, rounds = 1, 15
 	}
 	for i := range seeds {

@@ -324,7 +324,7 @@ func TestAMirrorOutlastsTheErrorsOfAProxy(t *testing.T) {
 }
 
 func TestAMirrorStopsAtAMassDeletion(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		for i := range 10 {
 			r.source.store(inprocess.NumberedKeys(fmt.Sprint("app/", i, "/"), 10, "v"))

@@ -46,7 +46,8 @@ func withEachSource(t *testing.T, short string, body func(t *testing.T, r *regio
 	for name, source := range map[string]interceptor{"history": nil, "scan": withoutHistory} {
 		t.Run(name, func(t *testing.T) {
 			if name != short {
-				tier.Long(t)
+				tier.CI(t)
+				tier.SkipUnderRace(t)
 			}
 			withRegions(t, func(t *testing.T, r *regions) {
 				r.source.setInterceptor(source)
@@ -102,7 +103,7 @@ func breakingStreams(streams, limit int) interceptor {
 }
 
 func TestALargeFirstCopyResumesBehindItsCursor(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.storeBulk("app/", bulkKeys, "a")
 		time.Sleep(30 * time.Second)
@@ -133,7 +134,8 @@ func TestALargeFirstCopyResumesBehindItsCursor(t *testing.T) {
 }
 
 func TestAComparisonOutlastsABrokenLink(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.storeBulk("app/", bulkKeys, "a")
 		r.target.storeBulk("app/", bulkKeys, "a")
@@ -148,7 +150,8 @@ func TestAComparisonOutlastsABrokenLink(t *testing.T) {
 }
 
 func TestTheRoomForALargeFirstCopyIsEstimated(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	for percent, fits := range map[int64]bool{85: true, 110: false} {
 		withRegionsOf(t, oneNode, oneSmallNode(), func(t *testing.T, r *regions) {
 			keys := r.target.keysFor(percent, deepFolder)
@@ -192,6 +195,7 @@ func TestAMassDeletionInALargeBatchStopsAMirror(t *testing.T) {
 }
 
 func TestALargeBatchMayRenameAndDeleteKeys(t *testing.T) {
+	tier.Verify(t)
 	withEachSource(t, "", func(t *testing.T, r *regions) {
 		r.copyOnce(inprocess.NumberedKeys("app/blue/", 40, "v"))
 		r.source.store(inprocess.NumberedKeys("app/blue/", 40, ""))
@@ -219,6 +223,7 @@ func TestANewMirrorReadsALargeBatchBeforeItWrites(t *testing.T) {
 }
 
 func TestReplaceWithALargeBatch(t *testing.T) {
+	tier.Verify(t)
 	withEachSource(t, "", func(t *testing.T, r *regions) {
 		own := inprocess.Keys{"app/000": "own", "app/000equal": "1", "app/z": "own"}
 		r.target.store(own)
@@ -247,6 +252,7 @@ func TestReplaceWithALargeBatch(t *testing.T) {
 }
 
 func TestLaterDeletionsOfALargeBatchMakeRoom(t *testing.T) {
+	tier.Verify(t)
 	withEachSource(t, "", func(t *testing.T, r *regions) {
 		r.copyOnce(inprocess.NumberedKeys("app/z/", 100, "v"))
 		var hasRoom atomic.Bool
@@ -270,7 +276,8 @@ func TestLaterDeletionsOfALargeBatchMakeRoom(t *testing.T) {
 }
 
 func TestASurveyAllowsOnlyTheDeletionsThatItHasCounted(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		keys := inprocess.NumberedKeys("app/a/", 60, "v")
 		maps.Copy(keys, inprocess.NumberedKeys("app/z/", 240, "v"))
@@ -307,7 +314,8 @@ func TestOnceChecksAFirstCopyThatItResumes(t *testing.T) {
 }
 
 func TestAKeyThatAppearsBeforeTheFirstChunkStopsANewMirror(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		r.source.storeBulk("app/", bulkKeys, "a")
 		r.source.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
@@ -322,7 +330,8 @@ func TestAKeyThatAppearsBeforeTheFirstChunkStopsANewMirror(t *testing.T) {
 }
 
 func TestAnEmptyAnswerErasesNoLargeCopyOfKeysWithATTL(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		const keys = 11_000 // with such long names, their deletions fill the first chunk
 		folder := "app/" + strings.Repeat("n", 1000)
@@ -347,7 +356,8 @@ func TestAnEmptyAnswerErasesNoLargeCopyOfKeysWithATTL(t *testing.T) {
 
 // A source without history lists all keys again after a scan that was resumed.
 func TestASurveyCountsARepeatedListOnce(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegionsOf(t, noHistory, oneNode, func(t *testing.T, r *regions) {
 		r.copyOnce(inprocess.NumberedKeys("app/a/", 300, "v"))
 		r.source.store(inprocess.NumberedKeys("app/a/", 140, ""))
@@ -360,7 +370,7 @@ func TestASurveyCountsARepeatedListOnce(t *testing.T) {
 }
 
 func TestNewKeysDoNotHideAMassDeletionFromTheSurvey(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withEachSource(t, "history", func(t *testing.T, r *regions) {
 		keys := inprocess.NumberedKeys("app/b/", 50, "v")
 		for key, value := range inprocess.NumberedKeys("app/z/", 150, "v") {
@@ -377,6 +387,7 @@ func TestNewKeysDoNotHideAMassDeletionFromTheSurvey(t *testing.T) {
 }
 
 func TestAnInterruptedRenameIsNoMassDeletion(t *testing.T) {
+	tier.Verify(t)
 	withEachSource(t, "", func(t *testing.T, r *regions) {
 		r.copyOnce(inprocess.NumberedKeys("app/green/", 40, "v"))
 		r.source.storeBulk("app/blue/", 40, "a")
@@ -389,7 +400,8 @@ func TestAnInterruptedRenameIsNoMassDeletion(t *testing.T) {
 }
 
 func TestASurveyDoesNotOutlastAnOutage(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		keys := inprocess.NumberedKeys("app/blue/", 200, "v")
 		r.copyOnce(keys)
@@ -414,7 +426,8 @@ func TestASurveyDoesNotOutlastAnOutage(t *testing.T) {
 }
 
 func TestCopiedKeysWithATTLNeedNoFurtherRoom(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegionsOf(t, oneNode, oneSmallNode(), func(t *testing.T, r *regions) {
 		keys := slices.Sorted(maps.Keys(r.target.keysFor(55, deepFolder)))
 		for i, key := range keys {

@@ -26,7 +26,8 @@ func withRunningMirror(t *testing.T, body func(*mirrorWorld)) {
 }
 
 func TestAMirrorFindsAWriteFromALateClock(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRunningMirror(t, func(w *mirrorWorld) {
 		time.Sleep(20 * time.Second)
 		w.model.put(w.gateways[0], "app/static0", w.model.newValue())
@@ -42,7 +43,7 @@ func TestAMirrorFindsAWriteFromALateClock(t *testing.T) {
 }
 
 func TestAMirrorFindsWritesThatArriveLate(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRunningMirror(t, func(w *mirrorWorld) {
 		before := w.source.keys("app/")
 		release := w.delayWrites("app/new", "app/static0")
@@ -62,7 +63,8 @@ func TestAMirrorFindsWritesThatArriveLate(t *testing.T) {
 
 // In each case only n1 has some writes for a while. They reach a quorum while no mirror runs, long after their timestamps.
 func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	const beyondMargin = 30 * time.Second // a catch-up reads younger writes in any case
 	var keys []string
 	for i := range 8 {
@@ -139,7 +141,8 @@ func TestAMirrorFindsWritesThatTakeEffectLate(t *testing.T) {
 
 // The node that had the write is back, and has spread it. Another one is down when the mirror catches up.
 func TestAMirrorFindsALateWriteWhileAnotherNodeIsDown(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRunningMirror(t, func(w *mirrorWorld) {
 		w.setNodeLinks(w.source.Cut, "n1", "n2", "n3", "g1", "g2")
 		w.writeToOneNode("n1", "app/late")
@@ -156,7 +159,8 @@ func TestAMirrorFindsALateWriteWhileAnotherNodeIsDown(t *testing.T) {
 
 // A pass over the feeds reads its keys at different moments, and here a transaction often commits between them.
 func TestAMirrorCopiesWholeTransactionsUnderLoad(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRunningMirror(t, func(w *mirrorWorld) {
 		var clients sync.WaitGroup
 		for i := range 4 {
@@ -175,7 +179,8 @@ func TestAMirrorCopiesWholeTransactionsUnderLoad(t *testing.T) {
 
 // A key of the first page changes while the stream is broken. No feed names it to the stream that sends the other pages.
 func TestAResumedCatchUpFindsChangesOfEarlierPages(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withMirrorWorld(t, true, func(w *mirrorWorld) {
 		for i := range 4 {
 			w.model.put(w.gateways[0], fmt.Sprint("app/large", i), strings.Repeat("x", 600<<10))

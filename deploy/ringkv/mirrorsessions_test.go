@@ -96,7 +96,7 @@ func TestPatronisRequestsAfterPromote(t *testing.T) {
 }
 
 func TestAMirrorRemovesTheSessionKeysOfAnOlderCopy(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		settings := inprocess.NumberedKeys("app/settings/", 12, "v")
 		r.source.store(settings)

@@ -12,7 +12,8 @@ import (
 )
 
 func TestACatchUpReadsDenseChangesFromOneExport(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		const keys = 4000
 		before, after := inprocess.Keys{}, inprocess.Keys{}

@@ -21,7 +21,7 @@ func (r region) expectNoMirrorTodo() {
 }
 
 func TestAChainOfMirrorsShowsItsWholeLag(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		origin := r.addRegion(9002, oneNode)
 		origin.store(inprocess.Keys{"app/db/a": "1"})

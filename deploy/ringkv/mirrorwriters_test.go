@@ -41,7 +41,8 @@ func (r *regions) awaitValue(key, value string) {
 }
 
 func TestAMirrorDoesNotScanALargeCopy(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, scans *atomic.Int64) {
 		for _, value := range []string{"2", "3"} {
 			service := r.startMirror("app/")
@@ -65,7 +66,8 @@ func TestAMirrorDoesNotScanALargeCopy(t *testing.T) {
 
 // An expiry leaves a tombstone without a mark, and so does a step that a reader has aborted.
 func TestAHarmlessTombstoneCausesNoScan(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, scans *atomic.Int64) {
 		r.startMirror("app/")
 		for _, value := range []string{"1", "2", "3"} {
@@ -83,7 +85,7 @@ func TestAHarmlessTombstoneCausesNoScan(t *testing.T) {
 
 // Without history, only a scan can tell the tombstone of an expiry from that of another writer.
 func TestAMirrorReportsASuspicionAsSuch(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withManyKeys(t, oneNode, noHistory, func(t *testing.T, r *regions, _ *atomic.Int64) {
 		r.startMirror("app/")
 		r.source.put("/kv/app/ttl?ttl=10s", "", []byte("brief"))
@@ -117,7 +119,8 @@ func TestAnotherWriterOfALargeCopy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if !test.isShort {
-				tier.Long(t)
+				tier.CI(t)
+				tier.SkipUnderRace(t)
 			}
 			withManyKeys(t, oneNode, test.target, func(t *testing.T, r *regions, _ *atomic.Int64) {
 				service := r.startMirror("app/")
@@ -143,7 +146,8 @@ func TestAnotherWriterOfALargeCopy(t *testing.T) {
 
 // History ends with the key's expiry, which by itself is no sign of another writer.
 func TestAnotherWritersTTLIsNoticedAfterItHasEnded(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, _ *atomic.Int64) {
 		r.target.put("/kv/app/a?ttl=10s", "", []byte("own"))
 		time.Sleep(2 * time.Minute)
@@ -153,7 +157,8 @@ func TestAnotherWritersTTLIsNoticedAfterItHasEnded(t *testing.T) {
 
 // The checkpoint has no Verified and the cursor of a cached stream, and the keys have versions without a mark.
 func TestAMirrorResumesALargeCopyOfAnEarlierRelease(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegions(t, func(t *testing.T, r *regions) {
 		keys := inprocess.NumberedKeys("app/many/", 2010, "v")
 		keys["app/a"] = "1"
@@ -171,7 +176,8 @@ func TestAMirrorResumesALargeCopyOfAnEarlierRelease(t *testing.T) {
 }
 
 func TestALargeCopyOfASourceWithoutHistory(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, noHistory, oneNode, func(t *testing.T, r *regions, _ *atomic.Int64) {
 		r.source.store(inprocess.Keys{"app/a": "", "app/b": "1"})
 		time.Sleep(time.Minute)
@@ -181,7 +187,8 @@ func TestALargeCopyOfASourceWithoutHistory(t *testing.T) {
 }
 
 func TestAnExpiredOrErasedValueDoesNotStopAMirror(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withManyKeys(t, oneNode, oneNode, func(t *testing.T, r *regions, _ *atomic.Int64) {
 		service := r.startMirror("app/")
 		r.source.put("/kv/app/ttl?ttl=10s", "", []byte("1"))

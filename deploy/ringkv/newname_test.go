@@ -42,7 +42,7 @@ func TestVerdictsOnNewNames(t *testing.T) {
 }
 
 func TestAllCommandsCheckNewNames(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	cases := readNameCases(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		for _, tt := range cases {

@@ -46,7 +46,7 @@ func (s clusterShell) besideOthers(dropsRun string, write func(gateway string, n
 }
 
 func TestAPrintedUndoSparesOtherWritersAtTheSameAddress(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, Gateways: 2}, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
 		s := clusterShell{testCluster: c, interrupted: t.Context(), proxies: new(0)}

@@ -614,7 +614,7 @@ func (c testCluster) storeMany(step int, value string) {
 }
 
 func TestUndoInTrouble(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	isUndo := func(r *http.Request) bool {
 		return strings.HasPrefix(r.URL.Path, "/undo/") && !r.URL.Query().Has("dry-run")
 	}

@@ -293,7 +293,7 @@ func TestABackupFindsAWriteThatTookEffectLate(t *testing.T) {
 
 // The backup doesn't have the keys that were in Consul, which is no reason to delete them.
 func TestARestoreDeletesNoFolderThatWasAdoptedSince(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	o := oneNode
 	o.GatewayArgs = []string{"-from-consul", "m/"}
 	withShell(t, o, func(t *testing.T, s clusterShell) {

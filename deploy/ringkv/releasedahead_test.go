@@ -1,4 +1,4 @@
-//go:build unix
+//go:build unix && !smallring
 
 package main
 
@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/protocol/record"
-	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -31,7 +30,6 @@ const aheadOf04 = "testdata/ahead-9779ff6d.zip"
 
 // Backups and the log have the keys that a release has dated ahead, also once they are written again.
 func TestKeysDatedAheadByARelease(t *testing.T) {
-	tier.RealRing(t)
 	archive, err := zip.OpenReader(aheadOf04)
 	if err != nil {
 		t.Fatal(err)

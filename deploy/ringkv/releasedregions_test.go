@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package main
 
 import (
@@ -18,7 +20,6 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -41,7 +42,6 @@ type releasedAnswers struct {
 
 // withReleasedRegions starts today's programs on an archive's data, at the fake time at which the release stopped.
 func withReleasedRegions(t *testing.T, file string, body func(t *testing.T, r *regions, want releasedAnswers)) {
-	tier.RealRing(t)
 	archive, err := zip.OpenReader(file)
 	if err != nil {
 		t.Fatal(err)

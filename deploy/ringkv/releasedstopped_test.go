@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package main
 
 import (
@@ -13,7 +15,6 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -56,7 +57,6 @@ type stoppedAnswers struct {
 // withStoppedRelease is withReleasedRegions for a source whose Consul still has the session of its lock. The target is
 // empty unless the archive has one.
 func withStoppedRelease(t *testing.T, s stoppedRelease, body func(t *testing.T, r *regions, want stoppedAnswers)) {
-	tier.RealRing(t)
 	archive, err := zip.OpenReader(s.file)
 	if err != nil {
 		t.Fatal(err)

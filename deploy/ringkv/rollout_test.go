@@ -209,7 +209,8 @@ func (f *fleet) status() rollout.Status {
 // Each fault happens before each request of a rollout, from the first renewal on. The machines either all
 // get the change once, or go back to the stored value in time. The exit status says which.
 func TestFaultsAtEachMomentOfARollout(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	for name, fault := range rolloutFaults {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, rolloutCluster, func(t *testing.T, c testCluster) {

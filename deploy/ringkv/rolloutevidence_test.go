@@ -199,7 +199,7 @@ func TestTheCommitOfARolloutKeepsAKeysIndex(t *testing.T) {
 
 // The folder is busy, all checks warn, clients poll or restart, and the last machine comes and goes before its wave.
 func TestGoodRolloutsPassInARestlessFleet(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withFleet(t, func(f *fleet) {
 		f.every(300*time.Millisecond, func(ctx context.Context) { f.Client.Put(ctx, f.addr, "app/time", time.Now().String()) })
 		f.every(3*time.Second, func(ctx context.Context) { f.Client.Do(ctx, "GET", f.addr, "/as/web-4/v1/kv/app/pool", nil) })

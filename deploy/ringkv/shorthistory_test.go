@@ -46,7 +46,7 @@ func (c testCluster) fetch(name, path string) (int, string) {
 }
 
 func TestStatusSaysWhenSizeCutsHistoryShort(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withCluster(t, withTightHistory, func(t *testing.T, c testCluster) {
 		expectShort := func(want int) {
 			t.Helper()

@@ -67,7 +67,8 @@ func escape(key string) string {
 
 // What was stored comes back after an export, the loss of all keys, and an import.
 func TestEverythingSurvives(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
 		for _, key := range []string{"a b ", " ", "a//b", "a/b", "a/b/", ".env", "//x", "/", "/a", "é%2F",
 			`"\`, "a+b", "{", "\U0001f600", strings.Repeat("k", 1024)} {

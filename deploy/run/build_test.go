@@ -62,6 +62,7 @@ func TestAConsulWithAnotherRouterIsBuiltAgain(t *testing.T) {
 }
 
 func TestConsulBuildShowsProgress(t *testing.T) {
+	tier.CI(t)
 	path := pathWithGo(t, fakeGo)
 	for _, c := range []struct {
 		then, seconds string

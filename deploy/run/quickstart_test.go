@@ -1,4 +1,4 @@
-//go:build unix
+//go:build unix && !smallring
 
 package main
 
@@ -20,10 +20,9 @@ import (
 )
 
 // The README's quick start works against the demo when it is pasted as a whole, and prints what the README says. It
-// does so again after a node was killed. make test runs this too, without the part that needs Consul's CLI.
+// does so again after a node was killed. The programs always have the real ring.
 func TestQuickStart(t *testing.T) {
 	tier.Need(t)
-	tier.RealRing(t) // the programs always have it
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)

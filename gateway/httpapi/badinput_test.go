@@ -42,7 +42,7 @@ type row struct {
 // This sends to /kv/ what no client should. Each request must get its answer and store nothing, and
 // the server must go on without a leak.
 func TestBadInput(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	store := clustertest.NewStore(t)
 	h := newTestRouter(t, store, Limits{MaxValue: maxValue})
 	h.Values().pieceTime = 500 * time.Millisecond

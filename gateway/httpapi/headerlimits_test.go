@@ -71,7 +71,7 @@ func TestAHeadAllocatesASmallMultipleOfItsSize(t *testing.T) {
 }
 
 func TestHeadersAreCountedForEachRequest(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	c := dial(t, serve(t, headRouter(t, 1<<20, nil), 10, nil))
 	for _, row := range []struct{ headers, want int }{
 		{maxHeaders, http.StatusOK}, {maxHeaders, http.StatusOK},

@@ -8,6 +8,7 @@ import (
 
 	"ringkv/hashring/base/keyname"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 func TestParametersOfWrites(t *testing.T) {
@@ -58,6 +59,7 @@ func TestParametersOfWrites(t *testing.T) {
 }
 
 func TestUsualParametersOfWritesAllocateNothing(t *testing.T) {
+	tier.CI(t)
 	for _, target := range []string{"/kv/k", "/kv/k?ttl=30s"} {
 		r := httptest.NewRequest(http.MethodPut, target, nil)
 		if n := testing.AllocsPerRun(10, func() { _, _ = CheckWriteParameters(r, kvPrefix, "ttl") }); n > 0 {

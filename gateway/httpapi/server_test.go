@@ -21,6 +21,7 @@ import (
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 const testTimeout = 10 * time.Second
@@ -286,6 +287,7 @@ func TestSlowHeadersAreCutOff(t *testing.T) {
 
 // Half of the writers go away in the middle of their values. None of theirs may be stored.
 func TestAbortedWritesStoreNothing(t *testing.T) {
+	tier.CI(t)
 	store := clustertest.NewStore(t)
 	addr := serve(t, newTestRouter(t, store, Limits{}), 1000, nil)
 	const writers = 200
@@ -451,6 +453,7 @@ func closesOf(s *http.Server) <-chan struct{} {
 
 // Some clients read nothing before they have sent all, far more than the buffers in between hold.
 func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
+	tier.CI(t)
 	var closed <-chan struct{}
 	addr := serve(t, newTestRouter(t, clustertest.NewStore(t), Limits{}), 8, func(s *http.Server) { closed = closesOf(s) })
 	const size = 8 << 20
@@ -480,6 +483,7 @@ func TestRefusalsReachClientsThatSendAllFirst(t *testing.T) {
 
 // Whoever doesn't send the body, and reads until the connection ends, isn't left waiting.
 func TestRefusalsEndTheConnection(t *testing.T) {
+	tier.CI(t)
 	srv := NewServer(newTestRouter(t, clustertest.NewStore(t), Limits{}), quiet())
 	closed := closesOf(srv)
 	addr := serveOn(t, srv, func(l net.Listener) net.Listener { return limitedTo(lateCloser{l, t}, 8) })

@@ -69,7 +69,7 @@ func TestTheFlagDoesNotDecideForAnotherDatacenter(t *testing.T) {
 }
 
 func TestAnAdoptionInAnotherDatacenterLosesNoWrite(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	eachDelay(t, func(w *world, delay time.Duration) {
 		far := w.afterLoss()
 		far.consul = newFakeConsul()

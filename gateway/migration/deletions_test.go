@@ -10,6 +10,7 @@ import (
 
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 const finishLogKey = record.WritersPrefix + "finished-folders"
@@ -124,6 +125,7 @@ func (w *world) adoptAsEarlierRelease(g *gateway, request string) {
 
 // The finish of releases 0.10 to 0.12 only deletes keys in Consul.
 func TestTheFinishOfAnEarlierReleaseIsNoDirectDeletion(t *testing.T) {
+	tier.CI(t)
 	adoptions := map[string]func(w *world, g *gateway){
 		"by an earlier release": func(w *world, g *gateway) { w.adoptAsEarlierRelease(g, adoptApp) },
 		"after a downgrade": func(w *world, g *gateway) {
@@ -222,6 +224,7 @@ func TestAStalledFinishKeepsTheRecordOfALaterOne(t *testing.T) {
 }
 
 func TestAnAdoptionReportsADirectDeletionDuringItsCopy(t *testing.T) {
+	tier.CI(t)
 	withLargeApp(t, func(w *world, a, _ *gateway) {
 		drain := a.beforeStep(drainStep)
 		move := a.startUntil(drain, adoptApp)

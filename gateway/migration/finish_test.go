@@ -32,6 +32,7 @@ func (w *world) wantInConsul(keys ...string) {
 }
 
 func TestFinishDeletesOnlyWhatAnAdoptionHasCopied(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct {
 		name, flag, adopt, finish string
 		pin                       string // it begins after the adoptions, which leaves the same table as if they had skipped its keys
@@ -146,7 +147,7 @@ func TestFinishDeletesWritesInConsulOnlyIfItIsTold(t *testing.T) {
 
 // Each row is a state of one key, which had the value "1" at its adoption.
 func TestFinishNamesEachValueThatOnlyConsulHas(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	const (
 		key                        = "app/k"
 		silent, outdated           = "", "outdated"

@@ -199,6 +199,7 @@ func TestAnEntryThatTheFinalPassHasMissedAcknowledgesNothing(t *testing.T) {
 }
 
 func TestAWriteWithAnUnknownOutcomeIsComparedUntilTheEnd(t *testing.T) {
+	tier.CI(t)
 	withLargeApp(t, func(w *world, a, b *gateway) {
 		copying, drain := a.trap(listOfValues, 0), a.beforeStep(drainStep)
 		move := a.startUntil(copying, adoptApp)
@@ -219,6 +220,7 @@ func TestAWriteWithAnUnknownOutcomeIsComparedUntilTheEnd(t *testing.T) {
 
 // The transaction has its entry, but reaches Consul between the mover's reads of its two keys.
 func TestALateTransactionIsCopiedWhole(t *testing.T) {
+	tier.CI(t)
 	withLargeApp(t, func(w *world, a, b *gateway) {
 		drain, slow := a.beforeStep(drainStep), b.trap("PUT /v1/txn", 0)
 		move := a.startUntil(drain, adoptApp)
@@ -251,6 +253,7 @@ func TestAWholeFinalPassInPiecesCopiesATransactionWhole(t *testing.T) {
 }
 
 func TestADirectWriteThatWasNotCopiedIsReported(t *testing.T) {
+	tier.CI(t)
 	for _, moverDies := range []bool{false, true} {
 		withLargeApp(t, func(w *world, a, b *gateway) {
 			drain := a.beforeStep(drainStep)
@@ -281,6 +284,7 @@ func TestADirectWriteThatWasNotCopiedIsReported(t *testing.T) {
 }
 
 func TestAllKeysAreComparedIfChangesMayBeUnknown(t *testing.T) {
+	tier.CI(t)
 	for name, c := range map[string]struct {
 		line         string
 		before, then func(w *world, b *gateway)
@@ -376,7 +380,7 @@ func wantNoDrain(g *gateway, move func()) {
 }
 
 func TestTooManyHeldLocksStopAMoveBeforeItBlocksRequests(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withLargeApp(t, func(w *world, a, _ *gateway) {
 		w.holdLocks(600)
 		for _, line := range []string{adoptApp, releaseApp} {
@@ -390,6 +394,7 @@ func TestTooManyHeldLocksStopAMoveBeforeItBlocksRequests(t *testing.T) {
 }
 
 func TestLocksThatAreSlowToReadStopAMoveBeforeItBlocksRequests(t *testing.T) {
+	tier.CI(t)
 	withLargeApp(t, func(w *world, a, _ *gateway) {
 		w.holdLocks(200)
 		wantNoDrain(a, func() {
@@ -466,6 +471,7 @@ func TestTheJournalShowsNoNames(t *testing.T) {
 }
 
 func TestLastChangesThatCannotMove(t *testing.T) {
+	tier.CI(t)
 	for _, c := range []struct {
 		line, want string
 		change     func(w *world, b *gateway)
@@ -553,6 +559,7 @@ func (s tracedStore) CreateBatchIf(ctx context.Context, recs []record.Record, ma
 
 // This is rule 8 for keys that are created in batches.
 func TestALateBatchBringsNoDeletedKeyBack(t *testing.T) {
+	tier.CI(t)
 	withLargeApp(t, func(w *world, a, b *gateway) {
 		late := a.trap("batch", 0)
 		move := a.startUntil(late, adoptApp)

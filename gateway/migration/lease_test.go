@@ -38,6 +38,7 @@ func (c *call) acknowledged() bool {
 }
 
 func TestALateWatchHidesNoWriteAtTheFirstStartWithTheFlag(t *testing.T) {
+	tier.CI(t)
 	for _, write := range []string{"PUT /v1/kv/app/a mine", "PUT /kv/app/a mine"} {
 		eachDelay(t, func(w *world, delay time.Duration) {
 			node, g := w.deafGateway(), w.lazyGateway("app/").follow()
@@ -53,6 +54,7 @@ func TestALateWatchHidesNoWriteAtTheFirstStartWithTheFlag(t *testing.T) {
 }
 
 func TestALateWatchLosesNoWriteInARelease(t *testing.T) {
+	tier.CI(t)
 	eachDelay(t, func(w *world, delay time.Duration) {
 		g := w.gateway("app/")
 		g.ok(adoptApp)
@@ -84,6 +86,7 @@ func TestAdoptedFoldersReadTheTableOnceASecond(t *testing.T) {
 }
 
 func TestALeaseForAnAdoptedFolderOutlivesNoRelease(t *testing.T) {
+	tier.CI(t)
 	for _, line := range []string{"GET /v1/kv/app/a?raw", "PUT /v1/kv/app/b mine"} {
 		eachDelay(t, func(w *world, delay time.Duration) {
 			g, deaf := w.gateway("app/"), w.lazyGateway("app/")
@@ -211,7 +214,7 @@ func TestBlocksWritesSaysWhatAWriteGets(t *testing.T) {
 
 // Consul lists no gateway in these tests.
 func TestAProgramThatIsCutOffFromTheTableHidesNoWrite(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	eachDelay(t, func(w *world, delay time.Duration) {
 		node, g := w.deafGateway(), w.lazyGateway("app/")
 		node.loseTable()

@@ -25,7 +25,7 @@ import (
 
 // Both stores have random keys, whose value is the store's name. Lists must show the owner's alone.
 func TestListsOfRandomLayouts(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	inWorld(t, func(w *world) {
 		for seed := range uint64(60) {
 			clear(w.consul.pairs)

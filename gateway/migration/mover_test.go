@@ -17,9 +17,11 @@ import (
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/gateway/migration/internal/mover"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func TestMoveThereAndBack(t *testing.T) {
+	tier.CI(t)
 	withApp(t, func(w *world, a, _ *gateway) {
 		const many = kv.PageSize + 200
 		for i := range many {
@@ -57,6 +59,7 @@ func TestMoveThereAndBack(t *testing.T) {
 }
 
 func TestOuterMovesLeaveAdoptedFoldersAlone(t *testing.T) {
+	tier.CI(t)
 	for _, flag := range []string{"*", "app/,web/"} {
 		inWorld(t, func(w *world) {
 			w.inConsul("old", "app/a", "app/db/a", "app/db0", "web/a")
@@ -131,6 +134,7 @@ func TestSwitchWithUnknownOutcomeIsDecided(t *testing.T) {
 
 // Each refusal ends with its next step, however long the names in it are, and changes no owner.
 func TestRefusals(t *testing.T) {
+	tier.CI(t)
 	long := strings.Repeat(`"é`, 300)
 	key, session := "app/"+long, "adf4238a-882b-9ddc-4a9d-5b6758e4159e"
 	inConsul := func(p consul.KVPair) func(*world, *gateway) {

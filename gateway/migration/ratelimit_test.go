@@ -10,9 +10,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"ringkv/gateway/handlers/consulapi"
+	"ringkv/integration/harness/tier"
 )
 
 func TestAMoveYieldsToClientsAtConsulsRateLimit(t *testing.T) {
+	tier.CI(t)
 	limit := consulapi.RateLimit{PerSecond: 50, Burst: 50}
 	for name, c := range map[string]struct {
 		known        consulapi.RateLimit

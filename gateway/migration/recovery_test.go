@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // afterLoss returns the world with the same Consul, and new nodes.
@@ -555,6 +556,7 @@ func TestAGatewayKeepsItsViewIfTheTableIsLostWhileConsulIsDown(t *testing.T) {
 
 // The first node hasn't reached Consul, so it takes the cluster for one that has never had a table.
 func TestRecalledFoldersHideNoWrite(t *testing.T) {
+	tier.CI(t)
 	eachDelay(t, func(w *world, delay time.Duration) {
 		adoptAndChange(w).stop()
 		w = w.afterLoss()

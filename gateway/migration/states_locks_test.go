@@ -15,18 +15,20 @@ import (
 // gives it up. At the end of each sequence, the session second tries to acquire the key through each program.
 
 func TestNoThreeStepsGiveALockASecondHolder(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	wantOneHolder(t, ownerChanges, 3, 41)
 }
 
 func TestNoFiveStepsGiveALockASecondHolder(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	wantOneHolder(t, slices.Concat([]scenarioStep{pinStep("app/"), pinStep("*/k")}, unpinAndMoves), 5, 260)
 }
 
 // A disaster may destroy the locks of the store that it strikes, but not those of the other.
 func TestNoDisasterGivesALockOfTheOtherStoreASecondHolder(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	wantOneHolder(t, slices.Concat([]scenarioStep{pinStep("app/k")}, unpinAndMoves,
 		onlyIf(lossesOfNodes, func(sc *scenario) bool { return sc.lockStore == consulStore }),
 		onlyIf(restoresOfConsul, func(sc *scenario) bool { return sc.lockStore == ringkvStore })), 4, 132)

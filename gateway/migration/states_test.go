@@ -25,7 +25,8 @@ import (
 // notice a new one.
 
 func TestEveryRequestAfterThreeSteps(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, ownerChanges, 3, func(sc *scenario) { sc.sendAllRequests(s) })
 	s.reportFaults()
@@ -33,7 +34,8 @@ func TestEveryRequestAfterThreeSteps(t *testing.T) {
 }
 
 func TestEveryRequestAfterFourSteps(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, ownerChanges, 4, func(sc *scenario) {
 		if len(sc.played) == 4 {
@@ -45,7 +47,8 @@ func TestEveryRequestAfterFourSteps(t *testing.T) {
 }
 
 func TestEveryRequestAfterADisaster(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	s := newSurvey(t)
 	explore(t, slices.Concat([]scenarioStep{pinStep("app/k")}, unpinAndMoves, disasters), 3, func(sc *scenario) {
 		if sc.hadDisaster {

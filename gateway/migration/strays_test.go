@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/gateway/migration/internal/mover"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func TestAdoptReplacesWritesInRingkvOnlyIfItIsTold(t *testing.T) {
@@ -246,6 +247,7 @@ func (w *world) storedMarks() (keys []string, size int) {
 }
 
 func TestAReleaseRewritesNoKey(t *testing.T) {
+	tier.CI(t)
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		const written = 1200

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/tier"
 )
 
 // A site is one Consul, and a program that follows it.
@@ -152,6 +153,7 @@ func TestWhichClustersContestANewOne(t *testing.T) {
 }
 
 func TestAContestDoesNotLapse(t *testing.T) {
+	tier.CI(t)
 	atSite(t, Options{}, func(s *site) {
 		mistake := founded(s.t, "prod:2", 0, "x y z")
 		s.has(mistake, prodNodes+" x=prod:2 y=prod:2 z=prod:2")
@@ -167,6 +169,7 @@ func TestAContestDoesNotLapse(t *testing.T) {
 }
 
 func TestAStrayDoesNotTakeTheRivalsPlace(t *testing.T) {
+	tier.CI(t)
 	atSite(t, Options{}, func(s *site) {
 		mistake, both := founded(s.t, "prod:2", 0, "x y z"), prodNodes+" x=prod:2 y=prod:2 z=prod:2"
 		s.has(mistake, both+" s=prod:0/9")
@@ -177,6 +180,7 @@ func TestAStrayDoesNotTakeTheRivalsPlace(t *testing.T) {
 }
 
 func TestAContestThatIsOverLetsNoStrayStopTheCluster(t *testing.T) {
+	tier.CI(t)
 	atSite(t, Options{}, func(s *site) {
 		own := founded(s.t, "prod:1", 0, "a b c")
 		s.has(own, prodNodes+" x=prod:2/5 s=prod:3/1")

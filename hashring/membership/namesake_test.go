@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/tier"
 )
 
 // A sharing is a way in which two installations use one Consul.
@@ -258,9 +259,10 @@ func ordersOfEvents(sofar []string, firstRuns, secondRuns bool, n int) (orders [
 }
 
 func TestTheHolderKeepsItsIDInAllOrdersOfEvents(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	length := 5
-	if testing.Short() {
+	if !tier.IncludesCI() {
 		length = 4
 	}
 	for bits := range 8 {

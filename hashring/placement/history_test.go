@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"ringkv/hashring"
+	"ringkv/integration/harness/tier"
 )
 
 // A reference computes what the package should, slot by slot and generation by generation.
@@ -250,6 +251,7 @@ func step(r *rand.Rand, nodes []Node) []Node {
 // Random chains, trimmed at random, hold what the package promises of replica sets, whether they
 // are computed from the document alone or on top of an earlier one.
 func TestReplicaSetsOverRandomChains(t *testing.T) {
+	tier.CI(t)
 	for seed := range uint64(20) {
 		r, rings := rand.New(rand.NewPCG(seed, 1)), reference{}
 		two := []Node{{ID: "n00", Weight: 1, Disk: "0"}, {ID: "n01", Weight: 1, Disk: "0"}}

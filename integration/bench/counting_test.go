@@ -8,6 +8,8 @@ import (
 	"io"
 	"testing"
 	"testing/synctest"
+
+	"ringkv/integration/harness/tier"
 )
 
 // countOperations returns the load of each of countedOperations, on so many new keys.
@@ -25,6 +27,7 @@ func (c *countedCluster) countOperations(ctx context.Context, keys int) (loads [
 
 // More nodes share the requests for single keys and transactions, while a list asks each of them once.
 func TestTheBusiestNodesLoadFallsWithTheNodes(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		loadsOf := func(nodes int) (loads []nodeLoad) {
 			t.Helper()

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 func TestTablesHaveMediansAndRatios(t *testing.T) {
@@ -70,6 +72,7 @@ func TestHeadlineHasBothSetupsOfEtcd(t *testing.T) {
 }
 
 func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
+	tier.CI(t)
 	part := func(scenario, rows, build string) string {
 		return "<!-- make scale writes the results of " + scenario + " -->\n\n" + resultsHeader + rows + "\n" +
 			build + "\n\n<!-- end of what make scale writes -->\n"
@@ -133,6 +136,7 @@ func TestOnlyAWholeRunOrWritePublishesTheResultsOfScale(t *testing.T) {
 
 // A run would otherwise notice a missing part only at its end, up to an hour later.
 func TestThePageHasAPartForEachPublishedTable(t *testing.T) {
+	tier.CI(t)
 	text, err := os.ReadFile("../../" + resultsPage)
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 // Once Consul serves only HTTPS, the old pods can't learn the addresses and keys of new ones. So the update must halt at
 // its first node and gateway, and go on when Consul also serves HTTP again.
 func TestAnUpdateAfterConsulTurnsToHTTPS(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	n := newNamespace(t)
 	n.createNetwork()
 	consul := n.startConsul(consulSetup{servers: 3, http: true})
@@ -66,7 +66,7 @@ func TestAnUpdateAfterConsulTurnsToHTTPS(t *testing.T) {
 
 // Two Kubernetes clusters share one Consul, and the chart is installed in the same namespace of both.
 func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	first := newNamespace(t)
 	first.createNetwork()
 	consul := first.startConsul(consulSetup{servers: 1, http: true})

@@ -17,7 +17,7 @@ import (
 // The chart's pods keep their keys through an update and a reinstallation, beside a Consul with ACLs and TLS and
 // without client agents. The test takes the steps of Kubernetes' controllers, so it says nothing about those.
 func TestPodsOfTheChart(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	n := newNamespace(t)
 	n.createNetwork()
@@ -65,7 +65,7 @@ func TestPodsOfTheChart(t *testing.T) {
 // The pods get all that a cluster may impose at once: a user ID as on OpenShift, addresses as on EKS with IPv6,
 // Consul on port 443, and a certificate for the gateways.
 func TestPodsInARestrictedCluster(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	n := newNamespace(t)
 	n.createIPv6Network()

@@ -22,7 +22,7 @@ import (
 // What `make up` starts serves. Each node has a Consul agent of its own there, and the restart of
 // one takes out one node at most.
 func TestMakeUp(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	c := composed(t)
 	l := load.Start(t, c, load.Steady, c.Gateways()...)
 	l.Fault("restart agent1")

@@ -21,6 +21,8 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
 	"github.com/testcontainers/testcontainers-go/log"
+
+	"ringkv/integration/harness/tier"
 )
 
 // sessionEnv names a run. All that testcontainers creates has this name in a label.
@@ -33,7 +35,7 @@ var background = context.Background()
 // nothing stays if they panic, time out or are interrupted.
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if testing.Short() { // each test needs Docker or built programs
+	if tier.NeedsOnlyGo() { // each test needs Docker or built programs
 		return
 	}
 	log.SetDefault(log.NewNoopLogger())

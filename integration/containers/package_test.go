@@ -18,7 +18,7 @@ import (
 // The Debian package from its installation to its end, and in place of released ones, on a machine that has nothing
 // else.
 func TestPackage(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	testdata, err := filepath.Abs("testdata")
 	if err != nil {
 		t.Fatal(err)
@@ -275,7 +275,7 @@ func TestPackageVersionsGrow(t *testing.T) {
 }
 
 func TestInstall(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	dir := t.TempDir()
 	install := exec.Command("make", "install", "DESTDIR="+dir, "PREFIX=/opt/kv")
 	install.Dir = root

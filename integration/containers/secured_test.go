@@ -47,7 +47,7 @@ const asOperator = `export CONSUL_HTTP_ADDR=https://localhost:8501 CONSUL_HTTP_T
 // The manual's section "A secured cluster" works when it is pasted into one shell, and the units then behave as
 // the manual says.
 func TestSecuredClusterByPasting(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "pasted"), commandsOf(t, "installation.md", "A secured cluster"))
 	machines := startSecuredConsul(t, dir)

@@ -52,7 +52,7 @@ func TestNothingIsLostWhileANodeJoins(t *testing.T) {
 }
 
 func TestRequestsGoOnWithoutConsul(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	c := NewCluster(t)
 	l := load.Start(t, c, load.Steady, "g1")
@@ -96,7 +96,7 @@ func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
 }
 
 func TestAnAnsweredWriteSurvivesTheEndOfAllNodes(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t)
 	c.Put("k", "written")

@@ -64,7 +64,7 @@ func (r *rollback) followAdvice() string {
 }
 
 func TestAdviceOnRestoredSnapshots(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	for _, tc := range []struct{ restored, down, steps, value string }{
 		{"n3", "", "move", "new"},
@@ -96,6 +96,7 @@ func TestAdviceOnRestoredSnapshots(t *testing.T) {
 }
 
 func TestTheRefusalOfACloneEndsWhenItsOriginalRuns(t *testing.T) {
+	tier.CI(t)
 	withRollback(t, nil, func(r *rollback) {
 		r.Stop(r.t, "n1")
 		r.restore("n1", "x1")
@@ -111,7 +112,7 @@ func TestTheRefusalOfACloneEndsWhenItsOriginalRuns(t *testing.T) {
 }
 
 func TestAdviceOnTwoLostDisks(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		consulToo  bool
@@ -144,6 +145,7 @@ func TestAdviceOnTwoLostDisks(t *testing.T) {
 
 // Consul's clients take a 404 for an empty folder.
 func TestAnAddressWithAnUnknownPathListsNoEmptyFolder(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"app/key": "value"})

@@ -16,6 +16,7 @@ import (
 // for the gateway, three nodes and the network in memory together. Fake time stands still, so background work doesn't
 // count. The test isn't parallel, because it counts the allocations of the whole process.
 func TestAllocationsOfGetAndPut(t *testing.T) {
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that pools behave alike on all machines
 	t.Run("plaintext", func(t *testing.T) {

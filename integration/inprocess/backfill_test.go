@@ -82,7 +82,7 @@ func (d *deletedKeys) leave(t *testing.T, ids ...string) {
 
 // After a restart, a node asks again who has more history than itself.
 func TestAYoungClusterWaitsForNoNodesThatHaveLeft(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c *inprocess.Cluster) {
 		d := storeAndDelete(t, c)
@@ -102,7 +102,7 @@ func TestAYoungClusterWaitsForNoNodesThatHaveLeft(t *testing.T) {
 
 // Several nodes join in one rebalance, which replaces a majority of the replicas of many slots. Then some leave.
 func TestHistoryOutlastsChangesOfMembers(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		before, after, replicas int

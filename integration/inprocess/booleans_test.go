@@ -14,6 +14,7 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -32,6 +33,7 @@ var sampleRequests = map[string]string{
 // For each boolean parameter of openapi.yaml, false is the same as leaving it out, true is the same as no value, and
 // anything else is refused.
 func TestBooleanParameters(t *testing.T) {
+	tier.CI(t)
 	doc, err := openapi3.NewLoader().LoadFromFile("../../gateway/handlers/openapi/openapi.yaml")
 	if err != nil {
 		t.Fatal(err)

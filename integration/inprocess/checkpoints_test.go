@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -42,6 +43,7 @@ func expectReply(t *testing.T, r load.Reply, status int, says string) {
 }
 
 func TestCheckpointsAreNoKeysOfUsers(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		do := func(method, path, body string) load.Reply {
@@ -89,6 +91,7 @@ func TestCheckpointsAreNoKeysOfUsers(t *testing.T) {
 }
 
 func TestHeartbeatsOfAMirrorLeaveNothingInMemory(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		at := checkpoint.Checkpoint{Folder: "app/"}
@@ -108,6 +111,7 @@ func TestHeartbeatsOfAMirrorLeaveNothingInMemory(t *testing.T) {
 }
 
 func TestAMirrorWritesNoKeyOfConsul(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{GatewayArgs: []string{"-from-consul", "old/"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {

@@ -8,11 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 // Consul writes each changed output of a check through Raft, and there may be thousands of gateways.
 func TestARestartChangesNoCheckOfAnotherProgram(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Gateways: 2}, func(t *testing.T, c *inprocess.Cluster) {
 		agent := c.ConsulClient(t, inprocess.ConsulAddress).Agent()
 		outputs, changes := map[string]string{}, map[string]int{}
@@ -59,6 +61,7 @@ func TestARestartChangesNoCheckOfAnotherProgram(t *testing.T) {
 
 // A load balancer may keep an idle connection for 15 minutes, and expects the gateway to keep it for longer.
 func TestIdleConnectionsOutlastThoseOfLoadBalancers(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None, Static: true},
 		func(t *testing.T, c *inprocess.Cluster) {
 			addr := c.Address(t, "g1")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"ringkv/gateway/client"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -88,6 +89,7 @@ func TestClientTakesAnyKeyAndValue(t *testing.T) {
 }
 
 func TestClientListsAllPages(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, c *inprocess.Cluster, kv *client.Client) {
 		c.Store(t, "g1", inprocess.NumberedKeys("app/sub/", 1001, "v"))
 		if all, err := kv.List(t.Context(), "app"); len(all) != 1001 {
@@ -97,6 +99,7 @@ func TestClientListsAllPages(t *testing.T) {
 }
 
 func TestClientUpdateKeepsMetadata(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, c *inprocess.Cluster, kv *client.Client) {
 		ctx, expires := t.Context(), time.Now().Add(time.Hour).Truncate(time.Second)
 		session, _, err := c.ConsulClient(t, kv.Address).Session().CreateNoChecks(nil, nil)
@@ -129,6 +132,7 @@ func TestClientUpdateKeepsMetadata(t *testing.T) {
 }
 
 func TestClientLosesNoConcurrentUpdate(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, _ *inprocess.Cluster, kv *client.Client) {
 		var writers sync.WaitGroup
 		for range 50 {
@@ -146,6 +150,7 @@ func TestClientLosesNoConcurrentUpdate(t *testing.T) {
 }
 
 func TestClientNeverWritesTwice(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, c *inprocess.Cluster, direct *client.Client) {
 		ctx := t.Context()
 		update := func(kv *client.Client) error { _, err := kv.Update(ctx, "k", appendX); return err }
@@ -203,6 +208,7 @@ func TestClientNeverWritesTwice(t *testing.T) {
 }
 
 func TestClientSurvivesARestartOfTheGateway(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, c *inprocess.Cluster, kv *client.Client) {
 		var failures atomic.Int32
 		kv.ShouldRetry = func(e *client.Error) bool { failures.Add(1); return e.Retryable }
@@ -377,6 +383,7 @@ func TestClientTakesNoHiddenKeysForMissing(t *testing.T) {
 }
 
 func TestClientWatchWaitsForItsFirstGateway(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, c *inprocess.Cluster, first *client.Client) {
 		mustPut(t, first, "app/k", "v")
 		c.Stop(t, "g1")

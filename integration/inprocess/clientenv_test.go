@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ringkv/gateway/client"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -67,6 +68,7 @@ func TestClientFromEnvSpeaksHTTP1OverTLS(t *testing.T) {
 }
 
 func TestClientWatchSurvivesARotationOfItsToken(t *testing.T) {
+	tier.CI(t)
 	withClient(t, func(t *testing.T, c *inprocess.Cluster, _ *client.Client) {
 		var valid atomic.Value
 		gateway := c.Serve(t, "s1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

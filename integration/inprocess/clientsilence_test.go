@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"ringkv/gateway/client"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -32,6 +33,7 @@ func (c mutedConn) Read(p []byte) (int, error) {
 }
 
 func TestClientWatchLeavesASilentConnection(t *testing.T) {
+	tier.CI(t)
 	for _, http2 := range []bool{true, false} {
 		withClient(t, func(t *testing.T, c *inprocess.Cluster, direct *client.Client) {
 			listener, err := c.Machine().Listen(":443")

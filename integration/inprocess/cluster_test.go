@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"ringkv/hashring/base/machine"
+	"ringkv/integration/harness/tier"
 )
 
 func TestAKilledProgramLeavesItsFilesAsTheyWere(t *testing.T) {
@@ -37,6 +38,7 @@ func TestAKilledProgramLeavesItsFilesAsTheyWere(t *testing.T) {
 }
 
 func TestProgramsHaveAnEnvironmentOfTheirOwn(t *testing.T) {
+	tier.CI(t)
 	t.Setenv("RINGKV_MAX_VALUE", "not a size")
 	t.Setenv("CONSUL_HTTP_ADDR", "127.0.0.1:1")
 	Test(t, Options{}, func(t *testing.T, c *Cluster) {
@@ -52,6 +54,7 @@ func TestProgramsHaveAnEnvironmentOfTheirOwn(t *testing.T) {
 }
 
 func TestDestroyKillsOnlyItsNode(t *testing.T) {
+	tier.CI(t)
 	Test(t, Options{}, func(t *testing.T, c *Cluster) {
 		c.Client.Do(t.Context(), "POST", c.Address(t, "n2"), "/destroy", nil)
 		if err := c.AwaitExit(t, "n2"); !errors.Is(err, ErrKilled) {

@@ -10,7 +10,8 @@ import (
 
 // Once a rebalance is over, each conditional write has a known outcome again.
 func TestCountersAfterAJoin(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {
 		load.CountDuringJoin(t, c, "n4", func() { c.Start(t, "n4") }, true)

@@ -33,6 +33,7 @@ func expectCreated(t *testing.T, c *inprocess.Cluster, path, when string, want u
 }
 
 func TestTheCreateIndexOutlastsEveryWrite(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		d, client := newRolloutDriver(t, c), c.ConsulClient(t, c.Address(t, "g1"))
@@ -78,6 +79,7 @@ func TestTheCreateIndexOutlastsEveryWrite(t *testing.T) {
 
 // A change that a dry run accepts must fit, although the dry run doesn't know the CreateIndex of the keys.
 func TestTheCreateIndexTakesNothingFromTheLimitOfATransaction(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	const maxValue = 4096
 	limit := []string{"-max-value", fmt.Sprint(maxValue)}
@@ -106,6 +108,7 @@ func TestTheCreateIndexTakesNothingFromTheLimitOfATransaction(t *testing.T) {
 
 // Whoever finishes a transaction has to read its decision, also if that is above -max-value.
 func TestTheLargestDecisionCanBeRead(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	const maxValue = 8 << 20 // that of SkewedCoordinator
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
@@ -127,7 +130,7 @@ func TestTheLargestDecisionCanBeRead(t *testing.T) {
 }
 
 func TestTheCreateIndexMovesToNewNodesWithItsHistory(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"app/k": "first"})

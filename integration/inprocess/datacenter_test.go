@@ -4,10 +4,12 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestTheFirstRequestWithADatacenterNeedsNoConsul(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		useKeys(t, c, after(time.Second))

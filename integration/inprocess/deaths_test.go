@@ -193,7 +193,7 @@ func (o *ordeal) isWaitingFor(id string) bool {
 
 // An autoscaling group ends each old machine while its successor joins.
 func TestAllMachinesAreReplacedInTurn(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	for _, when := range []phase{handoff, longBackfill} {
 		t.Run(string(when), func(t *testing.T) {
@@ -213,7 +213,8 @@ func TestAllMachinesAreReplacedInTurn(t *testing.T) {
 
 // If each join went ahead at the death, slots would move more often than former replicas can stand in.
 func TestJoinsWaitForABackfillWhileANodeIsEvicted(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	change := plannedChange{nodes: 5, begin: func(o *ordeal) { o.start("n6") }}
 	withOrdeal(t, change, false, func(o *ordeal) {

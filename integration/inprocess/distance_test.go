@@ -65,6 +65,7 @@ func (r region) fill(folder string, keys int) {
 
 // Each try follows a pause. One that meets the cluster's own traffic between the zones is repeated.
 func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
+	tier.CI(t)
 	type step = func(r region, name string)
 	request := func(method, path, body string) step {
 		return func(r region, name string) {
@@ -97,6 +98,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 		{"first list of 1,000", folder, list, 1, 60, true},
 		{"DELETE ?recurse of 1,000", folder, request("DELETE", "/v1/kv/NAME/?recurse", ""), 10, 2100, true},
 	}
+	isThorough := tier.UnderRace(false, tier.IncludesVerify())
 	for _, setup := range []struct {
 		nodes int
 		apart time.Duration
@@ -104,7 +106,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 		t.Run(fmt.Sprint(setup.nodes, " nodes, ", setup.apart), func(t *testing.T) {
 			withRegion(t, setup.nodes, inprocess.Apart(setup.apart), func(r region) {
 				for i, op := range operations {
-					if op.isLong && (!tier.IncludesLong() || setup.apart != apart) {
+					if op.isLong && (!isThorough || setup.apart != apart) {
 						continue
 					}
 					took, bytes := time.Hour, math.MaxInt
@@ -130,7 +132,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 }
 
 func TestNoReadWaitsForAFarZone(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for _, nodes := range []int{3, 6} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			withRegion(t, nodes, &inprocess.Zones{AB: 2 * time.Millisecond, AC: apart, BC: apart}, func(r region) {
@@ -152,7 +154,8 @@ func TestNoReadWaitsForAFarZone(t *testing.T) {
 }
 
 func TestLargeValuesOnSlowLinks(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegion(t, 3, &inprocess.Zones{AB: apart, AC: apart, BC: apart, Rate: 20_000_000 / 8}, func(r region) {
 		r.do("PUT", "/v1/kv/large", strings.Repeat("v", 8<<20))
 		time.Sleep(5 * time.Second)
@@ -167,6 +170,7 @@ func TestLargeValuesOnSlowLinks(t *testing.T) {
 }
 
 func TestOtherZonesTakeOverFromANearNodeThatHangs(t *testing.T) {
+	tier.CI(t)
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		r.do("PUT", "/kv/key", "value")
 		r.Isolate(r.t, "n1")
@@ -179,7 +183,7 @@ func TestOtherZonesTakeOverFromANearNodeThatHangs(t *testing.T) {
 }
 
 func TestOtherZonesTakeOverAList(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for _, nodes := range []int{3, 6} {
 		// A list reads a few missing values singly, which can take one more round trip than asking for all again.
 		for keys, trips := range map[int]time.Duration{10: 5, 200: 4} {
@@ -201,6 +205,7 @@ func TestOtherZonesTakeOverAList(t *testing.T) {
 
 // Requests avoid a silent node, and batches leave their keys to single writes.
 func TestAFarNodeDoesNotCountAsSilent(t *testing.T) {
+	tier.CI(t)
 	const apart = 150 * time.Millisecond
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		silences := func() float64 { return sumOfMetric(r.t, r.Cluster, "ringkv_wire_client_silences_total", "g1") }
@@ -217,7 +222,8 @@ func TestAFarNodeDoesNotCountAsSilent(t *testing.T) {
 }
 
 func TestWatchersAbortNoLargeTransaction(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	for _, apart := range []time.Duration{apart, 150 * time.Millisecond} {
 		t.Run(apart.String(), func(t *testing.T) {
 			withRegion(t, 3, inprocess.Apart(apart), func(r region) {
@@ -237,7 +243,8 @@ func TestWatchersAbortNoLargeTransaction(t *testing.T) {
 }
 
 func TestReadersAbortNoneOfSeveralLargeTransactions(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRegion(t, 3, inprocess.Apart(100*time.Millisecond), func(r region) {
 		folders := []string{"a/", "b/", "c/"}
 		for _, folder := range folders {
@@ -254,7 +261,7 @@ func TestReadersAbortNoneOfSeveralLargeTransactions(t *testing.T) {
 }
 
 func TestEachZoneWinsContendedWrites(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		r.do("PUT", "/kv/counter", "")
 		ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Minute)
@@ -282,6 +289,7 @@ func TestEachZoneWinsContendedWrites(t *testing.T) {
 
 // The stand-in for Consul is next door. A real one adds one or two round trips to the acquisition.
 func TestRoundTripsOfALockHandover(t *testing.T) {
+	tier.CI(t)
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		var sessions [2]string
 		for i := range sessions {
@@ -315,6 +323,7 @@ func TestRoundTripsOfALockHandover(t *testing.T) {
 }
 
 func TestATransactionShowsEverywhereOnceItIsAnswered(t *testing.T) {
+	tier.CI(t)
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		for i, path := range []string{"/v1/kv/app/a", "/v1/kv/app/?recurse", "/v1/kv/app/?recurse", "/v1/kv/app/b?stale"} {
 			for g, gateway := range r.Gateways() {
@@ -331,6 +340,7 @@ func TestATransactionShowsEverywhereOnceItIsAnswered(t *testing.T) {
 }
 
 func TestOtherZonesTakeOverALargeValue(t *testing.T) {
+	tier.CI(t)
 	withRegion(t, 3, inprocess.Apart(2*time.Millisecond), func(r region) {
 		r.do("PUT", "/kv/large", strings.Repeat("v", 300_000))
 		time.Sleep(3 * time.Second)
@@ -347,6 +357,7 @@ func TestOtherZonesTakeOverALargeValue(t *testing.T) {
 }
 
 func TestAReadOutlastsTheTransactionOfADeadGateway(t *testing.T) {
+	tier.CI(t)
 	const apart = 150 * time.Millisecond
 	withRegion(t, 3, inprocess.Apart(apart), func(r region) {
 		body := `[{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"set","Key":"b"}}]`

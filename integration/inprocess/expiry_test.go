@@ -12,7 +12,7 @@ import (
 
 // Keys are written for five seconds, and expire ten seconds later. The bounds are those of api.md.
 func TestHowLateKeysExpire(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	const ttl, keys, usual, afterFault = 10 * time.Second, 50, 2 * time.Second, 7 * time.Second
 	const pollEvery = 100 * time.Millisecond
 	type event func(*testing.T, *inprocess.Cluster)

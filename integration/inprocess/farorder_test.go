@@ -52,7 +52,7 @@ func (r region) versionsBySize() map[int]string {
 
 // Each client writes the busy key k, and then a key of its own. The size of a value identifies it in the history.
 func TestHistoryKeepsAClientsWritesInOrderBesideAFarZone(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, third := range map[string]string{"the far zone has a node": "n3", "it has only a gateway": "n4"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -4,10 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestANodeRemembersThatTheUpgradeIsFinal(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		const final = "\nringkv_upgrade_final 1\n"

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -27,6 +28,7 @@ func sendAndStall(t *testing.T, c *inprocess.Cluster, line string, bodyBytes int
 }
 
 func TestBlockingQueriesWithoutAPlaceArePaused(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{GatewayArgs: []string{"-memory", "4MiB", "-from-consul", "old/"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
@@ -63,6 +65,7 @@ func TestBlockingQueriesWithoutAPlaceArePaused(t *testing.T) {
 }
 
 func TestWatchesWithoutClientsTakeNoPlaces(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{GatewayArgs: []string{"-memory", "4MiB"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
@@ -79,6 +82,7 @@ func TestWatchesWithoutClientsTakeNoPlaces(t *testing.T) {
 }
 
 func TestReplacedValuesCountAgainstTheClientsShare(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{GatewayArgs: []string{"-max-inflight", "1000000"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {

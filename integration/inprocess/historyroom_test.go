@@ -15,7 +15,8 @@ import (
 
 // History takes nineteen twentieths of its limit, and the current values take several times as much.
 func TestANearlyFullHistoryOutlastsANewDiskAndNewNodes(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	w := aged.Small()
 	inprocess.Test(t, inprocess.Options{Aged: w}, func(t *testing.T, c *inprocess.Cluster) {

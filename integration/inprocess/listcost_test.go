@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -32,6 +33,7 @@ func sumOfMetric(t *testing.T, c *inprocess.Cluster, metric string, programs ...
 }
 
 func TestAListOfNamesCostsWhatTheNamesCost(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		g1, sizes := c.Address(t, "g1"), map[string]int{}

@@ -16,6 +16,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -175,6 +176,7 @@ func stallAgainAndAgain(ctx context.Context, t *testing.T, c *inprocess.Cluster,
 
 // The list waits for the write, so its hold lasts until its limit, as if its gateway had frozen.
 func TestALongHoldMakesNoNodeCountAsSilent(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"app/k": "v"})

@@ -12,11 +12,13 @@ import (
 
 	"ringkv/integration/harness/fakeconsul"
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 // Only the cluster's own Consul can say that a session has ended.
 func TestForeignConsulFreesNoLock(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None}, func(t *testing.T, c *inprocess.Cluster) {
 		agent := &movingAgent{}
@@ -120,6 +122,7 @@ func (a *movingAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // The first lock and the first transaction of a cluster need no more nodes than later ones do.
 func TestFirstLockWithANodeDown(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for name, first := range map[string]func(session string) (path, body string){
 		"lock": func(session string) (string, string) { return "/v1/kv/first?acquire=" + session, "held" },

@@ -15,7 +15,7 @@ import (
 
 // n1 misses a write, and its other two copies get damaged.
 func TestARemovalWarnsOfUnrepairedRecords(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"k": "the first value"})
@@ -64,7 +64,7 @@ func damage(t *testing.T, data, from, to string) {
 }
 
 func TestTheStatusNamesTheSuccessorOfALostDisk(t *testing.T) {
-	tier.Slow(t)
+	tier.Verify(t)
 	t.Parallel()
 	for _, how := range []string{"killed", "stopped"} {
 		t.Run(how, func(t *testing.T) {

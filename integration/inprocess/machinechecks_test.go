@@ -6,10 +6,12 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestAReplacedDiskJoinsBesideAWarningOfItsMachine(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		agent := c.ConsulClient(t, inprocess.ConsulAddress).Agent()

@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/client"
 	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/rollout"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -164,6 +165,7 @@ func TestAPlainStreamOfAMachine(t *testing.T) {
 var versionsAndCursors = regexp.MustCompile(`"(version|cursor|time)":"[^"]*"`)
 
 func TestOwnReadsOfAMachineShowWhatTheCommitStores(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, twoGateways, func(t *testing.T, c *inprocess.Cluster) {
 		d, random := newRolloutDriver(t, c), rand.New(rand.NewPCG(1, 2))
 		keys := strings.Fields("app/a app/a/b app/a/c app/ab app/b/a app/b/c/d app/c")

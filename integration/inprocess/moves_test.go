@@ -51,7 +51,7 @@ const (
 // A seed decides the moves, the faults and each client's choices, but not the order of goroutines. So a seed that has
 // failed may need -count to fail again.
 func TestFoldersMoveWhileThingsBreak(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for seed := *from; seed < *from+*seeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Cleanup(func() {

@@ -128,7 +128,7 @@ func (s secondInstallation) expectNoRemoval(gateway string) {
 }
 
 func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withSecondInstallation(t, func(t *testing.T, s secondInstallation, reaches bool) {
 		generation := s.Generation(t)
 		for _, name := range namesakes {
@@ -175,7 +175,7 @@ func TestASecondInstallationLeavesTheFirstAlone(t *testing.T) {
 }
 
 func TestTheFirstInstallationTakesItsIDsBack(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withSecondInstallation(t, func(t *testing.T, s secondInstallation, _ bool) {
 		first := s.Nodes()
 		s.Kill(t, first...)
@@ -197,6 +197,7 @@ func TestTheFirstInstallationTakesItsIDsBack(t *testing.T) {
 }
 
 func TestALostDiskIsReplacedAtAnotherAddressAndAgent(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Store(t, "g1", inprocess.Keys{"k": "v"})
@@ -211,6 +212,7 @@ func TestALostDiskIsReplacedAtAnotherAddressAndAgent(t *testing.T) {
 }
 
 func TestAReplacementThatStartedTooEarlyIsNamed(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		const command = "run `kvnode remove -yes n3` on another node"
@@ -256,6 +258,7 @@ func TestAReplacementThatStartedTooEarlyIsNamed(t *testing.T) {
 }
 
 func TestTheAddressThatConsulCannotReachIsNamed(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None}, func(t *testing.T, c *inprocess.Cluster) {
 		const cause = "Consul's health check can't reach "

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/net/nettest"
+
+	"ringkv/integration/harness/tier"
 )
 
 // connect returns a connection from a host to one that it starts to listen on.
@@ -33,6 +35,7 @@ func twoHosts(t *testing.T) (a, b *host) {
 }
 
 func TestConnectionsBehaveLikeTCP(t *testing.T) {
+	tier.CI(t)
 	nettest.TestConn(t, func() (client, server net.Conn, stop func(), err error) {
 		a, b := twoHosts(t)
 		client, server, err = connect(a, b)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 	"ringkv/node/offline"
 )
@@ -20,6 +21,7 @@ import (
 // Nodes with and without -trust any work together, and all have keys. A node that restarts without Consul knows the
 // others.
 func TestNodesAreSecuredOneByOne(t *testing.T) {
+	tier.CI(t)
 	options := inprocess.Options{Gateways: inprocess.None, NodeArgs: []string{"-trust", "any"}}
 	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
 		ids := c.Nodes()

@@ -12,7 +12,7 @@ import (
 
 // The limits are those of deploy/docs/architecture.md.
 func TestHowSoonAGatewayNoticesADeadNode(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	silence := func(t *testing.T, c *inprocess.Cluster) {
 		for _, other := range []string{"n1", "n2", "g1", "consul"} {
 			c.Hold(t, "n3", other)

@@ -14,7 +14,8 @@ import (
 
 // The status and the metric name an open program for as long as it leaves the cluster open, and the state stays well.
 func TestTheStatusNamesOpenPrograms(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		expectMetric := func(value string) {
 			t.Helper()

@@ -128,12 +128,13 @@ func (q *repeatedQuery) consulIndex(d rolloutDriver) uint64 {
 }
 
 func TestAReachedMachineSeesWhatTheCommitStores(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Static: true}, rollOutRandomPlans)
 }
 
 // Lists are then streamed from the nodes, in several pages.
 func TestARolloutInAFolderThatIsTooLargeForTheCache(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Static: true, Nodes: 1, Replicas: 1, GatewayArgs: []string{"-folder-cache", "1MiB"}},
 		func(t *testing.T, c *inprocess.Cluster) {
 			d, list := newRolloutDriver(t, c), repeatedQuery{path: "app/?recurse"}
@@ -232,6 +233,7 @@ func rollOutRandomPlans(t *testing.T, c *inprocess.Cluster) {
 }
 
 func TestRolloutRoutes(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Nodes: 1, Replicas: 1,
 		GatewayArgs: []string{"-from-consul", "old/a/"}},
 		func(t *testing.T, c *inprocess.Cluster) {

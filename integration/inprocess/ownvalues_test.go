@@ -8,11 +8,13 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 // Each of three nodes holds all values. If it is asked for one, the others send only versions.
 func TestValuesComeFromTheNodeThatIsAsked(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Gateways: inprocess.None}, func(t *testing.T, c *inprocess.Cluster) {
 		const keys, size = 20, 64 << 10
 		value := strings.Repeat("v", size)

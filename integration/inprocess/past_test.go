@@ -23,6 +23,7 @@ import (
 // The past is what clients were told, though compaction has replaced most files since. After an
 // undo to some time, all keys are what they were then.
 func TestThePastIsWhatItWas(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{Gateways: 2, NodeArgs: []string{"RINGKV_FAULT_SEGMENT_BYTES=65536"}}
 	seed := tier.Seed(t)
@@ -186,7 +187,8 @@ func likeThePresent(t *testing.T, c *inprocess.Cluster) {
 
 // Once all nodes have been replaced, one after the other, the past is still there.
 func TestThePastOutlivesNodes(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, replaceNodesUnderThePast)
 }

@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package inprocess_test
 
 import (
@@ -15,7 +17,6 @@ import (
 
 	"ringkv/gateway/formats/rollout"
 	"ringkv/hashring"
-	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 	"ringkv/node/replica"
 	"ringkv/node/store/datadir"
@@ -64,7 +65,6 @@ type releasedCluster struct {
 
 // withReleased calls body at the fake time at which the release stopped, so that the rollout's lease still lasts.
 func withReleased(t *testing.T, r release, body func(t *testing.T, c *releasedCluster)) {
-	tier.RealRing(t)
 	t.Parallel()
 	archive, err := zip.OpenReader(r.archive)
 	if err != nil {

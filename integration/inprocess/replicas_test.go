@@ -17,7 +17,8 @@ import (
 // Three replicas become five by a rolling restart of the nodes, and no request fails. After that, any two nodes may
 // fail. The gateways keep -replicas 3 throughout.
 func TestMoreReplicasByARollingRestart(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: 6, Gateways: 2}, func(t *testing.T, c *inprocess.Cluster) {
 		deleted := storeAndDelete(t, c)

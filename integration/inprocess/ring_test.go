@@ -32,6 +32,7 @@ func changingRing(nodes int) inprocess.Options {
 // Nodes join, leave and are replaced, while clients read, write, delete, and compare and set. The judge looks for an
 // order of all operations on a key that explains every answer.
 func TestRingChangesAreLinearizable(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for i, q := range []struct {
 		name    string
@@ -100,7 +101,7 @@ func TestRingChangesAreLinearizable(t *testing.T) {
 	} {
 		t.Run(q.name, func(t *testing.T) {
 			if i > 0 {
-				tier.Slow(t)
+				tier.CI(t)
 			}
 			t.Parallel()
 			inprocess.Test(t, changingRing(q.nodes), func(t *testing.T, c *inprocess.Cluster) {
@@ -129,6 +130,7 @@ func TestTwoNodesFailAtOnce(t *testing.T) {
 
 // A key may have one or two replicas only. While one is down its keys fail, but nothing is lost.
 func TestSmallClustersLoseNothing(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for n := 1; n <= 2; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

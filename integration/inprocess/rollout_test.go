@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 // /in-sync follows a cluster through its first start, a restart of all nodes, a node with an empty volume, and a node
 // that is given the service name of another cluster. Each restart is at a new address, as that of a pod.
 func TestRolloutsWaitForData(t *testing.T) {
+	tier.CI(t)
 	options := inprocess.Options{Gateways: inprocess.None, NodeArgs: []string{"-rebalance-after", "1h"}}
 	inprocess.Test(t, options, func(t *testing.T, c *inprocess.Cluster) {
 		addrs := map[string]netip.AddrPort{}

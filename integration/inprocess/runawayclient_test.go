@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -30,6 +31,9 @@ func TestOthersGoOnBesideARunaway(t *testing.T) {
 	}
 	for _, r := range load.Runaways(load.Scale{Busy: 60, Leaked: 1500, Keys: 1200}) {
 		t.Run(r.Name, func(t *testing.T) {
+			if r.Name != "small writes" && r.Name != "leaks streams" {
+				tier.CI(t)
+			}
 			t.Parallel()
 			// The memory is that of about 600 blocking queries, or of twice as many other connections.
 			o := inprocess.Options{GatewayArgs: []string{load.RunawayCache, "-memory", "26MiB"}}
@@ -60,6 +64,7 @@ func TestOthersGoOnBesideARunaway(t *testing.T) {
 
 // A proxy's machines are one client. Three times the gateway's -max-inflight arrive from them at once.
 func TestAFleetBehindAProxyWritesLargeValuesAtOnce(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{GatewayArgs: []string{"-max-inflight", "8MiB"}, Zones: inprocess.Apart(20 * time.Millisecond)}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {
@@ -77,6 +82,7 @@ func TestAFleetBehindAProxyWritesLargeValuesAtOnce(t *testing.T) {
 }
 
 func TestSlowMachinesBehindAProxyDelayNoOthers(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		const size, slowMachines = 1 << 20, 20

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ringkv/integration/harness/load"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -27,6 +28,7 @@ func awaitSyncPage(t *testing.T, c *inprocess.Cluster, id string, status int, te
 
 // With the default flags, no write is acknowledged by a cluster that was founded with one copy.
 func TestOneEmptyNodeFoundsNoCluster(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Nodes: inprocess.None, Gateways: inprocess.None}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Start(t, "n1")
 		c.Start(t, "g1")
@@ -45,6 +47,7 @@ func TestOneEmptyNodeFoundsNoCluster(t *testing.T) {
 
 // A rolling restart stops at the first node whose -trust leaves out the other nodes, or the gateways.
 func TestANodeThatLocksOutItsPeersIsNotInSync(t *testing.T) {
+	tier.CI(t)
 	const client, nodes, gateways = "127.0.0.2,", "127.0.1.0/24", "127.0.2.0/24"
 	inprocess.Test(t, inprocess.Options{Static: true}, func(t *testing.T, c *inprocess.Cluster) {
 		for _, trust := range []string{client + nodes, client + gateways} {

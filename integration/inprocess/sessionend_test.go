@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -14,6 +15,7 @@ import (
 // ForceInvalidate tests of consul/api demand. The nodes' rounds are a second apart, so the end of the session itself
 // has to wake them, wherever it falls between two rounds.
 func TestHoldersHearThatTheirSessionHasEnded(t *testing.T) {
+	tier.CI(t)
 	const limit = 250 * time.Millisecond
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		for _, id := range c.Nodes() { // a new node neither responds nor frees a lock until it has compared its clock
@@ -112,6 +114,7 @@ func TestWithoutConsulNoWriteKeepsAHolderThatDeletes(t *testing.T) {
 }
 
 func TestALockDelayOutlastsWritesAndDeletions(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		client := c.ConsulClient(t, c.Address(t, "g1"))
 		next := lockedKey(t, client, "other", api.SessionEntry{})
@@ -130,6 +133,7 @@ func TestALockDelayOutlastsWritesAndDeletions(t *testing.T) {
 
 // The nodes are cut off from Consul, so only the gateway can free the keys.
 func TestADestroyedSessionHoldsNoKeys(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		client := c.ConsulClient(t, c.Address(t, "g1"))
 		next := lockedKey(t, client, "other", api.SessionEntry{})
@@ -157,6 +161,7 @@ func TestADestroyedSessionHoldsNoKeys(t *testing.T) {
 }
 
 func TestADestroySucceedsWhileTheNodesHang(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		client := c.ConsulClient(t, c.Address(t, "g1"))
 		session := lockedKey(t, client, "k", api.SessionEntry{})

@@ -12,7 +12,7 @@ import (
 
 // No client sends a request, so the nodes' pings have to find the fault.
 func TestAFlappingNodeIsNamedAndAFarOneIsNot(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	far := &inprocess.Zones{AB: time.Millisecond, AC: 150 * time.Millisecond, BC: 150 * time.Millisecond}
 	inprocess.Test(t, inprocess.Options{Gateways: 3, Zones: far}, func(t *testing.T, c *inprocess.Cluster) {

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"ringkv/gateway/monitor/diagnosis"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestTheStatusTellsSlowNodesFromAnOutage(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		for _, stall := range []time.Duration{time.Second, 5 * time.Second} {

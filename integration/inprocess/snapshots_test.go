@@ -159,6 +159,7 @@ func (r *rollback) restoreAndStart(ids ...string) {
 }
 
 func TestSnapshotOfOneNode(t *testing.T) {
+	tier.CI(t)
 	withRollback(t, nil, func(r *rollback) {
 		r.restoreAndStart("n1")
 		message := r.expectRefusal("n1")
@@ -179,7 +180,8 @@ func TestSnapshotOfOneNode(t *testing.T) {
 
 // The one intact node has all writes, but can't know that. So the operator has to remove the old disks by force.
 func TestSnapshotsOfTwoNodes(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, nil, func(r *rollback) {
 		reconnect := r.Isolate(r.t, "n1") // or it would soon repair the others
 		r.restoreAndStart("n2", "n3")
@@ -202,7 +204,8 @@ func TestSnapshotsOfTwoNodes(t *testing.T) {
 }
 
 func TestSnapshotsOfAllNodesOnPurpose(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, nil, func(r *rollback) {
 		r.restoreAndStart(r.Nodes()...)
 		for _, id := range r.Nodes() {
@@ -217,7 +220,8 @@ func TestSnapshotsOfAllNodesOnPurpose(t *testing.T) {
 
 // n1 is restored, n2 has missed the writes, and n3 is down.
 func TestSnapshotWithoutAWitness(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, []string{"n2"}, func(r *rollback) {
 		r.Kill(r.t, "n3")
 		r.restoreAndStart("n1")
@@ -233,7 +237,8 @@ func TestSnapshotWithoutAWitness(t *testing.T) {
 }
 
 func TestSnapshotOnACloneWhileItsOriginalRestarts(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, []string{"n2"}, func(r *rollback) {
 		r.Kill(r.t, "n3")
 		r.Stop(r.t, "n1")
@@ -254,7 +259,8 @@ func TestSnapshotOnACloneWhileItsOriginalRestarts(t *testing.T) {
 
 // A node that stops in order leaves no window, however young the snapshot is.
 func TestSnapshotJustBeforeAStop(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, nil, func(r *rollback) {
 		time.Sleep(time.Second)
 		r.must(os.CopyFS(filepath.Join(r.snapshots, "young"), os.DirFS(r.NodeData("n1"))))
@@ -269,6 +275,7 @@ func TestSnapshotJustBeforeAStop(t *testing.T) {
 // The node serves without Consul, and takes new writes. Once Consul answers, it stops without waiting for anybody: here
 // for a gateway that doesn't hear it.
 func TestSnapshotThatIsNoticedLate(t *testing.T) {
+	tier.CI(t)
 	withRollback(t, nil, func(r *rollback) {
 		r.Cut(r.t, "n1", "consul")
 		r.Kill(r.t, "n1")
@@ -298,7 +305,8 @@ func TestSnapshotThatIsNoticedLate(t *testing.T) {
 // A node that is refused ends by itself, which fails the test. For power cuts, compaction, dropped slots and collected
 // tombstones, see TestMaxVersionOutlastsItsRecord in package jsonstore, and the simulation.
 func TestNoFalseAlarmOfASnapshot(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, nil, func(r *rollback) {
 		t, n1 := r.t, r.NodeData("n1")
 		oldMarks, _, err := r.consul.KV().List(highwater.Key("ringkv-node", ""), nil)
@@ -380,7 +388,8 @@ func TestNoFalseAlarmOfASnapshot(t *testing.T) {
 }
 
 func TestMarksGoWithTheirNodes(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: 5}, func(t *testing.T, c *inprocess.Cluster) {
 		r := &rollback{Cluster: c, t: t, consul: c.ConsulClient(t, inprocess.ConsulAddress)}
@@ -417,7 +426,8 @@ func TestMarksGoWithTheirNodes(t *testing.T) {
 }
 
 func TestATokenWithoutAccessToTheMark(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	withRollback(t, nil, func(r *rollback) {
 		var denied atomic.Value // the methods that the agent refuses
 		agent := r.Serve(r.t, "s1", http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {

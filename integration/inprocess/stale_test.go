@@ -112,7 +112,8 @@ func storeFolder(t *testing.T, c *inprocess.Cluster, small int) inprocess.Keys {
 }
 
 func TestStaleReadsWhileTwoOfSixNodesAreDead(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: 6}, func(t *testing.T, c *inprocess.Cluster) {
 		keys := storeFolder(t, c, 60)
@@ -148,7 +149,7 @@ func TestStaleReadsWhileTwoOfSixNodesAreDead(t *testing.T) {
 }
 
 func TestStaleReadsFromOneOfThreeNodes(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		keys := storeFolder(t, c, 20)
@@ -228,7 +229,8 @@ func TestStaleReadsFromOneOfThreeNodes(t *testing.T) {
 
 // Two of five replicas are no quorum. One comparison with the other survivor is no proof, either.
 func TestStaleReadsFromTwoOfFiveReplicas(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Nodes: 5, Replicas: 5}, func(t *testing.T, c *inprocess.Cluster) {
 		keys := storeFolder(t, c, 20)
@@ -247,7 +249,8 @@ func TestStaleReadsFromTwoOfFiveReplicas(t *testing.T) {
 
 // In each case, n1 is the last node, and g1 can't know that it has all keys.
 func TestALastNodeThatMayLackWritesAnswersNoStaleRead(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	missWrites := func(t *testing.T, c *inprocess.Cluster) {
 		time.Sleep(10 * time.Second)
@@ -296,7 +299,7 @@ func TestALastNodeThatMayLackWritesAnswersNoStaleRead(t *testing.T) {
 
 // Each gateway gets only one request after each event, so none of them relies on an earlier, patient client.
 func TestTheFirstStaleReadOfAnOutageIsQuick(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	paths := []string{"/v1/kv/app/?recurse&stale", "/v1/kv/app/?keys&max_stale=1h", "/v1/kv/%s?stale", "/kv/%s?stale",
 		"/as/web-1/v1/kv/%s?stale", "/as/web-1/v1/kv/app/?recurse&stale", "/v1/kv/app/?recurse&stale&per_page=5"}
@@ -357,7 +360,7 @@ func TestTheFirstStaleReadOfAnOutageIsQuick(t *testing.T) {
 
 // Two dead nodes were a majority of an earlier replica set, whose handoff has ended in time.
 func TestStaleReadsOutlastAStallAfterTwoEvictions(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	o := inprocess.Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "5s"}}
 	inprocess.Test(t, o, func(t *testing.T, c *inprocess.Cluster) {

@@ -64,6 +64,7 @@ func expectExits(t *testing.T, c *inprocess.Cluster, within time.Duration, names
 }
 
 func TestStopWaitLetsFiveNodesBecomeThree(t *testing.T) {
+	tier.CI(t)
 	withStopWait(t, 5, func(t *testing.T, c *inprocess.Cluster) {
 		keys := inprocess.NumberedKeys("old/", 100, "v")
 		c.Store(t, "g1", keys)
@@ -78,7 +79,7 @@ func TestStopWaitLetsFiveNodesBecomeThree(t *testing.T) {
 }
 
 func TestStopWaitHoldsUpAnUpdateWhileANodeIsDown(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	withStopWait(t, 3, func(t *testing.T, c *inprocess.Cluster) {
 		c.Stop(t, "n1")
 		for range 2 { // the only node that stays has a hiccup at the signal, and another one later
@@ -105,6 +106,7 @@ func TestStopWaitHoldsUpAnUpdateWhileANodeIsDown(t *testing.T) {
 }
 
 func TestStopNowEndsStopWait(t *testing.T) {
+	tier.CI(t)
 	withStopWait(t, 3, func(t *testing.T, c *inprocess.Cluster) {
 		c.Stop(t, "n1")
 		if text, err := c.Operate(t, "n3", "stop-now"); err == nil || !strings.Contains(err.Error(), "isn't waiting to stop") {
@@ -127,6 +129,7 @@ func TestStopNowEndsStopWait(t *testing.T) {
 }
 
 func TestStopWaitHoldsUpNoneIfAllStop(t *testing.T) {
+	tier.CI(t)
 	for _, apart := range []time.Duration{0, 300 * time.Millisecond, 5 * time.Second} {
 		t.Run(apart.String(), func(t *testing.T) {
 			withStopWait(t, 3, func(t *testing.T, c *inprocess.Cluster) {
@@ -141,6 +144,7 @@ func TestStopWaitHoldsUpNoneIfAllStop(t *testing.T) {
 }
 
 func TestTheProbeSaysHowToGoOnWithAllNewDisks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{NodeArgs: []string{"-bootstrap-expect=3"}}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Kill(t, c.Nodes()...)

@@ -9,10 +9,12 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestAGatewayOf012HaltsAnUpgradeWhileItRuns(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{NodeArgs: []string{"-trust", "any"}}, func(t *testing.T, c *inprocess.Cluster) {
 		const cause = "a release before 0.13 runs on "

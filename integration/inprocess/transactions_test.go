@@ -28,7 +28,7 @@ const (
 // Clients transfer between accounts by /v1/txn, while gateways and nodes are killed or isolated and a node
 // joins. Every way to read the accounts shows the same sum.
 func TestTransfersKeepTheSum(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {
@@ -56,6 +56,7 @@ func TestTransfersKeepTheSum(t *testing.T) {
 
 // No node has stored an intent yet, so nothing but Consul tells that all gateways know transactions.
 func TestTheFirstTransactionWorksWhileConsulHangs(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {
 		c.Isolate(t, "consul")

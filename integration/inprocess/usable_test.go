@@ -44,7 +44,7 @@ func expectReady(t *testing.T, c *inprocess.Cluster) {
 }
 
 func TestANodeIsUnreadyWhileOthersCannotUseIt(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, tt := range map[string]struct {
 		cut     []string
 		from    string
@@ -80,7 +80,7 @@ func TestANodeIsUnreadyWhileOthersCannotUseIt(t *testing.T) {
 }
 
 func TestANodeIsReadyOnceOthersCanUseIt(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, prepare := range map[string]func(*testing.T, *inprocess.Cluster){
 		"a node is dead":              func(t *testing.T, c *inprocess.Cluster) { c.Kill(t, "n1") },
 		"one node has lost Consul":    func(t *testing.T, c *inprocess.Cluster) { c.Cut(t, "n1", "consul") },
@@ -100,6 +100,7 @@ func TestANodeIsReadyOnceOthersCanUseIt(t *testing.T) {
 }
 
 func TestAHungGatewayHoldsUpNoUpdate(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Gateways: 2}, func(t *testing.T, c *inprocess.Cluster) {
 		awaitInSync(t, c, "n3")
@@ -115,6 +116,7 @@ func TestAHungGatewayHoldsUpNoUpdate(t *testing.T) {
 
 // To Consul, both g2 and g3 seem to hang. But g2 serves clients, and the machine of g3 is gone.
 func TestAGatewayThatIsCutOffFromConsulIsNamed(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	inprocess.Test(t, inprocess.Options{Gateways: 3}, func(t *testing.T, c *inprocess.Cluster) {
 		awaitInSync(t, c, "n3")

@@ -5,10 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
 func TestAGatewayCachesALargeValueUntilItIsDeleted(t *testing.T) {
+	tier.CI(t)
 	inprocess.Test(t, inprocess.Options{Gateways: 2}, func(t *testing.T, c *inprocess.Cluster) {
 		reader, writer := c.Address(t, "g1"), c.Address(t, "g2")
 		read := func(times int, want string) {

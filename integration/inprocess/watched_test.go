@@ -18,7 +18,8 @@ import (
 // While a node joins and another one restarts, no request fails, each folder is listed in full only a
 // few times, and every client hears of the next change. That costs no further list.
 func TestWatchedFoldersOutlastAJoinAndARestart(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	t.Parallel()
 	const folders = 300
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {

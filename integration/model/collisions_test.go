@@ -8,6 +8,7 @@ import (
 
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 )
 
 // This file is about writes that get the same index: see record/collision.go. Only its own scenes have those rules.
@@ -45,6 +46,7 @@ func newCollidingWorld(seed int, s scene, without rule) *world {
 // index of their value, as nodes of older releases do. No write may take effect twice, and no two values that clients
 // read may have one index.
 func TestCollisionsAreLinearizable(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for seed := range seeds.Runs / 8 {
 		w := newCollidingWorld(seed, scenes[seed%len(scenes)], "")

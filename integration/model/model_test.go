@@ -11,6 +11,7 @@ var seeds = runner.New(20_000, len(scenes))
 
 // TestHistories plays the protocol as it is.
 func TestHistories(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error { return play(seed, "", log) }
@@ -20,7 +21,7 @@ func TestHistories(t *testing.T) {
 // A gateway in a far zone dates ballots and writes ahead. No date makes a history wrong, although nobody here waits
 // for one, and gateways give up at any step.
 func TestHistoriesWithArbitraryDates(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error { return playWithAnyDates(seed, "", log) }
@@ -78,6 +79,7 @@ const (
 // TestRules leaves out one rule at a time. Some history must show the damage. Each row has the seed of
 // one. If a change of the model has made that harmless, further seeds of its scene are searched.
 func TestRules(t *testing.T) {
+	tier.CI(t)
 	for _, row := range []struct {
 		rule rule
 		seed int

@@ -258,7 +258,7 @@ func (c *Cluster) expectNoRouteDenied(t *testing.T, gateway string) {
 
 // All ways to ask for a key need the right to it, wherever the token stands.
 func TestTokensInDetail(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := newGuarded(t, "loopback", Options{})
 	c.Start(t, "g2", "RINGKV_TRUST=none")
@@ -536,7 +536,7 @@ func (c *Cluster) registerByNomad(t *testing.T) {
 
 // Where Consul has no ACLs, only the address of a client decides.
 func TestAccessWithoutACLs(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Away: true})
 	c.Start(t, "g2", "RINGKV_TRUST=loopback,192.0.2.0/24")

@@ -303,7 +303,7 @@ func shareOfSmallDisk(parts, valueBytes int) load.KeySet {
 
 // Each accident leaves more old values than the tenth of the disk that -history-disk-percent gives history.
 func TestTheLargestAccidentsCanBeUndone(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	fifth, eighth := shareOfSmallDisk(5, 8000), shareOfSmallDisk(8, 5000)
 	for name, s := range map[string]undoScenario{
@@ -321,7 +321,7 @@ func TestTheLargestAccidentsCanBeUndone(t *testing.T) {
 
 // The keys take a third of the disk, and after the undo their history takes as much again.
 func TestDeletingAllKeysOfAPlannedDiskCanBeUndone(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	keys := distinctValues("app/", 4800, 8000, originalMark)
 	// An eighth more is the plan for what else a node holds here: the states of its slots, and the keys of sealSegments.
@@ -331,7 +331,7 @@ func TestDeletingAllKeysOfAPlannedDiskCanBeUndone(t *testing.T) {
 // The old values take two thirds of a tenth of the disk. So only the undo's own writes could evict them. Whether that
 // stops the undo is a race with compaction, which small values make likelier. The check of history sees each eviction.
 func TestALargeUndoFinishes(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	for name, keys := range map[string]load.KeySet{
 		"large values": distinctValues("app/", 1300, 6200, originalMark),
@@ -347,7 +347,7 @@ func TestALargeUndoFinishes(t *testing.T) {
 // The figure is a node's history_bytes after compaction, plus the lines with deleted values that are still in its
 // segments, over the live bytes that the keys took. The history must be whole, since an eviction would lower the figure.
 func TestRemovedValuesEnterHistoryOnce(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const limit = 1.3
 	c, keys := newSizedCluster(t, 192<<20), distinctValues("app/", 4000, 1000, originalMark)
@@ -416,7 +416,7 @@ func (c *sizedCluster) fillWithNewKeys(t *testing.T) int {
 
 // The history of an accident gives way to current values.
 func TestNewKeysFillTheDiskAfterAnAccident(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	want := newSizedCluster(t, smallDisk).fillWithNewKeys(t)
 

@@ -31,7 +31,7 @@ func agedData(t *testing.T, w *aged.Workload, end time.Time) func(id string) str
 
 // The new disk backfills from a node of the last release and one of today.
 func TestAnAgedDiskIsReplacedBesideTheLastRelease(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	old := buildReleased(t)
 	w, end := aged.Small(), time.Now().Truncate(time.Second)

@@ -25,7 +25,7 @@ import (
 // The first node and gateway reach Consul's servers by name, the second ones through a balancer, and the third ones
 // without TLS. Each server fails in turn.
 func TestConsulWithoutClientAgents(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	servers := startSecureServers(t)
 	addresses := []string{"https://" + serversName + ":8501", "https://" + balancerAddr, serversName + ":8500"}
@@ -135,7 +135,7 @@ func (c *Cluster) awaitLocks(t *testing.T, token string) []time.Duration {
 }
 
 func TestStopNowEndsStopWait(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{NodeArgs: []string{"-stop-wait", "1h"}})
 	c.Kill(t, "n1")

@@ -24,7 +24,7 @@ import (
 // Prometheus, set up as the manual says, scrapes programs while they are killed. Alarms, the status
 // and clients tell the same.
 func TestAlarms(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("prometheus", "prometheus"))
 	c := NewCluster(t, Options{Nodes: 5, NodeArgs: []string{"-rebalance-after", "3s"}})

@@ -19,7 +19,7 @@ import (
 // All nodes' reads fail for some seconds, as on shared storage, during a backup. A client meanwhile asks for the log, which
 // needs each file of history.
 func TestHistoryOutlastsReadErrors(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const outage = 3 * time.Second
 	w := aged.Workload{Age: 49 * time.Hour, ConfigKeys: 20, ConfigEvery: 2 * time.Minute, SegmentBytes: 64 << 10}
@@ -107,7 +107,7 @@ func (c *Cluster) bytesRead(t *testing.T, name string) (n int) {
 // Each page of a backup scans each file that has no version index. So if the indexes don't fit, the reads grow with the
 // square of the keys. The keys are those of the example in limits.md.
 func TestABackupOfAPlannedDiskReadsItsDataAboutOnce(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const limit = 3
 	keys := load.KeySet{}

@@ -50,7 +50,7 @@ func (c *Cluster) fillFolder(t *testing.T, folder string, most int64) {
 }
 
 func TestAFullStoreFitsIntoAnEqualCluster(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	const limit, mount = 160e6, "vault/logical/m1/"
 	newCluster := func(t *testing.T) *Cluster {
 		return NewCluster(t, Options{ControlGroups: map[string]string{
@@ -103,7 +103,7 @@ func TestAFullStoreFitsIntoAnEqualCluster(t *testing.T) {
 }
 
 func TestARestoreChecksTheRoomOfDisks(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	withDisk := func(size string) *Cluster {
 		_, data := smallDisks(t, size, "n1")
 		return NewCluster(t, Options{Nodes: 1, Replicas: 1, Data: data})

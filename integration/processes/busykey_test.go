@@ -55,7 +55,7 @@ func (h *heartbeat) expectNoWrongAnswer(t *testing.T, gateway string) {
 
 // TestABusyKeyAndTheWayBack lets one key write ten times -history-size. Then programs of the last release take over.
 func TestABusyKeyAndTheWayBack(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	old, today := buildReleased(t), program("")
 	command(t, "cp", filepath.Join(old, "kvnode"), filepath.Join(old, "kvnode-faults"))

@@ -48,7 +48,7 @@ func writeChain(t *testing.T, file string, expiries ...time.Time) {
 
 // A gateway without a certificate names the node and the other gateway whose certificates expire.
 func TestExpiringCertificatesAreReported(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	ofNode, ofGateway := filepath.Join(t.TempDir(), "node.pem"), filepath.Join(t.TempDir(), "gateway.pem")
 	past, soon, late := time.Now().AddDate(0, 0, -1), time.Now().AddDate(0, 0, 20), time.Now().AddDate(0, 0, 300)

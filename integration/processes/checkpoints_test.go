@@ -33,7 +33,7 @@ func (c *Cluster) expectCheckpoint(t *testing.T, version string) {
 
 // Gateways and nodes keep a checkpoint from their clients, and so do the commands that work on all keys.
 func TestACheckpointIsHiddenFromClientsAndCommands(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2})
 	var before string
@@ -75,7 +75,7 @@ func TestACheckpointIsHiddenFromClientsAndCommands(t *testing.T) {
 }
 
 func TestAFullDiskHoldsAMirrorBack(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Data: func(id string) string { return filepath.Join(dir, id) }})

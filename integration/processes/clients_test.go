@@ -49,7 +49,7 @@ func TestClientsOfConsul(t *testing.T) {
 // The unchanged tests that Consul's makers wrote for keys, locks and semaphores pass. They use ports that aren't
 // reserved.
 func TestConsulsOwnTests(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	c, path := NewCluster(t, Options{}), program("consul-api.test")
 	c.waitClocksCompared(t) // some of the tests give the nodes a second to free a lock
 	const keys = "Client(PutGetDelete|List_DeleteRecurse|DeleteCAS|CAS|WatchGet|WatchList|" +

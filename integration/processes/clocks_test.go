@@ -71,7 +71,7 @@ func (c *Cluster) setClock(t *testing.T, name string, offset time.Duration) {
 // No restart and no single wrong clock dates a write in the future, hides it from a backup, or ends a
 // ttl early.
 func TestWrongClocks(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 3})
 	c.end = syscall.SIGKILL

@@ -31,7 +31,7 @@ const (
 // Nine clients compete for one key through three gateways. Each log of the key has every acknowledged write once, and no
 // rejected write, whichever replicas answer.
 func TestHistoryIsWhatClientsWereTold(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 3})
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })

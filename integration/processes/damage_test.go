@@ -21,7 +21,7 @@ import (
 // Somebody, or a bad disk, changes the files of a dead node. Either the node refuses to start, and
 // an operator throws its data away, or it gets back from the others what it lost. It never lies.
 func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	rng := newRandom(t)
 	c := NewCluster(t, Options{
@@ -114,7 +114,7 @@ func TestDamagedFilesAreNoticedAndReplaced(t *testing.T) {
 // Two replicas of a key are damaged. The last copy may be stale, so the key waits for an operator,
 // also after one of the two has got a new disk. The status and the log say what is wrong.
 func TestTwoDamagedReplicasWaitForAnOperator(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{})
 	c.put(t, "damaged", "the first value")

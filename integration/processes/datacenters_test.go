@@ -19,7 +19,7 @@ import (
 
 // Consul's clients follow the redirect from dc2 to dc1 with their body, and with a token that only dc1 knows.
 func TestOtherDatacenter(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	far := newGuarded(t, "loopback", Options{Nodes: 1, Replicas: 1})
 	token := far.Consul.Grant(appRules).SecretID
@@ -65,7 +65,7 @@ func TestOtherDatacenter(t *testing.T) {
 
 // The flags of dc1 leave all keys to Consul, which passes requests on to dc2. The cluster there has taken some over.
 func TestOwnersInAnotherDatacenter(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	ports, err := subprocess.FreePorts(2)
 	if err != nil {

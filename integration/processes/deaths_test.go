@@ -51,7 +51,7 @@ func (c *Cluster) awaitInSync(t *testing.T) {
 
 // Each old machine dies, and is evicted, while its successor joins.
 func TestAnAutoscalingGroupReplacesAllMachines(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{NodeArgs: []string{"-rebalance-after", "3s", "-move-rate", "256KiB/s"}})
 	c.store(t, "g1", load.NumberedKeys("kept/", 60, "v"))
@@ -104,7 +104,7 @@ func upgradeDuringAJoin(t *testing.T) {
 }
 
 func TestTheStatusNamesDisksWithoutInodes(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	mounts, data := smallDisks(t, "64m,nr_inodes=300", "n1", "n2", "n3")
 	c := NewCluster(t, Options{Data: data, NodeArgs: []string{"-history", "0"}})

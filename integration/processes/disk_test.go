@@ -30,7 +30,7 @@ var oneInTrouble = load.Promise{Errors: 0.01, Gap: 15 * time.Second}
 // The disk of a node with the only copy fails, and the kernel says so. The node may refuse what it
 // likes, but never acknowledges what it hasn't got, nor denies what it has.
 func TestABrokenDiskIsNoExcuseToLie(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	s := newSolo(t, t.TempDir())
 	s.serve(t)
@@ -57,7 +57,7 @@ func TestABrokenDiskIsNoExcuseToLie(t *testing.T) {
 // After an fsync that failed nobody knows what is on the disk, and the next success tells nothing
 // either. So the node takes no write until it starts again.
 func TestAFailedFsyncIsFinal(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	s := newSolo(t, t.TempDir())
 	s.serve(t)
@@ -90,7 +90,7 @@ func TestAFailedFsyncIsFinal(t *testing.T) {
 
 // One node of three has a disk that fails, or is slow. Nobody waits for it.
 func TestTheOthersServeWhileADiskIsBroken(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{})
 	for _, what := range []string{"fsync:error=EIO", "fsync:delay_enter=10000000"} {
@@ -113,7 +113,7 @@ func TestTheOthersServeWhileADiskIsBroken(t *testing.T) {
 // A full disk takes no writes and gives what it has. With space again, it goes on without a
 // restart.
 func TestAFullDiskRecoversWithoutARestart(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	s := newSolo(t, filepath.Join(dir, "data"))
@@ -137,7 +137,7 @@ func TestAFullDiskRecoversWithoutARestart(t *testing.T) {
 
 // Old values fill the disk, and make room for each write, also after a start on the full disk.
 func TestOldValuesGiveWayToWrites(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	disk := newDisk(t) // of 400 MB
 	disk.mount(t, 5)
 	s := newSolo(t, filepath.Join(disk.dir, "data"))
@@ -164,7 +164,7 @@ func TestOldValuesGiveWayToWrites(t *testing.T) {
 
 // One node of three runs full.
 func TestTheOthersServeWhileADiskIsFull(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	dir := mountTmpfs(t, "16m")
 	c := NewCluster(t, Options{Data: func(id string) string {
@@ -185,7 +185,7 @@ func TestTheOthersServeWhileADiskIsFull(t *testing.T) {
 
 // Clients hold all the descriptors that a node may have.
 func TestANodeOutOfDescriptorsRecovers(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{NodeFiles: 64})
 	l := load.Start(t, c, load.Steady, "g1")

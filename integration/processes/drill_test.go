@@ -34,7 +34,7 @@ import (
 // The seed decides the order of the steps. What the clients get done during a command depends on the
 // machine, so a failure may take several runs to come again.
 func TestDrill(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	rng := newRandom(t)
 	d := newDrill(t, rng)

@@ -34,7 +34,7 @@ const (
 
 // With ACLs and HTTPS, ringkv erase takes a password off all disks and out of all responses, and changes nothing else.
 func TestErase(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	released := buildReleased(t)
 	e := newEraseTest(t)

@@ -15,7 +15,7 @@ import (
 
 // Nodes that may open 200 files have room for 59 or 60 gateways.
 func TestNodesThatAreFullOfGateways(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{NodeFiles: 200})
 	nodes := map[string]string{}

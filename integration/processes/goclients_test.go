@@ -19,7 +19,7 @@ import (
 
 // A client that oapi-codegen makes from openapi.yaml can call each operation. ../clients/generated has the calls.
 func TestGeneratedClient(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, GatewayEnv: []string{"RINGKV_FROM_CONSUL=old/"}})
 	addr := c.Address(t, "g1")
@@ -38,7 +38,7 @@ func TestGeneratedClient(t *testing.T) {
 
 // The example of package client works in another module, in both ways that api.md describes.
 func TestClientExampleInAnotherModule(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	root, err := filepath.Abs("../..")
 	if err != nil {

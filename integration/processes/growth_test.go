@@ -139,7 +139,7 @@ func (c *Cluster) removeStoppedFolder(t *testing.T, room string) {
 }
 
 func TestKeysWithoutEndKillNoNode(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	for name, factors := range map[string][]int64{"equal nodes": {1, 1, 1}, "one small node": {4, 4, 1}} {
 		t.Run(name, func(t *testing.T) {
 			groups := map[string]string{}
@@ -180,7 +180,7 @@ func (c *Cluster) logPeakMemory(t *testing.T) {
 }
 
 func TestLargeValuesUnderNewNamesFillNoDisk(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	_, data := smallDisks(t, "256m", "n1", "n2", "n3")
 	c, value := NewCluster(t, Options{Data: data}), strings.Repeat("j", 200<<10)

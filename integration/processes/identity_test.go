@@ -23,7 +23,7 @@ const nodeService = "ringkv-node"
 // A node that has strayed into a cluster of the last release doesn't give it its placement, also once it is
 // back in its own.
 func TestStrayNodeLeavesAReleaseAlone(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	production := NewCluster(t, Options{Programs: buildReleased(t)})
 	staging := newStaging(t, production.Consul)

@@ -142,7 +142,7 @@ func (c *Cluster) peakLiveHeap(t *testing.T, id string) (peak int) {
 }
 
 func TestNoWayToGrowKillsANode(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	for name, way := range waysToGrow {
 		t.Run(name, func(t *testing.T) {
 			o := limitedNodes(t, 3, *nodeMemory)
@@ -170,7 +170,7 @@ func TestNoWayToGrowKillsANode(t *testing.T) {
 }
 
 func TestAnEvictionStopsNoRealFolder(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	o := limitedNodes(t, 4, 128<<20)
 	o.NodeArgs = []string{"-rebalance-after", "5s"}
 	c, name := NewCluster(t, o), hashedNames("a/b/c/", 1000)
@@ -192,7 +192,7 @@ func TestAnEvictionStopsNoRealFolder(t *testing.T) {
 
 // A cluster that the last release has nearly filled still takes new keys after the upgrade.
 func TestAnUpgradeKeepsTheRoomForKeys(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	o := limitedNodes(t, 3, 400e6)
 	o.Programs = buildReleased(t)
 	c := NewCluster(t, o)

@@ -28,7 +28,7 @@ func (s *consulServers) cutFromPeers(i int) {
 // All programs reach Consul's servers by one name, with or without TLS. The server that they use is cut off from its
 // peers, but still answers them. The test is not parallel, since another one has servers at the same addresses.
 func TestProgramsLeaveAConsulServerWithoutALeader(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	servers := startSecureServers(t)
 	addresses := []string{"https://" + serversName + ":8501", serversName + ":8500"}
 	c := NewCluster(t, Options{Gateways: 2, Away: true, NodeEnv: servers.env("nodes"), GatewayEnv: servers.env("gateways"),

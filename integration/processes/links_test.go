@@ -17,7 +17,7 @@ import (
 
 // Links are cut one by one, and one way too.
 func TestCutLinks(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	needLinks(t)
 	c := NewCluster(t, Options{Gateways: 2, Grouped: true})
 	for _, q := range []struct {

@@ -17,7 +17,7 @@ import (
 )
 
 func TestListsNeedKeyListIfConsulRequiresIt(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	consul := consultest.StartWith(t, fmt.Sprintf(`acl { enabled = true, default_policy = "deny", `+
 		`enable_key_list_policy = true, tokens { initial_management = %q, default = %[1]q } }`, consultest.Root))

@@ -98,7 +98,7 @@ func TestABurstIntoAFileDropsNoLine(t *testing.T) {
 }
 
 func TestFailedAndSlowRequestsAreLoggedByDefault(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{})
 	const secret = "s3cr3t"

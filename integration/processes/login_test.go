@@ -56,7 +56,7 @@ func newJWTMethod(t *testing.T, acl *api.ACL) (login func(team string) *api.ACLT
 }
 
 func TestLoginsHaveTheirOwnNames(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	consul := consultest.StartACL(t)
 	env := []string{"RINGKV_TRUST=loopback", "CONSUL_HTTP_TOKEN=" + consultest.Root}

@@ -53,7 +53,7 @@
 //	peers_test.go     nodes and gateways know each other by their keys, and nobody reads along
 //	usable_test.go    each node of a rolling upgrade becomes ready
 //
-// `go test` leaves out the tests that call tier.Long, unless -long is set or -run names them.
+// `go test` leaves out the tests that call tier.CI or tier.Verify, unless TEST_TIER or -run selects them.
 // tools_test.go and patroni_test.go are for `make tools`. `make soak` runs mix_test.go and the drill
 // for an hour each.
 //
@@ -100,8 +100,14 @@ const (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if testing.Short() { // each test needs built programs
+	if tier.NeedsOnlyGo() { // each test needs built programs
 		return
+	}
+	switch {
+	case *tools != "":
+		tier.Only(TestToolTerraformBackend, TestToolTerraform, TestToolPatroni, TestToolPatroniAfterPromote)
+	case *minutes > 0:
+		tier.Only(TestAnyThreeFaultsLoseNothing, TestDrill)
 	}
 	if os.Getenv(programsEnv) == "" {
 		if err := build(); err != nil {
@@ -129,7 +135,7 @@ func build() error {
 	if err != nil {
 		return err
 	}
-	if tier.IncludesLong() {
+	if tier.IncludesCI() {
 		if out, err := exec.Command("../clients/generated/build.sh", dir).CombinedOutput(); err != nil {
 			return fmt.Errorf("generate a client from openapi.yaml: %w: %s", err, out)
 		}
@@ -140,12 +146,12 @@ func build() error {
 		"kvgateway":     "build ./gateway",
 		"run":           "build ./deploy/run",
 		"ringkv":        "build ./deploy/ringkv",
-		// Clients of Consul's KV, from a module of their own. Only long tests use them.
+		// Clients of Consul's KV, from a module of their own. Only tests with a tier use them.
 		"consul-api.test": "-C integration/clients test -c github.com/hashicorp/consul/api",
 		"consul-stand-in": "-C integration/clients build ./consul",
 		"consul-template": "-C integration/clients build github.com/hashicorp/consul-template",
 	} {
-		if strings.HasPrefix(name, "consul-") && !tier.IncludesLong() {
+		if strings.HasPrefix(name, "consul-") && !tier.IncludesCI() {
 			continue
 		}
 		args := strings.Fields(build)
@@ -156,7 +162,7 @@ func build() error {
 			return fmt.Errorf("build %s: %w: %s", name, err, out)
 		}
 	}
-	if tier.IncludesLong() {
+	if tier.IncludesCI() {
 		if err := downloadReleased(); err != nil {
 			return err
 		}

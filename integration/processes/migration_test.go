@@ -49,7 +49,7 @@ func TestMigration(t *testing.T) {
 // Every request is forwarded as it is, consul-template follows a move, and movers are killed in the steps that
 // TestMigration leaves out.
 func TestMigrationInDetail(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	m := newMigration(t, consultest.StartDurable(t))
 	t.Run("any request", func(t *testing.T) {
@@ -433,7 +433,7 @@ func (m migration) deleteEverything(t *testing.T) {
 
 // Tokens have the same rights in both stores, and only an operator who sees all keys can move them.
 func TestMigrationWithACLs(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	m := migration{Cluster: newGuarded(t, "none", Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=*"}})}
 	for _, key := range []string{"app/secret", "doc/x"} {

@@ -20,7 +20,7 @@ import (
 // The drill of mirror.md works when its blocks are pasted into one Bash, and prints what the page says. Only the two
 // addresses differ. The first cluster is dead during the failover. The second round shows that the drill can be repeated.
 func TestTheDrillOfAFailoverIsRight(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("bash", "bash"))
 	dc1, dc2 := NewCluster(t, Options{Nodes: 1, Replicas: 1}), NewCluster(t, Options{Nodes: 1, Replicas: 1})
@@ -46,7 +46,7 @@ func TestTheDrillOfAFailoverIsRight(t *testing.T) {
 
 // With the tokens that the page prepares, the failover needs neither dc1 nor its Consul, which is the primary one.
 func TestTheDrillOfAFailoverWithACLs(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("bash", "bash"))
 	dc1, dc2 := newFederation(t)

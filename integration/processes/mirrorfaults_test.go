@@ -18,7 +18,7 @@ import (
 
 // Two mirrors, their gateways and the link are killed in random order, while the source commits transactions.
 func TestAMirrorOutlastsKills(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	rng := newRandom(t)
 	p := newMirrorPair(t, NewCluster(t, Options{Gateways: 2}), Options{Gateways: 3})
@@ -123,7 +123,7 @@ func awaitOneActive(t *testing.T, mirrors []*subprocess.Process) (active *subpro
 
 // A running mirror stops when its source seems to have lost the keys, and so does its restart. The copy stays as it was.
 func TestAMirrorErasesNothing(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const readAll = `key_prefix "app/" { policy = "read" }`
 	for _, c := range []struct {
@@ -182,7 +182,7 @@ func TestAMirrorErasesNothing(t *testing.T) {
 
 // A mirror resumes at its cursor, even if the source's gateway has restarted too.
 func TestARestartOfAMirrorCopiesNothingAgain(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const keys, maxBytes = 10_000, 10_000
 	p := newMirrorPair(t, NewCluster(t, oneNode), oneNode)
@@ -219,7 +219,7 @@ func TestARestartOfAMirrorCopiesNothingAgain(t *testing.T) {
 
 // The first datacenter is cut off, commits some more, and dies with its Consul. promote says what the copy has.
 func TestPromoteAfterALostDatacenter(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	p := newMirrorPair(t, NewCluster(t, Options{Gateways: 2}), Options{})
 	writers, mirror := startLedgerWriters(t, p.source), startForTest(t, p.mirror(t, "g1"))

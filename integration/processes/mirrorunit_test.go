@@ -37,7 +37,7 @@ func mirrorUnitSetting(t *testing.T, name string) (values []string) {
 
 // The package's unit restarts a mirror after each cause that may pass, and the first start after its end succeeds.
 func TestAMirrorResumesAfterAPassingCause(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	pauses := mirrorUnitSetting(t, "RestartSec")
 	if seconds, err := strconv.Atoi(pauses[len(pauses)-1]); err != nil || seconds < 10 || seconds > 30 {

@@ -17,7 +17,7 @@ import (
 // Three faults of any kind come at any time, one into the other. Then all is mended and judged.
 // With -minutes it goes on with the same cluster.
 func TestAnyThreeFaultsLoseNothing(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	needLinks(t)
 	rng := newRandom(t)
 	c := NewCluster(t, Options{Gateways: 2, Grouped: true})

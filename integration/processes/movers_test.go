@@ -128,7 +128,7 @@ func namesKeys(body string) bool {
 
 // Counters stay exact if Consul's leader dies in the midst of a move, and if it changes between two.
 func TestMigrationWhileConsulsLeaderChanges(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	leader, follower := startConsulServers(t)
 	m := newMigration(t, follower)

@@ -25,7 +25,7 @@ import (
 
 // The description in /openapi.json has every route of a gateway, and every field of their responses.
 func TestResponsesMatchOpenAPI(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1,
 		GatewayEnv: []string{"RINGKV_FROM_CONSUL=old/", "RINGKV_MAX_VALUE=1MiB"}})

@@ -20,7 +20,7 @@ import (
 
 // Every program obeys the owner of a folder, and a restore brings the owners back.
 func TestOwnersOfFolders(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	m, place := newMigration(t, consultest.StartDurable(t)), t.TempDir()
 	for _, key := range []string{"app/a", "back/a", "late/a", "web/a"} {
@@ -94,7 +94,7 @@ func (c *Cluster) loseAllNodes(t *testing.T) {
 
 // With the package's policies, only nodes may write the copy of the table.
 func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c, root := newGuarded(t, "loopback", Options{}), "X-Consul-Token: "+consultest.Root
 	holder := "?acquire=" + newSession(t, c.Consul.Client, api.SessionBehaviorRelease)
@@ -126,7 +126,7 @@ func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
 
 // A move takes no rights away in silence, and a refused delete has changed neither store.
 func TestRightsDuringAMigration(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	m := migration{token: consultest.Root,
 		Cluster: newGuarded(t, "loopback", Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=app/c/"}})}
@@ -147,7 +147,7 @@ func TestRightsDuringAMigration(t *testing.T) {
 }
 
 func TestMigrationWithOtherLimitsOfConsul(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	limits, probe := "kv_max_value_size = 2097152, http_max_conns_per_client = 200", consultest.Start(t)
 	if consultest.AtLeast(t, probe.Client, 1, 15) { // rpc_rate, which earlier versions have, limits reads too

@@ -21,7 +21,7 @@ import (
 // An operator looks at the page of a gateway while a node dies, and edits a key that a colleague
 // edits, too. What users have stored is shown as text, whatever it is.
 func TestPage(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	tier.Need(t, tier.Installed(browser.Program, browser.Program))
 	t.Setenv("RINGKV_LABEL", "Staging")
 	c := newGuarded(t, "loopback", Options{Nodes: 4})

@@ -17,7 +17,7 @@ import (
 
 // Every mix of today's programs and those of the last release gives the same export of a time, and the same log.
 func TestThePastIsTheSameAcrossReleases(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t)})
 	c.waitForPast(t, func(since time.Time) bool { return time.Since(since) > asof.Skew })

@@ -110,7 +110,7 @@ func (c *Cluster) expectClosed(t *testing.T, id string) {
 
 // Programs know each other by their keys, and nobody reads what they say.
 func TestOnlyPeersSpeakToNodes(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Away: true})
 	c.expectClosed(t, "n1")
@@ -299,7 +299,7 @@ func (c *Cluster) expectImpostorFound(t *testing.T) {
 
 // Browsers and curl can use https, at first with the program's own key.
 func TestCertificates(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("curl", "curl"))
 	const trust = "RINGKV_TRUST=loopback"

@@ -24,7 +24,7 @@ import (
 // One node with the only copy writes to a real ext4, and the power is cut again and again.
 // What was acknowledged has come back from fsync, and must be there.
 func TestPowerCutsLoseNothing(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	rng := newRandom(t)
 	disk := newDisk(t)
 	s := newSolo(t, filepath.Join(disk.dir, "data"))
@@ -59,7 +59,7 @@ func TestPowerCutsLoseNothing(t *testing.T) {
 
 // One node with the only copy dies at each named step of its store.
 func TestKilledAtEachStepLosesNothing(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	rng := newRandom(t)
 	s := newSolo(t, t.TempDir())
@@ -104,7 +104,7 @@ func killAt(step string, n int) string { return fmt.Sprintf("RINGKV_FAULT_KILL=%
 
 // A node that is filled again after it has lost its disk is killed at any write meanwhile.
 func TestANodeKilledWhileItIsFilledLosesNothing(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	rng := newRandom(t)
 	c := NewCluster(t, Options{NodeProgram: "kvnode-faults"})

@@ -89,7 +89,7 @@ func (p reverseProxy) start(t *testing.T, gateway string) (string, *subprocess.P
 
 // All commands and the page work through nginx and HAProxy, with the manual's configurations and with the shortest.
 func TestBehindProxies(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	tier.Need(t, tier.Installed("nginx", "nginx-light"), tier.Installed("haproxy", "haproxy"))
 	t.Parallel()
 	c := newGuarded(t, "loopback", Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=old/"}})

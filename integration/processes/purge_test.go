@@ -26,7 +26,7 @@ func (c *Cluster) retainedBytes(id string) (bytes int64) {
 // The last release hands over half of its slots, and then today's programs a third. Neither retains their records, and each
 // gets the other's purged files, extracts and backfills. With one replica, no node can answer for another.
 func TestPurgedHistoryAndTheWayBack(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const keys, rounds, size = 40, 4, 20_000
 	const written = keys * rounds * size

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMovesLeaveConsulsRateLimitToClients(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	m := migration{Cluster: NewCluster(t, Options{GatewayEnv: []string{"RINGKV_FROM_CONSUL=*"},
 		Consul: consultest.StartWith(t, "limits { rpc_rate = 50, rpc_max_burst = 50 }")})}

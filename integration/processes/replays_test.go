@@ -315,7 +315,7 @@ func (s kvServer) pastNow(t *testing.T) string {
 }
 
 func TestAShortWaitIsNoError(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	c := NewCluster(t, Options{Away: true, NodeEnv: trustAway, GatewayEnv: trustAway})
 	paths := []string{"/v1/kv/waits/a?raw", "/v1/kv/waits/a?stale", "/v1/kv/waits/none?raw", "/v1/kv/waits/?recurse",
 		"/v1/kv/waits/?keys&separator=/", "/v1/kv/none/?recurse"}
@@ -382,7 +382,7 @@ func TestRemoteClientsSeeWhatConsulShowsTheirToken(t *testing.T) {
 
 // Spring has its defaults, and three of its four folders are absent.
 func TestSpringSeesAChange(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	c := NewCluster(t, Options{Away: true, GatewayEnv: trustAway})
 	for i, s := range []namedServer{{"Consul", kvServer{addr: c.Consul.Addr}},
 		{"a local gateway", kvServer{addr: c.Address(t, "g1")}}, {"a remote gateway", kvServer{addr: c.Away(t, "g1")}}} {

@@ -20,7 +20,7 @@ const rebalanceAfter = 12 * time.Second
 // an old placement, and doesn't know the new node. The nodes know better. The judge looks for an order of all operations
 // on a key that explains every answer. Package inprocess has the other changes of the ring.
 func TestReadsAndWritesSurviveWhileTheRingChanges(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2})
 	l := load.Start(t, c, load.Changing, "g1", "g2")

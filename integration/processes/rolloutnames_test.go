@@ -15,7 +15,7 @@ import (
 
 // A token learns the names of a rollout's machines only as far as Consul's catalog would tell it.
 func TestRolloutNamesMachinesByConsulsACLs(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := newGuarded(t, "none", Options{Nodes: 1, Replicas: 1})
 	const service = "web.eu/1"

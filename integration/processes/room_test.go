@@ -127,7 +127,7 @@ func (c *Cluster) keepReading(t *testing.T) (stop func()) {
 
 // A client writes until all disks are full. Each way out then works alone.
 func TestARunawayWriterIsNoOutage(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	for name, wayOut := range map[string]func(t *testing.T, c *Cluster, acked []string){
 		"its keys are deleted": func(t *testing.T, c *Cluster, _ []string) {
@@ -178,7 +178,7 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 
 // Four nodes have disks at 80 %, and one stays away for longer than -rebalance-after.
 func TestAnEvictionFillsNoDisk(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	mounts, data := smallDisks(t, "64m", "n1", "n2", "n3", "n4")
 	c := NewCluster(t, Options{Nodes: 4, Data: data, NodeArgs: []string{"-rebalance-after", "2s"}})
@@ -210,7 +210,7 @@ func TestAnEvictionFillsNoDisk(t *testing.T) {
 
 // Another program fills two disks of three, and somebody adds a node, which can't help with that.
 func TestStatusKnowsFullDisks(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	mounts, data := smallDisks(t, "200m", "n2", "n3")
 	c, kept := NewCluster(t, Options{Data: data}), load.NumberedKeys("kept/", 60, "v")
@@ -238,7 +238,7 @@ func TestStatusKnowsFullDisks(t *testing.T) {
 
 // Each fault of a disk has its own cause and advice in the status.
 func TestStatusNamesWhatIsWrongWithADisk(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	disk := newDisk(t)
 	disk.mount(t, 5)

@@ -18,7 +18,7 @@ import (
 
 // Each runaway meets a new gateway, which is told that it has 400 MB.
 func TestARealGatewayWithstandsRunaways(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	const container = 400_000_000
 	c := NewCluster(t, Options{GatewayEnv: []string{load.RunawayCache, fmt.Sprint("RINGKV_MEMORY=", container)}})
 	for _, r := range load.Runaways(load.Scale{Busy: 500, Leaked: 17_000, Keys: 10_000}) {
@@ -46,7 +46,7 @@ func TestARealGatewayWithstandsRunaways(t *testing.T) {
 
 // Each client waits for its own key, and asks again as soon as it has an answer or an error.
 func TestWatchersInAGatewayWithLittleMemory(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	for _, row := range []struct {
 		mebibytes int64
 		watchers  int

@@ -31,7 +31,7 @@ var gatewayName = regexp.MustCompile(`"gateway":"[^"]+"`)
 
 // Scripts read the standard output and the exit status of commands. The transcript is that of the last release.
 func TestAScriptOfTheLastRelease(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	const transcript = "testdata/script-" + lastRelease + ".txt"
 	programs := program("")

@@ -28,7 +28,7 @@ const (
 // Load and maintenance name no component. Each fault names its component and no other, until it ends. The test prints
 // how long that takes: package slowness checks these times in fake time.
 func TestSlowComponentsAreNamed(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	needLinks(t)
 	consul, consulAddr := startOwnConsul(t)
 	c := NewCluster(t, Options{Gateways: 2, Grouped: true, ConsulAddress: func(string) string { return consulAddr }})

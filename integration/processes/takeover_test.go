@@ -98,7 +98,7 @@ func (c *sizedCluster) killDuringBackfill(t *testing.T, id string) {
 // After an accident, the nodes change in each way that operations.md describes. The old values are larger than the tenth
 // of the disk that history has on a node which has never seen those keys.
 func TestAnAccidentCanBeUndoneAfterTheNodesHaveChanged(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	replaceAllDisks := func(c *sizedCluster, t *testing.T) { c.replaceDisks(t, "n1", "n2", "n3", "n1", "n2") }
 	for name, s := range map[string]undoScenario{

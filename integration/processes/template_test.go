@@ -21,7 +21,7 @@ import (
 // consul-template renders a file from 300 keys, of which one changes all the time. Each version of
 // the file has all keys, and it soon has the latest value.
 func TestTemplatesAreWholeAndNew(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	const keys = 300
 	soon := tier.Limit(10*time.Second, 25*time.Second)

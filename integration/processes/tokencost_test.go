@@ -35,7 +35,7 @@ func countCalls(t *testing.T, consul *consultest.Agent, token string, calls *ato
 
 // A client like Vault has one prefix rule, and sends keys that the gateway has never seen.
 func TestATokenCostsByItsRules(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	consul := consultest.StartACL(t)
 	const rules = `key_prefix "vault/" { policy = "write" }`

@@ -29,7 +29,7 @@ import (
 //
 //	TEST_PROGRAMS=/usr/bin go test -count=1 -tags integration,nomsgpack -run Tutorial ./integration/processes
 func TestTheTutorialIsRight(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("bash", "bash"), tier.Installed("curl", "curl"))
 	consul, err := subprocess.FindConsul()
@@ -49,7 +49,7 @@ func TestTheTutorialIsRight(t *testing.T) {
 // The guide for application teams works in CI jobs, which have no terminal. Only the deployment has a token that may write,
 // and only to the team's folder. Each environment keeps its own settings.
 func TestTheGuideForTeamsIsRight(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	tier.Need(t, tier.Installed("bash", "bash"))
 	c := newGuarded(t, "none", Options{Nodes: 3})

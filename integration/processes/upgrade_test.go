@@ -32,7 +32,7 @@ const (
 // TestUpgrade replaces the programs of the last release by today's, one by one. While one of them remains, it goes
 // back. Nobody who reads, writes, lists or watches notices, unless two clients write one key at the same moment.
 func TestUpgrade(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	for name, run := range map[string]func(*testing.T){
 		"acls":       upgradeWithACLs,
@@ -41,7 +41,9 @@ func TestUpgrade(t *testing.T) {
 		"full-disks": upgradeOnFullDisks,
 	} {
 		t.Run(name, func(t *testing.T) {
-			tier.Long(t) // CI chooses one variant
+			if name != "acls" {
+				tier.Verify(t)
+			}
 			t.Parallel()
 			run(t)
 		})

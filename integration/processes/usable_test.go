@@ -10,7 +10,7 @@ import (
 
 // A node asks the others whether they can use it before it is ready. Those of the last release answer, too.
 func TestEachNodeOfARollingUpgradeBecomesReady(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := NewCluster(t, Options{Gateways: 2, Programs: buildReleased(t)})
 	for _, id := range c.Nodes() {

@@ -17,7 +17,7 @@ import (
 
 // Vault retries no request, and seals itself if one fails while it reads its leases.
 func TestVaultOutlastsStalls(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	t.Parallel()
 	c := newGuarded(t, "none", Options{})
 	token := c.Consul.Grant(load.VaultRules("vault/")).SecretID

@@ -23,7 +23,7 @@ import (
 // A change wakes the clients that wait for it, whichever gateways they and the writer use. The
 // tests of package watch assert the delay in fake time.
 func TestChangesWakeWaitingClients(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Parallel()
 	const changes, promised = 100, 100 * time.Millisecond
 	c := NewCluster(t, Options{Gateways: 2})
@@ -66,7 +66,7 @@ func TestChangesWakeWaitingClients(t *testing.T) {
 
 // Clients that wait cost little while nothing changes.
 func TestWaitingClientsCostLittle(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	const clients, memory, cpu = 5000, 400 << 20, 0.05
 	c := NewCluster(t, Options{})
 	gateway := c.Address(t, "g1")

@@ -72,12 +72,12 @@ func (b bug) mustBeNoticed(t *testing.T, tests ...string) {
 	}
 	// As a rule, a test on the small ring notices it long before those on the real ring have ended.
 	hasOwnSeeds := slices.Contains(tests, "-seeds")
-	if !hasOwnSeeds && fails(t, dir, "TEST_LONG=", slices.Concat([]string{"-short", "-tags=smallring,nomsgpack"}, tests)) {
+	if !hasOwnSeeds && fails(t, dir, "TEST_TIER=ci", slices.Concat([]string{"-tags=smallring,nomsgpack"}, tests)) {
 		noticedAsInCI.Add(1)
 		return
 	}
 	for range tries {
-		if fails(t, dir, "TEST_LONG=1", tests) {
+		if fails(t, dir, "TEST_TIER=verify", tests) {
 			noticedOtherwise.Add(1)
 			return
 		}

@@ -54,7 +54,7 @@ type death struct{ step, after int }
 // TestAGatewayDiesAtEachStep kills the gateway of a transaction in a cluster that is otherwise well. Whoever
 // comes next waits a second at most, the keys are all old or all new, and the nodes clean up.
 func TestAGatewayDiesAtEachStep(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	t.Run("two keys", func(t *testing.T) {
 		abandon(t, 2, func(a *abandonment) {
 			for step, messages := range []int{preparing: 6, pending: 6, deciding: 3, storing: 6, cleaning: 3} {

@@ -18,7 +18,7 @@ import (
 // If it fails, look above the first difference for real time, crypto/rand, or a loop over a map whose
 // keys are pointers. After an upgrade of Go, look at runtimeEdits.
 func TestRepeats(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
 	if racing || *runtimeName == stock {
 		t.Skip("seeds repeat only on the repeating runtime, and without the race detector")
 	}

@@ -8,6 +8,7 @@ import (
 
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
+	"ringkv/integration/harness/tier"
 )
 
 // clusterOf returns the placement of a cluster after so many generations with the same nodes.
@@ -72,6 +73,7 @@ func (w *world) wantWaiting(c *Controller, why string) {
 }
 
 func TestAnUpgradeGivesTheClusterAnIDAndNoNewGeneration(t *testing.T) {
+	tier.CI(t)
 	inBubble(t, func(w *world) {
 		own := clusterOf(w.t, "", 2, "a b c")
 		w.holds(own)

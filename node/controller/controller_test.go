@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/tier"
 )
 
 func TestControllerBeginsOnceTheFirstNodesAreThere(t *testing.T) {
@@ -30,6 +31,7 @@ func TestControllerBeginsOnceTheFirstNodesAreThere(t *testing.T) {
 }
 
 func TestControllerFollowsJoins(t *testing.T) {
+	tier.CI(t)
 	inBubble(t, func(w *world) {
 		_, stop := w.run()
 		defer stop()
@@ -69,6 +71,7 @@ func TestControllerAtRestIsCheap(t *testing.T) {
 // TestControllersAtOnceAreHarmless runs three controllers that all believe it is their turn, and
 // whose writes come late.
 func TestControllersAtOnceAreHarmless(t *testing.T) {
+	tier.CI(t)
 	for seed := range uint64(10) {
 		inBubble(t, func(w *world) {
 			w.key.delay = within(3*time.Second, seed)

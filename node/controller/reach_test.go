@@ -9,6 +9,7 @@ import (
 
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
+	"ringkv/integration/harness/tier"
 )
 
 // rosters returns an Options.Roster for nodes that all reach each other, but for the words of links: "a>d" is cut,
@@ -27,6 +28,7 @@ func rosters(t *testing.T, nodes, links string) func(context.Context, placement.
 }
 
 func TestANodeJoinsOnlyIfItAndTheOthersReachEachOther(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct {
 		name, controller, links string
 		joins                   bool

@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package controller
 
 import (
@@ -6,11 +8,10 @@ import (
 	"time"
 
 	"ringkv/hashring/placement"
-	"ringkv/integration/harness/tier"
 )
 
 func TestMovesNeedRoom(t *testing.T) {
-	tier.RealRing(t) // the small ring is so uneven that an old node gains slots in a join
+	// The small ring is so uneven that an old node gains slots in a join.
 	abc, abcd := doc(t, "a b c"), doc(t, "a b c d")
 	type rooms = map[string]placement.Room
 	at := func(percent int64, ids string, others rooms) rooms {

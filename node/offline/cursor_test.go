@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package offline
 
 import (

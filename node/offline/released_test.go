@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package offline
 
 import (
@@ -16,7 +18,6 @@ import (
 	"testing"
 
 	"ringkv/hashring/protocol/record"
-	"ringkv/integration/harness/tier"
 	"ringkv/node/replica"
 	"ringkv/node/store"
 	"ringkv/node/store/datadir"
@@ -47,7 +48,6 @@ type expectation *struct {
 // unpack returns the data directories of a released version, and what they hold.
 func unpack(t *testing.T, version string) (dirs []string, expected map[string]expectation) {
 	t.Helper()
-	tier.RealRing(t)
 	packed, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -15,6 +16,7 @@ import (
 // Some writes reached one replica, some another, a delete reached two: all of them end up with the
 // same.
 func TestReplicasConverge(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.NewWithSlots(t, repair.Options{}, nil, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time

@@ -185,7 +185,7 @@ func (e *era) compare(since time.Time) (wrong string, err error) {
 // The past stays known though up to three replicas are replaced at a time. Each new one copies it. If
 // they come too fast for that, or nodes are down, there may be an error, and no wrong answer.
 func TestThePastOutlivesReplicas(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	for seed := range *eraSeeds {
 		synctest.Test(t, func(t *testing.T) {
@@ -296,6 +296,7 @@ func (e *era) replaceC() map[string]bool {
 
 // Each page costs the other nodes a search of all their files.
 func TestALongBackfillTakesFewPages(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		time.Sleep(time.Minute) // fake time

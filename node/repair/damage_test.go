@@ -10,6 +10,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -156,6 +157,7 @@ func TestDamageOfASlotThatHadNoOtherReplicaKeepsNothingWaiting(t *testing.T) {
 // The way out if a slot is to move to a damaged copy alone: other nodes take over all that is
 // whole. Then the node with the damage is removed by force, which costs nothing.
 func TestDamageOfASlotsOnlyReplicaIsGivenUp(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", onDisk, "d")
 		time.Sleep(10 * time.Second) // fake time

@@ -60,6 +60,7 @@ func (e *era) backfilled(id, key string) (values string) {
 
 // Node c misses the end of k, and returns with its data. It has never seen the key "only".
 func TestABackfilledTombstoneStaysOnlyWhileItHidesAValue(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		expect := func(k, only string) {
@@ -98,7 +99,8 @@ func TestABackfilledTombstoneStaysOnlyWhileItHidesAValue(t *testing.T) {
 
 // Each week, keys with new names come and go, and the oldest of three nodes is replaced.
 func TestAYearOfReplacementsIsLevel(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		e.halt("a", "b", "c", "d")

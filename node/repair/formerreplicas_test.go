@@ -36,6 +36,7 @@ func (e *era) holdsSlotOfK(id string) bool {
 
 // All three replicas are replaced. The former ones answer for the history, and keep it until the backfills have ended.
 func TestFormerReplicasKeepTheHistoryUntilItIsCopied(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false, "e", "f")
 		time.Sleep(time.Minute) // fake time
@@ -93,7 +94,8 @@ func TestASingleFormerReplicaKeepsTheHistory(t *testing.T) {
 
 // Nodes are away while k is deleted, and return with their data once the others have evicted k from their history.
 func TestReturningReplicasBringNoDeletedKeyBack(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	for name, replicas := range map[string][]string{"one": {"a", "d", "e"}, "two": {"a", "b", "d"}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { returnAfterADeletion(newEra(t, 0, false, "e", "f"), replicas) })
@@ -171,6 +173,7 @@ func TestAFailedWriteOfAFormerReplicaStaysOutOfTheHistory(t *testing.T) {
 
 // Replicas change again and again, and no backfill ends. Each write is on a, which dies, and on one other node.
 func TestHistoryOutlastsMovesWithoutBackfills(t *testing.T) {
+	tier.CI(t)
 	for name, moves := range map[string][]string{
 		"a former replica returns": {"a b d", "b c d"},
 		"it is two moves back":     {"a b d", "b d e"},
@@ -208,6 +211,7 @@ func TestHistoryOutlastsMovesWithoutBackfills(t *testing.T) {
 }
 
 func TestALateBackfillCopiesAShortHistory(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false)
 		time.Sleep(20 * time.Second) // fake time

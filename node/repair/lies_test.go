@@ -10,6 +10,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -17,6 +18,7 @@ import (
 // b answers wrongly, in each of the ways that a node with a bug might. The others keep what they
 // hold, and once b is well again all hold the same.
 func TestLyingReplicaDoesNoHarm(t *testing.T) {
+	tier.CI(t)
 	page := func(change func(p *wire.SlotReport)) func(req *wire.Request, p *wire.SlotReport) {
 		return func(req *wire.Request, p *wire.SlotReport) {
 			if req.Op == wire.OpHandoff && req.HeadOnly {

@@ -9,6 +9,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -62,6 +63,7 @@ func TestCatchingUpCostsWhatWasMissed(t *testing.T) {
 
 // The GC watermark is above all keys but one, so a key that a page leaves out must not count as deleted.
 func TestAPageOfTheNewestRecordsDeletesNoKey(t *testing.T) {
+	tier.CI(t)
 	for _, laterWrites := range []int{0, 5, 150} {
 		t.Run(fmt.Sprintf("later=%d", laterWrites), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

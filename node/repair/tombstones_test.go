@@ -40,6 +40,7 @@ func wantDeleted(s *replicatest.Cluster, key string, ids ...string) {
 }
 
 func TestOldTombstonesAreCollected(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -78,7 +79,8 @@ func TestOldTombstonesAreCollected(t *testing.T) {
 
 // While a replica is down, no tombstone is collected.
 func TestNothingComesBackWithANodeThatWasAwayForAnHour(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 5 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -105,7 +107,8 @@ func TestNothingComesBackWithANodeThatWasAwayForAnHour(t *testing.T) {
 // comes back as a replica, with all that it held. The others know nothing of these keys, and their
 // watermark says that they were deleted.
 func TestNothingComesBackWithAFormerReplica(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 5 * time.Minute}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
@@ -147,6 +150,7 @@ func TestNothingComesBackWithAFormerReplica(t *testing.T) {
 // only the one that collects learns of that. Then each of them is started again. No write from
 // before is accepted anywhere, and nothing comes back.
 func TestCollectionIsCutOffBeforeTheWatermarkIsTold(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -200,6 +204,7 @@ func TestCollectionIsCutOffBeforeTheWatermarkIsTold(t *testing.T) {
 // being collected, c can't hear of it: it stays. A write below it on its way to one replica must
 // not be taken by that one once the others have given the tombstone up.
 func TestNothingIsCollectedUntilAllReplicasHoldIt(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time
@@ -253,6 +258,7 @@ func TestTombstonesUnderABallotAreCollected(t *testing.T) {
 // k is older than the watermark, and b alone has a write of it above the next fence. That is no
 // reason for a and c to take k for deleted.
 func TestCollectionDeletesNoKeyThatIsBeingWritten(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{Every: 2 * time.Minute}, "a", "b", "c")
 		time.Sleep(10 * time.Second) // fake time

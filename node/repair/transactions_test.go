@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
@@ -181,6 +182,7 @@ func TestFinishingIsRetriedAndThenCostsNothing(t *testing.T) {
 }
 
 func TestManyDecisionsAreFinishedAtOnce(t *testing.T) {
+	tier.CI(t)
 	withTransactions(t, repair.Options{Every: time.Hour}, func(c *txnCluster) {
 		var last record.Version
 		for range 600 {
@@ -196,6 +198,7 @@ func TestManyDecisionsAreFinishedAtOnce(t *testing.T) {
 
 // The first replica learns of the pending tombstone only after it has set the write fence.
 func TestCollectionDoesNotPassAPendingRecord(t *testing.T) {
+	tier.CI(t)
 	withTransactions(t, repair.Options{Every: time.Minute}, func(c *txnCluster) {
 		c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
 			if req.Op == wire.OpHandoff && req.Key == "" { // no anti-entropy

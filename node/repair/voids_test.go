@@ -10,12 +10,14 @@ import (
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 )
 
 // a has the loser, and only b and c have its void. Then both of these are replaced.
 func TestABackfillCopiesVoids(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		e := newEra(t, 0, false, "e")
 		time.Sleep(time.Minute) // fake time

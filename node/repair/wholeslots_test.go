@@ -11,10 +11,12 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // Node a gives d a useless status for a while. Only a lasting fault may cost a copy of the unchanged keys.
 func TestABriefFaultCausesNoWholeCopy(t *testing.T) {
+	tier.CI(t)
 	status := func(slots ...wire.SlotStatus) *wire.Response {
 		return &wire.Response{Status: wire.OK, Report: &wire.SlotReport{Node: "a/disk-a", Slots: slots}}
 	}

@@ -13,7 +13,7 @@ import (
 // refuse the slot's real replicas for good, and a promise near the highest generation would leave
 // none for the placement.
 func TestForgedEpochIsNotPromised(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, forged := range map[string]*placement.ReplicaSet{
 		"made-up replicas":    later(2, "x", "y", "z"),
 		"one made-up replica": later(2, "a", "b", "z"),

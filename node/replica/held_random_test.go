@@ -67,7 +67,8 @@ func (w *observer) answered(op wire.Op, v int, queried bool, r wire.Response) {
 
 // Whatever happens to a replica, what it says of the past is true, and stays so.
 func TestWhatIsSaidOfThePastIsTrueForGood(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	said := map[wire.Held]int{}
 	for seed := range uint64(60) {
 		bubble(t, func(t *testing.T) {

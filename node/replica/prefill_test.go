@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -139,6 +140,7 @@ var unreachable = wire.Response{Status: wire.NotReady, Detail: "can't be reached
 
 // The digests match although the new replica has no GC watermark yet. Only a large value is copied by itself.
 func TestPrefillLeavesNothingToCopy(t *testing.T) {
+	tier.CI(t)
 	for _, large := range []int{0, 1} {
 		bubble(t, func(t *testing.T) {
 			c := newPrefillCluster(t, 5000, 10)
@@ -227,6 +229,7 @@ func TestWhatChangesDuringAPrefill(t *testing.T) {
 }
 
 func TestPrefillKeepsToTheRateReportsProgressAndResumes(t *testing.T) {
+	tier.CI(t)
 	bubble(t, func(t *testing.T) {
 		const keys, valueBytes, rate = 4000, 2000, 1 << 20
 		c := newPrefillCluster(t, keys, valueBytes)
@@ -291,6 +294,7 @@ func TestPrefillEndsWithItsPlacement(t *testing.T) {
 }
 
 func TestFarSourceHasSeveralPagesInFlight(t *testing.T) {
+	tier.CI(t)
 	bubble(t, func(t *testing.T) {
 		const roundTrip = 30 * time.Millisecond
 		c := newPrefillCluster(t, 1000, 10_000)

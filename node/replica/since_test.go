@@ -7,6 +7,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -113,6 +114,7 @@ func TestSinceBeginsAnewOnTheLastReplica(t *testing.T) {
 // What was copied from others is known as long as the slot stays. After a break, the files lack what
 // was deleted meanwhile.
 func TestCopiesCountUntilASlotMoves(t *testing.T) {
+	tier.CI(t)
 	bubble(t, func(t *testing.T) {
 		s, slot := replicatest.New(t, repair.Options{}, "a", "b", "c", "d"), hashring.SlotOf("k")
 		time.Sleep(time.Minute) // fake time

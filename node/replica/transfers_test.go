@@ -29,6 +29,7 @@ import (
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -156,6 +157,7 @@ func (b *bank) logged(since record.Version) map[record.Version]int {
 
 // The gateway of a transfer stops after each number of its requests, for a while and for ever.
 func TestEveryTimeHasAllOfATransferOrNone(t *testing.T) {
+	tier.CI(t)
 	for seed := range *seeds {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log("seed", seed)

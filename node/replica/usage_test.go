@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/usage"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
 	"ringkv/node/replica"
@@ -96,6 +97,7 @@ func (c *census) wantNoSums(when string) {
 }
 
 func TestUsageIsRightOrRefused(t *testing.T) {
+	tier.CI(t)
 	bubble(t, func(t *testing.T) {
 		c := &census{Cluster: replicatest.New(t, repair.Options{}, "a", "b", "c", "d"),
 			values: map[string]string{}}

@@ -17,6 +17,7 @@ import (
 // Two of three earlier replicas pass their checks and answer nothing: one slot finds that out, and
 // those behind it have their turn all the same.
 func TestSilentReplicasHoldUpOneSlot(t *testing.T) {
+	tier.CI(t)
 	bubble(t, func(t *testing.T) {
 		s := replicatest.New(t, repair.Options{}, "a", "b", "c", "d")
 		time.Sleep(10 * time.Second) // fake time
@@ -56,6 +57,7 @@ func TestSilentReplicasHoldUpOneSlot(t *testing.T) {
 // Large values move as fast as -move-rate allows, which is 20 MiB a second by default, though the
 // disk takes its time. After a page of small ones, moving rests for longer than the page took.
 func TestLargeValuesMoveAtTheRate(t *testing.T) {
+	tier.CI(t)
 	const took = 40 * time.Millisecond // for one page
 	for _, c := range []struct {
 		keys, bytes int
@@ -132,18 +134,4 @@ func timeToFill(t *testing.T, network, busy time.Duration) (took time.Duration, 
 		took = last.Sub(first)
 	})
 	return took, copies
-}
-
-// Slots wait for the network side by side, and don't rest for it. Work on a busy node is spread out,
-// however many slots are in flight.
-func TestCopyingRestsForWorkAndNotForTheNetwork(t *testing.T) {
-	tier.RealRing(t)                   // the small ring has too few slots
-	const step = 10 * time.Millisecond // fake time
-	took, slots := timeToFill(t, step, 0)
-	if took > time.Duration(slots)*step/4 {
-		t.Errorf("%d slots took %d round trips, want a quarter of one each at most", slots, took/step)
-	}
-	if took, slots := timeToFill(t, 0, step); slots < 100 || took < time.Duration(slots)*step/5 {
-		t.Errorf("%d slots took %d steps of work, want about four at a time", slots, took/step)
-	}
 }

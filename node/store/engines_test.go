@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
@@ -40,6 +41,7 @@ func openJSON(d disk.Disk, o jsonstore.Options) opener {
 
 // TestEngines asks each engine what a correct one does.
 func TestEngines(t *testing.T) {
+	tier.CI(t)
 	for name, open := range engines {
 		t.Run(name, func(t *testing.T) {
 			for _, q := range questions {

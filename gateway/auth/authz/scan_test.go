@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"ringkv/gateway/auth/consulacl/acltest"
+	"ringkv/integration/harness/tier"
 )
 
 // A scanned is all that a Scanner has revealed.
@@ -41,6 +42,7 @@ func scanAll(t *testing.T, s *ConsulStore, c Client, names Range, random *rand.R
 // For random keys and sizes of pages, a scan shows the names of the readable keys. With a cursor, nothing that it reveals
 // depends on where that lies among denied keys.
 func TestScansShowWhatTheClientMayRead(t *testing.T) {
+	tier.CI(t)
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		rules, keys := acltest.Rules{"": Read}, []string{}

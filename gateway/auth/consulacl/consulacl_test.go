@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -183,6 +184,7 @@ func TestQuestionsGoTogether(t *testing.T) {
 
 // Nobody gets in the way of others by making up tokens.
 func TestMadeUpTokens(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		ac := start(t, f, "none")
@@ -217,6 +219,7 @@ func TestMadeUpTokens(t *testing.T) {
 
 // Whatever clients ask for, no more than so much is remembered of it.
 func TestMemoryIsBounded(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		f.took = 0

@@ -18,6 +18,7 @@ import (
 
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/fakeconsul"
+	"ringkv/integration/harness/tier"
 )
 
 // A newerConsul is the HTTP API of a fake, with the validation of Consul after 1.22.3. It also refuses the names that
@@ -132,6 +133,7 @@ func TestRefusedNamesBesideARealConsul(t *testing.T) {
 
 // In each row, the agent has outdated rules that allow everything.
 func TestAnUnreliableAgentAllowsNoRefusedName(t *testing.T) {
+	tier.CI(t)
 	for cause, arrange := range map[string]func(*fake){
 		"one policy and no role": func(f *fake) { f.several = true },
 		"acl.policy_ttl":         func(f *fake) { f.agent.DebugConfig.ACLResolverSettings.ACLPolicyTTL = "1h" },

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 // stalls are the ways in which Consul gives no answer for a while. Each returns when that is over.
@@ -52,6 +54,7 @@ func patiently(ctx context.Context, ac *Control, token, key string) (time.Durati
 
 // Requests arrive before and after the outage is noticed, with a token in use and with new ones.
 func TestPatientRequestsOutlastAStall(t *testing.T) {
+	tier.CI(t)
 	for d := time.Second / 2; d < maxStall-time.Second; d += time.Second / 2 {
 		inStalls(t, func(t *testing.T, f *fake, stall func(time.Duration)) {
 			for i := range 100 {

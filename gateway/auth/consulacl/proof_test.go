@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 // withRules returns a client whose token has these rules, at a Consul that proves prefixes.
@@ -326,6 +328,7 @@ func TestProofsOfATokenAreBounded(t *testing.T) {
 }
 
 func TestProofsOfAllTokensAreBounded(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		f.took, f.proves = 0, true

@@ -96,7 +96,8 @@ func TestProofsBesideARealConsul(t *testing.T) {
 }
 
 func TestProofsThroughMisconfiguredAgents(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	server := consultest.StartACL(t)
 	for name, acl := range map[string]string{
 		"default allow": `default_policy = "allow"`,
@@ -111,7 +112,8 @@ func TestProofsThroughMisconfiguredAgents(t *testing.T) {
 // An agent that once got no answer for a policy never asks for it again. Here the cause is that the policy was
 // for another datacenter, and a failed RPC has the same effect.
 func TestProofsThroughAnAgentThatHasLostAPolicy(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	server := consultest.StartACL(t)
 	addr := startAgent(t, server, `default_policy = "deny", token_ttl = "0s", policy_ttl = "0s"`)
 	acl, token := server.Client.ACL(), server.Grant(`key_prefix "" { policy = "write" }`)

@@ -17,6 +17,7 @@ import (
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // behindBottleneck returns a coordinator that gets one request to each node every millisecond, in order.
@@ -35,6 +36,7 @@ func (c *cluster) behindBottleneck(opt coordinator.Options) *coordinator.Coordin
 // More writes arrive at once than the nodes take within the timeout. Each is stored or refused, and
 // none ends in doubt.
 func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.behindBottleneck(coordinator.Options{Limits: limitstest.Expect(t, "writes")})
 		var stored, refused atomic.Int64
@@ -61,6 +63,7 @@ func TestOverloadLeavesNoWriteInDoubt(t *testing.T) {
 // A write that reads or prepares first goes through the nodes' queues twice, which together take longer
 // than the timeout here. It isn't sent with so little time left that it ends in doubt.
 func TestOverloadLeavesNoSecondPhaseInDoubt(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.behindBottleneck(coordinator.Options{})
 		var stored, inDoubt atomic.Int64
@@ -87,6 +90,7 @@ func TestOverloadLeavesNoSecondPhaseInDoubt(t *testing.T) {
 
 // Reads of a key whose replicas hang don't keep the places that other keys need.
 func TestAnUnavailableKeyHoldsUpNoOther(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 3, "a", "b", "c", "d", "e")
 		co := c.coordinator(1, 0, coordinator.Options{})

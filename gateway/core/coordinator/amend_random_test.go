@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 var historySeeds = flag.Uint64("history-seeds", 60, "`number` of seeds of TestHistoryIsWhatWritersWereTold")
@@ -109,6 +110,7 @@ func race(t *testing.T, seed uint64, dropsAmendments bool) (faults []string) {
 }
 
 func TestHistoryIsWhatWritersWereTold(t *testing.T) {
+	tier.CI(t)
 	for seed := range *historySeeds {
 		if faults := race(t, seed, false); len(faults) > 0 {
 			t.Errorf("seed %d: %q", seed, faults)
@@ -118,6 +120,7 @@ func TestHistoryIsWhatWritersWereTold(t *testing.T) {
 
 // This shows that TestHistoryIsWhatWritersWereTold can fail.
 func TestHistoryOfRacesIsWrongWithoutAmendments(t *testing.T) {
+	tier.CI(t)
 	faults := 0
 	for seed := range uint64(10) {
 		faults += len(race(t, seed, true))

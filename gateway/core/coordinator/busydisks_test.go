@@ -8,10 +8,12 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // Versions come at once, and each disk reads one value after another.
 func TestHedgesSpareBusyDisks(t *testing.T) {
+	tier.CI(t)
 	const readers, rounds, busy, stuck = 48, 20, 10 * time.Millisecond, time.Minute
 	// A hedge leaves after 15 ms, and then travels for a random time. One that is put off leaves after 30 ms or later.
 	const putOff = 30 * time.Millisecond

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 var errStale = errors.New("an account has changed since it was read")
@@ -49,6 +50,7 @@ func transferBetween(ctx context.Context, co *coordinator.Coordinator, keys []st
 // Clients of several gateways transfer between few accounts. They don't livelock: they get a good
 // part of what one client alone gets done, and hardly any is refused.
 func TestContendedTransactionsMakeProgress(t *testing.T) {
+	tier.CI(t)
 	const long = 2 * time.Second // of fake time
 	run := func(t *testing.T, gateways, clients, accounts int, conditional bool) (committed, failed int64) {
 		inCluster(t, func(t *testing.T, c *cluster) {

@@ -18,6 +18,7 @@ import (
 // Each machine of a fleet has its own gateway, 10 to 15 ms from the nodes, and all write one key. Some
 // writes are refused, but none ends as unknown, and the fleet gets a good part of what one client gets done.
 func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
+	tier.CI(t)
 	const fleet = 100
 	for name, write := range map[string]use{
 		"a counter":                 increment,
@@ -38,7 +39,7 @@ func TestAFleetOfGatewaysOnOneKey(t *testing.T) {
 // Gateways that are 10 to 15 ms from the nodes run transactions on the same two keys. 128 of them commit at
 // least half as many as few do. Some transactions are refused, but none ends as unknown.
 func TestAFleetOfGatewaysOnTwoKeys(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	for _, conditional := range []bool{false, true} {
 		transfer := func(ctx context.Context, co *coordinator.Coordinator, _ int) (int, error) {
@@ -87,7 +88,7 @@ func runFleet(t *testing.T, gateways int, write use) int64 {
 // One gateway sends fenced writes back to back, so that reads rarely find the key without an intent.
 // The fenced writes of another gateway get their turn about as often as its plain conditional ones would.
 func TestABusyGatewayStarvesNoFencedWrite(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	run := func(write use) (committed int) {
 		inCluster(t, func(t *testing.T, c *cluster) {

@@ -10,11 +10,13 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // Clients of one gateway raise a counter without a pause. The last winner must have no head start, and fairness
 // must cost no round trip: an increment takes a Get, a read of the contended key, a prepare and an accept.
 func TestClientsOfACounterTakeTurns(t *testing.T) {
+	tier.CI(t)
 	const clients, increments, roundTrip = 8, 800, 2 * time.Millisecond
 	wins := make([]int, clients)
 	total := crowd(t, 1, clients, increments*4*roundTrip,

@@ -12,6 +12,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // restingMirror has found no change at its last read, so its next one may join a poll.
@@ -64,6 +65,7 @@ func TestPollsAreShared(t *testing.T) {
 }
 
 func TestPollsHideNothing(t *testing.T) {
+	tier.CI(t)
 	missedWrite := func(c *cluster, m *mirror) { c.without("c", func() { mustPut(m.t, m.co, "app/k", "v") }) }
 	for name, test := range map[string]func(*cluster, *mirror){
 		"the fastest node has missed a write": func(c *cluster, m *mirror) {

@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // A mirror is a copy of the folder app/ that follows the nodes.
@@ -216,6 +217,7 @@ func TestChangesWhileSlotsMove(t *testing.T) {
 
 // The old replicas are all there and have named nothing, but others take the writes by now.
 func TestChangesWithAnOldPlacement(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		m := newMirror(t, c, 3)
 		writer, old := m.co, c.view.Load()
@@ -233,6 +235,7 @@ func TestChangesWithAnOldPlacement(t *testing.T) {
 
 // Consul has lost the placement by which others take the writes, and has given its generation to another one.
 func TestChangesWithAnotherPlacementOfTheSameGeneration(t *testing.T) {
+	tier.CI(t)
 	for name, nodes := range map[string][]string{"restored": {"a", "b", "c"}, "with a new node": {"a", "b", "c", "g"}} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
@@ -419,6 +422,7 @@ func TestWatchesThatHaveNotArrivedCoverNothing(t *testing.T) {
 }
 
 func TestALongScanKeepsUpWithTheChanges(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		m := newMirror(t, c, 2001) // three pages
 		var changed []coordinator.Entry

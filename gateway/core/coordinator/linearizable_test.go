@@ -28,7 +28,10 @@ var (
 // TestLinearizable lets clients read, write, delete and compare-and-set two keys through three
 // coordinators with skewed clocks. Meanwhile nodes die, come back, stand still and lose messages.
 // Each key's history must be one that a single copy could have had.
-func TestLinearizable(t *testing.T) { wantLinearizable(t, *seeds, disturbedRun) }
+func TestLinearizable(t *testing.T) {
+	tier.CI(t)
+	wantLinearizable(t, *seeds, disturbedRun)
+}
 
 // wantLinearizable runs so many seeds, or the one that was asked for, and checks the history of
 // each.

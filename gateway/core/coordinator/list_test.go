@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // listAll returns all keys with a prefix, read in pages.
@@ -171,6 +172,7 @@ func TestListIsWholeOrAnError(t *testing.T) {
 
 // All slots have just moved to nodes that hold nothing yet.
 func TestListWhileSlotsMove(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		var want []string
@@ -222,6 +224,7 @@ func TestListsTakeTurns(t *testing.T) {
 
 // A gateway that has lost touch with Consul lists all keys, though they have moved since.
 func TestListWithAnOldPlacement(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		mustPut(t, c.coordinator(1, 0, coordinator.Options{}), "k", "v")
 		for _, id := range []string{"d", "e", "f"} {

@@ -18,6 +18,7 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/harness/allocs"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 )
 
@@ -145,6 +146,7 @@ func scanAll(
 
 // The tombstones are too young for sums.
 func TestAShortPageCostsAboutAsMuchAsALongOne(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.plant(queue(0, 20_000, versionIn(0, 1), true)...)
 		c.plant(queue(20_000, 20_005, versionIn(0, 1), false)...)

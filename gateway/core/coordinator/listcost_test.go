@@ -100,6 +100,7 @@ func TestAListWithASeparatorSkipsSubfolders(t *testing.T) {
 // Nodes disagree about the first key of a subfolder: they hold other slots, have missed writes, or
 // don't skip at all.
 func TestAListWithASeparatorIsRight(t *testing.T) {
+	tier.CI(t)
 	for seed := range uint64(6) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			rng := rand.New(rand.NewPCG(seed, 0))
@@ -134,6 +135,7 @@ func TestAListWithASeparatorIsRight(t *testing.T) {
 
 // A page ends where its values stop fitting, so that none has to be read by itself.
 func TestPagesEndWithTheirValues(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		for i := range 1000 {
@@ -152,7 +154,7 @@ func TestPagesEndWithTheirValues(t *testing.T) {
 // Usually one replica sends a key's value. If that one can't, the others do, so that the caller doesn't
 // have to read a quarter of the keys one by one.
 func TestValuesComeAlongWhileANodeIsInTrouble(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	troubles := map[string]func(c *cluster){
 		"fails its check": func(c *cluster) {
 			c.kill("b")
@@ -245,6 +247,7 @@ func TestAListWaitsForASlowNodeRatherThanReadManyKeys(t *testing.T) {
 
 // Until the earlier replicas have dropped the slots that move, they have more keys than their share.
 func TestAPageTakesOneRoundWhileANodeJoins(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.coordinator(1, 0, coordinator.Options{})
 		for i := range 1000 {

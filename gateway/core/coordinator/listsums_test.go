@@ -24,6 +24,7 @@ func inClusterOf(t *testing.T, nodes int, test func(t *testing.T, c *cluster)) {
 }
 
 func TestAListDoesNotPayForDeletedKeys(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct {
 		name         string
 		nodes, apart int // the live keys are the last, and those so far apart before it
@@ -73,7 +74,7 @@ func TestAListDoesNotPayForDeletedKeys(t *testing.T) {
 // A node's page ends after so many tombstones, however few bytes they take. Nodes with different slots get
 // differently far, and are asked again for the range that all have reached.
 func TestSumsOfMoreTombstonesThanOnePageHolds(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	inClusterOf(t, 4, func(t *testing.T, c *cluster) {
 		c.plant(queue(0, 50_000, versionIn(-time.Minute, 1), true)...)
 		c.plant(queue(50_000, 50_005, versionIn(-time.Minute, 1), false)...)
@@ -204,7 +205,7 @@ func (c *cluster) merged(ids []string, req wire.Request) (s *listmerge.Round, ke
 
 // If the sums agree, a round has exactly the result of one without sums, whatever the nodes hold.
 func TestARoundWithSumsIsThePlainRound(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for _, nodes := range []int{3, 5} {
 		inClusterOf(t, nodes, func(t *testing.T, c *cluster) {
 			agreed, differed := 0, 0
@@ -246,6 +247,7 @@ func TestARoundWithSumsIsThePlainRound(t *testing.T) {
 // A list with sums shows what a later one without them shows, which asks other nodes. They may differ only by a
 // write that the first has not met. Clocks are wrong, some nodes are older, and at last slots move.
 func TestAListWithSumsShowsNothingThatALaterListTakesBack(t *testing.T) {
+	tier.CI(t)
 	for _, nodes := range []int{3, 4} {
 		inClusterOf(t, nodes, func(t *testing.T, c *cluster) {
 			disputes := make([][]dispute, defaultSeeds)

@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 )
 
@@ -58,6 +59,7 @@ func TestWhichWritesKeepALock(t *testing.T) {
 // A Replace has found no lock, and its write is delayed. A gateway whose clock is behind acquires the
 // lock meanwhile, also after the nodes have forgotten the ceiling or handed the key over.
 func TestALateWriteDoesNotReplaceALock(t *testing.T) {
+	tier.CI(t)
 	for name, meanwhile := range map[string]func(*cluster){
 		"nothing else happens": func(*cluster) {},
 		"all nodes restart": func(c *cluster) {
@@ -192,6 +194,7 @@ func TestIntentsThatCheckEachOther(t *testing.T) {
 
 // Clients of five gateways count a key up. Each write that says no has no effect, and none is in doubt.
 func TestAContendedConditionalWriteIsNeverUnknown(t *testing.T) {
+	tier.CI(t)
 	for name, trouble := range map[string]func(*cluster){
 		"all is well":       func(*cluster) {},
 		"a replica is down": func(c *cluster) { c.set("c", func(n *testNode) { n.down = true }) },
@@ -282,6 +285,7 @@ func TestALockGetsThroughTheWritesOfItsOwnGateway(t *testing.T) {
 
 // A gateway is frozen behind its intent, and 4,000 others read the key. One of their ballots must win.
 func TestAFleetGetsPastAnAbandonedIntent(t *testing.T) {
+	tier.CI(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.slowDisks()
 		co := c.coordinator(1, 0, coordinator.Options{})

@@ -18,7 +18,8 @@ import (
 // coordinators differ by little more than a message takes. So some replicas accept a write, and
 // others reject it, all the time. Meanwhile replicas are slow by turns, and one restarts.
 func TestLinearizableWhereWritesMeet(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	first, last := uint64(1), uint64(*seeds)
 	if *seed != 0 {
 		first, last = *seed, *seed

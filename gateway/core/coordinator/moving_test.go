@@ -126,7 +126,8 @@ func (c *cluster) replaceDisk(id string) {
 // leave, and some die. Several generations overtake each other; gateways and nodes learn of them
 // late or never. In half of the runs a node comes back under its id with an empty disk.
 func TestLinearizableWhileTheRingChanges(t *testing.T) {
-	tier.Long(t)
+	tier.CI(t)
+	tier.SkipUnderRace(t)
 	wantLinearizable(t, *seeds/8, movingRun)
 }
 

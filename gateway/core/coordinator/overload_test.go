@@ -18,6 +18,7 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 )
 
 // ordered delivers the requests to each node in the order in which they were sent, as a connection
@@ -162,6 +163,7 @@ func crowd(t *testing.T, gateways, clients int, long time.Duration, do use) (sto
 
 // However many clients want to write one key, about as many conditional writes get through.
 func TestCrowdsOnOneKey(t *testing.T) {
+	tier.CI(t)
 	for _, row := range []struct {
 		name              string
 		do                use
@@ -398,6 +400,7 @@ func TestFullQueuesAreNotTriedAgain(t *testing.T) {
 
 // Plain writes of other gateways preempt a ballot at any time. Reads have to get by without one.
 func TestReadsAmidWritesOfOtherGateways(t *testing.T) {
+	tier.CI(t)
 	var answers, failures atomic.Int64
 	crowd(t, 10, 40, 300*time.Millisecond,
 		func(ctx context.Context, co *coordinator.Coordinator, client int) (_ int, err error) {
@@ -462,6 +465,7 @@ func TestAPreemptedBallotWaitsForNoSilentReplica(t *testing.T) {
 // A latch that outlives its operations has a turn or a gate that is never given back, and every later
 // write of the key would wait for it.
 func TestNoLaneOutlivesItsOperations(t *testing.T) {
+	tier.CI(t)
 	for name, fault := range map[string]func(*testNode){
 		"all are well":  func(*testNode) {},
 		"one is dead":   func(n *testNode) { n.down = true },

@@ -11,11 +11,15 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 )
 
 // TestLinearizableWithOtherQuorums is TestLinearizable with other numbers of copies, with
 // coordinators that ask for different quorums, and with clients that meet at one key all the time.
-func TestLinearizableWithOtherQuorums(t *testing.T) { wantLinearizable(t, *seeds/4, contendedRun) }
+func TestLinearizableWithOtherQuorums(t *testing.T) {
+	tier.CI(t)
+	wantLinearizable(t, *seeds/4, contendedRun)
+}
 
 // contendedRun returns the history of one seed.
 func contendedRun(t *testing.T, seed uint64) []oracle.Op {

@@ -15,6 +15,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore"
 )
@@ -48,6 +49,7 @@ func fillable(t *testing.T) (c *cluster, fill func(full bool)) {
 
 // Each kind of write is refused without a trace if it adds a value, and goes on if it doesn't.
 func TestFullDisksRefuseOnlyNewValues(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, fill := fillable(t)
 		co, ctx := c.coordinator(1, 0, coordinator.Options{}), t.Context()
@@ -117,6 +119,7 @@ func TestFullDisksRefuseOnlyNewValues(t *testing.T) {
 // Gateways that have just started know nothing of the full disks. Their values use up the reserve, and then stay on
 // one node. Deletes that share a batch with them, and reads of their keys, succeed all the same.
 func TestHalfDoneWritesEndNoReads(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, fill := fillable(t)
 		ctx, value := t.Context(), bytes.Repeat([]byte("v"), 64<<10)
@@ -164,6 +167,7 @@ func TestHalfDoneWritesEndNoReads(t *testing.T) {
 // Node b has been full for long, and lacks most of the keys that are deleted. It still takes the tombstones that
 // give it room.
 func TestTombstonesOfMissedKeysLeaveRoomForOthers(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, fill := fillable(t)
 		b := c.nodes["b"].real

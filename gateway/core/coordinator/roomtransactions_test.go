@@ -31,7 +31,7 @@ func deleteAtomically(t *testing.T, co *coordinator.Coordinator, keys ...string)
 // The reserves of 1.6 MiB can't hold the copies that an atomic delete makes. Its refusal must leave the keys so that
 // they can be listed and deleted, also if the gateway learns of the full disks only on the way.
 func TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, tt := range map[string]struct {
 		keys, size int
 		knows      bool

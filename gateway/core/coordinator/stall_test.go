@@ -16,6 +16,7 @@ import (
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // All times in this file are fake.
@@ -217,6 +218,7 @@ func TestPatienceHasAnEnd(t *testing.T) {
 
 // More requests arrive during a stall than their queues admit.
 func TestQueuesKeepPatientRequestsDuringAStall(t *testing.T) {
+	tier.CI(t)
 	for name, q := range map[string]struct {
 		clients int
 		send    func(ctx context.Context, co *coordinator.Coordinator, i int) error

@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // A fake is a Store for one reader. Each call takes a millisecond of fake time.
@@ -158,6 +159,7 @@ func read(t *testing.T, store *fake, f *Folder) *Snapshot {
 }
 
 func TestAFolderFollowsRandomChanges(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		rng, store := rand.New(rand.NewPCG(1, 2)), newFake()
 		c := New(store, 64<<20, nil, nil)

@@ -1,3 +1,5 @@
+//go:build !smallring
+
 package historyquery
 
 import (
@@ -14,7 +16,6 @@ import (
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
-	"ringkv/integration/harness/tier"
 )
 
 // A trouble is the state of a large cluster. Its nodes reply one by one, zone after zone.
@@ -103,7 +104,6 @@ func (tr trouble) query(t *testing.T, size int) func() (looks int) {
 }
 
 func TestLateRepliesDoNotMakeAQueryDearer(t *testing.T) {
-	tier.RealRing(t)
 	for name, tr := range troubles {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // generations returns views of clusters whose nodes come and go.
@@ -43,6 +44,7 @@ func generations(t *testing.T, rng *rand.Rand, ids string, replicas int) []*plac
 
 // Whatever happens to three to six nodes, what they say of the past is complete, or an error.
 func TestThePastIsCompleteOrAnError(t *testing.T) {
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	clusters := [][]*placement.View{
 		generations(t, rng, "abc", 3), generations(t, rng, "abcd", 3),

@@ -15,6 +15,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 const scanPages, scanPageKeys = 20, 50
@@ -64,6 +65,7 @@ func (s scanned) page(v *placement.View, m placement.Member, q asof.Query) (a *a
 
 // Each node takes its turn as the odd one, so that it is the first sender once.
 func TestAScanReadsEachValueOnce(t *testing.T) {
+	tier.CI(t)
 	for name, row := range map[string]struct {
 		odd, others scanned
 		reads       float64 // the most for one value

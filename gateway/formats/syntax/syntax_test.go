@@ -12,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	utf "golang.org/x/text/encoding/unicode"
+
+	"ringkv/integration/harness/tier"
 )
 
 const (
@@ -267,6 +269,7 @@ func TestMessage(t *testing.T) {
 }
 
 func TestExtremeValuesTakeBoundedMemory(t *testing.T) {
+	tier.CI(t)
 	bomb := "a0: &a0 [x, x]\n"
 	for i := range 100 {
 		bomb += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
@@ -295,6 +298,7 @@ func TestExtremeValuesTakeBoundedMemory(t *testing.T) {
 }
 
 func TestLargeMappingsTakeLinearTime(t *testing.T) {
+	tier.CI(t)
 	for _, e := range []struct{ key, first, entry, last, format string }{
 		{"a.yml", "a:\n", "  k%d: 1\n", "  k0: 2\n", "YAML"},
 		{"data", "a:\n", "  k%d: '{{ a }}'\n", " b: 2\nc: 3\n", "YAML"},

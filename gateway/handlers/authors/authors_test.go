@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/formats/reason"
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // A world is a gateway's Notes, with a store and a Consul in memory.
@@ -218,6 +219,7 @@ func TestNotesAreStoredAtShutdown(t *testing.T) {
 }
 
 func TestManyClients(t *testing.T) {
+	tier.CI(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		for i := range 2 * maxClients {
 			w.write(fmt.Sprint(i))
@@ -250,6 +252,7 @@ func TestALongDescriptionIsCut(t *testing.T) {
 }
 
 func TestLookupsOfALog(t *testing.T) {
+	tier.CI(t)
 	inWorld(t, func(t *testing.T, w *world) {
 		names := NewNames(w)
 		names.Load(t.Context(), []uint64{1, 2, 1})
@@ -307,6 +310,7 @@ func knownWrite() func() {
 }
 
 func TestAWriteAllocatesOnce(t *testing.T) {
+	tier.CI(t)
 	if n := testing.AllocsPerRun(100, knownWrite()); n > 1 {
 		t.Errorf("%v allocations", n)
 	}

@@ -26,7 +26,7 @@ func (w writer) Tag() uint64             { return w.tag }
 func (w writer) Writes(v record.Version) { *w.written = v }
 
 func TestANoteLastsAsLongAsItsValueOrItsHistory(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		cluster := clustertest.New(t)
 		store, ctx := cluster.NewStore(), t.Context()

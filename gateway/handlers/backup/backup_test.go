@@ -28,6 +28,7 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/usage"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 func newStore(t *testing.T, records ...record.Record) *clustertest.Store {
@@ -72,6 +73,7 @@ func serve(h http.Handler, line, body string) (int, string) {
 
 // Every record comes back as it was: from a page of a list, from a read, in small and large pages.
 func TestExportAndImport(t *testing.T) {
+	tier.CI(t)
 	records := []record.Record{
 		{Key: " "}, {Key: "/"}, {Key: "//x"}, {Key: ".env", Value: []byte("A=1\r\n")},
 		{Key: "a//b", Value: []byte("1")}, {Key: "a/b", Value: []byte("\x00\xff")},
@@ -235,6 +237,7 @@ func TestImportDoesNotOverwriteAConcurrentWrite(t *testing.T) {
 
 // Nobody may take half of a list for the whole.
 func TestExportThatFails(t *testing.T) {
+	tier.CI(t)
 	f := newStore(t, numbered("%04d", 3000, record.Record{Value: []byte("v"), Type: strings.Repeat("t", 100)})...)
 	f.Seed(record.Record{Key: "0", Value: make([]byte, maxBufferedExport+1)}) // so the export is sent while it is read
 	var goodPages atomic.Int64

@@ -21,9 +21,11 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/allocs"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 func TestAnImportAllocatesASmallMultipleOfItsSize(t *testing.T) {
+	tier.CI(t)
 	h := newRouter(t, newStore(t))
 	for _, pattern := range []string{
 		"«\n»", `«[»`, `{«"a":1,»"key":"k"}`, `{«"key":1,»"key":"k"}`, `{«"key":"ab",»"flags":1}`,

@@ -8,10 +8,12 @@ import (
 	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // A backup has all keys, or there is none.
 func TestRightsOfExportAndImport(t *testing.T) {
+	tier.CI(t)
 	f := newStore(t, numbered("app/%04d", 3000, record.Record{Value: []byte("v")})...)
 	f.Seed(record.Record{Key: "app/secret"})
 	f.Seed(record.Record{Key: "other"})

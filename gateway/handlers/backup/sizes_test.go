@@ -22,10 +22,12 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/usage"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // Whichever ranges the nodes add up, the answer is the one that reading all keys gives.
 func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
+	tier.CI(t)
 	const rangeKeys = 3000
 	var keys []string
 	var records []record.Record

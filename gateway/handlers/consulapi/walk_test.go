@@ -17,6 +17,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/keyname"
 	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/tier"
 )
 
 // FuzzSplitter takes names that are separated by commas.
@@ -251,6 +252,7 @@ func checkOddNames(t *testing.T, a Agent, odd string) {
 }
 
 func TestNoNameIsSpecial(t *testing.T) {
+	tier.CI(t)
 	for _, r := range []release{redirects, cleansPaths, validatesTxns} {
 		t.Run(string(r), func(t *testing.T) {
 			for _, odd := range oddPrefixes {

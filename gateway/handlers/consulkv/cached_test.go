@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // withCache returns the routes over f with a folder cache of so many bytes. The token "app" may
@@ -31,6 +32,7 @@ func withCache(t *testing.T, f *clustertest.Store, bytes int64) (*httpapi.Router
 // The first list of a folder is streamed. The second one, and one that has waited, come from the
 // cache if the folder fits.
 func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
+	tier.CI(t)
 	for _, bytes := range []int64{1, 32 << 20} {
 		synctest.Test(t, func(t *testing.T) {
 			f := clustertest.NewStore(t)
@@ -74,6 +76,7 @@ func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 // The list of a semaphore is made in memory, or not at all, since its limit must not depend on clocks.
 // A folder that merely has one somewhere below is streamed if it doesn't fit.
 func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
+	tier.CI(t)
 	for name, c := range map[string]struct {
 		cache  int64
 		path   string
@@ -241,6 +244,7 @@ func TestWaitingWithASeparatorAndATokenSharesReads(t *testing.T) {
 }
 
 func TestReadsOfAllFoldersAreBounded(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		const folders = 200
 		f := clustertest.NewStore(t)

@@ -26,6 +26,7 @@ import (
 	"ringkv/integration/harness/clustertest"
 	"ringkv/integration/harness/consultest"
 	"ringkv/integration/harness/kvtest"
+	"ringkv/integration/harness/tier"
 )
 
 // A config has the settings of a gateway that aren't in Options. Zero fields mean those of a small one.
@@ -112,6 +113,7 @@ func TestAnswersAreThoseOfConsul(t *testing.T) {
 }
 
 func TestAnswersAreThoseThatWereRecorded(t *testing.T) {
+	tier.CI(t)
 	ringkv := serve(t, newRouter(t, clustertest.NewStore(t), Options{}))
 	kvtest.Run(t, "", ringkv)
 	kvtest.RunTable(t, randomPaths(), "", ringkv)

@@ -20,6 +20,7 @@ import (
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // A spiedStore counts the calls of a recursive delete, and lets a test stand in for its transactions.
@@ -92,6 +93,7 @@ func (s *spiedStore) expectCalls(t *testing.T, transactions, singleDeletes int) 
 }
 
 func TestWhichFoldersAreDeletedAtomically(t *testing.T) {
+	tier.CI(t)
 	const nameBytes = len("f/0000")
 	for name, tt := range map[string]struct {
 		keys, valueBytes int

@@ -19,6 +19,7 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // unevenPeers delay the writes of each key by a time of its own, so that readers run between them.
@@ -36,6 +37,7 @@ func (p unevenPeers) Send(node, addr string, req *wire.Request, deadline time.Ti
 
 // The first folder is deleted by a transaction, and the second key by key.
 func TestNobodySeesAPartOfAFolder(t *testing.T) {
+	tier.CI(t)
 	deleteBesideReaders(t, 60)
 	deleteBesideReaders(t, record.MaxTransactionKeys+1)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ringkv/integration/harness/replay"
+	"ringkv/integration/harness/tier"
 )
 
 // springRound is longer than a round of Spring's watch in which each folder waits for all of its 55 seconds.
@@ -34,6 +35,7 @@ func startSpring(t *testing.T, c *pipeClient) (app *replay.Spring, refreshed cha
 }
 
 func TestSpringSeesAChangeWithinTwoSeconds(t *testing.T) {
+	tier.CI(t)
 	for _, folder := range replay.SpringFolders {
 		inBubble(t, func(t *testing.T, c *pipeClient) {
 			key := folder + "colour"

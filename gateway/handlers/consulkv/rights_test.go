@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // withRights returns the routes over f for clients of a Consul. The token "app" may write app/.
@@ -58,6 +59,7 @@ func TestATokenIsDeletedWhileItsClientWaits(t *testing.T) {
 // A client that may see few keys of many gets full pages of them, and no other name. It waits for
 // changes like everybody.
 func TestAListOfWhichLittleMayBeRead(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		var keys, visible []string
@@ -91,6 +93,7 @@ func TestAListOfWhichLittleMayBeRead(t *testing.T) {
 
 // Either all keys are deleted, or none.
 func TestDeletingKeysOfWhichOneMayNotBeWritten(t *testing.T) {
+	tier.CI(t)
 	f := clustertest.NewStore(t)
 	var keys []string
 	for i := range 3000 {

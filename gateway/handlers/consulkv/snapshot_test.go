@@ -25,6 +25,7 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // beforeCall has do called before the nth call of one kind, a moment after the call before it.
@@ -195,6 +196,7 @@ func withHistory(t *testing.T, f *clustertest.Store) *httpapi.Router {
 
 // Keys change once the list has begun to be sent. The second time, tombstones may have been collected by then.
 func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
+	tier.CI(t)
 	for _, query := range []string{"?recurse", "?keys", "?keys&separator=/"} {
 		for _, pause := range []time.Duration{time.Millisecond, time.Minute} {
 			synctest.Test(t, func(t *testing.T) {
@@ -225,6 +227,7 @@ func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
 
 // Otherwise the pass would keep a hash of each record, however many tombstones the folder has.
 func TestAPassEndsOnceItIsNeitherQuietNorShortEnoughForAHold(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		const pages = 10
 		f := clustertest.NewStore(t)
@@ -257,6 +260,7 @@ func (h countedHistory) Records(ctx context.Context, keys []string, at record.Ve
 }
 
 func TestTheSecondPassOverNamesNeedsHistoryOnlyWithoutFingerprints(t *testing.T) {
+	tier.CI(t)
 	for memory, wantsHistory := range map[int64]bool{400 << 10: false, 80 << 10: true} {
 		synctest.Test(t, func(t *testing.T) {
 			f, keys := clustertest.NewStore(t), numbered("%05d"+strings.Repeat("k", 20), 10*kv.PageSize)

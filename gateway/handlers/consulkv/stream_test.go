@@ -15,6 +15,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // withMemory returns routes whose folder cache has room for nothing, so that all lists are streamed.
@@ -32,6 +33,7 @@ func numbered(format string, n int) (keys []string) {
 
 // However little memory there is beyond one page, a list is whole, and has the same index.
 func TestAListLongerThanMemoryIsWhole(t *testing.T) {
+	tier.CI(t)
 	f, keys := clustertest.NewStore(t), numbered("dir/%05d/"+strings.Repeat("k", 20), 10*kv.PageSize+1)
 	f.Fill(keys...)
 	for _, path := range []string{"dir/?keys", "dir/?recurse", "dir/?keys&separator=/"} {
@@ -56,6 +58,7 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 
 // Keys come and go between the two passes, and there is no history.
 func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
+	tier.CI(t)
 	f, keys := clustertest.NewStore(t), numbered("%05d", 12*kv.PageSize)
 	f.Fill(keys...)
 	w := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() {
@@ -70,6 +73,7 @@ func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
 
 // Deleting takes a few round trips for many keys, and all clients together stay within a bound.
 func TestDeletesRunManyAtATime(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		for _, folder := range []string{"a", "b", "c"} {
@@ -105,6 +109,7 @@ func TestDeletesRunManyAtATime(t *testing.T) {
 
 // Half of the memory has room for the fingerprints of 130,000 names. The lists have 48,000.
 func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		f.Fill(numbered("dir/%05d"+strings.Repeat("k", 51), 12*kv.PageSize)...)
@@ -132,6 +137,7 @@ func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 
 // The small values of all lists leave no room for one large value.
 func TestListsHoldNoValuesWhileTheyWait(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		f.Seed(record.Record{Key: "d/0", Value: make([]byte, 512<<10)})

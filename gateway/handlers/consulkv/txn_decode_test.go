@@ -20,6 +20,7 @@ import (
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/allocs"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // wideBodies are the ways in which a body can be large: the part between « and » is repeated.
@@ -59,6 +60,7 @@ func sendTxn(h http.Handler, body io.Reader) *drain {
 }
 
 func TestATransactionAllocatesASmallMultipleOfItsSize(t *testing.T) {
+	tier.CI(t)
 	h := newRouter(t, clustertest.NewStore(t), Options{Consul: http.NotFoundHandler()})
 	for _, pattern := range wideBodies {
 		body := allocs.Widen(pattern, 128<<10)
@@ -84,6 +86,7 @@ func TestATransactionKeepsNoCopiesOfAValueThatItReadsOften(t *testing.T) {
 }
 
 func TestDecodedTransactionsCountAgainstMaxInflight(t *testing.T) {
+	tier.CI(t)
 	h := newRouter(t, clustertest.NewStore(t), Options{})
 	body := allocs.Widen(`[{"KV":{"Verb":"set","Key":"k","Value":"«AAAA»"}}]`, 1<<20)
 	if err := h.Values().Take(int(h.Values().MaxInflight) - len(body)*3/2); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 func sendOperation(h http.Handler, verb, key string) *httptest.ResponseRecorder {
@@ -38,6 +39,7 @@ func TestDeleteTreeBeginsAgainForANewKey(t *testing.T) {
 }
 
 func TestDeleteTreeHasALimit(t *testing.T) {
+	tier.CI(t)
 	for keys, want := range map[int]int{record.MaxTransactionKeys: 200, record.MaxTransactionKeys + 1: 413} {
 		f := clustertest.NewStore(t)
 		f.Fill(numbered("t/%d", keys)...)

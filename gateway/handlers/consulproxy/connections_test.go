@@ -23,6 +23,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/integration/harness/consultest"
+	"ringkv/integration/harness/tier"
 )
 
 const connectionRefusal = "HTTP/1.1 429 Too Many Requests\r\nConnection: close\r\n\r\n" +
@@ -166,6 +167,7 @@ func wantAtOnce(t *testing.T, h http.Handler, send sendFunc, line string) {
 }
 
 func TestShortRequestsNeverWaitBehindBlockingQueries(t *testing.T) {
+	tier.CI(t)
 	const service, full = "/v1/health/service/a?index=1", "consul_connections"
 	for _, tt := range []struct {
 		name           string

@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // aDay is what happened to some keys from noon on.
@@ -134,6 +135,7 @@ func headersOf(h http.Header) string {
 
 // A list of the past has every key once, however little each answer has.
 func TestPagesOfThePast(t *testing.T) {
+	tier.CI(t)
 	f := &fake{most: 7}
 	var want []string
 	for i := range 2500 {

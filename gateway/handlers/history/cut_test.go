@@ -14,6 +14,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func askCut(t *testing.T, r *httpapi.Router, query string) (cut asof.Cut) {
@@ -26,6 +27,7 @@ func askCut(t *testing.T, r *httpapi.Router, query string) (cut asof.Cut) {
 
 // Versions lie in the past, within the allowed skew, just beyond it, and years ahead.
 func TestACutHasTheNewestValueOfEveryKey(t *testing.T) {
+	tier.CI(t)
 	offsets := []time.Duration{-time.Hour, -time.Second, 2 * time.Second, asof.Skew, asof.Skew + 100*time.Millisecond,
 		time.Minute, 24 * time.Hour, 10 * 365 * 24 * time.Hour}
 	for seed := range uint64(100) {
@@ -66,6 +68,7 @@ func TestACutHasTheNewestValueOfEveryKey(t *testing.T) {
 }
 
 func TestPagesOfACutEndAmongKeysInTheFuture(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		const keys = maxFutureKeys + 10
 		f := new(fake)

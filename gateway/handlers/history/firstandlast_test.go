@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func secondOfTheDay(n int) record.Version {
@@ -66,6 +67,7 @@ func endsOf(t *testing.T, log string, since record.Version) map[string][3]string
 }
 
 func TestFirstAndLastAreThoseOfTheWholeLog(t *testing.T) {
+	tier.CI(t)
 	skipped := 0
 	for seed := range uint64(30) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -103,6 +105,7 @@ func (c *lineCounter) Changes(ctx context.Context, q asof.Query) ([]asof.Line, *
 }
 
 func TestFirstAndLastCostTheSameForMoreVersions(t *testing.T) {
+	tier.CI(t)
 	const keys = 8
 	linesRead := func(versions int) int {
 		f := &fake{since: noon}

@@ -13,6 +13,7 @@ import (
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 // A lockedSource lets a fake take concurrent queries.
@@ -28,6 +29,7 @@ func (s *lockedSource) Changes(ctx context.Context, q asof.Query) ([]asof.Line, 
 }
 
 func TestUndoOfAFolder(t *testing.T) {
+	tier.CI(t)
 	large := make([]byte, 4<<20)
 	key := func(name string, minuteOf int) string {
 		return fmt.Sprintf(`{"key":%q,"version":%q}`, name, minute(minuteOf))

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 // A slowSource takes a second for each query, and notes the queries.
@@ -103,6 +104,7 @@ func (w stalledWriter) Write(b []byte) (int, error) {
 
 // The pages that stalled clients hold count against -max-inflight.
 func TestLogsCountTheirMemory(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		const clients, bytes = 8, 4 << 20
 		source := &slowSource{fake: fakeFolder(1, bytes)}

@@ -8,9 +8,11 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 func TestUndo(t *testing.T) {
+	tier.CI(t)
 	soon := time.Now().Add(time.Hour).Unix()
 	large := bytes.Repeat([]byte{0xff}, 8<<20)
 	lines := append(aDay(),

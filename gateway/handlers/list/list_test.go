@@ -161,6 +161,7 @@ func TestBadRequests(t *testing.T) {
 
 // Whatever the limit and the token, the pages add up to the names that the token may see, each once.
 func TestPagesAgreeWithModel(t *testing.T) {
+	tier.CI(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	keys := slices.Concat(numbered("a/big/%04d", 1100), numbered("b/%04d", 1100), []string{"a/", "a/c/a", "a/c/z", "a/d/a"})
 	for range 60 {
@@ -330,7 +331,7 @@ func TestWorkOfAPage(t *testing.T) {
 }
 
 func TestLargeValuesEndAPage(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	store, value := clustertest.NewStore(t), bytes.Repeat([]byte{'v'}, 1<<20)
 	var want []string
 	for _, key := range numbered("%02d", maxRead>>20+1) {

@@ -26,6 +26,7 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 const maxValue = 128 << 10
@@ -252,6 +253,7 @@ func TestBadSteps(t *testing.T) {
 }
 
 func TestAStepHas1023Keys(t *testing.T) {
+	tier.CI(t)
 	run(t, func(t *testing.T, g *gateway) {
 		changes := []changeset.Change{changeOf(first("app/"))}
 		for i := range changeset.MaxKeys {

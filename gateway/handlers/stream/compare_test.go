@@ -116,7 +116,8 @@ func TestAPagedStreamRejectsBadComparisons(t *testing.T) {
 
 // A bulk job overflows the feeds while the first catch-up is under way, so a second one follows.
 func TestASecondCatchUpLeavesOutWhatTheFirstHasSent(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	run(t, func(t *testing.T, g *gateway) {
 		cursor := g.watch("a/?paged&once").nextPaged().Cursor
 		g.fill("a/b%d", 1500, 1)

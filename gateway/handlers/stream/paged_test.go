@@ -10,6 +10,7 @@ import (
 	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/cdc"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 // A pagedBatch is a batch of ?paged, or its part up to a filtered line.
@@ -82,6 +83,7 @@ func TestAPagedStreamEndsAtADeniedKey(t *testing.T) {
 
 // The periodic check of names covers only the first page here.
 func TestAPagedStreamEndsAtADeniedKeyInALaterPage(t *testing.T) {
+	tier.CI(t)
 	run(t, func(t *testing.T, g *gateway) {
 		g.requireToken(withoutSecrets)
 		g.fill("a/k%d", 2500, 1)

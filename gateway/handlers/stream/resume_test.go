@@ -10,6 +10,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func TestACursorResumesAtAnotherGateway(t *testing.T) {
@@ -35,6 +36,7 @@ func TestACursorResumesAtAnotherGateway(t *testing.T) {
 }
 
 func TestACursorThatHistoryDoesNotExplainGetsAReset(t *testing.T) {
+	tier.CI(t)
 	run(t, func(t *testing.T, g *gateway) {
 		g.put("a/k", "1")
 		g.put("b/k", "1")

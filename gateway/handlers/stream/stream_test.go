@@ -19,6 +19,7 @@ import (
 	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
+	"ringkv/integration/harness/tier"
 )
 
 func TestAStreamSendsTheFolderAndThenItsChanges(t *testing.T) {
@@ -85,6 +86,7 @@ func TestARenewedTTLIsAChange(t *testing.T) {
 
 // The values are large enough that chunks split and vanish.
 func TestCopiesFollowRandomChanges(t *testing.T) {
+	tier.CI(t)
 	run(t, func(t *testing.T, g *gateway) {
 		rng, gateways := rand.New(rand.NewPCG(1, 2)), []*gateway{g, newGateway(t, g.Cluster)}
 		c, want := g.watch("a/?heartbeat=1s").want("reset"), map[string]string{}
@@ -213,6 +215,7 @@ func TestASlowClientSkipsValuesOrIsCutOff(t *testing.T) {
 
 // Each client stops at another snapshot, and together these are several times the size of the cache.
 func TestClientsThatStopReadingDelayNobody(t *testing.T) {
+	tier.CI(t)
 	run(t, func(t *testing.T, g *gateway) {
 		c := g.watch("a/")
 		c.next()
@@ -271,6 +274,7 @@ func TestAnIdleStreamKeepsNoOldSnapshot(t *testing.T) {
 }
 
 func TestDeletedKeysDoNotMakeAFolderTooLarge(t *testing.T) {
+	tier.CI(t)
 	for _, keys := range []int{1, 3000} { // the nodes name the changes, or the folder is listed again
 		run(t, func(t *testing.T, g *gateway) {
 			size := cacheBytes*2/5/keys - 200

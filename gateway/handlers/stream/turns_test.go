@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 func liveHeap() int {
@@ -16,6 +18,7 @@ func liveHeap() int {
 }
 
 func TestPagedStreamsThatAreNotReadHoldNoPages(t *testing.T) {
+	tier.CI(t)
 	const streams, mostPerStream, mostPerPage = 4 * maxTurns, 64 << 10, 1 << 20
 	run(t, func(t *testing.T, g *gateway) {
 		g.fill("a/%d", 2500, 500)
@@ -57,6 +60,7 @@ func TestAPagedStreamOutlastsAClientThatPausesForSomeHeartbeats(t *testing.T) {
 }
 
 func TestMorePagedStreamsThanTurnsGetTheirFolders(t *testing.T) {
+	tier.CI(t)
 	run(t, func(t *testing.T, g *gateway) {
 		g.fill("a/%d", 1100, 1)
 		var clients sync.WaitGroup

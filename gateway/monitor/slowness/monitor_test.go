@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 var seeds = flag.Uint64("seeds", 1, "how many random `runs` TestWhoIsNamed has of each fault")
@@ -135,6 +136,7 @@ func (w *world) pass(f fault, second int) (named []string) {
 }
 
 func TestWhoIsNamed(t *testing.T) {
+	tier.CI(t)
 	disk := func(d time.Duration) func(*state) { return func(s *state) { s.commit = d } }
 	loses := func(share float64) func(*state) { return func(s *state) { s.loss = share } }
 	starves := func(s *state) { s.stall, s.commit, s.lookup = 750*ms, 180*ms, 400*ms }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"ringkv/gateway/httpapi"
+	"ringkv/integration/harness/tier"
 )
 
 func describeNothing(context.Context, string) (_, _ string, _ error) { return "", "", nil }
@@ -39,6 +40,7 @@ func get(key, address, userAgent string) httpapi.Exchange {
 }
 
 func TestOneHotKeyAmongManyAtAnotherGateway(t *testing.T) {
+	tier.CI(t)
 	const others, othersPerSecond, hotPerSecond = 100_000, 20_000, 1000
 	paths := make([]string, others)
 	for i := range paths {
@@ -94,6 +96,7 @@ func TestARequestCountsForTenSeconds(t *testing.T) {
 
 // Each request has another key, user agent and token, all of which are a part of a much longer text.
 func TestMemoryIsBounded(t *testing.T) {
+	tier.CI(t)
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"ringkv/hashring"
+	"ringkv/integration/harness/tier"
 )
 
 func stored(key string, n uint64) Event {
@@ -32,6 +33,7 @@ func neighbor() string {
 
 // Each row asks for the links of k from version 5 on.
 func TestSince(t *testing.T) {
+	tier.CI(t)
 	one := func(e ...Event) []Event { return e }
 	near, refusal := neighbor(), Event{Key: "k", Version: v(7)}
 	for _, row := range []struct {

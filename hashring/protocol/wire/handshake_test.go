@@ -15,6 +15,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 func TestHandshakeRefusals(t *testing.T) {
@@ -249,6 +251,7 @@ func (l *lines) count(what string) int {
 }
 
 func TestRefusalIsLoggedOncePerChange(t *testing.T) {
+	tier.CI(t)
 	var refusals sync.WaitGroup
 	refusals.Add(5)
 	tries := 0

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 // moody is a Handler that answers at once, later or never, and remembers what it has seen.
@@ -38,6 +40,7 @@ func (m *moody) Handle(req *Request, respond func(Response)) {
 // Whatever is cut, lost, shut down or closed: each Send gets exactly one Reply, which answers its
 // own request. If a Reply says "not sent", no node ever sees the request.
 func TestExactlyOneReply(t *testing.T) {
+	tier.CI(t)
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { exactlyOneReply(t, seed) })

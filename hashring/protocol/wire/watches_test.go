@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"ringkv/hashring/base/limits/limitstest"
+	"ringkv/integration/harness/tier"
 )
 
 // board is a memory that tells of every write.
@@ -144,6 +145,7 @@ func TestWatchWithoutAWatcherIsRefused(t *testing.T) {
 // Watches whose clients have gone stay for minutes. However many there are, they must not keep
 // requests from the node, nor new watches.
 func TestOldWatchesMakeRoom(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		w, b := newNetwork(), newBoard()
 		w.startNode(t, "n1", "a:1", ServerOptions{Watcher: b, Limits: limitstest.Expect(t, "watches")}, b)

@@ -22,7 +22,7 @@ import (
 
 // The first token is revoked early enough for its tombstones to be collected, and the second too late.
 func TestLinesMatchARealCluster(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	w := aged.Workload{Age: 20 * time.Minute, Secrets: 2, LoginEvery: 10 * time.Minute, TokenLife: time.Minute,
 		PatroniClusters: 2, PatroniLoop: 10 * time.Second, ConfigKeys: 3, ConfigEvery: 4 * time.Minute}
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {

@@ -11,7 +11,7 @@ import (
 
 // The workloads run at a tenth of their pace, on segments of a tenth of the size.
 func TestHistoryOfADay(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
 	const scale, day = 10, 24 * time.Hour
 	for name, w := range map[string]*aged.Workload{"Vault": aged.Vault(day), "Patroni": aged.Patroni(day)} {
 		w.Secrets /= scale

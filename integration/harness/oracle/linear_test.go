@@ -6,11 +6,14 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"ringkv/integration/harness/tier"
 )
 
 // An order of the visible operations must mean that there is one of all. And nearly all that is
 // right should have one.
 func TestWhatIsVisibleDecides(t *testing.T) {
+	tier.CI(t)
 	var right, found, wrong int
 	for seed := range uint64(20_000) {
 		rng := rand.New(rand.NewPCG(seed, 2))

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"ringkv/integration/harness/tier"
 )
 
 // Hand-made histories are lists of these: who did what, from when to when, and what came of it.
@@ -119,6 +121,7 @@ func TestLinearRefusesWhatItCannotSearch(t *testing.T) {
 // The quick check must agree with the exhaustive one where it claims to be exact, and must never
 // reject what is right.
 func TestRegisterAgreesWithLinearOnRandomHistories(t *testing.T) {
+	tier.CI(t)
 	var good, bad, missed int
 	for seed := range uint64(20_000) {
 		rng := rand.New(rand.NewPCG(seed, 1))

@@ -13,24 +13,27 @@ import (
 // Need declares that a test needs more than Go: Consul, Docker, root, a browser, or programs that it builds. Each error
 // that isn't nil says what this machine lacks. Fixtures call Need, so that their tests don't have to.
 //
-// With -short, it skips the test whatever is installed, so that make test is the same on every machine. Otherwise it
+// In make test, it skips the test whatever is installed, so that make test is the same on every machine. Otherwise it
 // skips the test if something is missing, and tells skipped.sh. With CI=true, it fails the test instead.
 func Need(t testing.TB, missing ...error) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("it needs more than Go: leave out -short")
+	if NeedsOnlyGo() {
+		t.Skip("it needs more than Go: set TEST_TIER=ci")
 	}
 	NeedTools(t, missing...)
 }
 
-// NeedTools is Need for what nearly every machine has, such as Git, Bash and the GNU tools. With -short, the test runs
+// NeedsOnlyGo reports whether this run leaves out the tests that call Need.
+func NeedsOnlyGo() bool { return os.Getenv(variable) == "test" }
+
+// NeedTools is Need for what nearly every machine has, such as Git, Bash and the GNU tools. In make test, the test runs
 // unless something is missing.
 func NeedTools(t testing.TB, missing ...error) {
 	t.Helper()
 	why := cmp.Or(missing...)
 	if why == nil {
 		return
-	} else if os.Getenv("CI") == "true" && !testing.Short() {
+	} else if os.Getenv("CI") == "true" && !NeedsOnlyGo() {
 		t.Fatal(why)
 	} else if err := noteSkipped(t.Name(), why); err != nil {
 		t.Fatalf("%v. The file in TEST_SKIPPED can't say so: %v", why, err)

@@ -24,20 +24,21 @@ func TestWhatANeedDoes(t *testing.T) {
 		return
 	}
 	for _, tt := range []struct {
-		needs, short, ci, want string
-		isListed               bool
+		needs, tier, ci, want string
+		isListed              bool
 	}{
-		{"Consul", "false", "", "PASS", false},
-		{"Consul", "true", "true", "SKIP", false},
-		{"Consul missing", "true", "true", "SKIP", false},
-		{"Consul missing", "false", "", "SKIP", true},
-		{"Consul missing", "false", "true", "FAIL", false},
-		{"tool", "true", "", "PASS", false},
-		{"tool missing", "true", "true", "SKIP", true},
-		{"tool missing", "false", "true", "FAIL", false},
+		{"Consul", "ci", "", "PASS", false},
+		{"Consul", "", "", "PASS", false},
+		{"Consul", "test", "true", "SKIP", false},
+		{"Consul missing", "test", "true", "SKIP", false},
+		{"Consul missing", "ci", "", "SKIP", true},
+		{"Consul missing", "ci", "true", "FAIL", false},
+		{"tool", "test", "", "PASS", false},
+		{"tool missing", "test", "true", "SKIP", true},
+		{"tool missing", "ci", "true", "FAIL", false},
 	} {
 		cmd := exec.CommandContext(t.Context(), "./skipped.sh", "./skipped.sh", variable+"="+tt.needs, "CI="+tt.ci,
-			os.Args[0], "-test.v", "-test.run="+t.Name(), "-test.short="+tt.short)
+			"TEST_TIER="+tt.tier, os.Args[0], "-test.v", "-test.run="+t.Name())
 		cmd.Env = append(os.Environ(), "TEST_SKIPPED=", "GORACE=atexit_sleep_ms=0")
 		out, err := cmd.CombinedOutput()
 		if !strings.Contains(string(out), "--- "+tt.want) || (err != nil) != (tt.want == "FAIL") ||

@@ -1,64 +1,100 @@
-// Package tier lets a test say which runs it belongs to. Tests of every folder may import it, so it
-// imports nothing of ringkv.
+// Package tier lets a test say in which run it first takes part. There are three tiers, and each includes those before it.
+// The variable TEST_TIER selects one:
 //
-//	tier.Slow(t)          make test leaves the test to make ci and make verify
-//	tier.Long(t)          so does this, and the race detector leaves it out
-//	tier.Need(t, ...)     like Slow, for a test that needs more than Go
-//	tier.RealRing(t)      and this, for a test that needs all 4,096 slots
-//	tier.SkipUnderRace(t) the test is too slow with the race detector
-//	tier.Limit(a, b)      make timing asserts the real time a; other runs allow b
-//	tier.Seed(t)          the same seed in each run, and a new one in make verify
+//	test     make test     the tests without a marker
+//	ci       make ci       also those that call CI or Need
+//	verify   make verify   also those that call Verify
+//
+// Without TEST_TIER, go test runs the tests without a marker, those that call Need, and all that -run selects.
+//
+// Tests of every folder may import this package, so it imports nothing of ringkv.
 package tier
 
 import (
 	"cmp"
 	"flag"
+	"fmt"
 	"os"
-	"slices"
+	"path"
+	"reflect"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 )
 
-var long = flag.Bool("long", os.Getenv("TEST_LONG") != "", "also run the long tests, as TEST_LONG=1 does")
+const variable = "TEST_TIER"
 
-// IncludesLong reports whether long tests run: with -long or TEST_LONG=1, or if -run chooses the tests.
-// Flags must have been parsed.
-func IncludesLong() bool { return *long || flag.Lookup("test.run").Value.String() != "" }
+type level int
 
-// Slow skips a test with -short. It is for a test that takes some seconds.
-func Slow(t *testing.T) {
+const (
+	test level = iota
+	ci
+	verify
+)
+
+var levels = map[string]level{"test": test, "ci": ci, "verify": verify}
+
+// selected returns the tier of this run. It reads the variable at each call, since go test's cache only notices the
+// variables that are read while tests run.
+func selected() level {
+	name := os.Getenv(variable)
+	if name == "" {
+		if runFlag().String() != "" {
+			return verify
+		}
+		return test
+	}
+	l, isKnown := levels[name]
+	if !isKnown {
+		panic(fmt.Sprintf("%s is %q, want test, ci or verify", variable, name))
+	}
+	return l
+}
+
+func runFlag() flag.Value { return flag.Lookup("test.run").Value }
+
+// CI leaves a test to make ci and make verify. It is for a test that takes more than about a fifth of a second.
+func CI(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("a slow test: leave out -short")
+	if !IncludesCI() {
+		t.Skip("a test of make ci: name it with -run, or set TEST_TIER=ci")
 	}
 }
 
-// Long skips a test unless long tests run. TEST_LONG may name the ones that do, as in "TestA TestB/subtest".
-func Long(t *testing.T) {
+// Verify leaves a test to make verify. It is for an exhaustive test of what others in make ci test, too.
+func Verify(t testing.TB) {
 	t.Helper()
-	if !IncludesLong() || !isChosen(t.Name(), os.Getenv("TEST_LONG")) {
-		t.Skip("a long test: name it with -run, or set TEST_LONG=1")
+	if !IncludesVerify() {
+		t.Skip("a test of make verify: name it with -run, or set TEST_TIER=verify")
 	}
 }
 
-// isChosen reports whether a value of TEST_LONG names a test, one of its ancestors or subtests, or no tests at all.
-func isChosen(test, chosen string) bool {
-	if !strings.HasPrefix(chosen, "Test") {
-		return true
+// IncludesCI reports whether the tests that call CI run. Flags must have been parsed.
+func IncludesCI() bool { return selected() >= ci }
+
+// IncludesVerify reports whether the tests that call Verify run. Flags must have been parsed.
+func IncludesVerify() bool { return selected() >= verify }
+
+// Only runs no tests of the package but these, unless -run selects others. TestMain calls it, once flags are parsed, for a
+// flag that concerns only these tests.
+func Only(tests ...func(*testing.T)) {
+	if runFlag().String() != "" {
+		return
 	}
-	return slices.ContainsFunc(strings.Fields(chosen), func(name string) bool {
-		return strings.HasPrefix(test+"/", name+"/") || strings.HasPrefix(name, test+"/")
-	})
+	var names []string
+	for _, test := range tests {
+		function := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		names = append(names, strings.TrimPrefix(path.Ext(function), "."))
+	}
+	_ = runFlag().Set("^(" + strings.Join(names, "|") + ")$") // the flag takes any text
 }
 
-// RealRing skips a test that is built with the tag smallring. It is for tests of released data, of the ring's balance,
-// and of the cost for each slot.
-func RealRing(t testing.TB) {
-	t.Helper()
-	if smallRing {
-		t.Skip("it needs the real ring: leave out the build tag smallring")
+// SampleUnderRace is Only for the race detector in make ci. It is for a package that would take minutes there.
+func SampleUnderRace(tests ...func(*testing.T)) {
+	if race && selected() == ci {
+		Only(tests...)
 	}
 }
 

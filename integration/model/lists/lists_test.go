@@ -3,6 +3,7 @@ package lists
 import (
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
 )
 
@@ -36,6 +37,7 @@ const (
 var seeds = runner.New(150, int(scenes))
 
 func TestHistories(t *testing.T) {
+	tier.CI(t)
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error { return play(seed, "", log) }
 	})

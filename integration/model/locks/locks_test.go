@@ -11,6 +11,7 @@ var seeds = runner.New(8_000, len(scenes))
 
 // TestHistories plays the protocol as it is.
 func TestHistories(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error { return play(seed, "", log) }
@@ -19,7 +20,7 @@ func TestHistories(t *testing.T) {
 
 // A gateway in a far zone dates ballots and writes ahead. No date lets a write pass a lock.
 func TestHistoriesWithArbitraryDates(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error {

@@ -3,6 +3,7 @@ package moves
 import (
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
 )
 
@@ -61,6 +62,7 @@ func (m *mover) outlastLeases(claimed int) bool {
 }
 
 func TestHistoriesWithLeases(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error {

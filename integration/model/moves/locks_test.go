@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
 )
 
@@ -104,6 +105,7 @@ func (w *world) checkFreed() error {
 }
 
 func TestHistoriesWithLocks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error {

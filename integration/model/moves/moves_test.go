@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
 )
 
@@ -12,6 +13,7 @@ var seeds = runner.New(10_000, len(scenes))
 
 // TestHistories plays the protocol as it is.
 func TestHistories(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	var amongFaults atomic.Int64
 	counted := func(seed int, log runner.Log) error {
@@ -111,6 +113,7 @@ func TestRules(t *testing.T) {
 // that a mover has only stamped is unknown to ringkv, so the next mover's ballot is above it only if their
 // clocks agree.
 func TestStampedVersionsWithEqualClocks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for seed := range min(seeds.Runs, 5_000) {
 		if _, err := play(seed, options{without: writeByBallot, equalClocks: true}); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"ringkv/integration/harness/oracle"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
 )
 
@@ -253,6 +254,7 @@ func trackedOptions(seed int) options {
 }
 
 func TestHistoriesWithTracking(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	seeds.Histories(t, func() runner.Play {
 		return func(seed int, log runner.Log) error {

@@ -3,6 +3,7 @@ package transactions
 import (
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/model/runner"
 )
 
@@ -10,6 +11,7 @@ var seeds = runner.New(100_000, len(scenes))
 
 // TestHistories plays the protocol as it is. With -v it prints how many histories reach each state.
 func TestHistories(t *testing.T) {
+	tier.CI(t)
 	var worlds []*world
 	if !seeds.Histories(t, func() runner.Play {
 		w := newWorld()
@@ -32,6 +34,7 @@ func TestHistories(t *testing.T) {
 
 // A gateway in a far zone dates ballots, writes and transactions ahead. No date tears a transaction.
 func TestHistoriesWithArbitraryDates(t *testing.T) {
+	tier.CI(t)
 	seeds.Histories(t, func() runner.Play {
 		w := newWorld()
 		w.anyDates = true

@@ -8,6 +8,7 @@ import (
 	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/integration/harness/tier"
 )
 
 func (fs *Set) store(keys ...string) {
@@ -68,6 +69,7 @@ func TestFeedsNameWhatIsBeingStored(t *testing.T) {
 }
 
 func TestFeedsAreBounded(t *testing.T) {
+	tier.CI(t)
 	reached := limits.New(nil)
 	fs := Set{Full: reached.Declare("feeds", Max, "", "")}
 	quiet, old, unread := fs.Open("quiet"), fs.Open("old"), fs.Open("busy/")

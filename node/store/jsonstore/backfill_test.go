@@ -14,6 +14,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -120,6 +121,7 @@ func TestCopiesTellThePast(t *testing.T) {
 
 // Whatever stops the copying, nothing is left of it, and the node's own past stays.
 func TestCopiesAreWholeOrGone(t *testing.T) {
+	tier.CI(t)
 	clock, cuts := newTestClock(), 0
 	lines := oldLines(clock.AddDate(0, 0, -6), clock.Time)
 	broken := errors.New("others don't answer")

@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
 
 func TestOnlyAWriterThatOutrunsCompactionIsDelayed(t *testing.T) {
+	tier.CI(t)
 	const size = 2 * minDelayedBytes
 	hugeBatch := store.Batch{Purpose: store.ForValues,
 		Records: slices.Repeat([]record.Record{{Value: make([]byte, size)}}, 32<<20/size)}

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -91,6 +92,7 @@ func TestCompactionSortsLines(t *testing.T) {
 
 // TestCompactionKeepsToItsRate, however long the lines are that it reads.
 func TestCompactionKeepsToItsRate(t *testing.T) {
+	tier.CI(t)
 	for _, size := range []int{1 << 10, 1 << 20} {
 		synctest.Test(t, func(t *testing.T) {
 			o := Options{Node: "n1", Disk: "d1", SegmentBytes: 8 << 20, Manual: true}

@@ -73,7 +73,7 @@ func cutPower(t *testing.T, seed uint64) (states int) {
 // TestSurvivesPowerCutDuringRecovery cuts the power again while what a first cut has left is
 // opened.
 func TestSurvivesPowerCutDuringRecovery(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(1, 5))
 	d := faulty.New()
 	r := newRunner(d, small())
@@ -112,7 +112,7 @@ func TestSurvivesPowerCutDuringRecovery(t *testing.T) {
 // system's cache holds. The power is cut meanwhile, and once it has: nothing that it took for
 // durable may be gone.
 func TestSurvivesPowerCutAfterAKill(t *testing.T) {
-	tier.Slow(t)
+	tier.Verify(t)
 	rng := rand.New(rand.NewPCG(1, 7)) // in its script, compaction joins segments
 	d := faulty.New()
 	r := newRunner(d, small())
@@ -171,6 +171,7 @@ func TestSurvivesPowerCutAfterAKill(t *testing.T) {
 // TestSurvivesKillAtEveryPoint kills the process at each named point, ten times at least, with the
 // system's cache intact and, the next moment, without it.
 func TestSurvivesKillAtEveryPoint(t *testing.T) {
+	tier.CI(t)
 	hits := map[string]int{}
 	rng := rand.New(rand.NewPCG(2, 6))
 	d := faulty.New()

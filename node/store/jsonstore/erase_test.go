@@ -15,6 +15,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -123,6 +124,7 @@ func (q *quietStore) countWrites(prefix string) *atomic.Int64 {
 }
 
 func TestOldValuesAreErasedByTheDeadline(t *testing.T) {
+	tier.CI(t)
 	for _, c := range []struct{ history, restartEvery time.Duration }{
 		{0, 0}, {time.Hour, 0}, {7 * day, 0},
 		{0, 3 * time.Hour}, {time.Hour, 9 * time.Minute}, {7 * day, 11 * time.Hour},
@@ -309,6 +311,7 @@ func wantErasureToEnd(t *testing.T, d *faulty.Disk, o Options, history map[strin
 }
 
 func TestErasureSurvivesPowerCutAtEveryOperation(t *testing.T) {
+	tier.CI(t)
 	r, d := dueStore(t)
 	rng, history, states := rand.New(rand.NewPCG(1, 8)), tellsOf(t, r.store), 0
 	d.Before(func(op faulty.Op) error {

@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -131,6 +132,7 @@ func nextRecord(rng *rand.Rand, held record.Record, now time.Time) record.Record
 
 // The model is a store that never compacts, and so has every line.
 func TestExtractsAndPurgesChangeNoAnswer(t *testing.T) {
+	tier.CI(t)
 	for seed := range uint64(4) {
 		tiny := func(o *Options, _ *faulty.Disk) { o.SegmentBytes, o.HistoryBytes = 4<<10, 1<<30 }
 		b, model := newMovingStore(t, tiny), newMovingStore(t, unlimitedHistory)

@@ -24,7 +24,7 @@ func faultScript() []step {
 // after some bytes, and one time or several. What Apply refused must not be there. What it
 // acknowledged must. Reads go on, and writing goes on once there is room.
 func TestRecoversFromAFullDisk(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for _, lasting := range []int{1, 5} {
 		for n := 1; ; n++ {
 			fault := &nth{n: n, times: lasting, kinds: "write create", err: syscall.ENOSPC,
@@ -39,7 +39,7 @@ func TestRecoversFromAFullDisk(t *testing.T) {
 
 // TestSurvivesOpenFilesRunningOut and a disk that was made read-only, one time each, at every call.
 func TestSurvivesRefusedCalls(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for _, c := range []struct {
 		kinds string
 		err   error
@@ -115,7 +115,7 @@ func runWithRefusals(t *testing.T, fault *nth) bool {
 // one time or for ever. Nothing may be acknowledged afterwards, no file be synced again that failed
 // once, and what was acknowledged must survive a power cut.
 func TestNeverTrustsAFailedSync(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(4, 4))
 	for _, times := range []int{1, 1 << 30} {
 		for n := 1; ; n++ {

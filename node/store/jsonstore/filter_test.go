@@ -10,6 +10,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/jsonl"
@@ -50,6 +51,7 @@ func samePlace(a, b asof.Line) bool { return a.Key == b.Key && a.Version == b.Ve
 
 // A filtered answer has all lines of the keys that the filter selects, as the unfiltered one does.
 func TestFiltersSelectWholeKeys(t *testing.T) {
+	tier.CI(t)
 	rng, o := rand.New(rand.NewPCG(4, 4)), small()
 	o.SegmentBytes, o.HistoryBytes = 64<<10, 1<<30
 	s := mustOpen(t, faulty.New(), o)
@@ -194,6 +196,7 @@ func TestFilteredPagesEndAtTheScanLimit(t *testing.T) {
 // In a segment without an index, the first query reads the lines that it needs and no others.
 // After a restart, one query reads the segment once.
 func TestJournalsSpareReadingTheSegment(t *testing.T) {
+	tier.CI(t)
 	d, o := faulty.New(), small()
 	o.SegmentBytes = 1 << 30
 	s, records := mustOpen(t, d, o), make([]record.Record, 5000)

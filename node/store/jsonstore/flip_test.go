@@ -71,7 +71,8 @@ func names(t *testing.T, d *faulty.Disk) []string {
 // or return the stored value or ErrCorrupt for each key. It never returns another value, an older
 // one, or none. Only without hints, damage to the very last write may count as a torn write.
 func TestNeverServesDamage(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	for _, hints := range []bool{true, false} {
 		t.Run(fmt.Sprintf("hints=%v", hints), func(t *testing.T) {
 			d, r, _ := filled(t, hints)
@@ -99,7 +100,7 @@ func TestNeverServesDamage(t *testing.T) {
 // blanks lines, removes some and repeats others. Only the very last write stays whole: damage there
 // looks like a torn write.
 func TestNeverServesMuchDamage(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	d, r, _ := filled(t, false)
 	var segments []string
 	for _, name := range names(t, d) {

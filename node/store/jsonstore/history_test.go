@@ -88,7 +88,8 @@ func tellsOf(t *testing.T, s *Store) map[string]bool {
 // was acknowledged must still be in some file, after the next start and compaction as well. Past
 // must tell of it.
 func TestThePastStays(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	states, files, all := 0, 0, 0
 	for seed := range uint64(3) {
 		rng := rand.New(rand.NewPCG(seed, 77))
@@ -256,6 +257,7 @@ func TestTimesOfFilesNeverGoBack(t *testing.T) {
 
 // On a full disk, old files make room for everything that the store writes, the oldest first.
 func TestThePastNeverCostsAWrite(t *testing.T) {
+	tier.CI(t)
 	for _, room := range []int{30 << 10, 40 << 10} {
 		d, o := faulty.New(), small()
 		o.HistoryBytes = 1 << 30
@@ -318,6 +320,7 @@ func TestFileSystemsWithoutLinksKeepNoPast(t *testing.T) {
 
 // Old files give room back that other programs need.
 func TestOldFilesLeaveRoomForOthers(t *testing.T) {
+	tier.CI(t)
 	d, o := faulty.New(), small()
 	o.HistoryBytes = 1 << 30
 	size, others, clock := 100<<10, 0, newTestClock()

@@ -18,6 +18,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -129,6 +130,7 @@ func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
 
 // After a large deletion, one run has all segments, and the undo would scan them for each of its pages.
 func TestARunOfCompactionSpeedsUpWhileQueriesScan(t *testing.T) {
+	tier.CI(t)
 	took := func(queriesBefore, queriesDuring int) (took time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
 			o := small()
@@ -163,6 +165,7 @@ func TestARunOfCompactionSpeedsUpWhileQueriesScan(t *testing.T) {
 
 // A client's query scans files without a version index at full speed. A backfill's leaves the CPU to requests.
 func TestOnlyTheScansOfABackfillArePaced(t *testing.T) {
+	tier.CI(t)
 	var slots asof.Slots
 	slots.Add(0)
 	for name, c := range map[string]struct {

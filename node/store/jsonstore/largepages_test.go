@@ -7,9 +7,11 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 )
 
 func TestASampleEndsPagesElsewhereAndChangesNoAnswer(t *testing.T) {
+	tier.CI(t)
 	d := newDatedStore(t)
 	began := d.now
 	d.churn(40)

@@ -12,6 +12,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -91,6 +92,7 @@ func (h *faultyHistory) occupyFor(d time.Duration, left int64, meanwhile func())
 // These are the faults that can make the store advance complete_since, or delete a file of history. Each is tried for
 // seconds, and for long. The other causes are the operator's flags, and a clock: see the tests of package retention.
 func TestOnlyALastingFaultShortensHistory(t *testing.T) {
+	tier.CI(t)
 	const brief, long = 20 * time.Second, 40 * time.Minute
 	for name, tt := range map[string]struct {
 		fault   func(h *faultyHistory, d time.Duration)

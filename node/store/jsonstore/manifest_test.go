@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
 )
@@ -45,6 +46,7 @@ func TestAStartMissesOldFiles(t *testing.T) {
 // A crash at any operation, also while the work of an earlier one is done again, costs nothing of
 // the past. If a file is gone then that is needed, the next start knows.
 func TestCrashesKeepTheManifestRight(t *testing.T) {
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(1, 8))
 	d, o := faulty.New(), small()
 	o.HistoryBytes = 1 << 30

@@ -15,7 +15,7 @@ import (
 // TestMemoryForEachKey holds the figure of the README. A key takes at most 85 bytes of the heap and
 // 9/8 of its length, whatever its value. The heap may grow to twice what lives in it.
 func TestMemoryForEachKey(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	tier.SkipUnderRace(t)
 	for _, length := range []int{20, 86} {
 		t.Run(fmt.Sprint(length, " bytes"), func(t *testing.T) { testMemory(t, length) })

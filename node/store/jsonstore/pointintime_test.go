@@ -28,7 +28,8 @@ import (
 //   - Nor do files, for a slot, that were made before it was last dropped.
 //   - A line with a ballot and no version means that there was no value.
 func TestThePastIsRight(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	asked, wrong := 0, 0
 	did := map[string]int{}
 	seed := tier.Seed(t)

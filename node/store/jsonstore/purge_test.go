@@ -11,6 +11,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -140,6 +141,7 @@ func TestABackfillIsPurgedOnceNoStateCanNameIt(t *testing.T) {
 
 // The compaction writes an extract. The purge deletes one file, and rewrites another.
 func TestACrashOrAFailureDuringAnExtractOrAPurgeLosesNoHistory(t *testing.T) {
+	tier.CI(t)
 	m := newMovingStore(t, func(o *Options, _ *faulty.Disk) { o.SegmentBytes = 12 << 10 })
 	began := m.clock.Time
 	for i := range 12 {

@@ -15,6 +15,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk"
 	"ringkv/node/store/disk/faulty"
@@ -109,6 +110,7 @@ func TestTheReserveOutlastsAFullDisk(t *testing.T) {
 
 // A third of the keys go, evenly from all segments, so that none is half garbage. History must not keep them.
 func TestDeletesAndDropsEndAFullDisk(t *testing.T) {
+	tier.CI(t)
 	for name, free := range map[string]func(f *filling, key string) error{
 		"delete": func(f *filling, key string) error { return f.write(store.ForMetadata, key, -1) },
 		"drop":   func(f *filling, key string) error { return f.Apply(store.Batch{Drop: []int{hashring.SlotOf(key)}}) },
@@ -139,6 +141,7 @@ func TestDeletesAndDropsEndAFullDisk(t *testing.T) {
 
 // The tombstones are larger than the reserve, so compaction has to keep turning them into room.
 func TestManySmallKeysCanBeDeleted(t *testing.T) {
+	tier.CI(t)
 	f := newFilling(t)
 	f.fill(store.ForValues, 20)
 	f.fill(store.ForRepair, 20)
@@ -234,6 +237,7 @@ func TestRefusedWritesShowUntilTheirCauseEnds(t *testing.T) {
 
 // A low memory limit makes new segments smaller, but those from the time of a higher limit stay.
 func TestAFullDiskCompactsTheLargerSegmentsOfAnEarlierStart(t *testing.T) {
+	tier.CI(t)
 	const value = 256 << 10
 	f := &filling{t: t, disk: faulty.New()}
 	f.disk.Resize(1 << 30)

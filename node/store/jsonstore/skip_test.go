@@ -166,7 +166,7 @@ func (d *datedStore) thinAny(rng *rand.Rand) (dropped int64) {
 }
 
 func TestSkippingFilesChangesNoAnswer(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	var asked, skipping int
 	var dropped int64
 	for seed := range uint64(12) {
@@ -254,6 +254,7 @@ func TestAReadOpensOnlyTheFilesOfItsSpan(t *testing.T) {
 }
 
 func TestAReadSkipsTheBlocksAfterItsTime(t *testing.T) {
+	tier.CI(t)
 	d := newDatedStore(t)
 	var records []record.Record
 	for i := range 30_000 {

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 )
@@ -85,6 +86,7 @@ func (q *quietStore) wantSorted(want int) {
 }
 
 func TestSegmentsAreSortedOnce(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		q := newScatteredStore(t, func(*Options) {})
 		size := q.Stats().DiskBytes

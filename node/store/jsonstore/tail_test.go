@@ -15,7 +15,8 @@ import (
 // TestCutsATornEnd damages the end of the log at every byte of the last two writes, as a crash
 // might have. Only the last write may go, and what is written next must be there afterwards.
 func TestCutsATornEnd(t *testing.T) {
-	tier.Long(t)
+	tier.Verify(t)
+	tier.SkipUnderRace(t)
 	d := faulty.New()
 	r := newRunner(d, Options{Manual: true})
 	contents := []content{r.acked}

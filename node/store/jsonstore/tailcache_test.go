@@ -5,11 +5,13 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/jsonstore/internal/keydir"
 )
 
 // Lines come back as they were written, or not at all. What was returned never changes.
 func TestLastLinesStayAsWritten(t *testing.T) {
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	type written struct {
 		at   keydir.Location

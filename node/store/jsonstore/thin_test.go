@@ -14,6 +14,7 @@ import (
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
 	"ringkv/node/store/jsonstore/internal/retention"
@@ -164,6 +165,7 @@ func TestNothingIsDroppedWhileHistoryHasRoom(t *testing.T) {
 }
 
 func TestThinningWorksWithALimitBelowOneSegment(t *testing.T) {
+	tier.CI(t)
 	b := newBusyStore(t, func(o *Options, _ *faulty.Disk) { o.SegmentBytes = 2 * busyHistory })
 	b.beatBesideOthers(10 * busyHistory)
 	if dropped := checkHistory(t, b.Store, b.written, "after ten times the limit"); len(dropped) == 0 {
@@ -349,6 +351,7 @@ func finishThinning(t *testing.T, d *faulty.Disk, o Options, written []record.Re
 }
 
 func TestACrashDuringThinningLosesNoHistory(t *testing.T) {
+	tier.CI(t)
 	b, o := dueForThinning(t)
 	s, rng, steps := mustOpen(t, b.files, o), rand.New(rand.NewPCG(1, 2)), 0
 	b.files.Before(func(op faulty.Op) error {
@@ -429,6 +432,7 @@ func TestThinningRebuildsADamagedIndex(t *testing.T) {
 }
 
 func TestThinningIsPacedAndWritesInSteps(t *testing.T) {
+	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		const segment, value = 8 << 20, 200 << 10
 		b := newBusyStore(t, func(o *Options, _ *faulty.Disk) { o.SegmentBytes, o.HistoryBytes = segment, 1<<30 })

@@ -22,6 +22,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"ringkv/integration/harness/tier"
 )
 
 // fakeS3 starts an S3 service with the bucket "backups", and replaces all of AWS's variables with those
@@ -104,6 +106,7 @@ func wantNames(t *testing.T, p Place, want ...string) {
 }
 
 func TestPlaces(t *testing.T) {
+	tier.CI(t)
 	fakeS3(t, nil)
 	dir := t.TempDir()
 	for kind, open := range map[string]func(path string) Place{
@@ -228,6 +231,7 @@ func TestS3WithoutConditionalWrites(t *testing.T) {
 }
 
 func TestAMultipartUploadIsCompletedConditionally(t *testing.T) {
+	tier.CI(t)
 	var conditions []string
 	fakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodPost || !r.URL.Query().Has("uploadId") {

@@ -26,6 +26,7 @@ func shell(t *testing.T, dir, script string) string {
 // Each case runs a script in a clone of a repository, and then plans with deletions. The keys are equal to the
 // repository's files.
 func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
+	tier.CI(t)
 	tier.NeedTools(t, tier.Installed("git", "git"))
 	origin := t.TempDir()
 	shell(t, origin, `git init sub; cd sub; printf 1 >s; git add .; git commit -m 1; cd ..

@@ -22,6 +22,7 @@ func withoutUserSettings(t *testing.T) string {
 }
 
 func TestTheSameFilesAreIgnoredAsByGit(t *testing.T) {
+	tier.CI(t)
 	withoutUserSettings(t)
 	files := map[string]string{}
 	for _, name := range []string{"web1", "web1~", "pw.local", "Pw.LOCAL", "#a#", "!b", "c ", "a-1", "[x]", "tmp", "café",
@@ -58,6 +59,7 @@ func TestTheSameFilesAreIgnoredAsByGit(t *testing.T) {
 }
 
 func TestIgnoredFilesAreNotPublished(t *testing.T) {
+	tier.CI(t)
 	home := withoutUserSettings(t)
 	const (
 		leftOut   = `spared 0; leaving out what Git ignores: "pw.local"`

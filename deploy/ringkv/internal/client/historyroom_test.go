@@ -10,6 +10,7 @@ import (
 
 	"ringkv/gateway/formats/capacity"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
 
@@ -24,6 +25,7 @@ func deletionOf(n int) capacity.HistoryNeed {
 }
 
 func TestCheckHistoryNamesTheCause(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct{ flag, few, many string }{
 		{"-history-size=4MiB", "", "the history of n1 would exceed -history-size by 1"},
 		{"-history=0", "history is disabled on n1 by -history 0", "history is disabled"},

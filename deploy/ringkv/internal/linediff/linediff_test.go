@@ -159,7 +159,7 @@ func largePairs() map[string][2]string {
 }
 
 func TestLargeValuesAreBounded(t *testing.T) {
-	tier.Slow(t)
+	tier.CI(t)
 	for name, pair := range largePairs() {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)

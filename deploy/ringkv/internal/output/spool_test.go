@@ -7,9 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"ringkv/integration/harness/tier"
 )
 
 func TestTempBuffer(t *testing.T) {
+	tier.CI(t)
 	dir := t.TempDir()
 	missing := filepath.Join(dir, "missing")
 	for _, tt := range []struct {

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/disk"
 )
 
@@ -39,6 +40,7 @@ func (f zfsFile) Allocate(off, n int64) error {
 }
 
 func TestTheReserveHasBlocksWhereFallocateMakesNone(t *testing.T) {
+	tier.CI(t)
 	const size = 2 * maxWritten
 	dir := t.TempDir()
 	files, err := disk.OpenOS(dir)

@@ -9,6 +9,7 @@ import (
 
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -64,6 +65,7 @@ func withSum(b []byte) []byte {
 }
 
 func TestAHintIsWrittenInChunks(t *testing.T) {
+	tier.CI(t)
 	x := newIndex()
 	var filled Hint
 	filled.Size = 1 << 30

@@ -13,6 +13,7 @@ import (
 
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -70,6 +71,7 @@ func searchIn(t *testing.T, all []Entry) (*Reader, *counter) {
 
 // An index has what was added, in order.
 func TestIndexesKeepEntries(t *testing.T) {
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for _, n := range []int{0, 1, 2, 100, 20000} {
 		all := make([]Entry, n)
@@ -101,6 +103,7 @@ func at(hlc int) record.Version { return record.Version{HLC: uint64(hlc), Writer
 
 // A search of an index has the same results as adding all entries in any order.
 func TestIndexesAnswerLikeFiles(t *testing.T) {
+	tier.CI(t)
 	rng := rand.New(rand.NewPCG(2, 2))
 	for range 10 {
 		all, keys := make([]Entry, 1+rng.IntN(3000)), 1+rng.IntN(300)
@@ -154,6 +157,7 @@ func pages(t *testing.T, q asof.Query, search func(*Collector) error) (lines []a
 
 // One key with very many versions costs a few reads, whatever the query is.
 func TestIndexesSkipVersions(t *testing.T) {
+	tier.CI(t)
 	var all []Entry
 	for i := range 100_000 {
 		all = append(all, Entry{Line: asof.Line{Key: "hot", Version: at(i + 1)}})

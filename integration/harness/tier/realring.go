@@ -1,5 +1,0 @@
-//go:build !smallring
-
-package tier
-
-const smallRing = false
