@@ -184,3 +184,20 @@ func TestHistoryBeginsWhereAPinHasEnded(t *testing.T) {
 		})
 	}
 }
+
+// This is the state after the upgrade step for a folder. A backup reads the history of the root folder.
+func TestAPinThatTheFlagHasReplacedCostsOtherKeysNoHistory(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.gateway("locks/")
+		before := time.Now().UTC().Format(time.RFC3339)
+		time.Sleep(time.Minute)
+		w.inRingkv("1", "app/a")
+		w.inRingkv("shadowed", "locks/a")
+		time.Sleep(time.Minute)
+		w.formerPin("locks/")
+		time.Sleep(time.Minute)
+		g := w.gateway("locks/")
+		g.ok("GET /log/?values=100&since="+before, "app/a")
+		g.want("GET /log/locks/a?values=100&since="+before, http.StatusNotImplemented)
+	})
+}

@@ -46,12 +46,13 @@ func (v *View) IsPinned(key string) bool { return v.Table.Pins.Has(key) }
 
 // PinnedUntil returns the latest time at which a pin that matched some key of s has ended, or the zero time if none
 // has. The ownership table doesn't record when a pin began, so the key may have been Consul's at any earlier time. A
-// suffix counts only for a single key, since it would otherwise count for every folder.
+// suffix counts only for a single key, since it would otherwise count for every folder. A prefix that is still wholly
+// Consul's doesn't count for the folders above it, whose history leaves its keys out.
 func (v *View) PinnedUntil(s Span) (until time.Time) {
 	for pin, ended := range v.Table.PinsUntil {
 		matches := Patterns{pin}.Has(s.Name)
 		if s.IsPrefix {
-			matches = !IsSuffix(pin) && s.Overlaps(pin)
+			matches = !IsSuffix(pin) && s.Overlaps(pin) && v.Locate(Prefix(pin)).InRingkv
 		}
 		if matches && ended.After(until) {
 			until = ended
