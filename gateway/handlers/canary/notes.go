@@ -20,13 +20,13 @@ import (
 )
 
 // This file brings the evidence of all gateways to the one that the driver asks. Each gateway stores what is new to it
-// in batches. Then it stores an empty marker for each machine and phase. A marker without a note, as
-// earlier releases have stored them, stands for all keys.
+// in batches. Releases up to 0.13 also stored an empty marker for each machine and phase. A marker without a note, as
+// release 0.7 has stored them, stands for all keys.
 
 const (
 	flushEvery = 200 * time.Millisecond // the least time between two batches
 	maxBatch   = 1000                   // notes
-	maxAbreast = 16                     // concurrent requests for markers or batches
+	maxAbreast = 16                     // concurrent requests for batches
 )
 
 // A note is the reads of one machine in one phase.
@@ -114,28 +114,17 @@ func (s *Server) saveNotes(ctx context.Context) {
 }
 
 func (s *Server) saveBatch(ctx context.Context, p *plan, batch []stage) error {
-	put := func(key string, value []byte) (err error) {
-		if !p.notes.isStored(key) {
-			if _, err = s.store.Put(ctx, record.Record{Key: key, Value: value, Expires: p.expires()}); err == nil {
-				p.notes.stored.Store(key, nil)
-			}
-		}
-		return err
-	}
 	var notes []note
 	for _, st := range batch {
 		notes = append(notes, note{st.position, st.phase, st.evidence()[st.phase]})
 	}
 	value, _ := json.Marshal(notes) // never fails for this type
-	if err := put(p.noteFolder("batches")+rand.Text()[:12], value); err != nil {
+	key := p.noteFolder("batches") + rand.Text()[:12]
+	if _, err := s.store.Put(ctx, record.Record{Key: key, Value: value, Expires: p.expires()}); err != nil {
 		return err
 	}
-	var markers errgroup.Group
-	markers.SetLimit(maxAbreast)
-	for _, st := range batch {
-		markers.Go(func() error { return put(st.markerKey(), nil) })
-	}
-	return markers.Wait()
+	p.notes.stored.Store(key, nil)
+	return nil
 }
 
 // addEvidence sets what a status says of the machines' reads. It first gets the other gateways' notes.
