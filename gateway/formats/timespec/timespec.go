@@ -21,9 +21,6 @@ var (
 	ErrNoZone = errors.New("this time depends on the local time zone")
 )
 
-// Layout writes a time with its zone, so that Parse reads it back anywhere.
-const Layout = "2006-01-02 15:04:05.999999999 -0700 MST"
-
 const maxLength = 64 // longer input is refused unparsed
 
 var (

@@ -119,7 +119,8 @@ func FuzzParse(f *testing.F) {
 		if err != nil || at.Year() > 9999 {
 			return
 		}
-		if again, err := Parse(at.Format(Layout), now, nil); err != nil || !again.Equal(at) {
+		const withZone = "2006-01-02 15:04:05.999999999 -0700 MST"
+		if again, err := Parse(at.Format(withZone), now, nil); err != nil || !again.Equal(at) {
 			t.Fatalf("%q means %v, which reads as %v (%v)", text, at, again, err)
 		}
 	})
