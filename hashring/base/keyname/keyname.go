@@ -27,10 +27,10 @@ const MaxLen = 1024
 const (
 	// WarningHeader is the header of a response that has a Warning about a key which the request stores.
 	WarningHeader = "Ringkv-Warning"
-	// WarningNameHeader names the first warning of a response, if it is one of the two that programs act on.
+	// WarningNameHeader names the first warning of a response, if programs act on it.
 	WarningNameHeader = "Ringkv-Warning-Name"
-	// WarningOfName names a Warning, and WarningOfShadowed the warning that -consul-keys leaves a key to Consul.
-	WarningOfName, WarningOfShadowed = "key_name", "shadowed"
+	// WarningOfName names a Warning.
+	WarningOfName = "key_name"
 	// EchoHeader is the header of a response that repeats the request's ?key=. If it is missing, a
 	// proxy may have dropped that parameter, and the response is about other keys.
 	EchoHeader = "Ringkv-Key"
