@@ -281,7 +281,7 @@ func shuffled(nodes []placement.RingNode, random func() float64) []placement.Rin
 
 // newRound prepares a query. up has the nodes that pass their checks, in the order in which they are asked.
 func newRound(view *placement.View, q asof.Query, self string, up []placement.RingNode) *round {
-	q.Placement, q.Former, q.Returned = view.Generation(), true, true
+	q.Placement = view.Generation()
 	r := &round{view: view, pending: map[string]bool{}, notes: map[string]string{}, overloaded: map[string]bool{}}
 	r.Union = asof.NewUnion(view, q)
 	spare := len(view.Replicas(0)) - len(view.Replicas(0))/2 - 1

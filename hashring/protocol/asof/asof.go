@@ -62,11 +62,6 @@ type Query struct {
 	// Filter lets a node leave out keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter
 
-	// Former asks for the slots that the node keeps for the backfill of their new replicas, too: see Answer.Former.
-	Former bool
-	// Returned extends Former to the slots that have moved away from the node, and back to it.
-	Returned bool
-
 	// Scan tells the gateway that the page continues a long read, for which the load on the disks matters more than
 	// latency. It isn't sent to the nodes.
 	Scan bool

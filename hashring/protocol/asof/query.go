@@ -25,12 +25,6 @@ func (q Query) Parameters() url.Values {
 	if !q.Below.IsZero() {
 		values.Set("below", q.Below.String())
 	}
-	if q.Former {
-		values.Set("former", "true")
-	}
-	if q.Returned {
-		values.Set("returned", "true")
-	}
 	if q.HasKeys() {
 		values.Set("keys", string(q.keys))
 	}
@@ -38,6 +32,9 @@ func (q Query) Parameters() url.Values {
 		values.Set("value_slots", q.valueSlots.text())
 	}
 	values.Set("binary", binaryVersion) // the encoding of the answer that the caller expects
+	// Without these, a node of 0.13 leaves out Answer.Former.
+	values.Set("former", "true")
+	values.Set("returned", "true")
 	return values
 }
 
@@ -50,7 +47,6 @@ func ParseQuery(text string) (q Query, err error) {
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
 	q.Filter = Filter(given.Get("filter"))
-	q.Former, q.Returned = given.Get("former") == "true", given.Get("returned") == "true"
 	for name, v := range map[string]*record.Version{
 		"from": &q.From, "to": &q.To, "after_version": &q.After.Version, "ceiling": &q.Ceiling,
 	} {

@@ -33,6 +33,15 @@ func TestParseQuery(t *testing.T) {
 	}
 }
 
+func TestAQueryHasTheParametersThatNodesOfTheLastReleaseNeed(t *testing.T) {
+	sent := Query{Most: 1}.Parameters()
+	for name, want := range map[string]string{"binary": "1", "former": "true", "returned": "true"} {
+		if got := sent.Get(name); got != want {
+			t.Errorf("%s=%s, want %s", name, got, want)
+		}
+	}
+}
+
 func FuzzParseQuery(f *testing.F) {
 	f.Add(whole.Parameters().Encode())
 	f.Add(Query{Most: 1}.Parameters().Encode())
