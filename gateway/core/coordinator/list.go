@@ -301,9 +301,6 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 				rec.Omitted, rec.Value = uint32(rec.Size()), nil
 			}
 			if opt.Values && len(rec.Value) <= listValue {
-				// In lists, nodes report a missing content type as the placeholder wire.NoType, and callers take an
-				// empty type for unknown. So set the placeholder in this record too, which was read singly.
-				rec.Type = cmp.Or(rec.Type, wire.NoType)
 				keys[i].Record = &rec
 			}
 			return err
