@@ -14,8 +14,8 @@ func TestPlan(t *testing.T) {
 		}
 	}
 	loads := map[string]Load{
-		"a": {Bytes: int64(slots) << 20, Free: free(1 << 40), Rate: 10 << 20},
-		"b": {Bytes: int64(slots) << 20, Free: free(1 << 10), Rate: 20 << 20},
+		"a": {Bytes: int64(slots) << 20, Free: free(1 << 40), Room: free(1 << 40), Rate: 10 << 20},
+		"b": {Bytes: int64(slots) << 20, Free: free(1 << 10), Room: free(1 << 10), Rate: 20 << 20},
 		"c": {}, // a node that hasn't answered
 		"d": {Bytes: int64(slots) << 20, Slots: slots},
 	}
@@ -36,7 +36,7 @@ func TestPlan(t *testing.T) {
 	if a := p.Nodes[0]; p.Seconds < a.Bytes/(10<<20) {
 		t.Errorf("it takes %d s, and a alone copies %d bytes at 10 MiB/s", p.Seconds, a.Bytes)
 	}
-	loads["b"] = Load{Bytes: int64(slots) << 20, Free: free(1 << 40), Past: true}
+	loads["b"] = Load{Bytes: int64(slots) << 20, Free: free(1 << 40), Room: free(1 << 40), Past: true}
 	if p := newPlan("d", now, next, loads); !p.Room || strings.Contains(p.Detail, "room") ||
 		!strings.Contains(p.Detail, "backfilled on b") ||
 		strings.Contains(strings.ToLower(p.Detail), "about about") {
