@@ -129,7 +129,7 @@ type Prefix struct {
 func (c Client) Prefix(ctx context.Context, p Permission, name string) (Prefix, error) {
 	if !c.authenticated {
 		return Prefix{}, errUnauthorized
-	} else if _, err := c.rights.AuthorizePrefix(ctx, p, name, nil); err != nil {
+	} else if err := c.rights.AuthorizePrefix(ctx, p, name); err != nil {
 		return Prefix{}, err
 	}
 	if p == Read {

@@ -68,7 +68,7 @@ func TestAClientIsIdentifiedAgainAtEachCheck(t *testing.T) {
 		}
 		expect := func(who string, c Client, want error) {
 			t.Helper()
-			_, ofPrefix := c.AuthorizePrefix(t.Context(), Read, "app/", nil)
+			ofPrefix := c.AuthorizePrefix(t.Context(), Read, "app/")
 			if ofKey := c.May(t.Context(), Read, "app/a"); !errors.Is(ofKey, want) || !errors.Is(ofPrefix, want) {
 				t.Errorf("%s gets %v and %v, want %v", who, ofKey, ofPrefix, want)
 			}

@@ -124,7 +124,7 @@ func TestNoClientHasRightsOnDecisions(t *testing.T) {
 			if may, err := c.Which(t.Context(), Read, []string{"a", decision}); !slices.Equal(may, Verdicts{true, false}) {
 				t.Errorf("%q may read %v (%v) of a key and a decision", c.token, may, err)
 			}
-			if _, err := c.AuthorizePrefix(t.Context(), Read, record.DecisionPrefix, nil); !errors.Is(err, ErrDenied) {
+			if err := c.AuthorizePrefix(t.Context(), Read, record.DecisionPrefix); !errors.Is(err, ErrDenied) {
 				t.Errorf("%q on the prefix of decisions: %v, want a denial", c.token, err)
 			}
 		}
@@ -396,7 +396,7 @@ func TestLists(t *testing.T) {
 		keys = slices.Insert(keys, 7, "app/00000a")
 		check(len(keys) / 200)
 		for prefix, ok := range map[string]bool{"app/": true, "app/secret": false, "": false} {
-			if _, err := c.AuthorizePrefix(t.Context(), Write, prefix, nil); errors.Is(err, ErrDenied) == ok {
+			if err := c.AuthorizePrefix(t.Context(), Write, prefix); errors.Is(err, ErrDenied) == ok {
 				t.Errorf("all keys that begin with %q may be written: %v, want %v", prefix, err, ok)
 			}
 		}

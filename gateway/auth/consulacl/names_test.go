@@ -156,7 +156,7 @@ func TestAnUnreliableAgentAllowsNoRefusedName(t *testing.T) {
 				!strings.Contains(text, `"app/secret "`) {
 				t.Errorf("May = %v, want a denial with the name and %q", err, cause)
 			}
-			err = c.requireAll(t.Context(), Read, "app/", []string{"app/a", "app/secret "}, ErrDenied)
+			err = c.AuthorizePrefix(t.Context(), Read, "app/secret ")
 			for _, text := range []string{fmt.Sprint(err), c.control.WhyNamesAreDenied()} {
 				if !strings.Contains(text, cause) || strings.Contains(text, "secret") {
 					t.Errorf("an export or the status says %q, want %q without the name", text, cause)

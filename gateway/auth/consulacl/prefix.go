@@ -6,40 +6,17 @@ import (
 	"slices"
 )
 
-// A KeyCheck authorizes keys that were found under a prefix. It returns nil if the client has the
-// permission on all of them.
-type KeyCheck func(ctx context.Context, keys []string) error
-
-// AuthorizePrefix authorizes an operation on all keys that begin with prefix, such as an export or a
-// recursive delete. It checks the prefix at once, and returns the check for the keys, which the caller
-// must pass before it reveals or changes them. Both are needed: a policy may allow app/ and deny
-// app/secret, and Consul only answers questions about single keys.
-//
-// If a key is denied, the check returns keyDenied or, if that is nil, the error of LacksAll. It never
-// names the key: like Consul, ringkv hides a key's name from a client that can't read it.
-func (c Client) AuthorizePrefix(
-	ctx context.Context, p Permission, prefix string, keyDenied error,
-) (KeyCheck, error) {
-	if err := c.requireAll(ctx, p, prefix, []string{NameOfPrefix(prefix)}, nil); err != nil {
-		return nil, err
+// AuthorizePrefix authorizes the prefix of an operation on all keys that begin with it, such as an export or a recursive
+// delete. The caller must also authorize the keys before it reveals or changes them, as authz.Prefix does: a policy may allow
+// app/ and deny app/secret, and Consul only answers questions about single keys.
+func (c Client) AuthorizePrefix(ctx context.Context, p Permission, prefix string) error {
+	name := NameOfPrefix(prefix)
+	may, err := c.Which(ctx, p, []string{name})
+	if !slices.Contains(may, false) {
+		return err
 	}
-	return func(ctx context.Context, keys []string) error {
-		return c.requireAll(ctx, p, prefix, keys, keyDenied)
-	}, nil
-}
-
-// requireAll is the KeyCheck of AuthorizePrefix.
-func (c Client) requireAll(
-	ctx context.Context, p Permission, prefix string, keys []string, keyDenied error,
-) error {
-	may, err := c.Which(ctx, p, keys)
-	first := slices.Index(may, false)
-	if first < 0 {
+	if err := c.uncheckedName(name, "of one of these keys (see the gateway's log)"); err != nil {
 		return err
-	} else if err := c.uncheckedName(keys[first], "of one of these keys (see the gateway's log)"); err != nil {
-		return err
-	} else if keyDenied != nil {
-		return keyDenied
 	}
 	return c.LacksAll(p, prefix)
 }

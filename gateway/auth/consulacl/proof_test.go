@@ -150,7 +150,7 @@ func TestAProofAllowsNothingElse(t *testing.T) {
 		var requests sync.WaitGroup
 		requests.Go(func() { _ = c.Valid(t.Context()) })
 		synctest.Wait()
-		if _, err := c.AuthorizePrefix(t.Context(), Read, "", nil); !errors.Is(err, ErrDenied) {
+		if err := c.AuthorizePrefix(t.Context(), Read, ""); !errors.Is(err, ErrDenied) {
 			t.Errorf("reading all keys: %v, want a denial", err)
 		}
 		requests.Wait()
