@@ -3,6 +3,7 @@
 package processes
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -26,11 +27,14 @@ func TestNodesThatAreFullOfGateways(t *testing.T) {
 	for range 70 {
 		p := wire.NewPool(wire.PoolOptions{Replicas: 3, Cluster: "ringkv-node", DialTimeout: patience})
 		t.Cleanup(p.Close)
-		p.Refusing(t.Context(), nodes)
+		p.Outages(t.Context(), nodes)
 		others = append(others, p)
 	}
-	if full := others[len(others)-1].Refusing(t.Context(), nodes); len(full) != 3 {
-		t.Fatalf("only %v are full", full)
+	outages := others[len(others)-1].Outages(t.Context(), nodes)
+	for id := range nodes {
+		if err := outages[id].Err; !errors.Is(err, wire.ErrNodeFull) {
+			t.Fatalf("%s isn't full: %v", id, err)
+		}
 	}
 
 	c.Start(t, "n4") // it copies its share from nodes that are full

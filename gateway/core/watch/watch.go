@@ -55,8 +55,6 @@ func (s *Summary) Add(key string, version record.Version) {
 // A Store reads what is there. *coordinator.Coordinator is one.
 type Store interface {
 	Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error)
-	List(ctx context.Context, prefix, after string, limit int,
-		opt coordinator.ReadOptions) (coordinator.Page, error)
 	foldercache.Store
 }
 

@@ -181,8 +181,6 @@ type Facts struct {
 	// The programs whose consulacl.Status has OpenToProxies: nodes by id, and the gateway that is asked.
 	NodesOpenToProxies   []string
 	GatewayOpenToProxies bool
-	// Folders are further Todos about the folders of a migration.
-	Folders []Todo
 	// WritesBlocked says that this gateway acknowledges no write, since it can't confirm the table of folders.
 	WritesBlocked bool
 	// ClockError is why this gateway refuses all requests, since it can't tell the time; nil if it can.
@@ -252,7 +250,6 @@ func Judge(f Facts) Status {
 	f.addLimits(&s)
 	f.addClocks(&s)
 	f.addDissenters(&s)
-	s.Todo = append(s.Todo, f.Folders...)
 	f.addConflicts(&s)
 	f.addOpenToProxies(&s)
 	s.groupTodo()

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"runtime"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -36,7 +35,8 @@ func TestANodeThatIsFullOfGateways(t *testing.T) {
 			t.Errorf("nobody was refused, and it reports %v", got)
 		}
 		late, addrs := w.startPool(t, PoolOptions{}), map[string]string{"n1": "a:1", "down": "b:1"}
-		if got := late.Refusing(t.Context(), addrs); !slices.Equal(got, []string{"n1"}) {
+		if got := late.Outages(t.Context(), addrs); !errors.Is(got["n1"].Err, ErrNodeFull) ||
+			errors.Is(got["down"].Err, ErrNodeFull) {
 			t.Errorf("before its first request, it is refused by %v", got)
 		}
 		if err := read(late); !errors.Is(err, ErrNotSent) || !errors.Is(err, ErrNodeFull) ||
@@ -61,7 +61,7 @@ func TestANodeThatIsFullOfGateways(t *testing.T) {
 		if err := read(late); err != nil {
 			t.Errorf("once a gateway has gone: %v", err)
 		}
-		if got := late.Refusing(t.Context(), addrs); len(got) != 0 {
+		if got := late.Outages(t.Context(), addrs); got["n1"].Err != nil {
 			t.Errorf("it is still refused by %v", got)
 		}
 	})
@@ -127,7 +127,7 @@ func TestACrowdOfGatewaysGetsIn(t *testing.T) {
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		for range gateways {
-			w.startPool(t, PoolOptions{}).Refusing(gone, map[string]string{"n1": "a:1"})
+			w.startPool(t, PoolOptions{}).Outages(gone, map[string]string{"n1": "a:1"})
 		}
 		time.Sleep(3 * gateways * handshake)
 		n.mu.Lock()

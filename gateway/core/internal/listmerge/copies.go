@@ -180,7 +180,7 @@ func (t *tally) count(slot, writeQuorum int) {
 	// They get no new writes, so they don't stand in for a replica that is behind.
 	whole, current, behind, base := 0, 0, 0, uint64(0)
 	for _, a := range t.holders {
-		if h, ok := a.hold(slot, set, false); ok && h.Whole {
+		if h, ok := a.hold(slot, set); ok && h.Whole {
 			whole, base = whole+1, max(base, h.Since)
 			if !a.Condition.IsBehind(slot) {
 				current++
@@ -250,7 +250,7 @@ func (t *tally) reads(identity string, slot int) bool {
 	}
 	base, held := uint64(0), false
 	for _, b := range t.holders {
-		if h, ok := b.hold(slot, set, false); ok && h.Whole && answers(b.Node) {
+		if h, ok := b.hold(slot, set); ok && h.Whole && answers(b.Node) {
 			base, held = max(base, h.Since), true
 		}
 	}
@@ -263,7 +263,7 @@ func (t *tally) reads(identity string, slot int) bool {
 
 // refuses reports whether the node won't promise the slot's replica set: see placement.View.Check.
 func (a *Answer) refuses(slot int, set *placement.ReplicaSet) bool {
-	if h, ok := a.hold(slot, set, false); a.Same || a.Condition == nil || ok && h.Promised > 0 && h.Promised >= set.Epoch {
+	if h, ok := a.hold(slot, set); a.Same || a.Condition == nil || ok && h.Promised > 0 && h.Promised >= set.Epoch {
 		return false
 	}
 	return slices.ContainsFunc(set.Nodes, func(identity string) bool { return !slices.Contains(a.Condition.Known, identity) })

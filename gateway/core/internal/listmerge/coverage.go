@@ -267,18 +267,18 @@ func (s *Survey) InSync(identity string, slot int, set *placement.ReplicaSet) bo
 // of the slot's replicas and holds nothing of it.
 func (s *Survey) Hold(identity string, slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
 	if a := s.Parts[identity]; a != nil {
-		return a.hold(slot, set, false)
+		return a.hold(slot, set)
 	}
 	return h, false
 }
 
-// hold is Survey.Hold for this node. member says that it is known to be one of the set, which saves comparing names.
-func (a *Answer) hold(slot int, set *placement.ReplicaSet, member bool) (h wire.SlotHold, ok bool) {
+// hold is Survey.Hold for this node.
+func (a *Answer) hold(slot int, set *placement.ReplicaSet) (h wire.SlotHold, ok bool) {
 	i, found := slices.BinarySearchFunc(a.Holds, slot, func(h wire.SlotHold, slot int) int { return h.Slot - slot })
 	switch {
 	case found:
 		return a.Holds[i], true
-	case a.Same && (member || set.Has(a.Node)):
+	case a.Same && set.Has(a.Node):
 		return wire.SlotHold{Promised: set.Epoch, Since: set.Epoch, Whole: true}, true
 	}
 	return h, false

@@ -27,7 +27,7 @@ func (s *Round) ChooseStandIns(slots []int, asked time.Time) (asOf time.Time, ok
 		base, known := s.Base(slot, set)
 		holders = s.appendReplicas(append(holders[:0], strays[slot]...), slot)
 		for _, a := range holders {
-			h, holds := a.hold(slot, set, false)
+			h, holds := a.hold(slot, set)
 			age, proven := a.ProofAge(slot)
 			at := asked.Add(-age)
 			if !known || !holds || !h.Whole || h.Since != base || !proven || !s.hasStayed(a.Node, slot, base, at) {
