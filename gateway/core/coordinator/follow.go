@@ -24,7 +24,7 @@ import (
 // why.
 
 // ErrCursorLost says that the nodes can't report all changes since a Cursor, so the caller has to Scan the folder
-// again. There may have been too many changes. Too many nodes may lack support for change feeds, or may have
+// again. There may have been too many changes. Too many nodes may have
 // restarted or joined and can't be shown to hold the same records as the others. Or slots may have moved to replica
 // sets that the Cursor doesn't cover, or that this process doesn't know.
 var ErrCursorLost = errors.New("the nodes can't name all changes of the folder")

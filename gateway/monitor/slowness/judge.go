@@ -45,7 +45,7 @@ type peer struct {
 	// responds says that the node has answered a ping lately. Only then is it compared with others.
 	responds bool
 	vitals   vitals // from its last pong
-	tells    bool   // the node is new enough to send vitals
+	tells    bool   // the node has sent vitals, which it has from a second after its start
 
 	latePings, lateRequests int  // seconds of the window that had one
 	outages                 int  // recent ones

@@ -90,8 +90,8 @@ func (s *Round) RangesMayDiffer() bool {
 	return s.asPlaced() && (s.End() != "" || len(s.Skipped) > 0) && !slices.ContainsFunc(s.answers, s.ignoresSums)
 }
 
-// ignoresSums reports whether a node has filled most of its page with summable tombstones, as one of an older
-// release does. The others would then walk far beyond the end of each round.
+// ignoresSums reports whether a node has filled most of its page with summable tombstones, as it does with those
+// that have an Origin. The others would then walk far beyond the end of each round.
 func (s *Round) ignoresSums(a *Answer) bool {
 	summable := 0
 	for i := range a.Records {
