@@ -18,7 +18,6 @@ var safeguards = map[string]struct {
 	"rollout":     {false, "a rollout follows one service, so name one that runs on the machines of both"},
 	"if-version":  {false, "name one version"},
 	"change":      {false, "run undo once for each change, the latest first"},
-	"consul-keys": {true, "give it once, with commas between the entries"},
 	"from-consul": {true, "give it once, with commas between the folders"},
 }
 
