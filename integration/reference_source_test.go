@@ -20,6 +20,9 @@ const consulClient = "github.com/hashicorp/consul/api"
 var flagDefinition = regexp.MustCompile(
 	`^((Bool|Duration|Float64|Int|Int64|String|Uint|Uint64)(Var)?|(Text)?Var|(Bool)?Func)$`)
 
+// removedSettings are read only to end a program with their upgrade step, which the changelog has.
+var removedSettings = []string{"consul-keys", "RINGKV_CONSUL_KEYS"}
+
 // checkAgainstSource fails the test for each flag, command, environment variable and metric that the
 // programs' source declares and the page lacks. Metrics are recognized by their help, since many
 // names are put together at run time.
@@ -28,7 +31,7 @@ func (r *reference) checkAgainstSource() {
 	for program, dir := range programs {
 		declared := func(kind, name string, onPage bool) {
 			found[kind] = append(found[kind], name)
-			if !onPage {
+			if !onPage && !slices.Contains(removedSettings, name) {
 				r.t.Errorf("the source of %s has the %s %q, and the reference doesn't: %s",
 					program, kind, name, remedies[kind])
 			}
