@@ -15,7 +15,6 @@ import (
 	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/httpapi"
-	"ringkv/integration/harness/clustertest"
 )
 
 const (
@@ -71,10 +70,6 @@ func (g *gateway) editTable(edit func(*ownership.Table)) {
 func acquisitions(key, session string) []string {
 	return []string{"PUT /v1/kv/" + key + "?acquire=" + session,
 		`PUT /v1/txn [{"KV":{"Verb":"lock","Key":"` + key + `","Session":"` + session + `"}}]`}
-}
-
-func (g *gateway) loseNodes() {
-	g.store.Before(func(clustertest.Op, string) error { return errNoQuorum })
 }
 
 func TestNoRouteServesAPinnedKey(t *testing.T) {

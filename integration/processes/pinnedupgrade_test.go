@@ -100,7 +100,7 @@ func (l *locksOfBothStores) removePinFlag(t *testing.T, c *Cluster, old string) 
 // Without the changelog's step, today's programs name it. They serve neither ringkv's outdated value of a pinned key, nor
 // its lock to a second session.
 func TestAnUpgradeWithAPinLeft(t *testing.T) {
-	tier.Verify(t)
+	tier.CI(t)
 	t.Parallel()
 	const step = "add the folders to -from-consul"
 	c := NewCluster(t, Options{Programs: buildReleased(t), GatewayEnv: []string{pinSetting}})
