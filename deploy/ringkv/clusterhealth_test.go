@@ -63,7 +63,7 @@ func refuseG1(status int, cause, words string) func(testCluster) {
 		for _, name := range []string{"s1", "s2", "s3"} {
 			addrs = append(addrs, c.Serve(c.t, name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == wire.Path {
-					w.Header().Set("Ringkv-Versions", "3-11")
+					w.Header().Set("Ringkv-Versions", "11-12")
 					http.Error(w, fmt.Sprintf(`{"cause":%q,"detail":%q}`, cause, words), status)
 				}
 			})))

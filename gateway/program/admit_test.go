@@ -76,9 +76,9 @@ func TestWhichPeersWithoutAKeyAreAdmitted(t *testing.T) {
 		{"without ACLs", "auto", remote, "-trust auto,NETWORK"},
 		{"without ACLs", "auto,10.0.0.0/8", remote, admitted},
 		{"with ACLs", "any", remote, admitted},
-		{"with ACLs", "auto", local, "-trust any"},
-		{"with ACLs", "auto,10.0.0.0/8", remote, "-trust any"},
-		{"with ACLs", "loopback", local, "-trust any"},
+		{"with ACLs", "auto", local, "in place of -nodes"},
+		{"with ACLs", "auto,10.0.0.0/8", remote, "in place of -nodes"},
+		{"with ACLs", "loopback", local, "in place of -nodes"},
 		{"down", "any", remote, admitted},
 		{"down", "auto", local, "Consul hasn't answered"},
 	} {

@@ -29,7 +29,7 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	var links *wire.Server
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == wire.Path && full.Load() {
-			w.Header().Set("Ringkv-Versions", "3-11")
+			w.Header().Set("Ringkv-Versions", "11-12")
 			w.WriteHeader(http.StatusServiceUnavailable)
 			_, _ = io.WriteString(w, `{"detail": "any words", "cause": "full"}`)
 		} else if r.URL.Path == wire.Path {
