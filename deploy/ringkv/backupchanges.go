@@ -77,8 +77,8 @@ func (r *changesRun) remark() {
 	}
 	if !s.GapFrom.IsZero() {
 		hint("the nodes' history doesn't reach back to the last backup, so the changes between %s and %s aren't saved, and "+
-			"no time in that gap can be restored. Unless a folder was adopted then, back up more often, or raise -history or "+
-			"-history-size", shortTime(s.GapFrom), shortTime(s.From))
+			"no time in that gap can be restored. Unless keys moved from Consul into ringkv then, back up more often, or "+
+			"raise -history or -history-size", shortTime(s.GapFrom), shortTime(s.From))
 	}
 	if s.NoValues.N > 0 {
 		inform("saved %s without the value, which was erased or dropped, such as one of %s", count(s.NoValues.N, "change"),

@@ -13,7 +13,8 @@ import (
 
 // PinAdvice is the upgrade step for a cluster that has used -consul-keys.
 const PinAdvice = "on release 0.13, add the folders to -from-consul at all gateways, and then remove -consul-keys. The " +
-	"changelog has the steps for other prefixes, for suffixes, and for a cluster that is upgraded already"
+	"changelog has other steps for a folder inside an adopted one, for other prefixes, for suffixes, and for a cluster that " +
+	"is upgraded already"
 
 // Patterns are pins. Each is a prefix such as locks/, or a * followed by a suffix
 // such as */.lock.

@@ -17,7 +17,8 @@ import (
 
 var errPins = &Failure{NoEffect: true, Answer: Answer{Detail: "this cluster still has -consul-keys, which this ringkv " +
 	"doesn't support. On 0.13, add each of those folders to -from-consul at all gateways, and then remove -consul-keys. " +
-	"The changelog has the step for other prefixes and suffixes. Until then, use the ringkv of 0.13"}}
+	"The changelog has other steps for a folder inside an adopted one, for other prefixes, for suffixes, and for a cluster " +
+	"that is upgraded already. Until then, use the ringkv of 0.13"}}
 
 // rejectPins returns errPins if the response to a read may have such values. It sends requests only if that response
 // says that Consul has some of the keys.
