@@ -164,7 +164,8 @@ func (a *auditTest) send(name, addr string, token *api.ACLToken, request string)
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = resp.Body.Close() })
-	own := regexp.MustCompile(fmt.Sprintf(`.*"level":"INFO".*"user_agent":"request-%d".*`, a.sent))
+	// A line without its end is still being written.
+	own := regexp.MustCompile(fmt.Sprintf(`.*"level":"INFO".*"user_agent":"request-%d".*\n`, a.sent))
 	load.Eventually(t, patience, name+" logs "+request, func() error {
 		if line = string(own.Find(read(t, a.process(t, name).Log))); line == "" {
 			return io.EOF
