@@ -18,7 +18,7 @@ var accessBugs = []testedBug{
 		"if record.IsDecisionKey(key) {\n\t\treturn errDecision", "if false {\n\t\treturn errDecision"},
 		"./gateway/auth/consulacl -run TestNoClientHasRightsOnDecisions"},
 	{bug{"history fails on decisions", "gateway/auth/authz/history.go",
-		"answer.Next != nil && record.IsDecisionKey(answer.Next.Key)", "false"},
+		"answer.Next != nil && p.client.isPrivate(answer.Next.Key)", "false"},
 		"./node/api -run TestCursorsStepOverDecisions"},
 	{bug{"history authorized from the cursor on", "gateway/auth/authz/history.go",
 		"q, q.After != asof.Place{}", "q, false"},
@@ -31,6 +31,10 @@ var accessBugs = []testedBug{
 		guardTests + "TestNameLeftOut"},
 	{bug{"tree has a denied key", "gateway/auth/authz/transaction.go", "delete(held, name)", ""},
 		guardTests + "TestSnapshotsLeaveOut"},
+	{bug{"broad rule opens old values", "gateway/auth/authz/oldvalues.go", " && !backup.Has(1)", ""},
+		guardTests + "TestOnlyARuleForTheBackupKey"},
+	{bug{"token reads the authors of all folders", "gateway/auth/authz/ownkeys.go", "return errPrivateKey", "return nil"},
+		guardTests + "TestNoTokenOpensTheKeys"},
 }
 
 func TestEachBugOfAccessIsNoticed(t *testing.T) {

@@ -154,12 +154,11 @@ func TestTheOwnershipTableNeedsRightsOnItsNames(t *testing.T) {
 		"a tied folder":  {table: ownership.Table{Ties: ownership.Ties{"lock": "secret/"}}},
 	} {
 		c := clientWith(t, allButSecrets, &tt.table)
-		for _, key := range []string{record.FoldersKey, ownership.RestoredKey} {
-			_, err := c.Key(t.Context(), Read, key)
-			listed, listErr := c.Readable(t.Context(), []string{key, "app/a"})
-			if (err == nil) != tt.readable || listErr != nil || listed[key].Denied() == tt.readable || listed["app/a"].Denied() {
-				t.Errorf("with %s, %s: %v, and a list has %v (%v)", name, key, err, listed, listErr)
-			}
+		const key = record.FoldersKey
+		_, err := c.Key(t.Context(), Read, key)
+		listed, listErr := c.Readable(t.Context(), []string{key, "app/a"})
+		if (err == nil) != tt.readable || listErr != nil || listed[key].Denied() == tt.readable || listed["app/a"].Denied() {
+			t.Errorf("with %s, %s: %v, and a list has %v (%v)", name, key, err, listed, listErr)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (h History) OfKeys(ctx context.Context, keys Set, q asof.Query) Lines {
 func (h History) Whole(ctx context.Context, p Prefix, q asof.Query, narrow Narrow) Lines {
 	q.Key, q.Prefix = "", p.name
 	return eachPage(h.pages(ctx, q), func(lines []asof.Line) ([]asof.Line, error) {
-		lines = narrow.apply(lines)
+		lines = narrow.apply(p.client.withoutPrivate(lines))
 		if err := p.check(ctx, keysOf(lines)); err != nil || !q.Values {
 			return lines, err
 		}
@@ -94,6 +94,11 @@ func eachPage(pages Lines, authorize func([]asof.Line) ([]asof.Line, error)) Lin
 			}
 		}
 	}
+}
+
+// withoutPrivate removes the lines of the keys that no token opens.
+func (c Client) withoutPrivate(lines []asof.Line) []asof.Line {
+	return slices.DeleteFunc(lines, func(l asof.Line) bool { return c.isPrivate(l.Key) })
 }
 
 // keysOf returns the keys of sorted lines, each once.
@@ -153,7 +158,7 @@ func (c Client) Past(ctx context.Context, q asof.Query, read func(asof.Query) (*
 	return p.readPast(ctx, q, read)
 }
 
-// readPast reads and authorizes one page, with its cursor. It steps over the decisions of transactions, which every
+// readPast reads and authorizes one page, with its cursor. It steps over the keys that no token opens, which every
 // prefix of their names would otherwise fail on.
 func (p Prefix) readPast(ctx context.Context, q asof.Query, read func(asof.Query) (*asof.Answer, error)) (
 	*asof.Answer, error,
@@ -163,14 +168,14 @@ func (p Prefix) readPast(ctx context.Context, q asof.Query, read func(asof.Query
 		return nil, err
 	}
 	lines := answer.Lines
-	if answer.Next != nil && record.IsDecisionKey(answer.Next.Key) {
-		q.After = asof.Place{Key: record.SkipHidden(q.Prefix, answer.Next.Key)}
+	for answer.Next != nil && p.client.isPrivate(answer.Next.Key) {
+		q.After = placeBehind(answer.Next.Key)
 		if answer, err = read(q); err != nil {
 			return nil, err
 		}
 		lines = append(lines, answer.Lines...)
 	}
-	answer.Lines = slices.DeleteFunc(lines, func(l asof.Line) bool { return record.IsDecisionKey(l.Key) })
+	answer.Lines = p.client.withoutPrivate(lines)
 	names := keysOf(answer.Lines)
 	if answer.Next != nil {
 		names = slices.Compact(append(names, answer.Next.Key))
@@ -179,4 +184,9 @@ func (p Prefix) readPast(ctx context.Context, q asof.Query, read func(asof.Query
 		return nil, err
 	}
 	return answer, nil
+}
+
+// placeBehind returns the place behind all versions of one of ringkv's own keys, and behind the rest of its hidden folder.
+func placeBehind(key string) asof.Place {
+	return asof.Place{Key: record.SkipHidden("", key), Version: asof.Never}
 }

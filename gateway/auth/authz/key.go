@@ -129,6 +129,8 @@ type Prefix struct {
 func (c Client) Prefix(ctx context.Context, p Permission, name string) (Prefix, error) {
 	if !c.authenticated {
 		return Prefix{}, errUnauthorized
+	} else if err := c.whyPrivate(name); err != nil {
+		return Prefix{}, err
 	} else if err := c.rights.AuthorizePrefix(ctx, p, name); err != nil {
 		return Prefix{}, err
 	}

@@ -7,8 +7,8 @@ import (
 	"ringkv/gateway/core/kv"
 )
 
-// A Whole pages through all keys of a Prefix, and fails if the client lacks the permission on one. For the permission
-// Write, it leaves out the keys that only nodes and gateways write.
+// A Whole pages through all keys of a Prefix, and fails if the client lacks the permission on one. It leaves out the
+// keys that no token opens, and for the permission Write, those that only nodes and gateways write.
 type Whole struct {
 	scan     kv.Scanner
 	writable bool
@@ -33,7 +33,7 @@ func (r *Reader) newWhole(p Prefix) Whole {
 		has = IsDeleted
 	}
 	return Whole{writable: p.permission == Write, scan: kv.Scanner{From: r.from, Prefix: p.name,
-		Omit: func(name string) bool { return !has(p.name, name) }, Check: p.check}}
+		Omit: func(name string) bool { return !has(p.name, name) || p.client.isPrivate(name) }, Check: p.check}}
 }
 
 // Pages yields the keys without their values, and ends after the last page or an error.

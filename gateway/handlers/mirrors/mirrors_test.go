@@ -199,8 +199,8 @@ func TestRights(t *testing.T) {
 		g.post(403, protected, "", changeOf(all), changeOf(web))
 		g.post(403, "", "", changeOf(all), put(record.FoldersKey))
 		g.expect(403, protected, "POST", "/apply/", changeset.Encode([]changeset.Change{changeOf(all)}))
-		g.expect(403, protected, "PUT", "/kv/"+checkpoint.Key("app/"), changeOf(app).Value)
-		g.expect(403, protected, "DELETE", "/kv/"+checkpoint.Key("app/"), nil)
+		g.expect(403, "no token may read or write them", "PUT", "/kv/"+checkpoint.Key("app/"), changeOf(app).Value)
+		g.expect(403, "no token may read or write them", "DELETE", "/kv/"+checkpoint.Key("app/"), nil)
 		g.token = "reader"
 		g.expectFolders("", "app/", "web/")
 	})
