@@ -51,7 +51,21 @@ func (c *ClientQueues) Acquire(ctx context.Context, name string, n int) (Grant, 
 	if client == nil {
 		return Grant{}, nil
 	}
-	q, n := c.join(queueKey{client, name}), min(n, c.permits)
+	return c.acquire(ctx, queueKey{client, name}, n)
+}
+
+// AcquireByAddress is Acquire for one queue that all clients at an IP address share. Unlike a token or a user agent, a
+// sender can't change its address with each request.
+func (c *ClientQueues) AcquireByAddress(ctx context.Context, n int) (Grant, error) {
+	client := clients.Of(ctx)
+	if client == nil {
+		return Grant{}, nil
+	}
+	return c.acquire(ctx, queueKey{name: client.Address()}, n)
+}
+
+func (c *ClientQueues) acquire(ctx context.Context, key queueKey, n int) (Grant, error) {
+	q, n := c.join(key), min(n, c.permits)
 	if err := q.Acquire(ctx, n); err != nil {
 		c.leave(q)
 		return Grant{}, err
