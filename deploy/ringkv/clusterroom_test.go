@@ -82,7 +82,7 @@ func TestARestoreMayUseAllTheRoom(t *testing.T) {
 					c.Kill(t, "n2")
 				}
 				c.expect(0, fmt.Sprint(len(keys), " left alone"), "restore", "-only", "vault/", place)
-				c.expect(0, fmt.Sprint(len(keys), " keys stored"), "restore", "-replace", "-only", "vault/", place)
+				c.expect(0, fmt.Sprint(len(keys), " left alone"), "restore", "-replace", "-only", "vault/", place)
 				c.expect(1, lacksMemory, "restore", "-replace", place)
 				c.expectNoStop()
 			})

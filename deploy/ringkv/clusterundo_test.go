@@ -50,7 +50,7 @@ func undoAHeldLock(t *testing.T, c testCluster) {
 	}
 	c.expect(0, "no session's end will delete held/l", "import", file)
 	c.expect(0, "whole", "backup", place)
-	c.expect(0, "1 keys stored", "restore", "-replace", "-only", "held/", place) // the locked key has the backup's value
+	c.expect(0, "1 left alone", "restore", "-replace", "-only", "held/", place) // the locked key has the backup's value
 	c.sendToGateway("PUT", "/v1/kv/held/l", "other")
 	c.expect(1, "belongs to a lock", "restore", "-replace", "-only", "held/", place)
 	c.expect(1, "belongs to a lock", "restore", "-replace", "-only", "held/l", place)

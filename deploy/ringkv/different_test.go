@@ -37,7 +37,7 @@ func TestRestoreNamesKeysThatKeepAnotherValue(t *testing.T) {
 		restore(kept, "1 key has another value than in the backup, and was"+named)
 		restore(strings.Replace(kept, "stored", "would be stored", 1), "would be"+named, "-dry-run")
 		restore(`{"different":1,"expired":1,"kept":6,"stored":0}`+"\n", named, "-json")
-		restore("6 keys stored, 0 left alone since they were there, 1 expired\n", "", "-replace")
+		restore("1 keys stored, 5 left alone since they were there, 1 expired\n", "", "-replace")
 	})
 }
 

@@ -39,14 +39,14 @@ func TestARestoreHasAPlanAndAnUndo(t *testing.T) {
 		place, saved, broken := s.afterAnAccident()
 		restore := "ringkv restore -only app/ -replace " + place
 		s.run(0, `(?s)app/flags/kill-switch\tleave alone\tisn't in the backup.*\napp/pool\tchange\twritten .*\tby .*\n`+
-			`app/port\tcreate.*see -delete.*3 keys would be stored`, restore+" -dry-run")
+			`app/port\tcreate.*see -delete.*2 keys would be stored`, restore+" -dry-run")
 		s.run(0, `kill-switch\tdelete(?s).*, 1 would be deleted`, restore+" -delete -dry-run")
 		s.run(1, "Add -yes", restore+" -delete")
 		s.expectKeys("", broken)
 
 		// A script has no terminal, and reads only the counts.
 		status, out, said := s.ringkv(strings.Fields(restore)[1:]...)
-		if status != 0 || out != "3 keys stored, 0 left alone since they were there, 0 expired\n" || !strings.Contains(said, "atomically") {
+		if status != 0 || out != "2 keys stored, 1 left alone since they were there, 0 expired\n" || !strings.Contains(said, "atomically") {
 			t.Errorf("restore ends with %d, prints %q, and says:\n%s", status, out, said)
 		}
 		s.expectValue("app/flags/kill-switch", "on")
@@ -116,7 +116,7 @@ func TestAnUnattendedRestoreOutlastsABusyKey(t *testing.T) {
 			}
 			s.proxy().ServeHTTP(w, r)
 		})))
-		said := busy.run(0, "(?s)starting over.*4 keys stored, .* 1 deleted", "ringkv restore -replace -delete -yes "+place)
+		said := busy.run(0, "(?s)starting over.*2 keys stored, .* 1 deleted", "ringkv restore -replace -delete -yes "+place)
 		s.expectKeys("", saved)
 		s.run(0, "3 of 3 keys changed", undoInOutput.FindString(said)+" -yes")
 		s.expectValue("app/pool", "heartbeat")

@@ -211,6 +211,7 @@ func (d *drill) importFile(replace bool) bool {
 
 // storing returns a command that stores keys one by one.
 func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) drillCommand {
+	isEqual := func(a, b drillValue) bool { return a.Value == b.Value && a.Flags == b.Flags && a.Expires == b.Expires }
 	c := drillCommand{line: fmt.Sprintf("%s %s %s", verb, flagIf(replace, "-replace"), args),
 		effect: func(key string, found drillValue, at time.Time) (drillValue, drillCount) {
 			switch v := keys[key]; {
@@ -220,9 +221,11 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 				return found, countExpired
 			case d.inConsul[folderOf(key)], d.lost[folderOf(key)]:
 				return found, countForeign
+			case verb == "restore" && found.exists() && isEqual(found, v):
+				return found, countKept
 			case !found.exists(), replace && found.Session == "":
 				return v, countStored
-			case found.Value != v.Value || found.Flags != v.Flags || found.Expires != v.Expires:
+			case !isEqual(found, v):
 				return found, countDiffers
 			case replace:
 				return found, countStored
@@ -242,10 +245,7 @@ func (d *drill) storing(verb string, replace bool, args string, keys drillKeys) 
 func (d *drill) restore(replace bool) bool {
 	d.needBackup()
 	folder, i := d.prepare((*drill).deleteSetting), d.rng.IntN(len(d.backups))
-	keys, args := maps.Clone(d.backups[i].keys), d.place
-	if i < len(d.backups)-1 {
-		args = filepath.Join(d.place, d.backups[i].name)
-	}
+	keys, args := maps.Clone(d.backups[i].keys), filepath.Join(d.place, d.backups[i].name)
 	only := maps.Clone(keys)
 	maps.DeleteFunc(only, func(key string, _ drillValue) bool { return !strings.HasPrefix(key, folder) })
 	if len(only) > 0 && d.rng.IntN(2) == 0 {

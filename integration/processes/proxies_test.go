@@ -200,7 +200,7 @@ func (s shell) sendLargeRequests(roomy string) {
 	s.expectKeys("large/", "")
 	s.run(0, "", "ringkv apply -yes -key-by-key $D/files large/")
 	s.run(0, "12 keys stored", "ringkv export large/ >$D/keys && ringkv import -replace $D/keys")
-	s.run(0, "12 keys stored", "ringkv backup $D/backups && ringkv restore -replace -only large/ $D/backups")
+	s.run(0, "12 keys stored", "ringkv backup $D/backups && ringkv rm -r -yes large/ && ringkv restore -replace -only large/ $D/backups")
 	s.run(1, refusal, "head -c 2000000 /dev/urandom >$D/value; ringkv put large/one @$D/value")
 	s.run(0, "", "ringkv put -gateway "+roomy+" large/one @$D/value && ringkv get large/one | cmp - $D/value")
 	s.run(1, refusal, "ringkv export large/one | ringkv import -replace")

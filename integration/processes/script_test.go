@@ -58,7 +58,9 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := read(t, transcript)
+	// That release counted a key as stored although the restore had found it equal.
+	const restore = "$ ringkv restore -replace -only app/db/ backups\n"
+	want := bytes.Replace(read(t, transcript), []byte(restore+"2 keys stored, 0 left"), []byte(restore+"1 keys stored, 1 left"), 1)
 	if !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
 		t.Errorf("the output differs from %s:\n%s\nstandard error:\n%s", transcript, out, &remarks)
 	}

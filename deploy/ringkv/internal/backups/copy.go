@@ -21,6 +21,8 @@ type Copy struct {
 	Excluded Folders
 	// Detour says why FetchAt couldn't use its first choice of files. It is nil if it could.
 	Detour error
+	// ChangedAt counts the selected keys that were changed at exactly the point in time. The Copy has those changes.
+	ChangedAt output.SomeKeys
 
 	file      output.TempBuffer
 	keys      Identities

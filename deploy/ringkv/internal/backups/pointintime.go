@@ -180,7 +180,7 @@ func (c *chain) fetchAt(ctx context.Context, base stored, at record.Version, pre
 		}
 		progress.Add(1)
 	}
-	return found, found.reduce(&sorter)
+	return found, found.reduce(&sorter, LogQuery{Name: prefix})
 }
 
 // collect adds the lines of file i that decide what the keys were at the time: for each key the last up to that time, and the
@@ -232,13 +232,16 @@ func (c *chain) collect(ctx context.Context, i int, readsNext bool, into *Copy, 
 }
 
 // reduce turns what collect has found in all files into one override for each key.
-func (c *Copy) reduce(sorter *output.Sorter) error {
+func (c *Copy) reduce(sorter *output.Sorter, selection LogQuery) error {
 	var sum override
 	var next *loggedChange     // the key's first line after the time
 	var unsettled loggedChange // the last such change, which comes before the next file's line of its version
 	end := func() error {
 		if sum.Key == "" {
 			return nil
+		}
+		if sum.Change != nil && sum.Change.Version.HLC == c.at.HLC && selection.selects(sum.Key) {
+			c.ChangedAt.Add(1, sum.Key)
 		}
 		sum.Existed = sum.Change == nil && next != nil && next.Initial
 		return json.NewEncoder(&c.overrides).Encode(sum)

@@ -1,0 +1,42 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"ringkv/deploy/ringkv/internal/blobstore"
+)
+
+// CheckPlain returns an error if a place must not get files without encryption, because its newest backup is encrypted. A
+// place that may not be listed is judged by whether it has the cluster's last backup, whose name is lastName.
+func CheckPlain(ctx context.Context, in blobstore.Place, lastName string) error {
+	all, err := list(ctx, in)
+	newest := ""
+	switch {
+	case len(all) > 0:
+		newest = all[len(all)-1].name
+	case errors.Is(err, fs.ErrPermission):
+		if hasFile(ctx, in, lastName) {
+			newest = lastName
+		}
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	if !strings.HasSuffix(newest, encryptedSuffix) {
+		return nil
+	}
+	return fmt.Errorf("%s in %s is encrypted, so no plain file is stored there: add -encrypt-to with the keys of the "+
+		"scheduled backups, or name another PLACE", newest, in)
+}
+
+// hasFile reports whether a place confirms that it has a backup.
+func hasFile(ctx context.Context, in blobstore.Place, name string) bool {
+	if _, isBackup := timeOf(name); !isBackup {
+		return false
+	}
+	_, err := readLabel(ctx, in, name)
+	return err == nil
+}
