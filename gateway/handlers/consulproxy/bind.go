@@ -21,11 +21,15 @@ import (
 // This file binds a remote client's session to the client's own node. An agent fills in its own, so the session
 // would end with the gateway's machine, and not with the client's.
 //
-//	PUT /v1/session/create {} from 10.0.0.7
-//	  one live agent has that address    {"Node":"a"}, with the client's token
-//	  otherwise, or if Consul refuses    {"TTL":"0h"}: see unboundTTL
+//	PUT /v1/session/create from 10.0.0.7                   the gateway adds, and sends with the client's token
+//	  one live agent has that address, and Consul agrees   {"Node":"a"}
+//	  otherwise, with a TTL and no checks of its own       {"NodeChecks":[]}: the TTL ends it, and not this machine's death
+//	  otherwise, without a TTL                             {"TTL":"0h"}: see unboundTTL
 //
-// The client could have sent either body itself, so it gains no right.
+// The client could have sent each body itself, so it gains no right.
+//
+// A session without a TTL keeps the check of the gateway's agent. Nothing else would end it, and its client may be a
+// container that dies with this machine. Consul also ends all sessions of a node that leaves or is reaped, whatever their checks.
 
 const (
 	createPath = sessionPath + "create"
@@ -51,7 +55,7 @@ func OutlivesClient(s *consul.SessionEntry) bool {
 
 // createSession sends out, which is the request in of a remote client for a session.
 func (p *Proxy) createSession(in, out *http.Request) (*http.Response, error) {
-	body, ttl, ok := sessionWithoutNode(in)
+	body, session, ok := sessionWithoutNode(in)
 	if !ok {
 		return p.sendShort(out)
 	}
@@ -68,8 +72,12 @@ func (p *Proxy) createSession(in, out *http.Request) (*http.Response, error) {
 			}
 		}()
 	}
-	if d, err := time.ParseDuration(cmp.Or(ttl, "0")); err == nil && d == 0 {
+	switch ttl, err := time.ParseDuration(cmp.Or(session.TTL, "0")); {
+	case err != nil: // Consul refuses the request
+	case ttl == 0:
 		out = withMember(out, body, "TTL", unboundTTL)
+	case !session.namesChecks():
+		out = withMember(out, body, "NodeChecks", []string{})
 	}
 	resp, err := p.sendShort(out)
 	// Of two refusals, that about the client's own node is the one that its agent would give. But a 403 has the
@@ -80,31 +88,39 @@ func (p *Proxy) createSession(in, out *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
+// A sessionRequest has the members of a request for a session that decide what ends it. As in Consul, the case of their
+// names doesn't matter.
+type sessionRequest struct {
+	Node                              *string
+	TTL                               string
+	Checks, NodeChecks, ServiceChecks []json.RawMessage
+}
+
+func (s sessionRequest) namesChecks() bool {
+	return len(s.Checks)+len(s.NodeChecks)+len(s.ServiceChecks) > 0
+}
+
 // sessionWithoutNode returns the members of a request for a session, as Consul reads them. ok is false if the
 // request names a node, or if Consul will refuse it.
-func sessionWithoutNode(r *http.Request) (members map[string]json.RawMessage, ttl string, ok bool) {
+func sessionWithoutNode(r *http.Request) (members map[string]json.RawMessage, session sessionRequest, ok bool) {
 	if r.ContentLength <= 0 { // Consul ignores a body of unknown length
-		return nil, "", true
+		return nil, session, true
 	}
 	if r = rewound(r); r == nil {
-		return nil, "", false
+		return nil, session, false
 	}
 	var first json.RawMessage
-	var session struct {
-		Node *string
-		TTL  string
-	}
 	ok = json.NewDecoder(r.Body).Decode(&first) == nil && json.Unmarshal(first, &members) == nil &&
 		json.Unmarshal(first, &session) == nil && session.Node == nil
-	return members, session.TTL, ok
+	return members, session, ok
 }
 
 // withMember returns a copy of r whose body has the members, with name set to value.
-func withMember(r *http.Request, members map[string]json.RawMessage, name, value string) *http.Request {
+func withMember(r *http.Request, members map[string]json.RawMessage, name string, value any) *http.Request {
 	all := map[string]json.RawMessage{}
 	maps.Copy(all, members)
 	maps.DeleteFunc(all, func(other string, _ json.RawMessage) bool { return strings.EqualFold(other, name) })
-	all[name], _ = json.Marshal(value) // neither can fail: these are a string, and members that were parsed
+	all[name], _ = json.Marshal(value) // neither can fail: these are strings, and members that were parsed
 	body, _ := json.Marshal(all)
 	r = r.Clone(r.Context())
 	r.ContentLength, r.TransferEncoding = int64(len(body)), nil

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -58,11 +59,22 @@ func TestSessionsOfRemoteClients(t *testing.T) {
 	register("present", "10.0.0.5", alive)
 	register("dual-stack", "10.0.0.6", alive)
 
-	const a = "10.0.0.1"
+	probe := &consul.AgentCheckRegistration{Name: "probe", TTL: "1h", Status: consul.HealthPassing}
+	if err := agent.Client.Agent().CheckRegister(probe); err != nil {
+		t.Fatal(err)
+	}
+	consultest.Await(t, "the catalog has the probe", func() bool {
+		checks, _, _ := agent.Client.Health().Node(gateway, nil)
+		return len(checks) > 1
+	})
+
+	const a, unknown = "10.0.0.1", "10.0.0.99"
 	for _, tt := range []struct {
 		name, from, token, query, header, body string
 
 		node, ttl, refusal string
+		// survivesAgent says that the session has no check of its node's agent.
+		survivesAgent bool
 	}{
 		{name: "no body", from: a, node: "client-a"},
 		{name: "a TTL", from: a, body: `{"ttl":"30s","node":null}`, node: "client-a", ttl: "30s"},
@@ -74,20 +86,31 @@ func TestSessionsOfRemoteClients(t *testing.T) {
 		{name: "a node of its choice", from: a, body: `{"node":"twin-1"}`, node: "twin-1"},
 		{name: "Consul ignores a chunked body", from: a, header: "chunked", body: `{"TTL":"30s"}`, node: "client-a"},
 
-		{name: "an unknown address", from: "10.0.0.99", body: `{}`, node: gateway, ttl: unboundTTL},
-		{name: "an unknown address, and a TTL", from: "10.0.0.99", body: `{"TTL":"30s"}`, node: gateway, ttl: "30s"},
-		{name: "a TTL of zero", from: "10.0.0.99", body: `{"ttl":"0s"}`, node: gateway, ttl: unboundTTL},
+		{name: "an unknown address", from: unknown, body: `{}`, node: gateway, ttl: unboundTTL},
+		{name: "a TTL of zero", from: unknown, body: `{"ttl":"0s"}`, node: gateway, ttl: unboundTTL},
 		{name: "a NAT", from: "10.9.9.9", node: gateway, ttl: unboundTTL},
 		{name: "a proxy", from: a, header: "X-Forwarded-For", node: gateway, ttl: unboundTTL},
 		{name: "two agents", from: "10.0.0.2", node: gateway, ttl: unboundTTL},
-		{name: "no agent", from: "10.0.0.3", body: `{"Checks":[]}`, node: gateway, ttl: unboundTTL},
-		{name: "a dead agent", from: "10.0.0.4", body: `{"Checks":[]}`, node: gateway, ttl: unboundTTL},
+		{name: "no agent", from: "10.0.0.3", body: `{"Checks":[]}`, node: gateway, ttl: unboundTTL, survivesAgent: true},
+		{name: "a dead agent", from: "10.0.0.4", body: `{"Checks":[]}`, node: gateway, ttl: unboundTTL, survivesAgent: true},
 		{name: "no right on its node", from: a, token: "gateway", node: gateway, ttl: unboundTTL},
 		{name: "a local client", from: "127.0.0.1", node: gateway},
 
+		{name: "consul lock at an unknown address", from: unknown, body: `{"Name":"Consul lock","TTL":"15s"}`, node: gateway,
+			ttl: "15s", survivesAgent: true},
+		{name: "a TTL behind a proxy", from: a, header: "X-Forwarded-For", body: `{"ttl":"30s","ServiceChecks":[]}`, node: gateway,
+			ttl: "30s", survivesAgent: true},
+		{name: "a TTL, and no right on its node", from: a, token: "gateway", body: `{"TTL":"30s"}`, node: gateway, ttl: "30s",
+			survivesAgent: true},
+		{name: "a TTL and checks", from: unknown, body: `{"TTL":"30s","checks":["serfHealth"]}`, node: gateway, ttl: "30s"},
+		{name: "a TTL and node checks", from: unknown, body: `{"TTL":"30s","nodechecks":["serfHealth"]}`, node: gateway, ttl: "30s"},
+		{name: "a TTL and service checks", from: unknown, body: `{"TTL":"30s","servicechecks":[{"ID":"probe"}]}`, node: gateway,
+			ttl: "30s"},
+		{name: "a local client with a TTL", from: "127.0.0.1", body: `{"TTL":"30s"}`, node: gateway, ttl: "30s"},
+
 		{name: "no right at all", from: a, token: "nothing", refusal: `'session:write' on "` + gateway},
 		{name: "a failing check", from: a, body: `{"NodeChecks":["broken"]}`, refusal: "critical"},
-		{name: "a bad TTL", from: "10.0.0.99", body: `{"TTL":"soon"}`, refusal: "invalid"},
+		{name: "a bad TTL", from: unknown, body: `{"TTL":"soon"}`, refusal: "invalid"},
 		{name: "bad JSON", from: a, body: `{"TTL"`, refusal: "decode failed"},
 	} {
 		var body io.Reader = strings.NewReader(tt.body)
@@ -113,6 +136,8 @@ func TestSessionsOfRemoteClients(t *testing.T) {
 		if err != nil || s == nil || s.Node != tt.node || s.TTL != tt.ttl ||
 			OutlivesClient(s) != (tt.ttl == unboundTTL) {
 			t.Errorf("%s: the session is %+v (%v), want one of %s with the TTL %q", tt.name, s, err, tt.node, tt.ttl)
+		} else if slices.Contains(slices.Concat(s.Checks, s.NodeChecks), serfHealth) == tt.survivesAgent {
+			t.Errorf("%s: the session is %+v, want one that survives its node's agent: %t", tt.name, s, tt.survivesAgent)
 		}
 	}
 	if p.connections.short != 0 {
