@@ -541,3 +541,22 @@ func TestPromoteOfAMirrorThatIsAlwaysQuicker(t *testing.T) {
 		r.target.expect(0, "app/ is promoted", "promote", "-gateway", far.url, "app/")
 	})
 }
+
+// The target sends no digest to a token that may only read, which must not pass for a change by somebody else.
+func TestAMirrorWhoseTokenMayOnlyReadTheCopy(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/a": "1"})
+		r.mirror(0, "up to date", "-once", "app/")
+		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if req.URL.Path != "/mirrors" {
+				gateway.ServeHTTP(w, req)
+				return
+			}
+			visible := r.target.checkpoint("app/")
+			visible.Digest = 0
+			w.Header().Set("Content-Type", "application/json")
+			_ = json.NewEncoder(w).Encode(checkpoint.List{Cluster: "target", Mirrors: []checkpoint.Checkpoint{visible}})
+		})
+		r.mirror(1, "token may not write app/", "-once", "app/")
+	})
+}

@@ -154,6 +154,8 @@ func describeSecret(secret string, x exchange, text []byte) string {
 		return "denied names within the value of " + record.FoldersKey
 	case x.namesRecord:
 		return "the contents of a transaction record"
+	case secret == markerReason:
+		return "the reason for a change of denied keys"
 	case secret == markerValue || secret == markerOpen:
 		return "a denied value"
 	}

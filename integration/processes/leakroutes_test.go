@@ -97,6 +97,7 @@ var readEntries = []routeEntry{
 	{request: "GET /watch/{name}?once&single", proof: deniedKey, shows: markerValue},
 	{request: "GET /watch/{name}?once&cursor={cursor}", proof: "app/", shows: markerValue},
 	{request: "GET /log/{name}?values=9999", proof: deniedKey, shows: markerValue},
+	{request: "GET /log/" + deniedFolder, route: "GET /log", shows: markerReason},
 	{request: "GET /log/{name}?values=9999&changed&since={start}", proof: "app/", shows: markerDeleted},
 	{request: "GET /log/{name}?values=9999&changed&first-and-last&since={start}", proof: "app/", shows: markerDeleted},
 	{request: "GET /past/?most=99&key={query}" + pastQuery, proof: deniedKey, shows: markerValue},
@@ -124,6 +125,7 @@ var readEntries = []routeEntry{
 
 	{request: "GET /rollouts", shows: markerFolder},
 	{request: "GET /ended-rollouts", shows: markerFolder},
+	{request: "GET /ended-rollouts", shows: markerReason},
 	{request: "GET /as/m1/v1/kv/{path}", route: "GET /v1/kv", only: "gateway", proof: deniedKey, shows: markerValue},
 	{request: "GET /as/m1/v1/kv/{path}?recurse&index=1&wait=1ms", route: "GET /v1/kv", only: "gateway", proof: "app/",
 		shows: markerPlanned},
@@ -142,6 +144,7 @@ var readEntries = []routeEntry{
 	{request: "POST /rollouts/{path}?dry-run | | " + rolloutPlan("app/secret/new"), proof: "app/secret/"},
 
 	{request: "GET /mirrors", shows: "app/secret/"},
+	{request: "GET /mirrors", shows: markerCursor},
 	{request: "GET /mirrors/{path}?range=.&expires-after=0&max-bytes=99999", proof: deniedFolder},
 	{request: "POST /mirrors/{path}?dry-run | | " + firstStep(deniedFolder, ""), proof: deniedFolder},
 

@@ -3,6 +3,7 @@
 package processes
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/core/cdc"
+	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/consultest"
@@ -40,12 +43,15 @@ const (
 	markerInConsul  = "canaryInConsul"  // a key that -from-consul leaves in Consul
 	markerAdopted   = "canaryAdopted"   // a key that has moved to ringkv
 	markerLostWrite = "canaryLostWrite" // a key that was written in Consul after its folder had moved
+	markerReason    = "canaryReason"    // the reason for changes of only denied keys
+	markerCursor    = "canaryCursor"    // the key at which a mirror's catch-up has stopped
 
 	markerOpen = "canaryOpen" // the value of the readable keys outside pub/
 )
 
 var markers = []string{markerValue, markerKey, markerExact, markerFolder, markerDeleted, markerLock, markerBusy,
-	markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOdd, markerOpen}
+	markerMoving, markerInConsul, markerAdopted, markerLostWrite, markerPlanned, markerOdd, markerReason, markerCursor,
+	markerOpen}
 
 const (
 	readableKey = "pub/a"
@@ -63,6 +69,8 @@ const (
 	changingFolder = "app/secret/changing/"
 	deniedBusyKey  = changingFolder + markerBusy
 	scratchKey     = changingFolder + "scratch"
+
+	withReason = "Ringkv-Reason: " + markerReason
 )
 
 var (
@@ -119,7 +127,7 @@ func (lt *leakTest) names() []string {
 		"app/secret", "app/", "", // their parents
 		consulsKey, movingFolder, "moving/", "old/shared/", "old/adopted/", "old/", // -from-consul
 		record.ReservedPrefix, record.FoldersKey, record.BackupKey, record.WritersPrefix, lt.writerKey,
-		record.WritersPrefix+"rollouts", record.DecisionPrefix+"rollout/"+lt.rollout)
+		record.WritersPrefix+"rollouts", checkpoint.Key("app/"), record.DecisionPrefix+"rollout/"+lt.rollout)
 }
 
 // changingNames returns the names for which writeOnce makes a difference.
@@ -150,6 +158,20 @@ func (lt *leakTest) must(request string) (r response) {
 		return nil
 	})
 	return r
+}
+
+// readAsTrusted returns the body of a GET from a trusted address, which may read the keys that no token opens.
+func (lt *leakTest) readAsTrusted(path string) (body []byte) {
+	lt.t.Helper()
+	load.Eventually(lt.t, patience, path, func() error {
+		r := lt.send(lt.Away(lt.t, "n1"), &token{}, "GET "+path)
+		if r.status != 200 {
+			return fmt.Errorf("the response is %v", r)
+		}
+		body = r.body
+		return nil
+	})
+	return body
 }
 
 // transaction returns the request that writes several keys in one step, which leaves a record.
@@ -196,6 +218,7 @@ func (lt *leakTest) writeState() {
 	for _, key := range []string{"app/tail", exactKey, deniedFolder + "a"} {
 		lt.put(key)
 	}
+	lt.must("PUT /kv/" + deniedFolder + "explained | " + withReason + " | " + markerValue)
 	lt.must(transaction(oddKey, "app/tail ", deniedFolder+"../odd"))
 	lt.must(fmt.Sprintf(`PUT /kv/%s | | {"time":%q,"name":%q,"keys":1}`, record.BackupKey,
 		time.Now().Format(time.RFC3339), "backup.jsonl.gz"))
@@ -210,16 +233,21 @@ func (lt *leakTest) writeState() {
 	lt.time = lt.must("GET /kv/app/open").version()
 	lt.version = lt.time
 
-	load.Eventually(lt.t, patience, "a key describes the writer", func() error {
-		lt.writerKey = string(regexp.MustCompile(record.WritersPrefix + `\w+`).Find(
-			lt.must("GET /list/" + record.WritersPrefix).body))
-		if lt.writerKey == "" {
-			return fmt.Errorf("%s is empty", record.WritersPrefix)
+	load.Eventually(lt.t, patience, "a key has the reason", func() error {
+		for line := range bytes.Lines(lt.readAsTrusted("/export?prefix=" + record.WritersPrefix)) {
+			if hasText(line, markerReason) {
+				lt.writerKey = string(regexp.MustCompile(record.WritersPrefix + `\w+`).Find(line))
+				return nil
+			}
 		}
-		return nil
+		return fmt.Errorf("no key below %s has it", record.WritersPrefix)
 	})
 	// The name of a mirrored folder is public, so it has no marker. If this request is repeated, its checkpoint exists.
 	lt.ask(lt.gateway, lt.management, "POST /mirrors/app/secret/ | | "+firstStep("app/secret/", ""))
+	stopped, _ := json.Marshal(checkpoint.Checkpoint{Format: checkpoint.Format, Folder: "app/", From: "app/",
+		Cursor: "2-" + cdc.Position{After: deniedFolder + markerCursor}.String()})
+	lt.ask(lt.gateway, lt.management,
+		fmt.Sprintf(`POST /mirrors/app/ | | {"keys":[{"key":%q,"value":%q}]}`, checkpoint.Key("app/"), stopped))
 	lt.keepRollout()
 }
 
@@ -232,12 +260,14 @@ func rolloutPlan(keys ...string) string {
 	return `{"service":"web","machines":["m1"],"waves":[1],"change":{"keys":[` + strings.Join(changes, ",") + "]}}"
 }
 
-// keepRollout shows a new key in a denied folder to the machine m1 until the test ends. Nobody can abort that. An
-// earlier rollout of that key has ended.
+// keepRollout shows a new key in a denied folder to the machine m1 until the test ends. Nobody can abort that. Two
+// earlier rollouts of that key have ended, one of them in a readable folder.
 func (lt *leakTest) keepRollout() {
 	const path = "/rollouts/" + deniedFolder
-	lt.must("POST " + path + " | | " + rolloutPlan(deniedFolder+markerPlanned))
-	lt.must("DELETE " + path)
+	for _, earlier := range []string{path, "/rollouts/app/"} {
+		lt.must("POST " + earlier + " | " + withReason + " | " + rolloutPlan(deniedFolder+markerPlanned))
+		lt.must("DELETE " + earlier + " | " + withReason)
+	}
 	var begun struct{ ID string }
 	if err := json.Unmarshal(lt.must("POST "+path+" | | "+rolloutPlan(deniedFolder+markerPlanned)).body, &begun); err != nil {
 		lt.t.Fatal(err)
@@ -310,5 +340,5 @@ func (lt *leakTest) deniedState() (lines []string) {
 	}
 	// Gateways may change the table meanwhile, but not the folders that it names.
 	return append(lines, fmt.Sprint(secretsIn(lt.must("GET /kv/"+record.FoldersKey).body)),
-		string(lt.must("GET /kv/"+lt.writerKey+"?raw").body))
+		string(lt.readAsTrusted("/kv/"+lt.writerKey+"?raw")))
 }

@@ -69,9 +69,18 @@ func TestOldValuesNeedMoreThanRead(t *testing.T) {
 	c := newGuarded(t, "auto", Options{})
 	const root = "X-Consul-Token: " + consultest.Root
 	reader := c.Consul.Grant(readerRules)
+	const writeAll, backupRule = `key_prefix "" { policy = "write" } `, `key ".ringkv/backup" { policy = "write" } `
+	readers := map[string]string{
+		"a reader":                   tokenHeader(reader),
+		"a writer of all other keys": tokenHeader(c.Consul.Grant(readerRules + writeAll)),
+	}
 	privileged := map[string]string{
+		"a management token": root,
+		"a backup":           tokenHeader(c.Consul.Grant(string(read(t, "../../deploy/package/policies/ringkv-backup.hcl")))),
+		"an auditor that writes other keys": tokenHeader(c.Consul.Grant(readerRules + writeAll + backupRule +
+			`key_prefix ".ringkv/" { policy = "read" }`)),
 		"a writer":   tokenHeader(c.Consul.Grant(`key_prefix "app/" { policy = "write" }`)),
-		"an auditor": tokenHeader(c.Consul.Grant(readerRules + `key ".ringkv/backup" { policy = "write" }`)),
+		"an auditor": tokenHeader(c.Consul.Grant(readerRules + backupRule)),
 	}
 	g1 := c.Address(t, "g1")
 	put := func(key, value string) (version string) {
@@ -103,9 +112,11 @@ func TestOldValuesNeedMoreThanRead(t *testing.T) {
 
 	for _, route := range oldValueRoutes {
 		addr, request := c.Address(t, route.at), fill.Replace(route.request)
-		r := c.ask(t, addr, tokenHeader(reader), request)
-		if r.Status != route.reader || !strings.Contains(r.Text, route.shows) || hasText([]byte(r.Text), oldSecret) {
-			t.Errorf("%s gives a reader %v, want %d with %q", route.request, r, route.reader, route.shows)
+		for name, token := range readers {
+			r := c.ask(t, addr, token, request)
+			if r.Status != route.reader || !strings.Contains(r.Text, route.shows) || hasText([]byte(r.Text), oldSecret) {
+				t.Errorf("%s gives %s %v, want %d with %q", route.request, name, r, route.reader, route.shows)
+			}
 		}
 		for name, token := range privileged {
 			if r := c.ask(t, addr, token, request); hasText([]byte(r.Text), oldSecret) == route.isCurrent {

@@ -49,7 +49,7 @@ func (e Ended) HowItEnded() string {
 	return fmt.Sprintf("has lapsed, since its command didn't renew it within %v", Lease)
 }
 
-// An Actor is the client that has begun or aborted a rollout.
+// An Actor is the client that has begun or aborted a rollout. It is zero for a token that may read none of the rollout's keys.
 type Actor struct {
 	Client      string `json:"client"`
 	Accessor    string `json:"accessor,omitempty"`
@@ -59,6 +59,9 @@ type Actor struct {
 
 // String returns the token's name and the address. It is safe to print.
 func (a Actor) String() string {
+	if a == (Actor{}) {
+		return "a client that is shown only to readers of its keys"
+	}
 	if token := cmp.Or(a.Description, a.Accessor); token != "" {
 		return escape(token) + ", " + escape(a.Client)
 	}

@@ -133,14 +133,28 @@ func (h handlers) endedRollouts(ctx context.Context, client authz.Client) ([]rol
 		} else if !isKnown {
 			continue
 		}
-		readable, err := client.Listable(ctx, e.Keys)
-		if err != nil {
+		if err := hideUnreadable(ctx, client, &e); err != nil {
 			return nil, err
 		}
-		e.Keys, e.Outcome = slices.Sorted(maps.Keys(readable)), cmp.Or(e.Outcome, rollout.Lapsed)
+		e.Outcome = cmp.Or(e.Outcome, rollout.Lapsed)
 		ended = append(ended, e)
 	}
 	return ended, nil
+}
+
+// hideUnreadable removes the keys that a client may not list. As in the log, authors and reasons are for those who may
+// read a key of the change.
+func hideUnreadable(ctx context.Context, client authz.Client, e *rollout.Ended) error {
+	readable, err := client.Readable(ctx, e.Keys)
+	if err != nil {
+		return err
+	}
+	if len(readable) == 0 {
+		e.BegunBy, e.AbortedBy = rollout.Actor{}, rollout.Actor{}
+	}
+	listable, err := client.Listable(ctx, e.Keys)
+	e.Keys = slices.Sorted(maps.Keys(listable))
+	return err
 }
 
 var errEnded = httpapi.Conflict.WithDetail("no such rollout is running in this folder. ringkv rollouts -ended says how " +

@@ -13,6 +13,7 @@ import (
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/gateway/handlers/apply"
+	"ringkv/gateway/handlers/stream"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/base/limits"
 )
@@ -56,7 +57,7 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 	for _, c := range all {
 		_, err := client.Prefix(r.Context(), authz.Read, c.Folder)
 		if err == nil {
-			if err := hideUnreadableKey(r.Context(), client, &c); err != nil {
+			if err := hideUnreadable(r.Context(), client, &c); err != nil {
 				return err
 			}
 			list.Mirrors = append(list.Mirrors, c)
@@ -69,15 +70,31 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 	return httpapi.JSON(w, http.StatusOK, list)
 }
 
-// hideUnreadableKey removes the key that a comparison has reached, unless the client may read its copy. A mirror that
-// doesn't get the key begins its comparison again.
-func hideUnreadableKey(ctx context.Context, client authz.Client, c *checkpoint.Checkpoint) error {
-	if len(c.ComparedUpTo) == 0 {
-		return nil
+// hideUnreadable removes what a checkpoint says about keys that the client may not read. A mirror that doesn't get
+// ComparedUpTo begins its comparison again, and one that doesn't get Cursor lists its source again.
+//
+// The excluded prefixes stay, because the guards of other mirrors need them to prevent a loss of keys.
+func hideUnreadable(ctx context.Context, client authz.Client, c *checkpoint.Checkpoint) error {
+	mayReadCopy := func(sourceKey string) error {
+		if sourceKey == "" {
+			return nil
+		}
+		return client.May(ctx, authz.Read, c.Folder+strings.TrimPrefix(sourceKey, c.From))
 	}
-	err := client.May(ctx, authz.Read, c.Folder+strings.TrimPrefix(string(c.ComparedUpTo), c.From))
-	if authz.IsDenied(err) {
+	if err := mayReadCopy(string(c.ComparedUpTo)); authz.IsDenied(err) {
 		c.ComparedUpTo = nil
+	} else if err != nil {
+		return err
+	}
+	if err := mayReadCopy(stream.KeyInCursor(c.Cursor)); authz.IsDenied(err) {
+		c.Cursor = ""
+	} else if err != nil {
+		return err
+	}
+	// The digest would confirm a guess of a denied value. Only a client that may run or promote the mirror needs it.
+	_, err := client.Checkpoint(ctx, c.Folder)
+	if authz.IsDenied(err) {
+		c.Digest = 0
 		return nil
 	}
 	return err

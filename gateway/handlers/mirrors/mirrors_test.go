@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/auth/consulacl/acltest"
+	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/formats/changeset"
@@ -216,10 +217,27 @@ func TestACheckpointNamesNoKeyThatTheClientMayNotRead(t *testing.T) {
 			{"source/public", "app", "source/public"},
 		} {
 			g.token, c.ComparedUpTo = "root", []byte(want.reached)
+			c.Cursor = "2-" + cdc.Position{After: want.reached}.String()
 			g.save(&c)
 			g.token = want.token
-			if got := string(g.list().Mirrors[0].ComparedUpTo); got != want.shown {
-				t.Errorf("%s sees %q of %s, want %q", want.token, got, want.reached, want.shown)
+			got := g.list().Mirrors[0]
+			if string(got.ComparedUpTo) != want.shown || (got.Cursor == c.Cursor) != (want.shown != "") {
+				t.Errorf("%s sees %q and the cursor %q of %s, want %q", want.token, got.ComparedUpTo, got.Cursor, want.reached,
+					want.shown)
+			}
+		}
+	})
+}
+
+func TestOnlyWritersGetTheDigestOfACopy(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		c := first("app/")
+		c.Keys, c.Digest = 1, 42
+		g.save(&c)
+		for token, want := range map[string]uint64{"app": c.Digest, "reader": 0} {
+			g.token = token
+			if got := g.list().Mirrors[0].Digest; got != want {
+				t.Errorf("%s gets the digest %d, want %d", token, got, want)
 			}
 		}
 	})

@@ -142,6 +142,10 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 	if err != nil {
 		return c, err
 	}
+	if c.Digest == 0 && c.Keys > 0 { // the target withholds the digest from readers
+		return c, fmt.Errorf("the target's token may not write %s: set CONSUL_HTTP_TOKEN to one with key:write on it",
+			Name(r.Folder))
+	}
 	if found.Digest != c.Digest {
 		return c, fmt.Errorf("somebody else has changed %s in the target, so the mirror stops. ringkv log shows who, and "+
 			"ringkv promote keeps the changes. %s", Name(r.Folder), replaceAdvice)
