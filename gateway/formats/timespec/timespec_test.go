@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata" // the machine may have no zone files
 )
 
 const berlin = "CET-1CEST,M3.5.0,M10.5.0/3"
@@ -40,6 +41,8 @@ func TestTimesThatMeanTheSameEverywhere(t *testing.T) {
 			"Thu Dec 24 02:05:00 PM UTC 2026", "Thu 24 Dec 2026 02:05:00 PM UTC",
 			"Thu 24 Dec 14:05:00 GMT 2026",
 			"Thu, 24 Dec 2026 15:05:00 +0100", "Thu 2026-12-24 14:05:00 UTC", "1798121100", "@1798121100.0",
+			"20261224T140500Z", "20261224t1405z", "20261224T150500+0100", "20261224 14:05 UTC", "20261224140500Z",
+			"Thu Dec 24 15:05:00 2026 +0100", "2026/12/24 14:05:00 UTC", "24 Dec 2026 14:05 GMT",
 		} {
 			check(t, text, local, "2026-12-24T14:05:00Z")
 		}
@@ -47,11 +50,15 @@ func TestTimesThatMeanTheSameEverywhere(t *testing.T) {
 			"12/11/2026 14:05",
 			"2026-12-24 14:05 UTC+1", "2026-12-24 14:05 UTC +01:00", "2026-12-24 14:05+1",
 			"2026-12-24+14:05",
-			"2026-12-24 14:05 +01 PM", "2026-12-24 14:05 01:00", "14:05 2", "-1798121100",
+			"2026-12-24 14:05 +01 PM", "2026-12-24 14:05 01:00", "14:05 2", "-1798121100", "202613241405",
 		} {
 			check(t, text, local, ErrSyntax.Error())
 		}
 		check(t, "1798121100000", local, "milliseconds")
+		check(t, "2026122414", local, "in the year 2034")
+		check(t, "2612241405", local, "in the year 2052")
+		check(t, "20261224140", local, "in the year 2612")
+		check(t, "1798207500", local, "2026-12-25T14:05:00Z")
 	}
 }
 
@@ -59,6 +66,9 @@ func TestLocalTimes(t *testing.T) {
 	local := zoneOf(t, berlin)
 	for text, want := range map[string]string{
 		"15:05":                        "2026-12-24T14:05:00Z",
+		"202612241505":                 "2026-12-24T14:05:00Z",
+		"20261224150500":               "2026-12-24T14:05:00Z",
+		"20260701":                     "2026-06-30T22:00:00Z",
 		"3:05pm":                       "2026-12-24T14:05:00Z",
 		"14:05 UTC":                    "2026-12-24T14:05:00Z",
 		"15:05 CET":                    "2026-12-24T14:05:00Z",
@@ -80,6 +90,23 @@ func TestLocalTimes(t *testing.T) {
 	night := time.Date(2026, 10, 25, 0, 45, 0, 0, time.UTC) // between the two
 	if _, err := Parse("02:30", night, local); err == nil || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("in the night when clocks go back: %v, want a refusal", err)
+	}
+}
+
+func TestNamedZones(t *testing.T) {
+	for _, local := range []*time.Location{nil, time.UTC} {
+		for text, want := range map[string]string{
+			"2026-12-24 15:05 Europe/Berlin":                  "2026-12-24T14:05:00Z",
+			"2026-07-01 15:05 Europe/Berlin":                  "2026-07-01T13:05:00Z",
+			"15:05 Europe/Berlin":                             "2026-12-24T14:05:00Z",
+			"2026-12-24T15:05+01:00[Europe/Berlin]":           "2026-12-24T14:05:00Z",
+			"2026-12-24 11:05 America/Argentina/Buenos_Aires": "2026-12-24T14:05:00Z",
+			"2026-10-25 02:30 Europe/Berlin":                  "comes twice",
+			"2026-12-24 15:05 Europe/Berln":                   "Europe/Berln is no time zone",
+			"2026-12-24 15:05 Europe/../UTC":                  ErrSyntax.Error(),
+		} {
+			check(t, text, local, want)
+		}
 	}
 }
 

@@ -55,3 +55,23 @@ func TestEachVariableInQuotesIsRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestWhiteSpaceAroundAVariableIsNoPartOfIt(t *testing.T) {
+	parse := func(variable string) (zone string, _ error) {
+		fs := flag.NewFlagSet("test", flag.ContinueOnError)
+		fs.StringVar(&zone, "zone", "default", "")
+		fs.String("data", "", "")
+		err := new(settings.Flags).ParseOn(machineWith(variable), fs, nil, nil, "")
+		return zone, err
+	}
+	for value, want := range map[string]string{"east ": "east", "\teast\r\n": "east", "east 1": "east 1", " ": "default"} {
+		if got, err := parse("RINGKV_ZONE=" + value); got != want || err != nil {
+			t.Errorf("RINGKV_ZONE=%q sets %q (%v), want %q", value, got, err, want)
+		}
+	}
+	for value, isValid := range map[string]bool{"/data ": false, "/my data": true} {
+		if _, err := parse("RINGKV_DATA=" + value); (err == nil) != isValid {
+			t.Errorf("RINGKV_DATA=%q gets %v", value, err)
+		}
+	}
+}

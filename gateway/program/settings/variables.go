@@ -28,22 +28,31 @@ func setFromEnvironment(m machine.Machine, fs *flag.FlagSet) (err error) {
 	given := Given(fs)
 	fs.VisitAll(func(f *flag.Flag) {
 		name := variableOf(f)
-		if value := m.Getenv(name); err == nil && value != "" && !given[f.Name] {
+		if value := m.Getenv(name); err == nil && strings.TrimSpace(value) != "" && !given[f.Name] {
 			err = setFromVariable(fs, f.Name, name, value)
 		}
 	})
 	return err
 }
 
+// storedNames are the flags by which a node finds its data. An earlier release may have stored that under a name with
+// white space, so trimming such a name could start an empty node.
+var storedNames = []string{"data", "id", "service"}
+
+// setFromVariable ignores white space around a value, which Docker's --env-file keeps, and which nobody sees.
 func setFromVariable(fs *flag.FlagSet, flagName, variable, value string) error {
+	trimmed := strings.TrimSpace(value)
 	switch {
 	case flagName == freeText:
 	case comment.MatchString(value):
 		return fmt.Errorf(hasComment, variable)
 	case isQuoted(value):
 		return fmt.Errorf(hasQuotes, variable)
+	case trimmed != value && slices.Contains(storedNames, flagName):
+		return fmt.Errorf("%s is %q, with white space around the name: remove that. If it has been in use, keep it, and "+
+			"give it as the flag -%s instead", variable, value, flagName)
 	}
-	if err := fs.Set(flagName, value); err != nil {
+	if err := fs.Set(flagName, trimmed); err != nil {
 		return fmt.Errorf("error setting flag %q from environment variable %q: %w", flagName, variable, err)
 	}
 	return nil
