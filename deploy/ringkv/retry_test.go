@@ -124,7 +124,7 @@ func TestExportGivesUp(t *testing.T) {
 		return 200, breakOff("")
 	})
 	if err == nil || !strings.Contains(err.Error(), "keys are missing behind the first 1") ||
-		out != line(1) || asked > 7 || took > time.Minute {
+		out != line(1)+keyfile.IncompleteLine || asked > 7 || took > time.Minute {
 		t.Errorf("export prints %q and fails with %v after %d requests in %v", out,
 			err, asked, took)
 	}

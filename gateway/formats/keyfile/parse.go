@@ -10,6 +10,9 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
+// IncompleteLine ends the output of an export that has failed. It has no key, so the readers of all releases reject it.
+const IncompleteLine = `{"incomplete":"this export has failed, and keys are missing"}` + "\n"
+
 // ParseLine returns the record of a line. It takes all JSON that means the same as what AppendLine
 // writes, whatever its order, white space and escapes. The value may alias line.
 //
@@ -175,6 +178,9 @@ func explain(err error, object strictjson.Value) error {
 	switch {
 	case !wrongType && object != nil && hasMember(object, `"LockIndex"`):
 		return errors.New("this is an entry of Consul's API: keep such entries in an array (jq -s)")
+	case !wrongType && object != nil && hasMember(object, `"incomplete"`):
+		return errors.New("the export has failed here, so keys are missing: export them again. To import only the " +
+			"keys before this line, delete it")
 	case !wrongType:
 		return fmt.Errorf("%s: %w", want, err)
 	case e.Member == "":

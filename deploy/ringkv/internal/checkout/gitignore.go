@@ -25,9 +25,10 @@ import (
 // key, somebody has published it before, perhaps on purpose. To skip it would then leave a stale value, or delete the key,
 // so apply fails.
 
-// A workTree is a checkout of Git.
+// A workTree is a checkout of Git, or a copy of one.
 type workTree struct {
 	top         string
+	isCopy      bool // top has a .gitignore, but no .git
 	ignoresCase bool
 	// tracked returns the paths of the index and their parents, as canonical returns them, or nil if that is unknown.
 	tracked func() map[string]bool
@@ -124,8 +125,12 @@ func (r ignoreRules) enter(ctx context.Context, dir string) ignoreRules {
 	if _, err := os.Lstat(filepath.Join(dir, ".git")); err == nil {
 		return rulesOfWorkTree(ctx, dir).withFile(dir+"/.gitignore", "")
 	}
-	if r.tree == nil { // as in an archive, which has only tracked files
+	if r.tree == nil && readRegular(dir+"/.gitignore") == nil {
 		return r
+	}
+	if r.tree == nil { // An archive has only tracked files, but rsync and image builds also copy the ignored ones.
+		r.tree = &workTree{top: dir, isCopy: true, tracked: func() map[string]bool { return nil }}
+		return r.withFile(dir+"/.gitignore", "")
 	}
 	r.isIgnored = r.matches(dir, true)
 	return r.withFile(dir+"/.gitignore", r.tree.nameOf(dir)+"/")
@@ -149,6 +154,10 @@ func (r ignoreRules) matches(file string, isDir bool) bool {
 func (r ignoreRules) ignores(file string, isDir bool) (bool, error) {
 	if !r.matches(file, isDir) {
 		return false, nil
+	}
+	if r.tree.isCopy {
+		return false, fmt.Errorf("it matches a .gitignore in or below %q, and there is no .git to tell whether it is "+
+			"tracked: remove it, or apply a clone. %s", r.tree.top, asIsAdvice)
 	}
 	tracked := r.tree.tracked()
 	if tracked == nil {

@@ -70,7 +70,9 @@ func TestIgnoredFilesAreNotPublished(t *testing.T) {
 	for name, tt := range map[string]struct{ script, key, want string }{
 		"ignored":                {"", "", leftOut},
 		"tracked":                {"git add -f config/pw.local", "", published},
-		"an archive":             {"rm -rf .git", "", published},
+		"a copy":                 {"rm -rf .git", "", "there is no .git to tell whether it is tracked"},
+		"a copy of DIR":          {"rm -rf .git; mv .gitignore config", "", "there is no .git to tell"},
+		"an archive":             {"rm -rf .git; echo '*.log' >.gitignore", "", published},
 		"DIR is ignored":         {untrack + "echo config >.gitignore", "", published + "; Git ignores the directory"},
 		"but has a tracked file": {"echo config/ >.gitignore", "", leftOut},
 		"all of DIR":             {untrack + "echo '*' >config/.gitignore", "", noFiles},

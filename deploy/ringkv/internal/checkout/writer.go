@@ -23,6 +23,9 @@ type Writer struct {
 	folder string
 	root   writableDir     // nil until the first key
 	dirs   map[string]bool // the directories that the Writer has created, as their keys spell them
+	// created has the files and directories that the Writer has created directly in dir.
+	created []string
+	markers []string // the directories of the keys that end in a slash
 }
 
 // A writableDir is the part of os.Root that a Writer uses.
@@ -77,15 +80,37 @@ func (w *Writer) Write(key string, value []byte) error {
 		if len(value) > 0 {
 			return NameError("it ends in a slash, and a directory can't hold its value")
 		}
+		w.markers = append(w.markers, name)
 		return nil
 	}
+	return w.createFile(name, value)
+}
+
+func (w *Writer) createFile(name string, value []byte) error {
 	f, err := w.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return explainCreation(name, err)
 	}
+	w.noteCreated(name)
 	_, err = f.Write(value)
 	if err = cmp.Or(err, f.Close()); err != nil {
 		return fmt.Errorf("write the file %q: %w", name, cause(err))
+	}
+	return nil
+}
+
+func (w *Writer) noteCreated(name string) {
+	if !strings.Contains(name, "/") {
+		w.created = append(w.created, name)
+	}
+}
+
+// Discard removes all that the Writer has created in its directory.
+func (w *Writer) Discard() error {
+	for _, name := range w.created {
+		if err := os.RemoveAll(w.dir + "/" + name); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -130,6 +155,7 @@ func (w *Writer) createParents(name string) error {
 			return explainCreation(name[:i], err)
 		}
 		w.dirs[name[:i]] = true
+		w.noteCreated(name[:i])
 	}
 	return nil
 }
