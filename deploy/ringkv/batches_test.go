@@ -231,6 +231,33 @@ func TestLostBatchesAreCountedAndCanBeUndone(t *testing.T) {
 	})
 }
 
+func TestTheUndoCoversAFirstBatchOfUnknownOutcome(t *testing.T) {
+	withBatches(t, func(t *testing.T, s clusterShell) {
+		before := s.importKeys("a/", 2*changeset.MaxBatchKeys)
+		user, interrupt := s, context.CancelFunc(nil)
+		user.interrupted, interrupt = context.WithCancel(t.Context())
+		defer interrupt()
+		out := user.through(func(w http.ResponseWriter, r *http.Request, body string, forward http.Handler) {
+			switch {
+			case r.URL.Query().Has("dry-run"):
+				forward.ServeHTTP(w, r)
+			case !isBatch(r):
+				http.Error(w, `{"error":"not_ready","outcome":"none"}`, http.StatusServiceUnavailable)
+			case strings.Contains(body, `"a/000"`):
+				forward.ServeHTTP(httptest.NewRecorder(), r)
+				time.Sleep(2 * time.Second)
+				interrupt()
+				panic(http.ErrAbortHandler)
+			default:
+				time.Sleep(time.Second)
+				forward.ServeHTTP(w, r)
+			}
+		}).run(1, "and perhaps up to 128 more", "ringkv rm -r -yes -key-by-key a/")
+		s.run(0, "256 of 256 keys changed", undoKeyByKey(out))
+		s.expectKeys("a/", before)
+	})
+}
+
 func TestCtrlCStopsAfterTheBatchesInFlight(t *testing.T) {
 	withBatches(t, func(t *testing.T, s clusterShell) {
 		before := s.importKeys("a/", 300)

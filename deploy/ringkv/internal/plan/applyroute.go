@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/output"
@@ -114,6 +115,10 @@ func (p applyRoute) complete(ctx context.Context, request client.OneStep) (clien
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.Undo.add(outcome.Version, request.Changes)
+	isDone := err == nil && len(outcome.Conflicts) == 0
+	if isDone && outcome.Version.IsZero() && slices.ContainsFunc(request.Changes, func(c changeset.Change) bool { return !c.Check }) {
+		p.Undo.addUnknown()
+	}
 	return outcome, err
 }
 

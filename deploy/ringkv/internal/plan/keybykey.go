@@ -131,7 +131,7 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 		switch {
 		case errors.Is(err, client.ErrUnknown):
 			unknown++
-			p.Undo.Writes.expectMore()
+			p.Undo.addUnknown()
 		case err != nil:
 		case whyNot == "":
 			p.done++

@@ -90,6 +90,9 @@ func (p *Plan) Todo() int { return p.todo }
 // Skipped returns how many keys should change, and are left alone.
 func (p *Plan) Skipped() int { return p.skipped }
 
+// EndsLocks reports whether the plan deletes a key that a session holds.
+func (p *Plan) EndsLocks() bool { return p.endedLocks.N > 0 }
+
 // Done returns how many keys the plan has changed.
 func (p *Plan) Done() int { return p.done }
 
@@ -174,6 +177,7 @@ func (p *Plan) commit(ctx context.Context) (err error) {
 		err = p.commitAtomically(ctx)
 	default:
 		p.BeginRun()
+		p.noteStart(ctx)
 		err = p.commitKeyByKey(ctx)
 	}
 	if err == nil && !p.DryRun && p.todo > 0 {
@@ -235,7 +239,7 @@ func (p *Plan) reportSecondInterrupt() (stop func()) {
 		p.mu.Lock()
 		output.Insist("interrupted when %d of %s were %s. The outcome of the writes in flight is unknown: look at "+
 			"ringkv log", p.done, output.Count(p.todo, "key"), p.Verb.orChange().Outcome)
-		p.Undo.Writes.expectMore()
+		p.Undo.addUnknown()
 		insistOnUndo(p.Undo.Command())
 		os.Exit(130) // as a shell reports death by SIGINT
 	})

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"ringkv/hashring/protocol/record"
+	"ringkv/integration/harness/tier"
+)
+
+// proxyTo returns the address of a proxy to the gateway, which passes every request to intercept.
+func (s clusterShell) proxyTo(intercept func(w http.ResponseWriter, r *http.Request, gateway http.Handler)) string {
+	s.t.Helper()
+	transport := &http.Transport{DialContext: s.DialContext}
+	gateway := &httputil.ReverseProxy{Transport: transport,
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: s.Address(s.t, "g1")}) }}
+	*s.proxies++
+	listener, err := s.Machine().Listen(fmt.Sprint(":", 9000+*s.proxies))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	proxy := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { intercept(w, r, gateway) })}
+	go func() { _ = proxy.Serve(listener) }() // it only ends with Close
+	s.t.Cleanup(func() {
+		_ = proxy.Close()
+		transport.CloseIdleConnections()
+	})
+	return listener.Addr().String()
+}
+
+func TestImportReplacePrintsItsUndo(t *testing.T) {
+	tier.CI(t)
+	withBatches(t, func(t *testing.T, direct clusterShell) {
+		for _, dropsMark := range []bool{false, true} {
+			folder, file := map[bool]string{false: "marked/", true: "unmarked/"}[dropsMark], filepath.Join(t.TempDir(), "keys")
+			lines := `{"key":"F/a-equal","value":"1"}{"key":"F/changed","value":"new"}{"key":"F/created","value":"new"}`
+			if err := os.WriteFile(file, []byte(strings.ReplaceAll(lines, "F/", folder)), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			direct.sendToGateway("POST", "/import", strings.ReplaceAll(
+				`{"key":"F/a-equal","value":"1"}`+"\n"+`{"key":"F/changed","value":"old"}`+"\n", "F/", folder))
+			time.Sleep(time.Millisecond)
+			s := direct.with("RINGKV_GATEWAY=" + direct.proxyTo(func(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
+				if dropsMark {
+					r.Header.Del(record.RunHeader)
+				}
+				if r.URL.Path == "/import" { // another client writes to the folder meanwhile
+					direct.put(folder+"theirs", time.Now().String())
+				}
+				gateway.ServeHTTP(w, r)
+			}))
+			changed := s.keys(folder + "c")
+
+			if out := s.run(0, "would be stored", "ringkv import -replace -dry-run "+file); strings.Contains(out, "undo") {
+				t.Errorf("a dry run prints an undo:\n%s", out)
+			}
+			undo := undoLineIn(s.run(0, "3 keys stored", "ringkv import -replace "+file))
+			time.Sleep(time.Millisecond)
+			if out := s.run(0, "3 keys stored", "ringkv import -replace "+file); strings.Contains(out, "undo") {
+				t.Errorf("an import that changes nothing prints an undo:\n%s", out)
+			}
+			time.Sleep(time.Second)
+			theirs := s.keys(folder + "theirs")
+			direct.run(0, "keys changed", undo)
+			s.expectKeys(folder+"c", changed)
+			if !dropsMark {
+				s.expectKeys(folder+"theirs", theirs)
+			}
+		}
+	})
+}
