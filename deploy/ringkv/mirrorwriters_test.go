@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -206,5 +207,27 @@ func TestAnExpiredOrErasedValueDoesNotStopAMirror(t *testing.T) {
 		r.target.expect(0, "", "erase", "-yes", "app/a")
 		r.mirror(0, "up to date", "-once", "app/")
 		r.expectEqual()
+	})
+}
+
+func TestAMirrorOverwritesNoKeyWithATTLOfAnotherWriter(t *testing.T) {
+	tier.CI(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		// The first copy takes over an equal key, which no mirror has written.
+		line := fmt.Sprintf(`{"key":"app/equal","value":"1","expires":%d}`, time.Now().Add(time.Hour).Unix())
+		time.Sleep(100 * time.Millisecond)
+		r.source.send(http.MethodPost, "/import", "", []byte(line))
+		r.target.send(http.MethodPost, "/import", "", []byte(line))
+		r.mirror(0, "up to date", "-once", "app/")
+		r.source.put("/kv/app/equal?ttl=1h", "", []byte("2"))
+		r.mirror(0, "up to date", "-once", "app/")
+
+		service := r.startMirror("app/")
+		time.Sleep(time.Second)
+		r.target.put("/kv/app/theirs?ttl=24h", "", []byte("own"))
+		r.source.put("/kv/app/theirs", "", []byte("source"))
+		service.expectEnd("somebody else has changed app/")
+		r.mirror(1, "somebody else has changed app/", "-once", "app/")
+		r.target.gatewayKeys().expect("app/theirs", "own")
 	})
 }

@@ -26,6 +26,8 @@ import (
 //	periodically     the target's history has such a version, or doesn't reach back
 //
 // Gateways mark the versions of steps. All versions before checkpoint.Checkpoint.Verified are beyond suspicion.
+//
+// The digest leaves out keys with a TTL, since the target deletes them by itself. A scan judges those by their versions.
 
 const (
 	// smallCopy is the number of keys up to which a scan costs less than a query of history.
@@ -60,7 +62,7 @@ func (w *writers) isSuspicious(v, verified record.Version) bool {
 
 // mayReplace reports whether a step may overwrite or delete a key.
 func (w *writers) mayReplace(e entry, verified record.Version) bool {
-	return !e.isPermanent() || !w.isSuspicious(e.version, verified)
+	return !e.exists() || !w.isSuspicious(e.version, verified)
 }
 
 // accept puts a version beyond suspicion.
@@ -127,6 +129,15 @@ type scan struct {
 	checkpoint.Checkpoint // has only Keys and Digest
 	expiringKeys          int
 	writers               writers // accepts all of the keys
+	// lastUnmarked is the latest version that no mirror has written among the keys with a TTL.
+	lastUnmarked record.Version
+}
+
+// matches reports whether the copy is as the mirror has left it with a checkpoint. Before release 0.12, checkpoints had no
+// Verified, and steps no mark.
+func (s scan) matches(c checkpoint.Checkpoint) bool {
+	hasForeignKey := !c.Verified.IsZero() && s.lastUnmarked.After(c.Verified)
+	return s.Digest == c.Digest && !hasForeignKey
 }
 
 // scanCopy reads the keys of the copy of a checkpoint.
@@ -146,6 +157,9 @@ func scanCopy(ctx context.Context, eachRecord RecordReader, c checkpoint.Checkpo
 		if e.hasTTL() {
 			found.expiringKeys++
 		}
+		if e.hasTTL() && !e.version.IsMirrored() {
+			found.lastUnmarked = record.Later(found.lastUnmarked, e.version)
+		}
 		found.writers.accept(e.version, c.Verified)
 	}
 	return found, nil
@@ -156,7 +170,8 @@ func IsIntact(ctx context.Context, target *client.Client, eachRecord RecordReade
 	if c.Keys > smallCopy && !c.Verified.IsZero() && new(writers).checkHistory(ctx, target, c) == nil {
 		return true, nil
 	}
-	c.Verified = record.At(time.Now().AddDate(1, 0, 0)) // so that the scan remembers no versions
-	found, err := scanCopy(ctx, eachRecord, c)
-	return found.Digest == c.Digest, err
+	trusting := c
+	trusting.Verified = record.At(time.Now().AddDate(1, 0, 0)) // so that the scan remembers no versions
+	found, err := scanCopy(ctx, eachRecord, trusting)
+	return found.matches(c), err
 }

@@ -119,6 +119,7 @@ func (r *run) takeOver(ctx context.Context, version record.Version) (checkpoint.
 		return c, err
 	}
 	c.Keys, c.Digest = found.Keys, found.Digest
+	c.Verified = record.Later(c.Verified, found.lastUnmarked)
 	r.acceptScan(found)
 	return c, nil
 }
@@ -137,6 +138,7 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 			return c, nil
 		}
 	}
+	last := c
 	c.Verified = verified
 	found, err := r.scanStable(ctx, c)
 	if err != nil {
@@ -146,7 +148,7 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 		return c, fmt.Errorf("the target's token may not write %s: set CONSUL_HTTP_TOKEN to one with key:write on it",
 			Name(r.Folder))
 	}
-	if found.Digest != c.Digest {
+	if !found.matches(last) {
 		return c, fmt.Errorf("somebody else has changed %s in the target, so the mirror stops. ringkv log shows who, and "+
 			"ringkv promote keeps the changes. %s", Name(r.Folder), replaceAdvice)
 	}
