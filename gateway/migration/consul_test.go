@@ -48,8 +48,9 @@ type fakeConsul struct {
 	limiter    atomic.Pointer[rate.Limiter] // the agent's rate limit, if it has one
 	knownLimit consulapi.RateLimit          // what the agent says of that
 
-	far      *fakeConsul // that of the datacenter dc2
-	readOnly bool        // the token of gateways may not write
+	far         *fakeConsul // that of the datacenter dc2
+	readOnly    bool        // the token of gateways may not write
+	deniesLocks bool        // the token of clients may not write locks
 }
 
 func newFakeConsul() *fakeConsul {
@@ -272,7 +273,9 @@ func (c *fakeConsul) indexOf(prefix string) uint64 {
 
 func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 	for i, op := range ops { // the leader checks this first, and for all operations
-		if op.KV.Verb == consul.KVLock && c.delayed[op.KV.Key] {
+		if op.KV.Verb == consul.KVLock && c.deniesLocks {
+			result.Errors = append(result.Errors, &consul.TxnError{OpIndex: i, What: "Permission denied"})
+		} else if op.KV.Verb == consul.KVLock && c.delayed[op.KV.Key] {
 			result.Errors = append(result.Errors,
 				&consul.TxnError{OpIndex: i, What: fmt.Sprintf("failed to lock key %q due to lock delay", op.KV.Key)})
 		}

@@ -177,9 +177,12 @@ func (r *Rollback) DelayedOps() (ops []int) {
 	return ops
 }
 
+var errDelayDenied = httpapi.Forbidden.WithDetail("can't check whether a lock delay is running, since Consul shows that " +
+	"only to a token that may write the lock: use a token with write permission for the folder")
+
 // DelayedKeys returns those of the keys that have a lock delay in Consul. Consul shows a lock delay only as the reason
-// for refusing an acquisition, so this sends acquisitions that can't succeed. A token that may not write the keys finds
-// no delays.
+// for refusing an acquisition, so this sends acquisitions that can't succeed. If the token may not write one of the
+// keys, the error is a 403.
 func (a Agent) DelayedKeys(ctx context.Context, keys []string) (found []string, _ error) {
 	for some := range slices.Chunk(keys, MaxTxnOps) {
 		ops := make([]*consul.KVTxnOp, len(some))
@@ -188,6 +191,9 @@ func (a Agent) DelayedKeys(ctx context.Context, keys []string) (found []string, 
 		}
 		_, err := a.Txn(ctx, ops...)
 		if refused, ok := errors.AsType[*Rollback](err); ok {
+			if refused.IsDenied() {
+				return nil, errDelayDenied
+			}
 			for _, i := range refused.DelayedOps() {
 				if i < len(some) {
 					found = append(found, some[i])
@@ -213,7 +219,9 @@ func (a Agent) DelayedKeys(ctx context.Context, keys []string) (found []string, 
 func (a Agent) isDelayed(ctx context.Context, key string) (bool, error) {
 	if !FitsPath(key) {
 		_, err := a.Txn(ctx, &consul.KVTxnOp{Verb: consul.KVLock, Key: key})
-		if refused, ok := errors.AsType[*Rollback](err); ok {
+		if refused, ok := errors.AsType[*Rollback](err); ok && refused.IsDenied() {
+			return false, errDelayDenied
+		} else if ok {
 			return len(refused.DelayedOps()) > 0, nil
 		} else if RefusesName(err) {
 			return false, nil
@@ -225,6 +233,9 @@ func (a Agent) isDelayed(ctx context.Context, key string) (bool, error) {
 		return false, err
 	}
 	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusForbidden {
+		return false, errDelayDenied
+	}
 	if resp.StatusCode < http.StatusInternalServerError {
 		return resp.StatusCode == http.StatusOK, nil // the leader answers false before it looks for the session
 	} else if err = ErrorOf(resp); RefusesName(err) || strings.Contains(err.Error(), "missing session") {
