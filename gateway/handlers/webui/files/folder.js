@@ -2,12 +2,14 @@
 import { changed, explain, find, make, moreButton, setRows, visibleName } from './dom.js';
 import { isFocusLost } from './focus.js';
 import { follow } from './follow.js';
+import { notesOnConsul } from './inconsul.js';
 import { readCurrent } from './kv.js';
 import { listNames, needsToken } from './list.js';
 import { showTokenForm, token } from './token.js';
 
 const pageSize = 200; // names
 const maxPerPage = 10_000; // the gateway's limit
+const markInterval = 15_000; // milliseconds after which a move of a folder shows
 
 const container = find('#folder');
 let shown = null; // the folder that is listed
@@ -74,6 +76,7 @@ async function fill(folder, list) {
   let remarks = [];
   const more = row(moreButton('Show more', list, addPage));
   const failure = row();
+  let marked = { names: '', at: 0 }; // when markConsul last ran, and for which names
 
   async function refresh() {
     const asked = limit;
@@ -85,6 +88,10 @@ async function fill(folder, list) {
     if (asked === limit) { // otherwise a longer list is under way
       items = new Map(names.map((name) => [name, items.get(name) ?? item(folder, name)]));
       setRows(list, [...items.values(), ...(next ? [more] : []), ...remarks]);
+      if (String(names) !== marked.names || Date.now() - marked.at > markInterval) {
+        marked = { names: String(names), at: Date.now() };
+        markConsul(folder, items).catch(() => {}); // the list is right without the marks, and a later refresh tries again
+      }
     }
   }
   function addPage() {
@@ -97,6 +104,22 @@ async function fill(folder, list) {
   }
   await addPage();
   follow(list, refresh);
+}
+
+// markConsul adds a note to the rows whose keys are still in Consul.
+async function markConsul(folder, items) {
+  const notes = await notesOnConsul(folder, [...items.keys()]);
+  for (const [name, item] of items) {
+    const link = item.querySelector('a');
+    const shownNote = link.querySelector('.note');
+    if (shownNote?.textContent.trim() !== notes.get(name)) {
+      shownNote?.remove();
+      if (notes.has(name)) {
+        link.append(make('span', { class: 'note', title: 'Keys in Consul have no history, and are in no backup' },
+          ` ${notes.get(name)}`));
+      }
+    }
+  }
 }
 
 // remarksOn returns the rows that say why a list is empty or incomplete.
