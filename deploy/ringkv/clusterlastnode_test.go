@@ -19,8 +19,8 @@ func TestTheOnlyNodeIsReplaced(t *testing.T) {
 				c.Start(t, id)
 				time.Sleep(10 * time.Second)
 
-				c.expect(2, "`kvnode remove -yes n1`", "status")
-				if out, err := c.Operate(t, id, "remove", "-yes", "n1"); err != nil {
+				c.expect(2, "`kvnode remove -yes -accept-loss n1`", "status")
+				if out, err := c.Operate(t, id, "remove", "-yes", "-accept-loss", "n1"); err != nil {
 					t.Fatalf("kvnode remove: %v\n%s", err, out)
 				}
 				c.WaitWhole(t)

@@ -17,13 +17,16 @@ import (
 // This file asks the user before a command changes many keys. The question lists every consequence, and a yes does no
 // more than what was listed. A question may stay open for hours, so a command either makes each write conditional on what
 // it has shown, as package plan does, or uses askAndRecheck. questions_test.go has a row for each command.
+//
+// -yes only skips the question. If a plan names a harm beyond the command's purpose that can't be undone, such as a second
+// holder of a lock, the command stops unless a flag accepts that harm, whether or not it asks.
 
 // An askFunc returns an error unless the answer to a question is yes.
 type askFunc func(ctx context.Context, question string) error
 
 // yesFlag defines -yes, and returns the function that asks on the terminal unless that is set.
 func yesFlag(flags *flag.FlagSet) askFunc {
-	yes := flags.Bool("yes", false, "skip the confirmation; required without a terminal")
+	yes := flags.Bool("yes", false, "skip the confirmation, and no other check; required without a terminal")
 	return func(ctx context.Context, question string) error {
 		if *yes {
 			return nil

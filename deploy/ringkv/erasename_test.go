@@ -59,7 +59,7 @@ func TestEraseFailsForAWrongName(t *testing.T) {
 					c.expectNoErasure("there is a key app/tree/pw", "app/tree/PW")
 					c.expectNoErasure("run ringkv log app/tree/", "app/tree/wp")
 					c.expectNoErasure("no key is known", "app/tree/wp") // the first erasure has left a tombstone
-					c.expect(1, "add -yes to search", "erase", "app/tree")
+					c.expect(1, "Go on only if a key had that very name", "erase", "app/tree")
 					c.expect(1, "there is no terminal", "erase", "app/odd/")
 				} else {
 					c.expectNoErasure("no key is known", "app/tree/wp")

@@ -9,11 +9,12 @@ import (
 
 func TestFinish(t *testing.T) {
 	const (
-		plan    = `200 {"deletes":2,"stays":1}`
-		ended   = `200 {"deletes":0,"ended_locks":["app/leader"],"ended_locks_count":1,"written_index":7}`
-		written = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1,"written_index":7}`
-		deleted = `200 {"deletes":0,"deleted_in_consul":["app/gone"],"deleted_in_consul_count":1}`
-		held    = `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":2,"outdated":["app/a"],"outdated_count":1}`
+		plan       = `200 {"deletes":2,"stays":1}`
+		ended      = `200 {"deletes":0,"ended_locks":["app/leader"],"ended_locks_count":1,"written_index":7}`
+		written    = `200 {"deletes":2,"written_in_consul":["app/\u001b"],"written_in_consul_count":1,"written_index":7}`
+		deleted    = `200 {"deletes":0,"deleted_in_consul":["app/gone"],"deleted_in_consul_count":1}`
+		replicated = `200 {"deletes":1,"consul_replicate":["dc2"]}`
+		held       = `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":2,"outdated":["app/a"],"outdated_count":1}`
 	)
 	said := hints(t)
 	for _, tt := range []struct {
@@ -26,14 +27,18 @@ func TestFinish(t *testing.T) {
 			"2 keys to delete in Consul.\n2 keys deleted in Consul.\n", "Consul keeps 1 key"},
 		{"-yes -json -all", []string{plan, `200 {"deletes":3}`}, 0, `{"deletes":3}` + "\n", "2 keys to delete"},
 		{"-dry-run -yes -json app/", []string{plan}, 0, plan[4:] + "\n", ""},
-		{"-dry-run -q app/", []string{`200 {"deletes":1,"consul_replicate":["dc2"]}`}, 0, "1 key to delete in Consul.\n",
-			"in dc2. If it still talks to a Consul agent"},
+		{"-dry-run -q app/", []string{replicated}, 1, "1 key to delete in Consul.\n", "in dc2. If it still talks to a Consul agent"},
+		{"-yes -q -include-locked app/", []string{replicated}, 1, "", "add -include-replicated"},
+		{"-yes -q -include-replicated app/", []string{replicated, replicated}, 0, "", "in dc2"},
+		{"-yes -q app/", []string{`200 {"deletes":0,"consul_replicate":["dc2"]}`}, 0, "", ""},
+		{"-yes -q -include-written app/", []string{held}, 1, "", "add -include-locked"},
+		{"-q app/", []string{held}, 1, "", "add -include-locked"},
 		{"-dry-run app/", []string{`200 {"deletes":3,"outdated":["app/a"],"outdated_count":2}`}, 0,
 			"3 keys to delete in Consul.\n", "will be gone:\nringkv:   app/a\nringkv:   … and 1 more"},
-		{"-dry-run app/", []string{held}, 0, "3 keys to delete in Consul.\n",
+		{"-dry-run app/", []string{held}, 1, "3 keys to delete in Consul.\n",
 			"a gateway's address:\nringkv:   app/lock\nringkv:   … and 1 more\nringkv: these keys have another value"},
-		{"-yes -q app/", []string{held, held}, 0, "", "a standby that still uses Consul takes them at once"},
-		{"-dry-run -json app/", []string{held}, 0, held[4:] + "\n", "still held in Consul"},
+		{"-yes -q -include-locked app/", []string{held, held}, 0, "", "a standby that still uses Consul takes them at once"},
+		{"-dry-run -json app/", []string{held}, 1, held[4:] + "\n", "still held in Consul"},
 		{"app/", []string{`200 {"deletes":0}`}, 0, "0 keys to delete in Consul.\n", ""},
 		{"-q app/", []string{`200 {"deletes":0,"stays":2}`}, 0, "", "Consul keeps 2 keys"},
 		{"-dry-run -include-written app/", []string{written}, 0, "3 keys to delete in Consul.\n", ""},

@@ -65,7 +65,7 @@ func TestAdoptAndRelease(t *testing.T) {
 		{args: "adopt -yes a&b/", responses: []string{plan, moved}, says: "through the gateway",
 			out:  planned + "a&b/ is in ringkv. Requests waited 0.5 s.\n",
 			last: "folder=a%26b%2F&hold=5s&to=ringkv"},
-		{args: "release -all -yes -hold 1m", last: "folder=&hold=1m0s&to=consul",
+		{args: "release -all -yes -replace -hold 1m", last: "folder=&hold=1m0s&replace=&to=consul",
 			responses: []string{
 				`200 {"keys":1,"written_in_consul":["a\u001b[2J\n"],"written_in_consul_count":3}`, moved},
 			out: `"a\x1b[2J\n" was written in Consul after the switch, and will be replaced` +
@@ -105,7 +105,6 @@ func TestAdoptAndRelease(t *testing.T) {
 		{args: "release -yes app", status: 2, says: "with its slash"},
 		{args: "adopt -all a/", status: 2, says: "leave out FOLDER"},
 		{args: "adopt a/ b/", status: 2, says: "unexpected argument"},
-		{args: "adopt -include-locked a/", status: 2, says: "only for -no-copy"},
 		{args: "adopt -hold 10ms a/", status: 2, says: "1s to 5m"},
 	} {
 		t.Run(tt.args, func(t *testing.T) {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -117,6 +118,20 @@ func (r moveResult) warn(store string) {
 			"without a token. To prevent that, first start all gateways and nodes with -trust none",
 			printable(r.Unprotected))
 	}
+}
+
+// checkRisks returns an error if a plan has a harm that can't be undone, and that no flag accepts. The gateway reports the
+// other such harms as obstacles.
+func (r moveResult) checkRisks(flags *flag.FlagSet, toRingkv bool) error {
+	switch {
+	case toRingkv && len(r.Unseen) > 0 && !isSet(flags, "include-locked"):
+		return errors.New("nothing was moved, since a lock could get two holders. If you are sure that those programs " +
+			"use a gateway, add -include-locked")
+	case !toRingkv && r.Count > 0 && !isSet(flags, "replace"):
+		return errors.New("nothing was moved, since Consul keeps no history of the values that were written there: save " +
+			"them with consul kv export at a Consul agent, and add -replace")
+	}
+	return nil
 }
 
 // consequences leaves out the numbers of copies and deletions, which follow the writes of the folder's clients.

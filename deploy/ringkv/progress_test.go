@@ -93,7 +93,7 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 				return []string{tt.plan}
 			}
 			return tt.move
-		}), tt.command, "-yes", "a/")
+		}), tt.command, "-yes", "-replace", "a/")
 		got := fmt.Sprint(said(), err)
 		if (err != nil) != tt.fails || !strings.Contains(got, tt.says) || strings.Contains(got, tt.never) {
 			t.Errorf("%s with %s and %q says %q, want %q and not %q", tt.command.name, tt.plan, tt.move, got, tt.says, tt.never)

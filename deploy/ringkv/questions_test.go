@@ -32,7 +32,7 @@ const (
 )
 
 // questions has each command that changes something. line is for a conditional one, and changes the key $F/from/k.
-// kvnode remove doesn't ask either: its -yes is a second run, which reports its own losses.
+// kvnode remove doesn't ask either: its -yes is a second run, which checks for losses again.
 var questions = map[string]struct {
 	safeguard
 	line string
@@ -147,16 +147,16 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 		{"adopt -no-copy", `"left_in_consul":1`, `"left_in_consul":2`, true},
 		{"adopt", `"keys":1`, `"keys":1,"unprotected":"loopback"`, true},
 		// Only the first keys of a long list have names.
-		{"release", `"written_in_consul":["app/a"],"written_in_consul_count":200`,
+		{"release -replace", `"written_in_consul":["app/a"],"written_in_consul_count":200`,
 			`"written_in_consul":["app/b"],"written_in_consul_count":200`, false},
-		{"release", `"written_in_consul":["app/a"],"written_in_consul_count":200`,
+		{"release -replace", `"written_in_consul":["app/a"],"written_in_consul_count":200`,
 			`"written_in_consul":["app/a"],"written_in_consul_count":201`, true},
 	}
 	for args, members := range map[string][]string{
-		"finish -include-written":        {"held_locks", "written_in_consul", "consul_replicate"},
-		"adopt -replace -split":          {"replaced_in_ringkv", "unseen_holders", "separated_locks", "consul_replicate"},
-		"adopt -no-copy -include-locked": {"held_locks", "revived_locks"},
-		"release -replace -split":        {"written_in_consul", "ended_locks", "replaced_in_consul", "separated_locks"},
+		"finish -include-written -include-locked -include-replicated": {"held_locks", "written_in_consul", "consul_replicate"},
+		"adopt -replace -split -include-locked":                       {"replaced_in_ringkv", "unseen_holders", "separated_locks", "consul_replicate"},
+		"adopt -no-copy -include-locked":                              {"held_locks", "revived_locks"},
+		"release -replace -split":                                     {"written_in_consul", "ended_locks", "replaced_in_consul", "separated_locks"},
 	} {
 		for _, member := range members {
 			shown := `"deletes":1,` + list(member, "app/a")
@@ -193,6 +193,38 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 	}
 }
 
+func TestNoYesAcceptsAHarmOfAMove(t *testing.T) {
+	hints(t)
+	answerWith(t, func(string) error { return nil })
+	for _, tt := range []struct{ command, plan, flag string }{
+		{"adopt", `200 {"keys":1,"unseen_holders":["app/lock"]}`, "-include-locked"},
+		{"release", `200 {"keys":1,"written_in_consul":["app/a"],"written_in_consul_count":1}`, "-replace"},
+	} {
+		for _, yes := range []string{"-yes", "-yes=false", "-dry-run"} {
+			requests := scriptedFolders(t, tt.plan)
+			status, _, errs := ringkv(tt.command, yes, "app/")
+			if got := requests(); status != 1 || len(got) != 1 || !strings.Contains(errs, "add "+tt.flag) {
+				t.Errorf("%s %s sends %q, and ends with %d: %s", tt.command, yes, got, status, errs)
+			}
+		}
+		scriptedFolders(t, tt.plan, "200 {}")
+		if status, _, errs := ringkv(tt.command, "-yes", tt.flag, "app/"); status != 0 {
+			t.Errorf("%s %s ends with %d: %s", tt.command, tt.flag, status, errs)
+		}
+	}
+}
+
+func TestNoYesLetsAMirrorEndALock(t *testing.T) {
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.source.store(inprocess.Keys{"app/a": "1"})
+		r.target.gatewayKeys().acquire("app/leader", "held", api.SessionBehaviorRelease)
+		r.mirror(1, "add -include-locked", "-yes", "-replace", "app/")
+		r.target.expectKeys("app/", inprocess.Keys{"app/leader": "held"})
+		r.mirror(0, "", "-yes", "-replace", "-include-locked", "app/")
+		r.target.expectKeys("app/", inprocess.Keys{"app/a": "1"})
+	})
+}
+
 func TestTheQuestionOfFinishCountsHeldLocks(t *testing.T) {
 	hints(t)
 	scriptedFolders(t, `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":1}`)
@@ -201,7 +233,7 @@ func TestTheQuestionOfFinishCountsHeldLocks(t *testing.T) {
 		asked = question
 		return errNo
 	})
-	ringkv("finish", "app/")
+	ringkv("finish", "-include-locked", "app/")
 	if !strings.HasPrefix(asked, "Delete 3 keys in Consul, and free 1 held lock there?") {
 		t.Errorf("the question is %q", asked)
 	}

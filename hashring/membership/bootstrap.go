@@ -29,7 +29,8 @@ func (s *Source) waitsForPlacement() string {
 	switch answered := !s.Documents.LastContact().IsZero(); {
 	case answered && len(withData) > 0 && !slices.ContainsFunc(running, isUnanswered):
 		return fmt.Sprintf("Consul has lost the placement of %s, which is restored once most of that cluster's nodes "+
-			"run: start them, or `kvnode remove` those whose disks are lost", few(withData))
+			"run: start them, or `kvnode remove` those whose disks are lost. If all disks were lost, stop the nodes, and "+
+			"empty their data directories again", few(withData))
 	case len(unreached) > 0:
 		return fmt.Sprintf("Consul's health check can't reach %s: %s", few(unreached), placement.CheckAdvice)
 	case answered && len(running) < expected:

@@ -250,7 +250,7 @@ func twoNodesLost(t *testing.T, c *inprocess.Cluster) {
 	}
 	expectUnavailable(t, c, key, lost)
 	l.Hurry(load.Rate)
-	if done := remove(t, c, append([]string{"-yes"}, lost...)...); !done.Written {
+	if done := remove(t, c, append([]string{"-yes", "-accept-loss"}, lost...)...); !done.Written {
 		t.Errorf("kvnode remove -yes %v = %+v, want it done", lost, done)
 	}
 	load.Eventually(t, inprocess.Patience, key+" is served again", func() error {

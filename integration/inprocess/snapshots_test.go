@@ -193,10 +193,10 @@ func TestSnapshotsOfTwoNodes(t *testing.T) {
 		load.Eventually(r.t, inprocess.Patience, "the status names the next step", func() error {
 			time.Sleep(time.Second)
 			status := r.Client.Do(r.t.Context(), "GET", r.Address(r.t, "g1"), "/cluster", nil)
-			if !strings.Contains(status.Text, "kvnode remove -yes n2 n3") {
+			if !strings.Contains(status.Text, "kvnode remove -yes -accept-loss n2 n3") {
 				return fmt.Errorf("it is %v", status)
 			}
-			_, err := r.Operate(r.t, "n1", "remove", "-yes", "n2", "n3")
+			_, err := r.Operate(r.t, "n1", "remove", "-yes", "-accept-loss", "n2", "n3")
 			return err
 		})
 		r.expectAllThere()

@@ -135,7 +135,7 @@ func TestTwoDamagedReplicasWaitForAnOperator(t *testing.T) {
 	c.Start(t, "n2")
 	c.expectUnrepaired(t, "n2 has another disk than before, n3 has a damaged copy. Start")
 
-	c.remove(t, "-yes", "n2")
+	c.remove(t, "-yes", "-accept-loss", "n2")
 	c.WaitWhole(t)
 	c.waitRepaired(t, "n3", []string{"damaged"})
 	c.holds(t, "damaged", "the first value")

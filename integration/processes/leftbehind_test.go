@@ -66,7 +66,8 @@ func (m migration) forgetAClient(t *testing.T) {
 	first := m.acquireAnew(t, inConsul, direct)
 	m.expect(t, m.Address(t, "g1"), question{"", "PUT /v1/session/renew/" + m.acquireAnew(t, inConsul, renewed), 200})
 
-	adopt := m.begin(t, "adopt -yes -hold 2m vault/")
+	m.run(t, "adopt -yes vault/", 1, "nothing was moved", "add -include-locked")
+	adopt := m.begin(t, "adopt -yes -include-locked -hold 2m vault/")
 	expectEnd(t, adopt, 0, "no gateway has seen", "  "+direct+"\n", "The move is finished when")
 	said := adopt.Tail(64 << 10)
 	if t.Log(said); strings.Contains(said, lock) || strings.Contains(said, renewed) {
@@ -90,7 +91,7 @@ func (m migration) forgetAClient(t *testing.T) {
 	finish := regexp.MustCompile(`ringkv (finish .*)`).FindStringSubmatch(said)[1] + " -yes"
 	m.run(t, finish, 1, "  "+lock+"\n", "nothing was deleted")
 	expectKey(t, inConsul, "vault/secret", "1")
-	m.run(t, finish+" -include-written", 0, "keys deleted in Consul")
+	m.run(t, finish+" -include-written -include-locked", 0, "keys deleted in Consul")
 	expectKey(t, inConsul, "vault/secret", "")
 	expectHeld := func(kv *api.KV) {
 		t.Helper()
@@ -122,7 +123,7 @@ func (m migration) reportSecondHolderWithACLs(t *testing.T) {
 	}
 
 	const operator = `key_prefix "ringkv/ringkv-node/" { policy = "write" } `
-	const finish = "finish -yes -include-written vault/"
+	const finish = "finish -yes -include-written -include-locked vault/"
 	for rules, refusal := range map[string]string{
 		`key_prefix "vault/" { policy = "write" }`:                                                   "this is for operators",
 		operator + `key_prefix "vault/" { policy = "read" }`:                                         "Consul refuses the token",
@@ -132,6 +133,6 @@ func (m migration) reportSecondHolderWithACLs(t *testing.T) {
 		m.run(t, finish, 1, refusal)
 	}
 	m.token = m.Consul.Grant(operator + `key_prefix "vault/" { policy = "write" }`).SecretID
-	m.run(t, "finish -dry-run -include-written vault/", 0, "standbys with a gateway's address:\nringkv:   "+lock)
+	m.run(t, "finish -dry-run -include-written vault/", 1, "standbys with a gateway's address:\nringkv:   "+lock)
 	m.run(t, finish, 0, "1 key deleted in Consul")
 }

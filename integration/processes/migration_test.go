@@ -229,7 +229,7 @@ func (m migration) writeLate(t *testing.T) {
 	}
 	expectKey(t, kv, "late/k", "old")
 	m.run(t, "folders", 1, "late/k was written in Consul")
-	m.run(t, "release -yes -hold 2m late/", 0, "late/k was written in Consul", "will be replaced")
+	m.run(t, "release -yes -replace -hold 2m late/", 0, "late/k was written in Consul", "will be replaced")
 	expectKey(t, m.Consul.Client.KV(), "late/k", "old")
 	m.run(t, "folders", 0)
 }

@@ -199,7 +199,7 @@ func (w wayOut) advisedBy(todo diagnosis.Todo) bool {
 
 var (
 	startAdvice  = regexp.MustCompile(`(?i)\bstart (it|them)\b`)
-	removeAdvice = regexp.MustCompile("(start a new node, and then )?remove the lost node.*`kvnode remove -yes ([^`]+)`")
+	removeAdvice = regexp.MustCompile("(start a new node, and then )?remove the lost node.*`kvnode remove -yes (?:-accept-loss )?([^`]+)`")
 	nodeID       = regexp.MustCompile(`\bn\d+\b`)
 )
 

@@ -58,6 +58,10 @@ type Status struct {
 	RoomLacking int64 `json:"room_lacking_bytes"`
 	// Backup is the last successful backup, and null if none is known.
 	Backup *Backup `json:"backup"`
+	// BackupUnknown says that the description of the last backup can't be read.
+	BackupUnknown bool `json:"backup_unknown,omitempty"`
+	// Gateways is null if Consul doesn't list them.
+	Gateways *Gateways `json:"gateways"`
 	// Cluster is the cluster's ID, and empty while it has none.
 	Cluster string `json:"cluster"`
 	// Foreign has the running nodes that belong to other clusters. Todo has them, too.

@@ -57,7 +57,7 @@ func (f *Facts) adviseOnDown(s *Status) {
 		if successor := f.successorOf(n.ID); successor != "" {
 			trouble = fmt.Sprintf("%s is down, and %s runs at its address without its disk", n.ID, successor)
 			if !noQuorum {
-				succeeded = append(succeeded, Todo{trouble, "if that disk is lost, " + removalSteps(n.ID)})
+				succeeded = append(succeeded, Todo{trouble, "if that disk is lost, " + removalSteps(n.ID, "-yes")})
 				return
 			}
 			do = restore
@@ -152,22 +152,32 @@ func (s *Status) addUnansweredCheck(m placement.Member) {
 
 // removalAdvice says how to remove lost nodes from the cluster.
 func (f *Facts) removalAdvice(ids []string, noQuorum, noRoom bool) string {
-	doc, names, first, warning := f.View.Document(), strings.Join(ids, " "), "", ""
+	doc, names, first := f.View.Document(), strings.Join(ids, " "), ""
+	isLeft := func(n placement.Node) bool { return !slices.Contains(ids, n.ID) }
 	switch {
+	case noQuorum && !slices.ContainsFunc(doc.Nodes, isLeft) && len(f.View.Joining()) == 0: // no node could run a removal
+		return ". " + recoveryAdvice
+	case noQuorum && !slices.ContainsFunc(doc.Nodes, isLeft):
+		return ". " + recoveryAdvice + ". To give up all keys instead, " + removalSteps(names, lossyRemoval)
 	case noQuorum: // all at once, since they may be refused one by one
-		warning = ". That can lose acknowledged writes"
+		return ". If it won't return, " + removalSteps(names, lossyRemoval) + ". That can lose acknowledged writes"
 	case len(ids) > 1:
 		names = "ID"
 	}
-	if !noQuorum && (len(f.View.Nodes()) < doc.Replicas || noRoom && len(f.View.Down()) > 0) {
+	if len(f.View.Nodes()) < doc.Replicas || (noRoom && len(f.View.Down()) > 0) {
 		first = "start a new node, and then "
 	}
-	return ". If it won't return, " + first + removalSteps(names) + warning
+	return ". If it won't return, " + first + removalSteps(names, "-yes")
 }
 
-func removalSteps(ids string) string {
+const (
+	recoveryAdvice = `If all disks are lost, rebuild the cluster and run ringkv restore: see "Disaster recovery" in the manual`
+	lossyRemoval   = "-yes -accept-loss"
+)
+
+func removalSteps(ids, flags string) string {
 	return fmt.Sprintf("remove the lost node. Preview that with `kvnode remove %s` on another node. Confirm it with "+
-		"`kvnode remove -yes %[1]s`", ids)
+		"`kvnode remove %s %[1]s`", ids, flags)
 }
 
 // isReplaced reports whether the node of this identity runs with another disk now.

@@ -49,8 +49,13 @@ func (s Status) WithLostPlacement(remembered *placement.Document, running []plac
 	}
 	if len(present) > 0 && len(present) <= len(missing) {
 		s.add(fmt.Sprintf("start them with their disks. If those are lost, remove the lost nodes. Preview that with "+
-			"`kvnode remove %s` on %s. Confirm it with `kvnode remove -yes %[1]s`. That can lose acknowledged writes",
+			"`kvnode remove %s` on %s. Confirm it with `kvnode remove -yes -accept-loss %[1]s`. That can lose acknowledged writes",
 			strings.Join(missing, " "), present[0]), "no node runs with the data of %s", names(missing))
+	}
+	if len(present) == 0 && slices.ContainsFunc(running, func(m placement.Member) bool { return m.Cluster != "" }) {
+		s.add("start them with their disks. If those are lost, stop all nodes, empty their data directories again, and start "+
+			"them: they have seen the old placement, and so form no new cluster. Then run ringkv restore",
+			"no node runs with the data of %s", names(missing))
 	}
 	return &s
 }

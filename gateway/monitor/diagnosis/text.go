@@ -59,6 +59,8 @@ func (s *Status) TextParts() (nodes, notes string) {
 	}
 	if s.Backup != nil {
 		fmt.Fprintf(b, "\n%s\n", s.Backup.sentence(time.Now()))
+	} else if s.BackupUnknown {
+		fmt.Fprint(b, "\nThe last backup is unknown, since the nodes that record it don't respond.\n")
 	}
 	if s.Move != nil {
 		fmt.Fprintf(b, "\nRebalancing because %s: %.0f %% done", s.Move.Why, 100*s.Move.Progress)
@@ -88,6 +90,9 @@ func (s *Status) TextParts() (nodes, notes string) {
 			do = strings.ReplaceAll(do, ". ", ".\n    ")
 		}
 		fmt.Fprintf(b, "  %s:\n%s\n", todo.Trouble, do)
+	}
+	if s.Gateways != nil { // last, since scripts count the lines
+		fmt.Fprintf(b, "\n%s\n", s.Gateways.sentence())
 	}
 	return rows.String(), b.String()
 }

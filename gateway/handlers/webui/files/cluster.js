@@ -39,7 +39,8 @@ function showCluster(cluster) {
     find('#summary').replaceChildren(...prose(cluster.summary + warnings));
   }
   showMove(cluster);
-  showBackup(cluster.backup);
+  showBackup(cluster);
+  showGateways(cluster.gateways);
   showTodo(cluster.todo);
   find('#overview').hidden = cluster.nodes.length === 0;
   showNodes(cluster.nodes);
@@ -66,16 +67,28 @@ function showMove({ move, move_left_seconds: left, awaited }) {
   }
 }
 
-function showBackup(backup) {
-  const line = find('#backup');
-  line.hidden = !backup;
+function showBackup({ backup, backup_unknown: isUnknown }) {
+  let text = isUnknown ? 'The last backup is unknown, since the nodes that record it don\'t respond.' : '';
   if (backup) {
-    const text = `Last backup: ${ago(backup.time)}, ${count(backup.keys, 'key')}.` +
+    text = `Last backup: ${ago(backup.time)}, ${count(backup.keys, 'key')}.` +
       (backup.in_consul ? ' It doesn\'t have the keys that were in Consul.' : '');
-    line.title = backup.name;
-    if (changed(line, text)) {
-      line.textContent = text;
-    }
+  }
+  find('#backup').title = backup?.name ?? '';
+  showLine(find('#backup'), text);
+}
+
+function showGateways(gateways) {
+  const names = gateways?.listed.map(({ id, state }) => `${id} (${state})`) ?? [];
+  const more = gateways ? gateways.up + gateways.down - names.length : 0;
+  showLine(find('#gateways'),
+    names.length > 0 ? `Gateways: ${names.join(', ')}${more > 0 ? ` and ${integer.format(more)} more` : ''}.` : '');
+}
+
+// showLine hides a line without text.
+function showLine(line, text) {
+  line.hidden = text === '';
+  if (changed(line, text)) {
+    line.replaceChildren(...visible(text));
   }
 }
 
