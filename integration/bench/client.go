@@ -142,7 +142,12 @@ func (c *client) send(method, path, body string) (*http.Response, error) {
 		method, path, c.addr, token, len(body), body); err != nil {
 		return nil, err
 	}
-	return http.ReadResponse(c.in, nil)
+	response, err := http.ReadResponse(c.in, nil)
+	if err == nil && response.StatusCode == http.StatusForbidden {
+		reason, _ := io.ReadAll(io.LimitReader(response.Body, 1<<10)) // the status is a failure with any body
+		reportDenial(c.ctx, fmt.Sprintf("%s %s at %s: %s", method, path, c.addr, bytes.TrimSpace(reason)))
+	}
+	return response, err
 }
 
 func (c *client) exchange(method, path, body string, into io.Writer) (*http.Response, error) {

@@ -5,8 +5,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"strconv"
 	"strings"
 )
 
@@ -44,31 +42,7 @@ func (b *bench) measureClusters(ctx context.Context) error {
 		if len(one.systems) == 0 { // it isn't installed
 			continue
 		}
-		text += fmt.Sprintf("| %s | %s MiB |\n", c.name, count(one.memory))
+		text += fmt.Sprintf("| %s | %s MiB |\n", c.name, count(one.memory/(1<<20)))
 	}
-	return b.write("clusters", text+"\n"+machine()+"\n\n")
-}
-
-// resident is the memory of programs and of those that they have started, in MiB.
-func resident(ctx context.Context, programs meter) (mib float64, err error) {
-	sizes, err := ps(ctx, "rss", programs)
-	for _, kib := range sizes {
-		mib += float64(kib) / 1024
-	}
-	return mib, err
-}
-
-// ps returns a column of ps(1) for programs and for those that they have started.
-func ps(ctx context.Context, column string, programs meter) (values []int, err error) {
-	var pids []string
-	for _, p := range programs {
-		pids = append(pids, strconv.Itoa(p.PID()))
-	}
-	list := strings.Join(pids, ",")
-	output, err := exec.CommandContext(ctx, "ps", "-o", column+"=", "-p", list, "--ppid", list).Output()
-	for text := range strings.FieldsSeq(string(output)) {
-		n, _ := strconv.Atoi(text)
-		values = append(values, n)
-	}
-	return values, err
+	return b.write("clusters", text+"\n"+machine()+"\n"+aclConditions+"\n\n")
 }

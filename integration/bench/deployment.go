@@ -5,7 +5,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -28,14 +27,15 @@ import (
 
 // A setup says what cluster a scenario needs. It has three nodes, a gateway and a Consul.
 type setup struct {
-	build      string           // directory with the programs; that of -programs if empty
-	keys       iter.Seq[string] // are stored before the nodes start
-	valueBytes int              // the size of each stored value; 0 means 100 bytes
-	nodeMemory int              // if not 0, control groups limit each node's memory to this, and its disk reads
-	aged       *agedStore       // the files that the nodes start on, if any
-	sorted     bool             // deploy also waits until the nodes answer lists
-	roundTrip  time.Duration    // added to all requests to nodes
-	tokens     bool             // clients need a token of Consul
+	build       string           // directory with the programs; that of -programs if empty
+	keys        iter.Seq[string] // are stored before the nodes start
+	valueBytes  int              // the size of each stored value; 0 means 100 bytes
+	nodeMemory  int              // if not 0, control groups limit each node's memory to this, and its disk reads
+	aged        *agedStore       // the files that the nodes start on, if any
+	sorted      bool             // deploy also waits until the nodes answer lists
+	roundTrip   time.Duration    // added to all requests to nodes
+	tokens      bool             // Consul has ACLs, so clients and programs need tokens
+	consulFlags []string         // further flags of the Consul that deploy starts
 }
 
 // A deployment is a running cluster. It ends with its scenario at the latest.
@@ -51,8 +51,9 @@ type deployment struct {
 	relays   []func() // stop them
 	stopped  bool
 
-	// programTokens has the ACL tokens of kvnode and kvgateway. Without an entry, a program has the management token.
-	programTokens map[string]string
+	// With ACLs, the token of endpoint is for writers, and that of consul is the management token.
+	readerToken   string            // may read all keys
+	programTokens map[string]string // the tokens of kvnode and kvgateway
 
 	containers containers // the servers' containers; empty unless they have a CPU quota
 
@@ -79,7 +80,7 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 		return nil, err
 	}
 	preparing, at := new(errgroup.Group), time.Now().Add(-time.Minute)
-	preparing.Go(func() error { return d.startConsul(ctx, true) })
+	preparing.Go(func() error { return d.startConsul(ctx, true, set.consulFlags...) })
 	for i := 0; i < 3 && set.keys != nil; i++ {
 		preparing.Go(func() error { return preload(ctx, d.dataDir(i), set, at) })
 	}
@@ -108,14 +109,22 @@ func (s *scale) deploy(ctx context.Context, set setup) (*deployment, error) {
 }
 
 // startRingkv starts three nodes and a gateway, and waits until they are healthy.
-func (d *deployment) startRingkv(ctx context.Context) (err error) {
-	if err := errors.Join(d.addNode(), d.addNode(), d.addNode()); err != nil {
+func (d *deployment) startRingkv(ctx context.Context) error { return d.startRingkvWith(ctx, 3) }
+
+// startRingkvWith is startRingkv for any number of nodes, and with further flags for them and the gateway.
+func (d *deployment) startRingkvWith(ctx context.Context, nodes int, flags ...string) (err error) {
+	for range nodes {
+		if err := d.addNode(flags...); err != nil {
+			return err
+		}
+	}
+	if d.addr, err = d.addGateway(ctx, flags...); err != nil {
 		return err
 	}
-	if d.addr, err = d.addGateway(ctx); err != nil {
+	if err := d.awaitHealthy(ctx); err != nil || !d.tokens {
 		return err
 	}
-	return d.awaitHealthy(ctx)
+	return expectTokenNeeded(ctx, d.addr)
 }
 
 // deployConsul starts the reference: one Consul server with keys. It isn't in development mode,
@@ -168,32 +177,34 @@ func (d *deployment) startConsul(ctx context.Context, inMemory bool, flags ...st
 	if err := d.agent.start(command); err != nil {
 		return err
 	}
-	c := d.consul.client(ctx)
-	defer c.close()
-	if err := subprocess.Await(ctx, "Consul takes writes", func(context.Context) error {
-		return c.put("ready", 0)
-	}, d.agent...); err != nil || !d.tokens {
+	return d.prepareConsul(ctx, server)
+}
+
+// prepareConsul waits until the servers take writes at d.consul. If they have ACLs, it creates the tokens.
+func (d *deployment) prepareConsul(ctx context.Context, servers ...subprocess.Consul) error {
+	if err := d.awaitConsul(ctx); err != nil || !d.tokens {
 		return err
 	}
-	d.token, err = d.grant(ctx, `key_prefix "" { policy = "write" }`)
-	return err
+	return d.createTokens(ctx, servers)
 }
 
-// enableACLs chooses the management token, and returns the flag for Consul.
-func (d *deployment) enableACLs() string {
-	d.consul.token = rand.Text()
-	return fmt.Sprintf(`-hcl=acl { enabled = true, default_policy = "deny", `+
-		`tokens { initial_management = %q, agent = %[1]q } }`, d.consul.token)
+// awaitConsul waits until d.consul takes writes. It doesn't use a client, since a new Consul may deny its management
+// token for a moment.
+func (d *deployment) awaitConsul(ctx context.Context) error {
+	return subprocess.Await(ctx, "Consul takes writes", func(ctx context.Context) error {
+		return subprocess.Ask(ctx, "PUT", "http://"+d.consul.addr+"/v1/kv/ready?token="+d.consul.token, value, nil)
+	}, d.agent...)
 }
 
-// grant returns a new token with these rules.
-func (d *deployment) grant(ctx context.Context, rules string) (string, error) {
-	acl, query, name := "http://"+d.consul.addr+"/v1/acl/", "?token="+d.consul.token, rand.Text()
-	var token struct{ SecretID string }
-	err := errors.Join(
-		subprocess.Ask(ctx, "PUT", acl+"policy"+query, fmt.Sprintf(`{"Name":%q,"Rules":%q}`, name, rules), nil),
-		subprocess.Ask(ctx, "PUT", acl+"token"+query, fmt.Sprintf(`{"Policies":[{"Name":%q}]}`, name), &token))
-	return token.SecretID, err
+// startSecuredConsuls starts three servers with ACLs, and creates the tokens.
+func (d *deployment) startSecuredConsuls(ctx context.Context) ([]subprocess.Consul, error) {
+	d.tokens = true
+	servers, err := startConsulServers(d.dir, &d.agent, d.enableACLs())
+	if err != nil {
+		return nil, err
+	}
+	d.consul.addr = servers[0].Addr()
+	return servers, d.prepareConsul(ctx, servers...)
 }
 
 // command returns what starts a node or a gateway on a free port.
@@ -205,11 +216,7 @@ func (d *deployment) command(program string) (c subprocess.Command, addr string,
 	name, addr := fmt.Sprint(program, "-", ports[0]), subprocess.Loopback(ports[0])
 	c = subprocess.Command{Name: name, Path: filepath.Join(d.build, program),
 		Args: []string{"-addr=" + addr}, Log: filepath.Join(d.dir, name+".log"),
-		Env: []string{"CONSUL_HTTP_ADDR=" + d.consul.addr,
-			"CONSUL_HTTP_TOKEN=" + cmp.Or(d.programTokens[program], d.consul.token)}}
-	if d.tokens {
-		c.Args = append(c.Args, "-trust=none")
-	}
+		Env: []string{"CONSUL_HTTP_ADDR=" + d.consul.addr, "CONSUL_HTTP_TOKEN=" + d.programTokens[program]}}
 	return c, addr, nil
 }
 
@@ -226,13 +233,14 @@ func (d *deployment) growGateways(ctx context.Context, n int) ([]endpoint, error
 	return gateways, nil
 }
 
-// addNode starts a node, and doesn't wait for it.
-func (d *deployment) addNode() error {
+// addNode starts a node with these further flags, and doesn't wait for it.
+func (d *deployment) addNode(flags ...string) error {
 	c, addr, err := d.command("kvnode")
 	if err != nil {
 		return err
 	}
 	c.Args = append(c.Args, "-data="+d.dataDir(len(d.nodes)))
+	c.Args = append(c.Args, flags...)
 	if d.aged != nil {
 		c.Args = append(c.Args, "-id="+aged.Nodes()[len(d.nodes)])
 	}
@@ -399,15 +407,7 @@ func (d *deployment) stop() (err error) {
 		return nil
 	}
 	d.stopped = true
-	for _, p := range slices.Concat(d.gateways, d.nodes, d.agent) {
-		select {
-		case <-p.Ended():
-			err = errors.Join(err, fmt.Errorf("%s has ended: %v", p.Name, p.State()))
-		default:
-			err = errors.Join(err, p.Kill())
-		}
-	}
-	err = errors.Join(err, d.containers.do("rm", "--force"))
+	err = errors.Join(slices.Concat(d.gateways, d.nodes, d.agent).kill(), d.containers.do("rm", "--force"))
 	for _, stop := range d.relays {
 		stop()
 	}
@@ -421,6 +421,6 @@ func (d *deployment) stop() (err error) {
 func (d *deployment) awaitIndex(ctx context.Context) error {
 	defer d.servers().Settle(ctx)
 	return subprocess.Await(ctx, "the nodes answer lists", func(ctx context.Context) error {
-		return subprocess.Ask(ctx, "GET", "http://"+d.addr+"/v1/kv/?keys&per_page=1", "", nil)
+		return subprocess.Ask(ctx, "GET", "http://"+d.addr+"/v1/kv/?keys&per_page=1&token="+d.token, "", nil)
 	}, d.servers()...)
 }

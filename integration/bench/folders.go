@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"runtime"
 	"slices"
 	"strings"
@@ -47,24 +46,24 @@ func (b *bench) subjects(w workload) []string {
 
 // inFolders sends such a workload to ringkv or Consul.
 func (b *bench) inFolders(ctx context.Context, s system, at string, w workload) (figures, error) {
-	parsed, err := url.Parse(at)
+	to, writer, err := s.endpoints(at)
 	if err != nil {
 		return figures{}, err
 	}
-	to, l := endpoint{addr: parsed.Host}, b.folders(w.bytes)
+	l := b.folders(w.bytes)
 	var f figures
 	began, used := time.Now(), ownCPU()
 	switch w.what {
 	case "watch-key":
-		f, err = deliveries(ctx, watchedKey(l.key(1, 0), to, w.clients), b.each, s.programs.CPU)
+		f, err = deliveries(ctx, watchedKey(l.key(1, 0), to, w.clients), writer, b.each, s.programs.CPU)
 	case "watch-folder":
-		f, err = deliveries(ctx, l.watched(2, slices.Repeat([]endpoint{to}, w.clients)), b.each, s.programs.CPU)
+		f, err = deliveries(ctx, l.watched(2, slices.Repeat([]endpoint{to}, w.clients)), writer, b.each, s.programs.CPU)
 	case "watch-stream":
-		f, err = deliveries(ctx, l.streamed(4, slices.Repeat([]endpoint{to}, w.clients)), b.each, s.programs.CPU)
+		f, err = deliveries(ctx, l.streamed(4, slices.Repeat([]endpoint{to}, w.clients)), writer, b.each, s.programs.CPU)
 	case "watch-stream-key":
-		f, err = deliveries(ctx, streamedKey(l.key(5, 0), to, w.clients), b.each, s.programs.CPU)
+		f, err = deliveries(ctx, streamedKey(l.key(5, 0), to, w.clients), writer, b.each, s.programs.CPU)
 	case "cas":
-		f, err = increments(ctx, []endpoint{to}, l.key(3, 0), w.clients, b.each)
+		f, err = increments(ctx, []endpoint{writer}, l.key(3, 0), w.clients, b.each)
 	case "txn":
 		f, err = readTransactions(ctx, to, b.subjects(w), w.clients, b.each)
 	default:
@@ -128,22 +127,24 @@ func ownCPU() time.Duration {
 }
 
 // deliveries is watchers.deliver with new clients. Their first answers don't count.
-func deliveries(ctx context.Context, target *watched, d time.Duration, cpu func() time.Duration) (figures, error) {
+func deliveries(
+	ctx context.Context, target *watched, writeAt endpoint, d time.Duration, cpu func() time.Duration,
+) (figures, error) {
 	w, err := startWatchers(ctx, target)
 	defer w.stop()
 	if err != nil {
 		return figures{}, err
 	}
-	return w.deliver(ctx, target, d, cpu)
+	return w.deliver(ctx, target, writeAt, d, cpu)
 }
 
 // deliver changes a target again as soon as all of its clients have the last change. It counts
 // each client that gets a change. cpu returns the servers' CPU time so far.
 func (w *watchers) deliver(
-	ctx context.Context, target *watched, d time.Duration, cpu func() time.Duration,
+	ctx context.Context, target *watched, writeAt endpoint, d time.Duration, cpu func() time.Duration,
 ) (figures, error) {
 	w.forgetAnswers()
-	writer, began, before := target.clients[0].client(ctx), time.Now(), cpu()
+	writer, began, before := writeAt.client(ctx), time.Now(), cpu()
 	writer.timeout = 10 * time.Second
 	defer writer.close()
 	for time.Since(began) < d {

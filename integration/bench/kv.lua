@@ -3,6 +3,7 @@
 -- The arguments: how many of a hundred requests write; how many keys there are; and the bytes of a
 -- value, which begin the names of the keys, as in 100-000000001. CONNECTIONS repeats -c, which a script can't read.
 -- An optional fourth argument is appended to the query of each GET, as in "&consistent".
+-- READ_TOKEN and WRITE_TOKEN, if set, are the ACL tokens of the GETs and of the PUTs.
 local threads = 0
 function setup(thread)
   threads = threads + 1
@@ -12,13 +13,18 @@ end
 local writes, keys, bytes, get, put
 local count = 0
 
+local function headers(variable)
+  local token = os.getenv(variable)
+  return {["X-Consul-Token"] = token ~= "" and token or nil}
+end
+
 -- Requests are cut beforehand where the key and the value vary: the CPU is for those who are measured.
 function init(args)
   writes, keys, bytes = tonumber(args[1]), tonumber(args[2]), args[3]
   math.randomseed(os.time() + 7919 * number) -- each thread asks for other keys
   local key, value = wrk.path .. bytes .. "-@@@@@@@@@", "############" .. ("v"):rep(bytes - 12)
-  get = {wrk.format("GET", key .. "?raw" .. (args[4] or "")):match("^(.-)@+(.*)$")} -- not as JSON
-  put = {wrk.format("PUT", key, nil, value):match("^(.-)@+(.-)#+(.*)$")}
+  get = {wrk.format("GET", key .. "?raw" .. (args[4] or ""), headers("READ_TOKEN")):match("^(.-)@+(.*)$")} -- not as JSON
+  put = {wrk.format("PUT", key, headers("WRITE_TOKEN"), value):match("^(.-)@+(.-)#+(.*)$")}
 end
 
 function request()
@@ -62,7 +68,7 @@ function done(summary, latency)
     return micros
   end
   local e = summary.errors
-  io.write(string.format('{"requests":%d,"micros":%d,"p50":%d,"p99":%d,"failed":%d}\n',
+  io.write(string.format('{"requests":%d,"micros":%d,"p50":%d,"p99":%d,"failed":%d,"errorStatuses":%d}\n',
     summary.requests, summary.duration, percentile(50), percentile(99),
-    e.connect + e.read + e.write + e.status + e.timeout))
+    e.connect + e.read + e.write + e.status + e.timeout, e.status))
 end

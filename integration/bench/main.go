@@ -41,7 +41,7 @@ type bench struct {
 	vault    bool // only Vault's workload
 
 	alone    bool    // only a single system is measured, and only its first two rows
-	memory   float64 // MiB that a system takes when it runs alone
+	memory   float64 // resident bytes that a system takes when it runs alone
 	failures []error // measurements that failed, which the tables mark
 
 	dir       string // holds data and logs
@@ -77,7 +77,7 @@ func main() {
 			s.keys = b.keys
 		}
 	})
-	run := b.run
+	run := func(ctx context.Context) error { return failOnDenial(ctx, b.run) }
 	if s.try = b.try; *atScale {
 		run = s.run
 	}
@@ -91,9 +91,11 @@ func main() {
 
 // run measures all systems beside each other, and then some clusters that have the machine alone.
 func (b *bench) run(ctx context.Context) error {
-	// Otherwise ringkv would use the Consul, or the gateway, that the user's own tools use.
-	if err := os.Unsetenv("CONSUL_HTTP_ADDR"); err != nil {
-		return err
+	// The user's settings, such as a token file or certificates, are meant for another Consul.
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "CONSUL_") {
+			_ = os.Unsetenv(name) // fails only for an invalid name
+		}
 	}
 	if b.vault {
 		return b.measureVault(ctx)
@@ -137,14 +139,7 @@ func (b *bench) session(ctx context.Context) (results []result, err error) {
 		return nil, err
 	}
 	defer func() {
-		for _, p := range b.processes {
-			if p.Path == "bin/etcd" { // which at times ignores that it is asked to end
-				err = errors.Join(err, p.Kill())
-			}
-		}
-		patient, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		if err = errors.Join(err, subprocess.Stop(patient, b.processes...)); err == nil {
+		if err = errors.Join(err, b.processes.kill()); err == nil {
 			err = os.RemoveAll(b.dir)
 		} else {
 			err = fmt.Errorf("%w\nthe logs are in %s", err, b.dir)
@@ -154,7 +149,7 @@ func (b *bench) session(ctx context.Context) (results []result, err error) {
 		return nil, err
 	}
 	if results, err = b.measureAll(ctx); err == nil && b.alone {
-		b.memory, err = resident(ctx, b.processes)
+		b.memory = b.processes.Memory()
 	}
 	return results, err
 }
@@ -288,7 +283,8 @@ func (b *bench) measureAll(ctx context.Context) ([]result, error) {
 }
 
 // measure loads one system. If the system doesn't stay whole it begins again, three times at most:
-// a group may lose its leader on a machine that is short of CPU.
+// a group may lose its leader on a machine that is short of CPU. An error status that wrk gets from a whole system is
+// final, since it may be a 403.
 func (b *bench) measure(ctx context.Context, s system, w workload) (f figures, err error) {
 	for range 3 {
 		before, whole := b.await(ctx, s)
@@ -304,12 +300,12 @@ func (b *bench) measure(ctx context.Context, s system, w workload) (f figures, e
 		if w.usesFolders() && !s.grpc {
 			load = b.inFolders
 		}
-		if f, err = load(ctx, s, before, w); err == nil {
-			after, changed := s.url(ctx)
-			if changed == nil && after == before {
-				return f, nil
-			}
-			err = fmt.Errorf("it did not stay whole: %s, then %s (%w)", before, after, changed)
+		f, err = load(ctx, s, before, w)
+		after, changed := s.url(ctx)
+		if changed != nil || after != before {
+			err = errors.Join(err, fmt.Errorf("it did not stay whole: %s, then %s (%w)", before, after, changed))
+		} else if err == nil || errors.Is(err, errErrorStatus) {
+			return f, err
 		}
 		if ctx.Err() != nil {
 			return f, ctx.Err()

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -45,6 +46,19 @@ func (m meter) killAndRestart(i int) error {
 		return err
 	}
 	return m.startAgain(i)
+}
+
+// kill kills all programs. It is an error if one of them has ended by itself.
+func (m meter) kill() (err error) {
+	for _, p := range m {
+		select {
+		case <-p.Ended():
+			err = errors.Join(err, fmt.Errorf("%s has ended: %v", p.Name, p.State()))
+		default:
+			err = errors.Join(err, p.Kill())
+		}
+	}
+	return err
 }
 
 const longestPollPause = 500 * time.Millisecond
@@ -140,8 +154,17 @@ func (all pids) settle(ctx context.Context) {
 // CPUOf returns the mean CPU time that the programs take for a request, without what they take when
 // idle. It sends the request so many times, but stops after two seconds.
 func (m meter) CPUOf(ctx context.Context, times int, request func() error) (time.Duration, error) {
+	return m.cpuBeyond(m.idleCores(ctx), times, request)
+}
+
+// idleCores waits until the programs are idle, and returns how many cores they keep busy then.
+func (m meter) idleCores(ctx context.Context) float64 {
 	m.Settle(ctx)
-	idle := m.Cores(ctx, 500*time.Millisecond)
+	return m.Cores(ctx, 500*time.Millisecond)
+}
+
+// cpuBeyond is CPUOf for a caller that knows the result of idleCores.
+func (m meter) cpuBeyond(idle float64, times int, request func() error) (time.Duration, error) {
 	before, began, done := m.CPU(), time.Now(), 0
 	for ; done < times && time.Since(began) < 2*time.Second; done++ {
 		if err := request(); err != nil {

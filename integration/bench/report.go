@@ -72,8 +72,8 @@ func (b *bench) tables(results []result) (text string) {
 	for _, t := range publishedTables {
 		text += b.table(t, results)
 	}
-	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v; %s keys of each size.\n\n", machine(),
-		b.rounds, b.each, number(b.keys))
+	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v; %s keys of each size.\n%s\n\n", machine(),
+		b.rounds, b.each, number(b.keys), aclConditions)
 }
 
 // table has the median of all rounds. In brackets is how ringkv compares.
@@ -138,7 +138,7 @@ func (b *bench) headlineTable(results []result) string {
 			text += row(r)
 		}
 	}
-	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v.\n\n", machine(), b.rounds, b.each)
+	return text + fmt.Sprintf("\n%s\nMedians of %d rounds of %v.\n%s\n\n", machine(), b.rounds, b.each, aclConditions)
 }
 
 // machine says when and on what the figures were measured.

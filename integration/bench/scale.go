@@ -44,6 +44,10 @@ var scenarios = []scenario{
 			"between runs. Reference: the peak rate of that kind."},
 	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute,
 		"as overload, with Consul's ACL tokens. Reference: the peak rate of each kind."},
+	{"tokens", (*scale).tokens, 15 * time.Minute,
+		"a read-only token sends first GETs, and first lists of 10 to 100,000 keys; ten rounds in turns. Then 10,000 " +
+			"tokens at one gateway each read a key once a second, for 70 s. Reference: a trusted client, and the same " +
+			"clients with one token."},
 	{"backup", (*scale).backup, 20 * time.Minute,
 		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
 			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
@@ -103,14 +107,14 @@ var scenarios = []scenario{
 			"their leader's zone."},
 	{"slow-server", (*scale).slowServer, 5 * time.Minute,
 		"one server's disk takes 10 writes a second, or its process is paused, for 10 s under a light load. The longest " +
-			"request and the errors are shown for keys, first lists and locks. It needs root, and runs only if -only " +
-			"names it. Reference: Consul and etcd, with the fault at their leader or at a follower."},
+			"request and the errors are shown for keys, first lists and locks. ringkv and Consul have ACLs. It needs root, " +
+			"and runs only if -only names it. Reference: Consul and etcd, with the fault at their leader or at a follower."},
 }
 
 // published are the scenarios whose rows go into the page of results, since the manual rests on them. The rows of the
 // others are only printed, apart from a summary. capacity, zones and slow-server have tables with other columns.
 var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "key-memory", "connections",
-	"fenced", "transactions"}
+	"fenced", "transactions", "tokens"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
 var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
@@ -269,7 +273,7 @@ func (s *scale) runOne(ctx context.Context, sc scenario) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, sc.limit)
 	defer cancel()
-	err = errors.Join(sc.run(s, ctx), ctx.Err())
+	err = errors.Join(failOnDenial(ctx, func(ctx context.Context) error { return sc.run(s, ctx) }), ctx.Err())
 	for _, d := range s.running {
 		err = errors.Join(err, d.stop())
 	}

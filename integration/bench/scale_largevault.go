@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"time"
 
 	"ringkv/deploy/subprocess"
@@ -161,17 +160,13 @@ func (d *deployment) startVaultConsul(ctx context.Context) (vaultToken string, e
 	if err := d.startConsul(ctx, false); err != nil {
 		return "", err
 	}
-	nodeRules, nodeErr := os.ReadFile("deploy/package/policies/ringkv-node.hcl")
-	gatewayRules, gatewayErr := os.ReadFile("deploy/package/policies/ringkv-gateway.hcl")
-	err = errors.Join(nodeErr, gatewayErr)
+	d.programTokens["kvgateway"], err = d.grantPackaged(ctx, "ringkv-gateway", `key "vault/core/lock" { policy = "read" }`)
 	grant := func(rules string) (token string) {
 		if err == nil {
 			token, err = d.grant(ctx, rules)
 		}
 		return token
 	}
-	d.programTokens = map[string]string{"kvnode": grant(string(nodeRules)),
-		"kvgateway": grant(string(gatewayRules) + `key "vault/core/lock" { policy = "read" }`)}
 	d.token = grant(`key_prefix "ringkv/ringkv-node/" { policy = "write" } key_prefix "vault/" { policy = "write" }`)
 	vaultToken = grant(load.VaultRules(vaultFolder))
 	return vaultToken, err

@@ -111,14 +111,14 @@ func (s *scale) slowServer(ctx context.Context) error {
 		}
 		table += rows
 	}
-	s.slowServerTable = table + "\n"
+	s.slowServerTable = table + "\n" + aclConditions + "\n"
 	s.print(s.slowServerTable)
 	return nil
 }
 
 // measureFaults runs a cluster alone on the machine, and returns its rows of the table.
 func (s *scale) measureFaults(ctx context.Context, c *slowCluster) (rows string, err error) {
-	if c.deployment, err = s.newDeployment(setup{}); err != nil {
+	if c.deployment, err = s.newDeployment(setup{tokens: !c.etcd}); err != nil {
 		return "", err
 	}
 	if err := c.start(c, ctx); err != nil {
@@ -167,7 +167,7 @@ func (c *slowCluster) measureFault(ctx context.Context, load *slowLoad, role ser
 	}
 	var clients sync.WaitGroup
 	stop := make(chan struct{})
-	clients.Go(func() { results = load.run(ctx, c.endpoint, stop) })
+	clients.Go(func() { results = load.run(ctx, c.reader(), c.endpoint, stop) })
 	poll.Pause(ctx, lasts/10)
 	end := func() error { return nil }
 	if fault != nil {
@@ -245,7 +245,7 @@ func (c *slowCluster) startRaftServers(ctx context.Context, commands []subproces
 }
 
 func (c *slowCluster) startConsulServers(ctx context.Context) error {
-	servers, commands, err := consulServers(c.dir, 3)
+	servers, commands, err := consulServers(c.dir, 3, c.enableACLs())
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,11 @@ func (c *slowCluster) startConsulServers(ctx context.Context) error {
 		c.raftAddrs = append(c.raftAddrs, server.Addr())
 	}
 	c.leader = func(ctx context.Context) (string, error) { return leader(ctx, servers) }
-	return c.startRaftServers(ctx, commands, "-data-dir")
+	if err := c.startRaftServers(ctx, commands, "-data-dir"); err != nil {
+		return err
+	}
+	c.consul.addr = c.addr
+	return c.prepareConsul(ctx, servers...)
 }
 
 func (c *slowCluster) startEtcd(ctx context.Context) error {
@@ -270,7 +274,6 @@ func (c *slowCluster) startNodes(ctx context.Context) error {
 	if err := c.startConsulServers(ctx); err != nil {
 		return err
 	}
-	c.consul = c.endpoint
 	for _, disk := range c.ownDisks[3:] {
 		c.disks, c.nodeGroups = append(c.disks, disk.dir), append(c.nodeGroups, disk.group)
 	}

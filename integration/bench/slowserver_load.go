@@ -57,7 +57,10 @@ type slowLoad struct {
 
 // prepareSlowLoad writes the keys, and creates the lock's session or lease.
 func prepareSlowLoad(ctx context.Context, c *slowCluster) (*slowLoad, error) {
-	l := &slowLoad{etcd: c.etcd, keys: folders(40, 20), ownConsul: c.consul}
+	l := &slowLoad{etcd: c.etcd, keys: folders(40, 20)}
+	if len(c.nodes) > 0 {
+		l.ownConsul = endpoint{c.consul.addr, c.token}
+	}
 	l.unlisted = l.keys.unlisted()
 	if c.etcd {
 		if err := fillEtcd(ctx, c.addr, l.keys); err != nil {
@@ -67,7 +70,7 @@ func prepareSlowLoad(ctx context.Context, c *slowCluster) (*slowLoad, error) {
 	}
 	var session struct{ ID string }
 	if err := subprocess.Await(ctx, "a session is created", func(ctx context.Context) error {
-		return subprocess.Ask(ctx, "PUT", "http://"+c.addr+"/v1/session/create", `{"NodeChecks":[]}`, &session)
+		return subprocess.Ask(ctx, "PUT", "http://"+c.addr+"/v1/session/create?token="+c.token, `{"NodeChecks":[]}`, &session)
 	}, c.agent...); err != nil {
 		return nil, err
 	}
@@ -76,7 +79,7 @@ func prepareSlowLoad(ctx context.Context, c *slowCluster) (*slowLoad, error) {
 }
 
 // run sends requests until stop is closed, and waits for those that are under way.
-func (l *slowLoad) run(ctx context.Context, to endpoint, stop <-chan struct{}) (results slowResults) {
+func (l *slowLoad) run(ctx context.Context, reader, writer endpoint, stop <-chan struct{}) (results slowResults) {
 	var mu sync.Mutex // guards results
 	var clients sync.WaitGroup
 	start := func(to endpoint, into *slowResult, every time.Duration, request func(*client) error) {
@@ -101,15 +104,15 @@ func (l *slowLoad) run(ctx context.Context, to endpoint, stop <-chan struct{}) (
 		})
 	}
 	for range keyClients {
-		start(to, &results[ofReads], requestEvery, l.read)
-		start(to, &results[ofWrites], requestEvery, l.write)
+		start(reader, &results[ofReads], requestEvery, l.read)
+		start(writer, &results[ofWrites], requestEvery, l.write)
 		if l.ownConsul.addr != "" {
 			start(l.ownConsul, new(slowResult), requestEvery, l.write)
 		}
 	}
-	start(to, &results[ofLists], requestEvery, func(c *client) error { return l.list(c, "") })
-	start(to, &results[ofLists], requestEvery, func(c *client) error { return l.list(c, "&index=1&wait=1m") })
-	start(to, &results[ofLocks], lockStepEvery, l.lockSteps())
+	start(reader, &results[ofLists], requestEvery, func(c *client) error { return l.list(c, "") })
+	start(reader, &results[ofLists], requestEvery, func(c *client) error { return l.list(c, "&index=1&wait=1m") })
+	start(writer, &results[ofLocks], lockStepEvery, l.lockSteps())
 	clients.Wait()
 	return results
 }

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -25,6 +26,7 @@ type system struct {
 	variant   bool             // this column is the previous system, asked in another way
 	nativeAPI bool             // the system is asked at /kv/, which serves single keys only
 	streams   bool             // the system can send the changes of a folder without the other keys
+	tokens    clientTokens     // empty for etcd
 	programs  pids             // all that it consists of
 	listed    map[workload]int // how many prefixes each row of first-time lists has used
 	// url is what the keys are below, or where etcd is. It is an error while the system isn't whole.
@@ -44,6 +46,15 @@ func (s system) does(w workload) bool {
 	return !s.apart || w.clients > 1
 }
 
+// endpoints returns where the readers and the writers send their requests, for a result of s.url.
+func (s system) endpoints(at string) (reader, writer endpoint, err error) {
+	parsed, err := url.Parse(at)
+	if err != nil {
+		return reader, writer, err
+	}
+	return endpoint{parsed.Host, s.tokens.reader}, endpoint{parsed.Host, s.tokens.writer}, nil
+}
+
 // await waits until a system is whole.
 func (b *bench) await(ctx context.Context, s system) (url string, err error) {
 	err = subprocess.Await(ctx, s.name+" is whole", func(ctx context.Context) (err error) {
@@ -57,7 +68,7 @@ func (b *bench) await(ctx context.Context, s system) (url string, err error) {
 func (b *bench) startSystems(ctx context.Context) error {
 	for _, s := range []struct {
 		name, program string
-		start         func() (system, error)
+		start         func(context.Context) (system, error)
 	}{
 		{"ringkv", "consul", b.startRingkv},
 		{"consul", "consul", b.startConsul},
@@ -71,16 +82,14 @@ func (b *bench) startSystems(ctx context.Context) error {
 			continue
 		}
 		others := len(b.processes)
-		started, err := s.start()
+		started, err := s.start(ctx)
 		if err == nil {
 			_, err = b.await(ctx, started)
-		}
-		if err == nil {
-			started.programs, err = ps(ctx, "pid", b.processes[others:])
 		}
 		if err != nil {
 			return err
 		}
+		started.programs = b.processes[others:].pids()
 		started.listed = map[workload]int{}
 		b.systems = append(b.systems, started)
 		switch {
@@ -101,21 +110,16 @@ func (b *bench) startSystems(ctx context.Context) error {
 	return nil
 }
 
-// startRingkv starts what `make run` starts: nodes, a gateway, and a Consul of their own.
-func (b *bench) startRingkv() (system, error) {
-	ports, err := subprocess.FreePorts(1)
-	if err != nil {
-		return system{}, err
+// startRingkv starts nodes, a gateway, and a Consul of their own.
+func (b *bench) startRingkv(ctx context.Context) (system, error) {
+	d := &deployment{setup: setup{build: defaultPrograms, tokens: true}, dir: b.dir}
+	err := d.startConsul(ctx, false)
+	if err == nil {
+		err = d.startRingkvWith(ctx, b.nodes, fmt.Sprint("-replicas=", min(3, b.nodes)))
 	}
-	node, gateway, consul := ports[0], ports[0]+100, ports[0]+500
-	err = b.processes.start(subprocess.Command{
-		Name: "ringkv", Path: "bin/run", Log: filepath.Join(b.dir, "ringkv.log"),
-		Args: []string{"-data", filepath.Join(b.dir, "ringkv"), "-nodes", fmt.Sprint(b.nodes),
-			"-node-port", fmt.Sprint(node), "-gateway-port", fmt.Sprint(gateway),
-			"-consul-port", fmt.Sprint(consul)},
-	})
-	url := "http://" + subprocess.Loopback(gateway)
-	return system{name: "ringkv", streams: true,
+	b.processes = slices.Concat(b.processes, d.agent, d.nodes, d.gateways)
+	url := "http://" + d.addr
+	return system{name: "ringkv", streams: true, tokens: d.clientTokens(),
 		url: func(ctx context.Context) (string, error) {
 			var ring struct{ Nodes []any }
 			err := subprocess.Ask(ctx, "GET", url+"/ring", "", &ring)
@@ -148,10 +152,12 @@ func (b *bench) mainSystems() (columns []int) {
 }
 
 // startConsul starts three servers. The leader is asked, which is the shortest way there is.
-func (b *bench) startConsul() (system, error) {
-	servers, err := startConsulServers(b.dir, &b.processes)
+func (b *bench) startConsul(ctx context.Context) (system, error) {
+	d := &deployment{dir: b.dir}
+	servers, err := d.startSecuredConsuls(ctx)
 	b.consuls = servers
-	return system{name: "Consul KV", label: "Consul's leader",
+	b.processes = append(b.processes, d.agent...)
+	return system{name: "Consul KV", label: "Consul's leader", tokens: d.clientTokens(),
 		url: func(ctx context.Context) (string, error) {
 			addr, err := leader(ctx, servers)
 			return "http://" + addr + "/v1/kv/", err
@@ -246,7 +252,7 @@ func leader(ctx context.Context, servers []subprocess.Consul) (string, error) {
 }
 
 // startEtcd starts three members. The leader is asked.
-func (b *bench) startEtcd() (system, error) {
+func (b *bench) startEtcd(context.Context) (system, error) {
 	addrs, commands, err := etcdMembers(b.dir, 3)
 	if err != nil {
 		return system{}, err

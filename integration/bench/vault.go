@@ -68,7 +68,7 @@ func byVaultClients(ctx context.Context, n int, do func(ctx context.Context, i i
 
 // measureVault prints the table of Vault's workload.
 func (b *bench) measureVault(ctx context.Context) (err error) {
-	d := &deployment{setup: setup{build: "bin", tokens: true}}
+	d := &deployment{setup: setup{build: defaultPrograms}}
 	if d.dir, err = tempDir(); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (b *bench) measureVault(ctx context.Context) (err error) {
 
 // startVaultStores starts all programs, and gives each store so many leases.
 func (d *deployment) startVaultStores(ctx context.Context, leases int) ([]vaultStore, error) {
-	servers, err := startConsulServers(d.dir, &d.agent, d.enableACLs())
+	servers, err := d.startSecuredConsuls(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -118,12 +118,13 @@ func (d *deployment) startVaultStores(ctx context.Context, leases int) ([]vaultS
 		return nil, err
 	}
 	d.consul.addr = agent.Addr()
+	if err := d.awaitConsul(ctx); err != nil {
+		return nil, err
+	}
 	var leads string
-	if err := subprocess.Await(ctx, "Consul takes writes", func(ctx context.Context) (err error) {
-		c := d.consul.client(ctx)
-		defer c.close()
+	if err := subprocess.Await(ctx, "Consul has a leader", func(ctx context.Context) (err error) {
 		leads, err = leader(ctx, servers)
-		return cmp.Or(err, c.put("ready", 0))
+		return err
 	}, d.agent...); err != nil {
 		return nil, err
 	}

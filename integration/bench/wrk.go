@@ -5,8 +5,8 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 	"runtime"
@@ -16,8 +16,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-
-	"ringkv/deploy/subprocess"
 )
 
 // generate runs wrk or etcdload for as long as a measurement takes. Each request must succeed.
@@ -29,7 +27,7 @@ func (b *bench) generate(ctx context.Context, s system, url string, w workload) 
 	if w.consistent {
 		cmd.Args = append(cmd.Args, "&consistent")
 	}
-	cmd.Env = append(cmd.Environ(), "CONNECTIONS="+clients)
+	cmd.Env = append(cmd.Environ(), "CONNECTIONS="+clients, "READ_TOKEN="+s.tokens.reader, "WRITE_TOKEN="+s.tokens.writer)
 	if s.grpc {
 		if w.usesFolders() {
 			keys = strconv.Itoa(b.folders(w.bytes).each)
@@ -72,12 +70,19 @@ func (o *meteredOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// errErrorStatus is for responses with a status of 400 or more. wrk could tell them apart only by passing each response to
+// its script, which would take CPU time from the servers.
+var errErrorStatus = errors.New("wrk got an error status, such as 403")
+
 // parse reads the line of JSON that wrk's script or etcdload prints last. cpu is what all requests took.
 func parse(output []byte, cpu time.Duration) (figures, error) {
 	output = bytes.TrimSpace(output)
-	var seen struct{ Requests, Micros, P50, P99, Failed int64 }
+	var seen struct{ Requests, Micros, P50, P99, Failed, ErrorStatuses int64 }
 	if err := json.Unmarshal(output[bytes.LastIndexByte(output, '\n')+1:], &seen); err != nil {
 		return figures{}, fmt.Errorf("there are no figures but %q: %w", output, err)
+	}
+	if seen.ErrorStatuses > 0 {
+		return figures{}, fmt.Errorf("%w, for %d of %d requests", errErrorStatus, seen.ErrorStatuses, seen.Requests)
 	}
 	if seen.Failed > 0 || seen.Requests == 0 || seen.Micros == 0 {
 		return figures{}, fmt.Errorf("%d of %d requests failed", seen.Failed, seen.Requests)
@@ -108,15 +113,27 @@ func (b *bench) fill(ctx context.Context, size int) error {
 		if s.variant {
 			continue
 		}
-		url, err := b.await(ctx, s)
+		at, err := b.await(ctx, s)
+		if err != nil {
+			return err
+		}
+		_, writer, err := s.endpoints(at)
 		if err != nil {
 			return err
 		}
 		fmt.Printf("writing %d keys of %d B to %s\n", keys, len(value), s.name)
+		const clients = 64
 		group, ctx := errgroup.WithContext(ctx)
-		group.SetLimit(64)
-		for i := 0; i < keys && ctx.Err() == nil; i++ {
-			group.Go(func() error { return s.put(ctx, url, name(i), value) })
+		for first := range clients {
+			group.Go(func() (err error) {
+				c := writer.client(ctx)
+				c.timeout = 10 * time.Second
+				defer c.close()
+				for i := first; i < keys && err == nil; i += clients {
+					err = s.put(c, name(i), value)
+				}
+				return err
+			})
 		}
 		if err := group.Wait(); err != nil {
 			return fmt.Errorf("write the keys of %s: %w", s.name, err)
@@ -125,11 +142,9 @@ func (b *bench) fill(ctx context.Context, size int) error {
 	return nil
 }
 
-func (s system) put(ctx context.Context, url, key, value string) error {
-	if !s.grpc {
-		return subprocess.Ask(ctx, "PUT", url+key, value, nil)
+func (s system) put(c *client, key, value string) error {
+	if s.grpc {
+		return c.expectBody("POST", "/v3/kv/put", fmt.Sprintf(`{"key":%q,"value":%q}`, inBase64(key), inBase64(value)), "revision")
 	}
-	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
-	body := fmt.Sprintf(`{"key":%q,"value":%q}`, encode(key), encode(value))
-	return subprocess.Ask(ctx, "POST", url+"/v3/kv/put", body, nil)
+	return expectTrue(c.do("PUT", "/v1/kv/"+key, value))
 }
