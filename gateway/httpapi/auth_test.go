@@ -171,7 +171,10 @@ func TestConsulDoesNotSay(t *testing.T) {
 	r.Access = acltest.Start(t, "none", c)
 	do(r, "GET /kv/app/a", nil, "X-Consul-Token: app")
 	c.End()
-	w := do(r, "GET /kv/app/b", nil, "X-Consul-Token: app")
+	if w := do(r, "GET /kv/app/b", nil, "X-Consul-Token: app"); w.Code != 404 {
+		t.Errorf("while Consul is away, a known token gets %d %s", w.Code, w.Body)
+	}
+	w := do(r, "GET /kv/app/b", nil, "X-Consul-Token: new")
 	if w.Code != 503 || w.Header().Get("Retry-After") != "1" ||
 		!strings.Contains(w.Body.String(), `"error":"not_ready"`) {
 		t.Errorf("while Consul is away: %d %v %s", w.Code, w.Header(), w.Body)

@@ -58,7 +58,7 @@ func (m *Migration) authorizeDelete(r *http.Request, prefix string) error {
 	if err != nil {
 		return err
 	}
-	all, err := client.Prefix(r.Context(), authz.Write, prefix)
+	all, err := client.Tree(r.Context(), prefix)
 	if err == nil {
 		_, err = authz.NewReader(m.opt.Store).Whole(r.Context(), all)
 	}

@@ -27,6 +27,10 @@ type aclSwitch struct {
 	hasACLs, isDown atomic.Bool
 }
 
+func (*aclSwitch) ReadSettings(context.Context) (consulacl.AgentSettings, error) {
+	return consulacl.AgentSettings{}, nil
+}
+
 func (s *aclSwitch) Ask(_ context.Context, _ string, questions []consulacl.Question) (consulacl.Answer, error) {
 	if s.isDown.Load() {
 		return consulacl.Answer{}, errors.New("connection refused")

@@ -450,39 +450,45 @@ func (c *Cluster) expectWarning(t *testing.T, name string, want bool) {
 	}
 }
 
-// useOtherAgents starts gateways at Consul agents that would let anybody do anything: one knows no
-// ACLs, and one has a token of its own for requests without one.
-func (c *Cluster) useOtherAgents(t *testing.T, token string) {
-	members, err := c.Consul.Client.Agent().Members(false)
+// startClientAgent starts a client agent with settings in HCL, and waits until it has joined a server.
+func startClientAgent(t *testing.T, server *consultest.Agent, name, settings string) (addr string, _ *subprocess.Process) {
+	members, err := server.Client.Agent().Members(false)
 	if err != nil {
 		t.Fatal(err)
 	}
+	join := members[slices.IndexFunc(members, (*api.AgentMember).IsConsulServer)]
+	ports, err := subprocess.FreePorts(3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	agent := subprocess.Consul{Name: name, Dir: t.TempDir(), Ports: [3]int(ports),
+		Args: []string{"-server=false", "-bootstrap-expect=0", "-hcl=" + settings, fmt.Sprintf("-retry-join=%s:%d", join.Addr, join.Port)}}
+	command, err := agent.Command()
+	if err != nil {
+		t.Fatal(err)
+	}
+	running, err := subprocess.Start(command)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = running.Kill() })
+	load.Eventually(t, patience, name+" knows the servers", func() error {
+		return subprocess.Ask(t.Context(), "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
+	})
+	return agent.Addr(), running
+}
+
+// useOtherAgents starts gateways at Consul agents that would let anybody do anything: one knows no
+// ACLs, and one has a token of its own for requests without one.
+func (c *Cluster) useOtherAgents(t *testing.T, token string) {
 	for name, settings := range map[string]string{
 		"g4": "",
 		"g5": `acl { enabled = true, tokens { agent = "` + consultest.Root + `", default = "` +
 			consultest.Root + `" } }`,
 	} {
-		ports, err := subprocess.FreePorts(3)
-		if err != nil {
-			t.Fatal(err)
-		}
-		agent := subprocess.Consul{Name: "agent-" + name, Dir: t.TempDir(), Ports: [3]int(ports),
-			Args: []string{"-server=false", "-bootstrap-expect=0", "-hcl=" + settings,
-				fmt.Sprintf("-retry-join=%s:%d", members[0].Addr, members[0].Port)}}
-		command, err := agent.Command()
-		if err != nil {
-			t.Fatal(err)
-		}
-		running, err := subprocess.Start(command)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = running.Kill() })
-		load.Eventually(t, patience, command.Name+" knows the servers", func() error {
-			return subprocess.Ask(t.Context(), "GET", "http://"+agent.Addr()+"/v1/status/leader", "", nil)
-		})
-		c.expect(t, agent.Addr(), question{"", "GET /v1/agent/self", 200})
-		c.Start(t, name, "CONSUL_HTTP_ADDR="+agent.Addr())
+		addr, _ := startClientAgent(t, c.Consul, "agent-"+name, settings)
+		c.expect(t, addr, question{"", "GET /v1/agent/self", 200})
+		c.Start(t, name, "CONSUL_HTTP_ADDR="+addr)
 		c.WaitWhole(t)
 		c.expect(t, c.Away(t, name), []question{
 			{"", "GET /kv/app/x", 403}, {"", "PUT /kv/app/x", 403}, {token, "PUT /kv/app/x", 200},

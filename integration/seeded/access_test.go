@@ -2,18 +2,41 @@ package seeded
 
 import "testing"
 
-const guardTests = "./gateway/auth/authz -run "
+const (
+	guardTests = "./gateway/auth/authz -run "
+	tokenTests = "./gateway/auth/consulacl -run "
+	// randomTokens compares the gateway's verdicts with those of a real Consul.
+	randomTokens = "./gateway/handlers/consulkv -run TestRandomTokensHaveTheRightsThatConsulGivesThem"
+	keyRules     = "gateway/auth/consulacl/internal/keyrules/keyrules.go"
+)
 
 // accessBugs each reveal a name or a value that a token may not read.
 var accessBugs = []testedBug{
 	{bug{"refused name gets the verdict of its substitute", "gateway/auth/consulacl/consul.go",
 		"answer.unasked = false,", "answer.unasked = answer.Allowed[i],"},
-		"./gateway/auth/consulacl -run TestRulesHoldForNamesThatConsulRefuses"},
-	{bug{"refused name authorized by an unreliable agent", "gateway/auth/consulacl/names.go",
-		"policy != globalManagement", `policy == ""`},
-		"./gateway/auth/consulacl -run TestAnUnreliableAgentAllowsNoRefusedName"},
-	{bug{"agent's verdict cached as long as the leader's", "gateway/auth/consulacl/cache.go", "case r.byAgent:", "case false:"},
-		"./gateway/auth/consulacl -run TestAnAgentsAnswerIsSoonCheckedAgain"},
+		tokenTests + "TestARefusedNameIsDeniedIfKeysAreAskedAbout"},
+	{bug{"refused name allowed to every token", "gateway/auth/consulacl/names.go", "if self.IsManagement {", "if self.IsManagement || true {"},
+		tokenTests + "TestARefusedNameIsDeniedIfKeysAreAskedAbout"},
+	{bug{"policy of another datacenter applied", "gateway/auth/consulacl/grants.go",
+		"!slices.Contains(p.Datacenters, settings.Datacenter)", `slices.Contains(p.Datacenters, "")`}, randomTokens},
+	{bug{"key_prefix rule overrides a key rule", keyRules, "if exact != noRule {", "if false {"}, randomTokens},
+	{bug{"first key_prefix rule decides", keyRules, "case len(match.name) > longest:", "case longest < 0:"}, randomTokens},
+	{bug{"default policy always denies", "gateway/auth/consulacl/grants.go", "rules.Default = keyrules.Write", "rules.Default = keyrules.Deny"},
+		randomTokens},
+	{bug{"write wins over deny in another policy", keyRules, "access = max(access, match.access)", "access = min(access, match.access)"},
+		randomTokens},
+	{bug{"last key rule of a name wins", keyRules, "exact = max(exact, p.keys[i].access)", "exact = p.keys[i].access"}, randomTokens},
+	{bug{"last rule of a policy wins", "gateway/auth/consulacl/internal/keyrules/parse.go", "max(accesses[r.Name], access)", "access"},
+		randomTokens},
+	{bug{"read includes list", "gateway/auth/consulacl/consul.go", "List: keyrules.List", "List: keyrules.Read"}, randomTokens},
+	{bug{"recursive delete ignores the rules below", "gateway/auth/consulacl/prefix.go",
+		"!rules.AllowAll(keyrules.Write, prefix)", "!rules.Allow(keyrules.Write, prefix)"}, randomTokens},
+	{bug{"list ignores a key rule below", keyRules, "range p.keys.under(prefix)", "range p.keys[:0]"}, randomTokens},
+	{bug{"list ignores a key_prefix rule below", keyRules, "range p.prefixes.under(prefix)", "range p.prefixes[:0]"}, randomTokens},
+	{bug{"old secret renewed by its accessor", "gateway/auth/consulacl/fetch.go", "!found.Created.Equal(self.Created)", "false"},
+		tokenTests + "TestRevocationsTakeEffectWithinTheTTL"},
+	{bug{"stale rules used in isolation", "gateway/auth/consulacl/outage.go", " && !ac.isolation.hasFollowed(at)", ""},
+		tokenTests + "TestAnIsolatedProgramStopsServingTokens"},
 	{bug{"decision authorized by its name", "gateway/auth/consulacl/client.go",
 		"if record.IsDecisionKey(key) {\n\t\treturn errDecision", "if false {\n\t\treturn errDecision"},
 		"./gateway/auth/consulacl -run TestNoClientHasRightsOnDecisions"},

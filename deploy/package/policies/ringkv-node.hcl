@@ -1,7 +1,9 @@
 # Consul ACL policy for the nodes of ringkv, with the default -service ringkv-node.
 service "ringkv-node" { policy = "write" }
 service "ringkv-gateway" { policy = "read" }
-# For reading the settings of the agent, on which proven prefixes depend, and its enable_key_list_policy.
+# For reading the rules of clients' tokens. It shows no token's secret. Without it, each key costs a call to Consul.
+acl = "read"
+# For reading the agent's datacenter, and its enable_key_list_policy.
 agent_prefix "" { policy = "read" }
 node_prefix "" { policy = "read" }
 # Only locks need this. Without it, none can be acquired, and a held lock may outlast its session.

@@ -108,7 +108,7 @@ func (c Client) whichOf(ctx context.Context, chunk *foldercache.Chunk) (consulac
 	if c.Unrestricted() {
 		return nil, nil
 	}
-	return c.which(ctx, Read, chunk.Keys)
+	return c.whichUnder(ctx, Read, commonPrefix(chunk.Keys), chunk.Keys)
 }
 
 // All yields the name and the encoding of each key.

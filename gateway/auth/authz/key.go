@@ -145,6 +145,18 @@ func (c Client) Prefix(ctx context.Context, p Permission, name string) (Prefix, 
 	return Prefix{client: c, permission: p, name: name}, nil
 }
 
+// Tree is Prefix for a recursive delete, which Consul denies if the token has a weaker rule below the prefix.
+func (c Client) Tree(ctx context.Context, name string) (Prefix, error) {
+	prefix, err := c.Prefix(ctx, Write, name)
+	if err == nil {
+		err = c.rights.CheckRulesBelow(ctx, name)
+	}
+	if err != nil {
+		return Prefix{}, err
+	}
+	return prefix, nil
+}
+
 // Name returns the prefix.
 func (p Prefix) Name() string { return p.name }
 
@@ -157,12 +169,16 @@ func (p Prefix) FailingWith(err error) Prefix {
 
 // check returns an error unless the client has the permission on all of some keys that were found.
 func (p Prefix) check(ctx context.Context, names []string) error {
-	may, err := p.client.which(ctx, p.permission, names)
+	may, err := p.client.whichUnder(ctx, p.permission, p.name, names)
+	denied := slices.Index(may, false)
 	switch {
-	case !slices.Contains(may, false):
+	case denied < 0:
 		return err
 	case p.keyDenied != nil:
 		return p.keyDenied
+	}
+	if err := p.client.rights.WhyUnchecked(names[denied]); err != nil {
+		return err
 	}
 	return p.client.rights.LacksAll(p.permission, p.name)
 }

@@ -79,7 +79,7 @@ func (ac *Control) mayFindToken(id hash) bool {
 	if acls := ac.acls.Load(); ac.outage.Load() != nil || acls != nil && !*acls {
 		return false
 	}
-	r, fresh := ac.lookUp(id, validity.hash, nil)
+	r, fresh := ac.lookUp(id, validity.hash)
 	return !fresh || !r.unknown
 }
 

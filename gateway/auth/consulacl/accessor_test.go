@@ -63,12 +63,14 @@ func TestTheAccessorOfATrustedClientIsReadOnce(t *testing.T) {
 func TestLookupsOfAccessorsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
+		f.took = 0
 		ac := start(t, f, "none")
 		if err := with(t, ac, "rejected").Valid(t.Context()); !errors.Is(err, ErrDenied) {
 			t.Fatal(err)
 		}
 		wantAccessor(t, ac, "rejected", "")
-		f.wantSelfReads(t, 0)
+		f.wantSelfReads(t, 1)
+		f.change(func() { f.selfReads = 0 })
 		for range 3 {
 			wantAccessor(t, ac, "typo", "")
 		}

@@ -12,29 +12,18 @@ import (
 	"ringkv/hashring/base/reqtrace"
 )
 
+// This file asks Consul's leader about each key, for the tokens whose rules can't be applied here.
+
 // AtOnce is the maximum number of questions in one call to Consul, which is Consul's limit of
 // operations in a transaction.
 const AtOnce = 128
 
-const (
-	// maxKeyBytes bounds the total length of the keys in a set: Consul accepts 512 KiB of JSON.
-	maxKeyBytes = 64 << 10
-	// maxCalls bounds concurrent calls to Consul.
-	maxCalls = 4
-	// maxUnverifiedCalls is how many of those may be about tokens never seen valid, so that a flood
-	// of random tokens can't starve other clients.
-	maxUnverifiedCalls = 2
-	// consulTimeout bounds a call to Consul and, separately, the time that it is queued.
-	consulTimeout = 2 * time.Second
-	// renewTimeout is how long a request waits for the renewal of an expired decision before it uses
-	// the stale one.
-	renewTimeout = 250 * time.Millisecond
-)
+// maxKeyBytes bounds the total length of the keys in a set: Consul accepts 512 KiB of JSON.
+const maxKeyBytes = 64 << 10
 
 // A set is a group of questions whose answers are cached as one decision, under the hash.
 type set struct {
 	hash
-	keys      []string // proofs that cover these allow all questions
 	questions []Question
 }
 
@@ -61,16 +50,16 @@ func (c Client) authorize(ctx context.Context, s set) (r decision, err error) {
 
 // authorizeOnce is one attempt of authorize. It makes no call during an outage.
 func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
-	last, fresh := c.control.lookUp(c.id, s.hash, s.keys)
+	last, fresh := c.control.lookUp(c.id, s.hash)
 	if fresh {
 		return last, nil
 	}
 	defer reqtrace.Waited(ctx, reqtrace.Consul, time.Now())
-	why, hasStale := cmp.Or(c.control.refusal.Load(), errNotKnown), c.control.usableStale(last)
+	why, hasStale := c.control.outageError(), c.control.usableStale(last)
 	if c.control.outage.Load() == nil {
 		wait := 2 * consulTimeout
 		if hasStale {
-			wait = renewTimeout
+			wait = c.control.renewalWait()
 		}
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
@@ -95,7 +84,7 @@ func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 			why = errSlow
 		}
 	}
-	if last, fresh = c.control.lookUp(c.id, s.hash, s.keys); fresh || c.control.usableStale(last) {
+	if last, fresh = c.control.lookUp(c.id, s.hash); fresh || c.control.usableStale(last) {
 		return last, nil
 	}
 	if hasStale && why == errSlow && ctx.Err() == nil { // the stale decision is gone, so the call is worth a wait
@@ -140,25 +129,21 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 	ac := c.control
 	ctx = context.WithoutCancel(ctx)
 	defer close(b.done)
-	turns := []*semaphore.Weighted{t.turn, ac.calls}
-	if !ac.isVerified(c.id) {
-		turns = []*semaphore.Weighted{t.turn, ac.unverifiedCalls, ac.calls}
-	}
 	waiting, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
-	for _, turn := range turns {
-		if turn.Acquire(waiting, 1) != nil {
+	if t.turn.Acquire(waiting, 1) != nil {
+		b.err = ac.queueTimeoutError()
+	} else {
+		defer t.turn.Release(1)
+		if leave, err := ac.enterCall(waiting, ac.isVerified(c.id)); err != nil {
 			b.err = ac.queueTimeoutError()
-			break
+		} else {
+			defer leave()
+			ac.forgetExpired(c.id, t)
 		}
-		defer turn.Release(1)
 	}
 	calling, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
-	if b.err == nil {
-		ac.forgetExpired(c.id, t)
-		c.renewProofs(calling, t, b)
-	}
 	questions := ac.sealBatch(c.id, t, b)
 	var a Answer
 	var at time.Time
@@ -168,7 +153,6 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 			ac.warnThrottled("Consul has failed to authorize a client's ACL token", "error", b.err)
 		} else if !a.Unknown {
 			c.fetchExpiry(calling, t)
-			c.reviewProofs(ctx, t, b, a.Allowed)
 		}
 		if a.Strange != "" {
 			ac.warnThrottled("unrecognized ACL response from Consul, treated as a denial",
@@ -207,7 +191,7 @@ func (ac *Control) sealBatch(id hash, t *token, b *batch) (questions []Question)
 		t.next = nil
 	}
 	b.sets = slices.DeleteFunc(b.sets, func(s set) bool {
-		r, fresh := ac.lookUpLocked(id, s.hash, s.keys)
+		r, fresh := ac.lookUpLocked(id, s.hash)
 		if fresh {
 			b.answers[s.hash] = r
 			delete(t.pending, s.hash)
@@ -236,9 +220,9 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Ti
 		return
 	}
 	ac.answered = time.Now()
-	a.Unknown = a.Unknown || t.isExpired(ac.answered) // Consul's clock may be behind
+	a.Unknown = a.Unknown || t.self.isExpired(ac.answered) // Consul's clock may be behind
 	if a.Unknown {
-		ac.markUnknownLocked(id, t, time.Now())
+		ac.markUnknownLocked(id, time.Now())
 	} else {
 		t.valid = true
 		delete(ac.unknownTokens, id)
@@ -249,10 +233,9 @@ func (ac *Control) finishBatch(id hash, t *token, b *batch, a Answer, at time.Ti
 	n := 0
 	for _, s := range b.sets {
 		r := decision{at: at, unknown: a.Unknown, expiryKnown: t.expiryKnown}
-		for i, q := range s.questions {
+		for i := range s.questions {
 			if !a.Unknown && a.Allowed[n] {
 				r.allowed.set(i)
-				r.byAgent = r.byAgent || slices.Contains(a.unasked, q)
 			}
 			n++
 		}

@@ -2,15 +2,16 @@ package consulacl
 
 import (
 	"hash/maphash"
-	"math"
 	"math/bits"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 )
 
+// This file caches the decisions on tokens that are checked key by key, and the tokens that Consul doesn't know.
+
 const (
-	decisionTTL      = 30 * time.Second // how long a decision is fresh, like Consul's acl.token_ttl
+	decisionTTL      = 30 * time.Second // how long rules and decisions are fresh, like Consul's acl.token_ttl
 	unknownTokenTTL  = 10 * time.Second // how long an unknown token is cached
 	maxDecisions     = 65_536
 	maxUnknownTokens = 4096 // one more evicts another, about which Consul is then asked again
@@ -31,20 +32,17 @@ type token struct {
 	valid     bool   // Consul has accepted the token
 	name      string // how Consul refers to the token in denials
 	decisions map[hash]decision
-	proofs    proofs
 
-	nameObstacle string // why the agent may not authorize the names that Consul refuses: see names.go
+	hasUncheckedNames bool // a key was denied because Consul refuses its name: see names.go
 
 	expiryKnown bool
-	expires     time.Time // zero if the token never expires
+	self        Self // only its expiry time counts
 
 	turn    *semaphore.Weighted // serializes the calls to Consul about this token
 	next    *batch              // the batch that accepts more sets; nil if there is none
 	pending map[hash]*batch     // all queued and in-flight batches, by the hashes of their sets
 	batches int                 // number of queued and in-flight batches
 }
-
-func (t *token) isExpired(now time.Time) bool { return !t.expires.IsZero() && !now.Before(t.expires) }
 
 // A decision is Consul's answer to a set of questions.
 type decision struct {
@@ -53,24 +51,18 @@ type decision struct {
 	unknown bool      // Consul doesn't know the token, or it has expired
 
 	expiryKnown bool // the token's expiry time was known when Consul gave this answer
-	byAgent     bool // the agent has allowed some of the questions in place of the leader
 }
 
 // ttl returns how long the decision is fresh.
 func (r decision) ttl() time.Duration {
-	switch {
-	case r.unknown:
+	if r.unknown {
 		return unknownTokenTTL
-	case r.byAgent:
-		return recheckInterval
 	}
 	return decisionTTL
 }
 
 // allowed is a bit set of the questions in a set that Consul allowed.
 type allowed [AtOnce / 64]uint64
-
-var everything = allowed{math.MaxUint64, math.MaxUint64}
 
 func (a *allowed) set(i int)      { a[i/64] |= 1 << (i % 64) }
 func (a *allowed) has(i int) bool { return a[i/64]&(1<<(i%64)) != 0 }
@@ -82,26 +74,23 @@ func (a *allowed) count() (n int) {
 	return n
 }
 
-// lookUp returns the cached decision on a set of questions about keys, and whether it is within its
-// TTL. That is the set's own, unless it has expired and newer proofs cover the keys. A token past its
+// lookUp returns the cached decision on a set of questions, and whether it is within its TTL. A token past its
 // expiry time counts as unknown since that time, whatever is cached.
-func (ac *Control) lookUp(id, set hash, keys []string) (r decision, fresh bool) {
+func (ac *Control) lookUp(id, set hash) (r decision, fresh bool) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
-	return ac.lookUpLocked(id, set, keys)
+	return ac.lookUpLocked(id, set)
 }
 
-func (ac *Control) lookUpLocked(id, set hash, keys []string) (r decision, fresh bool) {
+func (ac *Control) lookUpLocked(id, set hash) (r decision, fresh bool) {
 	now := time.Now()
 	if at, ok := ac.unknownTokens[id]; ok {
 		r = decision{at: at, unknown: true}
 	} else if t := ac.tokens[id]; t != nil {
-		if t.isExpired(now) {
-			return decision{at: t.expires, unknown: true}, now.Sub(t.expires) < unknownTokenTTL
+		if t.self.isExpired(now) {
+			return decision{at: t.self.Expires, unknown: true}, now.Sub(t.self.Expires) < unknownTokenTTL
 		}
-		if r = t.decisions[set]; now.Sub(r.at) >= r.ttl() && t.proofs.at.After(r.at) && t.proofs.use(keys, now) {
-			return decision{allowed: everything, at: t.proofs.at, expiryKnown: t.expiryKnown}, t.proofs.fresh(now)
-		}
+		r = t.decisions[set]
 	}
 	return r, !r.at.IsZero() && now.Sub(r.at) < r.ttl()
 }
@@ -111,7 +100,7 @@ func (ac *Control) isVerified(id hash) bool {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
 	t := ac.tokens[id]
-	return t != nil && t.valid
+	return ac.grants.Contains(id) || (t != nil && t.valid)
 }
 
 // name returns how Consul refers to a token in denials.
@@ -120,6 +109,11 @@ func (ac *Control) name(id hash) string {
 	defer ac.mu.Unlock()
 	if t := ac.tokens[id]; t != nil && t.name != "" {
 		return t.name
+	}
+	if g, isKnown := ac.grants.Peek(id); isKnown && g.self.Accessor == anonymousAccessor {
+		return "anonymous token"
+	} else if isKnown {
+		return "token with AccessorID '" + g.self.Accessor + "'"
 	}
 	return "provided token"
 }
@@ -151,31 +145,35 @@ func (ac *Control) evictLocked() {
 func (ac *Control) forgetExpired(id hash, t *token) {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
-	if t.isExpired(time.Now()) {
-		ac.markUnknownLocked(id, t, t.expires)
+	if t.self.isExpired(time.Now()) {
+		ac.markUnknownLocked(id, t.self.Expires)
 	}
 }
 
 // markUnknownLocked adds a token to the negative cache, as of a time. It drops all that is cached about the token,
-// because an operator may create another one with the same secret. The caller holds t.turn.
-func (ac *Control) markUnknownLocked(id hash, t *token, at time.Time) {
-	ac.decisions -= len(t.decisions)
-	clear(t.decisions)
-	ac.setProofsLocked(t, nil)
-	t.valid, t.name = false, ""
-	t.expires, t.expiryKnown = time.Time{}, false
-	if len(ac.unknownTokens) >= maxUnknownTokens {
-		for victim := range ac.unknownTokens {
-			delete(ac.unknownTokens, victim)
-			break
-		}
-	}
-	ac.unknownTokens[id] = at
+// because an operator may create another one with the same secret.
+func (ac *Control) markUnknownLocked(id hash, at time.Time) {
+	ac.grants.Remove(id)
+	ac.forgetDecisionsLocked(id)
+	putWithin(ac.unknownTokens, maxUnknownTokens, id, at)
 }
 
-// releaseLocked drops the entry of a token that has no decisions, no proofs and no pending batch.
+// forgetDecisionsLocked drops all that asking key by key has told about a token.
+func (ac *Control) forgetDecisionsLocked(id hash) {
+	t := ac.tokens[id]
+	if t == nil {
+		return
+	}
+	ac.decisions -= len(t.decisions)
+	clear(t.decisions)
+	t.valid, t.name, t.hasUncheckedNames = false, "", false
+	t.self, t.expiryKnown = Self{}, false
+	ac.releaseLocked(id, t)
+}
+
+// releaseLocked drops the entry of a token that has no decisions and no pending batch.
 func (ac *Control) releaseLocked(id hash, t *token) {
-	if len(t.decisions) == 0 && len(t.proofs.list) == 0 && t.batches == 0 {
+	if len(t.decisions) == 0 && t.batches == 0 {
 		delete(ac.tokens, id)
 	}
 }

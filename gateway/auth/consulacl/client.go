@@ -4,7 +4,9 @@ import (
 	"context"
 	"hash/maphash"
 	"slices"
+	"time"
 
+	"ringkv/gateway/auth/consulacl/internal/keyrules"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -14,12 +16,40 @@ func (c Client) Free() bool { return c.control == nil || c.byAuto && !*c.control
 // Anonymous reports whether the client is subject to ACLs and sent no token.
 func (c Client) Anonymous() bool { return c.token == anonymous && !c.Free() }
 
-// standing identifies the client again, since Consul's ACLs may have been enabled or disabled after its request began.
-func (c Client) standing() (isFree bool, _ error) {
+// standing identifies the client again, since Consul's ACLs may have been enabled or disabled after its request began. It
+// returns the token's rules, or nil if Consul has to be asked about each key.
+func (c *Client) standing(ctx context.Context) (isFree bool, _ *keyrules.Rules, err error) {
 	if c.Free() {
-		return true, nil
+		return true, nil, nil
 	}
-	return false, c.checkToken(c.control.acls.Load())
+	if err := c.checkToken(c.control.acls.Load()); err != nil {
+		return false, nil, err
+	}
+	found := c.control.lookUpRules(c.id)
+	if found.isDue {
+		began := time.Now()
+		if found, err = c.awaitRules(ctx); err != nil {
+			return false, nil, err
+		}
+		c.waited = time.Since(began)
+	}
+	return false, found.rules, c.checkRuling(found)
+}
+
+// checkRuling returns an error if the client gets no key, whatever its rules say of that key.
+func (c Client) checkRuling(found ruling) error {
+	switch {
+	case found.unknown:
+		return errUnknownToken
+	case found.rules != nil && c.isStranger() && found.rules.Allow(keyrules.Write, unmatchedKey): // no probe has noticed yet
+		return c.errStranger()
+	}
+	return nil
+}
+
+// allows applies a token's rules to a key. Like Consul, it allows nothing on the empty key but a list.
+func allows(rules *keyrules.Rules, needed keyrules.Access, key string) bool {
+	return (key != "" || needed == keyrules.List) && rules.Allow(needed, key)
 }
 
 // May authorizes access to one key. It returns nil if the client has the permission, and an *Error
@@ -27,15 +57,21 @@ func (c Client) standing() (isFree bool, _ error) {
 func (c Client) May(ctx context.Context, p Permission, key string) error {
 	if record.IsDecisionKey(key) {
 		return errDecision
-	} else if isFree, err := c.standing(); isFree || err != nil {
+	}
+	isFree, rules, err := c.standing(ctx)
+	switch {
+	case isFree || err != nil:
 		return err
+	case rules != nil && allows(rules, accesses[p], key):
+		return nil
+	case rules != nil:
+		return c.Lacks(p, key)
 	}
 	of := hashOf(key)
-	r, fresh := c.control.lookUp(c.id, of, []string{key})
+	r, fresh := c.control.lookUp(c.id, of)
 	if !fresh {
-		var err error
 		// Both permissions are fetched in one call: a client that reads a key may soon write it.
-		if r, err = c.authorize(ctx, set{of, []string{key}, []Question{{key, Read}, {key, Write}}}); err != nil {
+		if r, err = c.authorize(ctx, set{of, []Question{{key, Read}, {key, Write}}}); err != nil {
 			return err
 		}
 	}
@@ -70,8 +106,7 @@ func (v Verdicts) deny(i, n int) Verdicts {
 // Which is May for a list of keys. It returns nil Verdicts if the client has the permission on all
 // of them. The error is an *Error, for example for a token that Consul doesn't know.
 //
-// With a warm cache it costs two hashes per key and one lookup per hundred keys, and allocates
-// nothing but the Verdicts.
+// With a warm cache, it allocates nothing but the Verdicts.
 func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
 	if may, err = c.allowedByACLs(ctx, p, keys); err != nil {
 		return nil, err
@@ -86,14 +121,28 @@ func (c Client) Which(ctx context.Context, p Permission, keys []string) (may Ver
 
 // allowedByACLs returns Consul's verdicts on a list of keys.
 func (c Client) allowedByACLs(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
-	if isFree, err := c.standing(); isFree || err != nil {
+	isFree, rules, err := c.standing(ctx)
+	if isFree || err != nil {
 		return nil, err
+	} else if rules == nil {
+		return c.askKeyByKey(ctx, p, keys)
 	}
+	needed := accesses[p]
+	for i, key := range keys {
+		if !allows(rules, needed, key) {
+			may = may.deny(i, len(keys))
+		}
+	}
+	return may, nil
+}
+
+// askKeyByKey is allowedByACLs for a token whose rules aren't at hand.
+func (c Client) askKeyByKey(ctx context.Context, p Permission, keys []string) (may Verdicts, err error) {
 	for done := 0; done < len(keys); {
 		n, of := nextSet(p, keys[done:])
-		r, fresh := c.control.lookUp(c.id, of, keys[done:done+n])
+		r, fresh := c.control.lookUp(c.id, of)
 		if !fresh {
-			s := set{of, slices.Clone(keys[done : done+n]), make([]Question, n)}
+			s := set{of, make([]Question, n)}
 			for i := range n {
 				s.questions[i] = Question{keys[done+i], p}
 			}
@@ -118,10 +167,10 @@ func (c Client) allowedByACLs(ctx context.Context, p Permission, keys []string) 
 
 // Valid authenticates the client: it returns an *Error if Consul doesn't know its token.
 func (c Client) Valid(ctx context.Context) error {
-	if isFree, err := c.standing(); isFree || err != nil {
+	if isFree, rules, err := c.standing(ctx); isFree || rules != nil || err != nil {
 		return err
 	}
-	r, fresh := c.control.lookUp(c.id, validity.hash, nil)
+	r, fresh := c.control.lookUp(c.id, validity.hash)
 	if !fresh {
 		var err error
 		if r, err = c.authorize(ctx, validity); err != nil {
@@ -134,8 +183,7 @@ func (c Client) Valid(ctx context.Context) error {
 	return nil
 }
 
-// validity is the set that Valid asks. It has no keys, so any proof answers it: only a valid token has one.
-// For that reason it must not share its hash with a set whose verdicts count.
+// validity is the set that Valid asks. Its verdict doesn't count.
 var validity = set{questions: []Question{{unmatchedKey, Read}}}
 
 // nextSet returns how many of the first keys form a set, and the hash of that set. A set has at

@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
+	"ringkv/gateway/auth/consulacl/internal/keyrules"
 	"ringkv/hashring/base/keyname"
 
 	"github.com/hashicorp/consul/api"
@@ -25,6 +27,8 @@ const (
 	List  Permission = "list" // only for a prefix: see list.go
 	Write Permission = "write"
 )
+
+var accesses = map[Permission]keyrules.Access{Read: keyrules.Read, List: keyrules.List, Write: keyrules.Write}
 
 // A Question is one authorization check: whether a token has a permission on a key.
 type Question struct {
@@ -43,12 +47,36 @@ type Answer struct {
 	unasked []Question
 }
 
+// Self is what Consul tells a token about itself.
+type Self struct {
+	Accessor    string
+	Description string // see Control.Describe
+	// Created tells the token from an earlier or later one with the same accessor. Its times never change.
+	Created time.Time
+	Expires time.Time // zero if the token never expires
+
+	IsManagement bool // the token has only the built-in policy that allows everything
+	HasScope     bool // the token is in a namespace or partition of Consul Enterprise
+}
+
+func (s Self) isExpired(now time.Time) bool { return !s.Expires.IsZero() && !now.Before(s.Expires) }
+
+// These are the IDs of Consul's anonymous token, and of its policy global-management, whose rules can't be changed.
+const (
+	anonymousAccessor = "00000000-0000-0000-0000-000000000002"
+	globalManagement  = "00000000-0000-0000-0000-000000000001"
+)
+
 // A Consul evaluates the ACL policies of tokens.
 type Consul interface {
 	// Ask evaluates at most AtOnce questions about a token, which must not be empty.
 	Ask(ctx context.Context, token string, questions []Question) (Answer, error)
 	// ReadSelf returns what Consul says about a token, which must not be empty. Every token may read itself.
 	ReadSelf(ctx context.Context, token string) (Self, error)
+	// ReadPolicies returns the policies of the token with an accessor. The program's own token needs acl:read.
+	ReadPolicies(ctx context.Context, accessor string) (Policies, error)
+	// ReadSettings returns the settings of the agent. The program's own token needs agent:read.
+	ReadSettings(ctx context.Context) (AgentSettings, error)
 	// MayRegister reports whether a token has service:write on one of the services. It is false if Consul doesn't tell.
 	MayRegister(ctx context.Context, token string, services []string) bool
 	// DeniesList reports whether the servers deny a token a list of a prefix, which should have few keys.
@@ -58,19 +86,21 @@ type Consul interface {
 }
 
 type agent struct {
-	client *api.Client
-	config *api.Config // as the client has completed it
+	client   *api.Client
+	config   *api.Config // as the client has completed it
+	ownToken func() string
 }
 
-// NewConsul returns a Consul that calls the agent in config. It doesn't use the token in config.
-func NewConsul(config *api.Config) (Consul, error) {
+// NewConsul returns a Consul that calls the agent in config. ownToken returns the program's current token, which
+// is sent only to read policies and settings.
+func NewConsul(config *api.Config, ownToken func() string) (Consul, error) {
 	config.Transport.MaxIdleConnsPerHost = maxCalls
 	client, err := api.NewClient(config)
 	if err != nil {
 		return nil, fmt.Errorf("set up the Consul client from CONSUL_ variables: %w", err)
 	}
 	config.HttpClient.Transport = refusalTransport{config.HttpClient.Transport}
-	return agent{client, config}, nil
+	return agent{client, config, ownToken}, nil
 }
 
 // Ask sends a read-only transaction with the client's token. Consul checks ACLs before anything
@@ -158,7 +188,10 @@ func (a agent) ReadSelf(ctx context.Context, token string) (Self, error) {
 	if err != nil {
 		return Self{}, err
 	}
-	found := Self{Accessor: self.AccessorID, Description: descriptionOf(self)}
+	found := Self{Accessor: self.AccessorID, Description: descriptionOf(self), Created: self.CreateTime,
+		HasScope: self.Namespace != "" || self.Partition != "",
+		IsManagement: len(self.Policies) == 1 && self.Policies[0].ID == globalManagement && len(self.Roles) == 0 &&
+			len(self.TemplatedPolicies) == 0}
 	if self.ExpirationTime != nil {
 		found.Expires = *self.ExpirationTime
 	}

@@ -19,7 +19,7 @@ func connect(t *testing.T, agent *consultest.Agent) Consul {
 	t.Helper()
 	config := api.DefaultConfig()
 	config.Address = agent.Addr
-	c, err := NewConsul(config)
+	c, err := NewConsul(config, func() string { return config.Token })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,17 +2,22 @@
 // ringkv has no users or roles: a client sends its token, and the key rules of that token's
 // policies apply to ringkv's keys.
 //
-//	request ──► from a -trust network? ──► decision cached? ──► ask Consul's servers
+//	request ──► from a -trust network? ──► the token's rules cached? ──► get them from Consul's servers
+//	                                                                     or else ask those about each key
 //
 // The package does not parse HTTP (see auth.go in package httpapi), and does not authenticate nodes
 // and gateways to each other (see packages mtls and peerauth).
 //
-// Start reading at classify in this file, then at Client.May. cache.go caches decisions,
-// authorize.go batches the calls to Consul, and consul.go interprets its responses. proof.go keeps
-// decisions on whole prefixes, prover.go makes the calls for them, and staleness.go says which agents
-// may answer those. names.go asks such an agent about the keys whose names Consul's servers refuse.
-// probe.go detects whether Consul is up and has ACLs, outage.go decides what a token
-// may do during a Consul outage, and patience.go lets requests wait for the end of a short one.
+// Start reading at classify in this file, then at Client.May.
+//
+//   - Rules: grants.go caches them, fetch.go gets them, and renew.go keeps them current. policies.go reads Consul's
+//     response, and package keyrules evaluates the policies in it.
+//   - Key by key: cache.go caches decisions, authorize.go batches the calls, and consul.go interprets the responses.
+//     names.go handles the keys whose names Consul's servers refuse.
+//   - Outages: probe.go detects whether Consul is up and has ACLs. outage.go decides what a token may do during an
+//     outage, and isolation.go finds out if only this program has one. patience.go lets requests wait for the end of a
+//     short outage, and calls.go bounds all calls.
+//
 // list.go enforces key:list, and noacls.go tells when a time without ACLs ends.
 // accessor.go names tokens for logs, and tokenless.go tells the status what Consul allows without one.
 package consulacl
@@ -29,7 +34,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/hashicorp/consul/api"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
@@ -46,9 +51,9 @@ type Options struct {
 	Metrics prometheus.Registerer
 	Limits  *limits.Set // may be nil
 
-	// Agent is a client of the same agent as Consul, which must then be from NewConsul. It has the program's own
-	// token, and reads the agent's settings. If it is nil, no prefix is proven, and tokens are checked key by key.
-	Agent *api.Client
+	// NodesAnswered returns the latest time at which Consul has answered one of some nodes, or the zero time: see
+	// isolation.go. It may be nil.
+	NodesAnswered func(context.Context) time.Time
 
 	// Placement is the key in Consul's KV that holds the placement. Write permission on it authorizes
 	// operator commands: whoever has that can wreck the cluster anyway.
@@ -77,31 +82,43 @@ type Control struct {
 
 	needsList atomic.Pointer[bool] // whether Consul has acl.enable_key_list_policy; nil until that is known
 
-	prover         prover                       // nil if no prefix is ever proven
-	verdict        atomic.Pointer[agentVerdict] // nil if the agent's settings have to be read
-	loggedObstacle atomic.Pointer[string]       // the obstacle of the last verdict
-	loggedPolicies sync.Once                    // logs that a token has too many policies for proofs
+	settings atomic.Pointer[AgentSettings] // zero until the agent has shown them
+	// anonymousWritesAll says that the anonymous token may write the keys that no rule names.
+	anonymousWritesAll atomic.Bool
+	reached            atomic.Pointer[time.Time] // when the last probe began that Consul has answered; nil if there is none
+	isolation          isolation
 
-	renewing        sync.WaitGroup      // background renewals of expired decisions
-	calls           *semaphore.Weighted // bounds concurrent calls to Consul
-	unverifiedCalls *semaphore.Weighted // bounds the calls about tokens never seen valid
+	renewing            sync.WaitGroup       // background renewals of rules and decisions
+	calls               *semaphore.Weighted  // bounds concurrent calls to Consul
+	unverifiedCalls     *semaphore.Weighted  // bounds the calls about tokens never seen valid
+	unverifiedByAddress *limits.ClientQueues // bounds those of each address that wait in unverifiedCalls
 
 	waiting           *limits.Queue // bounds the patient requests that wait for Consul
 	unverifiedWaiting *limits.Queue // bounds those with tokens never seen valid
 
-	callLimit, cacheLimit *limits.Limit
-	lastWarned            rate.Sometimes // throttles warnings about Consul's responses
-	loggedNames           rate.Sometimes // throttles warnings about keys that are denied for their names
+	callLimit, cacheLimit, grantLimit *limits.Limit
+	lastWarned                        rate.Sometimes // throttles warnings about Consul's responses
+	loggedNames                       rate.Sometimes // throttles warnings about keys that are denied for their names
+	loggedObstacle                    rate.Sometimes // throttles warnings about tokens that are checked key by key
 
-	mu            sync.Mutex // guards what follows
+	mu        sync.Mutex // guards what follows
+	grants    *simplelru.LRU[hash, *grant]
+	policies  map[hash]*sharedPolicy // those of all grants, by the hash of their text
+	ruleBytes int                    // the memory of those policies
+	fetches   map[hash]*fetch        // by the hash of the token
+
 	tokens        map[hash]*token
 	decisions     int                // number of cached decisions, over all tokens
-	proofs        int                // number of proven prefixes, over all tokens
 	unknownTokens map[hash]time.Time // negative cache: when Consul rejected each token
-	answered      time.Time          // when Consul last answered about a client's token
 
-	nameObstacle   string    // the latest nameObstacle of any token
-	nameObstacleAt time.Time // when that obstacle last denied a key
+	answered  time.Time     // when Consul last answered a probe, or about a client's token
+	fastest   time.Duration // the shortest recent response time
+	fastestAt time.Time
+
+	obstacle      obstacle // the latest reason to check a token key by key
+	obstacleAt    time.Time
+	noRulesUntil  time.Time // no new token's rules are fetched before this, since an obstacle applies to all
+	namesDeniedAt time.Time // when a key was last denied for its name
 }
 
 // New returns a Control.
@@ -114,14 +131,19 @@ func New(o Options) *Control {
 			Name: "ringkv_http_requests_without_token_total",
 			Help: "Requests without a Consul ACL token, which a stricter -trust may reject."})}
 	o.Metrics.MustRegister(ac.tokenless)
-	if o.Agent != nil {
-		ac.prover = agentProver{o.Consul.(agent), o.Agent}
-	}
+	ac.loggedObstacle.Interval = obstacleShown
+	ac.policies, ac.fetches = map[hash]*sharedPolicy{}, map[hash]*fetch{}
+	// NewLRU fails only for a size of 0. trimGrantsLocked evicts before this size is reached.
+	ac.grants, _ = simplelru.NewLRU(maxGrants+1, func(_ hash, g *grant) { ac.releasePoliciesLocked(g) })
+	ac.settings.Store(&AgentSettings{})
 	ac.probed.Store(new(make(chan struct{})))
 	ac.noACLs.Store(newPeriod())
-	const advice = "add a gateway, or add clients that read many keys to -trust"
+	const advice = "add a gateway. If ringkv status says that tokens are checked key by key, remove the cause"
 	ac.callLimit = o.Limits.Declare("acl_calls", maxCalls, "calls to Consul about tokens", advice)
+	ac.unverifiedByAddress = ac.callLimit.ClientQueues(maxUnverifiedCalls, maxQueued, errBusy.Detail)
 	ac.cacheLimit = o.Limits.Declare("acl_cache", maxDecisions, "cached answers about tokens", advice)
+	ac.grantLimit = o.Limits.Declare("acl_tokens", maxGrants, "tokens whose rules are cached, in 32 MiB at most",
+		"add a gateway, and send each token to the same one")
 	waitLimit := o.Limits.Declare("acl_waiting", maxWaiting, "requests that wait for Consul to check a token",
 		"check Consul's leader and latency, or add a gateway")
 	ac.waiting = waitLimit.Queue(maxWaiting, 0, errBusy.Detail)
@@ -143,12 +165,13 @@ type Request struct {
 // doesn't outlast the rule that admitted it.
 type Client struct {
 	control *Control
-	token   string // never empty unless control is nil
-	id      hash   // hash of the token
-	doubt   string // Request.Doubt, for error messages
-	patient bool   // Request.Patient
-	plain   bool   // Request.Plain
-	byAuto  bool   // -trust auto exempts the client while Consul has no ACLs
+	token   string        // never empty unless control is nil
+	id      hash          // hash of the token
+	doubt   string        // Request.Doubt, for error messages
+	patient bool          // Request.Patient
+	plain   bool          // Request.Plain
+	byAuto  bool          // -trust auto exempts the client while Consul has no ACLs
+	waited  time.Duration // how long the current check has waited for the token's rules
 }
 
 // Client identifies the sender of a request, or returns an *Error if it can't be served at all. The
@@ -208,8 +231,19 @@ func (c Client) checkToken(acls *bool) error {
 		return denied("Consul has no ACLs"+ac.onlyTrusted(c.doubt)+", or enable ACLs", "")
 	case strings.ContainsFunc(c.token, unicode.IsControl):
 		return &Error{Err: ErrBadToken, Detail: "the token has a character that no token has"}
+	case c.isStranger() && ac.anonymousWritesAll.Load():
+		return c.errStranger()
 	}
 	return nil
+}
+
+// isStranger reports whether the client has sent no token, and wouldn't be served if Consul had no ACLs. Enabling ACLs must
+// not open all keys to such a client, as Consul's default policy "allow" would.
+func (c Client) isStranger() bool { return c.token == anonymous && !c.byAuto }
+
+func (c Client) errStranger() *Error {
+	return denied(`this needs a Consul token. Consul allows writes of any key without one (default_policy = "allow")`+
+		c.control.onlyTrusted(c.doubt), "")
 }
 
 // RejectsPlain reports whether Client rejects r for not using TLS, or may do so once Consul has said whether it has

@@ -117,9 +117,9 @@ func TestRightsAreThoseOfTheToken(t *testing.T) {
 func TestNoClientHasRightsOnDecisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		decision := record.DecisionKey(record.Version{HLC: 1, Writer: 1})
-		proven := withRules(t, newFake(), map[string]Permission{"": Write})
-		useKeys(t, proven, record.ReservedPrefix, 10)
-		for _, c := range []Client{proven, {}} {
+		f := newRulesFake()
+		f.tokens["root"] = map[string]Permission{"": Write}
+		for _, c := range []Client{with(t, start(t, f, "none"), "root"), {}} {
 			want(t, c, decision, "")
 			if may, err := c.Which(t.Context(), Read, []string{"a", decision}); !slices.Equal(may, Verdicts{true, false}) {
 				t.Errorf("%q may read %v (%v) of a key and a decision", c.token, may, err)

@@ -25,7 +25,7 @@ func TestDescribe(t *testing.T) {
 	defer server.Close()
 	config := api.DefaultConfig()
 	config.Address = server.URL
-	consul, err := consulacl.NewConsul(config)
+	consul, err := consulacl.NewConsul(config, func() string { return config.Token })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,9 @@ var (
 	errACLsNotKnown = &Error{Err: ErrNotKnown, Detail: "Consul hasn't answered since this node or gateway started, " +
 		"and -trust auto serves no client until it knows whether Consul has ACLs: check the agent, and try again"}
 	// errSlow is errNotKnown for a request that has stopped waiting for a call which may yet succeed.
-	errSlow = &Error{Err: ErrNotKnown, Detail: errNotKnown.Detail}
+	errSlow     = &Error{Err: ErrNotKnown, Detail: errNotKnown.Detail}
+	errIsolated = &Error{Err: ErrNotKnown, Detail: "can't check this token, since this node or gateway can't reach Consul, " +
+		"although other nodes can: use another gateway, and repair this one's Consul agent"}
 	errBusy = &Error{Err: ErrOverloaded, Detail: "too many requests are waiting for Consul to check their tokens: " +
 		"try again in a moment"}
 	errUnknownToken = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+

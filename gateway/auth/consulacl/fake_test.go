@@ -4,13 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/hashring/base/limits/limitstest"
@@ -19,67 +23,75 @@ import (
 // A fake is a Consul whose tokens have rules for the beginnings of keys. The longest one counts. A rule
 // that ends in $ is about one key.
 type fake struct {
-	took   time.Duration // for an answer
-	via    Consul        // if set, the way by which a Control reaches the fake
-	proves bool          // it answers questions about prefixes
+	took    time.Duration                   // for an answer
+	via     Consul                          // if set, the way by which a Control reaches the fake
+	witness func(context.Context) time.Time // Options.NodesAnswered
 
-	mu       sync.Mutex // guards what follows
-	tokens   map[string]map[string]Permission
-	expiry   map[string]time.Time // of some tokens
-	lag      time.Duration        // how far its clock is behind
-	vague    error                // in place of each expiry time
-	down     error                // in place of each answer
-	stalled  time.Time            // no answer comes before this
-	noProofs error                // in place of each answer about prefixes
-	agent    agentSettings
-	noAgent  error                 // in place of the agent's settings
-	reads    int                   // of the agent's settings
-	cached   map[string]Permission // if set, the rules that the agent has for every token
-	several  bool                  // tokens have several policies
-	local    int                   // calls that only the agent got
-	broken   string                // a token about which each call fails
-	calls    []string              // tokens that it was asked about
-	sizes    []int                 // of these calls
-	now      int                   // calls under way
-	most     int                   // of them at once
+	mu        sync.Mutex // guards what follows
+	tokens    map[string]map[string]Permission
+	expiry    map[string]time.Time // of some tokens
+	lag       time.Duration        // how far its clock is behind
+	vague     error                // in place of each expiry time
+	down      error                // in place of each answer
+	stalled   time.Time            // no answer comes before this
+	noRules   error                // in place of the policies of each token
+	accessors map[string]string    // of some tokens
+	broken    string               // a token about which each call fails
+	calls     []string             // tokens that it was asked about
+	sizes     []int                // of these calls
+	now       int                  // calls under way
+	most      int                  // of them at once
 
-	selfReads int // calls of ReadSelf
+	selfReads, policyReads int // calls of ReadSelf and ReadPolicies
 }
 
+const errNoACLReadInFake = forbiddenError("Permission denied: the token lacks permission 'acl:read'")
+
+// newFake returns a fake that doesn't show policies, so that its tokens are checked key by key.
 func newFake() *fake {
-	return &fake{took: time.Millisecond, agent: clientAgent(), tokens: map[string]map[string]Permission{
+	return &fake{took: time.Millisecond, noRules: errNoACLReadInFake, tokens: map[string]map[string]Permission{
 		anonymous: {}, "app": {"app/": Write, "app/secret": "deny", "doc/": Read},
 	}}
 }
 
-func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Answer, error) {
+// respond waits for as long as a call takes, and returns with f.mu held.
+func (f *fake) respond(ctx context.Context) (err error) {
 	f.mu.Lock()
-	f.calls, f.sizes = append(f.calls, token), append(f.sizes, len(questions))
 	f.now++
 	f.most = max(f.most, f.now)
 	took := max(f.took, time.Until(f.stalled))
 	f.mu.Unlock()
 	timer := time.NewTimer(took)
 	defer timer.Stop()
-	var err error
 	select {
 	case <-timer.C:
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.now--
+	return errors.Join(err, f.down)
+}
+
+func (f *fake) rulesLocked(token string) (rules map[string]Permission, known bool) {
+	rules, known = f.tokens[token]
+	if end, ends := f.expiry[token]; ends && !time.Now().Add(-f.lag).Before(end) {
+		return nil, false
+	}
+	return rules, known
+}
+
+func (f *fake) Ask(ctx context.Context, token string, questions []Question) (Answer, error) {
+	f.change(func() { f.calls, f.sizes = append(f.calls, token), append(f.sizes, len(questions)) })
+	err := f.respond(ctx)
+	defer f.mu.Unlock()
 	if token == f.broken {
 		err = errors.New("502 from a proxy")
 	}
-	if err = errors.Join(err, f.down); err != nil {
+	if err != nil {
 		return Answer{}, err
 	}
-	rules, known := f.tokens[token]
-	if end, ends := f.expiry[token]; ends && !time.Now().Add(-f.lag).Before(end) {
-		known = false
-	}
+	rules, known := f.rulesLocked(token)
 	if !known && len(f.tokens) > 0 { // without any, it has no ACLs
 		return Answer{Unknown: true}, nil
 	}
@@ -107,82 +119,56 @@ func prefixRule(rules map[string]Permission, key string) Permission {
 	return "deny"
 }
 
-// clientAgent returns the settings of a client agent that denies by default, and has Consul's defaults otherwise.
-func clientAgent() (s agentSettings) {
-	s.Config.Datacenter, s.Config.PrimaryDatacenter, s.Config.Version = "dc1", "dc1", "1.22.3"
-	s.DebugConfig.ACLResolverSettings = aclSettings{true, "deny", "extend-cache", "30s", "30s", "0s"}
-	return s
+func (f *fake) ReadSettings(context.Context) (AgentSettings, error) {
+	return AgentSettings{Datacenter: "dc1", IsPrimary: true}, nil
 }
 
-func (f *fake) settings(context.Context) (agentSettings, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.reads++
-	return f.agent, f.noAgent
-}
-
-func (f *fake) onlyPolicy(ctx context.Context, token string) (string, error) {
-	_, err := f.Ask(ctx, token, nil)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if err != nil || f.several {
-		return "", err
-	}
-	return "policy", nil
-}
-
-// writablePrefixes answers at once, also while the servers are down.
-func (f *fake) writablePrefixes(_ context.Context, token string, prefixes []string) (writable []string, _ error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	rules := f.agentRulesLocked(token, len(prefixes))
-	for _, prefix := range prefixes {
-		all := prefixRule(rules, prefix) == Write
-		for name, rule := range rules {
-			all = all && (rule == Write || !strings.HasPrefix(name, prefix))
-		}
-		if all {
-			writable = append(writable, prefix)
-		}
-	}
-	return writable, f.noProofs
-}
-
-func (f *fake) allows(_ context.Context, token string, questions []Question) ([]Question, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	rules := f.agentRulesLocked(token, len(questions))
-	return slices.DeleteFunc(slices.Clone(questions), func(q Question) bool { return !permits(rules, q) }), f.noProofs
-}
-
-// agentRulesLocked counts a call that only the agent gets, and returns the rules that the agent has for a token.
-func (f *fake) agentRulesLocked(token string, questions int) map[string]Permission {
-	if questions > prefixesAtOnce {
-		panic("too many questions for one call")
-	}
-	f.local++
-	if f.cached != nil {
-		return f.cached
-	}
-	return f.tokens[token]
-}
-
-// askedAgent returns how many calls only the agent has got since the last time.
-func (f *fake) askedAgent() (n int) {
-	f.change(func() { n, f.local = f.local, 0 })
-	return n
+// selfLocked describes a token. Tokens with the same accessor differ in their time of creation.
+func (f *fake) selfLocked(token string) Self {
+	return Self{Accessor: cmp.Or(f.accessors[token], "accessor of "+token), Created: time.Unix(int64(len(token)), 0),
+		Expires: f.expiry[token]}
 }
 
 func (f *fake) ReadSelf(ctx context.Context, token string) (Self, error) {
-	f.mu.Lock()
+	err := f.respond(ctx)
 	defer f.mu.Unlock()
 	f.selfReads++
-	if err := errors.Join(f.vague, f.down, ctx.Err()); err != nil {
+	if err := errors.Join(err, f.vague); err != nil {
 		return Self{}, err
-	} else if f.tokens[token] == nil {
+	} else if len(f.tokens) == 0 {
+		return Self{}, api.StatusError{Code: http.StatusUnauthorized}
+	} else if _, known := f.rulesLocked(token); !known {
 		return Self{}, forbiddenError(errUnknownToken.Consul)
 	}
-	return Self{Accessor: "accessor of " + token, Expires: f.expiry[token]}, nil
+	return f.selfLocked(token), nil
+}
+
+func (f *fake) ReadPolicies(ctx context.Context, accessor string) (Policies, error) {
+	err := f.respond(ctx)
+	defer f.mu.Unlock()
+	f.policyReads++
+	if err := cmp.Or(err, f.noRules); err != nil {
+		return Policies{}, err
+	}
+	token := strings.TrimPrefix(accessor, "accessor of ")
+	for other, its := range f.accessors {
+		if its == accessor {
+			token = other
+		}
+	}
+	rules, known := f.rulesLocked(token)
+	if !known {
+		return Policies{}, forbiddenError(errUnknownToken.Consul)
+	}
+	var text strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(rules)) {
+		kind := "key_prefix"
+		if strings.HasSuffix(name, "$") {
+			kind = "key"
+		}
+		fmt.Fprintf(&text, "%s %q { policy = %q }\n", kind, strings.TrimSuffix(name, "$"), rules[name])
+	}
+	return Policies{Created: f.selfLocked(token).Created, DefaultPolicy: "deny", All: []Policy{{Rules: text.String()}}}, nil
 }
 
 // change does something to what the fake knows.
@@ -214,17 +200,13 @@ func start(t testing.TB, f *fake, trust string, reached ...string) *Control {
 	if err := o.Trust.Set(trust); err != nil {
 		t.Fatal(err)
 	}
-	ac := New(o)
-	if f.proves {
-		ac.prover = f
-	}
-	return keepRunning(t, ac)
+	o.NodesAnswered = f.witness
+	return run(t, o)
 }
 
 // run returns a Control that runs until the test ends.
-func run(t testing.TB, o Options) *Control { return keepRunning(t, New(o)) }
-
-func keepRunning(t testing.TB, ac *Control) *Control {
+func run(t testing.TB, o Options) *Control {
+	ac := New(o)
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { defer close(ended); _ = ac.Run(ctx) }()

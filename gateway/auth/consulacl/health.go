@@ -18,7 +18,8 @@ func (ac *Control) WhyAllAreRefused() error {
 }
 
 // FailsTokens reports whether clients may need a token, and Consul can't check one now. It asks Consul, since an
-// outage that no request has met is noticed only after probeInterval.
+// outage that no request has met is noticed only by the next probe. It also tries to get the rules of the anonymous token,
+// so that Status knows an obstacle before any client has met it.
 func (ac *Control) FailsTokens(ctx context.Context) bool {
 	if ac == nil || !ac.Trust.On() || ac.Consul == nil {
 		return false
@@ -27,5 +28,8 @@ func (ac *Control) FailsTokens(ctx context.Context) bool {
 		return false
 	}
 	_, err := ac.Consul.Ask(ctx, anonymous, []Question{{ac.Placement, Write}})
+	if err == nil {
+		_, _ = Client{control: ac, token: anonymous, id: hashOf(anonymous)}.awaitRules(ctx) // only Status tells the result
+	}
 	return err != nil
 }

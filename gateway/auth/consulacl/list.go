@@ -2,11 +2,9 @@ package consulacl
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/hashicorp/consul/api"
 )
@@ -14,8 +12,9 @@ import (
 // This file enforces Consul's acl.enable_key_list_policy. With that setting, a list needs key:list on its prefix, besides
 // key:read on each key that it shows.
 //
-// No operation of a transaction needs key:list, so the agent answers those questions. Its cache may be behind, but it only
-// restricts what the leader allows: the leader confirms the token, and decides on each key.
+// For a token that is checked key by key, the agent answers those questions, since no operation of a transaction needs
+// key:list. Its cache may be behind, but it only restricts what the leader allows: the leader confirms the token, and
+// decides on each key.
 
 var errListPolicyNotKnown = &Error{Err: ErrNotKnown, Detail: "this token lacks key:list, and Consul has yet to say whether " +
 	"lists need that (acl.enable_key_list_policy): try again"}
@@ -57,16 +56,14 @@ func (ac *Control) readListPolicy(ctx context.Context, hasACLs bool) bool {
 	return ac.needsList.Load() != nil
 }
 
-// findListPolicy asks for the agent's setting, and then tries a list without a token, since only the servers' setting
+// findListPolicy looks at the agent's setting, and then tries a list without a token, since only the servers' setting
 // counts in Consul. That list is denied only under the setting, but not if the anonymous token may list.
 func (ac *Control) findListPolicy(ctx context.Context, hasACLs bool) (isRequired bool, _ error) {
 	if !hasACLs {
 		return false, nil
 	}
-	if ac.prover != nil {
-		if s, err := ac.prover.settings(ctx); err == nil && s.DebugConfig.ACLEnableKeyListPolicy {
-			return true, nil
-		}
+	if ac.settings.Load().ListPolicy {
+		return true, nil
 	}
 	return ac.Consul.DeniesList(ctx, anonymous, ac.Placement)
 }
@@ -74,8 +71,8 @@ func (ac *Control) findListPolicy(ctx context.Context, hasACLs bool) (isRequired
 // DeniesList implements Consul.
 func (a agent) DeniesList(ctx context.Context, token, prefix string) (bool, error) {
 	_, _, err := a.client.KV().Keys(prefix, "/", (&api.QueryOptions{Token: token}).WithContext(ctx))
-	if denial, isDenied := errors.AsType[forbiddenError](err); isDenied {
-		return strings.Contains(string(denial), "Permission denied"), nil
+	if refusalStatus(err) == http.StatusForbidden {
+		return isPermissionDenied(err), nil
 	}
 	if refusalStatus(err) == http.StatusNotFound { // an empty list
 		return false, nil
@@ -99,7 +96,7 @@ func (a agent) askAboutLists(ctx context.Context, token string, questions []Ques
 	}
 	var allowed []Question
 	for chunk := range slices.Chunk(lists, prefixesAtOnce) {
-		some, err := agentProver{agent: a}.allows(ctx, token, chunk)
+		some, err := a.allows(ctx, token, chunk)
 		if err != nil {
 			return Answer{}, fmt.Errorf("ask the agent about key:list: %w", err)
 		}

@@ -22,7 +22,7 @@ func TestLoginTokensHaveDistinctNames(t *testing.T) {
 	defer server.Close()
 	config := api.DefaultConfig()
 	config.Address = server.URL
-	consul, err := consulacl.NewConsul(config)
+	consul, err := consulacl.NewConsul(config, func() string { return config.Token })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,8 +31,8 @@ type newerConsul struct {
 func newNewerConsul(t *testing.T) *newerConsul {
 	n := &newerConsul{fake: newFake()}
 	var err error
-	n.proves = true
-	if n.via, err = NewConsul(&api.Config{Transport: &http.Transport{}, HttpClient: &http.Client{Transport: n}}); err != nil {
+	if n.via, err = NewConsul(&api.Config{Transport: &http.Transport{}, HttpClient: &http.Client{Transport: n}},
+		func() string { return "own" }); err != nil {
 		t.Fatal(err)
 	}
 	return n
@@ -42,6 +42,8 @@ func (n *newerConsul) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	if status := n.refusal.Load(); status != 0 {
 		http.Error(w, "a text that names app/secret", int(status))
+	} else if r.Header.Get("X-Consul-Token") == "own" {
+		http.Error(w, "Permission denied", http.StatusForbidden)
 	} else if r.Method == http.MethodGet { // a token reads itself
 		fmt.Fprint(w, "{}")
 	} else {
@@ -102,107 +104,47 @@ func expectOnlyDenied(t *testing.T, c Client, denied string) {
 	}
 }
 
-func TestRulesHoldForNamesThatConsulRefuses(t *testing.T) {
-	for _, denied := range append([]string{"z"}, oddNames...) {
-		synctest.Test(t, func(t *testing.T) {
-			n := newNewerConsul(t)
-			n.tokens["reader"] = map[string]Permission{"": Read, denied + "$": "deny", unmatchedKey: Write}
-			expectOnlyDenied(t, with(t, start(t, n.fake, "none"), "reader"), denied)
-		})
-	}
-}
-
 func TestRefusedNamesBesideARealConsul(t *testing.T) {
+	tier.CI(t)
 	server := consultest.StartACL(t)
-	for _, addr := range []string{server.Addr, startAgent(t, server, `default_policy = "deny"`)} {
-		ac := startControl(t, addr, consultest.Root)
-		for _, denied := range oddNames {
-			token := server.Grant(fmt.Sprintf(`key_prefix "" { policy = "read" } key %q { policy = "deny" }`, denied))
-			expectOnlyDenied(t, with(t, ac, token.SecretID), denied)
-		}
+	ac := startControl(t, server.Addr, server.Grant(`acl = "read"`).SecretID)
+	for _, denied := range oddNames {
+		token := server.Grant(fmt.Sprintf(`key_prefix "" { policy = "read" } key %q { policy = "deny" }`, denied))
+		expectOnlyDenied(t, with(t, ac, token.SecretID), denied)
 	}
-	unreliable := startControl(t, startAgent(t, server, `default_policy = "allow"`), consultest.Root)
+	keyByKey := startControl(t, server.Addr, server.Grant(`node_prefix "" { policy = "read" }`).SecretID)
 	stranger := server.Grant(`key_prefix "other/" { policy = "read" }`).SecretID
 	for token, want := range map[string]error{consultest.Root: nil, stranger: ErrDenied, anonymous: ErrDenied} {
-		c := with(t, unreliable, token)
+		c := with(t, keyByKey, token)
 		if err := decided(t, func() error { return c.May(t.Context(), Write, oddNames[0]) }); !errors.Is(err, want) {
-			t.Errorf("at an agent that allows by default, the token %s gets %v, want %v", token, err, want)
+			t.Errorf("checked key by key, the token %s gets %v, want %v", token, err, want)
 		}
 	}
 }
 
-// In each row, the agent has outdated rules that allow everything.
-func TestAnUnreliableAgentAllowsNoRefusedName(t *testing.T) {
-	tier.CI(t)
-	for cause, arrange := range map[string]func(*fake){
-		"one policy and no role": func(f *fake) { f.several = true },
-		"acl.policy_ttl":         func(f *fake) { f.agent.DebugConfig.ACLResolverSettings.ACLPolicyTTL = "1h" },
-		"agent_prefix":           func(f *fake) { f.noAgent = forbiddenError("denied") },
-		"responds 404":           func(f *fake) { f.noProofs = api.StatusError{Code: http.StatusNotFound} },
-		"unrecognized":           func(f *fake) { f.noProofs = errUnrecognized },
-		"agent's settings":       func(f *fake) { f.proves = false },
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			n := newNewerConsul(t)
-			n.cached = map[string]Permission{"": Write}
-			arrange(n.fake)
-			c := with(t, start(t, n.fake, "none"), "app")
-			may, err := c.Which(t.Context(), Read, []string{"app/a", "app/secret ", "doc/a"})
-			if err != nil || !slices.Equal(may, Verdicts{true, false, true}) {
-				t.Errorf("%s: Which = %v, %v, want all but the odd name", cause, may, err)
-			}
-			err = c.May(t.Context(), Read, "app/secret ")
-			if text := fmt.Sprint(err); !errors.Is(err, ErrDenied) || !strings.Contains(text, cause) ||
-				!strings.Contains(text, `"app/secret "`) {
-				t.Errorf("May = %v, want a denial with the name and %q", err, cause)
-			}
-			err = c.AuthorizePrefix(t.Context(), Read, "app/secret ")
-			for _, text := range []string{fmt.Sprint(err), c.control.WhyNamesAreDenied()} {
-				if !strings.Contains(text, cause) || strings.Contains(text, "secret") {
-					t.Errorf("an export or the status says %q, want %q without the name", text, cause)
-				}
-			}
-			time.Sleep(uncheckedShown)
-			if why := c.control.WhyNamesAreDenied(); why != "" {
-				t.Errorf("much later, the status still says %q", why)
-			}
-		})
-	}
-}
-
-func TestAnAgentsAnswerIsSoonCheckedAgain(t *testing.T) {
-	for name, revoke := range map[string]func(*fake){
-		"a new rule":                           func(f *fake) { f.tokens["app"]["doc/name $"] = "deny" },
-		"a token that only the agent has kept": func(f *fake) { f.cached = f.tokens["app"]; delete(f.tokens, "app") },
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			n := newNewerConsul(t)
-			c := with(t, start(t, n.fake, "none"), "app")
-			if err := c.May(t.Context(), Read, "doc/name "); err != nil {
-				t.Fatal(err)
-			}
-			n.change(func() { revoke(n.fake) })
-			time.Sleep(recheckInterval)
-			if err := c.May(t.Context(), Read, "doc/name "); !errors.Is(err, ErrDenied) {
-				t.Errorf("%s: May = %v, want a denial", name, err)
-			}
-		})
-	}
-}
-
-func TestRefusedNamesAreBatched(t *testing.T) {
+func TestARefusedNameIsDeniedIfKeysAreAskedAbout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNewerConsul(t)
-		questions := make([]Question, AtOnce)
-		for i := range questions {
-			questions[i] = Question{fmt.Sprint("doc/My%20", i), Read}
+		n.tokens["reader"] = map[string]Permission{"": Read}
+		c := with(t, start(t, n.fake, "none"), "reader")
+		may, err := c.Which(t.Context(), Read, slices.Concat([]string{"a"}, oddNames, []string{"z"}))
+		if want := slices.Concat(Verdicts{true}, make(Verdicts, len(oddNames)), Verdicts{true}); err != nil || !slices.Equal(may, want) {
+			t.Errorf("Which = %v, %v, want all but the odd names", may, err)
 		}
-		a, err := with(t, start(t, n.fake, "none"), "app").askConsul(t.Context(), questions)
-		if err != nil || slices.Contains(a.Allowed, false) {
-			t.Fatalf("askConsul = %+v, %v, want all allowed", a, err)
+		const cause = "checked key by key"
+		err = c.May(t.Context(), Read, "app/secret ")
+		if text := fmt.Sprint(err); !errors.Is(err, ErrDenied) || !strings.Contains(text, cause) || !strings.Contains(text, `"app/secret "`) {
+			t.Errorf("May = %v, want a denial with the name and its cause", err)
 		}
-		if servers, agent := n.asked("app"), n.askedAgent(); servers != 2 || agent != 2 {
-			t.Errorf("%d calls to the servers and %d to the agent, want 2 and 2", servers, agent)
+		if text := fmt.Sprint(c.AuthorizePrefix(t.Context(), Read, "app/secret ")); !strings.Contains(text, cause) || strings.Contains(text, "secret") {
+			t.Errorf("an export says %q, want the cause without the name", text)
+		}
+		if why := c.control.WhyNamesAreDenied(); !strings.Contains(why, cause) || strings.Contains(why, "secret") {
+			t.Errorf("the status says %q, want the cause without the name", why)
+		}
+		time.Sleep(uncheckedShown)
+		if why := c.control.WhyNamesAreDenied(); why != "" {
+			t.Errorf("much later, the status still says %q", why)
 		}
 	})
 }

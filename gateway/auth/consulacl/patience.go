@@ -24,7 +24,7 @@ const (
 // It returns the error of the last attempt.
 func (c Client) persist(ctx context.Context, attempt func() error) error {
 	ac := c.control
-	deadline, recovered := time.Now().Add(maxStall), ac.nextProbe()
+	deadline, recovered := time.Now().Add(maxStall-c.waited), ac.nextProbe()
 	err := attempt()
 	if err == nil || !c.patient {
 		return err

@@ -4,33 +4,54 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"sync"
 	"time"
 
 	"ringkv/hashring/base/poll"
 )
 
-// probeInterval is how often Consul is probed for whether it has ACLs. During an outage it is
-// probed every second.
-const probeInterval = time.Minute
+const (
+	// probeInterval is how often Consul is probed for whether it has ACLs, and its settings are read. During an outage it
+	// is probed every second.
+	probeInterval = time.Minute
+	// aclProbeInterval replaces it while Consul has ACLs, except for the settings. isolation.go depends on it.
+	aclProbeInterval = 15 * time.Second
+)
 
-// Run probes Consul for ACL support and outages until ctx is done. The Control must get no request
-// after that.
+// Run probes Consul for ACL support and outages, and renews the rules of tokens, until ctx is done. The Control must get no
+// request after that.
 func (ac *Control) Run(ctx context.Context) error {
 	defer ac.renewing.Wait()
 	if !ac.Trust.On() && !ac.onLoopback() {
 		ac.warnAuthOff()
 		return nil
 	}
+	startRenewing := sync.OnceFunc(func() { ac.renewing.Go(func() { ac.keepRenewing(ctx) }) })
+	var settingsRead time.Time
 	for ac.Consul != nil && ctx.Err() == nil {
-		answers := ac.probe(ctx)
+		began := time.Now()
+		readsSettings := began.Sub(settingsRead) >= probeInterval
+		answers := ac.probe(ctx, readsSettings)
+		ac.checkIsolation(ctx, began)
 		poll.Pause(ctx, time.Second)
 		if !answers {
+			settingsRead = time.Time{} // the agent may restart with others
 			continue
+		}
+		if readsSettings {
+			settingsRead = began
 		}
 		if !ac.Trust.On() {
 			return nil
 		}
-		poll.Await(ctx, probeInterval, ac.failed)
+		interval := probeInterval
+		if *ac.acls.Load() {
+			startRenewing()
+			interval = aclProbeInterval - time.Second
+		} else {
+			settingsRead = time.Time{}
+		}
+		poll.Await(ctx, interval, ac.failed)
 	}
 	return nil
 }
@@ -39,14 +60,18 @@ func (ac *Control) Run(ctx context.Context) error {
 // reports whether Consul responded. Without ACLs, Consul allows everything even to a random token.
 // With them it logs an error for such a token, so probeToken is sent only if the anonymous token
 // may write.
-func (ac *Control) probe(ctx context.Context) bool {
+func (ac *Control) probe(ctx context.Context, readsSettings bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
-	question := []Question{{ac.Placement, Write}}
-	a, err := ac.Consul.Ask(ctx, anonymous, question)
-	has, open := true, err == nil && !a.Unknown && a.Allowed[0]
+	began, questions := time.Now(), []Question{{ac.Placement, Write}, {unmatchedKey, Write}}
+	a, err := ac.Consul.Ask(ctx, anonymous, questions)
+	if err == nil {
+		ac.noteAnswer(began)
+	}
+	isAnswered := err == nil && !a.Unknown
+	has, open, writesAll := true, isAnswered && a.Allowed[0], isAnswered && a.Allowed[1]
 	if open {
-		a, err = ac.Consul.Ask(ctx, ac.probeToken, question)
+		a, err = ac.Consul.Ask(ctx, ac.probeToken, questions[:1])
 		has = a.Unknown
 	}
 	if ctx.Err() == context.Canceled { // the program is shutting down
@@ -57,21 +82,33 @@ func (ac *Control) probe(ctx context.Context) bool {
 		ac.noteOutage(err)
 		return false
 	}
-	ac.verdict.Store(nil)
-	ac.outage.Store(nil)
-	knowsListPolicy := ac.readListPolicy(ctx, has)
+	ac.reached.Store(&began)
+	ac.anonymousWritesAll.Store(writesAll)
+	ac.endOutage()
+	isComplete := !readsSettings || ac.readSettings(ctx, has)
 	ac.noteACLs(has)
 	ac.announceProbe()
 	switch {
 	case has && !ac.Trust.On():
 		ac.warnAuthOff()
-	case has && open:
-		ac.warn("Consul's ACLs allow anonymous writes, so everybody can write ringkv's keys as well: " +
+	case has && (open || writesAll):
+		ac.warn("Consul's ACLs allow anonymous writes, so everybody who reaches Consul can join or wreck the cluster: " +
 			`set default_policy = "deny" in Consul's acl block, or restrict its anonymous token`)
 	default:
 		ac.warn("")
 	}
-	return knowsListPolicy
+	return isComplete
+}
+
+// readSettings notes the settings of the agent and the servers, and reports whether they are known. If Consul doesn't
+// tell, the last answer stands.
+func (ac *Control) readSettings(ctx context.Context, hasACLs bool) bool {
+	if hasACLs && ac.Trust.On() {
+		if settings, err := ac.Consul.ReadSettings(ctx); err == nil {
+			ac.settings.Store(&settings)
+		}
+	}
+	return ac.readListPolicy(ctx, hasACLs)
 }
 
 // noteOutage records that a probe has failed with err, and warns of it unless the last one has failed likewise.
@@ -81,8 +118,8 @@ func (ac *Control) noteOutage(err error) {
 	if refusal := refusalError(err); refusal != nil {
 		cause = refusal.Detail + ". Meanwhile"
 	}
-	if ac.Trust.On() {
-		ac.warn(cause+", an ACL token can only do what Consul authorized for it in the two minutes before", "error", err)
+	if ac.Trust.On() && !ac.IsIsolated() {
+		ac.warn(cause+", only the ACL tokens that were used here before are served", "error", err)
 	}
 }
 
@@ -134,6 +171,8 @@ type Status struct {
 	// OpenToProxies says that Consul has ACLs, but a reverse proxy on this machine that adds no header would let its
 	// clients bypass them, and that the operator hasn't confirmed that setting. With -trust any, Warning says more.
 	OpenToProxies bool `json:"open_to_proxies,omitempty"`
+	// KeyByKey says why Consul has been asked about each key of some token in the last ten minutes.
+	KeyByKey string `json:"key_by_key,omitempty"`
 }
 
 // Status returns the current Status. A nil Control has the zero Status.
@@ -141,7 +180,7 @@ func (ac *Control) Status() Status {
 	if ac == nil {
 		return Status{}
 	}
-	s := Status{On: ac.Trust.On(), OpenToProxies: ac.isOpenToProxies()}
+	s := Status{On: ac.Trust.On(), OpenToProxies: ac.isOpenToProxies(), KeyByKey: ac.whyKeyByKey()}
 	if text := ac.warning.Load(); text != nil {
 		s.Warning = *text
 	}

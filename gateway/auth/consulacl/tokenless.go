@@ -3,6 +3,8 @@ package consulacl
 import (
 	"context"
 	"encoding/json"
+	"net/http"
+	"net/url"
 	"slices"
 )
 
@@ -50,7 +52,7 @@ func (a agent) MayRegister(ctx context.Context, token string, services []string)
 	}
 	body, err := json.Marshal(questions)
 	if err == nil {
-		body, err = agentProver{agent: a}.post(ctx, authorizePath, token, body)
+		body, err = a.call(ctx, http.MethodPost, url.URL{Path: authorizePath}, token, body)
 	}
 	if err != nil || json.Unmarshal(body, &answers) != nil {
 		return false

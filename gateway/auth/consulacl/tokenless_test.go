@@ -62,7 +62,7 @@ func TestAskTokenlessFindsWhoMayRegister(t *testing.T) {
 		}))
 		config := api.DefaultConfig()
 		config.Address, config.Token = server.URL, "the program's own"
-		consul, err := NewConsul(config)
+		consul, err := NewConsul(config, func() string { return config.Token })
 		if err != nil {
 			t.Fatal(err)
 		}

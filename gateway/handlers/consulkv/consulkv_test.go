@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/hashicorp/consul/api"
@@ -143,14 +144,14 @@ func randomPaths() string {
 	return table.String()
 }
 
-func TestRightsAreThoseOfConsul(t *testing.T) {
-	consul := consultest.StartACL(t)
-	metrics := prometheus.NewRegistry()
-	o := consulacl.Options{Log: slog.New(slog.DiscardHandler), Metrics: metrics, Placement: "placement"}
+// serveWithACLs returns the address of a gateway that asks consul, with the rules of the packaged policies that concern that.
+func serveWithACLs(t *testing.T, consul *consultest.Agent) (addr string, _ *consulacl.Control) {
+	own := consul.Grant(`acl = "read" agent_prefix "" { policy = "read" }`).SecretID
+	o := consulacl.Options{Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Placement: "placement"}
 	config := api.DefaultConfig()
 	config.Address = consul.Addr
 	var err error
-	if o.Consul, err = consulacl.NewConsul(config); err == nil {
+	if o.Consul, err = consulacl.NewConsul(config, func() string { return own }); err == nil {
 		err = o.Trust.Set("none")
 	}
 	if err != nil {
@@ -159,8 +160,34 @@ func TestRightsAreThoseOfConsul(t *testing.T) {
 	t.Cleanup(config.Transport.CloseIdleConnections)
 	r := newRouter(t, clustertest.NewStore(t), Options{})
 	r.Access = consulacl.New(o)
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	go func() { _ = r.Access.Run(ctx) }()
-	kvtest.RunRights(t, consul, serve(t, r))
+	var running sync.WaitGroup
+	running.Go(func() { _ = r.Access.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	return serve(t, r), r.Access
+}
+
+func TestRightsAreThoseOfConsul(t *testing.T) {
+	consul := consultest.StartACL(t)
+	gateway, _ := serveWithACLs(t, consul)
+	kvtest.RunRights(t, consul, gateway)
+}
+
+// The gateway applies the rules itself, so this decides who sees secrets.
+func TestRandomTokensHaveTheRightsThatConsulGivesThem(t *testing.T) {
+	tier.CI(t)
+	for i, defaultPolicy := range []string{"deny", "allow"} {
+		for j, hasListPolicy := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, list policy %v", defaultPolicy, hasListPolicy), func(t *testing.T) {
+				t.Parallel()
+				consul := consultest.StartACLWith(t,
+					fmt.Sprintf(`acl { default_policy = %q, enable_key_list_policy = %v }`, defaultPolicy, hasListPolicy))
+				gateway, access := serveWithACLs(t, consul)
+				random := rand.New(rand.NewPCG(tier.Seed(t), uint64(2*i+j)))
+				kvtest.RunRandomRights(t, consul, gateway, random, tier.UnderRace(5, 25))
+				if why := access.Status().KeyByKey; why != "" {
+					t.Errorf("Consul was asked about each key, so the comparison proves nothing: %s", why)
+				}
+			})
+		}
+	}
 }

@@ -282,7 +282,8 @@ func TestAnAtomicDeletionWorksWithoutOneNode(t *testing.T) {
 func TestADeletionDoesNothingOnceItFindsAKeyThatTheTokenMayNotWrite(t *testing.T) {
 	f := clustertest.NewStore(t)
 	f.Fill("app/a", "app/b")
-	r, _ := withRights(t, f)
+	r, consul := withRights(t, f)
+	consul.KeyByKey = true // otherwise the rule alone stops the deletion
 	var once sync.Once
 	f.Before(func(op clustertest.Op, _ string) error {
 		if op == clustertest.Transact {

@@ -45,7 +45,7 @@ func TestAClusterServesOneNamespace(t *testing.T) {
 		config := api.DefaultConfig()
 		config.Address = serve(t, http.HandlerFunc(enterprise))
 		t.Cleanup(config.Transport.CloseIdleConnections)
-		consul, err := consulacl.NewConsul(config)
+		consul, err := consulacl.NewConsul(config, func() string { return "" })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -47,7 +47,7 @@ func (t *transaction) authorizeDeleteTrees(ctx context.Context) error {
 		if op.KV.Verb != consul.KVDeleteTree {
 			continue
 		}
-		prefix, err := t.client.Prefix(ctx, authz.Write, op.KV.Key)
+		prefix, err := t.client.Tree(ctx, op.KV.Key)
 		if err := t.failIfDenied(i, err); err != nil {
 			return err
 		}

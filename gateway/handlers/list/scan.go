@@ -42,7 +42,7 @@ func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 		scan.Values = scan.Sizes || !scan.FirstOnly
 	}
 	skip(l.skipsAtOnce)
-	if l.client.Unrestricted() { // otherwise most keys may be filtered out
+	if l.client.ReadsAll(names.Prefix) { // otherwise most keys may be filtered out
 		scan.Limit = min(kv.PageSize, l.limit+1)
 	}
 	for found, err := range scan.Pages(ctx) {
@@ -52,8 +52,8 @@ func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 		if err != nil || !found.More || l.page.more {
 			return err
 		}
-		// With a token, a full page goes on to the next name, so that it reports the denied keys before that.
-		isFull := l.client.Unrestricted() && (l.page.names == l.limit || l.page.isLarge())
+		// If keys may be denied, a full page goes on to the next name, so that it reports the denied keys before that.
+		isFull := l.client.ReadsAll(names.Prefix) && (l.page.names == l.limit || l.page.isLarge())
 		if scans++; l.page.last != "" && (isFull || scans >= maxScans) {
 			l.page.more = true
 			return nil

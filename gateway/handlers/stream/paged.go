@@ -202,7 +202,7 @@ func (p *pagedStream) readBatch(ctx context.Context, reader authz.Tail, isHeartb
 // checkNextKeys authorizes the next page of the folder's names. So a client that has lost its rights to some keys learns
 // that even if those don't change, at a cost that doesn't depend on the folder's size.
 func (p *pagedStream) checkNextKeys(ctx context.Context) error {
-	if p.client.Unrestricted() {
+	if p.client.ReadsAll(p.folder) {
 		return nil
 	}
 	if p.unchecked == nil {

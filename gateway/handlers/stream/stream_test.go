@@ -325,9 +325,15 @@ func (c *countingConsul) Ask(ctx context.Context, token string, questions []cons
 }
 
 func TestRights(t *testing.T) {
+	t.Run("by rules", func(t *testing.T) { testRights(t, false) })
+	t.Run("key by key", func(t *testing.T) { testRights(t, true) })
+}
+
+func testRights(t *testing.T, keyByKey bool) {
 	run(t, func(t *testing.T, g *gateway) {
 		all, some := acltest.Rules{"a/": consulacl.Read}, acltest.Rules{"a/": consulacl.Read, "a/secret": ""}
 		consul := &countingConsul{Consul: acltest.NewConsul(map[string]acltest.Rules{"t": some, "all": all})}
+		consul.KeyByKey = keyByKey
 		g.router.Access = acltest.Start(t, "none", consul)
 		g.watch("a/").wantRefusal(403, "needs a Consul token")
 		g.watch("?token=t").wantRefusal(403, "key:read")

@@ -35,7 +35,7 @@ var advice = map[string]diagnosis.Todo{
 			"remove CONSUL_HTTP_TOKEN and CONSUL_HTTP_TOKEN_FILE from these programs, and restart them",
 	},
 	anonymousWrite: {
-		Trouble: "Consul's ACLs allow anonymous writes, so clients without a token can read and write keys",
+		Trouble: "Consul's ACLs allow anonymous writes, so anybody who reaches Consul can change the cluster, and local clients need no token",
 		Do:      `set default_policy = "deny" in Consul's acl block, and remove the write rules of its anonymous token`,
 	},
 	anonymousRead: {

@@ -40,7 +40,13 @@ type store struct {
 
 	forwards bool // see RunForwarded
 	except   *regexp.Regexp
+
+	// skipsSubfolders leaves filteredHeader out of the comparison of lists with a separator. ringkv doesn't set that header
+	// for a denied key in a subfolder that shows, since it reads only up to the first key that the token may read.
+	skipsSubfolders bool
 }
+
+const filteredHeader = "X-Consul-Results-Filtered-By-Acls"
 
 func run(t *testing.T, table string, consul, ringkv store) {
 	for _, b := range parse(t, table) {
@@ -235,7 +241,7 @@ func (c *client) learn(body []byte) {
 // doesn't know what Consul allows by default (X-Consul-Default-Acl-Policy).
 var compared = []string{"Allow", "Content-Security-Policy", "Content-Type", "Location",
 	"X-Consul-Knownleader", "X-Consul-Lastcontact", "X-Consul-Query-Backend",
-	"X-Consul-Results-Filtered-By-Acls", "X-Content-Type-Options"}
+	filteredHeader, "X-Content-Type-Options"}
 
 var (
 	ownFields  = regexp.MustCompile(`,\s*"(Modify|Expire)Time": ?"[^"]*"`)
@@ -253,6 +259,9 @@ func (c *client) shown(i int) string {
 		fmt.Fprintf(&b, ", waited %v", a.took >= 100*time.Millisecond)
 	}
 	for _, name := range compared {
+		if name == filteredHeader && c.skipsSubfolders && strings.Contains(a.target, "separator=") {
+			continue
+		}
 		if value := a.header.Values(name); value != nil {
 			fmt.Fprintf(&b, ", %s %q", name, value)
 		}

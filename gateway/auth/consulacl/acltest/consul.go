@@ -1,13 +1,18 @@
 package acltest
 
 import (
+	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net/http"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/hashicorp/consul/api"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ringkv/gateway/auth/consulacl"
@@ -18,6 +23,9 @@ type Rules map[string]consulacl.Permission
 
 // A Consul is an in-memory fake of Consul's ACLs.
 type Consul struct {
+	// KeyByKey hides the policies, so that Consul is asked about each key. Set it before the first request.
+	KeyByKey bool
+
 	mu    sync.Mutex // guards rules and down
 	rules map[string]Rules
 	down  bool
@@ -47,9 +55,49 @@ func (c *Consul) End() {
 	c.down = true
 }
 
-// ReadSelf implements consulacl.Consul. The tokens have no accessor, and never expire.
-func (c *Consul) ReadSelf(context.Context, string) (consulacl.Self, error) {
-	return consulacl.Self{}, nil
+// accessorPrefix and a token in hexadecimal make its accessor.
+const accessorPrefix = "accessor-"
+
+// rulesOf returns the rules of a token, or the error of a call about it.
+func (c *Consul) rulesOf(token string) (Rules, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	rules, known := c.rules[token]
+	if c.down {
+		return nil, errDown
+	} else if !known && token != "anonymous" {
+		return nil, api.StatusError{Code: http.StatusForbidden, Body: "ACL not found"}
+	}
+	return rules, nil
+}
+
+var errDown = errors.New("Consul is down")
+
+// ReadSelf implements consulacl.Consul. The tokens never expire.
+func (c *Consul) ReadSelf(_ context.Context, token string) (consulacl.Self, error) {
+	if _, err := c.rulesOf(token); err != nil {
+		return consulacl.Self{}, err
+	}
+	return consulacl.Self{Accessor: accessorPrefix + hex.EncodeToString([]byte(token))}, nil
+}
+
+// ReadPolicies implements consulacl.Consul.
+func (c *Consul) ReadPolicies(_ context.Context, accessor string) (consulacl.Policies, error) {
+	if c.KeyByKey {
+		return consulacl.Policies{}, api.StatusError{Code: http.StatusNotFound}
+	}
+	token, _ := hex.DecodeString(strings.TrimPrefix(accessor, accessorPrefix)) // ReadSelf has made it
+	rules, err := c.rulesOf(string(token))
+	found := consulacl.Policies{DefaultPolicy: "deny"}
+	for prefix, p := range rules {
+		found.All = append(found.All, consulacl.Policy{Rules: fmt.Sprintf("key_prefix %q { policy = %q }", prefix, cmp.Or(p, "deny"))})
+	}
+	return found, err
+}
+
+// ReadSettings implements consulacl.Consul.
+func (c *Consul) ReadSettings(context.Context) (consulacl.AgentSettings, error) {
+	return consulacl.AgentSettings{Datacenter: "dc1", IsPrimary: true}, nil
 }
 
 // MayRegister implements consulacl.Consul. The tokens have rules only for keys.
@@ -67,7 +115,7 @@ func (c *Consul) Ask(_ context.Context, token string, questions []consulacl.Ques
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.down {
-		return a, errors.New("Consul is down")
+		return a, errDown
 	}
 	rules, known := c.rules[token]
 	a.Unknown = !known && token != "anonymous"
