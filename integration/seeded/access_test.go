@@ -54,7 +54,7 @@ var accessBugs = []testedBug{
 		guardTests + "TestNameLeftOut"},
 	{bug{"tree has a denied key", "gateway/auth/authz/transaction.go", "delete(held, name)", ""},
 		guardTests + "TestSnapshotsLeaveOut"},
-	{bug{"broad rule opens old values", "gateway/auth/authz/oldvalues.go", " && !backup.Has(1)", ""},
+	{bug{"broad rule opens old values", "gateway/auth/authz/oldvalues.go", " && !may.Has(1)", ""},
 		guardTests + "TestOnlyARuleForTheBackupKey"},
 	{bug{"token reads the authors of all folders", "gateway/auth/authz/ownkeys.go", "return errPrivateKey", "return nil"},
 		guardTests + "TestNoTokenOpensTheKeys"},
