@@ -261,7 +261,11 @@ type moveCounts struct{ Keys, Copies int }
 // command runs a command of ringkv on the folder, as the operator.
 func (r *vaultRun) command(ctx context.Context, command, option string) (counts moveCounts, err error) {
 	var output bytes.Buffer
-	if err := r.d.ringkvInto(ctx, &output, command, option, "-json", vaultFolder); err != nil {
+	args := []string{option, "-json", vaultFolder}
+	if command != "release" && !r.isReference { // the client holds its lock throughout, and uses a gateway
+		args = append([]string{"-include-locked"}, args...)
+	}
+	if err := r.d.ringkvInto(ctx, &output, command, args...); err != nil {
 		return counts, commandError{err}
 	}
 	err = json.Unmarshal(output.Bytes(), &counts)

@@ -38,7 +38,7 @@ func TestARemovalWarnsOfUnrepairedRecords(t *testing.T) {
 		if s := statusOf(t, c); !strings.Contains(s.Text(), "n3 has yet to repair") {
 			t.Fatalf("the status knows of no damage:\n%s", s.Text())
 		}
-		for _, args := range [][]string{{"n2"}, {"-yes", "n2"}} {
+		for _, args := range [][]string{{"n2"}, {"-yes", "-accept-loss", "n2"}} {
 			text, err := c.Operate(t, "n1", "remove", args...)
 			if err != nil || !strings.Contains(text, "acknowledged writes may be lost") ||
 				!strings.Contains(text, "damaged records on n3") {
