@@ -24,9 +24,10 @@ var backupDesc = prometheus.NewDesc("ringkv_backup_timestamp_seconds",
 type lastBackup struct {
 	keys kv.Getter
 
-	turn *semaphore.Weighted // guards the fields below, and is held during a read
-	note *diagnosis.Backup
-	asOf time.Time // when the last read began; after a failed read, when the key may be read again
+	turn      *semaphore.Weighted // guards the fields below, and is held during a read
+	note      *diagnosis.Backup
+	asOf      time.Time // when the last read began; after a failed read, when the key may be read again
+	hasFailed bool      // the last read has failed, so there may be later backups than note
 }
 
 func newLastBackup(keys kv.Getter) *lastBackup {
@@ -36,23 +37,25 @@ func newLastBackup(keys kv.Getter) *lastBackup {
 // get returns the last backup, or nil if none is known, or if ctx ends while it waits for another caller.
 // It reads the key unless a read has begun after since, so
 // callers that wait together share one read. If a read fails, get returns the previous result for
-// resultTTL, so that not every caller waits for nodes that hang.
-func (l *lastBackup) get(ctx context.Context, since time.Time) *diagnosis.Backup {
+// resultTTL, so that not every caller waits for nodes that hang. isCurrent is false then.
+func (l *lastBackup) get(ctx context.Context, since time.Time) (_ *diagnosis.Backup, isCurrent bool) {
 	if l.turn.Acquire(ctx, 1) != nil {
-		return nil
+		return nil, false
 	}
 	defer l.turn.Release(1)
 	if !l.asOf.After(since) {
 		now := time.Now()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodeQueryTimeout)
 		defer cancel()
-		if rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{}); err == nil {
+		rec, err := l.keys.Get(ctx, record.BackupKey, coordinator.ReadOptions{})
+		l.hasFailed = err != nil
+		if err == nil {
 			l.note, l.asOf = diagnosis.ParseBackup(rec.Value, now), now
 		} else {
 			l.asOf = time.Now().Add(resultTTL)
 		}
 	}
-	return l.note
+	return l.note, !l.hasFailed
 }
 
 // Describe implements prometheus.Collector.
@@ -61,7 +64,7 @@ func (l *lastBackup) Describe(to chan<- *prometheus.Desc) { to <- backupDesc }
 // Collect implements prometheus.Collector.
 func (l *lastBackup) Collect(to chan<- prometheus.Metric) {
 	seconds := 0.0
-	if b := l.get(context.Background(), time.Now().Add(-maxBackupNoteAge)); b != nil {
+	if b, _ := l.get(context.Background(), time.Now().Add(-maxBackupNoteAge)); b != nil {
 		seconds = float64(b.Time.Unix())
 	}
 	to <- prometheus.MustNewConstMetric(backupDesc, prometheus.GaugeValue, seconds)

@@ -62,16 +62,16 @@ func TestOnlyALaterReadOfTheBackupIsShared(t *testing.T) {
 		time.Sleep(time.Millisecond) // fake time
 		last.get(t.Context(), before)
 		key.value = `{"time":"1970-01-02T00:00:00Z"}`
-		if got := last.get(t.Context(), before); got != nil || key.reads != 1 {
+		if got, _ := last.get(t.Context(), before); got != nil || key.reads != 1 {
 			t.Errorf("a caller from before the first read gets %v after %d reads, want nil after 1", got, key.reads)
 		}
-		if got := last.get(t.Context(), time.Now()); got == nil {
+		if got, isCurrent := last.get(t.Context(), time.Now()); got == nil || !isCurrent {
 			t.Error("a caller from after the backup doesn't get it")
 		}
 		key.hangs, key.reads = true, 0
 		for range 3 {
-			if got := last.get(t.Context(), time.Now()); got == nil || key.reads != 1 {
-				t.Errorf("while reads hang, a caller gets %v after %d reads, want the backup after 1", got, key.reads)
+			if got, isCurrent := last.get(t.Context(), time.Now()); got == nil || isCurrent || key.reads != 1 {
+				t.Errorf("while reads hang, a caller gets %v after %d reads, want the backup as outdated after 1", got, key.reads)
 			}
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/migration"
+	"ringkv/gateway/monitor/diagnosis"
 	"ringkv/gateway/monitor/exposure"
 	"ringkv/gateway/program"
 	"ringkv/hashring/base/cached"
@@ -66,7 +67,8 @@ type OwnFaults struct {
 func Mount(r *httpapi.Router, opt Options) (err error) {
 	o := &overview{Options: opt, router: r, last: cached.New[*placement.View, findings](resultTTL),
 		backup: newLastBackup(opt.Coordinator), peerCertificates: cached.New[struct{}, certificates](peerCertificatesTTL),
-		accessInConsul: cached.New[struct{}, exposure.Facts](resultTTL)}
+		accessInConsul: cached.New[struct{}, exposure.Facts](resultTTL),
+		gateways:       cached.New[struct{}, *diagnosis.Gateways](gatewaysTTL)}
 	o.metrics = newStatusMetrics(o.readSignals, o.statusForMetrics)
 	if o.splitLocks, err = newSplitFinder(o); err != nil {
 		return err
