@@ -24,6 +24,8 @@ func TestTheOnlyNodeIsReplaced(t *testing.T) {
 					t.Fatalf("kvnode remove: %v\n%s", err, out)
 				}
 				c.WaitWhole(t)
+				c.expect(2, "`ringkv restore -open`", "status")
+				c.expect(0, "", "restore", "-open")
 				c.expect(0, "All keys have one copy", "status")
 				c.expect(0, "", "put", "new", "2")
 				c.ExpectKeys(t, "g1", "", inprocess.Keys{"new": "2"})

@@ -84,8 +84,9 @@ func TestFromThreeReplicasToOne(t *testing.T) {
 			c.Start(t, name, "-replicas", "1")
 		}
 		c.WaitWhole(t)
-		c.expect(0, "All keys have one copy", "status")
+		c.expect(2, "ringkv restore PLACE", "status")
 		c.expect(0, "", "restore", place)
+		c.expect(0, "All keys have one copy", "status")
 		c.expect(0, "1", "get", "a")
 	})
 }

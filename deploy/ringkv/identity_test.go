@@ -143,6 +143,7 @@ func TestClusterFoundedByMistake(t *testing.T) {
 		c.Start(t, "g1")
 		newID := c.clusterOf(t, "n5")
 		c.WaitReady(t, "g1")
+		c.expect(0, "", "restore", "-open") // it is closed if g2 has registered again by now
 		written := inprocess.Keys{"app/0": "new", "app/only-new": "new"}
 		c.Store(t, "g1", written)
 		watcher := c.WatchFolder(t, "g1", "app/")

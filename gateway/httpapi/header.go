@@ -1,6 +1,10 @@
 package httpapi
 
-import "net/http"
+import (
+	"net/http"
+
+	"ringkv/gateway/formats/rebuild"
+)
 
 // This file reads the HTTP headers that every request is searched for. http.Header.Get would bring the name into
 // canonical form each time, which costs several times as much as the lookup. Other code uses http.Header.Get.
@@ -20,6 +24,7 @@ var (
 	HeaderReason          = headerNamed("Ringkv-Reason")
 	HeaderRun             = headerNamed("Ringkv-Run")
 	HeaderUserAgent       = headerNamed("User-Agent")
+	headerRestore         = headerNamed(rebuild.RestoreHeader)
 )
 
 // In returns the first value of the header in h, or "" if there is none.

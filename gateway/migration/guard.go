@@ -200,7 +200,7 @@ func (m *Migration) checkStillOwned(ctx context.Context, s ownership.Span) error
 }
 
 var (
-	errLost = httpapi.NotSupported.WithDetail("Consul may have only old copies of these keys, since the cluster has " +
+	errLost = httpapi.NotRestored.WithDetail("Consul may have only old copies of these keys, since the cluster has " +
 		"lost its nodes, or Consul has gone back to a snapshot. After a loss, run ringkv restore. ringkv folders says more")
 	errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
 		"names them. To end the migration, run ringkv adopt there, or ringkv adopt -no-copy -all to leave them behind. " +

@@ -114,7 +114,7 @@ func TestWhatWasLeftInConsulIsProtectedAfterASnapshot(t *testing.T) {
 		restore := w.consul.snapshot()
 		g.ok(releaseApp + "&no-copy")
 		restore()
-		g.want("GET /v1/kv/app/a", http.StatusNotImplemented)
+		g.want("GET /v1/kv/app/a", http.StatusInternalServerError, "snapshot")
 		g.ok(adoptApp + "&no-copy")
 		g.want(releaseApp, http.StatusConflict, "app/a", "-replace")
 	})

@@ -49,7 +49,11 @@ func wantUnknownOwner(g *gateway, folder string) {
 	for _, line := range []string{"GET /v1/kv/" + folder + "a", "GET /v1/kv/?recurse", "PUT /v1/kv/" + folder + "a x",
 		"DELETE /v1/kv/?recurse", "GET /kv/" + folder + "a", "GET /export", "GET /du", "GET /log/" + folder,
 		`PUT /v1/txn [{"KV":{"Verb":"get","Key":"` + folder + `a"}}]`} {
-		g.want(line, http.StatusNotImplemented, "ringkv restore")
+		status := http.StatusServiceUnavailable
+		if strings.Contains(line, " /v1/") {
+			status = http.StatusInternalServerError
+		}
+		g.want(line, status, "ringkv restore")
 	}
 	g.want("POST /folders?to=ringkv&folder="+folder, http.StatusConflict, "unknown")
 	g.want("POST /folders?to=consul&folder="+folder, http.StatusConflict, "unknown")
@@ -235,7 +239,7 @@ func TestTheCopyOfALostTableDecidesNoRequest(t *testing.T) {
 			w.t.Fatalf("the node doesn't go by the copy (%v)", err)
 		}
 		w.gateway("*")
-		node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
+		node.want("GET /v1/kv/app/a", http.StatusInternalServerError, "ringkv restore")
 	})
 }
 
@@ -444,7 +448,7 @@ func TestNewNodesRefuseConsulsKeysBeforeTheFirstGatewayRuns(t *testing.T) {
 			w.startsNodes = true
 			node := w.deafGateway()
 			node.want("PUT /v1/kv/web/a 1", http.StatusNotImplemented, "-from-consul")
-			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
+			node.want("GET /v1/kv/app/a", http.StatusInternalServerError, "ringkv restore")
 			if node.follow(); !strings.Contains(node.Problem(), "unknown") {
 				t.Errorf("the problem is %q", node.Problem())
 			}
@@ -513,7 +517,7 @@ func TestANewNodeThatMeetsAnErrorGivesALockNoSecondHolder(t *testing.T) {
 				t.Errorf("after errors of %q, the node grants a lock of Consul", event)
 			}
 			time.Sleep(follower.TableCopyTimeout)
-			node.want("GET /v1/kv/app/a", http.StatusNotImplemented, "ringkv restore")
+			node.want("GET /v1/kv/app/a", http.StatusInternalServerError, "ringkv restore")
 		})
 	}
 }

@@ -98,7 +98,7 @@ func TestNoRequestIsServedFromASnapshotFromBeforeARelease(t *testing.T) {
 			request := g.startUntil(send, line)
 			restore()
 			if send.resume(); method == http.MethodGet || strings.Contains(line, "txn") {
-				request.want(http.StatusNotImplemented, "snapshot")
+				request.want(http.StatusInternalServerError, "snapshot")
 			} else {
 				request.wantUnknown()
 			}
@@ -116,7 +116,7 @@ func TestASnapshotIsNoticedThoughTheTableChangesMeanwhile(t *testing.T) {
 		read := g.startUntil(stop, "GET /v1/kv/app/a")
 		w.lazyGateway("*").editTable(func(t *ownership.Table) { t.Ties = ownership.Ties{"web/l": "web/"} })
 		stop.resume()
-		read.want(http.StatusNotImplemented, "snapshot")
+		read.want(http.StatusInternalServerError, "snapshot")
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/formats/rebuild"
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 )
@@ -129,9 +130,11 @@ var valuePattern = regexp.MustCompile(`val\d{3}|dmFs[\w+/]{4}`)
 
 func isValue(shown string) bool { return strings.HasPrefix(shown, "val") }
 
-// isRefused reports whether a response declines on purpose: the key isn't served here, or the time is
-// before its history.
-func isRefused(c *call) bool { return c.Code == http.StatusNotImplemented || c.Code == http.StatusGone }
+// isRefused reports whether a response declines on purpose: the key isn't served here, its owner is unknown, or the
+// time is before its history.
+func isRefused(c *call) bool {
+	return c.Code == http.StatusNotImplemented || c.Code == http.StatusGone || c.Header().Get(rebuild.WaitsHeader) != ""
+}
 
 // hasFailed reports whether a response is an error other than a refusal. All nodes and Consul are up, so
 // no request may fail.

@@ -21,8 +21,8 @@ import (
 //	Under /v1/ a mark is no excuse, since Consul's clients don't read it.
 //
 // This file has the steps, states_requests_test.go the requests and the rule, and states_golden_test.go the record of
-// the responses. A refusal has the status 501 or 410. The rule accepts it for any request, so it takes that record to
-// notice a new one.
+// the responses. A refusal has the status 501 or 410, or waits for a restore. The rule accepts it for any request, so it
+// takes that record to notice a new one.
 
 func TestEveryRequestAfterThreeSteps(t *testing.T) {
 	tier.CI(t)

@@ -176,8 +176,12 @@ func ofClusters(nodes, others []placement.Member) []placement.Member {
 	})
 }
 
-// inherit gives d the ID of held, a placement of the same cluster. A placement that 0.4 or earlier wrote has none.
+// inherit gives d the ID of held, a placement of the same cluster. A placement that 0.4 or earlier wrote has none. If d
+// is no later than held, as in an old snapshot of Consul, it neither closes nor opens the cluster.
 func inherit(d, held *placement.Document) {
+	if d.Generation <= held.Generation {
+		d.Closed, d.Opened = held.Closed, held.Opened
+	}
 	if d.Cluster == "" {
 		d.Cluster, d.Founded = held.Cluster, cmp.Or(d.Founded, held.Founded)
 	}

@@ -21,7 +21,12 @@ var ErrFormat = errors.New("another version of ringkv wrote the placement")
 
 // format is the number of what documents say. Earlier ones had none. Whoever adds a member that must
 // not get lost has to count it up: programs drop members that they don't know.
-const format = 1
+//
+// Only a closed document has closedFormat, so that programs of 0.13 don't serve its cluster. They may once it is open.
+const (
+	format       = 1
+	closedFormat = 2
+)
 
 // Limits of a document. Consul refuses values above 512 KiB.
 const (
@@ -61,6 +66,11 @@ type Document struct {
 	Founded time.Time `json:"founded,omitzero"`
 	Wire    int       `json:"wire,omitempty"`
 
+	// Closed says that the cluster was rebuilt, and serves no client until its keys are restored. Opened is when that last
+	// ended, and zero for a cluster that was never closed. See closed.go.
+	Closed bool      `json:"closed,omitempty"`
+	Opened time.Time `json:"opened,omitzero"`
+
 	Generation uint64 `json:"generation"`
 	Slots      int    `json:"slots"`
 	// copies of each key; where there are fewer nodes, each holds all
@@ -87,9 +97,9 @@ func Parse(data []byte) (*Document, error) {
 	}
 	err := json.Unmarshal(data, &in)
 	switch {
-	case in.Format > format:
+	case in.Format > closedFormat:
 		return nil, fmt.Errorf("%w: its format is %d, not %d; start that version here", ErrFormat,
-			in.Format, format)
+			in.Format, closedFormat)
 	case in.Slots != hashring.Slots && in.Slots > 0:
 		return nil, fmt.Errorf("%w: it has %d slots, not %d; save the keys of its cluster with "+
 			"`ringkv export -data`, then delete the placement from Consul's KV", ErrFormat, in.Slots,
@@ -234,10 +244,14 @@ func (d *Document) Encode() ([]byte, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
+	number := format
+	if d.Closed {
+		number = closedFormat
+	}
 	compact, err := json.Marshal(struct {
 		Format int `json:"format"`
 		*Document
-	}{format, d})
+	}{number, d})
 	if err != nil {
 		return nil, fmt.Errorf("encode placement: %w", err)
 	}

@@ -25,7 +25,7 @@ func follow(d *Document, nodes []Node, why string, lost, left []string) (*Docume
 		d.Log...)
 	log = log[:min(len(log), maxLog)]
 	next := &Document{
-		Cluster: d.Cluster, Founded: d.Founded, Wire: d.Wire,
+		Cluster: d.Cluster, Founded: d.Founded, Wire: d.Wire, Closed: d.Closed, Opened: d.Opened,
 		Generation: d.Generation + 1, Slots: d.Slots, Replicas: d.Replicas, Nodes: sorted(nodes),
 		Why: clip(why), Log: log,
 		Lost: extended(d.Lost, lost), Left: extended(d.Left, left),

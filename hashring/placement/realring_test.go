@@ -51,7 +51,7 @@ func TestParseRefuses(t *testing.T) {
 			nodes + `}`, "is above"},
 		"other slots": {`{"generation":0,"slots":512,"replicas":3,` + nodes + `}`,
 			"512 slots, not 4096"},
-		"a later format": {`{"format":2,"generation":"x"}`, "start that version"},
+		"a later format": {`{"format":3,"generation":"x"}`, "start that version"},
 		"no replicas":    {`{"generation":0,"slots":4096,` + nodes + `}`, "replicas is 0"},
 		"too many replicas": {`{"generation":0,"slots":4096,"replicas":256,` + nodes + `}`,
 			"replicas is 256"},

@@ -36,7 +36,7 @@ const (
 // entry in loggedRequests.
 var routesWithoutKeys = strings.Fields(`/ /cluster /debug/pprof /destroy /ended-rollouts /folders/consul-keys
 	/health-check /history-capacity /history-room /history-shortage /in-sync
-	/leave /livez /lost /members /metrics /move /openapi.json /page /placement /readyz /ring
+	/leave /livez /lost /members /metrics /move /open /openapi.json /page /placement /readyz /ring
 	/room /sessions/seen /status /stop-now /top /traffic /at/TIME/v1 consul none page`)
 
 // listsWithoutKeys are like routesWithoutKeys, but another method of their path has keys.

@@ -436,6 +436,7 @@ func (d *drill) loseCluster() bool {
 		d.Start(d.t, name)
 	}
 	d.WaitWhole(d.t)
+	d.openCluster(d.t, "") // the drill reads all keys before and after each command
 
 	for key, v := range d.keys {
 		if !d.inConsul[folderOf(key)] {

@@ -86,7 +86,9 @@ func (d *drill) checkStreams(r drillResult) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			want := http.StatusOK
-			if d.inConsul[folder] || d.lost[folder] {
+			if d.lost[folder] {
+				want = http.StatusServiceUnavailable
+			} else if d.inConsul[folder] {
 				want = http.StatusNotImplemented
 			}
 			if s.status != want {

@@ -227,6 +227,7 @@ var writeEntries = []routeEntry{
 	{request: `POST /erase-values | | {"key":{json},"up_to":"{start}"}`, proof: scratchKey, shows: `"rewritten"`,
 		forPeers: true},
 	{request: "DELETE /folders/consul-keys"},
+	{request: "POST /open"},
 	{request: `PUT /folders/restored | | {"format":1,"folders":{}}`},
 }
 

@@ -104,6 +104,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		"200 POST /folders/finish?folder=old/done/&plan",
 		"200 GET /folders", "200 DELETE /folders/consul-keys", `200 PUT /folders/restored | | {"format":1,"folders":{}}`,
 
+		"200 POST /open",
 		"200 GET /", "200 GET / | Accept: text/html", "200 GET /page/main.js", "404 GET /page/nothing",
 		"200 GET /cluster", "200 GET /ring", "200 GET /ring/owners?key=a", "400 GET /ring/owners",
 		"200 GET /readers?key=app/a&here=true", "200 GET /top", "200 GET /traffic", "200 GET /status",

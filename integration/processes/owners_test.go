@@ -63,11 +63,14 @@ func TestOwnersOfFolders(t *testing.T) {
 	m.run(t, offline+" back/", 1, "doesn't see the keys that are in Consul")
 	m.run(t, offline+" -incomplete back/", 0, `"key":"back/a"`, "may be old")
 	m.loseAllNodes(t)
-	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/a", 501})
+	m.expect(t, m.Address(t, "g1"), question{"", "GET /v1/kv/app/a", 500})
+	m.expect(t, m.Address(t, "n1"), question{"", "PUT /v1/kv/web/a", 500})
+	m.awaitStatusText(t, "g1", "run `ringkv restore PLACE`")
+	m.run(t, "backup "+place, 1, "ringkv restore")
+	m.run(t, "restore -gateway "+m.Address(t, "n1")+" "+place, 1, "1 keys stored", "ringkv doesn't own them: back/a",
+		"open to clients")
 	m.expect(t, m.Address(t, "n1"), question{"", "PUT /v1/kv/web/a", 501})
 	m.awaitStatusText(t, "g1", "it is unknown whether some folders")
-	m.run(t, "backup "+place, 1, "ringkv restore")
-	m.run(t, "restore -gateway "+m.Address(t, "n1")+" "+place, 1, "1 keys stored", "ringkv doesn't own them: back/a")
 	m.run(t, "folders", 1, "unknown", "-no-copy")
 	m.run(t, "release -yes -no-copy late/", 0, "late/ is in Consul")
 	for key, want := range map[string]string{"app/a": "saved", "back/a": "newest", "late/a": "old", "web/a": "old"} {
@@ -92,6 +95,20 @@ func (c *Cluster) loseAllNodes(t *testing.T) {
 	c.WaitWhole(t)
 }
 
+// openCluster checks that a rebuilt cluster is closed, opens it, and waits until all programs know that.
+func (c *Cluster) openCluster(t *testing.T, header string) {
+	t.Helper()
+	c.expect(t, c.Address(t, "g1"), question{header, "GET /kv/a", 503}, question{header, "POST /open", 200})
+	for _, name := range slices.Concat(c.Nodes(), c.Gateways()) {
+		load.Eventually(t, patience, name+" is open", func() error {
+			if r := c.ask(t, c.Address(t, name), header, "GET /kv/.ringkv/backup"); r.Status >= 500 {
+				return fmt.Errorf("the response is %v", r)
+			}
+			return nil
+		})
+	}
+}
+
 // With the package's policies, only nodes may write the copy of the table.
 func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
 	tier.Verify(t)
@@ -102,6 +119,8 @@ func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
 	c.expect(t, c.Consul.Addr, question{root, "PUT /v1/kv/locks/a" + holder, 200})
 	leavePinInConsul(t, c.Consul.Client)
 	c.loseAllNodes(t)
+	c.expect(t, c.Away(t, "g1"), question{tokenHeader(c.Consul.Grant(appRules)), "POST /open", 403})
+	c.openCluster(t, root)
 	c.expect(t, c.Address(t, "n1"), question{root, "PUT /v1/kv/locks/a" + rival, 501})
 	c.expect(t, c.Address(t, "g1"), question{root, "DELETE /folders/consul-keys", 200})
 	consultest.Await(t, "the copy of the table has the former pin", func() bool {
@@ -110,6 +129,7 @@ func TestALockInConsulOutlastsItsFlagAndAllNodes(t *testing.T) {
 	})
 
 	c.loseAllNodes(t)
+	c.openCluster(t, root)
 	for _, name := range []string{"g1", "n1"} {
 		load.Eventually(t, patience, name+" finds the holder in Consul", func() error {
 			r := c.ask(t, c.Address(t, name), root, "PUT /v1/kv/locks/a"+rival)

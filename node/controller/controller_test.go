@@ -266,7 +266,7 @@ func TestControllerLeavesJunkAlone(t *testing.T) {
 // A later version may have written what this one would drop.
 func TestControllerLeavesALaterFormatAlone(t *testing.T) {
 	inBubble(t, func(w *world) {
-		later := `{"format":2,"generation":4,"slots":4096,"replicas":3,"nodes":[{"id":"a","weight":1}]}`
+		later := `{"format":3,"generation":4,"slots":4096,"replicas":3,"nodes":[{"id":"a","weight":1}]}`
 		w.key.set([]byte(later))
 		w.pass("a b c")
 		k, stop := w.run()

@@ -104,6 +104,10 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 	}
 	slots := base.Losses(lost, settled)
 	detail := cost(slots, settled, unrepaired)
+	if allLost {
+		next.Closed = true
+		detail += ". No node with data is left, so the cluster then serves no keys until ringkv restore has run"
+	}
 	lacking := s.noRoom(next.Nodes)
 	if lacking != "" { // no refusal: this may be the only way to a quorum
 		detail += ". The other nodes have no room for the copies (" + lacking + "): add a node first"

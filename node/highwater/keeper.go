@@ -112,7 +112,7 @@ func (k *Keeper) Check(ctx context.Context) error {
 // Run updates the mark until ctx is done, and once more after that. It ends earlier only with an *OutdatedError.
 func (k *Keeper) Run(ctx context.Context) error {
 	for last := false; !last; {
-		poll.Pause(ctx, k.pause())
+		k.awaitUpdate(ctx)
 		last = ctx.Err() != nil
 		attempt := ctx
 		if last {
@@ -127,6 +127,20 @@ func (k *Keeper) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitUpdate waits until the next update is due. That is soon after the store's first write, since only a mark tells
+// the nodes of a later cluster that this one has had keys.
+func (k *Keeper) awaitUpdate(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, k.pause())
+	defer cancel()
+	for ctx.Err() == nil && k.o.MaxVersion().IsZero() {
+		poll.Pause(ctx, retryInterval)
+		if !k.o.MaxVersion().IsZero() {
+			return
+		}
+	}
+	<-ctx.Done()
 }
 
 // pause returns the time until the next update. The jitter spreads the nodes of a cluster that has started at once.
@@ -153,7 +167,7 @@ func (k *Keeper) compare(ctx context.Context) (stored markJSON, modified uint64,
 }
 
 // update compares, and then raises the mark to the store's newest version. It drops the disks whose data no longer
-// counts in the placement.
+// counts in the placement. A closed cluster keeps those, so that its own successor would find a trace, too.
 func (k *Keeper) update(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
@@ -164,7 +178,8 @@ func (k *Keeper) update(ctx context.Context) error {
 	}
 	next := stored.without(func(disk string) bool {
 		identity := placement.Identity(k.o.ID, disk)
-		return !doc.Knows(identity) || doc.IsLost(identity)
+		isUnused := !doc.Knows(identity) || doc.IsLost(identity)
+		return isUnused && !doc.Closed
 	})
 	if version := k.o.MaxVersion(); k.hasLeft() || doc.IsLost(placement.Identity(k.o.ID, k.o.Disk)) {
 		delete(next.Disks, k.o.Disk)

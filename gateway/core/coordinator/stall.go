@@ -49,7 +49,9 @@ func (o *call) backOffInStall() bool {
 		return false
 	}
 	o.pause(reqtrace.Quorum, wait)
-	return o.ctx.Err() == nil
+	// The cluster is closed once all its nodes are given up. Their empty successors must not answer a waiting request.
+	view := o.c.view()
+	return o.ctx.Err() == nil && (view == nil || !view.Document().Closed)
 }
 
 // extraLatchWait returns how much longer than usual the operation may wait for its key's latch, with queued operations

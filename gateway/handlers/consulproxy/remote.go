@@ -70,7 +70,8 @@ func isSessionList(r *http.Request) bool {
 // client's token may do there is for Consul to say.
 func admitRemote(router *httpapi.Router, consul http.Handler, w http.ResponseWriter,
 	r *http.Request) error {
-	_, err := router.ValidClient(r)
+	// Sessions are Consul's, so they must not expire while ringkv's keys are being restored.
+	_, err := router.ValidClient(r.WithContext(httpapi.WhileClosed(r.Context())))
 	var query url.Values
 	if err == nil {
 		query, err = safeQuery(r)

@@ -65,6 +65,9 @@ type Client struct {
 	// Reason is why the command makes its changes. It must be set before the first request.
 	Reason string
 
+	isRestoring atomic.Bool // see JoinRestore
+	foundClosed atomic.Bool // see HasFoundClosed
+
 	fits      atomic.Bool // the last CheckRoom has found room
 	hasWaited atomic.Bool // awaitRoom has said that it waits
 }
@@ -232,7 +235,7 @@ func (c *Client) retryTransient(ctx context.Context, try func() (progressed bool
 	for retries := 0; ; retries++ {
 		progressed, err := try()
 		f, failed := errors.AsType[*Failure](err)
-		if !failed || !f.Transient || ctx.Err() != nil {
+		if !failed || !f.Transient || f.waitsForRestore || ctx.Err() != nil {
 			return err
 		}
 		if progressed {

@@ -9,6 +9,7 @@ import (
 
 	library "ringkv/gateway/client"
 	"ringkv/gateway/formats/reason"
+	"ringkv/gateway/formats/rebuild"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -36,6 +37,9 @@ func (c *Client) transmit(ctx context.Context, r Request) (*http.Response, error
 	}
 	if c.Reason != "" && r.Method != "" && r.Method != http.MethodGet {
 		header.Set(reason.Header, reason.Encode(c.Reason))
+	}
+	if c.isRestoring.Load() {
+		header.Set(rebuild.RestoreHeader, "true")
 	}
 	maps.Copy(header, r.Header)
 	r.Header = header
@@ -91,6 +95,9 @@ func (c *Client) observe(resp *http.Response) {
 		c.reached.Store(true)
 	}
 	c.lastDate.Store(new(resp.Header.Get("Date")))
+	if resp.Header.Get(rebuild.ClosedHeader) != "" {
+		c.foundClosed.Store(true)
+	}
 	c.noteLeftOut(resp)
 	c.noteLogStart(resp)
 	c.warnings.print(resp)

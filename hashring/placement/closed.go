@@ -1,0 +1,24 @@
+package placement
+
+import "time"
+
+// This file has the state of a rebuilt cluster. Such a cluster has taken the place of one that lost all its nodes, so its
+// clients would take the missing keys for deleted ones. It is closed to them until a restore has brought the keys back:
+//
+//	founded where an earlier cluster has left traces in Consul ──┬──► closed ──► ringkv restore ──► opened
+//	all nodes are removed by force ──────────────────────────────┘
+//
+// The state is part of the placement, so no program can reach the new nodes without knowing it. And it outlasts what the
+// placement outlasts: restarts, an outage of Consul, and the loss or an old snapshot of Consul's data.
+
+// Open returns the document that follows the closed document d, and lets clients in. at is the time from which on the
+// nodes have had all restored keys.
+func Open(d *Document, at time.Time) (*Document, error) {
+	opened := *d
+	opened.Closed, opened.Opened = false, at.UTC()
+	return Next(&opened, d.Nodes, "opened to clients")
+}
+
+// IsRebuilt reports whether the cluster has replaced one whose keys were lost, so that its own history says nothing about
+// what clients saw earlier.
+func (d *Document) IsRebuilt() bool { return d.Closed || !d.Opened.IsZero() }
