@@ -46,6 +46,7 @@ func TestMetaFitsIntoARegistration(t *testing.T) {
 func TestFlagHidesNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.inRingkv("1", "web/a", "ringkv/own")
+		w.inConsul("2", "web/b")
 		g := w.gateway("*")
 		if text := g.want("GET /v1/kv/x", http.StatusInternalServerError, "not_ready").Body.String(); strings.Contains(text, "web") {
 			t.Errorf("any client learns the name of a key: %s", text)

@@ -29,14 +29,19 @@ import (
 // nodes, or from a restored backup.
 func (f *Follower) enterFolders(ctx context.Context, t *ownership.Table) (rec record.Record, err error) {
 	flag := f.Flags.FromConsul
-	planned := &ownership.Table{Folders: maps.Clone(t.Folders)}
 	var inherited ownership.Entries
 	if len(t.Folders) == 0 {
 		if inherited, err = f.inheritedEntries(ctx); err != nil {
 			return rec, err
 		}
-		maps.Copy(planned.Folders, inherited)
 	}
+	if len(inherited) == 0 && slices.Contains(unannounced(t, flag), "") {
+		if t, err = f.adoptNativeFolders(ctx, t); err != nil {
+			return rec, err
+		}
+	}
+	planned := &ownership.Table{Folders: maps.Clone(t.Folders)}
+	maps.Copy(planned.Folders, inherited)
 	view := ownership.NewView(planned, f.Flags)
 	becomesConsuls := func(key string) bool {
 		_, _, hasEntry := t.Folders.Of(key)
@@ -168,8 +173,9 @@ func (h *HiddenKeyError) Unwrap() error {
 }
 
 func (h *HiddenKeyError) text(example string) string {
-	return fmt.Sprintf("-from-consul %s would hide keys that ringkv has%s: name only folders that are still in "+
-		"Consul, or first delete ringkv's copies", httpapi.QuoteName(ownership.Folders{h.folder}.String(), httpapi.ShortName), example)
+	return fmt.Sprintf("-from-consul %s would hide keys that ringkv has%s: restart this gateway with a "+
+		"-from-consul that names only folders without keys in ringkv. Or restart it without that flag, rename those keys "+
+		"with ringkv mv or delete them, and add the flag again", httpapi.QuoteName(ownership.Folders{h.folder}.String(), httpapi.ShortName), example)
 }
 
 // enforce adds the folders of -from-consul to Table.Enforced, so that nodes and gateways without that flag obey the
