@@ -368,6 +368,7 @@ func (d *drill) moving(folder string) drillCommand {
 	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
 	if fromConsul {
 		delete(d.leftBehind, folder)
+		verb += " -include-locked" // a gateway that has restarted hasn't seen the holders
 	} else if d.leftBehind[folder] {
 		verb += " -replace"
 	}
