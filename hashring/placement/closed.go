@@ -18,7 +18,3 @@ func Open(d *Document, at time.Time) (*Document, error) {
 	opened.Closed, opened.Opened = false, at.UTC()
 	return Next(&opened, d.Nodes, "opened to clients")
 }
-
-// IsRebuilt reports whether the cluster has replaced one whose keys were lost, so that its own history says nothing about
-// what clients saw earlier.
-func (d *Document) IsRebuilt() bool { return d.Closed || !d.Opened.IsZero() }

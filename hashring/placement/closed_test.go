@@ -31,7 +31,7 @@ func TestOnlyAClosedDocumentHasALaterFormat(t *testing.T) {
 			t.Fatalf("Encode() = %s, %v, want it to begin with %s", text, err, c.format)
 		}
 		got, err := Parse(text)
-		if err != nil || got.Closed != c.before.Closed || !got.Opened.Equal(c.before.Opened) || !got.IsRebuilt() {
+		if err != nil || got.Closed != c.before.Closed || !got.Opened.Equal(c.before.Opened) {
 			t.Errorf("Parse(%s) = %+v, %v, want the state of %+v", text, got, err, c.before)
 		}
 	}

@@ -25,7 +25,7 @@ const newStoreLead = 30 * time.Minute
 // brought data along. But -nodes has no such date, and nodes may begin late. Then the first nodes have to show it.
 func (n *Nodes) EmptyUntil(ctx context.Context, since time.Time) bool {
 	view := n.View()
-	if view == nil || view.Document().IsRebuilt() {
+	if view == nil {
 		return false
 	}
 	if founded := view.Document().Founded; !since.After(founded) {

@@ -73,15 +73,15 @@ func (f *Follower) AwaitLease(ctx context.Context) error {
 		return nil
 	}
 	var err error
-	refusal := f.retryThroughStall(ctx, func() (stalled bool) {
+	coordinator.RetryThroughStall(ctx, func() (stalled bool) {
 		f.shareRenewal(context.WithoutCancel(ctx))
 		if !f.lease.validAt(called) {
 			_, err = f.tableReads.do(ctx, f.refresh)
 		}
 		return !f.lease.validAt(called)
 	})
-	if refusal != nil || f.lease.validAt(called) {
-		return refusal
+	if f.lease.validAt(called) {
+		return nil
 	}
 	return err
 }
