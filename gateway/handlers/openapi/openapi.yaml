@@ -459,6 +459,11 @@ paths:
           description: >-
             If `since` is before the cluster was founded, and its history is complete, begin at the founding in place of
             a 410.
+        - name: skip-adopted
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: Leave out the folders that were adopted from Consul after `since`, in place of a 410.
         - name: changed
           in: query
           allowEmptyValue: true
