@@ -1,9 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -11,6 +15,7 @@ import (
 	"time"
 
 	"ringkv/deploy/ringkv/internal/backups"
+	"ringkv/deploy/ringkv/internal/blobstore"
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/input"
 	"ringkv/deploy/ringkv/internal/output"
@@ -23,15 +28,20 @@ import (
 // A changesRun saves the changes of one backup.
 type changesRun struct {
 	isWanted bool
+	isAlone  bool // -changes-only
 	excluded backups.Folders
 
-	saved backups.SavedChanges
-	err   error // why the last attempt has saved nothing
+	draft      *backups.ChangeDraft // of the last attempt; may be nil
+	saved      backups.SavedChanges
+	err        error // why the last attempt has saved nothing
+	cleanupErr error // why the replaced interim files stay
 }
 
 func (r *changesRun) defineFlags(flags *flag.FlagSet) {
 	flags.BoolVar(&r.isWanted, "changes", true, "also save the changes since the last backup in PLACE, with their values, "+
 		"authors and reasons. With -changes=false, restore -at and log -from have nothing for that time")
+	flags.BoolVar(&r.isAlone, "changes-only", false, "save only the changes since the last run. The cost grows with the "+
+		"changes, and not with the keys")
 	flags.Func("exclude", "don't save the changes in this `folder`, such as one of heartbeats. The backup still has its keys, "+
 		"but restore -at leaves them out. Repeat it for more folders", func(folder string) error {
 		if !strings.HasSuffix(folder, "/") {
@@ -42,17 +52,19 @@ func (r *changesRun) defineFlags(flags *flag.FlagSet) {
 	})
 }
 
-// saveChanges stores the change file that goes with a complete draft.
-func (b *backupRun) saveChanges(ctx context.Context, about backups.Manifest) {
-	r := &b.changes
-	r.saved, r.err = backups.SavedChanges{}, nil
-	if !r.isWanted || !b.isFromHistory || b.draft.Keys() == 0 {
-		return
+func (r *changesRun) close() {
+	if r.draft != nil {
+		r.draft.Close()
+		r.draft = nil
 	}
+}
+
+// retryLog calls read, which reads the cluster's log, again after a transient failure.
+func (b *backupRun) retryLog(ctx context.Context, read func() error) error {
 	b.gateway.SetHeaderTimeout(authorizeTimeout)
 	defer b.gateway.SetHeaderTimeout(client.IdleTimeout)
-	r.err = b.gateway.Retry(ctx, func() (_ bool, err error) {
-		r.saved, err = b.draft.SaveChanges(ctx, b.place, gatewayLog{b.gateway}, about, b.future)
+	return b.gateway.Retry(ctx, func() (bool, error) {
+		err := read()
 		if errors.Is(err, backups.ErrAuthorsUnavailable) {
 			err = &client.Failure{Answer: client.Answer{Detail: err.Error()}, Transient: true}
 		}
@@ -60,26 +72,85 @@ func (b *backupRun) saveChanges(ctx context.Context, about backups.Manifest) {
 	})
 }
 
-// remark says what was saved, and what is missing.
-func (r *changesRun) remark() {
-	s := r.saved
+// draftChanges collects the change file that goes with a complete draft. The result is zero if there is no such file.
+func (b *backupRun) draftChanges(ctx context.Context, about backups.Manifest) backups.FileSum {
+	r := &b.changes
+	r.close()
+	r.err = nil
+	if !r.isWanted || !b.isFromHistory || b.draft.Keys() == 0 {
+		return backups.FileSum{}
+	}
+	from := backups.ChangeSource{Log: gatewayLog{gateway: b.gateway, folders: about.Folders}, About: about, Future: b.future,
+		Excluded: r.excluded}
+	r.err = b.retryLog(ctx, func() (err error) {
+		r.close()
+		r.draft, err = b.draft.DraftChanges(ctx, b.place, from)
+		return err
+	})
+	if r.err != nil {
+		r.close()
+		return backups.FileSum{}
+	}
+	return r.draft.File
+}
+
+// publishChanges stores the change file of a backup that is stored, and deletes the interim files that it replaces.
+func (b *backupRun) publishChanges(ctx context.Context) {
+	r := &b.changes
+	if r.draft == nil {
+		return
+	}
+	r.err = r.draft.Publish(ctx)
+	if blobstore.IsFull(r.err) && b.keepDays > 0 {
+		// The prune at the end of the run reports a failure.
+		if deleted, _ := backups.FreeSpace(ctx, b.place, nil, b.retentionTime(), b.keepDays); deleted > 0 {
+			hint("%v: deleted %s", r.err, count(deleted, "expired file"))
+			r.err = r.draft.Publish(ctx)
+		}
+	}
 	if r.err != nil {
 		return
 	}
-	if s.File.Name != "" {
-		inform("%s: %s since %s", s.File.Name, count(s.Changes, "change"), shortTime(s.From))
+	r.saved = r.draft.SavedChanges
+	deleted, err := r.draft.RemoveInterims(ctx)
+	if deleted > 0 {
+		inform("deleted %s, whose changes are in %s", count(deleted, "interim file"), r.saved.File.Name)
 	}
-	if s.Unlisted != nil {
-		hint("no changes are saved, since the last backup can't be found: %v. Allow that, or add -changes=false", s.Unlisted)
+	if errors.Is(err, fs.ErrPermission) { // the place may forbid deletions on purpose
+		hint("the replaced interim files stay: %v", err)
+	} else {
+		r.cleanupErr = err
+	}
+}
+
+// failure returns the error for the end of a backup that is whole, or nil.
+func (r *changesRun) failure() error {
+	if r.err != nil {
+		return fmt.Errorf("the backup is whole, but the changes since the last one aren't saved: %w. The next "+
+			"backup saves them if the nodes' history still has them. To go without, add -changes=false", r.err)
+	}
+	if err := errors.Join(r.saved.ErrGap(), r.cleanupErr); err != nil {
+		return fmt.Errorf("the backup is whole, but %w", err)
+	}
+	return nil
+}
+
+// remarkOnChanges says what a backup has saved besides the keys.
+func remarkOnChanges(s backups.SavedChanges) {
+	if s.File.Name != "" {
+		inform("%s", describeChanges(s))
 	}
 	if s.Reread {
 		inform("saved some earlier changes again, since a write may have taken effect after the last backup had read its time")
 	}
-	if !s.GapFrom.IsZero() {
-		hint("the nodes' history doesn't reach back to the last backup, so the changes between %s and %s aren't saved, and "+
-			"no time in that gap can be restored. Unless keys moved from Consul into ringkv then, back up more often, or "+
-			"raise -history or -history-size", shortTime(s.GapFrom), shortTime(s.From))
-	}
+	remarkOnLostValues(s)
+}
+
+func describeChanges(s backups.SavedChanges) string {
+	return fmt.Sprintf("%s: %s since %s", s.File.Name, count(s.Changes, "change"), shortTime(s.From))
+}
+
+func remarkOnLostValues(s backups.SavedChanges) {
 	if s.NoValues.N > 0 {
 		inform("saved %s without the value, which was erased or dropped, such as one of %s", count(s.NoValues.N, "change"),
 			printable(s.NoValues.First))
@@ -87,27 +158,51 @@ func (r *changesRun) remark() {
 }
 
 // A gatewayLog is a backups.Log.
-type gatewayLog struct{ gateway *client.Client }
+type gatewayLog struct {
+	gateway *client.Client
+	folders json.RawMessage // the owners that the log is about: see ownerTable.Folders
+	// isSnapshot makes each log have all of a transaction, or none. The export of a backup has seen to that already.
+	isSnapshot bool
+}
 
-// Changes implements backups.Log.
-func (l gatewayLog) Changes(ctx context.Context, since time.Time, do func([]byte, time.Time) error) error {
+// Changes implements backups.Log. The error is errFolderMoved if the log may lack a part of some folder.
+func (l gatewayLog) Changes(ctx context.Context, r backups.LogRequest, do func([]byte, time.Time) error) error {
+	err := l.read(ctx, r, do)
+	table, tableErr := readOwnerTable(ctx, l.gateway)
+	if tableErr != nil {
+		return tableErr
+	} else if !bytes.Equal(table.Folders, l.folders) {
+		return errFolderMoved
+	}
+	return err
+}
+
+func (l gatewayLog) read(ctx context.Context, r backups.LogRequest, do func([]byte, time.Time) error) error {
 	progress := output.Begin(ctx, output.Phase{Name: "reading the history", Unit: "line"})
 	defer progress.Finish()
-	query := url.Values{"changed": {""}, "values": {strconv.Itoa(input.MaxValue)}}
-	if !since.IsZero() {
-		query.Set("since", record.At(since).String())
+	query := url.Values{"values": {strconv.Itoa(input.MaxValue)}}
+	if !r.WithUnchanged {
+		query.Set("changed", "")
 	}
-	resp, err := l.gateway.Fetch(ctx, client.Request{Path: "/log/", Query: query})
+	if !r.Since.IsZero() {
+		query.Set("since", record.At(r.Since).String())
+		query.Set("skip-adopted", "")
+	}
+	if l.isSnapshot {
+		query.Set("snapshot", "")
+	}
+	resp, err := l.gateway.Fetch(ctx, client.Request{Path: "/log/", Key: r.Folder, Query: query})
 	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusGone && !f.Since.IsZero() {
 		return &backups.TooOld{Begins: f.Since, Partial: f.Partial}
 	} else if err != nil {
 		return err
 	}
-	if begins, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since")); err == nil {
-		since = begins
+	begins, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
+	if err != nil {
+		begins = r.Since
 	}
 	return client.EachLine(resp, func(line []byte) error {
 		progress.Add(1)
-		return do(line, since)
+		return do(line, begins)
 	})
 }

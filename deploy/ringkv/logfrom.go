@@ -58,8 +58,12 @@ func (l *savedLog) print(ctx context.Context, c call) (err error) {
 	if len(l.covered.Holes) == 0 {
 		return err
 	}
-	for _, hole := range l.covered.Holes {
+	const maxNamed = 20 // a wrong key fails for each file
+	for _, hole := range l.covered.Holes[:min(len(l.covered.Holes), maxNamed)] {
 		hint("%v", hole)
+	}
+	if more := len(l.covered.Holes) - maxNamed; more > 0 {
+		hint("… and %d more", more)
 	}
 	return errors.Join(err, errors.New("this log is incomplete. For the times before or after, add -until or -since"))
 }
@@ -121,6 +125,9 @@ func (l *savedLog) eachEvent(ctx context.Context, since record.Version, do func(
 }
 
 func (l *savedLog) explainEmpty(context.Context, record.Version) error {
+	if len(l.covered.Holes) > 0 { // the changes may be in those
+		return nil
+	}
 	inform("%s has no change of %s in that time%s%s", l.from.Place, printable(l.arg()), l.leadingSlashAdvice(), l.folderAdvice())
 	return nil
 }

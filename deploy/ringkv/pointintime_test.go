@@ -305,7 +305,7 @@ func TestARestoreDeletesNoFolderThatWasAdoptedSince(t *testing.T) {
 		s.run(0, "", "ringkv backup "+place)
 		s.run(0, "", "ringkv adopt -yes m/")
 		time.Sleep(time.Minute)
-		s.run(0, "no time in that gap can be restored", "ringkv backup "+place)
+		s.run(0, "changes-", "ringkv backup "+place)
 		s.run(0, `m/a\tleave alone\tConsul may have had it`, "ringkv restore -replace -delete -yes -at "+at+" "+place)
 		s.expectValue("m/a", "Consul's")
 	})
@@ -333,7 +333,7 @@ func TestAGapInTheChangesIsRecorded(t *testing.T) {
 		short.run(1, "a node is slow, down or catching up", "ringkv backup "+place) // it may yet have those changes
 		isPartial = false
 		time.Sleep(time.Minute)
-		short.run(0, "no time in that gap can be restored", "ringkv backup "+place)
+		short.run(1, "(?s)Read back: whole.*no time in that gap can be restored", "ringkv backup "+place)
 		const gap = "has no changes between .*history didn't reach back"
 		s.run(1, gap, "ringkv restore -at "+lost+" "+place)
 		s.run(1, "(?s)after the gap.*"+gap, "ringkv log -from "+place)

@@ -1,8 +1,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -25,43 +25,91 @@ func (r *restoreRun) subject() string {
 	return fmt.Sprintf("%s at %s", r.from.Place, timeWithZone(*r.at))
 }
 
-// fetch copies and verifies the files, and tallies their keys. The caller closes the copy, unless there is an error.
-func (r *restoreRun) fetch(ctx context.Context) (backup *backups.Copy, err error) {
-	if r.at.IsZero() {
-		backup, err = backups.Fetch(ctx, r.from, r.tally)
-	} else {
-		backup, err = backups.FetchAt(ctx, r.from, *r.at, r.only)
+// findLatest finds the doubts about the newest backup. If change files follow it, the restore becomes one of their end.
+func (r *restoreRun) findLatest(ctx context.Context) error {
+	if !r.newest {
+		return nil
 	}
-	if err != nil {
-		r.remark(ctx, backups.Contents{})
+	r.doubts = backups.Doubts(ctx, r.from, time.Now())
+	for _, doubt := range r.doubts {
+		hint("%s", doubt)
+	}
+	end, err := backups.LatestTime(ctx, r.from)
+	if !end.IsZero() {
+		*r.at = record.At(end)
+	}
+	return err
+}
+
+// fetch copies and verifies the files, and tallies their keys. The caller closes the copy, unless there is an error.
+func (r *restoreRun) fetch(ctx context.Context) (*backups.Copy, error) {
+	if err := r.findLatest(ctx); err != nil {
 		return nil, err
 	}
-	r.from.Name = backup.Name
-	r.remark(ctx, backup.Contents)
-	if !r.at.IsZero() {
-		err = r.tallyPointInTime(ctx, backup)
+	backup, _, err := r.fetchKeys(ctx, r.only)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil && len(r.doubts) > 0 {
-		err = errors.New("the newest backup may not be the right one: name the one that you mean as PLACE/NAME")
+	if len(r.doubts) > 0 {
+		backup.Close()
+		newest := "name " + r.from.Name + " as PLACE/NAME"
+		if !r.at.IsZero() {
+			newest = "add -at " + r.at.Moment().Format(time.RFC3339)
+		}
+		return nil, fmt.Errorf("the newest state in %s may not be the one that you want. To restore it all the same, %s",
+			r.from.Place, newest)
+	}
+	return backup, nil
+}
+
+// fetchKeys is fetch for the keys with a prefix, whatever the doubts. It also returns their number.
+func (r *restoreRun) fetchKeys(ctx context.Context, prefix string) (backup *backups.Copy, keys int, err error) {
+	switch {
+	case r.at.IsZero():
+		backup, err = backups.Fetch(ctx, r.from, r.tally)
+	case r.newest:
+		backup, err = backups.FetchLatest(ctx, r.from, *r.at, prefix)
+	default:
+		backup, err = backups.FetchAt(ctx, r.from, *r.at, prefix)
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	r.from.Name, keys = backup.Name, backup.Keys
+	if backup.HasOtherOwners {
+		backup.About.InConsul = newOwnerTable(backup.About.Folders).describeInConsul("")
+	}
+	r.remark(backup.Contents)
+	if !r.at.IsZero() {
+		keys, err = r.tallyPointInTime(ctx, backup, prefix)
 	}
 	if err == nil {
 		err = r.checkSelection()
 	}
 	if err != nil {
 		backup.Close()
-		return nil, err
+		return nil, 0, err
 	}
-	return backup, nil
+	return backup, keys, nil
 }
 
-// tallyPointInTime tallies the keys of -at, and says which of them aren't of that time.
-func (r *restoreRun) tallyPointInTime(ctx context.Context, backup *backups.Copy) error {
+// remarkOnTime says which keys aren't of the point in time. It returns an error if -only selects no others.
+func (r *restoreRun) remarkOnTime(backup *backups.Copy) error {
 	if backup.Detour != nil {
 		hint("%v. Going by %s and its change files instead", backup.Detour, backup.Name)
 	}
-	if backup.ChangedAt.N > 0 {
+	if backup.ChangedAt.N > 0 && !r.newest {
 		hint("-at is exactly the time of a change of %s, and includes that change. For the state before it, use -at %s",
 			backup.ChangedAt, record.Version{HLC: r.at.HLC - 1}.Moment().Format(time.RFC3339Nano))
+	}
+	for _, folder := range backup.Released {
+		name := cmp.Or(folder, "*")
+		hint("leaving %s alone: it was released to Consul before %s, and no earlier backup leads to that time", printable(name),
+			backup.Name)
+		r.unknown.Add(1, name)
+	}
+	for _, folder := range backup.AsInBackup {
+		hint("%s has the keys of %s, since ringkv backup -exclude has left out its changes", printable(folder), backup.Name)
 	}
 	const excluded = "ringkv backup -exclude has left out the changes of %s. To restore those keys, name a backup in place of -at"
 	if backup.Excluded.Contain(r.only) {
@@ -70,12 +118,21 @@ func (r *restoreRun) tallyPointInTime(ctx context.Context, backup *backups.Copy)
 	for _, folder := range backup.Excluded {
 		hint("leaving a folder alone: "+excluded, printable(folder))
 	}
-	keys, err := backup.Read(ctx, r.only)
+	return nil
+}
+
+// tallyPointInTime tallies the keys of a point in time, and returns how many have a prefix.
+func (r *restoreRun) tallyPointInTime(ctx context.Context, backup *backups.Copy, prefix string) (n int, _ error) {
+	if err := r.remarkOnTime(backup); err != nil {
+		return 0, err
+	}
+	keys, err := backup.Read(ctx, prefix)
 	for err == nil {
 		var e backups.Entry
 		switch e, err = keys.Next(); {
 		case err != nil:
 		case e.Unknown == "":
+			n++
 			r.tally(e.Record)
 		case r.selects(e.Key):
 			r.unknown.Add(1, e.Key)
@@ -85,12 +142,18 @@ func (r *restoreRun) tallyPointInTime(ctx context.Context, backup *backups.Copy)
 		}
 	}
 	if err != io.EOF {
-		return err
+		return 0, err
 	}
 	if r.future.N > 0 {
 		hint("taking the values of %s for keys that a wrong clock has dated in the future: %s", backup.Name, r.future)
 	}
-	return nil
+	if r.newest && prefix == "" && backup.Keys > 2*n && !backup.HasOtherOwners {
+		doubt := fmt.Sprintf("the changes after %s leave %d of its %d keys, so the cluster may have lost keys. For a state before "+
+			"that, find its time with ringkv log -from, and add -at", backup.Name, n, backup.Keys)
+		r.doubts = append(r.doubts, doubt)
+		hint("%s", doubt)
+	}
+	return n, nil
 }
 
 // errUnknown returns the error for the keys whose values of that time the backups don't have, or nil.
@@ -128,13 +191,16 @@ func (r *restoreRun) checkSelection() error {
 	switch slashAdvice := (call{args: []string{r.only}}).leadingSlashAdvice(); {
 	case r.selected == 0 && r.unknown.N > 0:
 		return r.errUnknown()
+	case r.selected == 0 && r.only == "":
+		return fmt.Errorf("%s has no keys. ringkv log -from shows when it had: name such a time in -at", r.subject())
 	case r.selected == 0 && r.isFolder:
 		return fmt.Errorf("%s has no key %s. For the folder, add a slash: -only %s", r.subject(),
 			printable(r.only), printable(r.only+"/"))
 	case r.selected == 0 && slashAdvice != "":
 		return fmt.Errorf("%s has no key at %s%s", r.subject(), printable(r.only), slashAdvice)
 	case r.selected == 0 && !r.at.IsZero():
-		return fmt.Errorf("%s has no key at %s. ringkv log -from shows when it had", r.subject(), printable(r.only))
+		return fmt.Errorf("%s has no key at %s. ringkv log -from shows when it had: name such a time in -at", r.subject(),
+			printable(r.only))
 	case r.selected == 0:
 		return fmt.Errorf("%s has no key at %s. To take an older backup, name it as PLACE/NAME",
 			r.from.Name, printable(r.only))
@@ -144,59 +210,70 @@ func (r *restoreRun) checkSelection() error {
 	return nil
 }
 
-// remark says what is missing or doubtful. found is zero if the backup couldn't be read.
-func (r *restoreRun) remark(ctx context.Context, found backups.Contents) {
+// remark says what is missing.
+func (r *restoreRun) remark(found backups.Contents) {
 	about := found.About
 	if found.Foreign {
 		hint("%s was not written by ringkv backup, or was compressed again, so only its compression is verified. If it "+
 			"is an export that broke off, keys are missing", r.from.Name)
 	}
-	if r.newest {
-		r.doubts = backups.Doubts(ctx, r.from, time.Now())
-		for _, doubt := range r.doubts {
-			hint("%s. To take the other backup, name it as PLACE/NAME", doubt)
-		}
-	}
 	if about.InConsul != "" && slices.ContainsFunc(strings.Split(about.InConsul, ", "), r.mayOverlap) {
-		hint("%s doesn't have the keys that were in Consul: %s", r.from.Name, output.Line(about.InConsul))
+		hint("%s doesn't have the keys that were in Consul: %s", r.subject(), output.Line(about.InConsul))
 	}
 	if about.NotOneMoment != "" {
 		hint("the keys of %s are not of one moment: %s", r.from.Name, output.Line(about.NotOneMoment))
 	}
 }
 
-// verifyPointInTime is -check with -at.
-func (r *restoreRun) verifyPointInTime(ctx context.Context) error {
-	backup, err := r.fetch(ctx)
+// verify is -check. A doubt doesn't fail it, since the files are whole.
+func (r *restoreRun) verify(ctx context.Context) error {
+	if err := r.findLatest(ctx); err != nil {
+		return err
+	}
+	if r.at.IsZero() {
+		contents, err := backups.Check(ctx, r.from, r.tally)
+		if err != nil {
+			return err
+		}
+		r.remark(contents)
+		if err := r.checkSelection(); err != nil {
+			return err
+		}
+		return r.printChecked(contents.Keys)
+	}
+	prefix := r.only
+	if r.newest { // the result counts all keys
+		prefix = ""
+	}
+	backup, keys, err := r.fetchKeys(ctx, prefix)
 	if err != nil {
 		return err
 	}
 	backup.Close()
-	if err := r.errUnknown(); err != nil {
+	switch err := r.errUnknown(); {
+	case err != nil:
 		return err
-	} else if r.json {
+	case r.newest:
+		inform("with the changes up to %s", timeWithZone(*r.at))
+		return r.printChecked(keys)
+	case r.json:
 		return r.printJSON(map[string]any{"backup": backup.Name, "at": r.at.Moment(), "selected": r.selected})
 	}
 	return r.printSummary("%s: %s, from %s. Checked: whole.", r.subject(), count(r.selected, "key"), backup.Name)
 }
 
-func (r *restoreRun) verify(ctx context.Context) error {
-	if !r.at.IsZero() {
-		return r.verifyPointInTime(ctx)
-	}
-	contents, err := backups.Check(ctx, r.from, r.tally)
-	if r.remark(ctx, contents); err == nil {
-		err = r.checkSelection()
-	}
-	if err != nil {
-		return err
-	}
+// printChecked prints the result of -check without -at.
+func (r *restoreRun) printChecked(keys int) error {
 	if r.json {
-		return r.printJSON(map[string]any{"backup": r.from.Name, "keys": contents.Keys, "selected": r.selected})
+		result := map[string]any{"backup": r.from.Name, "keys": keys, "selected": r.selected}
+		if !r.at.IsZero() {
+			result["at"] = r.at.Moment()
+		}
+		return r.printJSON(result)
 	}
-	keys := count(contents.Keys, "key")
+	text := count(keys, "key")
 	if r.only != "" {
-		keys += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
+		text += fmt.Sprintf(", %d of them at %s", r.selected, printable(r.only))
 	}
-	return r.printSummary("%s: %s. Checked: whole.", r.from.Name, keys)
+	return r.printSummary("%s: %s. Checked: whole.", r.from.Name, text)
 }

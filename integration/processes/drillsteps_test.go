@@ -457,7 +457,7 @@ func (d *drill) loseCluster() bool {
 	for folder := range d.lost {
 		d.lost[folder] = d.lost[folder] && d.moved[folder].After(newest.time)
 	}
-	d.carryOut(d.storing("restore", false, d.place, newest.keys))
+	d.carryOut(d.storing("restore", false, filepath.Join(d.place, newest.name), newest.keys))
 	for _, folder := range movingFolders {
 		if d.lost[folder] {
 			d.settle(folder)

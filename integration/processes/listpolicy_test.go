@@ -62,9 +62,19 @@ func TestListsNeedKeyListIfConsulRequiresIt(t *testing.T) {
 	}
 
 	policy := string(read(t, "../../deploy/package/policies/ringkv-backup.hcl"))
-	backup := exec.CommandContext(t.Context(), program("ringkv"), "backup", "-gateway", g1, t.TempDir())
-	backup.Env = append(os.Environ(), "CONSUL_HTTP_TOKEN="+consul.Grant(policy).SecretID)
-	if out, err := backup.CombinedOutput(); err != nil {
+	place, token := t.TempDir(), consul.Grant(policy).SecretID
+	backUp := func(flags ...string) ([]byte, error) {
+		backup := exec.CommandContext(t.Context(), program("ringkv"), append([]string{"backup", "-gateway", g1, place}, flags...)...)
+		backup.Env = append(os.Environ(), "CONSUL_HTTP_TOKEN="+token)
+		return backup.CombinedOutput()
+	}
+	if out, err := backUp(); err != nil {
 		t.Errorf("a backup with its documented policy: %v: %s", err, out)
 	}
+	load.Eventually(t, patience, "that policy suffices for an interim file", func() error {
+		if out, err := backUp("-changes-only"); err != nil || !strings.Contains(string(out), ".interim.") {
+			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
 }

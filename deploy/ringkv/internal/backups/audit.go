@@ -41,66 +41,115 @@ func (q LogQuery) overlaps(from, to time.Time) bool {
 type Coverage struct {
 	From, To time.Time // of all change files in the place
 	Excluded Folders   // have keys of the query, and some files leave out their changes
-	// Holes has an error for each gap, and each missing or altered file, within the times of the query.
+	// Holes has an error for each gap, and each file that can't be read, within the times of the query.
 	Holes []error
 }
 
 // ReadLog calls do with the saved lines of /log/, as a gateway would send them for a query. But keys that have no change
 // after Since are left out. It goes on after a hole. The source's name is ignored.
 func ReadLog(ctx context.Context, from Source, q LogQuery, do func(line []byte) error) (Coverage, error) {
-	c, err := newChain(ctx, from)
-	if err != nil {
-		return Coverage{}, err
-	} else if len(c.files) == 0 {
-		return Coverage{}, c.errNoChanges()
-	}
-	covered := Coverage{From: c.files[0].from, To: c.files[len(c.files)-1].to}
 	var sorter output.Sorter
 	defer sorter.Close()
-	progress := output.Begin(ctx, output.Phase{Name: "reading the changes", Unit: "file"})
-	defer progress.Finish()
-	isWanted := func(i int) bool {
-		return i < len(c.files) && q.overlaps(c.files[i].from.Add(-lateWriteWindow), c.files[i].to)
+	for listings := 1; ; listings++ {
+		c, err := chainOfLog(ctx, from, q)
+		if err != nil {
+			return Coverage{}, err
+		}
+		covered, err := c.collectLog(ctx, q, &sorter)
+		if err != nil {
+			return covered, err
+		}
+		if !errors.Is(errors.Join(covered.Holes...), errReplaced) || listings == maxListings {
+			return covered, eachOnce(&sorter, q.Since, do)
+		}
+		sorter.Close()
 	}
+}
+
+// chainOfLog lists the files that a query needs, and the first and last ones of the place. So outside of the query's times, the
+// chain has gaps that the place hasn't.
+func chainOfLog(ctx context.Context, from Source, q LogQuery) (*chain, error) {
+	all, err := list(ctx, from.Place)
+	if err != nil {
+		return nil, err
+	}
+	type span struct{ first, last time.Time }
+	var needed span
+	var ends []span
+	if !q.Since.IsZero() {
+		needed.first = q.Since.Moment()
+		ends = append(ends, span{last: time.Unix(0, 0)})
+	}
+	if !q.Until.IsZero() && len(all) > 0 {
+		needed.last = q.Until.Moment().Add(lateWriteWindow)
+		ends = append(ends, span{first: all[len(all)-1].time})
+	}
+	var files []changeFile
+	for _, s := range append(ends, needed) {
+		more, err := listChanges(ctx, from.Place, s.first, s.last)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, more...)
+	}
+	c := &chain{from: from, files: chainOf(files), backups: all}
+	if len(c.files) == 0 {
+		return nil, c.errNoChanges()
+	}
+	return c, nil
+}
+
+// collectLog adds the lines that a query selects.
+func (c *chain) collectLog(ctx context.Context, q LogQuery, sorter *output.Sorter) (Coverage, error) {
+	covered := Coverage{From: c.files[0].from, To: c.files[len(c.files)-1].to}
 	for i, f := range c.files {
 		if c.hasGapBefore(i) && q.overlaps(c.files[i-1].to, f.from) {
 			covered.Holes = append(covered.Holes, c.explainGap(ctx, i))
 		}
-		if !isWanted(i) {
-			continue
+	}
+	isNear := func(f changeFile) bool { return q.overlaps(f.from.Add(-settleTime), f.to) }
+	// Of a later file, the label tells whether it has late writes. An interim file never has.
+	read := &chain{from: c.from, backups: c.backups}
+	for i, f := range c.files {
+		isWitness := i > 0 && isNear(c.files[i-1])
+		if isNear(f) || isWitness || (!f.isInterim && q.overlaps(f.from.Add(-lateWriteWindow), f.to)) {
+			read.files = append(read.files, f)
 		}
-		excluded, err := c.addToLog(ctx, i, isWanted(i+1), q, &sorter)
-		_, isAltered := errors.AsType[*alteredError](err)
+	}
+	files := linkReader{chain: read, end: len(read.files),
+		wants: func(f changeFile, l changeLabel) bool { return isNear(f) || l.mayHaveLateWrites() }}
+	err := files.eachLink(ctx, 0, func(i int, l *link, nextSince time.Time) error {
+		if l.hasLines() {
+			l.err = addToLog(ctx, l, nextSince, q, sorter)
+			if _, isAltered := errors.AsType[*alteredError](l.err); l.err != nil && !isAltered {
+				return l.err
+			}
+		}
+		from := l.from // the file before has the times in which the two overlap
+		if i > 0 && read.files[i-1].to.After(from) {
+			from = read.files[i-1].to
+		}
 		switch {
-		case err != nil && !isAltered:
-			return covered, err
-		case !q.overlaps(f.from.Add(-settleTime), f.to):
-		case isAltered:
-			covered.Holes = append(covered.Holes, err)
+		case !q.overlaps(from, l.to):
+		case l.err != nil:
+			covered.Holes = append(covered.Holes, l.err)
 		default:
-			covered.Excluded = covered.Excluded.union(excluded.overlapping(q.Name))
+			covered.Excluded = covered.Excluded.union(l.header.Excluded.overlapping(q.Name))
 		}
-		progress.Add(1)
+		return nil
+	})
+	if err != nil {
+		return covered, err
 	}
 	if err := c.checkEnd(ctx, q); err != nil {
 		covered.Holes = append(covered.Holes, err)
 	}
-	progress.Finish()
-	return covered, eachOnce(&sorter, q.Since, do)
+	return covered, nil
 }
 
-// addToLog adds the lines of file i that a query selects, unless the file is altered.
-func (c *chain) addToLog(ctx context.Context, i int, readsNext bool, q LogQuery, sorter *output.Sorter) (excluded Folders, _ error) {
-	l, err := c.link(ctx, i, nil)
-	if err != nil {
-		return nil, err
-	}
-	if l.witness.Name != l.name { // only its own checksum, which comes last, can show damage
-		if _, err := l.each(ctx, c.from, witness{}, func(loggedChange, []byte) error { return nil }); err != nil {
-			return nil, err
-		}
-	}
-	header, err := l.eachSettled(ctx, c.from, readsNext, func(change loggedChange, line []byte) error {
+// addToLog adds the lines of a file that a query selects.
+func addToLog(ctx context.Context, l *link, nextSince time.Time, q LogQuery, sorter *output.Sorter) error {
+	return l.each(ctx, nextSince, func(change loggedChange, line []byte) error {
 		if !q.selects(change.Key) || !q.Until.IsZero() && change.Version.After(q.Until) {
 			return nil
 		}
@@ -109,18 +158,17 @@ func (c *chain) addToLog(ctx context.Context, i int, readsNext bool, q LogQuery,
 		}
 		return sorter.AddByKey(change.Key, change.Version, line)
 	})
-	return header.Excluded, err
 }
 
 // checkEnd returns an error if a backup names a change file that would follow the last one. It asks the newest backup, and the
 // first one after that file, since the newest may be of another cluster.
 func (c *chain) checkEnd(ctx context.Context, q LogQuery) error {
 	end := c.files[len(c.files)-1].to
-	_, next := c.backupsAround(record.At(end))
-	if next == nil {
+	_, later := c.nearest(record.At(end))
+	if len(later) == 0 {
 		return nil
 	}
-	for _, b := range slices.Compact([]stored{c.backups[len(c.backups)-1], *next}) {
+	for _, b := range slices.Compact([]stored{c.backups[len(c.backups)-1], later[0]}) {
 		if !q.overlaps(end, b.time) {
 			continue
 		}

@@ -19,6 +19,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -32,6 +33,7 @@ import (
 
 // A memory is a place with faults.
 type memory struct {
+	mu                         sync.Mutex // guards files during the calls of the place
 	files                      map[string][]byte
 	alter                      func([]byte) []byte // changes what Put stores
 	putErr, readErr, removeErr error
@@ -48,11 +50,15 @@ func (m *memory) Put(_ context.Context, name string, content *io.SectionReader) 
 	} else if m.alter != nil {
 		file = m.alter(file)
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.files[name] = file
 	return nil
 }
 
 func (m *memory) Get(_ context.Context, name string) (io.ReadCloser, int64, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	file, ok := m.files[name]
 	var content io.Reader = bytes.NewReader(file)
 	if !ok {
@@ -63,14 +69,27 @@ func (m *memory) Get(_ context.Context, name string) (io.ReadCloser, int64, erro
 	return io.NopCloser(content), int64(len(file)), nil
 }
 
-func (m *memory) List(_ context.Context, found func(blobstore.File)) error {
+func (m *memory) List(_ context.Context, names blobstore.Range, found func(blobstore.File) bool) error {
+	var files []blobstore.File
+	m.mu.Lock()
 	for name, content := range m.files {
-		found(blobstore.File{Name: name, Size: int64(len(content))})
+		if names.Has(name) {
+			files = append(files, blobstore.File{Name: name, Size: int64(len(content))})
+		}
+	}
+	m.mu.Unlock()
+	slices.SortFunc(files, func(a, b blobstore.File) int { return strings.Compare(a.Name, b.Name) })
+	for _, f := range files {
+		if !found(f) {
+			break
+		}
 	}
 	return nil
 }
 
 func (m *memory) Remove(_ context.Context, name string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if m.removeErr == nil {
 		delete(m.files, name)
 	}

@@ -3,44 +3,124 @@ package backups
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"ringkv/deploy/ringkv/internal/blobstore"
 	"ringkv/deploy/ringkv/internal/output"
-	"ringkv/hashring/protocol/record"
 )
 
-// This file says which times the change files of a place cover, and reads those files. Each has the checksum of the one
-// before, and the last is vouched for by its backup:
+// This file says which times the change files of a place cover. Each has the checksum of the one before, and a backup
+// vouches for its own:
 //
-//	changes 9:00-10:00 ◄── changes 10:00-11:00 ◄── (a gap) changes 11:40-12:00 ◄── backup of 12:00
+//	changes 9:00-10:00 ◄── (a gap) changes 11:40-12:00 ◄── interim 12:00-12:01 ◄── interim 12:01-12:02
+//	                                        ▲
+//	                                 backup of 12:00
 
-// A chain has the change files of a place in the order of time, without overlaps.
+// A chain has change files of a place in the order of time. Neighbours may overlap, but no file lies within another.
 type chain struct {
 	from    Source // the place and the private keys; Name is ignored
 	files   []changeFile
 	backups []stored
 }
 
-// newChain lists a place. Files overlap if two backups have run at once, or if a clock was ahead.
-func newChain(ctx context.Context, from Source) (*chain, error) {
-	all, files, err := listAll(ctx, from.Place)
-	c := &chain{from: from, backups: all}
-	slices.SortFunc(files, func(a, b changeFile) int { return cmp.Or(b.from.Compare(a.from), b.to.Compare(a.to)) })
-	for _, f := range files {
-		if len(c.files) == 0 || !f.to.After(c.files[len(c.files)-1].from) {
-			c.files = append(c.files, f)
+// chainOf returns files that cover all times of the given ones. Files overlap if two runs did, or if a backup has yet to delete
+// interim files. It goes back from the end, and prefers the file of a backup, and then the one that begins last.
+func chainOf(all []changeFile) (files []changeFile) {
+	all = withoutMisdated(all)
+	slices.SortFunc(all, func(a, b changeFile) int { return b.to.Compare(a.to) })
+	var reaching []changeFile // begin before the last chosen file, and leave no gap to it
+	var end time.Time
+	for len(all) > 0 || len(reaching) > 0 {
+		if len(reaching) == 0 && (len(files) == 0 || all[0].to.Before(end)) {
+			end = all[0].to
 		}
+		for len(all) > 0 && !all[0].to.Before(end) {
+			reaching = append(reaching, all[0])
+			all = all[1:]
+		}
+		reaching = slices.DeleteFunc(reaching, func(f changeFile) bool { return !f.from.Before(end) })
+		if len(reaching) == 0 {
+			continue
+		}
+		best := slices.MinFunc(reaching, func(a, b changeFile) int {
+			return cmp.Or(compareKinds(a, b), b.from.Compare(a.from), a.to.Compare(b.to))
+		})
+		for len(files) > 0 && !files[len(files)-1].to.After(best.to) {
+			files = files[:len(files)-1]
+		}
+		files = append(files, best)
+		end = best.from
 	}
-	slices.Reverse(c.files)
-	return c, err
+	slices.Reverse(files)
+	return files
 }
 
-// hasGapBefore reports whether file i doesn't begin where the one before ends.
-func (c *chain) hasGapBefore(i int) bool { return i > 0 && !c.files[i-1].to.Equal(c.files[i].from) }
+// compareKinds orders the file of a backup before an interim file.
+func compareKinds(a, b changeFile) int {
+	switch {
+	case a.isInterim == b.isInterim:
+		return 0
+	case b.isInterim:
+		return -1
+	}
+	return 1
+}
+
+// withoutMisdated returns a copy of some files without those whose end a wrong clock has put ahead. Such a file would hide the
+// ones that were saved once the clock was right again: they begin later than it does, and end long before it.
+func withoutMisdated(all []changeFile) (kept []changeFile) {
+	all = slices.SortedFunc(slices.Values(all), func(a, b changeFile) int { return a.from.Compare(b.from) })
+	for i, f := range all {
+		var reached time.Time // by the files that begin within f, and that f doesn't replace
+		for _, later := range all[i+1:] {
+			if !later.from.Before(f.to) {
+				break
+			}
+			if later.from.After(f.from) && compareKinds(later, f) <= 0 && later.to.After(reached) {
+				reached = later.to
+			}
+		}
+		if reached.IsZero() || f.to.Sub(reached) <= maxDateAhead {
+			kept = append(kept, f)
+		}
+	}
+	return kept
+}
+
+// hasGapBefore reports whether file i begins after the one before has ended.
+func (c *chain) hasGapBefore(i int) bool { return i > 0 && c.files[i].from.After(c.files[i-1].to) }
+
+// fileAt returns the index of the first file that touches a time, or -1.
+func (c *chain) fileAt(t time.Time) int {
+	i, _ := slices.BinarySearchFunc(c.files, t, func(f changeFile, t time.Time) int { return f.to.Compare(t) })
+	if i == len(c.files) || !c.files[i].touches(t) {
+		return -1
+	}
+	return i
+}
+
+// runOf returns the indexes of the first and the last file that no gap separates from file i.
+func (c *chain) runOf(i int) (first, last int) {
+	first, last = i, i
+	for first > 0 && !c.hasGapBefore(first) {
+		first--
+	}
+	for last+1 < len(c.files) && !c.hasGapBefore(last+1) {
+		last++
+	}
+	return first, last
+}
+
+// reach returns the latest time to which the files lead from t without a gap. That is t if none does.
+func (c *chain) reach(t time.Time) time.Time {
+	i := c.fileAt(t)
+	if i < 0 {
+		return t
+	}
+	_, last := c.runOf(i)
+	return c.files[last].to
+}
 
 // explainGap describes the gap before file i.
 func (c *chain) explainGap(ctx context.Context, i int) error {
@@ -68,107 +148,3 @@ func (c *chain) explainGap(ctx context.Context, i int) error {
 
 // formatTime returns a time as -at and -since take it.
 func formatTime(t time.Time) string { return t.Local().Format(time.RFC3339) }
-
-// A witness is a checksum that a file must have. It is zero if nothing vouches for the file.
-type witness struct {
-	FileSum
-	source string // where the checksum comes from
-}
-
-// A link is a file of a chain, with what the next one says of it.
-type link struct {
-	changeFile
-	witness witness
-	// nextSince is where the log of the next file begins, if that continues this one. Otherwise it is zero.
-	nextSince time.Time
-}
-
-// link returns file i. base is a backup that has been read already, and may be nil.
-func (c *chain) link(ctx context.Context, i int, base *Copy) (link, error) {
-	l := link{changeFile: c.files[i]}
-	if i+1 < len(c.files) {
-		next, err := c.files[i+1].readLabel(ctx, c.from.Place)
-		_, isAltered := errors.AsType[*alteredError](err)
-		switch {
-		case isAltered: // the read of that next file reports the damage
-		case err != nil:
-			return l, err
-		case next.Previous.Name == l.name:
-			l.witness = witness{next.Previous, "the one in " + c.files[i+1].name}
-		}
-		if err == nil && !c.hasGapBefore(i+1) {
-			l.nextSince = next.Since
-		}
-	}
-	switch own := slices.IndexFunc(c.backups, func(b stored) bool { return b.time.Equal(l.to) }); {
-	case l.witness.Name != "" || own < 0:
-	case base != nil && base.Name == c.backups[own].name:
-		l.witness = witness{base.About.Changes, "the one in " + base.Name}
-	default:
-		l.witness = c.witnessIn(ctx, c.backups[own])
-	}
-	return l, nil
-}
-
-// witnessIn returns what a backup says of its change file. It is zero if the backup can't be read.
-func (c *chain) witnessIn(ctx context.Context, b stored) witness {
-	found, _ := Check(ctx, Source{c.from.Place, b.name, c.from.Identities}, nil)
-	return witness{found.About.Changes, "the one in " + b.name}
-}
-
-// eachSettled is changeFile.each. If the next file is read too, that decides which changes the last seconds had. But
-// it may lack a value that was erased or dropped meanwhile, so do gets this file's values of that time as Unsettled.
-func (l link) eachSettled(ctx context.Context, from Source, readsNext bool, do func(loggedChange, []byte) error) (changeHeader, error) {
-	return l.each(ctx, from, l.witness, func(c loggedChange, line []byte) error {
-		isRepeated := readsNext && !l.nextSince.IsZero() && c.Version.After(record.At(l.nextSince))
-		c.Unsettled = isRepeated && !c.Version.After(record.At(l.to))
-		if c.Unsettled && (c.isDeletion() || c.lacksValue()) {
-			return nil
-		}
-		return do(c, line)
-	})
-}
-
-// each calls do with each line of the file, if it has the checksum of the witness. Without a witness, damage may show
-// only after the last call. A line is valid only during its call.
-func (f changeFile) each(ctx context.Context, from Source, w witness, do func(loggedChange, []byte) error) (changeHeader, error) {
-	var local output.TempBuffer // can't change between the check and the parsing
-	defer local.Close()
-	from.Name = f.name
-	got, err := f.copyTo(ctx, from.Place, &local)
-	if err != nil {
-		return changeHeader{}, err
-	} else if w.Name == f.name && w.SHA256 != got.SHA256 {
-		return changeHeader{}, &alteredError{damageError{from, errors.New("its checksum differs from " + w.source)}}
-	}
-	file, err := local.Reader()
-	if err != nil {
-		return changeHeader{}, err
-	}
-	var doErr error // is no damage of the file
-	header, err := f.parse(file, from.Identities, func(c loggedChange, line []byte) error {
-		doErr = cmp.Or(context.Cause(ctx), do(c, line))
-		return doErr
-	})
-	switch {
-	case err == nil || doErr != nil:
-		return header, doErr
-	case errors.Is(err, errNoIdentity) || errors.Is(err, errWrongIdentity):
-		return header, fmt.Errorf("%s %w", f.name, err)
-	}
-	return header, &alteredError{damageError{from, err}}
-}
-
-// removeExpiredChanges deletes the change files that end more than keepDays days before now, the oldest first.
-func removeExpiredChanges(ctx context.Context, in blobstore.Place, files []changeFile, now time.Time, keepDays int) (deleted int, _ error) {
-	for _, f := range files {
-		if !f.to.Before(now.UTC().AddDate(0, 0, -keepDays)) {
-			break
-		}
-		if err := in.Remove(ctx, f.name); err != nil {
-			return deleted, fmt.Errorf("delete %s in %s: %w", f.name, in, err)
-		}
-		deleted++
-	}
-	return deleted, nil
-}

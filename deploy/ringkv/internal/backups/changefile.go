@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -32,40 +33,54 @@ import (
 //
 // A changed key that had a value at the start of the log begins with that value, marked "initial". So a file can both
 // redo and undo its changes.
+//
+// An interim file, changes-FROM-TO.interim.log.gz, has the same format. It is saved between two backups, and the change
+// file of the next backup replaces it.
 
 const (
 	changesPrefix, changesSuffix = "changes-", ".log.gz" // no pattern for backups matches these, and ls lists them first
 	changesTimeLayout            = "20060102T150405Z"
 	changesLabelName             = "ringkv-changes"
 	changesSubfield              = "RC"
-	changesFormat                = 1
+	interimMark                  = ".interim" // precedes changesSuffix
+	// changesFormat 2 has added the header's Folders, the keys of adopted folders, and the label's HasLateWrites.
+	changesFormat = 2
 	// maxLabelBytes bounds the read of a label. Each post-quantum recipient takes 1.6 KB of age's header.
 	maxLabelBytes = 4 << 20
 )
 
 // A changeFile is a change file as a place lists it. It has the changes after from, up to and including to.
 type changeFile struct {
-	name     string
-	from, to time.Time
+	name      string
+	from, to  time.Time
+	isInterim bool
 }
 
-func newChangeFile(from, to time.Time, encrypted bool) changeFile {
-	name := changesPrefix + from.UTC().Format(changesTimeLayout) + "-" + to.UTC().Format(changesTimeLayout) + changesSuffix
-	if encrypted {
+func newChangeFile(from, to time.Time, isInterim, isEncrypted bool) changeFile {
+	name := changesPrefix + from.UTC().Format(changesTimeLayout) + "-" + to.UTC().Format(changesTimeLayout)
+	if isInterim {
+		name += interimMark
+	}
+	name += changesSuffix
+	if isEncrypted {
 		name += encryptedSuffix
 	}
-	return changeFile{name, from, to}
+	return changeFile{name, from, to, isInterim}
 }
 
 // parseChangeFile returns the interval in a name. ok is false for the name of any other file.
 func parseChangeFile(name string) (f changeFile, ok bool) {
-	plain, encrypted := strings.CutSuffix(name, encryptedSuffix)
-	first, last, _ := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(plain, changesPrefix), changesSuffix), "-")
+	plain, isEncrypted := strings.CutSuffix(name, encryptedSuffix)
+	times, isInterim := strings.CutSuffix(strings.TrimSuffix(plain, changesSuffix), interimMark)
+	first, last, _ := strings.Cut(strings.TrimPrefix(times, changesPrefix), "-")
 	from, fromErr := time.Parse(changesTimeLayout, first)
 	to, toErr := time.Parse(changesTimeLayout, last)
-	f = newChangeFile(from, to, encrypted)
+	f = newChangeFile(from, to, isInterim, isEncrypted)
 	return f, fromErr == nil && toErr == nil && f.name == name && from.Before(to)
 }
+
+// touches reports whether a time lies in the file's interval, or is its start.
+func (f changeFile) touches(t time.Time) bool { return !f.from.After(t) && !f.to.Before(t) }
 
 // IsChangeFile reports whether a file has the name of a change file.
 func IsChangeFile(name string) bool {
@@ -91,10 +106,16 @@ type changeLabel struct {
 	Previous FileSum   `json:"previous,omitzero"`
 	// GapFrom is the end of the file or backup before, if the nodes' history didn't reach back to it.
 	GapFrom time.Time `json:"gap_from,omitzero"`
-	// Digest is that of the keys at To. Two digests can be compared if their Scope is the same.
-	Digest []byte `json:"digest"`
-	Scope  uint32 `json:"scope"`
+	// Digest is that of the keys at To. An interim file has none.
+	Digest []byte `json:"digest,omitempty"`
+	// Scope is a hash of the folders' owners and of the excluded folders. Files with the same Scope are about the same keys.
+	Scope uint32 `json:"scope"`
+	// HasLateWrites says that the file also has changes from before Since: see digest.go.
+	HasLateWrites bool `json:"has_late_writes,omitempty"`
 }
+
+// mayHaveLateWrites is HasLateWrites for a label of any format.
+func (l changeLabel) mayHaveLateWrites() bool { return l.HasLateWrites || l.Format == 1 }
 
 func (l changeLabel) origin() origin { return origin{l.Cluster, l.FirstBackup} }
 
@@ -102,6 +123,8 @@ func (l changeLabel) origin() origin { return origin{l.Cluster, l.FirstBackup} }
 type changeHeader struct {
 	Label    json.RawMessage `json:"label"`
 	Excluded Folders         `json:"excluded,omitempty"`
+	// Folders is like Manifest.Folders, as of the file's end.
+	Folders json.RawMessage `json:"folders,omitempty"`
 }
 
 // Folders are names that end in a slash.
@@ -139,7 +162,7 @@ type loggedChange struct {
 	Flags       uint64
 	Expires     int64
 	Initial     bool
-	// Unsettled says that the change counts only if the next file has it, too: see link.eachSettled. No file has this member.
+	// Unsettled says that the change counts only if the next file has it, too: see link.each. No file has this member.
 	Unsettled bool `json:",omitzero"`
 
 	Withheld      bool
@@ -207,7 +230,7 @@ func (f changeFile) parseLabel(text []byte) (l changeLabel, _ error) {
 	switch {
 	case json.Unmarshal(text, &l) != nil:
 		return l, errors.New("it has no label")
-	case l.Format != changesFormat:
+	case l.Format < 1 || l.Format > changesFormat:
 		return l, fmt.Errorf("its label has the format %d. If a later release has written it, use that release's ringkv", l.Format)
 	case !l.From.Equal(f.from) || !l.To.Equal(f.to):
 		return l, errors.New("its label has another interval than its name")
@@ -248,15 +271,20 @@ func (f changeFile) readLabel(ctx context.Context, in blobstore.Place) (l change
 	return l, err
 }
 
-// copyTo passes on the bytes of the file, and returns their checksum.
-func (f changeFile) copyTo(ctx context.Context, in blobstore.Place, out io.Writer) (FileSum, error) {
+// checksum reads the file, and returns its checksum.
+func (f changeFile) checksum(ctx context.Context, in blobstore.Place) (FileSum, error) {
 	digest := sha256.New()
-	var writeErr error // is no damage of the file
 	err := f.read(ctx, in, func(file io.Reader) error {
-		_, writeErr = io.Copy(io.MultiWriter(digest, out), file)
-		return nil
+		_, err := io.Copy(digest, file)
+		return err
 	})
-	return FileSum{f.name, hex.EncodeToString(digest.Sum(nil))}, cmp.Or(err, writeErr)
+	return FileSum{f.name, hex.EncodeToString(digest.Sum(nil))}, err
+}
+
+// isInaccessible reports whether a read would fail each time, although the file may be whole. That is so for an object in an
+// archive tier of S3, a file of another user, and one that was deleted since it was listed.
+func isInaccessible(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
 }
 
 // parse reads the lines of a change file, and returns its header once its checksums have held. A line is valid only

@@ -3,16 +3,16 @@ package backups
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"ringkv/deploy/ringkv/internal/blobstore"
+	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
 )
@@ -28,22 +28,22 @@ const erased = "(erased)"
 
 // A fakeHistory is a Log whose past a test may change.
 type fakeHistory struct {
-	t         testing.TB
-	dir       string
-	place     blobstore.Place
-	keys      map[string][]pastWrite
-	cluster   string
-	future    record.Version
-	begins    time.Duration // the start of the history, after noon
-	wholeLogs int           // requests for all of the history
+	t          testing.TB
+	place      *faultyPlace
+	to         Recipients
+	identities Identities
+	folders    ownership.Entries // nil if the cluster has no table
+	excluded   Folders
+	keys       map[string][]pastWrite
+	cluster    string
+	future     record.Version
+	begins     time.Duration // the start of the history, after noon
+	wholeLogs  int           // requests for all of the history
 }
 
 func newFakeHistory(t testing.TB) *fakeHistory {
-	h := &fakeHistory{t: t, dir: t.TempDir(), keys: map[string][]pastWrite{}, cluster: "one"}
-	var err error
-	if h.place, err = blobstore.Open(h.dir, false); err != nil {
-		t.Fatal(err)
-	}
+	h := &fakeHistory{t: t, place: &faultyPlace{memory: newMemory()}, keys: map[string][]pastWrite{}, cluster: "one",
+		begins: -24 * time.Hour}
 	h.write("steady", -time.Hour, "s")
 	return h
 }
@@ -63,14 +63,36 @@ func (h *fakeHistory) split(key string, at record.Version) (state pastWrite, lat
 	return state, later
 }
 
-func (h *fakeHistory) Changes(_ context.Context, since time.Time, do func([]byte, time.Time) error) error {
+// entryOf returns the owner of a key's folder.
+func (h *fakeHistory) entryOf(key string) ownership.Entry {
+	if _, entry, found := h.folders.Of(key); found {
+		return entry
+	}
+	return ownership.Entry{In: ownership.Ringkv}
+}
+
+// move gives a folder to a store.
+func (h *fakeHistory) move(folder string, to ownership.Store, at time.Duration) {
+	if h.folders == nil {
+		h.folders = ownership.Entries{}
+	}
+	h.folders[folder] = ownership.Entry{In: to, Turn: h.folders.LastTurn() + 1, Since: noon.Add(at)}
+}
+
+func (h *fakeHistory) Changes(_ context.Context, r LogRequest, do func([]byte, time.Time) error) error {
+	since := r.Since
 	if since.IsZero() {
 		h.wholeLogs++
 		since = noon.Add(h.begins)
+	} else if since.Before(noon.Add(h.begins)) {
+		return &TooOld{Begins: noon.Add(h.begins)}
 	}
 	for _, key := range slices.Sorted(maps.Keys(h.keys)) {
+		if entry := h.entryOf(key); entry.In != ownership.Ringkv || entry.Since.After(since) || !strings.HasPrefix(key, r.Folder) {
+			continue
+		}
 		state, writes := h.split(key, record.At(since))
-		if state.value != "" && len(writes) > 0 {
+		if state.value != "" && (len(writes) > 0 || r.WithUnchanged) {
 			writes = append([]pastWrite{state}, writes...)
 		}
 		for _, w := range writes {
@@ -88,32 +110,78 @@ func (h *fakeHistory) Changes(_ context.Context, since time.Time, do func([]byte
 	return nil
 }
 
-func (h *fakeHistory) backUp(at time.Duration) SavedChanges {
-	h.t.Helper()
-	draft, err := NewDraft(nil)
+func (h *fakeHistory) source(at time.Duration) ChangeSource {
+	about := Manifest{Cluster: h.cluster, Time: noon.Add(at)}
+	if h.folders != nil {
+		about.Folders, _ = json.Marshal(h.folders) // never fails for this type
+	}
+	return ChangeSource{Log: h, About: about, Future: h.future, Excluded: h.excluded}
+}
+
+// A fakeBackup is a run of ringkv backup, whose steps a test may take at different times.
+type fakeBackup struct {
+	*fakeHistory
+	from    ChangeSource
+	draft   *Draft
+	changes *ChangeDraft
+}
+
+func (h *fakeHistory) export(at time.Duration) *fakeBackup {
+	draft, err := NewDraft(h.to)
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	defer draft.Close()
-	about := Manifest{Cluster: h.cluster, Time: noon.Add(at)}
-	draft.ExpectChanges(about.Time, nil)
+	draft.ExpectChanges(noon.Add(at), h.excluded)
 	for _, key := range slices.Sorted(maps.Keys(h.keys)) {
 		state, later := h.split(key, afterNoon(at))
 		if n := len(later); n > 0 && !h.future.IsZero() && later[n-1].version.After(h.future) {
 			state = later[n-1]
 		}
-		if state.value == "" {
+		if state.value == "" || h.entryOf(key).In != ownership.Ringkv {
 			continue
 		}
 		if err := draft.Add(keyfile.AppendLine(nil, record.Record{Key: key, Version: state.version, Value: []byte(state.value)})); err != nil {
 			h.t.Fatal(err)
 		}
 	}
-	saved, err := draft.SaveChanges(h.t.Context(), h.place, h, about, h.future)
-	if err == nil {
-		about.Changes = saved.File
-		_, err = draft.Publish(h.t.Context(), h.place, about)
+	return &fakeBackup{fakeHistory: h, from: h.source(at), draft: draft}
+}
+
+func (b *fakeBackup) draftChanges() *fakeBackup {
+	var err error
+	if b.changes, err = b.draft.DraftChanges(b.t.Context(), b.place, b.from); err != nil {
+		b.t.Fatal(err)
 	}
+	return b
+}
+
+func (b *fakeBackup) publish() (SavedChanges, error) {
+	defer b.draft.Close()
+	defer b.changes.Close()
+	about := b.from.About
+	about.Changes = b.changes.File
+	if _, err := b.draft.Publish(b.t.Context(), b.place, about); err != nil {
+		return SavedChanges{}, err
+	}
+	if err := b.changes.Publish(b.t.Context()); err != nil {
+		return SavedChanges{}, err
+	}
+	_, err := b.changes.RemoveInterims(b.t.Context())
+	return b.changes.SavedChanges, err
+}
+
+func (h *fakeHistory) backUp(at time.Duration) SavedChanges {
+	h.t.Helper()
+	saved, err := h.export(at).draftChanges().publish()
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return saved
+}
+
+func (h *fakeHistory) saveInterim(at time.Duration) Interim {
+	h.t.Helper()
+	saved, err := SaveInterim(h.t.Context(), h.place, h.to, h.source(at))
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -126,13 +194,16 @@ func (h *fakeHistory) removeBackup(at time.Duration) {
 	}
 }
 
-func (h *fakeHistory) expectKeys(at time.Duration, want string) {
-	h.t.Helper()
-	found, err := FetchAt(h.t.Context(), Source{Place: h.place}, afterNoon(at), "")
+// keysAt returns the keys that a restore of a time would store.
+func (h *fakeHistory) keysAt(at time.Duration) (string, error) {
+	found, err := FetchAt(h.t.Context(), Source{Place: h.place, Identities: h.identities}, afterNoon(at), "")
 	if err != nil {
-		h.t.Fatal(err)
+		return "", err
 	}
 	defer found.Close()
+	if len(found.Released) > 0 {
+		return "", fmt.Errorf("no file has the keys of %q", found.Released)
+	}
 	keys, err := found.Read(h.t.Context(), "")
 	var got []string
 	for err == nil {
@@ -141,15 +212,28 @@ func (h *fakeHistory) expectKeys(at time.Duration, want string) {
 			got = append(got, e.Key+"="+string(e.Value)+e.Unknown)
 		}
 	}
-	if text := strings.Join(got, " "); err != io.EOF || text != want {
-		h.t.Errorf("the keys after %v are %q (%v), want %q", at, text, err, want)
+	if err != io.EOF {
+		return "", err
+	}
+	return strings.Join(got, " "), nil
+}
+
+func (h *fakeHistory) expectKeys(at time.Duration, want string) {
+	h.t.Helper()
+	if got, err := h.keysAt(at); err != nil || got != want {
+		h.t.Errorf("the keys after %v are %q (%v), want %q", at, got, err, want)
 	}
 }
 
 func (h *fakeHistory) expectLog(want string) Coverage {
 	h.t.Helper()
+	return h.expectLogOf(LogQuery{Since: afterNoon(0)}, want)
+}
+
+func (h *fakeHistory) expectLogOf(q LogQuery, want string) Coverage {
+	h.t.Helper()
 	var got []string
-	covered, err := ReadLog(h.t.Context(), Source{Place: h.place}, LogQuery{Since: afterNoon(0)}, func(line []byte) error {
+	covered, err := ReadLog(h.t.Context(), Source{Place: h.place, Identities: h.identities}, q, func(line []byte) error {
 		c, err := parseChange(line)
 		got = append(got, c.Key+"="+string(c.record().Value))
 		return err
@@ -255,6 +339,9 @@ func TestAKeyThatIsDatedInTheFutureIsRestored(t *testing.T) {
 	h.backUp(2 * time.Hour)
 	h.expectKeys(30*time.Minute, "ahead=only value steady=s")
 	h.expectLog("ahead=only value")
+	h.write("ahead", 1001*time.Hour, "written since")
+	h.saveInterim(121 * time.Minute)
+	h.expectKeys(121*time.Minute, "ahead=written since steady=s")
 }
 
 func TestTheChangesOfTwoClustersStayApart(t *testing.T) {
@@ -299,10 +386,7 @@ func FuzzChangeFile(f *testing.F) {
 	h.backUp(0)
 	h.write("a", time.Minute, "1")
 	name := h.backUp(time.Hour).File.Name
-	whole, err := os.ReadFile(h.dir + "/" + name)
-	if err != nil {
-		f.Fatal(err)
-	}
+	whole := h.place.files[name]
 	f.Add(whole)
 	f.Add(whole[:len(whole)-1])
 	f.Add([]byte(ageMagic + "v1\n"))

@@ -19,6 +19,13 @@ type Copy struct {
 	Name string // the backup's file name
 	// Excluded are the folders that a point in time leaves out, since their changes weren't saved.
 	Excluded Folders
+	// AsInBackup are such folders for FetchLatest, which takes their keys from the backup.
+	AsInBackup Folders
+	// Released are the folders that a point in time leaves out, since they went back to Consul before the only backup that
+	// it can go by.
+	Released []string
+	// HasOtherOwners says that folders have moved between the backup and the point in time. About.Folders is then of that time.
+	HasOtherOwners bool
 	// Detour says why FetchAt couldn't use its first choice of files. It is nil if it could.
 	Detour error
 	// ChangedAt counts the selected keys that were changed at exactly the point in time. The Copy has those changes.
@@ -26,7 +33,8 @@ type Copy struct {
 
 	file      output.TempBuffer
 	keys      Identities
-	at        record.Version    // zero for the backup as it is
+	at        record.Version // zero for the backup as it is
+	owners    pastOwners
 	overrides output.TempBuffer // the JSON of an override for each key that differs from the backup at that time, sorted
 }
 
@@ -95,7 +103,7 @@ func (r *Reader) Next() (Entry, error) {
 		if key == "" || key > r.prefix && !strings.HasPrefix(key, r.prefix) {
 			return Entry{}, io.EOF
 		}
-		if e := r.copy.resolve(base, o); e.Key != "" && key >= r.prefix && !r.copy.Excluded.Contain(key) {
+		if e := r.copy.resolve(base, o); e.Key != "" && key >= r.prefix {
 			return e, nil
 		}
 	}

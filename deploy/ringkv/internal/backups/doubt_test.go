@@ -181,12 +181,8 @@ type lagging struct {
 	missing string
 }
 
-func (p lagging) List(ctx context.Context, do func(blobstore.File)) error {
-	return p.memory.List(ctx, func(f blobstore.File) {
-		if f.Name != p.missing {
-			do(f)
-		}
-	})
+func (p lagging) List(ctx context.Context, names blobstore.Range, do func(blobstore.File) bool) error {
+	return p.memory.List(ctx, names, func(f blobstore.File) bool { return f.Name == p.missing || do(f) })
 }
 
 func TestPruneBeforeTheNewBackupIsListed(t *testing.T) {

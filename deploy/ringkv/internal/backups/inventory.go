@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // maxCounted bounds the bytes that are read to count the keys of backups without a label.
@@ -15,9 +17,8 @@ const maxCounted = 16 << 20
 type inventory struct {
 	from    Source    // the place and the private keys; Name is ignored
 	all     []*backup // oldest first
-	changes []changeFile
-	counted int64 // see maxCounted
-	err     error // the first failure of a read that may succeed another time
+	counted int64     // see maxCounted
+	err     error     // the first failure of a read that may succeed another time
 }
 
 // A backup is what an inventory knows of a file.
@@ -30,8 +31,8 @@ type backup struct {
 }
 
 func newInventory(ctx context.Context, from Source) (*inventory, error) {
-	files, changes, err := listAll(ctx, from.Place)
-	inv := &inventory{from: from, changes: changes}
+	files, err := list(ctx, from.Place)
+	inv := &inventory{from: from}
 	for _, file := range files {
 		inv.all = append(inv.all, &backup{stored: file})
 	}
@@ -44,24 +45,41 @@ func (inv *inventory) indexOf(name string) int {
 
 // noteFailure ignores the errors that would come each time, as for an object in an archive tier of S3.
 func (inv *inventory) noteFailure(err error) {
-	if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
+	if !isInaccessible(err) {
 		inv.err = cmp.Or(inv.err, err)
 	}
 }
 
 // labelOf returns the label of a backup. It is zero if there is none, or the file can't be read.
 func (inv *inventory) labelOf(ctx context.Context, b *backup) label {
-	if b.isOpened || ctx.Err() != nil {
-		return b.label
-	}
-	var err error
-	b.isOpened = true
-	if b.label, err = readLabel(ctx, inv.from.Place, b.name); err != nil {
-		inv.noteFailure(&readError{Source{Place: inv.from.Place, Name: b.name}, err})
-	} else if b.label.keys > 0 {
-		b.keys, b.isDamaged = b.label.keys, b.label.size != b.size
-	}
+	inv.openAll(ctx, []*backup{b})
 	return b.label
+}
+
+// openAll reads the labels of some backups, several at a time.
+func (inv *inventory) openAll(ctx context.Context, some []*backup) {
+	var reads errgroup.Group
+	reads.SetLimit(concurrency)
+	errs := make([]error, len(some))
+	for i, b := range some {
+		if b.isOpened || ctx.Err() != nil {
+			continue
+		}
+		b.isOpened = true
+		reads.Go(func() error {
+			b.label, errs[i] = readLabel(ctx, inv.from.Place, b.name)
+			if errs[i] == nil && b.label.keys > 0 {
+				b.keys, b.isDamaged = b.label.keys, b.label.size != b.size
+			}
+			return nil
+		})
+	}
+	_ = reads.Wait() // errs has the failures
+	for i, err := range errs {
+		if err != nil {
+			inv.noteFailure(&readError{Source{Place: inv.from.Place, Name: some[i].name}, err})
+		}
+	}
 }
 
 // keysOf returns the number of keys in a backup, 0 if that can't be had at little cost.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +14,8 @@ import (
 )
 
 const (
-	nameLayout      = "ringkv-20060102T150405Z.jsonl.gz" // names sort as their times do
+	backupPrefix    = "ringkv-"
+	nameLayout      = backupPrefix + "20060102T150405Z.jsonl.gz" // names sort as their times do
 	encryptedSuffix = ".age"
 )
 
@@ -31,36 +31,6 @@ func timeOf(name string) (t time.Time, ok bool) {
 	plain := strings.TrimSuffix(name, encryptedSuffix)
 	t, err := time.Parse(nameLayout, plain)
 	return t, err == nil && nameAt(t, false) == plain // Parse also takes fractions of a second
-}
-
-// A stored is a backup as a place lists it.
-type stored struct {
-	name string
-	size int64
-	time time.Time // the time in the name, which is by the cluster's clock
-}
-
-// list returns the backups in a place, oldest first.
-func list(ctx context.Context, in blobstore.Place) ([]stored, error) {
-	all, _, err := listAll(ctx, in)
-	return all, err
-}
-
-// listAll is list, and also returns the change files, in the order of their ends.
-func listAll(ctx context.Context, in blobstore.Place) (all []stored, changes []changeFile, err error) {
-	err = in.List(ctx, func(f blobstore.File) {
-		if t, ok := timeOf(f.Name); ok {
-			all = append(all, stored{f.Name, f.Size, t})
-		} else if file, ok := parseChangeFile(f.Name); ok {
-			changes = append(changes, file)
-		}
-	})
-	if err != nil {
-		return nil, nil, fmt.Errorf("list %s: %w", in, err)
-	}
-	slices.SortFunc(all, func(a, b stored) int { return strings.Compare(a.name, b.name) })
-	slices.SortFunc(changes, func(a, b changeFile) int { return cmp.Or(a.to.Compare(b.to), a.from.Compare(b.from)) })
-	return all, changes, nil
 }
 
 // SplitName splits PLACE/NAME. A local file may have any name. If location may be only a place, name is empty:

@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"time"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
 )
 
 // CheckPlain returns an error if a place must not get files without encryption, because its newest backup is encrypted. A
 // place that may not be listed is judged by whether it has the cluster's last backup, whose name is lastName.
-func CheckPlain(ctx context.Context, in blobstore.Place, lastName string) error {
-	all, err := list(ctx, in)
+func CheckPlain(ctx context.Context, in blobstore.Place, lastName string, now time.Time) error {
+	all, err := listRecent(ctx, in, now)
 	newest := ""
 	switch {
 	case len(all) > 0:

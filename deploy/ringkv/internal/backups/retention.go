@@ -33,7 +33,7 @@ func (s Spared) String() string {
 
 // Prune deletes the backups that are more than keepDays days older than now, and thins out those that
 // are older than a day to the first of each day, by UTC. newest is the backup that was just made. Change files aren't
-// thinned, and go once all their changes are that old.
+// thinned, and go once all their changes are that old. What a later time needs for its restore stays: see bases.go.
 //
 // The last good backup of an earlier cluster stays at any age: no clock tells how long ago that cluster was lost.
 func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p Pruned, err error) {
@@ -41,10 +41,14 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	if err != nil {
 		return p, err
 	}
-	old, at := expired(inv.all, now, keepDays), inv.indexOf(newest.Name)
+	at := inv.indexOf(newest.Name)
 	if at < 0 { // the lists of some services lag
 		b := &backup{stored: stored{name: newest.Name, time: now}}
 		b.size, at, inv.all = inv.labelOf(ctx, b).size, len(inv.all), append(inv.all, b)
+	}
+	old, oldChanges, err := inv.expired(ctx, now, keepDays)
+	if err != nil {
+		return p, err
 	}
 	spared := map[*backup]bool{}
 	p = inv.spareBeside(ctx, inv.all[at], old, spared)
@@ -52,7 +56,7 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	if err != nil {
 		return Pruned{Deleted: p.Deleted}, err
 	}
-	p.DeletedChanges, err = removeExpiredChanges(ctx, newest.Place, inv.changes, now, keepDays)
+	p.DeletedChanges, err = removeChanges(ctx, newest.Place, oldChanges)
 	return p, err
 }
 
@@ -61,10 +65,14 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 // and what Prune keeps beside that.
 func FreeSpace(ctx context.Context, in blobstore.Place, failed *Draft, now time.Time, keepDays int) (deleted int, _ error) {
 	inv, err := newInventory(ctx, Source{Place: in})
-	old := expired(inv.all, now, keepDays)
-	if err == nil {
-		deleted, err = removeExpiredChanges(ctx, in, inv.changes, now, keepDays)
+	if err != nil {
+		return 0, err
 	}
+	old, oldChanges, err := inv.expired(ctx, now, keepDays)
+	if err != nil {
+		return 0, err
+	}
+	deleted, err = removeChanges(ctx, in, oldChanges)
 	if err != nil || len(old) == 0 {
 		return deleted, err
 	}
@@ -128,16 +136,37 @@ func (inv *inventory) remove(ctx context.Context, old []*backup, spared map[*bac
 	return deleted, nil
 }
 
-// expired returns the backups that are too old to keep.
-func expired(all []*backup, now time.Time, keepDays int) (old []*backup) {
+// removeChanges deletes change files in their order, so that an interruption leaves no gap.
+func removeChanges(ctx context.Context, in blobstore.Place, files []changeFile) (deleted int, _ error) {
+	for _, f := range files {
+		if err := in.Remove(ctx, f.name); err != nil {
+			return deleted, fmt.Errorf("delete %s in %s: %w", f.name, in, err)
+		}
+		deleted++
+	}
+	return deleted, nil
+}
+
+// expired returns the backups and the change files that are too old to keep.
+func (inv *inventory) expired(ctx context.Context, now time.Time, keepDays int) (old []*backup, oldChanges []changeFile, _ error) {
+	files, err := listChanges(ctx, inv.from.Place, time.Time{}, time.Time{})
+	if err != nil {
+		return nil, nil, err
+	}
 	oldest, dayAgo := now.UTC().AddDate(0, 0, -keepDays), now.Add(-24*time.Hour)
+	bases := newBases(inv, files, oldest)
 	keptDay := ""
-	for _, b := range all {
-		if day := b.time.Format(time.DateOnly); b.time.Before(oldest) || b.time.Before(dayAgo) && day == keptDay {
-			old = append(old, b)
-		} else {
+	neededAfter := oldest // the change files that end after this time lead from a base to a time that hasn't expired
+	for i, b := range inv.all {
+		day := b.time.Format(time.DateOnly)
+		switch isThinned := b.time.Before(dayAgo) && day == keptDay; {
+		case !b.time.Before(oldest) && !isThinned:
 			keptDay = day
+		case !bases.isNeeded(ctx, i):
+			old = append(old, b)
+		case b.time.Before(neededAfter):
+			neededAfter = b.time
 		}
 	}
-	return old
+	return old, slices.DeleteFunc(files, func(f changeFile) bool { return !f.to.Before(oldest) || f.to.After(neededAfter) }), nil
 }

@@ -18,24 +18,31 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// This file writes the change file of a backup. The place says where that begins, and not the cluster, so a backup that
-// has failed, has gone to another place or was made by release 0.12 leaves no gap.
+// This file writes a change file. previous.go says where it begins, and interim.go how it replaces interim files.
 
 const (
 	// settleTime is how long after a time its history may still gain a write, or lose one that was under way. A backup
 	// doesn't wait for that: the next file begins so much earlier, and its lines replace those of the file before.
 	settleTime = 15 * time.Second
-	// maxCandidates bounds the labels that are read in search of a cluster's last file, in a place that another has used.
-	maxCandidates = 24
 	// maxLogStarts bounds how often a log starts later, since the start of the history may move between two requests.
 	maxLogStarts = 4
 )
 
 // A Log is the history of a cluster.
 type Log interface {
-	// Changes calls do with each line of /log/?changed, with all values, and with the time at which that log begins. A
-	// zero since stands for the start of the history. If that is after since, the error is a *TooOld.
-	Changes(ctx context.Context, since time.Time, do func(line []byte, begins time.Time) error) error
+	// Changes calls do with each line of /log/, with all values, and with the time at which that log begins. If the history
+	// begins after the request's Since, the error is a *TooOld.
+	Changes(ctx context.Context, r LogRequest, do func(line []byte, begins time.Time) error) error
+}
+
+// A LogRequest selects the lines of a Log.
+type LogRequest struct {
+	Folder string
+	// Since is where the log begins. Folders that were adopted later are left out. If it is zero, the log begins where all
+	// folders have a history.
+	Since time.Time
+	// WithUnchanged also selects the keys that have no change after Since.
+	WithUnchanged bool
 }
 
 // TooOld says that a cluster's history doesn't reach back far enough.
@@ -57,7 +64,7 @@ func (e *TooOld) Error() string {
 // ErrAuthorsUnavailable says that a log lacks authors which a later request may get.
 var ErrAuthorsUnavailable = errors.New("the nodes didn't answer who made some of the changes")
 
-// SavedChanges describes a new change file. It is zero if there was no earlier backup to continue.
+// SavedChanges describes a change file. It is zero if there was no earlier backup to continue.
 type SavedChanges struct {
 	File     FileSum // zero if the history has nothing from before the backup
 	From     time.Time
@@ -66,201 +73,268 @@ type SavedChanges struct {
 	NoValues output.SomeKeys // counts the changes whose values were erased or dropped
 	// Reread says that older history was saved again, since it has gained a write.
 	Reread bool
-	// Unlisted is set if there is no file because the place may not be listed.
-	Unlisted error
 }
 
-// A changeSaver writes one change file.
-type changeSaver struct {
-	packer
+// ErrGap returns an error if times before the file can't be restored.
+func (s SavedChanges) ErrGap() error {
+	if s.GapFrom.IsZero() {
+		return nil
+	}
+	return fmt.Errorf("the nodes' history doesn't reach back far enough, so the changes between %s and %s are lost, and no time "+
+		"in that gap can be restored. Back up more often, or raise -history or -history-size", output.ShortTime(s.GapFrom),
+		output.ShortTime(s.From))
+}
+
+// A ChangeSource is a cluster at the end of a change file.
+type ChangeSource struct {
+	Log      Log
+	About    Manifest       // has the cluster, the time, the folders and the first backup
+	Future   record.Version // see asof.Cut
+	Excluded Folders        // their changes aren't saved
+}
+
+// A ChangeDraft is a change file that has yet to be stored.
+type ChangeDraft struct {
 	SavedChanges
-	backup   *Draft
-	label    changeLabel
-	previous changeLabel    // zero if the file continues a backup
-	future   record.Version // see asof.Cut
-	rewound  rewinder
+	packer     packer
+	source     ChangeSource
+	place      blobstore.Place
+	recipients Recipients
+	digest     *digest // of the keys at the end; nil for an interim file
+
+	listed   []changeFile // the files that the place had, in the order of their ends
+	interims []previous   // the interim files within the new file's time, in that order
+	previous previous
+
+	label   changeLabel
+	rewound rewinder
+	late    map[int]bool // the buckets of the digest whose keys may have late writes
+	// lacksInterimValue says that the history has lost a value which one of the interim files may have.
+	lacksInterimValue bool
+	content           *io.SectionReader
 }
 
-// SaveChanges stores the changes between the cluster's last change file or backup in a place and this backup, whose keys
-// must be complete. future is that of its asof.Cut. After an error, the call may be repeated.
-func (d *Draft) SaveChanges(ctx context.Context, in blobstore.Place, log Log, about Manifest, future record.Version) (
-	SavedChanges, error,
-) {
-	o := originOf(about)
-	scope, _ := json.Marshal([]string{string(about.Folders), fmt.Sprintf("%q", d.excluded)}) // never fails for this type
-	s := &changeSaver{backup: d, future: future, label: changeLabel{Format: changesFormat, Cluster: o.cluster,
-		FirstBackup: o.firstBackup, To: about.Time.UTC(), Digest: d.digest.encode(), Scope: crc32.ChecksumIEEE(scope)}}
-	defer s.Close()
-	if err := s.findPrevious(ctx, in); err != nil || s.label.From.IsZero() {
-		return s.SavedChanges, err
+func newChangeDraft(in blobstore.Place, to Recipients, from ChangeSource, keys *digest) *ChangeDraft {
+	o := originOf(from.About)
+	scope, _ := json.Marshal([]string{string(from.About.Folders), fmt.Sprintf("%q", from.Excluded)}) // never fails for this type
+	d := &ChangeDraft{source: from, place: in, recipients: to, digest: keys, label: changeLabel{Format: changesFormat,
+		Cluster: o.cluster, FirstBackup: o.firstBackup, To: from.About.Time.UTC(), Scope: crc32.ChecksumIEEE(scope)}}
+	if keys != nil {
+		d.label.Digest = keys.encode()
 	}
-	err := s.addLog(ctx, log)
-	s.From, s.GapFrom = s.label.From, s.label.GapFrom
-	if err != nil || s.From.Equal(s.label.To) {
-		return s.SavedChanges, err
-	}
-	if err := s.addLateWrites(ctx, log); err != nil {
-		return SavedChanges{}, err
-	}
-	s.File, err = s.publish(ctx, in)
-	return s.SavedChanges, err
+	return d
 }
 
-// findPrevious sets the label's From and Previous. From stays zero if the place has nothing of this cluster.
-func (s *changeSaver) findPrevious(ctx context.Context, in blobstore.Place) error {
-	all, files, err := listAll(ctx, in)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if errors.Is(err, fs.ErrPermission) { // S3 may allow only to put and get
-		s.Unlisted = err
-		return nil
-	} else if err != nil {
+// DraftChanges collects the changes between the cluster's last backup in a place and this one, whose keys must be complete.
+// The caller closes the result, even after an error.
+func (d *Draft) DraftChanges(ctx context.Context, in blobstore.Place, from ChangeSource) (*ChangeDraft, error) {
+	changes := newChangeDraft(in, d.recipients, from, &d.digest)
+	return changes, changes.draftInterval(ctx)
+}
+
+// Close removes the temporary file.
+func (d *ChangeDraft) Close() { d.packer.Close() }
+
+func (d *ChangeDraft) file() changeFile {
+	return newChangeFile(d.label.From, d.label.To, d.digest == nil, len(d.recipients) > 0)
+}
+
+// draftAfter writes the file from the start, so that it continues p.
+func (d *ChangeDraft) draftAfter(ctx context.Context, p previous) (err error) {
+	d.previous, d.late = p, nil
+	d.label.Previous, err = p.checksum(ctx, d.place)
+	if err != nil {
 		return err
 	}
-	isTransient := func(err error) bool {
-		_, unread := errors.AsType[*readError](err)
-		return unread && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist)
+	if err := d.addLog(ctx); err != nil || d.From.Equal(d.label.To) {
+		return err
 	}
-	files = slices.DeleteFunc(files, func(f changeFile) bool { return !f.to.Before(s.label.To) })
-	for _, f := range slices.Backward(files[max(0, len(files)-maxCandidates):]) {
-		label, err := f.readLabel(ctx, in)
-		if isTransient(err) {
+	if p.label.Scope == d.label.Scope && d.GapFrom.IsZero() && d.digest != nil {
+		d.late = d.rewound.differing(p.label.Digest)
+	}
+	if len(d.late) > 0 {
+		if err := d.addLog(ctx); err != nil { // once more, since the label at the file's start has to announce them
 			return err
-		} else if err != nil || !s.label.origin().mayHaveMade(label.origin(), f.to) {
-			continue // the new file takes the place of an unreadable one
 		}
-		s.previous, s.label.From = label, f.to
-		s.label.Previous, err = f.copyTo(ctx, in, io.Discard)
+		if err := d.addLateWrites(ctx); err != nil {
+			return err
+		}
+	}
+	d.content, err = d.packer.finish(nil)
+	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(b stored) bool { return !b.time.Before(s.label.To) })
-	for _, b := range slices.Backward(all[max(0, len(all)-maxCandidates):]) {
-		label, err := readLabel(ctx, in, b.name)
-		if err != nil && isTransient(&readError{err: err}) {
-			return &readError{Source{Place: in, Name: b.name}, err}
-		} else if label.keys > 0 && s.label.origin().mayHaveMade(label.origin, b.time) {
-			s.label.From = b.time
-			return nil
-		}
-	}
-	return nil
+	digest := sha256.New()
+	_, err = io.Copy(digest, io.NewSectionReader(d.content, 0, d.content.Size()))
+	d.File = FileSum{d.file().name, hex.EncodeToString(digest.Sum(nil))}
+	return err
 }
 
-// addLog begins the file, and adds the changes since label.From. If the history is too short, it moves that time.
-func (s *changeSaver) addLog(ctx context.Context, log Log) error {
-	last := s.label.From
-	s.label.Since = last.Add(-settleTime)
+// addLog begins the file, and adds the changes since the previous one. If the history is too short, the file begins later.
+func (d *ChangeDraft) addLog(ctx context.Context) error {
+	p, l := d.previous, &d.label
+	l.From, l.Since, l.GapFrom = p.from, p.from.Add(-settleTime), time.Time{}
+	l.HasLateWrites = len(d.late) > 0
 	for starts := 1; ; starts++ {
-		if err := s.begin(); err != nil {
+		if err := d.begin(); err != nil {
 			return err
 		}
-		err := log.Changes(ctx, s.label.Since, s.addChange)
-		s.rewound.endKey()
+		err := d.addAllFolders(ctx)
+		d.rewound.endKey()
 		old, isTooOld := errors.AsType[*TooOld](err)
-		if !isTooOld || starts == maxLogStarts || old.Partial && old.Begins.After(last) {
+		if !isTooOld || starts == maxLogStarts || (old.Partial && old.Begins.After(p.end)) {
 			return err
 		}
-		s.label.Since = old.Begins.Add(time.Second - 1).Truncate(time.Second).UTC()
-		if s.label.Since.After(last) {
-			s.label.From, s.label.GapFrom = s.label.Since, last
+		l.Since = old.Begins.Add(time.Second - 1).Truncate(time.Second).UTC()
+		if l.Since.After(l.From) {
+			l.From = l.Since
 		}
-		if !s.label.From.Before(s.label.To) {
-			s.label.From = s.label.To
+		if l.Since.After(p.end) {
+			l.GapFrom = p.end
+		}
+		if !l.From.Before(l.To) {
+			d.SavedChanges = SavedChanges{From: l.To, GapFrom: l.GapFrom}
 			return nil
 		}
 	}
 }
 
 // begin starts the file over, with the present label.
-func (s *changeSaver) begin() error {
-	s.Close()
-	s.packer, s.SavedChanges = packer{}, SavedChanges{}
-	s.rewound = rewinder{digest: s.backup.digest, from: record.At(s.label.From), to: record.At(s.label.To)}
-	label, err := json.Marshal(s.label)
-	if err == nil {
-		err = s.packer.begin(s.backup.recipients, &labelStanza{changes: label}, subfield(changesSubfield, label))
+func (d *ChangeDraft) begin() error {
+	d.packer.Close()
+	d.packer, d.lacksInterimValue = packer{}, false
+	d.SavedChanges = SavedChanges{From: d.label.From, GapFrom: d.label.GapFrom, Reread: d.label.HasLateWrites}
+	d.rewound = rewinder{from: record.At(d.label.From), to: record.At(d.label.To)}
+	if d.digest != nil {
+		d.rewound.digest = *d.digest
 	}
+	label, err := json.Marshal(d.label)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(s.lines).Encode(changeHeader{label, s.backup.excluded})
+	if err := d.packer.begin(d.recipients, &labelStanza{changes: label}, subfield(changesSubfield, label)); err != nil {
+		return err
+	}
+	return json.NewEncoder(d.packer.lines).Encode(changeHeader{label, d.source.Excluded, d.source.About.Folders})
 }
 
-func (s *changeSaver) addChange(line []byte, begins time.Time) error {
-	c, err := parseChange(line)
-	if err != nil {
-		return fmt.Errorf("the gateway's response can't be read: %w", err)
+// addAllFolders adds the changes since label.Since, and all keys of the folders that were adopted since then.
+func (d *ChangeDraft) addAllFolders(ctx context.Context) error {
+	if err := d.eachChange(ctx, LogRequest{Since: d.label.Since}, d.addChange); err != nil {
+		return err
 	}
-	isLater, isFuture := c.Version.After(s.rewound.to), !s.future.IsZero() && c.Version.After(s.future)
-	if s.backup.excluded.Contain(c.Key) || isLater && !isFuture {
-		return nil
-	}
-	s.rewound.add(c)
-	if !isLater && c.Version.After(s.rewound.from) {
-		s.Changes++
-		if c.lacksValue() {
-			s.NoValues.Add(1, c.Key)
+	owners := parseOwners(d.source.About.Folders)
+	for _, folder := range owners.adoptedAfter(record.At(d.label.Since)) {
+		request := LogRequest{Folder: folder, Since: owners[folder].Since, WithUnchanged: true}
+		err := d.eachChange(ctx, request, func(c loggedChange, line []byte) error {
+			if own, found := owners.folderOf(c.Key); !found || own != folder { // another log has the key
+				return nil
+			}
+			return d.addChange(c, line)
+		})
+		if err != nil {
+			return err
 		}
 	}
-	return s.write(c, line, begins)
+	return nil
 }
 
-func (s *changeSaver) write(c loggedChange, line []byte, begins time.Time) error {
+// eachChange calls do with the changes outside of the excluded folders, and with their lines as the file keeps them.
+func (d *ChangeDraft) eachChange(ctx context.Context, r LogRequest, do func(loggedChange, []byte) error) error {
+	return d.source.Log.Changes(ctx, r, func(line []byte, begins time.Time) error {
+		c, err := parseChange(line)
+		if err != nil {
+			return fmt.Errorf("the gateway's response can't be read: %w", err)
+		}
+		if d.source.Excluded.Contain(c.Key) {
+			return nil
+		}
+		if !c.Version.After(record.At(begins)) {
+			c.Initial = true
+			line = slices.Concat(line[:len(line)-len("}\n")], []byte(initialMark))
+		}
+		return do(c, line)
+	})
+}
+
+func (d *ChangeDraft) addChange(c loggedChange, line []byte) error {
+	isLater, isFuture := c.Version.After(d.rewound.to), !d.source.Future.IsZero() && c.Version.After(d.source.Future)
+	if isLater && !isFuture {
+		return nil
+	}
+	d.rewound.add(c)
+	if !isLater && !c.Initial && c.Version.After(d.rewound.from) {
+		d.Changes++
+		if c.lacksValue() {
+			d.NoValues.Add(1, c.Key)
+			d.lacksInterimValue = d.lacksInterimValue || !c.Version.After(record.At(d.lastInterim().end))
+		}
+	}
+	return d.write(c, line)
+}
+
+func (d *ChangeDraft) write(c loggedChange, line []byte) error {
 	switch {
 	case c.Withheld:
 		return fmt.Errorf("the token may not read old values: give it key:write on %s", record.BackupKey)
 	case c.ByUnavailable:
 		return ErrAuthorsUnavailable
-	case !c.Version.After(record.At(begins)):
-		line = slices.Concat(line[:len(line)-len("}\n")], []byte(initialMark))
 	}
-	_, err := s.lines.Write(output.EscapeJSON(line, s.lines))
+	_, err := d.packer.lines.Write(output.EscapeJSON(line, d.packer.lines))
 	return err
 }
 
 // addLateWrites adds the earlier history of the keys that may have got a write which the earlier files lack: see digest.go.
-func (s *changeSaver) addLateWrites(ctx context.Context, log Log) error {
-	buckets := s.rewound.differing(s.previous.Digest)
-	if len(buckets) == 0 || s.previous.Scope != s.label.Scope || !s.label.GapFrom.IsZero() {
-		return nil
-	}
-	s.Reread = true
-	return log.Changes(ctx, time.Time{}, func(line []byte, begins time.Time) error {
-		c, err := parseChange(line)
-		if err != nil {
-			return fmt.Errorf("the gateway's response can't be read: %w", err)
-		}
-		if !buckets[bucketOf(c.Key)] || s.backup.excluded.Contain(c.Key) || c.Version.After(record.At(s.label.Since)) {
+func (d *ChangeDraft) addLateWrites(ctx context.Context) error {
+	return d.eachChange(ctx, LogRequest{}, func(c loggedChange, line []byte) error {
+		if !d.late[bucketOf(c.Key)] || c.Version.After(record.At(d.label.Since)) {
 			return nil
 		}
-		return s.write(c, line, begins)
+		return d.write(c, line)
 	})
 }
 
-// publish stores the file, and proves that the place returns it unchanged, and that it can be read.
-func (s *changeSaver) publish(ctx context.Context, in blobstore.Place) (FileSum, error) {
-	file, err := s.finish(nil)
-	if err != nil {
-		return FileSum{}, err
+// Publish stores the file, if there is one. Call it once the file's backup is stored, so that it doesn't take the space which
+// that needs. If there is no space, it may be called again.
+func (d *ChangeDraft) Publish(ctx context.Context) error {
+	err := d.store(ctx)
+	if !blobstore.IsFull(err) || len(d.interims) == 0 {
+		return err
 	}
-	digest := sha256.New()
-	if _, err := io.Copy(digest, io.NewSectionReader(file, 0, file.Size())); err != nil {
-		return FileSum{}, err
+	if err := d.keepInterims(ctx); err != nil {
+		return err
 	}
-	f := newChangeFile(s.label.From, s.label.To, s.ownKey != nil)
-	sent := FileSum{f.name, hex.EncodeToString(digest.Sum(nil))}
-	if err := in.Put(ctx, f.name, file); err != nil {
-		return FileSum{}, fmt.Errorf("store %s in %s: %w", f.name, in, err)
+	return d.store(ctx)
+}
+
+// store proves that the place returns the file unchanged, and that it can be read.
+func (d *ChangeDraft) store(ctx context.Context) error {
+	if d.File.Name == "" {
+		return nil
 	}
-	_, err = f.each(ctx, Source{Place: in, Identities: s.ownKey}, witness{sent, "what was sent"},
-		func(loggedChange, []byte) error { return nil })
+	f := d.file()
+	err := d.place.Put(ctx, f.name, io.NewSectionReader(d.content, 0, d.content.Size()))
+	if errors.Is(err, fs.ErrExist) && f.isInterim { // another run has saved the same changes
+		_, err = f.readLabel(ctx, d.place)
+		return err
+	} else if err != nil {
+		return fmt.Errorf("store %s in %s: %w", f.name, d.place, err)
+	}
+	stored := newLink(Source{Place: d.place, Identities: d.packer.ownKey}, f)
+	defer stored.local.Close()
+	stored.fetch(ctx, func(changeLabel) bool { return true })
+	stored.verify(ctx, witness{d.File, "what was sent"})
+	err = stored.err
+	if err == nil {
+		_, err = stored.scan(ctx, func(loggedChange, []byte) error { return nil })
+	}
+	if errors.Is(err, errReplaced) && d.isReplaced(ctx) {
+		return nil
+	}
 	if _, isAltered := errors.AsType[*alteredError](err); isAltered {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 		defer cancel()
-		err = errors.Join(fmt.Errorf("%w. Check that storage", err), in.Remove(ctx, f.name))
+		err = errors.Join(fmt.Errorf("%w. Check that storage", err), d.place.Remove(ctx, f.name))
 	}
-	if err != nil {
-		return FileSum{}, err
-	}
-	return sent, nil
+	return err
 }

@@ -3,7 +3,7 @@
 //	lines of an export ──► gzip ──► age ──► TMPDIR ──► place ──► read back
 //
 // Beside the backups, change files have the log of the time between them. The package doesn't talk to a cluster, and its
-// memory doesn't grow with the number of keys or changes. Start reading at Draft and Check, then Draft.SaveChanges and FetchAt.
+// memory doesn't grow with the number of keys or changes. Start reading at Draft and Check, then Draft.DraftChanges and FetchAt.
 package backups
 
 import (
@@ -39,7 +39,7 @@ type Draft struct {
 	keys    int
 	label   label // zero until Publish has finished the file
 
-	// These are for SaveChanges.
+	// These are for DraftChanges.
 	recipients Recipients
 	excluded   Folders
 	time       record.Version
@@ -56,7 +56,7 @@ func NewDraft(to Recipients) (*Draft, error) {
 	return d, nil
 }
 
-// ExpectChanges prepares for SaveChanges, before the first Add. at is the time of the keys. The changes of the excluded
+// ExpectChanges prepares for DraftChanges, before the first Add. at is the time of the keys. The changes of the excluded
 // folders won't be saved.
 func (d *Draft) ExpectChanges(at time.Time, excluded Folders) {
 	d.time, d.excluded = record.At(at), excluded

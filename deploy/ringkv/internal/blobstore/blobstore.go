@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -17,13 +18,20 @@ type Place interface {
 	Put(ctx context.Context, name string, content *io.SectionReader) error
 	// Get opens a file, which the caller closes. If there is none, the error is fs.ErrNotExist.
 	Get(ctx context.Context, name string) (content io.ReadCloser, size int64, err error)
-	// List calls found with each file, in any order. It leaves out subfolders.
-	List(ctx context.Context, found func(File)) error
+	// List calls found with the files in a range, in the order of their names, until it returns false. It leaves out
+	// subfolders.
+	List(ctx context.Context, names Range, found func(File) bool) error
 	// Remove deletes a file. It is no error if there is none.
 	Remove(ctx context.Context, name string) error
 	// String returns the place as users write it.
 	String() string
 }
+
+// A Range selects the names that begin with Prefix, and sort behind After. The zero Range selects all.
+type Range struct{ Prefix, After string }
+
+// Has reports whether a name is in the range.
+func (r Range) Has(name string) bool { return strings.HasPrefix(name, r.Prefix) && name > r.After }
 
 // A File is an entry of a Place's list.
 type File struct {

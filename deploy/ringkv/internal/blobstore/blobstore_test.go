@@ -99,7 +99,10 @@ func wantFile(t *testing.T, p Place, name, want string) {
 func wantNames(t *testing.T, p Place, want ...string) {
 	t.Helper()
 	var got []string
-	err := p.List(t.Context(), func(f File) { got = append(got, f.Name) })
+	err := p.List(t.Context(), Range{}, func(f File) bool {
+		got = append(got, f.Name)
+		return true
+	})
 	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 		t.Errorf("%s has %q (%v), want %q", p, got, err, want)
 	}
@@ -122,12 +125,28 @@ func TestPlaces(t *testing.T) {
 			put(t, p, "large", large)
 			wantFile(t, p, "large", large)
 			wantNames(t, open(""), "z")
-			if err := p.List(t.Context(), func(f File) {
+			if err := p.List(t.Context(), Range{}, func(f File) bool {
 				if f.Size != int64(len(large)) || time.Since(f.Modified).Abs() > 24*time.Hour {
 					t.Errorf("a file that was stored just now is listed as %+v", f)
 				}
+				return true
 			}); err != nil {
 				t.Error(err)
+			}
+
+			ranged := open("ranged")
+			for _, name := range []string{"b4", "a1", "b1", "b3", "b2", "c1"} {
+				put(t, ranged, name, "")
+			}
+			for last, want := range map[string]string{"b3": "b2 b3 ", "": "b2 b3 b4 "} {
+				got := ""
+				err := ranged.List(t.Context(), Range{Prefix: "b", After: "b1"}, func(f File) bool {
+					got += f.Name + " "
+					return f.Name != last
+				})
+				if err != nil || got != want {
+					t.Errorf("the range up to %q has %q (%v), want %q", last, got, err, want)
+				}
 			}
 
 			var winners atomic.Int32
@@ -372,7 +391,7 @@ func TestAListThatBreaksOffIsResumed(t *testing.T) {
 	breaks.Store(maxResumes)
 	wantNames(t, p, "a")
 	breaks.Store(maxResumes + 1)
-	if err := p.List(t.Context(), func(File) {}); err == nil {
+	if err := p.List(t.Context(), Range{}, func(File) bool { return true }); err == nil {
 		t.Error("a list that keeps breaking off passes for an empty one")
 	}
 }

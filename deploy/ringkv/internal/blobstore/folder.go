@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -65,10 +64,11 @@ func renameToNew(from, to string) error {
 
 // removeAbandoned ignores errors: a part that stays costs only space, and the next Put tries again.
 func (f folder) removeAbandoned(ctx context.Context) {
-	_ = f.List(ctx, func(file File) {
-		if strings.HasPrefix(file.Name, partPrefix) && !file.Modified.IsZero() && time.Since(file.Modified) > abandonedAfter {
+	_ = f.List(ctx, Range{Prefix: partPrefix}, func(file File) bool {
+		if !file.Modified.IsZero() && time.Since(file.Modified) > abandonedAfter {
 			_ = os.Remove(f.path(file.Name))
 		}
+		return true
 	})
 }
 
@@ -110,17 +110,19 @@ func (f folder) Get(_ context.Context, name string) (io.ReadCloser, int64, error
 	return file, info.Size(), nil
 }
 
-func (f folder) List(_ context.Context, found func(File)) error {
+func (f folder) List(_ context.Context, names Range, found func(File) bool) error {
 	entries, err := os.ReadDir(string(f))
 	for _, entry := range entries {
-		if entry.IsDir() {
+		if entry.IsDir() || !names.Has(entry.Name()) {
 			continue
 		}
 		file := File{Name: entry.Name()} // if it can't be examined, reading it tells why
 		if info, err := os.Stat(f.path(file.Name)); err == nil {
 			file.Size, file.Modified = info.Size(), info.ModTime()
 		}
-		found(file)
+		if !found(file) {
+			break
+		}
 	}
 	return err
 }

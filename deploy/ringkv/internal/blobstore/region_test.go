@@ -40,7 +40,10 @@ func TestRequestsFollowTheRegionOfTheBucket(t *testing.T) {
 				t.Error("AsObject doesn't find the object")
 			}
 			var names []string
-			err := open("backups").List(t.Context(), func(f File) { names = append(names, f.Name) })
+			err := open("backups").List(t.Context(), Range{}, func(f File) bool {
+				names = append(names, f.Name)
+				return true
+			})
 			if err != nil || len(names) != 1 {
 				t.Errorf("List = %q, %v, want a", names, err)
 			}

@@ -178,17 +178,22 @@ func AsObject(ctx context.Context, p Place) (in Place, name string, ok bool) {
 }
 
 // List resumes behind the last name if a response breaks off. The client retries all other failures.
-func (b bucket) List(ctx context.Context, found func(File)) (err error) {
-	options := minio.ListObjectsOptions{Prefix: b.prefix}
+func (b bucket) List(ctx context.Context, names Range, found func(File) bool) (err error) {
+	options := minio.ListObjectsOptions{Prefix: b.prefix + names.Prefix}
+	if names.After != "" {
+		options.StartAfter = b.prefix + names.After
+	}
 	listRest := func(client *minio.Client) error {
 		for object := range client.ListObjectsIter(ctx, b.name, options) {
 			if object.Err != nil {
 				return object.Err
 			}
 			name, ok := strings.CutPrefix(object.Key, b.prefix)
-			if ok && name != "" && !strings.Contains(name, "/") {
+			if ok && names.Has(name) && !strings.Contains(name, "/") {
 				options.StartAfter = object.Key
-				found(File{name, object.Size, object.LastModified})
+				if !found(File{name, object.Size, object.LastModified}) {
+					break
+				}
 			}
 		}
 		return nil

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"time"
+
+	"ringkv/deploy/ringkv/internal/backups"
+	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/hashring/protocol/record"
+)
+
+// This file has ringkv backup -changes-only. It takes all flags of a backup, so that both schedules share one setting.
+
+// maxBackupsPerHour keeps -changes-only from making a backup each minute if the nodes' history is shorter than that.
+const maxBackupsPerHour = 3
+
+// runInterim saves the changes since the last run. If they have no base, it goes on with a backup.
+func (b *backupRun) runInterim(ctx context.Context) error {
+	if !b.changes.isWanted {
+		return b.printInterim(backups.SavedChanges{}, "nothing is saved, because of -changes=false.")
+	}
+	saved, err := b.saveInterim(ctx)
+	if err != nil {
+		return fmt.Errorf("the changes aren't saved: %w", err)
+	}
+	gap := saved.ErrGap()
+	switch {
+	case saved.LacksBase && saved.RecentBackups >= maxBackupsPerHour:
+		return errors.Join(gap, fmt.Errorf("%s has no backup to which the latest changes can be applied, and has got %d backups "+
+			"in the last hour already: run ringkv backup without -changes-only", b.place, saved.RecentBackups))
+	case saved.LacksBase:
+		remarkOnChanges(saved.SavedChanges)
+		inform("making a backup, since %s has none of this cluster to which the latest changes can be applied", b.place)
+		return errors.Join(gap, b.run(ctx))
+	case saved.File.Name == "":
+		return errors.Join(gap, b.printInterim(saved.SavedChanges, "nothing has changed since the last backup."))
+	}
+	remarkOnLostValues(saved.SavedChanges)
+	return errors.Join(gap, b.printInterim(saved.SavedChanges, describeChanges(saved.SavedChanges)+". Read back: whole."))
+}
+
+func (b *backupRun) printInterim(saved backups.SavedChanges, summary string) error {
+	if !b.json {
+		return b.printSummary("%s", summary)
+	}
+	return b.printJSON(struct {
+		Time    time.Time `json:"time,omitzero"`
+		Changes string    `json:"changes,omitempty"` // the name of the change file
+	}{b.note.Time, saved.File.Name})
+}
+
+// saveInterim stores the file, and starts over if a folder moves meanwhile.
+func (b *backupRun) saveInterim(ctx context.Context) (saved backups.Interim, err error) {
+	if err := b.begin(ctx); err != nil {
+		return saved, err
+	}
+	defer b.gateway.ForgetLeftOut() // the backups name the keys that are Consul's
+	lastBackup := b.note.Time
+	for attempt := 1; ; attempt++ {
+		from, err := b.findInterimEnd(ctx, lastBackup)
+		if err != nil {
+			return saved, b.readError(err)
+		}
+		b.note.Time = from.About.Time
+		err = b.retryLog(ctx, func() (err error) {
+			saved, err = backups.SaveInterim(ctx, b.place, b.recipients, from)
+			return err
+		})
+		if !errors.Is(err, errFolderMoved) || attempt == backupAttempts {
+			return saved, err
+		}
+	}
+}
+
+// findInterimEnd chooses a time after all acknowledged writes, and returns once the cluster's history of that time has settled.
+func (b *backupRun) findInterimEnd(ctx context.Context, after time.Time) (from backups.ChangeSource, _ error) {
+	table, err := readOwnerTable(ctx, b.gateway)
+	if err != nil {
+		return from, err
+	}
+	cut, err := b.cut(ctx, url.Values{"previous": {after.UTC().Format(time.RFC3339)}})
+	switch {
+	case client.LacksRoute(err):
+		return from, errors.New("it serves no history: name a gateway, and not a node")
+	case err != nil:
+		return from, err
+	case cut.NoHistory:
+		return from, errors.New("the nodes have no history of the present time: raise their -history, or add -changes=false")
+	}
+	// An export waits until no client can write at that time any more. No key has this prefix, so it costs nothing else.
+	resp, err := b.gateway.Fetch(ctx, client.Request{Path: "/at/" + cut.Time.Format(time.RFC3339) + "/export",
+		Query: url.Values{"prefix": {record.BackupKey + "/"}}})
+	if err != nil {
+		return from, err
+	}
+	if err := client.EachLine(resp, func([]byte) error { return nil }); err != nil {
+		return from, err
+	}
+	about := backups.Manifest{Cluster: b.gateway.ClusterID(ctx), Time: cut.Time, Folders: table.Folders, FirstBackup: b.note.First}
+	if about.Cluster == "" && b.isFirst { // the changes might pass for those of the cluster before
+		return from, errors.New("its status doesn't say which cluster this is: try again, or make a backup first")
+	}
+	return backups.ChangeSource{Log: gatewayLog{gateway: b.gateway, folders: table.Folders, isSnapshot: true}, About: about,
+		Future: cut.Future, Excluded: b.changes.excluded}, nil
+}

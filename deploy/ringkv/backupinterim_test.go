@@ -1,0 +1,151 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"flag"
+	"io"
+	"net/http"
+	"syscall"
+	"testing"
+	"time"
+
+	"ringkv/deploy/ringkv/internal/blobstore"
+	"ringkv/integration/harness/tier"
+	"ringkv/integration/inprocess"
+)
+
+func TestARestoreGoesToTheEndOfTheLastChangeFile(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		place := t.TempDir()
+		flags := " -keep-days 30 -exclude beats/ -encrypt-to " + testRecipient(t) + " " + place
+		restore := "ringkv restore -identity " + testIdentity + " " + place
+		s.put("app/n", "start")
+		s.put("beats/a", "1")
+		s.run(0, "(?s)making a backup.*2 keys of one moment", "ringkv backup -changes-only"+flags)
+		for _, key := range []string{"app/n", "app/new"} {
+			time.Sleep(time.Minute)
+			s.put(key, "acknowledged")
+			s.run(0, `^changes-\S+\.interim\.log\.gz\.age: 1 change since .* whole.\n$`, "ringkv backup -changes-only"+flags)
+		}
+		s.run(1, "add -encrypt-to", "ringkv backup -changes-only "+place)
+		s.run(0, "nothing is saved", "ringkv backup -changes-only -changes=false"+flags)
+		want := s.keys("")
+		s.run(0, "3 keys, 2 of them at app/. Checked: whole", restore+" -check -only app/")
+		s.run(0, "", "ringkv rm -r -yes app/")
+		s.run(0, "", "ringkv rm beats/a")
+		s.run(0, "(?s)beats/ has the keys of ringkv-.*3 keys stored", restore)
+		s.expectKeys("", want)
+
+		time.Sleep(time.Minute)
+		s.run(0, "deleted 2 interim files", "ringkv backup"+flags)
+		if files := filesIn(place); len(files) != 3 {
+			t.Errorf("the place has %q, want two backups and one change file", files)
+		}
+		s.run(0, "", "ringkv rm -r -yes app/")
+		s.run(0, "2 changes", "ringkv backup -changes-only"+flags)
+		s.run(1, "(?s)leave 1 of its 3 keys.*nothing was stored.*add -at", restore)
+	})
+}
+
+func TestAHistoryThatIsAlwaysTooShortMakesFewBackups(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		place := t.TempDir()
+		s.put("app/n", "1")
+		s.run(0, "", "ringkv backup "+place)
+		short := s.answering("/log/", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusGone)
+			_, _ = io.WriteString(w, `{"error":"gone","since":"`+time.Now().Add(2*time.Second).Format(time.RFC3339)+`"}`)
+		})
+		for range maxBackupsPerHour + 1 {
+			time.Sleep(time.Minute)
+			short.run(1, "no time in that gap can be restored", "ringkv backup -changes-only "+place)
+		}
+		if all := filesOfKind(place, "ringkv-"); len(all) != maxBackupsPerHour {
+			t.Errorf("the place has the backups %q, want %d", all, maxBackupsPerHour)
+		}
+	})
+}
+
+func TestAnAdoptionLeavesNoGap(t *testing.T) {
+	tier.CI(t)
+	o := oneNode
+	o.GatewayArgs = []string{"-from-consul", "app/,web/"}
+	withShell(t, o, func(t *testing.T, s clusterShell) {
+		place := t.TempDir()
+		s.storeInConsul(inprocess.Keys{"app/pool": "20", "web/a": "copied", "web/b": "copied"})
+		s.run(0, "", "ringkv adopt -yes app/")
+		time.Sleep(time.Minute)
+		s.run(0, "", "ringkv backup "+place)
+		time.Sleep(time.Second)
+		s.run(0, "", "ringkv put -m ticket-7 app/pool 30")
+		before := pause(10 * time.Second)
+		s.run(0, "", "ringkv adopt -yes web/")
+		time.Sleep(10 * time.Second)
+		s.put("web/b", "changed")
+		after := pause(10 * time.Second)
+		s.put("app/pool", "40")
+		for _, flags := range []string{"-changes-only ", ""} { // the base is the backup before, and then the one after
+			s.run(0, "changes-", "ringkv backup "+flags+place)
+			s.run(0, "ticket-7", "ringkv log -from "+place+" app/")
+			s.run(0, "3 keys", "ringkv restore -check "+place)
+			s.run(0, "", "ringkv rm web/a")
+			s.run(0, "", "ringkv restore -replace -delete -yes -at "+after+" "+place)
+			s.expectKeys("web/", `{"key":"web/a","value":"copied"}`+"\n"+`{"key":"web/b","value":"changed"}`+"\n")
+			s.run(0, `(?s)were in Consul: web/.*web/a\tleave alone\tConsul may have had it`,
+				"ringkv restore -replace -delete -yes -at "+before+" "+place)
+			s.expectValue("app/pool", "30")
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// A tightVolume is a folder with space for some bytes.
+type tightVolume struct {
+	blobstore.Place
+	size int64
+}
+
+func (v tightVolume) Put(ctx context.Context, name string, content *io.SectionReader) error {
+	free := v.size
+	err := v.List(ctx, blobstore.Range{}, func(f blobstore.File) bool {
+		free -= f.Size
+		return true
+	})
+	if err == nil && content.Size() > free {
+		return syscall.ENOSPC
+	}
+	return v.Place.Put(ctx, name, content)
+}
+
+func TestAChangeFileLeavesTheSpaceToItsBackup(t *testing.T) {
+	const size = 20_000 // bytes of a value, which doesn't compress
+	dir := t.TempDir()
+	folder, err := blobstore.Open(dir, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	backup := command{prepare: func(*flag.FlagSet) func(context.Context, call) error {
+		return func(ctx context.Context, c call) error {
+			volume := tightVolume{folder, 5 * size}
+			return (&backupRun{call: c, place: volume, keepDays: 30, changes: changesRun{isWanted: true}}).run(ctx)
+		}
+	}}
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		for run, overwrites := range []int{1, 2, 0} {
+			for range overwrites {
+				value := make([]byte, size)
+				_, _ = rand.Read(value) // it never fails
+				s.testCluster.put("/kv/a", "", value)
+			}
+			time.Sleep(time.Minute)
+			_, err := s.testCluster.play(backup)
+			if made := filesOfKind(dir, "ringkv-"); len(made) != run+1 || blobstore.IsFull(err) != (run > 0) {
+				t.Errorf("after run %d (%v), the volume has %q", run, err, filesIn(dir))
+			}
+		}
+	})
+}
