@@ -4,8 +4,8 @@
 # RINGKV_SERVICE, set both of its values to ringkv-node. See deploy/docs/versions.md#rolling-upgrade.
 # Without ACLs, add your clients' network to both values of RINGKV_TRUST, as in auto,10.42.0.0/16.
 # With TLS, set CONSUL_HTTP_ADDR to https://$(HOST):8501 and CONSUL_CACERT to /consul/ca.pem, for nodes and gateways.
-# Backups: name a place in the CronJob's `args`, and set `suspend` to false. With ACLs, the Secret ringkv-backup needs
-# CONSUL_HTTP_TOKEN. Before Kubernetes 1.30, delete the gateways' preStop hook.
+# Backups: name a place in both CronJobs' `args`, and set `suspend` to false. With ACLs, the Secret ringkv-backup
+# needs CONSUL_HTTP_TOKEN. Before Kubernetes 1.30, delete the gateways' preStop hook.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: ringkv-gateway}
@@ -332,4 +332,69 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: 3a0915da7f81886e
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: ringkv-backup-changes}
+spec:
+  suspend: true
+  schedule: "* * * * *"
+  concurrencyPolicy: Forbid
+  startingDeadlineSeconds: 60 # a run that is later gives way to the next
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 900 # no changes are saved while a run hangs
+      template:
+        metadata:
+          annotations:
+            linkerd.io/inject: disabled
+          labels:
+            app: ringkv-backup
+            istio.io/dataplane-mode: none
+            sidecar.istio.io/inject: "false"
+        spec:
+          automountServiceAccountToken: false
+          containers:
+          - args:
+            - backup
+            - -keep-days
+            - "30"
+            - -changes-only
+            - s3://BUCKET/FOLDER
+            env:
+            - name: RINGKV_GATEWAY
+              value: ringkv:8001
+            - name: RINGKV_TEMPORARY_DIRS
+              value: /tmp
+            envFrom:
+            - secretRef:
+                name: ringkv-backup
+                optional: true
+            image: registry.example/ringkv/cli:VERSION
+            name: cli
+            resources:
+              requests:
+                cpu: 500m
+                memory: 128Mi
+            securityContext:
+              allowPrivilegeEscalation: false
+              capabilities:
+                drop:
+                - ALL
+              readOnlyRootFilesystem: true
+            volumeMounts:
+            - mountPath: /tmp
+              name: tmp
+          restartPolicy: Never
+          securityContext:
+            fsGroup: 65532
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile:
+              type: RuntimeDefault
+          volumes:
+          - emptyDir: {}
+            name: tmp
+# Rendered from deploy/chart by `make chart`. Hash: de7325c1e7f49e5f

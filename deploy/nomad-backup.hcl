@@ -1,4 +1,5 @@
 # Hourly backups of ringkv on Nomad. A periodic job needs a file of its own, beside nomad.hcl.
+# Run nomad-backup-changes.hcl too, which saves the changes of each minute.
 #
 # Name your place in `args`. Then, after `make images`:
 #   nomad var put nomad/jobs/ringkv-backup AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... AWS_REGION=...

@@ -89,6 +89,21 @@ func TestRenderings(t *testing.T) {
 	}
 }
 
+// The two jobs must agree on the place, the encryption and the credentials, whatever the values.
+func TestEachMinutesChangesAreSavedLikeTheBackups(t *testing.T) {
+	for _, file := range renderings {
+		m := readManifest(t, file)
+		wantEqual(t, "schedule in "+file, m.changes.Spec.Schedule, "* * * * *")
+		wantEqual(t, "suspension in "+file, m.changes.Spec.Suspend, m.backup.Spec.Suspend)
+		pod, want := m.changes.Spec.JobTemplate.Spec.Template, m.backup.Spec.JobTemplate.Spec.Template
+		want.Spec.Containers[0].Args = slices.Insert(want.Spec.Containers[0].Args, 3, "-changes-only")
+		if want.Spec.Affinity == nil { // the job of the changes follows a running backup to its claim
+			pod.Spec.Affinity = nil
+		}
+		wantEqual(t, "pod in "+file, &pod, &want)
+	}
+}
+
 func checkNodePod(t *testing.T, pod core.PodSpec) {
 	const shutdownTime = 15 * time.Second
 	wait, err := time.ParseDuration(environmentOf(pod)["RINGKV_STOP_WAIT"])

@@ -19,6 +19,7 @@ type manifest struct {
 	nodes    apps.StatefulSet
 	gateways apps.Deployment
 	backup   batch.CronJob
+	changes  batch.CronJob
 	mirrors  map[string]apps.Deployment                // by name
 	services map[string]core.Service                   // by name
 	accounts map[string]core.ServiceAccount            // by name
@@ -49,7 +50,13 @@ func decodeManifest(t *testing.T, text []byte) manifest {
 				m.gateways = deployment
 			}
 		case "batch/v1 CronJob":
-			err = yaml.UnmarshalStrict(object, &m.backup)
+			var job batch.CronJob
+			err = yaml.UnmarshalStrict(object, &job)
+			if job.Name == "ringkv-backup-changes" {
+				m.changes = job
+			} else {
+				m.backup = job
+			}
 		case "v1 Service":
 			var service core.Service
 			err = yaml.UnmarshalStrict(object, &service)

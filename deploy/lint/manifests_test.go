@@ -77,13 +77,19 @@ func parseJob(t *testing.T, name string) (*hclsyntax.Body, *hcl.EvalContext) {
 }
 
 func TestNomadBackup(t *testing.T) {
-	body, scope := parseJob(t, "nomad-backup.hcl")
-	findBlock(t, body, "ringkv-backup/periodic")
-	image, _ := findBlock(t, body, "ringkv-backup/group/task/config").Attributes["image"].Expr.Value(scope)
+	for _, job := range []string{"backup", "backup-changes"} {
+		t.Run(job, func(t *testing.T) { checkNomadBackup(t, "nomad-"+job+".hcl", "ringkv-"+job) })
+	}
+}
+
+func checkNomadBackup(t *testing.T, file, job string) {
+	body, scope := parseJob(t, file)
+	findBlock(t, body, job+"/periodic")
+	image, _ := findBlock(t, body, job+"/group/task/config").Attributes["image"].Expr.Value(scope)
 	checkImage(t, "cli", image.AsString())
 
 	// With -s3-role, there is no variable.
-	text, _ := findBlock(t, body, "ringkv-backup/group/task/template").Attributes["data"].Expr.Value(scope)
+	text, _ := findBlock(t, body, job+"/group/task/template").Attributes["data"].Expr.Value(scope)
 	parsed, err := template.New("").Funcs(template.FuncMap{
 		"nomadVarExists": func(string) bool { return false },
 		"nomadVar":       func(string) (string, error) { return "", errors.New("it waits for ever") },

@@ -27,6 +27,11 @@ contents:
   - src: deploy/package/ringkv-backup.service.d/
     dst: /usr/lib/systemd/system/ringkv-backup.service.d/
     type: tree
+  - {src: deploy/package/ringkv-backup-changes.service, dst: /usr/lib/systemd/system/}
+  - {src: deploy/package/ringkv-backup-changes.timer, dst: /usr/lib/systemd/system/}
+  - src: deploy/package/ringkv-backup-changes.service.d/
+    dst: /usr/lib/systemd/system/ringkv-backup-changes.service.d/
+    type: tree
   - {src: deploy/package/ringkv-mirror@.service, dst: /usr/lib/systemd/system/}
   - src: deploy/package/ringkv-mirror@.service.d/
     dst: /usr/lib/systemd/system/ringkv-mirror@.service.d/

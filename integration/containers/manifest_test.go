@@ -105,6 +105,9 @@ func readWorkloads(t *testing.T, path string) map[string]workload {
 		if w.Spec.Job != nil {
 			w.Spec = w.Spec.Job.Spec
 		}
+		if bytes.Contains(object, []byte("-changes-only")) { // it differs from the job of the backups only in that flag
+			continue
+		}
 		workloads[w.Kind] = w
 	}
 	return workloads

@@ -189,7 +189,8 @@ func (m machine) installAndPurge() {
 		t.Errorf("systemd kills a node that loads its data for %s", got)
 	}
 	if got := run("systemd-analyze verify ringkv-node.service ringkv-gateway.service " +
-		"ringkv-backup.service ringkv-backup.timer ringkv-mirror@app.service"); got != "" {
+		"ringkv-backup.service ringkv-backup.timer ringkv-backup-changes.service ringkv-backup-changes.timer " +
+		"ringkv-mirror@app.service"); got != "" {
 		t.Errorf("the units are wrong: %s", got)
 	}
 	for _, program := range []string{"kvnode", "kvgateway", "ringkv"} {

@@ -63,6 +63,9 @@ func TestSecuredClusterByPasting(t *testing.T) {
 	first.run("systemctl is-active ringkv-backup.timer")
 	// The history of a new cluster begins a few seconds after its nodes have joined.
 	first.await("systemctl start ringkv-backup; journalctl -u ringkv-backup | grep '3 keys of one moment'")
+	first.run("systemctl is-active ringkv-backup-changes.timer")
+	first.await("systemctl start ringkv-backup-changes; ls /var/backups/ringkv/changes-*.interim.log.gz")
+	first.run("systemctl stop ringkv-backup.timer; test $(systemctl is-active ringkv-backup-changes.timer) = inactive")
 	for _, m := range machines {
 		m.run("systemctl is-enabled ringkv-node; systemctl is-enabled ringkv-gateway")
 		m.wantGuarded(5000)

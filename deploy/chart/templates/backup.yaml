@@ -12,14 +12,41 @@ spec:
       activeDeadlineSeconds: 43200 # no backup starts while one hangs
       template:
         {{- include "ringkv.pod" (dict "Values" .Values "name" "backup" "own" (include "ringkv.backupPod" .)) | nindent 8 }}
+---
+{{- $changesPod := include "ringkv.backupPod" (dict "Values" .Values "changesOnly" true) }}
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: ringkv-backup-changes}
+spec:
+  suspend: {{ or (not $backup.place) (has "-changes=false" $backup.args) }}
+  schedule: "* * * * *"
+  concurrencyPolicy: Forbid
+  startingDeadlineSeconds: 60 # a run that is later gives way to the next
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 900 # no changes are saved while a run hangs
+      template:
+        {{- include "ringkv.pod" (dict "Values" .Values "name" "backup" "own" $changesPod) | nindent 8 }}
 
 {{- define "ringkv.backupPod" -}}
 {{- $backup := .Values.backup -}}
 {{- $command := list "backup" "-keep-days" (toString $backup.keepDays) -}}
+{{- if .changesOnly -}}
+  {{- $command = append $command "-changes-only" -}}
+{{- end -}}
 {{- $tls := .Values.gateway.tls | default dict -}}
 {{- $mountsCA := and $tls.secretName (not $tls.publicCA) -}}
 spec:
   restartPolicy: Never
+  {{- if and .changesOnly $backup.claim }}
+  affinity: # while a backup runs, only its machine may be able to mount the claim
+    podAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: ringkv-backup}}}
+  {{- end }}
   containers:
     - name: cli
       args: {{ $backup.place | default "s3://BUCKET/FOLDER" | append (concat $command $backup.args) | toJson }}

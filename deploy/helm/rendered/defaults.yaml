@@ -323,4 +323,70 @@ spec:
           volumes:
           - emptyDir: {}
             name: tmp
-# Rendered from deploy/chart by `make chart`. Hash: b63aaf8c020d5408
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: ringkv-backup-changes}
+spec:
+  suspend: true
+  schedule: "* * * * *"
+  concurrencyPolicy: Forbid
+  startingDeadlineSeconds: 60 # a run that is later gives way to the next
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 900 # no changes are saved while a run hangs
+      template:
+        metadata:
+          annotations:
+            consul.hashicorp.com/connect-inject: "false"
+            linkerd.io/inject: disabled
+          labels:
+            app: ringkv-backup
+            istio.io/dataplane-mode: none
+            sidecar.istio.io/inject: "false"
+        spec:
+          automountServiceAccountToken: false
+          containers:
+          - args:
+            - backup
+            - -keep-days
+            - "30"
+            - -changes-only
+            - s3://BUCKET/FOLDER
+            env:
+            - name: RINGKV_GATEWAY
+              value: ringkv:8001
+            - name: RINGKV_TEMPORARY_DIRS
+              value: /tmp
+            envFrom:
+            - secretRef:
+                name: ringkv-backup
+                optional: true
+            image: registry.example/ringkv/cli:VERSION
+            name: cli
+            resources:
+              requests:
+                cpu: 500m
+                memory: 128Mi
+            securityContext:
+              allowPrivilegeEscalation: false
+              capabilities:
+                drop:
+                - ALL
+              readOnlyRootFilesystem: true
+            volumeMounts:
+            - mountPath: /tmp
+              name: tmp
+          restartPolicy: Never
+          securityContext:
+            fsGroup: 65532
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile:
+              type: RuntimeDefault
+          volumes:
+          - emptyDir: {}
+            name: tmp
+# Rendered from deploy/chart by `make chart`. Hash: 684e44c74bc6ecc9

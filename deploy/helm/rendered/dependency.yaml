@@ -536,4 +536,104 @@ spec:
           - configMap:
               name: extra
             name: extra
-# Rendered from deploy/chart by `make chart`. Hash: 6471ee253817331d
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: ringkv-backup-changes}
+spec:
+  suspend: true
+  schedule: "* * * * *"
+  concurrencyPolicy: Forbid
+  startingDeadlineSeconds: 60 # a run that is later gives way to the next
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 900 # no changes are saved while a run hangs
+      template:
+        metadata:
+          annotations:
+            consul.hashicorp.com/connect-inject: "false"
+            linkerd.io/inject: enabled
+            role: backup
+            sidecar.istio.io/inject: "true"
+            team: storage
+          labels:
+            app: ringkv-backup
+            istio.io/dataplane-mode: none
+            role: backup
+            team: storage
+        spec:
+          affinity:
+            nodeAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                nodeSelectorTerms:
+                - matchExpressions:
+                  - key: storage
+                    operator: Exists
+            podAntiAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+              - labelSelector:
+                  matchLabels:
+                    app: consul
+                topologyKey: rack
+          automountServiceAccountToken: false
+          containers:
+          - args:
+            - backup
+            - -keep-days
+            - "30"
+            - -changes-only
+            - s3://BUCKET/FOLDER
+            env:
+            - name: RINGKV_GATEWAY
+              value: https://ringkv:8001
+            - name: CONSUL_TLS_SERVER_NAME
+              value: kv.example.com
+            - name: RINGKV_TEMPORARY_DIRS
+              value: /tmp
+            - name: GOMAXPROCS
+              value: "2"
+            - name: CONSUL_HTTP_ADDR
+              value: '[$(HOST)]:8500'
+            envFrom:
+            - secretRef:
+                name: ringkv-backup
+                optional: true
+            image: registry.example/ringkv/cli:VERSION@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
+            imagePullPolicy: Always
+            name: cli
+            resources:
+              requests:
+                cpu: 500m
+                memory: 128Mi
+            securityContext:
+              allowPrivilegeEscalation: false
+              capabilities:
+                drop:
+                - ALL
+              readOnlyRootFilesystem: false
+            volumeMounts:
+            - mountPath: /tmp
+              name: tmp
+            - mountPath: /extra
+              name: extra
+          - image: registry.example/extra
+            name: extra
+          imagePullSecrets:
+          - name: by-name
+          - name: as-object
+          restartPolicy: Never
+          securityContext:
+            fsGroupChangePolicy: OnRootMismatch
+            runAsNonRoot: true
+            seccompProfile:
+              type: RuntimeDefault
+          serviceAccountName: ringkv-backup
+          volumes:
+          - emptyDir: {}
+            name: tmp
+          - configMap:
+              name: extra
+            name: extra
+# Rendered from deploy/chart by `make chart`. Hash: 30bd61639e48898d

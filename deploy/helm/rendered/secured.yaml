@@ -334,4 +334,90 @@ spec:
           - name: backups
             persistentVolumeClaim:
               claimName: backups
-# Rendered from deploy/chart by `make chart`. Hash: 757c2695c2075d67
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: ringkv-backup-changes}
+spec:
+  suspend: false
+  schedule: "* * * * *"
+  concurrencyPolicy: Forbid
+  startingDeadlineSeconds: 60 # a run that is later gives way to the next
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 900 # no changes are saved while a run hangs
+      template:
+        metadata:
+          annotations:
+            consul.hashicorp.com/connect-inject: "false"
+            linkerd.io/inject: disabled
+          labels:
+            app: ringkv-backup
+            istio.io/dataplane-mode: none
+            sidecar.istio.io/inject: "false"
+        spec:
+          affinity:
+            podAffinity:
+              preferredDuringSchedulingIgnoredDuringExecution:
+              - podAffinityTerm:
+                  labelSelector:
+                    matchLabels:
+                      app: ringkv-backup
+                  topologyKey: kubernetes.io/hostname
+                weight: 100
+          automountServiceAccountToken: false
+          containers:
+          - args:
+            - backup
+            - -keep-days
+            - "30"
+            - -changes-only
+            - /backups
+            env:
+            - name: RINGKV_GATEWAY
+              value: ringkv:8001
+            - name: RINGKV_TEMPORARY_DIRS
+              value: /tmp
+            - name: CONSUL_HTTP_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  key: backup-token
+                  name: ringkv-consul
+                  optional: true
+            envFrom:
+            - secretRef:
+                name: ringkv-backup
+                optional: true
+            image: registry.example/ringkv/cli:VERSION
+            name: cli
+            resources:
+              requests:
+                cpu: 500m
+                memory: 128Mi
+            securityContext:
+              allowPrivilegeEscalation: false
+              capabilities:
+                drop:
+                - ALL
+              readOnlyRootFilesystem: true
+            volumeMounts:
+            - mountPath: /tmp
+              name: tmp
+            - mountPath: /backups
+              name: backups
+          restartPolicy: Never
+          securityContext:
+            fsGroup: 65532
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile:
+              type: RuntimeDefault
+          volumes:
+          - emptyDir: {}
+            name: tmp
+          - name: backups
+            persistentVolumeClaim:
+              claimName: backups
+# Rendered from deploy/chart by `make chart`. Hash: 7037f2b5091c212b
