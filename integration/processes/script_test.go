@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,8 +60,10 @@ func TestAScriptOfTheLastRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	// That release counted a key as stored although the restore had found it equal.
-	const restore = "$ ringkv restore -replace -only app/db/ backups\n"
-	want := bytes.Replace(read(t, transcript), []byte(restore+"2 keys stored, 0 left"), []byte(restore+"1 keys stored, 1 left"), 1)
+	want := []byte(strings.NewReplacer(
+		"app/db/ backups\n2 keys stored, 0 left", "app/db/ backups\n1 keys stored, 1 left",
+		"-yes audited\n1 keys stored, 0 left", "-yes audited\n0 keys stored, 1 left",
+	).Replace(string(read(t, transcript))))
 	if !slices.EqualFunc(slices.Collect(bytes.Lines(out)), slices.Collect(bytes.Lines(want)), sameLine) {
 		t.Errorf("the output differs from %s:\n%s\nstandard error:\n%s", transcript, out, &remarks)
 	}
