@@ -171,20 +171,25 @@ func TestRulesOutlastAConsulThatIsBackOnlyBriefly(t *testing.T) {
 	})
 }
 
-func TestATokenThatWasDeletedLongBeforeAnOutageStaysDeleted(t *testing.T) {
-	inOutages(t, func(t *testing.T, f *fake, begin func()) {
-		f.noRules = nil
-		c := with(t, start(t, f, "none"), "app")
-		want(t, c, "app/a", "read write")
-		time.Sleep(decisionTTL)
-		f.change(func() { delete(f.tokens, "app") })
-		time.Sleep(maxStaleAge)
-		begin()
-		for range 30 {
-			want(t, c, "app/a", "not known")
+// No request has used the token since, so only a renewal has noticed.
+func TestATokenThatWasDeletedBeforeAnOutageStaysDeleted(t *testing.T) {
+	for _, tt := range []struct{ deleted, outage time.Duration }{{0, decisionTTL}, {decisionTTL, maxStaleAge}} {
+		inOutages(t, func(t *testing.T, f *fake, begin func()) {
+			f.noRules = nil
+			c := with(t, start(t, f, "none"), "app")
+			want(t, c, "app/a", "read write")
 			time.Sleep(time.Second)
-		}
-	})
+			want(t, c, "app/a", "read write")
+			time.Sleep(tt.deleted)
+			f.change(func() { delete(f.tokens, "app") })
+			time.Sleep(tt.outage)
+			begin()
+			for range 30 {
+				want(t, c, "app/a", "not known")
+				time.Sleep(time.Second)
+			}
+		})
+	}
 }
 
 func TestRulesEndAtTheExpiryOfTheirToken(t *testing.T) {
