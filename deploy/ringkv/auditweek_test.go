@@ -54,6 +54,8 @@ func withACLs(consul http.Handler) http.Handler {
 			_ = json.NewEncoder(w).Encode(api.ACLToken{AccessorID: "accessor-of-" + token, Description: token})
 		case r.URL.Path == "/v1/acl/token/self", isQuestion && !isKnown && token != "anonymous":
 			http.Error(w, "ACL not found", http.StatusForbidden)
+		case strings.HasPrefix(r.URL.Path, "/v1/acl/token/"): // the gateway may not read rules, so it asks about each key
+			http.Error(w, "Permission denied", http.StatusForbidden)
 		case isQuestion:
 			var result api.TxnResponse
 			for i, op := range ops {
