@@ -26,7 +26,7 @@ var mirrorBugs = []testedBug{
 		mirrorTests + "TestAMirrorErasesNothing"},
 	{bug{"restart gets past a mass deletion", mirrorGuards, "sizes.add(r.at.RecentKeys,", "sizes.add(r.at.Keys,"},
 		mirrorTests + "TestAMirrorStopsAtAMassDeletion"},
-	{bug{"another writer goes unnoticed", mirrorTarget, "found.Digest != c.Digest", "found.Keys != c.Keys"},
+	{bug{"another writer goes unnoticed", mirrorTarget, "!found.matches(last)", "found.Keys != c.Keys"},
 		mirrorTests + "TestAMirrorStopsAtAnotherWriter"},
 	{bug{"catch-up allows for no clock skew", "gateway/server/routes/routes.go", "Margin: margin}", "Margin: 0 * margin}"},
 		mirrorTests + "TestAMirrorFindsAWriteFromALateClock"},

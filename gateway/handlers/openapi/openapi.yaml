@@ -1856,6 +1856,15 @@ components:
           nullable: true
           description: The last backup. With `in_consul`, it lacks keys that are in Consul.
           properties: {time: *time, name: *string, keys: *integer, in_consul: *boolean}
+        backup_unknown: {type: boolean, description: The description of the last backup can't be read.}
+        gateways:
+          type: object
+          nullable: true
+          description: The gateways that Consul lists. `listed` has up to 20, first those that are down.
+          properties:
+            up: *integer
+            down: *integer
+            listed: {type: array, items: {type: object, properties: {id: *string, address: *string, state: *string}}}
         cluster: {type: string, description: The cluster's ID.}
         foreign_nodes:
           description: The running nodes that belong to other clusters.
