@@ -171,7 +171,7 @@ func TestARebuiltClusterServesNothingUntilItIsRestored(t *testing.T) {
 		check := c.useMeanwhile(keys, "g1", "n1")
 		c.rebuild()
 		time.Sleep(15 * time.Second) // for the new nodes to update their marks
-		c.rebuild() // a cluster that has stored nothing must leave a trace, too
+		c.rebuild()                  // a cluster that has stored nothing must leave a trace, too
 
 		c.expectClosed("g1", "n1")
 		c.expect(2, "run `ringkv restore PLACE`", "status")
