@@ -951,6 +951,23 @@ paths:
               schema: {type: object, required: [success], properties: {success: &success {type: boolean, enum: [true]}}}
         default: *error
 
+  /open:
+    post:
+      operationId: openCluster
+      tags: [cluster]
+      summary: Open a rebuilt cluster to its clients
+      description: >-
+        A cluster that has replaced a lost one is closed: requests for keys get `not_ready`, unless they have the header
+        `Ringkv-Restore: true`. ringkv restore sends that header, and this request once all keys are back. It changes nothing
+        in an open cluster.
+      responses:
+        '200':
+          description: The cluster is open.
+          content:
+            application/json:
+              schema: {type: object, required: [success], properties: {success: *success}}
+        default: *error
+
   /:
     get:
       operationId: getOverview
