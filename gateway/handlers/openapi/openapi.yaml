@@ -1831,6 +1831,9 @@ components:
         open_to_proxies:
           type: boolean
           description: Consul has ACLs, -trust includes a loopback address, and -trust-loopback wasn't given.
+        key_by_key:
+          type: string
+          description: Why Consul has been asked about each key of some token in the last ten minutes.
 
     Cluster:
       type: object
@@ -2011,6 +2014,7 @@ components:
         began: *time
         begun_by: &actor
           type: object
+          description: Names nobody unless the token may read one of the rollout's first keys.
           properties: {client: *string, accessor: *string, description: *string, reason: *string}
         outcome:
           type: string
@@ -2034,9 +2038,9 @@ components:
         partial: {type: boolean, description: Only a part of a large change has arrived.}
         undo: {$ref: '#/components/schemas/Version'}
         promoted: {type: boolean}
-        cursor: {type: string, description: The position in the source's stream.}
+        cursor: {type: string, description: The position in the source's stream. Left out if it names a key whose copy the token may not read.}
         keys: {type: integer, description: How many copied keys have no expiry time.}
-        digest: {type: string, description: The decimal sum of the hashes of those keys.}
+        digest: {type: string, description: The decimal sum of the hashes of those keys. It is 0 unless the token may write the folder.}
         verified: {$ref: '#/components/schemas/Version'}
         recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}

@@ -252,20 +252,20 @@ func TestEncryption(t *testing.T) {
 func TestPublishFails(t *testing.T) {
 	other := func([]byte) []byte { return zip(strings.Replace(twoKeys, "2", "9", 1)) }
 	for _, tt := range []struct {
-		in          memory
+		in          *memory
 		lines, want string
 		filesLeft   int
 	}{
-		{memory{}, "", "no keys", 0},
-		{memory{putErr: errors.New("no space left")}, twoKeys, "no space left", 0},
-		{memory{alter: func(b []byte) []byte { return b[:len(b)-1] }}, twoKeys, "It was removed", 0},
-		{memory{alter: func(b []byte) []byte { b[4] ^= 1; return b }}, twoKeys, "It was removed", 0},
-		{memory{alter: other}, twoKeys, "differs from what was sent", 0},
-		{memory{alter: other, removeErr: fs.ErrPermission}, twoKeys, "Remove it", 1},
-		{memory{readErr: io.ErrUnexpectedEOF}, twoKeys, "may be whole", 1},
+		{&memory{}, "", "no keys", 0},
+		{&memory{putErr: errors.New("no space left")}, twoKeys, "no space left", 0},
+		{&memory{alter: func(b []byte) []byte { return b[:len(b)-1] }}, twoKeys, "It was removed", 0},
+		{&memory{alter: func(b []byte) []byte { b[4] ^= 1; return b }}, twoKeys, "It was removed", 0},
+		{&memory{alter: other}, twoKeys, "differs from what was sent", 0},
+		{&memory{alter: other, removeErr: fs.ErrPermission}, twoKeys, "Remove it", 1},
+		{&memory{readErr: io.ErrUnexpectedEOF}, twoKeys, "may be whole", 1},
 	} {
 		tt.in.files = map[string][]byte{}
-		_, err := publish(t, &tt.in, nil, tt.lines)
+		_, err := publish(t, tt.in, nil, tt.lines)
 		if wantError(t, "Publish", err, tt.want); len(tt.in.files) != tt.filesLeft {
 			t.Errorf("after %v, there are %d files, want %d", err, len(tt.in.files), tt.filesLeft)
 		}
