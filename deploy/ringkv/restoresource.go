@@ -104,8 +104,7 @@ func (r *restoreRun) remarkOnTime(backup *backups.Copy) error {
 	}
 	for _, folder := range backup.Released {
 		name := cmp.Or(folder, "*")
-		hint("leaving %s alone: it was released to Consul before %s, and no earlier backup leads to that time", printable(name),
-			backup.Name)
+		hint("leaving %s alone: it was released to Consul later, and the files don't have its keys of that time", printable(name))
 		r.unknown.Add(1, name)
 	}
 	for _, folder := range backup.AsInBackup {

@@ -22,7 +22,7 @@ type Copy struct {
 	// AsInBackup are such folders for FetchLatest, which takes their keys from the backup.
 	AsInBackup Folders
 	// Released are the folders that a point in time leaves out, since they went back to Consul before the only backup that
-	// it can go by.
+	// it can go by, or before the changes of that time were saved.
 	Released []string
 	// HasOtherOwners says that folders have moved between the backup and the point in time. About.Folders is then of that time.
 	HasOtherOwners bool

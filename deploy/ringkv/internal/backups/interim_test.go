@@ -212,6 +212,19 @@ func TestAFolderThatWasReleasedBeforeTheOnlyBaseIsNamed(t *testing.T) {
 	}
 }
 
+func TestAFolderThatWasReleasedBeforeItsChangesWereSavedIsNamed(t *testing.T) {
+	h := newFakeHistory(t)
+	h.write("web/a", -time.Hour, "1")
+	h.move("web/", ownership.Ringkv, -time.Minute)
+	h.backUp(0)
+	h.move("web/", ownership.Consul, 30*time.Second)
+	h.saveInterim(time.Minute)
+	if keys, err := h.keysAt(20 * time.Second); err == nil || !strings.Contains(err.Error(), "web/") {
+		t.Errorf("before the release, the keys are %q (%v), want an error that names web/", keys, err)
+	}
+	h.expectKeys(40*time.Second, "steady=s")
+}
+
 // agedHistory returns a place that has a backup of each of some days, and a change file of each hour. Only the files of the
 // last nine days have content. The last hour has interim files.
 func agedHistory(t *testing.T, days time.Duration) (h *fakeHistory, now time.Duration) {

@@ -77,6 +77,11 @@ func (o owners) adoptedAfter(t record.Version) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(o)), func(folder string) bool { return !o.tenureOf(folder).beginsAfter(t) })
 }
 
+// isReleasedAfter reports whether a folder has gone back to Consul after a time.
+func (o owners) isReleasedAfter(folder string, t record.Version) bool {
+	return o[folder].IsReleased() && record.At(o[folder].Since).After(t)
+}
+
 // hasMoveAfter reports whether some folder has got its owner after a time.
 func (o owners) hasMoveAfter(t time.Time) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(o)), func(e ownership.Entry) bool { return e.Since.After(t) })
@@ -107,7 +112,7 @@ func (p *pastOwners) add(l *link) {
 }
 
 // finish completes the owners of the time, after the last add. It returns the folders whose keys of that time are in none of
-// the files, because they were released before the backup. They count as Consul's.
+// the files, because they were released before the backup, or before their last changes were saved. They count as Consul's.
 func (p *pastOwners) finish() (released []string) {
 	if p.then == nil {
 		p.then = maps.Clone(p.base)
@@ -119,7 +124,7 @@ func (p *pastOwners) finish() (released []string) {
 		switch t := p.then.tenureOf(folder); {
 		case t.beginsAfter(p.at):
 			inConsul = append(inConsul, folder)
-		case t != notOwned && t != p.base.tenureOf(folder) && !p.whole[t]:
+		case p.then.isReleasedAfter(folder, p.at), t != notOwned && t != p.base.tenureOf(folder) && !p.whole[t]:
 			inConsul = append(inConsul, folder)
 			released = append(released, folder)
 		}
