@@ -14,7 +14,7 @@ import (
 
 // This file has ringkv backup -changes-only. It takes all flags of a backup, so that both schedules share one setting.
 
-// maxBackupsPerHour keeps -changes-only from making a backup each minute if the nodes' history is shorter than that.
+// maxBackupsPerHour keeps -changes-only from making a backup each minute if that never helps: see backups.CountDeadEnds.
 const maxBackupsPerHour = 3
 
 // runInterim saves the changes since the last run. If they have no base, it goes on with a backup.
@@ -22,24 +22,34 @@ func (b *backupRun) runInterim(ctx context.Context) error {
 	if !b.changes.isWanted {
 		return b.printInterim(backups.SavedChanges{}, "nothing is saved, because of -changes=false.")
 	}
-	saved, err := b.saveInterim(ctx)
+	saved, about, err := b.saveInterim(ctx)
 	if err != nil {
 		return fmt.Errorf("the changes aren't saved: %w", err)
 	}
 	gap := saved.ErrGap()
 	switch {
-	case saved.LacksBase && saved.RecentBackups >= maxBackupsPerHour:
-		return errors.Join(gap, fmt.Errorf("%s has no backup to which the latest changes can be applied, and has got %d backups "+
-			"in the last hour already: run ringkv backup without -changes-only", b.place, saved.RecentBackups))
 	case saved.LacksBase:
 		remarkOnChanges(saved.SavedChanges)
-		inform("making a backup, since %s has none of this cluster to which the latest changes can be applied", b.place)
-		return errors.Join(gap, b.run(ctx))
+		return errors.Join(gap, b.makeBase(ctx, about))
 	case saved.File.Name == "":
 		return errors.Join(gap, b.printInterim(saved.SavedChanges, "nothing has changed since the last backup."))
 	}
 	remarkOnLostValues(saved.SavedChanges)
 	return errors.Join(gap, b.printInterim(saved.SavedChanges, describeChanges(saved.SavedChanges)+". Read back: whole."))
+}
+
+// makeBase makes the backup that later changes can be applied to.
+func (b *backupRun) makeBase(ctx context.Context, about backups.Manifest) error {
+	deadEnds, err := backups.CountDeadEnds(ctx, b.place, about)
+	if err != nil {
+		return fmt.Errorf("the changes aren't saved: %w", err)
+	}
+	if deadEnds >= maxBackupsPerHour {
+		return fmt.Errorf("%s has no backup to which the latest changes can be applied, although this cluster has made %d "+
+			"or more in the last hour: run ringkv backup without -changes-only", b.place, deadEnds)
+	}
+	inform("making a backup, since %s has none of this cluster to which the latest changes can be applied", b.place)
+	return b.run(ctx)
 }
 
 func (b *backupRun) printInterim(saved backups.SavedChanges, summary string) error {
@@ -52,17 +62,17 @@ func (b *backupRun) printInterim(saved backups.SavedChanges, summary string) err
 	}{b.note.Time, saved.File.Name})
 }
 
-// saveInterim stores the file, and starts over if a folder moves meanwhile.
-func (b *backupRun) saveInterim(ctx context.Context) (saved backups.Interim, err error) {
+// saveInterim stores the file, and starts over if a folder moves meanwhile. about describes the cluster at the file's end.
+func (b *backupRun) saveInterim(ctx context.Context) (saved backups.Interim, about backups.Manifest, err error) {
 	if err := b.begin(ctx); err != nil {
-		return saved, err
+		return saved, about, err
 	}
 	defer b.gateway.ForgetLeftOut() // the backups name the keys that are Consul's
 	lastBackup := b.note.Time
 	for attempt := 1; ; attempt++ {
 		from, err := b.findInterimEnd(ctx, lastBackup)
 		if err != nil {
-			return saved, b.readError(err)
+			return saved, about, b.readError(err)
 		}
 		b.note.Time = from.About.Time
 		err = b.retryLog(ctx, func() (err error) {
@@ -70,7 +80,7 @@ func (b *backupRun) saveInterim(ctx context.Context) (saved backups.Interim, err
 			return err
 		})
 		if !errors.Is(err, errFolderMoved) || attempt == backupAttempts {
-			return saved, err
+			return saved, from.About, err
 		}
 	}
 }

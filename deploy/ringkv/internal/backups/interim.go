@@ -27,8 +27,6 @@ type Interim struct {
 	SavedChanges
 	// LacksBase says that the place has no backup to which the latest changes can be applied, so one has to be made.
 	LacksBase bool
-	// RecentBackups counts the place's backups of the last hour.
-	RecentBackups int
 }
 
 // SaveInterim stores the changes since the cluster's last change file or backup in a place. After an error, the call may be
@@ -41,11 +39,6 @@ func SaveInterim(ctx context.Context, in blobstore.Place, to Recipients, from Ch
 		return result, err
 	}
 	all = slices.DeleteFunc(all, func(b stored) bool { return b.time.After(d.label.To) })
-	for _, b := range all {
-		if d.label.To.Sub(b.time) < time.Hour {
-			result.RecentBackups++
-		}
-	}
 	result.LacksBase = true
 	if len(all) == 0 {
 		return result, nil
@@ -79,6 +72,38 @@ func SaveInterim(ctx context.Context, in blobstore.Place, to Recipients, from Ch
 	result.SavedChanges = d.SavedChanges
 	result.LacksBase = c.reach(base.time).Before(d.label.To)
 	return result, nil
+}
+
+// CountDeadEnds counts a cluster's backups of the hour before about.Time, except those from which change files lead to a next
+// one of its own. They add up if its history is always too short, or if another cluster uses the place, too.
+func CountDeadEnds(ctx context.Context, in blobstore.Place, about Manifest) (n int, _ error) {
+	hourAgo := about.Time.Add(-time.Hour)
+	all, err := listRecent(ctx, in, hourAgo)
+	all = slices.DeleteFunc(all, func(b stored) bool { return !b.time.After(hourAgo) || b.time.After(about.Time) })
+	if len(all) == 0 {
+		return 0, explainListError(err)
+	}
+	files, err := listChanges(ctx, in, all[0].time, time.Time{})
+	if err != nil {
+		return 0, err
+	}
+	c, d := chain{files: chainOf(files)}, newChangeDraft(in, nil, ChangeSource{About: about}, nil)
+	var next time.Time // of the following backup; zero if that isn't the cluster's
+	for _, b := range slices.Backward(all) {
+		isOwn, err := d.isOwn(ctx, b)
+		if err != nil {
+			return 0, err
+		}
+		if !isOwn {
+			next = time.Time{}
+			continue
+		}
+		if next.IsZero() || c.reach(b.time).Before(next) {
+			n++
+		}
+		next = b.time
+	}
+	return n, nil
 }
 
 // isReplaced reports whether the place has the change file of a backup that contains the draft's interval.

@@ -225,6 +225,27 @@ func TestAFolderThatWasReleasedBeforeItsChangesWereSavedIsNamed(t *testing.T) {
 	h.expectKeys(40*time.Second, "steady=s")
 }
 
+func TestOnlyBackupsThatLeadNowhereAreDeadEnds(t *testing.T) {
+	h := newFakeHistory(t)
+	expect := func(what string, want int) {
+		t.Helper()
+		if got, err := CountDeadEnds(t.Context(), h.place, h.source(30*time.Minute).About); got != want || err != nil {
+			t.Errorf("%s, there are %d dead ends (%v), want %d", what, got, err, want)
+		}
+	}
+	for minute := range time.Duration(4) {
+		h.backUp(minute * time.Minute)
+	}
+	expect("after a series of backups", 1)
+	h.cluster = "two"
+	expect("in a rebuilt cluster", 0)
+	for minute, cluster := range []string{"two", "one", "two", "one", "two"} {
+		h.cluster = cluster
+		h.backUp(time.Duration(10+minute) * time.Minute)
+	}
+	expect("in a place that two clusters share", 3)
+}
+
 // agedHistory returns a place that has a backup of each of some days, and a change file of each hour. Only the files of the
 // last nine days have content. The last hour has interim files.
 func agedHistory(t *testing.T, days time.Duration) (h *fakeHistory, now time.Duration) {
