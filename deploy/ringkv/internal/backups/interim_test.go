@@ -246,6 +246,18 @@ func TestOnlyBackupsThatLeadNowhereAreDeadEnds(t *testing.T) {
 	expect("in a place that two clusters share", 3)
 }
 
+func TestEncryptedInterimFilesKeepPlainFilesOut(t *testing.T) {
+	h := threeMinutes(t)
+	if err := CheckPlain(t.Context(), h.place, "", noon.Add(4*time.Minute)); err != nil {
+		t.Errorf("a plain place has the error %v", err)
+	}
+	h.to, _ = newKey(t)
+	h.saveInterim(4 * time.Minute)
+	if err := CheckPlain(t.Context(), h.place, "", noon.Add(5*time.Minute)); err == nil {
+		t.Error("plain files may follow an encrypted interim file")
+	}
+}
+
 // agedHistory returns a place that has a backup of each of some days, and a change file of each hour. Only the files of the
 // last nine days have content. The last hour has interim files.
 func agedHistory(t *testing.T, days time.Duration) (h *fakeHistory, now time.Duration) {
