@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/consul/api"
+
 	library "ringkv/gateway/client"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/membership"
@@ -298,6 +300,10 @@ func TestAClusterWithoutATraceInConsulIsOpen(t *testing.T) {
 			if r := c.Client.Do(t.Context(), "PUT", inprocess.ConsulAddress, "/v1/kv/"+key, nil); r.Status != http.StatusOK {
 				t.Fatal(r)
 			}
+		}
+		other := &api.AgentServiceRegistration{ID: "other", Name: "ringkv-gateway", Meta: map[string]string{"cluster": "ringkv:1"}}
+		if err := c.ConsulClient(t, inprocess.ConsulAddress).Agent().ServiceRegister(other); err != nil {
+			t.Fatal(err)
 		}
 		c.startAgain()
 		c.expect(0, "", "put", "app/0", "new")

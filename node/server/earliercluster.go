@@ -11,6 +11,7 @@ import (
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/program"
 	"ringkv/hashring/membership"
+	"ringkv/hashring/placement"
 	"ringkv/hashring/registry"
 )
 
@@ -39,8 +40,12 @@ func (n *node) findEarlierCluster(ctx context.Context) (trace string, _ error) {
 		return "", fmt.Errorf("list the gateways in Consul: %w", err)
 	}
 	for _, g := range gateways {
-		if g.Service != nil && g.Service.Meta[registry.ClusterMeta] != "" {
-			return fmt.Sprintf("the gateway %s belongs to %s", g.Service.ID, g.Service.Meta[registry.ClusterMeta]), nil
+		if g.Service == nil {
+			continue
+		}
+		// The gateways of the services NAME and NAME-node register under the same name.
+		if cluster := g.Service.Meta[registry.ClusterMeta]; cluster != "" && !placement.OfOtherService(cluster, n.Service) {
+			return fmt.Sprintf("the gateway %s belongs to %s", g.Service.ID, cluster), nil
 		}
 	}
 	return "", nil
