@@ -45,7 +45,25 @@ func (c Client) authorize(ctx context.Context, s set) (r decision, err error) {
 		r, err = c.authorizeOnce(ctx, s)
 		return err
 	})
+	if err == nil { // the call may have shown that a client without a token must be rejected
+		err = c.checkToken(c.control.acls.Load())
+	}
 	return r, err
+}
+
+// checkAnonymous follows an answer that allows something to the anonymous token. Consul may have begun to allow it
+// everything since the last probe.
+func (c Client) checkAnonymous(ctx context.Context, a Answer) error {
+	ac := c.control
+	if c.token != anonymous || !slices.Contains(a.Allowed, true) || ac.anonymousWritesAll.Load() {
+		return nil
+	}
+	a, err := ac.Consul.Ask(ctx, anonymous, []Question{{unmatchedKey, Write}})
+	if err == nil && (a.Unknown || a.Allowed[0]) {
+		ac.anonymousWritesAll.Store(true)
+		poll.Wake(ac.failed)
+	}
+	return err
 }
 
 // authorizeOnce is one attempt of authorize. It makes no call during an outage.
@@ -59,7 +77,7 @@ func (c Client) authorizeOnce(ctx context.Context, s set) (decision, error) {
 	if c.control.outage.Load() == nil {
 		wait := 2 * consulTimeout
 		if hasStale {
-			wait = c.control.renewalWait()
+			wait = c.control.renewalWait() - c.waited
 		}
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
@@ -152,7 +170,7 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 		if at = time.Now(); b.err != nil {
 			ac.warnThrottled("Consul has failed to authorize a client's ACL token", "error", b.err)
 		} else if !a.Unknown {
-			c.fetchExpiry(calling, t)
+			b.err = cmp.Or(c.fetchExpiry(calling, t), c.checkAnonymous(calling, a))
 		}
 		if a.Strange != "" {
 			ac.warnThrottled("unrecognized ACL response from Consul, treated as a denial",

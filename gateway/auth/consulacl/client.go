@@ -31,7 +31,9 @@ func (c *Client) standing(ctx context.Context) (isFree bool, _ *keyrules.Rules, 
 		if found, err = c.awaitRules(ctx); err != nil {
 			return false, nil, err
 		}
-		c.waited = time.Since(began)
+		if found.isDue {
+			c.waited = time.Since(began)
+		}
 	}
 	return false, found.rules, c.checkRuling(found)
 }

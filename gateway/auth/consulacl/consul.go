@@ -103,12 +103,18 @@ func NewConsul(config *api.Config, ownToken func() string) (Consul, error) {
 	return agent{client, config, ownToken}, nil
 }
 
+// withToken returns the options of a consistent read. Without that mode, a new leader responds while it still replays its log:
+// it then rejects valid tokens, and accepts deleted ones.
+func withToken(ctx context.Context, token string) *api.QueryOptions {
+	return (&api.QueryOptions{Token: token, RequireConsistent: true}).WithContext(ctx)
+}
+
 // Ask sends a read-only transaction with the client's token. Consul checks ACLs before anything
 // else: check-index needs key:read, and check-not-exists needs key:write. It doesn't matter whether
 // the keys exist in Consul.
 //
 // The transaction goes to the leader. ?stale would spread the load over all servers, but a follower
-// may not know a new token yet, and a server that is starting may know none at all.
+// may not know a new token yet, and a server that is starting may know none at all. See also withToken.
 //
 // Each operation names the cluster's Scope. Consul Enterprise would otherwise take the token's own namespace and
 // partition, where it may well write all keys. Other editions ignore both fields.
@@ -122,7 +128,7 @@ func (a agent) Ask(ctx context.Context, token string, questions []Question) (Ans
 		ops[i] = &api.TxnOp{KV: &api.KVTxnOp{Verb: verbs[q.Permission], Key: q.Key,
 			Namespace: scope.Namespace, Partition: scope.Partition}}
 	}
-	_, resp, _, err := a.client.Txn().Txn(ops, (&api.QueryOptions{Token: token}).WithContext(ctx))
+	_, resp, _, err := a.client.Txn().Txn(ops, withToken(ctx, token))
 	if forbidden := forbiddenError(""); errors.As(err, &forbidden) {
 		answer := Answer{Unknown: true}
 		if !strings.Contains(string(forbidden), errUnknownToken.Consul) {
@@ -184,7 +190,7 @@ func (a agent) askInHalves(ctx context.Context, token string, questions []Questi
 
 // ReadSelf implements Consul.
 func (a agent) ReadSelf(ctx context.Context, token string) (Self, error) {
-	self, _, err := a.client.ACL().TokenReadSelf((&api.QueryOptions{Token: token}).WithContext(ctx))
+	self, _, err := a.client.ACL().TokenReadSelf(withToken(ctx, token))
 	if err != nil {
 		return Self{}, err
 	}

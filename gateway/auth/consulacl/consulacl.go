@@ -171,7 +171,7 @@ type Client struct {
 	patient bool          // Request.Patient
 	plain   bool          // Request.Plain
 	byAuto  bool          // -trust auto exempts the client while Consul has no ACLs
-	waited  time.Duration // how long the current check has waited for the token's rules
+	waited  time.Duration // how long the current check has waited in vain for the token's rules
 }
 
 // Client identifies the sender of a request, or returns an *Error if it can't be served at all. The
@@ -242,7 +242,7 @@ func (c Client) checkToken(acls *bool) error {
 func (c Client) isStranger() bool { return c.token == anonymous && !c.byAuto }
 
 func (c Client) errStranger() *Error {
-	return denied(`this needs a Consul token. Consul allows writes of any key without one (default_policy = "allow")`+
+	return denied("this needs a Consul token. Consul's default policy or its anonymous token allows writes of any key"+
 		c.control.onlyTrusted(c.doubt), "")
 }
 

@@ -41,8 +41,8 @@ var (
 		"and -trust auto serves no client until it knows whether Consul has ACLs: check the agent, and try again"}
 	// errSlow is errNotKnown for a request that has stopped waiting for a call which may yet succeed.
 	errSlow     = &Error{Err: ErrNotKnown, Detail: errNotKnown.Detail}
-	errIsolated = &Error{Err: ErrNotKnown, Detail: "can't check this token, since this node or gateway can't reach Consul, " +
-		"although other nodes can: use another gateway, and repair this one's Consul agent"}
+	errIsolated = &Error{Err: ErrNotKnown, Detail: "can't check this token, since Consul has answered other nodes " +
+		"while it didn't answer this node or gateway: use another gateway, and check this one's Consul agent"}
 	errBusy = &Error{Err: ErrOverloaded, Detail: "too many requests are waiting for Consul to check their tokens: " +
 		"try again in a moment"}
 	errUnknownToken = denied("Consul doesn't know this token: it was deleted, has expired, or has a "+

@@ -252,7 +252,8 @@ func (ac *Control) storeGrant(id hash, g *grant, isNew bool, asked time.Time, fo
 		return err
 	default:
 		ac.forgetDecisionsLocked(id)
-		if ac.obstacle == errNoACLRead || ac.obstacle == errAgentNoACLs {
+		hasRecovered := ac.obstacle == errFailing && !g.failingSince.IsZero()
+		if hasRecovered || ac.obstacle == errNoACLRead || ac.obstacle == errAgentNoACLs {
 			ac.obstacle = ""
 		}
 	}

@@ -57,8 +57,8 @@ func (ac *Control) checkIsolation(ctx context.Context, probed time.Time) {
 	case !i.nodeAnswered.IsZero() && probed.Sub(i.nodeAnswered) >= reconnectGrace:
 		i.last.Store(new(time.Now()))
 		i.isCurrent.Store(true)
-		ac.warn("Consul answers other nodes, but not this node or gateway, which therefore serves no ACL token: " +
-			"repair its Consul agent")
+		ac.warn("Consul has answered other nodes, but not this node or gateway, which therefore serves no ACL token: " +
+			"check its Consul agent")
 	}
 }
 

@@ -74,7 +74,7 @@ func TestPatientRequestsOutlastAStall(t *testing.T) {
 					})
 				}
 				requests.Go(func() {
-					if took, err := patiently(t.Context(), ac, "app", "doc/kept"); err != nil || took > renewTimeout {
+					if took, err := patiently(t.Context(), ac, "app", "doc/kept"); err != nil || took > 250*time.Millisecond {
 						t.Errorf("a request with a kept decision takes %v: %v", took, err)
 					}
 				})

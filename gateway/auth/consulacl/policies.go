@@ -103,7 +103,7 @@ type expandedPolicy struct {
 
 // ReadPolicies implements Consul.
 func (a agent) ReadPolicies(ctx context.Context, accessor string) (Policies, error) {
-	to := url.URL{Path: "/v1/acl/token/" + accessor, RawQuery: "expanded=true"}
+	to := url.URL{Path: "/v1/acl/token/" + accessor, RawQuery: "expanded=true&consistent"} // see withToken
 	body, err := a.call(ctx, http.MethodGet, to, a.ownToken(), nil)
 	if errors.Is(err, errLargeResponse) {
 		return Policies{}, errLargeRules

@@ -27,7 +27,10 @@ func (c currentConsul) start(t *testing.T) *Control {
 	token := `"AccessorID": "a1", "SecretID": "<hidden>", "Name": "ci", "Description": "", "Local": false, "Hash": "aGFzaA==",
 		"CreateTime": "2026-12-01T10:00:00.000000001Z", "IDPLogoutURL": "", "CreateIndex": 7, "ModifyIndex": 7` + c.token
 	routes := http.NewServeMux()
-	routes.HandleFunc("PUT /v1/txn", n.serveTxn)
+	routes.HandleFunc("PUT /v1/txn", func(w http.ResponseWriter, r *http.Request) {
+		wantConsistent(t, r)
+		n.serveTxn(w, r)
+	})
 	routes.HandleFunc("GET /v1/agent/self", func(w http.ResponseWriter, _ *http.Request) {
 		if c.agent == "" {
 			http.Error(w, "Permission denied", http.StatusForbidden)
@@ -36,6 +39,7 @@ func (c currentConsul) start(t *testing.T) *Control {
 		}
 	})
 	routes.HandleFunc("GET /v1/acl/token/{id}", func(w http.ResponseWriter, r *http.Request) {
+		wantConsistent(t, r)
 		switch sent := r.Header.Get("X-Consul-Token"); {
 		case c.status != 0:
 			http.Error(w, "no", c.status)
@@ -53,6 +57,13 @@ func (c currentConsul) start(t *testing.T) *Control {
 		t.Fatal(err)
 	}
 	return start(t, n.fake, "none")
+}
+
+// wantConsistent fails for a read that a new leader would answer while it still replays its log.
+func wantConsistent(t *testing.T, r *http.Request) {
+	if !r.URL.Query().Has("consistent") {
+		t.Errorf("%s %s is no consistent read", r.Method, r.URL)
+	}
 }
 
 type inProcess struct{ http.Handler }

@@ -68,8 +68,9 @@ func (ac *Control) probe(ctx context.Context, readsSettings bool) bool {
 	if err == nil {
 		ac.noteAnswer(began)
 	}
-	isAnswered := err == nil && !a.Unknown
-	has, open, writesAll := true, isAnswered && a.Allowed[0], isAnswered && a.Allowed[1]
+	// A Consul that doesn't know the anonymous token yet may allow it everything a moment later.
+	isKnown := err == nil && !a.Unknown
+	has, open, writesAll := true, isKnown && a.Allowed[0], !isKnown || a.Allowed[1]
 	if open {
 		a, err = ac.Consul.Ask(ctx, ac.probeToken, questions[:1])
 		has = a.Unknown
@@ -91,7 +92,7 @@ func (ac *Control) probe(ctx context.Context, readsSettings bool) bool {
 	switch {
 	case has && !ac.Trust.On():
 		ac.warnAuthOff()
-	case has && (open || writesAll):
+	case has && isKnown && (open || writesAll):
 		ac.warn("Consul's ACLs allow anonymous writes, so everybody who reaches Consul can join or wreck the cluster: " +
 			`set default_policy = "deny" in Consul's acl block, or restrict its anonymous token`)
 	default:

@@ -18,7 +18,8 @@ const (
 	renewUsedAfter = decisionTTL - 8*time.Second
 	// renewIdleAfter leaves time to notice an outage before the rules are older than maxStaleAge.
 	renewIdleAfter = maxStaleAge - 40*time.Second
-	// retryRenewalAfter spaces out the attempts for a token whose rules Consul fails to show.
+	// retryRenewalAfter spaces out the attempts for a token whose rules Consul keeps failing to show. The first retries come
+	// sooner, so that an election doesn't let the rules expire.
 	retryRenewalAfter = 10 * time.Second
 	// maxIdle is how long a token stays known without a request.
 	maxIdle = 24 * time.Hour
@@ -94,7 +95,7 @@ func (ac *Control) dueRenewals() (due []renewal) {
 func (g *grant) nextRenewal() (_ time.Time, isRenewed bool) {
 	switch {
 	case !g.failed.IsZero():
-		return g.failed.Add(retryRenewalAfter), true
+		return g.failed.Add(min(g.failed.Sub(g.failingSince), retryRenewalAfter)), true
 	case g.used.After(g.at):
 		return g.at.Add(renewUsedAfter), g.rules != nil
 	}

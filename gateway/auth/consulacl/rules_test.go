@@ -252,12 +252,39 @@ func TestWithoutACLReadEachKeyIsAskedAbout(t *testing.T) {
 
 // Until the next probe, a question about a key would be allowed for any token.
 func TestNoTokenIsBelievedOnceConsulHasNoACLs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newRulesFake()
-		c := with(t, start(t, f, "none"), "made up")
-		f.change(func() { f.tokens = nil })
-		want(t, c, "app/a", "not known")
-	})
+	for _, newConsul := range []func() *fake{newRulesFake, newFake} {
+		for _, token := range []string{"made up", ""} {
+			synctest.Test(t, func(t *testing.T) {
+				f := newConsul()
+				ac := start(t, f, "none")
+				want(t, with(t, ac, "app"), "app/a", "read write")
+				c := with(t, ac, token)
+				f.change(func() { f.tokens = nil })
+				if err := c.May(t.Context(), Read, "app/a"); err == nil {
+					t.Errorf("the token %q may read", token)
+				}
+			})
+		}
+	}
+}
+
+func TestAnElectionDuringARenewalTakesNoRulesAway(t *testing.T) {
+	for at := 20 * time.Second; at < 26*time.Second; at += time.Second {
+		synctest.Test(t, func(t *testing.T) {
+			f := newRulesFake()
+			ac := start(t, f, "none")
+			c := with(t, ac, "app")
+			for began := time.Now(); time.Since(began) < 45*time.Second; time.Sleep(time.Second) {
+				if time.Since(began).Truncate(time.Second) == at {
+					f.change(func() { f.stalled = time.Now().Add(3500 * time.Millisecond) })
+				}
+				want(t, c, "app/a", "read write")
+			}
+			if n := f.asked("app"); n > 0 || ac.Status().KeyByKey != "" {
+				t.Errorf("after a stall at %v, the token was checked key by key: %+v", at, ac.Status())
+			}
+		})
+	}
 }
 
 func TestMemoryForRulesIsBounded(t *testing.T) {
@@ -403,13 +430,26 @@ func TestEnablingACLsAdmitsNoStranger(t *testing.T) {
 }
 
 func TestAStrangerIsRejectedBeforeTheNextProbe(t *testing.T) {
+	for _, newConsul := range []func() *fake{newRulesFake, newFake} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newConsul()
+			c := with(t, start(t, f, "auto"), "")
+			f.change(func() { f.tokens[anonymous] = map[string]Permission{"": Write} })
+			want(t, c, "app/a", "")
+			if c.Covers(Read, "app/") {
+				t.Error("the client's lists need no check")
+			}
+		})
+	}
+}
+
+// Consul creates the anonymous token a moment after its first start with ACLs.
+func TestAStrangerIsRejectedWhileConsulLacksTheAnonymousToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newRulesFake()
-		c := with(t, start(t, f, "auto"), "")
-		f.change(func() { f.tokens[anonymous] = map[string]Permission{"": Write} })
-		want(t, c, "app/a", "")
-		if c.Covers(Read, "app/") {
-			t.Error("the client's lists need no check")
+		f := newFake()
+		delete(f.tokens, anonymous)
+		if _, err := start(t, f, "auto").Client(t.Context(), Request{}); !errors.Is(err, ErrDenied) {
+			t.Errorf("a client without a token gets %v", err)
 		}
 	})
 }
