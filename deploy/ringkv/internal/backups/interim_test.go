@@ -96,6 +96,8 @@ func TestChangesAfterAGapNeedABackup(t *testing.T) {
 	h.begins = 10 * time.Minute
 	if first, second := h.saveInterim(11*time.Minute), h.saveInterim(12*time.Minute); first.ErrGap() == nil || !second.LacksBase {
 		t.Errorf("after a gap, the results are %+v and %+v", first, second)
+	} else if gap := first.ErrGap().Error(); !strings.Contains(gap, "was rebuilt") || !strings.Contains(gap, "raise -history") {
+		t.Errorf("the gap's error is %q, want both of its possible causes", gap)
 	}
 	if _, err := h.latestTime(); err == nil || !strings.Contains(err.Error(), "add -at "+formatTime(noon.Add(time.Minute))) {
 		t.Errorf("the latest time has the error %v, want one that names the time before the gap", err)

@@ -81,7 +81,8 @@ func (s SavedChanges) ErrGap() error {
 		return nil
 	}
 	return fmt.Errorf("the nodes' history doesn't reach back far enough, so the changes between %s and %s are lost, and no time "+
-		"in that gap can be restored. Back up more often, or raise -history or -history-size", output.ShortTime(s.GapFrom),
+		"in that gap can be restored. If the cluster was rebuilt in that time, its history begins there, and no setting has to "+
+		"change. Otherwise back up more often, or raise -history or -history-size", output.ShortTime(s.GapFrom),
 		output.ShortTime(s.From))
 }
 
