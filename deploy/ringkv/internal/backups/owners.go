@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"context"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -26,6 +27,7 @@ const (
 	neverMoved tenure = 0
 	notOwned   tenure = -1 // the key is Consul's, or its owner is unknown
 	unrecorded tenure = -2 // the file is of format 1, which doesn't say
+	cutOff     tenure = -3 // no change files lead back from the backup's value, because of a release
 )
 
 // owners has the entries of an ownership table. It is nil if they aren't recorded.
@@ -98,17 +100,41 @@ type pastOwners struct {
 	base owners // of the backup
 	// whole has the tenures for which one of the change files has all keys.
 	whole map[tenure]bool
+	// unsaved has the folders whose changes of that time are missing from its file, because of a release.
+	unsaved Folders
+	// laterBase is the time of the backup if that is after at, until a change file reaches it. Otherwise it is zero.
+	laterBase time.Time
+	// cutOffInBase has the folders whose last changes before such a backup are in no file.
+	cutOffInBase Folders
+}
+
+// tenureInBase returns the tenure of what the backup has of a key.
+func (p *pastOwners) tenureInBase(key string) tenure {
+	if p.cutOffInBase.Contain(key) && !ownership.Reserved.Contain(key) {
+		return cutOff
+	}
+	return p.base.tenureOf(key)
 }
 
 // add takes note of a change file that leads from the backup to the time, in the order of the chain.
-func (p *pastOwners) add(l *link) {
+func (p *pastOwners) add(ctx context.Context, c *chain, l *link) {
 	o := l.owners()
 	for _, folder := range o.adoptedAfter(record.At(l.label.Since)) {
 		p.whole[o.tenureOf(folder)] = true
 	}
 	if p.then == nil && !p.at.After(record.At(l.to)) && !record.At(l.from).After(p.at) {
 		p.then = o
+		p.unsaved = c.unsavedFolders(ctx, l, p.at)
 	}
+	if p.laterBase.IsZero() || l.to.Before(p.laterBase) {
+		return
+	}
+	// A backup that has failed to save its changes lies within a later run's file. If a folder was released before that run,
+	// nothing leads back from the backup's keys of it, so they mustn't count.
+	if l.to.After(p.laterBase) {
+		p.cutOffInBase = c.unsavedFolders(ctx, l, record.At(p.laterBase))
+	}
+	p.laterBase = time.Time{}
 }
 
 // finish completes the owners of the time, after the last add. It returns the folders whose keys of that time are in none of
@@ -117,14 +143,15 @@ func (p *pastOwners) finish() (released []string) {
 	if p.then == nil {
 		p.then = maps.Clone(p.base)
 	}
-	folders := slices.Concat(slices.Collect(maps.Keys(p.then)), slices.Collect(maps.Keys(p.base)))
+	folders := slices.Concat(slices.Collect(maps.Keys(p.then)), slices.Collect(maps.Keys(p.base)), p.unsaved, p.cutOffInBase)
 	slices.Sort(folders)
 	var inConsul []string
 	for _, folder := range slices.Compact(folders) {
 		switch t := p.then.tenureOf(folder); {
-		case t.beginsAfter(p.at):
+		case t.beginsAfter(p.at) && !slices.Contains(p.unsaved, folder):
 			inConsul = append(inConsul, folder)
-		case p.then.isReleasedAfter(folder, p.at), t != notOwned && t != p.base.tenureOf(folder) && !p.whole[t]:
+		case slices.Contains(p.unsaved, folder), p.then.isReleasedAfter(folder, p.at),
+			t != notOwned && t != p.tenureInBase(folder) && !p.whole[t]:
 			inConsul = append(inConsul, folder)
 			released = append(released, folder)
 		}

@@ -240,6 +240,9 @@ func (c *chain) fetchAt(ctx context.Context, base stored, at record.Version, pre
 	}
 	found.at = at
 	found.owners = pastOwners{at: at, base: parseOwners(found.About.Folders), whole: map[tenure]bool{}}
+	if record.At(base.time).After(at) {
+		found.owners.laterBase = base.time
+	}
 	var sorter output.Sorter
 	defer sorter.Close()
 	first, end, settles := c.between(base, at)
@@ -251,6 +254,7 @@ func (c *chain) fetchAt(ctx context.Context, base stored, at record.Version, pre
 		isOptional := i == end || (found.About.Time.After(l.to) && record.At(l.to) == at)
 		switch {
 		case l.err == nil:
+			found.owners.add(ctx, c, l)
 			return found.collect(ctx, l, nextSince, prefix, &sorter)
 		case isOptional:
 			return nil
@@ -282,7 +286,6 @@ func (c *Copy) collect(ctx context.Context, l *link, nextSince time.Time, prefix
 		return fmt.Errorf("%s and %s are of different clusters: give each cluster its own PLACE", l.name, c.Name)
 	}
 	c.Excluded = c.Excluded.union(l.header.Excluded.overlapping(prefix))
-	c.owners.add(l)
 	owners := l.owners()
 	isSaved := l.to.After(c.About.Time) && !record.At(l.to).After(c.at)
 	var held override // the last line up to the time, or else the first after it
@@ -390,7 +393,7 @@ func (c *Copy) resolve(base record.Record, o override) Entry {
 		return Entry{Record: base}
 	}
 	key := max(base.Key, o.Key)
-	if !c.owners.counts(key, c.owners.base.tenureOf(key)) {
+	if !c.owners.counts(key, c.owners.tenureInBase(key)) {
 		base = record.Record{}
 	}
 	baseIsFuture := base.Version.After(record.At(c.About.Time.Add(time.Millisecond)))

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,14 +19,15 @@ import (
 var seeds = flag.Uint64("seeds", 12, "the `number` of random histories in TestEveryTimeStaysRestorable")
 
 // After any mix of events, each time that hasn't expired restores to the ledger's state, or lies in a span that a run has
-// reported as a failure.
+// reported as a failure. Between the last run and a release, the restore may instead fail and name that folder.
 func TestEveryTimeStaysRestorable(t *testing.T) {
 	tier.CI(t)
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := &world{fakeHistory: newFakeHistory(t), rng: rand.New(rand.NewPCG(seed, 0)), ledger: map[time.Duration]string{}}
+			w.folders = ownership.Entries{}
 			for _, folder := range movingFolders {
-				w.move(folder, ownership.Consul, -time.Hour)
+				w.folders[folder] = ownership.Entry{In: ownership.Consul}
 			}
 			w.backUp(0)
 			for step := 1; step <= 80 && !t.Failed(); step++ {
@@ -53,9 +55,16 @@ type world struct {
 
 	ledger   map[time.Duration]string // the keys at some times
 	reported [][2]time.Time           // the spans for which a run has failed
-	savedTo  time.Time                // the end of the last file
-	running  []*fakeBackup            // have read their keys, and not yet stored them
+	unsaved  []unsavedSpan
+	savedTo  time.Time     // the end of the last file
+	running  []*fakeBackup // have read their keys, and not yet stored them
 	events   []string
+}
+
+// An unsavedSpan is a time of which only Consul has a folder's changes, because of a release.
+type unsavedSpan struct {
+	folder   string
+	from, to time.Time
 }
 
 func (w *world) note(format string, args ...any) {
@@ -114,11 +123,13 @@ func (w *world) step() {
 // moveFolder adopts a folder with new keys, or releases it.
 func (w *world) moveFolder(folder string) {
 	if w.folders[folder].In == ownership.Ringkv {
-		if w.runInterim() { // what is written after the last run, only Consul has
-			w.pass(time.Second)
-			w.note("%s is released", folder)
-			w.move(folder, ownership.Consul, w.now)
+		if w.rng.IntN(2) == 0 {
+			w.runInterim()
 		}
+		w.pass(time.Second)
+		w.note("%s is released", folder)
+		w.move(folder, ownership.Consul, w.now)
+		w.unsaved = append(w.unsaved, unsavedSpan{folder, w.savedTo, noon.Add(w.now)})
 		return
 	}
 	for i := range 3 {
@@ -126,6 +137,9 @@ func (w *world) moveFolder(folder string) {
 	}
 	w.pass(time.Minute)
 	w.note("%s is adopted", folder)
+	if entry := w.folders[folder]; entry.IsReleased() && !w.savedTo.After(entry.Since) { // no file has the time of the release
+		w.unsaved = append(w.unsaved, unsavedSpan{folder, w.savedTo, noon.Add(w.now)})
+	}
 	w.move(folder, ownership.Ringkv, w.now)
 }
 
@@ -209,7 +223,11 @@ func (w *world) check() {
 			continue
 		}
 		isReported := slices.ContainsFunc(w.reported, func(span [2]time.Time) bool { return t.After(span[0]) && !t.After(span[1]) })
-		if got, err := w.keysAt(at); (err != nil && !isReported) || (err == nil && got != w.ledger[at]) {
+		got, err := w.keysAt(at)
+		namesRelease := err != nil && slices.ContainsFunc(w.unsaved, func(s unsavedSpan) bool {
+			return t.After(s.from) && !t.After(s.to) && strings.Contains(err.Error(), strconv.Quote(s.folder))
+		})
+		if (err != nil && !isReported && !namesRelease) || (err == nil && got != w.ledger[at]) {
 			w.t.Errorf("the keys of %s are %q (%v), want %q", t.Format(changesTimeLayout), got, err, w.ledger[at])
 		}
 	}
