@@ -113,6 +113,9 @@ func (b *backupRun) findInterimEnd(ctx context.Context, after time.Time) (from b
 	if about.Cluster == "" && b.isFirst { // the changes might pass for those of the cluster before
 		return from, errors.New("its status doesn't say which cluster this is: try again, or make a backup first")
 	}
+	if b.isFirst { // otherwise each file that can't be read would count as one of this cluster
+		about.FirstBackup = cut.Time
+	}
 	return backups.ChangeSource{Log: gatewayLog{gateway: b.gateway, folders: table.Folders, isSnapshot: true}, About: about,
 		Future: cut.Future, Excluded: b.changes.excluded}, nil
 }

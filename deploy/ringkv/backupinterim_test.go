@@ -7,7 +7,10 @@ import (
 	"crypto/rand"
 	"flag"
 	"io"
+	"io/fs"
 	"net/http"
+	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -99,6 +102,51 @@ func TestAnAdoptionLeavesNoGap(t *testing.T) {
 				"ringkv restore -replace -delete -yes -at "+before+" "+place)
 			s.expectValue("app/pool", "30")
 			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// A sharedFolder has files of another user, which can be listed but not read.
+type sharedFolder struct {
+	blobstore.Place
+	foreign []string
+}
+
+func (f sharedFolder) Get(ctx context.Context, name string) (io.ReadCloser, int64, error) {
+	if slices.ContainsFunc(f.foreign, func(path string) bool { return filepath.Base(path) == name }) {
+		return nil, 0, fs.ErrPermission
+	}
+	return f.Place.Get(ctx, name)
+}
+
+// The timer of a rebuilt cluster can't read the backups that root has made of the lost one.
+func TestANewClusterContinuesNoUnreadableFile(t *testing.T) {
+	dir := t.TempDir()
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		for _, value := range []string{"1", "2"} {
+			s.put("app/n", value)
+			s.run(0, "", "ringkv backup "+dir)
+			time.Sleep(time.Minute)
+		}
+	})
+	folder, err := blobstore.Open(dir, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	place := sharedFolder{folder, filesIn(dir)}
+	timer := command{prepare: func(*flag.FlagSet) func(context.Context, call) error {
+		return func(ctx context.Context, c call) error {
+			return (&backupRun{call: c, place: place, changes: changesRun{isWanted: true}}).runInterim(ctx)
+		}
+	}}
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		time.Sleep(5 * time.Minute) // the fake time of each cluster has the same start
+		s.put("app/n", "3")
+		if _, err := s.testCluster.play(timer); err != nil {
+			t.Error(err)
+		}
+		if got := filesOfKind(dir, "ringkv-"); len(got) != 3 || len(filesIn(dir)) != len(place.foreign)+1 {
+			t.Errorf("the place has %q, want a backup more than %q", filesIn(dir), place.foreign)
 		}
 	})
 }
