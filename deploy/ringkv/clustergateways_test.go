@@ -26,7 +26,7 @@ func TestTheStatusNamesAKilledGateway(t *testing.T) {
 
 func TestTheStatusLeadsFromTheLossOfAllDisksToARestore(t *testing.T) {
 	tier.CI(t)
-	withCluster(t, inprocess.Options{Nodes: 3}, func(t *testing.T, c testCluster) {
+	withCluster(t, inprocess.Options{Nodes: 3, Gateways: 2}, func(t *testing.T, c testCluster) {
 		nodes := []string{"n1", "n2", "n3"}
 		c.put("/kv/app/a", "", []byte("1"))
 		c.expect(0, "", "backup", t.TempDir())
@@ -34,6 +34,9 @@ func TestTheStatusLeadsFromTheLossOfAllDisksToARestore(t *testing.T) {
 		c.Kill(t, nodes...)
 		time.Sleep(time.Minute)
 		out := c.expect(2, "Disaster recovery", "status")
+		if strings.Contains(out, "restart that gateway") {
+			t.Errorf("the status blames a gateway for the loss of the nodes:\n%s", out)
+		}
 		if strings.Contains(out, "Last backup") || strings.Contains(out, "kvnode remove") ||
 			!strings.Contains(out, "last backup is unknown") {
 			t.Errorf("without any node, the status is\n%s", out)
