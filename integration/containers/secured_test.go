@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -49,17 +48,9 @@ const asOperator = `export CONSUL_HTTP_ADDR=https://localhost:8501 CONSUL_HTTP_T
 func TestSecuredClusterByPasting(t *testing.T) {
 	tier.Verify(t)
 	dir := t.TempDir()
-	writeFile(t, filepath.Join(dir, "pasted"), commandsOf(t, "installation.md", "A secured cluster"))
 	machines := startSecuredConsul(t, dir)
 	first, second, third := machines[0], machines[1], machines[2]
-
-	// As in a terminal, a command that reads its input takes away the lines after it.
-	out := first.run(asOperator + "cp /mnt/consul-agent-ca*.pem .; cat /mnt/pasted | bash -e -o pipefail")
-	for _, want := range []string{"All keys have three copies", "ago, 3 keys."} {
-		if !strings.Contains(out, want) {
-			t.Fatalf("the pasted lines don't print %q:\n%s", want, out)
-		}
-	}
+	first.installSecuredCluster(dir)
 	first.run("systemctl is-active ringkv-backup.timer")
 	// The history of a new cluster begins a few seconds after its nodes have joined.
 	first.await("systemctl start ringkv-backup; journalctl -u ringkv-backup | grep '3 keys of one moment'")
@@ -99,16 +90,17 @@ func TestSecuredClusterByPasting(t *testing.T) {
 	third.run("systemctl stop consul; systemctl restart ringkv-node; systemctl is-active ringkv-node")
 }
 
-// commandsOf returns the code blocks of a section of the manual.
-func commandsOf(t *testing.T, page, title string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "deploy/docs", page))
-	_, section, found := strings.Cut(string(text), "\n## "+title+"\n")
-	if !found {
-		t.Fatalf("%s has no section %q (%v)", page, title, err)
+// installSecuredCluster pastes the manual's section into a shell. The machine has dir at /mnt.
+func (m machine) installSecuredCluster(dir string) {
+	m.t.Helper()
+	writeFile(m.t, filepath.Join(dir, "pasted"), readGuide(m.t, "installation.md", "A secured cluster").script())
+	// As in a terminal, a command that reads its input takes away the lines after it.
+	out := m.run(asOperator + "cp /mnt/consul-agent-ca*.pem .; cat /mnt/pasted | bash -e -o pipefail")
+	for _, want := range []string{"All keys have three copies", "ago, 3 keys."} {
+		if !strings.Contains(out, want) {
+			m.t.Fatalf("the pasted lines don't print %q:\n%s", want, out)
+		}
 	}
-	section, _, _ = strings.Cut(section, "\n## ")
-	return strings.Join(regexp.MustCompile(`(?m)^    .+\n`).FindAllString(section, -1), "")
 }
 
 // startSecuredConsul returns three machines with SSH and a Consul agent each. They have dir at /mnt, which gets
