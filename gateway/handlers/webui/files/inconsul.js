@@ -7,7 +7,7 @@ const maxPages = 10;
 // readOwnList returns a page of ringkv's own names in a folder, and the prefixes that Consul has there.
 async function readOwnList(folder, parameters) {
   try {
-    const answer = await requestWithToken(`${pathOf('list/', folder)}?${new URLSearchParams(parameters)}`);
+    const answer = await requestWithToken(`${pathOf('list/', folder)}?${new URLSearchParams(parameters)}`, { optional: true });
     const { keys = [], folders = [], next = null } = await answer.json();
     const header = answer.headers.get('Ringkv-In-Consul');
     const prefixes = header?.split(',').map((name) => (name === '*' ? '' : decodeURIComponent(name))) ?? [];
