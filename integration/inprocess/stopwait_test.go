@@ -156,6 +156,12 @@ func TestTheProbeSaysHowToGoOnWithAllNewDisks(t *testing.T) {
 		if text, err := c.Operate(t, "n1", command[1], command[2:]...); err != nil {
 			t.Fatalf("%v: %s: %v", command, text, err)
 		}
+		load.Eventually(t, inprocess.Patience, "the rebuilt cluster opens", func() error {
+			if r := c.Client.Do(t.Context(), "POST", c.Address(t, "g1"), "/open", nil); r.Status != 200 {
+				return fmt.Errorf("POST /open = %v", r)
+			}
+			return nil
+		})
 		c.WaitWhole(t)
 		useKeys(t, c, after(time.Second))
 	})
