@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/gateway/formats/keyfile"
 	"ringkv/integration/harness/tier"
 )
 
@@ -161,6 +162,9 @@ func TestConsulsVariables(t *testing.T) {
 				t.Setenv(name, os.Expand(value, func(name string) string { return names[name] }))
 			}
 			status, out, errs := ringkv("export")
+			if tt.err != "" {
+				out = strings.TrimSuffix(out, keyfile.IncompleteLine)
+			}
 			if strings.Trim(out, "\" \n") != tt.out || (status == 0) != (tt.err == "") ||
 				!strings.Contains(errs, tt.err) {
 				t.Errorf("exit status %d, %s%s, want %s%s", status, out, errs, tt.out, tt.err)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -151,6 +152,7 @@ func TestCommandsRejectAGatewayThatStillHasPins(t *testing.T) {
 		{"app/l/", false, eraseCommand, "-yes app/l/k"},
 	} {
 		out, _, err := playOver(t, gatewayWithPin(tt.pin, tt.hidesTable), tt.command, strings.Fields(tt.args)...)
+		out = strings.TrimSuffix(out, keyfile.IncompleteLine)
 		if !strings.Contains(fmt.Sprint(err), "to -from-consul at all gateways, and then remove -consul-keys") || out != "" {
 			t.Errorf("with the pin %s, %s %s prints %q (%v)", tt.pin, tt.command.name, tt.args, out, err)
 		}

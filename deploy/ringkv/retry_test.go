@@ -149,7 +149,7 @@ func TestNobodyAnswers(t *testing.T) {
 	out, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
 		return 200, page{strings.NewReader("<p>Log in\n")}
 	})
-	if err == nil || out != "" {
+	if err == nil || out != keyfile.IncompleteLine {
 		t.Errorf("a proxy's page passes for keys: %q", out)
 	}
 }
