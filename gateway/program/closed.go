@@ -19,7 +19,11 @@ const (
 	placementPollInterval = 20 * time.Millisecond
 )
 
-var errNoPlacement = httpapi.NoRing.WithDetail("no nodes are known yet: wait until they pass checks, or see /health-check")
+var (
+	errNoPlacement = httpapi.NoRing.WithDetail("no nodes are known yet: wait until they pass checks, or see /health-check")
+	errNoConsul    = httpapi.NotReady.WithDetail("Consul hasn't answered since this node or gateway started, so it doesn't " +
+		"know the nodes: check the agent, and try again")
+)
 
 // IsClosed reports whether the cluster is known to be closed.
 func (p *Program) IsClosed() bool {
@@ -56,6 +60,8 @@ func checkOpen(ctx context.Context, source *membership.Source) error {
 		awaitPlacement(ctx, firstPlacementWait, func() bool { return documents.Snapshot() != nil })
 	}
 	switch doc = documents.Snapshot(); {
+	case doc == nil && documents.LastContact().IsZero():
+		return errNoConsul
 	case doc == nil:
 		return errNoPlacement
 	case doc.Closed:

@@ -23,6 +23,7 @@ func TestARequestBeforeTheFirstPlacement(t *testing.T) {
 		{&placement.Document{}, nil},
 		{&placement.Document{Closed: true}, httpapi.ErrClosed},
 		{nil, errNoPlacement},
+		{nil, errNoConsul},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			consul, err := api.NewClient(api.DefaultConfig()) // the source doesn't run, and so sends no request
@@ -33,7 +34,12 @@ func TestARequestBeforeTheFirstPlacement(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			time.AfterFunc(firstPlacementWait/2, func() { source.Documents.Publish(c.first) })
+			if c.want != errNoConsul {
+				time.AfterFunc(firstPlacementWait/2, func() {
+					source.Documents.Touch()
+					source.Documents.Publish(c.first)
+				})
+			}
 			if err := checkOpen(t.Context(), source); !errors.Is(err, c.want) {
 				t.Errorf("checkOpen with the first placement %+v = %v, want %v", c.first, err, c.want)
 			}
