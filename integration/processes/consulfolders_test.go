@@ -92,6 +92,7 @@ func TestLocksThatAPinHasLeftInConsulGetNoSecondHolder(t *testing.T) {
 	}
 
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1, Consul: consul})
+	c.expect(t, c.Address(t, "g1"), question{"", "POST /open", 200}) // the table's copy shows that there was a cluster before
 	for _, name := range []string{"n1", "g1"} {
 		acquire(c.keysAt(t, name), "locks/held", rival, "add the folders to -from-consul")
 		acquire(c.keysAt(t, name), "app/"+name, rival, "")
