@@ -129,7 +129,8 @@ func (r moveResult) checkRisks(flags *flag.FlagSet, toRingkv bool) error {
 			"use a gateway, add -include-locked")
 	case !toRingkv && r.Count > 0 && !isSet(flags, "replace"):
 		return errors.New("nothing was moved, since Consul keeps no history of the values that were written there: save " +
-			"them with consul kv export at a Consul agent, and add -replace")
+			"them with consul kv export at a Consul agent, and add -replace. If an interrupted release has copied them there, " +
+			"just add -replace")
 	}
 	return nil
 }

@@ -82,7 +82,6 @@ type drill struct {
 
 	inConsul     map[string]bool      // by folder
 	lost         map[string]bool      // folders whose owner is unknown
-	leftBehind   map[string]bool      // folders in which Consul has the only copies since a loss
 	moved        map[string]time.Time // when a folder last changed its owner
 	historySince map[string]time.Time // when a folder last moved, or the cluster was founded
 	moments      []drillSnapshot      // the latest times to which an undo may go back
@@ -113,7 +112,7 @@ func newDrill(t *testing.T, rng *rand.Rand) *drill {
 			GatewayEnv: []string{"RINGKV_FROM_CONSUL=" + strings.Join(movingFolders, ",")}})},
 		drillModel: drillModel{keys: drillKeys{}, earlier: map[string][]drillValue{}},
 		t:          t, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), place: t.TempDir(),
-		inConsul: map[string]bool{}, lost: map[string]bool{}, leftBehind: map[string]bool{},
+		inConsul: map[string]bool{}, lost: map[string]bool{},
 		moved:        map[string]time.Time{},
 		historySince: map[string]time.Time{},
 		kv:           map[string]*api.KV{}, clock: oracle.NewHistory(nil),

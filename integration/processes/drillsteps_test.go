@@ -367,10 +367,9 @@ func (d *drill) moving(folder string) drillCommand {
 	fromConsul := d.inConsul[folder]
 	verb := map[bool]string{true: "adopt", false: "release"}[fromConsul]
 	if fromConsul {
-		delete(d.leftBehind, folder)
 		verb += " -include-locked" // a gateway that has restarted hasn't seen the holders
-	} else if d.leftBehind[folder] {
-		verb += " -replace"
+	} else {
+		verb += " -replace" // a loss or an interrupted release may have left values in Consul
 	}
 	return drillCommand{line: verb + " -yes -hold 20s " + folder, folder: folder, moves: folder, refusal: "has just|ttl",
 		effect: func(key string, found drillValue, _ time.Time) (drillValue, drillCount) {
@@ -481,7 +480,7 @@ func (d *drill) settle(folder string) {
 		maps.Copy(d.keys, keys)
 	}
 	d.carryOut(drillCommand{line: verb + " -no-copy -yes " + folder, moves: folder, effect: noEffect})
-	if d.leftBehind[folder] = verb == "adopt" && len(keys) > 0; d.leftBehind[folder] {
+	if verb == "adopt" && len(keys) > 0 {
 		d.carryOut(drillCommand{line: "release -yes " + folder, moves: folder, refusal: "-replace", effect: noEffect})
 		if d.inConsul[folder] {
 			d.t.Fatalf("release has dropped the only copies of %s unasked", folder)

@@ -52,7 +52,8 @@ func (m migration) killMovers(t *testing.T, kills ...string) {
 	clients := m.startCounting(t, folder)
 	for _, kill := range kills {
 		victim, step, _ := strings.Cut(kill, " ")
-		for _, verb := range []string{clients.adoptCommand(), "release"} {
+		// The copies of a killed release count as writes in Consul once the clients have changed their keys.
+		for _, verb := range []string{clients.adoptCommand(), "release -replace"} {
 			t.Log(verb, kill)
 			// No request marks the step drain, so the mover is stopped after it, in case the kill is late.
 			held := m.holdMover(t, folder, strings.Replace(step, "drain", "closed", 1))
@@ -145,7 +146,7 @@ func TestMigrationWhileConsulsLeaderChanges(t *testing.T) {
 	if awaitExit(t, command) != 0 { // Consul may fail a request while it has no leader
 		expectEnd(t, command, 1, "count/ was not moved")
 		leader()
-		m.move(t, "release", "count/", "g2")
+		m.move(t, "release -replace", "count/", "g2")
 	}
 	clients.awaitProgress(t)
 	m.move(t, clients.adoptCommand(), "count/", "g2")
