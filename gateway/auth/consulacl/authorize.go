@@ -153,10 +153,10 @@ func (c Client) send(ctx context.Context, t *token, b *batch) {
 		b.err = ac.queueTimeoutError()
 	} else {
 		defer t.turn.Release(1)
-		if leave, err := ac.enterCall(waiting, ac.isVerified(c.id)); err != nil {
+		if p, err := ac.enterCall(waiting, ac.isVerified(c.id)); err != nil {
 			b.err = ac.queueTimeoutError()
 		} else {
-			defer leave()
+			defer p.release()
 			ac.forgetExpired(c.id, t)
 		}
 	}

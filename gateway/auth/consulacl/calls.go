@@ -13,7 +13,7 @@ const (
 	maxCalls = 16
 	// maxUnverifiedCalls is how many of those may be about tokens never seen valid, so that a flood
 	// of random tokens can't starve other clients.
-	maxUnverifiedCalls = 4
+	maxUnverifiedCalls = maxCalls / 2
 	// consulTimeout bounds a call to Consul and, separately, the time that it is queued while Consul is silent.
 	consulTimeout = 2 * time.Second
 	// renewTimeout is how long a request waits for the renewal of an expired answer before it uses the stale one.
@@ -22,37 +22,42 @@ const (
 	fastestKept = 5 * time.Minute
 )
 
-// enterCall waits until a call about a token may be made, or ctx is done. The caller calls leave after the call.
+// A permit allows one call about a token at a time.
+type permit struct {
+	// verify says that Consul has accepted the token, so that its further calls don't count as those of a flood.
+	verify func()
+	// release ends the permit, after the last call.
+	release func()
+}
+
+// enterCall waits until a call about a token may be made, or ctx is done.
 //
 // The calls about new tokens first wait among those from the same address. So a new token of another machine waits for a
 // few calls of a flood, and not for all of them.
-func (ac *Control) enterCall(ctx context.Context, isVerified bool) (leave func(), _ error) {
-	if isVerified {
-		if err := ac.calls.Acquire(ctx, 1); err != nil {
-			return nil, err
+func (ac *Control) enterCall(ctx context.Context, isVerified bool) (permit, error) {
+	leaveQueues := func() {}
+	if !isVerified {
+		share, err := ac.unverifiedByAddress.AcquireByAddress(ctx, 1)
+		if err != nil {
+			return permit{}, err
 		}
-		return func() { ac.calls.Release(1) }, nil
+		if err = ac.unverifiedCalls.Acquire(ctx, 1); err != nil {
+			share.Release()
+			return permit{}, err
+		}
+		leaveQueues = sync.OnceFunc(func() {
+			ac.unverifiedCalls.Release(1)
+			share.Release()
+		})
 	}
-	share, err := ac.unverifiedByAddress.AcquireByAddress(ctx, 1)
-	if err != nil {
-		return nil, err
-	}
-	if err = ac.unverifiedCalls.Acquire(ctx, 1); err != nil {
-		share.Release()
-		return nil, err
-	}
-	leaveQueues := func() {
-		ac.unverifiedCalls.Release(1)
-		share.Release()
-	}
-	if err = ac.calls.Acquire(ctx, 1); err != nil {
+	if err := ac.calls.Acquire(ctx, 1); err != nil {
 		leaveQueues()
-		return nil, err
+		return permit{}, err
 	}
-	return func() {
+	return permit{verify: leaveQueues, release: func() {
 		ac.calls.Release(1)
 		leaveQueues()
-	}, nil
+	}}, nil
 }
 
 // noteAnswer records that Consul's leader has just answered a call that began at a time.

@@ -124,26 +124,26 @@ func (ac *Control) endFetch(id hash, f *fetch, err error) {
 }
 
 // enterFetch is enterCall with the timeouts of a fetch. Its error is errNotAsked.
-func (ac *Control) enterFetch(ctx context.Context, isVerified bool) (leave func(), _ error) {
+func (ac *Control) enterFetch(ctx context.Context, isVerified bool) (permit, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxQueued)
 	defer cancel()
 	ctx, stop := ac.whileAnswering(ctx, time.Now(), consulTimeout)
 	defer stop()
-	leave, err := ac.enterCall(ctx, isVerified)
+	p, err := ac.enterCall(ctx, isVerified)
 	if err != nil {
-		return nil, errNotAsked
+		return permit{}, errNotAsked
 	}
-	return leave, nil
+	return p, nil
 }
 
 // identify makes the grant of a new token. ctx ends only its time in the queue, since other requests may wait for it.
 func (c Client) identify(ctx context.Context, isVerified bool) error {
 	ac := c.control
-	leave, err := ac.enterFetch(ctx, isVerified)
+	p, err := ac.enterFetch(ctx, isVerified)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer p.release()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), consulTimeout)
 	defer cancel()
 	self, err := ac.Consul.ReadSelf(ctx, c.token)
@@ -159,6 +159,7 @@ func (c Client) identify(ctx context.Context, isVerified bool) error {
 	case err != nil:
 		return err
 	}
+	p.verify()
 	ac.accessors.put(c.id, self.Accessor)
 	self.Description = "" // it may be long
 	g := &grant{self: self, used: time.Now()}
@@ -175,11 +176,11 @@ func (c Client) identify(ctx context.Context, isVerified bool) error {
 // renew fetches the rules of a known token again. If Consul refuses, it drops the grant: only the token's secret can tell
 // whether the token is gone, or the program's own.
 func (ac *Control) renew(ctx context.Context, id hash, g *grant) error {
-	leave, err := ac.enterFetch(ctx, true)
+	p, err := ac.enterFetch(ctx, true)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer p.release()
 	ctx, cancel := context.WithTimeout(ctx, consulTimeout)
 	defer cancel()
 	asked, found, err := ac.readPolicies(ctx, g.self)

@@ -26,7 +26,7 @@ const (
 
 	renewalInterval = 2 * time.Second
 	// maxRenewals leaves the other calls to requests.
-	maxRenewals = maxCalls / 2
+	maxRenewals = maxCalls * 3 / 4
 )
 
 // keepRenewing renews rules until ctx is done.

@@ -360,17 +360,18 @@ func TestAFloodOfInventedTokensHurtsNoOtherClient(t *testing.T) {
 	})
 }
 
-// The queue takes longer than consulTimeout, but it moves.
+// The queue takes longer than consulTimeout, but it moves. It ends within maxQueued only if the fleet gets all calls.
 func TestAWholeFleetMayArriveAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const size = 2000
 		f := newRulesFake()
 		f.took = 50 * time.Millisecond
-		for i := range 400 {
+		for i := range size {
 			f.tokens[fmt.Sprint(i)] = map[string]Permission{"doc/": Read}
 		}
 		ac := start(t, f, "none")
 		var fleet sync.WaitGroup
-		for i := range 400 {
+		for i := range size {
 			fleet.Go(func() { want(t, with(t, ac, fmt.Sprint(i)), "doc/a", "read") })
 		}
 		fleet.Wait()
