@@ -31,7 +31,7 @@ type changesRun struct {
 	isAlone  bool // -changes-only
 	excluded backups.Folders
 
-	draft      *backups.ChangeDraft // of the last attempt; may be nil
+	draft      *backups.ChangeDraft // the last attempt's change file, or nil
 	saved      backups.SavedChanges
 	err        error // why the last attempt has saved nothing
 	cleanupErr error // why the replaced interim files stay

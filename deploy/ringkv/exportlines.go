@@ -16,7 +16,7 @@ const exportBufferSize = 256 << 10
 type exportWriter struct {
 	out     io.Writer
 	pending []byte
-	err     error // of the first write that has failed
+	err     error // the error of the first write that has failed
 }
 
 // writeLine takes a whole line, with its newline.

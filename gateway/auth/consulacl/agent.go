@@ -80,7 +80,8 @@ func (a agent) allows(ctx context.Context, token string, asked []Question) ([]Qu
 		if answer.Allow {
 			allowed = append(allowed, asked[i])
 		}
-		if answer.Allow = false; answer != questions[i] {
+		answer.Allow = false // the rest has to repeat the question
+		if answer != questions[i] {
 			return nil, unrecognized
 		}
 	}

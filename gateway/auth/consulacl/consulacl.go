@@ -105,7 +105,7 @@ type Control struct {
 	grants    *simplelru.LRU[hash, *grant]
 	policies  map[hash]*sharedPolicy // those of all grants, by the hash of their text
 	ruleBytes int                    // the memory of those policies
-	fetches   map[hash]*fetch        // by the hash of the token
+	fetches   map[hash]*fetch        // the running fetches, by the hash of their token
 
 	tokens        map[hash]*token
 	decisions     int                // number of cached decisions, over all tokens

@@ -24,7 +24,7 @@ const (
 type grant struct {
 	self     Self
 	rules    *keyrules.Rules // nil if the token is checked key by key
-	policies []*sharedPolicy // all of the token's policies, of which rules has those that apply here
+	policies []*sharedPolicy // every policy of the token, even one that doesn't apply in this datacenter
 
 	at          time.Time // when Consul was asked for the rules; zero if it has yet to answer
 	usableUntil time.Time // the rules may be used in an outage that begins before this: see outage.go
@@ -36,7 +36,7 @@ type grant struct {
 // A sharedPolicy is a policy that was parsed once for all tokens that have it.
 type sharedPolicy struct {
 	*keyrules.Policy
-	id    hash // of its text
+	id    hash // the hash of the policy's text
 	size  int
 	users int // guarded by Control.mu
 }

@@ -19,7 +19,7 @@ import (
 // Policies are the policies that apply to a token, including those of its roles, identities and templates.
 type Policies struct {
 	Created       time.Time // see Self.Created
-	DefaultPolicy string    // that of the server which has responded
+	DefaultPolicy string    // the default policy of the server that has responded
 	All           []Policy
 }
 

@@ -97,7 +97,7 @@ func (t tenure) beginsAfter(v record.Version) bool {
 type pastOwners struct {
 	at   record.Version
 	then owners // as of at
-	base owners // of the backup
+	base owners // the owners that the backup has recorded
 	// whole has the tenures for which one of the change files has all keys.
 	whole map[tenure]bool
 	// unsaved has the folders whose changes of that time are missing from its file, because of a release.

@@ -101,7 +101,7 @@ type ChangeDraft struct {
 	source     ChangeSource
 	place      blobstore.Place
 	recipients Recipients
-	digest     *digest // of the keys at the end; nil for an interim file
+	digest     *digest // the digest of the keys at the file's end; nil for an interim file
 
 	listed   []changeFile // the files that the place had, in the order of their ends
 	interims []previous   // the interim files within the new file's time, in that order
