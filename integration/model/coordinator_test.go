@@ -15,6 +15,8 @@ const (
 	accept    kind = "accept"
 	trace     kind = "trace"     // asks for a lineage.Report
 	handOver  kind = "hand over" // one node asks another, to catch up
+
+	volatilePrepare kind = "volatile prepare" // the first round of a batch
 )
 
 type request struct {
@@ -68,6 +70,9 @@ type operation struct {
 	open  int      // copies of the present value that may be stored, or may be yet
 
 	chosen value // what the latest ballot has committed
+
+	inBatch bool // the next ballot begins with a volatile prepare
+	isDead  bool // the gateway has died: it sends and hears nothing more
 }
 
 type result int
@@ -106,13 +111,17 @@ func (o *operation) send(q request) { o.sendIn(o.epoch, q) }
 func (o *operation) sendIn(epoch int, q request) {
 	q.epoch = epoch
 	o.sent, o.heard, o.round = &q, 0, o.round+1
+	if o.w.crashes && (q.kind == write || q.kind == accept) && o.w.rng.IntN(3) == 0 {
+		o.sendTo(o.w.rng.IntN(len(o.w.nodes)))
+		o.isDead = true
+	}
 	for id := range o.w.nodes {
 		o.sendTo(id)
 	}
 }
 
 func (o *operation) sendTo(id int) {
-	if o.w.sets[o.sent.epoch].has(id) && !o.heard.has(id) {
+	if o.w.sets[o.sent.epoch].has(id) && !o.heard.has(id) && !o.isDead {
 		o.open++
 		m := message{op: o, round: o.round, node: id, request: o.sent}
 		o.w.net = append(o.w.net, m)
@@ -121,7 +130,7 @@ func (o *operation) sendTo(id int) {
 
 // next returns the first answer of another replica, or says that they are slow.
 func (o *operation) next() (r reply, inTime bool) {
-	for o.wait() {
+	for !o.isDead && o.wait() {
 		r = o.reply.reply
 		if r.status == slow {
 			return r, true
@@ -149,10 +158,12 @@ type found struct {
 	values    []value // of all that have answered
 }
 
-// ask asks a majority what they hold, or to promise a ballot too. preempted: ask again.
+// ask asks a majority what they hold, or to promise a ballot too. preempted: ask again. A volatile prepare waits for
+// all replicas, unless they are slow.
 func (o *operation) ask(q request) (f found, r result) {
 	o.send(q)
-	for answers, refused := 0, 0; answers < o.replicas().majority(); {
+	awaitsAll := func() bool { return q.kind == volatilePrepare && o.heard != o.replicas() }
+	for answers, refused := 0, 0; answers < o.replicas().majority() || awaitsAll(); {
 		r, inTime := o.next()
 		f.above = later(f.above, r.above)
 		switch {
@@ -161,6 +172,8 @@ func (o *operation) ask(q request) (f found, r result) {
 		case r.status == oldEpoch:
 			o.epoch = r.epoch
 			return f, preempted
+		case r.status == slow && answers >= o.replicas().majority():
+			return f, committed
 		case r.status == slow:
 			return f, preempted
 		case r.status == rejected:
@@ -233,7 +246,10 @@ func (o *operation) change(f func(found value) value) (value, result) {
 	var above record.Version
 	for {
 		ballot := o.redate(o.version(above))
-		before, r := o.ask(request{kind: prepare, value: value{version: ballot}})
+		before, isRead, r := o.firstRound(ballot, f)
+		if isRead {
+			return before.value, committed
+		}
 		above = later(above, before.above)
 		if r == unknown {
 			return value{}, unknown
@@ -264,6 +280,16 @@ func (o *operation) change(f func(found value) value) (value, result) {
 			return before.value, r
 		}
 	}
+}
+
+// firstRound prepares a ballot. Only the first ballot of an operation can be part of a batch.
+func (o *operation) firstRound(ballot record.Version, f func(value) value) (before found, isRead bool, r result) {
+	if o.inBatch {
+		o.inBatch = false
+		return o.beginBatch(ballot, f)
+	}
+	before, r = o.ask(request{kind: prepare, value: value{version: ballot}})
+	return before, false, r
 }
 
 // givesUp says whether an unseen write ends as "not committed", instead of being tried again.

@@ -18,12 +18,13 @@
 // absent. TestRules does so with every rule, and fails if no history shows the damage. It replays a known
 // seed for each, and searches only if that has become harmless.
 //
-//	go test ./integration/model                        5 s
+//	go test ./integration/model
 //	go test ./integration/model -runs 200000           deeper
 //	go test ./integration/model -run Histories -seed 7 -v     one history, step by step
 //
 // To try a change of the protocol, change replica_test.go (what a node does), coordinator_test.go
-// (what a gateway does) or lineage_test.go (how it resolves a lost race). The package is no test of the
-// real code: ringkv/integration/simulation is. Locks have a model of their own, in package locks,
-// and so has moving a folder from or to Consul, in package moves.
+// (what a gateway does) or lineage_test.go (how it resolves a lost race). promises_test.go has the
+// promises in memory that batches use. The package is no test of the real code:
+// ringkv/integration/simulation is. Locks have a model of their own, in package locks, and so has
+// moving a folder from or to Consul, in package moves.
 package model

@@ -55,6 +55,8 @@ type disk struct {
 	reserved  record.Version // promises up to here are made in memory only
 	fence     record.Version // the node refuses everything up to here
 	watermark record.Version // up to here, "absent" means "deleted"
+	horizon   record.Version // no volatile promise is above it
+	unsynced  value          // its fsync has failed, so the node sees it only after a restart; only scripts set it
 }
 
 var empty = disk{epoch: none, inSync: none}
@@ -68,6 +70,7 @@ type memory struct {
 	held          []tenure // the latest versions held, without a gap
 	since         record.Version
 	trail
+	promises
 }
 
 // A tenure is a version that a node held.
@@ -103,7 +106,7 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 		return reply{status: oldEpoch, epoch: n.epoch}, true
 	}
 	if q.epoch > n.epoch {
-		n.promise(q.epoch)
+		n.promise(q.epoch, w)
 	}
 	if q.kind == handOver {
 		return reply{status: ok, disk: n.disk}, true
@@ -114,19 +117,30 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 	held, collected := n.seen()
 	accepted := !n.ballot.After(held.version) || n.acceptedIn == n.epoch ||
 		w.without == copiesUnproven
-	key := replica.KeyState{
+	key := n.withPromises(replica.KeyState{
 		Version: held.version, Deleted: held.text == "", Accepted: accepted, Derived: held.derived,
 		Ballot: n.ballot, Fence: n.fence,
-	}
+	}, q, w)
 	r = reply{status: ok, value: held, accepted: accepted, collected: collected}
-	r.above = later(later(held.version, n.ballot), n.fence)
+	r.above = later(later(held.version, key.Ballot), key.Fence)
 	switch q.kind {
 	case read:
+		w.checkGaps(r, n.epoch)
+		return r, true
+	case volatilePrepare:
+		r.status = n.promiseInMemory(key, q.value.version, w)
 		return r, true
 	case prepare:
 		if !replica.MayPromise(key, q.value.version) {
 			r.status = rejected
-		} else if n.ballot = q.value.version; accepted {
+			return r, true
+		}
+		if w.without == fallbackIsStored && n.entry == q.value.version {
+			return r, true
+		}
+		n.ballot = q.value.version
+		n.takeOver(n.ballot, w)
+		if accepted {
 			n.acceptedIn = n.epoch // whoever has the ballot knows of it
 		}
 		return r, true
@@ -140,6 +154,7 @@ func (n *node) serve(q *request, w *world) (r reply, ready bool) {
 	})
 	switch verdict {
 	case replica.Accept:
+		n.takeOver(q.value.version, w)
 		n.dropBallot(q.value, w)
 		n.store(q.value, n.epoch, w)
 		if q.kind == accept && held.derived && q.value.text != "" {
@@ -161,7 +176,8 @@ func (n *node) everHeld(v record.Version, w *world) (accepted, never bool) {
 		}
 	}
 	known := len(n.held) > 0 && v.After(n.since) || w.without == restartsForget
-	promised := n.ballot.After(v) && w.without != ballotsHide
+	isBelowFloor := !v.After(n.floor) && w.without != floorHides
+	promised := (later(n.ballot, n.entry).After(v) && w.without != ballotsHide) || isBelowFloor
 	return false, known && !promised && n.value.version.After(v) && v.After(n.fence)
 }
 
@@ -198,7 +214,10 @@ func (n *node) merge(other value, w *world) {
 }
 
 // promise makes the node refuse everything of earlier epochs.
-func (n *node) promise(epoch int) {
+func (n *node) promise(epoch int, w *world) {
+	if w.without != epochFences {
+		n.fence = later(n.fence, n.highest)
+	}
 	n.epoch, n.history = epoch, n.history|1<<epoch
 	n.caughtUp, n.answers = false, nil
 }
@@ -225,6 +244,7 @@ func (n *node) catchUp(w *world) {
 			return
 		}
 	}
+	own := n.disk
 	for id := range w.nodes { // in a fixed order, so that a seed plays the same history each time
 		other := n.answers[id]
 		v, _ := other.seen()
@@ -232,6 +252,9 @@ func (n *node) catchUp(w *world) {
 		n.merge(v, w)
 		n.fence = later(n.fence, other.fence)
 		n.nextWatermark = later(n.nextWatermark, other.watermark)
+	}
+	if w.batches {
+		n.markStray(own, base, w)
 	}
 	n.caughtUp = true
 }
@@ -256,6 +279,11 @@ func (n *node) collected(watermark record.Version) {
 // restart takes away what is in memory.
 func (n *node) restart(w *world) {
 	n.up, n.memory = true, memory{acceptedIn: none}
+	if n.unsynced.version.After(n.value.version) {
+		n.value = n.unsynced
+	}
+	n.unsynced = value{}
+	n.assumePromises(w)
 	if w.without != logRestarts {
 		n.forgotten = n.value.version
 	}
@@ -277,6 +305,6 @@ func (n *node) leave(w *world) {
 			return
 		}
 	}
-	n.disk = disk{epoch: n.epoch, inSync: none, history: 1 << n.epoch, fence: n.fence}
-	n.memory = memory{acceptedIn: none, trail: n.trail}
+	n.disk = disk{epoch: n.epoch, inSync: none, history: 1 << n.epoch, fence: n.fence, horizon: n.horizon}
+	n.memory = memory{acceptedIn: none, trail: n.trail, promises: n.promises}
 }

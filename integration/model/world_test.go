@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -41,6 +42,11 @@ type world struct {
 	anyDates bool   // gateways date ballots and writes ahead at will
 	redated  uint64 // how many they have dated so
 
+	freeWriteBacks bool // write-backs ignore volatile promises, as repairs do
+	batched        batchCounts
+	gaps           []gap
+	filledGap      error
+
 	traced [3]int // by lineage.Outcome: the writes of which only the replicas' reports could tell
 }
 
@@ -53,6 +59,8 @@ type scene struct {
 	stalls     bool // some messages wait for long, and replicas copy from each other early
 	collisions bool // gateways often pick the same time, and the rules for that apply
 	calm       bool // no message is lost, and there is no restart, second epoch or collection
+	batches    bool // most compare-and-sets begin with a volatile prepare, and the rules for that apply
+	crashes    bool // gateways often die when they have sent a value to one replica
 }
 
 // scenes are played in turn: a seed's remainder chooses one.
@@ -105,6 +113,8 @@ func newWorld(seed int, s scene) *world {
 	w.newest, w.faults = 30*rng.IntN(4), rng.IntN(2) == 0 && !s.calm
 	epochs := 1 + rng.IntN(1+rng.IntN(5))
 	switch {
+	case s.moves && s.batches:
+		epochs += 2
 	case s.moves:
 		epochs++
 	case s != scene{}:
@@ -117,16 +127,21 @@ func newWorld(seed int, s scene) *world {
 		}
 		w.sets = append(w.sets, replicas)
 	}
+	w.found()
+	for id := 1; id <= 3; id++ { // 0 is for watermarks: no two versions are the same
+		w.gateways = append(w.gateways, gateway{id: id, clock: uint64(rng.IntN(60))})
+	}
+	return w
+}
+
+// found starts all nodes. The replicas of epoch 0 are in sync.
+func (w *world) found() {
 	for id := range w.nodes {
 		w.nodes[id] = node{id: id, up: true, disk: empty, memory: memory{acceptedIn: none}}
 		if w.sets[0].has(id) {
 			w.nodes[id].disk = disk{history: 1}
 		}
 	}
-	for id := 1; id <= 3; id++ { // 0 is for watermarks: no two versions are the same
-		w.gateways = append(w.gateways, gateway{id: id, clock: uint64(rng.IntN(60))})
-	}
-	return w
 }
 
 // run lets clients send their requests.
@@ -141,6 +156,10 @@ func (w *world) run() {
 	pause := []int{2, 8, 20, 40}[rng.IntN(4)]
 	if w.races {
 		kinds, pause = append(kinds, oracle.Put, oracle.Cas, oracle.Cas), 4+pause/2
+	}
+	if w.batches {
+		kinds = append(kinds, oracle.Cas, oracle.Cas, oracle.Get)
+		pause *= 1 + rng.IntN(3)
 	}
 	if w.deletes {
 		kinds = append(kinds, oracle.Delete, oracle.Delete)
@@ -183,12 +202,7 @@ func (w *world) logf(format string, args ...any) {
 
 // begin starts a request of a new client.
 func (w *world) begin(kind oracle.Kind) *client {
-	w.now++
-	c := &client{noted: oracle.Op{Client: len(w.clients), Kind: kind, Key: "k", Call: w.now}}
-	c.noted.Return = oracle.Never
-	w.clients = append(w.clients, c)
-	c.operation = operation{w: w, gateway: &w.gateways[w.rng.IntN(3)]}
-	c.operation.epoch = c.gateway.epoch
+	c := w.newClient(oracle.Op{Kind: kind}, &w.gateways[w.rng.IntN(3)])
 	c.askFirst = kind == oracle.Delete || w.rng.IntN(2) == 0
 	switch kind {
 	case oracle.Cas: // wants what another client knows
@@ -197,16 +211,49 @@ func (w *world) begin(kind oracle.Kind) *client {
 			c.noted.Wanted = other.Value
 			c.deletes = w.deletes && w.rng.IntN(2) == 0
 		}
+		c.inBatch = w.batches && w.rng.IntN(4) > 0
+		if c.inBatch { // more often right than another client
+			c.noted.Wanted = w.nodes[w.rng.IntN(len(w.nodes))].value.text
+			c.noted.Absent = c.noted.Wanted == ""
+			c.deletes = c.deletes && !c.noted.Absent
+		}
 		fallthrough
 	case oracle.Put:
 		c.noted.Value = fmt.Sprint("v", len(w.clients))
 	}
+	c.begin()
+	return c
+}
+
+// newClient adds a client that is about to send op to a gateway.
+func (w *world) newClient(op oracle.Op, g *gateway) *client {
+	w.now++
+	op.Client, op.Key = len(w.clients), "k"
+	if w.batches { // the oracle judges only ten clients, so one that has its response sends the next request
+		op.Client = bits.TrailingZeros16(^uint16(w.waiting()))
+	}
+	op.Call, op.Return = w.now, oracle.Never
+	c := &client{noted: op, operation: operation{w: w, gateway: g, epoch: g.epoch}}
+	w.clients = append(w.clients, c)
+	return c
+}
+
+// waiting returns the numbers of the clients that have no response yet.
+func (w *world) waiting() (numbers set) {
+	for _, c := range w.clients {
+		if c.noted.Outcome != oracle.OK {
+			numbers |= 1 << c.noted.Client
+		}
+	}
+	return numbers
+}
+
+func (c *client) begin() {
 	c.resume, c.stop = start(func(wait func() bool) {
 		c.wait = wait
 		c.run()
 	})
 	c.resume()
-	return c
 }
 
 func (c *client) run() {
@@ -250,6 +297,9 @@ func (c *client) tell(m message) {
 func (w *world) step() {
 	rng := w.rng
 	n := &w.nodes[rng.IntN(len(w.nodes))]
+	if w.batches && w.stepBatches(n) {
+		return
+	}
 	inSync := n.up && n.inSync != none && n.inSync == n.epoch
 	switch x := rng.IntN(100); {
 	case x < 5 && w.restarts && n.up:
@@ -259,7 +309,7 @@ func (w *world) step() {
 	case x < 10 && w.stalls && inSync:
 		if other := &w.nodes[rng.IntN(len(w.nodes))]; other.inSync == n.epoch && other.epoch == n.epoch {
 			v, _ := other.seen()
-			n.merge(v, w)
+			n.repair(v, other.ballot, w)
 		}
 	case x < 72 && len(w.net) > 0:
 		i := rng.IntN(len(w.net))
@@ -375,7 +425,8 @@ func (w *world) exchange(n *node, other int) {
 		q := &request{kind: handOver, epoch: n.epoch}
 		w.net = append(w.net, message{asker: n.id, node: other, request: q})
 	}
-	if n.inSync != n.epoch && !n.caughtUp {
+	// The handoff of the slot passes k again, and may hear other nodes than that of the key did.
+	if n.inSync != n.epoch && (!n.caughtUp || w.batches) {
 		n.catchUp(w)
 	}
 }
@@ -385,21 +436,21 @@ func (w *world) handedOver(n *node, m message) {
 	case m.reply.status == oldEpoch:
 		w.learn(n, m.reply.epoch)
 	case !n.up || m.request.epoch != n.epoch:
-	case n.inSync != n.epoch:
+	case n.inSync != n.epoch, w.without == handoffEnds:
 		if n.answers == nil {
 			n.answers = map[int]disk{}
 		}
 		n.answers[m.node] = m.reply.disk
 	case m.reply.disk.inSync == n.epoch: // anti-entropy
 		v, _ := m.reply.disk.seen()
-		n.merge(v, w)
+		n.repair(v, m.reply.disk.ballot, w)
 	}
 }
 
 // learn tells a node of an epoch.
 func (w *world) learn(n *node, epoch int) {
 	if n.up && epoch > n.epoch {
-		n.promise(epoch)
+		n.promise(epoch, w)
 	}
 }
 
@@ -424,17 +475,18 @@ func (w *world) collectTombstones(epoch int, upTo record.Version, wait func() bo
 		return true
 	}
 	var newest value
+	var ballot record.Version // of the replica that holds newest
 	fence := func(n *node) {
 		if w.without != fenceFirst {
 			n.fence = later(n.fence, upTo)
 		}
 		if !n.value.version.After(upTo) && n.value.version.After(newest.version) {
-			newest = n.value
+			newest, ballot = n.value, n.ballot
 		}
 	}
 	level := func(n *node) {
 		if w.without != allHoldTheSame {
-			n.merge(newest, w)
+			n.repair(newest, ballot, w)
 		}
 	}
 	_ = all(fence) && all(level) && all(func(n *node) { n.collected(upTo) })
@@ -443,6 +495,7 @@ func (w *world) collectTombstones(epoch int, upTo record.Version, wait func() bo
 // heal ends all faults. Then a read must end.
 func (w *world) heal() error {
 	w.latest = len(w.sets) - 1
+	w.crashes = false
 	for id := range w.nodes {
 		if n := &w.nodes[id]; !n.lost {
 			if !n.up {
