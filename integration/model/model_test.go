@@ -102,7 +102,7 @@ func TestRules(t *testing.T) {
 		{allHoldTheSame, 1054},
 		{chosenFirst, 68371},
 		{logRestarts, 148},
-		{logFence, 22998},
+		{logFence, 121102},
 		{logEpoch, 1269},
 		{linksUnproven, 73162},
 		{traceAsked, 14691},
