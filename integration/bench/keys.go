@@ -166,8 +166,8 @@ func fillEtcd(ctx context.Context, addr string, l layout) error {
 	return nil
 }
 
-// writeExport writes all keys into a file for ringkv import.
-func (l layout) writeExport(file string) error {
+// writeExport writes all keys, each with the same value, into a file for ringkv import.
+func (l layout) writeExport(file, value string) error {
 	var lines []byte
 	for key := range l.keys {
 		lines = fmt.Appendf(lines, `{"key":%q,"value":%q}`+"\n", key, value)

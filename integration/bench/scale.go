@@ -52,6 +52,11 @@ var scenarios = []scenario{
 		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
 			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
 			"servers' CPU time in a backup: ringkv export."},
+	{"bulk", (*scale).bulk, 30 * time.Minute,
+		"clients send transactions of 2, 8 and 64 writes. Then 100,000 keys or -keys are restored, overwritten by import " +
+			"-replace, and mirrored, each beside a light client; three rounds or -rounds in turns. It runs only if -only " +
+			"names it. Reference: the CPU time of three Consul servers for such transactions and for consul snapshot " +
+			"restore, and -against."},
 	{"week", (*scale).week, 90 * time.Minute,
 		"a store gets a week of 50 Patroni clusters in fake time, and another a week of a Vault. Three nodes start on " +
 			"the Vault's files, serve reads of history, and one gets an empty disk. Reference: the same keys after 70 " +
@@ -118,7 +123,7 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
 var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
-	"recovery", "slow-server"}
+	"recovery", "slow-server", "bulk"}
 
 const defaultPrograms, defaultHuge = "bin", 5_000_000
 
@@ -159,13 +164,13 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of capacity, lists, backup, recovery, "+
+		"with -scale: `directory` with another build, the reference of capacity, lists, backup, bulk, recovery, "+
 			"single, large-plans, large-vault, large-mirror and large-undo. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
 	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")
 	flag.StringVar(&s.profiles, "profiles", "",
-		"with -scale: `directory` in which capacity saves each node's CPU profile, for each kind and size")
+		"with -scale: `directory` in which capacity and bulk save the servers' CPU profiles")
 	flag.StringVar(&s.during, "during", "",
 		"with -scale: `event` during each overload, join or restart")
 	flag.DurationVar(&s.age, "age", 0, "with -scale: `age` of the cluster in week, if not 168h")

@@ -78,7 +78,7 @@ func (s *scale) keyMemoryOfNode(ctx context.Context, l layout) (footprint, error
 		return footprint{}, err
 	}
 	file := filepath.Join(d.dir, "keys.jsonl")
-	if err := l.writeExport(file); err != nil {
+	if err := l.writeExport(file, value); err != nil {
 		return footprint{}, err
 	}
 	return d.growthForKey(ctx, d.addrs[0], l, func() error {

@@ -103,7 +103,7 @@ func (s *scale) planTurn(ctx context.Context, build string, l layout, label stri
 
 func (d *deployment) importKeys(ctx context.Context, l layout) error {
 	file := filepath.Join(d.dir, "keys.jsonl")
-	if err := l.writeExport(file); err != nil {
+	if err := l.writeExport(file, value); err != nil {
 		return err
 	}
 	_, err := d.ringkv(ctx, "import", "-replace", file)

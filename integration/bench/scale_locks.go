@@ -75,10 +75,12 @@ func (s *scale) transactions(ctx context.Context) error {
 		func(*deployment) string { return "[" + randomSet("from/") + "," + randomSet("to/") + "]" })
 }
 
-// randomSet returns an operation that writes one of 10,000 keys. The flags make it a change.
-func randomSet(prefix string) string {
-	return fmt.Sprintf(`{"KV":{"Verb":"set","Key":"%s%d","Flags":%d,"Value":%q}}`,
-		prefix, rand.IntN(10_000), rand.Uint32(), encodedValue)
+// randomSet returns an operation that writes one of 10,000 keys.
+func randomSet(prefix string) string { return setOperation(fmt.Sprint(prefix, rand.IntN(10_000))) }
+
+// setOperation returns an operation that writes a key. Random flags make it a change.
+func setOperation(key string) string {
+	return fmt.Sprintf(`{"KV":{"Verb":"set","Key":%q,"Flags":%d,"Value":%q}}`, key, rand.Uint32(), encodedValue)
 }
 
 // compareTransactions prints the rate of 128 clients at ringkv and at three Consul servers.
