@@ -3,34 +3,36 @@ package migration_test
 import (
 	"context"
 	"net/http"
+	"slices"
 	"testing"
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
 )
 
-// CreateBatch stands in for nodes that know batches. It takes only batchedKey, with the event of a Put.
-func (s tracedStore) CreateBatch(ctx context.Context, recs []record.Record) []error {
-	errs := make([]error, len(recs))
-	for i, rec := range recs {
-		errs[i] = coordinator.ErrNotBatched
-		if rec.Key == batchedKey {
-			_, errs[i] = s.Put(ctx, rec)
+// ChangeBatch has the event "batch" if it is a mover's. Otherwise it takes only batchedKey and appliedKey, with the event of
+// a Put.
+func (s tracedStore) ChangeBatch(ctx context.Context, b coordinator.Batch) []coordinator.BatchResult {
+	if b.MayAccept != nil {
+		if err := s.event("batch"); err != nil {
+			return slices.Repeat([]coordinator.BatchResult{{Err: err}}, len(b.Keys))
 		}
+		return s.Coordinator.ChangeBatch(ctx, b)
 	}
-	return errs
-}
-
-// WriteBatch is like CreateBatch, and takes only appliedKey.
-func (s tracedStore) WriteBatch(ctx context.Context, writes []coordinator.BatchWrite) []coordinator.BatchResult {
-	results := make([]coordinator.BatchResult, len(writes))
-	for i, w := range writes {
-		results[i].Err = coordinator.ErrNotBatched
-		if w.Record.Key == appliedKey {
-			results[i].Version, results[i].Err = s.Put(ctx, w.Record)
+	results := coordinator.NotBatched(len(b.Keys))
+	for i, key := range b.Keys {
+		if key == batchedKey || key == appliedKey {
+			rec := *b.Decide(i, record.Record{})
+			rec.Key = key
+			results[i].Version, results[i].Err = s.Put(ctx, rec)
 		}
 	}
 	return results
+}
+
+// batchOf returns a batch that stores an empty value.
+func batchOf(key string) coordinator.Batch {
+	return coordinator.Batch{Keys: []string{key}, Decide: func(int, record.Record) *record.Record { return new(record.Record) }}
 }
 
 const batchedKey, appliedKey = "app/batched", "app/applied"
@@ -53,7 +55,7 @@ func TestAnAdoptedFolderTakesBatches(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		a.want(applyBatch, http.StatusOK, `"done":true`)
-		if err := a.Owned().CreateBatch(w.t.Context(), []record.Record{{Key: batchedKey}})[0]; err != nil {
+		if err := a.Owned().ChangeBatch(w.t.Context(), batchOf(batchedKey))[0].Err; err != nil {
 			t.Errorf("a batch of an import ends with %v", err)
 		}
 		drain := a.beforeStep(drainStep)
@@ -80,7 +82,7 @@ func TestNoBatchWritesAKeyOfConsul(t *testing.T) {
 		w.gateway("app/").want(`POST /import {"key":"app/batched","value":"1"}`, http.StatusNotImplemented)
 		g := w.gateway("app/")
 		g.want(applyBatch, http.StatusNotImplemented)
-		g.Owned().WriteBatch(w.t.Context(), []coordinator.BatchWrite{{Record: record.Record{Key: appliedKey}}})
+		g.Owned().ChangeBatch(w.t.Context(), batchOf(appliedKey))
 		for _, key := range []string{batchedKey, appliedKey} {
 			if held := w.nodes.Held(key); held.Exists() {
 				t.Errorf("ringkv has stored %+v", held)

@@ -1,12 +1,10 @@
 package migration_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -548,13 +546,6 @@ func TestOtherDatacentersDoNotWriteBesideAJournal(t *testing.T) {
 		near.ok("GET /v1/kv/app/a?dc=dc2")
 		near.ok("PUT /v1/kv/web/a?dc=dc2 new")
 	})
-}
-
-func (s tracedStore) CreateBatchIf(ctx context.Context, recs []record.Record, mayAccept func(record.Version) bool) []error {
-	if err := s.event("batch"); err != nil {
-		return slices.Repeat([]error{err}, len(recs))
-	}
-	return s.Coordinator.CreateBatchIf(ctx, recs, mayAccept)
 }
 
 // This is rule 8 for keys that are created in batches.

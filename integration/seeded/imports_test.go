@@ -7,22 +7,22 @@ const importSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallr
 
 // importBugs are in the batched ballots of an import.
 var importBugs = []testedBug{
-	{bug{"batch promised for a key with a value", "node/replica/ballots.go",
-		"return !own.Exists()", "return true"},
-		"./node/replica -run TestABatchSeesTheWritesOfItsOwnCommit"},
-	{bug{"rejected accept of a batch granted", "node/replica/ballots.go",
-		"wire.Vote{Granted: answer.Status == wire.OK}", "wire.Vote{Granted: answer.Status != wire.Failed}"}, importSeeds},
+	{bug{"value replaced by an import that may only create", "gateway/handlers/backup/import.go",
+		"case !b.overwrite && !held.Exists():", "case !b.overwrite:"},
+		"./gateway/handlers/backup -run TestAnImportBatchesItsKeys"},
+	{bug{"rejected accept of a batch granted", "gateway/core/coordinator/batchround.go",
+		"case resp.Parts[i].Status != wire.OK:", "case resp.Parts[i].Status != wire.OK && p.req.Op == wire.OpPrepare:"}, importSeeds},
 	{bug{"accept of a batch in doubt left to a new ballot", "gateway/core/coordinator/batch.go",
-		"k.result(c.finishAccept(ctx, k))", "k.result(ErrNotBatched)"}, importSeeds},
+		"*result = r.finishAccept(p)", "_ = result"}, importSeeds},
 	{bug{"one promise of a batch taken for a majority", "gateway/core/coordinator/batch.go",
-		"need: majority(len(o.replicas))", "need: 1"},
+		"o.newPart(req, o.quorumSize)", "o.newPart(req, 1)"},
 		"./gateway/core/coordinator -run TestOnePromiseDoesNotShowThatAKeyIsNew"},
-	{bug{"lost votes of a batch taken for no effect", "gateway/core/coordinator/batch.go",
-		"k.inDoubt || k.pending > 0", "false"},
-		"./gateway/core/coordinator -run TestABatchWhoseVotesAreLost"},
-	{bug{"batch promised in a stopped folder", "node/replica/ballots.go",
-		"b.r.DiskFull() || creates && b.isStopped(key)", "b.r.DiskFull()"},
-		"./node/replica -run TestABatchGetsNoPromiseWithoutFreeSpace"},
+	{bug{"lost responses to a batch taken for no effect", "gateway/core/coordinator/batchround.go",
+		"p.inDoubt || p.pending > 0", "false"},
+		"./gateway/core/coordinator -run TestABatchWhoseResponsesAreLost"},
+	{bug{"key created by a batch in a stopped folder", "gateway/core/coordinator/batch.go",
+		"case !held.Exists() && r.isStopped(p):", ""},
+		"./gateway/core/coordinator -run TestABatchCreatesNoKeyInAStoppedFolder"},
 }
 
 func TestEachBugOfImportsIsNoticed(t *testing.T) {

@@ -16,26 +16,62 @@ import (
 	"ringkv/integration/harness/oracle"
 )
 
-// This file replaces and deletes values through Coordinator.WriteBatch: plain keys, the keys of locks, and the accounts
+// This file replaces and deletes values through Coordinator.ChangeBatch: plain keys, the keys of locks, and the accounts
 // of a bank. To the oracles, each write is a compare-and-set, and one that isn't batched has had no effect.
 
 // A batchEffort counts the writes of batches that expected a value, by their result.
-type batchEffort struct{ replaced, deleted, left int }
+type batchEffort struct{ replaced, deleted, left, amnesias int }
 
 // A batchLog is what a run knows of its batches.
 type batchLog struct {
 	mu     sync.Mutex // guards effort
 	effort batchEffort
+
+	amnesias int // guarded by world.mu: see mayForgetPromises
+}
+
+// A batchWrite is a write on the condition that its key has the expected version, or no value if that is zero.
+type batchWrite struct {
+	Record   record.Record
+	Expected record.Version
 }
 
 func (e *batchEffort) add(w *world) {
 	did := w.batches.effort
 	e.replaced, e.deleted, e.left = e.replaced+did.replaced, e.deleted+did.deleted, e.left+did.left
+	e.amnesias += w.batches.amnesias
 }
 
-// writeBatch is WriteBatch through a target, and counts the results.
-func (w *world) writeBatch(t *target, writes ...coordinator.BatchWrite) []coordinator.BatchResult {
-	results := t.co.WriteBatch(t.by.ctx, writes)
+// writeBatch sends writes through a target, and counts the results. One whose condition fails gets ErrNotBatched.
+func (w *world) writeBatch(t *target, writes ...batchWrite) []coordinator.BatchResult {
+	isKept := make([]bool, len(writes))
+	batch := coordinator.Batch{
+		HeadOnly: func(i int) bool { return writes[i].Record.Deleted },
+		Decide: func(i int, held record.Record) *record.Record {
+			var known record.Version
+			if held.Exists() {
+				known = held.Known()
+			}
+			if known != writes[i].Expected {
+				isKept[i] = true
+				return nil
+			}
+			return &writes[i].Record
+		},
+		MayAccept: func(record.Version) bool {
+			w.mayForgetPromises(writes[0].Record.Key)
+			return true
+		},
+	}
+	for _, write := range writes {
+		batch.Keys = append(batch.Keys, write.Record.Key)
+	}
+	results := t.co.ChangeBatch(t.by.ctx, batch)
+	for i := range results {
+		if isKept[i] {
+			results[i] = coordinator.BatchResult{Err: coordinator.ErrNotBatched}
+		}
+	}
 	w.batches.mu.Lock()
 	defer w.batches.mu.Unlock()
 	for i, res := range results {
@@ -99,7 +135,7 @@ func (w *world) changeAmongRivals(t *target, rng *rand.Rand, keys []string) {
 	}
 	time.Sleep(pick(rng, 0, 0, 20*time.Millisecond))
 	var ops []running
-	var writes []coordinator.BatchWrite
+	var writes []batchWrite
 	for _, seen := range read {
 		if w.take(seen.Key) {
 			op, write := w.beginBatchWrite(t, rng, seen)
@@ -133,9 +169,9 @@ func (w *world) endBatchWrite(t *target, op running, res coordinator.BatchResult
 }
 
 // beginBatchWrite notes a write in place of seen. Only the oracle of locks checks the condition of a deletion.
-func (w *world) beginBatchWrite(t *target, rng *rand.Rand, seen record.Record) (running, coordinator.BatchWrite) {
+func (w *world) beginBatchWrite(t *target, rng *rand.Rand, seen record.Record) (running, batchWrite) {
 	user, key := rng.IntN(users), seen.Key
-	write := coordinator.BatchWrite{Record: record.Record{Key: key}}
+	write := batchWrite{Record: record.Record{Key: key}}
 	if seen.Exists() {
 		write.Expected = seen.Known()
 	}
@@ -164,7 +200,7 @@ func (w *world) versionByIndex(value string, index uint64) (found record.Version
 }
 
 // writeAlone sends a batch of one write. isLeft says that the key needs a write of its own.
-func (w *world) writeAlone(t *target, write coordinator.BatchWrite) (v record.Version, _ oracle.Outcome, isLeft bool) {
+func (w *world) writeAlone(t *target, write batchWrite) (v record.Version, _ oracle.Outcome, isLeft bool) {
 	res := w.writeBatch(t, write)[0]
 	e, _ := errors.AsType[*coordinator.Error](res.Err)
 	w.trace.note(t.by.m.name, "batch of %s in place of %v: %v", write.Record.Key, write.Expected, res)
@@ -190,7 +226,7 @@ func (b *requestBook) sendInBatch(t *target, r *oracle.Request) bool {
 	outcome, isLeft := oracle.Failed, true
 	if expected := b.w.versionByIndex(seen.Value, b.indexOf(seen)); !expected.IsZero() {
 		rec := record.Record{Key: r.Key, Value: []byte(r.Value), Deleted: r.Verb == oracle.Remove}
-		_, outcome, isLeft = b.w.writeAlone(t, coordinator.BatchWrite{Record: rec, Expected: expected})
+		_, outcome, isLeft = b.w.writeAlone(t, batchWrite{Record: rec, Expected: expected})
 	}
 	if !isLeft {
 		r.Outcome = outcome
@@ -209,7 +245,7 @@ func (b *bank) rewriteInBatch(t *target, tr *transfer, key string) {
 	tr.replaces[key] = tr.from.values[key]
 	op := tr.set(api.KVCAS, key, tr.from.values[key].Balance, 0)
 	rec := record.Record{Key: key, Value: op.Value}
-	v, outcome, _ := b.w.writeAlone(t, coordinator.BatchWrite{Record: rec, Expected: expected})
+	v, outcome, _ := b.w.writeAlone(t, batchWrite{Record: rec, Expected: expected})
 	tr.outcome, tr.returned = outcome, b.w.history.Now()
 	if outcome == oracle.OK {
 		tr.ended, tr.index = b.w.history.Now(), v.Index()

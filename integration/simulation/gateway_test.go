@@ -63,6 +63,8 @@ func (g *gateway) start() {
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
 		Replicas: replicas, Timeout: w.plan.timeout, Metrics: w.metrics,
 		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has, Values: w.newValueCache(p, purpose),
+		// In some runs, one gateway sends each key alone, as during an upgrade.
+		IsGateClosed: func() bool { return w.seed%4 == 0 && g == w.gateways[0] },
 	})
 	if err != nil {
 		w.fail("%s can't coordinate: %v", g.name, err)

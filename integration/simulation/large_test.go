@@ -31,7 +31,7 @@ func (c *call) transferTime(resp *wire.Response) time.Duration {
 func (c *call) receive(resp wire.Response, transfer time.Duration) {
 	settle := func() {
 		c.p.by.m.whenAwake(func() {
-			c.p.noteStop(c.node, resp.Stop)
+			c.p.noteStops(c.node, &resp)
 			c.settle(wire.Reply{Response: resp})
 		})
 	}

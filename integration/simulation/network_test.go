@@ -221,12 +221,14 @@ func (p *peers) OnStop(note func(node string, stop wire.Stop)) {
 	p.onStop = note
 }
 
-func (p *peers) noteStop(node string, stop *wire.Stop) {
+func (p *peers) noteStops(node string, resp *wire.Response) {
 	p.mu.Lock()
 	note := p.onStop
 	p.mu.Unlock()
-	if stop != nil && note != nil {
-		note(node, *stop)
+	for stop := range resp.Stops() {
+		if note != nil {
+			note(node, stop)
+		}
 	}
 }
 
@@ -236,11 +238,21 @@ func (p *peers) hear(node string, silent bool) {
 	p.silent[node] = silent
 }
 
+// partsOf returns the parts of a batch, or else the request itself.
+func partsOf(req *wire.Request) []*wire.Request {
+	if req.Op.IsBatch() {
+		return req.Parts
+	}
+	return []*wire.Request{req}
+}
+
 // Send implements coordinator.Peers and replica.Peers.
 func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to chan<- wire.Reply) {
-	p.by.m.w.sending(&req.Record)
 	p.by.m.w.sendingBatch(req)
-	p.by.m.w.writes.note(p.by, req)
+	for _, part := range partsOf(req) {
+		p.by.m.w.sending(&part.Record)
+		p.by.m.w.writes.note(p.by, part)
+	}
 	if p.here != nil && node == p.by.m.name {
 		p.here.Handle(req, func(resp wire.Response) {
 			to <- wire.Reply{Node: node, Response: resp}
@@ -252,7 +264,9 @@ func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to c
 		req = summingAll(req)
 	}
 	if sends := p.by.m.w.sends; sends != nil {
-		sends(p.by.m, req)
+		for _, part := range partsOf(req) {
+			sends(p.by.m, part)
+		}
 	}
 	p.await(node, addr)
 	c := &call{p: p, net: p.by.m.w.net, node: node, addr: addr, req: req, to: to}
@@ -414,7 +428,7 @@ func (c *call) answer(h *host, resp wire.Response) {
 	if c.req.Op == wire.OpScan && resp.Report != nil {
 		c.net.scanned.Add(int64(len(resp.Report.Records)))
 	}
-	h.by.m.w.countVotes(c.req, &resp)
+	h.by.m.w.countParts(c.req, &resp)
 	h.by.m.w.countCachedValue(c.req, &resp)
 	if resp.Report != nil && len(resp.Report.Sums) > 0 {
 		c.net.countSummed()

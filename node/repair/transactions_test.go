@@ -3,6 +3,7 @@ package repair_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -177,6 +178,41 @@ func TestFinishingIsRetriedAndThenCostsNothing(t *testing.T) {
 		requests.Store(0)
 		if time.Sleep(time.Minute); requests.Load() > 0 {
 			c.T.Errorf("%d requests without a transaction", requests.Load())
+		}
+	})
+}
+
+// Only the first replica of the decision works, and the others see that it has.
+func TestAStalledTransactionIsFinishedAtTheCostOfWritingIt(t *testing.T) {
+	withTransactions(t, repair.Options{Every: time.Hour}, func(c *txnCluster) {
+		id, value := c.begin(), strings.Repeat("v", 500)
+		var changes []record.Record
+		for i := 0; len(changes) < 300; i++ {
+			if key := fmt.Sprint(i); c.Only(hashring.SlotOf(key)) {
+				changes = append(changes, record.Record{Key: key, Value: []byte(value)})
+				c.accept(c.Record(key, record.BallotOf(id), "old").WithPending(id), c.all...)
+			}
+		}
+		c.accept(record.Record{Key: record.DecisionKey(id), Version: id, Lock: new(record.Lock),
+			Value: record.EncodeChanges(changes)}, c.all...)
+		var requests, decisionReads, storedValues atomic.Int64
+		c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
+			if req.Key != "" || req.Op.IsBatch() {
+				requests.Add(1)
+			}
+			if record.IsDecisionKey(req.Key) && (req.Op == wire.OpPrepare || req.Op == wire.OpRead) && !req.HeadOnly {
+				decisionReads.Add(1)
+			}
+			storedValues.Add(int64(len(req.Parts)))
+			return nil
+		})
+		c.finish(c.all...)
+		time.Sleep(5 * time.Second)
+		c.wantUnfinished(0, c.all...)
+		c.WantHeld(changes[0].Key, value, c.all...)
+		if requests.Load() > 30 || decisionReads.Load() > 2 || storedValues.Load() != 3*300 {
+			c.T.Errorf("the nodes have sent %d requests, with %d reads of the decision and %d new values",
+				requests.Load(), decisionReads.Load(), storedValues.Load())
 		}
 	})
 }

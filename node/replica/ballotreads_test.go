@@ -15,49 +15,44 @@ import (
 )
 
 func TestABatchReadsTheDiskInParallelAndOutsideTheCommitter(t *testing.T) {
-	for _, op := range []wire.Op{wire.OpPrepareBatch, wire.OpPrepareBatchIf, wire.OpAcceptBatch} {
+	for _, op := range []wire.Op{wire.OpPrepareBatch, wire.OpAcceptBatch} {
 		for _, lacksNoWait := range []bool{false, true} {
 			bubble(t, func(t *testing.T) {
 				var keys []string
 				var recs []record.Record
 				for i := range 16 {
 					keys = append(keys, fmt.Sprint("k", i))
-					recs = append(recs,
-						record.Record{Key: keys[i], Version: ver(1), Ballot: ver(3), Deleted: op == wire.OpPrepareBatch})
+					recs = append(recs, record.Record{Key: keys[i], Version: ver(1), Ballot: ver(3)})
 				}
 				f := startUncached(t, &seekingDisk{lacksNoWait: lacksNoWait}, replica.Options{}, recs...)
 				req := f.batchOf(op, ver(5), keys...)
-				if op == wire.OpPrepareBatchIf {
-					req = f.batchIf(wire.Precondition{Expected: ver(1)}, ver(5), keys...)
-				}
 				began, response := time.Now(), f.send(req)
 				synctest.Wait()
 				f.want(f.request(wire.OpWrite, "other", ver(5), "v"), wire.OK)
 				if waited := time.Since(began); waited > 0 {
 					t.Errorf("operation %v: another write has waited for %v", op, waited)
 				}
-				votes := (<-response).Votes
-				isDenied := func(v wire.Vote) bool { return !v.Granted }
+				parts := (<-response).Parts
+				isDenied := func(part wire.Response) bool { return part.Status != wire.OK }
 				took := time.Since(began)
-				if len(votes) != len(keys) || slices.ContainsFunc(votes, isDenied) || took != 2*seekTime {
-					t.Errorf("operation %v: the votes are %+v after %v", op, votes, took)
+				if len(parts) != len(keys) || slices.ContainsFunc(parts, isDenied) || took != 2*seekTime {
+					t.Errorf("operation %v: the responses are %+v after %v", op, parts, took)
 				}
 			})
 		}
 	}
 }
 
-func TestABatchReadsNoRecordThatItCantReplace(t *testing.T) {
+func TestABatchReadsNoValueThatItDoesNotSend(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		large := record.Record{Key: "large", Version: ver(1), Value: make([]byte, 200<<10)}
+		large := record.Record{Key: "large", Version: ver(1), Value: make([]byte, wire.MaxPartBytes)}
 		f := startUncached(t, new(seekingDisk), replica.Options{}, large)
 		began := time.Now()
-		for _, req := range []*wire.Request{
-			f.batchOf(wire.OpPrepareBatch, ver(5), "cold"), f.batchIf(wire.Precondition{Expected: ver(1)}, ver(5), "large"),
-		} {
-			if vote := f.want(req, wire.OK).Votes[0]; vote.Granted || time.Since(began) > 0 {
-				t.Errorf("operation %v: the vote is %+v after %v", req.Op, vote, time.Since(began))
-			}
+		req := f.batchOf(wire.OpPrepareBatch, ver(5), "cold", "large")
+		req.Parts[0].Volatile, req.Parts[0].HeadOnly = true, true
+		f.wantParts(req, wire.OK, wire.Large)
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the batch has waited for %v", waited)
 		}
 	})
 }
@@ -67,10 +62,7 @@ func TestABatchIsNotGrantedOverARecordThatIsEvictedAgain(t *testing.T) {
 		d := new(seekingDisk)
 		f := startUncached(t, d, replica.Options{})
 		d.slow.Store(false) // reads no longer fill the cache
-		votes := f.want(f.batchIf(wire.Precondition{Expected: ver(1)}, ver(5), "cold", "hot"), wire.OK).Votes
-		if votes[0].Granted || !votes[1].Granted {
-			t.Errorf("the votes are %+v, want only the second granted", votes)
-		}
+		f.wantParts(f.batchOf(wire.OpPrepareBatch, ver(5), "cold", "hot"), wire.NotReady, wire.OK)
 	})
 }
 
@@ -92,18 +84,13 @@ func TestAnAcceptOfAFailedCommitIsNotReportedAsDenied(t *testing.T) {
 
 func TestTheOldValuesOfABatchCountTowardsTheSizeOfACommit(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		var keys []string
-		var recs []record.Record
-		for i := range 256 {
-			keys = append(keys, fmt.Sprint("k", i))
-			recs = append(recs, record.Record{Key: keys[i], Version: ver(1), Value: []byte(strings.Repeat("v", 16<<10))})
-		}
-		f := startUncached(t, new(seekingDisk), replica.Options{}, recs...)
-		f.want(f.batchIf(wire.Precondition{Expected: ver(2)}, ver(5), keys...), wire.OK) // fills the cache
-		f.store.gate = make(chan struct{})
+		old := record.Record{Key: "k", Version: ver(1), Value: []byte(strings.Repeat("v", 200<<10))}
+		f := startUncached(t, new(seekingDisk), replica.Options{}, old)
+		f.wantParts(f.batchOf(wire.OpPrepareBatch, ver(2), "k"), wire.OK) // fills the cache
+		f.store.batchBytes, f.store.gate = 100<<10, make(chan struct{})
 		f.send(f.request(wire.OpWrite, "earlier", ver(5), "holds up the committer"))
 		synctest.Wait()
-		f.send(f.batchIf(wire.Precondition{Expected: ver(1)}, ver(5), keys...))
+		f.send(f.batchOf(wire.OpPrepareBatch, ver(5), "k"))
 		later := f.send(f.request(wire.OpWrite, "later", ver(5), "v"))
 		close(f.store.gate)
 		<-later

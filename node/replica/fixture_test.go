@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -34,6 +35,8 @@ type troubledStore struct {
 	full     atomic.Bool
 	noMemory atomic.Bool // for new keys
 
+	batchBytes int // replaces BatchBytes, unless it is 0
+
 	readsAhead atomic.Int64 // counts the calls of ReadAhead
 	gets       atomic.Int64 // counts the calls of Get, also those of the Cache
 }
@@ -63,6 +66,8 @@ func (s *troubledStore) isDamaged(key string) bool {
 	_, is := s.damaged.Load(key)
 	return is
 }
+
+func (s *troubledStore) BatchBytes() int { return cmp.Or(s.batchBytes, s.Store.BatchBytes()) }
 
 func (s *troubledStore) Full() bool { return s.full.Load() || s.Store.Full() }
 

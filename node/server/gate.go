@@ -16,7 +16,9 @@ const upgradeRetry = 5 * time.Second
 func (n *node) followGate() {
 	switch dir := n.storage.dir; {
 	case dir == nil:
+		n.isUpgradeRecorded.Store(true)
 	case dir.Identity().IsUpgradeFinal:
+		n.isUpgradeRecorded.Store(true)
 		n.WireGate.Open()
 	default:
 		n.Go(n.recordOpenGate)
@@ -32,6 +34,7 @@ func (n *node) recordOpenGate(ctx context.Context) error {
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		err := n.storage.dir.Identity().RecordFinalUpgrade(n.storage.disk)
 		if err == nil {
+			n.isUpgradeRecorded.Store(true)
 			break
 		}
 		if attempt == 1 {

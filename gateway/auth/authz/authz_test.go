@@ -224,22 +224,14 @@ func TestABatchWritesNoKeyThatWasNotAuthorized(t *testing.T) {
 	forReading, _ := Peer().Key(t.Context(), Read, "b")
 	protected, _ := Peer().Key(t.Context(), Write, record.FoldersKey)
 	for k, want := range map[Key]error{writable: nil, forReading: ErrNotBatched, protected: ErrNotBatched, {}: ErrNotBatched} {
-		if err := s.CreateBatch(t.Context(), []Key{k}, make([]record.Record, 1))[0]; err != want {
+		if err := s.ChangeBatch(t.Context(), []Key{k}, Batch{})[0].Err; err != want {
 			t.Errorf("a batch of %+v: %v, want %v", k, err, want)
-		}
-		writes := []BatchWrite{{Record: record.Record{Key: k.name}}}
-		if err := s.WriteBatch(t.Context(), Set{k.name: k}, writes)[0].Err; err != want {
-			t.Errorf("a batch of conditional writes of %+v: %v, want %v", k, err, want)
 		}
 	}
 }
 
 type acceptsAll struct{ kv.Store }
 
-func (acceptsAll) WriteBatch(_ context.Context, writes []BatchWrite) []coordinator.BatchResult {
-	return make([]coordinator.BatchResult, len(writes))
-}
-
-func (acceptsAll) CreateBatch(_ context.Context, recs []record.Record) []error {
-	return make([]error, len(recs))
+func (acceptsAll) ChangeBatch(_ context.Context, b Batch) []coordinator.BatchResult {
+	return make([]coordinator.BatchResult, len(b.Keys))
 }

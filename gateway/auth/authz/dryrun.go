@@ -3,8 +3,8 @@ package authz
 import (
 	"context"
 	"errors"
-	"slices"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -12,7 +12,7 @@ import (
 type Importer interface {
 	PutIf(ctx context.Context, k Key, rec record.Record, holds Condition) (record.Version, error)
 	Replace(ctx context.Context, k Key, rec record.Record, keep func(present record.Record) bool) error
-	CreateBatch(ctx context.Context, keys []Key, recs []record.Record) []error
+	ChangeBatch(ctx context.Context, keys []Key, b Batch) []coordinator.BatchResult
 }
 
 // DryRun returns an Importer that stores nothing. It checks each write as a Store does, and calls note with those that
@@ -47,6 +47,6 @@ func (d dryRun) Replace(ctx context.Context, k Key, rec record.Record, keep func
 	return err
 }
 
-func (dryRun) CreateBatch(_ context.Context, keys []Key, _ []record.Record) []error {
-	return slices.Repeat([]error{ErrNotBatched}, len(keys))
+func (dryRun) ChangeBatch(_ context.Context, keys []Key, _ Batch) []coordinator.BatchResult {
+	return coordinator.NotBatched(len(keys))
 }

@@ -43,8 +43,8 @@ var racers = []func(ctx context.Context, co *coordinator.Coordinator, value stri
 		if err != nil {
 			return false, nil
 		}
-		err = co.WriteBatch(ctx, []coordinator.BatchWrite{{Record: valued("k", value), Expected: held.Known()}})[0].Err
-		if errors.Is(err, coordinator.ErrNotBatched) {
+		err = writeIf(ctx, co, held.Known(), valued("k", value))[0]
+		if errors.Is(err, coordinator.ErrNotBatched) || err == errKept {
 			return false, nil
 		}
 		return true, err

@@ -1,15 +1,21 @@
 package coordinator_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/hashring/protocol/lineage"
+	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/node/store"
 )
 
 // putEverywhere stores rec, and lets the write reach the third replica too.
@@ -23,9 +29,73 @@ func putEverywhere(t *testing.T, co *coordinator.Coordinator, rec record.Record)
 	return v
 }
 
+// errKept is the result of writeIf for a key that the batch has read, and left as it is.
+var errKept = errors.New("the key hasn't the expected version")
+
+// writeIf stores in one batch each record whose key has the expected version, or no value if that is zero.
+func writeIf(ctx context.Context, co *coordinator.Coordinator, expected record.Version, recs ...record.Record) (errs []error) {
+	isKept := make([]bool, len(recs))
+	b := coordinator.Batch{
+		HeadOnly: func(i int) bool { return recs[i].Deleted || expected.IsZero() },
+		Decide: func(i int, held record.Record) *record.Record {
+			if held.Exists() {
+				isKept[i] = held.Known() != expected
+			} else {
+				isKept[i] = !expected.IsZero()
+			}
+			if isKept[i] {
+				return nil
+			}
+			return &recs[i]
+		},
+	}
+	for _, rec := range recs {
+		b.Keys = append(b.Keys, rec.Key)
+	}
+	for i, result := range co.ChangeBatch(ctx, b) {
+		if result.Err == nil && isKept[i] {
+			result.Err = errKept
+		}
+		errs = append(errs, result.Err)
+	}
+	return errs
+}
+
 func deleteInBatch(t *testing.T, co *coordinator.Coordinator, expected record.Version) error {
-	write := coordinator.BatchWrite{Record: record.Record{Key: "k", Deleted: true}, Expected: expected}
-	return co.WriteBatch(t.Context(), []coordinator.BatchWrite{write})[0].Err
+	return writeIf(t.Context(), co, expected, record.Record{Key: "k", Deleted: true})[0]
+}
+
+// appendInBatch appends "+" to the values of keys, or leaves them as they are if their values are "stays".
+func appendInBatch(t *testing.T, co *coordinator.Coordinator, keys ...string) []coordinator.BatchResult {
+	return co.ChangeBatch(t.Context(), coordinator.Batch{Keys: keys, Decide: func(_ int, held record.Record) *record.Record {
+		if string(held.Value) == "stays" {
+			return nil
+		}
+		return &record.Record{Value: append(slices.Clip(held.Value), '+'), Flags: held.Flags}
+	}})
+}
+
+// A countingStore counts the records that a node stores.
+type countingStore struct {
+	store.Store
+	records *atomic.Int64
+}
+
+func (s countingStore) Apply(b store.Batch) error {
+	s.records.Add(int64(len(b.Records)))
+	return s.Store.Apply(b)
+}
+
+// countRecords restarts the nodes, and returns the number of records that they store from then on.
+func (c *cluster) countRecords() *atomic.Int64 {
+	records := new(atomic.Int64)
+	for _, id := range c.ids {
+		c.kill(id)
+		c.nodes[id].store = countingStore{c.nodes[id].store, records}
+		c.start(id)
+	}
+	time.Sleep(2 * record.MaxCeilingLead) // fake time
+	return records
 }
 
 func (c *cluster) wantDeletedEverywhere(key string) {
@@ -38,58 +108,181 @@ func (c *cluster) wantDeletedEverywhere(key string) {
 	}
 }
 
-func TestABatchReplacesAndDeletesWithTwoMessagesToEachNode(t *testing.T) {
-	with := func(value, contentType string, flags uint64) record.Record {
-		return record.Record{Value: []byte(value), Type: contentType, Flags: flags}
-	}
-	old, expiring := with("old", "a/b", 1), with("old", "a/b", 1)
-	expiring.Expires = 1 << 40
-	type write = coordinator.BatchWrite
-	tests := []struct {
-		write
-		want      record.Record
-		isBatched bool
-	}{
-		{write{Record: with("new", "", 0)}, with("new", "", 0), true},
-		{write{Record: with("new", "c/d", 2), KeepsType: true}, with("new", "a/b", 2), true},
-		{write{Record: with("new", "c/d", 2), KeepsFlags: true}, with("new", "c/d", 1), true},
-		{write{Record: with("old", "c/d", 1)}, with("old", "c/d", 1), true},
-		{write{Record: with("old", "a/b", 2)}, with("old", "a/b", 2), true},
-		{write{Record: expiring}, expiring, true},
-		{write{Record: record.Record{Deleted: true}, KeepsType: true, KeepsFlags: true}, record.Record{Deleted: true}, true},
-		{write{Record: old}, old, false},
-		{write{Record: with("old", "", 0), KeepsType: true, KeepsFlags: true}, old, false},
-		{write{Record: with("new", "", 0), Expected: record.Version{HLC: 1}}, old, false},
-		{write{Record: record.Record{Deleted: true}, Expected: record.Version{HLC: 1 << 62}}, old, false},
-	}
+func TestABatchTakesTwoMessagesAndOneLineForEachKeyThatChanges(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		client := c.coordinator(1, 0, coordinator.Options{})
-		var writes []write
-		for i, tt := range tests {
-			old.Key, tt.Record.Key = fmt.Sprint(i), fmt.Sprint(i)
-			if v := putEverywhere(t, client, old); tt.Expected.IsZero() {
-				tt.Expected = v
-			}
-			writes = append(writes, tt.write)
-		}
-		sent := 0
+		stays := putEverywhere(t, client, valued("unchanged", "stays"))
+		putEverywhere(t, client, valued("old", "1"))
+		putEverywhere(t, client, record.Record{Key: "deleted", Deleted: true})
+		records := c.countRecords()
+		var sent, values atomic.Int64
 		co := c.intercepted(2, coordinator.Options{}, func(m message) {
-			sent++
+			sent.Add(1)
+			c.deliverVia(m, func(reply wire.Reply) {
+				for _, part := range reply.Response.Parts {
+					values.Add(int64(len(part.Record.Value)))
+				}
+			})
+		})
+		results := appendInBatch(t, co, "unchanged", "old", "deleted", "new")
+		if sent.Load() != 2*3 || records.Load() != 3*3 || values.Load() != int64(len("stays1")) {
+			t.Errorf("the batch has taken %d messages, %d lines and %d bytes of old values", sent.Load(), records.Load(), values.Load())
+		}
+		for i, want := range []record.Record{valued("unchanged", "stays"), valued("old", "1+"), valued("deleted", "+"), valued("new", "+")} {
+			got, err := client.Get(t.Context(), want.Key, coordinator.ReadOptions{})
+			if err != nil || !got.SameValue(want) || results[i] != (coordinator.BatchResult{Version: got.Known()}) {
+				t.Errorf("%s has the result %v, and holds %+v, %v", want.Key, results[i], got, err)
+			}
+		}
+		if results[0].Version != stays {
+			t.Errorf("the unchanged key has the version %v, want %v", results[0].Version, stays)
+		}
+	})
+}
+
+func TestABatchOfAnySizeFitsIntoItsMessages(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		var recs []record.Record
+		for i := range wire.MaxParts + 50 {
+			recs = append(recs, valued(fmt.Sprint(i), strings.Repeat("v", coordinator.MaxBatchedValue*(i/wire.MaxParts))))
+		}
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			size := 0
+			for _, part := range m.Parts {
+				size += len(part.Key) + len(part.Record.Value)
+			}
+			if len(m.Parts) == 0 || len(m.Parts) > wire.MaxParts || size > wire.MaxPartBytes {
+				t.Errorf("a message has %d parts with %d bytes", len(m.Parts), size)
+			}
 			c.deliver(m)
 		})
-		results := co.WriteBatch(t.Context(), append(writes, write{Record: valued("new", "v"), KeepsType: true}))
-		if created := results[len(tests)]; created.Err != nil || sent != 2*len(c.ids) {
-			t.Errorf("the new key has the result %v, after %d messages", created, sent)
+		if err := errors.Join(writeIf(t.Context(), co, record.Version{}, recs...)...); err != nil {
+			t.Error(err)
 		}
-		for i, tt := range tests {
-			got, err := client.Get(t.Context(), fmt.Sprint(i), coordinator.ReadOptions{})
-			want := coordinator.BatchResult{Err: coordinator.ErrNotBatched}
-			if tt.isBatched {
-				want = coordinator.BatchResult{Version: got.Known()}
+	})
+}
+
+// Node c may hold a write that the batch hasn't seen. Only a promise on disk keeps reads from counting its copies.
+func TestABatchPromisesOnDiskUnlessAllReplicasRespond(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		client := c.coordinator(1, 0, coordinator.Options{})
+		putEverywhere(t, client, valued("unchanged", "stays"))
+		c.set("c", func(n *testNode) { n.down, n.silent = true, true })
+		co := c.intercepted(2, coordinator.Options{}, func(m message) {
+			if m.Op == wire.OpAcceptBatch && m.node != "c" {
+				if held, _, _ := c.nodes[m.node].store.Get("k"); held.Ballot != m.Parts[0].Record.Version {
+					t.Errorf("%s is sent the accept while it has stored %+v", m.node, held)
+				}
 			}
-			if err != nil || results[i] != want || !got.SameValue(tt.want) || got.Deleted != tt.want.Deleted {
-				t.Errorf("write %d returns %v, want %v, and the key has %+v, %v", i, results[i], want, got, err)
+			c.deliver(m)
+		})
+		if results := appendInBatch(t, co, "unchanged", "k"); results[0].Err != nil || results[1].Err != nil {
+			t.Errorf("the batch returns %v", results)
+		}
+		if held, _, _ := c.nodes["a"].store.Get("unchanged"); !held.Ballot.IsZero() {
+			t.Errorf("the unchanged key was stored again: %+v", held)
+		}
+		wantValue(t, client, "k", "+")
+	})
+}
+
+func TestABatchStoresNothingOverARecordThatOnlyItsSecondPrepareFinds(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			switch {
+			case m.Op != wire.OpPrepareBatch:
+				t.Fatalf("%s is sent %v", m.node, m.Op)
+			case !m.Parts[0].Volatile:
+				m.grant(record.Record{Version: versionIn(-time.Second, 7)})
+			case m.node != "c":
+				m.grant(record.Record{})
 			}
+		})
+		if err := createOne(t, co); err != coordinator.ErrNotBatched {
+			t.Errorf("the batch returns %v", err)
+		}
+	})
+}
+
+// Only node a has the newest write, which may yet fail.
+func TestABatchReportsNoRecordThatAQuorumLacks(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			if m.node == "a" {
+				m.grant(record.Record{Version: versionIn(-time.Second, 7)})
+			} else {
+				m.grant(record.Record{})
+			}
+		})
+		if err := createOne(t, co); err != coordinator.ErrNotBatched {
+			t.Errorf("the batch returns %v", err)
+		}
+	})
+}
+
+func TestWhichRecordsABatchReplaces(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		v := versionIn(-time.Second, 7)
+		for name, tt := range map[string]struct {
+			held      record.Record
+			isBatched bool
+		}{
+			"plain":    {record.Record{Version: v}, true},
+			"released": {record.Record{Version: v, Lock: &record.Lock{Index: 1}}, true},
+			"collided": {held: record.Record{Version: v}.MarkCollided()},
+			"locked":   {held: record.Record{Version: v, Lock: &record.Lock{Session: "s"}}},
+			"delayed":  {held: record.Record{Version: v, Deleted: true, Lock: &record.Lock{Until: 1 << 60}}},
+			"pending":  {held: record.Record{Version: v}.WithPending(versionIn(0, 7))},
+			"too long": {held: record.Record{Version: v, Value: make([]byte, coordinator.MaxBatchedValue)}},
+		} {
+			co := c.intercepted(1, coordinator.Options{}, func(m message) { m.grant(tt.held) })
+			if err := appendInBatch(t, co, "k")[0].Err; (err == nil) != tt.isBatched {
+				t.Errorf("%s: the batch returns %v", name, err)
+			}
+		}
+	})
+}
+
+func TestABatchReplacesNoValueThatItHasNotRead(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		held := record.Record{Version: versionIn(-time.Second, 7)}
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			part := m.Parts[0]
+			switch {
+			case m.Op != wire.OpPrepareBatch:
+				t.Fatalf("%s is sent %v", m.node, m.Op)
+			case !part.HeadOnly && placement.NodeID(part.ReplicaSet.Nodes[part.ValueFrom]) == m.node:
+				m.grant(record.Record{}) // it has missed the write
+			default:
+				m.grant(held)
+			}
+		})
+		for _, isHeadOnly := range []bool{false, true} {
+			results := co.ChangeBatch(t.Context(), coordinator.Batch{Keys: []string{"k"},
+				HeadOnly: func(int) bool { return isHeadOnly },
+				Decide:   func(int, record.Record) *record.Record { return new(record.Record) }})
+			if results[0].Err != coordinator.ErrNotBatched {
+				t.Errorf("HeadOnly: %t, the batch returns %v", isHeadOnly, results[0].Err)
+			}
+		}
+	})
+}
+
+func TestMayAcceptStopsABatch(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		var prepared, latest record.Version
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			if m.Op != wire.OpPrepareBatch {
+				t.Fatalf("%s is sent %v", m.node, m.Op)
+			}
+			prepared = m.Parts[1].Ballot
+			m.grant(record.Record{})
+		})
+		results := co.ChangeBatch(t.Context(), coordinator.Batch{Keys: []string{"a", "b"},
+			Decide:    func(int, record.Record) *record.Record { return new(record.Record) },
+			MayAccept: func(v record.Version) bool { latest = v; return false }})
+		if !slices.Equal(results, coordinator.NotBatched(2)) || latest != prepared {
+			t.Errorf("the batch returns %v, and has named the ballot %v, want %v", results, latest, prepared)
 		}
 	})
 }
@@ -106,7 +299,7 @@ func TestABatchBesideAReplicaThatIsBehind(t *testing.T) {
 			c.set(id, func(n *testNode) { n.delay = 10 * time.Millisecond })
 		}
 		co := c.coordinator(2, 0, coordinator.Options{})
-		if err := deleteInBatch(t, co, first); err != coordinator.ErrNotBatched {
+		if err := deleteInBatch(t, co, first); err != errKept {
 			t.Errorf("with the version that only a has, the batch returns %v", err)
 		}
 		if err := deleteInBatch(t, co, last); err != nil {
@@ -134,53 +327,49 @@ func TestAWriteBetweenTheRoundsOfABatchIsNotDeleted(t *testing.T) {
 	})
 }
 
-func TestABatchBuildsOnTheNewestCopyOfAValue(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		original := lineage.Parent{Version: versionIn(-time.Hour, 7)}
-		newest := lineage.Parent{Version: versionIn(-time.Second, 7), Derived: true}
-		votes := []wire.Vote{{Value: newest, Flags: 2}, {Value: original, Flags: 1}, {Value: original, Flags: 1}}
-		co := c.intercepted(1, coordinator.Options{}, func(m message) {
-			var vote wire.Vote
-			if p := m.Proposals[0]; m.Op == wire.OpPrepareBatchIf {
-				vote, votes = votes[0], votes[1:]
-			} else if p.Parent != newest || p.Record.Flags != 2 {
-				t.Errorf("the accept is %+v", p)
-			}
-			vote.Granted = true
-			m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.OK, Votes: []wire.Vote{vote}}}
-		})
-		write := coordinator.BatchWrite{Record: valued("k", "v"), Expected: original.Version, KeepsFlags: true}
-		if err := co.WriteBatch(t.Context(), []coordinator.BatchWrite{write})[0].Err; err != nil {
-			t.Errorf("the batch returns %v", err)
-		}
-	})
-}
-
 func TestABatchDeletesInAStoppedFolder(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
+		held := record.Record{Version: record.Version{HLC: 1}}
 		co := c.intercepted(1, coordinator.Options{}, func(m message) {
-			resp := wire.Response{Status: wire.OK, Votes: []wire.Vote{{Granted: true}}, Stop: &wire.Stop{All: true}}
-			m.replies <- wire.Reply{Node: m.node, Response: resp}
+			m.respondToParts(wire.Response{Status: wire.OK, Record: held, Stop: &wire.Stop{All: true}})
 		})
 		for range 2 { // the second batch knows of the stop
-			if err := deleteInBatch(t, co, record.Version{HLC: 1}); err != nil {
+			if err := deleteInBatch(t, co, held.Version); err != nil {
 				t.Errorf("the batch returns %v", err)
 			}
 		}
 	})
 }
 
-func TestABatchCountsNoReplicaThatIsBehind(t *testing.T) {
+func TestABatchCreatesNoKeyInAStoppedFolder(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		co := c.intercepted(1, coordinator.Options{}, func(m message) {
-			vote := wire.Vote{Granted: m.node == "a", Behind: m.node != "a"}
-			m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.OK, Votes: []wire.Vote{vote}}}
-			if m.Op != wire.OpPrepareBatchIf {
-				t.Fatalf("after one promise, %s is sent %v", m.node, m.Op)
+		for _, tt := range []struct {
+			stop           wire.Stop
+			isBulk, allows bool
+		}{
+			{stop: wire.Stop{Folder: "f/"}},
+			{stop: wire.Stop{Folder: "f/", Spared: true}, allows: true},
+			{stop: wire.Stop{Folder: "f/"}, isBulk: true, allows: true},
+			{stop: wire.Stop{All: true}, isBulk: true},
+		} {
+			ctx, isLate := t.Context(), false
+			if tt.isBulk {
+				ctx = coordinator.WithBulk(ctx)
 			}
-		})
-		if err := deleteInBatch(t, co, record.Version{HLC: 1}); err != coordinator.ErrNotBatched {
-			t.Errorf("the batch returns %v", err)
+			co := c.intercepted(1, coordinator.Options{}, func(m message) {
+				if m.node != "c" {
+					m.grant(record.Record{})
+				} else if !isLate {
+					m.respondToParts(wire.Response{Status: wire.OK, Stop: &tt.stop})
+				}
+			})
+			if err := writeIf(ctx, co, record.Version{}, valued("f/k", "v"))[0]; (err == nil) != tt.allows {
+				t.Errorf("%+v: the batch returns %v", tt, err)
+			}
+			isLate = true
+			if err := writeIf(ctx, co, record.Version{}, valued("f/k", "v"))[0]; err == nil && !tt.allows {
+				t.Errorf("%+v: the key is created while the replica with the stop is late", tt)
+			}
 		}
 	})
 }

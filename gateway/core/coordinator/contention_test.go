@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -135,8 +136,10 @@ func TestHugeOldValuesAreRefusedEarly(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		co := c.connected(2, 0)
 		var keys []string
-		for i := range 100 {
+		huge := strings.Repeat("v", record.LargeValue+1)
+		for i := range 40 {
 			keys = append(keys, fmt.Sprintf("k%03d", i))
+			mustPut(t, co, keys[i], huge)
 		}
 		memory := &fullMemory{}
 		_, err := co.Transact(t.Context(), coordinator.Transaction{Keys: keys, Memory: memory})

@@ -21,12 +21,9 @@ var waysToWrite = map[string]func(ctx context.Context, co *coordinator.Coordinat
 		_, err := co.PutIf(ctx, rec, func(record.Record) bool { return true })
 		return err
 	},
-	"WriteBatch": func(ctx context.Context, co *coordinator.Coordinator, held, rec record.Record) error {
-		write := coordinator.BatchWrite{Record: rec}
-		if held.Exists() {
-			write.Expected = held.Known()
-		}
-		return co.WriteBatch(ctx, []coordinator.BatchWrite{write})[0].Err
+	"ChangeBatch": func(ctx context.Context, co *coordinator.Coordinator, _, rec record.Record) error {
+		b := coordinator.Batch{Keys: []string{rec.Key}, Decide: func(int, record.Record) *record.Record { return &rec }}
+		return co.ChangeBatch(ctx, b)[0].Err
 	},
 	"Transact": func(ctx context.Context, co *coordinator.Coordinator, _, rec record.Record) error {
 		_, err := co.Transact(ctx, setWithOther(rec))

@@ -237,8 +237,8 @@ func (r *round) noteTimeouts() {
 // noteNodeState takes in what a reply says about its node. sent is when the request was sent.
 func (c *Coordinator) noteNodeState(reply *wire.Reply, sent time.Time) {
 	c.fullDisks.note(reply, sent)
-	if stop := reply.Response.Stop; stop != nil {
-		c.stops.note(reply.Node, *stop)
+	for stop := range reply.Response.Stops() {
+		c.stops.note(reply.Node, stop)
 	}
 	if reply.Response.CaughtUp {
 		c.catchingUp.add(reply.Node, catchingUpTTL)

@@ -12,6 +12,8 @@ import (
 // This file has what a transaction does when its keys are contended: it reads them before it prepares, and asks the
 // contention policy whether to wait.
 
+func (r *transactionRun) isHot(m *member) bool { return r.c.hotKeys.has(m.key) }
+
 func (r *transactionRun) markContended() {
 	for _, m := range r.members {
 		r.c.hotKeys.add(m.key)
@@ -41,8 +43,7 @@ func (r *transactionRun) handleConflict(seen conflict) action {
 // policy sees the keys as one, with the highest unfinished ballot of any of them. done is set if no ballot should
 // follow: the reads have answered the request, or the transaction has failed.
 func (r *transactionRun) readBeforePrepare() (done bool, err error) {
-	isHot := func(m *member) bool { return r.c.hotKeys.has(m.key) }
-	for len(r.members) <= maxReadFirst && slices.ContainsFunc(r.members, isHot) {
+	for len(r.members) <= maxReadFirst && slices.ContainsFunc(r.members, r.isHot) {
 		if done, err := r.decideByReads(everyMember); done {
 			return true, err
 		}
@@ -107,7 +108,7 @@ func (m *member) readOld() error {
 		// If a record stays pending, its transaction's gateway may have died after writing the decision. So check
 		// the decision before treating the transaction as live.
 		m.open = record.Later(m.open, record.BallotOf(txn.pending))
-		m.inLiveTxn = !txn.expired() && (m.open != openBefore || !m.c.isDecided(m.ctx, txn.pending))
+		m.inLiveTxn = !txn.expired() && (m.open != openBefore || m.c.peekVerdict(m.ctx, txn.pending) == record.Undecided)
 	}
 	if err == nil {
 		m.latch.publish(read.record, began)

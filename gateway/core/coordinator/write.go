@@ -242,13 +242,12 @@ func (a *attempt) send() result {
 	return res
 }
 
-// acceptsNeeded returns how many replicas must accept the record. A cluster with fewer nodes than Options.Replicas
-// has smaller majorities, but a new value still needs the configured write quorum.
+// acceptsNeeded returns how many replicas must accept the record.
 func (a *attempt) acceptsNeeded() int {
 	if a.rewriteOnly {
 		return a.o.quorumSize
 	}
-	return max(a.o.quorumSize, a.o.c.opt.WriteQuorum)
+	return a.o.c.acceptsForValue(len(a.o.replicas))
 }
 
 // collectReplies counts the replies of round r until a write quorum has accepted the record, the record is

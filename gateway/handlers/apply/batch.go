@@ -20,7 +20,7 @@ import (
 // and errors to a request for the single key, which explains them.
 
 const (
-	// maxBatchBytes is the coordinator's limit on the new keys and values of a batch.
+	// maxBatchBytes bounds the new keys and values of a batch to one message for each node.
 	maxBatchBytes = record.LargeValue
 	// batchReads is how many keys of a batch are checked at a time.
 	batchReads = 16
@@ -48,8 +48,7 @@ func batchTooLarge(most int64, have string) error {
 func (s *Server) runBatch(ctx context.Context, client authz.Client, keys authz.Set, route Route,
 	changes []changeset.Change, records []record.Record) []changeset.KeyResult {
 	results := make([]changeset.KeyResult, len(changes))
-	var writes []authz.BatchWrite
-	var resultOfWrite []*changeset.KeyResult
+	var writes []int // indexes in changes
 	var checks errgroup.Group
 	checks.SetLimit(batchReads)
 	now := s.router.Now().Unix()
@@ -65,33 +64,67 @@ func (s *Server) runBatch(ctx context.Context, client authz.Client, keys authz.S
 				return nil
 			})
 		case !hasExpired && !deletesNothing:
-			keeps := route.KeepsMetadata && !next.Deleted
-			writes = append(writes, authz.BatchWrite{Record: next, Expected: c.Version,
-				KeepsType: keeps && c.Type == nil, KeepsFlags: keeps && c.Flags == nil})
-			resultOfWrite = append(resultOfWrite, &results[i])
+			writes = append(writes, i)
 		}
 	}
-	for i, written := range s.store.WriteBatch(ctx, keys, writes) {
-		switch result := resultOfWrite[i]; {
-		case written.Err == nil:
-			result.Done, result.Version = true, written.Version
-		case !errors.Is(written.Err, authz.ErrNotBatched):
-			result.Unknown = httpapi.ProblemOf(written.Err).Unknown
+	written := make([]authz.Key, len(writes))
+	for n, i := range writes {
+		written[n] = keys[changes[i].Key]
+	}
+	isChanged := make([]bool, len(writes))
+	batch := authz.Batch{
+		HeadOnly: func(n int) bool { return records[writes[n]].Deleted },
+		Decide: func(n int, held record.Record) *record.Record {
+			next := nextInBatch(route, changes[writes[n]], records[writes[n]], held)
+			isChanged[n] = next != nil
+			return next
+		},
+	}
+	for n, outcome := range s.store.ChangeBatch(ctx, written, batch) {
+		switch result := &results[writes[n]]; {
+		case !isChanged[n]:
+		case outcome.Err == nil:
+			result.Done, result.Version = true, outcome.Version
+		case !errors.Is(outcome.Err, authz.ErrNotBatched):
+			result.Unknown = httpapi.ProblemOf(outcome.Err).Unknown
 		}
 	}
 	_ = checks.Wait() // none returns an error
 	return results
 }
 
+// nextInBatch returns the record that a change stores in place of held. It returns nil if the key hasn't the expected
+// version, or has the new value already.
+func nextInBatch(route Route, c changeset.Change, next, held record.Record) *record.Record {
+	if !hasVersion(held, c.Version) {
+		return nil
+	}
+	if !held.Exists() || next.Deleted {
+		return &next
+	}
+	if route.KeepsMetadata && c.Type == nil {
+		next.Type = held.Type
+	}
+	if route.KeepsMetadata && c.Flags == nil {
+		next.Flags = held.Flags
+	}
+	if held.SameValue(next) {
+		return nil
+	}
+	return &next
+}
+
+// hasVersion reports whether clients know held by a version. The zero version stands for no value.
+func hasVersion(held record.Record, v record.Version) bool {
+	if held.Exists() {
+		return held.Known() == v
+	}
+	return v.IsZero()
+}
+
 // passesCheck reports whether a key can be read, and has the version that c expects. Each key is read alone, since a
 // snapshot of several keys would hold off the writers of a busy one.
 func (s *Server) passesCheck(ctx context.Context, client authz.Client, keys authz.Set, c changeset.Change) bool {
 	held, err := s.withChecked(ctx, client, keys, nil, kv.ReadSet{Keys: []string{c.Key}})
-	if err != nil {
-		return false
-	}
-	if now := held[c.Key]; now.Exists() {
-		return now.Known() == c.Version
-	}
-	return c.Version.IsZero()
+	return err == nil && hasVersion(held[c.Key], c.Version)
 }

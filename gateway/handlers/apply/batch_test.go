@@ -16,21 +16,30 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// A batchStore notes the writes of batches. Those of three keys fail.
+// A batchStore notes the writes of batches. Those of three keys fail. The keys that begin with old have a value.
 type batchStore struct {
 	source  // has no Transact, since a batch is no transaction
 	written []string
 }
 
-func (s *batchStore) WriteBatch(_ context.Context, writes []coordinator.BatchWrite) (results []coordinator.BatchResult) {
+func (s *batchStore) ChangeBatch(_ context.Context, b coordinator.Batch) (results []coordinator.BatchResult) {
 	errs := map[string]error{
 		"left":    coordinator.ErrNotBatched,
 		"refused": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true},
 		"unknown": &coordinator.Error{Err: coordinator.ErrOutcomeUnknown},
 	}
-	for _, w := range writes {
-		s.written = append(s.written, fmt.Sprintf("%s@%d,%t,%t", w.Record.Key, w.Expected.HLC, w.KeepsType, w.KeepsFlags))
-		results = append(results, coordinator.BatchResult{Version: first, Err: errs[w.Record.Key]})
+	for i, key := range b.Keys {
+		var held record.Record
+		if strings.HasPrefix(key, "old") {
+			held = record.Record{Version: first, Value: []byte("old"), Type: "a/b", Flags: 1}
+		}
+		if b.HeadOnly(i) {
+			held = held.Head()
+		}
+		if next := b.Decide(i, held); next != nil {
+			s.written = append(s.written, fmt.Sprintf("%s,%s,%d", key, next.Type, next.Flags))
+		}
+		results = append(results, coordinator.BatchResult{Version: first, Err: errs[key]})
 	}
 	return results
 }
@@ -46,12 +55,14 @@ func TestBatch(t *testing.T) {
 		code          int
 		says, written string
 	}{
-		{keys: `{"key":"b","version":V,"delete":true},` + a, code: 200, written: "a@0,true,true b@1,false,false",
-			says: `"keys":[{"key":"a","done":true,"version":V},{"key":"b","done":true,"version":V}]`},
-		{keys: `{"key":"a","version":V,"value":"","type":""},{"key":"b","version":V,"value":"","flags":0}`, code: 200,
-			written: "a@1,false,true b@1,true,false"},
+		{keys: `{"key":"old","version":V,"delete":true},` + a, code: 200, written: "a,,0 old,,0",
+			says: `"keys":[{"key":"a","done":true,"version":V},{"key":"old","done":true,"version":V}]`},
+		{keys: `{"key":"old1","version":V,"value":"","type":""},{"key":"old2","version":V,"value":"","flags":0}`, code: 200,
+			written: "old1,,1 old2,a/b,0"},
+		{keys: `{"key":"a","version":V,"value":""},{"key":"old1","value":""},{"key":"old2","version":V,"value":"old"}`, code: 200,
+			says: `[{"key":"a","done":false},{"key":"old1","done":false},{"key":"old2","done":false}]`},
 		{keys: `{"key":"left","value":""},{"key":"refused","value":""},{"key":"unknown","value":""}`, code: 200,
-			written: "left@0,true,true refused@0,true,true unknown@0,true,true",
+			written: "left,,0 refused,,0 unknown,,0",
 			says:    `[{"key":"left","done":false},{"key":"refused","done":false},{"key":"unknown","done":false,"unknown":true}]`},
 		{keys: `{"key":"a","value":"","expires":30},{"key":"b","delete":true}`, code: 200,
 			says: `[{"key":"a","done":false},{"key":"b","done":false}]`},

@@ -26,6 +26,10 @@ import (
 type unevenPeers struct{ *clustertest.Cluster }
 
 func (p unevenPeers) Send(node, addr string, req *wire.Request, deadline time.Time, to chan<- wire.Reply) {
+	if req.Op == wire.OpAcceptBatch { // its keys are then sent one by one
+		to <- wire.Reply{Node: node, Err: wire.ErrNotSent}
+		return
+	}
 	if req.Op != wire.OpWrite && req.Op != wire.OpAccept {
 		p.Cluster.Send(node, addr, req, deadline, to)
 		return

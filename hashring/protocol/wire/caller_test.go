@@ -34,18 +34,18 @@ func TestGatewaysMayNotAskForAll(t *testing.T) {
 		w.startNode(t, "all", "a:2", admit(Caller{}, nil), newMemory())
 		p := w.startPool(t, PoolOptions{})
 		for op := OpRead; op <= lastOp; op++ {
-			if op == OpWatch { // has no answer for now
+			if op == OpWatch || op.isRetired() { // a watch has no answer for now
 				continue
 			}
 			req := &Request{Op: op, ReplicaSet: someSet, Limit: 1, Keys: []string{"key"}, Scan: &Scan{Slots: []int{0}}}
 			if !op.ofSlotOnly() {
 				req.Key = "key"
 			}
-			if op.isBatch() {
-				req = &Request{Op: op, Proposals: randomProposals(rand.New(rand.NewPCG(1, 2)), op)}
+			if op.IsBatch() {
+				req = &Request{Op: op, Parts: randomParts(rand.New(rand.NewPCG(1, 2)), op)}
 			}
 			want := OK
-			if !op.ofGateways() && !op.isBatch() { // imports send batches
+			if !op.ofGateways() && !op.IsBatch() { // imports send batches
 				want = BadRequest
 			}
 			if got := ask(t, p, "gateways", "a:1", req, time.Second); got.Response.Status != want {

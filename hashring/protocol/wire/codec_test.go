@@ -90,23 +90,20 @@ func randomParent(r *rand.Rand) *lineage.Parent {
 	return &lineage.Parent{Version: randomVersion(r), Derived: r.IntN(2) == 0}
 }
 
-// randomProposals returns a batch that fits into a frame of these tests.
-func randomProposals(r *rand.Rand, op Op) []Proposal {
-	proposals := make([]Proposal, 1+r.IntN(4))
-	for i := range proposals {
-		p := &proposals[i]
-		p.ReplicaSet, p.Record.Key, p.Record.Version = someSet, "k"+string(randomBytes(r, 100)), randomVersion(r)
-		if op == OpPrepareBatchIf {
-			p.If = Precondition{Expected: randomVersion(r), Unless: r.Uint64(), KeepsType: r.IntN(2) == 0,
-				KeepsFlags: r.IntN(2) == 0}
-		}
+// randomParts returns a batch that fits into a frame of these tests.
+func randomParts(r *rand.Rand, op Op) []*Request {
+	parts := make([]*Request, 1+r.IntN(4))
+	for i := range parts {
+		p := &Request{Op: op.ofParts(), ReplicaSet: someSet, Key: "k" + string(randomBytes(r, 100)), Base: randomVersion(r)}
 		if op == OpAcceptBatch {
-			p.Record = randomRecord(r, p.Record.Key)
-			p.Record.Lock, p.Record.Value = nil, randomBytes(r, 1000)
-			p.Parent = lineage.Parent{Version: randomVersion(r), Derived: r.IntN(2) == 0}
+			p.Record, p.Parent = randomRecord(r, p.Key), randomParent(r)
+			p.Record.Value = randomBytes(r, 1000)
+		} else if r.IntN(2) == 0 {
+			p.Ballot, p.Volatile, p.ValueFrom = randomVersion(r), true, uint8(r.IntN(3))
 		}
+		parts[i] = p
 	}
-	return proposals
+	return parts
 }
 
 func TestRequestRoundTrip(t *testing.T) {
@@ -114,6 +111,9 @@ func TestRequestRoundTrip(t *testing.T) {
 	for range 2000 {
 		want := Request{Op: OpRead + Op(r.IntN(int(lastOp))), ReplicaSet: randomConfig(r),
 			Key: "k" + string(randomBytes(r, MaxKey-1)), HeadOnly: r.IntN(2) == 0}
+		if want.Op.isRetired() {
+			continue
+		}
 		if want.Op.ofSlotOnly() {
 			want.Key, want.Slot, want.After = "", r.IntN(1<<16), string(randomBytes(r, MaxKey))
 		}
@@ -155,8 +155,8 @@ func TestRequestRoundTrip(t *testing.T) {
 				want.Keys = append(want.Keys, "k"+string(randomBytes(r, 8)))
 			}
 		}
-		if want.Op.isBatch() {
-			want.Key, want.ReplicaSet, want.Proposals = "", nil, randomProposals(r, want.Op)
+		if want.Op.IsBatch() {
+			want.Key, want.ReplicaSet, want.Parts = "", nil, randomParts(r, want.Op)
 		}
 		want.AskedFirst = r.IntN(2) == 0
 		if err := want.check(testMax); err != nil {
@@ -208,15 +208,9 @@ func TestResponseRoundTrip(t *testing.T) {
 			want.Report.Ranges = []Range{{Last: "k", Records: r.IntN(MaxList), Bytes: r.Int64(), Omitted: r.Int64()}, {}}
 		}
 		for range r.IntN(3) {
-			vote := Vote{Granted: r.IntN(2) == 0, Created: r.Uint64N(2) << 50}
-			if tombstone := randomParent(r); tombstone != nil {
-				vote.Tombstone = *tombstone
-			} else if value := randomParent(r); value != nil {
-				vote.Value, vote.Type, vote.Flags = *value, string(randomBytes(r, MaxType)), r.Uint64()
-			} else {
-				vote.Behind = r.IntN(2) == 0
-			}
-			want.Status, want.Votes = OK, append(want.Votes, vote)
+			part := Response{Status: OK + Status(r.IntN(10)), Record: randomRecord(r, ""), Stop: want.Stop, Accepted: r.IntN(2) == 0}
+			part.Record.Value = randomBytes(r, 1000)
+			want.Status, want.Parts = OK, append(want.Parts, part)
 		}
 		if want.Stop != nil && want.Report != nil && want.Report.Condition != nil {
 			want.Report.Condition.Growth = &Growth{Memory: placement.Room{Used: r.Int64(), Free: -r.Int64()},
@@ -301,12 +295,10 @@ func TestDecodeRefuses(t *testing.T) {
 		change(req)
 		return req
 	}
-	batch := func(change func(*Proposal)) *Request {
-		p := Proposal{ReplicaSet: someSet, Record: writeOf("key", "value").Record}
-		change(&p)
-		return &Request{Op: OpAcceptBatch, Proposals: []Proposal{p}}
+	batch := func(change func(*Request)) *Request {
+		return &Request{Op: OpAcceptBatch, Parts: []*Request{write(func(r *Request) { r.Op = OpAccept; change(r) })}}
 	}
-	valid := batch(func(*Proposal) {}).Proposals
+	valid := batch(func(*Request) {}).Parts
 	for name, c := range map[string]struct {
 		req  *Request
 		want error
@@ -336,22 +328,20 @@ func TestDecodeRefuses(t *testing.T) {
 		"no replica set":      {&Request{Op: OpRead, Key: "key"}, errNoReplicaSet},
 		"operation not known": {write(func(r *Request) { r.Op = 200 }), errUnknownOp},
 
-		"an empty batch": {&Request{Op: OpAcceptBatch}, errBatchSize},
-		"a long batch": {&Request{Op: OpAcceptBatch, Proposals: slices.Repeat(valid, maxProposals+1)},
-			errBatchSize},
-		"a key beside a batch":         {&Request{Op: OpAcceptBatch, Proposals: valid, Key: "key"}, errKeyOfBatch},
-		"a replica set beside a batch": {&Request{Op: OpAcceptBatch, Proposals: valid, ReplicaSet: someSet}, errKeyOfBatch},
-		"a proposal without a key":     {batch(func(p *Proposal) { p.Record.Key = "" }), errKeyLength},
-		"a proposal with a long key": {batch(func(p *Proposal) { p.Record.Key = strings.Repeat("k", MaxKey+1) }),
-			errKeyLength},
-		"a proposal without replicas": {batch(func(p *Proposal) { p.ReplicaSet = nil }), errNoReplicaSet},
-		"a proposal with many replicas": {batch(func(p *Proposal) { p.ReplicaSet = &placement.ReplicaSet{Nodes: nodes} }),
+		"an empty batch":               {&Request{Op: OpAcceptBatch}, errBatchSize},
+		"a long batch":                 {&Request{Op: OpAcceptBatch, Parts: slices.Repeat(valid, MaxParts+1)}, errBatchSize},
+		"a key beside a batch":         {&Request{Op: OpAcceptBatch, Parts: valid, Key: "key"}, errKeyOfBatch},
+		"a replica set beside a batch": {&Request{Op: OpAcceptBatch, Parts: valid, ReplicaSet: someSet}, errKeyOfBatch},
+		"a part without a key":         {batch(func(p *Request) { p.Key = "" }), errKeyLength},
+		"a part without replicas":      {batch(func(p *Request) { p.ReplicaSet = nil }), errNoReplicaSet},
+		"a part with many replicas": {batch(func(p *Request) { p.ReplicaSet = &placement.ReplicaSet{Nodes: nodes} }),
 			errTooManyReplicas},
-		"a proposal without a ballot": {batch(func(p *Proposal) { p.Record.Version = record.Version{} }), errBatchRecord},
-		"a proposal of a lock": {batch(func(p *Proposal) { p.Record.Lock = &record.Lock{Session: "s"} }),
-			errBatchRecord},
-		"a proposal of a large value": {batch(func(p *Proposal) { p.Record.Value = make([]byte, testMax+1) }),
+		"a part that only nodes may send": {batch(func(p *Request) { p.Op = OpRepair }), errPartOp},
+		"a batch in a batch":              {batch(func(p *Request) { *p = Request{Op: OpAcceptBatch, Parts: valid} }), errPartOp},
+		"a part with a large value": {batch(func(p *Request) { p.Record.Value = make([]byte, testMax+1) }),
 			errValueTooLarge},
+		"a volatile intent": {&Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Intent: true, Volatile: true},
+			errVolatileIntent},
 		"a scan of no slot":              {&Request{Op: OpScan, Scan: &Scan{}}, errScan},
 		"a scan of a slot past the last": {&Request{Op: OpScan, Scan: &Scan{Slots: []int{hashring.Slots}}}, errSlot},
 		"a scan of a negative slot":      {&Request{Op: OpScan, Scan: &Scan{Slots: []int{-1}}}, errSlot},
@@ -508,13 +498,10 @@ func FuzzFrame(f *testing.F) {
 	f.Add(requestFrame(nil, 1, &Request{Op: OpScan, After: "a", Scan: &Scan{Slots: []int{1, 7}, UpTo: "k", Outline: true}}))
 	f.Add(responseFrame(nil, 1, &Response{Status: OK,
 		Report: &SlotReport{Node: "n1", Ranges: []Range{{Last: "k", Records: 2, Bytes: 300, Omitted: 1 << 20}, {}}}}))
-	for _, op := range []Op{OpPrepareBatch, OpPrepareBatchIf, OpAcceptBatch} {
-		f.Add(requestFrame(nil, 1, &Request{Op: op, Proposals: randomProposals(rand.New(rand.NewPCG(1, 2)), op)}))
+	for _, op := range []Op{OpPrepareBatch, OpAcceptBatch} {
+		f.Add(requestFrame(nil, 1, &Request{Op: op, Parts: randomParts(rand.New(rand.NewPCG(1, 2)), op)}))
 	}
-	f.Add(responseFrame(nil, 1, &Response{Status: OK,
-		Votes: []Vote{{}, {Granted: true, Tombstone: lineage.Parent{Version: record.Version{HLC: 8}}}}}))
-	f.Add(responseFrame(nil, 1, &Response{Status: OK,
-		Votes: []Vote{{Behind: true}, {Granted: true, Value: lineage.Parent{Derived: true}, Type: "text/plain", Flags: 1}}}))
+	f.Add(responseFrame(nil, 1, &Response{Status: OK, Parts: []Response{{Status: Rejected}, {Status: OK, Record: fullRecord}}}))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		frames, known := newFrameReader(bytes.NewReader(stream), testMax+overhead), make(replicaSets)
 		for {
@@ -550,7 +537,7 @@ func fuzzBody(t *testing.T, body []byte, owned bool, known replicaSets) {
 		again := responseFrame(nil, 1, &resp)[headerSize+1+idSize:]
 		var twice Response
 		if err := decodeResponse(again, false, testMax, known, &twice); err != nil ||
-			twice.EverHeld != resp.EverHeld || !slices.Equal(twice.Votes, resp.Votes) {
+			twice.EverHeld != resp.EverHeld || len(twice.Parts) != len(resp.Parts) {
 			t.Errorf("%+v can't be decoded again, or is %+v then: %v", resp, twice, err)
 		}
 	}

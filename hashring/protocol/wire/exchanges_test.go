@@ -110,22 +110,7 @@ var exchangesV12 = []exchange{
 		reportOf(SlotReport{Records: []record.Record{lockedRecord}})},
 	{"outline", Request{Op: OpScan, Scan: &Scan{Slots: []int{1, 7}, Outline: true}},
 		reportOf(SlotReport{Ranges: []Range{{Last: "k", Records: 2, Bytes: 300, Omitted: 1 << 20}, {}}})},
-	{"batch of prepares", Request{Op: OpPrepareBatch, Proposals: []Proposal{
-		{ReplicaSet: someSet, Record: record.Record{Key: "k1", Version: versionOf(1)}},
-		{ReplicaSet: someSet, Record: record.Record{Key: "k2", Version: versionOf(3)}}}},
-		Response{Status: OK, Votes: []Vote{{}, {Granted: true, Tombstone: someParent}}}},
-	{"batch of conditional prepares", Request{Op: OpPrepareBatchIf, Proposals: []Proposal{
-		{ReplicaSet: someSet, Record: record.Record{Key: "k1", Version: versionOf(1)},
-			If: Precondition{Expected: versionOf(5), Unless: 7, KeepsType: true}},
-		{ReplicaSet: someSet, Record: record.Record{Key: "k2", Version: versionOf(3)}, If: Precondition{KeepsFlags: true}}}},
-		Response{Status: OK, Votes: []Vote{{Granted: true, Value: someParent, Type: "text/plain", Flags: 1}, {Behind: true}}}},
-	{"batch of accepts", Request{Op: OpAcceptBatch, Bulk: true, Proposals: []Proposal{
-		{ReplicaSet: someSet, Record: fullRecord}, {ReplicaSet: someSet, Record: tombstone, Parent: someParent}}},
-		Response{Status: OK, DiskFull: true, Votes: []Vote{{Granted: true}, {}}}},
 	{"read of a key that was overwritten", plainRead, Response{Status: OK, Record: overwritten}},
-	{"batch of prepares of overwritten keys", Request{Op: OpPrepareBatchIf, Proposals: []Proposal{
-		{ReplicaSet: someSet, Record: record.Record{Key: "k1", Version: versionOf(1)}}}},
-		Response{Status: OK, Votes: []Vote{{Granted: true, Created: 6}}}},
 	{"list that holds writes", Request{Op: OpList, Key: "prefix/", Limit: 1, Ballot: versionOf(5),
 		List: ListOptions{Hold: time.Second, Holder: 7, Ages: true}},
 		reportOf(SlotReport{Cursor: Cursor{1, 2}, Ages: &Ages{Records: time.Second, Deletion: NoDeletion, Newest: versionOf(5)}})},

@@ -69,5 +69,5 @@ func (n *peer) noteHeld(body []byte) error {
 
 // MayBeHeld reports whether requests of this op begin a change, and so wait for holds.
 func (op Op) MayBeHeld() bool {
-	return op == OpWrite || op == OpPrepare || op == OpPrepareBatch || op == OpPrepareBatchIf
+	return op == OpWrite || op == OpPrepare || op == OpPrepareBatch
 }

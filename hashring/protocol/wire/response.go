@@ -20,6 +20,11 @@ func (resp *Response) check(maxValue int) error {
 	if err := checkReplicaSet(resp.ReplicaSet); err != nil {
 		return err
 	}
+	for i := range resp.Parts {
+		if err := resp.Parts[i].check(maxValue); err != nil {
+			return err
+		}
+	}
 	if resp.Report != nil {
 		return resp.Report.check(maxValue)
 	}
@@ -34,17 +39,17 @@ const (
 	statusBits  = diskFullBit | stopBit | deletingBit
 )
 
-// okWithVotes is sent in place of OK if Response.Votes follows. Only the sender of a batch gets it.
-const okWithVotes = 0x20 | OK
+// okWithParts is sent in place of OK if Response.Parts follows. Only the sender of a batch gets it.
+const okWithParts = 0x20 | OK
 
 // okAndOld is sent in place of OK for Response.IsOld. Only a request with AsksAge gets it.
-const okAndOld = okWithVotes + 1
+const okAndOld = okWithParts + 1
 
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
 func (c *codec) response(resp *Response) {
 	status := uint8(resp.Status)
-	if resp.Status == OK && len(resp.Votes) > 0 {
-		status = uint8(okWithVotes)
+	if resp.Status == OK && len(resp.Parts) > 0 {
+		status = uint8(okWithParts)
 	} else if resp.Status == OK && resp.IsOld {
 		status = uint8(okAndOld)
 	}
@@ -66,11 +71,11 @@ func (c *codec) response(resp *Response) {
 	if resp.Stop != nil || c.reading && status&stopBit != 0 {
 		c.stop(optional(c, &resp.Stop))
 	}
-	if Status(status&^statusBits) == okWithVotes {
+	if Status(status&^statusBits) == okWithParts {
 		if c.reading {
 			resp.Status = OK
 		}
-		list(c, &resp.Votes, maxProposals, errBatchSize, c.vote)
+		c.responseParts(resp)
 	}
 	hasRecord := !resp.Record.Version.IsZero() || !resp.Record.Ballot.IsZero()
 	hasVersion, hasReport := !resp.Version.IsZero(), resp.Report != nil

@@ -40,10 +40,9 @@ func (c *codec) growth(g *Growth) {
 func (p *Pool) OnStop(note func(node string, stop Stop)) { p.onStop.Store(&note) }
 
 func (p *Pool) noteStop(reply *Reply) {
-	if reply.Response.Stop == nil {
-		return
-	}
-	if note := p.onStop.Load(); note != nil {
-		(*note)(reply.Node, *reply.Response.Stop)
+	for stop := range reply.Response.Stops() {
+		if note := p.onStop.Load(); note != nil {
+			(*note)(reply.Node, stop)
+		}
 	}
 }

@@ -173,6 +173,26 @@ func TestAServerSpeaksVersion12(t *testing.T) {
 	}
 }
 
+// After such a response, a gateway of 0.13 takes it that the node has stored nothing, and writes key by key.
+func TestTheBatchesOfVersion12AreRejected(t *testing.T) {
+	frames := recordedFrames(t)
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetwork()
+		w.startNode(t, "n1", "a:1", ServerOptions{ClusterID: func() (string, bool) { return "p:1", true }}, never)
+		conn, err := w.dial(t.Context(), "a:1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		say(t, conn, handshakeV12(false))
+		expect(t, conn, welcomeV12+frames["gate open"])
+		for _, name := range []string{"prepares", "conditional prepares", "accepts"} {
+			say(t, conn, frames["batch of "+name+": request"])
+			expect(t, conn, string(responseFrame(nil, 1, &Response{Status: BadRequest, Detail: errRetiredOp.Error()})))
+		}
+	})
+}
+
 func TestVersion12OfARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newNetwork()
@@ -215,13 +235,16 @@ func TestVersion12HasNoOtherFlags(t *testing.T) {
 
 func TestEachOperationAndFieldIsPinned(t *testing.T) {
 	ops, isSet := map[Op]bool{}, map[string]bool{"wire.Request.Brief": true} // which isn't sent
+	for _, ofVersion13 := range []string{"Request.Volatile", "Request.ValueFrom", "Request.Parts", "Response.Parts"} {
+		isSet["wire."+ofVersion13] = true
+	}
 	for _, x := range exchangesV12 {
 		ops[x.request.Op] = true
 		noteFields(reflect.ValueOf(x.request), isSet)
 		noteFields(reflect.ValueOf(x.response), isSet)
 	}
 	for op := OpRead; op <= lastOp; op++ {
-		if !ops[op] {
+		if !ops[op] && !op.isRetired() && !op.IsBatch() {
 			t.Errorf("no exchange has the operation %d", op)
 		}
 	}

@@ -2,7 +2,6 @@ package clustertest
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -265,18 +264,10 @@ func (s *Store) Transact(ctx context.Context, t coordinator.Transaction) (v reco
 	return s.Coordinator.Transact(ctx, t)
 }
 
-// CreateBatch batches no key while there is a hook, so that the hook sees each key's own write.
-func (s *Store) CreateBatch(ctx context.Context, recs []record.Record) []error {
+// ChangeBatch batches no key while there is a hook, so that the hook sees each key's own write.
+func (s *Store) ChangeBatch(ctx context.Context, b coordinator.Batch) []coordinator.BatchResult {
 	if hook := s.hook.Load(); hook != nil && *hook != nil {
-		return slices.Repeat([]error{coordinator.ErrNotBatched}, len(recs))
+		return coordinator.NotBatched(len(b.Keys))
 	}
-	return s.Coordinator.CreateBatch(ctx, recs)
-}
-
-// WriteBatch batches no key while there is a hook, like CreateBatch.
-func (s *Store) WriteBatch(ctx context.Context, writes []coordinator.BatchWrite) []coordinator.BatchResult {
-	if hook := s.hook.Load(); hook != nil && *hook != nil {
-		return slices.Repeat([]coordinator.BatchResult{{Err: coordinator.ErrNotBatched}}, len(writes))
-	}
-	return s.Coordinator.WriteBatch(ctx, writes)
+	return s.Coordinator.ChangeBatch(ctx, b)
 }

@@ -222,17 +222,18 @@ func (c *client) resolve(key int, rec cell) (_ cell, ok bool) {
 
 // finish is Coordinator.Finish.
 func (c *client) finish(t *try) {
-	if c.settleDecision(t) != record.Committed {
+	if c.verdict(t.decision) != record.Committed {
 		return
 	}
 	c.w.reach(nodeFinishes)
 	c.each(t.changed, true, func(key int) bool {
-		if c.w.without != finishSettles {
+		// The accept has no prepare, and may be in a later epoch than the transaction's.
+		isStored := c.w.oneIn(2) && c.accept(key, c.epochOf(key), t.newRecord(key), t.id) == done
+		if !isStored && c.w.without != finishSettles {
 			c.read(key, t.id)
 		}
 		return true
 	})
-	c.change(t.decision, record.Version{}, func(held cell) (cell, bool) {
-		return cell{origin: t.id}, held.exists()
-	})
+	c.query(t.decision)
+	c.accept(t.decision, c.epochOf(t.decision), cell{origin: t.id}, c.nextVersion(record.Later(t.id, c.above[t.decision])))
 }

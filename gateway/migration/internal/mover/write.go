@@ -115,16 +115,30 @@ func (m *mover) createInBatches(ctx context.Context, recs []record.Record) (rest
 		batches.Go(func() error {
 			var latest record.Version
 			var refused error
-			errs := m.Store.CreateBatchIf(ctx, some, func(ballot record.Version) bool {
-				latest, refused = ballot, m.confirm(ctx)
-				return refused == nil
-			})
+			keys := make([]string, len(some))
+			for i := range some {
+				keys[i] = some[i].Key
+			}
+			exists := make([]bool, len(some))
+			results := m.Store.ChangeBatch(ctx, coordinator.Batch{Keys: keys,
+				HeadOnly: func(int) bool { return true },
+				Decide: func(i int, held record.Record) *record.Record {
+					exists[i] = held.Exists()
+					if exists[i] || some[i].Deleted {
+						return nil
+					}
+					return &some[i]
+				},
+				MayAccept: func(ballot record.Version) bool {
+					latest, refused = ballot, m.confirm(ctx)
+					return refused == nil
+				}})
 			mu.Lock()
 			defer mu.Unlock()
 			m.noteVersion(latest)
-			for i, err := range errs {
+			for i, result := range results {
 				// A new ballot also supersedes one whose outcome is unknown.
-				if err != nil {
+				if result.Err != nil || exists[i] || some[i].Deleted {
 					rest = append(rest, some[i])
 				}
 			}
@@ -135,7 +149,7 @@ func (m *mover) createInBatches(ctx context.Context, recs []record.Record) (rest
 	return rest, err
 }
 
-// batchLength returns how many of the first records go into one call of CreateBatchIf.
+// batchLength returns how many of the first records go into one batch.
 func batchLength(recs []record.Record) (n int) {
 	for size := 0; n < min(len(recs), maxCreations) && size < maxCreatedBytes; n++ {
 		size += len(recs[n].Key) + len(recs[n].Value)

@@ -19,32 +19,7 @@ import (
 )
 
 func createOne(t *testing.T, co *coordinator.Coordinator) error {
-	return co.CreateBatch(t.Context(), []record.Record{valued("k", "imported")})[0]
-}
-
-func TestABatchCreatesOnlyNewKeysWithTwoMessagesToEachNode(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		client := c.coordinator(1, 0, coordinator.Options{})
-		mustPut(t, client, "existing", "old")
-		mustPut(t, client, "deleted", "old")
-		if _, _, err := client.Delete(t.Context(), "deleted"); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Second) // fake time
-		var sent []wire.Op
-		importer := c.intercepted(2, coordinator.Options{}, func(m message) {
-			sent = append(sent, m.Op)
-			c.deliver(m)
-		})
-		errs := importer.CreateBatch(t.Context(),
-			[]record.Record{valued("new", "1"), valued("existing", "2"), valued("deleted", "3")})
-		if !slices.Equal(errs, []error{nil, coordinator.ErrNotBatched, nil}) || len(sent) != 2*len(c.ids) {
-			t.Errorf("the batch returns %v after the messages %v", errs, sent)
-		}
-		for key, want := range map[string]string{"new": "1", "existing": "old", "deleted": "3"} {
-			wantValue(t, client, key, want)
-		}
-	})
+	return writeIf(t.Context(), co, record.Version{}, valued("k", "imported"))[0]
 }
 
 // The first node to respond has missed the client's write.
@@ -62,7 +37,7 @@ func TestOnePromiseDoesNotShowThatAKeyIsNew(t *testing.T) {
 				c.deliverAfter(100*time.Millisecond, m)
 			}
 		})
-		if err := createOne(t, importer); err != coordinator.ErrNotBatched {
+		if err := createOne(t, importer); err != errKept {
 			t.Errorf("the batch returns %v", err)
 		}
 		wantValue(t, client, "k", "client's")
@@ -86,7 +61,7 @@ func TestAWriteBetweenTheRoundsOfABatchWins(t *testing.T) {
 	})
 }
 
-func TestABatchWhoseVotesAreLost(t *testing.T) {
+func TestABatchWhoseResponsesAreLost(t *testing.T) {
 	for _, staysCutOff := range []bool{false, true} {
 		t.Run(fmt.Sprint("stays cut off: ", staysCutOff), func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
@@ -131,28 +106,31 @@ func TestABatchWaitsBrieflyForTheThirdReplica(t *testing.T) {
 	}
 }
 
-func TestNoBatchFollowsAStopOrAFullDisk(t *testing.T) {
+func TestNoBatchFollowsAFullDisk(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		for _, resp := range []wire.Response{{Stop: &wire.Stop{All: true}}, {DiskFull: true}} {
-			resp.Status, resp.Votes = wire.OK, make([]wire.Vote, 1)
-			batches := 0
-			importer := c.intercepted(1, coordinator.Options{}, func(m message) {
-				batches++
-				m.replies <- wire.Reply{Node: m.node, Response: resp}
-			})
-			for range 2 {
-				if err := createOne(t, importer); !errors.Is(err, coordinator.ErrNotBatched) || batches != len(c.ids) {
-					t.Errorf("full disk: %v, the batch returns %v, and %d messages have been sent", resp.DiskFull, err, batches)
-				}
+		batches := 0
+		importer := c.intercepted(1, coordinator.Options{}, func(m message) {
+			batches++
+			resp := wire.Response{Status: wire.OK, DiskFull: true, Parts: []wire.Response{{Status: wire.Full}}}
+			m.replies <- wire.Reply{Node: m.node, Response: resp}
+		})
+		for range 2 {
+			if err := createOne(t, importer); !errors.Is(err, coordinator.ErrNotBatched) || batches != len(c.ids) {
+				t.Errorf("the batch returns %v, and %d messages have been sent", err, batches)
 			}
 		}
 	})
 }
 
-// grant replies in the node's place that it grants each key of a batch, and holds this tombstone of each.
-func (m message) grant(tombstone lineage.Parent) {
-	votes := slices.Repeat([]wire.Vote{{Granted: true, Tombstone: tombstone}}, len(m.Proposals))
-	m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.OK, Votes: votes}}
+// respondToParts replies in the node's place with the same response to each part of a batch.
+func (m message) respondToParts(resp wire.Response) {
+	parts := slices.Repeat([]wire.Response{resp}, len(m.Parts))
+	m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.OK, Parts: parts}}
+}
+
+// grant replies in the node's place that it grants each part of a batch, and holds this record of each key.
+func (m message) grant(held record.Record) {
+	m.respondToParts(wire.Response{Status: wire.OK, Record: held, Accepted: true})
 }
 
 func (m message) fail(err error) { m.replies <- wire.Reply{Node: m.node, Err: err} }
@@ -162,7 +140,7 @@ func TestWhatABatchLeavesToSingleWrites(t *testing.T) {
 		wantLeft := func(ctx context.Context, what string, opt coordinator.Options, rec record.Record) {
 			t.Helper()
 			importer := c.intercepted(1, opt, func(m message) { t.Fatalf("with %s, %s is sent %v", what, m.node, m.Op) })
-			if err := importer.CreateBatch(ctx, []record.Record{rec})[0]; err != coordinator.ErrNotBatched {
+			if err := writeIf(ctx, importer, record.Version{}, rec)[0]; err != coordinator.ErrNotBatched {
 				t.Errorf("with %s, the batch returns %v", what, err)
 			}
 		}
@@ -171,8 +149,7 @@ func TestWhatABatchLeavesToSingleWrites(t *testing.T) {
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
 		wantLeft(canceled, "a canceled request", usual, rec)
-		wantLeft(ctx, "a tombstone", usual, record.Record{Key: "k", Deleted: true})
-		wantLeft(ctx, "a lock", usual, record.Record{Key: "k", Lock: &record.Lock{Session: "s"}})
+		wantLeft(ctx, "a closed gate", coordinator.Options{IsGateClosed: func() bool { return true }}, rec)
 		wantLeft(ctx, "a reserved key", usual, valued(record.BackupKey, "v"))
 		wantLeft(ctx, "fewer nodes than the write quorum", coordinator.Options{Replicas: 5, WriteQuorum: 4}, rec)
 		c.set("c", func(n *testNode) { n.silent = true })
@@ -189,11 +166,11 @@ func TestABatchSendsNoAcceptUnlessTheKeyIsKnownToBeNew(t *testing.T) {
 		for name, respond := range map[string]func(m message){
 			"one promise": func(m message) {
 				if m.node == "a" {
-					m.grant(lineage.Parent{})
+					m.grant(record.Record{})
 				}
 			},
 			"a tombstone with the ballot's index": func(m message) {
-				m.grant(lineage.Parent{Version: record.Version{HLC: m.Proposals[0].Record.Version.HLC}})
+				m.grant(record.Record{Version: record.Version{HLC: m.Parts[0].Ballot.HLC}, Deleted: true})
 			},
 		} {
 			importer := c.intercepted(1, coordinator.Options{}, func(m message) {
@@ -209,15 +186,24 @@ func TestABatchSendsNoAcceptUnlessTheKeyIsKnownToBeNew(t *testing.T) {
 	})
 }
 
+func TestABatchStoresNoLock(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		co, locked := c.coordinator(1, 0, coordinator.Options{}), record.Record{Key: "k", Lock: &record.Lock{Session: "s"}}
+		if err := writeIf(t.Context(), co, record.Version{}, locked)[0]; err != coordinator.ErrNotBatched {
+			t.Errorf("the batch returns %v", err)
+		}
+	})
+}
+
 // A cluster that is meant to have five replicas has only three nodes so far. Its majority is below its write quorum.
 func TestABatchNeedsTheWriteQuorum(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, opt := range []coordinator.Options{{WriteQuorum: 3}, {Replicas: 5, WriteQuorum: 3}} {
 			importer := c.intercepted(1, opt, func(m message) {
-				if m.node == "c" {
+				if m.node == "c" && m.Op != wire.OpPrepareBatch {
 					m.fail(wire.ErrNotSent)
 				} else {
-					m.grant(lineage.Parent{})
+					m.grant(record.Record{})
 				}
 			})
 			wantError(t, createOne(t, importer), coordinator.ErrQuorumUnavailable, false)
@@ -235,15 +221,15 @@ func TestTheOutcomeOfABatchWithoutAQuorum(t *testing.T) {
 		}{
 			"not sent":   {func(m message) { m.fail(wire.ErrNotSent) }, coordinator.ErrQuorumUnavailable, true},
 			"not ready":  {func(m message) { m.answer(wire.NotReady) }, coordinator.ErrQuorumUnavailable, true},
-			"granted":    {func(m message) { m.grant(lineage.Parent{}) }, coordinator.ErrQuorumUnavailable, false},
+			"granted":    {func(m message) { m.grant(record.Record{}) }, coordinator.ErrQuorumUnavailable, false},
 			"no answer":  {func(m message) { m.fail(wire.ErrNoAnswer) }, coordinator.ErrOutcomeUnknown, false},
 			"disk error": {func(m message) { m.answer(wire.Failed) }, coordinator.ErrOutcomeUnknown, false},
-			"votes of a failed commit": {func(m message) {
-				resp := wire.Response{Status: wire.Failed, Votes: []wire.Vote{{Granted: true}}}
+			"parts of a failed commit": {func(m message) {
+				resp := wire.Response{Status: wire.Failed, Parts: []wire.Response{{Status: wire.OK}}}
 				m.replies <- wire.Reply{Node: m.node, Response: resp}
 			}, coordinator.ErrOutcomeUnknown, false},
-			"no votes": {func(m message) { m.answer(wire.OK) }, coordinator.ErrOutcomeUnknown, false},
-			"granted before a rebalance": {func(m message) { m.grant(lineage.Parent{}); c.view.Store(c.viewAfterRemoving("c")) },
+			"no parts": {func(m message) { m.answer(wire.OK) }, coordinator.ErrOutcomeUnknown, false},
+			"granted before a rebalance": {func(m message) { m.grant(record.Record{}); c.view.Store(c.viewAfterRemoving("c")) },
 				coordinator.ErrOutcomeUnknown, false},
 		} {
 			c.passing(c.ids...)
@@ -251,9 +237,9 @@ func TestTheOutcomeOfABatchWithoutAQuorum(t *testing.T) {
 			importer := c.intercepted(1, coordinator.Options{}, func(m message) {
 				switch {
 				case m.Op == wire.OpPrepareBatch:
-					m.grant(lineage.Parent{})
+					m.grant(record.Record{})
 				case m.Op == wire.OpAcceptBatch && accepted == nil:
-					accepted = m.Proposals[0].ReplicaSet
+					accepted = m.Parts[0].ReplicaSet
 					tt.respond(m)
 				case m.Op == wire.OpAccept && !m.ReplicaSet.Equal(accepted):
 					t.Fatalf("%s: the accept is repeated in an epoch that had no prepare", name)
@@ -292,12 +278,12 @@ func TestTheAcceptOfABatchHasItsParentAndAuthor(t *testing.T) {
 		importer := c.intercepted(1, coordinator.Options{}, func(m message) {
 			switch m.Op {
 			case wire.OpPrepareBatch:
-				m.grant(tombstones[0])
+				m.grant(record.Record{Version: tombstones[0].Version, Deleted: true})
 				tombstones = tombstones[1:]
 			case wire.OpAcceptBatch:
-				p := m.Proposals[0]
+				p := m.Parts[0]
 				isAuthors := p.Record.Version.Writer == 1^a.tag && slices.Contains(a.sent, p.Record.Version)
-				if p.Parent != newest || !isAuthors || !m.Bulk {
+				if *p.Parent != newest || !isAuthors || !m.Bulk {
 					t.Errorf("the accept is %+v, bulk: %v, and the author knows of %v", p, m.Bulk, a.sent)
 				}
 				m.fail(wire.ErrNotSent)
@@ -309,7 +295,8 @@ func TestTheAcceptOfABatchHasItsParentAndAuthor(t *testing.T) {
 				m.answer(wire.OK)
 			}
 		})
-		if err := importer.CreateBatch(coordinator.WithBulk(a.context(t)), []record.Record{valued("k", "v")})[0]; err != nil || repeats == 0 {
+		err := writeIf(coordinator.WithBulk(a.context(t)), importer, record.Version{}, valued("k", "v"))[0]
+		if err != nil || repeats == 0 {
 			t.Errorf("the batch returns %v after %d repeated accepts", err, repeats)
 		}
 	})
@@ -327,7 +314,7 @@ func TestABatchHoldsWritePermits(t *testing.T) {
 		for round := range 2 {
 			var batches sync.WaitGroup
 			for range 17 {
-				batches.Go(func() { importer.CreateBatch(t.Context(), recs) })
+				batches.Go(func() { writeIf(t.Context(), importer, record.Version{}, recs...) })
 			}
 			batches.Wait()
 			if got := int(sent.Swap(0)) / len(c.ids); got != 16 {
@@ -348,14 +335,14 @@ func TestEachKeyOfABatchHasItsOwnReplicaSet(t *testing.T) {
 		}
 		epochs := map[uint64]bool{}
 		importer := c.newCoordinator(func() *placement.View { return view }, interceptor{c, func(m message) {
-			for _, p := range m.Proposals {
+			for _, p := range m.Parts {
 				epochs[p.ReplicaSet.Epoch] = true
-				if want := view.ReplicaSet(view.Slot(p.Record.Key)); !p.ReplicaSet.Equal(want) {
-					t.Fatalf("the key %s is proposed to %v, want %v", p.Record.Key, p.ReplicaSet, want)
+				if want := view.ReplicaSet(view.Slot(p.Key)); !p.ReplicaSet.Equal(want) {
+					t.Fatalf("the key %s is proposed to %v, want %v", p.Key, p.ReplicaSet, want)
 				}
 			}
 		}}, record.NewClock(time.Now, 1, time.Second), coordinator.Options{})
-		importer.CreateBatch(t.Context(), recs)
+		writeIf(t.Context(), importer, record.Version{}, recs...)
 		if len(epochs) != 2 {
 			t.Errorf("the batch has the epochs %v, want two", epochs)
 		}
