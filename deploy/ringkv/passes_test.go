@@ -113,7 +113,7 @@ func TestAPlanReadsEachFolderOnce(t *testing.T) {
 			{"mv -r -dry-run app/ partly/", 0, 2},
 			{"cp -r -dry-run app/ partly/", 0, 3}, // the plan leaves out a key that is equal
 			{"undo -dry-run -to " + before + " app/", 0, 1},
-			{"restore -replace -dry-run " + place, 0, 2}, // the first decides which keys the importer gets
+			{"restore -replace -dry-run " + place, 0, 1},
 		} {
 			counted.run(tt.status, `app/[ab]\t`, "ringkv "+tt.line)
 			if got := reads.Swap(0); got != tt.reads {

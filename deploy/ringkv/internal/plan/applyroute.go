@@ -61,6 +61,9 @@ func (p applyRoute) try(ctx context.Context, atomic bool) error {
 		if err != nil {
 			return err
 		}
+		if s.ByImport {
+			continue
+		}
 		changes, more := s.changes(), s.requestSize()
 		if !atomic && (len(trial.Changes)+len(changes) > changeset.MaxKeys || size+more > maxTrial) {
 			if err := send(); err != nil {

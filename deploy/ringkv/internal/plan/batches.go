@@ -56,7 +56,7 @@ func (p *Plan) inBatches(steps iter.Seq2[*Step, error]) iter.Seq2[[]*Step, error
 				return
 			}
 			more := s.batchedSize()
-			if !p.usesBatches() || more > maxBatchedStep {
+			if !p.usesBatches() || more > maxBatchedStep || s.ByImport {
 				if !yield([]*Step{s}, nil) {
 					return
 				}

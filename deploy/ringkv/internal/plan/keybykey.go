@@ -119,26 +119,41 @@ func finishBatch(ctx context.Context, group *errgroup.Group, steps []*Step, do f
 	return hasFailed.Load(), leftOut
 }
 
+// writeStep carries out what batches have left of a step. whyNot is empty if Import has left the key alone.
+func (p *Plan) writeStep(ctx context.Context, s *Step) (isDone bool, whyNot string, err error) {
+	if s.batch.done {
+		return true, "", nil
+	}
+	if !s.ByImport {
+		whyNot, err = p.route.writeKey(ctx, s)
+		if err != nil {
+			return false, "", err
+		}
+		if whyNot == "" || s.Delete || !p.ImportsConflicts {
+			return whyNot == "", whyNot, nil
+		}
+	}
+	isDone, err = p.Import(ctx, s)
+	return isDone, "", err
+}
+
 func (p *Plan) commitKeyByKey(ctx context.Context) error {
 	progress := output.Begin(ctx, output.Phase{Name: "changing keys", Total: p.todo})
 	unknown := 0 // the steps whose outcome is unknown
-	write := func(ctx context.Context, s *Step) (err error) {
-		whyNot := ""
-		if !s.batch.done {
-			whyNot, err = p.route.writeKey(ctx, s)
-		}
+	write := func(ctx context.Context, s *Step) error {
+		isDone, whyNot, err := p.writeStep(ctx, s)
 		p.mu.Lock()
 		switch {
 		case errors.Is(err, client.ErrUnknown):
 			unknown++
 			p.Undo.addUnknown()
 		case err != nil:
-		case whyNot == "":
+		case isDone:
 			p.done++
 			if s.Delete && s.Target == nil {
 				p.deleted++
 			}
-		default:
+		case whyNot != "":
 			p.skipped++
 		}
 		p.mu.Unlock()

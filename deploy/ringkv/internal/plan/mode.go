@@ -3,6 +3,7 @@ package plan
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"ringkv/deploy/ringkv/internal/checkout"
 	"ringkv/deploy/ringkv/internal/client"
@@ -53,6 +54,8 @@ func (p *Plan) chooseMode(ctx context.Context) (err error) {
 		p.obstacle = errNoRoomForCopies
 	case p.KeyByKey:
 		p.obstacle = errKeyByKeyFlag
+	case p.imported.N > 0:
+		p.obstacle = fmt.Errorf("an atomic change can't store %s", p.imported)
 	default:
 		p.obstacle, err = p.route.tryTransaction(ctx)
 	}

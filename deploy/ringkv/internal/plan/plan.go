@@ -53,6 +53,12 @@ type Plan struct {
 	Undo           UndoLine
 	Rest           *RestOfFolder // what else has to stay as the plan has seen it; nil except for apply
 
+	// Import stores the value of a step whatever version its key has, and reports whether it has written. It gets the
+	// steps that are ByImport. The command accounts for the keys that it leaves alone, and adds its writes to Undo.
+	Import func(context.Context, *Step) (hasWritten bool, err error)
+	// ImportsConflicts gives Import the values whose keys have changed since the plan, if that goes key by key.
+	ImportsConflicts bool
+
 	// Request is the transaction. It has changes only once the plan is known to be atomic.
 	Request client.OneStep
 	// MaxBytes is the gateway's limit on the new keys and values of a transaction. Prepare sets it before it calls the source.
@@ -86,6 +92,9 @@ func (v Verb) orChange() Verb { return cmp.Or(v, Verb{"Change", "changed"}) }
 
 // Todo returns how many keys the plan is to change.
 func (p *Plan) Todo() int { return p.todo }
+
+// IsAtomic reports whether Prepare has chosen a transaction.
+func (p *Plan) IsAtomic() bool { return p.mode == transaction }
 
 // Skipped returns how many keys should change, and are left alone.
 func (p *Plan) Skipped() int { return p.skipped }

@@ -20,6 +20,10 @@ type Step struct {
 	NewTTL   bool              `json:",omitzero"` // the step adds or removes a TTL, and its row doesn't show that
 	// RowOnly says that the plan only prints the step: the key stays, or the command writes it in another way.
 	RowOnly bool `json:",omitzero"`
+	// NoRow says that the plan doesn't print the step.
+	NoRow bool `json:",omitzero"`
+	// ByImport says that the plan's route would reject the step, so it goes to Plan.Import, and the plan isn't atomic.
+	ByImport bool `json:",omitzero"`
 	// ChangedLock is the key of a lock or semaphore that the step writes, except for that of EndsLock.
 	ChangedLock string `json:",omitzero"`
 	// Overwritten is the value that a move replaces at its Target, as the change that stores it again. A move that goes
