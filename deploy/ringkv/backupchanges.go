@@ -35,6 +35,8 @@ type changesRun struct {
 	saved      backups.SavedChanges
 	err        error // why the last attempt has saved nothing
 	cleanupErr error // why the replaced interim files stay
+	// earlierGaps has the gaps before the files that end at a release to Consul. No later attempt or run finds those again.
+	earlierGaps error
 }
 
 func (r *changesRun) defineFlags(flags *flag.FlagSet) {
@@ -59,6 +61,13 @@ func (r *changesRun) close() {
 	}
 }
 
+// noteRelease implements backups.ChangeSource.OnRelease.
+func (r *changesRun) noteRelease(saved backups.SavedChanges) {
+	inform("%s, up to a release to Consul", describeChanges(saved))
+	remarkOnLostValues(saved)
+	r.earlierGaps = errors.Join(r.earlierGaps, saved.ErrGap())
+}
+
 // retryLog calls read, which reads the cluster's log, again after a transient failure.
 func (b *backupRun) retryLog(ctx context.Context, read func() error) error {
 	b.gateway.SetHeaderTimeout(authorizeTimeout)
@@ -81,7 +90,7 @@ func (b *backupRun) draftChanges(ctx context.Context, about backups.Manifest) ba
 		return backups.FileSum{}
 	}
 	from := backups.ChangeSource{Log: gatewayLog{gateway: b.gateway, folders: about.Folders}, About: about, Future: b.future,
-		Excluded: r.excluded}
+		Excluded: r.excluded, OnRelease: r.noteRelease}
 	r.err = b.retryLog(ctx, func() (err error) {
 		r.close()
 		r.draft, err = b.draft.DraftChanges(ctx, b.place, from)
@@ -100,12 +109,13 @@ func (b *backupRun) publishChanges(ctx context.Context) {
 	if r.draft == nil {
 		return
 	}
-	r.err = r.draft.Publish(ctx)
+	publish := func() error { return r.draft.Publish(ctx) }
+	r.err = b.retryLog(ctx, publish)
 	if blobstore.IsFull(r.err) && b.keepDays > 0 {
 		// The prune at the end of the run reports a failure.
 		if deleted, _ := backups.FreeSpace(ctx, b.place, nil, b.retentionTime(), b.keepDays); deleted > 0 {
 			hint("%v: deleted %s", r.err, count(deleted, "expired file"))
-			r.err = r.draft.Publish(ctx)
+			r.err = b.retryLog(ctx, publish)
 		}
 	}
 	if r.err != nil {
@@ -186,16 +196,14 @@ func (l gatewayLog) read(ctx context.Context, r backups.LogRequest, do func([]by
 	}
 	if !r.Since.IsZero() {
 		query.Set("since", record.At(r.Since).String())
-		query.Set("skip-adopted", "")
+		query.Set("past-owners", "")
 	}
 	if l.isSnapshot {
 		query.Set("snapshot", "")
 	}
 	resp, err := l.gateway.Fetch(ctx, client.Request{Path: "/log/", Key: r.Folder, Query: query})
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusGone && !f.Since.IsZero() {
-		return &backups.TooOld{Begins: f.Since, Partial: f.Partial}
-	} else if err != nil {
-		return err
+	if err != nil {
+		return asTooOld(err)
 	}
 	begins, err := time.Parse(time.RFC3339, resp.Header.Get("Ringkv-Since"))
 	if err != nil {
@@ -205,4 +213,32 @@ func (l gatewayLog) read(ctx context.Context, r backups.LogRequest, do func([]by
 		progress.Add(1)
 		return do(line, begins)
 	})
+}
+
+// Owners implements backups.Log.
+func (l gatewayLog) Owners(ctx context.Context, since time.Time) ([]json.RawMessage, error) {
+	var response struct{ Owners []json.RawMessage }
+	request := client.Request{Path: "/cut", Query: url.Values{"owners-since": {since.UTC().Format(time.RFC3339)}}}
+	if err := l.gateway.Call(ctx, request, &response); err != nil {
+		return nil, asTooOld(err)
+	}
+	if len(response.Owners) == 0 { // a gateway of 0.13 has no history of all keys from before a move
+		return nil, &backups.TooOld{Begins: backups.LastMove(l.folders)}
+	}
+	for i, indented := range response.Owners {
+		compact, err := json.Marshal(indented) // files have the same scope only if these bytes equal those in the table
+		if err != nil {
+			return nil, err
+		}
+		response.Owners[i] = compact
+	}
+	return response.Owners, nil
+}
+
+// asTooOld returns a *backups.TooOld if a request has failed because the history begins later, and otherwise err.
+func asTooOld(err error) error {
+	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusGone && !f.Since.IsZero() {
+		return &backups.TooOld{Begins: f.Since, Partial: f.Partial}
+	}
+	return err
 }

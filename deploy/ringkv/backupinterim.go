@@ -91,7 +91,7 @@ func (b *backupRun) findInterimEnd(ctx context.Context, after time.Time) (from b
 	if err != nil {
 		return from, err
 	}
-	cut, err := b.cut(ctx, url.Values{"previous": {after.UTC().Format(time.RFC3339)}})
+	cut, err := b.cutAfter(ctx, after, table)
 	switch {
 	case client.LacksRoute(err):
 		return from, errors.New("it serves no history: name a gateway, and not a node")
@@ -117,5 +117,5 @@ func (b *backupRun) findInterimEnd(ctx context.Context, after time.Time) (from b
 		about.FirstBackup = cut.Time
 	}
 	return backups.ChangeSource{Log: gatewayLog{gateway: b.gateway, folders: table.Folders, isSnapshot: true}, About: about,
-		Future: cut.Future, Excluded: b.changes.excluded}, nil
+		Future: cut.Future, Excluded: b.changes.excluded, OnRelease: b.changes.noteRelease}, nil
 }

@@ -8,14 +8,19 @@ import (
 	"flag"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
+	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
 )
@@ -50,6 +55,30 @@ func TestARestoreGoesToTheEndOfTheLastChangeFile(t *testing.T) {
 		s.run(0, "", "ringkv rm -r -yes app/")
 		s.run(0, "2 changes", "ringkv backup -changes-only"+flags)
 		s.run(1, "(?s)leave 1 of its 3 keys.*nothing was stored.*add -at", restore)
+	})
+}
+
+func TestTheMinutesRunReadsOnlyTheChanges(t *testing.T) {
+	withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+		const keys = 500
+		place, gateway := t.TempDir(), s.proxy()
+		s.importKeys("app/", keys)
+		time.Sleep(time.Minute)
+		s.run(0, "", "ringkv backup "+place)
+		s.put("app/new", "1")
+		var seen atomic.Int64
+		s.answering("/", func(w http.ResponseWriter, r *http.Request) {
+			r.Header.Del("Accept-Encoding")
+			response := httptest.NewRecorder()
+			gateway.ServeHTTP(response, r)
+			seen.Add(int64(strings.Count(response.Body.String(), `"app/`)))
+			maps.Copy(w.Header(), response.Header())
+			w.WriteHeader(response.Code)
+			_, _ = response.Body.WriteTo(w) // the command reports a response that breaks off
+		}).run(0, "1 change since", "ringkv backup -changes-only "+place)
+		if n := seen.Load(); n != 1 {
+			t.Errorf("beside %d keys, the run gets %d for one change", keys, n)
+		}
 	})
 }
 
@@ -104,6 +133,78 @@ func TestAnAdoptionLeavesNoGap(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 	})
+}
+
+func TestAReleaseLeavesNoGap(t *testing.T) {
+	tier.CI(t)
+	o := oneNode
+	o.GatewayArgs = []string{"-from-consul", "web/"}
+	for _, flags := range []string{"-changes-only ", ""} {
+		withShell(t, o, func(t *testing.T, s clusterShell) {
+			place := t.TempDir()
+			s.storeInConsul(inprocess.Keys{"web/a": "copied", "web/b": "copied"})
+			s.put("own", "1")
+			time.Sleep(time.Minute)
+			s.run(0, "", "ringkv backup "+place)
+			s.run(0, "", "ringkv adopt -yes web/")
+			s.run(0, "", "ringkv put -m ticket-7 web/b first-stay")
+			first := pause(10 * time.Second)
+			s.run(0, "", "ringkv release -yes web/")
+			s.storeInConsul(inprocess.Keys{"web/b": "in-consul"})
+			between := pause(10 * time.Second)
+			s.run(0, "", "ringkv adopt -yes web/")
+			s.put("web/a", "second-stay")
+			second := pause(time.Second)
+			s.run(0, "", "ringkv release -yes web/")
+			lastMoment := time.Now().Add(-100 * time.Millisecond).Format(time.RFC3339Nano)
+			s.run(0, "(?s)up to a release.*up to a release.*changes-", "ringkv backup "+flags+place)
+
+			log := s.run(0, "(?s)second-stay.*first-stay.*ticket-7", "ringkv log -from "+place+" web/")
+			if n := strings.Count(log, "first-stay"); n != 1 {
+				t.Errorf("the log has the first stay's write %d times:\n%s", n, log)
+			}
+			s.run(0, "1 key", "ringkv restore -check "+place)
+			s.run(0, "3 keys", "ringkv restore -check -at "+lastMoment+" "+place)
+			s.run(0, "1 key", "ringkv restore -check -at "+between+" "+place)
+			s.run(0, "", "ringkv adopt -yes web/")
+			for at, want := range map[string][2]string{first: {"copied", "first-stay"}, second: {"second-stay", "in-consul"}} {
+				s.run(0, "", "ringkv restore -only web/ -replace -yes -at "+at+" "+place)
+				s.expectValue("web/a", want[0])
+				s.expectValue("web/b", want[1])
+			}
+		})
+	}
+}
+
+func TestAGapBeforeAReleaseIsReported(t *testing.T) {
+	tier.CI(t)
+	o := oneNode
+	o.GatewayArgs = []string{"-from-consul", "web/"}
+	for _, isOldGateway := range []bool{false, true} {
+		withShell(t, o, func(t *testing.T, s clusterShell) {
+			place, gateway := t.TempDir(), s.proxy()
+			s.put("own", "1")
+			s.run(0, "", "ringkv adopt -yes web/")
+			time.Sleep(time.Minute)
+			s.run(0, "", "ringkv backup "+place)
+			time.Sleep(time.Minute)
+			historyBegins := time.Now()
+			time.Sleep(time.Minute)
+			s.run(0, "", "ringkv release -yes web/")
+			s.answering("/", func(w http.ResponseWriter, r *http.Request) {
+				since, err := record.ParseVersion(r.URL.Query().Get("since"))
+				switch {
+				case isOldGateway: // one of 0.13 ignores the parameter, and responds with a cut
+					r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "owners-since", "previous", 1)
+				case err == nil && record.At(historyBegins).After(since):
+					w.WriteHeader(http.StatusGone)
+					_, _ = io.WriteString(w, `{"error":"gone","since":"`+historyBegins.Format(time.RFC3339Nano)+`"}`)
+					return
+				}
+				gateway.ServeHTTP(w, r)
+			}).run(1, "no time in that gap can be restored", "ringkv backup "+place)
+		})
+	}
 }
 
 // A sharedFolder has files of another user, which can be listed but not read.

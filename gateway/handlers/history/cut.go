@@ -110,7 +110,7 @@ func eachLineAfter(ctx context.Context, pages pager, from record.Version, do fun
 }
 
 // serveCut serves GET /cut. With ?future=VERSION, it only computes the digest once more. For ?previous=TIME, see
-// findCutAfter.
+// findCutAfter. For ?owners-since=TIME, see serveOwners.
 func (s *server) serveCut(w http.ResponseWriter, r *http.Request) error {
 	client, err := s.router.Guard(r)
 	if err != nil {
@@ -119,6 +119,9 @@ func (s *server) serveCut(w http.ResponseWriter, r *http.Request) error {
 	all, err := client.Prefix(r.Context(), authz.Read, "")
 	if err != nil {
 		return err
+	}
+	if query := r.URL.Query(); query.Has("owners-since") {
+		return s.serveOwners(w, r, client, query.Get("owners-since"))
 	}
 	var cut asof.Cut
 	if cut.Future, err = futureOf(r); err != nil {

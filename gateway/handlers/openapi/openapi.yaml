@@ -459,11 +459,13 @@ paths:
           description: >-
             If `since` is before the cluster was founded, and its history is complete, begin at the founding in place of
             a 410.
-        - name: skip-adopted
+        - name: past-owners
           in: query
           allowEmptyValue: true
           schema: *boolean
-          description: Leave out the folders that were adopted from Consul after `since`, in place of a 410.
+          description: >-
+            Select the keys that ringkv owned at `since`, each until its release to Consul. Folders that were adopted later
+            are left out, in place of a 410.
         - name: changed
           in: query
           allowEmptyValue: true
@@ -644,6 +646,10 @@ paths:
           description: >-
             The time of the previous backup. If the present second began later, and no key has changed since, `time` is
             that second, which an export hardly has to wait for. Otherwise `time` lies ahead.
+        - name: owners-since
+          in: query
+          schema: *time
+          description: Return only `owners`. The token must be allowed to read all folders that they name.
       responses:
         '200':
           description: The parameters for /at/{time}/export.
@@ -659,6 +665,10 @@ paths:
                   future: *version
                   digest: *string
                   no_history: {type: boolean, description: The nodes have no history for a snapshot. Use /export.}
+                  owners:
+                    type: array
+                    items: {type: object}
+                    description: The `folders` of the ownership table at `owners-since`, and after each later change.
         default: *error
 
   /export:

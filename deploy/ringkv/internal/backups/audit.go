@@ -41,8 +41,7 @@ func (q LogQuery) overlaps(from, to time.Time) bool {
 type Coverage struct {
 	From, To time.Time // of all change files in the place
 	Excluded Folders   // have keys of the query, and some files leave out their changes
-	// Holes has an error for each gap, each file that can't be read, and each release of selected keys to Consul, within the
-	// times of the query. Unlike an exclusion, nobody has chosen these losses, so they also count in a query of all keys.
+	// Holes has an error for each gap, and each file that can't be read, within the times of the query.
 	Holes []error
 }
 
@@ -136,7 +135,6 @@ func (c *chain) collectLog(ctx context.Context, q LogQuery, sorter *output.Sorte
 			covered.Holes = append(covered.Holes, l.err)
 		default:
 			covered.Excluded = covered.Excluded.union(l.header.Excluded.overlapping(q.Name))
-			covered.Holes = append(covered.Holes, c.releaseHoles(ctx, l, from, q)...)
 		}
 		return nil
 	})

@@ -6,7 +6,7 @@ import (
 )
 
 // This file tells retention which backups a point in time depends on. As a rule, the next backup can take the place of one
-// that is deleted, since change files lead back from it. That fails at a gap, and where a folder has left ringkv:
+// that is deleted, since change files lead back from it. That fails at a gap, and may where the saved folders change:
 //
 //	10:00 ──── 11:00 ──── 12:00 ── 12:20    (a gap)    13:00 ──── 14:00 ── a folder moves ── 15:00
 //	                      stays                                   stays

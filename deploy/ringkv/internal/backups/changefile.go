@@ -43,7 +43,7 @@ const (
 	changesLabelName             = "ringkv-changes"
 	changesSubfield              = "RC"
 	interimMark                  = ".interim" // precedes changesSuffix
-	// changesFormat 2 has added the header's Folders, the keys of adopted folders, and the label's HasLateWrites.
+	// changesFormat 2 has added the header's Folders and Released, the keys of moved folders, and the label's HasLateWrites.
 	changesFormat = 2
 	// maxLabelBytes bounds the read of a label. Each post-quantum recipient takes 1.6 KB of age's header.
 	maxLabelBytes = 4 << 20
@@ -125,6 +125,9 @@ type changeHeader struct {
 	Excluded Folders         `json:"excluded,omitempty"`
 	// Folders is like Manifest.Folders, as of the file's end.
 	Folders json.RawMessage `json:"folders,omitempty"`
+	// Released has the folders that have gone back to Consul in the file's last second. Folders still gives them to ringkv, and
+	// the file has all their keys.
+	Released Folders `json:"released,omitempty"`
 }
 
 // Folders are names that end in a slash.

@@ -14,6 +14,7 @@ import (
 
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/formats/keyfile"
+	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -32,18 +33,22 @@ type fakeHistory struct {
 	place      *faultyPlace
 	to         Recipients
 	identities Identities
-	folders    ownership.Entries // nil if the cluster has no table
+	folders    ownership.Entries   // nil if the cluster has no table
+	pastOwners []ownership.Entries // the values of folders before each move
+	onRelease  []SavedChanges      // the files that end at a release
 	excluded   Folders
 	keys       map[string][]pastWrite
 	cluster    string
 	future     record.Version
 	begins     time.Duration // the start of the history, after noon
-	wholeLogs  int           // requests for all of the history
+	// ownersBegin is the start of the ownership table's history, if that is later.
+	ownersBegin time.Duration
+	wholeLogs   int // requests for all of the history
 }
 
 func newFakeHistory(t testing.TB) *fakeHistory {
 	h := &fakeHistory{t: t, place: &faultyPlace{memory: newMemory()}, keys: map[string][]pastWrite{}, cluster: "one",
-		begins: -24 * time.Hour}
+		begins: -24 * time.Hour, ownersBegin: -24 * time.Hour}
 	h.write("steady", -time.Hour, "s")
 	return h
 }
@@ -64,8 +69,23 @@ func (h *fakeHistory) split(key string, at record.Version) (state pastWrite, lat
 }
 
 // entryOf returns the owner of a key's folder.
-func (h *fakeHistory) entryOf(key string) ownership.Entry {
-	if _, entry, found := h.folders.Of(key); found {
+func (h *fakeHistory) entryOf(key string) ownership.Entry { return entryIn(h.folders, key) }
+
+// stayAt returns the owner of a key at a time, and the version up to which that lasts.
+func (h *fakeHistory) stayAt(key string, t time.Time) (in ownership.Store, end record.Version) {
+	end = asof.Never
+	for _, folders := range slices.Backward(append(slices.Clone(h.pastOwners), h.folders)) {
+		entry := entryIn(folders, key)
+		if !entry.Since.After(t) {
+			return entry.In, end
+		}
+		end = record.At(entry.Since)
+	}
+	return ownership.Consul, end
+}
+
+func entryIn(folders ownership.Entries, key string) ownership.Entry {
+	if _, entry, found := folders.Of(key); found {
 		return entry
 	}
 	return ownership.Entry{In: ownership.Ringkv}
@@ -76,7 +96,23 @@ func (h *fakeHistory) move(folder string, to ownership.Store, at time.Duration) 
 	if h.folders == nil {
 		h.folders = ownership.Entries{}
 	}
+	before := maps.Clone(h.folders)
+	if _, _, found := before.Of(folder); !found && to == ownership.Ringkv {
+		before[folder] = ownership.Entry{In: ownership.Consul}
+	}
+	h.pastOwners = append(h.pastOwners, before)
 	h.folders[folder] = ownership.Entry{In: to, Turn: h.folders.LastTurn() + 1, Since: noon.Add(at)}
+}
+
+func (h *fakeHistory) Owners(_ context.Context, since time.Time) (tables []json.RawMessage, _ error) {
+	if since.Before(noon.Add(h.ownersBegin)) || since.Before(noon.Add(h.begins)) {
+		return nil, &TooOld{Begins: noon.Add(max(h.ownersBegin, h.begins))}
+	}
+	for _, folders := range append(slices.Clone(h.pastOwners), h.folders) {
+		text, _ := json.Marshal(folders) // never fails for this type
+		tables = append(tables, text)
+	}
+	return tables, nil
 }
 
 func (h *fakeHistory) Changes(_ context.Context, r LogRequest, do func([]byte, time.Time) error) error {
@@ -88,10 +124,13 @@ func (h *fakeHistory) Changes(_ context.Context, r LogRequest, do func([]byte, t
 		return &TooOld{Begins: noon.Add(h.begins)}
 	}
 	for _, key := range slices.Sorted(maps.Keys(h.keys)) {
-		if entry := h.entryOf(key); entry.In != ownership.Ringkv || entry.Since.After(since) || !strings.HasPrefix(key, r.Folder) {
+		in, end := h.stayAt(key, since)
+		hasMoved := end != asof.Never
+		if in != ownership.Ringkv || (r.Since.IsZero() && hasMoved) || !strings.HasPrefix(key, r.Folder) {
 			continue
 		}
 		state, writes := h.split(key, record.At(since))
+		writes = slices.DeleteFunc(slices.Clone(writes), func(w pastWrite) bool { return w.version.After(end) })
 		if state.value != "" && (len(writes) > 0 || r.WithUnchanged) {
 			writes = append([]pastWrite{state}, writes...)
 		}
@@ -115,7 +154,8 @@ func (h *fakeHistory) source(at time.Duration) ChangeSource {
 	if h.folders != nil {
 		about.Folders, _ = json.Marshal(h.folders) // never fails for this type
 	}
-	return ChangeSource{Log: h, About: about, Future: h.future, Excluded: h.excluded}
+	return ChangeSource{Log: h, About: about, Future: h.future, Excluded: h.excluded,
+		OnRelease: func(saved SavedChanges) { h.onRelease = append(h.onRelease, saved) }}
 }
 
 // A fakeBackup is a run of ringkv backup, whose steps a test may take at different times.

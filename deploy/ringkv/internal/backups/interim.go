@@ -19,8 +19,8 @@ import (
 //	the backup's file   ├────────────┤
 //	                  10:00        11:00
 //
-// But the interim files may have what the history has lost: its first minutes, an erased or dropped value, or the changes of a
-// folder that was released since. Then they stay, and the backup's file begins at their end.
+// But the interim files may have what the history has lost: its first minutes, an erased or dropped value, or the owners
+// before a move. Then they stay, and the backup's file begins at their end.
 
 // An Interim is the result of SaveInterim.
 type Interim struct {
@@ -65,6 +65,7 @@ func SaveInterim(ctx context.Context, in blobstore.Place, to Recipients, from Ch
 		}
 	}
 	files = slices.DeleteFunc(files, func(f changeFile) bool { return f.to.After(d.label.To) })
+	files = append(files, d.earlier...)
 	if d.File.Name != "" {
 		files = append(files, d.file())
 	}

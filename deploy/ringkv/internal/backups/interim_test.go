@@ -2,14 +2,12 @@ package backups
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
-	"ringkv/gateway/core/ownership"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/tier"
 )
@@ -192,39 +190,6 @@ func TestOnlyAnUnreadableFileWithinTheRequestedTimeIsAHole(t *testing.T) {
 		}
 		h.expectKeys(time.Hour-time.Second, "a=old key steady=s")
 	}
-}
-
-func TestAFolderThatWasReleasedBeforeTheOnlyBaseIsNamed(t *testing.T) {
-	h := newFakeHistory(t)
-	h.write("web/a", -time.Hour, "1")
-	h.move("web/", ownership.Ringkv, -time.Minute)
-	h.backUp(0)
-	h.saveInterim(time.Minute)
-	h.move("web/", ownership.Consul, 2*time.Minute)
-	h.backUp(time.Hour)
-	h.expectKeys(30*time.Second, "steady=s web/a=1")
-	h.removeBackup(0)
-	found, err := FetchAt(t.Context(), Source{Place: h.place}, afterNoon(30*time.Second), "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer found.Close()
-	if !slices.Equal(found.Released, []string{"web/"}) {
-		t.Errorf("the released folders are %q, want web/", found.Released)
-	}
-}
-
-func TestAFolderThatWasReleasedBeforeItsChangesWereSavedIsNamed(t *testing.T) {
-	h := newFakeHistory(t)
-	h.write("web/a", -time.Hour, "1")
-	h.move("web/", ownership.Ringkv, -time.Minute)
-	h.backUp(0)
-	h.move("web/", ownership.Consul, 30*time.Second)
-	h.saveInterim(time.Minute)
-	if keys, err := h.keysAt(20 * time.Second); err == nil || !strings.Contains(err.Error(), "web/") {
-		t.Errorf("before the release, the keys are %q (%v), want an error that names web/", keys, err)
-	}
-	h.expectKeys(40*time.Second, "steady=s")
 }
 
 func TestOnlyBackupsThatLeadNowhereAreDeadEnds(t *testing.T) {

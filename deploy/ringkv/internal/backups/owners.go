@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"context"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -12,8 +11,8 @@ import (
 )
 
 // This file is about folders that have moved between Consul and ringkv. A folder's history begins at its adoption, so the
-// change file of that time has all its keys. A backup or a change file counts for a key only if the key hasn't moved between
-// that file and the time to be restored:
+// change file of that time has all its keys. So does the file that ends at its release.
+// A backup or a change file counts for a key only if the key hasn't moved between that file and the time to be restored:
 //
 //	backup of 10:00      web/ is adopted at 10:20, and released at 10:40      backup of 11:00
 //	at 10:10             no web/, which was Consul's
@@ -27,7 +26,6 @@ const (
 	neverMoved tenure = 0
 	notOwned   tenure = -1 // the key is Consul's, or its owner is unknown
 	unrecorded tenure = -2 // the file is of format 1, which doesn't say
-	cutOff     tenure = -3 // no change files lead back from the backup's value, because of a release
 )
 
 // owners has the entries of an ownership table. It is nil if they aren't recorded.
@@ -79,11 +77,6 @@ func (o owners) adoptedAfter(t record.Version) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(o)), func(folder string) bool { return !o.tenureOf(folder).beginsAfter(t) })
 }
 
-// isReleasedAfter reports whether a folder has gone back to Consul after a time.
-func (o owners) isReleasedAfter(folder string, t record.Version) bool {
-	return o[folder].IsReleased() && record.At(o[folder].Since).After(t)
-}
-
 // hasMoveAfter reports whether some folder has got its owner after a time.
 func (o owners) hasMoveAfter(t time.Time) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(o)), func(e ownership.Entry) bool { return e.Since.After(t) })
@@ -93,65 +86,61 @@ func (t tenure) beginsAfter(v record.Version) bool {
 	return t > 0 && record.At(time.Unix(0, int64(t))).After(v)
 }
 
+// startWithin returns the time of the adoption, but none before earliest.
+func (t tenure) startWithin(earliest time.Time) time.Time {
+	if t.beginsAfter(record.At(earliest)) {
+		return time.Unix(0, int64(t)).UTC()
+	}
+	return earliest
+}
+
 // A pastOwners says who owned the keys at a point in time.
 type pastOwners struct {
 	at   record.Version
 	then owners // as of at
 	base owners // the owners that the backup has recorded
-	// whole has the tenures for which one of the change files has all keys.
-	whole map[tenure]bool
-	// unsaved has the folders whose changes of that time are missing from its file, because of a release.
-	unsaved Folders
-	// laterBase is the time of the backup if that is after at, until a change file reaches it. Otherwise it is zero.
-	laterBase time.Time
-	// cutOffInBase has the folders whose last changes before such a backup are in no file.
-	cutOffInBase Folders
-}
-
-// tenureInBase returns the tenure of what the backup has of a key.
-func (p *pastOwners) tenureInBase(key string) tenure {
-	if p.cutOffInBase.Contain(key) && !ownership.Reserved.Contain(key) {
-		return cutOff
-	}
-	return p.base.tenureOf(key)
+	// whole has the folders of which one of the change files has all keys, by their tenure in that file.
+	whole map[tenure]Folders
 }
 
 // add takes note of a change file that leads from the backup to the time, in the order of the chain.
-func (p *pastOwners) add(ctx context.Context, c *chain, l *link) {
+func (p *pastOwners) add(l *link) {
 	o := l.owners()
-	for _, folder := range o.adoptedAfter(record.At(l.label.Since)) {
-		p.whole[o.tenureOf(folder)] = true
+	for _, folder := range l.header.Released.union(o.adoptedAfter(record.At(l.label.Since))) {
+		t := o.tenureOf(folder)
+		p.whole[t] = append(p.whole[t], folder)
 	}
-	if p.then == nil && !p.at.After(record.At(l.to)) && !record.At(l.from).After(p.at) {
+	if p.then != nil {
+		p.addLatestMoves(o)
+	} else if !p.at.After(record.At(l.to)) && !record.At(l.from).After(p.at) {
 		p.then = o
-		p.unsaved = c.unsavedFolders(ctx, l, p.at)
 	}
-	if p.laterBase.IsZero() || l.to.Before(p.laterBase) {
-		return
+}
+
+// addLatestMoves takes the moves of the second before the time from a later file. The file of that time doesn't have them if
+// it ends at a release, since it ends on a whole second.
+func (p *pastOwners) addLatestMoves(later owners) {
+	secondBefore := p.at.Moment().Add(-time.Second)
+	for _, folder := range later.foldersWith(p.then) {
+		_, entry, _ := ownership.Entries(later).Of(folder)
+		if entry.Since.After(secondBefore) && !record.At(entry.Since).After(p.at) {
+			p.then[folder] = entry
+		}
 	}
-	// A backup that has failed to save its changes lies within a later run's file. If a folder was released before that run,
-	// nothing leads back from the backup's keys of it, so they mustn't count.
-	if l.to.After(p.laterBase) {
-		p.cutOffInBase = c.unsavedFolders(ctx, l, record.At(p.laterBase))
-	}
-	p.laterBase = time.Time{}
 }
 
 // finish completes the owners of the time, after the last add. It returns the folders whose keys of that time are in none of
-// the files, because they were released before the backup, or before their last changes were saved. They count as Consul's.
+// the files, because they were released before the backup. They count as Consul's.
 func (p *pastOwners) finish() (released []string) {
 	if p.then == nil {
 		p.then = maps.Clone(p.base)
 	}
-	folders := slices.Concat(slices.Collect(maps.Keys(p.then)), slices.Collect(maps.Keys(p.base)), p.unsaved, p.cutOffInBase)
-	slices.Sort(folders)
 	var inConsul []string
-	for _, folder := range slices.Compact(folders) {
+	for _, folder := range p.then.foldersWith(p.base) {
 		switch t := p.then.tenureOf(folder); {
-		case t.beginsAfter(p.at) && !slices.Contains(p.unsaved, folder):
+		case t.beginsAfter(p.at):
 			inConsul = append(inConsul, folder)
-		case slices.Contains(p.unsaved, folder), p.then.isReleasedAfter(folder, p.at),
-			t != notOwned && t != p.tenureInBase(folder) && !p.whole[t]:
+		case t != notOwned && t != p.base.tenureOf(folder) && !p.whole[t].Contain(folder):
 			inConsul = append(inConsul, folder)
 			released = append(released, folder)
 		}

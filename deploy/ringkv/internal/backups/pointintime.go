@@ -239,10 +239,7 @@ func (c *chain) fetchAt(ctx context.Context, base stored, at record.Version, pre
 		return found, nil
 	}
 	found.at = at
-	found.owners = pastOwners{at: at, base: parseOwners(found.About.Folders), whole: map[tenure]bool{}}
-	if record.At(base.time).After(at) {
-		found.owners.laterBase = base.time
-	}
+	found.owners = pastOwners{at: at, base: parseOwners(found.About.Folders), whole: map[tenure]Folders{}}
 	var sorter output.Sorter
 	defer sorter.Close()
 	first, end, settles := c.between(base, at)
@@ -254,7 +251,7 @@ func (c *chain) fetchAt(ctx context.Context, base stored, at record.Version, pre
 		isOptional := i == end || (found.About.Time.After(l.to) && record.At(l.to) == at)
 		switch {
 		case l.err == nil:
-			found.owners.add(ctx, c, l)
+			found.owners.add(l)
 			return found.collect(ctx, l, nextSince, prefix, &sorter)
 		case isOptional:
 			return nil
@@ -393,7 +390,7 @@ func (c *Copy) resolve(base record.Record, o override) Entry {
 		return Entry{Record: base}
 	}
 	key := max(base.Key, o.Key)
-	if !c.owners.counts(key, c.owners.tenureInBase(key)) {
+	if !c.owners.counts(key, c.owners.base.tenureOf(key)) {
 		base = record.Record{}
 	}
 	baseIsFuture := base.Version.After(record.At(c.About.Time.Add(time.Millisecond)))

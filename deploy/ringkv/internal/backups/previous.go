@@ -38,6 +38,13 @@ func (p previous) checksum(ctx context.Context, in blobstore.Place) (FileSum, er
 	return sum, err
 }
 
+// goesOnAfter reports whether an error of the log only means that the file after p has to begin later.
+func (p previous) goesOnAfter(err error) (*TooOld, bool) {
+	old, isTooOld := errors.AsType[*TooOld](err)
+	mayCloseGap := isTooOld && old.Partial && old.Begins.After(p.end) // a node that hasn't responded may have the rest
+	return old, isTooOld && !mayCloseGap
+}
+
 // explainListError returns nil for the error of a folder that the first backup will create.
 func explainListError(err error) error {
 	switch {

@@ -2,109 +2,122 @@ package backups
 
 import (
 	"context"
-	"fmt"
+	"encoding/json"
 	"maps"
 	"slices"
 	"time"
 
-	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/core/ownership"
-	"ringkv/hashring/protocol/record"
 )
 
-// This file finds the folders whose changes are missing from a change file because of a release to Consul. A release ends a
-// folder's history, so what no earlier run has saved is lost. A file has only the owners at its end, so a new adoption hides
-// the release. But each move takes the next turn, and the turn of a hidden move is in no entry:
+// This file saves the last changes of a folder that was released to Consul. A change file has only one set of owners, so none
+// spans a release. A run first stores an interim file that ends there, with the owners of that time:
 //
-//	file until 10:00      web/ is ringkv's, turn 1
-//	file until 11:00      web/ is ringkv's since 10:40, turn 3      turn 2 was its release, at an unknown time before 10:40
+//	               web/ is released
+//	10:00 ├───────────────┤                   web/ is ringkv's, and the file has all its keys
+//	                      ├─────────┤ 11:00   web/ is Consul's
+//
+// With all keys of the folder in that file, a later backup can be the base for the times before the release.
 
-// releaseHoles returns an error for each release that has cost a file changes which a query asks for. It considers only the
-// times after from.
-func (c *chain) releaseHoles(ctx context.Context, l *link, from time.Time, q LogQuery) (holes []error) {
-	o := l.owners()
-	for _, folder := range c.unsavedFolders(ctx, l, record.At(from)) {
+// A release is the end of a change file, at which some folders have gone back to Consul.
+type release struct {
+	end     time.Time       // the first whole second that has all changes of the folders
+	owners  json.RawMessage // as they were before: see Manifest.Folders
+	folders Folders
+}
+
+// LastMove returns when a folder last moved between Consul and ringkv, by Manifest.Folders. It is zero if none has.
+func LastMove(folders json.RawMessage) (last time.Time) {
+	for _, entry := range parseOwners(folders) {
+		if entry.Turn > 0 && entry.Since.After(last) {
+			last = entry.Since
+		}
+	}
+	return last
+}
+
+// ownersSince returns the owners from the start of a new file on, or else from d.ownersKnownFrom. It returns none if no folder
+// has moved in that time.
+func (d *ChangeDraft) ownersSince(ctx context.Context, p previous) (tables []json.RawMessage, since time.Time, err error) {
+	since = p.from
+	for starts := 1; LastMove(d.source.About.Folders).After(since) && since.Before(d.label.To); starts++ {
+		tables, err = d.source.Log.Owners(ctx, since)
+		old, canGoOn := p.goesOnAfter(err)
+		if !canGoOn || starts == maxLogStarts {
+			return tables, since, err
+		}
+		since = wholeSecondFrom(old.Begins)
+		d.ownersKnownFrom = since
+	}
+	return nil, since, nil
+}
+
+// findReleases returns the releases between the end of p and that of the draft, in order.
+func (d *ChangeDraft) findReleases(ctx context.Context, p previous) (releases []release, _ error) {
+	tables, start, err := d.ownersSince(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	lastTurn := ownership.Entries(parseOwners(d.source.About.Folders)).LastTurn()
+	for i := 1; i < len(tables); i++ {
+		after := parseOwners(tables[i])
+		if ownership.Entries(after).LastTurn() > lastTurn {
+			break
+		}
+		folders, at := after.releasedSince(parseOwners(tables[i-1]))
+		r := release{end: wholeSecondFrom(at), owners: tables[i-1], folders: folders}
+		if !r.end.Before(d.label.To) { // only a wrong clock dates a release so late
+			r.end = d.label.To.Add(-time.Second)
+		}
+		switch n := len(releases); {
+		case len(folders) == 0 || !r.end.After(start):
+		case n > 0 && !r.end.After(releases[n-1].end):
+			releases[n-1].folders = releases[n-1].folders.union(folders)
+		default:
+			releases = append(releases, r)
+		}
+	}
+	return releases, nil
+}
+
+// releasedSince returns the folders that the table before has given to ringkv and o gives to Consul, and the time of that move.
+func (o owners) releasedSince(before owners) (folders Folders, at time.Time) {
+	for _, folder := range o.foldersWith(before) {
 		_, entry, _ := ownership.Entries(o).Of(folder)
-		hasSelectedKeys := q.selects(folder) || Folders{folder}.Contain(q.Name)
-		if !hasSelectedKeys || !q.overlaps(from, entry.Since) || l.header.Excluded.Contain(folder) {
-			continue
+		if entry.IsReleased() && before.tenureOf(folder) != notOwned {
+			folders = append(folders, folder)
+			at = entry.Since
 		}
-		name := output.Printable(folder)
-		if folder == "" {
-			name = "*"
-		}
-		end := entry.Since.Add(time.Second - 1).Truncate(time.Second) // -since with this time is past the hole
-		holes = append(holes, fmt.Errorf("%s has no changes of %s between %s and %s: that folder was released to Consul before "+
-			"a backup could save them", c.from.Place, name, formatTime(from), formatTime(end)))
 	}
-	return holes
+	return folders, at
 }
 
-// unsavedFolders returns the folders that may have been released between a time and the end of a file, sorted.
-func (c *chain) unsavedFolders(ctx context.Context, l *link, after record.Version) Folders {
-	o := l.owners()
-	released := slices.DeleteFunc(Folders(slices.Sorted(maps.Keys(o))), func(folder string) bool {
-		return !o.isReleasedAfter(folder, after)
-	})
-	if len(o.readoptedSince(nil, after)) == 0 { // the earlier owners can only rule folders out, so they needn't be read
-		return released
-	}
-	return released.union(o.readoptedSince(c.ownersBefore(ctx, l), after))
+// foldersWith returns the folders that have an entry in o or in other, sorted.
+func (o owners) foldersWith(other owners) Folders {
+	return Folders(slices.Collect(maps.Keys(o))).union(slices.Collect(maps.Keys(other)))
 }
 
-// readoptedSince returns the folders that were adopted after a time, and may have been released since an earlier table, sorted.
-// earlier is nil if it isn't known. A missing turn doesn't say which folder has moved, so each one that it fits is returned.
-func (o owners) readoptedSince(earlier owners, after record.Version) []string {
-	folders := Folders(slices.Collect(maps.Keys(o))).union(slices.Collect(maps.Keys(earlier)))
-	return slices.DeleteFunc(folders, func(folder string) bool {
-		if !o.tenureOf(folder).beginsAfter(after) {
-			return true
-		}
-		needed := 1 // the release
-		if earlier.tenureOf(folder) == notOwned {
-			needed++ // the adoption before it
-		}
-		_, entry, _ := ownership.Entries(o).Of(folder)
-		return o.countMissingTurns(ownership.Entries(earlier).LastTurn(), entry.Turn) < needed
-	})
+// saveUpTo stores the interim file from p to a release, and returns what the next file continues.
+func (d *ChangeDraft) saveUpTo(ctx context.Context, p previous, r release) (previous, error) {
+	source := d.source
+	source.About.Time = r.end
+	source.About.Folders = r.owners
+	part := newChangeDraft(d.place, d.recipients, source, nil)
+	defer part.Close()
+	part.released = r.folders
+	part.ownersKnownFrom = d.ownersKnownFrom
+	if err := part.draftFile(ctx, p); err != nil || part.File.Name == "" {
+		return p, err
+	}
+	if err := part.store(ctx); err != nil {
+		return p, err
+	}
+	d.earlier = append(d.earlier, part.file())
+	d.source.OnRelease(part.SavedChanges)
+	return previous{file: part.file(), label: part.label, from: r.end, end: r.end}, nil
 }
 
-// countMissingTurns counts the turns strictly between two others that no entry has.
-func (o owners) countMissingTurns(after, before int) int {
-	present := map[int]bool{}
-	for _, entry := range o {
-		if after < entry.Turn && entry.Turn < before {
-			present[entry.Turn] = true
-		}
-	}
-	return max(0, before-after-1) - len(present)
-}
-
-// ownersBefore returns the owners in the file that l continues, or else in the last backup up to its start. It returns nil if
-// neither can be read.
-func (c *chain) ownersBefore(ctx context.Context, l *link) owners {
-	if f, ok := parseChangeFile(l.label.Previous.Name); ok {
-		before := newLink(c.from, f)
-		defer before.local.Close()
-		before.fetch(ctx, func(changeLabel) bool { return true })
-		var w witness
-		if l.label.Previous.SHA256 != "" { // there is none of a file that was archived at that time
-			w = witness{l.label.Previous, "the one in " + l.name}
-		}
-		before.verify(ctx, w)
-		if o := before.owners(); before.hasLines() && o != nil {
-			return o
-		}
-	}
-	for _, b := range slices.Backward(c.backups) {
-		if b.time.After(l.from) {
-			continue
-		}
-		found, err := Check(ctx, Source{c.from.Place, b.name, c.from.Identities}, nil)
-		if err != nil || !l.label.origin().mayHaveMade(originOf(found.About), b.time) {
-			return nil
-		}
-		return parseOwners(found.About.Folders)
-	}
-	return nil
+// wholeSecondFrom rounds a time up, since the names of change files have whole seconds.
+func wholeSecondFrom(t time.Time) time.Time {
+	return t.Add(time.Second - 1).Truncate(time.Second).UTC()
 }

@@ -1,10 +1,12 @@
 package backups
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"ringkv/deploy/ringkv/internal/blobstore"
 	"ringkv/gateway/core/ownership"
 )
 
@@ -18,100 +20,132 @@ func adoptedWeb(t *testing.T) *fakeHistory {
 	return h
 }
 
-// expectHole checks that the log of a query has one hole, which names a folder. If that is empty, it wants no hole.
-func (h *fakeHistory) expectHole(q LogQuery, folder string) {
+// expectNoHole checks that the log since a time is complete.
+func (h *fakeHistory) expectNoHole(since time.Duration) {
 	h.t.Helper()
-	covered, err := ReadLog(h.t.Context(), Source{Place: h.place}, q, func([]byte) error { return nil })
-	isRight := len(covered.Holes) == 0
-	if folder != "" {
-		isRight = len(covered.Holes) == 1 && strings.Contains(covered.Holes[0].Error(), "no changes of "+folder)
-	}
-	if err != nil || !isRight {
-		h.t.Errorf("the log of %+v has the holes %v (%v), want those of %q", q, covered.Holes, err, folder)
+	covered, err := ReadLog(h.t.Context(), Source{Place: h.place}, LogQuery{Since: afterNoon(since)}, func([]byte) error { return nil })
+	if err != nil || len(covered.Holes) > 0 {
+		h.t.Errorf("the log has the holes %v (%v)", covered.Holes, err)
 	}
 }
 
-func (h *fakeHistory) expectReleased(at time.Duration, folder string) {
-	h.t.Helper()
-	if keys, err := h.keysAt(at); err == nil || !strings.Contains(err.Error(), `["`+folder+`"]`) {
-		h.t.Errorf("the keys after %v are %q (%v), want an error that names only %s", at, keys, err, folder)
-	}
+// bothRuns has the two kinds of runs that save changes.
+var bothRuns = map[string]func(*fakeHistory, time.Duration) SavedChanges{
+	"a backup":       (*fakeHistory).backUp,
+	"an interim run": func(h *fakeHistory, at time.Duration) SavedChanges { return h.saveInterim(at).SavedChanges },
 }
 
-func TestAReleaseLeavesAHoleInTheLog(t *testing.T) {
-	h := adoptedWeb(t)
-	h.saveInterim(time.Minute)
-	h.write("web/a", 70*time.Second, "lost")
-	h.move("web/", ownership.Consul, 90*time.Second)
-	h.saveInterim(2 * time.Minute)
-	h.saveInterim(3 * time.Minute)
-	for _, name := range []string{"", "web/", "web/a", "web/sub/"} {
-		h.expectHole(LogQuery{Name: name}, "web/")
-	}
-	for _, q := range []LogQuery{{Name: "own/"}, {Name: "web"}, {Until: afterNoon(time.Minute)}, {Since: afterNoon(90 * time.Second)}} {
-		h.expectHole(q, "")
-	}
-}
-
-func TestTheReleaseOfAnExcludedFolderLeavesNoHole(t *testing.T) {
-	h := adoptedWeb(t)
-	h.excluded = Folders{"web/"}
-	h.move("web/", ownership.Consul, 30*time.Second)
-	h.saveInterim(time.Minute)
-	h.expectHole(LogQuery{}, "")
-}
-
-func TestAnAdoptionHidesNoRelease(t *testing.T) {
-	for _, c := range []struct {
-		name, lost string
-		moves      []string // each gives a folder to the other store
-	}{
-		{"the same folder", "web/", []string{"web/", "web/"}},
-		{"a subfolder", "web/sub/", []string{"web/sub/", "web/sub/"}},
-		{"a trial adoption", "app/", []string{"app/", "app/", "app/"}},
-		{"beside a first adoption", "web/", []string{"web/", "web/", "app/"}},
-	} {
-		t.Run(c.name, func(t *testing.T) {
+func TestAReleaseLosesNoChange(t *testing.T) {
+	const release = 90*time.Second + 400*time.Millisecond
+	for name, run := range bothRuns {
+		t.Run(name, func(t *testing.T) {
 			h := adoptedWeb(t)
-			for i, folder := range c.moves {
-				to := ownership.Ringkv
-				if h.entryOf(folder).In == to {
-					to = ownership.Consul
-				}
-				h.move(folder, to, time.Duration(i+2)*10*time.Second)
-			}
+			h.write("web/b", 20*time.Second, "1")
 			h.saveInterim(time.Minute)
-			h.expectReleased(25*time.Second, c.lost)
+			h.write("web/b", release-200*time.Millisecond, "last")
+			h.move("web/", ownership.Consul, release)
+			h.write("web/b", release+100*time.Millisecond, "stray")
+			h.write("own", release+100*time.Millisecond, "1")
+			if err := run(h, 2*time.Minute).ErrGap(); err != nil {
+				t.Error(err)
+			}
 			h.backUp(time.Hour)
-			h.expectReleased(10*time.Second, c.lost)
-			h.expectKeys(50*time.Second, "steady=s web/a=1")
-			h.expectHole(LogQuery{}, c.lost)
-			h.expectHole(LogQuery{Since: afterNoon(50 * time.Second)}, "")
+			for range 2 { // the second time, no backup has the folder
+				h.expectKeys(10*time.Second, "steady=s web/a=1")
+				h.expectKeys(70*time.Second, "steady=s web/a=1 web/b=1")
+				h.expectKeys(release-time.Millisecond, "steady=s web/a=1 web/b=last")
+				h.expectKeys(release+200*time.Millisecond, "own=1 steady=s")
+				h.expectLog("own=1 web/b=1 web/b=last")
+				h.expectNoHole(0)
+				delete(h.place.files, nameAt(noon, false))
+			}
 		})
 	}
 }
 
-func TestAReleaseIsNamedIfTheEarlierOwnersAreGone(t *testing.T) {
-	h := adoptedWeb(t)
-	h.move("web/", ownership.Consul, 20*time.Second)
-	h.move("web/", ownership.Ringkv, 30*time.Second)
-	h.backUp(time.Hour)
-	h.removeBackup(0)
-	h.expectReleased(10*time.Second, "web/")
+func TestEachStayOfAFolderIsSaved(t *testing.T) {
+	for name, c := range map[string]struct {
+		moves []string // each gives a folder to the other store
+		apart time.Duration
+	}{
+		"the same folder":         {[]string{"web/", "web/", "web/", "web/"}, 10 * time.Second},
+		"a subfolder":             {[]string{"web/sub/", "web/sub/"}, 10 * time.Second},
+		"a trial adoption":        {[]string{"app/", "app/", "app/"}, 10 * time.Second},
+		"beside a first adoption": {[]string{"web/", "app/", "web/"}, 10 * time.Second},
+		"in one second":           {[]string{"web/sub/", "web/"}, 300 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := adoptedWeb(t)
+			want, at := map[time.Duration]string{}, 20*time.Second
+			for _, folder := range c.moves {
+				keys := []string{"steady=s"}
+				for _, key := range []string{"app/k", "web/a", "web/sub/k"} {
+					h.write(key, at+c.apart/4, at.String()) // in a folder of Consul, this is a mover's copy
+					if h.entryOf(key).In == ownership.Ringkv {
+						keys = append(keys, key+"="+at.String())
+					}
+				}
+				slices.Sort(keys)
+				want[at+c.apart/2] = strings.Join(keys, " ")
+				to := ownership.Ringkv
+				if h.entryOf(folder).In == to {
+					to = ownership.Consul
+				}
+				at += c.apart
+				h.move(folder, to, at)
+			}
+			h.saveInterim(2 * time.Minute)
+			for range 2 {
+				for at, keys := range want {
+					h.expectKeys(at, keys)
+				}
+				h.expectNoHole(0)
+				h.backUp(time.Hour + time.Duration(len(h.place.files))*time.Minute)
+				delete(h.place.files, nameAt(noon, false))
+			}
+		})
+	}
 }
 
-func TestABackupWithinAReleasesHoleIsNoBaseForThatFolder(t *testing.T) {
+func TestNoFileBeginsBeforeTheOwnersAreKnown(t *testing.T) {
+	for name, run := range bothRuns {
+		h := adoptedWeb(t)
+		h.move("web/", ownership.Consul, 30*time.Second)
+		h.ownersBegin = 40 * time.Second
+		if saved := run(h, time.Minute); !saved.GapFrom.Equal(noon) || !saved.From.Equal(noon.Add(h.ownersBegin)) {
+			t.Errorf("%s saves %+v, want a gap that includes the release", name, saved)
+		}
+	}
+}
+
+func TestTheFileOfAReleaseLeavesTheSpaceToItsBackup(t *testing.T) {
 	h := adoptedWeb(t)
-	h.saveInterim(time.Minute)
-	h.write("web/a", 70*time.Second, "")
+	h.write("web/a", 10*time.Second, "2")
+	h.move("web/", ownership.Consul, 30*time.Second)
+	backup := h.export(time.Minute).draftChanges()
+	if files := h.place.names(changesPrefix); len(files) > 0 {
+		t.Errorf("%q is stored before the backup", files)
+	}
 	h.place.lacksRoom = func(name string) bool { return strings.HasPrefix(name, changesPrefix) }
-	if _, err := h.export(2 * time.Minute).draftChanges().publish(); err == nil {
-		t.Fatal("the backup has saved its changes")
+	if _, err := backup.publish(); !blobstore.IsFull(err) {
+		t.Errorf("the backup ends with %v, want no space for its changes", err)
 	}
 	h.place.lacksRoom = nil
-	h.move("web/", ownership.Consul, 150*time.Second)
-	h.saveInterim(3 * time.Minute)
+	h.saveInterim(2 * time.Minute)
+	h.expectKeys(20*time.Second, "steady=s web/a=2")
+}
+
+// A release has the time from just before its switch, so a run that ends in between still has the folder.
+func TestAFolderThatWasReleasedBeforeTheOnlyBaseIsNamed(t *testing.T) {
+	h := adoptedWeb(t)
+	h.saveInterim(time.Minute)
+	h.move("web/", ownership.Consul, time.Minute-time.Millisecond)
+	h.backUp(time.Hour)
 	h.expectKeys(30*time.Second, "steady=s web/a=1")
+	h.removeBackup(0)
+	if keys, err := h.keysAt(30 * time.Second); err == nil || !strings.Contains(err.Error(), `["web/"]`) {
+		t.Errorf("the keys are %q (%v), want an error that names web/", keys, err)
+	}
 }
 
 func TestAnAdoptionLongAfterAReleaseLosesNothing(t *testing.T) {
@@ -134,7 +168,7 @@ func TestAnAdoptionLongAfterAReleaseLosesNothing(t *testing.T) {
 			h.saveInterim(2 * time.Minute)
 			h.place.archived = nil
 			h.expectKeys(80*time.Second, "steady=s")
-			h.expectHole(LogQuery{Since: afterNoon(time.Minute)}, "")
+			h.expectNoHole(time.Minute)
 		})
 	}
 }
@@ -146,5 +180,5 @@ func TestAFirstAdoptionLosesNothing(t *testing.T) {
 	h.move("web/", ownership.Ringkv, 30*time.Second)
 	h.saveInterim(time.Minute)
 	h.expectKeys(10*time.Second, "steady=s")
-	h.expectHole(LogQuery{}, "")
+	h.expectNoHole(0)
 }

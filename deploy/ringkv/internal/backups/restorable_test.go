@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,11 +17,19 @@ import (
 
 var seeds = flag.Uint64("seeds", 12, "the `number` of random histories in TestEveryTimeStaysRestorable")
 
+// onceFailed has the seeds that have found a bug. In 124, the oldest change file has an adoption.
+var onceFailed = []uint64{124}
+
 // After any mix of events, each time that hasn't expired restores to the ledger's state, or lies in a span that a run has
-// reported as a failure. Between the last run and a release, the restore may instead fail and name that folder.
+// reported as a failure.
 func TestEveryTimeStaysRestorable(t *testing.T) {
 	tier.CI(t)
+	all := slices.Clone(onceFailed)
 	for seed := range *seeds {
+		all = append(all, seed)
+	}
+	slices.Sort(all)
+	for _, seed := range slices.Compact(all) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := &world{fakeHistory: newFakeHistory(t), rng: rand.New(rand.NewPCG(seed, 0)), ledger: map[time.Duration]string{}}
 			w.folders = ownership.Entries{}
@@ -55,16 +62,9 @@ type world struct {
 
 	ledger   map[time.Duration]string // the keys at some times
 	reported [][2]time.Time           // the spans for which a run has failed
-	unsaved  []unsavedSpan
-	savedTo  time.Time     // the end of the last file
-	running  []*fakeBackup // have read their keys, and not yet stored them
+	savedTo  time.Time                // the end of the last file
+	running  []*fakeBackup            // have read their keys, and not yet stored them
 	events   []string
-}
-
-// An unsavedSpan is a time of which only Consul has a folder's changes, because of a release.
-type unsavedSpan struct {
-	folder   string
-	from, to time.Time
 }
 
 func (w *world) note(format string, args ...any) {
@@ -129,7 +129,6 @@ func (w *world) moveFolder(folder string) {
 		w.pass(time.Second)
 		w.note("%s is released", folder)
 		w.move(folder, ownership.Consul, w.now)
-		w.unsaved = append(w.unsaved, unsavedSpan{folder, w.savedTo, noon.Add(w.now)})
 		return
 	}
 	for i := range 3 {
@@ -137,15 +136,18 @@ func (w *world) moveFolder(folder string) {
 	}
 	w.pass(time.Minute)
 	w.note("%s is adopted", folder)
-	if entry := w.folders[folder]; entry.IsReleased() && !w.savedTo.After(entry.Since) { // no file has the time of the release
-		w.unsaved = append(w.unsaved, unsavedSpan{folder, w.savedTo, noon.Add(w.now)})
-	}
 	w.move(folder, ownership.Ringkv, w.now)
 }
 
 // record takes the outcome of a run that ends at a time, and reports whether it has saved its changes.
 func (w *world) record(kind string, saved SavedChanges, end time.Time, err error) bool {
 	w.note("%s of %s: %q, %v, %v", kind, end.Format(changesTimeLayout), saved.File.Name, saved.ErrGap() != nil, err)
+	for _, earlier := range w.onRelease {
+		if earlier.ErrGap() != nil {
+			w.reported = append(w.reported, [2]time.Time{earlier.GapFrom, earlier.From})
+		}
+	}
+	w.onRelease = nil
 	if err != nil && !blobstore.IsFull(err) {
 		w.t.Fatal(err)
 	} else if err != nil {
@@ -224,10 +226,7 @@ func (w *world) check() {
 		}
 		isReported := slices.ContainsFunc(w.reported, func(span [2]time.Time) bool { return t.After(span[0]) && !t.After(span[1]) })
 		got, err := w.keysAt(at)
-		namesRelease := err != nil && slices.ContainsFunc(w.unsaved, func(s unsavedSpan) bool {
-			return t.After(s.from) && !t.After(s.to) && strings.Contains(err.Error(), strconv.Quote(s.folder))
-		})
-		if (err != nil && !isReported && !namesRelease) || (err == nil && got != w.ledger[at]) {
+		if (err != nil && !isReported) || (err == nil && got != w.ledger[at]) {
 			w.t.Errorf("the keys of %s are %q (%v), want %q", t.Format(changesTimeLayout), got, err, w.ledger[at])
 		}
 	}

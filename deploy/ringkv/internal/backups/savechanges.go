@@ -10,15 +10,18 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"maps"
 	"slices"
 	"time"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
 	"ringkv/deploy/ringkv/internal/output"
+	"ringkv/gateway/core/ownership"
 	"ringkv/hashring/protocol/record"
 )
 
-// This file writes a change file. previous.go says where it begins, and interim.go how it replaces interim files.
+// This file writes a change file. previous.go and releases.go say where it begins, and interim.go how it replaces
+// interim files.
 
 const (
 	// settleTime is how long after a time its history may still gain a write, or lose one that was under way. A backup
@@ -33,13 +36,15 @@ type Log interface {
 	// Changes calls do with each line of /log/, with all values, and with the time at which that log begins. If the history
 	// begins after the request's Since, the error is a *TooOld.
 	Changes(ctx context.Context, r LogRequest, do func(line []byte, begins time.Time) error) error
+	// Owners returns Manifest.Folders as of a time, and after each later change. Its error may be a *TooOld, too.
+	Owners(ctx context.Context, since time.Time) ([]json.RawMessage, error)
 }
 
 // A LogRequest selects the lines of a Log.
 type LogRequest struct {
 	Folder string
-	// Since is where the log begins. Folders that were adopted later are left out. If it is zero, the log begins where all
-	// folders have a history.
+	// Since is where the log begins. It has the keys that ringkv owned then, each until its release. If Since is zero, the
+	// log has the keys that ringkv owns now, and begins where all of them have a history.
 	Since time.Time
 	// WithUnchanged also selects the keys that have no change after Since.
 	WithUnchanged bool
@@ -92,6 +97,8 @@ type ChangeSource struct {
 	About    Manifest       // has the cluster, the time, the folders and the first backup
 	Future   record.Version // see asof.Cut
 	Excluded Folders        // their changes aren't saved
+	// OnRelease is called for each further file that is stored because of a release to Consul.
+	OnRelease func(SavedChanges)
 }
 
 // A ChangeDraft is a change file that has yet to be stored.
@@ -106,6 +113,14 @@ type ChangeDraft struct {
 	listed   []changeFile // the files that the place had, in the order of their ends
 	interims []previous   // the interim files within the new file's time, in that order
 	previous previous
+
+	// These fields are about releases to Consul.
+	released        Folders      // the folders that were released at the file's end
+	earlier         []changeFile // the files that were stored for the releases before its start
+	ownersKnownFrom time.Time    // no file may begin earlier, since it might span a release
+	// precedesBackup says that the file's backup has yet to be stored. No other file may take its space until then.
+	precedesBackup bool
+	isPostponed    bool // Publish has to write the file, since it continues one that can't be stored yet
 
 	label   changeLabel
 	rewound rewinder
@@ -130,6 +145,7 @@ func newChangeDraft(in blobstore.Place, to Recipients, from ChangeSource, keys *
 // The caller closes the result, even after an error.
 func (d *Draft) DraftChanges(ctx context.Context, in blobstore.Place, from ChangeSource) (*ChangeDraft, error) {
 	changes := newChangeDraft(in, d.recipients, from, &d.digest)
+	changes.precedesBackup = true
 	return changes, changes.draftInterval(ctx)
 }
 
@@ -140,8 +156,26 @@ func (d *ChangeDraft) file() changeFile {
 	return newChangeFile(d.label.From, d.label.To, d.digest == nil, len(d.recipients) > 0)
 }
 
-// draftAfter writes the file from the start, so that it continues p.
-func (d *ChangeDraft) draftAfter(ctx context.Context, p previous) (err error) {
+// draftAfter stores the files for the releases since p, and writes the file that continues the last of them, or else p.
+func (d *ChangeDraft) draftAfter(ctx context.Context, p previous) error {
+	releases, err := d.findReleases(ctx, p)
+	if err != nil {
+		return err
+	}
+	if len(releases) > 0 && d.precedesBackup {
+		d.isPostponed = true
+		return nil
+	}
+	for _, r := range releases {
+		if p, err = d.saveUpTo(ctx, p, r); err != nil {
+			return err
+		}
+	}
+	return d.draftFile(ctx, p)
+}
+
+// draftFile writes the file from the start, so that it continues p.
+func (d *ChangeDraft) draftFile(ctx context.Context, p previous) (err error) {
 	d.previous, d.late = p, nil
 	d.label.Previous, err = p.checksum(ctx, d.place)
 	if err != nil {
@@ -182,11 +216,11 @@ func (d *ChangeDraft) addLog(ctx context.Context) error {
 		}
 		err := d.addAllFolders(ctx)
 		d.rewound.endKey()
-		old, isTooOld := errors.AsType[*TooOld](err)
-		if !isTooOld || starts == maxLogStarts || (old.Partial && old.Begins.After(p.end)) {
+		old, canGoOn := p.goesOnAfter(err)
+		if !canGoOn || starts == maxLogStarts {
 			return err
 		}
-		l.Since = old.Begins.Add(time.Second - 1).Truncate(time.Second).UTC()
+		l.Since = wholeSecondFrom(old.Begins)
 		if l.Since.After(l.From) {
 			l.From = l.Since
 		}
@@ -216,19 +250,41 @@ func (d *ChangeDraft) begin() error {
 	if err := d.packer.begin(d.recipients, &labelStanza{changes: label}, subfield(changesSubfield, label)); err != nil {
 		return err
 	}
-	return json.NewEncoder(d.packer.lines).Encode(changeHeader{label, d.source.Excluded, d.source.About.Folders})
+	return json.NewEncoder(d.packer.lines).Encode(changeHeader{label, d.source.Excluded, d.source.About.Folders, d.released})
 }
 
-// addAllFolders adds the changes since label.Since, and all keys of the folders that were adopted since then.
+// addAllFolders adds the changes since label.Since. It also adds all keys of the folders that were adopted since then, or
+// released at the file's end. Each of those has a log of its own.
 func (d *ChangeDraft) addAllFolders(ctx context.Context) error {
-	if err := d.eachChange(ctx, LogRequest{Since: d.label.Since}, d.addChange); err != nil {
+	if d.label.Since.Before(d.ownersKnownFrom) {
+		return &TooOld{Begins: d.ownersKnownFrom}
+	}
+	since := record.At(d.label.Since)
+	atEnd := parseOwners(d.source.About.Folders)
+	apart := maps.Clone(atEnd) // also has an entry for each released folder, with the start of its log
+	for _, folder := range d.released {
+		if t := atEnd.tenureOf(folder); t != notOwned {
+			apart[folder] = ownership.Entry{In: ownership.Ringkv, Since: t.startWithin(d.label.Since)}
+		}
+	}
+	whole := slices.DeleteFunc(d.released.union(atEnd.adoptedAfter(since)), func(folder string) bool {
+		return atEnd.tenureOf(folder) == notOwned
+	})
+	err := d.eachChange(ctx, LogRequest{Since: d.label.Since}, func(c loggedChange, line []byte) error {
+		folder, found := apart.folderOf(c.Key)
+		isOfEarlierOwner := record.At(apart[folder].Since).After(since)
+		if found && (isOfEarlierOwner || slices.Contains(whole, folder)) {
+			return nil
+		}
+		return d.addChange(c, line)
+	})
+	if err != nil {
 		return err
 	}
-	owners := parseOwners(d.source.About.Folders)
-	for _, folder := range owners.adoptedAfter(record.At(d.label.Since)) {
-		request := LogRequest{Folder: folder, Since: owners[folder].Since, WithUnchanged: true}
+	for _, folder := range whole {
+		request := LogRequest{Folder: folder, Since: apart[folder].Since, WithUnchanged: true}
 		err := d.eachChange(ctx, request, func(c loggedChange, line []byte) error {
-			if own, found := owners.folderOf(c.Key); !found || own != folder { // another log has the key
+			if own, found := apart.folderOf(c.Key); !found || own != folder { // another log has the key
 				return nil
 			}
 			return d.addChange(c, line)
@@ -296,8 +352,15 @@ func (d *ChangeDraft) addLateWrites(ctx context.Context) error {
 }
 
 // Publish stores the file, if there is one. Call it once the file's backup is stored, so that it doesn't take the space which
-// that needs. If there is no space, it may be called again.
+// that needs. After an error, it may be called again.
 func (d *ChangeDraft) Publish(ctx context.Context) error {
+	d.precedesBackup = false
+	if d.isPostponed {
+		if err := d.draftInterval(ctx); err != nil {
+			return err
+		}
+		d.isPostponed = false
+	}
 	err := d.store(ctx)
 	if !blobstore.IsFull(err) || len(d.interims) == 0 {
 		return err
