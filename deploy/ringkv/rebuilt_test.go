@@ -369,3 +369,20 @@ func TestARebuiltClusterWithAdoptedFolders(t *testing.T) {
 		c.expect(0, "", "status")
 	})
 }
+
+func TestAFailedRequestDoesNotPassForAnOpenCluster(t *testing.T) {
+	for _, c := range []struct {
+		response, status int
+		body, says       string
+	}{
+		{http.StatusUnauthorized, 1, "log in at the proxy", "401"},
+		{http.StatusForbidden, 0, `{"error":"forbidden"}`, "open already"},
+	} {
+		withShell(t, smallCluster, func(t *testing.T, s clusterShell) {
+			s.answering("/kv/.ringkv/folders", func(w http.ResponseWriter, _ *http.Request) {
+				w.WriteHeader(c.response)
+				_, _ = io.WriteString(w, c.body)
+			}).run(c.status, c.says, "ringkv restore -open")
+		})
+	}
+}

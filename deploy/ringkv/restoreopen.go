@@ -71,7 +71,9 @@ func openAsItIs(ctx context.Context, c call, flags *flag.FlagSet) error {
 	c.gateway.JoinRestore()
 	table, err := readOwnerTable(ctx, c.gateway)
 	wasClosed := c.gateway.HasFoundClosed()
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Transient && !wasClosed {
+	f, failed := errors.AsType[*client.Failure](err)
+	isDenied := failed && f.Answer.Error == "forbidden" // a gateway checks the token only once it has admitted the request
+	if err != nil && !isDenied && !wasClosed {
 		return err
 	}
 	summary := "The cluster is open already."

@@ -199,20 +199,16 @@ func (m *Migration) checkStillOwned(ctx context.Context, s ownership.Span) error
 	return m.guard(ctx, []ownership.Span{s}, reading, func(a *attempt) error { return refusalFor(a.Location) })
 }
 
-var (
-	errLost = httpapi.NotRestored.WithDetail("Consul may have only old copies of these keys, since the cluster has " +
-		"lost its nodes, or Consul has gone back to a snapshot. After a loss, run ringkv restore. ringkv folders says more")
-	errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
-		"names them. To end the migration, run ringkv adopt there, or ringkv adopt -no-copy -all to leave them behind. " +
-		"ringkv folders shows what is left")
-)
+var errWithoutFlag = httpapi.NotSupported.WithDetail("these keys are in Consul: ask a gateway whose -from-consul " +
+	"names them. To end the migration, run ringkv adopt there, or ringkv adopt -no-copy -all to leave them behind. " +
+	"ringkv folders shows what is left")
 
 // refusalFor returns the error for keys that this process can't serve, because their owner is unknown, or is Consul
 // although -from-consul lacks them. It returns nil if at has no such keys.
 func refusalFor(at ownership.Location) error {
 	switch {
 	case at.Lost:
-		return errLost
+		return httpapi.ErrOwnerUnknown
 	case at.Refused:
 		return errWithoutFlag
 	}

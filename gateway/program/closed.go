@@ -21,8 +21,8 @@ const (
 
 var (
 	errNoPlacement = httpapi.NoRing.WithDetail("no nodes are known yet: wait until they pass checks, or see /health-check")
-	errNoConsul    = httpapi.NotReady.WithDetail("Consul hasn't answered since this node or gateway started, so it doesn't " +
-		"know the nodes: check the agent, and try again")
+	errNoConsul    = httpapi.NotReady.WithDetail("Consul hasn't answered with the placement since this node or gateway started, " +
+		"so it doesn't know the nodes: check the agent, and this program's own ACL token")
 )
 
 // IsClosed reports whether the cluster is known to be closed.

@@ -10,6 +10,10 @@ import "time"
 //
 // The state is part of the placement, so no program can reach the new nodes without knowing it. And it outlasts what the
 // placement outlasts: restarts, an outage of Consul, and the loss or an old snapshot of Consul's data.
+//
+// The owner ownership.Unknown closes a single folder with the same kind of error, but can't replace this state. The ownership
+// table is a key, so it is lost with the nodes, and reads of ringkv's own folders don't wait for it. Nor can this state replace
+// that owner, which a gateway sets in an open cluster, and which keeps a restore out, too.
 
 // Open returns the document that follows the closed document d, and lets clients in. at is the time from which on the
 // nodes have had all restored keys.

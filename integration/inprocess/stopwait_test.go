@@ -152,7 +152,11 @@ func TestTheProbeSaysHowToGoOnWithAllNewDisks(t *testing.T) {
 			c.Wipe(t, name)
 			c.Start(t, name)
 		}
-		command := strings.Fields(strings.Split(awaitText(t, c, "n1", "/in-sync", "all nodes have new disks"), "`")[1])
+		advice := awaitText(t, c, "n1", "/in-sync", "all nodes have new disks")
+		if !strings.Contains(advice, "and then `ringkv restore -open`") {
+			t.Errorf("the advice leaves the cluster closed: %s", advice)
+		}
+		command := strings.Fields(strings.Split(advice, "`")[1])
 		if text, err := c.Operate(t, "n1", command[1], command[2:]...); err != nil {
 			t.Fatalf("%v: %s: %v", command, text, err)
 		}
