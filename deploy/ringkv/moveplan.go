@@ -131,6 +131,9 @@ func (r moveResult) checkRisks(flags *flag.FlagSet, toRingkv bool) error {
 		return errors.New("nothing was moved, since Consul keeps no history of the values that were written there: save " +
 			"them with consul kv export at a Consul agent, and add -replace. If an interrupted release has copied them there, " +
 			"just add -replace")
+	case !toRingkv && r.EndedCount > 0 && !isSet(flags, "replace"):
+		return errors.New("nothing was moved, since Consul keeps no history of the values that those locks have there. If " +
+			"their holders have used a gateway, add -replace")
 	}
 	return nil
 }

@@ -199,6 +199,7 @@ func TestNoYesAcceptsAHarmOfAMove(t *testing.T) {
 	for _, tt := range []struct{ command, plan, flag string }{
 		{"adopt", `200 {"keys":1,"unseen_holders":["app/lock"]}`, "-include-locked"},
 		{"release", `200 {"keys":1,"written_in_consul":["app/a"],"written_in_consul_count":1}`, "-replace"},
+		{"release", `200 {"keys":1,"ended_locks":["app/lock"],"ended_locks_count":1}`, "-replace"},
 	} {
 		for _, yes := range []string{"-yes", "-yes=false", "-dry-run"} {
 			requests := scriptedFolders(t, tt.plan)

@@ -42,7 +42,8 @@ type Checkout struct {
 	leftOut, standIns map[string]string
 	notArchived       []attribute // the export-ignore patterns, which mean nothing in a work tree
 	isWorkTree        bool
-	ignored           map[string]bool // the files and directories that Git ignores, relative to dir
+	ignored           map[string]bool         // the files and directories that Git ignores, relative to dir
+	rules             map[string]*ignoreRules // those of each listed directory, relative to dir; nil where all files count
 	lookalikes        lookalikes
 	difference
 }
@@ -73,7 +74,8 @@ func isDotted(name string) bool { return strings.HasPrefix(name, ".") || strings
 // key: to skip that would publish a part, or delete its key.
 func Open(ctx context.Context, dir, folder string, in Scope) (_ *Checkout, err error) {
 	c := &Checkout{folder: folder, files: map[string]file{}, dirs: map[string]bool{folder: true},
-		leftOut: map[string]string{}, standIns: map[string]string{}, lookalikes: lookalikes{}, ignored: map[string]bool{}}
+		leftOut: map[string]string{}, standIns: map[string]string{}, lookalikes: lookalikes{}, ignored: map[string]bool{},
+		rules: map[string]*ignoreRules{}}
 	if dir == "" {
 		return nil, errors.New("DIR is empty: is a variable of the shell not set?")
 	}
@@ -143,6 +145,7 @@ func (c *Checkout) walk(ctx context.Context, dir, as string, rules *ignoreRules)
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), ".git") }) {
 		c.inspect(filepath.Join(c.dir, dir))
 	}
+	c.rules[as] = rules
 	volume := c.volumeData(dir)
 	for _, entry := range entries {
 		name, at, kind := path.Join(as, entry.Name()), path.Join(dir, entry.Name()), entry.Type()

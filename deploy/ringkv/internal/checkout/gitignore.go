@@ -226,6 +226,29 @@ func (c *Checkout) checkIgnoredKey(name string) error {
 		"ringkv rm, and its history with ringkv erase. %s", name, c.folder+name, asIsAdvice)
 }
 
+// checkDeletion returns an error if a key has no file, and Git would ignore one. Then git add may have left that file out.
+// name is relative to the folder.
+func (c *Checkout) checkDeletion(name string) error {
+	file := path.Clean(name)
+	dir := path.Dir(file)
+	rules, isListed := c.rules[dir]
+	for !isListed && dir != path.Dir(dir) {
+		dir = path.Dir(dir)
+		rules, isListed = c.rules[dir]
+	}
+	if rules == nil || rules.tree == nil || rules.isTracked(filepath.Join(c.dir, file)) {
+		return nil
+	}
+	for part := file; part != dir; part = path.Dir(part) {
+		isDir := part != file || strings.HasSuffix(name, "/")
+		if rules.matches(filepath.Join(c.dir, part), isDir) {
+			return fmt.Errorf("the key %q would be deleted, but Git ignores the name %q, so git add may have left its file out: "+
+				"commit the file with git add -f, or delete the key with ringkv rm. %s", c.folder+name, part, asIsAdvice)
+		}
+	}
+	return nil
+}
+
 // ignoredRemark names what the walk has left out, or returns "".
 func (c *Checkout) ignoredRemark() string {
 	const most = 20

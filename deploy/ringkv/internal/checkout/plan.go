@@ -140,9 +140,14 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 	if in.IsLocked != nil && in.IsLocked(now) {
 		s.Now.Value = nil
 		c.Locked = append(c.Locked, s)
-	} else {
-		c.note(s, in)
+		return nil
 	}
+	if s.Delete {
+		if err := c.checkDeletion(name); err != nil {
+			return err
+		}
+	}
+	c.note(s, in)
 	return nil
 }
 
