@@ -58,7 +58,7 @@ func (m machine) ourClient(dir, token string) *client.Client {
 }
 
 // runUntilEnd runs a client until the test ends, and waits for it before the machines stop.
-func runUntilEnd(t *testing.T, run func(context.Context)) {
+func runUntilEnd(t testing.TB, run func(context.Context)) {
 	var running sync.WaitGroup
 	running.Go(func() { run(t.Context()) })
 	t.Cleanup(running.Wait)
@@ -80,7 +80,7 @@ func stateOf(pairs consul.KVPairs) folderState {
 }
 
 // readFolder lists a folder. It retries, since one gateway may learn of a restore later than another.
-func readFolder(t *testing.T, kv *consul.KV, folder string) (state folderState) {
+func readFolder(t testing.TB, kv *consul.KV, folder string) (state folderState) {
 	t.Helper()
 	load.Eventually(t, time.Minute, "list "+folder, func() error {
 		pairs, _, err := kv.List(folder, new(consul.QueryOptions).WithContext(t.Context()))
@@ -99,7 +99,7 @@ func wantFolder(t *testing.T, kv *consul.KV, folder string, want folderState) {
 
 // A watcher fails the test if it sees a state that nobody has deployed, such as an empty or a partial one.
 type watcher struct {
-	t        *testing.T
+	t        testing.TB
 	name     string
 	deployed []folderState
 	last     atomic.Pointer[folderState]
@@ -123,7 +123,7 @@ func (w *watcher) await(want folderState) {
 }
 
 // watchWithConsulsClient runs the loop of blocking queries that Consul's documentation describes.
-func watchWithConsulsClient(t *testing.T, kv *consul.KV, folder string, deployed []folderState) *watcher {
+func watchWithConsulsClient(t testing.TB, kv *consul.KV, folder string, deployed []folderState) *watcher {
 	w := &watcher{t: t, name: "Consul's client", deployed: deployed}
 	runUntilEnd(t, func(ctx context.Context) {
 		var index uint64
@@ -164,7 +164,7 @@ func watchWithOurClient(t *testing.T, kv *client.Client, folder string, deployed
 
 // A ledger writes one new key after the other, and records the writes that were acknowledged.
 type ledger struct {
-	t      *testing.T
+	t      testing.TB
 	kv     *consul.KV
 	folder string
 
@@ -178,7 +178,7 @@ type ledgerWrite struct {
 	sent, acknowledged time.Time
 }
 
-func startLedger(t *testing.T, kv *consul.KV, folder string) *ledger {
+func startLedger(t testing.TB, kv *consul.KV, folder string) *ledger {
 	l := &ledger{t: t, kv: kv, folder: folder}
 	runUntilEnd(t, func(ctx context.Context) {
 		for i := 0; ctx.Err() == nil; i++ {
@@ -194,9 +194,13 @@ func (l *ledger) write(ctx context.Context, key string) {
 	if _, err := l.kv.Put(&consul.KVPair{Key: key, Value: []byte(key)}, new(consul.WriteOptions).WithContext(ctx)); err != nil {
 		return
 	}
+	l.add(ledgerWrite{key: key, sent: sent, acknowledged: time.Now()})
+}
+
+func (l *ledger) add(w ledgerWrite) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.writes = append(l.writes, ledgerWrite{key: key, sent: sent, acknowledged: time.Now()})
+	l.writes = append(l.writes, w)
 }
 
 func (l *ledger) all() []ledgerWrite {
