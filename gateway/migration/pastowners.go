@@ -45,4 +45,6 @@ func isOfStay(l asof.Line, views []*ownership.View, at record.Version) bool {
 	return false
 }
 
-func hasMovedAfter(entry ownership.Entry, t record.Version) bool { return record.At(entry.Since).After(t) }
+func hasMovedAfter(entry ownership.Entry, t record.Version) bool {
+	return record.At(entry.Since).After(t)
+}

@@ -46,7 +46,7 @@ func TestARestoreBeforeTheFirstPlacementIsAdmitted(t *testing.T) {
 		r.Header.Set(rebuild.RestoreHeader, "true")
 		router.ServeHTTP(w, r)
 		if w.Code != http.StatusOK || admission != nil || w.Header().Get(rebuild.ClosedHeader) == "" {
-			t.Errorf("the request gets %d %v with %v, want to be admitted, and told of the closed cluster", w.Code, admission, w.Header())
+			t.Errorf("the request gets %d %v with %v, want admission, and the closed header", w.Code, admission, w.Header())
 		}
 	})
 }

@@ -23,7 +23,8 @@ func TestEarlierOwners(t *testing.T) {
 	}}
 	r := serve(t, f)
 	r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
-		"all": {"": consulacl.Read}, "no-secret": {"": consulacl.Read, "secret/": ""}, "no-table": {"": consulacl.Read, ".ringkv/": ""}}))
+		"all": {"": consulacl.Read}, "no-secret": {"": consulacl.Read, "secret/": ""},
+		"no-table": {"": consulacl.Read, ".ringkv/": ""}}))
 	expect := func(token string, since, status, entries int) {
 		t.Helper()
 		w := ask(r, "GET /cut?token="+token+"&owners-since="+minute(since).String())
