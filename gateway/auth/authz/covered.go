@@ -34,8 +34,8 @@ func (c Client) whichUnder(ctx context.Context, p Permission, prefix string, nam
 	return c.which(ctx, p, names)
 }
 
-// isCovered reports whether no key can make an operation on the whole prefix fail.
-func (p Prefix) isCovered(ctx context.Context) bool {
+// IsCovered reports whether no key can make an operation on the whole prefix fail.
+func (p Prefix) IsCovered(ctx context.Context) bool {
 	c := p.client
 	if c.readsOldValues && !c.Unrestricted() {
 		isBackup, _ := c.isBackup(ctx) // after an error, the checks of the keys report it

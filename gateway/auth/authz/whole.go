@@ -19,7 +19,7 @@ type Whole struct {
 // the name of a denied key by bisection of its cursor.
 func (r *Reader) Whole(ctx context.Context, p Prefix) (Whole, error) {
 	w := r.newWhole(p)
-	if !p.isCovered(ctx) {
+	if !p.IsCovered(ctx) {
 		if err := w.scan.DryRun(ctx); err != nil {
 			return Whole{}, err
 		}

@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -221,6 +222,37 @@ func TestALogBreaksOff(t *testing.T) {
 	}()
 	w := ask(r, "GET /log/a/")
 	t.Errorf("GET = %d with %d bytes, want an error", w.Code, w.Body.Len())
+}
+
+// A countedSource is a fake that counts how often a log is read from its start, with and without values.
+type countedSource struct {
+	*fake
+	withValues, withoutValues int
+}
+
+func (s *countedSource) Changes(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
+	switch {
+	case q.After != (asof.Place{}):
+	case q.Values:
+		s.withValues++
+	default:
+		s.withoutValues++
+	}
+	return s.fake.Changes(ctx, q)
+}
+
+func TestALogReadsEachValueOnce(t *testing.T) {
+	for token, dryRuns := range map[string]int{"folder": 0, "most": 1} {
+		source := &countedSource{fake: &fake{since: noon, lines: aDay()}}
+		r := serveFrom(t, source, storeOf(t, source.fake))
+		r.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
+			"folder": {"app/": consulacl.Write}, "most": {"app/": consulacl.Write, "app/secret": ""}}))
+		w := ask(r, "GET /log/app/?since=1740830430&values=9&token="+token)
+		if !strings.Contains(w.Body.String(), `"one"`) || source.withValues != 1 || source.withoutValues != dryRuns {
+			t.Errorf("the token %s gets %d after %d reads with values and %d without, want 1 and %d", token, w.Code,
+				source.withValues, source.withoutValues, dryRuns)
+		}
+	}
 }
 
 func TestRights(t *testing.T) {
