@@ -72,6 +72,27 @@ func TestWhoMayReadThePast(t *testing.T) {
 	}
 }
 
+func TestTheNamesOfAQueryMayComeInItsBody(t *testing.T) {
+	n := testNode()
+	var got []string
+	n.Past = func(_ context.Context, q asof.Query) (*asof.Answer, error) {
+		got = q.Keys()
+		return new(asof.Answer), nil
+	}
+	h := New(n)
+	for body, want := range map[string]int{`["a","b"]`: 200, `["b","a"]`: 400,
+		`["` + strings.Repeat("a", asof.MaxNamesInBody) + `"]`: 400} {
+		w, q := httptest.NewRecorder(), asof.Query{Prefix: "app/", Most: 1}
+		h.ServeHTTP(w, httptest.NewRequest("POST", "/past/?"+q.Parameters().Encode(), strings.NewReader(body)))
+		if w.Code != want {
+			t.Errorf("POST /past/ with %.20s = %d %s, want %d", body, w.Code, w.Body, want)
+		}
+	}
+	if strings.Join(got, " ") != "app/a app/b" {
+		t.Errorf("the node has read %.40q", got)
+	}
+}
+
 func TestOnlyGatewaysAndNodesReadDecisions(t *testing.T) {
 	n := testNode()
 	n.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{

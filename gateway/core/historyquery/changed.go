@@ -96,7 +96,7 @@ func (n *Nodes) linesAtFrom(ctx context.Context, q asof.Query, keys []string) it
 		together := atFrom
 		together.SetKeys(keys)
 		done := 0
-		for lines, err := range ManyKeysPager(n)(ctx, together) {
+		for lines, err := range ManyKeysPager(n, asof.MaxNamesInURL)(ctx, together) {
 			if !yield(lines, err) || err != nil {
 				return
 			}

@@ -44,7 +44,7 @@ func (h ForLists) Records(ctx context.Context, keys []string, at record.Version,
 	records := make([]record.Record, 0, len(keys))
 	for len(keys) > 0 {
 		one := asof.Query{From: at, To: at, Values: largest >= 0, Largest: max(largest, 0), Most: 1}
-		q, asked := queryOfFirstKeys(one, keys)
+		q, asked := queryOfFirstKeys(one, keys, asof.MaxNamesInURL)
 		if len(asked) < 2 {
 			q, asked = one, keys[:1]
 			q.Key = keys[0]

@@ -16,20 +16,17 @@ import (
 // This file reads the records that many keys had at one time. A query asks for a range, and names the keys that it wants
 // of it. So the nodes search each file once for all of these, and skip what lies between them.
 
-const (
-	// minKeysOfRange is the least number of keys for such a query, which goes to all nodes.
-	minKeysOfRange = 8
-	// maxNameBytes bounds the names in the URL of one query. With the slots, they must fit a node's limit on headers.
-	maxNameBytes = 8000
-)
+// minKeysOfRange is the least number of keys for such a query, which goes to all nodes.
+const minKeysOfRange = 8
 
 // ManyKeysPager returns the pager for point-in-time queries with asof.Query.SetKeys. Its pages have one line for each key,
-// a tombstone if it had no record. They end early if the remaining keys are better read one by one.
-func ManyKeysPager(source Source) func(context.Context, asof.Query) iter.Seq2[[]asof.Line, error] {
+// a tombstone if it had no record. They end early if the remaining keys are better read one by one. maxNameBytes bounds the
+// names of one query: it is asof.MaxNamesInBody, or asof.MaxNamesInURL for a caller that must work with nodes of 0.13.
+func ManyKeysPager(source Source, maxNameBytes int) func(context.Context, asof.Query) iter.Seq2[[]asof.Line, error] {
 	return func(ctx context.Context, all asof.Query) iter.Seq2[[]asof.Line, error] {
 		return func(yield func([]asof.Line, error) bool) {
 			for keys := all.Keys(); len(keys) >= minKeysOfRange; {
-				q, asked := queryOfFirstKeys(all, keys)
+				q, asked := queryOfFirstKeys(all, keys, maxNameBytes)
 				if len(asked) < 2 {
 					return
 				}
@@ -48,15 +45,15 @@ func ManyKeysPager(source Source) func(context.Context, asof.Query) iter.Seq2[[]
 	}
 }
 
-// queryOfFirstKeys restricts q to as many of the sorted keys as fit into a URL, and returns those.
-func queryOfFirstKeys(q asof.Query, keys []string) (asof.Query, []string) {
+// queryOfFirstKeys restricts q to as many of the sorted keys as fit into maxNameBytes, and returns those.
+func queryOfFirstKeys(q asof.Query, keys []string, maxNameBytes int) (asof.Query, []string) {
 	q.Prefix = keys[0]
 	for !strings.HasPrefix(keys[len(keys)-1], q.Prefix) {
 		_, size := utf8.DecodeLastRuneInString(q.Prefix)
 		q.Prefix = q.Prefix[:len(q.Prefix)-size]
 	}
 	n := 0
-	for room := maxNameBytes - len(url.QueryEscape(q.Prefix)); n < len(keys); n++ {
+	for room := maxNameBytes - len(url.QueryEscape(q.Prefix+"[")); n < len(keys); n++ {
 		name, _ := json.Marshal(keys[n][len(q.Prefix):]) // never fails for a string
 		room -= len(url.QueryEscape(string(name) + ","))
 		if room < 0 {

@@ -112,7 +112,7 @@ func scanAll(t *testing.T, v *placement.View, node func(id string) scanned) floa
 		if ctx.Err() != nil || s.err != nil {
 			return nil, errDown
 		}
-		q, err := asof.ParseQuery(q.Parameters().Encode())
+		q, err := asof.ParseQuery(q.Parameters().Encode(), nil)
 		a, values := s.page(v, m, q)
 		mu.Lock()
 		defer mu.Unlock()

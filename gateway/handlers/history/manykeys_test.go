@@ -11,18 +11,20 @@ import (
 	"ringkv/hashring/protocol/asof"
 )
 
-// A keyedSource is a fake that gets its queries as a URL, and knows asof.Query.SetKeys.
+// A keyedSource is a fake that gets its queries as requests, and knows asof.Query.SetKeys.
 type keyedSource struct {
 	lockedSource
 	queries, sent    int
 	longestParameter int
+	longestBody      int
 }
 
 func (s *keyedSource) Changes(_ context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 	s.Lock()
 	defer s.Unlock()
-	s.longestParameter = max(s.longestParameter, len(q.Parameters().Encode()))
-	q, err := asof.ParseQuery(q.Parameters().Encode())
+	parameters, body := q.Request()
+	s.longestParameter, s.longestBody = max(s.longestParameter, len(parameters.Encode())), max(s.longestBody, len(body))
+	q, err := asof.ParseQuery(parameters.Encode(), body)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -44,10 +46,11 @@ func TestUndoReadsManyKeysAtOnce(t *testing.T) {
 		step, padding, page int
 		queries, lines      int
 	}{
-		"adjacent":    {step: 1, queries: 1, lines: keys},
-		"scattered":   {step: 20, queries: 1, lines: keys},
-		"long names":  {step: 1, padding: 40, queries: 3, lines: keys},
-		"short pages": {step: 1, page: 20, queries: 3, lines: keys},
+		"adjacent":          {step: 1, queries: 1, lines: keys},
+		"scattered":         {step: 20, queries: 1, lines: keys},
+		"long names":        {step: 1, padding: 40, queries: 1, lines: keys},
+		"the longest names": {step: 1, padding: 1000, queries: 3, lines: keys},
+		"short pages":       {step: 1, page: 20, queries: 3, lines: keys},
 	} {
 		source := new(keyedSource)
 		source.fake = &fake{since: noon, most: tt.page}
@@ -71,6 +74,9 @@ func TestUndoReadsManyKeysAtOnce(t *testing.T) {
 		if w.Code != 200 || source.queries > tt.queries || source.sent > tt.lines || source.longestParameter > 11<<10 {
 			t.Fatalf("%s: %d %s after %d queries of up to %d bytes for %d lines", name, w.Code, w.Body, source.queries,
 				source.longestParameter, source.sent)
+		}
+		if source.longestBody > asof.MaxNamesInBody {
+			t.Errorf("%s: a query has a body of %d bytes", name, source.longestBody)
 		}
 		for key, value := range want {
 			if got := store.Held(key); string(got.Value) != value || got.Exists() != (value != "") {

@@ -7,6 +7,15 @@ import (
 	"strings"
 )
 
+// These limits are for the JSON array of a query's names.
+const (
+	// MaxNamesInURL is what a URL takes of them, once they are escaped. With the slots, they must fit a node's limit on
+	// headers.
+	MaxNamesInURL = 8000
+	// MaxNamesInBody is what the body of a POST takes. A node of 0.13 rejects that method.
+	MaxNamesInBody = 256 << 10
+)
+
 // A keyList is a JSON array of names without the query's prefix, in order. It is text so that a Query stays comparable.
 type keyList string
 

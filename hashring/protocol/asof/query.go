@@ -1,6 +1,7 @@
 package asof
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -38,9 +39,19 @@ func (q Query) Parameters() url.Values {
 	return values
 }
 
-// ParseQuery decodes what Parameters encodes. All versions, numbers and booleans are required,
+// Request returns the URL parameters of a request to /past/. If the query's names don't fit into the URL, they are in
+// body, and the request is a POST.
+func (q Query) Request() (parameters url.Values, body []byte) {
+	if len(url.QueryEscape(string(q.keys))) > MaxNamesInURL {
+		body = []byte(q.keys)
+		q.keys = ""
+	}
+	return q.Parameters(), body
+}
+
+// ParseQuery decodes what Request encodes. All versions, numbers and booleans are required,
 // since a partial query would get a wrong answer.
-func ParseQuery(text string) (q Query, err error) {
+func ParseQuery(text string, body []byte) (q Query, err error) {
 	given, err := url.ParseQuery(text)
 	if err != nil {
 		return q, err
@@ -66,7 +77,7 @@ func ParseQuery(text string) (q Query, err error) {
 	if err := q.valueSlots.parse(given.Get("value_slots")); err != nil {
 		return q, fmt.Errorf("value_slots: %w", err)
 	}
-	q.keys = keyList(given.Get("keys"))
+	q.keys = keyList(cmp.Or(string(body), given.Get("keys")))
 	if _, err := q.keys.decode(); err != nil {
 		return q, fmt.Errorf("keys: %w", err)
 	}

@@ -15,7 +15,7 @@ var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, hashring.
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()
-	if got, err := ParseQuery(text); got != whole || err != nil {
+	if got, err := ParseQuery(text, nil); got != whole || err != nil {
 		t.Errorf("ParseQuery(%s) = %+v, %v, want %+v", text, got, err, whole)
 	}
 	for name, value := range map[string]string{
@@ -24,11 +24,11 @@ func TestParseQuery(t *testing.T) {
 	} {
 		bad := whole.Parameters()
 		bad.Set(name, value)
-		if _, err := ParseQuery(bad.Encode()); err == nil || !strings.Contains(err.Error(), name) {
+		if _, err := ParseQuery(bad.Encode(), nil); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("with %s=%s: error %v, want one that names it", name, value, err)
 		}
 	}
-	if _, err := ParseQuery(text + "&prefix=%zz"); err == nil {
+	if _, err := ParseQuery(text+"&prefix=%zz", nil); err == nil {
 		t.Error("a prefix that can't be decoded stands for all keys")
 	}
 }
@@ -46,11 +46,11 @@ func FuzzParseQuery(f *testing.F) {
 	f.Add(whole.Parameters().Encode())
 	f.Add(Query{Most: 1}.Parameters().Encode())
 	f.Fuzz(func(t *testing.T, text string) {
-		q, err := ParseQuery(text)
+		q, err := ParseQuery(text, nil)
 		if err != nil {
 			return
 		}
-		if again, err := ParseQuery(q.Parameters().Encode()); again != q || err != nil {
+		if again, err := ParseQuery(q.Parameters().Encode(), nil); again != q || err != nil {
 			t.Errorf("ParseQuery(%q) = %+v, and then %+v, %v", text, q, again, err)
 		}
 	})

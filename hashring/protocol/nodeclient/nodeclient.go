@@ -5,7 +5,7 @@
 //	GET /placement  the placement that it has stored
 //	GET /members    the nodes that it knows, and which of them answer it
 //	GET /status     its status
-//	GET /past/      the history of keys
+//	GET /past/      the history of keys; a POST if their names are long
 //	GET /usage      the sizes of folders
 //	GET /locks      the keys that sessions hold
 //	POST /erase-values  erases the old values of a key
@@ -49,7 +49,6 @@ const (
 	maxLocksSize    = 1 << 20  // bytes of a response to /locks
 	maxRoster       = 4 << 20  // bytes of a response to /members
 	maxUsage        = 32 << 20 // bytes: 4 MiB of names, which JSON may escape
-	maxPast         = 88 << 20 // bytes: the largest -max-value is 64 MiB, and a page may have other lines
 )
 
 // ClustersHeader marks the requests of nodes and gateways, which the access log leaves out.
@@ -97,15 +96,6 @@ func (c *Client) Roster(ctx context.Context, m placement.Member) (r membership.R
 // Status decodes into v what node m says of itself.
 func (c *Client) Status(ctx context.Context, m placement.Member, v any) error {
 	return c.decode(ctx, m, "/status", nil, maxStatus, v)
-}
-
-// Past asks node m what keys were.
-func (c *Client) Past(ctx context.Context, m placement.Member, q asof.Query) (*asof.Answer, error) {
-	body, err := c.getOK(ctx, m, "/past/", q.Parameters(), maxPast)
-	if err != nil {
-		return nil, err
-	}
-	return asof.ParseAnswer(body)
 }
 
 // Shortage asks node m whether its history lacks room, and which key fills it.
@@ -158,15 +148,21 @@ func (c *Client) decode(ctx context.Context, m placement.Member, path string, qu
 func (c *Client) getOK(ctx context.Context, m placement.Member, path string, query url.Values,
 	limit int64) ([]byte, error) {
 	status, body, err := c.get(ctx, m, path, query, limit)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case status == http.StatusServiceUnavailable && problemOf(body) == "overloaded":
-		return nil, fmt.Errorf("node %s refuses %s: %w", m.ID, path, limits.ErrOverloaded)
-	case status != http.StatusOK:
-		return nil, fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
 	}
-	return body, nil
+	return body, checkOK(m, path, status, body)
+}
+
+// checkOK returns an error for every status but 200.
+func checkOK(m placement.Member, path string, status int, body []byte) error {
+	switch {
+	case status == http.StatusServiceUnavailable && problemOf(body) == "overloaded":
+		return fmt.Errorf("node %s refuses %s: %w", m.ID, path, limits.ErrOverloaded)
+	case status != http.StatusOK:
+		return fmt.Errorf("node %s answers %d to %s", m.ID, status, path)
+	}
+	return nil
 }
 
 // Remembered asks node m the placement that it has stored. It returns nil only if that very node says

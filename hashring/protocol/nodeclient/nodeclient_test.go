@@ -149,7 +149,7 @@ func TestPast(t *testing.T) {
 		"junk":          {200, "<html>", "unknown encoding"},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			got, err := asof.ParseQuery(r.URL.RawQuery)
+			got, err := asof.ParseQuery(r.URL.RawQuery, nil)
 			if got != q || r.URL.Query().Get("binary") != "1" || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
 				t.Errorf("%s: asked for %s", name, r.URL)
 			}
