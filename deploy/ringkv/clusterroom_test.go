@@ -207,6 +207,23 @@ func TestAnAdoptionMayUseAllTheRoom(t *testing.T) {
 	})
 }
 
+func TestAPlanBySampleRefusesALargeFolderThatDoesNotFit(t *testing.T) {
+	o := oneSmallNode()
+	o.GatewayArgs = []string{"-from-consul", "vault/"}
+	withCluster(t, o, func(t *testing.T, c testCluster) {
+		keys := c.keysFor(110, deepFolder)
+		for i := range 1000 {
+			keys[fmt.Sprint("vault/", i)] = "v"
+		}
+		c.storeInConsul(keys)
+		before := c.memoryOf("n1")
+		c.expect(1, lacksMemory, "adopt", "-yes", "vault/")
+		if after := c.memoryOf("n1"); after != before {
+			t.Errorf("the refused move has changed n1 from %+v to %+v", before, after)
+		}
+	})
+}
+
 func TestOnlyAMirrorsFirstCopyMayUseAllTheRoom(t *testing.T) {
 	target := oneSmallNode()
 	target.GatewayArgs = []string{"-max-value", "8KiB"} // so that the copy takes many steps

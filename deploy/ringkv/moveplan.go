@@ -38,6 +38,9 @@ type moveResult struct {
 	unseenHolders
 	replication
 	waitEstimate
+	// SampledBytes is set if a plan has read only a sample of the values.
+	SampledBytes int64 `json:"sampled_bytes"`
+
 	Unverified string // the error that has ended the search for direct writes in Consul after an adoption
 }
 

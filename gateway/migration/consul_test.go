@@ -44,6 +44,7 @@ type fakeConsul struct {
 	delayed       map[string]bool // keys with a lock delay
 	latency       atomic.Int64    // how long the next request takes to arrive, in nanoseconds
 	busy          atomic.Int64    // responses that are neither closed nor read to their end
+	sent          atomic.Int64    // bytes in the bodies of all responses
 
 	limiter    atomic.Pointer[rate.Limiter] // the agent's rate limit, if it has one
 	knownLimit consulapi.RateLimit          // what the agent says of that
@@ -127,6 +128,7 @@ func (a fakeAgent) Send(r *http.Request) (*http.Response, error) {
 	} else if r.Context().Err() != nil {
 		return nil, httpapi.NotReadyf("cancelled")
 	}
+	a.sent.Add(int64(w.Body.Len()))
 	resp := w.Result()
 	a.busy.Add(1)
 	resp.Body = &connection{resp.Body, sync.OnceFunc(func() { a.busy.Add(-1) })}
@@ -321,7 +323,11 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 			}
 			continue
 		}
-		result.Results = append(result.Results, &consul.TxnResult{KV: new(c.pairs[op.KV.Key])})
+		pair := c.pairs[op.KV.Key]
+		if op.KV.Verb != consul.KVGet { // Consul returns no value for a write or a check
+			pair.Value = nil
+		}
+		result.Results = append(result.Results, &consul.TxnResult{KV: &pair})
 	}
 	close(c.changed)
 	c.changed = make(chan struct{})

@@ -52,7 +52,7 @@ type world struct {
 
 	startsNodes    bool     // the programs that start from now on are nodes
 	withConsulKeys []string // the running gateways of 0.13 that have -consul-keys
-
+	isUpgrading    bool     // gateways of the last release may still run
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -142,7 +142,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	g, log := &gateway{t: w.t, calls: &w.calls}, slog.New(slog.DiscardHandler)
 	router := httpapi.NewRouter(prometheus.NewRegistry(), log)
 	nodes := w.nodes.Cluster
-	store := tracedStore{nodes.NewStore(), g.event}
+	store := tracedStore{nodes.NewStore(), g.event, new(atomic.Int64)}
 	store.Before(func(op clustertest.Op, key string) error { return g.event(string(op) + " " + key) })
 	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes})
 	w.t.Cleanup(watcher.Close)
@@ -152,6 +152,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 		Own: fakeOwn{w.consul, g}, IsNode: w.startsNodes,
 		Datacenter:             func() string { return "dc1" },
 		ConsulRateLimit:        func(context.Context) consulapi.RateLimit { return w.consul.knownLimit },
+		IsUpgrading:            func() bool { return w.isUpgrading },
 		Trusted:                func(context.Context) (string, error) { return "", nil },
 		OtherGateways:          g.otherGateways,
 		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return w.withConsulKeys, g.event("other flags") },
@@ -187,6 +188,18 @@ type moveResult struct {
 type tracedStore struct {
 	*clustertest.Store
 	event func(string) error
+	// listedValues counts the values that have come with pages.
+	listedValues *atomic.Int64
+}
+
+func (s tracedStore) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
+	coordinator.Page, error,
+) {
+	page, err := s.Store.List(ctx, prefix, after, limit, opt)
+	if opt.Values {
+		s.listedValues.Add(int64(len(page.Keys)))
+	}
+	return page, err
 }
 
 func (s tracedStore) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {

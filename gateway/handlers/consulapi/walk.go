@@ -59,10 +59,14 @@ type Walk struct {
 	namesIndex uint64  // Consul's index of the list of names
 	pieces     []piece // the pieces that haven't been requested
 
+	skipsValues bool
+
 	list    *Listing              // the response that is being read, or nil
 	listed  piece                 // what list has, which may be more than one piece
 	from    string                // the first name of the pieces in list
 	missing map[nameHash]struct{} // the wanted keys of the requested pieces that no response has had
+
+	hasOnlyNames bool // list has names in place of pairs
 }
 
 // Walk begins a consistent read of the wanted keys that begin with prefix. The caller must close the result.
@@ -84,23 +88,33 @@ func (a Agent) Walk(ctx context.Context, prefix string, wanted func(key string) 
 }
 
 // listNames calls do for the name of each key with the walk's prefix, and returns the index of that list.
-func (w *Walk) listNames(ctx context.Context, do func(name string)) (index uint64, _ error) {
-	names, _, err := w.agent.listPiece(ctx, piece{name: w.prefix}, "keys")
+func (w *Walk) listNames(ctx context.Context, do func(name string)) (uint64, error) {
+	index, isFiltered, err := w.agent.EachName(ctx, w.prefix, do)
+	w.IsFiltered = w.IsFiltered || isFiltered
+	return index, err
+}
+
+// EachName calls do for the name of each key with a prefix, in order. It returns the index of that list, and whether Consul
+// has hidden keys from the token.
+func (a Agent) EachName(ctx context.Context, prefix string, do func(name string)) (index uint64, isFiltered bool, _ error) {
+	names, _, err := a.listPiece(ctx, piece{name: prefix}, "keys")
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	defer names.Close()
-	w.IsFiltered = w.IsFiltered || names.IsFiltered()
 	for {
 		var name string
 		if more, err := names.Next(&name); !more {
-			return names.Index(), err
+			return names.Index(), names.IsFiltered(), err
 		}
-		if strings.HasPrefix(name, w.prefix) {
+		if strings.HasPrefix(name, prefix) {
 			do(name)
 		}
 	}
 }
+
+// SkipValues makes Next return only the Key of each pair, which costs Consul far less. Call it before the first Next.
+func (w *Walk) SkipValues() { w.skipsValues = true }
 
 // Next returns the next key, or nil after the last one.
 func (w *Walk) Next(ctx context.Context) (*consul.KVPair, error) {
@@ -111,7 +125,13 @@ func (w *Walk) Next(ctx context.Context) (*consul.KVPair, error) {
 			}
 		}
 		pair := new(consul.KVPair)
-		more, err := w.list.Next(pair)
+		var more bool
+		var err error
+		if w.hasOnlyNames {
+			more, err = w.list.Next(&pair.Key)
+		} else {
+			more, err = w.list.Next(pair)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -136,7 +156,12 @@ func (w *Walk) Next(ctx context.Context) (*consul.KVPair, error) {
 // that prefix.
 func (w *Walk) request(ctx context.Context) (err error) {
 	w.from = w.pieces[0].name
-	if w.list, w.listed, err = w.agent.listPiece(ctx, w.pieces[0], "recurse"); err != nil {
+	kind := "recurse"
+	w.hasOnlyNames = w.skipsValues && !w.pieces[0].isKey // a single key can be read only with its value
+	if w.hasOnlyNames {
+		kind = "keys"
+	}
+	if w.list, w.listed, err = w.agent.listPiece(ctx, w.pieces[0], kind); err != nil {
 		return err
 	}
 	for len(w.pieces) > 0 && w.listed.has(w.pieces[0].name) {

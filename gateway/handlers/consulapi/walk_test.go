@@ -195,6 +195,9 @@ func TestAWalk(t *testing.T) {
 			if isPlain := c.more == nil || c.more[0] == "app/"; isPlain && (f.largest > PieceKeys || f.requests > 30) {
 				t.Errorf("%d requests have listed up to %d values", f.requests, f.largest)
 			}
+			if names := walkNames(t, agent, wanted); !slices.Equal(names, want) {
+				t.Errorf("without values, the walk has %d keys, want %d", len(names), len(want))
+			}
 			for _, key := range c.more {
 				if p, err := agent.Get(t.Context(), key); p == nil || p.Key != strings.ToValidUTF8(key, "\uFFFD") {
 					t.Errorf("Get(%q) = %v, %v", key, p, err)
@@ -202,6 +205,24 @@ func TestAWalk(t *testing.T) {
 			}
 		})
 	}
+}
+
+// walkNames returns the keys of a walk over app/ that skips the values.
+func walkNames(t *testing.T, a Agent, wanted func(string) bool) (names []string) {
+	t.Helper()
+	walk, err := a.Walk(t.Context(), "app/", wanted)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer walk.Close()
+	walk.SkipValues()
+	for p, err := walk.Next(t.Context()); p != nil || err != nil; p, err = walk.Next(t.Context()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		names = append(names, p.Key)
+	}
+	return names
 }
 
 // walkAll returns a walk over all keys with a prefix, and the keys that it has had until its end.

@@ -866,6 +866,19 @@ paths:
           description: >-
             Have a plan list why the folder can't move, instead of failing with 409. Some reasons still get 409, such as
             a folder outside -from-consul.
+        - name: sample
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: >-
+            Let the plan of a large folder's first adoption read only a sample of the values. It then has `sampled_bytes`, and
+            leaves the obstacles in values and locks to the move.
+        - name: sampled-bytes
+          in: query
+          schema: {type: integer, format: int64}
+          description: >-
+            The `sampled_bytes` of the plan. The move checks the free space again before it copies more. Without
+            `include-locked`, it gets 409 if no gateway has seen the holder of a lock.
         - {name: no-copy, in: query, allowEmptyValue: true, schema: *boolean, description: &flag See ringkv adopt -h.}
         - {name: split, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
         - {name: replace, in: query, allowEmptyValue: true, schema: *boolean, description: *flag}
@@ -1726,6 +1739,7 @@ components:
         deletes: {type: integer, format: int64, description: The deletions in the new store.}
         held_seconds: {type: number, description: How long requests for the folder may have waited.}
         estimated_wait_seconds: {type: number, description: In a plan. About how long requests will wait.}
+        sampled_bytes: {type: integer, format: int64, description: In a plan that has read only a sample. Pass it to the move.}
         unverified:
           type: string
           description: >-

@@ -91,7 +91,7 @@ func (m *mover) writeNote(ctx context.Context, inFlight []string) error {
 	m.fence, err = m.agent.Txn(ctx,
 		&consul.KVTxnOp{Verb: consul.KVCAS, Key: m.MoverKey, Index: m.fence, Value: value})
 	m.hasNote = err == nil
-	return m.moverKeyError(fencedTxnError(err))
+	return m.moverKeyError(fencedTxnError(err, nil))
 }
 
 // noteEnd records in Consul who owns each folder after the move. If that fails and the ownership table is lost later,
@@ -119,13 +119,14 @@ func (m *mover) moverKeyError(err error) error {
 // fencedTxn runs a transaction in Consul, unless another mover has taken over.
 func (m *mover) fencedTxn(ctx context.Context, ops ...*consul.KVTxnOp) (index uint64, err error) {
 	check := &consul.KVTxnOp{Verb: consul.KVCheckIndex, Key: m.MoverKey, Index: m.fence}
-	index, err = m.agent.Txn(ctx, append([]*consul.KVTxnOp{check}, ops...)...)
-	return index, fencedTxnError(err)
+	ops = append([]*consul.KVTxnOp{check}, ops...)
+	index, err = m.agent.Txn(ctx, ops...)
+	return index, fencedTxnError(err, ops)
 }
 
 // fencedTxnError explains why Consul has rolled back a mover's transaction. The transaction's first operation must be
 // the check that no other mover has taken over.
-func fencedTxnError(err error) error {
+func fencedTxnError(err error, ops []*consul.KVTxnOp) error {
 	refused, ok := errors.AsType[*consulapi.Rollback](err)
 	switch {
 	case !ok:
@@ -134,9 +135,9 @@ func fencedTxnError(err error) error {
 		return httpapi.Forbidden.WithDetail("Consul refuses the token: " + refused.What)
 	case refused.OpIndex == 0:
 		return errTakenOver
-	case strings.Contains(refused.What, "index is stale"):
-		return refuse("a key has just changed in Consul, so a client may still use it there: point that client at a "+
-			"gateway. Consul says: %s", refused.What)
+	case strings.Contains(refused.What, "index is stale") && refused.OpIndex > 0 && refused.OpIndex < len(ops):
+		return refuseKey("%s has just changed in Consul, so a client may still use it there: point that client at a "+
+			"gateway", ops[refused.OpIndex].Key)
 	case len(refused.DelayedOps()) > 0 || strings.Contains(refused.What, "invalid session"):
 		return refuse("a session has just ended, so its lock can't move: start again, as a rule after 15 seconds. "+
 			"Consul says: %s", refused.What)

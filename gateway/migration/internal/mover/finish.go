@@ -98,6 +98,9 @@ func (f *finisher) plan(ctx context.Context) (finishResult, error) {
 		s, err = f.survey(ctx)
 		s.WrittenIndex = index
 	}
+	if err == nil {
+		f.keepSurvey(s)
+	}
 	if err == nil && s.Deletes+s.Count+s.EndedCount > 0 {
 		s.ReplicatedIn = f.findReplication(ctx)
 	} else if err == nil && s.Stays == 0 && !s.hasLiveKeys {
@@ -125,7 +128,10 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 	if err := f.readOwners(ctx); err != nil {
 		return finishResult{}, err
 	}
-	s, err := f.survey(ctx)
+	s, walks, err := f.reuseSurvey(ctx)
+	if err == nil && walks == nil {
+		s, err = f.survey(ctx)
+	}
 	if err != nil {
 		return finishResult{}, err
 	}
@@ -136,18 +142,42 @@ func (f *finisher) run(ctx context.Context) (finishResult, error) {
 		return finishResult{}, refuseKey("%s was deleted in Consul since its adoption, and ringkv still has it. A client may "+
 			"still use Consul: point it at a gateway", s.Deleted[0])
 	}
+	if walks == nil {
+		if walks, err = f.listOldCopies(ctx); err != nil {
+			return finishResult{}, err
+		}
+	}
 	if err := f.logFinish(ctx); err != nil {
 		return finishResult{}, err
 	}
-	if s.Deletes, err = f.deleteSurveyed(ctx, s); err != nil {
+	if s.Deletes, err = f.deleteSurveyed(ctx, s, walks); err != nil {
 		return finishResult{}, err
 	}
 	f.Log.Info("deleted the old copies of a folder in Consul", "folder", f.Folder, "keys", s.Deletes)
 	return s.finishResult, nil
 }
 
-// deleteSurveyed deletes the old copies that a survey has seen. It stops at the first one that was written since.
-func (f *finisher) deleteSurveyed(ctx context.Context, s survey) (deletes int, err error) {
+// listOldCopies begins a walk over the names of the old copies in each of the adopted folders. The walks have no request under
+// way yet.
+func (f *finisher) listOldCopies(ctx context.Context) (walks []*consulapi.Walk, _ error) {
+	f.progress.begin(phaseList, 0)
+	for _, folder := range f.adoptedFolders() {
+		walk, err := f.agent.Walk(ctx, folder, func(key string) bool { return !ownership.Reserved.Contain(key) && f.wasCopied(key) })
+		if err != nil {
+			return nil, err
+		}
+		if err := checkUnfiltered(walk, folder); err != nil {
+			return nil, err
+		}
+		walk.SkipValues()
+		walks = append(walks, walk)
+	}
+	return walks, nil
+}
+
+// deleteSurveyed deletes the old copies that a survey has seen, each on the condition that it still has the index of that
+// time. It stops at the first one that was written since. walks are those of listOldCopies.
+func (f *finisher) deleteSurveyed(ctx context.Context, s survey, walks []*consulapi.Walk) (deletes int, err error) {
 	txns, running := errgroup.WithContext(ctx)
 	txns.SetLimit(concurrentTxns)
 	var batch []*consul.KVTxnOp
@@ -159,22 +189,30 @@ func (f *finisher) deleteSurveyed(ctx context.Context, s survey) (deletes int, e
 			})
 		}
 		deletes += len(batch)
+		f.progress.add(len(batch))
 		batch = nil
 	}
-	scan := consulScan{agent: f.agent, progress: f.progress, phase: phaseDelete,
-		wanted: func(key string) bool { return !ownership.Reserved.Contain(key) && f.wasCopied(key) }}
-	for _, folder := range f.adoptedFolders() {
-		_, err := scan.each(running, folder, func(p *consul.KVPair) error {
-			if p.ModifyIndex > s.newest[folder] {
+	deleteAll := func(walk *consulapi.Walk) error {
+		defer walk.Close()
+		for running.Err() == nil {
+			p, err := walk.Next(running)
+			if p == nil {
+				return err
+			}
+			index, isSurveyed := s.indexes.of(p.Key)
+			if !isSurveyed {
 				return refuseWritten(p.Key)
 			}
-			batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: p.ModifyIndex})
+			batch = append(batch, &consul.KVTxnOp{Verb: consul.KVDeleteCAS, Key: p.Key, Index: index})
 			if len(batch) == consulapi.MaxTxnOps-1 { // the fence takes one operation
 				flush()
 			}
-			return running.Err()
-		})
-		if err != nil {
+		}
+		return running.Err()
+	}
+	f.progress.begin(phaseDelete, s.Deletes)
+	for i, folder := range f.adoptedFolders() {
+		if err := cmp.Or(deleteAll(walks[i]), checkUnfiltered(walks[i], folder)); err != nil {
 			return 0, cmp.Or(txns.Wait(), err)
 		}
 	}

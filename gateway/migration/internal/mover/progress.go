@@ -58,6 +58,13 @@ func (p *progress) begin(next phase, total int) {
 	p.report = progressReport{Phase: next, Total: total}
 }
 
+// resume goes back to an earlier report, after an interruption by other phases.
+func (p *progress) resume(report progressReport) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.report = report
+}
+
 func (p *progress) add(keys int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

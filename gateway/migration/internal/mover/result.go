@@ -44,6 +44,8 @@ type result struct {
 	ReplicatedIn []string `json:"consul_replicate,omitempty"`
 	obstacles
 	Wait float64 `json:"estimated_wait_seconds,omitempty"` // in a dry run: about how long requests will wait
+	// SampledBytes is set if a dry run has read only a sample of the values. The request for the move must pass it on.
+	SampledBytes int64 `json:"sampled_bytes,omitempty"`
 	// Unverified is the error that has ended the search for direct writes in Consul after an adoption.
 	Unverified string `json:"unverified,omitempty"`
 }

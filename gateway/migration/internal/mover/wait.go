@@ -54,6 +54,9 @@ func (m *mover) checkBeforeClosing(ctx context.Context) error {
 	if err := cmp.Or(m.checkFinalPassFits(), m.checkWait(m.estimateWait())); err != nil {
 		return err
 	}
+	if err := m.checkHoldersAfterSample(ctx); err != nil {
+		return err
+	}
 	return m.checkLastLocks(ctx)
 }
 

@@ -28,11 +28,10 @@ import (
 const (
 	concurrentWrites = 128 // writes to ringkv that are in flight together, so that they share fsyncs
 	concurrentTxns   = 4   // transactions in Consul that are in flight together
-	// The sizes of createInBatches are those of a restore. Larger batches would delay the clients' writes.
-	minCreations      = 16
-	maxCreations      = 128
-	maxCreatedValue   = 16 << 10
-	maxCreatedBytes   = 128 << 10
+	// The sizes of writeInBatches are those of a restore. Larger batches would delay the clients' writes.
+	minBatchedKeys    = 16
+	maxBatchedKeys    = 128
+	maxBatchedBytes   = 128 << 10
 	concurrentBatches = 2
 	// MaxTxnBytes keeps the body of a transaction below 512 KB, the default of Consul's txn_max_req_len.
 	MaxTxnBytes = 500 << 10
@@ -40,15 +39,15 @@ const (
 	MaxConsulValue = 512 << 10
 )
 
-// write stores a batch of changes in the new store.
-func (m *mover) write(ctx context.Context, batch []record.Record) error {
+// write is the writeFunc of a move. It runs beside the pass, so of the mover's fields it changes only those of the mover key.
+func (m *mover) write(ctx context.Context, batch []record.Record) (newest record.Version, _ error) {
 	if m.isRelease() {
 		if err := m.writeToConsul(ctx, batch); err != nil || m.tracker == nil {
-			return err
+			return newest, err
 		}
 		// No later pass looks at these keys again. So the mover key gets a new index, and the move fails if Consul is
 		// restored to a snapshot that lacks them.
-		return m.writeNote(ctx, nil)
+		return newest, m.writeNote(ctx, nil)
 	}
 	return m.writeToRingkv(ctx, batch)
 }
@@ -56,17 +55,13 @@ func (m *mover) write(ctx context.Context, batch []record.Record) error {
 // writeToRingkv first records the batch's keys in Consul, and then writes each key to ringkv by a ballot. Between a
 // ballot's prepare and its accept, it checks that no other mover has taken over. So a later mover finds in Consul all
 // keys with a write in flight, and can make those writes fail by ballots of its own.
-func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error {
-	keys := make([]string, len(batch))
-	for i, rec := range batch {
-		keys[i] = rec.Key
+func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) (newest record.Version, _ error) {
+	if err := m.writeNote(ctx, keysOf(batch)); err != nil {
+		return newest, err
 	}
-	if err := m.writeNote(ctx, keys); err != nil {
-		return err
-	}
-	batch, err := m.createInBatches(ctx, batch)
+	batch, newest, err := m.writeInBatches(ctx, batch)
 	if err != nil {
-		return err
+		return newest, err
 	}
 	versions := make([]record.Version, len(batch))
 	writes, running := errgroup.WithContext(ctx)
@@ -90,68 +85,76 @@ func (m *mover) writeToRingkv(ctx context.Context, batch []record.Record) error 
 	}
 	err = writes.Wait()
 	for _, version := range versions {
-		m.noteVersion(version)
+		newest = record.Later(newest, version)
 	}
-	return err
+	return newest, err
 }
 
-// createInBatches writes the small records whose keys have no value in ringkv, with two messages to each node for many of
-// them. It returns the other records.
-func (m *mover) createInBatches(ctx context.Context, recs []record.Record) (rest []record.Record, _ error) {
+func keysOf(recs []record.Record) []string {
+	keys := make([]string, len(recs))
+	for i := range recs {
+		keys[i] = recs[i].Key
+	}
+	return keys
+}
+
+// writeInBatches writes the small records that have no lock, with two messages to each node for many of them. It returns the
+// records that need a write of their own, and its newest ballot.
+func (m *mover) writeInBatches(ctx context.Context, recs []record.Record) (rest []record.Record, newest record.Version, _ error) {
 	var small []record.Record
 	for _, rec := range recs {
-		if len(recs) >= minCreations && len(rec.Value) <= maxCreatedValue {
+		if len(recs) >= minBatchedKeys && len(rec.Value) <= coordinator.MaxBatchedValue && rec.Lock == nil {
 			small = append(small, rec)
 		} else {
 			rest = append(rest, rec)
 		}
 	}
-	var mu sync.Mutex // guards rest and m.newest
+	var mu sync.Mutex // guards rest and newest
 	batches, ctx := errgroup.WithContext(coordinator.WithBulk(record.AsCopy(ctx)))
 	batches.SetLimit(concurrentBatches)
 	for len(small) > 0 {
 		some := small[:batchLength(small)]
 		small = small[len(some):]
 		batches.Go(func() error {
-			var latest record.Version
-			var refused error
-			keys := make([]string, len(some))
-			for i := range some {
-				keys[i] = some[i].Key
-			}
-			exists := make([]bool, len(some))
-			results := m.Store.ChangeBatch(ctx, coordinator.Batch{Keys: keys,
-				HeadOnly: func(int) bool { return true },
-				Decide: func(i int, held record.Record) *record.Record {
-					exists[i] = held.Exists()
-					if exists[i] || some[i].Deleted {
-						return nil
-					}
-					return &some[i]
-				},
-				MayAccept: func(ballot record.Version) bool {
-					latest, refused = ballot, m.confirm(ctx)
-					return refused == nil
-				}})
+			left, ballot, err := m.changeBatch(ctx, some)
 			mu.Lock()
 			defer mu.Unlock()
-			m.noteVersion(latest)
-			for i, result := range results {
-				// A new ballot also supersedes one whose outcome is unknown.
-				if result.Err != nil || exists[i] || some[i].Deleted {
-					rest = append(rest, some[i])
-				}
-			}
-			return refused
+			rest = append(rest, left...)
+			newest = record.Later(newest, ballot)
+			return err
 		})
 	}
 	err := batches.Wait()
-	return rest, err
+	return rest, newest, err
+}
+
+// changeBatch writes records by one batch of the coordinator, with the checks of a single write. It returns those that it
+// may not have written, and its newest ballot.
+func (m *mover) changeBatch(ctx context.Context, recs []record.Record) (left []record.Record, newest record.Version, refused error) {
+	results := m.Store.ChangeBatch(ctx, coordinator.Batch{Keys: keysOf(recs),
+		Decide: func(i int, held record.Record) *record.Record {
+			refused = cmp.Or(refused, m.checkReplaced(held, recs[i]))
+			if refused != nil {
+				return nil
+			}
+			return &recs[i]
+		},
+		MayAccept: func(ballot record.Version) bool {
+			newest = ballot
+			refused = cmp.Or(refused, m.confirm(ctx))
+			return refused == nil
+		}})
+	for i, result := range results {
+		if result.Err != nil { // a new ballot also supersedes one whose outcome is unknown
+			left = append(left, recs[i])
+		}
+	}
+	return left, newest, refused
 }
 
 // batchLength returns how many of the first records go into one batch.
 func batchLength(recs []record.Record) (n int) {
-	for size := 0; n < min(len(recs), maxCreations) && size < maxCreatedBytes; n++ {
+	for size := 0; n < min(len(recs), maxBatchedKeys) && size < maxBatchedBytes; n++ {
 		size += len(recs[n].Key) + len(recs[n].Value)
 	}
 	return n
