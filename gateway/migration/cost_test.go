@@ -148,6 +148,39 @@ func (w *world) moverNote() ownership.MoverNote {
 	return ownership.DecodeMoverNote(new(w.consul.pairs[moverKey]))
 }
 
+func TestAnAdoptionOverwritesAndDeletesInBatches(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		for i := range 50 {
+			w.inRingkv("stray", fmt.Sprint("app/changed", i), fmt.Sprint("app/gone", i))
+			w.inConsul("new", fmt.Sprint("app/changed", i))
+		}
+		a.count("")
+		a.ok(adoptApp+"&replace", `"copies": 51`, `"deletes": 50`)
+		if alone := a.count("change app/"); alone > 0 {
+			t.Errorf("%d keys were written one by one", alone)
+		}
+		a.wantValue("app/changed7", "new")
+		a.wantValue("app/gone7", "")
+	})
+}
+
+func TestABatchReplacesNoStrayFromAfterTheComparison(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		for i := range 50 {
+			w.inConsul("1", fmt.Sprint("app/k", i))
+		}
+		write := a.trap("batch", 0)
+		move := a.startUntil(write, adoptApp)
+		w.inRingkv("only copy", "app/k7")
+		time.Sleep(time.Second) // so that the batch's ballot is later
+		write.resume()
+		move.want(http.StatusConflict, "app/k7")
+		if held := w.nodes.Held("app/k7"); string(held.Value) != "only copy" {
+			t.Errorf("the stray has become %q", held.Value)
+		}
+	})
+}
+
 func TestAMoveEndsAtTheFirstBatchThatFails(t *testing.T) {
 	withVault(t, func(w *world, a, _ *gateway, _ float64) {
 		a.ok(adoptApp)

@@ -145,6 +145,12 @@ var migrationBugs = []testedBug{
 	{bug{"move not confirmed within a batch", migration + "internal/mover/write.go",
 		"return refused == nil", "return true"},
 		migrationTests + "TestALateBatchBringsNoDeletedKeyBack"},
+	{bug{"stray replaced within a batch", migration + "internal/mover/write.go",
+		"cmp.Or(refused, m.checkReplaced(held, recs[i]))", "cmp.Or(refused, nil)"},
+		migrationTests + "TestABatchReplacesNoStray"},
+	{bug{"finish by an outdated plan", migration + "internal/mover/finishreuse.go",
+		"return then == stateOf(walk)", "return true"},
+		migrationTests + "TestFinishDeletesNothingByAnOutdatedPlan"},
 }
 
 func TestEachBugOfMigrationIsNoticed(t *testing.T) {

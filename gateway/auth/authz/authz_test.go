@@ -230,8 +230,21 @@ func TestABatchWritesNoKeyThatWasNotAuthorized(t *testing.T) {
 	}
 }
 
+func TestReadHeadsReadsNoKeyThatWasNotAuthorized(t *testing.T) {
+	s := NewStore(acceptsAll{})
+	forReading, _ := Peer().Key(t.Context(), Read, "b")
+	for k, want := range map[Key]bool{forReading: true, {}: false} {
+		if head := s.ReadHeads(t.Context(), []Key{k})[0]; (head != nil) != want {
+			t.Errorf("the head of %+v is %v", k, head)
+		}
+	}
+}
+
 type acceptsAll struct{ kv.Store }
 
 func (acceptsAll) ChangeBatch(_ context.Context, b Batch) []coordinator.BatchResult {
+	for i := 0; i < len(b.Keys) && b.Decide != nil; i++ {
+		b.Decide(i, record.Record{})
+	}
 	return make([]coordinator.BatchResult, len(b.Keys))
 }

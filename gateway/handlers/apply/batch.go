@@ -22,7 +22,7 @@ import (
 const (
 	// maxBatchBytes bounds the new keys and values of a batch to one message for each node.
 	maxBatchBytes = record.LargeValue
-	// batchReads is how many keys of a batch are checked at a time.
+	// batchReads is how many keys are read at a time if a batch leaves their checks to single reads.
 	batchReads = 16
 )
 
@@ -48,9 +48,7 @@ func batchTooLarge(most int64, have string) error {
 func (s *Server) runBatch(ctx context.Context, client authz.Client, keys authz.Set, route Route,
 	changes []changeset.Change, records []record.Record) []changeset.KeyResult {
 	results := make([]changeset.KeyResult, len(changes))
-	var writes []int // indexes in changes
-	var checks errgroup.Group
-	checks.SetLimit(batchReads)
+	var writes, checks []int // indexes in changes
 	now := s.router.Now().Unix()
 	for i, c := range changes {
 		results[i].Key = c.Key
@@ -59,10 +57,7 @@ func (s *Server) runBatch(ctx context.Context, client authz.Client, keys authz.S
 		deletesNothing := next.Deleted && c.Version.IsZero()
 		switch {
 		case c.Check:
-			checks.Go(func() error {
-				results[i].Done = s.passesCheck(ctx, client, keys, c)
-				return nil
-			})
+			checks = append(checks, i)
 		case !hasExpired && !deletesNothing:
 			writes = append(writes, i)
 		}
@@ -89,8 +84,31 @@ func (s *Server) runBatch(ctx context.Context, client authz.Client, keys authz.S
 			result.Unknown = httpapi.ProblemOf(outcome.Err).Unknown
 		}
 	}
-	_ = checks.Wait() // none returns an error
+	s.runChecks(ctx, client, keys, changes, checks, results)
 	return results
+}
+
+// runChecks sets the results of the changes with some indexes, which only check their keys.
+func (s *Server) runChecks(ctx context.Context, client authz.Client, keys authz.Set, changes []changeset.Change,
+	checks []int, results []changeset.KeyResult) {
+	checked := make([]authz.Key, len(checks))
+	for n, i := range checks {
+		checked[n] = keys[changes[i].Key]
+	}
+	var reads errgroup.Group
+	reads.SetLimit(batchReads)
+	for n, head := range s.store.ReadHeads(ctx, checked) {
+		c, result := changes[checks[n]], &results[checks[n]]
+		if head != nil {
+			result.Done = hasVersion(*head, c.Version)
+			continue
+		}
+		reads.Go(func() error {
+			result.Done = s.passesCheck(ctx, client, keys, c)
+			return nil
+		})
+	}
+	_ = reads.Wait() // none returns an error
 }
 
 // nextInBatch returns the record that a change stores in place of held. It returns nil if the key hasn't the expected

@@ -16,7 +16,8 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// A batchStore notes the writes of batches. Those of three keys fail. The keys that begin with old have a value.
+// A batchStore notes the writes of batches. Those of some keys fail. The keys that begin with old have a value
+// in a batch, and none for a single read.
 type batchStore struct {
 	source  // has no Transact, since a batch is no transaction
 	written []string
@@ -25,6 +26,7 @@ type batchStore struct {
 func (s *batchStore) ChangeBatch(_ context.Context, b coordinator.Batch) (results []coordinator.BatchResult) {
 	errs := map[string]error{
 		"left":    coordinator.ErrNotBatched,
+		"src/a":   coordinator.ErrNotBatched,
 		"refused": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true},
 		"unknown": &coordinator.Error{Err: coordinator.ErrOutcomeUnknown},
 	}
@@ -70,6 +72,8 @@ func TestBatch(t *testing.T) {
 			says: `[{"key":"src/a","done":true},{"key":"src/b","done":false}]`},
 		{keys: `{"key":"src/a","check":true},{"key":"src/b","check":true}`, code: 200,
 			says: `[{"key":"src/a","done":false},{"key":"src/b","done":true}]`},
+		{keys: `{"key":"old1","version":V,"check":true},{"key":"old2","check":true}`, code: 200,
+			says: `[{"key":"old1","done":true},{"key":"old2","done":false}]`},
 		{query: "&dry-run", keys: a, code: 200, says: `"max_bytes":262144`},
 		{query: "=maybe", keys: a, code: 400, says: "true or false"},
 		{query: "&no-other-keys", keys: a, code: 400, says: "needs an atomic change"},
