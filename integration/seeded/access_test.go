@@ -8,6 +8,7 @@ const (
 	// randomTokens compares the gateway's verdicts with those of a real Consul.
 	randomTokens = "./gateway/handlers/consulkv -run TestRandomTokensHaveTheRightsThatConsulGivesThem"
 	keyRules     = "gateway/auth/consulacl/internal/keyrules/keyrules.go"
+	revisions    = "gateway/auth/consulacl/revision.go"
 )
 
 // accessBugs each reveal a name or a value that a token may not read.
@@ -37,6 +38,14 @@ var accessBugs = []testedBug{
 		tokenTests + "TestRevocationsTakeEffectWithinTheTTL"},
 	{bug{"stale rules used in isolation", "gateway/auth/consulacl/outage.go", " && !ac.isolation.hasFollowed(at)", ""},
 		tokenTests + "TestAnIsolatedProgramStopsServingTokens"},
+	{bug{"outage revives denied rules", "gateway/auth/consulacl/grants.go", "g.usableUntil = time.Time{}", ""},
+		tokenTests + "TestAnOutageBringsBackNoRight"},
+	{bug{"changed revision renews rules", revisions, "current != last.Revision || ", ""},
+		tokenTests + "TestRevocationsReachAFleet"},
+	{bug{"revision renews rules from before it", revisions, "g.at.After(unchanged.since) && ", ""},
+		tokenTests + "TestRevocationsReachAFleet"},
+	{bug{"reader sees denied excludes", "gateway/handlers/mirrors/mirrors.go", "c.Exclude = readable", "_ = readable"},
+		"./gateway/handlers/mirrors -run TestAReaderSeesOnlyTheExcludedPrefixes"},
 	{bug{"decision authorized by its name", "gateway/auth/consulacl/client.go",
 		"if record.IsDecisionKey(key) {\n\t\treturn errDecision", "if false {\n\t\treturn errDecision"},
 		"./gateway/auth/consulacl -run TestNoClientHasRightsOnDecisions"},

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/consul/api"
@@ -64,7 +65,7 @@ func (a agent) allows(ctx context.Context, token string, asked []Question) ([]Qu
 	if err != nil {
 		return nil, err
 	}
-	body, err = a.call(ctx, http.MethodPost, url.URL{Path: authorizePath}, token, body)
+	body, _, err = a.call(ctx, http.MethodPost, url.URL{Path: authorizePath}, token, body)
 	if isUnknownToken(err) {
 		return nil, nil
 	}
@@ -88,11 +89,11 @@ func (a agent) allows(ctx context.Context, token string, asked []Question) ([]Qu
 	return allowed, nil
 }
 
-// call returns the body of a successful response. to has only a path and a query.
-func (a agent) call(ctx context.Context, method string, to url.URL, token string, body []byte) ([]byte, error) {
+// call returns the body of a successful response, and its X-Consul-Index or 0. to has only a path and a query.
+func (a agent) call(ctx context.Context, method string, to url.URL, token string, body []byte) ([]byte, uint64, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "", bytes.NewReader(body))
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	// The address may be the path of a Unix socket, which wouldn't survive the parsing of a URL.
 	req.URL = &url.URL{Scheme: a.config.Scheme, Host: a.config.Address, Path: a.config.PathPrefix + to.Path,
@@ -108,19 +109,20 @@ func (a agent) call(ctx context.Context, method string, to url.URL, token string
 	}
 	resp, err := a.config.HttpClient.Do(req)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	defer resp.Body.Close()
 	body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, 0, err
 	case resp.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("%s %s: %s: %.200q", method, to.Path, resp.Status, body)
+		return nil, 0, fmt.Errorf("%s %s: %s: %.200q", method, to.Path, resp.Status, body)
 	case len(body) > maxResponse:
-		return nil, errLargeResponse
+		return nil, 0, errLargeResponse
 	}
-	return body, nil
+	index, _ := strconv.ParseUint(resp.Header.Get("X-Consul-Index"), 10, 64) // 0 if there is none
+	return body, index, nil
 }
 
 func isUnknownToken(err error) bool { return isForbidden(err, errUnknownToken.Consul) }

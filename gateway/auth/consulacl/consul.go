@@ -75,6 +75,8 @@ type Consul interface {
 	ReadSelf(ctx context.Context, token string) (Self, error)
 	// ReadPolicies returns the policies of the token with an accessor. The program's own token needs acl:read.
 	ReadPolicies(ctx context.Context, accessor string) (Policies, error)
+	// ReadRevision returns the current revision of the ACLs. The program's own token needs acl:read.
+	ReadRevision(ctx context.Context) (Revision, error)
 	// ReadSettings returns the settings of the agent. The program's own token needs agent:read.
 	ReadSettings(ctx context.Context) (AgentSettings, error)
 	// MayRegister reports whether a token has service:write on one of the services. It is false if Consul doesn't tell.

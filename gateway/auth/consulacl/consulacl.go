@@ -10,8 +10,8 @@
 //
 // Start reading at classify in this file, then at Client.May.
 //
-//   - Rules: grants.go caches them, fetch.go gets them, and renew.go keeps them current. policies.go reads Consul's
-//     response, and package keyrules evaluates the policies in it.
+//   - Rules: grants.go caches them, fetch.go gets them, and renew.go and revision.go keep them current. policies.go
+//     reads Consul's response, and package keyrules evaluates the policies in it.
 //   - Key by key: cache.go caches decisions, authorize.go batches the calls, and consul.go interprets the responses.
 //     names.go handles the keys whose names Consul's servers refuse.
 //   - Outages: probe.go detects whether Consul is up and has ACLs. outage.go decides what a token may do during an

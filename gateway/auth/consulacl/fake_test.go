@@ -42,7 +42,11 @@ type fake struct {
 	now       int                  // calls under way
 	most      int                  // of them at once
 
-	selfReads, policyReads int // calls of ReadSelf and ReadPolicies
+	noRevision       error // in place of the revision
+	isSecondary      bool  // its datacenter isn't the primary one
+	hasIndexPerToken bool  // a token's response has an index of its own, and not that of all tokens
+
+	selfReads, policyReads, revisionReads int // calls of ReadSelf, ReadPolicies and ReadRevision
 }
 
 const errNoACLReadInFake = forbiddenError("Permission denied: the token lacks permission 'acl:read'")
@@ -120,7 +124,7 @@ func prefixRule(rules map[string]Permission, key string) Permission {
 }
 
 func (f *fake) ReadSettings(context.Context) (AgentSettings, error) {
-	return AgentSettings{Datacenter: "dc1", IsPrimary: true}, nil
+	return AgentSettings{Datacenter: "dc1", IsPrimary: !f.isSecondary}, nil
 }
 
 // selfLocked describes a token. Tokens with the same accessor differ in their time of creation.
@@ -168,7 +172,27 @@ func (f *fake) ReadPolicies(ctx context.Context, accessor string) (Policies, err
 		}
 		fmt.Fprintf(&text, "%s %q { policy = %q }\n", kind, strings.TrimSuffix(name, "$"), rules[name])
 	}
-	return Policies{Created: f.selfLocked(token).Created, DefaultPolicy: "deny", All: []Policy{{Rules: text.String()}}}, nil
+	return Policies{Created: f.selfLocked(token).Created, DefaultPolicy: "deny", TokensIndex: f.tokensIndexLocked(token),
+		All: []Policy{{Rules: text.String()}}}, nil
+}
+
+// tokensIndexLocked returns the index in the response about a token. It changes with the number of tokens, or of those that
+// were created again.
+func (f *fake) tokensIndexLocked(token string) uint64 {
+	if f.hasIndexPerToken {
+		return hashOf(token)[0]
+	}
+	return uint64(len(f.tokens) + len(f.accessors))
+}
+
+func (f *fake) ReadRevision(ctx context.Context) (Revision, error) {
+	err := f.respond(ctx)
+	defer f.mu.Unlock()
+	f.revisionReads++
+	if err := cmp.Or(err, f.noRules, f.noRevision); err != nil {
+		return Revision{}, err
+	}
+	return Revision{Tokens: f.tokensIndexLocked(anonymous), Policies: hashOf(fmt.Sprint(f.tokens["app"]))[0]}, nil
 }
 
 // change does something to what the fake knows.

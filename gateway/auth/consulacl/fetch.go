@@ -259,8 +259,9 @@ func (ac *Control) storeGrant(id hash, g *grant, isNew bool, asked time.Time, fo
 		}
 	}
 	ac.setRulesLocked(g, rules, policies)
-	g.at, g.usableUntil = asked, asked.Add(maxStaleAge)
-	g.failingSince, g.failed = time.Time{}, time.Time{}
+	g.setCurrent(asked)
+	g.tokensIndex = found.TokensIndex
+	g.isConfirmed = false
 	return nil
 }
 

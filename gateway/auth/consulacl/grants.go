@@ -31,6 +31,15 @@ type grant struct {
 	used        time.Time // when a request last needed the rules
 	// failingSince and failed are the times of the first and the last failure to fetch the rules, since the last success.
 	failingSince, failed time.Time
+
+	tokensIndex uint64 // Policies.TokensIndex of the rules
+	isConfirmed bool   // an unchanged revision has last renewed the rules, and not a fetch
+}
+
+// setCurrent records that the grant's rules were Consul's at a time.
+func (g *grant) setCurrent(at time.Time) {
+	g.at, g.usableUntil = at, at.Add(maxStaleAge)
+	g.failingSince, g.failed = time.Time{}, time.Time{}
 }
 
 // A sharedPolicy is a policy that was parsed once for all tokens that have it.
@@ -73,6 +82,7 @@ func (ac *Control) lookUpRules(id hash) ruling {
 	isOutage := ac.outage.Load() != nil
 	if !isOutage && !g.failingSince.IsZero() && ac.answered.After(g.failingSince) { // so the token may have been revoked
 		ac.noteObstacleLocked(errFailing)
+		g.usableUntil = time.Time{} // or an outage would bring back a right that Consul now denies
 		return ruling{}
 	}
 	found := ruling{isDue: !isOutage}

@@ -20,6 +20,7 @@ import (
 type Policies struct {
 	Created       time.Time // see Self.Created
 	DefaultPolicy string    // the default policy of the server that has responded
+	TokensIndex   uint64    // see Revision.Tokens
 	All           []Policy
 }
 
@@ -104,7 +105,7 @@ type expandedPolicy struct {
 // ReadPolicies implements Consul.
 func (a agent) ReadPolicies(ctx context.Context, accessor string) (Policies, error) {
 	to := url.URL{Path: "/v1/acl/token/" + accessor, RawQuery: "expanded=true&consistent"} // see withToken
-	body, err := a.call(ctx, http.MethodGet, to, a.ownToken(), nil)
+	body, index, err := a.call(ctx, http.MethodGet, to, a.ownToken(), nil)
 	if errors.Is(err, errLargeResponse) {
 		return Policies{}, errLargeRules
 	} else if err != nil {
@@ -120,7 +121,7 @@ func (a agent) ReadPolicies(ctx context.Context, accessor string) (Policies, err
 	if err := token.checkComplete(); err != nil {
 		return Policies{}, err
 	}
-	found := Policies{Created: token.CreateTime, DefaultPolicy: token.AgentACLDefaultPolicy}
+	found := Policies{Created: token.CreateTime, DefaultPolicy: token.AgentACLDefaultPolicy, TokensIndex: index}
 	for _, p := range token.ExpandedPolicies {
 		found.All = append(found.All, Policy{Name: p.Name, Rules: p.Rules, Datacenters: p.Datacenters})
 	}

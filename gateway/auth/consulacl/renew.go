@@ -16,6 +16,8 @@ import (
 const (
 	// renewUsedAfter leaves the renewal of a token in use some seconds before its rules expire.
 	renewUsedAfter = decisionTTL - 8*time.Second
+	// renewConfirmedAfter is how long rules that a revision has renewed wait for the next check of it.
+	renewConfirmedAfter = revisionInterval + 2*renewalInterval
 	// renewIdleAfter leaves time to notice an outage before the rules are older than maxStaleAge.
 	renewIdleAfter = maxStaleAge - 40*time.Second
 	// retryRenewalAfter spaces out the attempts for a token whose rules Consul keeps failing to show. The first retries come
@@ -31,7 +33,9 @@ const (
 
 // keepRenewing renews rules until ctx is done.
 func (ac *Control) keepRenewing(ctx context.Context) {
+	var revision seenRevision
 	poll.Every(ctx, renewalInterval, nil, func(ctx context.Context) {
+		ac.checkRevision(ctx, &revision)
 		var renewals errgroup.Group
 		renewals.SetLimit(maxRenewals)
 		for _, due := range ac.dueRenewals() {
@@ -81,7 +85,7 @@ func (ac *Control) dueRenewals() (due []renewal) {
 			ac.markUnknownLocked(id, g.self.Expires)
 		} else if now.Sub(g.used) >= maxIdle {
 			ac.grants.Remove(id)
-		} else if at, isRenewed := g.nextRenewal(); isRenewed && !at.After(now) {
+		} else if at, isRenewed := g.nextRenewal(id); isRenewed && !at.After(now) {
 			due = append(due, renewal{id, at})
 		}
 	}
@@ -92,10 +96,14 @@ func (ac *Control) dueRenewals() (due []renewal) {
 
 // nextRenewal returns when the grant is to be renewed. A token that is checked key by key gains nothing from that, so only
 // its requests try again.
-func (g *grant) nextRenewal() (_ time.Time, isRenewed bool) {
+func (g *grant) nextRenewal(id hash) (_ time.Time, isRenewed bool) {
 	switch {
 	case !g.failed.IsZero():
 		return g.failed.Add(min(g.failed.Sub(g.failingSince), retryRenewalAfter)), true
+	case g.isConfirmed && g.at.Sub(g.used) < renewUsedAfter:
+		// All such grants have the same age. The offset keeps a change of the ACLs from making them due at once.
+		offset := time.Duration(id[0] % uint64(renewUsedAfter-renewConfirmedAfter))
+		return g.at.Add(renewConfirmedAfter + offset), true
 	case g.used.After(g.at):
 		return g.at.Add(renewUsedAfter), g.rules != nil
 	}

@@ -131,6 +131,20 @@ func TestRulesDoNotOutlastTheirTTLIfOnlyTheirRouteFails(t *testing.T) {
 	})
 }
 
+func TestAnOutageBringsBackNoRightThatConsulHasDenied(t *testing.T) {
+	inOutages(t, func(t *testing.T, f *fake, begin func()) {
+		f.noRules = nil
+		c := with(t, start(t, f, "none"), "app")
+		want(t, c, "app/a", "read write")
+		f.change(func() { f.noRules, f.tokens["app"]["app/a"] = errors.New("502 from a proxy"), "deny" })
+		time.Sleep(decisionTTL + time.Second)
+		want(t, c, "app/a", "")
+		begin()
+		time.Sleep(time.Minute)
+		want(t, c, "app/a", "")
+	})
+}
+
 func TestAKnownTokenKeepsExactlyItsRightsInAnOutage(t *testing.T) {
 	for _, idle := range []time.Duration{0, 29 * time.Second, 100 * time.Second, 10 * time.Minute} {
 		inOutages(t, func(t *testing.T, f *fake, begin func()) {

@@ -52,7 +52,7 @@ func (a agent) MayRegister(ctx context.Context, token string, services []string)
 	}
 	body, err := json.Marshal(questions)
 	if err == nil {
-		body, err = a.call(ctx, http.MethodPost, url.URL{Path: authorizePath}, token, body)
+		body, _, err = a.call(ctx, http.MethodPost, url.URL{Path: authorizePath}, token, body)
 	}
 	if err != nil || json.Unmarshal(body, &answers) != nil {
 		return false

@@ -95,6 +95,11 @@ func (c *Consul) ReadPolicies(_ context.Context, accessor string) (consulacl.Pol
 	return found, err
 }
 
+// ReadRevision implements consulacl.Consul. It fails, so that each token is renewed by a call of its own.
+func (c *Consul) ReadRevision(context.Context) (consulacl.Revision, error) {
+	return consulacl.Revision{}, errors.ErrUnsupported
+}
+
 // ReadSettings implements consulacl.Consul.
 func (c *Consul) ReadSettings(context.Context) (consulacl.AgentSettings, error) {
 	return consulacl.AgentSettings{Datacenter: "dc1", IsPrimary: true}, nil
