@@ -8,4 +8,6 @@ agent_prefix "" { policy = "read" }
 node_prefix "" { policy = "read" }
 # Only locks need this. Without it, none can be acquired, and a held lock may outlast its session.
 session_prefix "" { policy = "read" }
+# The node of remote clients' sessions. Without it, their locks end if this gateway's agent leaves.
+node "ringkv-sessions" { policy = "write" }
 key_prefix "ringkv/ringkv-node/" { policy = "read" }

@@ -23,13 +23,14 @@ import (
 //
 //	PUT /v1/session/create from 10.0.0.7                   the gateway adds, and sends with the client's token
 //	  one live agent has that address, and Consul agrees   {"Node":"a"}
-//	  otherwise, with a TTL and no checks of its own       {"NodeChecks":[]}: the TTL ends it, and not this machine's death
+//	  otherwise, with a TTL and no checks of its own       {"Node":"ringkv-sessions","NodeChecks":[]}: only the TTL ends it
+//	    if Consul refuses that                             {"NodeChecks":[]}: it also ends if this machine's agent leaves
 //	  otherwise, without a TTL                             {"TTL":"0h"}: see unboundTTL
 //
 // The client could have sent each body itself, so it gains no right.
 //
 // A session without a TTL keeps the check of the gateway's agent. Nothing else would end it, and its client may be a
-// container that dies with this machine. Consul also ends all sessions of a node that leaves or is reaped, whatever their checks.
+// container that dies with this machine.
 
 const (
 	createPath = sessionPath + "create"
@@ -77,6 +78,9 @@ func (p *Proxy) createSession(in, out *http.Request) (*http.Response, error) {
 	case ttl == 0:
 		out = withMember(out, body, "TTL", unboundTTL)
 	case !session.namesChecks():
+		if resp, err := p.createOnSessionNode(out, body); resp != nil || err != nil {
+			return resp, err
+		}
 		out = withMember(out, body, "NodeChecks", []string{})
 	}
 	resp, err := p.sendShort(out)
@@ -86,6 +90,21 @@ func (p *Proxy) createSession(in, out *http.Request) (*http.Response, error) {
 		resp, refusal = refusal, resp
 	}
 	return resp, err
+}
+
+// createOnSessionNode sends out with the members, for a session without checks on sessionNode. It returns neither a
+// response nor an error if Consul refuses.
+func (p *Proxy) createOnSessionNode(out *http.Request, members map[string]json.RawMessage) (*http.Response, error) {
+	if !p.sessionNode.ensure(out.Context(), p.own) {
+		return nil, nil
+	}
+	unchecked := setMember(members, "NodeChecks", []string{})
+	resp, err := p.sendShort(withMember(out, unchecked, "Node", sessionNode))
+	if err != nil || resp.StatusCode == http.StatusOK {
+		return resp, err
+	}
+	discard(resp)
+	return nil, nil
 }
 
 // A sessionRequest has the members of a request for a session that decide what ends it. As in Consul, the case of their
@@ -115,13 +134,18 @@ func sessionWithoutNode(r *http.Request) (members map[string]json.RawMessage, se
 	return members, session, ok
 }
 
-// withMember returns a copy of r whose body has the members, with name set to value.
-func withMember(r *http.Request, members map[string]json.RawMessage, name string, value any) *http.Request {
+// setMember returns a copy of members, with name set to value.
+func setMember[V string | []string](members map[string]json.RawMessage, name string, value V) map[string]json.RawMessage {
 	all := map[string]json.RawMessage{}
 	maps.Copy(all, members)
 	maps.DeleteFunc(all, func(other string, _ json.RawMessage) bool { return strings.EqualFold(other, name) })
-	all[name], _ = json.Marshal(value) // neither can fail: these are strings, and members that were parsed
-	body, _ := json.Marshal(all)
+	all[name], _ = json.Marshal(value) // never fails for strings
+	return all
+}
+
+// withMember returns a copy of r whose body has the members, with name set to value.
+func withMember[V string | []string](r *http.Request, members map[string]json.RawMessage, name string, value V) *http.Request {
+	body, _ := json.Marshal(setMember(members, name, value)) // never fails for members that were parsed
 	r = r.Clone(r.Context())
 	r.ContentLength, r.TransferEncoding = int64(len(body)), nil
 	setBody(r, body)

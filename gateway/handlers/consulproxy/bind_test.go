@@ -6,9 +6,11 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	consul "github.com/hashicorp/consul/api"
 
@@ -138,6 +140,66 @@ func TestSessionsOfRemoteClients(t *testing.T) {
 			t.Errorf("%s: the session is %+v (%v), want one of %s with the TTL %q", tt.name, s, err, tt.node, tt.ttl)
 		} else if slices.Contains(slices.Concat(s.Checks, s.NodeChecks), serfHealth) == tt.survivesAgent {
 			t.Errorf("%s: the session is %+v, want one that survives its node's agent: %t", tt.name, s, tt.survivesAgent)
+		}
+	}
+	if p.connections.short != 0 {
+		t.Errorf("%d responses were never closed", p.connections.short)
+	}
+}
+
+// An agent that leaves, is force-left or is reaped loses its node in the catalog. The test removes the node itself.
+func TestARemoteSessionWithATTLOutlastsTheGatewaysNode(t *testing.T) {
+	agent := consultest.StartACL(t)
+	var gateway string
+	consultest.Await(t, "the agent's node is healthy", func() bool {
+		gateway, _ = agent.Client.Agent().NodeName()
+		checks, _, _ := agent.Client.Health().Node(gateway, nil)
+		return len(checks) > 0
+	})
+	packaged, err := os.ReadFile("../../../deploy/package/policies/ringkv-gateway.hcl")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := consul.DefaultConfig()
+	config.Address = agent.Addr
+	p, err := New(config, maxBody, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.transport.(*http.Transport).CloseIdleConnections()
+	p.LookUpWith(agent.NewClient(agent.Grant(string(packaged)).SecretID))
+	h := mounted(p)
+	create := func(rules, body string) string {
+		r := httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost"+createPath, strings.NewReader(body))
+		r.RemoteAddr = "10.0.0.99:1234"
+		r.Header.Set("X-Consul-Token", agent.Grant(rules).SecretID)
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, r)
+		var created struct{ ID string }
+		if err := json.Unmarshal(w.Body.Bytes(), &created); err != nil {
+			t.Fatalf("create %s with %s: %d %s", body, rules, w.Code, w.Body)
+		}
+		return created.ID
+	}
+	const anyNode = `session_prefix "" { policy = "write" }`
+	sessions := []struct {
+		name, id string
+		survives bool
+	}{
+		{"a TTL", create(anyNode, `{"TTL":"1h"}`), true},
+		{"no TTL", create(anyNode, `{}`), false},
+		{"a TTL and a check", create(anyNode, `{"TTL":"1h","Checks":["serfHealth"]}`), false},
+		{"a right only on the gateway's node", create(`session "`+gateway+`" { policy = "write" }`, `{"TTL":"1h"}`), false},
+	}
+	p.sessionNode.answered = time.Time{} // a second registration must end no session
+	create(anyNode, `{"TTL":"1h"}`)
+
+	if _, err := agent.Client.Catalog().Deregister(&consul.CatalogDeregistration{Node: gateway}, nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range sessions {
+		if s, _, err := agent.Client.Session().Renew(want.id, nil); err != nil || (s != nil) != want.survives {
+			t.Errorf("%s: the session is %+v (%v), want it to survive: %t", want.name, s, err, want.survives)
 		}
 	}
 	if p.connections.short != 0 {

@@ -59,8 +59,9 @@ type Proxy struct {
 	// The blocking queries of remote clients have remoteShare. Those of local clients and of Send have ownShare.
 	ownShare, remoteShare share
 
-	own   *consul.Client // see LookUpWith; may be nil
-	nodes nodesByAddress
+	own         *consul.Client // see LookUpWith; may be nil
+	nodes       nodesByAddress
+	sessionNode nodeRegistration
 
 	freeKeys func(ctx context.Context, session string) // see FreeKeysWith; may be nil
 }
@@ -96,7 +97,7 @@ func New(config *consul.Config, maxBody int64, log *slog.Logger) (*Proxy, error)
 }
 
 // LookUpWith gives the proxy a client with the gateway's own token. With it, the proxy reads the agent's limit on
-// connections, and finds the nodes of remote clients. Call it before the proxy serves.
+// connections, and finds or registers the nodes of remote clients' sessions. Call it before the proxy serves.
 func (p *Proxy) LookUpWith(own *consul.Client) { p.own = own }
 
 // DeclareLimits adds the proxy's limits to set. Call it before the proxy serves.
