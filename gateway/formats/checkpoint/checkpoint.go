@@ -43,6 +43,8 @@ type Checkpoint struct {
 	From    string `json:"source_folder"`
 	// Exclude has the prefixes that aren't copied. They are relative to the folder.
 	Exclude []string `json:"exclude,omitempty"`
+	// ExcludeFiltered says that Exclude leaves out prefixes which the client may not read. It is never stored.
+	ExcludeFiltered bool `json:"exclude_filtered,omitzero"`
 
 	// Time is when the source began to read the last batch that has arrived completely. It is zero during the first copy.
 	// In a Chain, it is no later than the Time of any earlier mirror.

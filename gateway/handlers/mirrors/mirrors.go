@@ -72,8 +72,6 @@ func (h handlers) list(w http.ResponseWriter, r *http.Request) error {
 
 // hideUnreadable removes what a checkpoint says about keys that the client may not read. A mirror that doesn't get
 // ComparedUpTo begins its comparison again, and one that doesn't get Cursor lists its source again.
-//
-// The excluded prefixes stay, because the guards of other mirrors need them to prevent a loss of keys.
 func hideUnreadable(ctx context.Context, client authz.Client, c *checkpoint.Checkpoint) error {
 	mayReadCopy := func(sourceKey string) error {
 		if sourceKey == "" {
@@ -91,11 +89,26 @@ func hideUnreadable(ctx context.Context, client authz.Client, c *checkpoint.Chec
 	} else if err != nil {
 		return err
 	}
-	// The digest would confirm a guess of a denied value. Only a client that may run or promote the mirror needs it.
-	_, err := client.Checkpoint(ctx, c.Folder)
-	if authz.IsDenied(err) {
-		c.Digest = 0
-		return nil
+	// A client that may run or promote the mirror needs the rest, and stores it again.
+	if _, err := client.Checkpoint(ctx, c.Folder); !authz.IsDenied(err) {
+		return err
 	}
-	return err
+	c.Digest = 0 // it would confirm a guess of a denied value
+	return hideUnreadableExcludes(ctx, client, c)
+}
+
+func hideUnreadableExcludes(ctx context.Context, client authz.Client, c *checkpoint.Checkpoint) error {
+	var readable []string
+	for _, prefix := range c.Exclude {
+		switch err := client.May(ctx, authz.Read, c.Folder+prefix); {
+		case err == nil:
+			readable = append(readable, prefix)
+		case authz.IsDenied(err):
+			c.ExcludeFiltered = true
+		default:
+			return err
+		}
+	}
+	c.Exclude = readable
+	return nil
 }

@@ -53,6 +53,7 @@ func newGateway(t *testing.T, store *clustertest.Store) *gateway {
 		"root":     {"": consulacl.Write},
 		"app":      {"app/": consulacl.Write, "app/secret": ""},
 		"reader":   {"": consulacl.Read},
+		"limited":  {"app/": consulacl.Read, "app/secret": ""},
 		"reserved": {record.ReservedPrefix: consulacl.Write},
 	}))
 	httpapi.MountKV(g.router, authz.NewStore(store), httpapi.Limits{MaxValue: maxValue, MaxInflight: 8 << 20})
@@ -238,6 +239,21 @@ func TestOnlyWritersGetTheDigestOfACopy(t *testing.T) {
 			g.token = token
 			if got := g.list().Mirrors[0].Digest; got != want {
 				t.Errorf("%s gets the digest %d, want %d", token, got, want)
+			}
+		}
+	})
+}
+
+func TestAReaderSeesOnlyTheExcludedPrefixesThatItMayRead(t *testing.T) {
+	run(t, func(t *testing.T, g *gateway) {
+		c := first("app/")
+		c.Exclude = []string{"cache/", "secret/acme/"}
+		g.save(&c)
+		for token, want := range map[string][]string{"app": c.Exclude, "reader": c.Exclude, "limited": {"cache/"}} {
+			g.token = token
+			got := g.list().Mirrors[0]
+			if !slices.Equal(got.Exclude, want) || got.ExcludeFiltered != (token == "limited") {
+				t.Errorf("%s sees %q, with ExcludeFiltered = %t, want %q", token, got.Exclude, got.ExcludeFiltered, want)
 			}
 		}
 	})

@@ -2055,6 +2055,7 @@ components:
         source_cluster: {type: string}
         source_folder: {type: string}
         exclude: {type: array, items: {type: string}, description: Prefixes that are relative to the folder.}
+        exclude_filtered: {type: boolean, description: "`exclude` leaves out prefixes that the token may not read."}
         time:
           type: string
           format: date-time

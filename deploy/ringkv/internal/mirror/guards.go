@@ -162,17 +162,22 @@ func (r *run) isCopyOfTarget(c checkpoint.Checkpoint) bool {
 func (r *run) checkFailback(source string, loss Loss) error {
 	copies := r.copiesOfTarget
 	wasMirrored := slices.ContainsFunc(copies, func(c checkpoint.Checkpoint) bool {
-		return checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}.Covers(loss.Key)
+		return !c.ExcludeFiltered && checkpoint.Checkpoint{Folder: c.From, Exclude: c.Exclude}.Covers(loss.Key)
 	})
 	cameFromSource := slices.ContainsFunc(r.cluster.Mirrors, func(c checkpoint.Checkpoint) bool {
 		// After a later mirror in the other direction, the key may be this cluster's own.
 		isLatest := !slices.ContainsFunc(copies, func(other checkpoint.Checkpoint) bool {
 			return other.LastRead().After(c.LastRead())
 		})
-		return c.Cluster == source && isLatest && c.Covers(loss.Key)
+		return c.Cluster == source && isLatest && !c.ExcludeFiltered && c.Covers(loss.Key)
 	})
 	if len(copies) == 0 || wasMirrored || cameFromSource {
 		return nil
+	}
+	if slices.ContainsFunc(copies, func(c checkpoint.Checkpoint) bool { return c.ExcludeFiltered }) {
+		return fmt.Errorf("-replace may destroy the only copy of %s, since the source's token may not see all prefixes that "+
+			"the earlier mirror has excluded: fail back with a token that may write the folder in the source",
+			output.Printable(loss.Key))
 	}
 	return fmt.Errorf("-replace would destroy the only copy of %s, which was never mirrored to the source. Fail back "+
 		"with the folder and the excludes of that mirror, %s, or first delete such keys with ringkv rm",
