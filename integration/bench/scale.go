@@ -45,9 +45,11 @@ var scenarios = []scenario{
 	{"overload-tokens", (*scale).overloadWithTokens, 15 * time.Minute,
 		"as overload, with Consul's ACL tokens. Reference: the peak rate of each kind."},
 	{"tokens", (*scale).tokens, 15 * time.Minute,
-		"a read-only token sends first GETs, and first lists of 10 to 100,000 keys; ten rounds in turns. Then 10,000 " +
-			"tokens at one gateway each read a key once a second, for 70 s. Reference: a trusted client, and the same " +
-			"clients with one token."},
+		"a read-only token sends first GETs, and first lists of 10 to 100,000 keys; ten rounds in turns. " +
+			"Reference: a trusted client."},
+	{"many-tokens", (*scale).manyTokens, 10 * time.Minute,
+		"10,000 tokens at one gateway each read a key once a second over shared connections, while no ACL changes and " +
+			"while tokens are created. Then each has a connection, and reads every 5 s. Reference: the same with one token."},
 	{"backup", (*scale).backup, 20 * time.Minute,
 		"ringkv backup of 169,000 keys or -keys, and ringkv restore into an empty cluster; three rounds in turns. " +
 			"Reference: consul snapshot save and restore at the leader of three servers, and -against. For the " +
@@ -119,7 +121,7 @@ var scenarios = []scenario{
 // published are the scenarios whose rows go into the page of results, since the manual rests on them. The rows of the
 // others are only printed, apart from a summary. capacity, zones and slow-server have tables with other columns.
 var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-store", "key-memory", "connections",
-	"fenced", "transactions", "tokens"}
+	"fenced", "transactions", "tokens", "many-tokens"}
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
 var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
