@@ -95,7 +95,7 @@ func (s *scale) manyTokens(ctx context.Context) error {
 	// With a connection each, 10,000 reads a second need more than two CPUs, even with one token.
 	shared := tokenFleet{tokens, keys, time.Second, sized(s, 200, 10)}
 	separate := tokenFleet{tokens, keys, sized(s, 5*time.Second, time.Second), len(tokens)}
-	err = s.compareFleets(ctx, d, shared, []fleetPhase{brief, brief}, []fleetPhase{start, steady, changing})
+	err = s.compareFleets(ctx, d, shared, []fleetPhase{start, steady}, []fleetPhase{start, steady, changing})
 	if err != nil {
 		return err
 	}
