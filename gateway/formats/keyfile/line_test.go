@@ -122,6 +122,18 @@ func FuzzParseLine(f *testing.F) {
 	})
 }
 
+// Vault's values are binary.
+func TestBinaryValuesAreReadTheFastWay(t *testing.T) {
+	for _, value := range [][]byte{{0, 0xff, 1}, []byte("text"), {}} {
+		line := AppendLine(nil, record.Record{Key: "a", Value: value, Version: version})
+		got, found, ok := parsePlain(line)
+		_, want, err := parseAny(line, false)
+		if !ok || !bytes.Equal(got.Value, value) || found != want || err != nil {
+			t.Errorf("parsePlain(%s) = %q, %v, %t, want the evidence %v (%v)", line, got.Value, found, ok, want, err)
+		}
+	}
+}
+
 func BenchmarkParseLine(b *testing.B) {
 	line := AppendLine(nil, record.Record{Key: "app/config/000001", Version: version,
 		Value: bytes.Repeat([]byte{'v'}, 100)})

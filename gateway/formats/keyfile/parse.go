@@ -2,6 +2,7 @@ package keyfile
 
 import (
 	"bytes"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"unicode/utf8"
@@ -18,7 +19,7 @@ const IncompleteLine = `{"incomplete":"this export has failed, and keys are miss
 //
 // An error says what is wrong, for people who have edited the line.
 func ParseLine(line []byte) (record.Record, error) {
-	if r, ok := parsePlain(line); ok {
+	if r, _, ok := parsePlain(line); ok {
 		return r, nil
 	}
 	r, _, err := parseAny(line, false)
@@ -27,33 +28,40 @@ func ParseLine(line []byte) (record.Record, error) {
 
 // parsePlain reads most of what AppendLine writes, and nothing else. It is several times faster
 // than parseAny.
-func parsePlain(line []byte) (r record.Record, ok bool) {
+func parsePlain(line []byte) (r record.Record, found evidence, ok bool) {
+	found = conclusive
 	rest, more := bytes.CutPrefix(line, []byte(`{"`))
 	for more {
 		name, text, _ := bytes.Cut(rest, []byte(`":"`))
 		end := bytes.IndexByte(text, '"')
 		if end < 0 || !record.Plain(text[:end]) {
-			return r, false
+			return r, noEvidence, false
 		}
 		text, rest = text[:end], text[end+1:]
-		switch string(name) {
-		case "key":
+		var err error
+		switch member := string(name); {
+		case member == "key":
 			r.Key = string(text)
-		case "value":
+		case member == "value" && r.Value == nil:
 			r.Value = text
-		case "type":
-			r.Type = string(text)
-		case "version":
-			var err error
-			if r.Version, err = record.ParseVersion(string(text)); err != nil {
-				return r, false
+			if len(text) > 0 {
+				found = textLine
 			}
+		case member == "value_base64" && r.Value == nil:
+			r.Value, err = base64.StdEncoding.AppendDecode([]byte{}, text)
+		case member == "type":
+			r.Type = string(text)
+		case member == "version":
+			r.Version, err = record.ParseVersion(string(text))
 		default:
-			return r, false
+			return r, noEvidence, false
+		}
+		if err != nil {
+			return r, noEvidence, false
 		}
 		rest, more = bytes.CutPrefix(rest, []byte(`,"`))
 	}
-	return r, r.Key != "" && r.Value != nil && string(bytes.TrimSpace(rest)) == "}"
+	return r, found, r.Key != "" && r.Value != nil && string(bytes.TrimSpace(rest)) == "}"
 }
 
 // members holds the decoded members of one JSON object.

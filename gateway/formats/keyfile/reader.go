@@ -110,10 +110,8 @@ func (r *Reader) parse(object []byte) (record.Record, error) {
 		return record.Record{}, errors.New("this is an array within an array: flatten it (jq add)")
 	} else if r.array {
 		form = &r.inArrays
-	} else if rec, ok := parsePlain(object); ok {
-		if r.last = textLine; len(rec.Value) == 0 {
-			r.last = conclusive
-		}
+	} else if rec, found, ok := parsePlain(object); ok {
+		r.last = found
 		form.add(r.last, r.line)
 		return rec, nil
 	}

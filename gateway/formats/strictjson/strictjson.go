@@ -66,11 +66,7 @@ func extent(text []byte) (n, deepest, longestName int) {
 		switch text[n] {
 		case '"':
 			start := n + 1
-			for n++; n < len(text) && text[n] != '"'; n++ {
-				if text[n] == '\\' {
-					n++
-				}
-			}
+			n = endOfString(text, start)
 			if isName {
 				longestName = max(longestName, n-start)
 			}
@@ -92,6 +88,24 @@ func extent(text []byte) (n, deepest, longestName int) {
 		}
 	}
 	return len(text), deepest, longestName
+}
+
+// endOfString returns the index of the quote that ends the string whose content begins at start, or else len(text).
+func endOfString(text []byte, start int) int {
+	for from := start; ; {
+		i := bytes.IndexByte(text[from:], '"')
+		if i < 0 {
+			return len(text)
+		}
+		end, backslashes := from+i, 0
+		for end-backslashes > start && text[end-backslashes-1] == '\\' {
+			backslashes++
+		}
+		if backslashes%2 == 0 {
+			return end
+		}
+		from = end + 1
+	}
 }
 
 func skipSpace(text []byte) []byte {

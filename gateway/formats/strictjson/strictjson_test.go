@@ -17,3 +17,11 @@ func TestOnlyNamesCanBeTooLong(t *testing.T) {
 		}
 	}
 }
+
+func TestAStringEndsAtItsFirstUnescapedQuote(t *testing.T) {
+	for _, text := range []string{`""`, `"\""`, `"\\"`, `"a\\\"b\\\\"`, `["\\","\"]"]`} {
+		if v, rest, err := First([]byte(text + `"x"`)); string(v) != text || string(rest) != `"x"` {
+			t.Errorf("First(%s\"x\") = %s, %s, %v", text, v, rest, err)
+		}
+	}
+}
