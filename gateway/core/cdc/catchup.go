@@ -68,7 +68,8 @@ func (r *Reader) sendHistory(ctx context.Context, since time.Time) (err error) {
 	}
 	// Nodes accept no transaction below the start of a query, so a client must not move that into the future.
 	from := record.At(earlier(since, r.Now().Add(-r.Margin)))
-	q := asof.Query{Prefix: r.Folder, From: from, To: asof.Never, Filter: asof.Changed, Most: kv.PageSize, AllNodes: true}
+	q := asof.Query{Prefix: r.Folder, From: from, To: asof.Never, Filter: asof.Changed, OnlyLater: true,
+		Most: kv.PageSize, AllNodes: true}
 	for {
 		asked := r.Now()
 		lines, next, err := r.History(ctx, q)

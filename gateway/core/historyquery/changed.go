@@ -41,6 +41,10 @@ func merge(u *asof.Union) (p page) {
 	if q.Filter != asof.Changed {
 		return p
 	}
+	if q.OnlyLater {
+		p.lines = slices.DeleteFunc(p.lines, func(l asof.Line) bool { return !l.Version.After(q.From) })
+		return p
+	}
 	confirmed := map[string]bool{}
 	check := func(key string) {
 		onThisPage := q.After.Compare(asof.Place{Key: key, Version: q.From}) < 0

@@ -154,6 +154,13 @@ func TestAReplicaThatIsBehindCostsFewQueries(t *testing.T) {
 		if waited := time.Since(began); pages > 1 || lookups.Load() > 1 || waited > 0 {
 			t.Errorf("%d pages and %d lookups in %v of fake time, want one of each, and no wait", pages, lookups.Load(), waited)
 		}
+
+		q.OnlyLater = true // these nodes ignore it, as those of 0.13 do
+		lookups.Store(0)
+		lines, _, err := n.Changes(t.Context(), q)
+		if err != nil || len(lines) != len(want)/2 || lookups.Load() != 0 {
+			t.Errorf("only the later lines: %d after %d lookups (%v), want %d after none", len(lines), lookups.Load(), err, len(want)/2)
+		}
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -343,4 +344,41 @@ func TestAValueThatGetsANewIndexIsOneWrite(t *testing.T) {
 			t.Errorf("line %d is the change %q", i, got)
 		}
 	}
+}
+
+func TestALogIsEmptyIfOnlyMirrorsHaveWritten(t *testing.T) {
+	const mirror = 0x312202ed << 32
+	for name, tt := range map[string]struct {
+		lastWriter uint64
+		lines      int
+	}{"a mirror": {mirror, 0}, "another writer": {1, 6}} {
+		source := &laterSource{fake: fake{since: noon, most: 2}}
+		for i, writer := range []uint64{mirror, mirror, tt.lastWriter} {
+			key := fmt.Sprint("app/", i)
+			source.lines = append(source.lines, asof.Line{Key: key, Version: minute(1)},
+				asof.Line{Key: key, Version: record.Version{HLC: minute(3).HLC, Writer: writer}})
+		}
+		w := ask(serveFrom(t, source, nil), "GET /log/app/?changed&unless-mirrored&since="+minute(2).String())
+		if got := strings.Count(w.Body.String(), `"key"`); w.Code != 200 || got != tt.lines || w.Header().Get("Ringkv-Since") == "" {
+			t.Errorf("%s: %d %v %s, want %d lines", name, w.Code, w.Header(), w.Body, tt.lines)
+		}
+		if tt.lines == 0 && source.fullQueries > 0 {
+			t.Errorf("%s: the nodes had to search for the earlier lines", name)
+		}
+	}
+}
+
+// A laterSource is a fake that knows asof.Query.OnlyLater.
+type laterSource struct {
+	fake
+	fullQueries int // those without OnlyLater
+}
+
+func (s *laterSource) Changes(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
+	lines, next, err := s.fake.Changes(ctx, q)
+	if !q.OnlyLater {
+		s.fullQueries++
+		return lines, next, err
+	}
+	return slices.DeleteFunc(lines, func(l asof.Line) bool { return !l.Version.After(q.From) }), next, err
 }

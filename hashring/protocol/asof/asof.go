@@ -61,6 +61,9 @@ type Query struct {
 
 	// Filter lets a node leave out keys. A filtered answer may have no lines, and still continue at Next.
 	Filter Filter
+	// OnlyLater goes with the filter Changed, and leaves out each key's line at From. Finding those lines takes a search of
+	// all files, whereas the later ones are only in recent files. A node of 0.13 sends them nevertheless.
+	OnlyLater bool
 
 	// Scan tells the gateway that the page continues a long read, for which the load on the disks matters more than
 	// latency. It isn't sent to the nodes.

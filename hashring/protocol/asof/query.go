@@ -26,6 +26,9 @@ func (q Query) Parameters() url.Values {
 	if !q.Below.IsZero() {
 		values.Set("below", q.Below.String())
 	}
+	if q.OnlyLater {
+		values.Set("only_later", "true")
+	}
 	if q.HasKeys() {
 		values.Set("keys", string(q.keys))
 	}
@@ -58,6 +61,7 @@ func ParseQuery(text string, body []byte) (q Query, err error) {
 	}
 	q.Key, q.Prefix, q.After.Key = given.Get("key"), given.Get("prefix"), given.Get("after")
 	q.Filter = Filter(given.Get("filter"))
+	q.OnlyLater = given.Get("only_later") == "true"
 	for name, v := range map[string]*record.Version{
 		"from": &q.From, "to": &q.To, "after_version": &q.After.Version, "ceiling": &q.Ceiling,
 	} {

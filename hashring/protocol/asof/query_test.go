@@ -11,7 +11,7 @@ import (
 var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, hashring.Slots/8 - 1: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
-	Filter: Changed, Ceiling: record.Version{HLC: 4}, PageBytes: 8}
+	Filter: Changed, OnlyLater: true, Ceiling: record.Version{HLC: 4}, PageBytes: 8}
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()

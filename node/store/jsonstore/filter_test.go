@@ -102,6 +102,11 @@ func TestFiltersSelectWholeKeys(t *testing.T) {
 				t.Fatalf("at %d, %s since %v: %d lines, want %d", now, filter, q.From, len(got), len(want))
 			}
 		}
+		q.Filter, q.OnlyLater = asof.Changed, true
+		later := slices.DeleteFunc(whole, func(l asof.Line) bool { return !l.Version.After(q.From) })
+		if got, _ := allLines(t, s, q); !slices.EqualFunc(got, later, samePlace) {
+			t.Fatalf("at %d: %d lines after %v, want %d", now, len(got), q.From, len(later))
+		}
 	}
 }
 
@@ -146,6 +151,25 @@ func TestOneChangeCostsTheSameAmongMoreKeys(t *testing.T) {
 	b := readsForChange(t, many, storeOfKeys(t, many, 20_000))
 	if a == 0 || b > 2*a {
 		t.Errorf("%d reads at ten times the keys, want at most twice %d", b, a)
+	}
+}
+
+func TestTheLaterLinesCostNoReadOfAnOlderFile(t *testing.T) {
+	d := faulty.New()
+	s := storeOfKeys(t, d, 2000)
+	readsForChange(t, d, s) // the first query also reads the bounds of the index
+	mustApply(t, s, record.Record{Key: "key000007", Version: at(5)})
+	reads := 0
+	d.Before(func(op faulty.Op) error {
+		if op.Kind == "read" && strings.HasPrefix(op.Name, keysPrefix) {
+			reads++
+		}
+		return nil
+	})
+	defer d.Before(nil)
+	lines, _ := allLines(t, s, asof.Query{From: at(4), To: at(9), Most: 1000, Filter: asof.Changed, OnlyLater: true})
+	if len(lines) != 1 || reads != 0 {
+		t.Errorf("%d lines after %d reads of an index, want 1 after none", len(lines), reads)
 	}
 }
 

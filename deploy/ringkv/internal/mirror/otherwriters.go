@@ -109,6 +109,9 @@ func (r *run) withoutHarmlessTombstones(ctx context.Context, conflicts []changes
 // checkLog is checkHistory for one key or folder.
 func (w *writers) checkLog(ctx context.Context, target *client.Client, c checkpoint.Checkpoint, name string) error {
 	query := url.Values{"changed": {""}, "or-founding": {""}, "since": {trustedUntil(c.Verified).String()}}
+	if name == c.Folder { // a single key is asked for because it is suspicious
+		query.Set("unless-mirrored", "")
+	}
 	return target.FetchLines(ctx, client.Request{Path: "/log/", Key: name, Query: query}, func(text []byte) error {
 		var line struct {
 			Key, Change string

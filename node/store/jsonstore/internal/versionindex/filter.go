@@ -12,6 +12,7 @@ import (
 // A query with a asof.Filter takes two passes over the indexes. The first finds a page of keys
 // that the filter selects, and the second looks up the lines of only these keys. For asof.Changed,
 // the first pass skips all blocks without a later version, so the cost follows from what changed.
+// With asof.Query.OnlyLater, that pass is the only one.
 
 // ScanLimit is how many entries of one file the first pass examines for one page. Without
 // it, a file that selects nothing would be read to its end again for each page.
@@ -37,6 +38,9 @@ func (c *Collector) SelectKeys(selects func(*Entry) bool, searchAll func(*Collec
 	c.keys, c.next = slices.Compact(c.keys), first.next
 	return c.keys != nil, nil
 }
+
+// SelectEntries restricts c to the entries that selects accepts. It takes the place of SelectKeys.
+func (c *Collector) SelectEntries(selects func(*Entry) bool) { c.selects = selects }
 
 // Narrow reports whether the collector needs only the entries of some keys, which it returns, or,
 // if keys is nil, only those after From.
