@@ -23,6 +23,7 @@ func (m *mirrorRun) firstCopy(ctx context.Context) error {
 		size(m.source.idleGatewayMemory).text+"; "+size(m.target.idleGatewayMemory).text+"; "+size(float64(m.diskBytes)).text)
 	return m.asPhase(ctx, "the first copy", func(ctx context.Context) error {
 		start := m.mark()
+		sourceCPU, targetCPU := m.source.servers().CPU(), m.target.servers().CPU()
 		if err := m.startService(); err != nil {
 			return err
 		}
@@ -36,8 +37,12 @@ func (m *mirrorRun) firstCopy(ctx context.Context) error {
 			m.report("`mirror`, first copy: time until it failed", duration(time.Since(start.at)).text)
 			return commandError{err}
 		}
+		m.firstCopyTime = time.Since(start.at)
 		m.report(fmt.Sprintf("`mirror`, first copy of %s keys: time; bytes between the clusters", number(m.keys)),
-			duration(time.Since(start.at)).text+"; "+size(m.mark().bytes-start.bytes).text)
+			duration(m.firstCopyTime).text+"; "+size(m.mark().bytes-start.bytes).text)
+		perKey := func(cpu time.Duration) string { return duration(cpu / time.Duration(m.keys)).text }
+		m.report("its CPU for a key: the target's servers; the mirror; the source's servers, with their client",
+			perKey(m.target.servers().CPU()-targetCPU)+"; "+perKey(m.service.CPU())+"; "+perKey(m.source.servers().CPU()-sourceCPU))
 		_, err := m.awaitCaughtUp(ctx)
 		if err == nil {
 			m.report("time until it also has the writes made meanwhile", duration(time.Since(start.at)).text)
@@ -264,7 +269,8 @@ func (m *mirrorRun) linkOutage(ctx context.Context) error {
 		keys, bytes := m.client.ledger.changedSince(start.writes)
 		m.compare(m.label("outage of the link for "+duration(m.outageTime()).text+": bytes between the clusters to catch up"),
 			size(end.bytes-start.bytes), number(keys)+" changed keys", size(float64(bytes)))
-		m.report("time to catch up", duration(end.at.Sub(connected)).text)
+		m.compare(m.label("time to catch up"), duration(end.at.Sub(connected)), "the first copy's time for as many keys",
+			duration(m.firstCopyTime*time.Duration(keys)/time.Duration(m.keys)))
 		return nil
 	})
 	m.reportPeaks("from the first copy until here", m.allPeaks)

@@ -62,6 +62,7 @@ type mirrorRun struct {
 	source, target *site
 	service        meter // the ringkv mirror that runs until the failover; empty while it is stopped
 	diskBytes      int64 // the size of each disk of the target
+	firstCopyTime  time.Duration
 	// stepPeaks are those of the present step, and allPeaks those of the steps that have ended.
 	stepPeaks, allPeaks mirrorPeaks
 }
