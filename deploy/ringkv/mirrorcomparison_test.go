@@ -57,7 +57,7 @@ func withoutComparisons(w http.ResponseWriter, r *http.Request, gateway http.Han
 }
 
 func isSum(r *http.Request) bool {
-	return r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/mirrors/")
+	return r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/mirrors/") && r.URL.Query().Has("range")
 }
 
 func (r *regions) expectRepaired(folder string, want int) {

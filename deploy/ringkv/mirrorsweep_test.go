@@ -29,9 +29,7 @@ func TestACatchUpReadsDenseChangesFromOneExport(t *testing.T) {
 		r.source.store(after)
 		var lookUps atomic.Int64
 		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
-			if req.URL.Path == "/export" && req.URL.Query().Has("key") {
-				lookUps.Add(1)
-			}
+			lookUps.Add(int64(len(keysLookedUp(req))))
 			gateway.ServeHTTP(w, req)
 		})
 		time.Sleep(30 * time.Second)
@@ -39,7 +37,7 @@ func TestACatchUpReadsDenseChangesFromOneExport(t *testing.T) {
 		r.expectEqual()
 		r.expectRepaired("app/", 0)
 		if lookUps.Load() > keys/4 {
-			t.Errorf("the mirror has read %d of %d keys singly", lookUps.Load(), keys)
+			t.Errorf("the mirror has read %d of %d keys by name", lookUps.Load(), keys)
 		}
 	})
 }

@@ -57,6 +57,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		"200 POST /mirrors/copy/ | | " + firstStep("copy/", `,"exclude":["a"],"time":"2027-01-01T12:00:00Z",`+
 			`"undo":"VERSION","cursor":"c"`),
 		"412 POST /mirrors/copy/ | | " + firstStep("copy/", ""), "200 POST /mirrors/?dry-run | | " + firstStep("", ""),
+		"200 GET /mirrors/copy/?stem=a&name=b&name=c",
 		"200 GET /mirrors", "200 GET /mirrors/copy/?range=.&exclude=a&expires-after=0&max-bytes=99",
 
 		"200 PUT /kv/app/db/ttl?ttl=1h | Content-Type: text/csv | a,b",

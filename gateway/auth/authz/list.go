@@ -19,6 +19,18 @@ type List struct {
 	writable bool
 }
 
+// ListOf returns a List of keys that a request has named, for reading. It fails if one of them is denied.
+func ListOf(keys []Key) (List, error) {
+	l := List{keys: make([]coordinator.Listed, len(keys))}
+	for i, k := range keys {
+		if err := k.checkRead(); err != nil {
+			return List{}, err
+		}
+		l.keys[i].Key = k.name
+	}
+	return l, nil
+}
+
 // Len returns the number of keys.
 func (l List) Len() int { return len(l.keys) }
 

@@ -1,6 +1,6 @@
 // Package mirrors is the gateway's part of a mirror: it stores each step together with its checkpoint, lists the
-// checkpoints, exports them as metrics, and sums up ranges of a copy. It never contacts another cluster, which ringkv mirror
-// does. Package checkpoint has the requests and responses.
+// checkpoints, exports them as metrics, and describes keys and ranges of a copy. It never contacts another cluster,
+// which ringkv mirror does. Package checkpoint has the requests and responses.
 //
 // Start reading at handlers.step.
 package mirrors
@@ -8,6 +8,7 @@ package mirrors
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"ringkv/gateway/auth/authz"
@@ -38,8 +39,31 @@ type handlers struct {
 func Mount(r *httpapi.Router, o Options) {
 	h := handlers{o, r, newSumQueue(r.Limits)}
 	r.Get("/mirrors", h.list)
-	r.Get(stepPath, h.sum)
+	r.Get(stepPath, h.read)
 	r.Handle(http.MethodPost, stepPath, h.step)
+}
+
+// read serves the two reads of a copy.
+func (h handlers) read(w http.ResponseWriter, r *http.Request) error {
+	folder := strings.TrimPrefix(r.URL.Path, stepPath)
+	if folder != "" && !strings.HasSuffix(folder, "/") {
+		return httpapi.BadKey.WithDetail("name a folder, with its slash: " + stepPath + "app/")
+	}
+	client, err := h.router.Guard(r)
+	if err != nil {
+		return err
+	}
+	if _, err := client.Prefix(r.Context(), authz.Read, folder); err != nil {
+		return err
+	}
+	parameters, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
+	}
+	if checkpoint.IsLookUp(parameters) {
+		return h.lookUp(w, r, client, folder, parameters)
+	}
+	return h.sum(w, r, client, folder, parameters)
 }
 
 // list responds with the checkpoints of the folders that the client may read.

@@ -3,7 +3,6 @@ package mirrors
 import (
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"ringkv/gateway/auth/authz"
@@ -23,22 +22,7 @@ func newSumQueue(set *limits.Set) *limits.Queue {
 }
 
 // sum responds with the checkpoint.Sum of the keys in a range that the client may read.
-func (h handlers) sum(w http.ResponseWriter, r *http.Request) error {
-	folder := strings.TrimPrefix(r.URL.Path, stepPath)
-	if folder != "" && !strings.HasSuffix(folder, "/") {
-		return httpapi.BadKey.WithDetail("name a folder, with its slash: " + stepPath + "app/")
-	}
-	client, err := h.router.Guard(r)
-	if err != nil {
-		return err
-	}
-	if _, err := client.Prefix(r.Context(), authz.Read, folder); err != nil {
-		return err
-	}
-	parameters, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return httpapi.BadRequest.WithDetail("the query is not valid: " + err.Error())
-	}
+func (h handlers) sum(w http.ResponseWriter, r *http.Request, client authz.Client, folder string, parameters url.Values) error {
 	q, err := checkpoint.ParseSumQuery(parameters)
 	if err != nil {
 		return httpapi.BadRequest.WithDetail(err.Error())

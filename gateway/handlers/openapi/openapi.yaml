@@ -312,28 +312,43 @@ paths:
     get:
       operationId: sumMirroredRange
       tags: [keys]
-      summary: Get the hash of a range of a mirrored folder
+      summary: Get the hash of a range of a mirrored folder, or those of some keys
       description: >-
-        `ringkv mirror` compares it with a `digest` of the source's /watch/. It needs `key:read` on the folder, and leaves
-        out the keys that the token may not read, and those that end with their session.
+        `ringkv mirror` compares the hash of a range with a `digest` of the source's /watch/. That needs `range`,
+        `expires-after` and `max-bytes`, and leaves out the keys that the token may not read, and those that end with their
+        session. With `name`, the response has `keys` instead, and a denied key gets 403. Both need `key:read` on the folder.
       parameters:
         - $ref: '#/components/parameters/folder'
-        - {name: range, in: query, required: true, schema: *string, description: Like `resend` of /watch/.}
+        - {name: range, in: query, schema: *string, description: Like `resend` of /watch/.}
         - {name: exclude, in: query, schema: {type: array, items: *string}, description: Prefixes that are relative to the folder.}
-        - {name: expires-after, in: query, required: true, schema: {type: integer, format: int64}, description: That of the digest.}
-        - {name: max-bytes, in: query, required: true, schema: {type: integer, format: int64},
+        - {name: expires-after, in: query, schema: {type: integer, format: int64}, description: That of the digest.}
+        - {name: max-bytes, in: query, schema: {type: integer, format: int64},
            description: The sum ends once it has more `bytes`.}
+        - {name: stem, in: query, schema: *string, description: What stands between the folder and each `name`.}
+        - {name: name, in: query, schema: {type: array, maxItems: 120, items: *string}, description: The rest of each key.}
       responses:
         '200':
-          description: The sum.
+          description: The sum, or the keys.
           content:
             application/json:
               schema:
                 type: object
-                required: [hash, bytes]
                 properties:
                   hash: {type: string, description: The decimal sum of the keys' hashes.}
                   bytes: {type: integer, format: int64, description: The size of their values and of their names within the folder.}
+                  keys:
+                    type: array
+                    description: One for each `name`, in order. A key without a value has only `key`.
+                    items:
+                      type: object
+                      required: [key]
+                      properties:
+                        key: *string
+                        version: *string
+                        hash: {type: string, description: What the key adds to the `digest` of a checkpoint.}
+                        expires: {type: integer, format: int64, description: The expiry time in Unix seconds.}
+                        bytes: {type: integer, description: The size of the value.}
+                        locked: {type: boolean, description: A session holds the key.}
         default: *error
     post:
       operationId: storeMirrorStep
@@ -473,6 +488,11 @@ paths:
           description: >-
             Only keys that changed after `since`, at a cost in proportion to the changes. Empty lines keep a slow
             response alive.
+        - name: unless-mirrored
+          in: query
+          allowEmptyValue: true
+          schema: *boolean
+          description: Send no lines if only the steps of mirrors have written since `since`. `ringkv mirror` looks for other writers with it.
         - name: first-and-last
           in: query
           allowEmptyValue: true

@@ -67,7 +67,7 @@ func subjectOf(x httpapi.Exchange) subject {
 		}
 		return key(writeUnless(r, "dry-run"), name)
 	case "/apply", "/mirrors", "/rollouts":
-		if a == read && strings.HasPrefix(r.URL.Path, "/mirrors/") { // the sum of a range
+		if a == read && strings.HasPrefix(r.URL.Path, "/mirrors/") { // the hashes of a range, or of some keys
 			return prefix(a, inPath)
 		}
 		if a == read { // the list of mirrors or rollouts

@@ -70,8 +70,8 @@ func main() {
 	changes.Keys[0].Value = new(`{"format":1,"folder":"copy/"}`)
 	ok(c.StoreMirrorStepWithResponse(ctx, "copy/", nil, changes))
 	expect(len(ok(c.ListMirrorsWithResponse(ctx)).JSON200.Mirrors) == 1)
-	allKeys := &SumMirroredRangeParams{Range: ".", MaxBytes: 1 << 20}
-	expect(ok(c.SumMirroredRangeWithResponse(ctx, "app/", allKeys)).JSON200.Bytes > 0)
+	allKeys := &SumMirroredRangeParams{Range: new("."), ExpiresAfter: new(int64(0)), MaxBytes: new(int64(1 << 20))}
+	expect(*ok(c.SumMirroredRangeWithResponse(ctx, "app/", allKeys)).JSON200.Bytes > 0)
 
 	ok(c.GetFoldersWithResponse(ctx))
 	ok(c.MoveFolderWithResponse(ctx, &MoveFolderParams{Folder: "old/", To: "ringkv", Plan: yes, Obstacles: yes}))

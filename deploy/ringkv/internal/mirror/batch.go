@@ -26,6 +26,7 @@ type batch struct {
 	usedExcludes map[string]bool
 	target       targetKeys
 	sweeps       sweeps
+	readAhead    map[string]entry // what the target has under keys of the next parts
 	progress     *output.Progress
 
 	large // see large.go
@@ -41,13 +42,15 @@ type listing struct {
 }
 
 func newBatch() *batch {
-	return &batch{changes: map[string]*change{}, began: time.Now(), usedExcludes: map[string]bool{}}
+	return &batch{changes: map[string]*change{}, began: time.Now(), usedExcludes: map[string]bool{},
+		readAhead: map[string]entry{}}
 }
 
 // pause ends what must not outlast the stream. The batch can go on with another one.
 func (b *batch) pause() {
 	if b != nil {
 		b.target.close()
+		clear(b.readAhead)
 		b.progress.Finish()
 		b.progress, b.hasPages = nil, false
 	}
@@ -133,12 +136,13 @@ func (r *run) addChanges(ctx context.Context, b *batch, p *part) error {
 	}
 	unknown, err := r.sweep(ctx, b, unknown)
 	if err == nil {
-		err = r.lookUp(ctx, unknown)
+		err = r.lookUp(ctx, b, unknown)
 	}
 	if err != nil {
 		return err
 	}
 	for _, c := range p.changes {
+		delete(b.readAhead, c.key)
 		if err := r.keep(b, c, c.before); err != nil {
 			return err
 		}

@@ -1,10 +1,6 @@
 package mirror
 
 import (
-	"encoding/binary"
-
-	"github.com/cespare/xxhash/v2"
-
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/protocol/record"
 )
@@ -27,9 +23,10 @@ func (e entry) hasTTL() bool { return e.expires != 0 }
 // isPermanent reports whether the key has a value that doesn't expire.
 func (e entry) isPermanent() bool { return e.exists() && !e.hasTTL() }
 
-func entryOf(rec record.Record) entry {
-	return entry{version: rec.Known(), hash: hashOf(rec), expires: rec.Expires, isLocked: rec.Holder() != "",
-		valueBytes: int32(len(rec.Value))}
+func entryOf(rec record.Record) entry { return withoutKey(checkpoint.EntryOf(rec)) }
+
+func withoutKey(e checkpoint.Entry) entry {
+	return entry{version: e.Version, hash: e.Hash, expires: e.Expires, valueBytes: e.Bytes, isLocked: e.Locked}
 }
 
 // A change is the new state of a key. It takes less memory than a record.Record.
@@ -55,10 +52,10 @@ func changeOf(rec record.Record) *change {
 		return &change{key: rec.Key}
 	}
 	if rec.EndsWithSession() { // the target lacks the session, so the key would stay for ever
-		return &change{key: rec.Key, leftOutHash: hashOf(rec)}
+		return &change{key: rec.Key, leftOutHash: checkpoint.HashOf(rec)}
 	}
 	return &change{key: rec.Key, contentType: rec.Type, value: rec.Value, flags: rec.Flags, expires: rec.Expires,
-		hash: hashOf(rec)}
+		hash: checkpoint.HashOf(rec)}
 }
 
 func (c *change) isDeletion() bool { return c.hash == 0 }
@@ -67,20 +64,6 @@ func (c *change) endsWithSession() bool { return c.leftOutHash != 0 }
 
 // entry returns what the target has once the change is stored, without its version.
 func (c *change) entry() entry { return entry{hash: c.hash, expires: c.expires} }
-
-// hashOf returns the hash of all that a mirror copies of a record, which is never 0. Stored checkpoints have sums of
-// these hashes, so another function needs another checkpoint.Format.
-func hashOf(rec record.Record) uint64 {
-	header := make([]byte, 0, 256)
-	for _, number := range []uint64{uint64(len(rec.Key)), uint64(len(rec.Type)), rec.Flags, uint64(rec.Expires)} {
-		header = binary.BigEndian.AppendUint64(header, number)
-	}
-	header = append(append(header, rec.Key...), rec.Type...)
-	hash := xxhash.New()
-	_, _ = hash.Write(header) // never fails
-	_, _ = hash.Write(rec.Value)
-	return hash.Sum64() | 1
-}
 
 // account notes the change of one key in a checkpoint. Keys with a TTL don't count, since the target deletes them by itself.
 func account(c *checkpoint.Checkpoint, before, after entry) {

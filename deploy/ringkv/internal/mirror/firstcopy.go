@@ -48,9 +48,6 @@ type folderSize struct {
 
 // checkEstimatedRoom is checkRoom for a first copy of which only one chunk is known.
 func (r *run) checkEstimatedRoom(ctx context.Context, chunk *effect) error {
-	if !r.size.isKnown {
-		return errMeasure
-	}
 	var sample capacity.Bytes
 	for _, need := range chunk.need {
 		sample = sample.Plus(need)
@@ -67,11 +64,18 @@ func (r *run) checkEstimatedRoom(ctx context.Context, chunk *effect) error {
 	return r.checkRoom(ctx, need)
 }
 
-// errMeasure ends a stream, which would otherwise stand still while measure runs.
-var errMeasure = fmt.Errorf("the folder's size is needed: %w", errReadAgain)
+// storesUnsurveyed reports whether the mirror may store chunks of a first copy before it has seen the whole source.
+func (r *run) storesUnsurveyed() bool {
+	startsEmpty := r.Replace == nil && r.at.Keys+r.expiringKeys == 0
+	return r.isFirstCopy() && r.approved == nil && (r.at.Cluster != "" || startsEmpty)
+}
 
-// measure asks the source for the size of its folder.
-func (r *run) measure(ctx context.Context) error {
+// measureIfNeeded asks the source for the size of its folder, if checkEstimatedRoom may need that. It comes before the stream,
+// which would otherwise have to stand still, or to be read again.
+func (r *run) measureIfNeeded(ctx context.Context) error {
+	if r.size.isKnown || r.size.isUnavailable || !r.storesUnsurveyed() {
+		return nil
+	}
 	size, err := r.sizeOf(ctx, r.From)
 	for i, prefix := range r.Exclude {
 		if err != nil || hasAnyPrefix(prefix, r.Exclude[:i]) {

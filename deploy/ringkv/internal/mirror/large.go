@@ -132,7 +132,7 @@ func (r *run) storeChunk(ctx context.Context, b *batch, changes []*change) error
 	if len(changes) == 0 {
 		return nil
 	}
-	err := r.storeAll(ctx, b, changes, true)
+	err := r.whileReadingAhead(ctx, b, changes, func() error { return r.storeAll(ctx, b, changes, true) })
 	mayHaveDeletions := !r.isFirstCopy() || r.Replace != nil
 	if client.IsFull(err) && b.full == nil && r.wasFull && mayHaveDeletions {
 		b.full = err

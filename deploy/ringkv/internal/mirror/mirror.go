@@ -65,6 +65,11 @@ type run struct {
 	writers        writers
 	comparison     comparison
 
+	queue   *queue  // has the parts of the present stream
+	backlog []*part // the parts that have left the queue, beginning with the one that is being applied
+	// readsSingly says that the target has rejected a look-up of several keys since the stream began.
+	readsSingly bool
+
 	// batch is the unfinished one, or nil.
 	batch *batch
 	// approved is nil unless the batch has passed a survey.
@@ -93,6 +98,9 @@ const (
 	minBackoff       = 375 * time.Millisecond
 	maxBackoff       = 12 * time.Second
 	maxBackoffIfFull = 48 * time.Second
+	// maxBackoffIfCut applies to a service while no gateway responds. Its attempts then load nobody, and the last pause adds to
+	// the lag.
+	maxBackoffIfCut = 2 * time.Second
 	// maxFailures is how many attempts in a row may fail without a step before Once gives up.
 	maxFailures = 8
 	// maxRereads is how often one attempt may read its batch again.
@@ -117,7 +125,7 @@ func Run(ctx context.Context, o Options) error {
 		r.comparison.hasCaughtUp, r.comparison.hasDigest = false, false
 		err = r.follow(ctx, errors.Is(err, errOtherMirror) && !r.Once)
 		for i := 0; i < maxRereads && errors.Is(err, errReadAgain); i++ {
-			err = r.readAgain(ctx, err)
+			err = r.follow(ctx, false)
 		}
 		if !errors.Is(err, errRepair) {
 			r.abandonRepair()
@@ -148,12 +156,21 @@ func Run(ctx context.Context, o Options) error {
 		if isTakeOver := r.at.Cluster == "" && failures == 0; !isTakeOver || !errors.Is(err, errKeyChanged) {
 			r.report(err)
 		}
-		backoff.Last = maxBackoff
-		if client.IsFull(err) {
-			backoff.Last = maxBackoffIfFull
-		}
+		backoff.Last = r.longestPause(err)
 		poll.Pause(ctx, backoff.Next())
 	}
+}
+
+// longestPause returns the limit of the backoff after a failure.
+func (r *run) longestPause(err error) time.Duration {
+	f, isFailure := errors.AsType[*client.Failure](err)
+	switch {
+	case client.IsFull(err):
+		return maxBackoffIfFull
+	case isFailure && f.NoGateway && !r.Once:
+		return maxBackoffIfCut
+	}
+	return maxBackoff
 }
 
 // follow applies the source's batches until something fails. It reads the target before the source: in the other order,
@@ -167,6 +184,9 @@ func (r *run) follow(ctx context.Context, isStandby bool) error {
 	if err := r.load(ctx); err != nil {
 		return err
 	}
+	if err := r.measureIfNeeded(ctx); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup
 	defer reading.Wait()
@@ -176,6 +196,7 @@ func (r *run) follow(ctx context.Context, isStandby bool) error {
 	if r.batch != nil { // only the stream has failed
 		start = r.batch.partEnd
 	}
+	r.queue, r.readsSingly = waiting, false
 	request := r.beginStream(start)
 	reading.Go(func() { waiting.close(r.readSource(ctx, request, waiting)) })
 
@@ -184,7 +205,8 @@ func (r *run) follow(ctx context.Context, isStandby bool) error {
 		if err != nil {
 			return err
 		}
-		complete, err := r.applyAll(ctx, parts)
+		r.backlog = parts
+		complete, err := r.applyAll(ctx)
 		if err != nil {
 			return err
 		}
@@ -205,16 +227,6 @@ func (r *run) follow(ctx context.Context, isStandby bool) error {
 			return err
 		}
 	}
-}
-
-// readAgain is follow after errReadAgain.
-func (r *run) readAgain(ctx context.Context, why error) error {
-	if errors.Is(why, errMeasure) {
-		if err := r.measure(ctx); err != nil {
-			return err
-		}
-	}
-	return r.follow(ctx, false)
 }
 
 // explainArguments names the arguments of a new mirror that may not do what they seem to. b has begun to list the source.

@@ -124,12 +124,17 @@ func (q *queue) takeAll() ([]*part, error) {
 	if !isOpen {
 		return nil, q.err
 	}
-	all := []*part{first}
+	defer q.room.Release(first.weight())
+	return append([]*part{first}, q.takeQueued()...), nil
+}
+
+// takeQueued is takeAll without the wait.
+func (q *queue) takeQueued() (all []*part) {
 	for range len(q.parts) {
 		all = append(all, <-q.parts)
 	}
 	for _, p := range all {
 		q.room.Release(p.weight())
 	}
-	return all, nil
+	return all
 }

@@ -29,13 +29,14 @@ const (
 	maxTombstoneChecks = 3
 )
 
-// applyAll compares parts with the target, and stores the batches that they complete. It merges batches only into one
+// applyAll compares the backlog with the target, and stores the batches that it completes. It merges batches only into one
 // step, so that no step ends within a transaction unless one batch is too large. It returns the last complete batch.
-func (r *run) applyAll(ctx context.Context, parts []*part) (complete *batch, _ error) {
-	for mayMerge := true; len(parts) > 0; {
-		p, n := parts[0], 1
+func (r *run) applyAll(ctx context.Context) (complete *batch, _ error) {
+	defer func() { r.backlog = nil }()
+	for mayMerge := true; len(r.backlog) > 0; {
+		p, n := r.backlog[0], 1
 		if mayMerge && r.batch == nil {
-			p, n = merge(parts)
+			p, n = merge(r.backlog)
 		}
 		if r.batch == nil {
 			r.batch = newBatch()
@@ -62,8 +63,8 @@ func (r *run) applyAll(ctx context.Context, parts []*part) (complete *batch, _ e
 				break
 			}
 		}
-		clear(parts[:n])
-		parts = parts[n:]
+		clear(r.backlog[:n])
+		r.backlog = r.backlog[n:]
 	}
 	return complete, nil
 }

@@ -3,63 +3,16 @@ package mirror
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"iter"
-	"net/url"
 
-	"golang.org/x/sync/errgroup"
-
-	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/input"
 	"ringkv/gateway/formats/checkpoint"
-	"ringkv/hashring/base/keyname"
 	"ringkv/hashring/protocol/record"
 )
 
-// This file reads the keys of the copy, of which the mirror keeps nothing.
+// This file reads ranges of the copy, of which the mirror keeps nothing. lookup.go reads keys by name.
 
 // errEnough ends a read of which no more keys are needed.
 var errEnough = errors.New("no more keys are needed")
-
-// lookUpsAtOnce bounds the reads of single keys.
-const lookUpsAtOnce = 16
-
-// lookUp sets the before of each change.
-func (r *run) lookUp(ctx context.Context, changes []*change) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(lookUpsAtOnce)
-	for _, c := range changes {
-		group.Go(func() (err error) {
-			c.before, err = r.readEntry(ctx, c.key)
-			return err
-		})
-	}
-	return group.Wait()
-}
-
-func (r *run) readEntry(ctx context.Context, key string) (entry, error) {
-	if keyname.Check(key) != nil { // the source has deleted a key that the target can't have
-		return entry{}, nil
-	}
-	resp, err := r.Target.Fetch(ctx, client.Request{Path: "/export", Query: url.Values{"key": {key}}})
-	if err != nil {
-		return entry{}, err
-	}
-	defer resp.Body.Close()
-	line, err := io.ReadAll(io.LimitReader(resp.Body, input.MaxLine))
-	if err != nil {
-		return entry{}, client.Truncated(err)
-	}
-	if len(line) == 0 {
-		return entry{}, nil
-	}
-	rec, err := parseValue(line)
-	if err == nil && rec.Key != key {
-		err = fmt.Errorf("%w: it has another key than was asked for", client.ErrUnreadable)
-	}
-	return entryOf(rec), err
-}
 
 // A keyEntry is a key of the target.
 type keyEntry struct {
