@@ -90,3 +90,20 @@ func TestNoBatchWritesAKeyOfConsul(t *testing.T) {
 		}
 	})
 }
+
+func (s tracedStore) ReadHeads(ctx context.Context, keys []string) []*record.Record {
+	return s.Coordinator.ReadHeads(ctx, keys)
+}
+
+func TestReadHeadsReturnsNoCopyOfConsulsKeys(t *testing.T) {
+	withApp(t, func(w *world, a, _ *gateway) {
+		w.inRingkv("copy", "app/a")
+		if head := a.Owned().ReadHeads(w.t.Context(), []string{"app/a"})[0]; head != nil {
+			t.Errorf("the head of a key in Consul is %+v, want none", head)
+		}
+		a.ok(adoptApp + "&replace")
+		if head := a.Owned().ReadHeads(w.t.Context(), []string{"app/a"})[0]; head == nil || !head.Exists() {
+			t.Errorf("the head of an adopted key is %+v", head)
+		}
+	})
+}

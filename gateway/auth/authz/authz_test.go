@@ -243,8 +243,9 @@ func TestReadHeadsReadsNoKeyThatWasNotAuthorized(t *testing.T) {
 type acceptsAll struct{ kv.Store }
 
 func (acceptsAll) ChangeBatch(_ context.Context, b Batch) []coordinator.BatchResult {
-	for i := 0; i < len(b.Keys) && b.Decide != nil; i++ {
-		b.Decide(i, record.Record{})
-	}
 	return make([]coordinator.BatchResult, len(b.Keys))
+}
+
+func (acceptsAll) ReadHeads(_ context.Context, keys []string) []*record.Record {
+	return slices.Repeat([]*record.Record{{}}, len(keys))
 }

@@ -26,15 +26,11 @@ type batchStore struct {
 func (s *batchStore) ChangeBatch(_ context.Context, b coordinator.Batch) (results []coordinator.BatchResult) {
 	errs := map[string]error{
 		"left":    coordinator.ErrNotBatched,
-		"src/a":   coordinator.ErrNotBatched,
 		"refused": &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true},
 		"unknown": &coordinator.Error{Err: coordinator.ErrOutcomeUnknown},
 	}
 	for i, key := range b.Keys {
-		var held record.Record
-		if strings.HasPrefix(key, "old") {
-			held = record.Record{Version: first, Value: []byte("old"), Type: "a/b", Flags: 1}
-		}
+		held := heldInBatch(key)
 		if b.HeadOnly(i) {
 			held = held.Head()
 		}
@@ -44,6 +40,24 @@ func (s *batchStore) ChangeBatch(_ context.Context, b coordinator.Batch) (result
 		results = append(results, coordinator.BatchResult{Version: first, Err: errs[key]})
 	}
 	return results
+}
+
+// ReadHeads leaves src/a to a read of its own.
+func (s *batchStore) ReadHeads(_ context.Context, keys []string) []*record.Record {
+	heads := make([]*record.Record, len(keys))
+	for i, key := range keys {
+		if key != "src/a" {
+			heads[i] = new(heldInBatch(key).Head())
+		}
+	}
+	return heads
+}
+
+func heldInBatch(key string) record.Record {
+	if strings.HasPrefix(key, "old") {
+		return record.Record{Version: first, Value: []byte("old"), Type: "a/b", Flags: 1}
+	}
+	return record.Record{}
 }
 
 func TestBatch(t *testing.T) {

@@ -271,3 +271,11 @@ func (s *Store) ChangeBatch(ctx context.Context, b coordinator.Batch) []coordina
 	}
 	return s.Coordinator.ChangeBatch(ctx, b)
 }
+
+// ReadHeads reads no key while there is a hook, so that the hook sees each key's own read.
+func (s *Store) ReadHeads(ctx context.Context, keys []string) []*record.Record {
+	if hook := s.hook.Load(); hook != nil && *hook != nil {
+		return make([]*record.Record, len(keys))
+	}
+	return s.Coordinator.ReadHeads(ctx, keys)
+}
