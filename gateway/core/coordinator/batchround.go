@@ -26,6 +26,7 @@ type part struct {
 
 	granted  []string   // the replicas that have responded with OK
 	denied   bool       // some replica has responded otherwise
+	tooLarge bool       // it has done so because the key's value doesn't fit into its response
 	pending  int        // how many replicas haven't responded
 	inDoubt  bool       // a request has failed in a way that may have stored the record
 	found    quorumRead // what the replicas that have granted a prepare hold
@@ -90,17 +91,17 @@ type batchRound struct {
 	isOver bool
 }
 
-// A batchWait says whose responses a round waits for.
-type batchWait int
+// An awaited says whose responses a round waits for.
+type awaited int
 
 const (
-	forQuorums batchWait = iota
+	forQuorums awaited = iota
 	// forAllReplicas then waits briefly for the other replicas, unless they are silent or farther away.
 	forAllReplicas
 )
 
 // runBatch runs one round for all parts, until none is open or the time is up.
-func (c *Coordinator) runBatch(ctx context.Context, op wire.Op, parts []part, wait batchWait) {
+func (c *Coordinator) runBatch(ctx context.Context, op wire.Op, parts []part, wait awaited) {
 	if len(parts) == 0 {
 		return
 	}
@@ -219,6 +220,7 @@ func (b *nodeBatch) count(reply *wire.Reply) {
 			p.inDoubt = p.inDoubt || mayBeStored
 		case resp.Parts[i].Status != wire.OK:
 			p.denied = true
+			p.tooLarge = p.tooLarge || resp.Parts[i].Status == wire.Large
 		default:
 			p.granted = append(p.granted, reply.Node)
 			if p.req.Op == wire.OpPrepare {

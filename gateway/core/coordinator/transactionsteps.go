@@ -32,18 +32,27 @@ func (r *transactionRun) prepareAll(id, base record.Version) error {
 		}
 	}
 	r.c.runBatch(r.members[0].ctx, wire.OpPrepareBatch, parts, forQuorums)
-	var alone []*member
+	var begun, untouched []*member
 	for _, m := range r.members {
 		p := m.batched
 		m.batched = nil
-		if p == nil || !p.isPromised() || p.found.collided || !p.found.record.Pending().IsZero() {
-			alone = append(alone, m)
-			continue
+		switch {
+		case p == nil || p.tooLarge || (!p.denied && len(p.granted) == 0):
+			untouched = append(untouched, m)
+		case !p.isPromised() || p.found.collided || !p.found.record.Pending().IsZero():
+			begun = append(begun, m)
+		default:
+			m.takePromise(p)
+			m.err = cmp.Or(r.chargeOldValue(p.found.record), r.noteOld(m, id, p.found.record))
 		}
-		m.takePromise(p)
-		m.err = cmp.Or(r.chargeOldValue(p.found.record), r.noteOld(m, id, p.found.record))
 	}
-	r.forEach(alone, firstBatchAhead, func(m *member) error { return r.prepare(m, id) })
+	prepare := func(m *member) error { return r.prepare(m, id) }
+	// Some replicas may have the intents of these keys. None is skipped, since ending an intent needs the key's promise.
+	r.forEach(begun, everyMember, prepare)
+	if err := r.firstError(); err != nil {
+		return err
+	}
+	r.forEach(untouched, firstBatchAhead, prepare)
 	return r.firstError()
 }
 
@@ -91,7 +100,7 @@ func (r *transactionRun) noteOld(m *member, id record.Version, held record.Recor
 	if id.HLC <= m.old.Version.HLC {
 		return errPreempted
 	}
-	// The promises may be the first news of full disks. Let refuseIfFull decide before the other keys get intents.
+	// The promises may be the first news of full disks. Let refuseIfFull decide before any value is stored.
 	if !r.roomChecked && r.mayLackRoom(m) && len(r.members) > firstFetchKeys {
 		return errPreempted
 	}

@@ -71,6 +71,33 @@ func TestATransactionRepeatsEachLostStepKeyByKey(t *testing.T) {
 	})
 }
 
+// Node c denies all prepares of the batch, and the first key then fails alone.
+func TestAFailedTransactionEndsTheIntentsOfItsBatch(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		txn := transactionOf(40, "v")
+		co := c.intercepted(1, coordinator.Options{}, func(m message) {
+			switch {
+			case m.Op == wire.OpPrepareBatch && m.node == "c":
+				denials := slices.Repeat([]wire.Response{{Status: wire.NotReady}}, len(m.Parts))
+				m.replies <- wire.Reply{Node: m.node, Response: wire.Response{Status: wire.OK, Parts: denials}}
+			case m.Key == txn.Keys[0]:
+				m.fail(wire.ErrNotSent)
+			default:
+				c.deliver(m)
+			}
+		})
+		if _, err := co.Transact(t.Context(), txn); err == nil {
+			t.Fatal("the transaction has committed without its first key")
+		}
+		time.Sleep(time.Second) // fake time
+		for _, key := range txn.Keys[1:] {
+			if held, _, _ := c.nodes["a"].store.Get(key); held.Ballot.After(held.Version) {
+				t.Fatalf("%s still has an intent: %+v", key, held)
+			}
+		}
+	})
+}
+
 // stall commits a transaction whose gateway dies before it has stored the new values, and returns its ID.
 func (c *cluster) stall(txn coordinator.Transaction) record.Version {
 	var isDecided atomic.Bool
