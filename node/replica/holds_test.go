@@ -24,6 +24,18 @@ func (f *fixture) wantDelay(req *wire.Request, want time.Duration) {
 	}
 }
 
+func TestABatchWaitsForAHoldDuringTheWritersTurnInAnotherFolder(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.listWith("free/", wire.ListOptions{Holder: 1, Hold: wire.MaxHold})
+		time.Sleep(wire.MaxHold / 2)
+		f.listWith("free/", wire.ListOptions{Holder: 1})
+		f.listWith("held/", wire.ListOptions{Holder: 2, Hold: wire.MaxHold})
+		f.wantDelay(f.batchOf(wire.OpPrepareBatch, ver(1), "free/a"), 0)
+		f.wantDelay(f.batchOf(wire.OpPrepareBatch, ver(1), "free/b", "held/a"), wire.MaxHold)
+	})
+}
+
 func TestAHoldDelaysOnlyNewChangesOfItsFolder(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), true)
