@@ -71,7 +71,8 @@ func (n *node) cover(ballot record.Version, w *world) {
 	n.highest = later(n.highest, ballot)
 }
 
-// evict forgets k's promise. The floor stays below the ballot, so that the ballot's own accept passes.
+// evict forgets k's promise. The floor is the lowest that is safe: a replica's is the ballot itself, which also rejects
+// that ballot's accept.
 func (n *node) evict(w *world) {
 	if !n.entry.IsZero() && w.without != evictionFloors {
 		n.floor = later(n.floor, n.entry.Previous())

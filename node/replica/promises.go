@@ -19,7 +19,7 @@ const (
 	// horizonLead is how far a new horizon lies beyond the ballot that needs it. A longer lead saves fsyncs, but may date the
 	// writes after a restart in the future.
 	horizonLead = 250 * time.Millisecond
-	// promisesPerGeneration bounds the entries to about 8 MB. Only those of keys that a batch has left unchanged stay for
+	// promisesPerGeneration bounds the entries to about 13 MB. Only those of keys that a batch has left unchanged stay for
 	// long. With fewer entries, the floor would reach the versions of requests that are under way.
 	promisesPerGeneration = 1 << 17
 )

@@ -148,6 +148,14 @@ func TestNoVolatilePromiseWhileTheLastReleaseCanOpenTheStore(t *testing.T) {
 	})
 }
 
+func TestNoVolatilePromiseByAnUncheckedClock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := startWith(t, newStore(), true, replica.Options{IsClockChecked: func() bool { return false }})
+		f.wantParts(f.volatile(ver(5), "k"), wire.NotReady)
+		f.wantParts(f.batchOf(wire.OpPrepareBatch, ver(5), "k"), wire.OK)
+	})
+}
+
 func TestAVolatilePromiseAndAHandoffExcludeEachOther(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), false)

@@ -7,7 +7,7 @@ import (
 )
 
 // Otherwise writes to imported keys would make the node's answers to /du invalid.
-func TestOnlyAFenceLeavesAStandingUnchanged(t *testing.T) {
+func TestOnlyAFenceOrAHorizonLeavesAStandingUnchanged(t *testing.T) {
 	with := func(state *State) *standing {
 		s := new(standing)
 		s.states[7] = state
@@ -19,6 +19,7 @@ func TestOnlyAFenceLeavesAStandingUnchanged(t *testing.T) {
 		want bool
 	}{
 		"a fence":     {&State{Fence: later}, true},
+		"a horizon":   {&State{Horizon: later}, true},
 		"a watermark": {&State{Fence: later, Watermark: later}, false},
 		"a drop":      {nil, false},
 	} {

@@ -158,10 +158,10 @@ func (c *Clock) Latest() time.Time {
 // that of a machine that was suspended. The error says that too few nodes answer to tell which time is right.
 // There is none if no node has answered since the start: requests then fail for lack of a quorum.
 func (c *Clock) Await(ctx context.Context) error {
-	if c.isChecked() && c.confirmed.Load() == 0 && c.Offset() == 0 { // the usual case reads the clock once
+	if c.IsChecked() && c.confirmed.Load() == 0 && c.Offset() == 0 { // the usual case reads the clock once
 		return nil
 	}
-	if !c.isChecked() || c.hasJumped() {
+	if !c.IsChecked() || c.hasJumped() {
 		c.awaitComparison(ctx)
 	}
 	if c.hasJumped() { // that comparison may have begun before the jump
@@ -205,7 +205,8 @@ func (c *Clock) WhenBehind(f func()) {
 	}
 }
 
-func (c *Clock) isChecked() bool {
+// IsChecked reports whether a comparison has had an answer. Before that, Now is the system clock.
+func (c *Clock) IsChecked() bool {
 	select {
 	case <-c.checked:
 		return true

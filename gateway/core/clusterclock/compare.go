@@ -61,7 +61,7 @@ func (c *Clock) Run(ctx context.Context) error {
 		defer c.wakeWaiting()
 		system := c.opt.System()
 		isSteady := c.disagreement(system) == 0 && (c.correctionAt(system)-correction).Abs() < minStep
-		if c.isChecked() && !wasOff && isSteady && time.Now().Before(due) {
+		if c.IsChecked() && !wasOff && isSteady && time.Now().Before(due) {
 			return
 		}
 		due = time.Now().Add(time.Duration((0.5 + c.opt.Random()) * float64(compareEvery)))
@@ -87,7 +87,7 @@ func (c *Clock) confirm() {
 	if behind := c.behind.Load(); behind != nil && offset < 0 && c.hasJumped() {
 		(*behind)()
 	}
-	if c.confirmed.Store(int64(offset)); !c.isChecked() {
+	if c.confirmed.Store(int64(offset)); !c.IsChecked() {
 		close(c.checked)
 	}
 }
