@@ -3,6 +3,7 @@ package repair_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -182,8 +183,14 @@ func TestFinishingIsRetriedAndThenCostsNothing(t *testing.T) {
 	})
 }
 
-// Only the first replica of the decision works, and the others see that it has.
+// Only one replica of the decision works, and the others see that it has.
 func TestAStalledTransactionIsFinishedAtTheCostOfWritingIt(t *testing.T) {
+	for _, lacking := range []int{-1, 0, 1, 2} {
+		t.Run(fmt.Sprint("replica ", lacking, " lacks the decision"), func(t *testing.T) { finishStalled(t, lacking) })
+	}
+}
+
+func finishStalled(t *testing.T, lacking int) {
 	withTransactions(t, repair.Options{Every: time.Hour}, func(c *txnCluster) {
 		id, value := c.begin(), strings.Repeat("v", 500)
 		var changes []record.Record
@@ -193,8 +200,12 @@ func TestAStalledTransactionIsFinishedAtTheCostOfWritingIt(t *testing.T) {
 				c.accept(c.Record(key, record.BallotOf(id), "old").WithPending(id), c.all...)
 			}
 		}
+		holders := slices.Clone(c.all)
+		if lacking >= 0 {
+			holders = slices.Delete(holders, lacking, lacking+1)
+		}
 		c.accept(record.Record{Key: record.DecisionKey(id), Version: id, Lock: new(record.Lock),
-			Value: record.EncodeChanges(changes)}, c.all...)
+			Value: record.EncodeChanges(changes)}, holders...)
 		var requests, decisionReads, storedValues atomic.Int64
 		c.Interfere(func(_, _ string, req *wire.Request) *wire.Response {
 			if req.Key != "" || req.Op.IsBatch() {
@@ -207,10 +218,14 @@ func TestAStalledTransactionIsFinishedAtTheCostOfWritingIt(t *testing.T) {
 			return nil
 		})
 		c.finish(c.all...)
-		time.Sleep(5 * time.Second)
+		time.Sleep(9 * time.Second)
 		c.wantUnfinished(0, c.all...)
 		c.WantHeld(changes[0].Key, value, c.all...)
-		if requests.Load() > 30 || decisionReads.Load() > 2 || storedValues.Load() != 3*300 {
+		maxRequests, maxReads := int64(30), int64(2)
+		if lacking >= 0 { // a node may then poll the decision's version, and settle it by a ballot
+			maxRequests, maxReads = 100, 5
+		}
+		if requests.Load() > maxRequests || decisionReads.Load() > maxReads || storedValues.Load() != 3*300 {
 			c.T.Errorf("the nodes have sent %d requests, with %d reads of the decision and %d new values",
 				requests.Load(), decisionReads.Load(), storedValues.Load())
 		}

@@ -22,10 +22,15 @@ func (c *Coordinator) Settle(ctx context.Context, key string, floor record.Versi
 	return err
 }
 
-// AwaitsFinish reports whether a quorum is known to hold the decision of a committed transaction, which Finish would delete.
-// It transfers no value.
+// AwaitsFinish reports whether some replica is known to hold a decision to commit a transaction, which Finish would settle and
+// delete. That is no verdict. It transfers no value.
 func (c *Coordinator) AwaitsFinish(ctx context.Context, id record.Version) bool {
-	return c.peekVerdict(ctx, id) == record.Committed
+	o, err := c.begin(ctx, record.DecisionKey(id))
+	if err != nil {
+		return false
+	}
+	found, err := o.queryQuorum(versionsOnly)
+	return err == nil && record.VerdictOf(id, found.record) == record.Committed
 }
 
 // Finish completes a transaction that its gateway has abandoned. It aborts an undecided transaction. For a
