@@ -24,14 +24,14 @@ type part struct {
 	replicas []placement.Replica
 	need     int // how many replicas have to grant the request
 
-	granted  []string   // the replicas that have responded with OK
-	denied   bool       // some replica has responded otherwise
-	tooLarge bool       // it has done so because the key's value doesn't fit into its response
-	pending  int        // how many replicas haven't responded
-	inDoubt  bool       // a request has failed in a way that may have stored the record
-	found    quorumRead // what the replicas that have granted a prepare hold
-	stopped  bool       // one of those replicas wants no new key of this name
-	deleting bool       // one of those replicas knows of a recursive delete of the key
+	granted   []string   // the replicas that have responded with OK
+	denied    bool       // some replica has responded otherwise
+	lacksRoom bool       // it has done so because its response, or its disk, has no room for the value
+	pending   int        // how many replicas haven't responded
+	inDoubt   bool       // a request has failed in a way that may have stored the record
+	found     quorumRead // what the replicas that have granted a prepare hold
+	stopped   bool       // one of those replicas wants no new key of this name
+	deleting  bool       // one of those replicas knows of a recursive delete of the key
 
 	// nodes is the memory of granted and found.accepted, for up to three replicas.
 	nodes [2][3]string
@@ -44,6 +44,8 @@ func (o *register) newPart(req *wire.Request, need int) part {
 }
 
 func (p *part) hasQuorum() bool { return len(p.granted) >= p.need }
+
+func (p *part) isAnswered() bool { return p.denied || len(p.granted) > 0 }
 
 // isPromised reports whether a prepare has its quorum, and no replica is known to object.
 func (p *part) isPromised() bool { return p.hasQuorum() && !p.denied }
@@ -220,7 +222,7 @@ func (b *nodeBatch) count(reply *wire.Reply) {
 			p.inDoubt = p.inDoubt || mayBeStored
 		case resp.Parts[i].Status != wire.OK:
 			p.denied = true
-			p.tooLarge = p.tooLarge || resp.Parts[i].Status == wire.Large
+			p.lacksRoom = p.lacksRoom || resp.Parts[i].Status == wire.Large || resp.Parts[i].Status == wire.Full
 		default:
 			p.granted = append(p.granted, reply.Node)
 			if p.req.Op == wire.OpPrepare {

@@ -37,7 +37,7 @@ func (r *transactionRun) prepareAll(id, base record.Version) error {
 		p := m.batched
 		m.batched = nil
 		switch {
-		case p == nil || p.tooLarge || (!p.denied && len(p.granted) == 0):
+		case p == nil || (!p.hasQuorum() && (p.lacksRoom || !p.isAnswered())):
 			untouched = append(untouched, m)
 		case !p.isPromised() || p.found.collided || !p.found.record.Pending().IsZero():
 			begun = append(begun, m)
