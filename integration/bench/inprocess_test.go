@@ -123,7 +123,7 @@ type localNode struct {
 }
 
 func (all localNodes) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
-	all[node].requests.Add(1)
+	all[node].requests.Add(int64(max(1, len(req.Parts)))) // keys share a batch more often among few nodes
 	all[node].replica.Handle(req, func(resp wire.Response) { to <- wire.Reply{Node: node, Response: resp} })
 }
 
