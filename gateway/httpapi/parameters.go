@@ -18,7 +18,7 @@ import (
 var foreignParameters = strings.Fields(`
 	after changed compare cursor dryrun firstandlast folder future heartbeat here hold includedeleted includelocked
 	includeshadowed includewritten key limit locks made mirror need nocopy node nootherkeys obstacles once orfounding plan prefix recursive
-	replace since single skipadopted skipconsul snapshot split to token ttl values wasshadowed
+	replace since single skipconsul snapshot split to token ttl values wasshadowed
 	check delete encoding expires session type value valuebase64 version
 	ifabsent ifmatch ifnonematch ifversion`)
 

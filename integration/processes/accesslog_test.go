@@ -72,6 +72,7 @@ var loggedRequests = []struct{ request, want string }{
 	{"GET /watch/app/?once", `"prefix":"app/"`},
 	{"GET /log/{key}?values=99", `"key":"{key}"`},
 	{"GET /past/?most=9&key={key}" + pastQuery, `"key":"{key}"`},
+	{"POST /past/?most=9&prefix=app/" + pastQuery + ` | | ["a"]`, `"prefix":"app/"`},
 	{"GET /at/{time}/kv/{key}", `"key":"{key}"`},
 	{"GET /at/{time}/kv/{key}", `"at":"20`},
 	{"GET /at/{time}/export?prefix=app/", `"prefix":"app/"`},

@@ -134,7 +134,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 	t.Run("a write refuses the parameters of other routes", func(t *testing.T) {
 		accepted := []string{"raw", "stale", "consistent", "ttl",
 			"id", "previous", "mark-dropped", "paged", "batch", "abort", "machines", // released versions ignore these
-			"exclude", "resend", "bookmark", "unpaced", "range", "expires-after", "max-bytes"}
+			"exclude", "resend", "bookmark", "unpaced", "range", "expires-after", "max-bytes", "name", "owners-since",
+			"past-owners"}
 		for _, name := range d.queryParameters() {
 			r := c.client.Do(t.Context(), "PUT", d.addr, "/kv/a?"+name+"=30s", new("v"))
 			if (r.Status == http.StatusOK) != slices.Contains(accepted, name) {

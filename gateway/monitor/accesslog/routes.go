@@ -44,7 +44,7 @@ func prefix(a action, name string) subject { return subject{a, "prefix", name} }
 func subjectOf(x httpapi.Exchange) subject {
 	r, route := x.Request, strings.TrimPrefix(x.Route, "/at/TIME")
 	a := write
-	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead || route == "/past" {
 		a = read
 	}
 	inPath := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, route), "/")

@@ -44,6 +44,7 @@ func TestALineClaimsNoMoreKeysThanItsRequestNamed(t *testing.T) {
 		{method: "POST", route: "/folders", target: "/folders?to=ringkv&folder=", want: "write prefix="},
 		{method: "GET", route: "/export", target: "/export?key=", err: denied, want: "read key="},
 		{method: "GET", route: "/past/", target: "/past/?key=&prefix=app/", want: "read prefix=app/"},
+		{method: "POST", route: "/past/", target: "/past/?key=&prefix=app/", body: `["a"]`, want: "read prefix=app/"},
 	} {
 		var out bytes.Buffer
 		router := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
