@@ -103,7 +103,8 @@ var readEntries = []routeEntry{
 	{request: "GET /past/?most=99&key={query}" + pastQuery, proof: deniedKey, shows: markerValue},
 	{request: "GET /past/?most=99&prefix=pub/&key={query}" + pastQuery, proof: deniedKey, shows: markerValue},
 	{request: "GET /past/?most=99&binary=1&prefix={query}" + pastQuery, proof: "app/secret/", shows: markerValue},
-	{request: "POST /past/?most=99999" + pastQuery + ` | | [{json}]`, proof: deniedKey, shows: markerValue},
+	// The names in the body don't narrow a token's query.
+	{request: "POST /past/?most=99&prefix={query}" + pastQuery + ` | | ["absent"]`, proof: "app/secret/", shows: markerValue},
 	{request: "GET /past/?most=99999" + pastQuery, shows: markerKey}, // records must not make it fail
 	{request: "GET /past/?most=1&prefix={query}" + pastQuery, proof: "app/secret/", shows: markerKey},
 	{request: "GET /past/?most=1&after={query}" + pastQuery, proof: "app/secret/", shows: markerKey},

@@ -135,7 +135,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		accepted := []string{"raw", "stale", "consistent", "ttl",
 			"id", "previous", "mark-dropped", "paged", "batch", "abort", "machines", // released versions ignore these
 			"exclude", "resend", "bookmark", "unpaced", "range", "expires-after", "max-bytes", "name", "owners-since",
-			"past-owners"}
+			"past-owners", "sample", "sampled-bytes", "stem", "unless-mirrored"}
 		for _, name := range d.queryParameters() {
 			r := c.client.Do(t.Context(), "PUT", d.addr, "/kv/a?"+name+"=30s", new("v"))
 			if (r.Status == http.StatusOK) != slices.Contains(accepted, name) {
