@@ -26,7 +26,7 @@ type part struct {
 
 	granted   []string   // the replicas that have responded with OK
 	denied    bool       // some replica has responded otherwise
-	lacksRoom bool       // it has done so because its response, or its disk, has no room for the value
+	lacksRoom bool       // some replica has no room for the value in its response, or on its disk
 	pending   int        // how many replicas haven't responded
 	inDoubt   bool       // a request has failed in a way that may have stored the record
 	found     quorumRead // what the replicas that have granted a prepare hold
