@@ -32,7 +32,9 @@ type ForLists struct {
 
 // Check implements coordinator.History.
 func (h ForLists) Check(ctx context.Context, prefix string, at record.Version) error {
-	_, _, err := h.Source.Changes(ctx, asof.Query{Prefix: prefix, From: at, To: at, Most: 1})
+	// This query selects no line. For even one old line of a prefix, each node would have to index its recent writes.
+	coverage := asof.Query{Prefix: prefix, From: at, To: at, Filter: asof.Changed, OnlyLater: true, Most: 1}
+	_, _, err := h.Source.Changes(ctx, coverage)
 	if _, isTooOld := errors.AsType[*asof.TooOld](err); isTooOld {
 		return coordinator.ErrNoHistory
 	}
