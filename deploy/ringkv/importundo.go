@@ -42,7 +42,7 @@ func (u *importUndo) command(ctx context.Context, reread func() *keyfile.Reader)
 		inform("there is no undo command, since the history of these keys can't be read")
 		return ""
 	}
-	isMarked, unmarked, err := u.readChanges(ctx)
+	isMarked, unmarked, err := u.findMark(ctx, reread())
 	if err == nil && !isMarked && !hasAnyKey(reread(), unmarked) {
 		return ""
 	}
@@ -51,12 +51,25 @@ func (u *importUndo) command(ctx context.Context, reread func() *keyfile.Reader)
 	return u.line.Command()
 }
 
-// readChanges reports whether a change since the import's start has its mark. If none has, it returns the changed keys.
-func (u *importUndo) readChanges(ctx context.Context) (isMarked bool, unmarked map[string]bool, err error) {
+// findMark reports whether a change since the import's start has its mark. If none has, it returns the changed keys.
+//
+// It first tries the file's first key. For the log of a folder, each node has to index all that the import has written.
+func (u *importUndo) findMark(ctx context.Context, file *keyfile.Reader) (isMarked bool, unmarked map[string]bool, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), plan.UndoLookupTimeout)
 	defer cancel()
+	place := u.line.Places[0]
+	if first, err := file.Next(); err == nil && first.Key != place {
+		if isMarked, _, _ := u.readChanges(ctx, first.Key); isMarked { // after an error, the folder decides
+			return true, nil, nil
+		}
+	}
+	return u.readChanges(ctx, place)
+}
+
+// readChanges is findMark for the log of one key or folder.
+func (u *importUndo) readChanges(ctx context.Context, name string) (isMarked bool, unmarked map[string]bool, err error) {
 	unmarked = map[string]bool{}
-	r := client.Request{Path: "/log/", Key: u.line.Places[0], Query: url.Values{"changed": {""}, "since": {u.since.String()}}}
+	r := client.Request{Path: "/log/", Key: name, Query: url.Values{"changed": {""}, "since": {u.since.String()}}}
 	err = u.gateway.FetchLines(ctx, r, func(line []byte) error {
 		var e event
 		if err := client.Decode(line, &e); err != nil {

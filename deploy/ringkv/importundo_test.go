@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,5 +75,29 @@ func TestImportReplacePrintsItsUndo(t *testing.T) {
 				s.expectKeys(folder+"theirs", theirs)
 			}
 		}
+	})
+}
+
+func TestImportReadsNoLogOfItsFolderIfItsFirstKeyHasChanged(t *testing.T) {
+	withBatches(t, func(t *testing.T, direct clusterShell) {
+		before := direct.importKeys("app/", 2)
+		file := filepath.Join(t.TempDir(), "keys")
+		if err := os.WriteFile(file, []byte(`{"key":"app/000","value":"new"}{"key":"app/001","value":"new"}`), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var hasStored atomic.Bool
+		s := direct.with("RINGKV_GATEWAY=" + direct.proxyTo(func(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
+			if r.URL.Path == "/import" {
+				hasStored.Store(true)
+			}
+			if r.URL.Path == "/log/app/" && hasStored.Load() {
+				t.Error("the import reads the log of its folder")
+			}
+			gateway.ServeHTTP(w, r)
+		}))
+		undo := undoLineIn(s.run(0, "2 keys stored", "ringkv import -replace "+file))
+		time.Sleep(time.Second)
+		direct.run(0, "keys changed", undo)
+		direct.expectKeys("app/", before)
 	})
 }
