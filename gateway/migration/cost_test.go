@@ -181,6 +181,31 @@ func TestABatchReplacesNoStrayFromAfterTheComparison(t *testing.T) {
 	})
 }
 
+func TestASuccessorSettlesKeysInBatches(t *testing.T) {
+	withApp(t, func(w *world, a, b *gateway) {
+		for i := range 50 {
+			w.inConsul("new", fmt.Sprint("app/k", i))
+		}
+		w.inRingkv("old", "app/k7")
+		before := w.nodes.Held("app/k7")
+		late := a.trap("confirmed batch", 0)
+		first := a.startUntil(late, adoptApp+"&replace")
+		b.count("")
+		b.ok("POST /folders?folder=web/&to=ringkv")
+		if alone := b.count("change app/"); alone > 0 {
+			t.Errorf("%d keys were settled one by one", alone)
+		}
+		late.resume()
+		first.want(http.StatusConflict, "taken over")
+		if held := w.nodes.Held("app/k8"); held.Exists() {
+			t.Errorf("the earlier mover has written %q behind its successor's fence", held.Value)
+		}
+		if held := w.nodes.Held("app/k7"); string(held.Value) != "old" || held.Known() != before.Known() {
+			t.Errorf("a settled key has %q at %v, want %q at %v", held.Value, held.Known(), before.Value, before.Known())
+		}
+	})
+}
+
 func TestAMoveEndsAtTheFirstBatchThatFails(t *testing.T) {
 	withVault(t, func(w *world, a, _ *gateway, _ float64) {
 		a.ok(adoptApp)

@@ -10,13 +10,16 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// ChangeBatch has the event "batch" if it is a mover's. Otherwise it takes only batchedKey and appliedKey, with the event of
-// a Put.
+// ChangeBatch has the events "batch" and "confirmed batch" if it is a mover's copy. Of other batches with one key, it takes
+// only batchedKey and appliedKey, with the event of a Put.
 func (s tracedStore) ChangeBatch(ctx context.Context, b coordinator.Batch) []coordinator.BatchResult {
-	if b.MayAccept != nil {
+	if mayAccept := b.MayAccept; mayAccept != nil {
 		if err := s.event("batch"); err != nil {
 			return slices.Repeat([]coordinator.BatchResult{{Err: err}}, len(b.Keys))
 		}
+		b.MayAccept = func(latest record.Version) bool { return mayAccept(latest) && s.event("confirmed batch") == nil }
+	}
+	if b.MayAccept != nil || len(b.Keys) > 1 {
 		return s.Coordinator.ChangeBatch(ctx, b)
 	}
 	results := coordinator.NotBatched(len(b.Keys))

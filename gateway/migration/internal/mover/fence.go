@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 
 	consul "github.com/hashicorp/consul/api"
 	"golang.org/x/sync/errgroup"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/ownership"
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/handlers/consulkv"
@@ -65,18 +67,30 @@ func (m *mover) takeFence(ctx context.Context) (err error) {
 // settle makes an earlier mover's writes of the given keys fail, if they are still in flight. It stores each key in
 // ringkv again, unchanged, by a new ballot, after which the replicas refuse the earlier mover's lower ballot.
 func (m *mover) settle(ctx context.Context, keys []string) error {
+	var alone []string
+	for some := range slices.Chunk(keys, maxBatchedKeys) {
+		batch := coordinator.Batch{Keys: some, Decide: func(_ int, held record.Record) *record.Record { return unchanged(held) }}
+		for i, result := range m.Store.ChangeBatch(ctx, batch) {
+			if result.Err != nil {
+				alone = append(alone, some[i])
+			}
+		}
+	}
 	writes, ctx := errgroup.WithContext(ctx)
 	writes.SetLimit(concurrentWrites)
-	for _, key := range keys {
+	for _, key := range alone {
 		writes.Go(func() error {
-			_, _, err := m.Store.Change(ctx, key, func(held record.Record) *record.Record {
-				held.Origin, held.Deleted = held.Known(), !held.Exists()
-				return &held
-			})
+			_, _, err := m.Store.Change(ctx, key, unchanged)
 			return err
 		})
 	}
 	return writes.Wait()
+}
+
+// unchanged returns the record that stores held again, so that clients see no change.
+func unchanged(held record.Record) *record.Record {
+	held.Origin, held.Deleted = held.Known(), !held.Exists()
+	return &held
 }
 
 // writeNote writes m.note, this mover's progress, to the mover key in Consul. It fails if another mover has written
