@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
@@ -35,6 +36,21 @@ func TestAFirstCopyIsSentEachValueOnce(t *testing.T) {
 		if got, most := r.source.bytes.Load(), int64(bulkKeys+1)*bulkValueBytes; got > most {
 			t.Errorf("the source has sent %d bytes, want at most %d", got, most)
 		}
+	})
+}
+
+// Other clients' writes wait for the commit of a step.
+func TestALargeFirstCopyTakesSmallerSteps(t *testing.T) {
+	tier.CI(t)
+	withRegions(t, func(t *testing.T, r *regions) {
+		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+			if got, most := len(changesOf(t, req)), changeset.MaxKeys/2; got > most {
+				t.Errorf("a step has %d keys, want at most %d", got, most)
+			}
+			gateway.ServeHTTP(w, req)
+		})
+		r.copyOnce(inprocess.NumberedKeys("app/", changeset.MaxKeys, "1"))
+		r.expectEqual()
 	})
 }
 

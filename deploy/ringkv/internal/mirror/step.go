@@ -22,6 +22,9 @@ import (
 
 const (
 	maxStepKeys = changeset.MaxKeys - 1 // the checkpoint is a key, too
+	// firstCopyStepKeys bounds the steps of a large first copy. The nodes commit all keys of a step together, and other
+	// clients' writes wait meanwhile. Smaller steps take more fsyncs.
+	firstCopyStepKeys = maxStepKeys / 2
 	// minRenewal is how much a batch without changes has to advance the checkpoint's time to be worth a step. A busy
 	// prefix that is excluded causes many such batches.
 	minRenewal = time.Second
@@ -120,11 +123,9 @@ func (r *run) apply(ctx context.Context, b *batch, p *part, maySplit bool) error
 
 // storeAll stores the changes that a batch has up to its last part.
 func (r *run) storeAll(ctx context.Context, b *batch, changes []*change, maySplit bool) error {
-	// A part of a batch leaves room for what the gateway adds to each key, which spares it a refusal.
-	partBytes := r.cluster.MaxBytes / 2
 	n := len(changes)
 	if maySplit && countFitting(changes, r.cluster.MaxBytes) < n {
-		n = countFitting(changes, partBytes)
+		n = r.countPart(changes)
 	}
 	for {
 		isLast := n == len(changes)
@@ -139,9 +140,18 @@ func (r *run) storeAll(ctx context.Context, b *batch, changes []*change, maySpli
 			return err
 		default:
 			changes = changes[n:]
-			n = countFitting(changes, partBytes)
+			n = r.countPart(changes)
 		}
 	}
+}
+
+// countPart returns how many of the changes go into the next step of a batch that needs several.
+func (r *run) countPart(changes []*change) int {
+	if r.isFirstCopy() {
+		changes = changes[:min(len(changes), firstCopyStepKeys)]
+	}
+	// Half of the limit leaves room for what the gateway adds to each key, which spares the step a refusal.
+	return countFitting(changes, r.cluster.MaxBytes/2)
 }
 
 func isTooLarge(err error) bool { return hasStatus(err, http.StatusRequestEntityTooLarge) }
