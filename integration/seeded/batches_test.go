@@ -36,7 +36,7 @@ var batchBugs = []testedBug{
 		"p.floor = p.horizon", ""},
 		"./integration/simulation -run TestAWriteAfterARestartIsNotLost"},
 	{bug{"horizon dropped with its slot", "node/replica/state.go",
-		", Horizon: s.Horizon}", "}"},
+		", Horizon: s.Horizon, Deletions", ", Deletions"},
 		"./node/replica -run TestAVolatilePromiseOutlastsARestart"},
 	{bug{"volatile promise not handed over", "node/replica/batch.go",
 		"next = next.fenced(b.r.promises.highest)", ""},

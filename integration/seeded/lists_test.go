@@ -31,16 +31,6 @@ var listBugs = []testedBug{
 	{bug{"transaction commits before a long list", nodeHolds, "r.raiseListCeiling(req.Ballot)", ""},
 		holdTests + "TestALongListKeeps"},
 
-	{bug{"list passes a recursive delete", listPasses, "ages.Deletion <= elapsed", "false"},
-		listTests + "TestAListFailsDuringALongDelete"},
-	{bug{"short delete ends a long scan", listPasses, " && p.rounds == 0 {", " {"}, listTests + "TestAScanGoesOn"},
-	{bug{"announcement of a delete not renewed", "gateway/core/coordinator/deletion.go",
-		"c.tellAll(prefix, wire.ListOptions{Holder: l.deletion, Deleting: true})", ""}, listTests + "TestAListFailsDuringALongDelete"},
-	{bug{"poll passes a recursive delete", "node/internal/feeds/feeds.go", " || also(f.prefix)", ""},
-		holdTests + "TestAListLearnsOf"},
-	{bug{"delete takes the later of two writes", "gateway/core/coordinator/deletion.go", "return !d.newest.IsZero() &&", "return false &&"},
-		listTests + "TestWritesDuringADelete"},
-
 	{bug{"hold without a bound", nodeHolds, "min(length, wire.MaxFarHold)", "length"}, holdTests + "TestWritersGetHalf"},
 	{bug{"writers get no turn", nodeHolds, "now.Add(now.Sub(h.began))", "now"}, holdTests + "TestWritersGetHalf"},
 	{bug{"held write makes a node silent", "hashring/protocol/wire/holds.go", "c.held = true", "_ = c"},

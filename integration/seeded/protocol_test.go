@@ -368,7 +368,7 @@ var protocolBugs = []testedBug{
 		"f.readAfter(ctx, f.Now(), onlyKeys)", "f.readAfter(ctx, 0, onlyKeys)"},
 		"./integration/simulation -run ^TestSimulation$ -seeds 30"},
 	{bug{"nobody told of a later epoch", "node/replica/batch.go",
-		"Changed(b.changed(), moved)", "Changed(b.changed(), moved[:0])"},
+		"b.promised), moved)", "b.promised), moved[:0])"},
 		"./node/replica -run TestWatchesAreToldOfALaterEpoch"},
 }
 

@@ -15,8 +15,12 @@ const pageSize = 4096
 
 // Each calls fn with the value of each key that begins with prefix, in the order of the keys, until
 // fn returns an error. It returns the keys whose value is damaged on all disks that have it.
-// It leaves out the keys that are record.Hidden. Of a transaction it has all changes, or none.
+// It leaves out the keys that are record.Hidden. Of a transaction or a recursive delete it has all changes, or none.
 func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []string, err error) {
+	deletions, err := c.committedDeletions()
+	if err != nil {
+		return nil, err
+	}
 	decided := map[record.Version]map[string]record.Record{}
 	for after := ""; ; {
 		keys, more, err := c.keys(prefix, after)
@@ -36,7 +40,9 @@ func (c *Cluster) Each(prefix string, fn func(record.Record) error) (damaged []s
 				}
 				rec = rec.Resolved(decided[id])
 			}
+			isDeleted := func(d *record.Deletion) bool { return d.Covers(key) && d.Version.After(rec.Version) }
 			switch {
+			case slices.ContainsFunc(deletions, isDeleted):
 			case errors.Is(err, store.ErrCorrupt):
 				damaged = append(damaged, key)
 			case err == nil && rec.Exists():
@@ -86,6 +92,42 @@ func (c *Cluster) changes(id record.Version) (map[string]record.Record, error) {
 		return nil, err
 	}
 	return record.DecodeChanges(id, decision.Value)
+}
+
+// committedDeletions returns the recursive deletes that may lack some tombstones.
+func (c *Cluster) committedDeletions() (all []*record.Deletion, _ error) {
+	ids := map[record.Version]bool{}
+	for _, n := range c.nodes {
+		for _, s := range n.states {
+			if s == nil {
+				continue
+			}
+			for _, d := range s.Deletions {
+				if d.Version.IsZero() {
+					ids[d.ID] = true
+				} else {
+					all = append(all, d)
+				}
+			}
+		}
+	}
+	for id := range ids { // the nodes may have stopped before they heard of the decision
+		decision, err := c.newest(record.DecisionKey(id))
+		if err != nil {
+			return nil, err
+		}
+		if record.VerdictOf(id, decision) != record.Committed {
+			continue
+		}
+		d, err := record.DecodeDeletion(decision.Value)
+		if err != nil {
+			return nil, err
+		}
+		if d != nil {
+			all = append(all, d)
+		}
+	}
+	return all, nil
 }
 
 // newest returns the newest record of a key. If its value is damaged on one disk, another one may

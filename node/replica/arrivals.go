@@ -5,6 +5,8 @@ import (
 	"sort"
 	"sync"
 	"time"
+
+	"ringkv/hashring/protocol/record"
 )
 
 // arrivals knows for how long this node has stored no record up to a version. That bounds the time for which the records of
@@ -77,17 +79,20 @@ func (a *arrivals) age(highest uint64) time.Duration {
 	return time.Since(a.batches[n-1].at)
 }
 
-// lowestArrival returns the lowest HLC of the records that a batch brings. It is 0 if a slot moves, since the node's old
+// lowestArrival returns the lowest HLC of the records and deletions that a batch brings. It is 0 if a slot moves, since the node's old
 // records may then begin to count for a quorum.
-func (b *batch) lowestArrival() uint64 {
+func (b *batch) lowestArrival(records []record.Record) uint64 {
 	for slot, s := range b.states {
 		if was := b.r.State(slot); was == nil || was.Promised.Epoch != s.Promised.Epoch || was.Ready() != s.Ready() {
 			return 0
 		}
 	}
 	lowest := uint64(noArrival)
-	for i := range b.out.Records {
-		if rec := &b.out.Records[i]; !b.promised[rec.Key] {
+	for _, v := range b.deletedAt {
+		lowest = min(lowest, v.HLC)
+	}
+	for i := range records {
+		if rec := &records[i]; !b.promised[rec.Key] {
 			lowest = min(lowest, rec.Version.HLC)
 		}
 	}

@@ -120,35 +120,6 @@ func TestAListSaysForHowLongItsRecordsHaveBeenThere(t *testing.T) {
 	})
 }
 
-func TestAListLearnsOfARecursiveDelete(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		f := start(t, newStore(), true)
-		age := func(prefix, separator string) time.Duration {
-			return f.listWith(prefix, wire.ListOptions{Ages: true, Separator: separator}).Ages.Deletion
-		}
-		cursor := f.listWith("app/", wire.ListOptions{Follow: true}).Cursor
-		f.listWith("app/db/", wire.ListOptions{Holder: 1, Deleting: true})
-		for _, tt := range []struct {
-			prefix, separator string
-			waits             bool
-		}{{"", "", true}, {"app/db/", "/", true}, {"app/db/x", "", true}, {"app/", "/", false}, {"app/x", "", false}} {
-			if waits := age(tt.prefix, tt.separator) == 0; waits != tt.waits {
-				t.Errorf("%+v: waits = %v", tt, waits)
-			}
-		}
-		if f.listWith("app/", wire.ListOptions{Follow: true, Since: cursor, Ages: true}).Ages.Deletion != 0 {
-			t.Error("a read of the feed doesn't wait")
-		}
-		if moved := f.want(&wire.Request{Op: wire.OpFeeds, Feeds: []wire.Cursor{cursor}}, wire.OK).Report.Moved; len(moved) != 1 {
-			t.Error("a poll of the feeds passes the deletion")
-		}
-		time.Sleep(wire.DeletionLease + time.Second)
-		if got := age("app/", ""); got != time.Second {
-			t.Errorf("a second after its lease, the deletion has the age %v", got)
-		}
-	})
-}
-
 func TestALongListKeepsTransactionsFromCommittingBeforeItsCut(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		f := start(t, newStore(), true)

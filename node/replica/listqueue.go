@@ -28,8 +28,17 @@ type listQueue struct {
 	sorted atomic.Bool // a page has been made, so the store has sorted its keys
 }
 
-// startList answers an OpList. Unless that is quick, another goroutine does it, since the connection has other requests.
+// startList answers an OpList once the recursive deletes of its keys are decided.
 func (r *Replica) startList(req *wire.Request, respond func(wire.Response)) {
+	if !r.awaitsVerdicts(req) {
+		r.startDecidedList(req, respond)
+		return
+	}
+	r.resumeAfterVerdict(req, respond, func() { r.startDecidedList(req, respond) })
+}
+
+// startDecidedList answers an OpList. Unless that is quick, another goroutine does it, since the connection has other requests.
+func (r *Replica) startDecidedList(req *wire.Request, respond func(wire.Response)) {
 	walk := r.list
 	if req.List.Compare != "" {
 		walk = r.compare

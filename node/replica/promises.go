@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"math"
+	"sync/atomic"
 	"time"
 
 	"ringkv/hashring/protocol/record"
@@ -34,13 +36,34 @@ type promises struct {
 	highest record.Version
 	// horizon is known to be on disk. Ballots above it need a new one.
 	horizon record.Version
+
+	// highestHLC is that of highest, for other goroutines.
+	highestHLC atomic.Uint64
 }
 
 // assume takes all ballots up to a stored horizon as promised.
 func (p *promises) assume(horizon record.Version) {
 	p.horizon = record.Later(p.horizon, horizon)
 	p.floor = p.horizon
-	p.highest = p.horizon
+	p.raiseHighest(p.horizon)
+}
+
+func (p *promises) raiseHighest(v record.Version) {
+	if v.After(p.highest) {
+		p.highest = v
+		p.highestHLC.Store(v.HLC)
+	}
+}
+
+// raiseFloor takes all ballots up to v as promised. A stored horizon has to reach that far.
+func (p *promises) raiseFloor(v record.Version) {
+	p.floor = record.Later(p.floor, v)
+	p.raiseHighest(v)
+}
+
+// bound returns a version that is at or above all promises. Any goroutine may call it.
+func (p *promises) bound() record.Version {
+	return record.Version{HLC: p.highestHLC.Load(), Writer: math.MaxUint64}
 }
 
 // of returns the ballot that is promised for a key, or zero.
@@ -61,7 +84,7 @@ func (p *promises) add(key string, ballot record.Version) {
 		p.young = map[uint64]record.Version{}
 	}
 	p.young[hashKey(key)] = ballot
-	p.highest = record.Later(p.highest, ballot)
+	p.raiseHighest(ballot)
 }
 
 // stored notes a durable batch: its horizon, which may be zero, and the records whose ballots take the place of entries.
@@ -89,7 +112,7 @@ func (b *batch) promiseInMemory(slot int, req *wire.Request) {
 	// The new horizon may replace the slot's last one, so it has to cover the earlier promises, too.
 	b.horizon = record.At(p.highest.Moment().Add(horizonLead))
 	next := *b.state(slot)
-	next.Horizon = b.horizon
+	next.Horizon = record.Later(next.Horizon, b.horizon)
 	b.setState(slot, &next)
 }
 

@@ -59,11 +59,13 @@ func (r *Replica) proofsFor(req *wire.Request, st *standing) (all []wire.Proof) 
 }
 
 // oneKey is names for wire.ListOptions.OneKey.
-func (r *Replica) oneKey(p *wire.SlotReport, req *wire.Request, _ *standing) error {
+func (r *Replica) oneKey(p *wire.SlotReport, req *listQuery, _ *standing) error {
 	if record.IsDecisionKey(req.Key) { // no list has these
 		return nil
 	}
-	switch rec, err := r.Stored(req.Key, true); {
+	rec, err := r.Stored(req.Key, true)
+	rec = req.resolve(req.Key, rec, r.opt.Now())
+	switch {
 	case errors.Is(err, store.ErrCorrupt):
 		p.Records = []record.Record{unusable(req.Key)}
 	case err != nil:

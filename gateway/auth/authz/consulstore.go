@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/lockholders"
 	"ringkv/hashring/base/limits"
@@ -40,17 +39,6 @@ func (s *ConsulStore) ChangeWithIntent(ctx context.Context, k Key, intent Intent
 	return after, err
 }
 
-// Deletion spares handlers the import of package coordinator.
-type Deletion = coordinator.Deletion
-
-// AnnounceDeletion is coordinator.Coordinator.AnnounceDeletion, for a prefix whose keys the client may all write.
-func (s *ConsulStore) AnnounceDeletion(ctx context.Context, all Whole) (Deletion, error) {
-	if err := (Key{name: all.scan.Prefix, writable: all.writable}).checkWritable(); err != nil {
-		return Deletion{}, err
-	}
-	return s.coordinator.AnnounceDeletion(ctx, all.scan.Prefix)
-}
-
 // LockHolders is lockholders.NewChecker for the keys of s.
 func (s *ConsulStore) LockHolders(sessions lockholders.Sessions, now func() time.Time) *lockholders.Checker {
 	return lockholders.NewChecker(sessions, s.coordinator, now)
@@ -60,6 +48,3 @@ func (s *ConsulStore) LockHolders(sessions lockholders.Sessions, now func() time
 func (s *ConsulStore) AcquireThroughStall(ctx context.Context, q *limits.Queue, n int) error {
 	return s.coordinator.AcquireThroughStall(ctx, q, n)
 }
-
-// FullDisks is coordinator.Coordinator.FullDisks, which reveals no key.
-func (s *ConsulStore) FullDisks() int { return s.coordinator.FullDisks() }

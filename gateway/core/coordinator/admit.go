@@ -23,6 +23,8 @@ const (
 	// for disks. The bounds allow 50,000 requests a second, at a latency of 10 ms for reads and 20 ms for writes.
 	maxReads  = 512
 	maxWrites = 1024
+	// maxDeletions bounds the recursive deletes. Each takes a write on every node.
+	maxDeletions = 32
 )
 
 // queues holds a Coordinator's admission queues. Each kind of work has its own queue, so that it can't take the
@@ -33,6 +35,7 @@ type queues struct {
 	// permits while it backs off.
 	transacting *limits.Queue
 	wide        *semaphore.Weighted // admits wide transactions: see maxWideKeys
+	deleting    *limits.Queue       // admits recursive deletes, until the nodes have been told of their commit
 	lists       *limits.Queue
 	// intentLists admits the lists that a change makes while it holds an intent. They can't share the queue of ordinary
 	// lists, because all of its permits may be held by lists that are waiting for that intent to end.
@@ -59,6 +62,7 @@ func newQueues(set *limits.Set, maxWait time.Duration) queues {
 		writes:      writes.Queue(maxWrites, maxWait, "too many writes"+underWay),
 		wide:        semaphore.NewWeighted(maxWideTransactions),
 		transacting: writes.Queue(maxWrites, maxWait, "too many transactions"+underWay),
+		deleting:    writes.Queue(maxDeletions, maxWait, "too many recursive deletes"+underWay),
 		lists:       lists.Queue(maxLists, maxWait, manyLists),
 		intentLists: lists.Queue(maxLists, maxWait, manyLists),
 		scans:       lists.Queue(maxScans, listQueueTimeout, manyLists),

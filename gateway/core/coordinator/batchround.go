@@ -31,7 +31,6 @@ type part struct {
 	inDoubt   bool       // a request has failed in a way that may have stored the record
 	found     quorumRead // what the replicas that have granted a prepare hold
 	stopped   bool       // one of those replicas wants no new key of this name
-	deleting  bool       // one of those replicas knows of a recursive delete of the key
 
 	// nodes is the memory of granted and found.accepted, for up to three replicas.
 	nodes [2][3]string
@@ -239,7 +238,6 @@ func (p *part) addPromise(node string, resp *wire.Response, isBulk bool) {
 	if stop := resp.Stop; stop != nil && !stop.Spared && (stop.All || !isBulk) {
 		p.stopped = true
 	}
-	p.deleting = p.deleting || resp.Deleting
 }
 
 // acceptOf returns the request that stores rec under a version of a ballot.

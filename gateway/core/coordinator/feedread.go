@@ -20,6 +20,8 @@ type feedRead struct {
 	opt         FollowOptions
 	// needsEachNode says that since comes from a bookmark, so even a slow node is asked and briefly waited for.
 	needsEachNode bool
+	// deletions is nil unless some node has missed a recursive delete.
+	deletions *wire.DeletionOptions
 
 	// s and fan hold the state of one request to the nodes for their changed keys. Both are reset for each retry.
 	s   *listmerge.Round // collects the nodes' answers
@@ -38,6 +40,8 @@ func (r *feedRead) read() error {
 		r.s.Cached, r.s.Changes = r.opt.Cached, true
 		res := r.collect()
 		switch {
+		case res == answered && learnDeletions(r.s, &r.deletions):
+			r.extendDeadline(time.Now(), r.c.timing.timeout)
 		case res == answered:
 			return r.awaitPlacement()
 		case res == tryAgain && r.scanMayHelp() && time.Now().Before(r.deadline):
@@ -104,7 +108,8 @@ func (r *feedRead) collect() result {
 // request returns the request for a node's changes after a position in its feed.
 func (r *feedRead) request(since wire.Cursor) *wire.Request {
 	req := &wire.Request{Op: wire.OpList, Key: r.prefix, Limit: wire.MaxList, Generation: r.s.View.Generation(),
-		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Separator: r.opt.Separator}}
+		HeadOnly: !r.opt.Values, List: wire.ListOptions{Follow: true, Since: since, Separator: r.opt.Separator,
+			Deletions: r.deletions}}
 	r.opt.ask(r.call, r.prefix, &req.List)
 	return req
 }

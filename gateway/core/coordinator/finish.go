@@ -34,11 +34,19 @@ func (c *Coordinator) AwaitsFinish(ctx context.Context, id record.Version) bool 
 }
 
 // Finish completes a transaction that its gateway has abandoned. It aborts an undecided transaction. For a
-// committed transaction, it stores the new values and then deletes the decision.
+// committed transaction, it stores the new values and then deletes the decision. A recursive delete needs further calls
+// while the nodes are writing its tombstones.
 func (c *Coordinator) Finish(ctx context.Context, id record.Version) error {
 	verdict, changes, err := c.Outcome(ctx, id)
 	if err != nil || verdict != record.Committed {
 		return err
+	}
+	if len(changes) == 0 {
+		d, err := c.DeletionOutcome(ctx, id)
+		if err != nil || d == nil {
+			return err
+		}
+		return c.finishDeletion(ctx, d)
 	}
 	var keys errgroup.Group
 	keys.SetLimit(listReads)

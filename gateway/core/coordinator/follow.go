@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -113,8 +112,8 @@ func (c *Coordinator) FirstKey(ctx context.Context, subfolder, after string, sin
 	Entry, *Cursor, error,
 ) {
 	trail := since.trail.Clone()
-	// The nodes would take this for a list of the subfolder, which has to wait for its deletion. So it runs outside of the
-	// pass, which then needs another one.
+	// The nodes would take this for a list of the subfolder, and hold that alone. So it runs outside of the pass, which then
+	// needs another one.
 	if opt.Pass != nil {
 		opt.Pass.differs, opt.Pass.hasArrival = true, true
 	}
@@ -191,7 +190,7 @@ func (c *Coordinator) Changes(ctx context.Context, prefix string, since *Cursor,
 	case !needsEachNode && errors.Is(err, ErrCursorLost):
 		err = r.rejoin()
 	}
-	if err = cmp.Or(opt.Pass.checkDeletion(), err); err != nil {
+	if err != nil {
 		return nil, nil, err
 	}
 	keys, disputed := r.s.Keys()

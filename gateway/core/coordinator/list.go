@@ -105,11 +105,13 @@ func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int,
 
 // A listing reads the keys with a prefix in rounds. Each round asks the nodes for the next range of keys.
 type listing struct {
-	prefix   string
-	after    string // the next list round starts after this key; empty after the last round
-	opt      ReadOptions
-	follow   *listmerge.Follower // nil unless this is a Scan
-	deletion uint64              // the ID of the recursive delete that the list announces, or 0
+	prefix string
+	after  string // the next list round starts after this key; empty after the last round
+	opt    ReadOptions
+	follow *listmerge.Follower // nil unless this is a Scan
+	// deletions is nil unless the list is a step of a recursive delete, or the present round has found a node that has missed one.
+	deletions *wire.DeletionOptions
+	leveling  *record.Deletion // see levelTombstones; nil for other lists
 
 	keepsAllFeeds bool // see FollowOptions
 
@@ -141,6 +143,9 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	}
 	// Ask for more keys if the last round found mostly tombstones, so that a long run of deleted keys takes few rounds.
 	l.wanted = max(most, min(2*l.tombstones, wire.MaxList))
+	if l.leveling == nil {
+		l.deletions = nil
+	}
 	s, keys, err := l.runRound()
 	if err != nil {
 		return nil, err
@@ -158,6 +163,7 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 		}
 	}
 	if l.opt.Digest {
+		l.digest += hashOfDeletions(s)
 		defer l.addToDigest(slices.Clone(keys))
 	}
 	l.opt.Pass.noteRound(keys)
@@ -224,8 +230,9 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 		}
 		began := time.Now()
 		res := l.collect(s)
-		if err := l.opt.Pass.checkDeletion(); err != nil {
-			return nil, nil, err
+		if res == answered && learnDeletions(s, &l.deletions) {
+			l.extendDeadline(time.Now(), l.c.timing.timeout)
+			continue
 		}
 		var keys []Entry
 		var disputed []int
@@ -250,6 +257,7 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 			continue
 		}
 		if res == answered {
+			l.floorForLeveling(keys, disputed)
 			return s, keys, l.c.readDisputed(l.ctx, keys, disputed, l.opt)
 		}
 		// tryAgain means that the answers lack a quorum of some slot, because nodes have failed or slots are

@@ -47,7 +47,7 @@ func (l *listing) collect(s *listmerge.Round) result {
 		l.lineup.nearZone = l.nearCopy(nodes)
 	}
 	hasNearZone := l.lineup.nearZone > 0
-	needsEachNode := l.follow != nil || l.opt.Digest || l.opt.From != nil || l.opt.Pass.IsHolding() || l.deletion != 0
+	needsEachNode := l.follow != nil || l.opt.Digest || l.opt.From != nil || l.opt.Pass.IsHolding() || l.deletionStep() != 0
 	needsEachShare := l.opt.Values && !l.lineup.eachHoldsAll && !hasNearZone
 	if len(nodes) == all && !needsEachNode && !needsEachShare {
 		enough -= s.Spare()
@@ -63,7 +63,17 @@ func (l *listing) collect(s *listmerge.Round) result {
 	for _, n := range nodes[:enough] {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
+	if l.deletionStep() == wire.CommitDeletion { // without the last answer, the deletion's keys have to be listed
+		return l.gather(s, true, l.c.timing.feedWait)
+	}
 	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil, 0)
+}
+
+func (l *listing) deletionStep() wire.DeletionStep {
+	if l.deletions == nil {
+		return 0
+	}
+	return l.deletions.Step
 }
 
 // mayLackAShare reports whether some node is unlikely to send its share of the values. all counts the placement's nodes.
@@ -238,7 +248,7 @@ func (l *listing) send(s *listmerge.Round, id, addr string, slots int) {
 		List: wire.ListOptions{Separator: s.Separator, ShortPage: l.opt.Values, SumBefore: s.SumBefore, UpTo: s.UpTo,
 			Follow: l.follow != nil && l.follow.Trail == nil,
 			Sizes:  l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil,
-			Holder: l.deletion, Deleting: l.deletion != 0, Ages: l.deletion != 0},
+			Deletions: l.deletions},
 	}
 	if l.opt.Cut != nil {
 		req.Ballot = l.opt.Cut.at

@@ -39,7 +39,6 @@ type register struct {
 	lastTxnSeen *firstSeen    // the last transaction that blocked this operation
 	outbid      bool          // a replica has refused a version of this operation for a later one
 	tooFarAhead bool          // a replica has refused a version of this operation for its date
-	metDeletion bool          // a replica has said that a recursive delete of the key is under way
 	// waitedForFar is the time that the operation has spent in awaitFarBallot.
 	waitedForFar time.Duration
 	// ownIntent is the latest ballot of this operation's lock acquisition. Replicas report such a ballot as they do

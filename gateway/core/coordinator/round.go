@@ -263,7 +263,6 @@ func (r *round) handleReply(reply *wire.Reply) result {
 	switch resp.Status {
 	case wire.OK:
 		o.errs.clear(reply.Node)
-		o.metDeletion = o.metDeletion || resp.Deleting
 		return answered
 	case wire.OldEpoch:
 		// An accept can't move to the new epoch, because its ballot ends with the old epoch. It keeps collecting

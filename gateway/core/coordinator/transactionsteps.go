@@ -70,7 +70,6 @@ func (m *member) takePromise(p *part) {
 	m.promisedIn, m.parent = p.req.ReplicaSet, lineage.ParentOf(p.found.record)
 	m.highestSeen = record.Later(m.highestSeen, p.found.record.Version)
 	m.reindexed = record.Version{}
-	m.metDeletion = m.metDeletion || p.deleting
 }
 
 // prepare places the transaction's intent on the key of m alone.
@@ -92,9 +91,6 @@ func (r *transactionRun) prepare(m *member, id record.Version) error {
 func (r *transactionRun) noteOld(m *member, id record.Version, held record.Record) error {
 	m.old = unchangedCopy(held)
 	m.old.Key = m.key
-	if m.metDeletion && !r.IsFolderDeletion {
-		return ErrDeleting
-	}
 	// A Consul index is derived from a version's time. Retry with a later transaction ID, or the old and the new value
 	// could have the same index.
 	if id.HLC <= m.old.Version.HLC {

@@ -18,6 +18,7 @@ import (
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/nodeclient"
+	"ringkv/hashring/protocol/record"
 )
 
 // Nodes is a Source that queries the nodes of the cluster. It asks just enough of them for a quorum
@@ -98,9 +99,17 @@ func (n *Nodes) queryPage(ctx context.Context, q asof.Query) (page, error) {
 			return page{}, &coordinator.Error{Err: coordinator.ErrNoRing, NoEffect: true,
 				Detail: "no nodes are known yet: wait until they pass checks, or see /health-check"}
 		}
-		p, err := n.queryQuorum(ctx, newRound(view, q, n.Self, n.silentLast(shuffled(view.Nodes(), n.Random))))
-		if !errors.Is(err, errPlacementChanged) {
+		r := newRound(view, q, n.Self, n.silentLast(shuffled(view.Nodes(), n.Random)))
+		p, err := n.queryQuorum(ctx, r)
+		if errors.Is(err, errPlacementChanged) {
+			continue
+		}
+		// One repeat is enough: a deletion that the first round hasn't met has committed after the query began.
+		if err != nil || q.Deletions != nil {
 			return p, err
+		}
+		if q.Deletions = r.missedDeletions(); q.Deletions == nil {
+			return p, nil
 		}
 	}
 }
@@ -324,6 +333,15 @@ func newRound(view *placement.View, q asof.Query, self string, up []placement.Ri
 		r.nodes, r.pending[m.ID] = append(r.nodes, m), true
 	}
 	return r
+}
+
+// missedDeletions returns the recursive deletes that only some of the answers show.
+func (r *round) missedDeletions() []record.Version {
+	var reports [][]record.Version
+	for _, a := range r.Answers {
+		reports = append(reports, a.Deletions)
+	}
+	return record.DeletionsNotInAll(reports)
 }
 
 // hasAllAnswers reports whether each node of the placement has answered.

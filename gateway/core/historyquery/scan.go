@@ -47,6 +47,9 @@ func (n *Nodes) scanPage(ctx context.Context, q asof.Query) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
+	if r.missedDeletions() != nil {
+		return page{}, errValuesMissing
+	}
 	var missed []string
 	for id, slots := range r.valueSlots {
 		isMissed := func(l asof.Line) bool { return l.OmitsValue() && slots.Has(hashring.SlotOf(l.Key)) }

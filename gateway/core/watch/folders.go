@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/foldercache"
 )
 
@@ -44,14 +43,11 @@ func (w *Watcher) awaitFolder(ctx context.Context, spec foldercache.Spec, done f
 		last, known, changed := f.Peek()
 		if known && done(Summary(last)) { // the client may know something newer than last
 			s, err := f.Read(ctx, called)
-			fails := err != nil && ctx.Err() == nil && !errors.Is(err, coordinator.ErrDeleting)
+			fails := err != nil && ctx.Err() == nil
 			if fails || err == nil && done(Summary(s.Summary)) {
 				return s, err
 			}
 			s.Release()
-			if errors.Is(err, coordinator.ErrDeleting) { // it may end without a change, which wakes nobody
-				continue
-			}
 		}
 		select {
 		case <-changed:

@@ -75,6 +75,9 @@ func (allInRingkv) ServeTxn(w http.ResponseWriter, r *http.Request, _ []byte, _ 
 func (allInRingkv) Fence(_ context.Context, t coordinator.Transaction) coordinator.Transaction {
 	return t
 }
+func (allInRingkv) FenceTree(_ context.Context, _ string, t coordinator.TreeDeletion) coordinator.TreeDeletion {
+	return t
+}
 func (allInRingkv) CheckAcquire(*http.Request, string, string) error { return nil }
 func (allInRingkv) CheckWritten(context.Context, string, bool) error { return nil }
 

@@ -195,14 +195,14 @@ func TestDeleteAllWithPrefix(t *testing.T) {
 	if !slices.Equal(left, []string{"x", "y"}) {
 		t.Errorf("%d keys are left, want x and y", len(left))
 	}
-	f.Before(func(op clustertest.Op, key string) error {
-		if op != clustertest.List && strings.HasSuffix(key, "y") {
+	f.Before(func(op clustertest.Op, _ string) error {
+		if op == clustertest.DeleteTree {
 			return errDown
 		}
 		return nil
 	})
 	if w := do(h, "DELETE", "?recurse", ""); w.Code != 500 {
-		t.Errorf("DELETE ?recurse while y can't be deleted = %d %s, want 500", w.Code, w.Body)
+		t.Errorf("DELETE ?recurse without a quorum = %d %s, want 500", w.Code, w.Body)
 	}
 }
 

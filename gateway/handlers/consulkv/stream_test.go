@@ -71,42 +71,6 @@ func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
 	}
 }
 
-// Deleting takes a few round trips for many keys, and all clients together stay within a bound.
-func TestDeletesRunManyAtATime(t *testing.T) {
-	tier.CI(t)
-	synctest.Test(t, func(t *testing.T) {
-		f := clustertest.NewStore(t)
-		for _, folder := range []string{"a", "b", "c"} {
-			f.Fill(numbered(folder+"/%04d", record.MaxTransactionKeys+1)...)
-		}
-		var mu sync.Mutex // guards open and most
-		open, most := 0, 0
-		add := func(n int) {
-			mu.Lock()
-			defer mu.Unlock()
-			open += n
-			most = max(most, open)
-		}
-		f.Before(func(op clustertest.Op, _ string) error {
-			if op != clustertest.List {
-				add(1)
-				time.Sleep(time.Millisecond) // fake time
-				add(-1)
-			}
-			return nil
-		})
-		h := newRouter(t, f, Options{})
-		var clients sync.WaitGroup
-		for _, folder := range []string{"a", "b", "c"} {
-			clients.Go(func() { do(h, "DELETE", folder+"/?recurse", "") })
-		}
-		clients.Wait()
-		if left := f.Keys(); len(left) > 0 || most != maxDeletes {
-			t.Errorf("%d keys are left, %d went at a time, want 0 and %d", len(left), most, maxDeletes)
-		}
-	})
-}
-
 // Half of the memory has room for the fingerprints of 130,000 names. The lists have 48,000.
 func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
 	tier.CI(t)

@@ -61,14 +61,12 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	mem := s.router.Values().OpenFor(ctx)
 	defer mem.Close()
 	var l *lister
-	metDeletion := false
 	read := func(from *authz.Reader) error {
 		mem.Close()
-		l = &lister{request: req, client: client, hasOldCopies: hasOldCopies, skipsAtOnce: metDeletion && !req.recursive,
+		l = &lister{request: req, client: client, hasOldCopies: hasOldCopies,
 			page: &page{withValues: req.values, mem: mem, fetcher: from.NewFetcher(mem, authz.FetchOptions{})}}
 		return s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
 			err = l.fill(ctx, from)
-			metDeletion = metDeletion || errors.Is(err, authz.ErrDeleting)
 			return l.page.names, l.page.size(), err
 		})
 	}

@@ -365,16 +365,3 @@ func TestErrorOfTheStore(t *testing.T) {
 		t.Errorf("got %d %s, want no part of a list", w.Code, w.Body)
 	}
 }
-
-func TestAPageDoesNotWaitForTheDeletionOfASubfolder(t *testing.T) {
-	store := clustertest.NewStore(t)
-	store.Fill("a/1", "a/2", "b")
-	deletion, err := store.AnnounceDeletion(t.Context(), "a/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer deletion.End()
-	if names, _ := walk(t, newRouter(t, store), "/list/?limit=10"); !slices.Equal(names, []string{"a/", "b"}) {
-		t.Errorf("the page has %q", names)
-	}
-}

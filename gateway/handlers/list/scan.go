@@ -18,9 +18,6 @@ type lister struct {
 	page   *page
 	// hasOldCopies says that the store drops keys which are Consul's. The first key of a subfolder may be one of them.
 	hasOldCopies bool
-	// skipsAtOnce has the nodes skip subfolders from the first read on. Only then do they know that the page needn't wait
-	// for the deletion of a subfolder.
-	skipsAtOnce bool
 	// filtered says that the page leaves out a key that the client may not read: see authz.Scanner.
 	filtered bool
 }
@@ -41,7 +38,7 @@ func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 		scan.FirstOnly = isWanted && !l.hasOldCopies
 		scan.Values = scan.Sizes || !scan.FirstOnly
 	}
-	skip(l.skipsAtOnce)
+	skip(false)
 	if l.client.ReadsAll(names.Prefix) { // otherwise most keys may be filtered out
 		scan.Limit = min(kv.PageSize, l.limit+1)
 	}
@@ -58,7 +55,7 @@ func (l *lister) fill(ctx context.Context, store *authz.Reader) error {
 			l.page.more = true
 			return nil
 		}
-		skip(found.Skipped || l.skipsAtOnce)
+		skip(found.Skipped)
 	}
 	return nil
 }

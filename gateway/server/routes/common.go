@@ -5,8 +5,6 @@ import (
 	"time"
 
 	consul "github.com/hashicorp/consul/api"
-	"github.com/prometheus/client_golang/prometheus"
-
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/kv"
@@ -42,7 +40,6 @@ type Common struct {
 	ShortIndexes bool
 	ObserveTxn   func(*http.Request, consul.TxnOps)
 	Readers      *readers.Readers
-	Metrics      prometheus.Registerer
 }
 
 // MountCommon adds the routes that nodes and gateways both serve, and sets router.Owners. It builds two stores:
@@ -51,7 +48,7 @@ type Common struct {
 //   - ringkv's own routes can't forward a request to Consul, so their store refuses Consul's keys. MountCommon returns it.
 func MountCommon(router *httpapi.Router, c Common) *authz.Store {
 	api := consulkv.Options{Nodes: c.Nodes, Sessions: c.Sessions, Datacenter: c.Datacenter, Consul: c.Consul,
-		Datacenters: c.Datacenters, ShortIndexes: c.ShortIndexes, ObserveTxn: c.ObserveTxn, Readers: c.Readers, Metrics: c.Metrics}
+		Datacenters: c.Datacenters, ShortIndexes: c.ShortIndexes, ObserveTxn: c.ObserveTxn, Readers: c.Readers}
 	var owned kv.Store = c.Store
 	if c.Migration != nil { // a nil pointer in the interface api.Migration would not compare equal to nil
 		api.Migration = c.Migration

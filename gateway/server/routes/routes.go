@@ -11,6 +11,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/cdc"
 	"ringkv/gateway/core/historyquery"
@@ -35,6 +37,7 @@ const historyTimeout = 30 * time.Second
 // Options are the dependencies of a gateway's routes.
 type Options struct {
 	Common
+	Metrics prometheus.Registerer
 	// Agent sends the requests that the gateway makes with a client's token. It is nil in a cluster without Consul.
 	Agent consulapi.Sender
 

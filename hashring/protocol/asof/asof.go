@@ -65,6 +65,9 @@ type Query struct {
 	// all files, whereas the later ones are only in recent files. A node of 0.13 sends them nevertheless.
 	OnlyLater bool
 
+	// Deletions has the IDs of recursive deletes that other nodes have reported. The node applies them too before it answers.
+	Deletions []record.Version
+
 	// Scan tells the gateway that the page continues a long read, for which the load on the disks matters more than
 	// latency. It isn't sent to the nodes.
 	Scan bool
@@ -130,6 +133,9 @@ type Answer struct {
 	// Inherited has a watermark for slots in Former that have returned to the node. It may have missed deletions up to
 	// there, so its records at From up to that version are valid only for the ended term.
 	Inherited map[int]record.Version `json:"inherited,omitempty"`
+	// Deletions has the IDs of the unfinished recursive deletes whose tombstones are in Lines. A node that doesn't name one
+	// may have missed it, and be the only one of its quorum that has some value.
+	Deletions []record.Version `json:"deletions,omitempty"`
 }
 
 // A Line is one version of a key: its record from Version until the key's next Line. Origin is the

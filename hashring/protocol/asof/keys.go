@@ -16,7 +16,7 @@ const (
 	MaxNamesInBody = 256 << 10
 )
 
-// A keyList is a JSON array of names without the query's prefix, in order. It is text so that a Query stays comparable.
+// A keyList is a JSON array of names without the query's prefix, in order.
 type keyList string
 
 func (l keyList) decode() (names []string, err error) {

@@ -26,6 +26,9 @@ func (q Query) Parameters() url.Values {
 	if !q.Below.IsZero() {
 		values.Set("below", q.Below.String())
 	}
+	for _, id := range q.Deletions {
+		values.Add("deletion", id.String())
+	}
 	if q.OnlyLater {
 		values.Set("only_later", "true")
 	}
@@ -73,6 +76,13 @@ func ParseQuery(text string, body []byte) (q Query, err error) {
 		if q.Below, err = record.ParseVersion(given.Get("below")); err != nil {
 			return q, fmt.Errorf("below is %w", err)
 		}
+	}
+	for _, text := range given["deletion"] {
+		id, err := record.ParseVersion(text)
+		if err != nil {
+			return q, fmt.Errorf("deletion is %w", err)
+		}
+		q.Deletions = append(q.Deletions, id)
 	}
 	if err := q.Slots.parse(given.Get("slots")); err != nil {
 		return q, fmt.Errorf("slots: %w", err)

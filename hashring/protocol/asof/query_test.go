@@ -1,6 +1,7 @@
 package asof
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -11,11 +12,11 @@ import (
 var whole = Query{Key: "app/x y", Prefix: "a&b=ü", Slots: Slots{0: 1, hashring.Slots/8 - 1: 128},
 	After: Place{"c%d", record.Version{HLC: 3, Writer: 4}}, From: record.Version{HLC: 1, Writer: 2},
 	To: record.Version{HLC: 5}, Values: true, Largest: 7, Most: 6, Placement: 1<<64 - 1,
-	Filter: Changed, OnlyLater: true, Ceiling: record.Version{HLC: 4}, PageBytes: 8}
+	Filter: Changed, OnlyLater: true, Ceiling: record.Version{HLC: 4}, PageBytes: 8, Deletions: []record.Version{{HLC: 9}, {HLC: 10}}}
 
 func TestParseQuery(t *testing.T) {
 	text := whole.Parameters().Encode()
-	if got, err := ParseQuery(text, nil); got != whole || err != nil {
+	if got, err := ParseQuery(text, nil); !reflect.DeepEqual(got, whole) || err != nil {
 		t.Errorf("ParseQuery(%s) = %+v, %v, want %+v", text, got, err, whole)
 	}
 	for name, value := range map[string]string{
@@ -50,7 +51,7 @@ func FuzzParseQuery(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := ParseQuery(q.Parameters().Encode(), nil); again != q || err != nil {
+		if again, err := ParseQuery(q.Parameters().Encode(), nil); !reflect.DeepEqual(again, q) || err != nil {
 			t.Errorf("ParseQuery(%q) = %+v, and then %+v, %v", text, q, again, err)
 		}
 	})

@@ -199,7 +199,6 @@ func TestResponseRoundTrip(t *testing.T) {
 				DiskSize: r.Int64(), SyncTime: time.Duration(r.Int64()), Horizon: time.UnixMicro(r.Int64N(1 << 52)),
 				Behind: r.Perm(1 + r.IntN(9)), Unreachable: []string{"a"}, Known: []string{"a/1", "b/1"}}
 		}
-		want.Deleting = r.IntN(2) == 0
 		if r.IntN(2) == 0 {
 			want.Stop = &Stop{Folder: "a/", All: r.IntN(2) == 0, Disk: r.IntN(2) == 0, Locks: r.IntN(2) == 0,
 				Spared: r.IntN(2) == 0}

@@ -41,6 +41,9 @@ func reportOf(report SlotReport) Response {
 
 func listOf(o ListOptions) Request { return Request{Op: OpList, Key: "prefix/", Limit: 26, List: o} }
 
+// markedV12 has the exchanges whose responses also have the mark of a recursive delete, which only version 12 sends.
+var markedV12 = []string{"prepare of a read", "prepare of a cached value", "read of a cached value"}
+
 // exchangesV12 has each operation, and each field of a message.
 var exchangesV12 = []exchange{
 	{"read", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", HeadOnly: true},
@@ -113,14 +116,13 @@ var exchangesV12 = []exchange{
 	{"read of a key that was overwritten", plainRead, Response{Status: OK, Record: overwritten}},
 	{"list that holds writes", Request{Op: OpList, Key: "prefix/", Limit: 1, Ballot: versionOf(5),
 		List: ListOptions{Hold: time.Second, Holder: 7, Ages: true}},
-		reportOf(SlotReport{Cursor: Cursor{1, 2}, Ages: &Ages{Records: time.Second, Deletion: NoDeletion, Newest: versionOf(5)}})},
-	{"announcement of a deletion", listOf(ListOptions{Holder: 7, Deleting: true}), reportOf(SlotReport{Same: true})},
+		reportOf(SlotReport{Cursor: Cursor{1, 2}, Ages: &Ages{Records: time.Second, Newest: versionOf(5)}})},
 	{"prepare of a read", Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5), Reading: true},
-		Response{Status: OK, Deleting: true}},
+		Response{Status: OK}},
 	{"prepare of a cached value", Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5), Intent: true,
-		Unneeded: Unneeded{Version: versionOf(3)}}, Response{Status: lastStatus, Deleting: true, DiskFull: true}},
+		Unneeded: Unneeded{Version: versionOf(3)}}, Response{Status: lastStatus, DiskFull: true}},
 	{"read of a cached value", Request{Op: OpRead, ReplicaSet: someSet, Key: "key",
-		Unneeded: Unneeded{Version: versionOf(5), Large: true}}, Response{Status: OK, IsOld: true, Deleting: true}},
+		Unneeded: Unneeded{Version: versionOf(5), Large: true}}, Response{Status: OK, IsOld: true}},
 	{"read before a write", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", Ballot: versionOf(5),
 		Unneeded: Unneeded{Unlike: 200}}, Response{Status: OK}},
 	{"read of a record's age", Request{Op: OpRead, ReplicaSet: someSet, Key: "key", HeadOnly: true, AsksAge: true},

@@ -15,28 +15,22 @@ const (
 	MaxHold = 250 * time.Millisecond
 	// MaxFarHold is the longest that a node delays a write for a hold.
 	MaxFarHold = time.Second
-	// DeletionLease is how long a node believes in an announced deletion that isn't announced again.
-	DeletionLease = 3 * time.Second
-	// NoDeletion is Ages.Deletion if the node knows of no recent one.
-	NoDeletion = time.Duration(math.MaxInt64)
 )
 
 // Ages answers ListOptions.Ages. The durations depend only on the rate of the node's clock, and not on its time.
 type Ages struct {
 	// Records is a time for which the node has had all records of the answer, including the tombstones in its sums.
 	Records time.Duration
-	// Deletion is the time since the end of the last recursive delete that affects the list. It is 0 while one runs.
-	Deletion time.Duration
 	// Newest is the highest version that the node has stored under any key.
 	Newest record.Version
 }
 
-// IsRelease reports whether the request only ends the hold or the deletion of ListOptions.Holder.
-func (o *ListOptions) IsRelease() bool { return o.Holder != 0 && o.Hold == 0 && !o.Deleting }
+// IsRelease reports whether the request only ends the hold of ListOptions.Holder.
+func (o *ListOptions) IsRelease() bool { return o.Holder != 0 && o.Hold == 0 }
 
 func (c *codec) ages(a *Ages) {
 	c.duration(&a.Records)
-	c.duration(&a.Deletion)
+	c.duration(new(time.Duration(math.MaxInt64))) // version 12 has the age of a recursive delete here, which this says is none
 	c.version(&a.Newest)
 }
 

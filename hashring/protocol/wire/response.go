@@ -31,12 +31,12 @@ func (resp *Response) check(maxValue int) error {
 	return nil
 }
 
-// These bits are set in the status for Response.DiskFull, Response.Stop and Response.Deleting, since all flags are taken.
+// These bits are set in the status for Response.DiskFull, Response.Stop and SlotReport.Deletions, since all flags are taken.
 const (
-	diskFullBit = 0x80
-	stopBit     = 0x40
-	deletingBit = 0x10
-	statusBits  = diskFullBit | stopBit | deletingBit
+	diskFullBit  = 0x80
+	stopBit      = 0x40
+	deletionsBit = 0x10
+	statusBits   = diskFullBit | stopBit | deletionsBit
 )
 
 // okWithParts is sent in place of OK if Response.Parts follows. Only the sender of a batch gets it.
@@ -59,11 +59,11 @@ func (c *codec) response(resp *Response) {
 	if resp.Stop != nil {
 		status |= stopBit
 	}
-	if resp.Deleting {
-		status |= deletingBit
+	if resp.Report != nil && resp.Report.Deletions != nil {
+		status |= deletionsBit
 	}
 	if c.uint8(&status); c.reading {
-		resp.Status, resp.DiskFull, resp.Deleting = Status(status&^statusBits), status&diskFullBit != 0, status&deletingBit != 0
+		resp.Status, resp.DiskFull = Status(status&^statusBits), status&diskFullBit != 0
 	}
 	if c.reading && resp.Status == okAndOld {
 		resp.Status, resp.IsOld = OK, true
@@ -103,6 +103,9 @@ func (c *codec) response(resp *Response) {
 	}
 	if hasReport {
 		c.report(resp.Report)
+	}
+	if hasReport && status&deletionsBit != 0 {
+		c.deletionReport(optional(c, &resp.Report.Deletions))
 	}
 	if hasVersion {
 		c.version(&resp.Version)

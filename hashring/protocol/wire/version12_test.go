@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -163,7 +164,11 @@ func TestAServerSpeaksVersion12(t *testing.T) {
 				say(t, conn, handshakeV12(x.isLarge()))
 				expect(t, conn, welcomeV12+frames["gate open"])
 				say(t, conn, frames[x.name+": request"])
-				expect(t, conn, x.heldNotice(frames)+frames[x.name+": response"])
+				response := frames[x.name+": response"]
+				if slices.Contains(markedV12, x.name) {
+					response = string(responseFrame(nil, 1, &x.response))
+				}
+				expect(t, conn, x.heldNotice(frames)+response)
 				say(t, conn, frames["ping with a note"])
 				expect(t, conn, frames["pong with a note"])
 				go n.Shutdown(t.Context())
@@ -174,7 +179,8 @@ func TestAServerSpeaksVersion12(t *testing.T) {
 }
 
 // After such a response, a gateway of 0.13 takes it that the node has stored nothing, and writes key by key.
-func TestTheBatchesOfVersion12AreRejected(t *testing.T) {
+// Its recursive delete fails before it has deleted a key.
+func TestTheBatchesAndDeletionsOfVersion12AreRejected(t *testing.T) {
 	frames := recordedFrames(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newNetwork()
@@ -190,6 +196,8 @@ func TestTheBatchesOfVersion12AreRejected(t *testing.T) {
 			say(t, conn, frames["batch of "+name+": request"])
 			expect(t, conn, string(responseFrame(nil, 1, &Response{Status: BadRequest, Detail: errRetiredOp.Error()})))
 		}
+		say(t, conn, frames["announcement of a deletion: request"])
+		expect(t, conn, string(responseFrame(nil, 1, &Response{Status: BadRequest, Detail: errRetiredDeletion.Error()})))
 	})
 }
 
@@ -235,7 +243,8 @@ func TestVersion12HasNoOtherFlags(t *testing.T) {
 
 func TestEachOperationAndFieldIsPinned(t *testing.T) {
 	ops, isSet := map[Op]bool{}, map[string]bool{"wire.Request.Brief": true} // which isn't sent
-	for _, ofVersion13 := range []string{"Request.Volatile", "Request.ValueFrom", "Request.Parts", "Response.Parts"} {
+	for _, ofVersion13 := range []string{"Request.Volatile", "Request.ValueFrom", "Request.Parts", "Response.Parts",
+		"ListOptions.Deletions", "SlotReport.Deletions"} {
 		isSet["wire."+ofVersion13] = true
 	}
 	for _, x := range exchangesV12 {

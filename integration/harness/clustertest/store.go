@@ -31,14 +31,15 @@ type Hook func(op Op, key string) error
 // An Op is a kind of call to the coordinator.
 type Op string
 
-// The kinds of calls. The key of a List is its prefix; that of a Transact, its keys joined by spaces.
+// The kinds of calls. The key of a List or DeleteTree is its prefix; that of a Transact, its keys joined by spaces.
 const (
-	Get      Op = "get"
-	List     Op = "list"   // also Scan and Changes
-	Put      Op = "put"    // also Replace
-	Delete   Op = "delete" // without a condition
-	Change   Op = "change" // also PutIf, DeleteIf and ChangeWithIntent
-	Transact Op = "transact"
+	Get        Op = "get"
+	List       Op = "list"   // also Scan and Changes
+	Put        Op = "put"    // also Replace
+	Delete     Op = "delete" // without a condition
+	Change     Op = "change" // also PutIf, DeleteIf and ChangeWithIntent
+	Transact   Op = "transact"
+	DeleteTree Op = "delete tree"
 )
 
 // timeout is so long that a stalled machine fails no test which runs in real time.
@@ -57,6 +58,10 @@ func (c *Cluster) NewStore() *Store {
 	requests, err := coordinator.New(c.View, c, clock, coordinator.Options{Timeout: timeout})
 	if err != nil {
 		c.t.Fatal(err)
+	}
+	c.t.Cleanup(requests.Close)
+	for _, n := range c.nodes {
+		n.UseDecisions(requests)
 	}
 	return &Store{Coordinator: requests, Cluster: c}
 }
@@ -262,6 +267,14 @@ func (s *Store) Transact(ctx context.Context, t coordinator.Transaction) (v reco
 		return v, err
 	}
 	return s.Coordinator.Transact(ctx, t)
+}
+
+// DeleteTree calls the hook, and then the coordinator.
+func (s *Store) DeleteTree(ctx context.Context, t coordinator.TreeDeletion) (*record.Deletion, error) {
+	if err := s.before(DeleteTree, t.Prefix); err != nil {
+		return nil, err
+	}
+	return s.Coordinator.DeleteTree(ctx, t)
 }
 
 // ChangeBatch batches no key while there is a hook, so that the hook sees each key's own write.

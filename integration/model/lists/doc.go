@@ -5,8 +5,8 @@
 //	one pass   data: 1                  pointer: 2        no moment had that
 //
 // Nodes stall, one dies, a gateway freezes for seconds, and all clocks differ in time and in rate. TestRules leaves out
-// each rule in turn, and replays a history that then goes wrong. The model has plain writes and a recursive delete. Ballots
-// and moving slots are left to the simulation.
+// each rule in turn, and replays a history that then goes wrong. The model has plain writes. Package deletions has
+// recursive deletes, and ballots and moving slots are left to the simulation.
 //
 //	go test ./integration/model/lists
 //	go test ./integration/model/lists -runs 20000                   deeper

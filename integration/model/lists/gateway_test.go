@@ -88,19 +88,6 @@ func (g *gateway) writeAgainAndAgain(first int) {
 	}
 }
 
-func (g *gateway) deleteFolder() {
-	g.sleep(g.upTo(length / 2))
-	call(g, g.nodes, len(g.nodes)-1, func(n *node, reply func(bool)) { n.announceDeletion(); reply(true) })
-	for key := range g.writes {
-		g.mayFreeze(30)
-		g.deleterFroze = g.hasFrozen
-		g.write(key, true)
-	}
-	for _, n := range g.nodes {
-		g.send(n, func() { n.deletionEnds = min(n.deletionEnds, g.now) })
-	}
-}
-
 func (g *gateway) holdAgainAndAgain() {
 	for ; g.now < 4*length; g.sleep(ms) {
 		for _, n := range g.nodes {
@@ -129,8 +116,8 @@ func (g *gateway) leastStored(key int) int {
 
 // A pass is one read of all keys.
 type pass struct {
-	versions           []int
-	hasNew, isDeleting bool
+	versions []int
+	hasNew   bool
 }
 
 // readPass asks for a hold unless holder is 0.
@@ -145,7 +132,6 @@ func (g *gateway) readPass(holder int, limit time.Duration) (p pass) {
 	elapsed := (g.now - began) * 9 / 8
 	for _, a := range answers {
 		p.hasNew = p.hasNew || a.age <= elapsed && g.has(arrivalTimes)
-		p.isDeleting = p.isDeleting || a.deletionAge <= elapsed && g.has(awaitDeletion)
 	}
 	for key, replicas := range g.replicas {
 		var held []int
@@ -195,9 +181,6 @@ func (g *gateway) list() []int {
 			g.mayFreeze(4)
 		}
 		switch {
-		case p.isDeleting:
-			release()
-			g.sleep(20 * ms)
 		case !p.hasNew || last != nil && g.isSame(last, p.versions) || !g.has(repeatPasses):
 			return p.versions
 		case passes >= 3 && g.now >= heldUntil && g.has(holdWrites):

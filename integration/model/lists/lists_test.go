@@ -18,19 +18,16 @@ const (
 	holdWrites    rule = "nodes hold the writes of a busy folder"
 	holdLimit     rule = "a node ends a hold by itself"
 	writersTurn   rule = "after a hold, writers get as long a turn"
-	awaitDeletion rule = "lists wait for a recursive delete"
-	deletionLease rule = "the announcement of a delete expires"
 )
 
 // A scene is a kind of history.
 type scene int
 
 const (
-	calm     scene = iota // one writer renames a key and pauses, and lists reach the nodes at different times
-	busy                  // writers never pause, and a node dies
-	frozen                // also, gateways freeze
-	greedy                // a gateway asks for holds without a pause
-	deleting              // a gateway deletes the folder, and may freeze
+	calm   scene = iota // one writer renames a key and pauses, and lists reach the nodes at different times
+	busy                // writers never pause, and a node dies
+	frozen              // also, gateways freeze
+	greedy              // a gateway asks for holds without a pause
 	scenes
 )
 
@@ -49,7 +46,7 @@ func TestRules(t *testing.T) {
 		seed scene
 	}{
 		{repeatPasses, busy}, {arrivalTimes, calm}, {disputedIsNew, calm}, {tombstones, calm}, {holdWrites, busy},
-		{holdLimit, frozen}, {writersTurn, greedy}, {awaitDeletion, deleting}, {deletionLease, deleting},
+		{holdLimit, frozen}, {writersTurn, greedy},
 	} {
 		t.Run(string(tt.rule), func(t *testing.T) {
 			seeds.Needed(t, int(tt.seed), func(seed int) error { return play(seed, tt.rule, nil) },

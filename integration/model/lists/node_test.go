@@ -18,8 +18,6 @@ type node struct {
 
 	hold     *hold
 	turnEnds time.Duration
-	// deletionEnds is zero before any announcement.
-	deletionEnds time.Duration
 
 	longestWait, heldFor time.Duration
 }
@@ -32,8 +30,8 @@ type hold struct {
 
 // An answer is a node's part of one pass.
 type answer struct {
-	stored           map[int]int
-	age, deletionAge time.Duration
+	stored map[int]int
+	age    time.Duration
 }
 
 // measure returns how long a true time seems to the node, and lasting the true time for what seems so long.
@@ -64,11 +62,7 @@ func (n *node) store(key, version int, done func()) {
 }
 
 func (n *node) list() answer {
-	a := answer{stored: maps.Clone(n.stored), age: n.measure(n.w.now - n.arrived), deletionAge: wire.NoDeletion}
-	if n.deletionEnds != 0 {
-		a.deletionAge = n.measure(max(n.w.now-n.deletionEnds, 0))
-	}
-	return a
+	return answer{stored: maps.Clone(n.stored), age: n.measure(n.w.now - n.arrived)}
 }
 
 func (n *node) join(holder int, limit time.Duration) {
@@ -100,12 +94,5 @@ func (n *node) end(h *hold) {
 	n.hold, n.turnEnds, n.heldFor = nil, 2*n.w.now-h.began, n.heldFor+n.w.now-h.began
 	for _, resume := range h.waiting {
 		resume()
-	}
-}
-
-func (n *node) announceDeletion() {
-	n.deletionEnds = n.w.now + n.lasting(wire.DeletionLease)
-	if !n.w.has(deletionLease) {
-		n.deletionEnds = never
 	}
 }

@@ -56,9 +56,7 @@ type world struct {
 	writes   [][]write
 	views    []view
 	listing  int // readers that haven't ended
-	// deleterFroze says that lists may show a part of the recursive delete.
-	deleterFroze bool
-	errs         []error
+	errs     []error
 }
 
 func play(seed int, without rule, log runner.Log) error {
@@ -66,7 +64,7 @@ func play(seed int, without rule, log runner.Log) error {
 	for range 3 + 3*w.IntN(2) {
 		w.nodes = append(w.nodes, &node{w: w, rate: 0.95 + w.Float64()/10, stored: map[int]int{}, arrived: -time.Second})
 	}
-	writers := map[scene]int{calm: 1, busy: 6, frozen: 6, greedy: 1, deleting: 3}[w.scene]
+	writers := map[scene]int{calm: 1, busy: 6, frozen: 6, greedy: 1}[w.scene]
 	for range 3 * writers {
 		var replicas []*node
 		for _, i := range w.Perm(len(w.nodes))[:3] {
@@ -85,11 +83,7 @@ func play(seed int, without rule, log runner.Log) error {
 		w.start((*gateway).holdAgainAndAgain)
 	}
 	for i := range writers {
-		if w.scene != deleting {
-			w.start(func(g *gateway) { g.writeAgainAndAgain(3 * i) })
-		} else if i == 0 {
-			w.start((*gateway).deleteFolder)
-		}
+		w.start(func(g *gateway) { g.writeAgainAndAgain(3 * i) })
 	}
 	for len(w.events) > 0 {
 		next := w.events[len(w.events)-1]
@@ -152,9 +146,6 @@ func (w *world) judge() {
 		}
 		if !w.existed(v) {
 			w.fail("the list from %v to %v shows a state that never existed: %v", v.began, v.ended, v.versions)
-		}
-		if w.scene == deleting && !w.deleterFroze && slices.Min(v.versions) != slices.Max(v.versions) {
-			w.fail("the list from %v to %v shows a part of the delete: %v", v.began, v.ended, v.versions)
 		}
 	}
 	for _, n := range w.nodes {

@@ -92,6 +92,17 @@ func (fs *Set) closeLocked(f *feed) {
 	}
 }
 
+// CloseOverlapping ends the feeds whose prefixes overlaps selects.
+func (fs *Set) CloseOverlapping(overlaps func(prefix string) bool) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for prefix, f := range fs.byPrefix {
+		if overlaps(prefix) {
+			fs.closeLocked(f)
+		}
+	}
+}
+
 // Since returns the keys with prefix that were stored after a cursor, in any order and perhaps
 // repeated, and the cursor behind them. That is zero if the feed doesn't reach back so far.
 func (fs *Set) Since(prefix string, from wire.Cursor) (keys []string, next wire.Cursor) {

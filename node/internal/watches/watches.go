@@ -137,6 +137,28 @@ func (ws *Set) Changed(recs []record.Record, moved []Move) {
 	}
 }
 
+// Deleted calls tell for the watches of the prefixes that overlaps selects, and of the keys that covers does.
+func (ws *Set) Deleted(overlaps, covers func(name string) bool) {
+	told := group{}
+	ws.mu.Lock()
+	for prefix := range ws.prefixes {
+		if overlaps(prefix) {
+			maps.Copy(told, ws.takePrefix(prefix))
+		}
+	}
+	for _, keys := range ws.keys {
+		for key := range keys {
+			if covers(key) {
+				maps.Copy(told, ws.takeKey(key))
+			}
+		}
+	}
+	ws.mu.Unlock()
+	for _, w := range told {
+		w.tell()
+	}
+}
+
 // take removes the watches that Changed is for, and returns them. To find the prefixes of a key, it
 // looks up one for each length that there is.
 func (ws *Set) take(recs []record.Record, moved []Move) group {
