@@ -19,6 +19,7 @@ import (
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/usage"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/replicatest"
 	"ringkv/node/repair"
@@ -343,6 +344,30 @@ func TestADeletionHoldsForANodeThatHasMissedIt(t *testing.T) {
 	}
 }
 
+// Only a and b have the value, and a misses the deletion. So history from a and c depends on a tombstone of c.
+func TestALaterWriteHidesNoDeletionFromHistory(t *testing.T) {
+	for name, op := range map[string]wire.Op{"written": wire.OpWrite, "copied": wire.OpRepair} {
+		t.Run(name, func(t *testing.T) {
+			withFolder(t, 1, []string{"a", "b"}, func(c *deletionCluster) {
+				c.lose(func(_, to string, req *wire.Request) bool {
+					return (to == "a" && stepOf(req) != 0) || (req.List.Deletions != nil && req.List.Deletions.AsStored)
+				})
+				d := c.delete()
+				time.Sleep(time.Second)
+				later := c.Record(c.keys[0], c.At(0), "new")
+				for _, id := range firstReplicas {
+					c.Want(id, &wire.Request{Op: op, Key: later.Key, Record: later}, wire.OK)
+				}
+				c.lose(nil)
+				time.Sleep(time.Minute)
+				if n := c.valuesAt(d.Version, "a", "c"); n != 0 {
+					c.T.Error("history has the value after its deletion")
+				}
+			})
+		})
+	}
+}
+
 func TestAChangeFeedNamesTheKeysOfANodeThatHasMissedADeletion(t *testing.T) {
 	withFolder(t, 3, []string{"a", "b"}, func(c *deletionCluster) {
 		cursor, err := c.gateway.OpenFeeds(c.T.Context(), "", coordinator.FollowOptions{ReadOptions: among("a", "b", "c")})
@@ -422,6 +447,69 @@ func TestACopyOfADeletedValueBecomesATombstone(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Want("a", &wire.Request{Op: wire.OpRepair, Key: stray.Key, Record: stray}, wire.OK)
 		c.wantFinished(0, firstReplicas...)
+	})
+}
+
+// Otherwise a node that has served many deletions would take none after a restart, and name more than a list can.
+func TestEndedDeletionsDoNotStandAgainAfterARestart(t *testing.T) {
+	withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
+		late := c.Record(folderKeys()[3], c.At(0), "late")
+		for range 5 {
+			time.Sleep(time.Second)
+			c.delete()
+		}
+		time.Sleep(time.Second)
+		if _, err := c.gateway.DeleteTree(c.T.Context(), coordinator.TreeDeletion{Prefix: "other/"}); err != nil {
+			c.T.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.restart("a")
+		if ids := c.Ask("a", &wire.Request{Op: wire.OpList, Key: "f/", Limit: 1}).Report.DeletionIDs(); len(ids) > 0 {
+			c.T.Errorf("a list names the deletions %v", ids)
+		}
+		c.Want("a", &wire.Request{Op: wire.OpWrite, Key: late.Key, Record: late}, wire.Rejected)
+	})
+}
+
+// /du then reads the keys.
+func TestANodeAddsUpNoDeletedKeys(t *testing.T) {
+	withFolder(t, largeFolder, firstReplicas, func(c *deletionCluster) {
+		query := usage.Query{First: true, Generation: c.View.Load().Generation(),
+			Without: []string{c.Nodes["b"].Self(), c.Nodes["c"].Self()}}
+		if sums, err := c.Nodes["a"].Usage(query); err != nil || len(sums.Folders) != 1 {
+			c.T.Fatalf("before the deletion, the sums are %+v, %v", sums, err)
+		}
+		defer c.RefuseWrites(func(b store.Batch) bool { return len(b.Records) > 10 })()
+		c.delete()
+		if sums, err := c.Nodes["a"].Usage(query); err == nil && len(sums.Folders) > 0 {
+			c.T.Errorf("the sums are %+v", sums.Folders)
+		}
+	})
+}
+
+// The repair has asked the other replicas before the deletion, and stores their value after the sweep has skipped the key.
+func TestTheRepairOfDamageBringsNoDeletedValueBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := replicatest.New(t, repair.Options{Every: 24 * time.Hour}, "a", "b", onDisk)
+		time.Sleep(10 * time.Second)
+		c.Write("key7", c.At(0), "value-7.", onDisk)
+		c.Write("key8", c.At(0), "value-8.", onDisk)
+		c.Kill(onDisk)
+		c.Damage(onDisk, "value-7.", func(at []byte) { at[2] ^= 4 })
+		c.Start(onDisk)
+		wantNoLies(c, onDisk, "key7", "value-7.") // which is how the damage is noticed
+		restored := c.Record("key7", c.At(0), "value-7.")
+		time.Sleep(time.Millisecond)
+		d := record.Deletion{ID: c.At(0), Prefix: "key", Version: c.At(0)}
+		c.Want(onDisk, &wire.Request{Op: wire.OpList, Key: d.Prefix, Limit: 1,
+			List: wire.ListOptions{Deletions: &wire.DeletionOptions{Step: wire.CommitDeletion, Deletion: d}}}, wire.OK)
+		slot := hashring.SlotOf(restored.Key)
+		if err := c.Nodes[onDisk].Replace(t.Context(), slot, c.View.Load().ReplicaSet(slot), restored); err != nil {
+			t.Fatal(err)
+		}
+		if rec, err := c.Nodes[onDisk].Stored(restored.Key, true); err != nil || !rec.Deleted {
+			t.Errorf("the node stores %+v, %v, want a tombstone", rec, err)
+		}
 	})
 }
 

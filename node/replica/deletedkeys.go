@@ -133,10 +133,9 @@ func (b *batch) stageTombstone(slot int, own record.Record, d *record.Deletion) 
 	return tombstone
 }
 
-// applyDeletions stages the tombstones that a request for a key has to meet. next is the version that it would store, or zero.
-func (b *batch) applyDeletions(slot int, key string, next record.Version) error {
-	latest := b.deletionsOn(key, record.Version{}).Latest
-	if latest == nil {
+// sweepKey stages the tombstone of a key, if a deletion has replaced its record here.
+func (b *batch) sweepKey(slot int, key string) error {
+	if b.deletionsOn(key, record.Version{}).Latest == nil {
 		return nil
 	}
 	own, err := b.held(key, false)
@@ -145,10 +144,27 @@ func (b *batch) applyDeletions(slot int, key string, next record.Version) error 
 	}
 	own.Key = key
 	if earliest := b.deletionsOn(key, own.Version).Earliest; earliest != nil && needsTombstone(&own) {
-		own = b.stageTombstone(slot, own, earliest)
+		b.stageTombstone(slot, own, earliest)
 	}
-	seen, _ := Seen(own, b.state(slot).watermark())
-	if !latest.Version.After(seen.Version) || next.After(latest.Version) {
+	return nil
+}
+
+// applyDeletions is sweepKey, and also stages a tombstone for a key that has no value here. A request has to meet that. History
+// needs it before a later record, too, since this replica may have missed the value, and another one the deletion.
+func (b *batch) applyDeletions(slot int, key string) error {
+	latest := b.deletionsOn(key, record.Version{}).Latest
+	if latest == nil {
+		return nil
+	}
+	if err := b.sweepKey(slot, key); err != nil {
+		return err
+	}
+	own, err := b.held(key, false)
+	if err != nil {
+		return err
+	}
+	own.Key = key
+	if seen, _ := Seen(own, b.state(slot).watermark()); !latest.Version.After(seen.Version) {
 		return nil
 	}
 	if err := b.mayStage(latest.Tombstone(own, b.r.opt.Now())); err != nil {
@@ -156,6 +172,14 @@ func (b *batch) applyDeletions(slot int, key string, next record.Version) error 
 	}
 	b.stageTombstone(slot, own, latest)
 	return nil
+}
+
+// copyAfterDeletions returns what a record from another replica stands for.
+func (b *batch) copyAfterDeletions(rec record.Record) record.Record {
+	if d := b.deletionsOn(rec.Key, rec.Version).Earliest; d != nil && needsTombstone(&rec) {
+		return d.Tombstone(rec, b.r.opt.Now())
+	}
+	return rec
 }
 
 // isDeletedVersion reports whether a deletion of a key is later than a version. Such a write can't count as just before the

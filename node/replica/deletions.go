@@ -20,7 +20,8 @@ import (
 //	ended       its gateway, or a replica of its decision, has found the tombstones on a quorum
 //	retired     the floor of promises.go rejects what the deletion did
 //
-// A deletion is stored in the state of some slot until it is retired. A node that hears nothing reads the decision itself.
+// A deletion is stored in the state of some slot until it is retired, or has ended before the next one. A node that hears nothing
+// reads the decision itself.
 
 const (
 	// lookUpAfter is how long a standing deletion is left to its gateway while no request waits for it.
@@ -186,7 +187,7 @@ func (r *Replica) commitDeletion(ctx context.Context, d *record.Deletion) error 
 		})
 	}
 	// This look also brings the records into the page cache, so that the committer doesn't wait for them.
-	if s, err := r.findDue(d, "", "", maxSweptAtOnce); err == nil && s.last == "" && commit(true) == nil {
+	if s, err := r.findDue(d, "", "", r.opt.SmallFolder); err == nil && s.last == "" && commit(true) == nil {
 		return nil
 	}
 	return commit(false)
@@ -306,17 +307,36 @@ func (r *Replica) retireDeletions(ctx context.Context) {
 }
 
 func (b *batch) retire(e *deletions.Entry) {
+	if b.replaceByHorizon(e) {
+		b.onDurable = append(b.onDurable, func() {
+			b.r.promises.raiseFloor(e.Deletion().Version)
+			b.r.deletions.Remove(e)
+		})
+	}
+}
+
+// replaceByHorizon takes an ended deletion off the disk, so that a restart retires it. It reports whether it has.
+func (b *batch) replaceByHorizon(e *deletions.Entry) bool {
 	d := e.Deletion()
 	if b.hasCommitted(d.ID) && !e.IsCommitted() { // a late message has brought its commit
-		return
+		return false
 	}
-	next := b.state(e.Slot).withoutDeletion(d.ID)
-	next.Horizon = record.Later(next.Horizon, d.Version)
-	b.setState(e.Slot, next)
-	b.onDurable = append(b.onDurable, func() {
-		b.r.promises.raiseFloor(d.Version)
-		b.r.deletions.Remove(e)
-	})
+	if b.hasDeletion(d.ID) {
+		next := b.state(e.Slot).withoutDeletion(d.ID)
+		next.Horizon = record.Later(next.Horizon, d.Version)
+		b.setState(e.Slot, next)
+	}
+	return true
+}
+
+// removeEndedFromDisk keeps the deletions that have ended lately from standing again after a restart. They may be thousands.
+func (b *batch) removeEndedFromDisk() {
+	for _, e := range b.r.deletions.JustEnded() {
+		if !e.Deletion().Version.Time().After(b.r.opt.Now()) { // a horizon in the future would reject the writes of all keys
+			b.replaceByHorizon(e)
+		}
+		b.onDurable = append(b.onDurable, func() { b.r.deletions.NoteEnd(e) })
+	}
 }
 
 // slotOfDeletion returns the slot in whose state a deletion is stored, or is to be.
@@ -354,6 +374,7 @@ func (b *batch) hasCommitted(id record.Version) bool {
 
 // storeDeletion stages a deletion in place of its announcement, if there is one.
 func (b *batch) storeDeletion(d *record.Deletion) (slot int, ok bool) {
+	b.removeEndedFromDisk()
 	if slot, ok = b.slotOfDeletion(d.ID); ok {
 		next := b.state(slot).withoutDeletion(d.ID)
 		next.Deletions = append(next.Deletions, d)

@@ -19,9 +19,6 @@ import (
 // successor after it. A bound for all keys of the node won't do, since one key in the future would take the folder along.
 
 const (
-	// maxSurveyedLate is the most keys that are surveyed while requests wait. A larger folder is surveyed before its
-	// announcement, and a change feed names the keys that have changed in between.
-	maxSurveyedLate = 4096
 	// maxBallotsRead is the number of ballots that a survey reads from the disk before it settles for the store's highest version.
 	maxBallotsRead = 4096
 	// writersTurn is how long an announcement lets the writes go first that have waited for the deletion before it.
@@ -46,7 +43,8 @@ func (r *Replica) announceAndSurvey(ctx context.Context, o *wire.DeletionOptions
 	s := &survey{r: r, DeletionOptions: o, named: map[string]bool{}}
 	prefix := o.Deletion.Prefix
 	var cursor wire.Cursor
-	if r.hasMoreKeys(prefix, maxSurveyedLate) {
+	// A large folder is surveyed before requests wait, and a change feed names the keys that have changed in between.
+	if r.hasMoreKeys(prefix, r.opt.SmallFolder) {
 		cursor = r.feeds.Open(prefix)
 		if err := s.walk(); err != nil {
 			return nil, err

@@ -20,8 +20,9 @@ import (
 // no message for it. A tombstone changes nothing that a request can see, except history: so a history query sweeps its page first.
 
 const (
-	// maxSweptAtOnce is the most keys, tombstones included, that a deletion may have here to be swept in the batch of its commit.
-	maxSweptAtOnce = 4096
+	// smallFolder is the most keys, tombstones included, that a deletion may have here to be surveyed while requests wait, and
+	// swept in the batch of its commit.
+	smallFolder = 4096
 	// sweepStep is the number of keys that one batch of a sweep looks at.
 	sweepStep = 1024
 	// sweepStepWhenFull keeps a batch within the reserve of a full disk.
@@ -80,7 +81,7 @@ func (b *batch) sweepAtOnce(d *record.Deletion) bool {
 			return false
 		}
 	}
-	s, err := b.r.findDue(d, "", "", maxSweptAtOnce)
+	s, err := b.r.findDue(d, "", "", b.r.opt.SmallFolder)
 	if err != nil || s.last != "" {
 		return false
 	}
@@ -125,7 +126,7 @@ func (r *Replica) sweepStretch(ctx context.Context, e *deletions.Entry, within, 
 	if r.DiskFull() || e.Progress().Sweep == wire.SweepFails {
 		step = sweepStepWhenFull
 	}
-	s, err := r.findDue(e.Deletion(), within, after, step)
+	s, err := r.findDue(e.Deletion(), within, after, min(step, r.opt.SmallFolder))
 	if err == nil {
 		err = r.writeTombstones(ctx, e, s.due)
 	}

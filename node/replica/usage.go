@@ -22,7 +22,10 @@ const (
 	usageSlack = 8
 )
 
-var errNotAsPlaced = errors.New("this node doesn't hold its slots as that placement says")
+var (
+	errNotAsPlaced  = errors.New("this node doesn't hold its slots as that placement says")
+	errBeingDeleted = errors.New("a recursive delete of some of these keys isn't finished")
+)
 
 // Usage adds up the sizes of a range of keys: see package usage. It returns an error unless this
 // node is in sync in all slots that the placement gives it.
@@ -30,6 +33,9 @@ func (r *Replica) Usage(q usage.Query) (*usage.Answer, error) {
 	before := r.standing()
 	if !before.knows(q.Generation) || len(before.others) > 0 {
 		return nil, errNotAsPlaced
+	}
+	if len(r.deletions.Standing(q.Prefix)) > 0 { // the index still has its keys
+		return nil, errBeingDeleted
 	}
 	t := &tally{q: q, self: r.self, view: before.view, own: usage.Folder{Name: q.Prefix}}
 	if err := errors.Join(r.store.List(q.Prefix, q.After, t.add), t.err); err != nil {

@@ -130,7 +130,7 @@ type Table struct {
 	byID     map[record.Version]*Entry
 	byPrefix map[string][]*Entry
 	lengths  map[int]int // how many prefixes there are of each length
-	// standing has all entries that stand, and some that have stood.
+	// standing has all entries that stand, and those that have stood until their NoteEnd.
 	standing []*Entry
 }
 
@@ -161,9 +161,24 @@ func (t *Table) Put(d *record.Deletion, slot int) *Entry {
 	} else if !e.IsCommitted() {
 		e.deletion.Store(d)
 	}
-	t.standing = slices.DeleteFunc(t.standing, func(other *Entry) bool { return other == e || !other.Stands() })
-	t.standing = append(t.standing, e)
+	if !slices.Contains(t.standing, e) {
+		t.standing = append(t.standing, e)
+	}
 	return e
+}
+
+// JustEnded returns the entries that stand no more, and have had no NoteEnd.
+func (t *Table) JustEnded() []*Entry {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.DeleteFunc(slices.Clone(t.standing), (*Entry).Stands)
+}
+
+// NoteEnd takes an entry out of JustEnded.
+func (t *Table) NoteEnd(e *Entry) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.standing = slices.DeleteFunc(t.standing, func(other *Entry) bool { return other == e && !e.Stands() })
 }
 
 func (t *Table) addLocked(e *Entry) {
