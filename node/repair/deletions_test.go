@@ -487,6 +487,26 @@ func TestANodeAddsUpNoDeletedKeys(t *testing.T) {
 	})
 }
 
+func commitOf(d record.Deletion) *wire.Request {
+	return &wire.Request{Op: wire.OpList, Key: d.Prefix, Limit: 1,
+		List: wire.ListOptions{Deletions: &wire.DeletionOptions{Step: wire.CommitDeletion, Deletion: d}}}
+}
+
+// A list reads a record with a ballot from the disk, and the store takes one of an unexpected version for damaged.
+func TestAListOfADeletedFolderDamagesNoRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := replicatest.New(t, repair.Options{Every: 24 * time.Hour}, "a", "b", onDisk)
+		time.Sleep(10 * time.Second)
+		c.Want(onDisk, &wire.Request{Op: wire.OpPrepare, Key: "key", Ballot: c.At(time.Second), Intent: true}, wire.OK)
+		d := record.Deletion{ID: c.At(0), Prefix: "k", Version: c.At(0)}
+		c.Want(onDisk, commitOf(d), wire.OK)
+		listed := c.Ask(onDisk, &wire.Request{Op: wire.OpList, Key: "k", Limit: 10}).Report.Records
+		if damaged := c.Nodes[onDisk].Data.Stats().Damaged; damaged > 0 || len(listed) != 1 || listed[0].Version != d.Version {
+			t.Errorf("%d records are damaged, and the list has %+v, want the tombstone", damaged, listed)
+		}
+	})
+}
+
 // The repair has asked the other replicas before the deletion, and stores their value after the sweep has skipped the key.
 func TestTheRepairOfDamageBringsNoDeletedValueBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -500,9 +520,7 @@ func TestTheRepairOfDamageBringsNoDeletedValueBack(t *testing.T) {
 		wantNoLies(c, onDisk, "key7", "value-7.") // which is how the damage is noticed
 		restored := c.Record("key7", c.At(0), "value-7.")
 		time.Sleep(time.Millisecond)
-		d := record.Deletion{ID: c.At(0), Prefix: "key", Version: c.At(0)}
-		c.Want(onDisk, &wire.Request{Op: wire.OpList, Key: d.Prefix, Limit: 1,
-			List: wire.ListOptions{Deletions: &wire.DeletionOptions{Step: wire.CommitDeletion, Deletion: d}}}, wire.OK)
+		c.Want(onDisk, commitOf(record.Deletion{ID: c.At(0), Prefix: "key", Version: c.At(0)}), wire.OK)
 		slot := hashring.SlotOf(restored.Key)
 		if err := c.Nodes[onDisk].Replace(t.Context(), slot, c.View.Load().ReplicaSet(slot), restored); err != nil {
 			t.Fatal(err)

@@ -249,7 +249,10 @@ func (q *listQuery) apply(k *store.Listed) (omit bool) {
 		if !mayHaveIntent && !isAfterCut {
 			return true
 		}
-		k.Version, k.Deleted = d.Version, true
+		k.Deleted = true
+		if !k.Marked { // otherwise the store reads the record by its version, and resolve follows
+			k.Version = d.Version
+		}
 	}
 	return false
 }
