@@ -44,7 +44,7 @@ func exportFile(t *testing.T, pairs ...string) string {
 func withShell(t *testing.T, o inprocess.Options, body func(t *testing.T, s clusterShell)) {
 	withCluster(t, o, func(t *testing.T, c testCluster) {
 		c.outwaitSkew()
-		body(t, clusterShell{testCluster: c, interrupted: t.Context(),
+		body(t, clusterShell{testCluster: c, interrupted: t.Context(), proxies: new(0),
 			env: []string{"VISUAL=", "TMPDIR=" + t.TempDir()}})
 	})
 }

@@ -80,14 +80,14 @@ func TestALargeImportWarnsOfTheValuesThatItReplaces(t *testing.T) {
 	})
 }
 
-func TestRmGoesKeyByKeyIfOnlyThatCanBeUndone(t *testing.T) {
+func TestRmNeedsNoMoreHistoryThanSingleDeletes(t *testing.T) {
 	tier.CI(t)
 	withHistorySize(t, 200, func(t *testing.T, s clusterShell) {
 		s.fill("app/", 130, "a")
 		before := s.keys("app/")
 		s.run(0, noUndoWarning+".*It can with -key-by-key",
 			"ringkv apply -delete -as-is -dry-run -exit-if-no 0 "+dirWithOneFile(t)+" app/")
-		out := s.run(0, "will go key by key.*an atomic change couldn't be undone", "ringkv rm -r -yes app")
+		out := s.run(0, "will change atomically", "ringkv rm -r -yes app")
 		time.Sleep(5 * time.Minute)
 		s.run(0, "130 of 130 keys changed", undoLineIn(out))
 		s.expectKeys("app/", before)

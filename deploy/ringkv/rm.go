@@ -28,12 +28,13 @@ Without -r, rm deletes one key, even a locked one, and rejects a folder that has
 It prints the ringkv undo command that restores the key.
 
 With -r, app means the folder app/, and neither the key app nor apple. The plan is printed
-first, and needs confirmation. Up to 1024 keys are deleted atomically. If someone else has
-changed one of those keys since the plan, nothing is deleted. Larger folders are deleted key
-by key, as are all but small ones on full disks, and those whose undo needs that. The plan says
-so. At the end, rm prints the ringkv undo command that restores the keys. If the disks are
-full or the values don't fit into history, it warns before it asks, and prints none. rm -r skips
-locked keys, and the plan names them. The plan shows values only on a terminal, or with -p.
+first, and needs confirmation. A folder of any size is deleted atomically, also on full disks,
+and a key that someone else has written since the plan stays. With up to 1024 keys and 256 KiB,
+a change of a planned key usually keeps all keys. The plan says if it has to go key by key, as
+during an upgrade, or with a subfolder in Consul. At the end, rm prints the ringkv undo command
+that restores the keys. If the values don't fit into history, as on full disks, it warns before
+it asks, and prints none. rm -r skips locked keys, and the plan names them. The plan shows
+values only on a terminal, or with -p.
 
 The exit status is 1 if there is no such key, if a key of the plan wasn't deleted, if a
 subfolder in Consul keeps its keys, or if the outcome is unknown: the message says which.`,
@@ -67,6 +68,7 @@ func removeFolder(ctx context.Context, p *guardedPlan, ask askFunc) error {
 	folder := asFolder(p.arg())
 	inform("planning to delete %s, through the gateway %s", printable(folder), p.gateway)
 	p.Verb, p.Undo.Places, p.MayGoKeyByKey = plan.Verb{Question: "Delete", Outcome: "deleted"}, []string{folder}, true
+	p.DeletedFolder = folder
 	p.Replan, p.Resume = "run rm again to see a new plan, with -key-by-key if keys keep changing", "Run rm again to go on"
 	err := p.carryOut(ctx, ask, func(ctx context.Context, add func(proposal) error) error {
 		return p.eachInFolder(ctx, p.arg(), func(now record.Record) error {

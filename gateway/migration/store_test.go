@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"ringkv/gateway/core/ownership"
 )
 
 func TestRoutesOfRingkvHideOldCopies(t *testing.T) {
@@ -45,5 +47,23 @@ func TestHistoryBeginsWithTheSwitch(t *testing.T) {
 		}
 		a.ok("GET /log/app/a", "app/a")
 		a.wantValue("app/a", "old")
+	})
+}
+
+// A plan doesn't show the records that ringkv has of Consul's keys, so its deletion must not take them along.
+func TestAFolderWithKeysOfConsulIsNotDeletedAtOnce(t *testing.T) {
+	const deletion = `?recurse {"up_to":"7fffffffffffffff-0000000000000000"}`
+	inWorld(t, func(w *world) {
+		g := w.gateway("mixed/old/")
+		w.inRingkv("1", "mixed/a", "mixed/old/stray", "pinned/a", "pinned/p/stray", "own/a")
+		w.editTable(g, func(t *ownership.Table) { t.Pins = ownership.Patterns{"pinned/p/"} })
+		g.want("POST /apply/mixed/"+deletion, http.StatusNotImplemented, "still in Consul")
+		g.want("POST /apply/pinned/"+deletion, http.StatusNotImplemented, "-consul-keys")
+		g.ok("POST /apply/own/" + deletion)
+		for key, stays := range map[string]bool{"mixed/a": true, "mixed/old/stray": true, "pinned/p/stray": true, "own/a": false} {
+			if w.nodes.Held(key).Exists() != stays {
+				t.Errorf("%s is %+v", key, w.nodes.Held(key))
+			}
+		}
 	})
 }

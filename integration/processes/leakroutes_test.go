@@ -60,6 +60,8 @@ var readEntries = []routeEntry{
 
 	{request: `POST /apply/{path}?no-other-keys | | {"keys":[{"key":"app/absent","check":true}]}`, proof: "app/",
 		status: 412, shows: markerKey},
+	// Each key is later than up_to, so all stay.
+	{request: `POST /apply/{path}?recurse | | {"up_to":"0000000000000001-0000000000000000"}`, proof: "app/", shows: markerKey},
 
 	{request: "GET /export?key={query}", proof: deniedKey, shows: markerValue},
 	{request: "GET /export?locks&prefix={query}", proof: "app/", shows: markerValue},

@@ -43,9 +43,8 @@ var statusBugs = []testedBug{
 	{bug{"intent without room for its end", "node/replica/intentroom.go",
 		"need := 2 * len(own.Value)", "need := 0"},
 		"./gateway/core/coordinator -run ^TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable$"},
-	{bug{"rm on full disks deletes a value that its plan hasn't seen", "deploy/ringkv/internal/plan/fulldisks.go",
-		"} else if now.Known() != s.Version {", "} else if !now.Exists() {"},
-		"./deploy/ringkv -run ^TestRmDeletesWithoutCopiesOnFullDisks$"},
+	{bug{"rm -r deletes a value that its plan hasn't seen", "gateway/handlers/apply/recurse.go", "NameAfter: seen.UpTo, ", ""},
+		"./deploy/ringkv -run ^TestRmKeepsWhatItsPlanHasNotSeen$"},
 
 	// The status counts a replica that doesn't serve, or a copy that isn't there.
 	{bug{"node that lacks writes counts as a copy", "gateway/core/internal/listmerge/copies.go",

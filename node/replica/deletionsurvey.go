@@ -110,7 +110,8 @@ func (s *survey) add(key string, h store.Head) {
 		}
 		s.newest = record.Later(s.newest, rec.Ballot)
 	}
-	hasLaterValue := rec.Exists() && rec.Known().After(s.NameAfter)
+	_, isSeen := slices.BinarySearchFunc(s.Seen, rec.Known(), record.Version.Compare)
+	hasLaterValue := rec.Exists() && rec.Known().After(s.NameAfter) && !isSeen
 	if isLater && (hasLaterValue || !rec.Pending().IsZero()) && s.r.deletions.On(key, h.Version).Earliest == nil {
 		s.name(key)
 	}

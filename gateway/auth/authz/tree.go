@@ -14,6 +14,9 @@ type TreeDeletion = coordinator.TreeDeletion
 // ErrUpgrading says that the nodes can't run a TreeDeletion until the upgrade is final.
 var ErrUpgrading = coordinator.ErrUpgrading
 
+// ErrTooManyNamed says that a TreeDeletion would have to spare too many keys.
+var ErrTooManyNamed = coordinator.ErrTooManyNamed
+
 // DeleteTree deletes the keys of a prefix from Client.Tree, or nothing if the client may not write one of them. It ignores
 // t.Prefix. now is the time of the cluster's clock.
 func (s *Store) DeleteTree(ctx context.Context, p Prefix, t TreeDeletion, now time.Time) (*record.Deletion, error) {

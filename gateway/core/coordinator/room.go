@@ -184,7 +184,7 @@ func (r *transactionRun) checkRoomForOldValues(m *member) error {
 		return nil
 	}
 	return tooLarge("on full disks, the values that a transaction replaces or deletes may have %d bytes together, "+
-		"since it stores them again: delete keys one by one, as ringkv rm -r and DELETE ?recurse do, or free some space",
+		"since it stores them again: delete the whole folder, or its keys one by one, or free some space",
 		maxReplacedWhenFull)
 }
 

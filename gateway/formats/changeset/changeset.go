@@ -78,11 +78,9 @@ func Decode(body []byte) (changes []Change, err error) {
 	if !utf8.Valid(body) { // or a key would be taken for another
 		return nil, errors.New("it isn't UTF-8: send other values as value_base64")
 	}
-	object, rest, err := strictjson.First(body)
+	object, err := decodeObject(body)
 	if err != nil {
 		return nil, err
-	} else if len(bytes.TrimSpace(rest)) > 0 {
-		return nil, errors.New("something follows the object")
 	}
 	found, checks := false, 0
 	if err := object.Members([]string{"keys"}, false, func(_ string, list strictjson.Value) error {
@@ -115,6 +113,14 @@ func Decode(body []byte) (changes []Change, err error) {
 		}
 	}
 	return changes, nil
+}
+
+func decodeObject(body []byte) (strictjson.Value, error) {
+	object, rest, err := strictjson.First(body)
+	if err == nil && len(bytes.TrimSpace(rest)) > 0 {
+		return nil, errors.New("something follows the object")
+	}
+	return object, err
 }
 
 var memberNames = []string{"key", "version", "value", "value_base64", "delete", "check", "type", "flags", "expires"}

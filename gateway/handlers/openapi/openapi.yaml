@@ -160,9 +160,18 @@ paths:
             Fail with 412 if the folder has a readable key that the request doesn't name. Keys of locks and semaphores,
             and keys that are named like dot files, don't count.
           schema: {type: boolean}
+        - name: recurse
+          in: query
+          allowEmptyValue: true
+          description: >-
+            Delete the whole folder at one moment, whatever its size. The body is a `FolderDeletion`. It gets 413 if over
+            1,024 keys would have to stay, and 501 during an upgrade.
+          schema: {type: boolean}
       requestBody:
         required: true
-        content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}
+        content:
+          application/json:
+            schema: {oneOf: [$ref: '#/components/schemas/Changes', $ref: '#/components/schemas/FolderDeletion']}
       responses:
         '200':
           description: All changes are committed. With `batch`, each key has its own result.
@@ -369,7 +378,7 @@ paths:
         - $ref: '#/components/parameters/bulk'
       requestBody:
         required: true
-        content: *changes
+        content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}
       responses:
         '200':
           description: The keys and the checkpoint are committed.
@@ -1564,14 +1573,25 @@ components:
               type: *type
               flags: *flags
               expires: *expires
+    FolderDeletion:
+      type: object
+      description: A key stays unless its version is at most `up_to`, or is one of `versions`.
+      required: [up_to]
+      properties:
+        up_to: *version
+        versions: {type: array, maxItems: 1024, items: *version}
+        keep: {type: array, maxItems: 1024, items: *string, description: Keys that stay whatever their version.}
+        include_locked: {type: boolean, description: Also delete the keys that a session holds.}
     Applied:
       type: object
-      description: It has no `version` if nothing had to be written, or with `batch`.
+      description: It has no `version` if nothing had to be written, or with `batch`. A dry run of `recurse` has `now`.
       required: [success]
       properties:
         success: *success
         version: *version
         max_bytes: {type: integer, description: After a dry run. The gateway's -max-value or the limit of a batch.}
+        kept: {type: array, items: *string, description: 'With `recurse`. The keys that were left alone, which may have no value.'}
+        now: *version
         keys:
           type: array
           description: Only with `batch`. One result for each key, sorted by key.

@@ -73,6 +73,9 @@ func subjectOf(x httpapi.Exchange) subject {
 		if a == read { // the list of mirrors or rollouts
 			return subject{}
 		}
+		if _, isRecursive := x.Parameter("recurse"); isRecursive && route == "/apply" {
+			return prefix(writeUnless(r, "dry-run"), inPath)
+		}
 		return keysInBody(x, asFolder(inPath))
 	case "/import", "/erase-values":
 		return subject{action: write}

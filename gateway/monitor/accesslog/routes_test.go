@@ -31,6 +31,8 @@ func TestALineClaimsNoMoreKeysThanItsRequestNamed(t *testing.T) {
 		{method: "POST", route: "/apply/", target: "/apply/app/", want: "write"},
 		{method: "POST", route: "/apply/", target: "/apply/app/", keys: named, err: denied, want: "write"},
 		{method: "POST", route: "/apply/", target: "/apply/app/", err: denied, want: "write prefix=app/"},
+		{method: "POST", route: "/apply/", target: "/apply/app/?recurse", want: "write prefix=app/"},
+		{method: "POST", route: "/apply/", target: "/apply/app/?recurse&dry-run", want: "dry-run prefix=app/"},
 		{method: "POST", route: "/apply/", target: "/apply/app/?dry-run", keys: named, want: "dry-run"},
 		{method: "POST", route: "/mirrors/", target: "/mirrors/app/", keys: named, want: "write"},
 		{method: "PUT", route: "/rollouts/", target: "/rollouts/app/?id=1", keys: named, want: "write"},

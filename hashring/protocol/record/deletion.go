@@ -15,6 +15,9 @@ const (
 	MaxSparedBytes = 64 << 10
 )
 
+// MaxSeenVersions bounds the versions that the announcement of a deletion may name as known to its client.
+const MaxSeenVersions = 1024
+
 // A Deletion is a recursive delete: a transaction whose decision names a prefix in place of keys. Once it has committed, each
 // older record of its keys stands for a tombstone at its version. It is never changed once made. node/README.md has the rules.
 type Deletion struct {

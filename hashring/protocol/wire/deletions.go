@@ -34,6 +34,8 @@ type DeletionOptions struct {
 	Deletion record.Deletion
 	// NameAfter, with AnnounceDeletion and unless zero, asks for the keys with a later value in DeletionReport.Named.
 	NameAfter record.Version
+	// Seen has the versions of later values that aren't named, sorted.
+	Seen []record.Version
 	// NameLocked, with AnnounceDeletion, also asks for the keys that a session holds.
 	NameLocked bool
 
@@ -92,7 +94,7 @@ func (o *DeletionOptions) size() int {
 	if o == nil {
 		return 0
 	}
-	size := len(o.Deletion.Prefix) + 16*len(o.Known)
+	size := len(o.Deletion.Prefix) + 16*(len(o.Known)+len(o.Seen))
 	for _, key := range o.Deletion.Spared {
 		size += 2 + len(key)
 	}
@@ -111,6 +113,7 @@ func (c *codec) deletionOptions(o *DeletionOptions) {
 	c.version(&o.Deletion.Version)
 	list(c, &o.Deletion.Spared, record.MaxSparedKeys, errTooManyKeys, c.string)
 	c.version(&o.NameAfter)
+	list(c, &o.Seen, record.MaxSeenVersions, errMalformed, c.version)
 	hasVersion := !o.Deletion.Version.IsZero()
 	if c.reading && (o.Step > EndDeletion || hasVersion != (o.Step == CommitDeletion) || !slices.IsSorted(o.Deletion.Spared)) {
 		c.fail(errMalformed)

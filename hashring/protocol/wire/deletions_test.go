@@ -18,7 +18,7 @@ func TestTheStepsOfADeletionArriveWhole(t *testing.T) {
 	announced := record.Deletion{ID: versionOf(1), Prefix: "prefix/"}
 	committed := record.Deletion{ID: versionOf(1), Prefix: "prefix/", Version: versionOf(3), Spared: []string{"prefix/a", "prefix/b"}}
 	for _, want := range []*DeletionOptions{
-		{Step: AnnounceDeletion, Deletion: announced, NameAfter: versionOf(5), NameLocked: true},
+		{Step: AnnounceDeletion, Deletion: announced, NameAfter: versionOf(5), Seen: []record.Version{versionOf(7)}, NameLocked: true},
 		{Step: CommitDeletion, Deletion: committed},
 		{Known: []record.Version{versionOf(1), versionOf(3)}, AsStored: true},
 	} {

@@ -51,7 +51,7 @@ func (c *Client) Send(ctx context.Context, s OneStep) (record.Version, error) {
 // Check sends a step that has only checks, and returns the keys that fail them. It makes its first attempt even if ctx
 // has ended.
 func (c *Client) Check(ctx context.Context, s OneStep) ([]changeset.Conflict, error) {
-	_, err := c.RetryWrite(ctx, s.request(), new(changeset.Result), nil)
+	_, err := c.RetryWrite(ctx, s.request(), new(changeset.Result))
 	if f, failed := errors.AsType[*Failure](err); failed && len(f.Changed) > 0 {
 		return f.Changed, nil
 	}
@@ -80,7 +80,7 @@ func (c *Client) Commit(ctx context.Context, s OneStep) (Outcome, error) {
 // Complete is Commit for a step that finishes earlier writes. It makes its first attempt even if ctx has ended.
 func (c *Client) Complete(ctx context.Context, s OneStep) (Outcome, error) {
 	var result changeset.Result
-	uncertain, err := c.RetryWrite(ctx, s.request(), &result, nil)
+	uncertain, err := c.RetryWrite(ctx, s.request(), &result)
 	uncertain = uncertain || s.InDoubt
 	var conflicts []changeset.Conflict
 	if f, ok := errors.AsType[*Failure](err); ok {

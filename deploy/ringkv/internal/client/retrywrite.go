@@ -13,19 +13,16 @@ var ErrUnknown = errors.New("the outcome is unknown")
 func Unknown(cause error) error { return fmt.Errorf("%w. The cause: %w", ErrUnknown, cause) }
 
 // RetryWrite is Call for a write whose condition makes it safe to repeat. The end of ctx stops the retries, but doesn't
-// cut off an attempt. If check isn't nil, it precedes each attempt, and its error takes the place of the response.
+// cut off an attempt.
 //
-// If err isn't nil, uncertain reports whether some attempt may have taken effect all the same.
-func (c *Client) RetryWrite(ctx context.Context, r Request, into any, check func() error) (uncertain bool, err error) {
+// uncertain reports whether an attempt that has failed may have taken effect all the same.
+func (c *Client) RetryWrite(ctx context.Context, r Request, into any) (uncertain bool, err error) {
 	err = c.Retry(ctx, func() (bool, error) {
-		if check != nil {
-			if err := check(); err != nil {
-				return false, err
-			}
-		}
 		_, err := c.FetchJSON(context.WithoutCancel(ctx), r, into)
 		f, failed := errors.AsType[*Failure](err)
-		uncertain = uncertain || !failed || !f.NoEffect
+		if err != nil && (!failed || !f.NoEffect) {
+			uncertain = true
+		}
 		return false, err
 	})
 	return uncertain, err

@@ -86,9 +86,6 @@ func isTooLarge(err error) bool {
 // writeKey implements route. Each request names one key, since the gateway needs a transaction for two, which stores
 // the values several times. Only a plan of one step stays atomic.
 func (p applyRoute) writeKey(ctx context.Context, s *Step) (whyNot string, err error) {
-	if p.disksFull && s.Delete && s.Target == nil {
-		return p.deleteWithoutCopy(ctx, s)
-	}
 	if ctx.Err() != nil && !s.batch.isBegun() {
 		return "", context.Cause(ctx)
 	}

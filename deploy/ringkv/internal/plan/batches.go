@@ -41,7 +41,7 @@ func (s *Step) batchedSize() int64 { return s.Replaces + s.Restores + s.requestS
 
 // usesBatches reports whether the plan has more steps than go at a time anyway, and nothing rules batches out.
 func (p *Plan) usesBatches() bool {
-	return p.mayBatch.Load() && p.todo > keyByKeyConcurrency && !p.disksFull
+	return p.mayBatch.Load() && p.todo > keyByKeyConcurrency
 }
 
 // inBatches groups steps. A group of one step is no batch.

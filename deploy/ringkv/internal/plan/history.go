@@ -67,14 +67,24 @@ func CheckHistory(ctx context.Context, gateway *client.Client, since record.Vers
 	return shortfall
 }
 
-// checkUndoable finds out whether the plan can be undone. If only a plan that goes key by key can, and this one may, it
-// changes the mode.
-func (p *Plan) checkUndoable(ctx context.Context) {
+// checkUndoable finds out whether the plan can be undone. If only a plan without a transaction can, and this one may do
+// without, it changes the mode.
+func (p *Plan) checkUndoable(ctx context.Context) error {
 	if p.Single || !p.history.replaces {
-		return
+		return nil
 	}
 	p.Undo.shortfall = p.historyShortfall(ctx, p.mode)
 	fitsKeyByKey := p.Undo.shortfall != "" && p.mode == transaction && p.todo > 1 && p.historyShortfall(ctx, keyByKey) == ""
+	if fitsKeyByKey && p.DeletedFolder != "" { // a recursive delete takes no more history than single deletes
+		obstacle, err := p.tryFolderDeletion()
+		if err != nil {
+			return err
+		}
+		if obstacle == nil {
+			p.mode, p.Undo.shortfall = recursiveDelete, ""
+			return nil
+		}
+	}
 	switch {
 	case fitsKeyByKey && p.MayGoKeyByKey:
 		p.obstacle = fmt.Errorf("an atomic change couldn't be undone, since %s", p.Undo.shortfall)
@@ -82,6 +92,7 @@ func (p *Plan) checkUndoable(ctx context.Context) {
 	case fitsKeyByKey:
 		p.Undo.shortfall += ". It can with -key-by-key, which takes less history"
 	}
+	return nil
 }
 
 // WarnOfNoUndo says that a change can't be undone because of a shortfall, unless that is empty.

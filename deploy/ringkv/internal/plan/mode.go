@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,10 +17,11 @@ import (
 type mode int
 
 const (
-	undecided   mode = iota
-	transaction      // one request changes all keys, or none
-	oneWrite         // the plan has one key, and needs no transaction
-	keyByKey         // each key has a conditional write of its own
+	undecided       mode = iota
+	transaction          // one request changes all keys, or none
+	recursiveDelete      // one request deletes a folder, except for the keys that have changed
+	oneWrite             // the plan has one key, and needs no transaction
+	keyByKey             // each key has a conditional write of its own
 )
 
 // A route is the part of the gateway's API that takes a plan's steps: /apply/ or /undo/.
@@ -45,13 +47,20 @@ func (p *Plan) chooseMode(ctx context.Context) (err error) {
 		return nil
 	}
 	mayGoKeyByKey := p.KeyByKey || p.MayGoKeyByKey
-	p.disksFull = mayGoKeyByKey && p.deletes && lacksRoomForCopies(ctx, p.Gateway, p.oldBytes)
+	var noFolderDeletion error
+	if p.prefersFolderDeletion() && !p.KeyByKey {
+		if noFolderDeletion, err = p.tryFolderDeletion(); err != nil {
+			return err
+		}
+		if noFolderDeletion == nil {
+			p.mode = recursiveDelete
+			return p.checkUndoable(ctx)
+		}
+	}
 	switch {
 	case p.isUndo() && p.todo == 1:
 		p.mode = oneWrite
 		return nil
-	case p.disksFull:
-		p.obstacle = errNoRoomForCopies
 	case p.KeyByKey:
 		p.obstacle = errKeyByKeyFlag
 	case p.imported.N > 0:
@@ -65,17 +74,21 @@ func (p *Plan) chooseMode(ctx context.Context) (err error) {
 	case p.obstacle == nil:
 		p.mode = transaction
 	case mayGoKeyByKey:
-		p.mode = keyByKey
+		p.mode, p.obstacle = keyByKey, cmp.Or(noFolderDeletion, p.obstacle)
 	default:
 		return checkout.TooLarge(p.obstacle, p.todo, p.losses)
 	}
 	if !p.isUndo() {
-		p.checkUndoable(ctx)
+		if err := p.checkUndoable(ctx); err != nil {
+			return err
+		}
 	}
-	if p.mode == keyByKey {
-		return p.route.tryKeyByKey(ctx)
+	switch p.mode {
+	case keyByKey:
+		err = p.route.tryKeyByKey(ctx)
+	case transaction:
+		p.Request, err = p.asTransaction()
 	}
-	p.Request, err = p.asTransaction()
 	return err
 }
 

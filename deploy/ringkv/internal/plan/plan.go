@@ -1,7 +1,7 @@
 // Package plan carries out the commands that change many keys: rm -r, cp, mv, apply, edit, undo and restore. A
 // command is a source of steps. This package decides how they are written, and reports on that:
 //
-//	Prepare or Add ──► chooseMode ──► announce, ask ──► one transaction, or key by key ──► counts, undo command
+//	Prepare or Add ──► chooseMode ──► announce, ask ──► atomically, or key by key ──► counts, undo command
 //
 // It doesn't decide what a key should hold, and doesn't compare values. Start reading at Plan.Run.
 package plan
@@ -48,6 +48,9 @@ type Plan struct {
 	MayGoKeyByKey bool // a plan that can't be atomic doesn't need KeyByKey
 	OwnOutcome    bool // the command prints the counts and the UndoCommand itself
 
+	// DeletedFolder is set if the plan has a step for each key of this folder, and only deletes. See folderdeletion.go.
+	DeletedFolder string
+
 	Verb           Verb   // zero for "change"
 	Replan, Resume string // advice after a failure of the transaction, and of a single key
 	Undo           UndoLine
@@ -64,11 +67,11 @@ type Plan struct {
 	// MaxBytes is the gateway's limit on the new keys and values of a transaction. Prepare sets it before it calls the source.
 	MaxBytes int64
 
-	route     route
-	since     record.Version // the point in time that an undo restores; zero for other plans
-	mode      mode
-	obstacle  error // why the plan goes key by key
-	disksFull bool  // the disks have no space for transactions: see deleteWithoutCopy
+	route    route
+	since    record.Version // the point in time that an undo restores; zero for other plans
+	mode     mode
+	obstacle error // why the plan goes key by key
+	deletion folderDeletion
 
 	mayBatch atomic.Bool // the gateway hasn't refused a batch
 
@@ -184,6 +187,10 @@ func (p *Plan) commit(ctx context.Context) (err error) {
 		}
 	case p.mode == transaction:
 		err = p.commitAtomically(ctx)
+	case p.mode == recursiveDelete:
+		p.BeginRun()
+		p.noteStart(ctx)
+		err = p.commitFolderDeletion(ctx)
 	default:
 		p.BeginRun()
 		p.noteStart(ctx)

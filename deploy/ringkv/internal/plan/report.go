@@ -103,7 +103,7 @@ func (p *Plan) printOutcome(ctx context.Context) error {
 
 func (p *Plan) outcome(undo string) Outcome {
 	return Outcome{Planned: p.todo, Changed: p.done, Skipped: p.skipped, DryRun: p.DryRun,
-		Atomic: p.mode == transaction || p.todo <= 1, Undo: undo}
+		Atomic: p.mode == transaction || p.mode == recursiveDelete || p.todo <= 1, Undo: undo}
 }
 
 // A jsonRow is a key in the output of -json.
