@@ -32,7 +32,11 @@ var stepNames = []string{preparing: "prepare", pending: "pending record", decidi
 	storing: "new value", cleaning: "deletion of the decision"}
 
 func stepOf(req *wire.Request) int {
-	switch decision := record.IsDecisionKey(req.Key); {
+	switch decision, o := record.IsDecisionKey(req.Key), req.List.Deletions; {
+	case o != nil && o.Step == wire.AnnounceDeletion:
+		return pending
+	case o != nil && o.Step == wire.CommitDeletion:
+		return storing
 	case req.Op == wire.OpPrepare:
 		return preparing
 	case req.Op != wire.OpAccept:

@@ -114,12 +114,15 @@ func (w *world) awaitCleaning() {
 	}
 }
 
-// leftover names a pending record or a live decision that some node holds; empty if there is none.
+// leftover names a pending record, a live decision or a standing recursive delete that some node holds; empty if there is none.
 func (w *world) leftover() (what string) {
 	for _, n := range w.nodes {
 		parts := n.look()
 		if parts == nil {
 			continue
+		}
+		if why := parts.standingDeletion(); why != "" {
+			return n.name + " " + why
 		}
 		var keys []string
 		for _, slot := range w.plan.slotsOfKeys() {

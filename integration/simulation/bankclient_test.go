@@ -24,7 +24,7 @@ type value struct {
 	Balance int `json:",omitempty"`
 }
 
-// A write is a transaction, or a blind PUT.
+// A write is a transaction, a blind PUT, or a recursive delete.
 type write struct {
 	id       int
 	folder   string
@@ -32,6 +32,8 @@ type write struct {
 	sets     map[string]value
 	deletes  []string
 	replaces map[string]value // what its conditions ask of accounts
+
+	isRecursive bool // it is sent as DELETE ?recurse
 
 	call     int64
 	ended    int64          // when it was acknowledged, or its fence was released; it can't take effect later
@@ -111,12 +113,14 @@ func encodeOps(ops ...*api.KVTxnOp) []byte {
 
 // send sends the operations of a write, and notes its outcome.
 func (b *bank) send(t *target, wr *write, ops ...*api.KVTxnOp) {
-	path, body := "/v1/txn", encodeOps(ops...)
+	method, path, body := http.MethodPut, "/v1/txn", encodeOps(ops...)
 	if wr.blind {
 		path, body = "/v1/kv/"+ops[0].Key, ops[0].Value
+	} else if wr.isRecursive {
+		method, path, body = http.MethodDelete, "/v1/kv/"+wr.folder+"?recurse", nil
 	}
 	b.w.trace.note(t.by.m.name, "begins write %d: sets %v, deletes %v", wr.id, wr.sets, wr.deletes)
-	switch answer := b.w.request(context.Background(), t, http.MethodPut, path, body); {
+	switch answer := b.w.request(context.Background(), t, method, path, body); {
 	case answer == nil:
 		wr.outcome, wr.detail = oracle.Unknown, "the process died"
 	case answer.Code == http.StatusOK:

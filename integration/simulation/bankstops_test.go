@@ -25,12 +25,23 @@ type bankTrap struct {
 
 // sending is called before a process sends a request.
 func (b *bank) sending(m *machine, req *wire.Request) {
-	if v := req.Record.Version; !v.IsZero() {
+	if v := versionSentBy(req); !v.IsZero() {
 		b.mu.Lock()
 		b.stamps = append(b.stamps, stamp{record.At(time.Now()), v})
 		b.mu.Unlock()
 	}
 	b.mayStop(m, req)
+}
+
+// versionSentBy returns the version at which a request has keys change, or zero. An announcement has only a lower bound.
+func versionSentBy(req *wire.Request) record.Version {
+	if d := deletionDecidedBy(req); d != nil {
+		return d.Version
+	}
+	if o := req.List.Deletions; o != nil {
+		return record.Later(o.Deletion.ID, o.Deletion.Version)
+	}
+	return req.Record.Version
 }
 
 // mayStop springs a trap, or now and then kills or freezes a gateway.
@@ -54,14 +65,8 @@ func (b *bank) mayStop(m *machine, req *wire.Request) {
 	}
 	b.stopped++
 	rng, kill := fork(b.chance), b.chance.IntN(2) == 0
-	w.trace.note(m.name, "stops before a %s, killed: %v", stepNames[step], kill)
-	back := m.resume
-	if kill {
-		m.end()
-		back = w.gateway(m.name).start
-	} else {
-		m.pause()
-	}
+	w.trace.note(m.name, "is about to send a %s", stepNames[step])
+	back := w.gateway(m.name).stop(kill)
 	w.faults.Go(func() {
 		defer m.release()
 		if rng.IntN(3) == 0 {
@@ -81,8 +86,8 @@ func (b *bank) mayStop(m *machine, req *wire.Request) {
 func (b *bank) readAround(rng *rand.Rand, stopped *machine, req *wire.Request) {
 	others := slices.DeleteFunc(slices.Clone(b.w.gateways),
 		func(g *gateway) bool { return &g.machine == stopped })
-	at, pastFirst := req.Record.Version, rng.IntN(2) == 0
-	if id, ok := record.TransactionOf(req.Key); ok {
+	at, pastFirst := versionSentBy(req), rng.IntN(2) == 0
+	if id, ok := record.TransactionOf(req.Key); ok && deletionDecidedBy(req) == nil {
 		at = id
 	}
 	for _, past := range []bool{pastFirst, !pastFirst} {
@@ -109,7 +114,7 @@ func (b *bank) ambush(rng *rand.Rand, step int) {
 			w.net.refuse(g.name, req.Key)
 		}
 	}})
-	write, own := pick(rng, b.changeAccounts, b.changeAccounts, b.publish), fork(rng)
+	write, own := pick(rng, b.changeAccounts, b.changeAccounts, b.publish, b.publish), fork(rng)
 	go func() {
 		defer close(answered)
 		write(g.target(), own)

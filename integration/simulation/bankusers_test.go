@@ -19,7 +19,7 @@ import (
 // This file has the users of a bank. Each folder has its kind of writes:
 //
 //	accounts       conditional ones, which keep the sum. The name of a closed account isn't used again
-//	publications   delete-tree, alone or with some keys set to one value. These keys come and go
+//	publications   DELETE ?recurse, or delete-tree, alone or with some keys set to one value. These keys come and go
 //	group          all keys set to one value without a condition, and blind PUTs of one key
 
 const (
@@ -73,7 +73,8 @@ func (b *bank) readNow(t *target, rng *rand.Rand, folder string) *view {
 func (b *bank) publish(t *target, rng *rand.Rand) {
 	wr := b.newWrite(publications)
 	ops := []*api.KVTxnOp{{Verb: api.KVDeleteTree, Key: publications}}
-	sets := pick(rng, 0, 0, 1, 2, 2, 3)
+	sets := pick(rng, 0, 0, 0, 1, 2, 3, 5)
+	wr.isRecursive = sets == 0 && rng.IntN(4) > 0
 	for n, i := range rng.Perm(len(b.published)) {
 		if n < sets {
 			ops = append(ops, wr.set(api.KVSet, b.published[i], 0, 0))

@@ -17,6 +17,7 @@
 // In one seed of three, the clients use locks instead of plain keys: see lockRun, in locks_test.go.
 // In one of six, they write several keys in one step: see bank, in bank_test.go.
 // The other seeds also import their keys: see useImports, in imports_test.go.
+// Most of those, and the bank, also delete keys recursively: see deletions_test.go.
 // All three kinds of users also replace values in batches of ballots: see batches_test.go.
 // All of them read logs, which must agree with what clients were told: see logs_test.go.
 // With -slips, a slip of an operator or a clock takes the place of the faults: see slipRun, in slips_test.go.

@@ -63,8 +63,7 @@ func (g *gateway) start() {
 	co, err := coordinator.New(source.View, carrier, clock, coordinator.Options{
 		Replicas: replicas, Timeout: w.plan.timeout, Metrics: w.metrics,
 		Random: w.random(purpose + " coordinator").Float64, Only: w.plan.has, Values: w.newValueCache(p, purpose),
-		// In some runs, one gateway sends each key alone, as during an upgrade.
-		IsGateClosed: func() bool { return w.seed%4 == 0 && g == w.gateways[0] },
+		IsGateClosed: func() bool { return w.isGateClosed(g) },
 	})
 	if err != nil {
 		w.fail("%s can't coordinate: %v", g.name, err)
@@ -100,6 +99,9 @@ func (g *gateway) start() {
 		co.Close()
 	})
 }
+
+// isGateClosed reports whether a gateway acts as during an upgrade, and so sends each key alone. One does in some runs.
+func (w *world) isGateClosed(g *gateway) bool { return w.seed%4 == 0 && g == w.gateways[0] }
 
 // answers reports whether a machine reaches the member at its address, with its id and its disk.
 func (w *world) answers(from string, m placement.Member) bool {

@@ -55,7 +55,7 @@ func (w *world) judge(o *outcome) {
 		what string
 		err  error
 	}{
-		{"versions", w.checkVersions(o.ops)},
+		{"versions", w.checkVersions(w.deletions.withoutVersions(o.ops))},
 		{"stored versions", recorded(w, oracle.CheckVersions)(w.sights)},
 		{"values", recorded(w, oracle.CheckValues)(o.ops)},
 		{"copies", recorded(w, oracle.CheckCopies)(last, o.held, max(replicas, w.plan.growth.replicas)/2+1)},

@@ -249,6 +249,7 @@ func partsOf(req *wire.Request) []*wire.Request {
 // Send implements coordinator.Peers and replica.Peers.
 func (p *peers) Send(node, addr string, req *wire.Request, until time.Time, to chan<- wire.Reply) {
 	p.by.m.w.sendingBatch(req)
+	p.by.m.w.deletions.note(p.by, req)
 	for _, part := range partsOf(req) {
 		p.by.m.w.sending(&part.Record)
 		p.by.m.w.writes.note(p.by, part)

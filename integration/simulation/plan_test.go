@@ -53,6 +53,9 @@ type plan struct {
 	locks      bool  // users use locks instead of plain keys: see lockRun
 	bank       bool  // users write several keys in one step instead: see bank
 
+	smallFolder int  // see replica.Options; set by planDeletions
+	deletions   bool // plain keys are deleted recursively; set by planDeletions
+
 	imports   bool             // set by planImports
 	growth    growth           // set by planGrowth
 	distances [3]time.Duration // set by planDistances

@@ -26,6 +26,8 @@ type world struct {
 	batches batchLog
 	writes  writeLog
 
+	deletions *deletionLog
+
 	seed      uint64
 	plan      *plan
 	trace     *trace
@@ -86,7 +88,7 @@ func newWorld(seed uint64) *world {
 		seed: seed, stirring: make(chan struct{}), ledger: newLedger(),
 		left: map[string]int{}, flying: map[string]int{}, history: oracle.NewHistory(since),
 		expiring: oracle.NewHistory(since),
-		sent:     map[record.Version]string{},
+		sent:     map[record.Version]string{}, deletions: newDeletionLog(),
 	}
 	w.plan = newPlan(w.random("plan"))
 	w.registry = prometheus.NewRegistry()
