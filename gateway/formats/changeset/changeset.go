@@ -38,10 +38,13 @@ type Change struct {
 	Type    *string `json:"type,omitzero"`
 	Flags   *uint64 `json:"flags,omitzero"`
 	Expires int64   `json:"expires,omitzero"` // in Unix seconds; 0 for never
+	TTL     string  `json:"ttl,omitzero"`     // such as "30s", in place of Expires
 }
 
 // HasMetadata reports whether the change names a type, flags or an expiry time.
-func (c Change) HasMetadata() bool { return c.Type != nil || c.Flags != nil || c.Expires != 0 }
+func (c Change) HasMetadata() bool {
+	return c.Type != nil || c.Flags != nil || c.Expires != 0 || c.TTL != ""
+}
 
 // A Result is the body of a successful response.
 type Result struct {
@@ -123,7 +126,7 @@ func decodeObject(body []byte) (strictjson.Value, error) {
 	return object, err
 }
 
-var memberNames = []string{"key", "version", "value", "value_base64", "delete", "check", "type", "flags", "expires"}
+var memberNames = []string{"key", "version", "value", "value_base64", "delete", "check", "type", "flags", "expires", "ttl"}
 
 func decodeBool(name string, v strictjson.Value) (bool, error) {
 	if string(v) != "true" && string(v) != "false" {
@@ -155,6 +158,8 @@ func decodeChange(item strictjson.Value) (c Change, err error) {
 			err = v.Uint(c.Flags)
 		case name == "expires":
 			err = v.Int(&c.Expires)
+		case name == "ttl":
+			err = v.String(&c.TTL)
 		case c.Value != nil:
 			err = errors.New("it has two values")
 		case name == "value":

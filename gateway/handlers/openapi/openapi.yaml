@@ -1573,6 +1573,12 @@ components:
               type: *type
               flags: *flags
               expires: *expires
+              ttl:
+                type: string
+                description: >-
+                  In place of `expires`, such as `30s`, and at least `10s`. With the `type` `text/vnd.ringkv.lease`, the
+                  value expires up to two seconds early instead of late. A request without `batch` that only renews such
+                  a lease keeps its version, and history leaves it out.
     FolderDeletion:
       type: object
       description: A key stays unless its version is at most `up_to`, or is one of `versions`.

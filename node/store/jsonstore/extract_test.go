@@ -176,3 +176,28 @@ func TestExtractsAndPurgesChangeNoAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestHistoryHasOneRenewalOfALease(t *testing.T) {
+	for mediaType, want := range map[string]int{record.LeaseType: 2 * 2, "text/plain": 2*100 - 1} {
+		b := newBusyStore(t, unlimitedHistory)
+		for range 2 { // terms
+			var origin record.Version
+			for range 100 {
+				b.clock.Time = b.clock.Add(time.Second)
+				r := record.Record{Key: "k", Version: record.At(b.clock.Time), Origin: origin, Type: mediaType,
+					Value: []byte("a"), Expires: b.clock.Unix() + 15}
+				origin = r.Known()
+				b.apply(store.Batch{Records: []record.Record{r}})
+				r.Ballot = record.At(b.clock.Add(time.Second))
+				b.apply(store.Batch{Records: []record.Record{r}})
+			}
+		}
+		if err := b.sealIfActive(t.Context(), b.active); err != nil {
+			t.Fatal(err)
+		}
+		b.compactNow()
+		if got := b.countInHistory(`"key"`); got != want {
+			t.Errorf("history has %d records of the type %s, want %d", got, mediaType, want)
+		}
+	}
+}
