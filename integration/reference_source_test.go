@@ -92,6 +92,8 @@ func parseProgram(t *testing.T, dir string) (own, client []*ast.File) {
 			into = &client
 		} else if !strings.HasPrefix(pkg, "ringkv/") {
 			continue
+		} else if pkg == "ringkv/gateway/server" && dir == "node" { // its flags are kvgateway's: -dev only takes their defaults
+			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 		if err != nil {

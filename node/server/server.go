@@ -25,7 +25,11 @@ func Start(m machine.Machine, version string, args []string, out io.Writer) (fun
 	cfg, err := parseConfig(m, args, out)
 	cfg.version, cfg.consulAddress = version, settings.ConsulAddress(m)
 	m = m.WithMemoryLimit(int64(cfg.Memory))
+	serve := run
+	if cfg.dev {
+		serve = runDev
+	}
 	return func(ctx context.Context) error {
-		return program.WithLog(m, cfg.Flags, func(log *slog.Logger) error { return run(machine.With(ctx, m), cfg, log) })
+		return program.WithLog(m, cfg.Flags, func(log *slog.Logger) error { return serve(machine.With(ctx, m), cfg, log) })
 	}, err
 }
