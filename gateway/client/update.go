@@ -3,13 +3,11 @@ package client
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 )
 
@@ -70,23 +68,12 @@ func (c *Client) readEntry(ctx context.Context, key string) (Entry, error) {
 	return e, err
 }
 
-// A jsonChange is a key in a request to /apply/.
-type jsonChange struct {
-	Key     string  `json:"key"`
-	Version string  `json:"version,omitempty"`
-	Value   string  `json:"value_base64"`
-	Type    *string `json:"type,omitempty"` // nil keeps the type, even one that JSON can't express
-	Flags   uint64  `json:"flags"`
-	Expires int64   `json:"expires,omitempty"`
-}
-
 // replace stores next if the key still has the version of old.
 //
 // It uses POST /apply/, since a PUT can't carry flags. Also, nginx repeats a PUT at another gateway if the response is
 // lost. That would fail its condition although the write is committed, and Update would apply the change again.
 func (c *Client) replace(ctx context.Context, old, next Entry) (version string, err error) {
-	change := jsonChange{Key: old.Key, Version: old.Version, Value: base64.StdEncoding.EncodeToString(next.Value),
-		Flags: next.Flags}
+	change := jsonChange{Key: old.Key, Version: old.Version, Value: append([]byte{}, next.Value...), Flags: &next.Flags}
 	if next.Type != old.Type {
 		change.Type = &next.Type
 	}
@@ -96,17 +83,8 @@ func (c *Client) replace(ctx context.Context, old, next Entry) (version string, 
 		}
 		change.Expires = next.Expires.Add(time.Second - 1).Unix()
 	}
-	body, _ := json.Marshal(map[string][]jsonChange{"keys": {change}}) // never fails for this type
-	r := Request{Method: http.MethodPost, Path: "/apply/", Key: old.Key[:strings.LastIndex(old.Key, "/")+1], Body: body,
-		Header: http.Header{"Content-Type": {"application/json"}}}
-	if r.keyInQuery() { // the folder only tells ringkv top where the load is
-		r.Key = ""
-	}
-	// A version never comes back, so only one attempt can succeed. The absence of a value does come back.
-	idempotent := old.Version != ""
-	var applied result
-	if err := c.call(ctx, r, idempotent, applied.decode); err != nil {
+	if version, err = c.apply(ctx, change); err != nil {
 		return "", err
 	}
-	return cmp.Or(applied.Version, old.Version), nil // an unchanged entry isn't written
+	return cmp.Or(version, old.Version), nil // an unchanged entry isn't written
 }

@@ -23,33 +23,19 @@ const heartbeat = 10 * time.Second
 // resumes where it was. It returns the error of ctx, that of changed, or an *Error that no retry mends. In place of an
 // empty copy, it fails as List does, and also if it starts on a missing key that has the name of a folder.
 func (c *Client) Watch(ctx context.Context, name string, changed func(keys map[string]Entry) error) error {
-	keys, isFirst := map[string]Entry{}, true
+	return c.watch(ctx, name, changed, func() error { return nil })
+}
+
+// watch is Watch, and calls unchanged whenever the gateway confirms that the keys are current, as after a reconnection.
+func (c *Client) watch(ctx context.Context, name string, changed func(map[string]Entry) error, unchanged func() error) error {
+	keys, isFirst := watchedKeys{}, true
 	return c.Stream(ctx, name, func(batch []json.RawMessage) error {
-		if len(batch) == 1 { // a heartbeat
-			return nil
+		if len(batch) == 1 {
+			return unchanged()
 		}
-		var isReset, filtered bool
-		for _, text := range batch {
-			var line struct {
-				jsonEntry
-				Reset, Delete, Filtered bool
-			}
-			if err := json.Unmarshal(text, &line); err != nil {
-				return unreadable(err)
-			}
-			switch e, err := line.entry(); {
-			case err != nil:
-				return err
-			case line.Reset:
-				clear(keys)
-				isReset = true
-			case line.Filtered:
-				filtered = true
-			case line.Delete:
-				delete(keys, e.Key)
-			case e.Key != "": // later releases may add other kinds of lines
-				keys[e.Key] = e
-			}
+		isReset, filtered, err := keys.update(batch)
+		if err != nil {
+			return err
 		}
 		// A change of the token's rights comes as a reset. Deletions that empty the copy are no error.
 		if len(keys) == 0 && (isFirst || isReset && filtered) {
@@ -60,6 +46,36 @@ func (c *Client) Watch(ctx context.Context, name string, changed func(keys map[s
 		isFirst = false
 		return changed(maps.Clone(keys))
 	})
+}
+
+// watchedKeys is the copy of a folder that a stream keeps current.
+type watchedKeys map[string]Entry
+
+// update applies a batch. It reports whether that has replaced all keys, and whether some may be hidden from the token.
+func (keys watchedKeys) update(batch []json.RawMessage) (isReset, filtered bool, _ error) {
+	for _, text := range batch {
+		var line struct {
+			jsonEntry
+			Reset, Delete, Filtered bool
+		}
+		if err := json.Unmarshal(text, &line); err != nil {
+			return false, false, unreadable(err)
+		}
+		switch e, err := line.entry(); {
+		case err != nil:
+			return false, false, err
+		case line.Reset:
+			clear(keys)
+			isReset = true
+		case line.Filtered:
+			filtered = true
+		case line.Delete:
+			delete(keys, e.Key)
+		case e.Key != "": // later releases may add other kinds of lines
+			keys[e.Key] = e
+		}
+	}
+	return isReset, filtered, nil
 }
 
 // Stream is Watch without the copy. It calls do with the lines of each whole batch of /watch/, heartbeats included.
@@ -91,7 +107,7 @@ func (c *Client) Stream(ctx context.Context, name string, do func(batch []json.R
 		switch {
 		case failure == nil:
 			return err
-		case c.shouldRetry(ctx, failure) && pause(ctx, wait):
+		case c.shouldRetry(ctx, failure) && pause(ctx, c.backoff(wait)):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		default:

@@ -18,7 +18,7 @@ import (
 	"ringkv/integration/inprocess"
 )
 
-// The tests of package client are here, so that a copy of its files imports nothing of ringkv.
+// The tests of package client are here and in the files beside this one. Its own directory has only its examples.
 
 func withClient(t *testing.T, body func(*testing.T, *inprocess.Cluster, *client.Client)) {
 	inprocess.Test(t, inprocess.Options{}, func(t *testing.T, c *inprocess.Cluster) {

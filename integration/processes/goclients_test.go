@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -36,7 +37,7 @@ func TestGeneratedClient(t *testing.T) {
 	}
 }
 
-// The example of package client works in another module, in both ways that api.md describes.
+// The example of package client works in another module, in both ways that go.md describes.
 func TestClientExampleInAnotherModule(t *testing.T) {
 	tier.Verify(t)
 	t.Parallel()
@@ -44,16 +45,11 @@ func TestClientExampleInAnotherModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	example := string(read(t, root+"/gateway/client/example/main.go"))
-	if _, main, _ := strings.Cut(example, "func main"); strings.Count(example, "\n") > 30 ||
-		!strings.Contains(string(read(t, root+"/deploy/docs/api.md")), main) {
-		t.Error("the example has more than 30 lines, or api.md shows another one")
-	}
 	c := NewCluster(t, Options{Nodes: 1, Replicas: 1})
 	for way, setup := range map[string]string{
 		"replace": `go mod edit -require ringkv@v0.0.0 -replace ringkv="$0"`,
-		"copy": `mkdir client; cp "$0"/gateway/client/*.go client; sed -i s,ringkv/gateway,app, main.go
-			go mod edit -go 1.22`,
+		"copy": `mkdir client; cp "$0"/gateway/client/*.go client; rm client/*_test.go
+			sed -i s,ringkv/gateway,app, main.go; go mod tidy`,
 	} {
 		build := exec.CommandContext(t.Context(), "sh", "-ec",
 			`go mod init app; cp "$0"/gateway/client/example/main.go .; `+setup+"; go build -ldflags '-s -w'", root)
@@ -70,6 +66,51 @@ func TestClientExampleInAnotherModule(t *testing.T) {
 		c.Start(t, "g1")
 		await(`hosts: "db2;"`)
 	}
+}
+
+// The code of the guide compiles in another module, and its test passes there.
+func TestGoGuideInAnotherModule(t *testing.T) {
+	tier.Verify(t)
+	t.Parallel()
+	source := `package app
+		import ("context"; "errors"; "log"; "strconv"; "testing"; "time"
+			"ringkv/gateway/client"; "ringkv/integration/ringkvtest")
+		`
+	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(read(t, "../../deploy/docs/go.md"), -1) {
+		source += string(block[1])
+	}
+	dir := newOutsideModule(t, "app_test.go", []byte(source))
+	if out := goIn(t, dir, "test", "-v", "-vet=off"); !strings.Contains(out, "--- PASS: TestEnqueue") {
+		t.Errorf("the test of the guide has not run:\n%s", out)
+	}
+}
+
+// newOutsideModule returns the directory of a module that has one file, and imports this checkout.
+func newOutsideModule(t *testing.T, file string, source []byte) string {
+	t.Helper()
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, file), source, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	command(t, "cp", root+"/go.mod", root+"/go.sum", dir) // go mod tidy would find these requirements, but needs a proxy
+	goIn(t, dir, "mod", "edit", "-module", "app", "-require", "ringkv@v0.0.0", "-replace", "ringkv="+root)
+	return dir
+}
+
+// goIn runs the go command in a directory, and returns its output.
+func goIn(t *testing.T, dir string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
+	}
+	return string(out)
 }
 
 // startExample runs a program until the test ends. await checks the next line of its log.

@@ -17,6 +17,8 @@
 //	mix_test.go       any three of these at once
 //	clients_test.go   programs that know Consul's KV use ringkv
 //	locks_test.go     locks have no more holders than allowed, and fence a leader that stalls
+//	scheduler_test.go a service of the Go client runs each job once, while gateways, Consul and its leader fail
+//	dev_test.go       each command for keys works on kvnode -dev, and skips a dead or hung gateway
 //	counter_test.go   contended conditional writes learn their outcome, unless their key moves
 //	tools_test.go     Terraform keeps its keys and locks in ringkv
 //	vault_test.go     no request of Vault's fails while Consul, or a quorum, stands still

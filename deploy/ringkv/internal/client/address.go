@@ -87,7 +87,7 @@ func fromConsulAddress(address, token string) (*Client, error) {
 	return c, err // a gateway that is down is no reason to work on another cluster
 }
 
-// New returns a client of the gateway at address, with or without a scheme and a port.
+// New returns a client of the gateway at address, with or without a scheme and a port. It may be a list.
 func New(address, token string) (*Client, error) {
 	names := settingNames{addressFlag: "-gateway"}
 	return clientOf(names, map[string]string{names.addressFlag: address}, token)
@@ -110,10 +110,16 @@ func clientOf(names settingNames, overrides map[string]string, token string) (*C
 
 // wrap returns a client with the address and the TLS settings of l.
 func wrap(l *library.Client, names settingNames, token string, readToken func() (string, error)) (*Client, error) {
-	u, err := url.Parse(l.Address)
-	if err != nil {
-		return nil, errors.Unwrap(err) // without the URL, which may have a password
+	c := &Client{library: l, names: names, token: token, readToken: readToken}
+	for address := range strings.SplitSeq(l.Address, ",") {
+		u, err := url.Parse(address)
+		if err != nil {
+			return nil, errors.Unwrap(err) // without the URL, which may have a password
+		}
+		u.Path, _, _ = strings.Cut(u.Path, "/as/")
+		c.urls = append(c.urls, *u)
 	}
+	c.address = c.join(func(u url.URL) string { return strings.ReplaceAll(u.String(), ",", "%2C") })
 	transport := l.HTTP.Transport.(*http.Transport)
 	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, network, addr)
@@ -121,18 +127,13 @@ func wrap(l *library.Client, names settingNames, token string, readToken func() 
 	transport.ResponseHeaderTimeout = IdleTimeout
 	transport.MaxIdleConnsPerHost = Concurrency
 	transport.DisableCompression = true // a proxy that compresses changes ETags, and holds the lines of a stream back
-	path, _, _ := strings.Cut(u.Path, "/as/")
-	machinePath := u.Path[len(path):]
-	u.Path = path
-	return &Client{url: *u, machinePath: machinePath, names: names, token: token, readToken: readToken,
-		HTTP: http.Client{Transport: transport}}, nil
+	c.HTTP.Transport = transport
+	return c, nil
 }
 
 // ReadAsMachine restores the /as/MACHINE of the address, if it had one. Reads then show the rollouts that have reached
 // that machine, so they are no basis for a write or a backup. No request may be under way.
-func (c *Client) ReadAsMachine() {
-	c.url.Path, c.machinePath = c.url.Path+c.machinePath, ""
-}
+func (c *Client) ReadAsMachine() { c.address = c.library.Address }
 
 // SetHeaderTimeout replaces IdleTimeout for the header of responses. No request may be under way.
 func (c *Client) SetHeaderTimeout(d time.Duration) {
@@ -141,7 +142,19 @@ func (c *Client) SetHeaderTimeout(d time.Duration) {
 	}
 }
 
-// String names the gateway for people, without a password.
+// String names the gateways for people, without a password.
 func (c *Client) String() string {
-	return c.url.Scheme + "://" + c.url.Host + strings.TrimSuffix(c.url.Path, "/") + c.origin
+	return c.join(func(u url.URL) string { return u.Scheme + "://" + u.Host + strings.TrimSuffix(u.Path, "/") }) + c.origin
+}
+
+// hosts is String without schemes and paths.
+func (c *Client) hosts() string { return c.join(func(u url.URL) string { return u.Host }) + c.origin }
+
+// join returns a list with a text for each gateway.
+func (c *Client) join(text func(url.URL) string) string {
+	texts := make([]string, len(c.urls))
+	for i, u := range c.urls {
+		texts[i] = text(u)
+	}
+	return strings.Join(texts, ",")
 }

@@ -36,18 +36,18 @@ const (
 	maxRetries = 5
 )
 
-// A Client sends HTTP requests to one gateway.
+// A Client sends HTTP requests to the gateways of one cluster.
 type Client struct {
-	url      url.URL
-	origin   string // where the URL came from, for messages; empty if the user gave it
+	library  *library.Client // chooses the gateway. Requests go through its clones
+	urls     []url.URL       // without /as/MACHINE
+	address  string          // the list that requests go to: see ReadAsMachine
+	origin   string          // where the URL came from, for messages; empty if the user gave it
 	names    settingNames
 	token    string
 	refusal  *Failure // if set, the address is no gateway, and all requests fail with this
 	HTTP     http.Client
 	reached  atomic.Bool // the gateway has responded before, so its address is right
 	announce sync.Once   // prints the notice about retries
-
-	machinePath string // see ReadAsMachine
 
 	// readToken returns the token that the environment has now, for ReloadToken.
 	readToken func() (string, error)

@@ -43,11 +43,20 @@ func (c *Client) transmit(ctx context.Context, r Request) (*http.Response, error
 	}
 	maps.Copy(header, r.Header)
 	r.Header = header
-	resp, err := (&library.Client{Address: c.url.String(), Token: c.token, HTTP: &c.HTTP}).Do(ctx, r)
+	resp, err := c.libraryWith(&c.HTTP).Do(ctx, r)
 	if e, ok := errors.AsType[*library.Error](err); ok {
 		resp = e.Response
 	}
 	return resp, err
+}
+
+// libraryWith returns a client of the library with the present address and token.
+func (c *Client) libraryWith(sender *http.Client) *library.Client {
+	l := c.library.Clone()
+	l.Address = c.address
+	l.Token = c.token
+	l.HTTP = sender
+	return l
 }
 
 // withLibrary runs a call of the library that makes its own requests, which are like r. After each failure,
@@ -57,7 +66,7 @@ func (c *Client) withLibrary(ctx context.Context, r Request, shouldRetry func(*F
 	if c.refusal != nil {
 		return c.refusal
 	}
-	l := &library.Client{Address: c.url.String(), Token: c.token, HTTP: &http.Client{Transport: observingTransport{c}}}
+	l := c.libraryWith(&http.Client{Transport: observingTransport{c}})
 	var final error // a response can be read only once
 	l.ShouldRetry = func(e *library.Error) bool {
 		err := c.explain(ctx, r, e)
@@ -118,7 +127,7 @@ func (c *Client) explain(ctx context.Context, r Request, err error) error {
 		return context.Cause(ctx)
 	case e.Response != nil && isRedirect(e.Response):
 		return &Failure{NoEffect: true,
-			Answer: Answer{Detail: c.url.Host + c.origin + ": " + e.Detail + " with " + c.names.address()}}
+			Answer: Answer{Detail: c.hosts() + ": " + e.Detail + " with " + c.names.address()}}
 	case e.Response != nil:
 		return c.failureOf(r, e.Response)
 	case isNetwork:

@@ -48,7 +48,7 @@ func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
 	default:
 		return nil
 	}
-	f.Detail = fmt.Sprintf("the proxy at %s responds with %q: %s", c.url.Host+c.origin, resp.Status, cause)
+	f.Detail = fmt.Sprintf("the proxy at %s responds with %q: %s", c.hosts(), resp.Status, cause)
 	return f
 }
 
@@ -58,7 +58,7 @@ func (c *Client) foreignNotFound(r Request) *Failure {
 	return &Failure{Status: http.StatusNotFound, FromProxy: true, NoEffect: true, Transient: c.reached.Load(),
 		Answer: Answer{Detail: fmt.Sprintf("%s responds with 404 to %s, and is no gateway of ringkv, but perhaps a Consul "+
 			"agent, or a proxy without a healthy gateway: check the proxy's gateways, or name a gateway with %s",
-			c.url.Host+c.origin, output.Printable(r.Path+r.Key), c.names.address())}}
+			c.hosts(), output.Printable(r.Path+r.Key), c.names.address())}}
 }
 
 // LacksRoute reports whether err is ringkv's own 404, such as a node's for a route that only gateways have.

@@ -38,6 +38,6 @@ func (c *Client) unreachable(err error, mayHaveWritten bool) error {
 		format = "no gateway responds at %s: start it, or name another one with " + c.names.address()
 		f.Transient, f.NoGateway = c.reached.Load(), true
 	}
-	f.Detail = fmt.Sprintf(format+" (%v)", c.url.Host+c.origin, errors.Unwrap(err))
+	f.Detail = fmt.Sprintf(format+" (%v)", c.hosts(), errors.Unwrap(err))
 	return f
 }
