@@ -56,7 +56,7 @@ func main() {
 	flag.DurationVar(&b.each, "each", standardCapacity.each, "how long one measurement takes")
 	flag.IntVar(&b.nodes, "nodes", 3, "how many nodes ringkv has")
 	flag.IntVar(&b.keys, "keys", 10_000,
-		"how many keys there are. With -scale: the keys in backup, bulk, large-store, large-vault, large-mirror, "+
+		"how many keys there are. With -scale: the keys in backup, bulk, deletes, large-store, large-vault, large-mirror, "+
 			"large-undo, large-plans and key-memory, whose defaults -list shows")
 	flag.StringVar(&b.wanted, "systems", standardCapacity.systems, "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,

@@ -97,6 +97,9 @@ var scenarios = []scenario{
 		"ringkv rm -r of 20,000 keys or -keys and its undo run beside a light client; two rounds in turns. Then PUTs " +
 			"overwrite keys that an import and an undo have written, and folders of 1,000 keys are deleted while clients " +
 			"read them. Reference: DELETE ?recurse, keys that PUTs created, and -against."},
+	{"deletes", (*scale).deletes, 20 * time.Minute,
+		"DELETE ?recurse of a million keys or -keys, while clients use those keys and list their parent. Then folders of " +
+			"500 keys are deleted; seven rounds in turns. It runs only if -only names it. Reference: -against."},
 	{"connections", (*scale).connections, 2 * time.Minute,
 		"5,000 gateways each watch and read a key at one node. Then a new gateway changes it. Reference: the node " +
 			"without them."},
@@ -125,7 +128,7 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
 var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
-	"recovery", "slow-server", "bulk"}
+	"recovery", "slow-server", "bulk", "deletes"}
 
 const defaultPrograms, defaultHuge = "bin", 5_000_000
 
@@ -167,7 +170,7 @@ func (s *scale) addFlags() {
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
 		"with -scale: `directory` with another build, the reference of capacity, lists, backup, bulk, recovery, "+
-			"single, large-plans, large-vault, large-mirror and large-undo. It must read this version's data directories")
+			"single, deletes, large-plans, large-vault, large-mirror and large-undo. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
 	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")

@@ -80,12 +80,18 @@ func (s *scale) planTurn(ctx context.Context, build string, l layout, label stri
 		_, err := d.ringkv(ctx, command, append([]string{"-yes", "-q"}, args...)...)
 		return err
 	}
+	withSweep := func(remove func() error) func() error {
+		return func() error {
+			_, err := d.untilSwept(ctx, l.each, remove)
+			return err
+		}
+	}
 	for i, step := range []struct {
 		run      func() error
 		keysLeft int
 	}{
-		{func() error { return c.deleteFolder(l.folder(0)) }, l.each},
-		{func() error { return ringkv("rm", "-r", l.folder(1)) }, 0},
+		{withSweep(func() error { return c.deleteFolder(l.folder(0)) }), l.each},
+		{withSweep(func() error { return ringkv("rm", "-r", l.folder(1)) }), 0},
 		{func() error { return ringkv("undo", "-to="+before, l.folder(1)) }, l.each},
 	} {
 		if turn[i], err = d.costOf(ctx, step.run); err != nil {

@@ -145,16 +145,19 @@ func (r *vaultRun) deleteMount(ctx context.Context, keys int, beside vaultClient
 	c := r.d.client(ctx)
 	defer c.close()
 	if err := r.withGatewayPeak(ctx, func() (err error) {
-		var took time.Duration
+		var response, took time.Duration
 		seen := beside.during(ctx, func() {
-			began := time.Now()
-			_, err = c.do("DELETE", "/v1/kv/"+vaultFolder+vaultMount+"?recurse", "")
-			took = time.Since(began)
+			took, err = r.d.untilSwept(ctx, keys, func() error {
+				began := time.Now()
+				defer func() { response = time.Since(began) }()
+				return c.deleteFolder(vaultFolder + vaultMount)
+			})
 		})
 		if err := errors.Join(err, seen.stale); err != nil {
 			return fmt.Errorf("delete the mount: %w", err)
 		}
-		r.note(r.label(fmt.Sprintf("`DELETE ?recurse` of %s keys: time", number(keys))), duration(took).text)
+		r.note(r.label(fmt.Sprintf("`DELETE ?recurse` of %s keys: response; until its tombstones are written", number(keys))),
+			duration(response).text+"; "+duration(took).text)
 		r.noteRequests(seen)
 		r.expectNoFailures("the deletion", seen)
 		r.endPhase(phaseSummary{name: "`DELETE ?recurse`", time: took, seen: seen})
