@@ -12,20 +12,20 @@ import (
 
 // A move reaches these phases only after the folder has switched to its new store.
 const (
-	phaseVerify = "verify"
-	phaseMark   = "mark"
+	phaseVerify  = "verify"
+	phaseCleanup = "cleanup"
 )
 
 // folderPhases has the words for the gateway's phases.
 var folderPhases = map[string]string{
-	"list":      "listing the keys",
-	"compare":   "comparing",
-	"copy":      "copying",
-	"catch-up":  "copying recent writes",
-	"cutover":   "switching, while requests wait",
-	phaseVerify: "moved; looking for direct writes",
-	phaseMark:   "moved; marking the old copies",
-	"delete":    "deleting in Consul",
+	"list":       "listing the keys",
+	"compare":    "comparing",
+	"copy":       "copying",
+	"catch-up":   "copying recent writes",
+	"cutover":    "switching, while requests wait",
+	phaseVerify:  "moved; looking for direct writes",
+	phaseCleanup: "moved; deleting the old copies",
+	"delete":     "deleting in Consul",
 }
 
 // fetchFolderJob is Client.FetchJob, and shows the progress. It also returns the last phase that the gateway has reported,

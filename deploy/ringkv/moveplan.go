@@ -42,6 +42,9 @@ type moveResult struct {
 	SampledBytes int64 `json:"sampled_bytes"`
 
 	Unverified string // the error that has ended the search for direct writes in Consul after an adoption
+
+	OldCopies      int    `json:"old_copies"`       // what an earlier release has left on the nodes
+	OldCopiesError string `json:"old_copies_error"` // why this release has left some
 }
 
 // A waitEstimate is the part of a plan that says how long requests will wait.
@@ -85,8 +88,9 @@ func explainFailedMove(err error, folder, phase string) error {
 	case phase == phaseVerify:
 		return fmt.Errorf("%s has moved to ringkv, but the search for keys that were written directly in Consul was "+
 			"interrupted: %w. %s", folder, err, afterFailedVerification)
-	case phase == phaseMark:
-		return fmt.Errorf("%s has moved to Consul, but the marking of its old copies in ringkv was interrupted: %w", folder, err)
+	case phase == phaseCleanup:
+		return fmt.Errorf("%s has moved to Consul, but the deletion of its old copies in ringkv was interrupted: %w. "+
+			"Run ringkv release again", folder, err)
 	case failed && f.NoEffect:
 		return fmt.Errorf("%s was not moved: %w", folder, err)
 	}

@@ -105,7 +105,7 @@ func TestTheFinalPassComparesOnlyWhatHasChanged(t *testing.T) {
 			b.ok("GET /folders", `"written_in_consul_count": 0`)
 			w.wantNoJournal()
 		}
-		// The release has marked the old copies that it didn't compare while requests waited.
+		w.wantOnNodes() // also the keys that the release didn't compare while requests waited
 		w.inConsul("changed", "app/early")
 		a.ok(adoptApp)
 	})

@@ -315,7 +315,7 @@ func TestANodeWithALateWatchShowsNoOldCopy(t *testing.T) {
 				if node.ok(read); isCutOff {
 					node.loseTable()
 				}
-				a.ok(releaseApp)
+				a.releaseKeepingCopies()
 				a.ok("PUT /v1/kv/app/a new")
 				if node.start(read).acknowledged() {
 					t.Errorf("%s shows the old copy (cut off: %t)", read, isCutOff)

@@ -78,7 +78,7 @@ func TestFreeingAnOldCopyIsNoWriteOfAForgottenClient(t *testing.T) {
 			a.ok("GET /folders", `"written_in_consul_count": `+count)
 		}
 
-		a.ok(releaseApp)
+		a.releaseKeepingCopies()
 		time.Sleep(time.Second)
 		if _, _, err := a.store.Change(t.Context(), "app/lock", func(held record.Record) *record.Record {
 			held.Lock.Delete = false

@@ -100,7 +100,11 @@ func TestAMoveWithoutACopyNamesTheLocksThatComeBack(t *testing.T) {
 			g.ok(moves[0])
 			g.ok("PUT /v1/kv/app/l?acquire="+first, "true")
 			g.ok("PUT /v1/kv/app/free 1")
-			g.ok(moves[1])
+			if moves[1] == releaseApp {
+				g.releaseKeepingCopies()
+			} else {
+				g.ok(moves[1])
+			}
 			g.ok("DELETE /v1/kv/app/l")
 			g.ok("DELETE /v1/kv/app/free")
 			g.ok(moves[0]+"&no-copy&plan", `"app/l"`, `"revived_locks_count": 1`)

@@ -12,7 +12,7 @@ func (w *world) withOldCopy() *gateway {
 	w.inConsul("value", "app/k")
 	g := w.gateway("app/")
 	g.ok(adoptApp)
-	g.ok(releaseApp)
+	g.releaseKeepingCopies()
 	return g
 }
 

@@ -52,7 +52,7 @@ func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) 
 			}
 			g := adoptAndChange(w)
 			restore := w.consul.snapshot()
-			g.ok(releaseApp)
+			g.releaseKeepingCopies()
 			time.Sleep(2 * follower.TableCopyInterval)
 			g.wantValue("app/a", "new")
 
@@ -66,6 +66,7 @@ func TestASnapshotOfConsulFromBeforeAReleaseMakesTheFolderUnknown(t *testing.T) 
 			}
 			wantUnknownOwner(g, "app/")
 			g.wantValue("web/a", "old")
+			g.want(releaseApp, http.StatusConflict, "snapshot") // and so deletes no old copy
 			g.ok(adoptApp + "&no-copy")
 			g.wantValue("app/a", "new")
 		})

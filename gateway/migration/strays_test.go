@@ -1,6 +1,7 @@
 package migration_test
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net/http"
 	"slices"
@@ -16,7 +17,6 @@ import (
 	"ringkv/gateway/migration/internal/follower"
 	"ringkv/gateway/migration/internal/mover"
 	"ringkv/hashring/protocol/record"
-	"ringkv/integration/harness/tier"
 )
 
 func TestAdoptReplacesWritesInRingkvOnlyIfItIsTold(t *testing.T) {
@@ -41,7 +41,7 @@ func TestAdoptReplacesWritesInRingkvOnlyIfItIsTold(t *testing.T) {
 		w.inConsul("hidden", "app/same")
 		adopt("app/a", "app/b")
 
-		a.ok(releaseApp)
+		a.releaseKeepingCopies()
 		a.ok("PUT /v1/kv/app/a new") // ringkv's old copy is no loss
 		time.Sleep(time.Second)
 		w.inRingkv("hidden", "app/c")
@@ -110,7 +110,7 @@ func TestAnOldCopyThatIsDatedAheadIsNoStray(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		w.nodes.Seed(record.Record{Key: "app/a", Value: []byte("ahead"), Origin: record.At(time.Now().Add(4 * time.Second))})
-		a.ok(releaseApp)
+		a.releaseKeepingCopies()
 		a.ok("PUT /v1/kv/app/a new")
 		a.ok(adoptApp)
 	})
@@ -169,9 +169,6 @@ func TestAKeyThatAReleaseHasLeftOutIsAStray(t *testing.T) {
 	})
 }
 
-// putMarks begins the events by which a release stores its marks.
-const putMarks = "put " + follower.MarksPrefix
-
 // backdate stores a key as a program would whose clock is a minute behind.
 func (w *world) backdate(key string) {
 	w.nodes.Seed(record.Record{Key: key, Value: []byte("only copy"), Origin: record.At(time.Now().Add(-time.Minute))})
@@ -182,7 +179,7 @@ func TestAStrayIsProtectedWhateverItsDate(t *testing.T) {
 		for _, stop := range []struct {
 			event string
 			skip  int
-		}{{"change " + record.FoldersKey, switchStep}, {putMarks, 0}, {"list " + follower.MarksPrefix, 0}} {
+		}{{"change " + record.FoldersKey, switchStep}, {"list " + follower.MarksPrefix, 0}, {"list " + follower.MarksPrefix, 1}} {
 			withApp(t, func(w *world, a, b *gateway) {
 				a.ok(adoptApp)
 				b.ok("PUT /v1/kv/app/b left behind")
@@ -198,7 +195,7 @@ func TestAStrayIsProtectedWhateverItsDate(t *testing.T) {
 			})
 		}
 	}
-	for _, flag := range []string{"", "&no-copy"} { // these releases need no list of marks
+	for _, flag := range []string{"", "&no-copy"} { // these releases leave no client's version
 		withApp(t, func(w *world, a, _ *gateway) {
 			a.ok(adoptApp + flag)
 			a.ok(releaseApp + flag)
@@ -208,105 +205,70 @@ func TestAStrayIsProtectedWhateverItsDate(t *testing.T) {
 	}
 }
 
-func TestAfterAReleaseThatCouldNotMarkAnAdoptionNamesWhatItCannotTell(t *testing.T) {
+func TestAfterAReleaseThatHasLeftItsCopiesAnAdoptionNamesWhatItCannotTell(t *testing.T) {
 	withApp(t, func(w *world, a, b *gateway) {
 		a.ok(adoptApp)
 		b.ok("PUT /v1/kv/app/b left behind")
-		a.trap(putMarks, 0).result <- errNoQuorum
-		a.ok(releaseApp)
+		a.releaseKeepingCopies()
 		w.backdate("app/s")
 		b.ok("PUT /v1/kv/app/b new")
 		b.ok(adoptApp, "app/b", "app/s")
 	})
 }
 
-func TestALateMarkChangesNoAdoptedKey(t *testing.T) {
-	withApp(t, func(_ *world, a, b *gateway) {
-		a.ok(adoptApp)
-		b.ok("PUT /v1/kv/app/b left behind")
-		late := a.trap(putMarks, 0)
-		move := a.startUntil(late, releaseApp)
-		b.ok(adoptApp)
-		index := b.ok("GET /v1/kv/app/b").index()
-		late.resume()
-		move.want(http.StatusOK)
-		b.ok("PUT /v1/kv/app/b?cas="+index+" next", "true")
-	})
-}
-
-// storedMarks returns the keys that have marks, and the size of their values.
-func (w *world) storedMarks() (keys []string, size int) {
+// storedMarks returns the keys that have marks.
+func (w *world) storedMarks() []string {
 	page, err := w.nodes.List(w.t.Context(), follower.MarksPrefix, "", 100, coordinator.ReadOptions{})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	for _, k := range page.Keys {
-		keys, size = append(keys, k.Key), size+len(w.nodes.Held(k.Key).Value)
-	}
-	return keys, size
+	return coordinator.Keys(page.Keys)
 }
 
-func TestAReleaseRewritesNoKey(t *testing.T) {
-	tier.CI(t)
+// releaseWithMarks releases app/ as 0.13 does: the old copies stay, and some keys get a mark, each in a part of its own.
+func (w *world) releaseWithMarks(g *gateway, keys ...string) {
+	g.releaseKeepingCopies()
+	entry := w.table().Folders["app/"]
+	for i, key := range keys {
+		mark := binary.BigEndian.AppendUint64(nil, uint64(ownership.MarkOf(w.nodes.Held(key).Known())))
+		w.inRingkv(string(mark), fmt.Sprintf("%s%d/%s/%d/%d", follower.MarksPrefix, entry.Turn, ownership.ListName(entry.Release),
+			len(keys), i))
+	}
+}
+
+func TestStoredMarksTellOldCopiesFromStrays(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
-		const written = 1200
-		for i := range written {
-			w.inRingkv("a client's", fmt.Sprint("app/k", i))
-		}
-		before := w.nodes.Held("app/k7").Version
-		a.ok(releaseApp)
-		if _, size := w.storedMarks(); w.nodes.Held("app/k7").Version != before || size != 8*written {
-			w.t.Errorf("the release has rewritten a key, or stored %d bytes of marks", size)
-		}
-		a.ok("DELETE /v1/kv/app/k?recurse")
-		for _, line := range []string{"GET /folders", adoptApp + "&plan", adoptApp} {
+		w.inRingkv("a client's", "app/b", "app/c")
+		w.releaseWithMarks(a, "app/b", "app/c")
+		a.ok("DELETE /v1/kv/app/?recurse")
+		for _, line := range []string{"GET /folders", adoptApp + "&plan"} {
 			if got := a.ok(line).Body.String(); strings.Contains(got, "_in_ringkv") {
 				w.t.Errorf("%s takes old copies for a client's writes: %.300s", line, got)
 			}
 		}
-		a.wantValue("app/k7", "")
+		w.backdate("app/s")
+		a.want(adoptApp, http.StatusConflict, "app/s")
+		a.ok(releaseApp)
+		w.wantOnNodes("app/s")
+		if left := w.storedMarks(); len(left) > 0 {
+			t.Errorf("the marks %q outlast their old copies", left)
+		}
+		a.want(adoptApp, http.StatusConflict, "app/s")
 	})
 }
 
-func TestAListOfMarksCountsAsCompleteOnlyWithAllItsParts(t *testing.T) {
-	withApp(t, func(w *world, a, _ *gateway) {
-		a.ok(adoptApp)
-		var want []ownership.Mark
-		for i := range 100_000 {
-			want = append(want, ownership.Mark(i))
-		}
-		if err := a.Follower().StoreMarks(w.t.Context(), "id", 1, slices.Clone(want)); err != nil {
-			w.t.Fatal(err)
-		}
-		read := func() ownership.MarkList {
-			marks, err := a.Follower().ReadMarks(w.t.Context(), ownership.NewView(w.table(), ownership.Flags{}))
-			if err != nil {
-				w.t.Fatal(err)
-			}
-			return marks[ownership.ListName("id")]
-		}
-		if got := read(); !got.IsComplete || !slices.Equal(got.Sorted, want) {
-			w.t.Errorf("the list has %d marks, and IsComplete is %t", len(got.Sorted), got.IsComplete)
-		}
-		keys, _ := w.storedMarks()
-		if _, _, err := a.store.Delete(w.t.Context(), keys[1]); err != nil || read().IsComplete {
-			w.t.Errorf("a list is complete without one of its parts: %v", err)
-		}
-	})
-}
-
-// Later releases have to read what this one stores.
+// The keys and values are as 0.13 has stored them.
 func TestTheFormatOfMarks(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
-		mark := ownership.MarkOf(record.Version{HLC: 1, Writer: 2})
-		if err := a.Follower().StoreMarks(w.t.Context(), "id", 3, []ownership.Mark{mark, mark}); err != nil {
-			w.t.Fatal(err)
-		}
-		keys, _ := w.storedMarks()
-		const want = "[.ringkv/writers/marks/3/9a076fa5e0d62c02/1/0] b69418d39c51424f"
-		if got := fmt.Sprintf("%s %x", keys, w.nodes.Held(keys[0]).Value); got != want {
-			w.t.Errorf("the marks are stored as %s, want %s", got, want)
+		a.ok(adoptApp)
+		want := ownership.MarkOf(record.Version{HLC: 1, Writer: 2})
+		for part, isComplete := range []bool{false, true} {
+			w.inRingkv("\xb6\x94\x18\xd3\x9c\x51\x42\x4f", fmt.Sprint(".ringkv/writers/marks/3/9a076fa5e0d62c02/2/", part))
+			marks, err := a.Follower().ReadMarks(w.t.Context(), ownership.NewView(w.table(), ownership.Flags{}))
+			if got := marks[ownership.ListName("id")]; err != nil || !slices.Contains(got.Sorted, want) || got.IsComplete != isComplete {
+				t.Errorf("with %d of 2 parts, the list is %+v (%v)", part+1, got, err)
+			}
 		}
 	})
 }
@@ -316,26 +278,21 @@ func TestMarksStayOnlyWhileAFolderNeedsThem(t *testing.T) {
 		const adoptInner, releaseInner = "POST /folders?folder=app/x/&to=ringkv", "POST /folders?folder=app/x/&to=consul"
 		wantLists := func(n int) {
 			w.t.Helper()
-			if keys, _ := w.storedMarks(); len(keys) != n {
+			if keys := w.storedMarks(); len(keys) != n {
 				w.t.Fatalf("the lists of marks are %q, want %d", keys, n)
 			}
 		}
-		for range 3 {
-			a.ok(adoptApp)
-			a.ok("PUT /v1/kv/app/b 1")
-			a.ok("PUT /v1/kv/app/x/b 1")
-			a.ok(releaseApp)
-			wantLists(1)
-		}
+		a.ok(adoptApp)
+		a.ok("PUT /v1/kv/app/b 1")
+		w.releaseWithMarks(a, "app/b")
 		a.ok(adoptInner)
-		a.ok(releaseApp)
-		wantLists(2)
-		a.ok("DELETE /v1/kv/app/?recurse")
-		if got := a.ok(adoptApp).Body.String(); strings.Contains(got, "replaced") {
-			w.t.Errorf("old copies count as a client's writes: %s", got)
-		}
 		a.ok(releaseInner)
-		wantLists(2) // app/ was adopted after both
+		wantLists(1) // app/ has its old copies
+		a.ok(adoptApp)
+		a.ok(releaseInner)
+		wantLists(1) // app/b was adopted unchanged
+		a.ok(releaseApp)
+		wantLists(0)
 	})
 }
 
@@ -343,7 +300,7 @@ func TestTheDirectDeletionOfAKeyThatWasAdoptedUnchangedIsReported(t *testing.T) 
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		a.ok("PUT /v1/kv/app/b 1")
-		a.ok(releaseApp)
+		w.releaseWithMarks(a, "app/b")
 		a.ok(adoptApp, `"copies": 0`)
 		delete(w.consul.pairs, "app/b")
 		a.ok("GET /folders", `"deleted_in_consul_count": 1`)
@@ -355,7 +312,7 @@ func TestAMarkedCopyIsNoStrayAfterAPinHasEnded(t *testing.T) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		a.ok("PUT /v1/kv/app/p/a 1")
-		a.ok(releaseApp)
+		w.releaseWithMarks(a, "app/p/a")
 		w.editTable(a, func(t *ownership.Table) { t.FormerPins = map[string]int{"app/p/": t.Folders.LastTurn()} })
 		a.ok("PUT /v1/kv/app/p/a 2")
 		a.ok(adoptApp)

@@ -52,6 +52,7 @@ type world struct {
 
 	startsNodes    bool     // the programs that start from now on are nodes
 	withConsulKeys []string // the running gateways of 0.13 that have -consul-keys
+	folderCache    int64    // the -folder-cache of the programs that start from now on; 0 for the default
 	isUpgrading    bool     // gateways of the last release may still run
 }
 
@@ -144,7 +145,7 @@ func (w *world) lazyGateway(flag string) *gateway {
 	nodes := w.nodes.Cluster
 	store := tracedStore{nodes.NewStore(), g.event, new(atomic.Int64)}
 	store.Before(func(op clustertest.Op, key string) error { return g.event(string(op) + " " + key) })
-	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes})
+	watcher := watch.New(watch.Options{Store: store.Coordinator, View: nodes.View, Peers: nodes, CacheBytes: w.folderCache})
 	w.t.Cleanup(watcher.Close)
 	g.router, g.store = router, store
 	g.Migration = migration.New(migration.Options{Folders: folders, MoverKey: moverKey, Store: store,

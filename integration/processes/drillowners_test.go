@@ -11,7 +11,7 @@ import (
 // This file has the steps of the drill that take keys from their store without a move.
 
 // restoreConsul releases a folder, and restores Consul to a snapshot from before that. The old copies must not show,
-// and adopt -no-copy has to bring the values back.
+// and adopt -no-copy has to serve the folder, which the release has emptied.
 func (d *drill) restoreConsul() bool {
 	folder := pick(d.rng, movingFolders)
 	if d.inConsul[folder] {
@@ -37,12 +37,11 @@ func (d *drill) restoreConsul() bool {
 	if err := d.Consul.Client.Snapshot().Restore(nil, bytes.NewReader(snapshot)); err != nil {
 		d.t.Fatal(err)
 	}
-	released := maps.Clone(d.keys)
 	maps.DeleteFunc(d.keys, func(key string, _ drillValue) bool { return folderOf(key) == folder })
 	d.lost[folder] = true
 	d.expectKeys()
 
-	d.keys, d.lost[folder] = released, false
+	d.lost[folder] = false
 	d.carryOut(drillCommand{line: "adopt -no-copy -yes " + folder, moves: folder, effect: noEffect})
 	return true
 }

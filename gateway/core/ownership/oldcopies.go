@@ -18,7 +18,7 @@ import (
 // may be such records under a former pin, and data of release 0.4 may have them in any folder.
 // The writer's clock may be wrong, so the record's time alone can't tell a stray from an
 // old copy that a move has left. Therefore an adoption writes under versions that identify a mover as the writer
-// (record.AsCopy), and a release stores marks for all other versions that it leaves.
+// (record.AsCopy), and a release deletes the folder. One of 0.13 has stored marks for the versions that it left.
 func (v *View) IsStray(rec record.Record, marks Marks) bool {
 	entry := v.EntryOf(rec.Key)
 	sinceSwitch := entry.Turn == 0 || rec.Known().Moment().After(entry.Since)
@@ -35,7 +35,7 @@ func (v *View) IsStray(rec record.Record, marks Marks) bool {
 }
 
 // MayBeStray is like IsStray, but is also true where a stray can't be told from an old copy. That is the case if the
-// mover of a release ended before it had stored its marks.
+// mover of a release ended before it had deleted or marked the old copies.
 func (v *View) MayBeStray(rec record.Record, marks Marks) bool {
 	entry := v.EntryOf(rec.Key)
 	return v.IsStray(rec, marks) || entry.Release != "" && !entry.isKnownCopy(rec) && !marks.of(entry).has(rec.Known())

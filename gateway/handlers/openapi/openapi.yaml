@@ -879,7 +879,7 @@ paths:
       description: >-
         Returns when the move has ended. Closing the connection cancels it. A 409 says why the folder can't move. After
         an error, the folder hasn't moved, unless the `outcome` is `unknown`, or the gateway is shutting down. In the
-        phases `verify` and `mark`, it has moved.
+        phases `verify` and `cleanup`, it has moved.
       parameters:
         - {name: folder, in: query, required: true, allowEmptyValue: true, schema: *string,
            description: Empty for all keys.}
@@ -1771,7 +1771,7 @@ components:
             phase:
               type: string
               description: >-
-                `list`, `compare`, `copy`, `catch-up`, `cutover` (requests wait), `verify` (after an adoption), `mark`
+                `list`, `compare`, `copy`, `catch-up`, `cutover` (requests wait), `verify` (after an adoption), `cleanup`
                 (after a release) or `delete`. `failed` precedes an error that has changed no owner. Phases may repeat, and later releases may add others.
             done: {type: integer, format: int64, description: The keys that the phase has gone through.}
             total: {type: integer, format: int64, description: About how many it has in all. Missing if that is unknown.}
@@ -1779,13 +1779,20 @@ components:
       type: object
       required: [already, keys, copies, deletes]
       properties:
-        already: {type: boolean, description: The folder was in that store already. Nothing was done.}
+        already: {type: boolean, description: The folder was in that store already. Nothing has moved.}
         keys: {type: integer, format: int64, description: The keys in the folder.}
         copies: {type: integer, format: int64, description: The writes in the new store.}
         deletes: {type: integer, format: int64, description: The deletions in the new store.}
         held_seconds: {type: number, description: How long requests for the folder may have waited.}
         estimated_wait_seconds: {type: number, description: In a plan. About how long requests will wait.}
         sampled_bytes: {type: integer, format: int64, description: In a plan that has read only a sample. Pass it to the move.}
+        old_copies:
+          type: integer
+          format: int64
+          description: With `already`. The keys that an earlier release has left on the nodes, and that this one deletes.
+        old_copies_error:
+          type: string
+          description: After a release. Why the nodes may still have the folder's keys. Send the request again.
         unverified:
           type: string
           description: >-

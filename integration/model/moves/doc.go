@@ -14,7 +14,7 @@
 // The table is a linearizable register. A key in ringkv is one acceptor with a promised ballot, which
 // decides by the real replica.Decide and replica.MayPromise: ringkv/integration/model shows that a replica
 // set behaves so. Consul's reads are consistent, and it is never restored from a snapshot. Nested folders are
-// not modelled.
+// not modelled, and neither is the deletion of old copies after a release.
 //
 //	go test ./integration/model/moves
 //	go test ./integration/model/moves -runs 200000                  deeper

@@ -15,7 +15,7 @@ import (
 	"ringkv/hashring/protocol/record"
 )
 
-// This file stores the marks of releases as hidden keys. Each key is a part of one release's list, and its value has eight
+// This file reads the marks that ringkv release of 0.13 has stored as hidden keys. Each key is a part of one release's list, and its value has eight
 // big-endian bytes for each mark:
 //
 //	.ringkv/writers/marks/TURN/NAME/PARTS/PART     the release's turn and ownership.ListName, and the number of its parts
@@ -24,9 +24,8 @@ const (
 	// MarksPrefix is the folder of all lists.
 	MarksPrefix = record.WritersPrefix + "marks/"
 
-	markSize     = 8
-	marksPerPart = 8 << 10
-	// concurrentParts is the number of parts that are written or deleted together.
+	markSize = 8
+	// concurrentParts is the number of parts that are deleted together.
 	concurrentParts = 4
 )
 
@@ -45,26 +44,6 @@ func parseMarkPart(key string) (p markPart, ok bool) {
 	fields := strings.ReplaceAll(strings.TrimPrefix(key, MarksPrefix), "/", " ")
 	_, err := fmt.Sscan(fields, &p.turn, &p.list, &p.parts, &p.part)
 	return p, err == nil && p.key() == key
-}
-
-// StoreMarks stores the list of a release. It reorders marks.
-func (f *Follower) StoreMarks(ctx context.Context, releaseID string, turn int, marks []ownership.Mark) error {
-	slices.Sort(marks)
-	parts := slices.Collect(slices.Chunk(slices.Compact(marks), marksPerPart))
-	writes, ctx := errgroup.WithContext(ctx)
-	writes.SetLimit(concurrentParts)
-	for i, some := range parts {
-		writes.Go(func() error {
-			value := make([]byte, 0, markSize*len(some))
-			for _, mark := range some {
-				value = binary.BigEndian.AppendUint64(value, uint64(mark))
-			}
-			part := markPart{turn: turn, list: ownership.ListName(releaseID), parts: len(parts), part: i}
-			_, err := f.Store.Put(ctx, record.Record{Key: part.key(), Value: value})
-			return err
-		})
-	}
-	return writes.Wait()
 }
 
 // ReadMarks returns the lists of all releases.
@@ -102,8 +81,8 @@ func (f *Follower) ReadMarks(ctx context.Context, view *ownership.View) (ownersh
 	return marks, nil
 }
 
-// SweepMarks deletes the lists that no folder needs. A released folder needs that of its release. An adopted one may need any
-// from before its adoption: see ownership.Marks.WasInBothStores.
+// SweepMarks deletes the lists that no folder needs. A released folder needs that of its release, until it is Marked. An adopted
+// one may need any from before its adoption: see ownership.Marks.WasInBothStores.
 func (f *Follower) SweepMarks(ctx context.Context) error {
 	scan := kv.Scanner{From: f.Store, Prefix: MarksPrefix}
 	for page, err := range scan.Pages(ctx) {
@@ -117,7 +96,9 @@ func (f *Follower) SweepMarks(ctx context.Context) error {
 		}
 		inUse, lastAdoption := map[string]bool{}, 0
 		for _, entry := range view.Table.Folders {
-			inUse[ownership.ListName(entry.Release)] = true
+			if !entry.Marked {
+				inUse[ownership.ListName(entry.Release)] = true
+			}
 			if entry.IsAdopted() {
 				lastAdoption = max(lastAdoption, entry.Turn)
 			}

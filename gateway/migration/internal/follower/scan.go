@@ -43,13 +43,16 @@ func (f *Follower) FirstKey(ctx context.Context, view *ownership.View, folder st
 // is none. A key that can't be read counts as a stray.
 func (f *Follower) FirstStray(ctx context.Context, view *ownership.View, marks ownership.Marks, folder string) (string, error) {
 	return f.firstMatch(ctx, view, folder, func(key string) bool { return view.StoreOf(key) == ownership.Consul },
-		func(k coordinator.Listed) bool {
-			if !view.IsStray(record.Record{Key: k.Key, Version: k.Version}, marks) {
-				return false // the version alone proves that the key is no stray, so its record needn't be read
-			}
-			rec, err := f.Store.Get(ctx, k.Key, consistent)
-			return err != nil || view.IsStray(rec, marks)
-		})
+		func(k coordinator.Listed) bool { return f.IsStray(ctx, view, marks, k) })
+}
+
+// IsStray is ownership.View.IsStray for a listed key. It is also true if the key can't be read.
+func (f *Follower) IsStray(ctx context.Context, view *ownership.View, marks ownership.Marks, k coordinator.Listed) bool {
+	if !view.IsStray(record.Record{Key: k.Key, Version: k.Version}, marks) {
+		return false // the version alone proves that the key is no stray, so its record needn't be read
+	}
+	rec, err := f.Store.Get(ctx, k.Key, consistent)
+	return err != nil || view.IsStray(rec, marks)
 }
 
 // firstMatch is like FirstKey, but also skips the keys for which matches is false.

@@ -28,7 +28,7 @@ const (
 	phaseCatchUp phase = "catch-up" // copying the keys that have changed meanwhile
 	phaseCutover phase = "cutover"  // requests wait
 	phaseVerify  phase = "verify"   // after an adoption: looking for direct writes in Consul
-	phaseMark    phase = "mark"     // after a release: marking the old copies in ringkv
+	phaseCleanup phase = "cleanup"  // after a release: deleting the old copies in ringkv
 	phaseDelete  phase = "delete"   // deleting old copies in Consul
 	// phaseFailed precedes an error that has changed no owner. The error alone doesn't prove that, because a shutdown
 	// replaces it with its own.

@@ -14,8 +14,8 @@ const maxNames = 100
 
 // A result is the response to POST /folders.
 type result struct {
-	// Already says that the requested store already owned the folder, so nothing had to move. All other fields are
-	// zero then.
+	// Already says that the requested store already owned the folder, so nothing had to move. All other fields
+	// except for OldCopies are zero then.
 	Already bool `json:"already"`
 	Keys    int  `json:"keys"`    // the number of keys that the folder has in the old store
 	Copies  int  `json:"copies"`  // the number of keys that are missing or different in the new store
@@ -48,6 +48,10 @@ type result struct {
 	SampledBytes int64 `json:"sampled_bytes,omitempty"`
 	// Unverified is the error that has ended the search for direct writes in Consul after an adoption.
 	Unverified string `json:"unverified,omitempty"`
+	// OldCopies counts what an earlier release has left in ringkv of a folder that is in Consul Already. The release deletes that.
+	OldCopies int `json:"old_copies,omitempty"`
+	// OldCopiesError is the error that has ended the deletion of the old copies after a release.
+	OldCopiesError string `json:"old_copies_error,omitempty"`
 }
 
 // add adds the writes of a later pass to r.
