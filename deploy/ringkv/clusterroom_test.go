@@ -200,7 +200,7 @@ func TestAnAdoptionMayUseAllTheRoom(t *testing.T) {
 
 		c.expect(0, "", "release", "-yes", deepFolder)
 		for key := range keys {
-			keys[key] = "replaces an old copy"
+			keys[key] = "replaces a tombstone"
 		}
 		c.storeInConsul(keys)
 		c.expect(0, "is in ringkv", "adopt", "-yes", deepFolder)

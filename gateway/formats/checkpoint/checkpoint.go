@@ -68,6 +68,8 @@ type Checkpoint struct {
 	// RecentKeys is the highest count in the minute before this step. With it, a mirror that has stopped at a mass deletion
 	// stops again after a restart.
 	RecentKeys int `json:"recent_keys,omitzero"`
+	// YoungKeys is set in the middle of a deletion. It counts the keys that were too new for -max-delete to count them.
+	YoungKeys int `json:"young_keys,omitzero"`
 	// DeletionRefused says that the mirror has stopped at a mass deletion, and has copied nothing since.
 	DeletionRefused bool `json:"deletion_refused,omitzero"`
 	// RefusedMaxDelete is the -max-delete with which the mirror has stopped.

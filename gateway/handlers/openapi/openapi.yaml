@@ -2120,6 +2120,7 @@ components:
         keys: {type: integer, description: How many copied keys have no expiry time.}
         digest: {type: string, description: The decimal sum of the hashes of those keys. It is 0 unless the token may write the folder.}
         verified: {$ref: '#/components/schemas/Version'}
+        young_keys: {type: integer, description: In the middle of a deletion. The keys that are too new for -max-delete.}
         recent_keys: {type: integer, description: The highest number of those keys in the minute before this step.}
         deletion_refused: {type: boolean, description: The mirror has stopped at a mass deletion.}
         refused_max_delete: {type: integer, description: The -max-delete with which it has stopped.}

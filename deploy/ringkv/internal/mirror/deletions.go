@@ -16,8 +16,9 @@ import (
 //	a queue drains        yes        no
 //	rm -r                 yes        yes               the mirror stops
 //
-// After a restart all keys are old, and the checkpoint has the recent losses. A mirror that has stopped goes on only when
-// nearly all keys are back, so a restart in the middle of an undo or a restore doesn't erase the rest.
+// After a restart all keys are old (but see inheritYouth), and the checkpoint has the recent losses. A mirror that has stopped
+// goes on only when nearly all keys are back, so a restart in the middle of an undo or a restore doesn't erase
+// the rest.
 
 const (
 	// MaxDelete applies to a loss of at least minGuardedLoss keys within lossWindow.

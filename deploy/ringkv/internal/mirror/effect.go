@@ -45,6 +45,7 @@ func (r *run) addEffect(e *effect, changes []*change) error {
 		if !c.before.exists() {
 			e.newKeys++
 		}
+		r.inheritYouth(c)
 		if r.young.has(c.key) {
 			e.young.add(c)
 		} else {

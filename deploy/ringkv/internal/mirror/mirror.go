@@ -79,6 +79,8 @@ type run struct {
 	// recent is nil until advanceWindow has seen the checkpoint.
 	recent *recentChanges
 	young  youngKeys
+	// inheritedYoung is what is left of the Checkpoint.YoungKeys that the run has found at its start.
+	inheritedYoung int
 
 	consent consent
 	// copiesOfTarget are the source's checkpoints of mirrors in the other direction.

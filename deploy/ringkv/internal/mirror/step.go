@@ -59,6 +59,7 @@ func (r *run) applyAll(ctx context.Context) (complete *batch, _ error) {
 		}
 		if p.endsBatch {
 			complete, r.wasFull, r.approved = b, false, nil
+			r.inheritedYoung = 0
 			if err := r.compareBatch(ctx, p); err != nil {
 				return nil, err
 			}
@@ -218,6 +219,10 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 		stored, lostOld := after(next, changes), r.countOldLosses(changes)
 		stored.Repaired += countRepairs(changes)
 		stored.RecentKeys = r.recent.mostKeys(stored.Keys, lostOld)
+		stored.YoungKeys = 0
+		if next.Partial {
+			stored.YoungKeys = r.youngKeysAfter(changes)
+		}
 		if r.Once && !next.Partial { // what its -max-delete has allowed must not stop the service that runs next
 			stored.RecentKeys = 0
 		}

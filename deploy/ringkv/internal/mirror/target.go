@@ -96,6 +96,9 @@ func (r *run) load(ctx context.Context) error {
 		r.resumeLap(&own)
 		r.dropBatch()
 	}
+	if !r.isLoaded && !own.DeletionRefused {
+		r.inheritedYoung = own.YoungKeys
+	}
 	r.at, r.isLoaded = own, true
 	r.young.forgetOld()
 	r.writers.forgetUntil(own.Verified)

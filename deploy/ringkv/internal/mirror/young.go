@@ -43,6 +43,30 @@ func (y youngKeys) noteDeletions(changes []*change) {
 	}
 }
 
+// inheritYouth takes a deleted key for one of the young keys of an earlier run, which has ended in the middle of a deletion.
+// Otherwise the guard could stop a deletion that it has passed, and the copy would keep a part of a folder.
+func (r *run) inheritYouth(c *change) {
+	if r.inheritedYoung > 0 && c.isDeletion() && c.before.isPermanent() && !r.young.has(c.key) {
+		r.young[xxhash.Sum64String(c.key)] = time.Now().Unix()
+		r.inheritedYoung--
+	}
+}
+
+// youngKeysAfter returns Checkpoint.YoungKeys for a step that doesn't end its batch.
+func (r *run) youngKeysAfter(changes []*change) int {
+	left, deletes := len(r.young)+r.inheritedYoung, r.at.YoungKeys > 0
+	for _, c := range changes {
+		deletes = deletes || c.isDeletion()
+		if c.isDeletion() && r.young.has(c.key) {
+			left--
+		}
+	}
+	if !deletes {
+		return 0
+	}
+	return left
+}
+
 func (y youngKeys) forgetOld() {
 	maps.DeleteFunc(y, func(_ uint64, created int64) bool { return !isRecentCreation(created) })
 }
