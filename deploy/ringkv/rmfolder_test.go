@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/formats/changeset"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
@@ -176,5 +179,25 @@ func TestRmSaysWhyItGoesKeyByKey(t *testing.T) {
 			s.with("RINGKV_GATEWAY="+gateway).run(0, "key by key.*"+tt.says, "ringkv rm -r "+tt.flags+" app/")
 		}
 		s.expectNames("app/")
+	})
+}
+
+func TestTheStatusShowsADeletionUntilItsTombstonesAreWritten(t *testing.T) {
+	withShell(t, oneNode, func(_ *testing.T, s clusterShell) {
+		const line = `Writing the tombstones for the deletion of "app/"`
+		s.importKeys("app/", largeDeletion)
+		// The tombstones wait for the verdict of another deletion in the folder.
+		undecided := coordinator.TreeDeletion{Prefix: "app/sub/", Decide: func([]string) ([]string, error) {
+			s.sendToGateway("DELETE", "/v1/kv/app/?recurse", "")
+			s.expect(0, line, "status")
+			return nil, context.Canceled
+		}}
+		if _, err := s.SkewedCoordinator(s.t, "s1", 0).DeleteTree(s.t.Context(), undecided); !errors.Is(err, context.Canceled) {
+			s.t.Fatalf("the other deletion ends with %v", err)
+		}
+		time.Sleep(time.Minute)
+		if out := s.expect(0, "", "status"); strings.Contains(out, line) {
+			s.t.Errorf("the deletion stays in the status:\n%s", out)
+		}
 	})
 }

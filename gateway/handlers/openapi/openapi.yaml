@@ -1947,6 +1947,15 @@ components:
           type: integer
           format: int64
           description: What the other nodes lack to replace the nodes that are down, or else the largest node.
+        deletions:
+          type: array
+          description: Up to ten recursive deletes whose tombstones some nodes are still writing, the oldest first.
+          items:
+            type: object
+            required: [prefix, progress]
+            properties:
+              prefix: {type: string, nullable: true, description: Null if the token may not read it.}
+              progress: {type: number, description: 'The share that the slowest node has written, from 0 to 1.'}
         split_locks: {type: integer, description: Locks of adopted folders that have another holder in Consul.}
         backup:
           type: object

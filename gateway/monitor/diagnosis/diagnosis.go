@@ -74,6 +74,8 @@ type Status struct {
 	Slow []slowness.Finding `json:"slow"`
 	// Open has what lets clients without a token into a secured cluster. Todo has it too, with the remedies.
 	Open []Opening `json:"open"`
+	// Deletions has the recursive deletes whose tombstones are still being written, the oldest first.
+	Deletions []Deletion `json:"deletions,omitempty"`
 }
 
 // An Opening is a setting that leaves a secured cluster open. It doesn't change the Level, which is about copies of keys.

@@ -77,6 +77,12 @@ func (s *Status) TextParts() (nodes, notes string) {
 		}
 		fmt.Fprintln(b, ".")
 	}
+	for i, d := range s.Deletions {
+		if i == 0 {
+			fmt.Fprintln(b)
+		}
+		fmt.Fprintln(b, d.sentence())
+	}
 	for i, todo := range s.Todo {
 		if i == 0 {
 			fmt.Fprintln(b, "\nTo do:")

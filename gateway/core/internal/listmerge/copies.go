@@ -46,6 +46,9 @@ type Copies struct {
 	Impediments map[string]wire.Impediment
 	Behind      map[string]int // the number of slots of which the node isn't a copy, although it is in sync
 
+	// Deletions has each node's progress with the recursive deletes for which it has tombstones left to write.
+	Deletions []wire.StandingDeletion
+
 	// Outdated has the ids of the nodes that refuse a replica set because they don't know its nodes, sorted.
 	// CutOff has those that reach too few earlier replicas to complete a handoff.
 	Outdated, CutOff []string
@@ -123,6 +126,9 @@ func (s *Survey) Copies(w Writer) Copies {
 		}
 		if why := a.Impediment(w.Now, w.Timeout); why != 0 {
 			out.Impediments[id] = why
+		}
+		if a.Deletions != nil {
+			out.Deletions = append(out.Deletions, a.Deletions.Standing...)
 		}
 		if a.DiskFull {
 			out.FullDisks = append(out.FullDisks, id)

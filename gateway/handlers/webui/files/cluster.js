@@ -39,6 +39,7 @@ function showCluster(cluster) {
     find('#summary').replaceChildren(...prose(cluster.summary + warnings));
   }
   showMove(cluster);
+  showDeletions(cluster.deletions ?? []);
   showBackup(cluster);
   showGateways(cluster.gateways);
   showTodo(cluster.todo);
@@ -65,6 +66,13 @@ function showMove({ move, move_left_seconds: left, awaited }) {
     find('#move').textContent =
       `Rebalancing because ${move.why}: ${Math.floor(100 * move.progress)} % done${time}.${blocked}`;
   }
+}
+
+function showDeletions(deletions) {
+  showLine(find('#deletions'), deletions.map(({ prefix, progress }) => {
+    const what = prefix === null ? 'a folder that your token may not read' : prefix || 'all keys';
+    return `Writing the tombstones for the deletion of ${what}: ${Math.floor(100 * progress)} % done.`;
+  }).join(' '));
 }
 
 function showBackup({ backup, backup_unknown: isUnknown }) {
