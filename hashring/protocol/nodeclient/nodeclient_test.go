@@ -150,7 +150,7 @@ func TestPast(t *testing.T) {
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			got, err := asof.ParseQuery(r.URL.RawQuery, nil)
-			if got != q || r.URL.Query().Get("binary") != "1" || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
+			if !reflect.DeepEqual(got, q) || r.URL.Query().Get("binary") != "1" || err != nil || r.URL.Path != "/past/" || r.URL.Query().Get("node") != "a" {
 				t.Errorf("%s: asked for %s", name, r.URL)
 			}
 			w.WriteHeader(tt.status)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -73,7 +74,7 @@ func TestOnlyLongNamesGoInABody(t *testing.T) {
 			node := serveInMemory(t, func(r *http.Request) {
 				body, _ := io.ReadAll(r.Body)
 				got, err := asof.ParseQuery(r.URL.RawQuery, body)
-				if got != q || err != nil || r.Method != method || len(r.URL.RawQuery) > 9000 {
+				if !reflect.DeepEqual(got, q) || err != nil || r.Method != method || len(r.URL.RawQuery) > 9000 {
 					t.Errorf("%d names arrive as a %s of %d, with a query of %d bytes: %v", keys, r.Method, len(got.Keys()),
 						len(r.URL.RawQuery), err)
 				}
