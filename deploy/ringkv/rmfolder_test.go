@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -199,5 +202,42 @@ func TestTheStatusShowsADeletionUntilItsTombstonesAreWritten(t *testing.T) {
 		if out := s.expect(0, "", "status"); strings.Contains(out, line) {
 			s.t.Errorf("the deletion stays in the status:\n%s", out)
 		}
+	})
+}
+
+func TestBackupsHaveAllOfADeletedFolderOrNothing(t *testing.T) {
+	withShell(t, oneNode, func(t *testing.T, s clusterShell) {
+		place := t.TempDir()
+		s.importKeys("app/", largeDeletion)
+		s.put("other", "1")
+		all := s.keys("")
+		time.Sleep(time.Minute)
+
+		// The folder is deleted when the backup has chosen its time, and is about to read the keys.
+		forward, deleteFolder := s.proxy(), sync.OnceFunc(func() { s.sendToGateway("DELETE", "/v1/kv/app/?recurse", "") })
+		gateway := s.listen(9000, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "/export") {
+				deleteFolder()
+			}
+			forward.ServeHTTP(w, r)
+		}))
+		s.run(0, "4201 keys of one moment", "ringkv backup -gateway "+gateway+" "+place)
+		time.Sleep(time.Minute)
+		s.run(0, "", "ringkv backup -changes-only "+place)
+
+		log := s.run(0, "", "ringkv log -from "+place+" -since 2m app/")
+		times := map[string]int{}
+		for line := range strings.Lines(log) {
+			if fields := strings.Split(line, "\t"); slices.Contains(fields, "delete") {
+				times[fields[0]]++
+			}
+		}
+		deletedAt := slices.Collect(maps.Keys(times))
+		if len(times) != 1 || times[deletedAt[0]] != largeDeletion {
+			t.Fatalf("the change file has deletions at %.300s:\n%.500s", fmt.Sprint(times), log)
+		}
+		s.run(0, `\b1 key`, "ringkv restore -check -at "+deletedAt[0]+" "+place)
+		s.run(0, "4200 of 4200", "ringkv undo -yes -change "+deletedAt[0]+" app/")
+		s.expectKeys("", all)
 	})
 }

@@ -136,6 +136,12 @@ func TestARunawayWriterIsNoOutage(t *testing.T) {
 			}
 			c.expectKeys(t, "g1", "junk/", load.KeySet{})
 		},
+		"ringkv rm deletes its keys": func(t *testing.T, c *Cluster, _ []string) {
+			if out, err := c.ringkv(t, "g1", "rm", "-r", "-yes", "-json", "junk/"); err != nil || !strings.Contains(out, `"atomic":true`) {
+				t.Fatalf("rm -r: %v, after %s", err, out[max(0, len(out)-500):])
+			}
+			c.expectKeys(t, "g1", "junk/", load.KeySet{})
+		},
 		"a node is added": func(t *testing.T, c *Cluster, acked []string) {
 			c.Start(t, "n4")
 			c.WaitWhole(t)
