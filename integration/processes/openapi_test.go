@@ -79,8 +79,8 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		`200 POST /apply/app/ | | {"keys":[{"key":"app/a","version":"VERSION","check":true},` +
 			`{"key":"app/new","value_base64":"/w==","type":"image/png","flags":1,"expires":EXPIRES}]}`,
 		`200 POST /syntax/app/a | | {"old":"[]","value":"["}`, `200 POST /syntax/app/a | | {"value":"["}`,
-		`200 POST /apply/app/?recurse&dry-run | | {"up_to":"VERSION"}`,
-		`200 POST /apply/none/?recurse | | {"up_to":"VERSION","versions":["VERSION"],"keep":["none/a"],"include_locked":true}`,
+		`200 POST /apply/app/?recurse&dry-run | | {"keys":[],"up_to":"VERSION"}`,
+		`200 POST /apply/none/?recurse | | {"keys":[],"up_to":"VERSION","versions":["VERSION"],"keep":["none/a"],"include_locked":true}`,
 		`412 POST /apply/app/ | | {"keys":[{"key":"app/a","value":"1"}]}`,
 		"200 GET /watch/app/?once&paged",
 		"200 GET /watch/app/?once&snapshot&heartbeat=1s", "200 GET /watch/app/a?once&single", "400 GET /watch/?cursor=x",

@@ -61,8 +61,14 @@ func DecodeFolderDeletion(body []byte) (d FolderDeletion, _ error) {
 	if err != nil {
 		return d, err
 	}
-	err = object.Members([]string{"up_to", "versions", "keep", "include_locked"}, false, func(name string, v strictjson.Value) (err error) {
+	members := []string{"up_to", "versions", "keep", "include_locked", "keys"}
+	err = object.Members(members, false, func(name string, v strictjson.Value) (err error) {
+		if v.IsNull() {
+			return nil
+		}
 		switch name {
+		case "keys": // generated clients have one type for all bodies of the route
+			_, err = decodeList(name, v, 0, decodeVersion)
 		case "up_to":
 			d.UpTo, err = decodeVersion(v)
 		case "versions":

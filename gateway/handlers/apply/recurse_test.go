@@ -57,6 +57,8 @@ func TestRecurse(t *testing.T) {
 		{"app/?recurse", `{"up_to":$C,"kep":["app/a"]}`, 400, "kep", all},
 		{"app/?recurse", `{}`, 400, "up_to", all},
 		{"app/?recurse", `{"keys":[]}`, 400, "up_to", all},
+		{"app/?recurse", `{"keys":[],"keep":null,"up_to":$C}`, 200, "", "app/held apple"},
+		{"app/?recurse", `{"keys":[{"key":"app/a","delete":true}],"up_to":$C}`, 400, "keys", all},
 		{"app/?recurse&dryrun", `{"up_to":$C}`, 400, "?dry-run", all},
 		{"app/?recurse&batch", `{"up_to":$C}`, 400, "batch", all},
 		{"app/?recurse=false", `{"up_to":$C}`, 400, "keys", all},

@@ -164,14 +164,13 @@ paths:
           in: query
           allowEmptyValue: true
           description: >-
-            Delete the whole folder at one moment, whatever its size. The body is a `FolderDeletion`. It gets 413 if over
+            Delete the whole folder at one moment, whatever its size. The body needs `up_to`, and its `keys` are empty or
+            missing. A key stays unless its version is at most `up_to`, or is one of `versions`. The request gets 413 if over
             1,024 keys would have to stay, and 501 during an upgrade.
           schema: {type: boolean}
       requestBody:
         required: true
-        content:
-          application/json:
-            schema: {oneOf: [$ref: '#/components/schemas/Changes', $ref: '#/components/schemas/FolderDeletion']}
+        content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}
       responses:
         '200':
           description: All changes are committed. With `batch`, each key has its own result.
@@ -378,7 +377,7 @@ paths:
         - $ref: '#/components/parameters/bulk'
       requestBody:
         required: true
-        content: &changes {application/json: {schema: {$ref: '#/components/schemas/Changes'}}}
+        content: *changes
       responses:
         '200':
           description: The keys and the checkpoint are committed.
@@ -1553,6 +1552,7 @@ components:
 
     Changes:
       type: object
+      description: The members other than `keys` go only with `recurse`.
       required: [keys]
       properties:
         keys:
@@ -1579,11 +1579,6 @@ components:
                   In place of `expires`, such as `30s`, and at least `10s`. With the `type` `text/vnd.ringkv.lease`, the
                   value expires up to two seconds early instead of late. A request without `batch` that only renews such
                   a lease keeps its version, and history leaves it out.
-    FolderDeletion:
-      type: object
-      description: A key stays unless its version is at most `up_to`, or is one of `versions`.
-      required: [up_to]
-      properties:
         up_to: *version
         versions: {type: array, maxItems: 1024, items: *version}
         keep: {type: array, maxItems: 1024, items: *string, description: Keys that stay whatever their version.}

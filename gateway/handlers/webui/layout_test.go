@@ -20,6 +20,7 @@ func TestViews(t *testing.T) {
 		"the cluster":                    seesCluster,
 		"a slow node":                    seesASlowNode,
 		"an open cluster":                seesAnOpenCluster,
+		"a deletion":                     seesADeletion,
 		"a tab in the background":        returnsToCluster,
 		"a rollout shows its waves":      seesARollout,
 		"a mirror shows its lag":         seesMirrors,
@@ -50,6 +51,15 @@ func seesAnOpenCluster(o *operator) {
 	o.visit("")
 	o.shows("#summary", "One node may fail. The cluster is open to clients without a token.")
 	o.check(`document.title.startsWith('⚠') && $('#summary').matches('.slow')`)
+}
+
+func seesADeletion(o *operator) {
+	o.onLoad(`window.canned = { cluster: { state: 'well', summary: 'One node may fail.', todo: [], nodes: [],
+		deletions: [{ prefix: '<img>/', progress: 0.999 }, { prefix: null, progress: 0 }] } };`)
+	o.visit("?view=cluster")
+	o.shows("#deletions", "deletion of <img>/: 99 % done.")
+	o.shows("#deletions", "a folder that your token may not read: 0 % done.")
+	o.check(`!document.title.startsWith('⚠')`)
 }
 
 func opensOnValue(o *operator, width int) {
