@@ -14,10 +14,14 @@ func TestASlowTransactionDoesNotCommitBehindARelease(t *testing.T) {
 		b.ok(adoptApp)
 		slow := a.Fence(w.t.Context(), coordinator.Transaction{Keys: []string{"app/a", "app/b"},
 			Decide: func(map[string]record.Record) ([]record.Record, error) { return nil, nil }})
+		slowDeletion := a.FenceTree(w.t.Context(), "app/", coordinator.TreeDeletion{})
 		expect := func(when string, mayCommit bool) {
 			t.Helper()
 			if _, err := slow.Decide(nil); (err == nil) != mayCommit {
 				t.Errorf("%s, the transaction gets %v", when, err)
+			}
+			if _, err := slowDeletion.Decide(nil); (err == nil) != mayCommit {
+				t.Errorf("%s, a recursive delete gets %v", when, err)
 			}
 		}
 		closing, switching := b.beforeStep(drainStep+1), b.beforeStep(switchStep)

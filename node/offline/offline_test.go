@@ -146,6 +146,29 @@ func (w *world) expect(ids, want string, doubts int) {
 	}
 }
 
+// The nodes have stopped before they wrote a tombstone.
+func TestARecursiveDeleteCountsOnceItIsDecided(t *testing.T) {
+	announced := &record.Deletion{ID: version(4), Prefix: "f/"}
+	committed := &record.Deletion{ID: announced.ID, Prefix: "f/", Version: version(5)}
+	decision := record.Record{Key: record.DecisionKey(announced.ID), Version: announced.ID, Derived: true, Value: committed.Encode()}
+	for name, c := range map[string]struct {
+		known     *record.Deletion
+		decisions []record.Record
+		want      string
+	}{
+		"announced": {announced, nil, "f/a=1 f/later=6 g=1"},
+		"decided":   {announced, []record.Record{decision}, "f/later=6 g=1"},
+		"committed": {committed, nil, "f/later=6 g=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, state := newWorld(t), inSync("0 a")
+			state.Deletions = []*record.Deletion{c.known}
+			w.write("a", state, append(c.decisions, value("f/a", 1), value("f/later", 6), value("g", 1))...)
+			w.expect("a", c.want, 0)
+		})
+	}
+}
+
 func TestTheNewestRecordCounts(t *testing.T) {
 	w := newWorld(t)
 	s := inSync("0 a b c")

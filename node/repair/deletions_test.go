@@ -296,6 +296,50 @@ func TestTheNodesFinishADeletionWhoseGatewayHasDied(t *testing.T) {
 	})
 }
 
+// The nodes have only the announcement when the request comes.
+func TestEachRequestWaitsForTheVerdict(t *testing.T) {
+	for name, request := range map[string]func(c *deletionCluster, d *record.Deletion){
+		"a read": func(c *deletionCluster, _ *record.Deletion) { c.wantValue(c.keys[0], "") },
+		"a list": func(c *deletionCluster, _ *record.Deletion) { c.wantListed(nil) },
+		"a prepare": func(c *deletionCluster, _ *record.Deletion) {
+			resp := c.Ask("a", &wire.Request{Op: wire.OpPrepare, Key: c.keys[0], Ballot: c.At(-time.Second)})
+			if resp.Status != wire.OK || resp.Record.Exists() {
+				c.T.Errorf("the prepare gets %v with %q", resp.Status, resp.Record.Value)
+			}
+		},
+		"history": func(c *deletionCluster, d *record.Deletion) {
+			if n := c.valuesAt(d.Version, "a", "b"); n != 0 {
+				c.T.Errorf("history has %d values", n)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
+				c.lose(killGatewayAfterDecision)
+				request(c, c.delete())
+			})
+		})
+	}
+}
+
+func TestADeletionOutlivesItsRequest(t *testing.T) {
+	withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
+		request, hangUp := context.WithCancel(c.T.Context())
+		defer hangUp()
+		c.lose(func(_, _ string, req *wire.Request) bool {
+			if stepOf(req) != wire.AnnounceDeletion || request.Err() != nil {
+				return false
+			}
+			time.AfterFunc(time.Millisecond, hangUp)
+			return true
+		})
+		if _, err := c.gateway.DeleteTree(request, coordinator.TreeDeletion{Prefix: "f/"}); err != nil {
+			c.T.Error(err)
+		}
+		c.wantListed(nil)
+	})
+}
+
 func TestTheNodesAbortADeletionWhoseGatewayIsFrozen(t *testing.T) {
 	withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
 		thawed := errors.New("the gateway begins again")
@@ -413,6 +457,28 @@ func TestAConditionalWriteDoesNotOutliveTheValueThatItHasRead(t *testing.T) {
 	})
 }
 
+func TestADeletionIsAboveWhatNoRecordShows(t *testing.T) {
+	for name, req := range map[string]wire.Request{
+		"a volatile promise": {Op: wire.OpPrepare, Key: folderKeys()[0], Volatile: true},
+		"a write fence":      {Op: wire.OpFence, Slot: folderSlot},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
+				req.Ballot = c.At(-3 * time.Second)
+				for _, id := range firstReplicas {
+					c.Want(id, &req, wire.OK)
+				}
+				// A fence would also reject the decision, so only the nodes' reports are asked for.
+				announce := commitOf(record.Deletion{ID: c.At(0), Prefix: "f/"})
+				announce.List.Deletions.Step = wire.AnnounceDeletion
+				if newest := c.Ask("a", announce).Report.Deletions.Newest; req.Ballot.After(newest) {
+					c.T.Errorf("the deletion has to exceed %v, want %v", newest, req.Ballot)
+				}
+			})
+		})
+	}
+}
+
 func TestADeletionIsLaterThanHistoryHasBeenRead(t *testing.T) {
 	withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
 		c.gateway = c.coordinatorOn(gatewayHost, func() time.Time { return time.Now().Add(-500 * time.Millisecond) })
@@ -436,6 +502,34 @@ func TestNoWriteBelowADeletionIsAccepted(t *testing.T) {
 		c.Want("b", write, wire.Rejected)
 		c.restart("c")
 		c.Want("c", write, wire.Rejected)
+	})
+}
+
+func TestNoWriteBelowADeletionIsAcceptedInTheNextEpoch(t *testing.T) {
+	withFolder(t, 3, firstReplicas, func(c *deletionCluster) {
+		late := c.Record(folderKeys()[3], c.At(0), "late")
+		time.Sleep(time.Millisecond)
+		c.lose(func(_, to string, req *wire.Request) bool { return to == "d" && stepOf(req) != 0 })
+		c.delete()
+		time.Sleep(10 * time.Second)
+		c.Move("a", "b", "d")
+		time.Sleep(5 * time.Second)
+		c.Want("d", &wire.Request{Op: wire.OpWrite, Key: late.Key, Record: late}, wire.Rejected)
+	})
+}
+
+// The store erases only values that a later record has replaced.
+func TestAnErasureStoresTheTombstoneOfItsKey(t *testing.T) {
+	withFolder(t, largeFolder, firstReplicas, func(c *deletionCluster) {
+		defer c.RefuseWrites(func(b store.Batch) bool { return len(b.Records) > 10 })()
+		d, node := c.delete(), c.Nodes["a"]
+		time.Sleep(time.Second)
+		if err := node.BeginErasure(c.T.Context(), c.keys[0], d.Version); err != nil {
+			c.T.Fatal(err)
+		}
+		if rec, err := node.Stored(c.keys[0], true); err != nil || !rec.Deleted {
+			c.T.Errorf("the node stores %q, %v, want a tombstone", rec.Value, err)
+		}
 	})
 }
 
