@@ -187,6 +187,67 @@ func TestACandidateRecognizesItsOwnKeyAfterALostResponse(t *testing.T) {
 	})
 }
 
+// When all instances of a service stop, one is often elected just as its own signal arrives.
+func TestACandidateThatStopsAtItsElectionLeavesNoKey(t *testing.T) {
+	withGateways(t, func(t *testing.T, c *inprocess.Cluster, direct *client.Client) {
+		for _, delay := range []time.Duration{time.Second, time.Hour} {
+			kv := clientOfBoth(t, c)
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			intercept(kv, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+				resp, err := next.RoundTrip(r)
+				if err != nil || r.Method != "POST" || ctx.Err() != nil {
+					return resp, err
+				}
+				stop()
+				select {
+				case <-time.After(delay):
+					return resp, nil
+				case <-r.Context().Done():
+					resp.Body.Close()
+					return nil, r.Context().Err()
+				}
+			})
+			within(t, 5*time.Second, "the end of Lead", func() error {
+				err := kv.Lead(ctx, leaderKey, "a", time.Hour, func(context.Context, *client.Leader) error {
+					return errors.New("a term has begun after the end of its context")
+				})
+				if !errors.Is(err, context.Canceled) {
+					t.Errorf("Lead = %v", err)
+				}
+				return nil
+			})
+			if _, _, err := direct.Get(t.Context(), leaderKey); delay == time.Second && !errors.Is(err, client.ErrNotFound) {
+				t.Fatalf("the key blocks the election; Get = %v", err)
+			}
+		}
+	})
+}
+
+// A rollout can hide a key from the reads of a machine, but not from its writes.
+func TestACandidateThatDoesNotSeeTheLeaderPauses(t *testing.T) {
+	withGateways(t, func(t *testing.T, c *inprocess.Cluster, kv *client.Client) {
+		campaign(t, kv, "a").awaitTerm(t, time.Second)
+		blind, writes := clientOfBoth(t, c), 0
+		ctx, stop := context.WithTimeout(t.Context(), time.Second)
+		defer stop()
+		intercept(blind, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+			if r.Method == "POST" {
+				writes++
+				if writes > 21 {
+					stop()
+				}
+			}
+			r = r.Clone(r.Context())
+			r.URL.Path = strings.Replace(r.URL.Path, "/watch/"+leaderKey, "/watch/missing", 1)
+			return next.RoundTrip(r)
+		})
+		if err := blind.Lead(ctx, leaderKey, "b", leaderTTL, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Lead = %v after %d writes, want about ten in a second", err, writes)
+		}
+	})
+}
+
 func TestALeaderKeepsItsTermWhileItShutsDown(t *testing.T) {
 	withGateways(t, func(t *testing.T, _ *inprocess.Cluster, kv *client.Client) {
 		ctx, stop := context.WithCancel(t.Context())
