@@ -3,8 +3,10 @@ package client
 import (
 	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // savedKeys is the content of Follow's file. Later releases must read it, so the names of its fields, and of those of Entry,
@@ -35,7 +37,7 @@ func writeSaved(file, folder string, keys map[string]Entry) error {
 		return err
 	}
 	defer func() { _ = os.Remove(draft.Name()) }() // it is gone after the rename
-	err = json.NewEncoder(draft).Encode(savedKeys{folder, keys})
+	err = json.NewEncoder(draft).Encode(savedKeys{folder, withEncodableTimes(keys)})
 	if err := errors.Join(err, draft.Sync(), draft.Close()); err != nil {
 		return err
 	}
@@ -46,4 +48,18 @@ func writeSaved(file, folder string, keys map[string]Entry) error {
 		_ = errors.Join(d.Sync(), d.Close()) // some systems can't sync a directory
 	}
 	return nil
+}
+
+// withEncodableTimes returns a copy of keys without years after 9999, which encoding/json rejects. A key has such an
+// expiry time if its writer has taken milliseconds for seconds.
+func withEncodableTimes(keys map[string]Entry) map[string]Entry {
+	latest := time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
+	keys = maps.Clone(keys)
+	for name, e := range keys {
+		if e.Expires.Unix() > latest.Unix() {
+			e.Expires = latest
+			keys[name] = e
+		}
+	}
+	return keys
 }

@@ -113,6 +113,21 @@ func TestFollowReplacesAPrivateFile(t *testing.T) {
 	})
 }
 
+func TestFollowSavesAKeyWhoseExpiryTimeIsInMilliseconds(t *testing.T) {
+	withGateways(t, func(t *testing.T, c *inprocess.Cluster, kv *client.Client) {
+		if _, err := kv.Update(t.Context(), "app/limit", func(e *client.Entry) error {
+			e.Value, e.Expires = []byte("1"), time.Unix(time.Now().UnixMilli(), 0)
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		file := filepath.Join(t.TempDir(), "config")
+		expectLimit(t, followLimit(t, kv, file), 0, 1, "")
+		c.Kill(t, "g1", "g2")
+		expectLimit(t, followLimit(t, kv, file), 0, 1, "no gateway")
+	})
+}
+
 func TestFollowIgnoresTheRenewalsOfALeader(t *testing.T) {
 	withGateways(t, func(t *testing.T, _ *inprocess.Cluster, kv *client.Client) {
 		campaign(t, kv, "a").awaitTerm(t, time.Second)
