@@ -25,10 +25,10 @@ func must[T any](result T, err error) T {
 }
 
 func ExampleFromEnv() {
-	env := map[string]string{"RINGKV_GATEWAY": "kv1,kv2:8002,https://kv.example.com"}
+	env := map[string]string{"RINGKV_GATEWAY": "kv1,kv2:8002"}
 	kv := must(client.FromEnv(func(name string) string { return env[name] })) // usually os.Getenv
 	fmt.Println(kv.Address)
-	// Output: http://kv1:8001,http://kv2:8002,https://kv.example.com
+	// Output: http://kv1:8001,http://kv2:8002
 }
 
 func ExampleFromRenamedEnv() {

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -61,7 +62,11 @@ func (c *Client) sharedChoice() *choice {
 func (c *Client) gateways() (gateways, error) {
 	g := gateways{choice: c.sharedChoice(), prober: c.httpClient()}
 	g.prober.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	for _, address := range splitAddresses(c.Address) {
+	addresses := splitAddresses(c.Address)
+	if err := checkSchemes(addresses); err != nil {
+		return g, fmt.Errorf("Client.Address %w", err)
+	}
+	for _, address := range addresses {
 		u, err := parseAddress(address)
 		if err != nil {
 			return g, errors.New("Client.Address is no address such as localhost:8001 or https://host:8001, nor a list of them")
@@ -85,6 +90,16 @@ func splitAddresses(list string) (addresses []string) {
 		}
 	}
 	return addresses
+}
+
+// checkSchemes rejects a list such as https://a,b. It looks secure, but would send the token to b in plain text.
+func checkSchemes(addresses []string) error {
+	isSecure := func(address string) bool { return strings.HasPrefix(strings.ToLower(address), "https://") }
+	lacksScheme := func(address string) bool { return address != "" && !strings.Contains(address, "://") }
+	if slices.ContainsFunc(addresses, isSecure) && slices.ContainsFunc(addresses, lacksScheme) {
+		return errors.New("has https:// in one address, and no scheme in another: give each its https:// or http://")
+	}
+	return nil
 }
 
 // inUse returns the gateway for the next request.
@@ -139,7 +154,8 @@ func (g gateways) firstAlive(ctx context.Context, except []int) (first int, foun
 	return first, found
 }
 
-// probe returns nil if a gateway responds. A status of 500 or more is that of a proxy which doesn't reach the gateway.
+// probe returns nil if a gateway responds. A status of 500 or more is that of a proxy which doesn't reach the gateway. A
+// server with TLS responds to plain HTTP with 400, and must not get the token that way.
 func (g gateways) probe(ctx context.Context, at int) error {
 	req, err := newRequest(ctx, g.urls[at], "", Request{Path: "/livez", stored: true})
 	if err != nil {
@@ -151,7 +167,7 @@ func (g gateways) probe(ctx context.Context, at int) error {
 	}
 	defer resp.Body.Close()
 	_, _ = io.CopyN(io.Discard, resp.Body, 1<<10) // only so that the connection can serve again
-	if resp.StatusCode >= http.StatusInternalServerError {
+	if resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusBadRequest {
 		return errors.New(resp.Status)
 	}
 	return nil

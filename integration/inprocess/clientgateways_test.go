@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -206,9 +207,30 @@ func TestClientRepeatsAWriteElsewhereOnlyIfThatIsSafe(t *testing.T) {
 	})
 }
 
+func TestClientSendsNoTokenInPlainTextToAGatewayWithTLS(t *testing.T) {
+	for _, list := range []string{"https://a:1,b:1", "https://a:1,http://b:1"} {
+		kv := &client.Client{Address: list, Token: "secret", HTTP: new(http.Client)}
+		kv.HTTP.Transport = transportFunc(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Host == "a:1" {
+				return nil, syscall.ECONNREFUSED
+			} else if r.Header.Get("X-Consul-Token") != "" {
+				t.Errorf("with %s, the token goes to %s", list, r.URL)
+			}
+			return &http.Response{StatusCode: http.StatusBadRequest, Body: http.NoBody}, nil // as a server with TLS responds
+		})
+		_, _, err := kv.Get(t.Context(), "k")
+		if isExplicit := strings.Contains(list, "http://"); errors.Is(err, syscall.ECONNREFUSED) != isExplicit {
+			t.Errorf("with %s, Get = %v", list, err)
+		}
+	}
+}
+
 func TestClientTakesAListFromTheEnvironment(t *testing.T) {
 	for _, tt := range []struct{ list, auth, want string }{
-		{"a, b:1,https://c/as/web-1", "", "http://a:8001,http://b:1,https://c/as/web-1"},
+		{"a, b:1,http://c/as/web-1", "", "http://a:8001,http://b:1,http://c/as/web-1"},
+		{"::1,[::2],[::3]:1", "", "http://[::1]:8001,http://[::2]:8001,http://[::3]:1"},
+		{"https://a:1,b:1", "", ""},
+		{"a:1, HTTPS://b:1", "", ""},
 		{"a,b", "u:p,q", "http://u:p%2Cq@a:8001,http://u:p%2Cq@b:8001"},
 		{"https://u:1,q@a", "", "https://u:1%2Cq@a"},
 		{"https://u:p,q@a,http://b:1", "", "https://u:p%2Cq@a,http://b:1"},
