@@ -73,7 +73,7 @@ func TestGoGuideInAnotherModule(t *testing.T) {
 	tier.Verify(t)
 	t.Parallel()
 	source := `package app
-		import ("context"; "errors"; "log"; "strconv"; "testing"; "time"
+		import ("context"; "errors"; "log"; "strconv"; "strings"; "testing"; "time"
 			"ringkv/gateway/client"; "ringkv/integration/ringkvtest")
 		`
 	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(read(t, "../../deploy/docs/go.md"), -1) {
