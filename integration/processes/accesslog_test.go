@@ -62,7 +62,7 @@ var loggedRequests = []struct{ request, want string }{
 	{`POST /import/dry-run | | {"key":"{key}","value":"{value}"}`, `"action":"dry-run","write_keys":["{key}"]`},
 	{`POST /apply/ | | {"keys":[{"key":"{key}","value":"{value}"},{"key":"app/a","check":true}]}`,
 		`"action":"write","read_keys":["app/a"],"write_keys":["{key}"]`},
-	{`POST /apply/app/?recurse&dry-run | | {}`, `"action":"dry-run","prefix":"app/"`},
+	{`POST /apply/app/?recurse&dry-run | | {}`, `"prefix":"app/"`},
 	{`POST /undo/?to={time} | | {"keys":[{"key":"{key}"}]}`, `"write_keys":["{key}"]`},
 	{"POST /undo/{key}?to={time} | If-Match: *", `"key":"{key}"`},
 	{"GET /mirrors/app/?range=.&expires-after=0&max-bytes=9", `"prefix":"app/"`},

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/formats/changeset"
@@ -26,6 +27,9 @@ func (s *Server) serveRecurse(w http.ResponseWriter, r *http.Request) error {
 	}
 	if folder == "" {
 		return httpapi.BadKey.WithDetail("?" + changeset.Recurse + " needs a folder, such as " + applyPath + "app/")
+	}
+	if len(folder) > httpapi.MaxKey || !utf8.ValidString(folder) { // the decision's JSON would name another folder
+		return httpapi.CheckKey(folder)
 	}
 	client, err := s.router.ValidGuard(r)
 	if err != nil {

@@ -63,6 +63,7 @@ func TestRecurse(t *testing.T) {
 		{"app/?recurse&batch", `{"up_to":$C}`, 400, "batch", all},
 		{"app/?recurse=false", `{"up_to":$C}`, 400, "keys", all},
 		{"app?recurse", `{"up_to":$C}`, 400, "slash", all},
+		{"%ff/?recurse", `{"up_to":$C}`, 400, "bad_key", all},
 		{"?recurse", `{"up_to":$C}`, 400, "needs a folder", all},
 	} {
 		s := clustertest.NewStore(t)
