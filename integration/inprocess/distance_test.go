@@ -96,7 +96,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 		{"transaction of 10", small, transaction(10), 3, 15, false},
 		{"transaction of 64", small, transaction(64), 3, 90, false},
 		{"first list of 1,000", folder, list, 1, 60, true},
-		{"DELETE ?recurse of 1,000", folder, request("DELETE", "/v1/kv/NAME/?recurse", ""), 10, 2100, true},
+		{"DELETE ?recurse of 1,000", folder, request("DELETE", "/v1/kv/NAME/?recurse", ""), 2, 5, true},
 	}
 	isThorough := tier.UnderRace(false, tier.IncludesVerify())
 	for _, setup := range []struct {
