@@ -5,6 +5,7 @@ import "testing"
 const (
 	deletionSurvey   = "node/replica/deletionsurvey.go"
 	deletedKeys      = "node/replica/deletedkeys.go"
+	deletedLists     = "node/replica/deletedlists.go"
 	nodeDeletions    = "node/replica/deletions.go"
 	deletionSweep    = "node/replica/deletionsweep.go"
 	gatewayDeletions = "gateway/core/coordinator/deletion.go"
@@ -42,10 +43,26 @@ var deletionBugs = []testedBug{
 
 	{bug{"read shows a key that isn't swept", "node/replica/read.go", "rec = r.afterDeletions(req.Key, rec)", ""},
 		deletionTests + "TestNoRequestWaits"},
-	{bug{"list shows a key that isn't swept", deletedKeys,
+	{bug{"list shows a key that isn't swept", deletedLists,
 		"if k.Damaged || k.Version.After(d.Version) || !d.Covers(k.Key) {", "if true {"},
 		deletionTests + "TestNoRequestWaits"},
-	{bug{"list takes a deleted record for damaged", deletedKeys, "if !k.Marked {", "if true {"},
+	{bug{"list skips a key that was written after the deletion", "node/replica/batch.go", "b.r.deletions.NoteChanges(news)", ""},
+		deletionTests + "TestAListSeeksPast"},
+	{bug{"list skips a spared key", deletedLists, "append(keys, d.Spared...)", "keys"},
+		deletionTests + "TestAListSeeksPast"},
+	{bug{"list skips a folder after a restart", deletedLists, "if d.hasAllBallots && !d", "if !d"},
+		deletionTests + "TestAListWalks"},
+	{bug{"list skips a folder with too many changes", deletedLists, "if !isKnown || r.store", "if _ = isKnown; r.store"},
+		deletionTests + "TestAListWalks"},
+	{bug{"list skips the tombstones after its cut", deletedLists, "!q.Ballot.IsZero() && d.Version.After(q.Ballot)", "false"},
+		deletionTests + "TestAListWalks"},
+	{bug{"list skips ringkv's own keys", deletedLists, " && !d.Overlaps(record.ReservedPrefix)", ""},
+		deletionTests + "TestAListWalks"},
+	{bug{"large deletion below its records", deletionSurvey, "s.skipsBallots = true\n\t} else if", "} else if"},
+		deletionTests + "TestALargeDeletionIsAbove"},
+	{bug{"large deletion in the future of another folder", deletionSurvey, " || s.leadOfStore() > record.MaxCeilingLead", ""},
+		deletionTests + "TestALargeDeletionIsAbove"},
+	{bug{"list takes a deleted record for damaged", deletedLists, "if !k.Marked {", "if true {"},
 		deletionTests + "TestAListOfADeletedFolder"},
 	{bug{"du counts keys that aren't swept", "node/replica/usage.go", "len(r.deletions.Standing(q.Prefix)) > 0", "false"},
 		deletionTests + "TestANodeAddsUp"},

@@ -3,14 +3,12 @@ package replica
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/node/internal/deletions"
-	"ringkv/node/store"
 )
 
 // This file applies recursive deletes to requests. A replica acts as if each key of the folder had got a plain delete at the moment
@@ -19,7 +17,7 @@ import (
 //	a read     gets the tombstone, whether that is stored or not
 //	a write    is judged after the tombstone has been staged
 //	a copy     of an older record from another replica becomes the tombstone
-//	a list     leaves the key out, and names the deletion
+//	a list     leaves the key out, and names the deletion: see deletedlists.go
 
 const (
 	// verdictTimeout bounds a request's wait for the verdict of a deletion. The node aborts one long before, if it has a quorum.
@@ -186,96 +184,4 @@ func (b *batch) copyAfterDeletions(rec record.Record) record.Record {
 // tombstone, which may be on this replica alone.
 func (b *batch) isDeletedVersion(key string, v record.Version) bool {
 	return b.deletionsOn(key, v).Earliest != nil
-}
-
-// A listQuery is a request for a list, with the deletions that apply to it.
-type listQuery struct {
-	*wire.Request
-	deleted []listedDeletion
-}
-
-type listedDeletion struct {
-	*record.Deletion
-	// hasAllBallots says that the deletion is above the ballots of all older records, so that none of them is an open intent.
-	hasAllBallots bool
-}
-
-// newListQuery has to be called after a new change feed has been opened, and before any key is read.
-func (r *Replica) newListQuery(req *wire.Request) *listQuery {
-	q := &listQuery{Request: req}
-	o := req.List.Deletions
-	if r.deletions.IsEmpty() || (o != nil && (o.AsStored || o.Step != 0)) {
-		return q
-	}
-	entries := r.deletions.Standing(req.Key)
-	for _, id := range knownDeletions(req) {
-		if e := r.deletions.Find(id); e != nil && !slices.Contains(entries, e) {
-			entries = append(entries, e)
-		}
-	}
-	for _, e := range entries {
-		if d, surveyed := e.Deletion(), e.Progress().Surveyed; !d.Version.IsZero() {
-			q.deleted = append(q.deleted, listedDeletion{d, !surveyed.IsZero() && d.Version.After(surveyed)})
-		}
-	}
-	return q
-}
-
-func knownDeletions(req *wire.Request) []record.Version {
-	if req.List.Deletions == nil {
-		return nil
-	}
-	return req.List.Deletions.Known
-}
-
-// awaitsVerdicts reports whether a list can't be answered at once.
-func (r *Replica) awaitsVerdicts(req *wire.Request) bool {
-	if req.List.DiskState {
-		return false
-	}
-	isUndecided := func(e *deletions.Entry) bool { return !e.IsDecided() }
-	return len(knownDeletions(req)) > 0 || slices.ContainsFunc(r.deletions.Standing(req.Key), isUndecided)
-}
-
-// apply turns a key that a deletion has replaced into its tombstone. It reports whether the list leaves that out. A list with
-// a cut needs the tombstones that are later than that.
-func (q *listQuery) apply(k *store.Listed) (omit bool) {
-	for _, d := range q.deleted {
-		if k.Damaged || k.Version.After(d.Version) || !d.Covers(k.Key) {
-			continue
-		}
-		mayHaveIntent := k.Marked && (k.Version == d.Version || !d.hasAllBallots)
-		isAfterCut := !q.Ballot.IsZero() && d.Version.After(q.Ballot)
-		if !mayHaveIntent && !isAfterCut {
-			return true
-		}
-		k.Deleted = true
-		if !k.Marked { // otherwise the store reads the record by its version, and resolve follows
-			k.Version = d.Version
-		}
-	}
-	return false
-}
-
-// resolve returns what a record that the list has read from the disk stands for.
-func (q *listQuery) resolve(key string, rec record.Record, now time.Time) record.Record {
-	for _, d := range q.deleted {
-		if d.Version.After(rec.Version) && d.Covers(key) {
-			rec.Key = key
-			rec = d.Tombstone(rec, now)
-		}
-	}
-	return rec
-}
-
-// newestDeletion returns the highest version of the list's deletions.
-func (q *listQuery) newestDeletion() (newest record.Version) {
-	for _, d := range q.deleted {
-		newest = record.Later(newest, d.Version)
-	}
-	return newest
-}
-
-func (q *listQuery) deletionReport() *wire.DeletionReport {
-	return reportOf(q.deleted, func(d listedDeletion) wire.StandingDeletion { return wire.StandingDeletion{ID: d.ID} })
 }

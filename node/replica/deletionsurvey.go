@@ -16,7 +16,7 @@ import (
 
 // This file answers the announcement of a recursive delete. The deletion's version has to be above all that this node has
 // stored or promised for its keys. Otherwise a compare-and-set that has read a value before the deletion could store its
-// successor after it. A bound for all keys of the node won't do, since one key in the future would take the folder along.
+// successor after it. A bound for all keys of the node will do unless some key is in the future, which would take the folder along.
 
 const (
 	// maxBallotsRead is the number of ballots that a survey reads from the disk before it settles for the store's highest version.
@@ -32,7 +32,7 @@ type survey struct {
 
 	newest      record.Version
 	ballotsRead int
-	// skipsBallots says that store.Store.MaxVersion has to stand for some ballots.
+	// skipsBallots says that store.Store.MaxVersion has to stand for some ballots, or for all keys.
 	skipsBallots bool
 	named        map[string]bool
 	namedBytes   int
@@ -44,7 +44,8 @@ func (r *Replica) announceAndSurvey(ctx context.Context, o *wire.DeletionOptions
 	prefix := o.Deletion.Prefix
 	var cursor wire.Cursor
 	// A large folder is surveyed before requests wait, and a change feed names the keys that have changed in between.
-	if r.hasMoreKeys(prefix, r.opt.SmallFolder) {
+	isLarge := r.hasMoreKeys(prefix, r.opt.SmallFolder)
+	if isLarge && s.needsKeys() {
 		cursor = r.feeds.Open(prefix)
 		if err := s.walk(); err != nil {
 			return nil, err
@@ -59,6 +60,8 @@ func (r *Replica) announceAndSurvey(ctx context.Context, o *wire.DeletionOptions
 			h, _ := r.store.Head(key)
 			s.add(key, h)
 		}
+	} else if isLarge && !s.needsKeys() {
+		s.skipsBallots = true
 	} else if err := s.walk(); err != nil {
 		return nil, err
 	}
@@ -67,6 +70,16 @@ func (r *Replica) announceAndSurvey(ctx context.Context, o *wire.DeletionOptions
 		e.Note(func(p *deletions.Progress) { p.Surveyed = s.newest })
 	}
 	return s.report(), nil
+}
+
+// needsKeys reports whether the survey of a large folder has to walk it. Otherwise the store's highest version stands for all keys.
+func (s *survey) needsKeys() bool {
+	return !s.NameAfter.IsZero() || s.NameLocked || s.leadOfStore() > record.MaxCeilingLead
+}
+
+// leadOfStore returns how far the store's highest version is in the future. The client's response waits until the deletion's time has come.
+func (s *survey) leadOfStore() time.Duration {
+	return s.r.store.MaxVersion().Moment().Sub(s.r.opt.Now())
 }
 
 func (r *Replica) hasMoreKeys(prefix string, than int) bool {
@@ -127,8 +140,7 @@ func (s *survey) readsBallot() bool {
 	}
 	s.ballotsRead++
 	if s.ballotsRead == 1 || s.ballotsRead == maxBallotsRead {
-		// The client's response waits until the deletion's time has come.
-		lead := s.r.store.MaxVersion().Moment().Sub(s.r.opt.Now())
+		lead := s.leadOfStore()
 		s.skipsBallots = lead <= 0 || (s.ballotsRead == maxBallotsRead && lead <= record.MaxCeilingLead)
 	}
 	return !s.skipsBallots

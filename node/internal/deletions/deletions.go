@@ -43,6 +43,7 @@ type Entry struct {
 
 	mu       sync.Mutex // guards the rest
 	progress Progress
+	changed  changedKeys
 	// ended is when the deletion was found to be aborted or finished, or zero.
 	ended time.Time
 }
@@ -157,6 +158,7 @@ func (t *Table) Put(d *record.Deletion, slot int) *Entry {
 	if e == nil {
 		e = &Entry{Slot: slot, Decided: make(chan struct{}), Ended: make(chan struct{}), Awaited: make(chan struct{}, 1)}
 		e.deletion.Store(d)
+		e.changed.keys = map[string]struct{}{}
 		t.addLocked(e)
 	} else if !e.IsCommitted() {
 		e.deletion.Store(d)
@@ -178,7 +180,10 @@ func (t *Table) JustEnded() []*Entry {
 func (t *Table) NoteEnd(e *Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.standing = slices.DeleteFunc(t.standing, func(other *Entry) bool { return other == e && !e.Stands() })
+	if !e.Stands() {
+		e.forgetChanges()
+		t.standing = slices.DeleteFunc(t.standing, func(other *Entry) bool { return other == e })
+	}
 }
 
 func (t *Table) addLocked(e *Entry) {
