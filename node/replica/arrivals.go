@@ -88,8 +88,10 @@ func (b *batch) lowestArrival(records []record.Record) uint64 {
 		}
 	}
 	lowest := uint64(noArrival)
-	for _, v := range b.deletedAt {
-		lowest = min(lowest, v.HLC)
+	if b.deletions != nil {
+		for _, v := range b.deletions.committedAt {
+			lowest = min(lowest, v.HLC)
+		}
 	}
 	for i := range records {
 		if rec := &records[i]; !b.promised[rec.Key] {

@@ -114,7 +114,10 @@ func (r *Replica) afterDeletions(key string, rec record.Record) record.Record {
 // deletionsOn is deletions.Table.On with the deletions that the batch commits and sweeps.
 func (b *batch) deletionsOn(key string, held record.Version) deletions.Effect {
 	effect := b.r.deletions.On(key, held)
-	for _, d := range b.committing {
+	if b.deletions == nil {
+		return effect
+	}
+	for _, d := range b.deletions.swept {
 		effect.AddCommitted(d, key, held)
 	}
 	return effect

@@ -99,6 +99,26 @@ func (r *Replica) serveDeletionStep(ctx context.Context, req *wire.Request) wire
 	return answer
 }
 
+// stagedDeletions is what a batch does to recursive deletes.
+type stagedDeletions struct {
+	committedAt []record.Version   // the versions of those that it commits
+	swept       []*record.Deletion // those of them whose tombstones it has, too
+	onDurable   []func()
+}
+
+func (b *batch) stagedDeletions() *stagedDeletions {
+	if b.deletions == nil {
+		b.deletions = new(stagedDeletions)
+	}
+	return b.deletions
+}
+
+// onDurable has note called once the batch is stored, before lists can tell its age.
+func (b *batch) onDurable(note func()) {
+	staged := b.stagedDeletions()
+	staged.onDurable = append(staged.onDurable, note)
+}
+
 // announce stores a deletion whose verdict is unknown, unless the node knows it already.
 func (r *Replica) announce(ctx context.Context, id record.Version, prefix string) error {
 	if r.deletions.Find(id) != nil {
@@ -113,7 +133,7 @@ func (r *Replica) announce(ctx context.Context, id record.Version, prefix string
 		if !ok {
 			return noSlotYet
 		}
-		b.onDurable = append(b.onDurable, func() { r.lookAfter(r.deletions.Put(d, slot)) })
+		b.onDurable(func() { r.lookAfter(r.deletions.Put(d, slot)) })
 		return yes
 	})
 }
@@ -181,8 +201,9 @@ func (r *Replica) commitDeletion(ctx context.Context, d *record.Deletion) error 
 				return noSlotYet
 			}
 			isSwept := maySweep && b.sweepAtOnce(d)
-			b.deletedAt = append(b.deletedAt, d.Version)
-			b.onDurable = append(b.onDurable, func() { r.noteCommit(d, slot, isSwept) })
+			staged := b.stagedDeletions()
+			staged.committedAt = append(staged.committedAt, d.Version)
+			b.onDurable(func() { r.noteCommit(d, slot, isSwept) })
 			return yes
 		})
 	}
@@ -308,7 +329,7 @@ func (r *Replica) retireDeletions(ctx context.Context) {
 
 func (b *batch) retire(e *deletions.Entry) {
 	if b.replaceByHorizon(e) {
-		b.onDurable = append(b.onDurable, func() {
+		b.onDurable(func() {
 			b.r.promises.raiseFloor(e.Deletion().Version)
 			b.r.deletions.Remove(e)
 		})
@@ -335,7 +356,7 @@ func (b *batch) removeEndedFromDisk() {
 		if !e.Deletion().Version.Time().After(b.r.opt.Now()) { // a horizon in the future would reject the writes of all keys
 			b.replaceByHorizon(e)
 		}
-		b.onDurable = append(b.onDurable, func() { b.r.deletions.NoteEnd(e) })
+		b.onDurable(func() { b.r.deletions.NoteEnd(e) })
 	}
 }
 

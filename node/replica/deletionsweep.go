@@ -85,7 +85,8 @@ func (b *batch) sweepAtOnce(d *record.Deletion) bool {
 	if err != nil || s.last != "" {
 		return false
 	}
-	b.committing = append(b.committing, d)
+	staged := b.stagedDeletions()
+	staged.swept = append(staged.swept, d)
 	for _, rec := range b.out.Records { // earlier items of the batch aren't in the store yet
 		if d.Covers(rec.Key) {
 			s.due = append(s.due, rec)

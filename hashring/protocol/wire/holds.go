@@ -43,7 +43,7 @@ type receipt struct {
 // NoteHeld tells the sender of a request that it waits for a hold, so that the delay doesn't make the node count as silent.
 // A Handler calls it before it responds.
 func (req *Request) NoteHeld() {
-	if r := req.receipt; r.conn != nil {
+	if r := req.receipt; r != nil {
 		r.conn.signal(kindHeld, binary.LittleEndian.AppendUint64(nil, r.id)...)
 	}
 }

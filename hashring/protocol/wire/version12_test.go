@@ -133,7 +133,7 @@ func (n scriptedNode) Handle(got *Request, respond func(Response)) {
 	if got.Op.MayBeHeld() {
 		got.NoteHeld()
 	}
-	got.receipt = receipt{}
+	got.receipt = nil
 	if !reflect.DeepEqual(*got, n.request) {
 		n.t.Errorf("the node got %+v, want %+v", *got, n.request)
 	}
