@@ -5,12 +5,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
+	"ringkv/node/internal/replicatest"
+	"ringkv/node/repair"
 	"ringkv/node/store"
 )
 
@@ -130,4 +133,29 @@ func TestALargeDeletionIsAboveItsKeysAndNotFarAhead(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only a walk finds a damaged record, which may be newer than the deletion.
+func TestAListOfADeletedFolderNamesItsDamagedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := replicatest.New(t, repair.Options{Every: 24 * time.Hour}, "a", "b", onDisk)
+		time.Sleep(10 * time.Second)
+		for _, n := range []string{"6", "7", "8"} {
+			c.Write("key"+n, c.At(0), "value-"+n+".", onDisk)
+		}
+		c.Kill(onDisk)
+		c.Damage(onDisk, "value-7.", func(at []byte) { at[2] ^= 4 })
+		c.Start(onDisk)
+		wantNoLies(c, onDisk, "key7", "value-7.") // which is how the damage is noticed
+		c.RefuseWrites(func(b store.Batch) bool { return len(b.Records) > 0 })
+		d := record.Deletion{ID: c.At(0), Prefix: "key"}
+		announcement := commitOf(d)
+		announcement.List.Deletions.Step = wire.AnnounceDeletion
+		d.Version = record.At(c.Ask(onDisk, announcement).Report.Deletions.Newest.Moment().Add(time.Second))
+		c.Want(onDisk, commitOf(d), wire.OK)
+		listed := c.Ask(onDisk, &wire.Request{Op: wire.OpList, Key: "key", Limit: 10}).Report.Records
+		if len(listed) != 1 || listed[0].Key != "key7" {
+			t.Errorf("the list has %+v, want only the damaged key7", listed)
+		}
+	})
 }
