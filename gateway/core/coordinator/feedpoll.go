@@ -117,7 +117,7 @@ func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) []bool {
 				feeds[place] = cursor.atRest[i]
 			}
 		}
-		fan.send(n.ID, n.Addr, &wire.Request{Op: wire.OpFeeds, Feeds: feeds})
+		fan.send(n.ID, n.Addr, &wire.Request{Op: wire.OpFeeds, Poll: &wire.Poll{Feeds: feeds}})
 	}
 	if fan.gather(func(stalled bool, waited time.Duration) result {
 		switch {

@@ -37,7 +37,8 @@ func TestGatewaysMayNotAskForAll(t *testing.T) {
 			if op == OpWatch || op.isRetired() { // a watch has no answer for now
 				continue
 			}
-			req := &Request{Op: op, ReplicaSet: someSet, Limit: 1, Keys: []string{"key"}, Scan: &Scan{Slots: []int{0}}}
+			req := &Request{Op: op, ReplicaSet: someSet, Limit: 1, Keys: []string{"key"}, Scan: &Scan{Slots: []int{0}},
+				Poll: new(Poll)}
 			if !op.ofSlotOnly() {
 				req.Key = "key"
 			}

@@ -150,6 +150,9 @@ func TestRequestRoundTrip(t *testing.T) {
 			want.After = string(randomBytes(r, MaxKey))
 			want.Scan = &Scan{Slots: r.Perm(1 + r.IntN(16)), UpTo: string(randomBytes(r, MaxKey)), Outline: r.IntN(2) == 0}
 		}
+		if want.Op == OpFeeds {
+			want.Poll = &Poll{Feeds: []Cursor{{r.Uint64(), r.Uint64()}}}
+		}
 		if want.Op == OpCopy {
 			for range 1 + r.IntN(MaxPage) {
 				want.Keys = append(want.Keys, "k"+string(randomBytes(r, 8)))
@@ -341,6 +344,7 @@ func TestDecodeRefuses(t *testing.T) {
 			errValueTooLarge},
 		"a volatile intent": {&Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Intent: true, Volatile: true},
 			errVolatileIntent},
+		"a poll without options":         {&Request{Op: OpFeeds}, errMalformed},
 		"a scan of no slot":              {&Request{Op: OpScan, Scan: &Scan{}}, errScan},
 		"a scan of a slot past the last": {&Request{Op: OpScan, Scan: &Scan{Slots: []int{hashring.Slots}}}, errSlot},
 		"a scan of a negative slot":      {&Request{Op: OpScan, Scan: &Scan{Slots: []int{-1}}}, errSlot},

@@ -108,7 +108,7 @@ var exchangesV12 = []exchange{
 			Links: []lineage.Link{{Version: versionOf(7), Parent: &someParent}, {Version: versionOf(9), Accepted: true}}}})},
 	{"time", Request{Op: OpTime, Key: "gateway g", Ballot: versionOf(3), Base: versionOf(5)},
 		Response{Status: OK, Version: versionOf(7)}},
-	{"feeds", Request{Op: OpFeeds, Feeds: []Cursor{{1, 2}, {3, 4}}}, reportOf(SlotReport{Moved: []int{1}, Epoch: 7})},
+	{"feeds", Request{Op: OpFeeds, Poll: &Poll{Feeds: []Cursor{{1, 2}, {3, 4}}}}, reportOf(SlotReport{Moved: []int{1}, Epoch: 7})},
 	{"scan", Request{Op: OpScan, After: "a", Scan: &Scan{Slots: []int{1, 7}, UpTo: "k"}},
 		reportOf(SlotReport{Records: []record.Record{lockedRecord}})},
 	{"outline", Request{Op: OpScan, Scan: &Scan{Slots: []int{1, 7}, Outline: true}},

@@ -25,7 +25,7 @@ func TestProofsAndSizesArrive(t *testing.T) {
 func TestPollsOfFeedsArrive(t *testing.T) {
 	var c codec
 	var req Request
-	sent := Request{Op: OpFeeds, Feeds: []Cursor{{1, 2}, {}, {3, 4}}}
+	sent := Request{Op: OpFeeds, Poll: &Poll{Feeds: []Cursor{{1, 2}, {}, {3, 4}}}}
 	c.request(&sent)
 	if err := decodeRequest(c.buf, false, 1, nil, &req); err != nil || !reflect.DeepEqual(req, sent) {
 		t.Errorf("%+v arrives as %+v, %v", sent, req, err)
