@@ -344,7 +344,6 @@ func TestDecodeRefuses(t *testing.T) {
 			errValueTooLarge},
 		"a volatile intent": {&Request{Op: OpPrepare, ReplicaSet: someSet, Key: "key", Intent: true, Volatile: true},
 			errVolatileIntent},
-		"a poll without options":         {&Request{Op: OpFeeds}, errMalformed},
 		"a scan of no slot":              {&Request{Op: OpScan, Scan: &Scan{}}, errScan},
 		"a scan of a slot past the last": {&Request{Op: OpScan, Scan: &Scan{Slots: []int{hashring.Slots}}}, errSlot},
 		"a scan of a negative slot":      {&Request{Op: OpScan, Scan: &Scan{Slots: []int{-1}}}, errSlot},

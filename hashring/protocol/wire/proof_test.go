@@ -23,6 +23,9 @@ func TestProofsAndSizesArrive(t *testing.T) {
 }
 
 func TestPollsOfFeedsArrive(t *testing.T) {
+	if (&Request{Op: OpFeeds}).check(testMax) == nil {
+		t.Error("a poll without options may be sent")
+	}
 	var c codec
 	var req Request
 	sent := Request{Op: OpFeeds, Poll: &Poll{Feeds: []Cursor{{1, 2}, {}, {3, 4}}}}
