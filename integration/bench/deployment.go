@@ -130,15 +130,22 @@ func (d *deployment) startRingkvWith(ctx context.Context, nodes int, flags ...st
 // deployConsul starts the reference: one Consul server with keys. It isn't in development mode,
 // where Consul would indent its JSON and so be slower than in production.
 func (s *scale) deployConsul(ctx context.Context, l layout) (*deployment, error) {
-	d, err := s.newDeployment(setup{})
+	d, err := s.deployEmptyConsul(ctx, setup{})
 	if err != nil {
 		return nil, err
 	}
-	if err := d.startConsul(ctx, false); err != nil {
+	return d, fillConsul(ctx, d.endpoint, l)
+}
+
+// deployEmptyConsul is deployConsul without keys. Of set, only tokens counts.
+func (s *scale) deployEmptyConsul(ctx context.Context, set setup) (*deployment, error) {
+	d, err := s.newDeployment(set)
+	if err != nil {
 		return nil, err
 	}
-	d.endpoint = d.consul
-	return d, fillConsul(ctx, d.consul, l)
+	err = d.startConsul(ctx, false)
+	d.addr = d.consul.addr
+	return d, err
 }
 
 // isConsul reports whether d is a reference that consists of Consul alone.

@@ -56,7 +56,7 @@ func main() {
 	flag.DurationVar(&b.each, "each", standardCapacity.each, "how long one measurement takes")
 	flag.IntVar(&b.nodes, "nodes", 3, "how many nodes ringkv has")
 	flag.IntVar(&b.keys, "keys", 10_000,
-		"how many keys there are. With -scale: the keys in backup, bulk, deletes, large-store, large-vault, large-mirror, "+
+		"how many keys there are. With -scale: the keys in first-lists, backup, bulk, deletes, large-store, large-vault, large-mirror, "+
 			"large-undo, large-plans and key-memory, whose defaults -list shows")
 	flag.StringVar(&b.wanted, "systems", standardCapacity.systems, "which systems are measured")
 	flag.BoolVar(&b.try, "try", false,
@@ -65,13 +65,15 @@ func main() {
 		"measure and print only the main rows of the first table. "+
 			"With -scale: capacity leaves out overload and the node that hangs")
 	flag.BoolVar(&b.vault, "vault", false, "measure and print only the table of Vault's workload")
-	flag.StringVar(&b.rows, "rows", "", "measure and print only the rows of the first tables with this `text` in their name")
+	flag.StringVar(&b.rows, "rows", "",
+		"measure and print only the rows of the first tables with this `text` in their name. With -scale: those of first-lists")
 	atScale := flag.Bool("scale", false,
 		"measure many keys, watchers and gateways, and overload, and print a table")
 	s := &scale{out: os.Stdout, rows: map[string]string{}}
 	s.addFlags()
 	flag.Parse()
 	s.systems, s.rounds, s.each, s.headline = b.wanted, b.rounds, b.each, b.headline
+	s.rowText = b.rows
 	flag.Visit(func(f *flag.Flag) {
 		if f.Name == "keys" {
 			s.keys = b.keys

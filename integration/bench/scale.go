@@ -37,6 +37,10 @@ var scenarios = []scenario{
 	{"lists", (*scale).lists, 3 * time.Minute,
 		"one client lists 1,000 keys: repeated and first time, names and values. Reference: Consul's KV, and " +
 			"-against."},
+	{"first-lists", (*scale).firstListCosts, time.Hour,
+		"a read-only token lists folders that no cache has: 1,000 and 100,000 keys with values, 100,000 names, and a million " +
+			"names or -keys, also beside a writer; three rounds or -rounds in turns. It runs only if -only names it. " +
+			"Reference: the CPU time of one Consul server, up to a million keys, and -against."},
 	{"whole", (*scale).whole, 10 * time.Minute,
 		"?keys and ?recurse of 5 million keys; memory for each key. Reference: a tenth of the keys."},
 	{"overload", (*scale).overload, 15 * time.Minute,
@@ -128,7 +132,7 @@ var published = []string{"fleet", "waiting", "whole", "backup", "week", "large-s
 
 // onRequest are the scenarios that run only if -only names them, since they take long or need root.
 var onRequest = []string{"large-store", "large-vault", "large-mirror", "large-undo", "large-vault-faults",
-	"recovery", "slow-server", "bulk", "deletes"}
+	"recovery", "slow-server", "bulk", "deletes", "first-lists"}
 
 const defaultPrograms, defaultHuge = "bin", 5_000_000
 
@@ -136,6 +140,7 @@ const defaultPrograms, defaultHuge = "bin", 5_000_000
 type scale struct {
 	// what the user may choose
 	only, kinds       string
+	rowText           string // first-lists has only the rows with this in their name
 	programs, against string
 	during            string
 	huge              int
@@ -169,13 +174,13 @@ func (s *scale) addFlags() {
 	flag.StringVar(&s.programs, "programs", defaultPrograms,
 		"with -scale: `directory` with the kvnode, kvgateway and ringkv to measure")
 	flag.StringVar(&s.against, "against", "",
-		"with -scale: `directory` with another build, the reference of capacity, lists, backup, bulk, recovery, "+
+		"with -scale: `directory` with another build, the reference of capacity, lists, first-lists, backup, bulk, recovery, "+
 			"single, deletes, large-plans, large-vault, large-mirror and large-undo. It must read this version's data directories")
 	flag.StringVar(&s.kinds, "kinds", "", "with -scale: overload only with these `requests`, of "+
 		strings.Join(names(requestKinds), ",")+". capacity has "+strings.Join(names(capacityKinds), ","))
 	flag.StringVar(&s.sizes, "sizes", standardCapacity.sizes, "with -scale: `numbers` of nodes in capacity")
 	flag.StringVar(&s.profiles, "profiles", "",
-		"with -scale: `directory` in which capacity and bulk save the servers' CPU profiles")
+		"with -scale: `directory` in which capacity, first-lists and bulk save the servers' CPU profiles")
 	flag.StringVar(&s.during, "during", "",
 		"with -scale: `event` during each overload, join or restart")
 	flag.DurationVar(&s.age, "age", 0, "with -scale: `age` of the cluster in week, if not 168h")

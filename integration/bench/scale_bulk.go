@@ -227,7 +227,7 @@ func (s *scale) withProfiles(ctx context.Context, name string, clusters []*deplo
 	profile := func(program, addr string) {
 		group.Go(func() error {
 			for !hasEnded.Load() {
-				data, err := endpoint{addr: addr}.get(ctx, "/debug/pprof/profile?seconds=1")
+				data, err := endpoint{addr, clusters[0].consul.token}.get(ctx, "/debug/pprof/profile?seconds=1")
 				if err != nil {
 					return fmt.Errorf("profile the %s at %s: %w", program, addr, err)
 				}
