@@ -32,7 +32,7 @@ func (s *Store) readHead(mode readMode, k store.Listed, at keydir.Location) (rec
 	if !k.SkipValue || k.ValueSize <= 2*headBytes {
 		return rec, false
 	}
-	seg, raw := s.segments.get(at.Seg), make([]byte, headBytes)
+	seg, raw := s.readable(at.Seg), make([]byte, headBytes)
 	if text := s.last.get(at); text != nil {
 		copy(raw, text)
 	} else if seg == nil || disk.ReadFull(mode.reader(seg), raw, int64(at.Off)) != nil {

@@ -14,7 +14,7 @@ import (
 // BuildOrder sorts the keys that a start has loaded, unless that is done. It holds no lock for longer than
 // one slot takes, so reads and writes go on.
 //
-// Inserting each key into the tree would miss the CPU's cache at most comparisons. So it sorts a snapshot
+// Inserting each key into the tree would miss the CPU's cache at most comparisons. So it sorts a dump
 // of the keys, fills a new tree in that order, and then adds the keys that have come meanwhile.
 func (x *Index) BuildOrder(ctx context.Context) {
 	o := x.order
@@ -27,19 +27,19 @@ func (x *Index) BuildOrder(ctx context.Context) {
 		return
 	}
 	keys, tombstones, forgotten := x.Counts()
-	snap := &snapshot{items: make([]sortItem, 0, max(0, keys+tombstones+forgotten)*65/64)}
+	dump := &keyDump{items: make([]sortItem, 0, max(0, keys+tombstones+forgotten)*65/64)}
 	for slot, t := range x.all() {
-		snap.add(slot, t)
+		dump.add(slot, t)
 	}
-	if snap.sort(ctx, snap.items, 0); ctx.Err() != nil {
+	if dump.sort(ctx, dump.items, 0); ctx.Err() != nil {
 		return
 	}
-	tree := o.treeOf(snap.items)
+	tree := o.treeOf(dump.items)
 	o.mu.Lock()
 	o.tree = tree
 	o.mu.Unlock()
 	for slot := range hashring.Slots {
-		o.catchUp(slot, len(snap.keys[slot]))
+		o.catchUp(slot, len(dump.keys[slot]))
 	}
 	o.built.Store(true)
 }
@@ -47,8 +47,8 @@ func (x *Index) BuildOrder(ctx context.Context) {
 // Ordered reports whether BuildOrder has finished.
 func (x *Index) Ordered() bool { return x.order.built.Load() }
 
-// A snapshot has the keys of each slot at some moment. It needs no lock, since their bytes never change.
-type snapshot struct {
+// A keyDump has the keys of each slot at some moment. It needs no lock, since their bytes never change.
+type keyDump struct {
 	keys  [hashring.Slots][]byte // table.keys
 	items []sortItem
 }
@@ -58,7 +58,7 @@ type sortItem struct {
 	ref   ref
 }
 
-func (s *snapshot) add(slot int, t *table) {
+func (s *keyDump) add(slot int, t *table) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	s.keys[slot] = t.keys
@@ -79,7 +79,7 @@ func digitOf(text []byte) uint64 {
 
 // sort sorts items whose keys have their first depth bytes in common. It reads the next digit of each key
 // once, sorts by that, and goes on with each group that has one digit. Keys are unique, so these are longer.
-func (s *snapshot) sort(ctx context.Context, items []sortItem, depth int) {
+func (s *keyDump) sort(ctx context.Context, items []sortItem, depth int) {
 	if len(items) < 2 || ctx.Err() != nil {
 		return
 	}

@@ -8,5 +8,5 @@
 // one segment.
 //
 // Start reading at Index.Put and Index.Get. The memory layout is in table.go, the removal of
-// tombstones in tombstones.go, and what compaction needs in compaction.go.
+// tombstones in tombstones.go, snapshots in snapshot.go, and what compaction needs in compaction.go.
 package keydir

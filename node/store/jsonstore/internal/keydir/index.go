@@ -26,6 +26,9 @@ type Index struct {
 	damaged   atomic.Int64 // records whose newest line is known to be unreadable
 
 	deletedMemory atomic.Int64 // see DeletedMemory
+
+	digests   digests
+	snapshots snapshots
 }
 
 // New returns an empty index. It calls addLive with the size of each line that it begins to point to,
@@ -38,7 +41,7 @@ func New(addLive func(seg uint32, bytes int64)) *Index {
 
 func (x *Index) table(slot int) *table {
 	if x.tables[slot].Load() == nil {
-		x.tables[slot].CompareAndSwap(nil, &table{})
+		x.tables[slot].CompareAndSwap(nil, &table{slot: slot})
 	}
 	return x.tables[slot].Load()
 }
@@ -51,6 +54,7 @@ func (x *Index) lock(t *table) {
 }
 
 func (x *Index) unlock(t *table) {
+	x.digests.set(t.slot, t.digest)
 	t.mu.Unlock()
 	x.order.mu.Unlock()
 }
@@ -85,6 +89,7 @@ func (x *Index) put(source store.Source, l *jsonl.Line, loc Location, oldest uin
 		slot := hashring.SlotOf(l.Key)
 		t := x.table(slot)
 		x.lock(t)
+		x.preserveLocked(t, l.Key)
 		old, replaced := t.replaceLocked(l.Key, e, l.ValueSize(), l.Expires)
 		if replaced {
 			x.chargeLocked(l.Key, &old, &e, source)
@@ -142,6 +147,11 @@ func (x *Index) drop(slot int, loc Location) {
 // keepLocked makes the table of a slot again with the entries that keep wants. The keys of the
 // others stay until keyOrder.prune.
 func (x *Index) keepLocked(slot int, t *table, keep func(e *Entry) bool) {
+	for i := range t.entries {
+		if e := &t.entries[i]; !keep(e) && !e.has(flagForgotten) {
+			x.preserveLocked(t, t.keyOf(i))
+		}
+	}
 	entries, sizes := t.entries, t.sizes
 	t.entries, t.sizes, t.cells, t.digest = nil, nil, nil, 0
 	for i, e := range entries {
@@ -255,6 +265,7 @@ func (x *Index) MarkDamaged(at Location) (keys []string, fresh int) {
 			}
 			keys = append(keys, t.keyOf(i))
 			if !e.has(flagDamaged) {
+				x.preserveLocked(t, t.keyOf(i))
 				x.account(e, -1)
 				t.flagLocked(i, flagDamaged)
 				x.account(e, 1)
@@ -275,6 +286,7 @@ func (x *Index) SetDamaged(key string, at Location, damaged bool) bool {
 	if i < 0 || t.entries[i].Location != at || t.entries[i].Damaged() == damaged {
 		return false
 	}
+	x.preserveLocked(t, key)
 	e := &t.entries[i]
 	x.account(e, -1)
 	t.digest -= e.digest(key)

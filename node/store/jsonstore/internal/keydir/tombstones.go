@@ -40,6 +40,7 @@ func (x *Index) ForgetKey(slot int, key string) {
 }
 
 func (x *Index) forgetLocked(t *table, i int) {
+	x.preserveLocked(t, t.keyOf(i))
 	x.account(&t.entries[i], -1)
 	t.flagLocked(i, flagForgotten)
 	x.account(&t.entries[i], 1)

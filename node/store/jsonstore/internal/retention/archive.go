@@ -27,6 +27,8 @@ type Options struct {
 	FollowsData bool
 	// Room returns how many more bytes they may take. If it stays negative, Trim evicts that much.
 	Room func() int64
+	// FreeSpace, if given, is called on a full disk before history is evicted. It reports whether it has freed any.
+	FreeSpace func() bool
 	// Began is since when only programs that keep history have used the disk. A manifest from
 	// before then is ignored.
 	Began time.Time
